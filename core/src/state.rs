@@ -33,6 +33,7 @@ mod own_proposals;
 mod proposals;
 mod reads;
 mod repair;
+mod response_header;
 mod single_member;
 
 use alloc::collections::{BTreeMap, VecDeque};
