@@ -30,6 +30,10 @@ pub(super) fn play(stage: &mut Stage<'_>) -> Outcome<()> {
         let load = Load::new(clients, connections, stage.args.threads);
         stage.measure_calls((Row::W17, &name), &cluster, &load, Arc::clone(&puts))?;
 
+        // The count does not depend on the machine's speed, and takes longer than the rest.
+        if stage.round > 1 {
+            continue;
+        }
         std::thread::sleep(WRITTEN_AFTER);
         let before = cluster.written_bytes()?;
         let count = (COUNTED_BYTES / value_bytes as u64).min(COUNTED_PUTS_MAX);
