@@ -35,7 +35,7 @@ use crate::gateway::Gateway;
 use crate::grpc::{
     HeavyReads, Limits, PartialMessages, Passwords, Replies, ServiceContext, Services,
 };
-use crate::http::{Hosts, Pages, Surface};
+use crate::http::{ClusterFlags, Hosts, Pages, Surface};
 use crate::metrics::{Metrics, Traffic};
 use crate::queue_limits::{ARRIVING_BYTES_MAX, REPLY_BYTES_MAX};
 use crate::spans::Spans;
@@ -375,14 +375,16 @@ impl Server<'_> {
 
     /// Makes a port that serves only status pages (health, metrics, version).
     fn bare_port<G>(&self, core: &CoreHandle, surface: Surface) -> Port<G> {
-        let pages = Pages::new(surface, core.clone(), self.metrics.clone());
+        let pages = Pages::new(surface, core.clone(), self.metrics.clone())
+            .with_profiles(self.settings.has_profiles)
+            .with_cluster_flags(ClusterFlags::of(self.settings));
         Port {
             grpc: None,
             gateway: None,
             etcd: None,
             console: None,
             access: None,
-            pages: Some(pages.with_profiles(self.settings.has_profiles)),
+            pages: Some(pages),
             http2: Http2 {
                 streams_max: self.settings.streams_max,
                 keepalive_interval: self.settings.keepalive_interval,

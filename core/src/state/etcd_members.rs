@@ -23,15 +23,17 @@
 use alloc::format;
 use alloc::vec::Vec;
 
+use prost::Message as _;
 use quorate_proto::etcdserverpb::{AlarmType, InternalRaftRequest};
+use quorate_proto::raftpb::ConfChange;
 
 use super::State;
 use crate::apply::check_understood;
 use crate::error::{Refusal, StorageFault};
 use crate::ids::MemberId;
-use crate::membership::Members;
+use crate::membership::{Change, Members};
 use crate::requests::pending::Waiter;
-use crate::storage::Entry;
+use crate::storage::{Entry, EntryKind};
 use crate::txn;
 
 impl State {
@@ -55,7 +57,8 @@ impl State {
         if is_applied || !self.has_etcd_members() {
             return Ok(());
         }
-        check_understood(entry).map_err(|what| {
+        let members = &self.replicated.members;
+        check_understood(entry).and_then(|()| check_promotion(entry, members)).map_err(|what| {
             StorageFault::new(format!(
                 "entry {} is {what}; etcd members apply it, so this one's data would differ: \
                  remove this member from the cluster",
@@ -75,6 +78,20 @@ impl State {
         }
         let is_own = !matches!(waiter, Waiter::Client(_) | Waiter::Physical(_));
         check_harmless(request, is_own, &self.replicated.members)
+    }
+}
+
+/// A leader promotes only learners that it knows. If this member has never heard of one, it has
+/// refused an addition that etcd accepted, and from here on would count another majority.
+fn check_promotion(entry: &Entry, members: &Members) -> Result<(), &'static str> {
+    if entry.kind != EntryKind::ConfChange {
+        return Ok(());
+    }
+    match ConfChange::decode(entry.data.clone()).ok().as_ref().and_then(Change::load) {
+        Some(Change::Promote(id)) if !members.contains(id) && !members.removed().contains(&id) => {
+            Err("the promotion of a learner for which --max-learners had no room here")
+        }
+        _ => Ok(()),
     }
 }
 

@@ -66,3 +66,25 @@ fn an_entry_that_etcd_alone_understands_halts_the_member() {
     assert!(!halted(&[]), "members of ours all skip it");
     assert!(halted(&[9]));
 }
+
+/// etcd's members count learners when they apply an addition, each by its own `--max-learners`.
+#[test]
+fn the_promotion_of_a_learner_above_the_limit_halts_the_member() {
+    use ConfChangeType::{ConfChangeAddLearnerNode, ConfChangeAddNode, ConfChangeRemoveNode};
+    let halts = |changes: &[(ConfChangeType, u64)]| {
+        let mut group = Group::led();
+        group.meet_etcd(&[9]);
+        for &(kind, id) in changes {
+            let is = if kind == ConfChangeAddNode { "isPromote" } else { "isLearner" };
+            let context = format!(r#"{{"id":{id},"peerURLs":["http://m{id}"],"{is}":true}}"#);
+            let change =
+                ConfChange { r#type: kind as i32, node_id: id, context: context.into(), id };
+            group.commit_as(EntryKind::ConfChange, change.encode_to_vec().into());
+        }
+        group.outputs.iter().any(|output| matches!(output, StateOutput::Halt(_)))
+    };
+    let [first, second] = [21, 22].map(|id| (ConfChangeAddLearnerNode, id));
+    assert!(!halts(&[first, second, (ConfChangeAddNode, 21)]));
+    assert!(!halts(&[first, (ConfChangeRemoveNode, 21), (ConfChangeAddNode, 21)]));
+    assert!(halts(&[first, second, (ConfChangeAddNode, 22)]));
+}

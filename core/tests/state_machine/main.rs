@@ -112,10 +112,13 @@ impl Group {
     }
 
     fn commit(&mut self, data: Bytes) {
-        self.last += 1;
-        let index = LogIndex(self.last);
         self.committed.push(data.clone());
-        let entry = Entry { term: self.term, index, kind: EntryKind::Normal, data };
+        self.commit_as(EntryKind::Normal, data);
+    }
+
+    fn commit_as(&mut self, kind: EntryKind, data: Bytes) {
+        self.last += 1;
+        let entry = Entry { term: self.term, index: LogIndex(self.last), kind, data };
         self.feed(StateInput::Committed { entries: vec![entry] });
     }
 

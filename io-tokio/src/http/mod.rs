@@ -5,7 +5,7 @@
 //! | `/health` | yes | yes | |
 //! | `/livez`, `/readyz`, `/livez/<check>`, `/readyz/<check>` | yes | yes | |
 //! | `/metrics` | yes | yes | |
-//! | `/debug/vars`, `/debug/pprof/...` | yes | | |
+//! | `/debug/vars`, `/debug/pprof/...`, `/debug/cluster-flags` | yes | | |
 //! | `/version` | yes | | yes |
 //! | `/members`, `/vitals` | | | yes |
 //!
@@ -21,6 +21,7 @@
 mod access;
 mod checks;
 mod clean_path;
+mod cluster_flags;
 mod debug;
 mod hosts;
 mod member_status;
@@ -31,6 +32,7 @@ mod vars;
 pub use access::{Access, Listed};
 pub use checks::{Check, Health, Probe};
 pub(crate) use clean_path::redirection;
+pub use cluster_flags::ClusterFlags;
 pub use hosts::Hosts;
 pub(crate) use hosts::{authority_of, host_of};
 pub(crate) use member_status::member_status;

@@ -11,6 +11,7 @@ use quorate_core::view::Facts;
 use serde_json::{Map, Value, json};
 
 use super::checks::{Check, Health, Probe};
+use super::cluster_flags::ClusterFlags;
 use super::debug::{self, Debug};
 use super::member_status::member_status;
 use crate::driver::CoreHandle;
@@ -37,6 +38,7 @@ pub struct Pages {
     core: CoreHandle,
     metrics: Arc<Metrics>,
     has_profiles: bool,
+    cluster_flags: ClusterFlags,
 }
 
 pub(super) type Page = Response<Full<Bytes>>;
@@ -50,12 +52,17 @@ pub(super) const JSON: HeaderValue = HeaderValue::from_static("application/json"
 impl Pages {
     /// Creates the pages of that port.
     pub fn new(surface: Surface, core: CoreHandle, metrics: Arc<Metrics>) -> Self {
-        Self { surface, core, metrics, has_profiles: false }
+        Self { surface, core, metrics, has_profiles: false, cluster_flags: ClusterFlags::default() }
     }
 
     /// Enables or disables profiles.
     pub fn with_profiles(self, has_profiles: bool) -> Self {
         Self { has_profiles, ..self }
+    }
+
+    /// Sets the flags that [`ClusterFlags::PATH`] shows.
+    pub fn with_cluster_flags(self, cluster_flags: ClusterFlags) -> Self {
+        Self { cluster_flags, ..self }
     }
 
     /// Answers a request.
@@ -78,6 +85,9 @@ impl Pages {
                 self.placeholder(kind, |view| self.metrics.text(view)).await
             }
             PageKind::Version => page(StatusCode::OK, JSON, versions(&self.core)),
+            PageKind::ClusterFlags => {
+                page(StatusCode::OK, JSON, json!(self.cluster_flags).to_string())
+            }
             PageKind::Members => members(&self.core),
             PageKind::Probing => page(StatusCode::OK, TEXT, probing_answer()),
             PageKind::Debug(debug) => {
@@ -127,6 +137,7 @@ enum PageKind {
     Checks(&'static [Check]),
     Metrics,
     Version,
+    ClusterFlags,
     Members,
     Probing,
     MemberStatus,
@@ -137,6 +148,7 @@ fn find(surface: Surface, path: &str) -> Option<PageKind> {
     let is_peer = surface == Surface::Peer;
     match path {
         "/version" if surface != Surface::Metrics => Some(PageKind::Version),
+        ClusterFlags::PATH if surface == Surface::Client => Some(PageKind::ClusterFlags),
         "/members" if is_peer => Some(PageKind::Members),
         PROBING if is_peer => Some(PageKind::Probing),
         MEMBER_STATUS if is_peer => Some(PageKind::MemberStatus),

@@ -1,5 +1,8 @@
 //! Members of etcd and of Quorate in one cluster.
 
+mod refusals;
+
+use std::hash::{BuildHasher as _, RandomState};
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
@@ -240,7 +243,7 @@ fn a_member_removed_while_it_was_down_ends_when_it_comes_back() {
 }
 
 /// The steps of `docs/migration.md`: no acknowledged write and no lease is lost, although leaders
-/// are killed on the way.
+/// and random members are killed on the way.
 #[test]
 fn every_etcd_is_replaced_and_back_under_load() {
     let size = if is_quick() { 1 } else { 3 };
@@ -264,9 +267,11 @@ fn every_etcd_is_replaced_and_back_under_load() {
         cluster.members.push(new);
         assert_equal_hashes(&cluster);
         if !is_quick() {
-            let victim = leader_of(&cluster);
-            cluster.members[victim].kill();
-            cluster.members[victim].start();
+            let any = RandomState::new().hash_one(()) as usize % cluster.members.len();
+            for victim in [leader_of(&cluster), any] {
+                cluster.members[victim].kill();
+                cluster.members[victim].start();
+            }
         }
         if leader_of(&cluster) == 0 {
             let successor = cluster.members.last().expect("the new member");

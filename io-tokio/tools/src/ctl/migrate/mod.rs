@@ -5,6 +5,7 @@
 //!                  └──--do──> done             an operator can stop after any of them
 //! ```
 
+mod flags;
 mod step;
 mod survey;
 
@@ -76,8 +77,7 @@ pub(super) async fn migrate(asked: Arguments, session: &Session) -> Result<(), F
     }
     let survey = Survey::take(session).await?;
     command_line::print(survey.to_string().as_bytes())?;
-    let step = step::next(&survey, asked.to, asked.size)
-        .map_err(|why| Failure::new(format!("cannot continue the migration: {why}")))?;
+    let step = step::next(&survey, asked.to, asked.size).map_err(refused)?;
     let told = step.tell(&survey, asked.to);
     if !asked.does || matches!(step, Step::Start(_) | Step::Nothing) {
         let again = match step {
@@ -87,8 +87,13 @@ pub(super) async fn migrate(asked: Arguments, session: &Session) -> Result<(), F
         };
         return command_line::print(format!("\nnext: {told}\n{again}").as_bytes());
     }
+    flags::check_leases(&survey, session).await?;
     let done = act(&step, &asked, session).await?;
     command_line::print(format!("\ndone: {told}\n{done}").as_bytes())
+}
+
+fn refused(why: String) -> Failure {
+    Failure::new(format!("cannot continue the migration: {why}"))
 }
 
 /// The command that does the step.

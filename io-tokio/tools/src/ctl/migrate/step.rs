@@ -6,8 +6,8 @@
 //!
 //! A member is added before another is removed, so a majority is up at every moment.
 
-use super::Program;
 use super::survey::{Seen, Survey};
+use super::{Program, flags};
 
 /// A step. IDs are those of members.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +39,7 @@ pub(super) fn next(survey: &Survey, to: Program, size: Option<usize>) -> Result<
         return Err(format!("member {} does not answer", silent.name));
     }
     check_versions(survey)?;
+    flags::check_shown(survey)?;
     if let Some(learner) = survey.members.iter().find(|member| member.is_learner) {
         return match &learner.status {
             Some(status) if status.program != to => {

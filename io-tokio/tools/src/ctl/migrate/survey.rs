@@ -3,20 +3,21 @@
 use std::fmt;
 use std::time::Duration;
 
+use quorate_io_tokio::http::ClusterFlags;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{
     AlarmRequest, HashKvRequest, Member, MemberListRequest, StatusRequest,
 };
 
-use super::Program;
+use super::{Program, flags};
 use crate::command_line::Failure;
 use crate::ctl::Session;
 use crate::ctl::client::{Client, Connection, Repeat};
 
 /// Timeout of one member's answer.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
-/// Largest answer to the question for a version.
-const VERSION_BYTES_MAX: usize = 4 << 10;
+pub(super) const ANSWER_MAX: Duration = Duration::from_secs(5);
+/// Largest page that is read.
+const PAGE_BYTES_MAX: usize = 1 << 20;
 
 /// What all members say.
 #[derive(Clone, Debug, Default)]
@@ -47,6 +48,7 @@ pub(super) struct Status {
     pub(super) program: Program,
     pub(super) version: String,
     pub(super) is_leader: bool,
+    flags: ClusterFlags,
     revision: i64,
 }
 
@@ -80,7 +82,8 @@ impl Survey {
 impl Status {
     #[cfg(test)]
     pub(super) fn of(program: Program, version: &str, is_leader: bool) -> Self {
-        Self { program, version: version.to_owned(), is_leader, revision: 1 }
+        let (version, flags) = (version.to_owned(), ClusterFlags::default());
+        Self { program, version, is_leader, flags, revision: 1 }
     }
 }
 
@@ -88,6 +91,11 @@ impl Seen {
     /// Whether it answers, and runs that program.
     pub(super) fn runs(&self, program: Program) -> bool {
         self.status.as_ref().is_some_and(|status| status.program == program)
+    }
+
+    /// The flags that it shows; `None` if it does not answer.
+    pub(super) fn flags(&self) -> Option<ClusterFlags> {
+        self.status.as_ref().map(|status| status.flags)
     }
 
     pub(super) fn is_leader(&self) -> bool {
@@ -105,16 +113,21 @@ async fn status_of(client: &Client, url: &str) -> Option<Status> {
     let at = client.at(url);
     let asked = async |line: Connection| line.maintenance().status(StatusRequest {}).await;
     let status = at.call(Some(ANSWER_MAX), Repeat::Never, asked).await.ok()?;
-    let page = client.connector().page(url, "/version", VERSION_BYTES_MAX);
-    let page = tokio::time::timeout(ANSWER_MAX, page).await.ok()?.ok()?;
-    let is_ours = page.contains("\"quorate\"");
+    let is_ours = page(client, url, "/version").await?.contains("\"quorate\"");
     let header = status.header.unwrap_or_default();
     Some(Status {
         program: if is_ours { Program::Quorate } else { Program::Etcd },
         version: status.version,
         is_leader: header.member_id == status.leader,
+        flags: flags::ask(client, url).await,
         revision: header.revision,
     })
+}
+
+/// Reads an HTTP page of a member.
+pub(super) async fn page(client: &Client, url: &str, path: &str) -> Option<String> {
+    let page = client.connector().page(url, path, PAGE_BYTES_MAX);
+    tokio::time::timeout(ANSWER_MAX, page).await.ok()?.ok()
 }
 
 /// Whether voting members have different keys up to a revision that all of them have.

@@ -1,0 +1,109 @@
+//! Mixed clusters that cannot work are refused, with the reason, before a member of Quorate votes.
+
+use std::process::Command;
+
+use serde_json::json;
+
+use super::{CATCH_UP_MAX, joiner};
+use crate::members::{END_MAX, change, id_of};
+use crate::support::api::Api;
+use crate::support::ctl::Ctl;
+use crate::support::{Cluster, Member, Options, judge, program, wait_for, wire};
+
+/// A setting of a member.
+#[derive(Clone, Copy, Debug)]
+enum Setting {
+    None,
+    Flag(&'static str, &'static str),
+    /// etcd does not show its variables.
+    Variable(&'static str, &'static str),
+}
+
+impl Setting {
+    fn give(self, member: &mut Member) {
+        match self {
+            Self::None => {}
+            Self::Flag(name, value) => member.replace_flag(name, value),
+            Self::Variable(name, value) => member.env.push((name.to_owned(), value.to_owned())),
+        }
+    }
+}
+
+/// Starts `m0`, which runs etcd, and the learner `m1`, which runs Quorate.
+fn start(of_etcd: Setting, of_quorate: Setting) -> Option<(Cluster, Ctl)> {
+    let mut cluster = Cluster::prepare(1, &Options::default());
+    cluster.members[0].program = judge::find()?;
+    of_etcd.give(&mut cluster.members[0]);
+    cluster.members[0].start();
+    let ctl = Ctl::newest(&cluster)?;
+    let mut learner = joiner(&cluster, 1, &program());
+    of_quorate.give(&mut learner);
+    add_learner(&ctl, &mut cluster, learner);
+    Some((cluster, ctl))
+}
+
+fn add_learner(ctl: &Ctl, cluster: &mut Cluster, mut learner: Member) {
+    let url = format!("--peer-urls={}", learner.peer_url());
+    change(ctl, &["member", "add", &learner.name, &url, "--learner"]);
+    learner.join(&cluster.members);
+    learner.start();
+    cluster.members.push(learner);
+}
+
+/// Runs `migrate --do` until it prints these words.
+fn migrate_until(cluster: &Cluster, words: &str) {
+    wait_for(CATCH_UP_MAX, words, || {
+        let mut command = Command::new(program());
+        command.args(["ctl", "--endpoints", &cluster.members[0].url(), "migrate", "--do"]);
+        let output = command.output().expect("the program starts");
+        let printed = [output.stdout, output.stderr].concat();
+        String::from_utf8_lossy(&printed).contains(words)
+    });
+}
+
+fn is_still_learner(cluster: &Cluster) -> bool {
+    Api::new(cluster.members[1].client).status().expect("it serves").is_learner
+}
+
+#[test]
+fn a_learner_with_other_flags_than_etcd_is_not_promoted() {
+    let slow = Setting::Variable("ETCD_ELECTION_TIMEOUT", "2000");
+    let two = Setting::Variable("ETCD_MAX_LEARNERS", "2");
+    for (of_etcd, of_quorate, reason) in [
+        (Setting::Flag("election-timeout", "2000"), Setting::None, "--election-timeout is"),
+        (slow, Setting::None, "the shortest lease, in seconds, is"),
+        (Setting::None, slow, "the shortest lease, in seconds, is"),
+        (Setting::Flag("max-learners", "2"), Setting::None, "--max-learners is"),
+        (Setting::None, two, "--max-learners is 2 on m1, and m0 does not show its own"),
+    ] {
+        let Some((cluster, _)) = start(of_etcd, of_quorate) else { return };
+        migrate_until(&cluster, &format!("cannot continue the migration: {reason}"));
+        assert!(is_still_learner(&cluster), "{of_etcd:?}, {of_quorate:?}");
+    }
+    let Some((cluster, _)) = start(slow, slow) else { return };
+    migrate_until(&cluster, "done: promote m1");
+}
+
+#[test]
+fn a_learner_is_not_promoted_while_corrupt_is_raised() {
+    let Some((cluster, _)) = start(Setting::None, Setting::None) else { return };
+    let alarm = json!({ "action": "ACTIVATE", "memberID": "1", "alarm": "CORRUPT" }).to_string();
+    let request = "POST /v3/maintenance/alarm";
+    assert_eq!(wire::ask(cluster.members[0].client, request, "", alarm.as_bytes()).0, 200);
+    migrate_until(&cluster, "cannot continue the migration: an alarm is raised");
+    assert!(is_still_learner(&cluster));
+}
+
+/// Nothing shows that etcd allows two learners, and the member of Quorate refuses the second.
+#[test]
+fn a_member_stops_before_it_would_count_another_majority() {
+    let two = Setting::Variable("ETCD_MAX_LEARNERS", "2");
+    let Some((mut cluster, ctl)) = start(two, Setting::None) else { return };
+    let mut second = joiner(&cluster, 2, &cluster.members[0].program);
+    two.give(&mut second);
+    add_learner(&ctl, &mut cluster, second);
+    change(&ctl, &["member", "promote", &id_of(&ctl, &cluster.members[2])]);
+    wait_for(END_MAX, "the member of Quorate to stop", || cluster.members[1].has_ended());
+    assert!(cluster.members[1].log().contains("--max-learners had no room here"), "it says why");
+    ctl.run(&["put", "the others", "go on"]);
+}
