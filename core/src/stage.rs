@@ -19,7 +19,7 @@ pub enum Stage {
     Commit,
     /// Permissions are checked and the replicated state changes: answer, events, writes. (`apply/`)
     Apply,
-    /// The waiting request is found by id and answered. (`requests/`)
+    /// The waiting request is found by id and answered. (`state/committed.rs`)
     Respond,
     /// Events fan out in revision order. (`watch/`)
     Watch,

@@ -21,7 +21,7 @@
 //! Invariants
 //! - All or nothing: a refused transaction leaves no trace.
 //! - The result depends on the store and the request alone, never on time, member or chance.
-//! - Answers carry only the revision in their header; `requests/` adds the rest.
+//! - Answers carry only the revision in their header; `state/response_header.rs` adds the rest.
 //!
 //! Deliberately absent: permissions and quotas, which are checked before, and leases, beyond the
 //! question whether one exists.

@@ -1,11 +1,12 @@
 //! Checks that members apply entries by the same flags.
 //!
-//! | Flag | If members differ | Quorate shows it | etcd shows it |
-//! |---|---|---|---|
-//! | `--election-timeout` | short leases end early | on a page | in its command line, and by the shortest lease that it grants |
-//! | `--max-learners` | some refuse a learner that others accept | on a page | in its command line |
+//! | Flag | If members differ |
+//! |---|---|
+//! | `--election-timeout` | short leases end early |
+//! | `--max-learners` | some refuse a learner that others accept |
 //!
-//! etcd's command line lacks what it has from variables or a file.
+//! Quorate shows both on a page. etcd shows only its command line, which lacks what it has from
+//! variables or a file. But the shortest lease that it grants follows from its timeout.
 
 use std::time::Duration;
 
