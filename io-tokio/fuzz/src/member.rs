@@ -75,7 +75,7 @@ pub struct Member {
     tokens: u64,
     open: BTreeMap<Token, Call>,
     frames: BTreeMap<StreamId, VecDeque<WatchResponse>>,
-    placeholder: BTreeMap<(StreamId, i64), i64>,
+    last_revisions: BTreeMap<(StreamId, i64), i64>,
     view: Option<View>,
     /// The replica's role.
     pub role: Role,
@@ -144,7 +144,7 @@ impl Member {
             tokens: 0,
             open: BTreeMap::new(),
             frames: BTreeMap::new(),
-            placeholder: BTreeMap::new(),
+            last_revisions: BTreeMap::new(),
             view: None,
             role: Role::default(),
             refused: Vec::new(),
@@ -163,7 +163,7 @@ impl Member {
         self.staged.clear();
         self.open.clear();
         self.frames.clear();
-        self.placeholder.clear();
+        self.last_revisions.clear();
         self.sent.clear();
         self.view = None;
         self.slow = Slow::default();
@@ -251,7 +251,7 @@ impl Member {
 
     /// Opens a watch stream.
     pub fn open_stream(&mut self, stream: StreamId, frame_bytes_max: usize) {
-        self.placeholder.retain(|(of, _), _| *of != stream);
+        self.last_revisions.retain(|(of, _), _| *of != stream);
         self.frames.insert(stream, VecDeque::new());
         self.tell_state(StateInput::StreamOpened { stream, frame_bytes_max });
     }
@@ -468,13 +468,13 @@ impl Member {
         // The client may have closed the stream.
         let Some(frames) = self.frames.get_mut(&stream) else { return };
         let revisions = frame.events.iter().filter_map(|event| event.kv.as_ref());
-        let placeholder = self.placeholder.entry((stream, frame.watch_id)).or_default();
+        let last = self.last_revisions.entry((stream, frame.watch_id)).or_default();
         if frame.created {
-            *placeholder = 0;
+            *last = 0;
         }
         for kv in revisions {
-            assert!(kv.mod_revision >= *placeholder, "a watch went back: {frame:?}");
-            *placeholder = kv.mod_revision;
+            assert!(kv.mod_revision >= *last, "a watch went back: {frame:?}");
+            *last = kv.mod_revision;
         }
         frames.push_back(frame);
         assert!(frames.len() <= FRAMES_MAX, "a stream tells more than it may");

@@ -125,12 +125,14 @@ fn carry_out(member: &mut Member, record: &Record) {
             member.slow.store = first & 2 != 0;
             member.settle();
         }
-        Kind::Told => member.tell_replica(placeholder(from, rest.first().copied().unwrap_or(0))),
+        Kind::Told => {
+            member.tell_replica(transport_report(from, rest.first().copied().unwrap_or(0)));
+        }
         Kind::Restart => member.restart(),
     }
 }
 
-fn placeholder(member: MemberId, what: u8) -> ReplicaInput {
+fn transport_report(member: MemberId, what: u8) -> ReplicaInput {
     match what % 4 {
         0 => ReplicaInput::SnapshotSent { to: member, delivered: true },
         1 => ReplicaInput::SnapshotSent { to: member, delivered: false },

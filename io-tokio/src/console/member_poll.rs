@@ -85,17 +85,17 @@ impl MemberPoll {
             let asked = tokio::time::timeout(ANSWER_MAX, self.ask(&member.peer_ur_ls)).await;
             asked.unwrap_or_else(|_| Err(format!("no answer within {ANSWER_MAX:?}")))
         };
-        let mut placeholder = Map::new();
-        placeholder.insert("id".to_owned(), json!(format!("{:x}", member.id)));
-        placeholder.insert("name".to_owned(), json!(member.name));
-        placeholder.insert("isLearner".to_owned(), json!(member.is_learner));
-        placeholder.insert("clientURLs".to_owned(), json!(member.client_ur_ls));
-        placeholder.insert("peerURLs".to_owned(), json!(member.peer_ur_ls));
+        let mut fields = Map::new();
+        fields.insert("id".to_owned(), json!(format!("{:x}", member.id)));
+        fields.insert("name".to_owned(), json!(member.name));
+        fields.insert("isLearner".to_owned(), json!(member.is_learner));
+        fields.insert("clientURLs".to_owned(), json!(member.client_ur_ls));
+        fields.insert("peerURLs".to_owned(), json!(member.peer_ur_ls));
         match said {
-            Ok(member_status) => placeholder.insert("vitals".to_owned(), member_status),
-            Err(call_error) => placeholder.insert("trouble".to_owned(), json!(call_error)),
+            Ok(member_status) => fields.insert("vitals".to_owned(), member_status),
+            Err(call_error) => fields.insert("trouble".to_owned(), json!(call_error)),
         };
-        Value::Object(placeholder)
+        Value::Object(fields)
     }
 
     async fn ask(&self, urls: &[String]) -> Result<Value, String> {

@@ -74,7 +74,7 @@ mod tests {
         };
         let metrics = Metrics::new(0);
         metrics.ranges.add(3);
-        let placeholder = member_status(&reads::view_of(facts), &metrics);
+        let page = member_status(&reads::view_of(facts), &metrics);
         for (name, expected) in [
             ("member", json!("ffffffffffffffff")),
             ("leader", json!("ffffffffffffffff")),
@@ -83,7 +83,7 @@ mod tests {
             ("committed", json!(9)),
             ("reads", json!(3)),
         ] {
-            assert_eq!(placeholder[name], expected, "{name}");
+            assert_eq!(page[name], expected, "{name}");
         }
     }
 

@@ -82,7 +82,7 @@ impl Pages {
             PageKind::Checks(checks) => self.checked(path, checks, &query).await,
             PageKind::Metrics => {
                 let kind = HeaderValue::from_static(metrics::CONTENT_TYPE);
-                self.placeholder(kind, |view| self.metrics.text(view)).await
+                self.page_of_view(kind, |view| self.metrics.text(view)).await
             }
             PageKind::Version => page(StatusCode::OK, JSON, versions(&self.core)),
             PageKind::ClusterFlags => {
@@ -95,13 +95,13 @@ impl Pages {
                 debug::answer(debug, query, &self.core.facts()).await
             }
             PageKind::MemberStatus => {
-                self.placeholder(JSON, |view| member_status(view, &self.metrics).to_string()).await
+                self.page_of_view(JSON, |view| member_status(view, &self.metrics).to_string()).await
             }
         }
     }
 
     /// Builds a page from the newest view.
-    async fn placeholder(&self, kind: HeaderValue, tell: impl FnOnce(&View) -> String) -> Page {
+    async fn page_of_view(&self, kind: HeaderValue, tell: impl FnOnce(&View) -> String) -> Page {
         match self.core.view().await {
             Ok(view) => page(StatusCode::OK, kind, tell(&view)),
             Err(refusal) => {

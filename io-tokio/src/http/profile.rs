@@ -19,16 +19,16 @@ const NOT_INSIDE: [&str; 4] = ["libc", "libgcc", "pthread", "vdso"];
 
 /// Records a profile of this duration, and compresses it. Only one can run at a time.
 pub(super) async fn profile(length: Duration) -> Result<Vec<u8>, String> {
-    let placeholder = |error: pprof::Error| match error {
+    let describe = |error: pprof::Error| match error {
         pprof::Error::Running => "cpu profiling already in use".to_owned(),
         error => error.to_string(),
     };
     let guard = ProfilerGuardBuilder::default().frequency(FREQUENCY).blocklist(&NOT_INSIDE);
-    let guard = guard.build().map_err(placeholder)?;
+    let guard = guard.build().map_err(describe)?;
     let since = SystemTime::now();
     tokio::time::sleep(length).await;
     let written = tokio::task::spawn_blocking(move || {
-        let report = guard.report().build().map_err(placeholder)?;
+        let report = guard.report().build().map_err(describe)?;
         let mut builder = ProfileBuilder::new(since, length);
         for (frames, count) in &report.data {
             builder.note(frames, i64::try_from(*count).unwrap_or(i64::MAX));

@@ -75,10 +75,10 @@ mod tests {
         };
         let text = vars(&facts);
         assert!(text.starts_with("{\n\"cmdline\": ["), "{text}");
-        let placeholder: Value = serde_json::from_str(&text).unwrap();
-        assert!(placeholder["memstats"]["Alloc"].as_u64() > Some(1 << 20), "{text}");
-        assert!(placeholder["file_descriptor_limit"].as_u64() > Some(2), "{text}");
-        let raft = &placeholder["raft.status"];
+        let page: Value = serde_json::from_str(&text).unwrap();
+        assert!(page["memstats"]["Alloc"].as_u64() > Some(1 << 20), "{text}");
+        assert!(page["file_descriptor_limit"].as_u64() > Some(2), "{text}");
+        let raft = &page["raft.status"];
         assert_eq!((&raft["id"], &raft["lead"]), (&json!("ab"), &json!("cd")));
         assert_eq!((&raft["commit"], &raft["applied"]), (&json!(9), &json!(7)));
         assert_eq!(raft["raftState"], "StateFollower");

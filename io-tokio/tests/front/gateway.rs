@@ -137,12 +137,12 @@ async fn a_stream_outlives_its_half_close_and_ends_with_its_client() {
     assert!(matches!(cancelled, Some(Call::Watch(..))), "{cancelled:?}");
     let exchange = asking.await.unwrap();
     frames.send(pb::WatchResponse { watch_id: 7, ..Default::default() }).await.unwrap();
-    let placeholder = spawn_blocking(move || {
+    let client = spawn_blocking(move || {
         let mut exchange = exchange;
         assert_eq!(exchange.chunk(), "{\"result\":{\"watch_id\":\"7\"}}\n");
         exchange.leave();
     });
-    placeholder.await.unwrap();
+    client.await.unwrap();
     let end = tokio::time::timeout(SOON, fake.calls.recv()).await.unwrap();
     assert!(matches!(end, Some(Call::Close(_))), "{end:?}");
 }

@@ -299,8 +299,8 @@ async fn a_removed_member_is_told_so_and_not_believed() {
     assert!(b.heard.try_recv().is_err());
     // It continues to try, with growing pauses for each of its two streams.
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let placeholder = std::iter::from_fn(|| a.heard.try_recv().ok());
-    assert!(placeholder.filter(|heard| *heard == Heard::Removed).count() < 20);
+    let messages = std::iter::from_fn(|| a.heard.try_recv().ok());
+    assert!(messages.filter(|heard| *heard == Heard::Removed).count() < 20);
 }
 
 #[tokio::test]

@@ -562,8 +562,8 @@ async fn a_message_in_one_piece_is_answered_as_one_in_several() {
     ];
     for (bytes, code) in calls {
         let whole = sent_back(&services, &[&bytes]).await;
-        let placeholder = whole.0.get("grpc-status").map(|code| Code::from_bytes(code.as_bytes()));
-        assert_eq!(placeholder, code, "{bytes:?}");
+        let found = whole.0.get("grpc-status").map(|code| Code::from_bytes(code.as_bytes()));
+        assert_eq!(found, code, "{bytes:?}");
         assert_eq!(whole.1.is_empty(), code.is_some());
         for cut in [1, 5, bytes.len() - 1] {
             let (first, second) = bytes.split_at(cut);
