@@ -45,7 +45,7 @@ struct Model {
 
 struct World {
     seed: u64,
-    randoms: u64,
+    samples_taken: u64,
     lessor: Lessor,
     rows: BTreeMap<Bytes, Bytes>,
     now: Time,
@@ -64,7 +64,7 @@ impl World {
     fn new(seed: u64) -> Self {
         Self {
             seed,
-            randoms: 0,
+            samples_taken: 0,
             lessor: Lessor::open([], 2, RETRY).unwrap(),
             rows: BTreeMap::new(),
             now: Time::ZERO,
@@ -76,8 +76,8 @@ impl World {
     }
 
     fn random(&mut self, bound: u64) -> u64 {
-        self.randoms += 1;
-        sample_below(bound, sample(self.seed, 78, 0, self.randoms))
+        self.samples_taken += 1;
+        sample_below(bound, sample(self.seed, 78, 0, self.samples_taken))
     }
 
     fn some_lease(&mut self) -> LeaseId {

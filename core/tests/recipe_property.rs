@@ -91,7 +91,7 @@ struct Contender {
 
 struct World {
     seed: u64,
-    randoms: u64,
+    samples_taken: u64,
     member: Member,
     contenders: Vec<Contender>,
     leases: i64,
@@ -102,12 +102,12 @@ impl World {
     fn new(seed: u64) -> Self {
         let contenders = (0..CONTENDERS).map(|_| Contender::default()).collect();
         let (member, seen) = (Member::new(), Seen::default());
-        Self { seed, randoms: 0, member, contenders, leases: 0, seen }
+        Self { seed, samples_taken: 0, member, contenders, leases: 0, seen }
     }
 
     fn random(&mut self, below: u64) -> u64 {
-        self.randoms += 1;
-        sample_below(below, sample(self.seed, Domain::Shell as u64, 0, self.randoms))
+        self.samples_taken += 1;
+        sample_below(below, sample(self.seed, Domain::Shell as u64, 0, self.samples_taken))
     }
 
     fn act(&mut self) {

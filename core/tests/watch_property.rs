@@ -101,7 +101,7 @@ struct Client {
 
 struct World {
     seed: u64,
-    randoms: u64,
+    samples_taken: u64,
     hub: Hub,
     memory: Memory,
     now: Time,
@@ -123,7 +123,7 @@ impl World {
         };
         let mut world = Self {
             seed,
-            randoms: 0,
+            samples_taken: 0,
             hub: Hub::new(setup),
             memory: Memory::new(),
             now: Time::ZERO,
@@ -137,8 +137,8 @@ impl World {
     }
 
     fn random(&mut self, bound: u64) -> u64 {
-        self.randoms += 1;
-        sample_below(bound, sample(self.seed, 77, 0, self.randoms))
+        self.samples_taken += 1;
+        sample_below(bound, sample(self.seed, 77, 0, self.samples_taken))
     }
 
     fn chance(&mut self, one_in: u64) -> bool {

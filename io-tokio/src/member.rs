@@ -315,18 +315,15 @@ fn configure(settings: &Settings, dir: &DataDir, bootstrap: Bootstrap) -> Config
         snapshot_catchup_entries: settings.snapshot_catchup_entries,
         request_bytes_max: settings.request_bytes_max,
         txn_ops_max: settings.txn_ops_max,
-        answer_bytes_max: memory::queue_limit(
-            settings.memory_limit,
-            8,
-            plain.answer_bytes_max as u64,
-        ) as usize,
+        answer_bytes_max: memory::budget(settings.memory_limit, 8, plain.answer_bytes_max as u64)
+            as usize,
         quota_backend_bytes: settings.quota_backend_bytes,
         auto_compaction: settings.auto_compaction,
         watch_progress_interval: settings.watch_progress_interval,
         learners_max: settings.learners_max,
         token_ttl: settings.token_ttl,
         is_reconfig_strict: settings.is_reconfig_strict,
-        log_bytes_max: memory::queue_limit(settings.memory_limit, 16, plain.log_bytes_max),
+        log_bytes_max: memory::budget(settings.memory_limit, 16, plain.log_bytes_max),
         ..plain
     }
 }

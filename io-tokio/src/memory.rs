@@ -28,7 +28,7 @@ pub(crate) const LIMIT_MIN: u64 = 512 << 20;
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Returns the memory for one purpose: a `part`-th of the limit, but at most `most`.
-pub(crate) fn queue_limit(limit: Option<u64>, part: u64, most: u64) -> u64 {
+pub(crate) fn budget(limit: Option<u64>, part: u64, most: u64) -> u64 {
     limit.map_or(most, |limit| most.min(limit / part))
 }
 
@@ -74,9 +74,9 @@ mod tests {
 
     #[test]
     fn a_share_is_a_part_and_no_more_than_is_of_use() {
-        assert_eq!(queue_limit(None, 8, 100), 100);
-        assert_eq!(queue_limit(Some(400), 8, 100), 50);
-        assert_eq!(queue_limit(Some(4_000), 8, 100), 100);
+        assert_eq!(budget(None, 8, 100), 100);
+        assert_eq!(budget(Some(400), 8, 100), 50);
+        assert_eq!(budget(Some(4_000), 8, 100), 100);
     }
 
     #[test]

@@ -416,8 +416,8 @@ impl Server<'_> {
     }
 
     fn context(&self, core: &CoreHandle, peers: &Arc<Peers>) -> ServiceContext {
-        let queue_limit =
-            |most: usize| memory::queue_limit(self.settings.memory_limit, 8, most as u64) as usize;
+        let budget =
+            |most: usize| memory::budget(self.settings.memory_limit, 8, most as u64) as usize;
         let limits = Limits {
             message_bytes_max: self.settings.message_bytes_max(),
             request_bytes_max: usize::try_from(self.settings.request_bytes_max)
@@ -434,8 +434,8 @@ impl Server<'_> {
             passwords: Passwords::new(self.settings.bcrypt_cost),
             tokens: self.tokens.clone(),
             spans: self.spans.clone(),
-            replies: Replies::holding(queue_limit(REPLY_BYTES_MAX)),
-            partial_messages: PartialMessages::holding(queue_limit(ARRIVING_BYTES_MAX)),
+            replies: Replies::holding(budget(REPLY_BYTES_MAX)),
+            partial_messages: PartialMessages::holding(budget(ARRIVING_BYTES_MAX)),
             heavy: HeavyReads::default(),
             limits,
         }

@@ -96,7 +96,7 @@ pub(super) struct Member {
     /// Matches proposals to the calls that they carry.
     pub(super) proposals: Proposals,
     /// Index of the replica's current configuration, and whether it was not reported yet.
-    pub(super) conf_state: LogIndex,
+    pub(super) conf_state_index: LogIndex,
     pub(super) has_new_conf_state: bool,
 }
 
@@ -157,7 +157,7 @@ impl Member {
                 return None;
             }
         };
-        let conf_state = stored.index;
+        let conf_state_index = stored.index;
         observer.tell(|| Observation::Started { member: id, boot: run - 1, log, stored });
         Some(Self {
             id,
@@ -179,7 +179,7 @@ impl Member {
             streams: BTreeMap::new(),
             last_number: 0,
             proposals: Proposals::default(),
-            conf_state,
+            conf_state_index,
             has_new_conf_state: true,
         })
     }

@@ -192,14 +192,14 @@ impl Member {
 
     /// The replica uses the configuration of that entry, or of a later one.
     pub(super) fn note_conf_state(&mut self, index: LogIndex) {
-        self.conf_state = self.conf_state.max(index);
+        self.conf_state_index = self.conf_state_index.max(index);
         self.has_new_conf_state = true;
     }
 
     /// Reports the replica's `ConfState`, if it may have changed.
     pub(super) fn tell_conf_state(&mut self) {
         if std::mem::take(&mut self.has_new_conf_state) {
-            let (member, index) = (self.id, self.conf_state);
+            let (member, index) = (self.id, self.conf_state_index);
             self.observer.tell(|| Observation::ConfState {
                 member,
                 index,

@@ -218,7 +218,7 @@ fn open(
 async fn take_turns(mut looped: Box<dyn EventLoop>, mut rng: Rng) {
     let is_on_disk = ["log", "store"].contains(&looped.name());
     loop {
-        let wanted_change = match looped.step() {
+        let delay = match looped.step() {
             Next::Turn => Duration::ZERO,
             Next::Rest(rest) => rest,
             Next::End => return,
@@ -228,7 +228,7 @@ async fn take_turns(mut looped: Box<dyn EventLoop>, mut rng: Rng) {
             true => *rng.pick(&DISK_RESTS_MS),
             false => MACHINE_RESTS_MS,
         };
-        sleep(wanted_change + Duration::from_millis(rest_ms)).await;
+        sleep(delay + Duration::from_millis(rest_ms)).await;
     }
 }
 

@@ -120,7 +120,7 @@ impl Trial {
         self.add_clients(&mut sim);
         let mut faults = Faults::of(&self.plan);
         let violation = loop {
-            faults.timed_fault(&mut sim, self);
+            faults.apply_due(&mut sim, self);
             match sim.step() {
                 Ok(true) => break None,
                 Ok(false) => {}
@@ -181,7 +181,7 @@ impl Faults {
     }
 
     /// Begins and ends the faults that are due.
-    fn timed_fault(&mut self, sim: &mut Sim<'_>, trial: &Trial) {
+    fn apply_due(&mut self, sim: &mut Sim<'_>, trial: &Trial) {
         let now_ms = u64::try_from(sim.elapsed().as_millis()).unwrap_or(u64::MAX);
         while let Some((_, begins, fault)) = self.due.pop_if(|(at, ..)| *at <= now_ms) {
             let word = if begins { "begins" } else { "ends" };

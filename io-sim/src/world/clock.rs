@@ -75,16 +75,13 @@ mod tests {
     }
 
     #[test]
-    fn the_instant_of_a_wish_is_the_first_that_shows_it() {
+    fn a_local_time_maps_to_the_first_instant_that_shows_it() {
         for drift in [-50_000, -50, 0, 50, 499, 50_000] {
             let clock = Clock::new(1_000, drift);
-            for wanted_change in [1_000, 1_001, 123_456_789, 10 * SECOND + 1] {
-                let at = clock.world(Time(wanted_change));
-                assert!(clock.local(at) >= Time(wanted_change), "{drift} {wanted_change}");
-                assert!(
-                    at == 0 || clock.local(at - 1) < Time(wanted_change),
-                    "{drift} {wanted_change}"
-                );
+            for local in [1_000, 1_001, 123_456_789, 10 * SECOND + 1] {
+                let at = clock.world(Time(local));
+                assert!(clock.local(at) >= Time(local), "{drift} {local}");
+                assert!(at == 0 || clock.local(at - 1) < Time(local), "{drift} {local}");
             }
         }
     }

@@ -236,7 +236,7 @@ impl<B: Build, O: Observer> World<B, O> {
 
     fn dispatch(&mut self, event: Event) {
         match event {
-            Event::Strike(n) => self.timed_fault(n),
+            Event::Strike(n) => self.inject_fault(n),
             Event::Planned(n) => self.begin_call(n),
             Event::Ends(node, boot, ending) => self.end(node, boot, ending),
             Event::Start(node) => self.start(node),
@@ -456,15 +456,15 @@ impl<B: Build, O: Observer> World<B, O> {
     fn arm(&mut self, node: usize, part: Part) {
         let member = &self.nodes[node];
         let Some(machines) = &member.machines else { return };
-        let (wanted_change, is_left) = match part {
+        let (timer, is_left) = match part {
             Part::Replica => (machines.replica.poll_timeout(), !member.replica_inbox.is_empty()),
             Part::State => (machines.state.poll_timeout(), !member.state_inbox.is_empty()),
         };
         if is_left {
             self.wake(node, part);
         }
-        let Some(wanted_change) = wanted_change else { return };
-        self.arm_at(node, part, wanted_change.at);
+        let Some(timer) = timer else { return };
+        self.arm_at(node, part, timer.at);
     }
 
     fn arm_at(&mut self, node: usize, part: Part, local: Time) {

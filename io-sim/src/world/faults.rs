@@ -13,7 +13,7 @@ use super::queue::Class;
 
 impl<B: Build, O: Observer> World<B, O> {
     /// The plan's next fault strikes.
-    pub(super) fn timed_fault(&mut self, number: usize) {
+    pub(super) fn inject_fault(&mut self, number: usize) {
         if let Some(next) = self.plan.faults.get(number + 1) {
             self.queue.push(next.at, Class::Fault, Event::Strike(number + 1));
         }
@@ -43,13 +43,11 @@ impl<B: Build, O: Observer> World<B, O> {
         let number = |node: u64| (node % nodes) as usize;
         match fault {
             Fault::Crash { node, outputs, rest } => {
-                self.planned_crash(Some(number(node)), outputs, rest)
+                self.crash_after(Some(number(node)), outputs, rest)
             }
-            Fault::CrashLeader { outputs, rest } => {
-                self.planned_crash(self.leader(), outputs, rest)
-            }
+            Fault::CrashLeader { outputs, rest } => self.crash_after(self.leader(), outputs, rest),
             Fault::CrashAll { rest } => {
-                (0..self.nodes.len()).filter(|&n| self.planned_crash(Some(n), 0, rest)).count() > 0
+                (0..self.nodes.len()).filter(|&n| self.crash_after(Some(n), 0, rest)).count() > 0
             }
             Fault::Pause { node, rest, frozen } => self.pause(Some(number(node)), rest, frozen),
             Fault::PauseLeader { rest, frozen } => self.pause(self.leader(), rest, frozen),
@@ -117,7 +115,7 @@ impl<B: Build, O: Observer> World<B, O> {
         (0..self.nodes.len()).filter(leads).max_by_key(|&n| self.nodes[n].role.term)
     }
 
-    fn planned_crash(&mut self, node: Option<usize>, outputs: u64, rest: u64) -> bool {
+    fn crash_after(&mut self, node: Option<usize>, outputs: u64, rest: u64) -> bool {
         let Some(node) = node.filter(|&n| self.nodes[n].is_up()) else { return false };
         if outputs == 0 {
             self.crash(node, rest, Stop::Crash);

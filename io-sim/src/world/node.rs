@@ -171,7 +171,7 @@ pub(super) struct Node<B: Build> {
     /// Damaged rows that were found in this run.
     pub(super) damages: u32,
     /// The entry as of which the replica has its group, and whether that is news.
-    conf_state: (LogIndex, bool),
+    conf_state_index: (LogIndex, bool),
 }
 
 impl<B: Build> Node<B> {
@@ -219,18 +219,18 @@ impl<B: Build> Node<B> {
             is_disk_low: false,
             files_bytes: 0,
             damages: 0,
-            conf_state: (LogIndex(0), false),
+            conf_state_index: (LogIndex(0), false),
         }
     }
 
     /// The replica has the group as of that entry, or of a later one.
     pub(super) fn note_conf_state(&mut self, index: LogIndex) {
-        self.conf_state = (self.conf_state.0.max(index), true);
+        self.conf_state_index = (self.conf_state_index.0.max(index), true);
     }
 
     /// Returns the entry whose configuration the replica uses, if that changed since the last call.
     pub(super) fn take_conf_state_news(&mut self) -> Option<LogIndex> {
-        std::mem::take(&mut self.conf_state.1).then_some(self.conf_state.0)
+        std::mem::take(&mut self.conf_state_index.1).then_some(self.conf_state_index.0)
     }
 
     /// Its id.
@@ -387,7 +387,7 @@ impl<B: Build> Node<B> {
         self.staged.clear();
         self.proposals = Proposals::default();
         self.credit = [Vec::new(), Vec::new()];
-        self.conf_state = (LogIndex(0), false);
+        self.conf_state_index = (LogIndex(0), false);
         self.damages = 0;
         let installed = self.log.crash(self.pace.rng());
         self.store.crash(self.pace.rng(), installed);

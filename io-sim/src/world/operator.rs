@@ -118,7 +118,7 @@ impl Wanted {
 /// The operator. See the module.
 #[derive(Default)]
 pub(super) struct Operator {
-    kinds: VecDeque<MemberChange>,
+    queued_changes: VecDeque<MemberChange>,
     wanted_change: Option<Wanted>,
     tries: u32,
     is_waiting: bool,
@@ -160,7 +160,7 @@ impl<B: Build, O: Observer> World<B, O> {
             self.queue.push(next.at, Class::Client, Event::MemberChange(number + 1));
         }
         let member_change = self.plan.member_changes[number].member_change;
-        self.clients.operator.kinds.push_back(member_change);
+        self.clients.operator.queued_changes.push_back(member_change);
     }
 
     /// Reads the member list, and requests the next change.
@@ -179,7 +179,7 @@ impl<B: Build, O: Observer> World<B, O> {
         let Some(view) = self.ask_around() else { return };
         self.settle_change(&view);
         if self.clients.operator.wanted_change.is_none()
-            && let Some(member_change) = self.clients.operator.kinds.pop_front()
+            && let Some(member_change) = self.clients.operator.queued_changes.pop_front()
         {
             self.clients.operator.wanted_change = self.resolve(member_change, &view);
         }
@@ -308,7 +308,7 @@ impl<B: Build, O: Observer> World<B, O> {
         self.note(None, || format!("! {id} is lost with its disk"));
         self.count_fired("replaced");
         self.wipe(node);
-        self.clients.operator.kinds.push_front(MemberChange::Add { learner: 0 });
+        self.clients.operator.queued_changes.push_front(MemberChange::Add { learner: 0 });
         Some(Wanted::Remove(id))
     }
 }

@@ -83,11 +83,11 @@ pub fn mutate(
 
 fn mutate_body(
     body: &mut Vec<u8>,
-    reservation: usize,
+    spare_bytes: usize,
     mutate_bytes: impl FnOnce(&mut [u8], usize) -> usize,
 ) {
     let size = body.len();
-    body.resize(size + reservation.clamp(1, 64), 0);
+    body.resize(size + spare_bytes.clamp(1, 64), 0);
     let size = mutate_bytes(body, size);
     body.truncate(size);
 }
@@ -113,10 +113,10 @@ mod tests {
         let input = write(&records);
         let grow = |bytes: &mut [u8], _| bytes.len();
         for seed in 0..4_000 {
-            for reservation in [0, 1, 40] {
+            for spare_bytes in [0, 1, 40] {
                 let mut changed = input.clone();
-                changed.resize(input.len() + reservation, 0);
-                assert!(mutate(&mut changed, input.len(), seed, grow) <= input.len() + reservation);
+                changed.resize(input.len() + spare_bytes, 0);
+                assert!(mutate(&mut changed, input.len(), seed, grow) <= input.len() + spare_bytes);
             }
         }
     }

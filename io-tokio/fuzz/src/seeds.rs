@@ -19,7 +19,7 @@ use crate::records::{self, Record};
 pub fn of(target: &str) -> Vec<Vec<u8>> {
     let lists = match target {
         "client" => {
-            vec![keys(), history(), streams(), leases(), members(), procedures(), call_error()]
+            vec![keys(), history(), streams(), leases(), members(), procedures(), faults()]
         }
         "gateway" => exchanges(),
         "peer" => vec![follower(), leader(), snapshots(), questions(), disks()],
@@ -204,7 +204,7 @@ fn procedures() -> Vec<Record> {
     ]
 }
 
-fn call_error() -> Vec<Record> {
+fn faults() -> Vec<Record> {
     vec![
         Record::new(Kind::Slow as u8, [3]),
         call(Kind::Put, put("a", "1", 0)),

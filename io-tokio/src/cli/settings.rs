@@ -247,7 +247,7 @@ pub fn understand(flags: &Flags, called: Called) -> Result<Settings, CliError> {
         keepalive_min_time: or_default(flags.grpc_keepalive_min_time, KEEPALIVE_MIN_TIME),
         keepalive_interval,
         keepalive_timeout,
-        timeout: timeout(flags),
+        timeout: slow_thresholds(flags),
         scrub_interval: or_default(flags.corrupt_check_time, SCRUB_INTERVAL),
         recording: recording(flags)?,
         watch_progress_interval: progress_interval(flags.watch_progress_notify_interval),
@@ -481,7 +481,7 @@ fn progress_interval(given: Duration) -> Duration {
     or_default(given, PROGRESS_INTERVAL).max(PROGRESS_INTERVAL_MIN)
 }
 
-const fn timeout(flags: &Flags) -> SlowThresholds {
+const fn slow_thresholds(flags: &Flags) -> SlowThresholds {
     let unary = flags.warning_unary_request_duration;
     SlowThresholds { apply: flags.warning_apply_duration, unary }
 }

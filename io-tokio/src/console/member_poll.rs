@@ -93,23 +93,23 @@ impl MemberPoll {
         fields.insert("peerURLs".to_owned(), json!(member.peer_ur_ls));
         match said {
             Ok(member_status) => fields.insert("vitals".to_owned(), member_status),
-            Err(call_error) => fields.insert("trouble".to_owned(), json!(call_error)),
+            Err(reason) => fields.insert("trouble".to_owned(), json!(reason)),
         };
         Value::Object(fields)
     }
 
     async fn ask(&self, urls: &[String]) -> Result<Value, String> {
-        let mut call_error = "no peer URL of this member is known".to_owned();
+        let mut last_error = "no peer URL of this member is known".to_owned();
         for url in urls {
             let url = Url::parse(url).map_err(|error| error.to_string())?;
             match self.dialer.get(&url, MEMBER_STATUS, ANSWER_BYTES_MAX).await {
                 Ok(page) if page.status().is_success() => {
                     return serde_json::from_slice(page.body()).map_err(|error| error.to_string());
                 }
-                Ok(page) => call_error = format!("answered HTTP {}", page.status()),
-                Err(reason) => call_error = reason,
+                Ok(page) => last_error = format!("answered HTTP {}", page.status()),
+                Err(reason) => last_error = reason,
             }
         }
-        Err(call_error)
+        Err(last_error)
     }
 }

@@ -178,12 +178,12 @@ impl Services {
 
     /// Checks that these headers identify a user, if authentication is enabled.
     pub(crate) async fn check_somebody(&self, headers: &HeaderMap) -> Result<(), Status> {
-        let mut credentials = tonic::Request::new(());
+        let mut request = tonic::Request::new(());
         if let Some(token) = headers.get(AUTHORIZATION) {
             let metadata = HeaderMap::from_iter([(AUTHORIZATION, token.clone())]);
-            *credentials.metadata_mut() = MetadataMap::from_headers(metadata);
+            *request.metadata_mut() = MetadataMap::from_headers(metadata);
         }
-        self.0.context.check_call(&credentials, AuthStore::check_somebody).await.map(drop)
+        self.0.context.check_call(&request, AuthStore::check_somebody).await.map(drop)
     }
 
     /// Whether the caller may send large messages: if authentication is enabled, it must be a user.

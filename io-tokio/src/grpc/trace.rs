@@ -87,22 +87,22 @@ impl Trace {
     /// Ends the call. `tell` is called only if it was slow, with the size of the response.
     pub(super) fn end<T: Message>(
         &self,
-        timeout: SlowThresholds,
+        thresholds: SlowThresholds,
         answer: &Result<Response<T>, Status>,
         tell: impl FnOnce(Option<&T>, usize) -> CallSummary,
     ) {
         let took = self.since.elapsed();
-        if took <= TRACED.min(timeout.apply).min(timeout.unary) {
+        if took <= TRACED.min(thresholds.apply).min(thresholds.unary) {
             return;
         }
         let answered = answer.as_ref().ok();
         let summary = tell(answered.map(Response::get_ref), answered.map_or(0, bytes_of));
-        if took > timeout.unary {
+        if took > thresholds.unary {
             self.tell_stats(took, &summary);
         }
-        if let Some(prefix) = self.prefix.filter(|_| took > timeout.apply) {
+        if let Some(prefix) = self.prefix.filter(|_| took > thresholds.apply) {
             let error = answer.as_ref().err().map_or("", Status::message);
-            let expected = show_duration(timeout.apply);
+            let expected = show_duration(thresholds.apply);
             warn!(
                 took = show_duration(took),
                 "expected-duration" = expected,
@@ -149,12 +149,12 @@ impl Trace {
     /// Lists the steps that took a large share of the limit, and counts them.
     fn slow_steps(&self, number: u32) -> (String, usize) {
         let done = self.steps.iter().flatten();
-        let queue_limit = TRACED / u32::try_from(done.clone().count() + 1).unwrap_or(1);
+        let step_threshold = TRACED / u32::try_from(done.clone().count() + 1).unwrap_or(1);
         let (mut text, mut count, mut last) = (String::new(), 0, self.since);
         for (name, at) in done {
             let took = at.saturating_duration_since(last);
             last = *at;
-            if took > queue_limit {
+            if took > step_threshold {
                 count += 1;
                 let gap = if count > 1 { " " } else { "" };
                 let took = show_duration(took);
@@ -267,11 +267,13 @@ mod tests {
 
     #[test]
     fn only_a_slow_call_is_asked_for_more() {
-        let timeout = SlowThresholds { apply: Duration::ZERO, unary: Duration::from_secs(9) };
+        let thresholds = SlowThresholds { apply: Duration::ZERO, unary: Duration::from_secs(9) };
         let answer: Result<Response<()>, Status> = Ok(Response::new(()));
         let mut asked = 0;
-        for timeout in [timeout, SlowThresholds { apply: Duration::from_secs(9), ..timeout }] {
-            Trace::of_write("put", "/x").end(timeout, &answer, |_, _| {
+        for thresholds in
+            [thresholds, SlowThresholds { apply: Duration::from_secs(9), ..thresholds }]
+        {
+            Trace::of_write("put", "/x").end(thresholds, &answer, |_, _| {
                 asked += 1;
                 CallSummary::default()
             });

@@ -21,7 +21,7 @@ use http_body_util::Full;
 use tracing::warn;
 
 use super::hosts::host_of;
-use super::pages::{Page, call_error};
+use super::pages::{Page, error_page};
 use crate::transport::IsSecure;
 
 /// A list of names, or all names.
@@ -96,7 +96,7 @@ impl Access {
         let host = host_of(request);
         if !is_secure && !self.hosts.has(host) {
             warn!(host, "rejecting HTTP request to prevent DNS rebinding attacks");
-            return Err(Box::new(call_error(StatusCode::MISDIRECTED_REQUEST, &misdirected(host))));
+            return Err(Box::new(error_page(StatusCode::MISDIRECTED_REQUEST, &misdirected(host))));
         }
         let grant = Grant(self.granted(request.headers()));
         if request.method() == Method::OPTIONS {

@@ -16,7 +16,7 @@ use http::{Response, StatusCode};
 use http_body_util::Full;
 use quorate_core::view::Facts;
 
-use super::pages::{JSON, Page, TEXT, call_error, page};
+use super::pages::{JSON, Page, TEXT, error_page, page};
 use super::profile::profile;
 use super::vars::vars;
 use crate::secrets::hide_in_words;
@@ -74,7 +74,7 @@ pub(super) async fn answer(debug: Debug, query: &str, facts: &Facts) -> Page {
         Debug::Index => page(StatusCode::OK, TEXT, index()),
         Debug::Cmdline => page(StatusCode::OK, TEXT, words().join("\0")),
         Debug::Profile => take(length(query)).await,
-        Debug::Absent(why) => call_error(StatusCode::NOT_IMPLEMENTED, why),
+        Debug::Absent(why) => error_page(StatusCode::NOT_IMPLEMENTED, why),
     }
 }
 
@@ -110,7 +110,7 @@ async fn take(length: Duration) -> Page {
         }
         Err(why) => {
             let words = format!("Could not enable CPU profiling: {why}");
-            call_error(StatusCode::INTERNAL_SERVER_ERROR, &words)
+            error_page(StatusCode::INTERNAL_SERVER_ERROR, &words)
         }
     }
 }

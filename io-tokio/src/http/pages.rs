@@ -69,10 +69,10 @@ impl Pages {
     pub async fn answer<B>(&self, request: Request<B>) -> Page {
         let path = request.uri().path();
         let Some(kind) = self.find(path) else {
-            return call_error(StatusCode::NOT_FOUND, "404 page not found");
+            return error_page(StatusCode::NOT_FOUND, "404 page not found");
         };
         if request.method() != Method::GET {
-            let mut page = call_error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
+            let mut page = error_page(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
             page.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
             return page;
         }
@@ -105,7 +105,7 @@ impl Pages {
         match self.core.view().await {
             Ok(view) => page(StatusCode::OK, kind, tell(&view)),
             Err(refusal) => {
-                call_error(StatusCode::SERVICE_UNAVAILABLE, status::code_and_text(refusal).1)
+                error_page(StatusCode::SERVICE_UNAVAILABLE, status::code_and_text(refusal).1)
             }
         }
     }
@@ -206,7 +206,7 @@ pub(super) async fn health(probe: &impl Probe, query: &Query) -> (Page, bool) {
         Ok(()) => (page(StatusCode::OK, TEXT, body), true),
         Err(_) => {
             tracing::warn!(output = body, "status-code" = 503, "/health error");
-            (call_error(StatusCode::SERVICE_UNAVAILABLE, &body), false)
+            (error_page(StatusCode::SERVICE_UNAVAILABLE, &body), false)
         }
     }
 }
@@ -232,7 +232,7 @@ pub(super) async fn checked(
         }
     }
     if !is_good {
-        return call_error(StatusCode::SERVICE_UNAVAILABLE, &lines);
+        return error_page(StatusCode::SERVICE_UNAVAILABLE, &lines);
     }
     let lines = if query.is_verbose { lines } else { String::new() };
     let mut page = page(StatusCode::OK, TEXT, lines + "ok\n");
@@ -288,7 +288,7 @@ pub(super) fn page(code: StatusCode, kind: HeaderValue, body: String) -> Page {
 }
 
 /// An error page: plain text and a line break.
-pub(super) fn call_error(code: StatusCode, text: &str) -> Page {
+pub(super) fn error_page(code: StatusCode, text: &str) -> Page {
     let mut page = page(code, TEXT, format!("{text}\n"));
     page.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     page

@@ -51,7 +51,7 @@ struct FileStates {
     are_at_rest: bool,
     contents: Contents,
     /// The last error, which is logged only once.
-    call_error: Option<String>,
+    last_error: Option<String>,
 }
 
 /// Identifies a version of a file.
@@ -111,7 +111,7 @@ impl Keyring {
             current: ArcSwap::from_pointee(material),
             looked_at: tokio::sync::Mutex::new(Instant::now()),
             known_at: ArcSwap::from_pointee(Instant::now()),
-            seen: Mutex::new(FileStates { stamps, are_at_rest, contents, call_error: None }),
+            seen: Mutex::new(FileStates { stamps, are_at_rest, contents, last_error: None }),
             security,
             is_kept: false,
         })
@@ -165,15 +165,15 @@ impl Keyring {
         (seen.stamps, seen.are_at_rest) = (stamps, are_at_rest);
         match loaded {
             Ok((contents, Some(material))) => {
-                (seen.contents, seen.call_error) = (contents, None);
+                (seen.contents, seen.last_error) = (contents, None);
                 info!(connections = self.what, "TLS files have changed and are in use");
                 for remark in &material.remarks {
                     warn!("{remark}");
                 }
                 self.current.store(Arc::new(material));
             }
-            Ok((_, None)) => seen.call_error = None,
-            Err(reason) if seen.call_error.as_ref() == Some(&reason) => {}
+            Ok((_, None)) => seen.last_error = None,
+            Err(reason) if seen.last_error.as_ref() == Some(&reason) => {}
             Err(reason) => {
                 error!(
                     connections = self.what,
@@ -181,7 +181,7 @@ impl Keyring {
                     "TLS files have changed and cannot be used; the previous ones stay in use \
                      until they are corrected"
                 );
-                seen.call_error = Some(reason);
+                seen.last_error = Some(reason);
             }
         }
     }

@@ -335,7 +335,7 @@ fn damage_that_a_merge_finds_is_told_with_its_file() {
 
 /// The oldest segment may begin with metadata of a position long before its entries.
 #[test]
-fn a_segment_that_begins_with_an_old_metadata_opens() {
+fn a_segment_that_begins_with_old_metadata_opens() {
     let root = tempfile::tempdir().unwrap();
     let (dir, live) = open(root.path()).unwrap();
     drop(live);

@@ -10,58 +10,62 @@ use quorate_io_sim::world::observe::Observation;
 /// The terms of a log's entries, without gaps, after its snapshot metadata.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Terms {
-    metadata: u64,
-    metadata_term: u64,
+    snapshot_index: u64,
+    snapshot_term: u64,
     terms: VecDeque<u64>,
 }
 
 impl Terms {
     fn starting(metadata: &SnapshotMetadata) -> Self {
-        Self { metadata: metadata.index.0, metadata_term: metadata.term.0, terms: VecDeque::new() }
+        Self {
+            snapshot_index: metadata.index.0,
+            snapshot_term: metadata.term.0,
+            terms: VecDeque::new(),
+        }
     }
 
     /// Whether the log has the entry, or had it before a compaction.
     pub(super) fn has(&self, index: u64, term: u64) -> bool {
-        self.metadata > index || self.term(index) == Some(term)
+        self.snapshot_index > index || self.term(index) == Some(term)
     }
 
     /// The term of the last entry.
     pub(super) fn last_term(&self) -> u64 {
-        self.terms.back().copied().unwrap_or(self.metadata_term)
+        self.terms.back().copied().unwrap_or(self.snapshot_term)
     }
 
     /// The last index.
     pub(super) fn last(&self) -> u64 {
-        self.metadata + self.terms.len() as u64
+        self.snapshot_index + self.terms.len() as u64
     }
 
     /// The index up to which the log was compacted.
-    pub(super) const fn snapshot_metadata(&self) -> u64 {
-        self.metadata
+    pub(super) const fn snapshot_index(&self) -> u64 {
+        self.snapshot_index
     }
 
     /// The term at `index`; `None` if the index is after the end or was compacted.
     pub(super) fn term(&self, index: u64) -> Option<u64> {
-        if index == self.metadata {
-            return Some(self.metadata_term);
+        if index == self.snapshot_index {
+            return Some(self.snapshot_term);
         }
-        let place = index.checked_sub(self.metadata + 1)?;
+        let place = index.checked_sub(self.snapshot_index + 1)?;
         self.terms.get(usize::try_from(place).ok()?).copied()
     }
 
     /// An entry replaces the one at its index and all after it.
     fn append(&mut self, (index, term): (u64, u64)) {
-        let Some(place) = index.checked_sub(self.metadata + 1) else { return };
+        let Some(place) = index.checked_sub(self.snapshot_index + 1) else { return };
         self.terms.truncate(usize::try_from(place).unwrap_or(usize::MAX));
         self.terms.push_back(term);
     }
 
     fn cut(&mut self, metadata: &SnapshotMetadata) {
-        while self.metadata < metadata.index.0
+        while self.snapshot_index < metadata.index.0
             && let Some(term) = self.terms.pop_front()
         {
-            self.metadata += 1;
-            self.metadata_term = term;
+            self.snapshot_index += 1;
+            self.snapshot_term = term;
         }
     }
 }

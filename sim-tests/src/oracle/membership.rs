@@ -224,7 +224,7 @@ impl Membership {
 
     fn check_answer(&mut self, call: CallId, outcome: &Outcome) -> Result<(), String> {
         let Some(request) = self.asked.remove(&call) else { return Ok(()) };
-        let wanted_change = self.requests.remove(&call);
+        let request_id = self.requests.remove(&call);
         if let Outcome::Refused(refusal) = outcome
             && history::Outcome::from_refusal(*refusal) != history::Outcome::Unknown
         {
@@ -233,12 +233,12 @@ impl Membership {
                 _ => None,
             };
             let is_added = |id| self.member_lists.values().any(|(change, _)| change.node_id == id);
-            if wanted_change.is_some_and(|wanted_change| self.is_made(wanted_change))
+            if request_id.is_some_and(|request_id| self.is_made(request_id))
                 || added.is_some_and(is_added)
             {
                 return Err(format!("{request:?} was refused as {refusal:?}, but was made"));
             }
-            self.refused.extend(wanted_change);
+            self.refused.extend(request_id);
             self.never_added.extend(added);
         }
         let (id, shown) = match (&request, outcome) {

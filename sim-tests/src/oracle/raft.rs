@@ -170,7 +170,7 @@ impl Raft {
         };
         let log = &self.logs.of(member).accepted;
         let committed = self.committed.get(index).map(|entry| entry.term.0);
-        if *index > log.snapshot_metadata() && log.term(*index) != committed {
+        if *index > log.snapshot_index() && log.term(*index) != committed {
             return Err(format!("leader {member} of term {term} lacks committed entry {index}"));
         }
         Ok(())
@@ -269,7 +269,7 @@ impl Raft {
         let Some(committed) = self.committed.get(&entry.index.0) else { return Ok(()) };
         let (index, old, new) = (entry.index, committed.term, entry.term);
         let log = &self.logs.of(member).accepted;
-        let is_held = log.snapshot_metadata() >= index.0 || log.term(index.0) == Some(old.0);
+        let is_held = log.snapshot_index() >= index.0 || log.term(index.0) == Some(old.0);
         let mut terms = self.last_of_term.iter().filter(|(_, last)| **last >= index.0);
         let is_late = terms.next().is_some_and(|(committed_in, _)| new.0 < *committed_in);
         if committed == entry || (is_late && !is_held) {

@@ -75,13 +75,13 @@ fn inflict(trial: &Arc<Trial>, fault: Fault) -> bool {
     let number = |node: u64| (node % members as u64) as usize;
     match fault {
         Fault::Crash { node, outputs, rest } => {
-            planned_crash(trial, Some(number(node)), outputs, rest)
+            crash_after(trial, Some(number(node)), outputs, rest)
         }
         Fault::CrashLeader { outputs, rest } => {
-            planned_crash(trial, trial.cluster.leader(), outputs, rest)
+            crash_after(trial, trial.cluster.leader(), outputs, rest)
         }
         Fault::CrashAll { rest } => {
-            (0..members).filter(|&member| planned_crash(trial, Some(member), 0, rest)).count() > 0
+            (0..members).filter(|&member| crash_after(trial, Some(member), 0, rest)).count() > 0
         }
         Fault::Pause { node, rest, frozen } => pause(trial, Some(number(node)), rest, frozen),
         Fault::PauseLeader { rest, frozen } => pause(trial, trial.cluster.leader(), rest, frozen),
@@ -139,7 +139,7 @@ fn inflict(trial: &Arc<Trial>, fault: Fault) -> bool {
     }
 }
 
-fn planned_crash(trial: &Arc<Trial>, member: Option<usize>, outputs: u64, rest: u64) -> bool {
+fn crash_after(trial: &Arc<Trial>, member: Option<usize>, outputs: u64, rest: u64) -> bool {
     let is_up = |member: &usize| trial.cluster.cluster_members[*member].host.lock().is_up();
     let Some(member) = member.filter(is_up) else { return false };
     if outputs > 0 {

@@ -358,7 +358,7 @@ fn draw_fault(word: &str, at: u64, nodes: u64, rng: &mut Rng, all: &mut Vec<Time
 /// A member that forgets its data matters most while others are behind. So in half of the cases it
 /// meets only members that were cut off before.
 fn draw_replaced_disk(at: u64, nodes: u64, rng: &mut Rng, all: &mut Vec<TimedFault>) {
-    let mut timed_fault = |at, fault| all.push(TimedFault { at, fault });
+    let mut add_fault = |at, fault| all.push(TimedFault { at, fault });
     let node = rng.below(nodes);
     let (existing, orderly) = (rng.below(2), rng.below(2));
     let rest = match rng.below(2) {
@@ -373,22 +373,22 @@ fn draw_replaced_disk(at: u64, nodes: u64, rng: &mut Rng, all: &mut Vec<TimedFau
     let everyone = (1_u64 << nodes) - 1;
     let cut_off = |set: u64, rest| Fault::Cut { from: set, to: everyone & !set, both: 1, rest };
     let at = match rng.below(4) {
-        0 | 1 => return timed_fault(at, replace),
+        0 | 1 => return add_fault(at, replace),
         2 => at,
         // One of those behind led, and still believes that it leads, because its clock stood still.
         _ => {
-            timed_fault(at, Fault::MoveLeader { node: behind[0] });
+            add_fault(at, Fault::MoveLeader { node: behind[0] });
             let at = at + 500 * MILLISECOND;
             let rest = before + rng.below(500) * MILLISECOND;
             for &node in &behind {
-                timed_fault(at, Fault::Pause { node, rest, frozen: 1 });
+                add_fault(at, Fault::Pause { node, rest, frozen: 1 });
             }
             at
         }
     };
-    timed_fault(at, cut_off(set, before));
-    timed_fault(at + before, replace);
-    timed_fault(at + before, cut_off(everyone & !set & !(1 << node), after));
+    add_fault(at, cut_off(set, before));
+    add_fault(at + before, replace);
+    add_fault(at + before, cut_off(everyone & !set & !(1 << node), after));
 }
 
 /// A random partition.

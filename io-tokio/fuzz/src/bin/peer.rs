@@ -8,7 +8,7 @@ fuzz_target!(init: corpus::prepare("peer"), |input: &[u8]| peer::run(input));
 
 fuzz_mutator!(|input: &mut [u8], size: usize, max_size: usize, seed: u32| {
     records::mutate(&mut input[..max_size], size, seed, |bytes, size| {
-        let reservation = bytes.len();
-        fuzzer_mutate(bytes, size, reservation)
+        let capacity = bytes.len();
+        fuzzer_mutate(bytes, size, capacity)
     })
 });

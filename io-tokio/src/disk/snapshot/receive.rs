@@ -232,7 +232,7 @@ fn fill(path: &Path, chunks: impl Iterator<Item = SnapshotChunk>) -> Result<(), 
 struct Filling {
     rows: u64,
     crc: u32,
-    stats: StoredSize,
+    size: StoredSize,
 }
 
 impl Filling {
@@ -267,7 +267,7 @@ impl Filling {
         self.crc = add_row(self.crc, &row.key, &row.value);
         self.rows += 1;
         if table == Table::Key {
-            self.stats.add_record(row.key.len(), row.value.len());
+            self.size.add_record(row.key.len(), row.value.len());
         }
     }
 
@@ -275,7 +275,7 @@ impl Filling {
         if (end.rows, end.crc) != (self.rows, self.crc) {
             return Err(SnapshotError::Malformed("its checksum does not match"));
         }
-        generation.commit(Vec::new(), Some(&self.stats), None)?;
+        generation.commit(Vec::new(), Some(&self.size), None)?;
         generation.sync()?;
         Ok(())
     }

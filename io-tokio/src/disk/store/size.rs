@@ -46,7 +46,7 @@ pub(in crate::disk) struct StoredSize {
     /// The records' size when the store was opened.
     before: Before,
     /// Size of the other tables.
-    replicated: u64,
+    other_tables: u64,
     /// Size of all rows removed since the store was opened.
     removed: u64,
 }
@@ -97,7 +97,7 @@ impl StoredSize {
         for table in Table::ALL.iter().filter(|table| is_weighed(**table)) {
             for row in generation.table(*table).iter() {
                 let (key, value) = row.into_inner().map_err(failed)?;
-                size.replicated += weight(key.len(), value.len());
+                size.other_tables += weight(key.len(), value.len());
             }
         }
         Ok(size)
@@ -112,7 +112,7 @@ impl StoredSize {
 
     /// Returns the size of all live rows.
     pub(super) fn bytes(&self) -> u64 {
-        self.record_bytes() + self.replicated
+        self.record_bytes() + self.other_tables
     }
 
     fn record_bytes(&self) -> u64 {
@@ -159,7 +159,7 @@ impl StoredSize {
             self.removed += before;
             match table {
                 Table::Key => self.records -= before.cast_signed(),
-                _ => self.replicated = (self.replicated + after).saturating_sub(before),
+                _ => self.other_tables = (self.other_tables + after).saturating_sub(before),
             }
         }
     }

@@ -102,7 +102,7 @@ fn what_is_levelled_is_said_with_its_reason() {
 }
 
 #[test]
-fn the_same_seed_draws_the_same_rng() {
+fn the_same_seed_draws_the_same_values() {
     let draw = |seed| {
         let mut rng = rng::Rng::new(seed);
         (0..20).map(|_| rng.draw()).collect::<Vec<_>>()

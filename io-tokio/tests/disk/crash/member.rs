@@ -214,13 +214,13 @@ impl Member {
                 self.log.cut(metadata);
                 Ok(())
             }
-            Step::Write(all_metadata) => self.write(&all_metadata),
+            Step::Write(positions) => self.write(&positions),
             Step::SyncStore => {
                 self.store.sync()?;
                 self.stored_safely = self.stored;
                 Ok(())
             }
-            Step::Install(all_metadata) => self.install(&all_metadata),
+            Step::Install(positions) => self.install(&positions),
             Step::Tidy => self.tidy(),
         }
     }
@@ -238,9 +238,9 @@ impl Member {
         Ok(())
     }
 
-    fn write(&mut self, all_metadata: &[Metadata]) -> Result<(), StorageFault> {
-        let last = all_metadata.last().copied().unwrap_or(self.stored);
-        let writes = writes_of_all(all_metadata);
+    fn write(&mut self, positions: &[Metadata]) -> Result<(), StorageFault> {
+        let last = positions.last().copied().unwrap_or(self.stored);
+        let writes = writes_of_all(positions);
         let (epoch, index) = (self.installed, LogIndex(last.index));
         self.store.write(Batch { epoch, index, writes, ..Batch::default() })?;
         self.stored = last;
@@ -248,9 +248,9 @@ impl Member {
     }
 
     /// Installs a snapshot like the driver: first in the store, then the log starts over after it.
-    fn install(&mut self, all_metadata: &[Metadata]) -> Result<(), StorageFault> {
-        let metadata = all_metadata.last().copied().unwrap_or_default();
-        let rows = Overlay::new(self.store.snapshot(), writes_of_all(all_metadata));
+    fn install(&mut self, positions: &[Metadata]) -> Result<(), StorageFault> {
+        let metadata = positions.last().copied().unwrap_or_default();
+        let rows = Overlay::new(self.store.snapshot(), writes_of_all(positions));
         let chunks = SnapshotChunks::new(announcement(metadata), Arc::new(rows));
         let received = self.store.incoming().receive(chunks.map_while(Result::ok));
         received.map_err(|error| match error {

@@ -59,8 +59,8 @@ impl Model {
         match step {
             Step::Append(batches) => batches.iter().for_each(|batch| self.append(batch)),
             Step::Cut(metadata) => self.records.push(Record::Cut(*metadata)),
-            Step::Write(all_metadata) | Step::Install(all_metadata) => {
-                self.batches.push(all_metadata.clone())
+            Step::Write(positions) | Step::Install(positions) => {
+                self.batches.push(positions.clone())
             }
             Step::SyncStore | Step::Tidy => {}
         }
@@ -86,15 +86,15 @@ impl Model {
     }
 
     fn settle_rows(&mut self, count: usize) {
-        for all_metadata in self.batches.drain(..count) {
-            self.stored = all_metadata.last().copied().unwrap_or(self.stored);
-            apply(&mut self.rows, writes_of_all(&all_metadata));
+        for positions in self.batches.drain(..count) {
+            self.stored = positions.last().copied().unwrap_or(self.stored);
+            apply(&mut self.rows, writes_of_all(&positions));
         }
     }
 
     /// Checks what a start found. From then on it must stay.
     fn find(&mut self, found: &Found) -> Result<(), String> {
-        let ends = self.batches.iter().filter_map(|all_metadata| all_metadata.last()).copied();
+        let ends = self.batches.iter().filter_map(|positions| positions.last()).copied();
         let mut ends = std::iter::once(self.stored).chain(ends);
         let Some(count) = ends.position(|end| end == found.stored) else {
             let (stored, batches) = (self.stored, &self.batches);

@@ -130,21 +130,21 @@ pub(crate) enum Word {
     Failed(String),
 }
 
-fn rng(metadata: Metadata, n: u64) -> u64 {
+fn random(metadata: Metadata, n: u64) -> u64 {
     sample(metadata.index, metadata.term, 0, n)
 }
 
 fn blob(metadata: Metadata, size: u64) -> Bytes {
-    let words = (0..size.div_ceil(8)).flat_map(|n| rng(metadata, 100 + n).to_le_bytes());
+    let words = (0..size.div_ceil(8)).flat_map(|n| random(metadata, 100 + n).to_le_bytes());
     words.take(usize::try_from(size).unwrap_or(0)).collect()
 }
 
 /// The entry at a position.
 pub(crate) fn entry(metadata: Metadata) -> Entry {
-    let size = match sample_below(40, rng(metadata, 0)) {
+    let size = match sample_below(40, random(metadata, 0)) {
         0 => 0,
         1 => 9_000,
-        _ => sample_below(700, rng(metadata, 1)),
+        _ => sample_below(700, random(metadata, 1)),
     };
     let (index, term) = (LogIndex(metadata.index), Term(metadata.term));
     Entry { index, term, kind: EntryKind::Normal, data: blob(metadata, size) }
@@ -171,7 +171,7 @@ pub(crate) fn writes(metadata: Metadata) -> Vec<Write> {
     let row = |table, key, value| Write { table, key, value };
     let numbers = [metadata.index.to_be_bytes(), metadata.term.to_be_bytes()].concat();
     let size =
-        if sample_below(30, rng(metadata, 2)) == 0 { 30_000 } else { rng(metadata, 3) % 500 };
+        if sample_below(30, random(metadata, 2)) == 0 { 30_000 } else { random(metadata, 3) % 500 };
     let mut writes = vec![
         row(Table::Meta, Bytes::from_static(METADATA_KEY), Some(numbers.into())),
         row(Table::Key, record_key(metadata.index), Some(blob(metadata, size))),
@@ -180,16 +180,16 @@ pub(crate) fn writes(metadata: Metadata) -> Vec<Write> {
         writes.push(row(Table::Key, record_key(old), None));
     }
     let tables = [Table::Lease, Table::AuthUsers, Table::Members, Table::Cluster, Table::Alarm];
-    let table = tables[sample_below(tables.len() as u64, rng(metadata, 4)) as usize];
-    let key = Bytes::from(format!("row/{}", sample_below(6, rng(metadata, 5))));
-    let is_there = sample_below(3, rng(metadata, 6)) > 0;
-    writes.push(row(table, key, is_there.then(|| blob(metadata, rng(metadata, 7) % 300))));
+    let table = tables[sample_below(tables.len() as u64, random(metadata, 4)) as usize];
+    let key = Bytes::from(format!("row/{}", sample_below(6, random(metadata, 5))));
+    let is_there = sample_below(3, random(metadata, 6)) > 0;
+    writes.push(row(table, key, is_there.then(|| blob(metadata, random(metadata, 7) % 300))));
     writes
 }
 
 /// The rows that several entries write; the last write to a row counts.
-pub(crate) fn writes_of_all(all_metadata: &[Metadata]) -> Vec<Write> {
-    all_metadata.iter().flat_map(|metadata| writes(*metadata)).collect()
+pub(crate) fn writes_of_all(positions: &[Metadata]) -> Vec<Write> {
+    positions.iter().flat_map(|metadata| writes(*metadata)).collect()
 }
 
 /// Applies writes.

@@ -29,12 +29,12 @@ pub(super) async fn show(bench_run: &BenchRun) {
 fn line(bench_run: &BenchRun, taken: u64, rate: f64) -> String {
     let terms = bench_run.terms();
     let seconds = bench_run.begun().elapsed().as_secs();
-    let queue_limit = match (terms.total, terms.lasts) {
+    let progress = match (terms.total, terms.lasts) {
         (Some(total), _) => format!(" of {total}  {}%", taken * 100 / total.max(1)),
         (None, Some(lasts)) => format!("  {seconds} s of {} s", lasts.as_secs()),
         (None, None) => format!("  {seconds} s"),
     };
-    format!("{taken}{queue_limit}  {rate:.0}/s")
+    format!("{taken}{progress}  {rate:.0}/s")
 }
 
 fn write(text: &str) {

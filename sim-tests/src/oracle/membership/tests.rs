@@ -101,7 +101,7 @@ fn a_promotion_on_one_side_only_is_found() {
 }
 
 #[test]
-fn a_metadata_with_another_group_is_found() {
+fn a_snapshot_with_another_membership_is_found() {
     let conf_state = ConfState { voters: vec![1, 2, 3], ..ConfState::default() };
     let metadata = SnapshotMetadata { index: LogIndex(5), term: Term(2), conf_state };
     assert_eq!(
@@ -121,11 +121,11 @@ fn an_answer_that_shows_another_group_is_found() {
 
 #[test]
 fn a_refused_change_that_is_made_is_found() {
-    let asked = |wanted_change: u64| {
+    let asked = |request_id: u64| {
         let request = Request::MemberRemove(pb::MemberRemoveRequest { id: 2 });
         let outcome = Outcome::Refused(Refusal::MemberNotFound);
         let [called, returned] = answered(request, outcome);
-        let (member, id, term) = (MemberId(2), RequestId(wanted_change), Term(2));
+        let (member, id, term) = (MemberId(2), RequestId(request_id), Term(2));
         let (call, data) = (Some(CallId(7)), Bytes::new());
         let proposed = Observation::Proposed { member, id, term, call, data };
         [called, proposed, returned]
@@ -154,11 +154,10 @@ fn a_refused_addition_that_happens_is_found() {
 
 #[test]
 fn a_change_that_is_made_twice_is_found() {
-    let moved = |index: u64, wanted_change: u64| {
+    let moved = |index: u64, request_id: u64| {
         let context = Bytes::from("{\"id\":2,\"peerURLs\":[\"http://moved\"]}");
         let kind = Kind::ConfChangeUpdateNode.into();
-        let data =
-            ConfChange { id: wanted_change, r#type: kind, node_id: 2, context }.encode_to_vec();
+        let data = ConfChange { id: request_id, r#type: kind, node_id: 2, context }.encode_to_vec();
         let kind = EntryKind::ConfChange;
         let entry = Entry { term: Term(2), index: LogIndex(index), kind, data: data.into() };
         Observation::Committed { member: MemberId(2), entries: vec![entry] }

@@ -47,7 +47,7 @@ fn draw_into(svg: &mut String, report: &Report<'_>) -> Drawn {
         seen.map(|(name, stats)| (*name, series(stats))).collect()
     };
     let panels = charts.split_evenly((3, 1));
-    distribution(&panels[0], &courses(queue_limits))?;
+    distribution(&panels[0], &courses(percentages))?;
     percentiles(&panels[1], &courses(curve))?;
     throughput(&panels[2], &courses(rates))?;
     area.present()?;
@@ -55,7 +55,7 @@ fn draw_into(svg: &mut String, report: &Report<'_>) -> Drawn {
 }
 
 /// Points of the distribution: milliseconds, and the percentage of operations around them.
-fn queue_limits(stats: &Stats) -> Vec<(f64, f64)> {
+fn percentages(stats: &Stats) -> Vec<(f64, f64)> {
     let step_of =
         |nanos: u64| (((nanos.max(1) as f64) / 1e6).log10() * DECADE_STEPS).floor() as i64;
     let (first, last) = (step_of(stats.latency_nanos.min()), step_of(stats.latency_nanos.max()));
@@ -64,9 +64,9 @@ fn queue_limits(stats: &Stats) -> Vec<(f64, f64)> {
         let step = step_of(recorded.value_iterated_to()).clamp(first, last);
         counts[(step - first) as usize] += recorded.count_at_value();
     }
-    let queue_limit = |count: u64| 100.0 * count as f64 / stats.ops() as f64;
+    let percentage = |count: u64| 100.0 * count as f64 / stats.ops() as f64;
     let millis = |at: usize| 10_f64.powf((first + at as i64) as f64 / DECADE_STEPS);
-    counts.iter().enumerate().map(|(at, count)| (millis(at), queue_limit(*count))).collect()
+    counts.iter().enumerate().map(|(at, count)| (millis(at), percentage(*count))).collect()
 }
 
 /// Points of the percentile curve: the number of nines, and the latency in milliseconds.
@@ -95,14 +95,14 @@ fn bounds(courses: &[Course<'_>], of: fn(&(f64, f64)) -> f64) -> (f64, f64) {
 }
 
 fn distribution(area: &Area<'_>, courses: &[Course<'_>]) -> Drawn {
-    let ((least, most), (_, queue_limit)) =
+    let ((least, most), (_, percentage_max)) =
         (bounds(courses, |it| it.0), bounds(courses, |it| it.1));
     let mut chart = ChartBuilder::on(area)
         .caption("latency: share of operations, %", (FONT, 16))
         .margin(12)
         .x_label_area_size(34)
         .y_label_area_size(60)
-        .build_cartesian_2d((least..most * 1.05).log_scale(), 0.0..queue_limit * 1.1)?;
+        .build_cartesian_2d((least..most * 1.05).log_scale(), 0.0..percentage_max * 1.1)?;
     chart
         .configure_mesh()
         .light_line_style(WHITE)

@@ -61,8 +61,8 @@ impl Work for Script {
 
 /// Whether a turn reads, for a given ratio of reads to writes.
 pub fn is_read(turn: u64, reads_per_write: f64) -> bool {
-    let rng = spread(!turn) as f64 / u64::MAX as f64;
-    rng < reads_per_write / (1.0 + reads_per_write)
+    let fraction = spread(!turn) as f64 / u64::MAX as f64;
+    fraction < reads_per_write / (1.0 + reads_per_write)
 }
 
 #[cfg(test)]

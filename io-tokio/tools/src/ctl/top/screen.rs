@@ -23,12 +23,12 @@ pub(super) struct Screen {
     /// Writes per second, newest first.
     history: Vec<u64>,
     /// Why the last sample failed.
-    call_error: Option<String>,
+    last_error: Option<String>,
 }
 
 impl Screen {
     pub(super) fn new(first: Sample) -> Self {
-        Self { before: first.clone(), now: first, history: Vec::new(), call_error: None }
+        Self { before: first.clone(), now: first, history: Vec::new(), last_error: None }
     }
 
     /// Adds the next sample, or the error in its place.
@@ -36,14 +36,14 @@ impl Screen {
         match sample {
             Ok(sample) => {
                 self.before = std::mem::replace(&mut self.now, sample);
-                self.call_error = None;
+                self.last_error = None;
                 let rows = table::table(&self.before, &self.now).rows;
                 let rates = rows.iter().filter_map(|row| row[WRITES].parse::<f64>().ok());
                 // Every member applies every write, so the rates are not added up.
                 self.history.insert(0, rates.fold(0.0, f64::max) as u64);
                 self.history.truncate(HISTORY_MAX);
             }
-            Err(failure) => self.call_error = Some(failure.text),
+            Err(failure) => self.last_error = Some(failure.text),
         }
     }
 
@@ -74,8 +74,8 @@ impl Screen {
         let newest = self.history.first().copied().unwrap_or(0);
         let block = Block::new().borders(Borders::TOP).title(format!(" {newest} writes/s "));
         frame.render_widget(Sparkline::default().data(&self.history).block(block), writes);
-        let words = match &self.call_error {
-            Some(call_error) => Line::from(call_error.clone()).red(),
+        let words = match &self.last_error {
+            Some(error) => Line::from(error.clone()).red(),
             None => Line::from("q: quit").dim(),
         };
         frame.render_widget(words, footer);
