@@ -283,8 +283,8 @@ impl Replica {
             self.node.handle_persisted(last.ready);
         }
         let snapshots_max = if crate::planted!("two-images-in-a-row") { 1 } else { usize::MAX };
-        let all_metadata = batches.into_iter().filter_map(|batch| batch.snapshot);
-        for metadata in all_metadata.take(snapshots_max) {
+        let snapshots = batches.into_iter().filter_map(|batch| batch.snapshot);
+        for metadata in snapshots.take(snapshots_max) {
             crate::probe!("image installed");
             self.node.handle_applied(metadata.index);
             self.backlog.apply(metadata.index);

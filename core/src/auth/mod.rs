@@ -104,13 +104,13 @@ impl AuthView {
     /// Identifies the user of a credential. While auth is disabled, every credential gives no user.
     pub fn identify(
         &self,
-        published_facts: Credential<'_>,
+        credential: Credential<'_>,
         applied: LogIndex,
         now: Time,
     ) -> Result<Identified, Refusal> {
         let revision = self.auth_store.revision();
         let known = |who| Ok(Identified::As { who, is_renewal_due: false });
-        let token = match published_facts {
+        let token = match credential {
             _ if !self.auth_store.is_enabled() => return known(AuthInfo::default()),
             Credential::Nothing => return known(AuthInfo::default()),
             // The signature does not show whether permissions were revoked since.

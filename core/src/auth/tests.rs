@@ -81,8 +81,8 @@ impl Desk {
         self.ask(Fields { authenticate: Some(ask.into()), ..Fields::default() }).unwrap().token
     }
 
-    fn identify(&self, published_facts: Credential<'_>) -> Result<AuthInfo, Refusal> {
-        match self.auth.identify(published_facts, LogIndex(self.index), Time::ZERO)? {
+    fn identify(&self, credential: Credential<'_>) -> Result<AuthInfo, Refusal> {
+        match self.auth.identify(credential, LogIndex(self.index), Time::ZERO)? {
             Identified::As { who, .. } => Ok(who),
             Identified::NotYet(index) => panic!("{index} is not applied"),
         }

@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn versions_are_read_as_etcd_reads_them() {
-        let published_facts = |text| MinorVersion::parse(text).map(|version| format!("{version}"));
+        let reformat = |text| MinorVersion::parse(text).map(|version| format!("{version}"));
         for (text, expected) in [
             ("3.7.1", Some("3.7.0")),
             ("3.7.0-rc.1+git", Some("3.7.0")),
@@ -81,7 +81,7 @@ mod tests {
             ("3.7.0-ä", None),
             ("99999999999999999999.0.0", None),
         ] {
-            assert_eq!(published_facts(text).as_deref(), expected, "{text}");
+            assert_eq!(reformat(text).as_deref(), expected, "{text}");
         }
     }
 

@@ -24,7 +24,7 @@ enum Record {
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Kept {
     /// Positions at which the log may begin, oldest first; entries before the first are deleted.
-    all_metadata: Vec<SnapshotMetadata>,
+    snapshots: Vec<SnapshotMetadata>,
     hard_state: HardState,
     entries: VecDeque<Entry>,
 }
@@ -145,7 +145,7 @@ impl Log {
 
     /// The position at which the log begins.
     pub fn beginning(&self) -> SnapshotMetadata {
-        self.durable.all_metadata.first().cloned().unwrap_or_default()
+        self.durable.snapshots.first().cloned().unwrap_or_default()
     }
 
     /// Opens the log together with a store at `stored`, and returns its contents. A log that ends
@@ -163,7 +163,7 @@ impl Kept {
             Record::Cut(metadata) => self.cut(metadata),
             Record::Restart(metadata, snapshot) => {
                 self.entries.clear();
-                self.all_metadata = vec![metadata.clone()];
+                self.snapshots = vec![metadata.clone()];
                 return Some((metadata, snapshot));
             }
         }
@@ -180,12 +180,12 @@ impl Kept {
         if self.begin() < metadata.index {
             let gone = self.entries.partition_point(|old| old.index <= metadata.index);
             self.entries.drain(..gone);
-            self.all_metadata = vec![metadata];
+            self.snapshots = vec![metadata];
         }
     }
 
     fn begin(&self) -> LogIndex {
-        self.all_metadata.first().map_or(LogIndex(0), |metadata| metadata.index)
+        self.snapshots.first().map_or(LogIndex(0), |metadata| metadata.index)
     }
 
     fn load(&mut self, stored: &SnapshotMetadata) -> Result<LogContents, String> {
@@ -200,10 +200,10 @@ impl Kept {
         let hard_state = self.hard_state;
         if !(reaches && fits) {
             self.entries.clear();
-            self.all_metadata = vec![stored.clone()];
+            self.snapshots = vec![stored.clone()];
             return Ok(LogContents { metadata: stored.clone(), hard_state, entries: Vec::new() });
         }
-        let metadata = self.all_metadata.first().cloned().unwrap_or_default();
+        let metadata = self.snapshots.first().cloned().unwrap_or_default();
         Ok(LogContents { metadata, hard_state, entries: self.entries.iter().cloned().collect() })
     }
 }
