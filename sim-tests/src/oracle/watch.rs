@@ -353,7 +353,7 @@ impl Watch {
     }
 }
 
-/// Whether the watch ends because its user may not read its keys. [`auth`](super::auth) judges that.
+/// Whether the watch ends because its user may not read its keys; see [`auth`](super::auth).
 pub(super) fn is_denied(response: &pb::WatchResponse) -> bool {
     response.canceled && response.cancel_reason.ends_with("permission denied")
 }

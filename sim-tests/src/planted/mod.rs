@@ -2,8 +2,8 @@
 //!
 //! Each bug is a branch on `planted!("name")` beside the correct code; ordinary builds contain
 //! none. The runner builds the simulator once with all bugs, in its own target folder. It runs each
-//! seed once without any, and notes which would strike. Then it turns each bug on, runs the seeds in
-//! which it strikes until one fails, and writes the table. The generator of plans does not know
+//! seed once without any, and notes which would strike. Then it turns each bug on, runs the seeds
+//! in which it strikes until one fails, and writes the table. The generator of plans does not know
 //! which bug is on.
 //!
 //! ```text

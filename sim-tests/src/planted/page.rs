@@ -14,8 +14,8 @@ each seed which of them would strike. Then it turns one on, runs the seeds in wh
 one fails, and shrinks that seed. The small schedules are kept in `sim-tests/regressions/planted`,
 and every test run replays them. Bugs that a run does not include keep their rows.
 
-*Strikes in* counts the seeds in which the wrong code would run. A bug that is not found needs another
-generator if there are none, and another oracle otherwise.
+*Strikes in* counts the seeds in which the wrong code would run. A bug that is not found needs
+another generator if there are none, and another oracle otherwise.
 
 Bugs from `vote-forgotten` on were planted before their author had seen the generator. Of these 54,
 25 were found within 18 seeds before anything was changed; the others ran for 3 to 230 seeds only.
@@ -90,9 +90,8 @@ impl Page {
         for Bug { name, from, .. } in BUGS {
             let [seeds, cpu, found, shrunk, shrink] = self.rows.get(*name).unwrap_or(&not_run);
             let strikes = list.seeds_of(name, seeds_max).len();
-            page += &format!(
-                "| {name} | {from} | {seeds} | {strikes} | {cpu} | {found} | {shrunk} | {shrink} |\n"
-            );
+            page += &format!("| {name} | {from} | {seeds} | {strikes} | {cpu} ");
+            page += &format!("| {found} | {shrunk} | {shrink} |\n");
         }
         page
     }
