@@ -61,12 +61,12 @@ impl Observer for Reconfig {
             Observation::Role { member, .. } | Observation::Stopped { member, .. } => {
                 self.leaders.remove(member);
             }
-            Observation::Called { call, operation: Operation::Request(request), .. } => {
-                if is_change(request) {
-                    let since = self.leaders.iter().map(|leader| self.applied_by(*leader)).min();
-                    let since = since.unwrap_or(self.committed);
-                    self.asked.insert(*call, (request.clone(), since));
-                }
+            Observation::Called { call, operation: Operation::Request(request), .. }
+                if is_change(request) =>
+            {
+                let since = self.leaders.iter().map(|leader| self.applied_by(*leader)).min();
+                let since = since.unwrap_or(self.committed);
+                self.asked.insert(*call, (request.clone(), since));
             }
             Observation::Returned { call, outcome, .. } => {
                 let asked = self.asked.remove(call);

@@ -321,7 +321,8 @@ impl Watch {
         let is_all = |due: &[Event]| due.len() == sent.len() && due.iter().zip(sent).all(is_same);
         // A compaction to this revision keeps only the last change of each key, as in etcd.
         let may_lack_some = truths.compactions.contains(&at);
-        if !is_all(&due) && !(may_lack_some && is_all(&last_changes(&due))) {
+        let is_right = is_all(&due) || may_lack_some && is_all(&last_changes(&due));
+        if !is_right {
             return Err(format!("revision {at} came as {sent:?}, should be {due:?}"));
         }
         sent.iter().try_for_each(|event| self.prev_kv(truth, at, event))?;

@@ -54,7 +54,7 @@ impl Locker {
     /// The locker with this number, if there are locks in this run.
     pub(super) fn new(seed: u64, number: usize) -> Option<Self> {
         let has_locks = Rng::new(seed, Purpose::Lock, 0).hits(RUNS);
-        (has_locks && number % 2 == 0).then(Self::default)
+        (has_locks && number.is_multiple_of(2)).then(Self::default)
     }
 
     /// The next call, if one is due.

@@ -59,7 +59,7 @@ pub(crate) struct Watcher {
 impl Watcher {
     pub(crate) fn new(rng: &mut Rng, number: usize, shape: &Shape) -> Self {
         let Shape { keys, nodes, users, .. } = *shape;
-        let is_root = users == 0 || number % 4 > 0;
+        let is_root = users == 0 || !number.is_multiple_of(4);
         let first = rng.below(keys);
         let span = if rng.below(3) == 0 { keys } else { rng.between(1, 10) };
         let (first, end) = if span == keys { (0, keys) } else { (first, first + span) };
