@@ -171,6 +171,9 @@ func (c *cluster) replace(ctx context.Context, m *member) error {
 	if err := c.add(ctx, m); err != nil {
 		return err
 	}
+	if err := c.waitUntilKnown(ctx, m); err != nil {
+		return err
+	}
 	if err := c.start(m, "existing"); err != nil {
 		return err
 	}
@@ -202,6 +205,25 @@ func (c *cluster) add(ctx context.Context, m *member) error {
 			return nil
 		}
 		return err
+	})
+}
+
+// waitUntilKnown waits until all others have applied the addition of a member: a new etcd asks only
+// one of them, and ends if that one does not know it.
+func (c *cluster) waitUntilKnown(ctx context.Context, m *member) error {
+	return until(ctx, changeMax, "member "+m.name+" is known", func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, answerMax)
+		defer cancel()
+		for _, other := range c.members {
+			if other == m {
+				continue
+			}
+			// The list is linearizable.
+			if _, err := other.client.MemberList(ctx); err != nil {
+				return err
+			}
+		}
+		return nil
 	})
 }
 

@@ -101,7 +101,10 @@ fn a_member_stops_before_it_would_count_another_majority() {
     let Some((mut cluster, ctl)) = start(two, Setting::None) else { return };
     let mut second = joiner(&cluster, 2, &cluster.members[0].program);
     two.give(&mut second);
+    // A new etcd ends if it asks a member that does not know it.
+    cluster.members[1].kill();
     add_learner(&ctl, &mut cluster, second);
+    cluster.members[1].spawn();
     change(&ctl, &["member", "promote", &id_of(&ctl, &cluster.members[2])]);
     wait_for(END_MAX, "the member of Quorate to stop", || cluster.members[1].has_ended());
     assert!(cluster.members[1].log().contains("--max-learners had no room here"), "it says why");
