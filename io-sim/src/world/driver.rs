@@ -556,7 +556,7 @@ impl<B: Build, O: Observer> World<B, O> {
     }
 
     /// Returns the credit for all frames that were passed on.
-    fn return_credit(&mut self, node: usize, slow: bool) {
+    pub(super) fn return_credit(&mut self, node: usize, slow: bool) {
         let credit = &mut self.nodes[node].credit[usize::from(slow)];
         for (stream, frames) in std::mem::take(credit) {
             let input = StateInput::StreamReady { stream: StreamId(stream), frames };

@@ -65,6 +65,8 @@ impl<B: Build, O: Observer> World<B, O> {
         self.note(None, || String::from("! heal"));
         self.network.calm_down();
         self.clients.slow_credit = 0;
+        // Slow watchers read from now on, not only when their last pause ends.
+        (0..self.nodes.len()).for_each(|node| self.return_credit(node, true));
         self.choose_lost();
         for node in 0..self.nodes.len() {
             if self.is_inside(node) {
