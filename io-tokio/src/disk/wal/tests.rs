@@ -1,5 +1,6 @@
 //! Tests: the log survives crashes and detects damage.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -160,28 +161,37 @@ fn a_file_cut_at_any_byte_of_its_last_record_loses_only_that() {
     }
 }
 
-/// Disks write whole sectors, so any subset of the last record's sectors may be missing.
+/// Disks write whole sectors, so any subset of the last record's sectors may be missing. The record
+/// begins at each place in a sector that a frame can have.
 #[test]
 fn any_sectors_missing_from_the_last_write_lose_only_that() {
-    let (_root, path, bytes) = small_log();
-    let ends = frame_ends(&bytes);
-    let start = ends[ends.len() - 2];
-    let sectors: Vec<_> = (start / 512..bytes.len().div_ceil(512)).collect();
-    assert_eq!(sectors.len(), 4);
-    for missing in 1..1_u32 << sectors.len() {
-        let mut torn = bytes.clone();
-        for (bit, sector) in sectors.iter().enumerate() {
-            if missing & 1 << bit != 0 {
-                let (from, to) = ((sector * 512).max(start), (sector * 512 + 512).min(torn.len()));
-                torn[from..to].fill(0);
+    let mut places = BTreeSet::new();
+    for before in (200..712).step_by(8) {
+        let (_root, folder) = new_log();
+        let (_, mut log) = open_new(&folder).unwrap();
+        let kept = [entry(1, 1, &vec![1; before])];
+        log.append(&[batch(kept.to_vec(), None)]).unwrap();
+        log.append(&[batch(vec![entry(2, 1, &[2; 1200])], None)]).unwrap();
+        drop(log);
+        let path = folder.join(&files(&folder)[0]);
+        let bytes = std::fs::read(&path).unwrap()[..used(&path)].to_vec();
+        let start = *frame_ends(&bytes).iter().rev().nth(1).unwrap();
+        places.insert(start % 512);
+        let sectors = start / 512..bytes.len().div_ceil(512);
+        for missing in 1..1_u32 << sectors.len() {
+            let mut torn = bytes.clone();
+            for (_, sector) in (0..).zip(sectors.clone()).filter(|(bit, _)| missing & 1 << bit != 0)
+            {
+                torn[(sector * 512).max(start)..(sector * 512 + 512).min(bytes.len())].fill(0);
             }
+            write_segment(&path, &torn, 8192);
+            let found = open_new(&folder).map(|(found, _)| found.entries);
+            assert_eq!(found.as_deref(), Ok(&kept[..]), "at {start}, missing {missing:b}");
+            let clean = std::fs::read(&path).unwrap();
+            assert!(clean[start..].iter().all(|byte| *byte == 0));
         }
-        write_segment(&path, &torn, 8192);
-        let (found, _) = open_new(path.parent().unwrap()).unwrap();
-        assert_eq!(found.entries.len(), 3, "missing sectors {missing:b}");
-        let clean = std::fs::read(&path).unwrap();
-        assert!(clean[start..].iter().all(|byte| *byte == 0));
     }
+    assert_eq!(places.len(), 64);
 }
 
 /// No disk cuts off a write inside a sector. Such a log is refused, unless whole sectors are
