@@ -12,6 +12,8 @@
 //!
 //! - *No early end*: an acknowledged renewal counts from the time of its call. Answers of members
 //!   whose clock stood still shortly before do not count: such members cannot know the time.
+//! - *Time to find a new leader*: until it is renewed, a lease lasts an election timeout longer
+//!   than it had left at the election.
 //! - *No endless lease*: checked whenever an entry is committed that the leader proposed after the
 //!   lease was due, and at the end of a run, when no client has renewed a lease for a while.
 //!   After a checkpoint, a new leader may only grant what was left then.
@@ -61,6 +63,8 @@ struct Life {
     renewed: Time,
     /// Time of its newest checkpoint, and what was left then; `None` if it was renewed since.
     left: Option<(Time, Duration)>,
+    /// The least that a checkpoint ever said was left.
+    left_min: Duration,
     /// Time at which its expiry was proposed, if it expired.
     ended: Option<Time>,
     is_over: bool,
@@ -83,6 +87,7 @@ struct Asked {
 struct Leadership {
     member: MemberId,
     term: Term,
+    elected: Time,
     /// Latest possible time at which it began to count the leases' time.
     since: Option<Time>,
 }
@@ -129,10 +134,11 @@ impl Lease {
         if self.frozen.is_empty() { self.thawed.unwrap_or(Time::ZERO) } else { now }
     }
 
-    fn note_role(&mut self, member: MemberId, role: Role) {
+    fn note_role(&mut self, at: Time, member: MemberId, role: Role) {
         self.roles.insert(member, role);
         if role.is_leader && self.leadership.is_none_or(|leadership| leadership.term < role.term) {
-            self.leadership = Some(Leadership { member, term: role.term, since: None });
+            self.leadership =
+                Some(Leadership { member, term: role.term, elected: at, since: None });
             self.first_of_term = None;
         } else if let Some(leadership) = &mut self.leadership
             && leadership.member == member
@@ -360,6 +366,7 @@ impl Lease {
             let left = u64::try_from(point.remaining_ttl).ok().filter(|left| *left > 0);
             if let Some(life) = self.lives.get_mut(&point.id) {
                 life.left = left.map(|left| (at, Duration::from_secs(left)));
+                life.left_min = life.left.map_or(life.left_min, |(_, it)| it.min(life.left_min));
             }
         }
         if let Some(revoke) = request.lease_revoke.as_ref().filter(|_| is_permitted) {
@@ -383,6 +390,7 @@ impl Lease {
             promised: None,
             renewed,
             left: None,
+            left_min: Duration::from_secs(ttl),
             ended: None,
             is_over: false,
         };
@@ -403,7 +411,25 @@ impl Lease {
                 "lease {lease} expired in term {term} by a member that {led} in term {then}"
             ));
         }
-        self.check_end(lease, *at)
+        self.check_end(lease, *at)?;
+        self.check_extension(lease, term, *at)
+    }
+
+    /// Checks a lease whose expiry the leader of `term` proposed at `ended`.
+    fn check_extension(&self, lease: i64, term: Term, ended: Time) -> Result<(), String> {
+        let Some(Leadership { elected, .. }) = self.leadership.filter(|it| it.term == term) else {
+            return Ok(());
+        };
+        let life = &self.lives[&lease];
+        let due = self.pace.shortest(life.left_min + self.pace.election_timeout);
+        if ended >= elected + due || life.renewed >= elected || self.is_being_renewed(lease) {
+            return Ok(());
+        }
+        let (left, lived) = (life.left_min.as_secs(), ended.since(elected).as_millis());
+        Err(format!(
+            "lease {lease} had {left} s left at the election of term {term}, and ended {lived} ms \
+             after it: without an extension"
+        ))
     }
 
     /// Entry `id` is committed: everything that its leader had to propose earlier must be done.
@@ -457,11 +483,11 @@ impl Observer for Lease {
             }
             Observation::Returned { call, outcome, .. } => self.check_returned(at, *call, outcome),
             Observation::Role { member, role } => {
-                self.note_role(*member, *role);
+                self.note_role(at, *member, *role);
                 Ok(())
             }
             Observation::Stopped { member, .. } => {
-                self.note_role(*member, Role::default());
+                self.note_role(at, *member, Role::default());
                 self.note_resumed(at, *member);
                 Ok(())
             }

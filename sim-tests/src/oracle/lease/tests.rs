@@ -159,6 +159,21 @@ fn an_early_death_is_found_in_either_order() {
 }
 
 #[test]
+fn a_new_leader_extends_leases_by_an_election_timeout() {
+    let ended = |ms| {
+        let mut run = Run::new(0);
+        run.lead(3_000, LEADER, 3);
+        let revoke = Some(pb::LeaseRevokeRequest { id: LEASE }.into());
+        run.commit_in(3, ms, (RequestId(200), None), |entry| entry.lease_revoke = revoke);
+        run.finish(40_000)
+    };
+    assert_eq!(ended(14_000), "fine");
+    let expected = "lease 7 had 10 s left at the election of term 3, and ended 10999 ms after it: \
+                    without an extension";
+    assert_eq!(ended(13_999), expected);
+}
+
+#[test]
 fn clocks_may_be_as_fast_as_they_drift() {
     let early = |drift_ppm| {
         let mut run = Run::new(drift_ppm);
