@@ -51,16 +51,16 @@ impl Model {
     }
 
     /// The keys of a range that existed at `revision`, in key order.
-    pub fn live(&self, key: &Bytes, range_end: &[u8], revision: i64) -> Vec<KeyValue> {
+    pub fn live(&self, key: &Bytes, range_end: &[u8], revision: i64) -> Vec<&KeyValue> {
         if range_end.is_empty() {
-            return self.kv_at(key, revision).cloned().into_iter().collect();
+            return self.kv_at(key, revision).into_iter().collect();
         }
         let mut live = Vec::new();
         for (candidate, versions) in self.keys.range(key.clone()..) {
             if !covers(key, range_end, candidate) {
                 break;
             }
-            live.extend(value_at(versions, revision).cloned());
+            live.extend(value_at(versions, revision));
         }
         live
     }
@@ -69,7 +69,7 @@ impl Model {
 /// Creates the response to `range` from all live keys in it, given in key order.
 pub(super) fn select(
     range: &pb::RangeRequest,
-    mut kvs: Vec<KeyValue>,
+    mut kvs: Vec<&KeyValue>,
     revision: i64,
 ) -> pb::RangeResponse {
     let count = i64::try_from(kvs.len()).expect("a count of keys fits");
@@ -92,15 +92,15 @@ pub(super) fn select(
         kvs.truncate(limit);
         response.more = true;
     }
+    response.kvs = kvs.into_iter().cloned().collect();
     if range.keys_only {
-        for kv in &mut kvs {
+        for kv in &mut response.kvs {
             kv.value = Bytes::new();
             if range.sort_target() != SortTarget::Value {
                 kv.lease = 0;
             }
         }
     }
-    response.kvs = kvs;
     response
 }
 
@@ -118,7 +118,7 @@ const fn passes(range: &pb::RangeRequest, kv: &KeyValue) -> bool {
         && (range.min_create_revision == 0 || kv.create_revision >= range.min_create_revision)
 }
 
-fn sort(range: &pb::RangeRequest, kvs: &mut [KeyValue]) {
+fn sort(range: &pb::RangeRequest, kvs: &mut [&KeyValue]) {
     let target = range.sort_target();
     match range.sort_order() {
         SortOrder::Descend => {

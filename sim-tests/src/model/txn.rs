@@ -1,7 +1,5 @@
 //! Writes: a transaction, or a single put or delete.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use quorate_core::error::Refusal;
 use quorate_proto::etcdserverpb::{
@@ -128,28 +126,22 @@ impl Draft<'_> {
     }
 
     /// Live keys of a range, including this transaction's own changes.
-    fn live(&self, key: &Bytes, range_end: &Bytes) -> Vec<KeyValue> {
-        let before = self.model.live(key, range_end, self.model.revision);
-        if self.events.is_empty() {
-            return before;
-        }
-        let mut live: BTreeMap<_, _> = before.into_iter().map(|kv| (kv.key.clone(), kv)).collect();
+    fn live(&self, key: &Bytes, range_end: &Bytes) -> Vec<&KeyValue> {
+        let mut live = self.model.live(key, range_end, self.model.revision);
         for event in &self.events {
-            let Some(kv) = &event.kv else { continue };
-            if !covers(key, range_end, &kv.key) {
+            let Some(kv) = event.kv.as_ref().filter(|kv| covers(key, range_end, &kv.key)) else {
                 continue;
-            }
-            if event.r#type == EventType::Put as i32 {
-                live.insert(kv.key.clone(), kv.clone());
-            } else {
-                live.remove(&kv.key);
-            }
+            };
+            let place = live.partition_point(|other| other.key < kv.key);
+            let was_live = live.get(place).is_some_and(|other| other.key == kv.key);
+            let is_live = event.r#type == EventType::Put as i32;
+            live.splice(place..place + usize::from(was_live), is_live.then_some(kv));
         }
-        live.into_values().collect()
+        live
     }
 
     fn put(&mut self, put: &pb::PutRequest) -> Result<pb::PutResponse, Refusal> {
-        let old = self.live(&put.key, &Bytes::new()).pop();
+        let old = self.live(&put.key, &Bytes::new()).pop().cloned();
         // An earlier operation may have deleted the key; the whole transaction then has no effect.
         if old.is_none() && (put.ignore_value || put.ignore_lease) {
             return Err(Refusal::KeyNotFound);
@@ -170,7 +162,8 @@ impl Draft<'_> {
     }
 
     fn delete(&mut self, delete: &pb::DeleteRangeRequest) -> pb::DeleteRangeResponse {
-        let victims = self.live(&delete.key, &delete.range_end);
+        let victims: Vec<_> =
+            self.live(&delete.key, &delete.range_end).into_iter().cloned().collect();
         let next = self.model.revision + 1;
         self.events.extend(victims.iter().map(|kv| deletion(kv.key.clone(), next)));
         pb::DeleteRangeResponse {
