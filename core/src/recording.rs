@@ -20,6 +20,7 @@
 
 mod config;
 mod event;
+mod hashed;
 mod outline;
 mod request;
 
@@ -36,10 +37,11 @@ use xxhash_rust::xxh3::xxh3_64;
 
 pub use config::ConfigRecord;
 pub use event::{Action, Applied, Drain, Event};
+pub use hashed::{Content, Substitutes, hash_values, reveals_values};
 pub use outline::Outline;
 
 /// The number of this format.
-pub const FORMAT: u32 = 1;
+pub const FORMAT: u32 = 2;
 /// The first bytes of each file; the number of the format follows.
 const MAGIC: [u8; 12] = *b"quorate rec\n";
 /// Size of a file's header.
@@ -71,6 +73,10 @@ pub struct Beginning {
     /// Id of the last proposal.
     #[prost(uint64, tag = "7")]
     pub last_proposal: u64,
+    /// Whether the other records of this segment's files went through [`hash_values`]. It has no
+    /// digests then.
+    #[prost(bool, tag = "8")]
+    pub has_hashed_values: bool,
 }
 
 /// Why a file of inputs begins.

@@ -21,6 +21,7 @@
 //! Deliberately absent: the Raft machine, whose effects on the state are among the inputs.
 
 mod checkpoint;
+mod hasher;
 mod queue;
 mod recorder;
 mod segments;
@@ -49,6 +50,8 @@ pub struct RecordingSettings {
     pub folder: PathBuf,
     /// Its largest size.
     pub bytes_max: u64,
+    /// Whether values are replaced by hashes.
+    pub hashes_values: bool,
 }
 
 /// A state whose inputs are recorded.

@@ -115,11 +115,8 @@ pub fn check<S: Subject>(
     once: bool,
     lines: usize,
 ) -> (Report<S::Judges>, Option<Failure>) {
-    let go = || {
-        let wanted = Wanted { lines, ..Wanted::default() };
-        run(plan.clone(), S::build(), S::judges(plan), wanted)
-    };
-    let first = go();
+    let wanted = Wanted { lines, ..Wanted::default() };
+    let first = run(plan.clone(), S::build(), S::judges(plan), wanted);
     if let Some(violation) = &first.violation {
         let failure = describe(plan.seed, violation, first.ended_at);
         return (first, Some(failure));
@@ -127,9 +124,10 @@ pub fn check<S: Subject>(
     if once {
         return (first, None);
     }
-    let second = go();
+    // Oracles only observe: a run with the same trace would get the same verdicts.
+    let second = run(plan.clone(), S::build(), (), Wanted::default());
     let failure = first.recording.divergence(&second.recording).map(|steps| {
-        let divergence = find_divergence(plan, steps, || (S::build(), S::judges(plan)));
+        let divergence = find_divergence(plan, steps, || (S::build(), ()));
         let text = describe_divergence(&divergence);
         Failure { seed: plan.seed, found: Found::Difference, oracle: "", text }
     });
@@ -154,7 +152,7 @@ impl Account {
     #[must_use]
     pub fn summary(&self, plan: &Plan) -> Option<Summary> {
         let failure = self.failure.as_ref()?;
-        Some(Summary::new(plan, &self.events, failure, self.ended_at))
+        Some(Summary::new(Some(plan), &self.events, failure, self.ended_at))
     }
 }
 
@@ -168,7 +166,8 @@ pub fn observe<S: Subject>(plan: &Plan, lines: usize) -> Account {
     Account { lines: report.recording.lines, ended_at, events: report.observer.0, failure }
 }
 
-fn describe(seed: u64, violation: &Violation, at: u64) -> Failure {
+/// Describes the violation that ended a run at this time.
+pub(crate) fn describe(seed: u64, violation: &Violation, at: u64) -> Failure {
     let found = match violation.verdict {
         Verdict::Correctness => Found::Wrong,
         Verdict::Liveness => Found::Stuck,

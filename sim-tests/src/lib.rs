@@ -4,6 +4,7 @@
 //! - [`history`]: calls and watch events as clients saw them, simulated or from a real cluster;
 //! - [`oracle`]: checks of a run or a history;
 //! - [`failure`]: runs a plan under all oracles and describes its failure;
+//! - [`recorded`]: checks the recording of a real member;
 //! - [`shrink`]: reduces a failing plan;
 //! - [`timeline`]: draws one run as an HTML page;
 //! - `second`: runs the same plans on madsim, in builds with `--cfg madsim`;
@@ -16,6 +17,7 @@ pub mod history;
 pub mod model;
 pub mod oracle;
 pub mod planted;
+pub mod recorded;
 pub mod scenario;
 #[cfg(madsim)]
 pub mod second;

@@ -15,6 +15,8 @@ mod dumps;
 mod events;
 mod faults;
 mod read;
+mod recorded;
+mod requests;
 mod subjects;
 mod summary;
 
@@ -45,7 +47,8 @@ const ARROWS_MAX: usize = 30_000;
 /// All data of the page. Times are in microseconds.
 #[derive(Debug, Default, Serialize)]
 struct Picture {
-    seed: u64,
+    title: String,
+    begin: u64,
     end: u64,
     healed: Option<u64>,
     objection: Option<String>,
@@ -63,11 +66,11 @@ struct Picture {
 #[derive(Debug, Default, Serialize)]
 struct Machine {
     /// Time and member ID: a machine may restart as another member.
-    names: Vec<(u64, u64)>,
+    names: Vec<(u64, String)>,
     /// Time, and the reason for the stop; `None` for a start.
     lives: Vec<(u64, Option<String>)>,
     /// Time, term, leader, and whether this member leads.
-    roles: Vec<(u64, u64, Option<u64>, bool)>,
+    roles: Vec<(u64, u64, Option<String>, bool)>,
     /// Time and commit index.
     committed: Vec<(u64, u64)>,
     /// Time and applied index.
@@ -112,19 +115,25 @@ struct Arrow {
 pub fn draw(plan: &Plan, account: &Account) -> String {
     let Account { lines, ended_at, events, failure } = account;
     let mut picture = read::read(lines);
-    picture.seed = plan.seed;
+    picture.title = format!("seed {}", plan.seed);
     picture.end = ended_at / 1_000;
     picture.objection = failure.as_ref().map(|failure| failure.text.clone());
     picture.summary = account.summary(plan);
-    picture.events = last_events(summary::all_events(plan, events, *ended_at));
+    picture.events = last_events(summary::all_events(Some(plan), events, *ended_at));
     picture.faults = faults::bars(&plan.faults, picture.end);
     picture.faults.retain(|bar| bar.from <= picture.end);
     let surplus = picture.arrows.len().saturating_sub(ARROWS_MAX);
     picture.arrows.drain(..surplus);
     picture.lines = last_lines(lines);
-    let data = serde_json::to_string(&picture).expect("plain data is always JSON");
-    // `</script>` would end the script element early.
-    PAGE.replace(PLACE, &data.replace("</", "<\\/"))
+    picture.page()
+}
+
+impl Picture {
+    fn page(&self) -> String {
+        let data = serde_json::to_string(self).expect("plain data is always JSON");
+        // `</script>` would end the script element early.
+        PAGE.replace(PLACE, &data.replace("</", "<\\/"))
+    }
 }
 
 /// The last events that fit into `EVENTS_CHARS_MAX`.

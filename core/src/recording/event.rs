@@ -322,6 +322,21 @@ impl Action {
         })
     }
 
+    /// Sets all digests to 0, which means unknown. They would allow to guess values.
+    pub fn clear_digests(&mut self) {
+        match self {
+            Self::Drain(Drain { applied: Some(applied), .. }) => applied.digest = 0,
+            Self::Peer(FromPeer { message, .. }) => match &mut message.message {
+                Some(Peer::Report(report)) => {
+                    report.digests.iter_mut().for_each(|it| it.digest = 0)
+                }
+                Some(Peer::Correction(correction)) => correction.digest = 0,
+                _ => {}
+            },
+            _ => {}
+        }
+    }
+
     /// Returns the input; `None` for a drain or a timeout. `snapshot` is the store's content.
     pub fn input(self, snapshot: &Arc<dyn StateRead>) -> Result<Option<StateInput>, Unreadable> {
         Ok(Some(match self {

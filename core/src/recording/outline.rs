@@ -1,7 +1,7 @@
 //! An outline of a state's outputs, to compare two runs at little cost.
 //!
-//! It covers what was put out, to whom, and at which revisions, but no keys, values or rows: the
-//! state's digest covers those.
+//! It covers what was put out, to whom, at which revisions, and the size of rows, but no keys and
+//! values: the state's digest covers those.
 
 use quorate_proto::etcdserverpb::WatchResponse;
 
@@ -61,7 +61,9 @@ impl Outline {
             StateOutput::Applied { index, .. } => self.put(&[12, index.get()]),
             StateOutput::Store(batch) => {
                 self.put(&[13, batch.epoch, batch.number, batch.index.get()]);
-                self.put(&[u64::from(batch.sync)]);
+                let values = batch.writes.iter().filter_map(|write| write.value.as_ref());
+                let bytes: usize = values.map(|value| value.len()).sum();
+                self.put(&[u64::from(batch.sync), batch.writes.len() as u64, bytes as u64]);
             }
             StateOutput::SnapshotTaken { metadata, .. } => self.put(&[14, metadata.index.get()]),
             StateOutput::Synced { metadata } => self.put(&[15, metadata.index.get()]),

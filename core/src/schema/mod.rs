@@ -45,7 +45,7 @@ mod progress;
 pub mod record;
 pub mod revision;
 
-pub(crate) use progress::{Progress, fenced_row};
+pub(crate) use progress::{DIGEST, Progress, fenced_row};
 pub use progress::{adopted_row, encode_metadata, is_adopted, stored_metadata};
 pub use revision::{RevisionKey, RowKey};
 

@@ -15,7 +15,7 @@ use crate::ids::{LogIndex, Term};
 use crate::storage::{SnapshotMetadata, StateRead, Table, Write};
 
 /// Not in etcd: its tools ignore this row.
-pub(super) const DIGEST: &str = "quorate.digest";
+pub(crate) const DIGEST: &str = "quorate.digest";
 /// Not in etcd either; present if the store was an etcd member's.
 pub(super) const ADOPTED: &str = "quorate.adopted";
 

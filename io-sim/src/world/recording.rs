@@ -10,21 +10,56 @@
 //! that segment is gone, a state is opened from a later checkpoint. It then does not know the
 //! requests, watches and leases' times of before, so only its digest is compared.
 //!
+//! If values were hashed, substitutes take their place, and no digests are compared.
+//!
 //! Snapshots of the real store never change. Here, all are the one store in memory: it changes only
 //! right before the state gets the next snapshot, and nothing reads an older one.
 
 mod files;
 mod member;
+mod observations;
 
 use std::io;
 use std::path::Path;
 
 use bytes::Bytes;
-use quorate_core::recording::{Applied, Beginning, Event, Reason, Records, Unreadable};
+use quorate_core::Config;
+use quorate_core::recording::{
+    Applied, Beginning, Event, Reason, Records, Substitutes, Unreadable,
+};
+use quorate_core::storage::Rows;
 use quorate_core::time::Time;
 
+use super::observe::Observation;
 use files::Segment;
 use member::ReplayedMember;
+
+/// A state that was opened, or whose store was replaced.
+#[derive(Debug)]
+pub struct Start<'a> {
+    /// The member's configuration.
+    pub config: &'a Config,
+    /// The store.
+    pub store: &'a Rows,
+    /// The time on the member's clock.
+    pub now: Time,
+    /// That time in milliseconds since 1970.
+    pub unix_ms: u64,
+    /// Whether the state will repeat the recorded answers. Otherwise, no calls are observed.
+    pub is_exact: bool,
+}
+
+/// Is told what happens in a replay.
+pub trait Listener {
+    /// Observations from now on do not continue those before.
+    fn begin(&mut self, start: &Start<'_>);
+
+    /// Whether observations are wanted. Once they are not, none is until the next start.
+    fn is_listening(&self) -> bool;
+
+    /// Something happened, at this time on the member's clock.
+    fn observe(&mut self, at: Time, seen: Observation);
+}
 
 /// How the state came to a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,6 +106,8 @@ pub struct SegmentReport {
     pub unix_ms: (u64, u64),
     /// The release that recorded it.
     pub release: String,
+    /// Whether it has hashes in the place of values, and no digests.
+    pub has_hashed_values: bool,
     /// Where the state came from.
     pub origin: Origin,
     /// Number of events.
@@ -88,14 +125,15 @@ pub struct SegmentReport {
 pub fn replay(
     folder: &Path,
     lines: usize,
+    listener: &mut dyn Listener,
     report: &mut dyn FnMut(SegmentReport),
 ) -> io::Result<()> {
-    let mut member = None;
+    let mut replay = Replay { member: None, substitutes: None, lines, listener };
     for segment in files::segments(folder)? {
-        let done = replay_segment(&segment, &mut member, lines)?;
+        let done = replay.segment(&segment)?;
         let is_different = matches!(done.end, End::Different(_));
         if done.end != End::Equal {
-            member = None;
+            replay.member = None;
         }
         report(done);
         if is_different {
@@ -105,57 +143,94 @@ pub fn replay(
     Ok(())
 }
 
-fn replay_segment(
-    segment: &Segment,
-    member: &mut Option<ReplayedMember>,
+/// What one segment passes on to the next.
+struct Replay<'a> {
+    member: Option<ReplayedMember>,
+    /// `None` if the member's values are not hashed.
+    substitutes: Option<Substitutes>,
     lines: usize,
-) -> io::Result<SegmentReport> {
-    let name = segment.name();
-    let mut done = SegmentReport {
-        name: name.clone(),
-        unix_ms: (0, 0),
-        release: String::new(),
-        origin: Origin::Start,
-        events: 0,
-        applied: Applied::default(),
-        end: End::Equal,
-        lines: Vec::new(),
-    };
-    let (begin, records) = match open(segment.inputs()?) {
-        Ok(opened) => opened,
-        // A member that is killed at once leaves such a file. Those after it are whole.
-        Err(error @ (Unreadable::Torn(_) | Unreadable::Damaged(_))) => {
-            *member = None;
-            done.origin = Origin::Missing(error.to_string());
-            return Ok(done);
+    listener: &'a mut dyn Listener,
+}
+
+impl Replay<'_> {
+    fn segment(&mut self, segment: &Segment) -> io::Result<SegmentReport> {
+        let name = segment.name();
+        let mut done = SegmentReport {
+            name: name.clone(),
+            unix_ms: (0, 0),
+            release: String::new(),
+            has_hashed_values: false,
+            origin: Origin::Start,
+            events: 0,
+            applied: Applied::default(),
+            end: End::Equal,
+            lines: Vec::new(),
+        };
+        let (begin, records) = match open(segment.inputs()?) {
+            Ok(opened) => opened,
+            // A member that is killed at once leaves such a file. Those after it are whole.
+            Err(error @ (Unreadable::Torn(_) | Unreadable::Damaged(_))) => {
+                self.member = None;
+                done.origin = Origin::Missing(error.to_string());
+                return Ok(done);
+            }
+            Err(error) => return Err(io::Error::other(format!("{name}: {error}"))),
+        };
+        done.unix_ms = (begin.unix_ms, begin.unix_ms);
+        done.release.clone_from(&begin.release);
+        done.has_hashed_values = begin.has_hashed_values;
+        if let Err(why) = self.enter(segment, &begin) {
+            done.origin = Origin::Missing(why);
         }
-        Err(error) => return Err(io::Error::other(format!("{name}: {error}"))),
-    };
-    done.unix_ms = (begin.unix_ms, begin.unix_ms);
-    done.release.clone_from(&begin.release);
-    if let Err(why) = enter(segment, &begin, member) {
-        done.origin = Origin::Missing(why);
-    }
-    let Some(member) = member else { return Ok(done) };
-    if !member.is_exact() {
-        done.origin = Origin::Checkpoint;
-    }
-    member.keep_lines(lines);
-    for record in records {
-        let fed = record.and_then(|record| feed(member, record, &mut done.events));
-        match fed {
-            Ok(None) => {}
-            Ok(Some(difference)) => done.end = End::Different(difference),
-            Err(error) => done.end = End::Unreadable(error),
+        let Some(member) = &mut self.member else { return Ok(done) };
+        if !member.is_exact() {
+            done.origin = Origin::Checkpoint;
         }
-        if done.end != End::Equal {
-            break;
+        member.keep_lines(self.lines);
+        for record in records {
+            let record = record.and_then(|record| files::fill(record, &mut self.substitutes));
+            match record.and_then(|record| feed(member, record, self.listener, &mut done.events)) {
+                Ok(None) => {}
+                Ok(Some(difference)) => done.end = End::Different(difference),
+                Err(error) => done.end = End::Unreadable(error),
+            }
+            if done.end != End::Equal {
+                break;
+            }
         }
+        done.unix_ms.1 = begin.unix_ms + member.now().0.saturating_sub(begin.now) / 1_000_000;
+        done.applied = member.applied();
+        done.lines = member.take_lines();
+        Ok(done)
     }
-    done.unix_ms.1 = begin.unix_ms + member.now().0.saturating_sub(begin.now) / 1_000_000;
-    done.applied = member.applied();
-    done.lines = member.take_lines();
-    Ok(done)
+
+    /// Brings the member to the beginning of a segment. The error says why there is none.
+    fn enter(&mut self, segment: &Segment, begin: &Beginning) -> Result<(), String> {
+        if begin.reason() == Reason::Continued && self.member.is_some() {
+            return Ok(());
+        }
+        let running = self.member.take().filter(|_| begin.reason() == Reason::Installed);
+        if running.is_none() {
+            self.substitutes = begin.has_hashed_values.then(Substitutes::default);
+        }
+        let store = segment.checkpoint(&mut self.substitutes)?;
+        let (config, now) = (Config::from(begin.config.clone()), Time(begin.now));
+        let is_exact = begin.reason() == Reason::Started
+            || running.as_ref().is_some_and(ReplayedMember::is_exact);
+        let unix_ms = begin.unix_ms;
+        self.listener.begin(&Start { config: &config, store: &store, now, unix_ms, is_exact });
+        self.member = Some(match running {
+            Some(mut running) => {
+                running.install(begin, store, self.listener);
+                running
+            }
+            None => {
+                let opened = ReplayedMember::open(begin, store, self.listener);
+                opened.map_err(|fault| fault.what)?
+            }
+        });
+        Ok(())
+    }
 }
 
 /// Reads the first record of a file of inputs. The others follow.
@@ -165,37 +240,17 @@ fn open(file: Bytes) -> Result<(Beginning, Records), Unreadable> {
     Ok((files::decode(first)?, records))
 }
 
-/// Brings the member to the beginning of a segment. The error says why there is none.
-fn enter(
-    segment: &Segment,
-    begin: &Beginning,
-    member: &mut Option<ReplayedMember>,
-) -> Result<(), String> {
-    if begin.reason() == Reason::Continued && member.is_some() {
-        return Ok(());
-    }
-    let running = member.take().filter(|_| begin.reason() == Reason::Installed);
-    let rows = segment.checkpoint()?;
-    *member = Some(match running {
-        Some(mut running) => {
-            running.install(Time(begin.now), rows);
-            running
-        }
-        None => ReplayedMember::open(begin, rows).map_err(|fault| fault.what)?,
-    });
-    Ok(())
-}
-
 /// Feeds the events of a record until one differs.
 fn feed(
     member: &mut ReplayedMember,
     mut record: Bytes,
+    listener: &mut dyn Listener,
     events: &mut u64,
 ) -> Result<Option<Difference>, Unreadable> {
     while !record.is_empty() {
         let event: Event = files::decode_next(&mut record)?;
         *events += 1;
-        let difference = member.feed(event)?;
+        let difference = member.feed(event, listener)?;
         if difference.is_some() {
             return Ok(difference);
         }

@@ -424,8 +424,8 @@ fn recording(flags: &Flags) -> Result<Option<RecordingSettings>, CliError> {
             "--record-max-bytes is {bytes_max}; set {RECORDING_BYTES_MIN} or more"
         )));
     }
-    let folder = PathBuf::from(&flags.record);
-    Ok((!flags.record.is_empty()).then_some(RecordingSettings { folder, bytes_max }))
+    let (folder, hashes_values) = (PathBuf::from(&flags.record), flags.record_hash_values);
+    Ok((!flags.record.is_empty()).then_some(RecordingSettings { folder, bytes_max, hashes_values }))
 }
 
 fn quota(bytes: i64) -> u64 {

@@ -375,6 +375,8 @@ flags! {
              'quorate-sim replay --recording' runs it again.";
         "record-max-bytes" => record_max_bytes: u64 = "2147483648",
             "Maximum size of the recording; the oldest parts are removed.";
+        "record-hash-values" => record_hash_values: bool = "false",
+            "Record only the length and a hash of each value. Keys and credentials stay.";
         "feature-gates" => feature_gates: String = "",
             "etcd feature gates, as Name=true,Name=false; corruption checks are always on, the \
              others have no effect.";

@@ -11,6 +11,7 @@ use prost::Message as _;
 use quorate_core::storage::StateRead;
 use tracing::{debug, warn};
 
+use super::hasher::ValueHasher;
 use super::segments::RecordFile;
 use crate::disk::snapshot::SnapshotChunks;
 
@@ -39,6 +40,7 @@ pub(super) struct StoreCopy {
     pub(super) snapshot: Arc<dyn StateRead>,
     pub(super) path: PathBuf,
     pub(super) bytes_max: u64,
+    pub(super) hasher: Option<ValueHasher>,
 }
 
 impl StoreCopy {
@@ -72,7 +74,10 @@ impl StoreCopy {
         let mut file = RecordFile::create(path)?;
         for chunk in SnapshotChunks::of_rows(Arc::clone(&self.snapshot)) {
             let chunk = chunk.map_err(io::Error::other)?;
-            file.add(&chunk.encode_to_vec())?;
+            file.add(&match &self.hasher {
+                Some(hasher) => hasher.chunk(chunk),
+                None => chunk.encode_to_vec(),
+            })?;
             if file.bytes > self.bytes_max {
                 return Err(io::Error::other(format!(
                     "the store has more than the {} bytes that a copy may have; raise \

@@ -25,6 +25,7 @@ pub(crate) struct Recorder {
     queue: Arc<Queue>,
     writer: Option<JoinHandle<()>>,
     config: ConfigRecord,
+    hashes_values: bool,
     /// Time of the last event.
     now: Time,
     outline: Outline,
@@ -63,11 +64,13 @@ impl Recorder {
                 return None;
             }
         };
-        info!(%folder, bytes_max = settings.bytes_max, "recording what enters the state");
+        let RecordingSettings { bytes_max, hashes_values, .. } = *settings;
+        info!(%folder, bytes_max, hashes_values, "recording what enters the state");
         let mut this = Self {
             queue,
             writer: Some(writer),
             config: config.into(),
+            hashes_values,
             now,
             outline: Outline::default(),
             applied: None,
@@ -114,11 +117,14 @@ impl Recorder {
     }
 
     /// Records an event.
-    pub(super) fn note(&mut self, now: Time, action: Action) {
+    pub(super) fn note(&mut self, now: Time, mut action: Action) {
         let after = now.0.saturating_sub(self.now.0);
         self.now = self.now.max(now);
         if self.has_gap {
             return;
+        }
+        if self.hashes_values {
+            action.clear_digests();
         }
         self.has_gap = !self.queue.add_event(&Event { after, action: Some(action) });
     }
@@ -158,6 +164,7 @@ impl Recorder {
             release: version::QUORATE.to_owned(),
             context: context.collect(),
             last_proposal: self.last_proposal,
+            has_hashed_values: self.hashes_values,
         })));
         self.needs_checkpoint = Some(self.sent);
         self.copy_store();

@@ -19,7 +19,7 @@ use crate::disk::memory_dir;
 
 fn settings(folder: &Path) -> RecordingSettings {
     let folder = folder.join("recording");
-    RecordingSettings { folder, bytes_max: RECORDING_BYTES_MIN }
+    RecordingSettings { folder, bytes_max: RECORDING_BYTES_MIN, hashes_values: false }
 }
 
 fn recorder(settings: &RecordingSettings) -> Option<Recorder> {

@@ -12,6 +12,7 @@ use tracing::warn;
 
 use super::RecordingSettings;
 use super::checkpoint::{Copying, StoreCopy};
+use super::hasher::ValueHasher;
 use super::queue::{Queue, Work};
 use super::segments::{RecordFile, Segments};
 
@@ -23,6 +24,7 @@ const GAP_PAUSE: Duration = Duration::from_secs(60);
 pub(super) struct Writer {
     segments: Segments,
     queue: Arc<Queue>,
+    hasher: Option<ValueHasher>,
     /// The present segment's inputs; `None` after a gap.
     inputs: Option<RecordFile>,
     copying: Option<Copying>,
@@ -42,6 +44,7 @@ impl Writer {
         let writer = Self {
             segments,
             queue,
+            hasher: settings.hashes_values.then(ValueHasher::default),
             inputs: None,
             copying: None,
             has_asked: false,
@@ -85,7 +88,7 @@ impl Writer {
             Work::Begin(beginning) => self.begin(*beginning),
             Work::Copy(snapshot) => self.copy(snapshot),
             Work::Events(events) => {
-                let written = self.inputs.as_mut().map_or(Ok(()), |inputs| inputs.add(&events));
+                let written = self.write(&events);
                 self.queue.give_back(events);
                 written
             }
@@ -93,6 +96,14 @@ impl Writer {
                 self.leave_gap("the disk or this machine is too slow");
                 Ok(())
             }
+        }
+    }
+
+    fn write(&mut self, events: &[u8]) -> io::Result<()> {
+        match (&mut self.inputs, &self.hasher) {
+            (Some(inputs), Some(hasher)) => inputs.add(&hasher.events(events)),
+            (Some(inputs), None) => inputs.add(events),
+            (None, _) => Ok(()),
         }
     }
 
@@ -112,8 +123,8 @@ impl Writer {
     fn copy(&mut self, snapshot: Arc<dyn StateRead>) -> io::Result<()> {
         if self.inputs.is_some() {
             let path = self.segments.checkpoint();
-            let bytes_max = self.segments.part_bytes_max();
-            self.copying = Some(StoreCopy { snapshot, path, bytes_max }.start()?);
+            let (bytes_max, hasher) = (self.segments.part_bytes_max(), self.hasher.clone());
+            self.copying = Some(StoreCopy { snapshot, path, bytes_max, hasher }.start()?);
         }
         Ok(())
     }

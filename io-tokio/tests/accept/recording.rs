@@ -8,14 +8,17 @@ use std::time::Duration;
 use bytes::{Buf as _, Bytes};
 use prost::Message as _;
 use quorate_core::recording::{
-    Action, Event, RECORD_HEAD_BYTES, Records, Unreadable, header, record_head,
+    Action, Event, FORMAT, RECORD_HEAD_BYTES, Records, Unreadable, header, record_head,
 };
 use quorate_io_sim::world::recording::{Difference, End, Origin, SegmentReport, replay};
+use quorate_sim_tests::recorded::{Checker, Verdict};
 use rustix::process::Signal;
 
 use crate::support::api::{Api, agreed_state, leader_of};
 use crate::support::load::Load;
 use crate::support::{Cluster, Options, wait_for};
+
+const SECRET: &[u8] = b"a value that nobody may read";
 
 fn folder(cluster: &Cluster, member: usize) -> PathBuf {
     cluster.dir().join(format!("recording-{member}"))
@@ -34,9 +37,17 @@ fn start(size: usize, flags: &[&str]) -> Cluster {
     cluster
 }
 
+/// Replays a recording under the oracles.
+fn judged(folder: &Path) -> (Vec<SegmentReport>, Verdict) {
+    let (mut segments, mut checker) = (Vec::new(), Checker::new(u64::MAX, true));
+    replay(folder, 20, &mut checker, &mut |segment| segments.push(segment)).expect("a recording");
+    (segments, checker.finish())
+}
+
+/// Replays a recording to which no oracle may object.
 fn replayed(folder: &Path) -> Vec<SegmentReport> {
-    let mut segments = Vec::new();
-    replay(folder, 20, &mut |segment| segments.push(segment)).expect("a recording");
+    let (segments, verdict) = judged(folder);
+    assert!(verdict.failure.is_none(), "{:?}", verdict.failure);
     segments
 }
 
@@ -47,7 +58,24 @@ fn is_whole(segment: &SegmentReport) -> bool {
 
 #[test]
 fn members_are_replayed_after_kills_snapshots_and_expired_leases() {
-    let mut cluster = start(3, &["--snapshot-count=200", "--snapshot-catchup-entries=50"]);
+    replay_after_kills_snapshots_and_expired_leases(false);
+}
+
+#[test]
+fn members_are_replayed_without_their_values() {
+    replay_after_kills_snapshots_and_expired_leases(true);
+}
+
+/// Whether any file of a recording has these bytes.
+fn contains(folder: &Path, bytes: &[u8]) -> bool {
+    let files = fs::read_dir(folder).expect("a recording");
+    let mut files = files.map(|file| fs::read(file.expect("a file").path()).expect("a file"));
+    files.any(|file| file.windows(bytes.len()).any(|part| part == bytes))
+}
+
+fn replay_after_kills_snapshots_and_expired_leases(hashes_values: bool) {
+    let hashes = format!("--record-hash-values={hashes_values}");
+    let mut cluster = start(3, &["--snapshot-count=200", "--snapshot-catchup-entries=50", &hashes]);
     let addrs: Vec<_> = cluster.members.iter().map(|member| member.client).collect();
     let leader = leader_of(&cluster);
     let api = Api::new(addrs[leader]);
@@ -59,7 +87,7 @@ fn members_are_replayed_after_kills_snapshots_and_expired_leases() {
         api.status().is_ok_and(|status| status.raft_applied_index > 5_000)
     });
     cluster.members[sleeper].signal(Signal::CONT);
-    let pairs = (0..50).map(|n| (format!("txn/{n}"), vec![b'x'; 100]));
+    let pairs = (0..50).map(|n| (format!("txn/{n}"), SECRET.to_vec()));
     api.put_all(pairs).expect("a transaction");
     api.compact(1_000).expect("a compaction");
     api.changes_until(2_000).expect_err("the history begins later");
@@ -79,13 +107,17 @@ fn members_are_replayed_after_kills_snapshots_and_expired_leases() {
     cluster.members.iter_mut().for_each(|member| member.kill());
 
     for member in 0..3 {
-        let segments = replayed(&folder(&cluster, member));
+        let folder = folder(&cluster, member);
+        assert_eq!(contains(&folder, SECRET), !hashes_values);
+        let (segments, verdict) = judged(&folder);
+        assert!(verdict.failure.is_none(), "{:?}", verdict.failure);
+        assert!(verdict.checked > 0 && verdict.draw(String::new()).contains(r#""applied":[["#));
         for segment in &segments {
             assert_eq!(segment.origin, Origin::Start, "member {member}: {segment:#?}");
             assert!(is_whole(segment), "member {member}: {segment:#?}");
         }
         let last = segments.last().expect("a segment").applied;
-        assert!(last.index > 5_000 && last.digest != 0, "{last:?}");
+        assert!(last.index > 5_000 && (last.digest == 0) == hashes_values, "{last:?}");
         let least = if member == leader || member == sleeper { 2 } else { 1 };
         assert!(segments.len() >= least, "a restart and a snapshot each begin another segment");
     }
@@ -167,7 +199,7 @@ fn differences_and_damage_are_found_where_they_are() {
     let file = Bytes::from(fs::read(&path).expect("a recording"));
     let end = |file: &[u8]| {
         fs::write(&path, file).expect("a file of ours");
-        replayed(&folder).remove(0).end
+        judged(&folder).0.remove(0).end
     };
     assert_eq!(end(&file), End::Equal);
 
@@ -191,6 +223,7 @@ fn differences_and_damage_are_found_where_they_are() {
     let mut newer = file.to_vec();
     newer[12] += 1;
     fs::write(&path, newer).expect("a file of ours");
-    let refused = replay(&folder, 0, &mut |_| {}).expect_err("another format");
-    assert!(refused.to_string().contains("has format 2"), "{refused}");
+    let refused = replay(&folder, 0, &mut Checker::default(), &mut |_| {});
+    let refused = refused.expect_err("another format");
+    assert!(refused.to_string().contains(&format!("has format {}", FORMAT + 1)), "{refused}");
 }

@@ -56,11 +56,11 @@ struct Cli {
 enum Command {
     /// Run seeds until one fails.
     Run(explore::RunArgs),
-    /// Run one seed or schedule file, and print its faults and the result.
+    /// Run one seed, schedule file or recording of a real member, and print the result.
     Replay(replay::ReplayArgs),
     /// Reduce a failing seed or schedule to a small one, save it, and print a test for it.
     Shrink(shrink::ShrinkArgs),
-    /// Draw one run as an HTML timeline.
+    /// Draw one run or recording as an HTML timeline.
     Show(show::ShowArgs),
     /// Check the simulator: list inputs and fields that it never sends.
     Coverage(coverage::CoverageArgs),

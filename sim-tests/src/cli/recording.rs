@@ -1,28 +1,67 @@
-//! `quorate-sim replay --recording`: replays what a real member recorded.
+//! `quorate-sim replay --recording` and `show --recording`: what a real member recorded.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use clap::Args;
 use quorate_core::recording::{Applied, Unreadable};
 use quorate_io_sim::world::recording::{Difference, End, Origin, SegmentReport, replay};
 use quorate_sim_tests::failure::Found;
+use quorate_sim_tests::recorded::{Checker, Verdict};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::say;
 
-/// Replays the recording in a folder, and prints a paragraph for each of its segments.
-pub(super) fn replay_recording(folder: &Path, lines: usize) -> Result<Found, io::Error> {
-    // A bug that ended the member ends this program, too: its message and place are wanted.
-    drop(std::panic::take_hook());
-    let mut found = Found::Nothing;
-    replay(folder, lines, &mut |segment| {
-        if !is_equal(&segment) {
-            found = Found::Difference;
+#[derive(Debug, Args)]
+pub(super) struct RecordingArgs {
+    /// Directory in which a member recorded with `quorate --record`, to run instead of a seed.
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["seed", "schedule"])]
+    recording: Option<PathBuf>,
+    /// Number of entries of a recording that the oracles check after each start of its member;
+    /// they hold them in memory.
+    #[arg(long, value_name = "N", default_value_t = 200_000)]
+    checked_entries: u64,
+}
+
+impl RecordingArgs {
+    /// Whether a recording is to be run.
+    pub(super) const fn is_given(&self) -> bool {
+        self.recording.is_some()
+    }
+
+    /// Replays the recording, and prints a paragraph for each of its segments and one for the
+    /// oracles. Draws it if there is a path for the page.
+    pub(super) fn run(&self, lines: usize, page: Option<&Path>) -> Result<Found, io::Error> {
+        let Some(folder) = &self.recording else { return Ok(Found::BadUsage) };
+        // A bug that ended the member ends this program, too: its message and place are wanted.
+        drop(std::panic::take_hook());
+        let mut found = Found::Nothing;
+        let mut checker = Checker::new(self.checked_entries, page.is_some());
+        replay(folder, lines, &mut checker, &mut |segment| {
+            if !is_equal(&segment) {
+                found = Found::Difference;
+            }
+            describe(&segment).iter().for_each(|line| say(line));
+        })?;
+        let verdict = checker.finish();
+        let excerpt = &verdict.excerpt;
+        let title = format!("member {}, from {}", excerpt.member, time(excerpt.unix_ms));
+        say_verdict(&verdict, &title);
+        if let Some(page) = page {
+            std::fs::write(page, verdict.draw(title))?;
+            say(&format!("open {} in a browser", page.display()));
         }
-        describe(&segment).iter().for_each(|line| say(line));
-    })?;
-    Ok(found)
+        Ok(verdict.failure.map_or(found, |failure| failure.found))
+    }
+}
+
+fn say_verdict(verdict: &Verdict, title: &str) {
+    if let (Some(failure), Some(summary)) = (&verdict.failure, verdict.summary()) {
+        return say(&format!("{title}: {}\n{summary}", failure.text));
+    }
+    let advice = if verdict.is_cut { "; --checked-entries lets them check more" } else { "" };
+    say(&format!("the oracles checked {} entries without a failure{advice}", verdict.checked));
 }
 
 /// Whether all of a segment was replayed and is equal. A killed member tears its last record.
@@ -51,7 +90,11 @@ fn describe(segment: &SegmentReport) -> Vec<String> {
     }
     if !matches!(segment.origin, Origin::Missing(_)) {
         let (index, digest) = (applied.index, applied.digest);
-        text.push(format!("  {events} events, up to entry {index} with digest {digest:016x}"));
+        let state = match segment.has_hashed_values {
+            true => "hashed values".to_owned(),
+            false => format!("digest {digest:016x}"),
+        };
+        text.push(format!("  {events} events, up to entry {index} with {state}"));
         text.push(format!("  {}", end(&segment.end)));
     }
     text

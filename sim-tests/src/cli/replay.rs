@@ -7,7 +7,7 @@ use clap::Args;
 use quorate_io_sim::world::Plan;
 
 use super::chosen::Chosen;
-use super::recording::replay_recording;
+use super::recording::RecordingArgs;
 use super::{columns, say};
 use quorate_sim_tests::failure::{Found, check, observe};
 use quorate_sim_tests::scenario::Subject;
@@ -17,9 +17,8 @@ use quorate_sim_tests::scenario::Subject;
 pub(super) struct ReplayArgs {
     #[command(flatten)]
     chosen: Chosen,
-    /// Replay what a member recorded in this directory, with `quorate --record`, instead of a seed.
-    #[arg(long, value_name = "DIR", conflicts_with_all = ["seed", "schedule", "write"])]
-    recording: Option<PathBuf>,
+    #[command(flatten)]
+    recording: RecordingArgs,
     /// Print the last lines of the trace, one column per member.
     #[arg(long)]
     trace: bool,
@@ -27,7 +26,7 @@ pub(super) struct ReplayArgs {
     #[arg(long, default_value_t = 200)]
     lines: usize,
     /// Write the schedule of faults and calls to this file.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "recording")]
     write: Option<PathBuf>,
     /// Run once; by default the plan runs twice and the traces must be equal.
     #[arg(long)]
@@ -37,8 +36,8 @@ pub(super) struct ReplayArgs {
 /// Runs the plan and prints faults, trace and result.
 pub(super) fn replay<S: Subject>(args: &ReplayArgs) -> Result<Found, io::Error> {
     let lines = if args.trace { args.lines } else { 0 };
-    if let Some(folder) = &args.recording {
-        return replay_recording(folder, lines);
+    if args.recording.is_given() {
+        return args.recording.run(lines, None);
     }
     let plan = args.chosen.load::<S>()?;
     if let Some(path) = &args.write {

@@ -1,7 +1,7 @@
 //! `quorate-sim show`: draws one run as an HTML timeline, and summarizes its failure.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use quorate_sim_tests::failure::{Found, observe};
@@ -9,19 +9,27 @@ use quorate_sim_tests::scenario::Subject;
 use quorate_sim_tests::timeline::draw;
 
 use super::chosen::Chosen;
+use super::recording::RecordingArgs;
 use super::say;
 
 #[derive(Debug, Args)]
+#[command(mut_arg("seed", |seed| seed.required_unless_present("recording")))]
 pub(super) struct ShowArgs {
     #[command(flatten)]
     chosen: Chosen,
-    /// HTML file to write; `seed_N.html` if not given.
+    #[command(flatten)]
+    recording: RecordingArgs,
+    /// HTML file to write; `seed_N.html` or `recording.html` if not given.
     #[arg(long)]
     write: Option<PathBuf>,
 }
 
-/// Runs a plan once and writes its timeline.
+/// Runs a plan or a recording once, and writes its timeline.
 pub(super) fn show<S: Subject>(args: &ShowArgs) -> Result<Found, io::Error> {
+    if args.recording.is_given() {
+        let page = args.write.as_deref().unwrap_or(Path::new("recording.html"));
+        return args.recording.run(0, Some(page));
+    }
     let plan = args.chosen.load::<S>()?;
     let account = observe::<S>(&plan, usize::MAX);
     let path = args.write.clone();

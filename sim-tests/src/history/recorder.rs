@@ -63,6 +63,11 @@ impl Observer for Recorder {
 }
 
 impl Recorder {
+    /// A recorder for a run that begins with these alarms, permissions and keys.
+    pub fn after(judged: Judged) -> Self {
+        Self { judged, ..Self::default() }
+    }
+
     /// Returns the recorded history.
     pub fn into_history(self) -> History {
         History {

@@ -5,7 +5,9 @@
 
 use std::collections::BTreeSet;
 
+use prost::Message as _;
 use quorate_core::error::Refusal;
+use quorate_core::storage::{Rows, Table};
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{self as pb, AlarmType, InternalRaftRequest, request_op};
 
@@ -14,6 +16,13 @@ use quorate_proto::etcdserverpb::{self as pb, AlarmType, InternalRaftRequest, re
 pub struct Alarms(BTreeSet<(i32, u64)>);
 
 impl Alarms {
+    /// Reads a member's store.
+    pub(super) fn load(store: &Rows) -> Self {
+        let rows = store.0.keys().filter(|(table, _)| *table == Table::Alarm);
+        let raised = rows.filter_map(|(_, key)| pb::AlarmMember::decode(key.clone()).ok());
+        Self(raised.map(|it| (it.alarm, it.member_id)).collect())
+    }
+
     /// Whether any member has raised this alarm.
     pub fn is_raised(&self, kind: AlarmType) -> bool {
         self.0.iter().any(|(raised, _)| *raised == kind as i32)

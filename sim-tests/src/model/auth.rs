@@ -5,7 +5,7 @@
 //!   a range is permitted if permissions cover it without a gap
 //! ```
 //!
-//! Not included: passwords, tokens, merged permissions, and any code of `core`.
+//! Not included: passwords, tokens, merged permissions, and any logic of `core`.
 //!
 //! Reference: etcd v3.7.1 `server/auth/store.go`, `server/etcdserver/apply/auth.go`
 
@@ -13,9 +13,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_core::ApplyRules;
-use quorate_core::error::Refusal;
-use quorate_proto::authpb::{Permission, permission::Type};
+use quorate_core::error::{Refusal, StorageFault};
+use quorate_core::schema::meta;
+use quorate_core::storage::{Rows, StateRead as _, Table};
+use quorate_proto::authpb::{self, Permission, permission::Type};
 use quorate_proto::etcdserverpb::{self as pb, InternalRaftRequest, request_op};
+
+use super::stored::messages;
 
 const ROOT: &str = "root";
 
@@ -54,6 +58,23 @@ impl Auth {
     /// Nobody, in a cluster that applies entries by these rules.
     pub fn with_rules(rules: ApplyRules) -> Self {
         Self { rules, ..Self::default() }
+    }
+
+    /// Reads a member's store. `rules` hold if it names none.
+    pub(super) fn load(store: &Rows, rules: ApplyRules) -> Result<Self, StorageFault> {
+        let row = |name: &str| store.get(Table::Auth, name.as_bytes());
+        let revision = row("authRevision")?.and_then(|bytes| bytes[..].try_into().ok());
+        let layout = meta::load_number(store, "quorate.layout")?;
+        let name = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
+        let users = messages::<authpb::User>(store, Table::AuthUsers)?.into_iter();
+        let roles = messages::<authpb::Role>(store, Table::AuthRoles)?.into_iter();
+        Ok(Self {
+            is_enabled: row("authEnabled")?.as_deref() == Some(&[1]),
+            revision: revision.map_or(1, u64::from_be_bytes),
+            users: users.map(|it| (name(&it.name), it.roles.into_iter().collect())).collect(),
+            roles: roles.map(|it| (name(&it.name), it.key_permission)).collect(),
+            rules: layout.and_then(ApplyRules::from_number).unwrap_or(rules),
+        })
     }
 
     /// The state after a request; `None` if the request does not concern auth.

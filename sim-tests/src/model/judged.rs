@@ -1,7 +1,8 @@
 //! Checks alarms and permissions of log entries before they are applied.
 
 use quorate_core::ApplyRules;
-use quorate_core::error::Refusal;
+use quorate_core::error::{Refusal, StorageFault};
+use quorate_core::storage::Rows;
 use quorate_proto::etcdserverpb::InternalRaftRequest;
 
 use super::alarms::Alarms;
@@ -23,6 +24,12 @@ impl Judged {
     /// Nothing yet, in a cluster that applies entries by these rules.
     pub fn with_rules(rules: ApplyRules) -> Self {
         Self { auth: Auth::with_rules(rules), ..Self::default() }
+    }
+
+    /// Reads a member's store, whose keys are `keys`. `rules` hold if it names none.
+    pub fn load(store: &Rows, keys: Model, rules: ApplyRules) -> Result<Self, StorageFault> {
+        let (alarms, auth) = (Alarms::load(store), Auth::load(store, rules)?);
+        Ok(Self { alarms, auth, before: Vec::new(), keys: Some(keys) })
     }
 
     /// The current users and permissions.

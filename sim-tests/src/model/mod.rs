@@ -15,7 +15,8 @@
 //! - evaluating the same call in the same state gives the same verdict.
 //!
 //! Not included: speed (but no operation is quadratic in the history), physical compaction, time
-//! (leases end only by revocation), alarms, and any code of `core` except the names of refusals.
+//! (leases end only by revocation), alarms, and any code of `core` except refusals and the rows of
+//! a store.
 //!
 //! Reference: etcd v3.7.1 `server/etcdserver/txn/`, `server/storage/mvcc/`, `v3rpc/key.go`
 
@@ -34,6 +35,7 @@ mod check;
 mod hash;
 mod judged;
 mod range;
+mod stored;
 mod txn;
 
 pub use check::{LEASE_TTL_MAX, check};
@@ -85,8 +87,10 @@ pub struct Model {
     compacted: i64,
     keys: BTreeMap<Bytes, Vec<Version>>,
     leases: BTreeMap<i64, Lease>,
-    /// The events of revision `n + 2` are at index `n`.
+    /// The events of the newest revisions, in order.
     events: Vec<Vec<Event>>,
+    /// The events that were left of earlier revisions in the store that the model began with.
+    stored_events: BTreeMap<i64, Vec<Event>>,
 }
 
 /// The answer to a call, and its effect on the state.
@@ -134,7 +138,13 @@ impl Model {
             keys: BTreeMap::new(),
             leases: BTreeMap::new(),
             events: Vec::new(),
+            stored_events: BTreeMap::new(),
         }
+    }
+
+    /// The settings of the cluster.
+    pub const fn settings(&self) -> Settings {
+        self.settings
     }
 
     /// The newest revision.
@@ -149,8 +159,9 @@ impl Model {
 
     /// The events of `revision`.
     pub fn events(&self, revision: i64) -> &[Event] {
-        let place = usize::try_from(revision - 2).ok();
-        place.and_then(|n| self.events.get(n)).map_or(&[], Vec::as_slice)
+        let age = usize::try_from(self.revision.saturating_sub(revision)).ok();
+        let events = age.and_then(|age| self.events.iter().nth_back(age));
+        events.or_else(|| self.stored_events.get(&revision)).map_or(&[], Vec::as_slice)
     }
 
     /// Whether the lease exists.

@@ -30,7 +30,12 @@ const NAME: &str = "watch";
 
 /// Checks all streams of a history.
 pub fn check(history: &History) -> Result<(), Violation> {
-    let (truth, compactions) = truth(history);
+    check_from(history, Model::default())
+}
+
+/// Checks all streams of a history that begins in this state.
+pub(crate) fn check_from(history: &History, start: Model) -> Result<(), Violation> {
+    let (truth, compactions) = truth(history, start);
     let truth = Truths { model: &truth, compactions: &compactions };
     let mut streams: BTreeMap<u64, Stream> = BTreeMap::new();
     for watched in &history.watched {
@@ -58,9 +63,8 @@ struct Truths<'a> {
 }
 
 /// The model after all changes, and the revisions that may have been compacted.
-fn truth(history: &History) -> (Model, BTreeSet<i64>) {
-    let mut model = Model::default();
-    let mut compactions = BTreeSet::new();
+fn truth(history: &History, mut model: Model) -> (Model, BTreeSet<i64>) {
+    let mut compactions = BTreeSet::from([model.compacted()]);
     match &history.truth {
         Truth::Log(log) => {
             for entry in log {

@@ -13,12 +13,12 @@ use quorate_io_sim::world::observe::{
     CallId, ClientId, Observation, Observer, Operation, Outcome, Stop, Violation,
 };
 use quorate_proto::etcdserverpb as pb;
-use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::raftpb::ConfState;
 use serde::Serialize;
 
-use super::dumps::{reword, spaced};
+use super::dumps::spaced;
+use super::requests::{auth_words, describe_subjects, entry_words, in_words};
 use super::subjects::{Keys, Subject};
 use crate::history::{Call, Detail, Reply};
 
@@ -119,6 +119,8 @@ pub struct EventLog {
     leaders: BTreeMap<MemberId, u64>,
     conf_states: BTreeMap<MemberId, String>,
     paused: BTreeSet<MemberId>,
+    /// Whether only one member is observed, so that the calls at others are unknown.
+    is_of_one_member: bool,
 }
 
 impl EventLog {
@@ -127,6 +129,11 @@ impl EventLog {
     pub fn new(shape: &Shape) -> Self {
         let ordinary = shape.workers + shape.watchers + shape.keepers;
         Self { ordinary: ordinary as u32, bootstrap: shape.nodes, ..Self::default() }
+    }
+
+    /// An empty log of the recording of one member.
+    pub(super) fn of_one_member() -> Self {
+        Self { ordinary: u32::MAX, is_of_one_member: true, ..Self::default() }
     }
 
     /// The entry that a member was to apply next.
@@ -253,9 +260,16 @@ impl EventLog {
         }
         let lease = request.lease_revoke.as_ref().map(|revoke| revoke.id);
         let what = entry_words(&entry.data);
-        let what = format!("proposes by itself: {what} (entry {})", entry.index);
+        let verb = if self.is_of_one_member { "applies" } else { "proposes by itself" };
+        let what = format!("{verb}: {what} (entry {})", entry.index);
+        let write = request.put.map(Request::Put).or(request.txn.map(|txn| Request::Txn(*txn)));
+        let write = write.or(request.delete_range.map(|delete| Request::DeleteRange(*delete)));
         let kind = if lease.is_some() { Kind::Member } else { Kind::Minor };
         let event = self.member(at, kind, member, what);
+        if let Some(write) = write {
+            event.kind = Kind::Write;
+            describe_subjects(&Operation::Request(write), event);
+        }
         event.subjects.insert(subject);
         event.subjects.extend(lease.map(|lease| Subject::Lease(lease as u64)));
     }
@@ -491,102 +505,6 @@ impl Observer for EventLog {
             other => self.member_event(at, other),
         }
         Ok(())
-    }
-}
-
-/// Kind, words, and complete words if they say more.
-fn in_words(call: &Call) -> (Kind, String, String) {
-    let (short, full) = (Detail::SHORT.call(call), Detail::FULL.call(call));
-    let kind = match call {
-        Call::MemberAdd(_)
-        | Call::MemberRemove(_)
-        | Call::MemberUpdate(_)
-        | Call::MemberPromote(_) => Kind::Membership,
-        call if call.is_read() => Kind::Read,
-        Call::LeaseTimeToLive(_) | Call::LeaseLeases(_) => Kind::Read,
-        _ => Kind::Write,
-    };
-    (kind, short.clone(), if short == full { String::new() } else { full })
-}
-
-fn auth_words(request: &Request) -> String {
-    match request {
-        Request::Auth(request) => request_words(request),
-        request => reword(&format!("{request:?}")),
-    }
-}
-
-/// The content of an entry.
-pub(super) fn entry_words(data: &Bytes) -> String {
-    if data.is_empty() {
-        return "empty, as a new leader's first".to_owned();
-    }
-    let Ok(request) = pb::InternalRaftRequest::decode(data.clone()) else {
-        return "not readable".to_owned();
-    };
-    match Call::from_entry(request.clone()) {
-        Some(call) => Detail::SHORT.call(&call),
-        None => request_words(&request),
-    }
-}
-
-/// The one request that the message contains.
-fn request_words(request: &pb::InternalRaftRequest) -> String {
-    let request = pb::InternalRaftRequest { header: None, id: 0, ..request.clone() };
-    let words = reword(&format!("{request:?}"));
-    let words = words.strip_prefix("internal raft request with ").unwrap_or(&words);
-    words.replace("authenticate internal ", "").replace(" request", "")
-}
-
-/// Adds leases and keys that a call concerns.
-fn describe_subjects(operation: &Operation, event: &mut Event) {
-    let request = match operation {
-        Operation::Range(range) => {
-            event.keys.push(Keys(range.key.clone(), range.range_end.clone()));
-            return;
-        }
-        Operation::Request(request) => request,
-    };
-    let lease = match request {
-        Request::Put(put) => {
-            event.keys.push(Keys(put.key.clone(), Bytes::new()));
-            put.lease
-        }
-        Request::DeleteRange(delete) => {
-            event.keys.push(Keys(delete.key.clone(), delete.range_end.clone()));
-            0
-        }
-        Request::Txn(txn) => {
-            collect_keys(txn, &mut event.keys);
-            0
-        }
-        Request::Compact(ask) => {
-            event.keys.push(Keys(Bytes::new(), Bytes::from_static(b"\0")));
-            event.subjects.insert(Subject::Revision(ask.revision as u64));
-            0
-        }
-        Request::LeaseGrant(ask) => ask.id,
-        Request::LeaseRevoke(ask) => ask.id,
-        Request::LeaseKeepAlive(ask) => ask.id,
-        Request::LeaseTimeToLive(ask) => ask.id,
-        _ => 0,
-    };
-    if lease != 0 {
-        event.subjects.insert(Subject::Lease(lease as u64));
-    }
-}
-
-fn collect_keys(txn: &pb::TxnRequest, keys: &mut Vec<Keys>) {
-    for op in txn.success.iter().chain(&txn.failure) {
-        match &op.request {
-            Some(Op::RequestRange(it)) => keys.push(Keys(it.key.clone(), it.range_end.clone())),
-            Some(Op::RequestPut(it)) => keys.push(Keys(it.key.clone(), Bytes::new())),
-            Some(Op::RequestDeleteRange(it)) => {
-                keys.push(Keys(it.key.clone(), it.range_end.clone()));
-            }
-            Some(Op::RequestTxn(txn)) => collect_keys(txn, keys),
-            None => {}
-        }
     }
 }
 

@@ -52,9 +52,9 @@ impl Reader {
             ["=", "clock", local, ppm] => self.set_clock(at, node, local, ppm),
             ["=", "stop", why @ ..] => self.stop(at, node, why.join(" ")),
             [">role", term, "led", "by", leader] => {
-                let own = self.ids.get(&node).copied();
-                let leader = leader.parse().ok();
-                let is_leader = leader.is_some() && leader == own;
+                let leader: Option<u64> = leader.parse().ok();
+                let is_leader = leader.is_some() && leader.as_ref() == self.ids.get(&node);
+                let leader = leader.map(|id| id.to_string());
                 let term = number(term.trim_start_matches('t'));
                 self.machine(node).roles.push((at, term, leader, is_leader));
             }
@@ -81,6 +81,7 @@ impl Reader {
         self.ids.insert(node, id);
         let machine = self.machine(node);
         machine.lives.push((at, None));
+        let id = id.to_string();
         if machine.names.last().is_none_or(|(_, name)| *name != id) {
             machine.names.push((at, id));
         }

@@ -42,9 +42,9 @@ pub struct Summary {
 }
 
 impl Summary {
-    /// Summarizes the failure of a plan whose events were recorded.
+    /// Summarizes the failure of a run, which had a plan if it was simulated.
     #[must_use]
-    pub fn new(plan: &Plan, log: &EventLog, failure: &Failure, ended_at: u64) -> Self {
+    pub fn new(plan: Option<&Plan>, log: &EventLog, failure: &Failure, ended_at: u64) -> Self {
         let objection = failure.objection();
         let mut subjects = named_in(objection);
         if failure.oracle == "panic" {
@@ -58,7 +58,8 @@ impl Summary {
         events.extend(writes(&log.written, &subjects));
         events.sort_by_key(|event| event.at);
         let events_all = events.len();
-        let random_faults = faults::random_faults(&plan.fault_profile);
+        let random_faults = plan.map(|plan| faults::random_faults(&plan.fault_profile));
+        let random_faults = random_faults.unwrap_or_default();
         let mut facts = Vec::new();
         if !random_faults.is_empty() {
             facts.push(("All the time", random_faults.join(", ")));
@@ -71,6 +72,11 @@ impl Summary {
         }
         facts.push(("Instead", came.to_owned()));
         Self { events: choose(events, &subjects, failure.oracle), events_all, facts }
+    }
+
+    /// The end of the event that the violation is about.
+    pub(super) fn target_end(&self) -> Option<u64> {
+        self.events.iter().find(|event| event.is_target).map(|event| event.to.unwrap_or(event.at))
     }
 }
 
@@ -98,7 +104,8 @@ impl fmt::Display for Summary {
 }
 
 /// Events that were observed, and timed faults that no member notices by itself.
-pub(super) fn all_events(plan: &Plan, log: &EventLog, ended_at: u64) -> Vec<Event> {
+pub(super) fn all_events(plan: Option<&Plan>, log: &EventLog, ended_at: u64) -> Vec<Event> {
+    let Some(plan) = plan else { return log.events.clone() };
     let noun = if plan.member_changes.is_empty() { "member " } else { "machine " };
     let timed =
         plan.faults.iter().filter(|it| it.at <= ended_at && !faults::is_observed(&it.fault));
@@ -129,7 +136,7 @@ fn writes(written: &[Written], subjects: &BTreeSet<Subject>) -> Vec<Event> {
         }
         let (index, term) = (write.entry.index, write.entry.term);
         let content = match write.entry.kind {
-            EntryKind::Normal => super::events::entry_words(&write.entry.data),
+            EntryKind::Normal => super::requests::entry_words(&write.entry.data),
             EntryKind::ConfChange | EntryKind::ConfChangeV2 => "a membership change".to_owned(),
         };
         let what = format!("writes entry {index} of term {term}: {content}");

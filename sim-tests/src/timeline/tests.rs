@@ -43,7 +43,7 @@ fn a_batch_is_on_disk_when_it_or_a_later_one_is_and_a_crash_loses_it() {
     let [early, late] = [(Some(4), false), (Some(8), false)];
     assert_eq!(ends.collect::<Vec<_>>(), [early, early, (Some(5), true), late]);
     assert_eq!(picture.machines[0].lives.len(), 3);
-    assert_eq!(picture.machines[0].names, [(0, 1)]);
+    assert_eq!(picture.machines[0].names, [(0, "1".to_owned())]);
 }
 
 #[test]

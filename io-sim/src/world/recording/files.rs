@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_core::recording::{Records, Unreadable};
+use quorate_core::recording::{Records, Substitutes, Unreadable};
 use quorate_core::storage::{Rows, Table};
 use quorate_proto::peer::SnapshotChunk;
 use quorate_proto::peer::snapshot_chunk::Chunk;
@@ -46,7 +46,7 @@ impl Segment {
     }
 
     /// Reads its copy of the store.
-    pub(super) fn checkpoint(&self) -> Result<Rows, String> {
+    pub(super) fn checkpoint(&self, substitutes: &mut Option<Substitutes>) -> Result<Rows, String> {
         let path = self.inputs.with_extension("checkpoint");
         if !path.exists() {
             return Err("its copy of the store is missing or was not completed".to_owned());
@@ -55,7 +55,8 @@ impl Segment {
         let file = read(&path).map_err(|error| error.to_string())?;
         let mut rows = Rows::default();
         for record in Records::open(file).map_err(failed)? {
-            let chunk: SnapshotChunk = decode(record.map_err(failed)?).map_err(failed)?;
+            let record = record.and_then(|record| fill(record, substitutes));
+            let chunk: SnapshotChunk = record.and_then(decode).map_err(failed)?;
             let Some(Chunk::Rows(chunk)) = chunk.chunk else { continue };
             let table = Table::from_number(chunk.table).ok_or(Unreadable::Unknown);
             let table = table.map_err(failed)?;
@@ -68,6 +69,17 @@ impl Segment {
 fn read(path: &Path) -> io::Result<Bytes> {
     let failed = |error| io::Error::other(format!("cannot read {}: {error}", path.display()));
     fs::read(path).map(Bytes::from).map_err(failed)
+}
+
+/// Puts substitutes in the place of a record's values, if they are hashed.
+pub(super) fn fill(
+    record: Bytes,
+    substitutes: &mut Option<Substitutes>,
+) -> Result<Bytes, Unreadable> {
+    match substitutes {
+        Some(substitutes) => substitutes.fill(&record),
+        None => Ok(record),
+    }
 }
 
 /// Decodes the whole of a record.

@@ -15,7 +15,8 @@ use quorate_core::storage::{Rows, StateRead, Table};
 use quorate_core::time::Time;
 use quorate_core::{Config, Machine as _, State, StateInput, StateOutput};
 
-use super::Difference;
+use super::observations::Observations;
+use super::{Difference, Listener};
 use crate::world::describe::Describe as _;
 
 /// A state that is fed a recording.
@@ -32,6 +33,9 @@ pub(super) struct ReplayedMember {
     /// The outline of all outputs; `None` if the state was not recorded from its start.
     outline: Option<Outline>,
     applied: Applied,
+    /// Whether the recording has digests: not with hashed values.
+    has_digests: bool,
+    observations: Observations,
     /// The last entry in the checkpoint.
     skipped: u64,
     lines: VecDeque<String>,
@@ -40,50 +44,63 @@ pub(super) struct ReplayedMember {
 
 impl ReplayedMember {
     /// Opens a state from a checkpoint.
-    pub(super) fn open(begin: &Beginning, rows: Rows) -> Result<Self, StorageFault> {
+    pub(super) fn open(
+        begin: &Beginning,
+        rows: Rows,
+        listener: &mut dyn Listener,
+    ) -> Result<Self, StorageFault> {
         let store = Arc::new(SharedRows(RwLock::new(rows)));
         let now = Time(begin.now);
-        let state = State::open(&Config::from(begin.config.clone()), store.clone(), now)?;
+        let config = Config::from(begin.config.clone());
+        let state = State::open(&config, store.clone(), now)?;
+        let is_exact = begin.reason() == Reason::Started;
         let index = state.snapshot_metadata().index.get();
         let mut this = Self {
             applied: Applied { index, digest: state.digest() },
+            has_digests: !begin.has_hashed_values,
+            observations: Observations::new(config.member, is_exact),
             state,
             store,
             batches: VecDeque::new(),
             stored: 0,
             epoch: 0,
             now,
-            outline: (begin.reason() == Reason::Started).then(Outline::default),
+            outline: is_exact.then(Outline::default),
             skipped: index,
             lines: VecDeque::new(),
             lines_max: 0,
         };
-        if this.outline.is_none() {
+        if !is_exact {
             this.state.continue_after(RequestId(begin.last_proposal));
             for event in &begin.context {
                 // All of these were known when they were written.
-                let _ = this.feed(event.clone());
+                let _ = this.feed(event.clone(), listener);
             }
         }
         Ok(this)
     }
 
     /// Replaces the store by a leader's snapshot.
-    pub(super) fn install(&mut self, now: Time, rows: Rows) {
-        self.now = now;
+    pub(super) fn install(&mut self, begin: &Beginning, rows: Rows, listener: &mut dyn Listener) {
+        self.now = Time(begin.now);
+        self.observations.start_over();
         self.epoch += 1;
         self.batches.clear();
         *self.store.write() = rows;
         let snapshot: Arc<dyn StateRead> = self.store.clone();
-        self.handle(StateInput::Installed { snapshot });
+        self.handle(StateInput::Installed { snapshot }, listener);
     }
 
     /// Feeds an event. Returns a difference between what was recorded and what happened.
-    pub(super) fn feed(&mut self, event: Event) -> Result<Option<Difference>, Unreadable> {
+    pub(super) fn feed(
+        &mut self,
+        event: Event,
+        listener: &mut dyn Listener,
+    ) -> Result<Option<Difference>, Unreadable> {
         self.now.0 += event.after;
         let action = event.action.ok_or(Unreadable::Unknown)?;
         let action = match action {
-            Action::Drain(drain) => return Ok(self.drain(drain)),
+            Action::Drain(drain) => return Ok(self.drain(drain, listener)),
             Action::Timeout(()) => {
                 self.note(|| "<timeout".to_owned());
                 self.state.handle_timeout(self.now);
@@ -100,13 +117,18 @@ impl ReplayedMember {
         };
         let snapshot: Arc<dyn StateRead> = self.store.clone();
         if let Some(input) = action.input(&snapshot)? {
-            self.handle(input);
+            self.handle(input, listener);
         }
         Ok(None)
     }
 
-    fn handle(&mut self, input: StateInput) {
+    fn handle(&mut self, input: StateInput, listener: &mut dyn Listener) {
         self.note(|| input.describe());
+        if listener.is_listening()
+            && let Some(seen) = self.observations.of_input(&input)
+        {
+            listener.observe(self.now, seen);
+        }
         self.state.handle(self.now, input);
     }
 
@@ -122,19 +144,25 @@ impl ReplayedMember {
     }
 
     /// Takes all outputs, and compares them with those that were recorded.
-    fn drain(&mut self, recorded: Drain) -> Option<Difference> {
+    fn drain(&mut self, recorded: Drain, listener: &mut dyn Listener) -> Option<Difference> {
         let mut applied = None;
         while let Some(output) = self.state.poll_output() {
             self.note(|| output.describe());
             if let Some(outline) = &mut self.outline {
                 outline.add(&output);
             }
+            if let StateOutput::Applied { index, digest } = output {
+                let digest = if self.has_digests { digest } else { 0 };
+                applied = Some(Applied { index: index.get(), digest });
+            }
             match output {
                 StateOutput::Store(batch) if batch.epoch == self.epoch => {
                     self.batches.push_back(batch);
                 }
-                StateOutput::Applied { index, digest } => {
-                    applied = Some(Applied { index: index.get(), digest });
+                output if listener.is_listening() => {
+                    if let Some(seen) = self.observations.of_output(output) {
+                        listener.observe(self.now, seen);
+                    }
                 }
                 _ => {}
             }

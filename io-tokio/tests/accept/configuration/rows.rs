@@ -43,6 +43,7 @@ pub(super) const NOT_COMPARED: &[&str] = &[
     "help",
     "memory-limit-bytes",
     "record",
+    "record-hash-values",
     "record-max-bytes",
     "version",
 ];

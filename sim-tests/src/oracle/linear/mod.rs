@@ -32,7 +32,7 @@ use quorate_io_sim::world::observe::Violation;
 
 use super::wrong;
 use crate::history::{Call, History, Operation, Outcome, Truth};
-use crate::model::{Settings, check as check_shape};
+use crate::model::{Model, Settings, check as check_shape};
 
 mod agree;
 mod rebuild;
@@ -55,7 +55,12 @@ pub(crate) struct Step {
 
 /// Checks a history of a cluster with these settings.
 pub fn check(history: &History, settings: Settings) -> Result<(), Violation> {
-    let operations = &history.operations;
+    check_from(history, &Model::new(settings))
+}
+
+/// Checks a history that begins in this state. One without a log must begin with an empty store.
+pub(crate) fn check_from(history: &History, start: &Model) -> Result<(), Violation> {
+    let (operations, settings) = (&history.operations, start.settings());
     for operation in operations {
         check_alone(operation, settings).map_err(|what| wrong(NAME, what))?;
     }
@@ -64,9 +69,9 @@ pub fn check(history: &History, settings: Settings) -> Result<(), Violation> {
         Truth::Changes(changes) => rebuild::rebuild(operations, changes, settings),
     };
     let steps = steps.map_err(|what| wrong(NAME, what))?;
-    let places = replay::replay(operations, &steps, settings).map_err(|what| wrong(NAME, what))?;
+    let places = replay::replay(operations, &steps, start).map_err(|what| wrong(NAME, what))?;
     let windows = times::check(operations, &places).map_err(|what| wrong(NAME, what))?;
-    refused::check(history, &steps, &windows, settings).map_err(|what| wrong(NAME, what))
+    refused::check(history, &steps, &windows, start).map_err(|what| wrong(NAME, what))
 }
 
 /// Checks an operation independently of all others.

@@ -8,7 +8,7 @@ use quorate_core::error::Refusal;
 use super::times::Windows;
 use super::{Step, name};
 use crate::history::{Call, History, Operation, Outcome, Reply, Truth};
-use crate::model::{Compaction, Model, Settings};
+use crate::model::{Compaction, Model};
 
 /// An operation that is not explained yet.
 struct Open {
@@ -27,14 +27,14 @@ pub(super) fn check(
     history: &History,
     steps: &[Step],
     windows: &Windows,
-    settings: Settings,
+    start: &Model,
 ) -> Result<(), String> {
     let operations = &history.operations;
     let mut waiting = waiting(operations, steps, windows);
     if waiting.is_empty() {
         return Ok(());
     }
-    let mut model = Model::new(settings);
+    let mut model = start.clone();
     let mut open: Vec<Open> = Vec::new();
     let mut was_aside = true;
     for state in 0..=steps.len() {

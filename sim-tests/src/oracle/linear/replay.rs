@@ -6,7 +6,7 @@ use quorate_core::error::Refusal;
 
 use super::{Step, agree, name, needs_step};
 use crate::history::{Call, Operation, Outcome, Reply};
-use crate::model::{Aside, Compaction, Model, Settings, Verdict};
+use crate::model::{Aside, Compaction, Model, Verdict};
 
 /// The position of an operation: states have even coordinates, steps odd ones. An operation that
 /// takes effect early and is answered later, like a physical compaction, has the answer's
@@ -31,9 +31,9 @@ pub(super) struct Places {
 pub(super) fn replay(
     operations: &[Operation],
     steps: &[Step],
-    settings: Settings,
+    start: &Model,
 ) -> Result<Places, String> {
-    let mut replay = Replay::new(operations, steps, settings)?;
+    let mut replay = Replay::new(operations, steps, start)?;
     for (place, step) in steps.iter().enumerate() {
         replay.take(place, step)?;
     }
@@ -61,11 +61,7 @@ struct Replay<'a> {
 }
 
 impl<'a> Replay<'a> {
-    fn new(
-        operations: &'a [Operation],
-        steps: &[Step],
-        settings: Settings,
-    ) -> Result<Self, String> {
+    fn new(operations: &'a [Operation], steps: &[Step], start: &Model) -> Result<Self, String> {
         let mut has_step = vec![false; operations.len()];
         for place in steps.iter().filter_map(|step| step.operation) {
             has_step[place] = true;
@@ -84,7 +80,7 @@ impl<'a> Replay<'a> {
         }
         reads.sort_by_key(|place| std::cmp::Reverse(revision_of(&operations[*place])));
         let places = Places { operations: vec![None; operations.len()], compactions: Vec::new() };
-        let model = Model::new(settings);
+        let model = start.clone();
         Ok(Self { operations, model, places, reads, since: 0, late: BTreeMap::new() })
     }
 

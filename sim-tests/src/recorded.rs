@@ -1,0 +1,268 @@
+//! Checks the replay of a real member with the oracles that need no other member.
+//!
+//! ```text
+//!   store at the start --> model --+
+//!   committed entries -------------+--> linear, watch
+//!   calls, answers, watch events --'
+//! ```
+//!
+//! Each start of the member, and each snapshot that it installs, begins a new history. A history
+//! is held in memory, so it ends after a number of entries.
+//!
+//! Not included: reads, which never enter the state, and oracles that compare members or need the
+//! true time.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use quorate_core::ApplyRules;
+use quorate_core::error::StorageFault;
+use quorate_core::ids::MemberId;
+use quorate_core::time::Time;
+use quorate_io_sim::world::observe::{Observation, Observer as _, Violation};
+use quorate_io_sim::world::recording::{Listener, Start};
+
+use crate::failure::{Failure, describe};
+use crate::history::{History, Operation, Outcome, Recorder, Traffic, Truth};
+use crate::model::{Judged, Model, Settings};
+use crate::oracle::{linear, watch, wrong};
+
+/// Number of the last observations that are kept for a picture.
+const DRAWN_MAX: usize = 30_000;
+
+/// A part of a member's run.
+#[derive(Debug, Default)]
+pub struct Excerpt {
+    /// The member.
+    pub member: MemberId,
+    /// The calendar time from which times count, in milliseconds since 1970.
+    pub unix_ms: u64,
+    /// What happened.
+    pub observations: VecDeque<(Time, Observation)>,
+    /// The last change of its role before that.
+    pub role_before: Option<Observation>,
+}
+
+/// The result of the oracles.
+#[derive(Debug, Default)]
+pub struct Verdict {
+    /// Number of entries that they checked.
+    pub checked: u64,
+    /// Whether a history was ended by its limit.
+    pub is_cut: bool,
+    /// The first failure.
+    pub failure: Option<Failure>,
+    /// The history that failed, or else the end of the recording if a picture is wanted.
+    pub excerpt: Excerpt,
+}
+
+/// Listens to a replay. See the module.
+#[derive(Default)]
+pub struct Checker {
+    entries_max: u64,
+    wants_picture: bool,
+    /// The state in which the present history began; `None` if there is none to check.
+    start: Option<Result<(Model, Judged), StorageFault>>,
+    /// Number of entries in the present history.
+    entries: u64,
+    began: Time,
+    verdict: Verdict,
+}
+
+impl Checker {
+    /// Checks histories of up to this many entries.
+    pub fn new(entries_max: u64, wants_picture: bool) -> Self {
+        Self { entries_max, wants_picture, ..Self::default() }
+    }
+
+    /// Checks the last history, and returns the result.
+    pub fn finish(mut self) -> Verdict {
+        self.end_history();
+        self.verdict
+    }
+
+    fn end_history(&mut self) {
+        let Some(start) = self.start.take() else { return };
+        let observations = &self.verdict.excerpt.observations;
+        let checked = start
+            .map_err(|fault| wrong("start", fault.what))
+            .and_then(|(model, judged)| check(observations, model, judged));
+        let end = observations.back().map_or(0, |(at, _)| at.0);
+        self.verdict.failure = checked.err().map(|violation| describe(0, &violation, end));
+        self.verdict.checked += self.entries;
+    }
+}
+
+impl Listener for Checker {
+    fn begin(&mut self, start: &Start<'_>) {
+        self.end_history();
+        if self.verdict.failure.is_some() {
+            return;
+        }
+        let (member, unix_ms) = (start.config.member, start.unix_ms);
+        self.verdict.excerpt = Excerpt { member, unix_ms, ..Excerpt::default() };
+        (self.entries, self.began) = (0, start.now);
+        self.start = (start.is_exact && self.entries_max > 0).then(|| load(start));
+    }
+
+    fn is_listening(&self) -> bool {
+        self.start.is_some() || self.wants_picture && self.verdict.failure.is_none()
+    }
+
+    fn observe(&mut self, at: Time, seen: Observation) {
+        if let Observation::Committed { entries, .. } = &seen {
+            self.entries += entries.len() as u64;
+        }
+        let excerpt = &mut self.verdict.excerpt;
+        excerpt.observations.push_back((Time(at.0.saturating_sub(self.began.0)), seen));
+        if self.start.is_none() {
+            let surplus = excerpt.observations.len().saturating_sub(DRAWN_MAX);
+            let old = excerpt.observations.drain(..surplus).map(|(_, seen)| seen);
+            let role = old.rev().find(|seen| matches!(seen, Observation::Role { .. }));
+            excerpt.role_before = role.or(excerpt.role_before.take());
+        } else if self.entries >= self.entries_max {
+            self.verdict.is_cut = true;
+            self.end_history();
+        }
+    }
+}
+
+/// Reads the store into models.
+fn load(Start { config, store, .. }: &Start<'_>) -> Result<(Model, Judged), StorageFault> {
+    let settings =
+        Settings { lease_ttl_min: config.lease_ttl_min(), txn_ops_max: config.txn_ops_max };
+    let rules = if config.log_is_from_etcd { ApplyRules::Etcd } else { ApplyRules::First };
+    let model = Model::load(settings, store)?;
+    Ok((model.clone(), Judged::load(store, model, rules)?))
+}
+
+fn check(
+    observations: &VecDeque<(Time, Observation)>,
+    start: Model,
+    judged: Judged,
+) -> Result<(), Violation> {
+    let mut recorder = Recorder::after(judged);
+    observations.iter().try_for_each(|(at, seen)| recorder.observe(*at, seen))?;
+    let mut history = recorder.into_history();
+    add_calls_at_others(&mut history);
+    end_refused_streams(&mut history);
+    linear::check_from(&history, &start)?;
+    watch::check_from(&history, start)
+}
+
+/// Adds a call without an answer for each entry that this member has not proposed.
+fn add_calls_at_others(History { operations, truth, .. }: &mut History) {
+    let Truth::Log(log) = truth else { return };
+    let first = operations.last().map_or(0, |last| last.id) + 1;
+    for (id, entry) in (first..).zip(log.iter_mut().filter(|entry| entry.operation.is_none())) {
+        entry.operation = Some(id);
+        let (call, outcome, returned) = (entry.call.clone(), Outcome::Unknown, None);
+        operations.push(Operation { id, client: 0, member: 0, called: 0, returned, call, outcome });
+    }
+}
+
+/// Ends each stream before its first watch that is refused with a reason: the model knows neither
+/// tokens nor limits.
+fn end_refused_streams(history: &mut History) {
+    let mut ended = BTreeSet::new();
+    history.watched.retain(|watched| {
+        if matches!(&watched.what, Traffic::Response(frame) if !frame.cancel_reason.is_empty()) {
+            ended.insert(watched.stream);
+        }
+        !ended.contains(&watched.stream)
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message as _;
+    use quorate_core::ids::{LogIndex, RequestId, StreamId, Term};
+    use quorate_core::schema::{RevisionKey, record};
+    use quorate_core::storage::{Entry, Rows, Table};
+    use quorate_core::{Config, Request, Response};
+    use quorate_io_sim::world::observe::{self, CallId, ClientId};
+    use quorate_proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
+    use quorate_proto::mvccpb::{Event, KeyValue};
+
+    use super::*;
+
+    const MEMBER: MemberId = MemberId(1);
+    const CLIENT: ClientId = ClientId(1);
+
+    /// The key `k` at a revision: created at 900, and put in each one since.
+    fn kv(revision: i64) -> KeyValue {
+        let (create_revision, version) = (900, revision - 899);
+        KeyValue {
+            key: "k".into(),
+            create_revision,
+            mod_revision: revision,
+            version,
+            ..<_>::default()
+        }
+    }
+
+    fn header(revision: i64) -> Option<pb::ResponseHeader> {
+        Some(pb::ResponseHeader { revision, ..<_>::default() })
+    }
+
+    /// Another member puts the stored key, then this one, which answers with `previous`. A watch
+    /// from revision 900 gets `watched`.
+    fn verdict(entries_max: u64, previous: i64, watched: &[i64]) -> Verdict {
+        let row = (Table::Key, RevisionKey::first_of(900).encode());
+        let store = Rows([(row, record::encode_put(kv(900)).0)].into());
+        let (config, now) = (Config::default(), Time::ZERO);
+        let mut checker = Checker::new(entries_max, false);
+        checker.begin(&Start { config: &config, store: &store, now, unix_ms: 0, is_exact: true });
+        let put = pb::PutRequest { key: "k".into(), prev_kv: true, ..<_>::default() };
+        let entry = |id| {
+            let request = pb::InternalRaftRequest { id, put: Some(put.clone()), ..<_>::default() };
+            Entry { index: LogIndex(id), data: request.encode_to_vec().into(), ..<_>::default() }
+        };
+        let (member, client, call, stream) = (MEMBER, CLIENT, CallId(1), StreamId(1));
+        let operation = observe::Operation::Request(Request::Put(put.clone()));
+        let (id, term, data) = (RequestId(8), Term(1), entry(8).data);
+        let answer = pb::PutResponse { header: header(902), prev_kv: Some(kv(previous)) };
+        let outcome = observe::Outcome::Response(Response::Put(answer));
+        let ask = pb::WatchCreateRequest { key: "k".into(), start_revision: 900, ..<_>::default() };
+        let message = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(ask)) };
+        let frame = pb::WatchResponse { header: header(902), ..<_>::default() };
+        let event = |revision: &i64| Event { kv: Some(kv(*revision)), ..<_>::default() };
+        let events = watched.iter().map(event).collect();
+        let created = pb::WatchResponse { created: true, ..frame.clone() };
+        for seen in [
+            Observation::Called { client, call, member, operation },
+            Observation::Proposed { member, id, term, call: Some(call), data },
+            Observation::Committed { member, entries: vec![entry(7), entry(8)] },
+            Observation::Returned { client, call, outcome },
+            Observation::StreamSent { client, stream, message },
+            Observation::Frame { client, stream, frame: created },
+            Observation::Frame { client, stream, frame: pb::WatchResponse { events, ..frame } },
+        ] {
+            if checker.is_listening() {
+                checker.observe(now, seen);
+            }
+        }
+        checker.finish()
+    }
+
+    #[test]
+    fn answers_and_events_must_follow_from_the_store_and_the_entries() {
+        let oracle = |verdict: Verdict| verdict.failure.map(|failure| failure.oracle);
+        assert_eq!(oracle(verdict(9, 901, &[900, 901, 902])), None);
+        assert_eq!(oracle(verdict(9, 900, &[900, 901, 902])), Some("linear"));
+        assert_eq!(oracle(verdict(9, 901, &[901, 902])), Some("watch"));
+    }
+
+    #[test]
+    fn a_failure_is_told_with_the_writes_of_other_members() {
+        let verdict = verdict(9, 900, &[]);
+        let summary = verdict.summary().expect("a failure").to_string();
+        assert!(summary.contains("applies: put k") && summary.contains("\n>"), "{summary}");
+        assert!(verdict.draw("a member".into()).contains("prev_kv is"));
+    }
+
+    #[test]
+    fn a_history_ends_at_its_limit_and_says_so() {
+        let Verdict { checked, is_cut, failure, .. } = verdict(2, 900, &[]);
+        assert_eq!((checked, is_cut, failure.is_none()), (2, true, true));
+    }
+}
