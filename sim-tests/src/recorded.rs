@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Each start of the member, and each snapshot that it installs, begins a new history. A history
-//! is held in memory, so it ends after a number of entries.
+//! is held in memory, so it ends after a number of observations.
 //!
 //! Not included: reads, which never enter the state, and oracles that compare members or need the
 //! true time.
@@ -15,14 +15,14 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use quorate_core::ApplyRules;
-use quorate_core::error::StorageFault;
+use quorate_core::error::{Refusal, StorageFault};
 use quorate_core::ids::MemberId;
 use quorate_core::time::Time;
 use quorate_io_sim::world::observe::{Observation, Observer as _, Violation};
 use quorate_io_sim::world::recording::{Listener, Start};
 
 use crate::failure::{Failure, describe};
-use crate::history::{History, Operation, Outcome, Recorder, Traffic, Truth};
+use crate::history::{Call, History, Operation, Outcome, Recorder, Traffic, Truth};
 use crate::model::{Judged, Model, Settings};
 use crate::oracle::{linear, watch, wrong};
 
@@ -58,7 +58,7 @@ pub struct Verdict {
 /// Listens to a replay. See the module.
 #[derive(Default)]
 pub struct Checker {
-    entries_max: u64,
+    observations_max: usize,
     wants_picture: bool,
     /// The state in which the present history began; `None` if there is none to check.
     start: Option<Result<(Model, Judged), StorageFault>>,
@@ -69,9 +69,9 @@ pub struct Checker {
 }
 
 impl Checker {
-    /// Checks histories of up to this many entries.
-    pub fn new(entries_max: u64, wants_picture: bool) -> Self {
-        Self { entries_max, wants_picture, ..Self::default() }
+    /// Checks histories of up to this many observations.
+    pub fn new(observations_max: usize, wants_picture: bool) -> Self {
+        Self { observations_max, wants_picture, ..Self::default() }
     }
 
     /// Checks the last history, and returns the result.
@@ -101,7 +101,7 @@ impl Listener for Checker {
         let (member, unix_ms) = (start.config.member, start.unix_ms);
         self.verdict.excerpt = Excerpt { member, unix_ms, ..Excerpt::default() };
         (self.entries, self.began) = (0, start.now);
-        self.start = (start.is_exact && self.entries_max > 0).then(|| load(start));
+        self.start = (start.is_exact && self.observations_max > 0).then(|| load(start));
     }
 
     fn is_listening(&self) -> bool {
@@ -119,7 +119,7 @@ impl Listener for Checker {
             let old = excerpt.observations.drain(..surplus).map(|(_, seen)| seen);
             let role = old.rev().find(|seen| matches!(seen, Observation::Role { .. }));
             excerpt.role_before = role.or(excerpt.role_before.take());
-        } else if self.entries >= self.entries_max {
+        } else if excerpt.observations.len() >= self.observations_max {
             self.verdict.is_cut = true;
             self.end_history();
         }
@@ -128,8 +128,8 @@ impl Listener for Checker {
 
 /// Reads the store into models.
 fn load(Start { config, store, .. }: &Start<'_>) -> Result<(Model, Judged), StorageFault> {
-    let settings =
-        Settings { lease_ttl_min: config.lease_ttl_min(), txn_ops_max: config.txn_ops_max };
+    // Other members may admit larger transactions than this one.
+    let settings = Settings { lease_ttl_min: config.lease_ttl_min(), txn_ops_max: usize::MAX };
     let rules = if config.log_is_from_etcd { ApplyRules::Etcd } else { ApplyRules::First };
     let model = Model::load(settings, store)?;
     Ok((model.clone(), Judged::load(store, model, rules)?))
@@ -143,10 +143,29 @@ fn check(
     let mut recorder = Recorder::after(judged);
     observations.iter().try_for_each(|(at, seen)| recorder.observe(*at, seen))?;
     let mut history = recorder.into_history();
+    forget_unprovable(&mut history);
     add_calls_at_others(&mut history);
     end_refused_streams(&mut history);
     linear::check_from(&history, &start)?;
     watch::check_from(&history, start)
+}
+
+/// Forgets outcomes that the entries of this member need not explain: refusals for its limits, and
+/// answers about leases after its last own entry, which a leader may have given from later ones.
+fn forget_unprovable(History { operations, truth, .. }: &mut History) {
+    let Truth::Log(log) = truth else { return };
+    let last = log.iter().rev().find_map(|entry| entry.operation);
+    let last = operations.iter().find(|operation| Some(operation.id) == last);
+    let last_called = last.map_or(0, |operation| operation.called);
+    for Operation { call, outcome, returned, .. } in operations {
+        let is_late = matches!(call, Call::LeaseKeepAlive(_) | Call::LeaseTimeToLive(_))
+            && *returned >= Some(last_called);
+        let is_limit =
+            matches!(outcome, Outcome::Refused(Refusal::TooManyOps | Refusal::NoRoomForAnswer));
+        if is_late || is_limit {
+            *outcome = Outcome::Unknown;
+        }
+    }
 }
 
 /// Adds a call without an answer for each entry that this member has not proposed.
@@ -206,11 +225,11 @@ mod tests {
 
     /// Another member puts the stored key, then this one, which answers with `previous`. A watch
     /// from revision 900 gets `watched`.
-    fn verdict(entries_max: u64, previous: i64, watched: &[i64]) -> Verdict {
+    fn verdict(observations_max: usize, previous: i64, watched: &[i64]) -> Verdict {
         let row = (Table::Key, RevisionKey::first_of(900).encode());
         let store = Rows([(row, record::encode_put(kv(900)).0)].into());
         let (config, now) = (Config::default(), Time::ZERO);
-        let mut checker = Checker::new(entries_max, false);
+        let mut checker = Checker::new(observations_max, false);
         checker.begin(&Start { config: &config, store: &store, now, unix_ms: 0, is_exact: true });
         let put = pb::PutRequest { key: "k".into(), prev_kv: true, ..<_>::default() };
         let entry = |id| {
@@ -262,7 +281,7 @@ mod tests {
 
     #[test]
     fn a_history_ends_at_its_limit_and_says_so() {
-        let Verdict { checked, is_cut, failure, .. } = verdict(2, 900, &[]);
+        let Verdict { checked, is_cut, failure, .. } = verdict(3, 900, &[]);
         assert_eq!((checked, is_cut, failure.is_none()), (2, true, true));
     }
 }

@@ -24,7 +24,7 @@ use crate::schema::{DIGEST, checksum};
 use crate::storage::{EntryKind, Table};
 
 /// Messages that are nested deeper are hashed as a whole; no member decodes them.
-const DEPTH_MAX: usize = 128;
+const DEPTH_MAX: usize = 512;
 /// Most bytes of a filled record: far more than a member writes at once.
 const FILLED_BYTES_MAX: usize = 1 << 30;
 /// Size of a hash.

@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
@@ -39,7 +40,7 @@ fn start(size: usize, flags: &[&str]) -> Cluster {
 
 /// Replays a recording under the oracles.
 fn judged(folder: &Path) -> (Vec<SegmentReport>, Verdict) {
-    let (mut segments, mut checker) = (Vec::new(), Checker::new(u64::MAX, true));
+    let (mut segments, mut checker) = (Vec::new(), Checker::new(usize::MAX, true));
     replay(folder, 20, &mut checker, &mut |segment| segments.push(segment)).expect("a recording");
     (segments, checker.finish())
 }
@@ -156,6 +157,38 @@ fn a_long_recording_is_replayed_from_any_checkpoint() {
     assert!(rest.iter().all(is_whole), "{rest:#?}");
     let [all, rest] = [&segments, &rest].map(|segments| segments.last().map(|it| it.applied));
     assert_eq!(all, rest);
+}
+
+#[test]
+fn the_oracles_know_what_a_member_with_users_refuses() {
+    let mut cluster = start(1, &["--bcrypt-cost=4"]);
+    let run = |cluster: &Cluster, words: &str| {
+        let endpoint = format!("--endpoints={}", cluster.members[0].client);
+        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        command.args(["ctl", &endpoint]).args(words.split(' '));
+        command.output().expect("the program runs").status.success()
+    };
+    let users = "user add root:r;user grant-role root root;user add u:p;role add app;\
+                 role grant-permission app readwrite a c;user grant-role u app;auth enable";
+    assert!(users.split(';').all(|words| run(&cluster, words)));
+    // The second run begins with users in its store.
+    for _ in 0..2 {
+        for (words, is_served) in [
+            ("--user=root:r user delete root", false),
+            ("--user=root:r user revoke-role root root", false),
+            ("--user=root:r role grant-permission app read z a", false),
+            ("--user=u:p put z v", false),
+            ("--user=u:p put b v --prev-kv", true),
+        ] {
+            assert_eq!(run(&cluster, words), is_served, "{words}");
+        }
+        std::thread::sleep(Duration::from_millis(1_500));
+        cluster.members[0].kill();
+        cluster.members[0].start();
+    }
+    cluster.members[0].kill();
+    let (_, verdict) = judged(&folder(&cluster, 0));
+    assert!(verdict.failure.is_none() && verdict.checked > 16, "{:?}", verdict.failure);
 }
 
 /// Changes the first put of `secret` among the committed entries, as a bug in the state would.

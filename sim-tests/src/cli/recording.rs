@@ -18,10 +18,10 @@ pub(super) struct RecordingArgs {
     /// Directory in which a member recorded with `quorate --record`, to run instead of a seed.
     #[arg(long, value_name = "DIR", conflicts_with_all = ["seed", "schedule"])]
     recording: Option<PathBuf>,
-    /// Number of entries of a recording that the oracles check after each start of its member;
-    /// they hold them in memory.
-    #[arg(long, value_name = "N", default_value_t = 200_000)]
-    checked_entries: u64,
+    /// Number of calls, answers and other events of a recording that the oracles check after each
+    /// start of its member; they hold them in memory.
+    #[arg(long, value_name = "N", default_value_t = 1_000_000)]
+    checked_events: usize,
 }
 
 impl RecordingArgs {
@@ -37,7 +37,7 @@ impl RecordingArgs {
         // A bug that ended the member ends this program, too: its message and place are wanted.
         drop(std::panic::take_hook());
         let mut found = Found::Nothing;
-        let mut checker = Checker::new(self.checked_entries, page.is_some());
+        let mut checker = Checker::new(self.checked_events, page.is_some());
         replay(folder, lines, &mut checker, &mut |segment| {
             if !is_equal(&segment) {
                 found = Found::Difference;
@@ -60,7 +60,7 @@ fn say_verdict(verdict: &Verdict, title: &str) {
     if let (Some(failure), Some(summary)) = (&verdict.failure, verdict.summary()) {
         return say(&format!("{title}: {}\n{summary}", failure.text));
     }
-    let advice = if verdict.is_cut { "; --checked-entries lets them check more" } else { "" };
+    let advice = if verdict.is_cut { "; --checked-events lets them check more" } else { "" };
     say(&format!("the oracles checked {} entries without a failure{advice}", verdict.checked));
 }
 
@@ -96,6 +96,13 @@ fn describe(segment: &SegmentReport) -> Vec<String> {
         };
         text.push(format!("  {events} events, up to entry {index} with {state}"));
         text.push(format!("  {}", end(&segment.end)));
+    }
+    if segment.has_hashed_values && matches!(segment.end, End::Different(_)) {
+        text.push(
+            "  with hashed values, this also happens if a transaction compares values by order, or \
+             a leader finds a corrupt member"
+                .to_owned(),
+        );
     }
     text
 }

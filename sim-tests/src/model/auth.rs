@@ -19,6 +19,7 @@ use quorate_core::storage::{Rows, StateRead as _, Table};
 use quorate_proto::authpb::{self, Permission, permission::Type};
 use quorate_proto::etcdserverpb::{self as pb, InternalRaftRequest, request_op};
 
+use super::covers;
 use super::stored::messages;
 
 const ROOT: &str = "root";
@@ -79,12 +80,39 @@ impl Auth {
 
     /// The state after a request; `None` if the request does not concern auth.
     pub fn change(&self, request: &InternalRaftRequest) -> Option<Result<Self, Refusal>> {
+        if request.put.is_some() || request.txn.is_some() {
+            // Most entries; they need no copy of all users.
+            return None;
+        }
+        if let Err(refusal) = self.check_change(request) {
+            return Some(Err(refusal));
+        }
         let mut next = self.clone();
         let changed = next.apply(request)?;
         Some(changed.map(|is_new| {
             next.revision += u64::from(is_new);
             next
         }))
+    }
+
+    /// Refuses empty names and ranges, and changes that would lock everybody out.
+    fn check_change(&self, request: &InternalRaftRequest) -> Result<(), Refusal> {
+        let harms_root = request.auth_user_delete.as_ref().is_some_and(|it| it.name == ROOT)
+            || request.auth_role_delete.as_ref().is_some_and(|it| it.role == ROOT)
+            || request.auth_user_revoke_role.iter().any(|it| it.name == ROOT && it.role == ROOT);
+        let mut granted = request.auth_role_grant_permission.iter().flat_map(|it| &it.perm);
+        let is_empty = |Permission { key, range_end, .. }: &Permission| {
+            key.is_empty() || !covers(key, range_end, key)
+        };
+        if self.is_enabled && harms_root || granted.any(is_empty) {
+            Err(Refusal::InvalidAuthMgmt)
+        } else if request.auth_user_add.as_ref().is_some_and(|add| add.name.is_empty()) {
+            Err(Refusal::UserEmpty)
+        } else if request.auth_role_add.as_ref().is_some_and(|add| add.name.is_empty()) {
+            Err(Refusal::RoleEmpty)
+        } else {
+            Ok(())
+        }
     }
 
     /// Applies a request. Returns whether the auth revision rises, or `None` if it does not concern

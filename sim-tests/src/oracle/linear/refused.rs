@@ -30,7 +30,7 @@ pub(super) fn check(
     start: &Model,
 ) -> Result<(), String> {
     let operations = &history.operations;
-    let mut waiting = waiting(operations, steps, windows);
+    let mut waiting = waiting(operations, steps, windows, start);
     if waiting.is_empty() {
         return Ok(());
     }
@@ -121,12 +121,27 @@ fn may_be_late(operation: &Operation) -> bool {
     }
 }
 
+/// The first state that can have each lease that `start` lacks. Renewals are not compared before.
+fn births(steps: &[Step], start: &Model) -> BTreeMap<i64, usize> {
+    let mut births = BTreeMap::new();
+    for (place, step) in steps.iter().enumerate() {
+        if let Call::LeaseGrant(grant) = &step.call
+            && !start.has_lease(grant.id)
+        {
+            births.entry(grant.id).or_insert(place + 1);
+        }
+    }
+    births
+}
+
 /// Operations without a step that must be explained, by the first state that may explain each.
 fn waiting(
     operations: &[Operation],
     steps: &[Step],
     windows: &Windows,
+    start: &Model,
 ) -> BTreeMap<usize, Vec<Open>> {
+    let born = births(steps, start);
     let mut has_step = vec![false; operations.len()];
     for place in steps.iter().filter_map(|step| step.operation) {
         has_step[place] = true;
@@ -142,7 +157,11 @@ fn waiting(
             continue;
         }
         let window = windows[place];
-        let first = if may_be_late(operation) { 0 } else { window.first.div_ceil(2) };
+        let first = match &operation.call {
+            _ if !may_be_late(operation) => window.first.div_ceil(2),
+            Call::LeaseKeepAlive(ask) => born.get(&ask.id).copied().unwrap_or(0),
+            _ => 0,
+        };
         let last = (window.last / 2).min(steps.len());
         let first = first.min(last);
         let needs_keys = needs_keys(operation);
