@@ -29,6 +29,8 @@ use quorate_core::error::StorageFault;
 use quorate_core::schema::meta;
 use quorate_core::storage::{Table, Write};
 
+use super::new_files::NewFiles;
+use super::pace::files_folder;
 use super::pending::Pending;
 use super::{Generation, StoredSize, store_fault};
 
@@ -37,6 +39,8 @@ pub(super) const NAME: &[u8] = b"last record";
 const INDEX_BYTES: usize = 8;
 /// Size from which a checkpoint creates tables.
 const TABLES_FROM: u64 = 4 << 20;
+/// New tables are synced after so many bytes: the most that a sync of the log waits behind.
+const PIECE_BYTES: usize = 1 << 20;
 
 /// The applied index as the store has it; zeros if it has none.
 fn applied(row: Option<&[u8]>) -> [u8; INDEX_BYTES] {
@@ -114,16 +118,24 @@ impl Checkpoints {
             || self.buffered_removals + removals >= TABLES_FROM;
         // Begun only if there are new records, since it creates a file.
         let mut tables = None;
-        let mut last = self.last.clone();
+        let (mut last, mut unsynced) = (self.last.clone(), 0);
         for (key, value) in pending.scan(Table::Key, &[], &[]) {
             match value {
                 Some(value) if has_tables && key > self.last => {
                     last = key.clone();
-                    let tables = match &mut tables {
-                        Some(tables) => tables,
-                        none => none.insert(records.start_ingestion().map_err(failed)?),
+                    let (files, tables) = match &mut tables {
+                        Some(begun) => begun,
+                        none => {
+                            let files = NewFiles::of(files_folder(records));
+                            none.insert((files, records.start_ingestion().map_err(failed)?))
+                        }
                     };
+                    unsynced += key.len() + value.len();
                     tables.write(UserKey::from(key), value).map_err(failed)?;
+                    if unsynced >= PIECE_BYTES {
+                        files.sync().map_err(|error| failed(error.into()))?;
+                        unsynced = 0;
+                    }
                 }
                 // It was written and removed since the last checkpoint.
                 None if key > self.last => {}
@@ -133,7 +145,7 @@ impl Checkpoints {
                 }
             }
         }
-        if let Some(tables) = tables {
+        if let Some((_, tables)) = tables {
             // This also flushes the write buffer.
             tables.finish().map_err(failed)?;
             self.buffered_removals = 0;

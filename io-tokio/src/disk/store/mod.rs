@@ -31,6 +31,7 @@ mod deferred_deletion;
 mod fjall_errors;
 mod generation;
 mod journal_check;
+mod new_files;
 mod pace;
 mod pending;
 mod record_cache;

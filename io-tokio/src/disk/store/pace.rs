@@ -1,9 +1,8 @@
 //! Rate limit for compactions, so that they do not delay other writes.
 //!
-//! fjall compacts a table as fast as the disk allows, in files of 64 MB, each synced once at its
-//! end. Other syncs, above all the log's, wait behind that. So a compaction syncs its output here
-//! after each piece. A compaction of low priority then pauses, for a multiple of the time that the
-//! piece took.
+//! fjall compacts a table as fast as the disk allows, in files of 64 MB. Here, a compaction syncs
+//! its output after each piece (`new_files.rs`). A compaction of low priority then pauses, for a
+//! multiple of the time that the piece took.
 //!
 //! fjall calls a *compaction filter* for each row, on the compaction's own thread. The filter syncs
 //! and pauses, and keeps every row.
@@ -12,7 +11,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::fs::{DirEntry, File};
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,6 +21,8 @@ use fjall::Keyspace;
 use fjall::compaction::filter::{
     CompactionFilter, CompactionFilterResult, Context, Factory, ItemAccessor, Verdict,
 };
+
+use super::new_files::NewFiles;
 
 /// Minimum size of a piece. Its sync takes hardly longer than the shortest possible; with eight
 /// times the size it would take five times as long.
@@ -155,48 +155,6 @@ impl MergePauses {
     }
 }
 
-/// The files of a table that were created since a compaction began: its own, and those of flushes.
-struct NewFiles {
-    folder: PathBuf,
-    /// The highest number before the compaction. Files are named by ascending numbers.
-    last_before: u64,
-    /// The length of each file when it was last synced.
-    lengths: BTreeMap<u64, u64>,
-}
-
-impl NewFiles {
-    fn of(folder: PathBuf) -> Self {
-        let mut files = Self { folder, last_before: 0, lengths: BTreeMap::new() };
-        // If the folder cannot be read, all files count as new.
-        files.last_before = files.numbers().into_iter().flatten().max().unwrap_or(0);
-        files
-    }
-
-    fn numbers(&self) -> io::Result<Vec<u64>> {
-        let number = |entry: io::Result<DirEntry>| {
-            let name = entry.map(|entry| entry.file_name());
-            name.map(|name| name.to_str().and_then(|name| name.parse().ok())).transpose()
-        };
-        std::fs::read_dir(&self.folder)?.filter_map(number).collect()
-    }
-
-    /// Syncs the files that have grown.
-    fn sync(&mut self) -> io::Result<()> {
-        // A failure is harmless (there may be no free descriptor): fjall syncs each file at its
-        // end.
-        let Ok(numbers) = self.numbers() else { return Ok(()) };
-        for number in numbers.into_iter().filter(|number| *number > self.last_before) {
-            // Another compaction may have removed the file.
-            let Ok(file) = File::open(self.folder.join(number.to_string())) else { continue };
-            let length = file.metadata()?.len();
-            if self.lengths.insert(number, length) != Some(length) {
-                file.sync_data()?;
-            }
-        }
-        Ok(())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::path::Path;
@@ -317,25 +275,5 @@ mod tests {
         table.major_compact().unwrap();
         assert!((1..=4).contains(&pieces.load(Ordering::Relaxed)), "{pieces:?}");
         assert_eq!(table.len().unwrap(), 64);
-    }
-
-    #[test]
-    fn files_that_came_since_are_synced_once_for_each_length() {
-        let folder = crate::disk::memory_dir();
-        let write = |name: &str, text| std::fs::write(folder.path().join(name), text).unwrap();
-        for name in ["9", "10", "current"] {
-            write(name, "before");
-        }
-        let mut files = NewFiles::of(folder.path().to_path_buf());
-        files.sync().unwrap();
-        assert_eq!(files.lengths, BTreeMap::new());
-        write("11", "a");
-        write("12", "ab");
-        files.sync().unwrap();
-        assert_eq!(files.lengths, BTreeMap::from([(11, 1), (12, 2)]));
-        write("11", "abc");
-        std::fs::remove_file(folder.path().join("12")).unwrap();
-        files.sync().unwrap();
-        assert_eq!(files.lengths, BTreeMap::from([(11, 3), (12, 2)]));
     }
 }

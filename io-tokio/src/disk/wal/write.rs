@@ -286,11 +286,20 @@ impl LogWriter {
 
     /// Removes the oldest `count` segments.
     fn drop_segments(&mut self, count: usize) -> Result<(), StorageFault> {
+        if count == 0 {
+            return Ok(());
+        }
+        let mut held = Vec::new();
         for name in self.names.drain(..count) {
             let path = self.folder.join(name.to_string());
+            held.extend(File::open(&path));
             std::fs::remove_file(&path).map_err(|e| fault("cannot remove", &path, &e))?;
         }
-        if count > 0 { sync_folder(&self.folder) } else { Ok(()) }
+        sync_folder(&self.folder)?;
+        // Whoever closes a removed segment frees its pages and blocks, which takes as long as fifty
+        // syncs. If no thread can be started, this one does.
+        let _ = std::thread::Builder::new().name("old segments".into()).spawn(|| drop(held));
+        Ok(())
     }
 
     /// Runs `work`, unless an earlier call has failed. Remembers a failure.
