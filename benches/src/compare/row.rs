@@ -97,9 +97,16 @@ impl Row {
                 at_most(Seconds, 10.0).of("keys of 1 KiB"),
                 most(DiskMib, 0.6),
             ],
-            Self::W17 => {
-                vec![most(Cpu, 0.35), least(Rate, 1.5), most(P99, 0.6), most(Written, 0.8)]
-            }
+            Self::W17 => vec![
+                most(Cpu, 0.35),
+                least(Rate, 2.0).of("256 B"),
+                least(Rate, 2.0).of("1 KiB"),
+                least(Rate, 2.0).of("4 KiB"),
+                // From here on the disk is the limit.
+                least(Rate, 1.5),
+                most(P99, 0.6),
+                most(Written, 0.8),
+            ],
             Self::W18 => vec![most(Cpu, 0.3), most(Growth, 1.0)],
             Self::W19 => vec![most(Cpu, 0.3), most(P99, 0.6), most(RssMib, 0.8)],
             Self::Slow => vec![at_least(Kept, 0.95), at_most(P99, 5_000.0).of("gets")],
