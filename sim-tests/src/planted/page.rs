@@ -19,7 +19,7 @@ another generator if there are none, and another oracle otherwise.
 
 Bugs from `vote-forgotten` on were planted before their author had seen the generator. Of these 54,
 25 were found within 18 seeds before anything was changed; the others ran for 3 to 230 seeds only.
-Since then the generator has become wider and the oracles have new rules: 48 are found now. Their
+Since then the generator has become wider and the oracles have new rules: 49 are found now. Their
 seeds are from builds of December 2026, between which the generator still changed.
 
 ";
@@ -37,7 +37,6 @@ const REASONS: &[(&str, &str)] = &[
     ("outdated-snapshot-offered", "no effect: the next snapshot after a transfer is a new one"),
     ("hash-counts-tombstone", "seen only by etcd members: all others count it, too"),
     ("old-snapshot-taken", "rarely reached"),
-    ("leases-not-extended", "matters only if the old leader renews a lease after an election"),
 ];
 
 /// The newest result for each bug: the cells of its row, without that of the strikes.
