@@ -36,7 +36,7 @@ pub struct Excerpt {
     pub member: MemberId,
     /// The calendar time from which times count, in milliseconds since 1970.
     pub unix_ms: u64,
-    /// What happened.
+    /// The observations, in order.
     pub observations: VecDeque<(Time, Observation)>,
     /// The last change of its role before that.
     pub role_before: Option<Observation>,

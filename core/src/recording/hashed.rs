@@ -30,7 +30,7 @@ const FILLED_BYTES_MAX: usize = 1 << 30;
 /// Size of a hash.
 const HASH_BYTES: usize = 8;
 
-/// What a record holds.
+/// The content of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Content {
     /// Events, each after its length.

@@ -143,7 +143,7 @@ pub fn replay(
     Ok(())
 }
 
-/// What one segment passes on to the next.
+/// The state of a replay between two segments.
 struct Replay<'a> {
     member: Option<ReplayedMember>,
     /// `None` if the member's values are not hashed.

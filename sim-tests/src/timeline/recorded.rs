@@ -6,7 +6,7 @@ use super::{EventLog, Machine, Picture, Summary, last_events};
 use crate::recorded::{Excerpt, Verdict};
 
 impl Verdict {
-    /// What led to the failure, if there is one.
+    /// Summarizes the failure, if there is one.
     #[must_use]
     pub fn summary(&self) -> Option<Summary> {
         Some(Summary::new(None, &events(&self.excerpt), self.failure.as_ref()?, 0))
