@@ -23,7 +23,7 @@ impl Verdict {
         let events = last_events(events);
         let begin = events.first().map_or(0, |event| event.at);
         let objection = self.failure.as_ref().map(|failure| failure.text.clone());
-        let machines = vec![lane(&self.excerpt, (begin, end))];
+        let machines = vec![machine(&self.excerpt, (begin, end))];
         Picture { title, begin, end, objection, summary, machines, events, ..Picture::default() }
             .page()
     }
@@ -38,23 +38,23 @@ fn events(excerpt: &Excerpt) -> EventLog {
     log
 }
 
-/// The member's lane between two times.
-fn lane(excerpt: &Excerpt, (begin, end): (u64, u64)) -> Machine {
+/// The member's roles and indexes between two times.
+fn machine(excerpt: &Excerpt, (begin, end): (u64, u64)) -> Machine {
     let names = vec![(begin, excerpt.member.to_string())];
-    let mut lane = Machine { names, ..Machine::default() };
+    let mut machine = Machine { names, ..Machine::default() };
     let before = excerpt.role_before.iter().map(|seen| (0, seen));
     let all = before.chain(excerpt.observations.iter().map(|(at, seen)| (at.0 / 1_000, seen)));
     for (at, seen) in all.take_while(|(at, _)| *at <= end) {
         match seen {
             Observation::Role { role, .. } => {
                 let leader = role.leader.map(|id| id.to_string());
-                lane.roles.push((at, role.term.get(), leader, role.is_leader));
+                machine.roles.push((at, role.term.get(), leader, role.is_leader));
             }
             _ if at < begin => {}
-            Observation::CommitIndex { index, .. } => lane.committed.push((at, index.get())),
-            Observation::Applied { index, .. } => lane.applied.push((at, index.get())),
+            Observation::CommitIndex { index, .. } => machine.committed.push((at, index.get())),
+            Observation::Applied { index, .. } => machine.applied.push((at, index.get())),
             _ => {}
         }
     }
-    lane
+    machine
 }
