@@ -96,6 +96,8 @@ pub enum End {
 
 /// Runs the server with the arguments and the environment of this process.
 pub fn main() -> ExitCode {
+    #[cfg(planted)]
+    quorate_core::planted::choose(&std::env::var("QUORATE_PLANTED").unwrap_or_default());
     let mut words = std::env::args_os();
     let program = words.next().unwrap_or_default().to_string_lossy().into_owned();
     let called = Called::by(&program);

@@ -275,7 +275,7 @@ mod tests {
     fn a_failure_is_told_with_the_writes_of_other_members() {
         let verdict = verdict(9, 900, &[]);
         let summary = verdict.summary().expect("a failure").to_string();
-        assert!(summary.contains("applies: put k") && summary.contains("\n>"), "{summary}");
+        assert!(summary.contains("applies: put k") && summary.starts_with('>'), "{summary}");
         assert!(verdict.draw("a member".into()).contains("prev_kv is"));
     }
 

@@ -20,6 +20,8 @@ use crate::support::load::Load;
 use crate::support::{Cluster, Options, wait_for};
 
 const SECRET: &[u8] = b"a value that nobody may read";
+/// A member has written what it recorded after this time, even on a busy machine.
+const WRITTEN_WITHIN: Duration = Duration::from_millis(1_500);
 
 fn folder(cluster: &Cluster, member: usize) -> PathBuf {
     cluster.dir().join(format!("recording-{member}"))
@@ -105,6 +107,10 @@ fn replay_after_kills_snapshots_and_expired_leases(hashes_values: bool) {
     std::thread::sleep(Duration::from_secs(1));
     load.stop();
     agreed_state(&cluster, leader);
+    // A member may have caught up by a snapshot: its last segment gets an entry, too.
+    Api::new(addrs[leader]).put("last", Vec::new()).expect("a put");
+    agreed_state(&cluster, leader);
+    std::thread::sleep(WRITTEN_WITHIN);
     cluster.members.iter_mut().for_each(|member| member.kill());
 
     for member in 0..3 {
@@ -112,7 +118,8 @@ fn replay_after_kills_snapshots_and_expired_leases(hashes_values: bool) {
         assert_eq!(contains(&folder, SECRET), !hashes_values);
         let (segments, verdict) = judged(&folder);
         assert!(verdict.failure.is_none(), "{:?}", verdict.failure);
-        assert!(verdict.checked > 0 && verdict.draw(String::new()).contains(r#""applied":[["#));
+        assert!(verdict.checked > 0, "member {member}: {segments:#?}");
+        assert!(verdict.draw(String::new()).contains(r#""applied":[["#), "member {member}");
         for segment in &segments {
             assert_eq!(segment.origin, Origin::Start, "member {member}: {segment:#?}");
             assert!(is_whole(segment), "member {member}: {segment:#?}");
@@ -146,7 +153,7 @@ fn a_long_recording_is_replayed_from_any_checkpoint() {
     for n in 0..100 {
         api.put(&format!("after/{n}"), b"v".to_vec()).expect("a put");
     }
-    std::thread::sleep(Duration::from_millis(300));
+    std::thread::sleep(WRITTEN_WITHIN);
     cluster.members[0].kill();
     let segments = replayed(&folder);
     assert!(segments.iter().all(|it| it.origin == Origin::Start && is_whole(it)), "{segments:#?}");
@@ -159,14 +166,19 @@ fn a_long_recording_is_replayed_from_any_checkpoint() {
     assert_eq!(all, rest);
 }
 
+/// Returns the command `quorate ctl` for the first member.
+fn ctl(cluster: &Cluster, words: &str) -> Command {
+    let endpoint = format!("--endpoints={}", cluster.members[0].client);
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    command.args(["ctl", &endpoint]).args(words.split(' '));
+    command
+}
+
 #[test]
 fn the_oracles_know_what_a_member_with_users_refuses() {
     let mut cluster = start(1, &["--bcrypt-cost=4"]);
     let run = |cluster: &Cluster, words: &str| {
-        let endpoint = format!("--endpoints={}", cluster.members[0].client);
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-        command.args(["ctl", &endpoint]).args(words.split(' '));
-        command.output().expect("the program runs").status.success()
+        ctl(cluster, words).output().expect("the program runs").status.success()
     };
     let users = "user add root:r;user grant-role root root;user add u:p;role add app;\
                  role grant-permission app readwrite a c;user grant-role u app;auth enable";
@@ -182,13 +194,51 @@ fn the_oracles_know_what_a_member_with_users_refuses() {
         ] {
             assert_eq!(run(&cluster, words), is_served, "{words}");
         }
-        std::thread::sleep(Duration::from_millis(1_500));
+        std::thread::sleep(WRITTEN_WITHIN);
         cluster.members[0].kill();
         cluster.members[0].start();
     }
     cluster.members[0].kill();
     let (_, verdict) = judged(&folder(&cluster, 0));
     assert!(verdict.failure.is_none() && verdict.checked > 16, "{:?}", verdict.failure);
+}
+
+/// Needs a build with the planted bugs, and this process for itself: `.ci/nightly` runs it.
+#[cfg(planted)]
+#[test]
+fn a_planted_bug_of_the_server_is_reproduced() {
+    use std::io::Write as _;
+    use std::process::Stdio;
+
+    use quorate_core::planted::choose;
+
+    // The transaction compares the value of a key that does not exist.
+    const BUG: &str = "missing-value-is-empty";
+    let mut cluster = start(1, &[]);
+    cluster.members[0].kill();
+    cluster.members[0].env.push(("QUORATE_PLANTED".into(), BUG.into()));
+    cluster.members[0].start();
+    let load = Load::start(&[cluster.members[0].client], 4, Duration::from_millis(2));
+    std::thread::sleep(Duration::from_secs(1));
+    let mut client = ctl(&cluster, "txn").stdin(Stdio::piped()).spawn().expect("the program runs");
+    let txn = b"value(\"lock\") != \"held\"\n\nput lock held\n\n\n";
+    client.stdin.take().expect("a pipe").write_all(txn).expect("a transaction");
+    assert!(client.wait().expect("our child").success());
+    load.stop();
+    std::thread::sleep(WRITTEN_WITHIN);
+    cluster.members[0].kill();
+    let folder = folder(&cluster, 0);
+
+    choose(BUG);
+    let (segments, verdict) = judged(&folder);
+    assert!(segments.iter().all(is_whole), "the same code repeats the bug: {segments:#?}");
+    let summary = verdict.summary().expect("an oracle objects").to_string();
+    println!("{summary}");
+    assert!(summary.contains("put lock=held") && summary.contains("succeeded"), "{summary}");
+
+    choose("");
+    let end = replayed(&folder).pop().expect("a segment").end;
+    assert!(matches!(end, End::Different(_)), "the correct code differs there: {end:?}");
 }
 
 /// Changes the first put of `secret` among the committed entries, as a bug in the state would.
@@ -225,7 +275,7 @@ fn differences_and_damage_are_found_where_they_are() {
     let before = applied();
     api.put("k", b"secret".to_vec()).expect("a put");
     let around = before + 1..=applied();
-    std::thread::sleep(Duration::from_millis(300));
+    std::thread::sleep(WRITTEN_WITHIN);
     cluster.members[0].kill();
     let folder = folder(&cluster, 0);
     let path = folder.join(format!("{:016}.inputs", 1));
