@@ -181,7 +181,7 @@ const SPOILT: [(&str, Spoil, &str); 7] = [
             }
             _ => false,
         },
-        "at entry 2 member 3 has digest 0000000000000008, 1 had 0000000000000009",
+        "at entry 2 member 3 has digest 0000000000000008, member 1 had 0000000000000009",
     ),
     (
         "raft",

@@ -12,9 +12,10 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use quorate_core::probes::{PROBES, hits};
 use quorate_io_sim::world::{Plan, Report};
 
+use super::each_minute::EachMinute;
 use super::failures::Failures;
 use super::reports::{Case, Result as Outcome};
-use super::{say, say_error};
+use super::say;
 use quorate_sim_tests::failure::{Failure, Found, check, observe};
 use quorate_sim_tests::scenario::{Subject, shape};
 
@@ -188,7 +189,7 @@ pub(super) fn run<S: Subject>(args: &RunArgs) -> Result<Found, std::io::Error> {
     let sum = Mutex::new(Sum { failures, ..Sum::default() });
     let is_over = AtomicBool::new(false);
     let (began, began_cpu) = (Instant::now(), cpu_time());
-    let minutes_said = Mutex::new(0);
+    let each_minute = EachMinute::start();
     std::thread::scope(|scope| {
         for _ in 0..args.jobs.max(1) {
             scope.spawn(|| {
@@ -200,7 +201,7 @@ pub(super) fn run<S: Subject>(args: &RunArgs) -> Result<Found, std::io::Error> {
                     is_over.fetch_or(failed && !args.keep_going, Ordering::Relaxed);
                     bar.inc(1);
                     if bar.is_hidden() {
-                        say_progress(&sum, total, began.elapsed(), &mut lock(&minutes_said));
+                        each_minute.say(|| progress_line(&lock(&sum), total));
                     }
                 }
             });
@@ -272,17 +273,10 @@ fn say_failures(args: &RunArgs, outcome: &Outcome<'_>) {
     }
 }
 
-/// Prints a line each minute, so that a CI system sees that the run is alive.
-fn say_progress(sum: &Mutex<Sum>, total: Option<u64>, elapsed: Duration, minutes_said: &mut u64) {
-    let minutes = elapsed.as_secs() / 60;
-    if minutes <= *minutes_said {
-        return;
-    }
-    *minutes_said = minutes;
-    let sum = lock(sum);
+fn progress_line(sum: &Sum, total: Option<u64>) -> String {
     let total = total.map_or_else(String::new, |total| format!(" of {total}"));
     let failures = sum.failures.in_order().len();
-    say_error(&format!("{minutes} min, {}{total} seeds, {failures} distinct failures", sum.seeds));
+    format!("{}{total} seeds, {failures} distinct failures", sum.seeds)
 }
 
 /// Draws the plan of a seed.

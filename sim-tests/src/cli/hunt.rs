@@ -4,7 +4,6 @@ use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
-use std::time::Instant;
 
 use clap::Args;
 use quorate_core::planted::{choose, count_all, number, take_counts};
@@ -12,6 +11,7 @@ use quorate_sim_tests::failure::{Failure, Found, check};
 use quorate_sim_tests::planted::{BUGS, SEEDS_MAX, StrikeList};
 use quorate_sim_tests::scenario::Subject;
 
+use super::each_minute::EachMinute;
 use super::explore::{parse_shard, plan};
 use super::{say, say_error};
 
@@ -42,27 +42,6 @@ pub(super) struct HuntArgs {
     jobs: u64,
 }
 
-/// A line each minute.
-struct Progress {
-    subject: String,
-    began: Instant,
-    minutes_said: u64,
-}
-
-impl Progress {
-    fn new(subject: &str) -> Self {
-        Self { subject: subject.to_owned(), began: Instant::now(), minutes_said: 0 }
-    }
-
-    fn say(&mut self, done: usize, total: usize) {
-        let minutes = self.began.elapsed().as_secs() / 60;
-        if minutes > self.minutes_said {
-            self.minutes_said = minutes;
-            say_error(&format!("{}: {minutes} min, {done} of {total} seeds", self.subject));
-        }
-    }
-}
-
 /// Runs each seed once without any bug, and notes how often each would strike.
 pub(super) fn list_strikes<S: Subject>(args: &StrikesArgs) -> Result<Found, io::Error> {
     let mut file = OpenOptions::new().append(true).create(true).open(&args.file)?;
@@ -70,7 +49,7 @@ pub(super) fn list_strikes<S: Subject>(args: &StrikesArgs) -> Result<Found, io::
     let is_due = |seed: &u64| seed % args.shard.1 == args.shard.0 && !list.contains(*seed);
     let seeds: Vec<u64> = (0..args.seeds).filter(is_due).collect();
     count_all();
-    let mut progress = Progress::new("strikes");
+    let each_minute = EachMinute::start();
     for (done, &seed) in seeds.iter().enumerate() {
         let (_, failure) = check::<S>(&plan::<S>(seed, 3, 60, false), true, 0);
         let counts = take_counts();
@@ -86,7 +65,7 @@ pub(super) fn list_strikes<S: Subject>(args: &StrikesArgs) -> Result<Found, io::
         }
         let strikes = failure.is_none().then_some(&strikes[..]);
         file.write_all(StrikeList::line(seed, strikes).as_bytes())?;
-        progress.say(done + 1, seeds.len());
+        each_minute.say(|| format!("strikes in {} of {} seeds", done + 1, seeds.len()));
     }
     Ok(Found::Nothing)
 }
@@ -97,30 +76,31 @@ pub(super) fn hunt<S: Subject>(args: &HuntArgs) -> Result<Found, io::Error> {
     let mut seeds = list.seeds_of(&args.bug, args.until);
     seeds.retain(|seed| *seed >= args.from);
     choose(&args.bug);
-    let state = Mutex::new((seeds.iter().enumerate(), Progress::new(&args.bug), None::<Failure>));
+    let each_minute = EachMinute::start();
+    let state = Mutex::new((seeds.iter().enumerate(), None::<Failure>));
     std::thread::scope(|scope| {
         for _ in 0..args.jobs.max(1) {
             scope.spawn(|| {
                 loop {
                     let next = {
                         let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
-                        if state.2.is_some() { None } else { state.0.next() }
+                        if state.1.is_some() { None } else { state.0.next() }
                     };
                     let Some((done, &seed)) = next else { break };
                     let (_, failure) = check::<S>(&plan::<S>(seed, 3, 60, false), true, 0);
                     let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
-                    state.1.say(done, seeds.len());
+                    each_minute.say(|| format!("{}: {done} of {} seeds", args.bug, seeds.len()));
                     // Another thread may have found one, and still run a lower seed.
                     if let Some(failure) = failure
-                        && state.2.as_ref().is_none_or(|first| seed < first.seed)
+                        && state.1.as_ref().is_none_or(|first| seed < first.seed)
                     {
-                        state.2 = Some(failure);
+                        state.1 = Some(failure);
                     }
                 }
             });
         }
     });
-    let (_, _, first) = state.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let (_, first) = state.into_inner().unwrap_or_else(PoisonError::into_inner);
     let Some(failure) = first else { return Ok(Found::Nothing) };
     say(&format!("seed {}: {}", failure.seed, failure.text));
     Ok(failure.found)

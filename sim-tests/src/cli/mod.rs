@@ -8,6 +8,7 @@
 mod chosen;
 mod columns;
 mod coverage;
+mod each_minute;
 mod explore;
 mod failures;
 #[cfg(planted)]

@@ -12,6 +12,7 @@ use quorate_sim_tests::scenario::Subject;
 use quorate_sim_tests::shrink::shrink as shrink_plan;
 
 use super::chosen::Chosen;
+use super::each_minute::EachMinute;
 use super::{say, say_error};
 
 #[derive(Debug, Args)]
@@ -40,9 +41,14 @@ pub(super) fn shrink<S: Subject>(args: &ShrinkArgs) -> Result<Found, io::Error> 
     let differs = first.found == Found::Difference;
     let bar = progress(args.runs);
     let began = Instant::now();
+    let each_minute = EachMinute::start();
     let mut last = first.clone();
     let mut fails = |smaller: &Plan| {
         bar.inc(1);
+        if bar.is_hidden() {
+            each_minute
+                .say(|| format!("{} of {} runs: {}", bar.position(), args.runs, bar.message()));
+        }
         let (report, failure) = check::<S>(smaller, !differs, 0);
         let failure = failure.filter(|failure| failure.resembles(&first))?;
         bar.set_message(sizes(smaller));

@@ -37,6 +37,9 @@ impl Detail {
     }
 
     fn text(self, bytes: &[u8]) -> String {
+        if bytes.is_empty() {
+            return r#""""#.to_owned();
+        }
         let text = bytes.escape_ascii().to_string();
         if text.len() <= self.text_max {
             return text;

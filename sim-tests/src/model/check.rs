@@ -19,8 +19,7 @@ pub fn check(call: &Call, txn_ops_max: usize) -> Result<(), Refusal> {
         Call::DeleteRange(delete) => check_key(&delete.key),
         Call::Txn(txn) => {
             check_txn(txn, txn_ops_max)?;
-            touched(&txn.success)?;
-            touched(&txn.failure).map(|_| ())
+            key_written_twice(txn).map_or(Ok(()), |_| Err(Refusal::DuplicateKey))
         }
         Call::LeaseGrant(grant) if grant.ttl > LEASE_TTL_MAX => Err(Refusal::LeaseTtlTooLarge),
         _ => Ok(()),
@@ -66,6 +65,11 @@ fn check_txn(txn: &pb::TxnRequest, budget: usize) -> Result<(), Refusal> {
     Ok(())
 }
 
+/// Returns a key that one branch of a transaction may write twice, which is forbidden.
+pub fn key_written_twice(txn: &pb::TxnRequest) -> Option<Bytes> {
+    touched(&txn.success).and_then(|_| touched(&txn.failure)).err()
+}
+
 /// Keys and ranges that a branch of a transaction may write.
 #[derive(Default)]
 struct Touched {
@@ -82,18 +86,18 @@ impl Touched {
         })
     }
 
-    fn put(&mut self, key: &Bytes, is_harmless: bool) -> Result<(), Refusal> {
+    fn put(&mut self, key: &Bytes, is_harmless: bool) -> Result<(), Bytes> {
         let is_new = self.puts.insert(key.clone());
         if self.is_deleted(key) || !(is_new || is_harmless) {
-            return Err(Refusal::DuplicateKey);
+            return Err(key.clone());
         }
         Ok(())
     }
 }
 
-/// The keys that a branch writes, or a refusal if it writes one twice. Deletes of nested
+/// The keys that a branch writes, or one that it writes twice. Deletes of nested
 /// transactions count only against later operations, as in etcd.
-fn touched(branch: &[pb::RequestOp]) -> Result<Touched, Refusal> {
+fn touched(branch: &[pb::RequestOp]) -> Result<Touched, Bytes> {
     let mut all = Touched::default();
     for op in branch {
         if let Some(Request::RequestDeleteRange(delete)) = &op.request {

@@ -38,7 +38,7 @@ mod range;
 mod stored;
 mod txn;
 
-pub use check::{LEASE_TTL_MAX, check};
+pub use check::{LEASE_TTL_MAX, check, key_written_twice};
 pub use judged::Judged;
 pub use range::{covers, sort_key};
 

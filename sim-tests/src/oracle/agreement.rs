@@ -126,9 +126,12 @@ impl Agreement {
         }
         let (first, other) = *self.digests.entry(index).or_insert((digest, member));
         if first != digest {
+            let reference = match other == member {
+                true => format!("but it had {first:016x} when it applied this entry before"),
+                false => format!("member {other} had {first:016x}"),
+            };
             return Err(format!(
-                "at entry {index} member {member} has digest {digest:016x}, \
-                 {other} had {first:016x}"
+                "at entry {index} member {member} has digest {digest:016x}, {reference}"
             ));
         }
         Ok(())
@@ -170,8 +173,10 @@ mod tests {
         let violation = oracle.observe(Time::ZERO, &applied(2, 5, 9)).unwrap_err();
         assert_eq!(
             violation.what,
-            "at entry 5 member 2 has digest 0000000000000009, 1 had 0000000000000007"
+            "at entry 5 member 2 has digest 0000000000000009, member 1 had 0000000000000007"
         );
+        let violation = oracle.observe(Time::ZERO, &applied(1, 5, 9)).unwrap_err();
+        assert!(violation.what.ends_with("when it applied this entry before"), "{violation:?}");
     }
 
     #[test]

@@ -279,22 +279,25 @@ impl Rights {
             }
             Ok(who) => who,
         };
-        let is_read = is_read(&asked.operation);
-        let is_right = match (asked.judged, refused) {
-            _ if is_read => {
-                let judged = judge_read(self.at(index), &who, &asked.operation);
-                judged.err() == refused
+        let due = match (asked.judged, refused) {
+            _ if is_read(&asked.operation) => {
+                judge_read(self.at(index), &who, &asked.operation).err()
             }
-            (Some(judged), _) if is_answered || refused.is_some() => judged.err() == refused,
+            (Some(judged), _) if is_answered || refused.is_some() => judged.err(),
             // It never reached the log: some later permissions must explain the refusal.
-            (_, Some(refusal)) => self.was_refused(&who, (&asked.operation, index), refusal),
-            (_, None) => self.may_see(&who, index, outcome),
+            (_, Some(refusal)) => {
+                self.was_refused(&who, (&asked.operation, index), refusal).then_some(refusal)
+            }
+            (_, None) => (!self.may_see(&who, index, outcome)).then_some(Refusal::PermissionDenied),
         };
-        let words = || {
-            let judged = asked.judged;
-            format!("{who:?} at {index}: {outcome:?}, entry judged {judged:?}")
-        };
-        is_right.then_some(()).ok_or_else(words)
+        if due == refused {
+            return Ok(());
+        }
+        let [came, due] = [refused, due].map(|refusal| {
+            refusal.map_or_else(|| "allowed".to_owned(), |it| format!("refused as {}", it.name()))
+        });
+        let Who { user, revision } = who;
+        Err(format!("{came} for user {user:?} of auth revision {revision}, should be {due}"))
     }
 
     /// Whether any permissions from an entry on explain this refusal before proposal.

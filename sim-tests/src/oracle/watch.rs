@@ -310,6 +310,10 @@ impl Watch {
     /// Checks the complete events of one revision.
     fn events_of(&mut self, truths: Truths, at: i64, sent: &[Event]) -> Result<(), String> {
         let truth = truths.model;
+        let start = self.request.start_revision;
+        if at < start {
+            return Err(format!("revision {at} came, but the watch starts at {start}"));
+        }
         if at < self.next {
             let next = self.next;
             return Err(format!("revision {at} again or too late: {next} was next"));

@@ -25,6 +25,9 @@ const ALIKE_MAX: usize = 3;
 /// Weight from which on the violation is about an event, and not just about its member or term.
 const CENTRAL: usize = 300;
 
+/// Oracles that judge a run at its end. The others end it with their objection.
+const JUDGE_AT_THE_END: [&str; 3] = ["linear", "watch", "locks"];
+
 /// Maximum number of characters of a request and of its result in a line of text.
 const LINE_CHARS_MAX: usize = 90;
 /// The same for the event that the violation is about.
@@ -155,9 +158,9 @@ fn choose(mut events: Vec<Event>, subjects: &BTreeSet<Subject>, oracle: &str) ->
     let mut subjects_nearby = BTreeSet::new();
     let target = events.iter().max_by_key(|event| (named(event), event.at));
     if let Some(target) = target.filter(|target| named(target) >= CENTRAL).cloned() {
-        let end = target.to.unwrap_or(target.at);
-        // Some oracles judge a run at its end: what came after this event is no cause. Neither are
-        // other watches.
+        let is_judged_later = JUDGE_AT_THE_END.contains(&oracle);
+        let end = if is_judged_later { target.to.unwrap_or(target.at) } else { u64::MAX };
+        // Later events are no cause, and neither are other watches.
         events.retain(|event| {
             let is_other = target.kind == Kind::Watch && is_other_watch(event, &target);
             event.at <= end && !is_other
@@ -242,9 +245,6 @@ fn importance(kind: Kind, oracle: &str) -> usize {
 /// What was due, if the violation says it, and what came instead: "the revision is 5, should be 7"
 /// becomes "the revision is 7".
 fn compare(objection: &str) -> (Option<String>, &str) {
-    if let Some((came, due)) = objection.rsplit_once(", entry judged ") {
-        return (Some(format!("judged at its entry: {due}")), came);
-    }
     let Some((came, due)) = objection.rsplit_once(", should be ") else { return (None, objection) };
     let subject = came.rsplit_once(" is ").map(|(subject, _)| subject);
     let subject = subject.map(|subject| subject.rsplit(": ").next().unwrap_or(subject));
@@ -274,7 +274,11 @@ fn rule(oracle: &str) -> &'static str {
         "version" => "the cluster's version falls only by a downgrade, which then holds",
         "compaction" => "a physical compaction is answered when its history is gone from the disk",
         "bounds" => "no queue and no message grows without bound",
-        "liveness" | "leader" | "settled" => {
+        "settled" => {
+            "soon after the faults end, all members are equal, watchers have caught up, and \
+             compacted history is removed"
+        }
+        "liveness" | "leader" => {
             "soon after the faults end, there is a leader, all clients are served, and all members \
              are equal"
         }
@@ -313,6 +317,17 @@ mod tests {
         assert_eq!(chosen.len(), 2 + ALIKE_MAX, "not more of the same kind");
         let last = chosen.last().expect("nine events");
         assert_eq!((last.what.as_str(), last.is_target), ("get k", true));
+    }
+
+    #[test]
+    fn a_restart_between_an_entry_and_the_objection_to_it_is_told() {
+        let events = vec![
+            event(1, Kind::Write, Subject::Entry(10), "put k"),
+            event(2, Kind::Fault, Subject::Member(1), "loses power"),
+        ];
+        let subjects = BTreeSet::from([Subject::Entry(10), Subject::Member(1)]);
+        assert_eq!(choose(events.clone(), &subjects, "agreement").len(), 2);
+        assert_eq!(choose(events, &subjects, "linear").len(), 1);
     }
 
     #[test]

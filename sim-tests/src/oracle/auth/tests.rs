@@ -256,7 +256,7 @@ fn nobody_is_asked_while_auth_is_off() {
     let call =
         run.call_as(range("a1"), (ShownCredential::Nothing, run.index), Ok(AuthInfo::default()));
     assert!(
-        run.end(call, found()).starts_with("call 1: Who"),
+        run.end(call, found()).ends_with("should be refused as UserEmpty"),
         "reads without a user are refused while auth is on"
     );
 }

@@ -6,7 +6,7 @@ use quorate_core::error::Refusal;
 
 use super::{Step, agree, name, needs_step};
 use crate::history::{Call, Operation, Outcome, Reply};
-use crate::model::{Aside, Compaction, Model, Verdict};
+use crate::model::{Aside, Compaction, Model, Verdict, key_written_twice};
 
 /// The position of an operation: states have even coordinates, steps odd ones. An operation that
 /// takes effect early and is answered later, like a physical compaction, has the answer's
@@ -164,14 +164,27 @@ fn compare(operation: &Operation, call: &Call, verdict: &Verdict) -> Result<(), 
             }
         }
         (Outcome::Ok(_), Err(refusal)) => {
-            says(format!("answered, should be refused: {}", refusal.name()))
+            says(format!("answered, should be refused: {}", explained(*refusal, call)))
         }
         (Outcome::Refused(actual), Err(expected)) if actual == expected => Ok(()),
         (Outcome::Refused(actual), expected) => {
-            let expected = expected.as_ref().map_or_else(|refusal| refusal.name(), |_| "served");
+            let expected = match expected {
+                Ok(_) => "served".to_owned(),
+                Err(refusal) => explained(*refusal, call),
+            };
             says(format!("refused as {}, should be {expected}", Refusal::name(*actual)))
         }
     }
+}
+
+/// Names a refusal, with the key that causes it: a transaction can have hundreds.
+fn explained(refusal: Refusal, call: &Call) -> String {
+    let key = match call {
+        Call::Txn(txn) if refusal == Refusal::DuplicateKey => key_written_twice(txn),
+        _ => None,
+    };
+    let reason = key.map(|key| format!(", because it writes {} twice", key.escape_ascii()));
+    format!("{}{}", refusal.name(), reason.unwrap_or_default())
 }
 
 /// An ID chosen by the server must be the one in the log.

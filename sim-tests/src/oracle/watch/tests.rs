@@ -130,7 +130,7 @@ fn progress_ahead_of_events_is_found() {
 #[test]
 fn events_outside_the_question_are_found() {
     let before = vec![created(1), frame(2, vec![put("a", 2), put("b", 2)])];
-    let expected = "stream 1: watch 0: revision 2 again or too late: 3 was next";
+    let expected = "stream 1: watch 0: revision 2 came, but the watch starts at 3";
     assert_eq!(said(create(3), before), expected);
     let foreign = vec![created(2), frame(3, vec![put("other", 3)])];
     let expected = "stream 1: watch 0: events of revision 3, which has none for this watch";
