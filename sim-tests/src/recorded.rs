@@ -55,6 +55,15 @@ pub struct Verdict {
     pub excerpt: Excerpt,
 }
 
+impl Verdict {
+    /// Adds the verdict on what follows in the recording. The first failure stays.
+    #[must_use]
+    pub fn then(self, next: Self) -> Self {
+        let (checked, is_cut) = (self.checked + next.checked, self.is_cut || next.is_cut);
+        Self { checked, is_cut, ..if self.failure.is_some() { self } else { next } }
+    }
+}
+
 /// Listens to a replay. See the module.
 #[derive(Default)]
 pub struct Checker {
@@ -277,6 +286,14 @@ mod tests {
         let summary = verdict.summary().expect("a failure").to_string();
         assert!(summary.contains("applies: put k") && summary.starts_with('>'), "{summary}");
         assert!(verdict.draw("a member".into()).contains("prev_kv is"));
+    }
+
+    #[test]
+    fn a_failure_stays_among_other_verdicts() {
+        let [right, wrong] = [901, 900].map(|previous| move || verdict(9, previous, &[]));
+        for all in [right().then(wrong()), wrong().then(right())] {
+            assert!(all.checked == 4 && all.summary().is_some());
+        }
     }
 
     #[test]

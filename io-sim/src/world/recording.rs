@@ -120,27 +120,54 @@ pub struct SegmentReport {
     pub lines: Vec<String>,
 }
 
-/// Replays all segments in a folder, and reports each. Ends after the first difference. Keeps the
-/// last `lines` inputs and outputs of each segment.
-pub fn replay(
-    folder: &Path,
-    lines: usize,
-    listener: &mut dyn Listener,
-    report: &mut dyn FnMut(SegmentReport),
-) -> io::Result<()> {
-    let mut replay = Replay { member: None, substitutes: None, lines, listener };
-    for segment in files::segments(folder)? {
-        let done = replay.segment(&segment)?;
-        let is_different = matches!(done.end, End::Different(_));
-        if done.end != End::Equal {
-            replay.member = None;
-        }
-        report(done);
-        if is_different {
-            break;
-        }
+/// Consecutive segments of a recording.
+pub struct Recording(Vec<Segment>);
+
+impl Recording {
+    /// Finds all segments in a folder.
+    pub fn open(folder: &Path) -> io::Result<Self> {
+        files::segments(folder).map(Self)
     }
-    Ok(())
+
+    /// Splits it into at most `count` recordings of similar length, which can be replayed at the
+    /// same time. Each one after the first begins with a checkpoint.
+    #[must_use]
+    pub fn split(self, count: usize) -> Vec<Self> {
+        let length = self.0.len().div_ceil(count.max(1));
+        let mut all: Vec<Self> = Vec::new();
+        for segment in self.0 {
+            match all.last_mut() {
+                Some(Self(last)) if last.len() < length || !segment.has_checkpoint() => {
+                    last.push(segment);
+                }
+                _ => all.push(Self(vec![segment])),
+            }
+        }
+        all
+    }
+
+    /// Replays the segments, and reports each. Ends after the first difference. Keeps the last
+    /// `lines` inputs and outputs of each segment.
+    pub fn replay(
+        &self,
+        lines: usize,
+        listener: &mut dyn Listener,
+        report: &mut dyn FnMut(SegmentReport),
+    ) -> io::Result<()> {
+        let mut replay = Replay { member: None, substitutes: None, lines, listener };
+        for segment in &self.0 {
+            let done = replay.segment(segment)?;
+            let is_different = matches!(done.end, End::Different(_));
+            if done.end != End::Equal {
+                replay.member = None;
+            }
+            report(done);
+            if is_different {
+                break;
+            }
+        }
+        Ok(())
+    }
 }
 
 /// The state of a replay between two segments.

@@ -11,7 +11,7 @@ use prost::Message as _;
 use quorate_core::recording::{
     Action, Event, FORMAT, RECORD_HEAD_BYTES, Records, Unreadable, header, record_head,
 };
-use quorate_io_sim::world::recording::{Difference, End, Origin, SegmentReport, replay};
+use quorate_io_sim::world::recording::{Difference, End, Origin, Recording, SegmentReport};
 use quorate_sim_tests::recorded::{Checker, Verdict};
 use rustix::process::Signal;
 
@@ -42,8 +42,12 @@ fn start(size: usize, flags: &[&str]) -> Cluster {
 
 /// Replays a recording under the oracles.
 fn judged(folder: &Path) -> (Vec<SegmentReport>, Verdict) {
+    judge(&Recording::open(folder).expect("a recording"))
+}
+
+fn judge(recording: &Recording) -> (Vec<SegmentReport>, Verdict) {
     let (mut segments, mut checker) = (Vec::new(), Checker::new(usize::MAX, true));
-    replay(folder, 20, &mut checker, &mut |segment| segments.push(segment)).expect("a recording");
+    recording.replay(20, &mut checker, &mut |segment| segments.push(segment)).expect("a recording");
     (segments, checker.finish())
 }
 
@@ -158,6 +162,10 @@ fn a_long_recording_is_replayed_from_any_checkpoint() {
     let segments = replayed(&folder);
     assert!(segments.iter().all(|it| it.origin == Origin::Start && is_whole(it)), "{segments:#?}");
     assert!(segments.len() > 1);
+    let split = |count| Recording::open(&folder).expect("a recording").split(count);
+    let apart: Vec<_> = split(segments.len()).iter().flat_map(|it| judge(it).0).collect();
+    assert!(apart.iter().all(is_whole) && apart[1].origin == Origin::Checkpoint, "{apart:#?}");
+    assert!(apart.iter().map(|it| it.applied).eq(segments.iter().map(|it| it.applied)));
     fs::remove_file(folder.join(format!("{:016}.inputs", 1))).expect("a first segment");
     let rest = replayed(&folder);
     assert_eq!((rest.len(), &rest[0].origin), (segments.len() - 1, &Origin::Checkpoint));
@@ -306,7 +314,8 @@ fn differences_and_damage_are_found_where_they_are() {
     let mut newer = file.to_vec();
     newer[12] += 1;
     fs::write(&path, newer).expect("a file of ours");
-    let refused = replay(&folder, 0, &mut Checker::default(), &mut |_| {});
+    let recording = Recording::open(&folder).expect("a recording");
+    let refused = recording.replay(0, &mut Checker::default(), &mut |_| {});
     let refused = refused.expect_err("another format");
     assert!(refused.to_string().contains(&format!("has format {}", FORMAT + 1)), "{refused}");
 }

@@ -1,11 +1,14 @@
 //! `quorate-sim replay --recording` and `show --recording`: what a real member recorded.
 
 use std::io;
+use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
 
 use clap::Args;
 use quorate_core::recording::{Applied, Unreadable};
-use quorate_io_sim::world::recording::{Difference, End, Origin, SegmentReport, replay};
+use quorate_io_sim::world::recording::{Difference, End, Origin, Recording, SegmentReport};
 use quorate_sim_tests::failure::Found;
 use quorate_sim_tests::recorded::{Checker, Verdict};
 use time::OffsetDateTime;
@@ -22,6 +25,10 @@ pub(super) struct RecordingArgs {
     /// start of its member; they hold them in memory.
     #[arg(long, value_name = "N", default_value_t = 1_000_000)]
     checked_events: usize,
+    /// Number of stretches of a recording to run in parallel. All but the first begin with a copy
+    /// of the store, so they compare the state, but no answers.
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    jobs: usize,
 }
 
 impl RecordingArgs {
@@ -36,15 +43,28 @@ impl RecordingArgs {
         let Some(folder) = &self.recording else { return Ok(Found::BadUsage) };
         // A bug that ended the member ends this program, too: its message and place are wanted.
         drop(std::panic::take_hook());
-        let mut found = Found::Nothing;
-        let mut checker = Checker::new(self.checked_events, page.is_some());
-        replay(folder, lines, &mut checker, &mut |segment| {
-            if !is_equal(&segment) {
-                found = Found::Difference;
-            }
-            describe(&segment).iter().for_each(|line| say(line));
+        let stretches = Recording::open(folder)?.split(self.jobs);
+        let is_different = AtomicBool::new(false);
+        let replay = |stretch: &Recording, is_last: bool| -> io::Result<Verdict> {
+            let mut checker = Checker::new(self.checked_events, is_last && page.is_some());
+            stretch.replay(lines, &mut checker, &mut |segment| {
+                is_different.fetch_or(!is_equal(&segment), Ordering::Relaxed);
+                say(&describe(&segment).join("\n"));
+            })?;
+            Ok(checker.finish())
+        };
+        let verdict = thread::scope(|scope| {
+            let (last, others) = stretches.split_last().expect("a recording has a segment");
+            let others: Vec<_> =
+                others.iter().map(|it| scope.spawn(|| replay(it, false))).collect();
+            let last = replay(last, true);
+            let others =
+                others.into_iter().map(|it| it.join().unwrap_or_else(|it| resume_unwind(it)));
+            others
+                .chain([last])
+                .try_fold(Verdict::default(), |all, next| next.map(|it| all.then(it)))
         })?;
-        let verdict = checker.finish();
+        let found = if is_different.into_inner() { Found::Difference } else { Found::Nothing };
         let excerpt = &verdict.excerpt;
         let title = format!("member {}, from {}", excerpt.member, time(excerpt.unix_ms));
         say_verdict(&verdict, &title);
@@ -82,7 +102,7 @@ fn describe(segment: &SegmentReport) -> Vec<String> {
     match &segment.origin {
         Origin::Start => {}
         Origin::Checkpoint => text.push(
-            "  the member's start is gone: replayed from a checkpoint, which compares the state, \
+            "  replayed from a checkpoint, not from the member's start: this compares the state, \
              but no answers and watch events"
                 .to_owned(),
         ),

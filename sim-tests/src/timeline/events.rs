@@ -264,6 +264,7 @@ impl EventLog {
         let what = format!("{verb}: {what} (entry {})", entry.index);
         let write = request.put.map(Request::Put).or(request.txn.map(|txn| Request::Txn(*txn)));
         let write = write.or(request.delete_range.map(|delete| Request::DeleteRange(*delete)));
+        let write = write.or(request.compaction.map(|ask| Request::Compact(*ask)));
         let kind = if lease.is_some() { Kind::Member } else { Kind::Minor };
         let event = self.member(at, kind, member, what);
         if let Some(write) = write {

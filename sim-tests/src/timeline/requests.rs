@@ -80,7 +80,8 @@ pub(super) fn describe_subjects(operation: &Operation, event: &mut Event) {
         }
         Request::Compact(ask) => {
             event.keys.push(Keys(Bytes::new(), Bytes::from_static(b"\0")));
-            event.subjects.insert(Subject::Revision(ask.revision as u64));
+            let revision = ask.revision as u64;
+            event.subjects.extend([Subject::Revision(revision), Subject::Compaction(revision)]);
             0
         }
         Request::LeaseGrant(ask) => ask.id,

@@ -10,6 +10,8 @@ pub(super) enum Subject {
     Call(u64),
     Entry(u64),
     Revision(u64),
+    /// The compaction to this revision.
+    Compaction(u64),
     Lease(u64),
     Stream(u64),
     Watch(u64),
@@ -20,6 +22,7 @@ pub(super) enum Subject {
 /// Subjects that a sentence names, such as "entry 11 of term 2 on member 2".
 pub(super) fn named_in(text: &str) -> BTreeSet<Subject> {
     let is_between = |char: char| !char.is_alphanumeric();
+    let text = text.replace("compaction to ", "compacted ");
     let words: Vec<&str> = text.split(is_between).filter(|word| !word.is_empty()).collect();
     let subject = |pair: &[&str]| {
         let [name, number] = pair else { return None };
@@ -28,6 +31,7 @@ pub(super) fn named_in(text: &str) -> BTreeSet<Subject> {
             "operation" | "call" => Subject::Call(decimal?),
             "entry" => Subject::Entry(decimal?),
             "revision" | "compaction" => Subject::Revision(decimal?),
+            "compacted" => Subject::Compaction(decimal?),
             "lease" => Subject::Lease(decimal?),
             "stream" => Subject::Stream(decimal?),
             "watch" => Subject::Watch(decimal?),
@@ -70,6 +74,7 @@ mod tests {
         let expected =
             [Subject::Call(7), Subject::Entry(11), Subject::Term(2), Subject::Member(13)];
         assert_eq!(named_in(text), BTreeSet::from(expected));
+        assert_eq!(named_in("since the compaction to 9"), BTreeSet::from([Subject::Compaction(9)]));
     }
 
     #[test]

@@ -220,7 +220,7 @@ fn is_other_watch(event: &Event, target: &Event) -> bool {
 /// Weight of an event that concerns a subject of the violation.
 const fn weight(subject: Subject) -> usize {
     match subject {
-        Subject::Call(_) => 1_000,
+        Subject::Call(_) | Subject::Compaction(_) => 1_000,
         Subject::Entry(_) => 500,
         Subject::Revision(_) | Subject::Lease(_) => 400,
         Subject::Stream(_) | Subject::Watch(_) => 200,
@@ -274,17 +274,16 @@ fn rule(oracle: &str) -> &'static str {
         "version" => "the cluster's version falls only by a downgrade, which then holds",
         "compaction" => "a physical compaction is answered when its history is gone from the disk",
         "bounds" => "no queue and no message grows without bound",
-        "settled" => {
-            "soon after the faults end, all members are equal, watchers have caught up, and \
-             compacted history is removed"
+        "liveness" | "leader" | "served" | "settled" => {
+            "soon after the faults end, there is a leader, all clients are served, all members are \
+             equal, and compacted history is removed"
         }
-        "liveness" | "leader" => {
-            "soon after the faults end, there is a leader, all clients are served, and all members \
-             are equal"
-        }
+        "image" => "a member installs only a snapshot that it has received",
+        "log-cut" => "a member keeps entries in its log until its store has them",
         "panic" => "no member panics",
         "halt" | "start" => "a member stops only if its disk fails, and can start again",
-        _ => "two runs of one seed are equal",
+        "" => "two runs of one seed are equal",
+        _ => "no oracle objects",
     }
 }
 

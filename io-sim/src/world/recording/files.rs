@@ -45,10 +45,19 @@ impl Segment {
         read(&self.inputs)
     }
 
+    fn checkpoint_path(&self) -> PathBuf {
+        self.inputs.with_extension("checkpoint")
+    }
+
+    /// Whether its copy of the store was completed.
+    pub(super) fn has_checkpoint(&self) -> bool {
+        self.checkpoint_path().exists()
+    }
+
     /// Reads its copy of the store.
     pub(super) fn checkpoint(&self, substitutes: &mut Option<Substitutes>) -> Result<Rows, String> {
-        let path = self.inputs.with_extension("checkpoint");
-        if !path.exists() {
+        let path = self.checkpoint_path();
+        if !self.has_checkpoint() {
             return Err("its copy of the store is missing or was not completed".to_owned());
         }
         let failed = |error: Unreadable| format!("{}: {error}", path.display());

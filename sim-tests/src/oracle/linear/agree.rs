@@ -87,8 +87,9 @@ fn compare_txn(
     expected: &pb::TxnResponse,
     actual: &pb::TxnResponse,
 ) -> Compared {
-    header(&expected.header, &actual.header)?;
+    // The wrong branch is the cause of a wrong revision.
     field("succeeded", &expected.succeeded, &actual.succeeded)?;
+    header(&expected.header, &actual.header)?;
     field("number of responses", &expected.responses.len(), &actual.responses.len())?;
     let ops = if expected.succeeded { &txn.success } else { &txn.failure };
     for (place, op) in ops.iter().enumerate() {
