@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use prost::Message;
 use quorate_core::ids::{MemberId, RequestId, StreamId};
+use quorate_core::output::Note;
 use quorate_core::storage::{Entry, EntryKind, LogContents};
 use quorate_core::time::Time;
 use quorate_core::{Request, Role};
@@ -230,7 +231,14 @@ impl EventLog {
         }
         let is_answered = !matches!(outcome, Outcome::Refused(_) | Outcome::Unknown);
         let missed = if is_answered { missed } else { String::new() };
-        event.result = format!("{short} (after {after}{missed})");
+        let entry = event.subjects.iter().find_map(|subject| match subject {
+            Subject::Entry(index) => Some(format!("entry {index}, ")),
+            _ => None,
+        });
+        event.result = format!("{short} ({}after {after}{missed})", entry.unwrap_or_default());
+        if let Some(Reply::LeaseTimeToLive(lease)) = &reply {
+            event.keys.extend(lease.keys.iter().map(|key| Keys(key.clone(), Bytes::new())));
+        }
         let revision = reply.map(|reply| Subject::Revision(reply.revision() as u64));
         event.subjects.extend(revision);
     }
@@ -378,6 +386,12 @@ impl EventLog {
                 let event = self.push(Event::new(at.0 / 1_000, Kind::Read, who, what));
                 event.keys.push(Keys(key.clone(), Bytes::new()));
                 event.subjects.insert(Subject::Revision(*revision as u64));
+                return;
+            }
+            Observation::Noted { member, note: Note::CompactionFinished { revision } } => {
+                let what = format!("has removed the history up to revision {revision}");
+                let event = self.member(at, Kind::Minor, *member, what);
+                event.subjects.insert(Subject::Compaction(revision.get() as u64));
                 return;
             }
             Observation::Misbehaved { member, from, how } => {

@@ -115,7 +115,7 @@ fn sentence_of_machine(fault: &Fault, member: &dyn Fn(u64) -> String, rest: &str
             format!("the disk of {} completes nothing for {rest}", member(node))
         }
         Fault::HangDisk { node, .. } => {
-            format!("the disk of {} hangs until a restart after {rest}", member(node))
+            format!("the disk of {} hangs for {rest}, then the member restarts", member(node))
         }
         Fault::FailSync { node, .. } => {
             format!("the next sync of {} fails; it restarts after {rest}", member(node))
