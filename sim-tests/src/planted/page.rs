@@ -19,8 +19,8 @@ another generator if there are none, and another oracle otherwise.
 
 Bugs from `vote-forgotten` on were planted before their author had seen the generator. Of these 54,
 25 were found within 18 seeds before anything was changed; the others ran for 3 to 230 seeds only.
-Since then the generator has become wider and the oracles have new rules: 49 are found now. Their
-seeds are from builds of December 2026, between which the generator still changed.
+Since then the generator has become wider and the oracles have new rules: 49 are found now. All
+other rows, and the strikes, are from earlier generators.
 
 ";
 
