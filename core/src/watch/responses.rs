@@ -165,6 +165,15 @@ mod tests {
     }
 
     #[test]
+    fn parts_of_several_events_stay_below_every_limit() {
+        for bytes_max in 1..1_000 {
+            let parts = split(frame(&[0, 10, 100, 200, 1, 300, 20]), bytes_max);
+            let fits = |part: &WatchResponse| part.encoded_len() < bytes_max;
+            assert!(parts.iter().all(|part| part.events.len() == 1 || fits(part)), "{bytes_max}");
+        }
+    }
+
+    #[test]
     fn an_event_above_the_limit_travels_whole() {
         assert_eq!(shape(&split(frame(&[1_000]), 10)), [(1, false)]);
         let parts = split(frame(&[1, 1_000, 1]), 200);
