@@ -34,17 +34,20 @@ pub(crate) enum Waiter {
     Expiry(LeaseId),
     /// The core itself, to checkpoint the remaining TTL of leases.
     Checkpoint,
+    /// The core itself, for what a leader derives from the reports of its members.
+    Decision,
     /// The core itself; proposed again later if it fails.
     Upkeep,
 }
 
 impl Waiter {
     /// Whether only the leader itself may propose it: if forwarded or repeated, it could come from
-    /// a deposed leader, whose leases are outdated.
+    /// a deposed leader, whose leases and reports are outdated.
     fn is_leaders_own(self) -> bool {
         match self {
             Self::Expiry(_) => !crate::planted!("deposed-leader-revokes"),
             Self::Checkpoint => !crate::planted!("checkpoint-repeated"),
+            Self::Decision => true,
             Self::Client(_) | Self::Physical(_) | Self::Upkeep => false,
         }
     }
@@ -306,7 +309,7 @@ mod tests {
     #[test]
     fn what_a_leader_asks_of_itself_is_not_asked_by_its_successor() {
         let mut pending = pending();
-        for waiter in [Waiter::Expiry(LeaseId(7)), Waiter::Checkpoint] {
+        for waiter in [Waiter::Expiry(LeaseId(7)), Waiter::Checkpoint, Waiter::Decision] {
             assert_eq!(insert(&mut pending, 1, waiter, None), Err(Refusal::NoLeader));
             let (id, _) = insert(&mut pending, 1, waiter, Some(TERM)).unwrap();
             assert_eq!(pending.on_term_applied(LATER), [id]);

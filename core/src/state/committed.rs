@@ -126,7 +126,7 @@ impl State {
                 self.physical.push((self.replicated.kv.compacted(), token));
             }
             Waiter::Physical(token) => self.respond(token, result),
-            Waiter::Expiry(_) | Waiter::Checkpoint | Waiter::Upkeep => {}
+            Waiter::Expiry(_) | Waiter::Checkpoint | Waiter::Decision | Waiter::Upkeep => {}
         }
     }
 }

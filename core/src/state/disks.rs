@@ -28,6 +28,7 @@ use crate::error::Refusal;
 use crate::ids::MemberId;
 use crate::input::{Followers, Request};
 use crate::output::{Note, StateOutput};
+use crate::requests::pending::Waiter;
 use crate::time::{Duration, Time, Wake};
 
 /// Time between two checks while a disk is low.
@@ -144,7 +145,7 @@ impl State {
         if self.disks.is_short != self.has_disk_alarm() {
             let is_short = self.disks.is_short;
             let action = if is_short { AlarmAction::Activate } else { AlarmAction::Deactivate };
-            self.propose_alarm(action, self.disk_alarm(), AlarmType::Nospace);
+            self.propose_alarm(action, self.disk_alarm(), AlarmType::Nospace, Waiter::Decision);
         }
     }
 

@@ -76,10 +76,13 @@ impl State {
         }
         let applied = self.replicated.progress.metadata.term;
         let attributes = || attributes_due(&self.config, &self.replicated.members, applied);
-        let due = self.version_due().or_else(attributes);
+        let (due, waiter) = match self.version_due() {
+            None => (attributes(), Waiter::Upkeep),
+            version => (version, Waiter::Decision),
+        };
         if let Some(envelope) = self.announcer.poll(self.now, due) {
             // A refused or lost announcement is repeated after a while.
-            let _ = self.propose(envelope, Waiter::Upkeep);
+            let _ = self.propose(envelope, waiter);
         }
     }
 
@@ -87,16 +90,22 @@ impl State {
     pub(super) fn raise_no_space(&mut self) {
         let own = self.config.member;
         if !self.replicated.alarms.has(own, AlarmType::Nospace) {
-            self.propose_alarm(AlarmAction::Activate, own, AlarmType::Nospace);
+            self.propose_alarm(AlarmAction::Activate, own, AlarmType::Nospace, Waiter::Upkeep);
         }
     }
 
     /// Proposes to raise or clear an alarm. That may be refused or get lost: callers check again
     /// after a while.
-    pub(super) fn propose_alarm(&mut self, action: AlarmAction, of: MemberId, kind: AlarmType) {
+    pub(super) fn propose_alarm(
+        &mut self,
+        action: AlarmAction,
+        of: MemberId,
+        kind: AlarmType,
+        waiter: Waiter,
+    ) {
         let alarm = AlarmRequest { action: action as i32, member_id: of.get(), alarm: kind as i32 };
         let envelope =
             InternalRaftRequest { alarm: Some(alarm.into()), ..InternalRaftRequest::default() };
-        let _ = self.propose(envelope, Waiter::Upkeep);
+        let _ = self.propose(envelope, waiter);
     }
 }

@@ -206,7 +206,7 @@ impl State {
         match waiter {
             Waiter::Client(token) | Waiter::Physical(token) => self.respond(token, Err(refusal)),
             Waiter::Expiry(lease) => self.replicated.leases.on_revoke_failed(lease, self.now),
-            Waiter::Checkpoint | Waiter::Upkeep => {}
+            Waiter::Checkpoint | Waiter::Decision | Waiter::Upkeep => {}
         }
     }
 }

@@ -28,6 +28,7 @@ use super::State;
 use crate::error::StorageFault;
 use crate::ids::{LogIndex, MemberId};
 use crate::output::{Note, StateOutput};
+use crate::requests::pending::Waiter;
 use crate::schema::{fenced_row, meta};
 use crate::storage::StateRead;
 use crate::time::{Duration, Time, Wake};
@@ -179,7 +180,7 @@ impl State {
             _ => return self.integrity.next_at = self.now + RETRY,
         };
         self.integrity.next_at = self.now + RETRY;
-        self.propose_alarm(action, self.config.member, AlarmType::Corrupt);
+        self.propose_alarm(action, self.config.member, AlarmType::Corrupt, Waiter::Upkeep);
     }
 
     /// Compares a member's digests with this leader's own.
@@ -208,7 +209,8 @@ impl State {
             }
             Verdict::Split if self.replicated.alarms.has(MemberId(0), AlarmType::Corrupt) => {}
             Verdict::Split => {
-                self.propose_alarm(AlarmAction::Activate, MemberId(0), AlarmType::Corrupt);
+                let (raise, nobody) = (AlarmAction::Activate, MemberId(0));
+                self.propose_alarm(raise, nobody, AlarmType::Corrupt, Waiter::Decision);
             }
         }
     }

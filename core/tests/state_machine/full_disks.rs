@@ -3,26 +3,11 @@
 use super::*;
 
 impl Group {
-    fn of_three() -> Self {
-        let mut group = Self::of(&[member(1, "a"), member(2, "b"), member(3, "c")]);
-        group.is_deaf = false;
-        group.answering(&[1, 2, 3]);
-        group
-    }
-
-    fn answering(&mut self, members: &[u64]) {
-        let active: Vec<_> = members.iter().map(|id| MemberId(*id)).collect();
-        self.feed(StateInput::Followers(Followers { in_sync: active.clone(), active }));
-    }
-
     fn tell_disk(&mut self, of: u64, is_disk_low: bool) {
         if of == 1 {
             return self.feed(StateInput::DbSize { allocated: 0, in_use: 0, is_disk_low });
         }
-        let rules_known = ApplyRules::NEWEST.number();
-        let version = "3.7.0".into();
-        let report = Report { version, is_disk_low, rules_known, ..Report::default() };
-        self.feed(StateInput::Report { from: MemberId(of), report });
+        self.hear(of, Report { is_disk_low, ..Report::default() });
     }
 
     /// Returns the paused members and the chosen successors since the last call.

@@ -1,5 +1,6 @@
 //! Tests `State` alone, as the leader of a cluster that commits every proposal.
 
+mod deposed_leader;
 mod etcd_members;
 mod full_disks;
 mod lease_keys;
@@ -509,6 +510,25 @@ impl Group {
         let mut group = Self::led();
         group.settle(members);
         group
+    }
+
+    fn of_three() -> Self {
+        let mut group = Self::of(&[member(1, "a"), member(2, "b"), member(3, "c")]);
+        group.is_deaf = false;
+        group.answering(&[1, 2, 3]);
+        group
+    }
+
+    fn answering(&mut self, members: &[u64]) {
+        let active: Vec<_> = members.iter().map(|id| MemberId(*id)).collect();
+        self.feed(StateInput::Followers(Followers { in_sync: active.clone(), active }));
+    }
+
+    /// Gives the leader a report from a member of this release.
+    fn hear(&mut self, from: u64, report: Report) {
+        let rules_known = ApplyRules::NEWEST.number();
+        let report = Report { version: "3.7.0".into(), rules_known, ..report };
+        self.feed(StateInput::Report { from: MemberId(from), report });
     }
 
     fn settle(&mut self, members: &[ConfChange]) {

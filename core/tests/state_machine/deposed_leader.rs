@@ -1,0 +1,64 @@
+//! What a leader derives from reports ends with its term. Its successor may know better.
+
+use quorate_proto::membershippb::DowngradeInfoSetRequest;
+use quorate_proto::peer::Digest;
+
+use super::*;
+
+/// Lets a leader propose what `bring_about` leads to, loses that entry, and deposes the leader.
+#[track_caller]
+fn assert_not_repeated(
+    bring_about: impl Fn(&mut Group),
+    is_decision: fn(&pb::InternalRaftRequest) -> bool,
+) {
+    let mut group = Group::of_three();
+    group.is_deaf = true;
+    bring_about(&mut group);
+    group.follow(Term(3));
+    group.commit(Bytes::new());
+    let decisions = group
+        .sent
+        .iter()
+        .filter(|(_, data)| is_decision(&pb::InternalRaftRequest::decode(data.clone()).unwrap()));
+    let mut terms: Vec<_> = decisions.map(|(term, _)| *term).collect();
+    terms.dedup();
+    assert_eq!(terms, [TERM]);
+}
+
+#[test]
+fn it_does_not_set_the_version() {
+    let downgrade = |group: &mut Group| {
+        let set = DowngradeInfoSetRequest { enabled: true, ver: "3.6.0".into() };
+        let downgrade_info_set = Some(set.into());
+        let entry = pb::InternalRaftRequest { downgrade_info_set, ..Default::default() };
+        group.commit(entry.encode_to_vec().into());
+        group.hear(2, Report::default());
+        group.hear(3, Report::default());
+    };
+    assert_not_repeated(downgrade, |entry| entry.cluster_version_set.is_some());
+}
+
+#[test]
+fn it_does_not_raise_the_alarm_for_full_disks() {
+    let fill = |group: &mut Group| {
+        for member in [2, 3] {
+            group.hear(member, Report { is_disk_low: true, ..Report::default() });
+        }
+    };
+    assert_not_repeated(fill, |entry| entry.alarm.is_some());
+}
+
+#[test]
+fn it_does_not_raise_the_alarm_for_digests_without_a_majority() {
+    let differ = |group: &mut Group| {
+        let index = group.last;
+        for _ in 0..30 {
+            for member in [2, 3] {
+                let digests = vec![Digest { index, digest: member }];
+                group.hear(member, Report { digests, ..Report::default() });
+            }
+            group.wait(Duration::from_secs(1));
+        }
+    };
+    assert_not_repeated(differ, |entry| entry.alarm.is_some());
+}
