@@ -13,6 +13,7 @@ use super::client::{Clients, ToClient, ToMember};
 use super::delivery::MessageInFlight;
 use super::describe::Describe;
 use super::last_requests::LastRequest;
+use super::liveness_checks::CompactionGrace;
 use super::losses::Loss;
 use super::member_config::new_node;
 use super::membership::MemberList;
@@ -136,6 +137,7 @@ pub struct World<B: Build, O> {
     pub(super) clients: Clients,
     pub(super) trace: Trace,
     pub(super) phase: Phase,
+    pub(super) compaction_grace: CompactionGrace,
     /// The newest known member list.
     pub(super) member_list: MemberList,
     /// Machines that are lost for good, as a bit mask.
@@ -171,6 +173,7 @@ impl<B: Build, O: Observer> World<B, O> {
             clients,
             trace: Trace::new(wanted),
             phase: Phase::Faults,
+            compaction_grace: CompactionGrace::default(),
             member_list,
             lost: 0,
             loss: None,

@@ -14,6 +14,27 @@ const SECOND: u64 = 1_000 * MILLISECOND;
 /// Time in which all clients must be served, and all watchers catch up, in nanoseconds.
 pub(crate) const TIMEOUT: u64 = 60 * SECOND;
 
+/// More time for compactions of one record a step: a large history takes them minutes.
+#[derive(Debug, Default)]
+pub(crate) struct CompactionGrace {
+    removed: u64,
+    until: u64,
+}
+
+impl CompactionGrace {
+    /// Starts the time anew if members have removed records since the last call.
+    pub(crate) fn note(&mut self, now: u64, removed: u64) {
+        if removed != self.removed {
+            *self = Self { removed, until: now + TIMEOUT };
+        }
+    }
+
+    /// Whether a compaction is still given time.
+    pub(crate) fn lasts(&self, now: u64) -> bool {
+        now < self.until
+    }
+}
+
 /// Checks that the whole quorum knows one leader.
 pub(crate) fn check_leader(roles: &[Role], quorum: &[MemberId]) -> Result<(), String> {
     let first = roles.first().map(|role| (role.term, role.leader));
@@ -63,4 +84,20 @@ pub(crate) fn check_watcher(
 pub(crate) fn longest_life(shape: &Shape) -> u64 {
     let ttl = shape.lease_ttl * SECOND + shape.election_ms * MILLISECOND;
     ttl + ttl / 4 + 3 * SECOND
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_compaction_that_stands_still_gets_no_more_time() {
+        let mut grace = CompactionGrace::default();
+        grace.note(SECOND, 0);
+        assert!(!grace.lasts(SECOND));
+        grace.note(2 * SECOND, 7);
+        grace.note(3 * SECOND, 7);
+        assert!(grace.lasts(TIMEOUT + SECOND));
+        assert!(!grace.lasts(TIMEOUT + 2 * SECOND));
+    }
 }

@@ -5,7 +5,8 @@
 //!            10 election timeouts       60 s                    60 s            longest TTL
 //! ```
 //!
-//! The time of *Settling* begins when clients have made all planned calls.
+//! The time of *Settling* begins when clients have made all planned calls. A compaction with a tiny
+//! limit has time for as long as it removes records.
 //!
 //! In the last phase no client renews a lease, so all leases must end; the phase ends when none is
 //! left.
@@ -13,6 +14,8 @@
 //! Faults outside the quorum stay for good.
 
 use quorate_core::ids::MemberId;
+use quorate_core::limits::COMPACT_KEYS_MAX;
+use quorate_core::tight_limits::{TightLimit, TightLimits};
 
 use super::client::{Watcher, Worker};
 use super::driver::{Event, MILLISECOND, Phase, World};
@@ -151,6 +154,7 @@ impl<B: Build, O: Observer> World<B, O> {
                     .and_then(|()| self.finish_last_requests());
                 match served {
                     Ok(()) => self.phase = Phase::Settling(now + liveness_checks::TIMEOUT),
+                    Err(_) if self.compaction_grace.lasts(now) => {}
                     Err(what) if now >= until => self.object(Verdict::Liveness, "served", what),
                     Err(_) => {}
                 }
@@ -172,6 +176,7 @@ impl<B: Build, O: Observer> World<B, O> {
             Phase::Resting(until) => match self.check_equal().and_then(|()| self.check_compacted())
             {
                 Ok(()) => self.conclude_all(),
+                Err(_) if self.compaction_grace.lasts(now) => {}
                 Err(what) if now >= until + liveness_checks::TIMEOUT => {
                     self.object(Verdict::Liveness, "settled", what);
                 }
@@ -232,7 +237,13 @@ impl<B: Build, O: Observer> World<B, O> {
     }
 
     /// Checks that members have removed the history that was compacted.
-    fn check_compacted(&self) -> Result<(), String> {
+    fn check_compacted(&mut self) -> Result<(), String> {
+        let limits = TightLimits(self.plan.fault_profile.pinch);
+        if limits.bound(TightLimit::CompactedKeys, COMPACT_KEYS_MAX) < COMPACT_KEYS_MAX {
+            let views = self.inside().filter_map(|node| self.nodes[node].view.as_ref());
+            let removed = views.map(|view| view.facts.counters.rows_compacted).sum();
+            self.compaction_grace.note(self.now(), removed);
+        }
         for node in self.inside() {
             let compacted = self.nodes[node].view.as_ref().map_or(0, |it| it.kv.compacted().get());
             let records = records_until(&self.nodes[node].store.snapshot(), compacted);
