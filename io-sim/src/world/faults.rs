@@ -131,6 +131,7 @@ impl<B: Build, O: Observer> World<B, O> {
         for turn in &mut self.nodes[node].turns {
             turn.busy_until = turn.busy_until.max(until);
         }
+        self.nodes[node].paused_until = self.nodes[node].paused_until.max(until);
         let member = self.nodes[node].id();
         self.tell(&Observation::Paused { member, is_frozen: frozen == 1 });
         let still = if frozen == 1 { rest } else { 0 };
@@ -217,8 +218,10 @@ impl<B: Build, O: Observer> World<B, O> {
             Ending::Pause(still) if is_same_run && !self.is_healed(node) => {
                 self.nodes[node].clock.stood_still(now, still);
                 self.note_clock(node);
-                let member = self.nodes[node].id();
-                self.tell(&Observation::Resumed { member });
+                if now >= self.nodes[node].paused_until {
+                    let member = self.nodes[node].id();
+                    self.tell(&Observation::Resumed { member });
+                }
                 self.wake_both(node);
             }
             // Applies even if the member was restarted in the meantime: what hung in this run stays

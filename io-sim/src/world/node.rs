@@ -125,6 +125,8 @@ pub(super) struct Node<B: Build> {
     pub(super) replica_inbox: VecDeque<ReplicaInput>,
     pub(super) state_inbox: VecDeque<StateInput>,
     pub(super) turns: [Turn; 2],
+    /// End of the last of its pauses, which may overlap.
+    pub(super) paused_until: u64,
     /// A step of the state takes so long, until then.
     pub(super) lag: (u64, u64),
     pub(super) planned_crash: Option<PlannedCrash>,
@@ -195,6 +197,7 @@ impl<B: Build> Node<B> {
             replica_inbox: VecDeque::new(),
             state_inbox: VecDeque::new(),
             turns: [Turn::default(); 2],
+            paused_until: 0,
             lag: (0, 0),
             planned_crash: None,
             failing: None,
@@ -380,6 +383,7 @@ impl<B: Build> Node<B> {
         self.replica_inbox.clear();
         self.state_inbox.clear();
         self.turns = [Turn::default(); 2];
+        self.paused_until = 0;
         self.planned_crash = None;
         self.role = Role::default();
         self.view = None;
