@@ -24,10 +24,13 @@ const SAMPLES_PER_INTERVAL: u32 = 10;
 const PACE_MIN: Duration = Duration::from_millis(100);
 /// Longest time between two compactions in periodic mode.
 const INTERVAL_MAX: Duration = Duration::from_secs(3_600);
+/// Time after which a requested compaction counts as failed. A slow log must not get one more at
+/// each check.
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// Most samples kept: those of 30 days.
 const SAMPLES_MAX: u128 = 7_200;
 
-/// See the module. A failed compaction is requested again at the next check.
+/// See the module. A failed compaction is requested again at the first check after its timeout.
 #[derive(Debug)]
 pub(crate) struct AutoCompactor {
     mode: AutoCompaction,
@@ -85,6 +88,9 @@ impl AutoCompactor {
             AutoCompaction::Revisions(keep) => Some(Revision(revision.get() - keep)),
             AutoCompaction::Periodic(age) => self.look(now, revision, compacted, age),
         };
+        if self.asked.is_some_and(|(at, _)| now.since(at) < TIMEOUT) {
+            return None;
+        }
         let target = target.filter(|target| *target > compacted && target.get() > 0 && may_ask)?;
         self.asked = Some((now, target));
         Some(target)
@@ -178,6 +184,17 @@ mod tests {
             assert_eq!(poll(minute, 1), None, "minute {minute}");
         }
         assert_eq!(poll(126, 1), Some(Revision(61)));
+    }
+
+    #[test]
+    fn what_is_under_way_is_not_asked_for_at_each_look() {
+        let second = AutoCompaction::Periodic(Duration::from_secs(1));
+        let mut compactor = AutoCompactor::new(second, Revision(1), Time::ZERO);
+        let asks = |look: &u32| {
+            let (now, revision) = (Time::ZERO + PACE_MIN * *look, Revision((*look).into()));
+            compactor.poll(now, revision, NEVER, true).is_some()
+        };
+        assert_eq!((1..=120).filter(asks).collect::<Vec<_>>(), [10, 60, 110]);
     }
 
     #[test]
