@@ -238,11 +238,15 @@ impl Lease {
         };
         let granted = current.ttl.as_secs();
         let is_same = life.is_some_and(|(number, _)| number == current.number);
-        if is_same && u64::try_from(ttl) != Ok(granted) {
+        // A confused member may also speak of an earlier lease with this ID.
+        let is_confused = self.still_at(*at) + CONFUSION > *at && self.still_at(*at) > Time::ZERO;
+        if !is_same || is_confused {
+            return Ok(());
+        }
+        if u64::try_from(ttl) != Ok(granted) {
             return Err(format!("lease {lease} of {granted} s was renewed for {ttl} s"));
         }
-        let is_confused = self.still_at(*at) + CONFUSION > *at && self.still_at(*at) > Time::ZERO;
-        if is_same && !is_confused { self.promise(lease, *at) } else { Ok(()) }
+        self.promise(lease, *at)
     }
 
     /// Notes an answer which says that a lease lives. The client asked at `called`.

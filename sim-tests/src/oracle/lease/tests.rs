@@ -197,6 +197,22 @@ fn a_promise_of_a_clock_that_stood_still_does_not_count() {
 }
 
 #[test]
+fn only_a_clock_that_stood_still_excuses_the_ttl_of_an_earlier_lease() {
+    let said = |is_frozen| {
+        let mut run = Run::new(0);
+        run.see(5_000, &Observation::Paused { member: OTHER, is_frozen });
+        let request = Request::LeaseKeepAlive(pb::LeaseKeepAliveRequest { id: LEASE });
+        let call = run.call_at(8_000, OTHER, request);
+        run.see(9_000, &Observation::Resumed { member: OTHER });
+        let answer = pb::LeaseKeepAliveResponse { header: None, id: LEASE, ttl: 5 };
+        run.answer(9_001, call, Outcome::Response(Response::LeaseKeepAlive(answer)));
+        run.said
+    };
+    assert_eq!(said(true), None);
+    assert_eq!(said(false).as_deref(), Some("lease 7 of 10 s was renewed for 5 s"));
+}
+
+#[test]
 fn immortality_is_found_at_the_end_and_before() {
     let run = Run::new(0);
     assert_eq!(run.finish(13_000), "fine");
