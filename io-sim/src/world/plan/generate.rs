@@ -49,7 +49,12 @@ impl Plan {
         if rng.below(2) > 0 {
             return self;
         }
-        let pinch = rng.bits() & rng.bits() & ((1 << TightLimit::COUNT) - 1);
+        let mut pinch = rng.bits() & rng.bits() & ((1 << TightLimit::COUNT) - 1);
+        // At one entry for each round trip of 80 ms, clients that try again outrun the log.
+        let bit = |limit: TightLimit| 1 << limit as u32;
+        if self.fault_profile.peer_us >= 40_000 && pinch & bit(TightLimit::AppendBytes) != 0 {
+            pinch &= !bit(TightLimit::AppendsInFlight);
+        }
         Self { fault_profile: FaultProfile { pinch, ..self.fault_profile }, ..self }
     }
 
