@@ -16,10 +16,9 @@ fn assert_not_repeated(
     bring_about(&mut group);
     group.follow(Term(3));
     group.commit(Bytes::new());
-    let decisions = group
-        .sent
-        .iter()
-        .filter(|(_, data)| is_decision(&pb::InternalRaftRequest::decode(data.clone()).unwrap()));
+    let decisions = group.sent.iter().filter(|(_, data)| {
+        pb::InternalRaftRequest::decode(data.clone()).is_ok_and(|it| is_decision(&it))
+    });
     let mut terms: Vec<_> = decisions.map(|(term, _)| *term).collect();
     terms.dedup();
     assert_eq!(terms, [TERM]);
