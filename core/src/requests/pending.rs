@@ -34,7 +34,7 @@ pub(crate) enum Waiter {
     Expiry(LeaseId),
     /// The core itself, to checkpoint the remaining TTL of leases.
     Checkpoint,
-    /// The core itself, for what a leader derives from the reports of its members.
+    /// The core itself, for a version or an alarm that a leader derives from reports.
     Decision,
     /// The core itself; proposed again later if it fails.
     Upkeep,

@@ -1,4 +1,4 @@
-//! What a leader derives from reports ends with its term. Its successor may know better.
+//! A deposed leader does not repeat the decisions that it derived from reports.
 
 use quorate_proto::membershippb::DowngradeInfoSetRequest;
 use quorate_proto::peer::Digest;
