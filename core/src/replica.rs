@@ -12,6 +12,7 @@
 //!   `State` before entries committed later.
 //! - Every such message sent is answered by `SnapshotSent`. A snapshot that was taken must be
 //!   kept until a newer one is taken, a `Cut` passes it, or all its messages are answered.
+//! - No input from `State` overtakes an earlier `Propose`.
 //! - `handle_timeout` is called when the named instant has come, even if inputs are waiting.
 //!
 //! See etcd v3.7.1 `server/etcdserver/raft.go`
@@ -19,6 +20,7 @@
 mod leadership;
 mod lost_data;
 mod proposals;
+mod reused_leases;
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -150,7 +152,8 @@ impl Replica {
     fn route(&mut self, input: ReplicaInput) -> Result<(), StorageFault> {
         match input {
             ReplicaInput::Propose { id, data, kind, in_term, may_forward } => {
-                self.proposals.push(Proposal { id, data, kind, in_term, may_forward });
+                let applied = self.node.applied();
+                self.proposals.push(Proposal { id, data, kind, in_term, may_forward, applied });
             }
             ReplicaInput::Barrier { context } => self.handle_barrier(context),
             ReplicaInput::Peer { from, message } => self.handle_peer(from, *message),
