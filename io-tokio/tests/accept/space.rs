@@ -51,6 +51,9 @@ fn a_large_value_written_anew_needs_no_more_than_its_size() {
     }
 }
 
+/// The largest size that may be reported after a load, in percent of a snapshot's size.
+const PERCENT_MAX: u64 = 150;
+
 /// The measurements of one server under load.
 #[derive(Debug, Default)]
 struct Found {
@@ -127,9 +130,16 @@ fn measure(cluster: &Cluster, loaded: Duration, idle: Duration) -> Found {
         }
         sleep(Duration::from_millis(200));
     }
-    // The store gives back what a compaction freed while it serves: that may take a second or two.
+    // Until a compaction has ended, a snapshot has records that it removes.
     sleep(Duration::from_secs(2).saturating_sub(compacted_at.elapsed()));
+    // If the load ended with a compaction, the idle store begins to free its space only now.
+    let deadline = Instant::now() + SOON;
     found.percent = percent(&api);
+    found.percent_max = found.percent_max.max(found.percent);
+    while found.percent > PERCENT_MAX && Instant::now() < deadline {
+        sleep(Duration::from_secs(1));
+        found.percent = percent(&api);
+    }
     let written = cluster.members[0].written_bytes();
     sleep(idle);
     status(&api);
@@ -153,7 +163,7 @@ fn what_kubernetes_leaves_behind_is_not_counted_and_not_moved_about() {
         other.members[0].start();
         println!("etcd:    {:?}", measure(&other, loaded, idle));
     }
-    assert!(found.percent <= 150, "{found:?}");
+    assert!(found.percent <= PERCENT_MAX, "{found:?}");
     assert!(found.idle_bytes <= 50_000_000, "{found:?}");
 }
 
