@@ -261,18 +261,21 @@ impl Raft {
         Ok(())
     }
 
-    /// A committed entry is never replaced on a member that has it, nor on any member by an entry
-    /// of the term in which it was committed, or a later one. Entries of earlier terms may arrive
-    /// late: a paused leader writes its own before it learns that it was deposed, and a slow
-    /// follower writes what it received.
+    /// A committed entry is never replaced by an entry of the term in which it was committed, or a
+    /// later one. Entries of earlier terms may arrive late: a paused leader writes its own before
+    /// it learns that it was deposed, and a slow follower writes what it received. Those replace it
+    /// only on a member that does not know of the commit and cannot have been in its quorum,
+    /// because its log ends in an earlier term.
     fn check_kept(&mut self, member: MemberId, entry: &Entry) -> Result<(), String> {
         let Some(committed) = self.committed.get(&entry.index.0) else { return Ok(()) };
         let (index, old, new) = (entry.index, committed.term, entry.term);
         let log = &self.logs.of(member).accepted;
-        let is_held = log.snapshot_index() >= index.0 || log.term(index.0) == Some(old.0);
-        let mut terms = self.last_of_term.iter().filter(|(_, last)| **last >= index.0);
-        let is_late = terms.next().is_some_and(|(committed_in, _)| new.0 < *committed_in);
-        if committed == entry || (is_late && !is_held) {
+        let committed_in = self.last_of_term.iter().find(|(_, last)| **last >= index.0);
+        let is_earlier = |term: u64| committed_in.is_some_and(|(it, _)| term < *it);
+        let handed = self.handed.get(&member).copied().unwrap_or(0);
+        let is_known = log.snapshot_index().max(handed) >= index.0;
+        let is_counted = log.term(index.0) == Some(old.0) && !is_earlier(log.last_term());
+        if committed == entry || (is_earlier(new.0) && !is_known && !is_counted) {
             return Ok(());
         }
         Err(format!("member {member} replaces committed entry {index} of term {old} by term {new}"))

@@ -140,6 +140,30 @@ fn what_a_deposed_leader_sent_may_come_late_though_it_is_newer_than_what_was_com
 }
 
 #[test]
+fn only_a_member_outside_of_the_quorum_may_lose_an_entry_to_a_deposed_leader() {
+    // A's entry of term 2 is committed in term 4. What the leader of term 3 sent comes afterwards.
+    let late_at_c = |before: Vec<_>| {
+        let both = || vec![entry(2, 2), entry(3, 4)];
+        let mut seen = vec![
+            persisting(C, 1, vec![entry(2, 2)]),
+            leads(A, 4),
+            persisting(A, 1, both()),
+            persisting(B, 1, both()),
+            persisted(A, 1),
+            persisted(B, 1),
+            committed(A, both()),
+        ];
+        seen.extend(before);
+        seen.push(persisting(C, 3, vec![entry(2, 3)]));
+        said(seen)
+    };
+    let replaced = "member 3 replaces committed entry 2 of term 2 by term 3";
+    assert_eq!(late_at_c(vec![]), "fine");
+    assert_eq!(late_at_c(vec![persisting(C, 2, vec![entry(3, 4)])]), replaced);
+    assert_eq!(late_at_c(vec![committed(C, vec![entry(2, 2)])]), replaced);
+}
+
+#[test]
 fn another_entry_at_a_committed_index_is_found() {
     assert_eq!(
         right_then(vec![committed(C, vec![entry(2, 3)])]),
