@@ -169,11 +169,13 @@ fn open(stored: u64, log: LogContents) -> Result<Replica, String> {
 
 #[test]
 fn broken_word_halts_the_member_for_good() {
+    let without_voters =
+        SnapshotMetadata { conf_state: ConfState::default(), ..snapshot_metadata(10) };
     let breaches = [
         ReplicaInput::Persisted { number: 1 },
         ReplicaInput::Applied { index: LogIndex(21) },
         ReplicaInput::Synced { metadata: snapshot_metadata(21) },
-        ReplicaInput::SnapshotTaken { metadata: SnapshotMetadata::default() },
+        ReplicaInput::SnapshotTaken { metadata: without_voters },
     ];
     for breach in breaches {
         let mut replica = open(10, contents(5, 20, 20)).unwrap();

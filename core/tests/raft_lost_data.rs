@@ -6,6 +6,7 @@ use prost::Message as _;
 use quorate_core::ids::{BarrierId, LogIndex, MemberId, Term};
 use quorate_core::input::ReplicaInput;
 use quorate_core::output::{Note, ReplicaOutput};
+use quorate_core::storage::SnapshotMetadata;
 use quorate_proto::etcdserverpb::InternalRaftRequest;
 use quorate_proto::membershippb::ClusterMemberAttrSetRequest;
 use quorate_proto::raftpb::{self, ConfChangeType, MessageType};
@@ -73,6 +74,24 @@ fn a_replaced_disk_is_filled_although_the_one_before_was_full() {
     net.start(c);
     net.run(100);
     assert_eq!(writes(&mut net, c), 5);
+}
+
+#[test]
+fn a_leader_whose_store_is_behind_sends_a_snapshot_when_it_has_caught_up() {
+    for is_empty in [true, false] {
+        let (mut net, a) = cluster(3);
+        let c = others(a, 3)[1];
+        let stored =
+            if is_empty { SnapshotMetadata::default() } else { net.member(a).applied.clone() };
+        net.member(a).store_stalled_at = Some(stored);
+        write(&mut net, a, 5);
+        net.replace_disk(c, true);
+        net.run(30);
+        assert_eq!((writes(&mut net, c), leader(&net)), (0, Some(a)));
+        net.member(a).store_stalled_at = None;
+        net.run(30);
+        assert_eq!((writes(&mut net, c), leader(&net)), (5, Some(a)));
+    }
 }
 
 #[test]

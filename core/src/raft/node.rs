@@ -472,6 +472,10 @@ impl Node {
         &mut self,
         metadata: &SnapshotMetadata,
     ) -> Result<(), StorageFault> {
+        // A slow store has not written its first batch yet. Followers ask again.
+        if metadata.index == LogIndex(0) {
+            return Ok(());
+        }
         let snapshot = import_snapshot(metadata).ok_or_else(|| {
             StorageFault::new("a snapshot with an invalid raft configuration was taken")
         })?;

@@ -41,6 +41,8 @@ pub(crate) struct Member {
     pub(crate) applied: SnapshotMetadata,
     pub(crate) data: BTreeMap<u64, Entry>,
     pub(crate) holds_applied: bool,
+    /// The position of its snapshots, if its store is behind what is applied.
+    pub(crate) store_stalled_at: Option<SnapshotMetadata>,
     /// Snapshots received by index, not installed yet.
     pub(crate) snapshots: BTreeMap<u64, BTreeMap<u64, Entry>>,
 }
@@ -87,6 +89,7 @@ impl Net {
             applied: SnapshotMetadata::default(),
             data: BTreeMap::new(),
             holds_applied: false,
+            store_stalled_at: None,
             snapshots: BTreeMap::new(),
         };
         self.members.insert(id, member);
@@ -244,7 +247,8 @@ impl Net {
             }
             ReplicaOutput::Role(role) => self.member(id).role = role,
             ReplicaOutput::TakeSnapshot => {
-                let metadata = self.member(id).applied.clone();
+                let member = self.member(id);
+                let metadata = member.store_stalled_at.as_ref().unwrap_or(&member.applied).clone();
                 self.feed(id, ReplicaInput::SnapshotTaken { metadata });
             }
             ReplicaOutput::Cut { metadata } => self.member(id).durable.cut(metadata),
