@@ -1,4 +1,4 @@
-//! What a leader decided about a lease never hits a later lease with the same ID.
+//! The expiry or checkpoint of a lease never affects a later lease with the same ID.
 
 mod raft_net;
 

@@ -1,4 +1,4 @@
-//! Keeps what a leader decided about a lease from hitting a later lease with the same ID.
+//! The leader drops an expiry or checkpoint that would affect a later lease with the same ID.
 //!
 //! ```text
 //!   applied | revoke 7 | grant 7 | expiry of 7     `State` had applied neither entry when it
@@ -8,7 +8,7 @@
 //! Entries name a lease by its ID alone, as etcd's do, and clients may choose IDs. Only the replica
 //! knows all entries before a proposal, so it reads their content for this.
 //!
-//! It cannot know whether a revoke will be refused. Refused revokes and grants of one ID therefore
+//! The replica cannot know whether a revoke will be refused. So refused revokes and grants of an ID
 //! delay an expiry as well, for as long as a pair of them is in the log at each attempt.
 
 use alloc::collections::BTreeSet;
