@@ -93,6 +93,7 @@ macro_rules! probe {
 // Deprecated aliases.
 pub use crate::renamed::in_root::*;
 
+pub mod address_book;
 pub mod apply_rules;
 pub mod auth;
 pub mod canonical;

@@ -4,6 +4,7 @@
 //! run one part: `cargo test -p quorate --test accept kill::`.
 #![allow(clippy::unwrap_used, reason = "in tests an unwrap is an assertion")]
 
+mod addresses;
 mod adopt;
 mod alone;
 mod apiserver;

@@ -109,9 +109,7 @@ impl PeerContext {
         mut envelope: Envelope,
         mut envelopes: Streaming<Envelope>,
     ) -> Result<&'static str, Status> {
-        if !envelope.peer_urls.is_empty() {
-            self.greeting.store(Arc::new(envelope.peer_urls.clone()));
-        }
+        self.handle_greeting(from, std::mem::take(&mut envelope.peer_urls));
         let received = self.metrics.network.received(from);
         let mut removal = pin!(self.removal(from));
         loop {

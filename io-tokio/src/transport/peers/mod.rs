@@ -28,11 +28,12 @@ mod inbound;
 mod outbound;
 mod peer_log;
 mod prober;
+mod routes;
 mod snapshot;
 mod snapshot_receiver;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
 use quorate_core::apply_rules::ApplyRules;
@@ -41,16 +42,16 @@ use quorate_core::peer::{Class, Message, PeerMessage, raftpb};
 use quorate_core::storage::StateRead;
 use quorate_proto::raftpb::MessageType;
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::Dialer;
-use super::capacity::{BULK_MESSAGES_MAX, URGENT_MESSAGES_MAX};
 use crate::disk::etcd_members::EtcdMembersFile;
 use crate::driver::{CoreHandle, Transport};
-use crate::logging::{self, MemberNames};
-use crate::metrics::{Count, Metrics};
+use crate::logging::MemberNames;
+use crate::metrics::Metrics;
 use peer_log::StreamLog;
+use routes::Routes;
 use snapshot::SnapshotTransfer;
 
 pub use etcd::EtcdPages;
@@ -133,7 +134,9 @@ pub struct PeerContext {
     ends: OnceLock<Attached>,
     /// Removed members, which get [`REMOVED`] as their only answer.
     removed: watch::Sender<BTreeSet<MemberId>>,
-    /// The peer URLs of all other members.
+    /// Weak, because the streams that it keeps open hold this context.
+    routes: Weak<Routes>,
+    /// The peer URLs of all others, as the address book has them.
     urls: ArcSwap<BTreeMap<MemberId, Vec<String>>>,
     etcd_members: etcd::EtcdMembers,
     /// Streams that etcd's members have opened here.
@@ -162,24 +165,22 @@ impl PeerContext {
             what(ends.inbox.as_ref());
         }
     }
+
+    /// Notes where a peer of this cluster says it is.
+    fn handle_greeting(&self, from: MemberId, urls: Vec<String>) {
+        if let Some(routes) = self.routes.upgrade() {
+            routes.update(|book| book.handle_greeting(from, &urls));
+        }
+        if !urls.is_empty() {
+            self.greeting.store(Arc::new(urls));
+        }
+    }
 }
 
 /// Sends to the other members.
 pub struct Peers {
     context: Arc<PeerContext>,
-    peer_queues: ArcSwap<PeerMap>,
-    runtime: Handle,
-}
-
-type PeerMap = BTreeMap<MemberId, PeerQueues>;
-
-/// The queues of one peer; dropping them ends its streams.
-#[derive(Clone)]
-struct PeerQueues {
-    urls: Arc<[String]>,
-    urgent: mpsc::Sender<PeerMessage>,
-    bulk: mpsc::Sender<PeerMessage>,
-    failures: Count,
+    routes: Arc<Routes>,
 }
 
 impl Peers {
@@ -190,11 +191,12 @@ impl Peers {
         dialer: Dialer,
         runtime: Handle,
     ) -> Self {
-        let context = Arc::new(PeerContext {
+        let context = |routes: &Weak<Routes>| PeerContext {
             identity,
             metrics,
             ends: OnceLock::new(),
             removed: watch::Sender::default(),
+            routes: routes.clone(),
             urls: ArcSwap::default(),
             etcd_members: etcd::EtcdMembers::default(),
             accepted: etcd::AcceptedStreams::default(),
@@ -204,8 +206,9 @@ impl Peers {
             dialer,
             names: MemberNames::default(),
             log: StreamLog::default(),
-        });
-        Self { context, peer_queues: ArcSwap::default(), runtime }
+        };
+        let routes = Arc::new_cyclic(|routes| Routes::new(Arc::new(context(routes)), runtime));
+        Self { context: Arc::clone(&routes.context), routes }
     }
 
     /// Sets the receiver of messages and reports, and the source of snapshots; returns the service
@@ -215,56 +218,17 @@ impl Peers {
         Inbound::new(self.context.clone(), snapshots)
     }
 
-    /// Opens streams to new members and to those whose URLs changed; ends those of all others.
+    /// Replaces the membership in the address book; streams are opened and ended to match.
     pub fn set_members(&self, members: impl IntoIterator<Item = (MemberId, Vec<String>)>) {
-        let current = self.peer_queues.load();
-        let mut members: BTreeMap<MemberId, Vec<String>> = members.into_iter().collect();
-        if let Some(urls) = members.remove(&self.context.identity.member) {
-            self.context.own_urls.store(Arc::new(urls));
-        }
-        self.context.urls.store(Arc::new(members.clone()));
-        self.context.accepted.retain(|member| members.contains_key(&member));
-        let next: PeerMap = members
-            .into_iter()
-            .filter(|(_, urls)| !urls.is_empty())
-            .map(|(member, urls)| match current.get(&member) {
-                Some(queues) if *queues.urls == *urls => (member, queues.clone()),
-                _ => (member, self.open(member, urls)),
-            })
-            .collect();
-        self.log_changes(&current, &next);
-        self.context.metrics.network.set_known(self.context.identity.member, next.keys().copied());
-        self.peer_queues.store(Arc::new(next));
+        self.routes.update(|book| {
+            book.set_members(members);
+            true
+        });
     }
 
     /// Whether messages can be sent to any other member.
     pub fn knows_others(&self) -> bool {
-        !self.peer_queues.load().is_empty()
-    }
-
-    fn log_changes(&self, before: &PeerMap, now: &PeerMap) {
-        let own = self.context.identity.member;
-        for (member, queues) in now {
-            let urls = logging::list(&*queues.urls);
-            match before.get(member) {
-                None => info!(
-                    "local-member-id" = %own, "remote-peer-id" = %member, "remote-peer-urls" = urls,
-                    "added remote peer"
-                ),
-                Some(old) if old.urls != queues.urls => info!(
-                    "local-member-id" = %own, "updated-remote-peer-id" = %member,
-                    "updated-remote-peer-urls" = urls,
-                    "updated remote peer"
-                ),
-                Some(_) => {}
-            }
-        }
-        for member in before.keys().filter(|member| !now.contains_key(member)) {
-            info!(
-                "local-member-id" = %own, "removed-remote-peer-id" = %member,
-                "removed remote peer"
-            );
-        }
+        !self.routes.queues.load().is_empty()
     }
 
     /// Begins with these members as those that run etcd, and keeps the list in that file.
@@ -296,18 +260,10 @@ impl Peers {
     /// Sets the removed members. Their IDs are never used again.
     pub fn set_removed(&self, removed: &[MemberId]) {
         self.context.removed.send_replace(removed.iter().copied().collect());
-    }
-
-    fn open(&self, to: MemberId, urls: Vec<String>) -> PeerQueues {
-        let urls: Arc<[String]> = urls.into();
-        let (urgent, urgent_queue) = mpsc::channel(URGENT_MESSAGES_MAX);
-        let (bulk, bulk_queue) = mpsc::channel(BULK_MESSAGES_MAX);
-        for (class, queue) in [(Class::Urgent, urgent_queue), (Class::Bulk, bulk_queue)] {
-            let stream = outbound::Outbound::new(self.context.clone(), (to, class), urls.clone());
-            self.runtime.spawn(stream.run(queue));
-        }
-        let failures = self.context.metrics.network.send_failures(to);
-        PeerQueues { urls, urgent, bulk, failures }
+        self.routes.update(|book| {
+            book.set_removed(removed);
+            true
+        });
     }
 }
 
@@ -325,7 +281,7 @@ impl Transport for Peers {
             message => PeerMessage { message },
         };
         let Some(class) = message.message.as_ref().map(Class::of) else { return };
-        let peer_queues = self.peer_queues.load();
+        let peer_queues = self.routes.queues.load();
         let Some(queues) = peer_queues.get(&to) else { return };
         let is_heartbeat = is_raft(&message, MessageType::MsgHeartbeat);
         if is_heartbeat {
@@ -346,7 +302,7 @@ impl Transport for Peers {
 
     fn send_snapshot(&self, to: MemberId, announce: raftpb::Message, snapshot: Arc<dyn StateRead>) {
         let context = self.context.clone();
-        let peer_queues = self.peer_queues.load();
+        let peer_queues = self.routes.queues.load();
         let (Some(queues), Some(ends)) = (peer_queues.get(&to), context.ends.get()) else {
             context.tell(|inbox| inbox.snapshot_sent(to, false));
             return;
@@ -354,7 +310,7 @@ impl Transport for Peers {
         let (urls, snapshots) = (queues.urls.clone(), ends.snapshots.clone());
         let shipment = SnapshotTransfer { to, announce, snapshot };
         let context = context.clone();
-        self.runtime.spawn(async move {
+        self.routes.runtime.spawn(async move {
             let under_way = context.metrics.network.snapshot_to(to);
             let mut etcds_url = None;
             for url in urls.iter().filter(|_| context.runs_etcd(to)) {

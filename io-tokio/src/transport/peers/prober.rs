@@ -62,7 +62,7 @@ impl Peers {
         let mut logged = LastLogged::default();
         loop {
             sleep(INTERVAL).await;
-            let peers = self.peer_queues.load_full();
+            let peers = self.routes.queues.load_full();
             let asked = peers.iter().map(|(member, queues)| async {
                 let url = queues.urls.first().map_or("", String::as_str);
                 (*member, ask(&self.context, url).await)

@@ -15,7 +15,8 @@
 //!
 //! Invariants
 //! - A stream that is silent for [`SILENCE_MAX`] is closed, so both sides send heartbeats.
-//! - Only members get streams. A removed one is told so with status 410, which it trusts.
+//! - Only members in the address book get streams. A removed one is told so with status 410,
+//!   which it trusts.
 //!
 //! See etcd v3.7.1 `server/etcdserver/api/rafthttp/`
 

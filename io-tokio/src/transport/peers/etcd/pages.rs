@@ -156,10 +156,12 @@ impl EtcdPages {
         if let Err(reason) = self.context.check_rules() {
             return refuse(reason);
         }
-        match id(headers, names::FROM) {
-            Some(from) if from != 0 => Ok(MemberId(from)),
-            _ => Err((StatusCode::BAD_REQUEST, "the request names no sender".to_owned())),
-        }
+        let Some(from) = id(headers, names::FROM).filter(|from| *from != 0).map(MemberId) else {
+            return Err((StatusCode::BAD_REQUEST, "the request names no sender".to_owned()));
+        };
+        let urls = text(names::PEER_URLS).into_iter().flat_map(|urls| urls.split(','));
+        self.context.handle_greeting(from, urls.map(str::to_owned).collect());
+        Ok(from)
     }
 
     fn open(

@@ -1,0 +1,72 @@
+//! Members reach a leader that their membership does not know, or knows at another URL.
+
+use crate::members::{admit, change, id_of};
+use crate::support::api::{Api, agreed_state, leader_of};
+use crate::support::ctl::Ctl;
+use crate::support::{Cluster, Member, Options, free_addr, is_quorate, judge};
+
+/// Starts three members that accept changes while one is down, and stops the last one.
+fn cluster_with_absent_member() -> Option<(Cluster, Ctl, Member)> {
+    let mut options = Options::default();
+    options.flags.push("--strict-reconfig-check=false".into());
+    let mut cluster = Cluster::start_with(3, &options);
+    let ctl = Ctl::find(&cluster)?.at(cluster.members[0].url());
+    change(&ctl, &["put", "before", "1"]);
+    agreed_state(&cluster, 0);
+    cluster.members[2].kill();
+    let absent = cluster.members.remove(2);
+    Some((cluster, ctl, absent))
+}
+
+fn make_leader(cluster: &Cluster, ctl: &Ctl, new: usize) {
+    let id = id_of(ctl, &cluster.members[new]);
+    change(&ctl.at(cluster.endpoints()), &["move-leader", &id]);
+    assert_eq!(leader_of(cluster), new);
+}
+
+fn assert_catches_up(ctl: &Ctl, mut absent: Member) {
+    change(ctl, &["put", "after", "1"]);
+    absent.start();
+    assert_eq!(Api::new(absent.client).range_all(false).unwrap().kvs.len(), 2);
+}
+
+fn member_follows_later_leader(leader: impl FnOnce(&mut Member)) {
+    let Some((mut cluster, ctl, absent)) = cluster_with_absent_member() else { return };
+    let mut new = cluster.prepare_joiner(3);
+    leader(&mut new);
+    cluster.members.push(absent);
+    let new = admit(&ctl, &cluster, new);
+    let absent = std::mem::replace(&mut cluster.members[2], new);
+    make_leader(&cluster, &ctl, 2);
+    assert_catches_up(&ctl, absent);
+}
+
+#[test]
+fn member_follows_leader_that_joined_while_it_was_down() {
+    member_follows_later_leader(|_| {});
+}
+
+#[test]
+fn member_follows_etcd_leader_that_joined_while_it_was_down() {
+    let Some(etcd) = judge::find() else { return };
+    member_follows_later_leader(|new| new.program = etcd);
+}
+
+/// etcd keeps the URL that it knows.
+#[test]
+fn member_follows_leader_that_moved_while_it_was_down() {
+    if !is_quorate() {
+        return;
+    }
+    let Some((mut cluster, ctl, absent)) = cluster_with_absent_member() else { return };
+    let id = id_of(&ctl, &cluster.members[1]);
+    let moved = &mut cluster.members[1];
+    moved.peer = free_addr();
+    let url = moved.peer_url();
+    change(&ctl, &["member", "update", &id, &format!("--peer-urls={url}")]);
+    moved.kill();
+    moved.replace_flag("listen-peer-urls", &url);
+    moved.start();
+    make_leader(&cluster, &ctl, 1);
+    assert_catches_up(&ctl, absent);
+}
