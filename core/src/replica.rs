@@ -268,7 +268,8 @@ impl Replica {
             Ok(()) => {}
         }
         // Clients that promote a learner often wait only for its first message.
-        let is_known = self.followers.in_sync.contains(&from);
+        let Followers { active, in_sync } = &self.followers;
+        let is_known = in_sync.contains(&from) && active.contains(&from);
         if self.role.is_leader && !is_known && !self.node.is_voter(from) {
             self.announce_followers();
         }

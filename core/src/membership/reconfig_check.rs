@@ -71,7 +71,8 @@ impl Members {
         member: MemberId,
         on: &ReconfigConditions<'_>,
     ) -> Result<(), Refusal> {
-        if !on.followers.in_sync.contains(&member) {
+        // A learner stays in sync after it has stopped, as long as nobody writes.
+        if !on.followers.in_sync.contains(&member) || !on.followers.active.contains(&member) {
             return Err(Refusal::LearnerNotReady);
         }
         let voters = self.count_voters(|_| true);

@@ -77,6 +77,22 @@ fn promotion_needs_a_learner_that_keeps_up() {
 }
 
 #[test]
+fn silent_learner_is_not_promoted_although_its_log_is_complete() {
+    let followers =
+        Followers { active: [1].map(MemberId).into(), in_sync: [1, 9].map(MemberId).into() };
+    for is_strict in [true, false] {
+        let on = ReconfigConditions {
+            leader: MemberId(1),
+            followers: &followers,
+            learners_max: 1,
+            is_strict,
+        };
+        let checked = members_of(1, 1, true).check(&Change::Promote(MemberId(9)), &on);
+        assert_eq!(checked, Err(Refusal::LearnerNotReady));
+    }
+}
+
+#[test]
 fn a_removal_must_leave_a_quorum() {
     let three = members_of(3, 3, false);
     assert_eq!(checked(&three, &remove(2), &[1, 2, 3]), Ok(()));
