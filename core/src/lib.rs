@@ -33,6 +33,8 @@
 //! | [`ids`] [`time`] [`rng`] [`limits`] [`config`] | shared types |
 //! | [`error`] [`history`] [`storage`] | more shared types |
 //! | [`schema`] | the format of stored rows |
+//! | [`start`] | who a member is, and whether its data is its cluster's |
+//! | [`address_book`] | who is reached at which URL |
 //! | `raft` | consensus over bytes |
 //! | `requests` | requests in flight |
 //! | `apply` | applying one entry, with one outcome |
@@ -119,6 +121,7 @@ pub mod renamed;
 pub mod rng;
 pub mod schema;
 pub mod stage;
+pub mod start;
 pub mod storage;
 pub mod tight_limits;
 pub mod time;

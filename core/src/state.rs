@@ -61,6 +61,7 @@ use crate::requests::leader_queries::LeaderQueries;
 use crate::requests::pending::Pending;
 use crate::requests::read_queue::ReadQueue;
 use crate::schema::Progress;
+use crate::schema::history_id::HistoryId;
 use crate::storage::{SnapshotMetadata, StateRead, Write};
 use crate::time::{Time, Wake};
 use crate::upkeep::announce::Announcer;
@@ -242,6 +243,11 @@ impl State {
     /// Digest of everything applied so far.
     pub fn digest(&self) -> u64 {
         self.replicated.progress.digest
+    }
+
+    /// How the cluster began, as far as the applied entries say.
+    pub fn history(&self) -> HistoryId {
+        self.replicated.history
     }
 
     /// Gives proposals the ids after `last`, as in a run that is replayed from its middle.

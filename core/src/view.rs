@@ -17,10 +17,11 @@ use crate::counters::Counters;
 use crate::ids::{ClusterId, LogIndex, MemberId, Revision};
 use crate::input::{Memory, Role};
 use crate::mvcc::KvView;
+use crate::schema::history_id::HistoryId;
 
 /// A shared, immutable view. See the module.
 #[derive(Clone)]
-pub struct View(Arc<ViewData>);
+pub struct View(Arc<ViewData>, HistoryId);
 
 /// The content of a [`View`].
 pub struct ViewData {
@@ -99,7 +100,16 @@ impl Facts {
 impl View {
     /// Creates a view of `kv` and `facts`.
     pub fn new(kv: KvView, facts: impl Into<Arc<Facts>>) -> Self {
-        Self(Arc::new(ViewData { kv, facts: facts.into() }))
+        Self(Arc::new(ViewData { kv, facts: facts.into() }), HistoryId::default())
+    }
+
+    pub(crate) fn with_history(self, history: HistoryId) -> Self {
+        Self(self.0, history)
+    }
+
+    /// How the cluster began, as far as the member knows.
+    pub const fn history(&self) -> HistoryId {
+        self.1
     }
 
     /// Returns the header of an answer as of `revision`.

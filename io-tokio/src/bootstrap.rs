@@ -12,12 +12,13 @@
 //! - This member is among them, with exactly the URLs it advertises.
 //!
 //! Other ways to start:
-//! - `join`: asks the members of a running cluster.
+//! - `first_start`: lets the core decide between founding and joining, with `questions` to peers.
+//! - `join`: finds the members that run etcd.
 //! - `discovery`: finds the other members at a discovery service, if the flags name none.
 //! - `srv`: finds them in DNS.
 //! - `force_new_cluster`: makes one member the whole cluster after the others are lost.
 //! - `replay`: applies a stopped member's log, for tools and for `force_new_cluster`.
-//! - `lost`: decides whether a member without data is new or lost its data.
+//! - `lost`: lets the core check, while a member runs, whether it has its cluster's data.
 //!
 //! See etcd v3.7.1 `server/etcdserver/bootstrap.go`, `server/config/config.go`,
 //! `server/etcdserver/api/membership/member.go`
@@ -27,17 +28,20 @@
 pub use crate::renamed::in_bootstrap::*;
 
 mod discovery;
+mod first_start;
 pub mod force_new_cluster;
 mod join;
 pub mod lost;
+mod questions;
 pub mod replay;
 mod srv;
 
-pub(crate) use join::ask;
+pub(crate) use first_start::{Network, first_start};
+pub(crate) use questions::ask;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::{SocketAddr, ToSocketAddrs};
 
 use quorate_core::config::Peer;
 use quorate_core::ids::{ClusterId, MemberId};
@@ -159,19 +163,29 @@ fn first_eight(hash: Sha1) -> u64 {
 }
 
 /// Determines the cluster of a member that has no data yet: from the flags, from DNS, from a
-/// discovery service, or from the running cluster.
+/// discovery service, or from the running cluster. It does not look for a running cluster if the
+/// flags say `new`; [`member::open`](crate::member::open) does.
 pub async fn bootstrap(settings: &Settings, dialer: &Dialer) -> Result<Bootstrap, BootstrapError> {
-    let settings = &*with_records(settings).await?;
-    let own = check_initial(settings)?;
-    if !settings.is_new_cluster {
-        return join::join(settings, dialer).await;
+    let (settings, named) = describe(settings).await?;
+    if settings.is_new_cluster {
+        return Ok(named);
     }
-    let Some(service) = &settings.discovery else {
-        return Ok(begin(settings, own, &settings.initial_cluster));
-    };
-    let met = discovery::meet(service, own, &show(&settings.initial_cluster)).await?;
-    check_urls_differ(&met).map_err(|_| BootstrapError::DuplicateDiscovered(show(&met)))?;
-    Ok(begin(settings, own, &met))
+    let (_, no_greetings) = tokio::sync::mpsc::channel(1);
+    let outcome = first_start::decide(&settings, (named, None), dialer, no_greetings).await;
+    first_start::conclude(&settings, dialer, outcome).await
+}
+
+/// Returns the cluster that the flags, DNS or a discovery service name, and the settings with the
+/// members from DNS.
+async fn describe(settings: &Settings) -> Result<(Cow<'_, Settings>, Bootstrap), BootstrapError> {
+    let settings = with_records(settings).await?;
+    let mut named = found(&settings)?;
+    if let Some(service) = settings.discovery.as_ref().filter(|_| settings.is_new_cluster) {
+        let met = discovery::meet(service, named.member, &show(&settings.initial_cluster)).await?;
+        check_urls_differ(&met).map_err(|_| BootstrapError::DuplicateDiscovered(show(&met)))?;
+        named = begin(&settings, named.member, &met);
+    }
+    Ok((settings, named))
 }
 
 /// Returns the settings, with the members from DNS if the flags ask for them.
@@ -199,31 +213,22 @@ fn check_initial(settings: &Settings) -> Result<MemberId, BootstrapError> {
     Ok(member_id(&texts(&local.1), &settings.token))
 }
 
+/// Only other members can tell that this one has not served.
 fn begin(settings: &Settings, member: MemberId, members: &[(String, Vec<Url>)]) -> Bootstrap {
-    let mut peers: Vec<Peer> = members
-        .iter()
-        .map(|(name, urls)| {
-            let peer_urls = texts(urls);
-            Peer { id: member_id(&peer_urls, &settings.token), name: name.clone(), peer_urls }
-        })
-        .collect();
-    peers.sort_by_key(|peer| peer.id);
+    let peers = peers_of(settings, members);
     let cluster = cluster_id(peers.iter().map(|peer| peer.id));
-    // Other members can only have joined a member that they reach. A sole member on a local
-    // address was therefore always alone.
-    let has_served = peers.len() > 1 || !settings.advertise_peer.iter().all(is_local);
-    Bootstrap { member, cluster, peers, is_new: true, has_served, etcd_members: Vec::new() }
+    Bootstrap { member, cluster, peers, is_new: true, has_served: true, etcd_members: Vec::new() }
 }
 
-/// Whether only this machine can reach the URL.
-fn is_local(url: &Url) -> bool {
-    match &url.place {
-        Address::Port { host, .. } => {
-            let address = host.parse::<IpAddr>();
-            address.map_or_else(|_| host == "localhost", |address| address.is_loopback())
-        }
-        Address::File(_) => true,
-    }
+/// These members by the IDs they have if they found the cluster.
+pub(crate) fn peers_of(settings: &Settings, members: &[(String, Vec<Url>)]) -> Vec<Peer> {
+    let peer = |(name, urls): &(String, Vec<Url>)| {
+        let peer_urls = texts(urls);
+        Peer { id: member_id(&peer_urls, &settings.token), name: name.clone(), peer_urls }
+    };
+    let mut peers: Vec<Peer> = members.iter().map(peer).collect();
+    peers.sort_by_key(|peer| peer.id);
+    peers
 }
 
 fn check_urls_differ(members: &[(String, Vec<Url>)]) -> Result<(), BootstrapError> {

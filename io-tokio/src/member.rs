@@ -4,8 +4,8 @@
 //! data directory --lock--> identity --recover--> log, store --open--> Replica, State --> loops
 //! ```
 //!
-//! The first start writes the identity the settings give; every later start takes the identity
-//! from the log, whatever `--initial-cluster` says, as etcd does.
+//! The first start writes the identity that the core decides on; every later start takes the
+//! identity from the log, whatever `--initial-cluster` says, as etcd does.
 //!
 //! See etcd v3.7.1 `server/etcdserver/bootstrap.go`
 
@@ -16,23 +16,27 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use quorate_core::config::Peer;
 use quorate_core::error::StorageFault;
-use quorate_core::ids::MemberId;
+use quorate_core::ids::{LogIndex, MemberId};
 use quorate_core::membership::MemberRecord;
 use quorate_core::schema::{is_adopted, stored_metadata};
-use quorate_core::storage::{LogContents, LogRead, SnapshotMetadata, StateRead};
+use quorate_core::start::{BlankLog, Opened, check_layout, check_rules_followed, revision_in};
+use quorate_core::storage::{LogContents, LogRead, SnapshotMetadata, StateRead, Table};
 use quorate_core::time::Time;
 use quorate_core::{Config, Replica, State, rows_awaiting_snapshot};
-use quorate_proto::peer::{SnapshotChunk, SnapshotHeader};
+use quorate_proto::peer::snapshot_chunk::Chunk;
+use quorate_proto::peer::{SnapshotChunk, SnapshotHeader, SnapshotRows};
 use quorate_proto::raftpb;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
 use tracing::{debug, info, warn};
 
 use crate::bootstrap::lost::Others;
-use crate::bootstrap::{self, Bootstrap, BootstrapError, force_new_cluster};
-use crate::cli::{Settings, Url};
+use crate::bootstrap::{self, Bootstrap, Network, force_new_cluster};
+use crate::cli::Settings;
 use crate::clock::Clock;
+use crate::disk::other_history::OtherHistory;
 use crate::disk::read_ahead::ReadAhead;
 use crate::disk::recovery::Recovered;
 use crate::disk::snapshot::SnapshotChunks;
@@ -43,7 +47,8 @@ use crate::memory;
 use crate::metrics::Metrics;
 use crate::recording::{Recorder, record};
 use crate::server::{Ended, Member};
-use crate::transport::peers::{self, Chunks, Peers, Snapshots};
+use crate::transport::bind::Bound;
+use crate::transport::peers::{self, Chunks, Peers, SharedCheck, Snapshots};
 use crate::transport::{Dialer, IoThreads};
 
 /// How long the loops may take to stop.
@@ -59,13 +64,25 @@ pub fn open(
     peer_threads: &IoThreads,
     dialer: &Dialer,
 ) -> Result<Member, String> {
+    open_at(settings, metrics, peer_threads, dialer, &[])
+}
+
+/// Like [`open`]. A member without data first listens at these peer ports for a running cluster.
+pub(crate) fn open_at(
+    settings: &Settings,
+    metrics: &Arc<Metrics>,
+    peer_threads: &IoThreads,
+    dialer: &Dialer,
+    ports: &[Bound],
+) -> Result<Member, String> {
     let fault = |fault: StorageFault| fault.what;
     let faults = faults::parse(std::env::var(faults::FAULT_LOG_ENV).ok().as_deref())?;
     let log_settings = wal::Settings { faults, ..wal::Settings::default() };
     let dir = interruptible(|| lock(settings))?;
     let runtime = peer_threads.next();
-    let asked = NetworkContext { runtime, dialer };
-    let bootstrap = identify(settings, &dir, &asked)?;
+    let network = Network { dialer, ports, threads: peer_threads };
+    let is_restart = dir.is_initialised();
+    let bootstrap = identify(settings, &dir, network)?;
     let identity = MemberIdentity { member: bootstrap.member, cluster: bootstrap.cluster };
     let clock = Clock::start();
     let mut known = bootstrap.peers.clone();
@@ -74,14 +91,13 @@ pub fn open(
     let (mut found, state, recorder) = opened.map_err(fault)?;
     config.newcomers_need_snapshot = is_adopted(found.snapshot.as_ref()).map_err(fault)?;
     let mut log = load_log(identity, &found).map_err(fault)?;
-    if is_blank(&log) && known.is_empty() {
-        known = begin_again(settings, identity, &asked)?;
-        config.bootstrap.clone_from(&known);
+    if is_blank(&log) && is_restart {
+        known = begin_again(settings, &mut config, network)?;
     }
     if settings.is_forced_alone && !is_blank(&log) {
         force_alone(&config, &mut found, &mut log)?;
     }
-    let may_be_first = config.has_served && !log.has_data();
+    let opened = Opened::new(&config, &log, state.history(), Vec::new());
     let replica = Replica::open(&config, found.stored, log, clock.now()).map_err(fault)?;
 
     let own = peers::MemberIdentity { cluster: identity.cluster, member: identity.member };
@@ -89,6 +105,7 @@ pub fn open(
     peers.keep_etcd_members(dir.etcd_members(), &config.etcd_members);
     let others =
         Others::new(settings, &known, (own, dialer.clone()), Arc::clone(&peers), dir.first_log());
+    let check = others.check(opened);
     introduce(&peers, known);
     let listener = DriverLog::new(&config, peers.names(), metrics, settings.timeout.apply);
     let losses = listener.losses();
@@ -105,15 +122,11 @@ pub fn open(
     };
     let running = start_loops(parts, recorder, runtime).map_err(fault)?;
     let core = running.core.clone();
-    let inbound = peers.attach(Arc::new(core.clone()), Arc::new(CoreSnapshots(core.clone())));
-    runtime.spawn(others.follow(may_be_first, losses, core.clone()));
-    let fatal = running.fatal();
-    let ended = Box::pin(async move {
-        match fatal.await {
-            Fatal::Removed => Ended::Removed,
-            other => Ended::Fatal(other.to_string()),
-        }
-    });
+    let snapshots = CoreSnapshots { core: core.clone(), check: Arc::clone(&check) };
+    let inbound = peers.attach(Arc::new(core.clone()), Arc::new(snapshots));
+    let checked = core.clone();
+    let stopped = runtime.spawn(async move { others.run(&check, losses, checked).await });
+    let ended = Box::pin(until_end(running.fatal(), stopped, OtherHistory::within(dir.member())));
     let stop = Box::new(move || {
         if let Err(name) = running.stop(STOP_MAX) {
             warn!(thread = name, "a loop did not stop in time");
@@ -122,6 +135,27 @@ pub fn open(
         drop(dir);
     });
     Ok(Member { core, peers, inbound, ended, stop })
+}
+
+/// Waits until a loop fails, or the history check stops the member.
+async fn until_end(
+    fatal: impl Future<Output = Fatal>,
+    stopped: JoinHandle<(String, bool)>,
+    note: OtherHistory,
+) -> Ended {
+    tokio::select! {
+        biased;
+        fatal = fatal => match fatal {
+            Fatal::Removed => Ended::Removed,
+            other => Ended::Fatal(other.to_string()),
+        },
+        Ok((advice, is_lasting)) = stopped => {
+            if is_lasting && let Err(fault) = note.create(&advice) {
+                warn!(error = fault.what, "cannot note that this member must not start again");
+            }
+            Ended::Fatal(advice)
+        }
+    }
 }
 
 /// Starts the loops. Only a recorded state has the recorder's code around it.
@@ -154,16 +188,14 @@ fn introduce(peers: &Peers, members: Vec<Peer>) {
     peers.set_members(members.into_iter().map(|peer| (peer.id, peer.peer_urls)));
 }
 
-/// The means to ask other members before this one runs.
-struct NetworkContext<'a> {
-    dialer: &'a Dialer,
-    runtime: &'a Handle,
-}
-
-impl NetworkContext<'_> {
-    fn bootstrap(&self, settings: &Settings) -> Result<Bootstrap, BootstrapError> {
-        self.runtime.block_on(bootstrap::bootstrap(settings, self.dialer))
-    }
+/// Lets the core decide what a member without entries becomes.
+fn first_start(
+    settings: &Settings,
+    log: Option<BlankLog>,
+    network: Network<'_>,
+) -> Result<Bootstrap, String> {
+    let deciding = bootstrap::first_start(settings, log, network);
+    interruptible(|| network.threads.next().block_on(deciding))
 }
 
 /// Locks the data directory; waits as long as another process uses it.
@@ -173,11 +205,8 @@ fn lock(settings: &Settings) -> Result<DataDir, String> {
 }
 
 /// Identifies this member: by its log if it has one, otherwise by the settings.
-fn identify(
-    settings: &Settings,
-    dir: &DataDir,
-    asked: &NetworkContext<'_>,
-) -> Result<Bootstrap, String> {
+fn identify(settings: &Settings, dir: &DataDir, network: Network<'_>) -> Result<Bootstrap, String> {
+    OtherHistory::within(dir.member()).check().map_err(|fault| fault.what)?;
     if dir.is_initialised() {
         let MemberIdentity { member, cluster } =
             recovery::read_identity(dir).map_err(|fault| fault.what)?;
@@ -185,7 +214,7 @@ fn identify(
         let etcd_members = dir.etcd_members().read().map_err(|fault| fault.what)?;
         return Ok(Bootstrap { member, cluster, peers, is_new, has_served, etcd_members });
     }
-    let bootstrap = interruptible(|| asked.bootstrap(settings).map_err(|error| error.to_string()))?;
+    let bootstrap = first_start(settings, None, network)?;
     let identity = MemberIdentity { member: bootstrap.member, cluster: bootstrap.cluster };
     dir.etcd_members().begin(&bootstrap.etcd_members).map_err(|fault| fault.what)?;
     recovery::create(dir, identity).map_err(|fault| fault.what)?;
@@ -206,6 +235,7 @@ fn open_disk(
     let metadata_of = |snapshot: &dyn StateRead| stored_metadata(snapshot);
     let open = || {
         let found = recovery::open(dir, Some(identity), &metadata_of, log_settings.clone())?;
+        check_layout(found.snapshot.as_ref(), config.rules_known)?;
         let ahead = ReadAhead::new(Arc::clone(&found.snapshot));
         let state = State::open(config, Arc::new(ahead), now);
         // Nothing but the store is read for it.
@@ -213,15 +243,23 @@ fn open_disk(
             state.map_err(|fault| found.store.place(StorageFault { is_damage: true, ..fault }))?;
         Ok::<_, StorageFault>((found, state))
     };
-    let (found, state) = match open() {
+    let rows =
+        |metadata: &SnapshotMetadata| rows_awaiting_snapshot(metadata, &initial_members(settings));
+    let (mut found, mut state) = match open() {
         Err(fault) if fault.is_damage && !settings.is_forced_alone => {
-            let rows = |metadata: &SnapshotMetadata| {
-                rows_awaiting_snapshot(metadata, &initial_members(settings))
-            };
             recovery::replace_store(dir, fault, &rows).and_then(|()| open())
         }
         opened => opened,
     }?;
+    let log = found.log.load(&found.stored)?;
+    if !settings.is_forced_alone
+        && let Err(fault) = check_rules_followed(found.snapshot.as_ref(), &log, config.rules_known)
+    {
+        drop((found, state));
+        // Where nobody can fill another store, nobody differs from this one.
+        recovery::replace_store(dir, fault, &rows).ok();
+        (found, state) = open()?;
+    }
     let recorder = Recorder::start(settings.recording.as_ref(), (config, now), &found.snapshot);
     Ok((found, state, recorder))
 }
@@ -248,30 +286,34 @@ fn is_blank(log: &LogContents) -> bool {
     *log == LogContents::default()
 }
 
-/// A first start that was cut short before its first entry is made good, if the settings are still
-/// those it was made with: the group's first members. A member that was to join needs nothing: it
-/// waits to be spoken to.
+/// Continues a first start that ended before its first entry. Returns the members, if it finds any.
 fn begin_again(
     settings: &Settings,
-    identity: MemberIdentity,
-    asked: &NetworkContext<'_>,
+    config: &mut Config,
+    network: Network<'_>,
 ) -> Result<Vec<Peer>, String> {
+    // The flags of a member that joins need not be complete any more: it waits to be spoken to.
     if !settings.is_new_cluster {
         return Ok(Vec::new());
     }
-    let again = asked.bootstrap(settings).map_err(|error| error.to_string())?;
-    let is_same = (again.member, again.cluster) == (identity.member, identity.cluster);
-    Ok(if is_same { again.peers } else { Vec::new() })
+    let Config { cluster, member, has_served, .. } = *config;
+    let log = BlankLog { cluster, member, is_first: !has_served };
+    let again = first_start(settings, Some(log), network)?;
+    config.has_served = again.has_served;
+    if again.is_new {
+        config.bootstrap.clone_from(&again.peers);
+    }
+    Ok(again.peers)
 }
 
 /// The members the flags name, by the ids they had if the cluster began with them.
 fn initial_members(settings: &Settings) -> Vec<MemberRecord> {
-    let record = |(_, urls): &(String, Vec<Url>)| {
-        let peer_urls: Vec<String> = urls.iter().map(ToString::to_string).collect();
-        let id = bootstrap::member_id(&peer_urls, &settings.token).get();
-        MemberRecord { id, peer_urls, ..MemberRecord::default() }
+    let record = |Peer { id, peer_urls, .. }| MemberRecord {
+        id: id.get(),
+        peer_urls,
+        ..MemberRecord::default()
     };
-    settings.initial_cluster.iter().map(record).collect()
+    bootstrap::peers_of(settings, &settings.initial_cluster).into_iter().map(record).collect()
 }
 
 /// Does something that may wait for ever: until it is done, a signal ends the process, which holds
@@ -329,7 +371,20 @@ fn configure(settings: &Settings, dir: &DataDir, bootstrap: Bootstrap) -> Config
 }
 
 /// Snapshots taken apart and put together by the disk.
-struct CoreSnapshots(CoreHandle);
+struct CoreSnapshots {
+    core: CoreHandle,
+    check: Arc<SharedCheck>,
+}
+
+impl CoreSnapshots {
+    /// Whether the core takes a complete snapshot at that index and revision.
+    fn admits(&self, index: LogIndex, revision: i64) -> bool {
+        let Ok(view) = Handle::current().block_on(self.core.view()) else { return false };
+        let is_admitted = self.check.lock().admits_snapshot(&view, index, revision);
+        self.check.changed.notify_one();
+        is_admitted
+    }
+}
 
 impl Snapshots for CoreSnapshots {
     fn chunks(&self, header: SnapshotHeader, snapshot: Arc<dyn StateRead>) -> Chunks {
@@ -341,7 +396,25 @@ impl Snapshots for CoreSnapshots {
         from: MemberId,
         chunks: &mut dyn Iterator<Item = SnapshotChunk>,
     ) -> Result<(), String> {
-        self.0.receive_snapshot(from, chunks).map_err(|error| error.to_string())
+        let (mut index, mut revision) = (0, 1);
+        // Without its end, the snapshot is discarded.
+        let chunks = chunks.take_while(|chunk| {
+            match &chunk.chunk {
+                Some(Chunk::Header(header)) => {
+                    let snapshot = header.announce.as_ref().and_then(|it| it.snapshot.as_ref());
+                    index = snapshot.and_then(|it| it.metadata.as_ref()).map_or(0, |it| it.index);
+                }
+                Some(Chunk::Rows(SnapshotRows { table, rows })) => {
+                    let table = Table::from_number(*table);
+                    let each = rows.iter().map(|it| Some(revision_in(table?, &it.key, &it.value)));
+                    revision = each.flatten().fold(revision, i64::max);
+                }
+                Some(Chunk::End(_)) => return self.admits(LogIndex(index), revision),
+                None => {}
+            }
+            true
+        });
+        self.core.receive_snapshot(from, chunks).map_err(|error| error.to_string())
     }
 
     fn receive_database(
@@ -350,7 +423,7 @@ impl Snapshots for CoreSnapshots {
         announce: raftpb::Message,
         pieces: &mut dyn Iterator<Item = Result<Bytes, String>>,
     ) -> Result<(), String> {
-        let taken = self.0.receive_database(from, announce, pieces);
+        let taken = self.core.receive_database(from, announce, pieces);
         taken.map_err(|error| error.to_string())
     }
 }

@@ -200,7 +200,7 @@ fn serve_settings(settings: &Settings) -> Result<End, String> {
     let _entered = runtime.enter();
     let mut signals = Signals::new().map_err(cannot_start("the signal handlers"))?;
     let dialer = dialer(settings, keyrings.peer);
-    let member = member::open(settings, &metrics, &peer_threads, &dialer)?;
+    let member = member::open_at(settings, &metrics, &peer_threads, &dialer, &ports.peer)?;
     let server = Server {
         settings,
         metrics,

@@ -24,6 +24,7 @@
 
 mod decode;
 mod dispatch;
+mod history_id;
 mod unknown_fields;
 
 use alloc::collections::BTreeSet;
@@ -55,6 +56,7 @@ use crate::mvcc::Mvcc;
 use crate::output::{Note, Response};
 use crate::raft::confchange::parse_change;
 use crate::schema::checksum::Checksums;
+use crate::schema::history_id::HistoryId;
 use crate::schema::key_metadata::KeyMetadata;
 use crate::schema::{self, Progress, fenced_row, layout};
 use crate::storage::{Entry, EntryKind, LogContents, SnapshotMetadata, StateRead, Table, Write};
@@ -82,6 +84,8 @@ pub(crate) struct ReplicatedState {
     pub(crate) checksums: Checksums,
     /// Whether the store was adopted from etcd: see [`ReplicatedState::digest_after`].
     is_adopted: bool,
+    /// How the cluster began, as far as this store knows.
+    pub(crate) history: HistoryId,
 }
 
 /// The result of one entry.
@@ -134,7 +138,7 @@ impl ReplicatedState {
                 }
             })?;
         checksums.check(snapshot.as_ref())?;
-        Ok(Self {
+        let mut this = Self {
             kv,
             leases,
             members,
@@ -147,13 +151,16 @@ impl ReplicatedState {
             learners_max: config.learners_max,
             checksums,
             is_adopted,
-        })
+            history: HistoryId::default(),
+        };
+        this.load_history(snapshot.as_ref())?;
+        Ok(this)
     }
 
     /// Follows the newest rules from the first entry on, as etcd's members do. Returns false if
-    /// entries were applied already.
+    /// entries of a leader were applied already.
     pub(crate) fn begin_beside_etcd(&mut self) -> bool {
-        if self.is_adopted || self.progress.metadata.index > LogIndex(0) {
+        if self.is_adopted || self.progress.metadata.index > LogIndex(0) && !self.is_initial() {
             return false;
         }
         self.is_adopted = true;
@@ -176,6 +183,8 @@ impl ReplicatedState {
             return Ok(None);
         }
         self.check_order(entry)?;
+        let (term_before, awaits_first_entry) =
+            (self.progress.metadata.term, self.awaits_first_entry());
         self.progress.metadata.index = entry.index;
         self.progress.metadata.term = entry.term;
         let outcome = match entry.kind {
@@ -184,6 +193,7 @@ impl ReplicatedState {
             EntryKind::ConfChangeV2 => self.apply_conf_change_v2(entry),
         };
         self.progress.digest = self.digest_after(entry, &outcome.writes);
+        self.note_history(entry, term_before, awaits_first_entry);
         Ok(Some(outcome))
     }
 

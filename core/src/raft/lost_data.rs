@@ -25,8 +25,12 @@
 //!   lack what was acknowledged after it.
 //! - Members of a new cluster, whose logs are all blank, deal with one another as ever.
 //!
+//! A member that was started from an old copy of its directory is treated alike, as soon as a leader
+//! credits it with entries that it lacks. The log of a later leader makes it whole, too.
+//!
 //! Deliberately absent: telling a new cluster's first member from one that lost its data when no
-//! member with data can be reached. `Config::has_served` is false where the shell knows better.
+//! member with data can be reached (see [`start`](crate::start)), and noticing an old copy before a
+//! leader speaks.
 
 use quorate_proto::raftpb::{self, MessageType as Kind};
 
@@ -48,10 +52,12 @@ pub(crate) struct Blank {
     pub(crate) boot: u64,
     pub(crate) term: u64,
     pub(crate) vote: u64,
-    /// The end of the log: nothing, or the entries every member of a new cluster begins with.
+    /// The end of the log: the entries every member of a new cluster begins with, or an old copy.
     pub(crate) last_index: u64,
     /// Whether this member has met one with data since it started.
     pub(crate) has_met_data: bool,
+    /// If its log is an old copy: the term of the leader that showed it.
+    pub(crate) lost_in: Option<u64>,
 }
 
 impl Blank {
@@ -90,7 +96,8 @@ impl Blank {
         let is_elected_here = (message.term, message.from) == (self.term, self.vote);
         let is_credited =
             message.r#type() == Kind::MsgHeartbeat && message.commit > self.last_index;
-        if is_elected_here && !is_credited {
+        let may_fill = self.lost_in.map_or(is_elected_here, |term| message.term > term);
+        if may_fill && !is_credited {
             return (Course::Usual, false);
         }
         (Course::AskSnapshot, true)

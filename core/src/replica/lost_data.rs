@@ -4,6 +4,7 @@ use quorate_proto::raftpb::{self, MessageType};
 
 use super::Replica;
 use crate::config::Config;
+use crate::error::Misbehaviour;
 use crate::ids::MemberId;
 use crate::output::{Note, ReplicaOutput};
 use crate::raft::lost_data::Course;
@@ -51,6 +52,10 @@ impl Replica {
             return true;
         }
         self.node.note_served(from, message);
+        if self.node.note_old_copy(from, message) {
+            let how = Misbehaviour::MissingEntries;
+            self.outputs.push_back(ReplicaOutput::Misbehaved { from, how });
+        }
         let Some(blank) = self.node.blank() else { return false };
         match self.node.check_for_blank(&blank, from, message) {
             Ok(Course::Usual) => return false,

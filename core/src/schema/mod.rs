@@ -10,6 +10,7 @@
 //! | | `quorate.digest`, `quorate.fenced`, `quorate.layout` | 8 bytes, big endian; not in etcd |
 //! | | `quorate.adopted` | empty; not in etcd |
 //! | | `quorate.checksum` | see [`checksum`]; not in etcd |
+//! | | `quorate.history` | see [`history_id`]; not in etcd |
 //! | `lease` | lease id (8 bytes, big endian) | `leasepb.Lease` |
 //! | `alarm` | `etcdserverpb.AlarmMember` | empty |
 //! | `auth`, `authUsers`, `authRoles` | names | as the module `auth` encodes them |
@@ -38,6 +39,7 @@
 pub use crate::renamed::in_schema::*;
 
 pub mod checksum;
+pub mod history_id;
 pub mod key_metadata;
 pub mod layout;
 pub mod meta;
@@ -49,6 +51,6 @@ pub(crate) use progress::{DIGEST, Progress, fenced_row};
 pub use progress::{adopted_row, encode_metadata, is_adopted, stored_metadata};
 pub use revision::{RevisionKey, RowKey};
 
-/// Rows of `meta` that etcd does not have.
+/// Rows of `meta` that etcd does not have, besides [`history_id::NAME`].
 pub const OWN_META: [&str; 5] =
     [progress::ADOPTED, checksum::NAME, progress::DIGEST, meta::FENCED, layout::NAME];

@@ -32,6 +32,9 @@ impl State {
                 return self.halt(fault);
             }
             let before = self.replicated.progress.metadata.term;
+            if entry.term > before {
+                self.follow_etcd_founders();
+            }
             let rules_before = self.replicated.rules;
             let pending = &self.pending;
             let reads_for = |id| match pending.is_awaited(id) {

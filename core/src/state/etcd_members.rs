@@ -30,7 +30,7 @@ use quorate_proto::raftpb::ConfChange;
 use super::State;
 use crate::apply::check_understood;
 use crate::error::{Refusal, StorageFault};
-use crate::ids::MemberId;
+use crate::ids::{LogIndex, MemberId};
 use crate::membership::{Change, Members};
 use crate::requests::pending::Waiter;
 use crate::storage::{Entry, EntryKind};
@@ -39,12 +39,31 @@ use crate::txn;
 impl State {
     /// Replaces the list of members that run etcd.
     pub(super) fn handle_etcd_members(&mut self, members: Vec<MemberId>) {
-        if !members.is_empty() && self.replicated.begin_beside_etcd() {
+        self.config.etcd_members = members;
+        if self.has_etcd_members() && self.replicated.progress.metadata.index == LogIndex(0) {
+            self.begin_beside_etcd();
+        }
+        self.announcer.on_facts();
+    }
+
+    /// Begins with etcd's rules if a new or restored cluster has no quorum without its etcd
+    /// members. Otherwise members of Quorate elect a leader, and change their rules by an entry.
+    pub(super) fn follow_etcd_founders(&mut self) {
+        if !self.replicated.is_initial() || !self.has_etcd_members() {
+            return;
+        }
+        let members = &self.replicated.members;
+        let own = members.voters().filter(|id| !self.config.etcd_members.contains(id));
+        if 2 * own.count() <= members.voters().count() {
+            self.begin_beside_etcd();
+        }
+    }
+
+    fn begin_beside_etcd(&mut self) {
+        if self.replicated.begin_beside_etcd() {
             self.applied_batch.has_new_facts = true;
             self.applied_batch.has_new_view = true;
         }
-        self.config.etcd_members = members;
-        self.announcer.on_facts();
     }
 
     pub(super) fn has_etcd_members(&self) -> bool {

@@ -28,6 +28,7 @@ impl State {
         if self.integrity.is_fenced() {
             return self.collect_fenced_outputs();
         }
+        self.follow_etcd_founders();
         self.announce();
         self.propose_change();
         self.send_batch();
@@ -137,6 +138,7 @@ impl State {
     /// Returns the newest published view again.
     pub(super) fn newest_view(&self) -> View {
         View::new(self.replicated.kv.view(), Arc::clone(&self.published_facts))
+            .with_history(self.history())
     }
 
     /// Copies rarely changing facts out of the replicated state, so that views can share them.

@@ -108,7 +108,7 @@ impl Iterator for BoltSnapshot {
 
 /// The rows as etcd would have them: without Quorate's own, and with the storage version.
 fn as_etcds(rows: &Arc<dyn StateRead>) -> Result<Overlay, StorageFault> {
-    let own = schema::OWN_META.map(|name| (name, None));
+    let own = schema::OWN_META.into_iter().chain([schema::history_id::NAME]);
     let name = schema::meta::STORAGE_VERSION;
     let stored = rows.get(Table::Meta, name.as_bytes())?;
     // If it is not stored, the cluster version applies, which a new store may not have yet.
@@ -117,7 +117,7 @@ fn as_etcds(rows: &Arc<dyn StateRead>) -> Result<Overlay, StorageFault> {
         Some(version) => version,
         None => clusters()?.unwrap_or(Bytes::from_static(CLUSTER_VERSION.as_bytes())),
     };
-    let changed = own.into_iter().chain([(name, Some(version))]);
+    let changed = own.map(|name| (name, None)).chain([(name, Some(version))]);
     let write = |(name, value): (&'static str, _)| Write {
         table: Table::Meta,
         key: Bytes::from_static(name.as_bytes()),

@@ -1,43 +1,31 @@
-//! A member without data that met others with data: either it is new, or it lost what it had.
-//!
-//! ```text
-//! raft: others have data --> ask them who they are --> this member never served: it counts at once
-//!                                                  '-> it did: it waits for the leader's snapshot
-//! ```
-//!
-//! A member that starts for the first time asks at once, and notes the answer beside its log: when
-//! it starts again, the others may be gone for good.
-//!
-//! The answers also say where members are that the flags do not name: a leader that joined later
-//! has to be reached before it can be asked for a snapshot.
-//!
-//! An answer can be outdated: a member that was away since before this one first served takes it
-//! for new. So candidates say in their requests for votes who has served.
+//! Drives the core's [`HistoryCheck`] while a member runs: whether it lost its data, and whether
+//! its peers share its history.
 //!
 //! Corresponds to nothing in etcd, which refuses such a start or forgets what it acknowledged.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use quorate_core::Machine as _;
 use quorate_core::config::Peer;
 use quorate_core::ids::MemberId;
-use quorate_core::membership::{MemberRecord, has_served};
+use quorate_core::start::{Answer, HistoryCheck, HistoryInput, HistoryOutput, Opened};
 use tokio::sync::watch;
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
-use super::join::{Running, ask, is_published};
+use super::{peers_of, questions};
 use crate::cli::{Settings, Url};
+use crate::clock::Clock;
 use crate::disk::first_log::FirstLog;
 use crate::driver::CoreHandle;
 use crate::logging::Loss;
 use crate::transport::Dialer;
-use crate::transport::peers::{MemberIdentity, Peers};
+use crate::transport::peers::{MemberIdentity, Peers, SharedCheck};
 
-/// Time between two attempts while nobody answers.
-const PAUSE: Duration = Duration::from_secs(1);
-/// Number of pauses in which a member without data applies its first entry.
-const FIRST_PAUSES: u32 = 5;
+/// Longest time in which the machine gets no new view.
+const VIEW_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Each time this member finds that it has no data.
 type Losses = watch::Receiver<Option<Loss>>;
@@ -45,20 +33,11 @@ type Losses = watch::Receiver<Option<Loss>>;
 /// The other members, as far as this one knows them.
 pub struct Others {
     own: MemberIdentity,
-    /// Names and URLs of the members that the flags name, without this one.
-    listed: Vec<(String, Url)>,
+    own_urls: Vec<Url>,
+    listed: Vec<Peer>,
     dialer: Dialer,
     peers: Arc<Peers>,
     first_log: FirstLog,
-}
-
-/// The answers of the others.
-#[derive(Default)]
-struct Answers {
-    /// All members that any of them knows.
-    members: BTreeMap<u64, MemberRecord>,
-    /// Those that did not answer, as the flags name them.
-    silent: Vec<String>,
 }
 
 impl Others {
@@ -70,49 +49,94 @@ impl Others {
         peers: Arc<Peers>,
         first_log: FirstLog,
     ) -> Self {
-        let others = known.iter().filter(|peer| peer.id != own.member);
-        let known = others.flat_map(|peer| {
-            let urls = peer.peer_urls.iter().filter_map(|url| Url::parse(url).ok());
-            urls.map(|url| (peer.name.clone(), url))
-        });
-        let mut listed: Vec<(String, Url)> = known.collect();
+        let mut listed = known.to_vec();
         if listed.is_empty() {
-            let others = settings.initial_cluster.iter().filter(|(name, _)| *name != settings.name);
-            let each = others.flat_map(|(name, urls)| urls.iter().map(move |url| (name, url)));
-            listed.extend(each.map(|(name, url)| (name.clone(), url.clone())));
+            listed = peers_of(settings, &settings.initial_cluster);
+            listed.retain(|peer| peer.name != settings.name);
         }
-        Self { own, listed, dialer, peers, first_log }
+        Self { own, own_urls: settings.advertise_peer.clone(), listed, dialer, peers, first_log }
     }
 
     /// Asks them whether this member ever served: at once if this start may be its first, and each
-    /// time it finds that it has no data.
+    /// time it finds that it has no data. Returns if the member must not serve any more.
     pub async fn follow(self, may_be_first: bool, losses: Losses, core: CoreHandle) {
-        let asks_at_once = may_be_first && !self.listed.is_empty();
-        let confirm = async {
-            if asks_at_once {
-                self.confirm_first_start(&core).await;
-            }
-        };
-        tokio::join!(confirm, self.follow_losses(losses, &core));
+        let MemberIdentity { cluster, member } = self.own;
+        let check = self.check(Opened { cluster, member, may_be_first, ..Opened::default() });
+        let (advice, _) = self.run(&check, losses, core).await;
+        error!(error = advice, "this member stops serving");
     }
 
-    /// Asks until the others agree that this member has never served, or know that it has.
-    async fn confirm_first_start(&self, core: &CoreHandle) {
+    /// Creates the machine, and lets it decide whose messages the transport takes.
+    pub(crate) fn check(&self, opened: Opened) -> Arc<SharedCheck> {
+        let (clock, opened) = (Clock::start(), Opened { peers: self.listed.clone(), ..opened });
+        let check = Arc::new(SharedCheck::new(HistoryCheck::new(opened, clock.now()), clock));
+        self.peers.check_history(Arc::clone(&check));
+        check
+    }
+
+    /// Runs the machine until it stops the member. Returns its advice, and whether the stop lasts.
+    pub(crate) async fn run(
+        self,
+        check: &SharedCheck,
+        mut losses: Losses,
+        core: CoreHandle,
+    ) -> (String, bool) {
+        let mut asked = FuturesUnordered::new();
+        let mut input = None;
         loop {
-            let answers = self.ask().await;
-            match self.has_served(&answers) {
-                Some(false) => return self.note_first_start(core, &answers).await,
-                Some(true) => return,
-                None => tokio::time::sleep(PAUSE).await,
+            let (facts, history) = core.facts_and_history();
+            check.handle(HistoryInput::Viewed { facts, history });
+            input.take().into_iter().for_each(|input| check.handle(input));
+            check.lock().handle_timeout(check.clock.now());
+            let outputs: Vec<_> = std::iter::from_fn(|| check.lock().poll_output()).collect();
+            for output in outputs {
+                match output {
+                    HistoryOutput::Ask(question) => {
+                        asked.push(questions::answer(&self.dialer, &self.own_urls, question));
+                    }
+                    HistoryOutput::NeverServed { is_certain } => {
+                        self.note_first_start(&core, is_certain).await;
+                    }
+                    HistoryOutput::DataLost { leader, silent } => self.tell_loss(leader, &silent),
+                    HistoryOutput::Warn(text) => warn!("{text}"),
+                    HistoryOutput::Stop { advice, is_lasting } => {
+                        core.close_clients();
+                        return (advice, is_lasting);
+                    }
+                }
             }
+            let rest = check.clock.until(check.lock().poll_timeout());
+            input = tokio::select! {
+                biased;
+                Some((url, outcome)) = asked.next() => {
+                    outcome.iter().for_each(|answer| self.learn_names(answer));
+                    Some(HistoryInput::Answered { url, outcome })
+                }
+                Ok(()) = losses.changed() => {
+                    let loss = *losses.borrow_and_update();
+                    loss.map(|Loss { leader }| HistoryInput::DataLost { leader })
+                }
+                () = check.changed.notified() => None,
+                () = tokio::time::sleep(rest.unwrap_or(VIEW_INTERVAL).min(VIEW_INTERVAL)) => None,
+            };
         }
     }
 
-    /// Notes that this member has never served. The file outlives this answer, and a silent member
-    /// may know better: so it is only created if all others have answered.
-    async fn note_first_start(&self, core: &CoreHandle, answers: &Answers) {
+    /// A member without data knows no names for its log lines.
+    fn learn_names(&self, Answer { cluster, members, .. }: &Answer) {
+        let unnamed =
+            members.iter().filter(|it| self.peers.names().name(MemberId(it.id)).is_empty());
+        let named: Vec<_> =
+            unnamed.map(|it| (MemberId(it.id), &*it.name, &*it.peer_urls)).collect();
+        if *cluster == self.own.cluster {
+            self.peers.names().learn(named);
+        }
+    }
+
+    async fn note_first_start(&self, core: &CoreHandle, is_certain: bool) {
+        info!("local-member-id" = %self.own.member, "this member starts for the first time");
         core.never_served();
-        if !answers.silent.is_empty() {
+        if !is_certain {
             return;
         }
         let first_log = self.first_log.clone();
@@ -126,81 +150,9 @@ impl Others {
         }
     }
 
-    async fn follow_losses(&self, mut losses: Losses, core: &CoreHandle) {
-        while losses.changed().await.is_ok() {
-            let Some(loss) = *losses.borrow_and_update() else { continue };
-            let mut answers = self.ask().await;
-            if self.has_served(&answers) == Some(false) {
-                let own = self.own.member;
-                info!("local-member-id" = %own, "this member starts for the first time");
-            } else {
-                self.tell(loss, &answers);
-            }
-            // A leader that this member cannot reach cannot be asked for a snapshot.
-            while answers.members.is_empty() && matches!(losses.has_changed(), Ok(false)) {
-                tokio::time::sleep(PAUSE).await;
-                answers = self.ask().await;
-            }
-            if self.has_served(&answers) == Some(false) {
-                self.note_first_start(core, &answers).await;
-            }
-            if !answers.members.is_empty() {
-                let members = answers.members.values();
-                let named = members.map(|one| (MemberId(one.id), &*one.name, &*one.peer_urls));
-                self.peers.names().learn(named);
-                let members = answers.members.into_values();
-                let members: Vec<_> =
-                    members.map(|one| (MemberId(one.id), one.peer_urls)).collect();
-                self.keep_members(members).await;
-            }
-        }
-    }
-
-    /// Tells the transport of the members. This member's own first entry, which may name no other,
-    /// is being applied, and could replace the list.
-    async fn keep_members(&self, members: Vec<(MemberId, Vec<String>)>) {
-        self.peers.set_members(members.clone());
-        for _ in 0..FIRST_PAUSES {
-            tokio::time::sleep(PAUSE).await;
-            if !self.peers.knows_others() {
-                self.peers.set_members(members.clone());
-            }
-        }
-    }
-
-    /// Whether this member has served, as the others know; `None` if they cannot tell yet.
-    fn has_served(&self, answers: &Answers) -> Option<bool> {
-        let listed = answers.members.values().map(|one| (MemberId(one.id), is_published(one)));
-        has_served(self.own.member, &listed.collect::<Vec<_>>(), !answers.silent.is_empty())
-    }
-
-    async fn ask(&self) -> Answers {
-        let mut answers = Answers::default();
-        for (name, url) in &self.listed {
-            match ask(&self.dialer, url).await {
-                Ok(running) if running.members.is_empty() => {
-                    answers.silent.push(format!("{name}={url} (still starting)"));
-                }
-                Ok(running) if running.cluster == self.own.cluster => answers.add(running),
-                Ok(_) => answers.silent.push(format!("{name}={url} (of another cluster)")),
-                Err(_) => answers.silent.push(format!("{name}={url}")),
-            }
-        }
-        if answers.members.is_empty() {
-            // Members that send messages here may have joined after the flags were written.
-            for url in self.peers.greeting().iter().filter_map(|url| Url::parse(url).ok()) {
-                let asked = ask(&self.dialer, &url).await;
-                let asked = asked.ok().filter(|running| running.cluster == self.own.cluster);
-                asked.into_iter().for_each(|running| answers.add(running));
-            }
-        }
-        answers
-    }
-
-    fn tell(&self, loss: Loss, answers: &Answers) {
+    fn tell_loss(&self, leader: Option<MemberId>, silent: &[String]) {
         let own = self.own.member;
-        let silent = answers.silent.join(",");
-        if let Some(leader) = loss.leader {
+        if let Some(leader) = leader {
             warn!(
                 "local-member-id" = %own, %leader, "leader-name" = self.peers.names().name(leader),
                 "this member lost its data: it does not vote, and nothing counts on it, until the \
@@ -208,22 +160,10 @@ impl Others {
             );
         } else {
             warn!(
-                "local-member-id" = %own, silent,
+                "local-member-id" = %own, silent = silent.join(","),
                 "this member lost its data, and the members that answer cannot elect a leader \
                  without it: the cluster waits until one that does not answer is back with its data"
             );
-        }
-    }
-}
-
-impl Answers {
-    fn add(&mut self, running: Running) {
-        for member in running.members {
-            let known = self.members.entry(member.id).or_insert_with(|| member.clone());
-            // A published member was added before it published itself, so this answer is newer.
-            if is_published(&member) {
-                *known = member;
-            }
         }
     }
 }

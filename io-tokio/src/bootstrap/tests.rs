@@ -47,26 +47,6 @@ fn the_defaults_bootstrap_a_cluster_of_one() {
     assert_eq!(found.peers[0].peer_urls, ["http://localhost:2380"]);
 }
 
-/// Others may have joined a member that they can reach, before its disk was replaced.
-#[test]
-fn a_member_that_nobody_reaches_is_new() {
-    for (url, has_served) in [
-        ("http://127.0.0.1:1", false),
-        ("http://[::1]:1", false),
-        ("unix:///tmp/peer", false),
-        ("http://10.0.0.1:1", true),
-        ("http://node:1", true),
-    ] {
-        let flags = [format!("--initial-advertise-peer-urls={url}"), format!("a={url}")];
-        let found = bootstrap(&settings(&[
-            "--name=a",
-            &flags[0],
-            &format!("--initial-cluster={}", flags[1]),
-        ]));
-        assert_eq!(found.unwrap().has_served, has_served, "{url}");
-    }
-}
-
 #[test]
 fn three_members_come_sorted_by_id() {
     let found = bootstrap(&settings(&[

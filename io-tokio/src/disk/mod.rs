@@ -37,6 +37,7 @@ pub mod dir;
 pub mod etcd_members;
 pub mod faults;
 pub mod first_log;
+pub(crate) mod other_history;
 pub mod overlay;
 pub mod read_ahead;
 pub mod recovery;

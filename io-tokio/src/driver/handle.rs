@@ -9,6 +9,7 @@ use quorate_core::auth::{AuthInfo, Credential, Identified};
 use quorate_core::error::{Refusal, StorageFault};
 use quorate_core::ids::{MemberId, StreamId, Token};
 use quorate_core::peer::Message;
+use quorate_core::start::HistoryId;
 use quorate_core::view::Facts;
 use quorate_core::{ReplicaInput, Request, Response, StateInput, View};
 use quorate_proto::peer::SnapshotChunk;
@@ -94,6 +95,11 @@ impl CoreHandle {
     /// Returns the facts of the newest view, without the keys.
     pub fn facts(&self) -> Arc<Facts> {
         self.0.published.facts()
+    }
+
+    /// Returns the facts and the history of the newest view.
+    pub(crate) fn facts_and_history(&self) -> (Arc<Facts>, HistoryId) {
+        self.0.published.facts_and_history()
     }
 
     /// Reads the facts without cloning them.

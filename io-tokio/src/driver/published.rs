@@ -23,6 +23,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use arc_swap::ArcSwap;
 use quorate_core::View;
 use quorate_core::error::Refusal;
+use quorate_core::start::HistoryId;
 use quorate_core::view::Facts;
 use tokio::sync::Notify;
 
@@ -42,13 +43,14 @@ pub(super) struct Published {
 
 struct Newest {
     facts: Arc<Facts>,
+    history: HistoryId,
     /// `None` while it is withdrawn.
     view: Option<View>,
 }
 
 impl Newest {
     fn of(view: View) -> Self {
-        Self { facts: Arc::clone(&view.facts), view: Some(view) }
+        Self { facts: Arc::clone(&view.facts), history: view.history(), view: Some(view) }
     }
 }
 
@@ -65,6 +67,12 @@ impl Published {
     /// Returns the facts of the newest view, without the keys.
     pub(super) fn facts(&self) -> Arc<Facts> {
         Arc::clone(&self.newest.load().facts)
+    }
+
+    /// Returns the facts and the history of one view.
+    pub(super) fn facts_and_history(&self) -> (Arc<Facts>, HistoryId) {
+        let newest = self.newest.load();
+        (Arc::clone(&newest.facts), newest.history)
     }
 
     /// Reads the facts without cloning them.
@@ -130,8 +138,8 @@ impl Publisher {
             self.turns_left -= 1;
             return;
         }
-        let facts = self.published.facts();
-        self.published.newest.store(Arc::new(Newest { facts, view: None }));
+        let (facts, history) = self.published.facts_and_history();
+        self.published.newest.store(Arc::new(Newest { facts, history, view: None }));
     }
 }
 

@@ -17,7 +17,7 @@ use super::member_status::member_status;
 use crate::driver::CoreHandle;
 use crate::grpc::status;
 use crate::metrics::{self, Metrics};
-use crate::transport::peers::{PROBING, probing_answer};
+use crate::transport::peers::{APPLIED, HISTORY, PROBING, encode_history, probing_answer};
 use crate::version;
 
 /// The port on which a page is requested.
@@ -88,7 +88,14 @@ impl Pages {
             PageKind::ClusterFlags => {
                 page(StatusCode::OK, JSON, json!(self.cluster_flags).to_string())
             }
-            PageKind::Members => members(&self.core),
+            PageKind::Members => {
+                // Read first: the members may be newer than these, but not older.
+                let (facts, history) = self.core.facts_and_history();
+                let mut page = members(&self.core);
+                page.headers_mut().insert(HISTORY, encode_history(history));
+                page.headers_mut().insert(APPLIED, facts.applied.get().into());
+                page
+            }
             PageKind::Probing => page(StatusCode::OK, TEXT, probing_answer()),
             PageKind::Debug(debug) => {
                 let query = request.uri().query().unwrap_or_default();

@@ -99,8 +99,8 @@ fn explain_misbehaviour(how: Misbehaviour) -> &'static str {
              the cluster and add it again"
         }
         Misbehaviour::MissingEntries => {
-            "it counts on entries that this member does not have; if this member lost data, remove \
-             it from the cluster and add it again"
+            "it counts on entries that this member does not have, as after a start from an old \
+             copy of the data directory; this member does not vote until it has them again"
         }
     }
 }

@@ -17,6 +17,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::PathBuf;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, net, os::unix};
 
@@ -54,6 +55,16 @@ impl Bound {
         Self { listener, address, policy: ConnectionPolicy::plain() }
     }
 
+    /// Returns a second handle of the same socket.
+    pub(crate) fn try_clone(&self) -> io::Result<Self> {
+        let listener = match &self.listener {
+            Listener::Port(listener) => Listener::Port(listener.try_clone()?),
+            Listener::File(listener, file) => Listener::File(listener.try_clone()?, file.clone()),
+            Listener::Elsewhere(_) => return Err(ErrorKind::Unsupported.into()),
+        };
+        Ok(Self { listener, address: self.address.clone(), policy: self.policy.clone() })
+    }
+
     /// Sets which connections are admitted.
     pub fn with_policy(self, policy: ConnectionPolicy) -> Self {
         Self { policy, ..self }
@@ -83,7 +94,7 @@ pub type Accepted<'a> =
 /// The kinds of listeners.
 pub(super) enum Listener {
     Port(net::TcpListener),
-    File(unix::net::UnixListener, SocketFile),
+    File(unix::net::UnixListener, Arc<SocketFile>),
     Elsewhere(Box<dyn ConnectionSource>),
 }
 
@@ -175,13 +186,13 @@ fn bind_file(path: &str) -> io::Result<Listener> {
     }
     let listener = unix::net::UnixListener::bind(path)?;
     listener.set_nonblocking(true)?;
-    Ok(Listener::File(listener, SocketFile(path.into())))
+    Ok(Listener::File(listener, Arc::new(SocketFile(path.into()))))
 }
 
 /// The kinds of listeners, on a runtime.
 pub(super) enum Accepting {
     Port(TcpListener),
-    File { listener: UnixListener, _file: SocketFile },
+    File { listener: UnixListener, _file: Arc<SocketFile> },
     Elsewhere(Box<dyn ConnectionSource>),
 }
 

@@ -2,12 +2,10 @@
 
 use std::fs;
 use std::net::TcpStream;
-use std::process::Command;
 use std::time::Duration;
 
 use crate::support::api::{Api, agreed_state, leader_of};
-use crate::support::net::{self, Net};
-use crate::support::{Cluster, ELECTION_TIMEOUT, Member, Options, program, wait_for};
+use crate::support::{Cluster, ELECTION_TIMEOUT, Member, Options, wait_for};
 
 const SOON: Duration = Duration::from_secs(30);
 /// Time in which a cluster that can elect a leader would have done so.
@@ -151,35 +149,4 @@ fn a_first_member_that_starts_late_counts_at_once() {
     cluster.members[1].kill();
     cluster.members[2].start();
     assert_eq!(Api::new(cluster.members[2].client).range_all(false).unwrap().kvs.len(), 1);
-}
-
-/// Like the first node of kubeadm: its flags name no other member, because the others joined later.
-/// It finds them when they connect to it, and does not start a second, empty cluster.
-#[test]
-fn a_first_member_finds_the_cluster_that_grew_from_it() {
-    let Some(net) = Net::build(3) else { return };
-    let hosts: Vec<_> = (0..3).map(net::address).collect();
-    let mut cluster = Cluster::prepare_at(&hosts, &Options::default());
-    let named = |it: &Member| format!("{}=http://{}", it.name, it.peer);
-    let all: Vec<String> = cluster.members.iter().map(named).collect();
-    let first = format!("http://{}", cluster.members[0].client);
-    for (place, member) in cluster.members.iter_mut().enumerate() {
-        member.replace_flag("initial-cluster", &all[..=place].join(","));
-        if place > 0 {
-            member.replace_flag("initial-cluster-state", "existing");
-            let (name, url) = all[place].split_once('=').unwrap();
-            let add = ["ctl", "--endpoints", &first, "member", "add", name, "--peer-urls", url];
-            wait_for(SOON, "a member to be added", || {
-                let added = || Command::new(program()).args(add).output().unwrap();
-                net.within(0, added).status.success()
-            });
-        }
-        net.within(place, || member.spawn());
-        member.wait_until_ready();
-    }
-    net.within(0, || put(&cluster.members[0], 0..5));
-    replace_disk(&mut cluster.members[0]);
-    net.within(0, || cluster.members[0].spawn());
-    cluster.members[0].wait_until_ready();
-    assert_eq!(net.within(0, || agreed_state(&cluster, 0)).0.len(), 5);
 }

@@ -37,6 +37,7 @@ mod maintenance;
 mod members;
 mod metrics;
 mod migration;
+mod mistaken_starts;
 mod mixed;
 mod network;
 mod node_client;

@@ -35,6 +35,8 @@ pub(super) struct Recovery {
     boot: u64,
     /// Whether this member has met one with data since it started.
     has_met_data: bool,
+    /// The term of the last leader that credited this member with entries that its log lacks.
+    lost_in: Option<u64>,
     /// Members that have served, by what is applied here.
     published: Vec<MemberId>,
     /// Requests for a snapshot from this leader; at most one for each member.
@@ -71,6 +73,7 @@ impl Recovery {
             is_proven: false,
             boot: config.boot.max(1),
             has_met_data: false,
+            lost_in: None,
             published: Vec::new(),
             requests: BTreeMap::new(),
         }
@@ -82,13 +85,16 @@ impl Node {
     pub(crate) fn blank(&self) -> Option<Blank> {
         let raft = &self.node.raft;
         // The entries a cluster begins with are the only ones of term 1.
-        let is_blank = self.recovery.has_served && raft.raft_log.last_term() <= 1;
+        let last_term = raft.raft_log.last_term();
+        let lost_in = self.recovery.lost_in.filter(|term| last_term <= *term);
+        let is_blank = self.recovery.has_served && last_term <= 1 || lost_in.is_some();
         (is_blank && !crate::planted!("blank-member-votes")).then(|| Blank {
             boot: self.recovery.boot,
             term: raft.term,
             vote: raft.vote,
             last_index: raft.raft_log.last_index(),
             has_met_data: self.recovery.has_met_data,
+            lost_in,
         })
     }
 
@@ -117,6 +123,24 @@ impl Node {
         }
     }
 
+    /// Notes if a leader's heartbeat shows that this member's log is an old copy. Returns whether
+    /// that is news.
+    pub(crate) fn note_old_copy(&mut self, from: MemberId, message: &raftpb::Message) -> bool {
+        let raft = &self.node.raft;
+        let is_shown = message.r#type() == Kind::MsgHeartbeat
+            && message.commit > raft.raft_log.last_index()
+            && message.term >= raft.term
+            && raft.state != StateRole::Leader
+            && self.blank().is_none_or(|blank| blank.lost_in.is_some())
+            && self.standing(from, false).check_envelope(from, message).is_ok()
+            && !crate::planted!("heartbeat-beyond-log");
+        if !is_shown || self.recovery.lost_in >= Some(message.term) {
+            return false;
+        }
+        (self.recovery.lost_in, self.recovery.has_met_data) = (Some(message.term), true);
+        true
+    }
+
     /// Judges a message to this member while it is blank.
     pub(crate) fn check_for_blank(
         &mut self,
@@ -135,9 +159,14 @@ impl Node {
     /// else counts as having voted for the sender, and votes for no other.
     pub(crate) fn note_filled(&mut self, from: MemberId) {
         let raft = &mut self.node.raft;
-        if raft.raft_log.unstable_snapshot().is_some() && raft.vote == 0 {
+        if raft.raft_log.unstable_snapshot().is_none() {
+            return;
+        }
+        if raft.vote == 0 {
             raft.vote = from.get();
         }
+        // Of that term's leader, only a confirmed snapshot is taken.
+        self.recovery.lost_in.take_if(|term| *term == raft.term);
     }
 
     /// A member that lost its data asks this leader for a snapshot.

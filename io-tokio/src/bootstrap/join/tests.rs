@@ -1,8 +1,12 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 
+use quorate_core::ids::ClusterId;
+use quorate_core::membership::MemberRecord;
+
 use super::*;
-use crate::cli::{Called, Outcome, parse, understand};
+use crate::bootstrap::bootstrap;
+use crate::cli::{Called, Outcome, Settings, parse, understand};
 use crate::tls::{Keyring, Security};
 
 /// The settings of member c, with members a and b at those ports.
@@ -21,36 +25,57 @@ fn settings(a: u16, b: u16) -> Settings {
     }
 }
 
-fn running(ports: &[u16]) -> Running {
+/// The members at these ports. Those at `published` have served.
+fn members(ports: &[u16], published: &[u16]) -> Vec<MemberRecord> {
+    let url = |port: &u16| format!("http://127.0.0.1:{port}");
     let member = |port: &u16| MemberRecord {
         id: u64::from(*port) + 10,
-        peer_urls: vec![format!("http://127.0.0.1:{port}")],
+        peer_urls: vec![url(port)],
+        client_urls: published.contains(port).then(|| url(&4)).into_iter().collect(),
         ..MemberRecord::default()
     };
-    Running { cluster: ClusterId(7), members: ports.iter().map(member).collect() }
+    ports.iter().map(member).collect()
+}
+
+/// Two listeners, and their ports.
+fn listen() -> ([TcpListener; 2], [u16; 2]) {
+    let listeners = [(); 2].map(|()| TcpListener::bind(("127.0.0.1", 0)).unwrap());
+    let ports = listeners.each_ref().map(|listener| listener.local_addr().unwrap().port());
+    (listeners, ports)
+}
+
+/// Joins two members that both answer with the list for their ports.
+fn join_with(list: impl Fn(u16, u16) -> Vec<MemberRecord>) -> Result<Bootstrap, BootstrapError> {
+    let (listeners, [a, b]) = listen();
+    listeners.into_iter().for_each(|listener| tell(listener, vec![list(a, b)]));
+    join_by(&settings(a, b))
 }
 
 #[test]
 fn a_member_finds_itself_by_its_urls() {
-    let found = place(&settings(1, 2), running(&[3, 1, 2])).unwrap();
-    assert_eq!((found.member, found.cluster, found.is_new), (MemberId(13), ClusterId(7), false));
-    assert_eq!(found.peers.len(), 3);
+    for own in ["http://127.0.0.1:3", "http://localhost:3"] {
+        let found = join_with(|a, b| {
+            let mut members = members(&[3, a, b], &[]);
+            members[0].peer_urls = vec![own.to_owned()];
+            members
+        });
+        let Bootstrap { member, cluster, is_new, peers, .. } = found.unwrap();
+        assert_eq!((member, cluster, is_new, peers.len()), (MemberId(13), ClusterId(7), false, 3));
+    }
 }
 
 #[test]
 fn lists_that_differ_are_refused_with_both() {
-    let few = place(&settings(1, 2), running(&[1, 2])).unwrap_err().to_string();
+    let few = join_with(|a, b| members(&[a, b], &[])).unwrap_err().to_string();
     assert!(few.contains("member count is unequal"), "{few}");
-    let other = place(&settings(1, 2), running(&[1, 2, 4])).unwrap_err().to_string();
+    let other = join_with(|a, b| members(&[a, b, 4], &[])).unwrap_err().to_string();
     assert!(other.contains("http://127.0.0.1:3"), "{other}");
 }
 
 /// Answers each request with the next of these lists of members.
-fn tell(listener: TcpListener, lists: &[&[u16]]) {
-    let list = |ports: &&[u16]| serde_json::to_string(&running(ports).members).unwrap();
-    let lists: Vec<String> = lists.iter().map(list).collect();
+fn tell(listener: TcpListener, lists: Vec<Vec<MemberRecord>>) {
     std::thread::spawn(move || {
-        for list in lists {
+        for list in lists.iter().map(|list| serde_json::to_string(list).unwrap()) {
             let (mut asker, _) = listener.accept().unwrap();
             assert!(asker.read(&mut [0; 1024]).unwrap() > 0);
             let head = "HTTP/1.1 200 OK\r\nconnection: close\r\nx-etcd-cluster-id: 7";
@@ -63,33 +88,29 @@ fn tell(listener: TcpListener, lists: &[&[u16]]) {
 fn join_by(settings: &Settings) -> Result<Bootstrap, BootstrapError> {
     let dialer = Dialer::new(Keyring::open("peer", Security::default()).unwrap().into());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(join(settings, &dialer))
+    runtime.block_on(bootstrap(settings, &dialer))
 }
 
 #[test]
 fn a_member_that_has_not_heard_yet_of_the_new_one_is_not_believed() {
-    let [old, new] = [(); 2].map(|()| TcpListener::bind(("127.0.0.1", 0)).unwrap());
-    let [a, b] = [&old, &new].map(|listener| listener.local_addr().unwrap().port());
-    tell(old, &[&[a, b]]);
-    tell(new, &[&[a, b, 3]]);
+    let ([old, new], [a, b]) = listen();
+    tell(old, vec![members(&[a, b], &[])]);
+    tell(new, vec![members(&[a, b, 3], &[])]);
     assert_eq!(join_by(&settings(a, b)).unwrap().member, MemberId(13));
 }
 
 #[test]
 fn members_that_are_still_starting_are_asked_again() {
-    let [down, starting] = [(); 2].map(|()| TcpListener::bind(("127.0.0.1", 0)).unwrap());
-    let [a, b] = [&down, &starting].map(|listener| listener.local_addr().unwrap().port());
+    let ([down, starting], [a, b]) = listen();
     drop(down);
-    tell(starting, &[&[], &[], &[a, b, 3]]);
+    tell(starting, vec![Vec::new(), Vec::new(), members(&[a, b, 3], &[])]);
     assert_eq!(join_by(&settings(a, b)).unwrap().member, MemberId(13));
 }
 
 #[test]
 fn a_member_has_served_if_others_know_where_clients_reach_it() {
-    for client_urls in [Vec::new(), vec!["http://127.0.0.1:4".to_owned()]] {
-        let mut running = running(&[1, 2, 3]);
-        running.members[2].client_urls.clone_from(&client_urls);
-        let found = place(&settings(1, 2), running).unwrap();
-        assert_eq!(found.has_served, !client_urls.is_empty());
+    for published in [&[][..], &[3]] {
+        let found = join_with(|a, b| members(&[a, b, 3], published)).unwrap();
+        assert_eq!(found.has_served, !published.is_empty());
     }
 }

@@ -71,7 +71,7 @@ struct Folder {
 impl Drop for Folder {
     fn drop(&mut self) {
         if self.is_retired.load(Ordering::Acquire)
-            && let Err(error) = std::fs::remove_dir_all(&self.path)
+            && let Err(error) = super::kept::dispose(&self.path)
         {
             tracing::warn!(
                 path = %self.path.display(),

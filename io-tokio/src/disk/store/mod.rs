@@ -4,6 +4,7 @@
 //! member/store/0000000000000001/    a generation: one database, one keyspace for each table
 //! member/store/0000000000000002/    the next one: a snapshot that replaced it
 //! member/store/damaged/             a damaged generation, set aside at a start
+//! member/store/replaced/            a generation that differed from the majority's
 //! ```
 //!
 //! One thread writes ([`StateWrite`]). Any thread reads, from immutable snapshots ([`StateRead`]).
@@ -31,6 +32,7 @@ mod deferred_deletion;
 mod fjall_errors;
 mod generation;
 mod journal_check;
+mod kept;
 mod new_files;
 mod pace;
 mod pending;
@@ -49,6 +51,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_core::error::StorageFault;
 use quorate_core::output::Batch;
+use quorate_core::start::is_kept_when_replaced;
 use quorate_core::storage::{SnapshotMetadata, StateRead, Table, Write};
 
 pub(super) use generation::{Generation, store_fault};
@@ -267,6 +270,9 @@ impl StateWrite for Store {
     fn install(&mut self, metadata: &SnapshotMetadata) -> Result<Arc<dyn StateRead>, StorageFault> {
         // The snapshot replaces damaged content, so writes may continue.
         self.broken.take_if(|fault| fault.is_damage);
+        if is_kept_when_replaced(self.snapshot().as_ref()) && self.sync().is_ok() {
+            kept::keep(self.generation.path())?;
+        }
         self.guard(|store| store.swap_in(metadata))?;
         Ok(self.snapshot())
     }
@@ -332,7 +338,7 @@ fn tidy(folder: &Path) -> Result<u64, StorageFault> {
     let older = numbers.into_iter().filter(|number| *number < newest);
     deferred.extend(older.map(|number| folder.join(name(number))));
     for path in deferred {
-        std::fs::remove_dir_all(&path).map_err(|e| fault("cannot remove", &path, &e))?;
+        kept::dispose(&path).map_err(|e| fault("cannot remove", &path, &e))?;
     }
     Ok(newest)
 }

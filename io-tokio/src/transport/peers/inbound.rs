@@ -15,11 +15,13 @@ use quorate_proto::raftpb::MessageType;
 use tonic::{Request, Response, Status, Streaming};
 use tower_service::Service;
 
+use super::greetings::parse_greeting;
 use super::peer_log::AcceptedStream;
 use super::snapshot::Snapshots;
 use super::snapshot_receiver::SnapshotReceiver;
 use super::{
-    EtcdPages, MemberIdentity, OTHER_CLUSTER, OTHER_MEMBER, PeerContext, REMOVED, is_raft,
+    EtcdPages, MemberIdentity, OTHER_CLUSTER, OTHER_HISTORY, OTHER_MEMBER, PeerContext, REMOVED,
+    is_raft,
 };
 use crate::driver::CoreHandle;
 use crate::transport::capacity::PEER_MESSAGE_BYTES_MAX;
@@ -49,7 +51,8 @@ impl Inbound {
 impl Inbound {
     fn check_snapshot(&self, header: &SnapshotHeader) -> Result<MemberId, Status> {
         let checked = self.context.check(header.cluster_id, header.from, header.to);
-        checked.map_err(Status::failed_precondition)
+        let admit = |from| self.context.admits(from).then_some(from).ok_or(OTHER_HISTORY);
+        checked.and_then(admit).map_err(Status::failed_precondition)
     }
 }
 
@@ -84,8 +87,11 @@ impl PeerContext {
 
     /// Receives until the stream ends, and returns the reason. A removed member is told so even if
     /// it sends nothing.
-    async fn listen(&self, mut envelopes: Streaming<Envelope>) -> Result<&'static str, Status> {
+    async fn listen(&self, request: Request<Streaming<Envelope>>) -> Result<&'static str, Status> {
+        let (metadata, _, mut envelopes) = request.into_parts();
         let Some(envelope) = envelopes.message().await? else { return Ok(CLOSED) };
+        let greeting = parse_greeting(metadata.as_ref(), &envelope);
+        self.check_greeting(&greeting);
         let from = match self.check_envelope(&envelope) {
             Ok(from) => from,
             Err(reason) => {
@@ -93,6 +99,7 @@ impl PeerContext {
                 return Ok(reason);
             }
         };
+        self.note_urls(greeting);
         let mut stream = AcceptedStream::new(self, from);
         let ended = self.take_all(from, envelope, envelopes).await;
         stream.error = match &ended {
@@ -109,7 +116,6 @@ impl PeerContext {
         mut envelope: Envelope,
         mut envelopes: Streaming<Envelope>,
     ) -> Result<&'static str, Status> {
-        self.handle_greeting(from, std::mem::take(&mut envelope.peer_urls));
         let received = self.metrics.network.received(from);
         let mut removal = pin!(self.removal(from));
         loop {
@@ -134,6 +140,9 @@ impl PeerContext {
     }
 
     fn take(&self, from: MemberId, envelope: Envelope) {
+        if !self.admits(from) {
+            return;
+        }
         for message in envelope.messages {
             if is_raft(&message, MessageType::MsgHeartbeatResp) {
                 self.metrics.network.answered(from);
@@ -150,7 +159,7 @@ impl Peer for Inbound {
         &self,
         request: Request<Streaming<Envelope>>,
     ) -> Result<Response<Refused>, Status> {
-        let reason = self.context.listen(request.into_inner()).await?.to_owned();
+        let reason = self.context.listen(request).await?.to_owned();
         Ok(Response::new(Refused { reason }))
     }
 

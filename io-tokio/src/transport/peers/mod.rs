@@ -11,7 +11,8 @@
 //! - Votes and heartbeats have a connection of their own; appends and snapshots cannot delay them.
 //! - Messages that wait for a connection are dropped if connecting fails, since raft repeats them.
 //!   Only forwarded proposals and read requests, which nothing repeats, are kept.
-//! - Messages for another cluster or another member are refused.
+//! - Messages for another cluster or another member are refused, and those of another history
+//!   dropped.
 //!
 //! etcd's members are spoken to in their own protocol, in `etcd/`.
 //!
@@ -24,6 +25,7 @@
 pub use crate::renamed::in_transport_peers::*;
 
 mod etcd;
+mod greetings;
 mod inbound;
 mod outbound;
 mod peer_log;
@@ -56,6 +58,8 @@ use snapshot::SnapshotTransfer;
 
 pub use etcd::EtcdPages;
 pub(crate) use etcd::{Versions, versions_of};
+pub(crate) use greetings::{APPLIED, HISTORY, SharedCheck};
+pub(crate) use greetings::{encode_history, parse_history, take_greetings};
 pub use inbound::{Inbound, PeerPort};
 pub(crate) use prober::{PROBING, probing_answer};
 pub use snapshot::{Chunks, Snapshots};
@@ -118,6 +122,9 @@ const OTHER_CLUSTER: &str = "cluster ID mismatch: this URL belongs to a member o
 const OTHER_MEMBER: &str = "member ID mismatch: the data directory at this URL belongs to another \
                             member; check its --data-dir and the URLs in `member list`";
 
+/// The reason sent to a member whose snapshot is not taken.
+const OTHER_HISTORY: &str = "the sender is not known to share this member's history";
+
 /// The IDs of this member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemberIdentity {
@@ -147,6 +154,7 @@ pub struct PeerContext {
     own_urls: ArcSwap<Vec<String>>,
     /// The peer URLs of the member that opened a stream last.
     greeting: ArcSwap<Vec<String>>,
+    history: OnceLock<Arc<SharedCheck>>,
     dialer: Dialer,
     names: MemberNames,
     log: StreamLog,
@@ -163,16 +171,6 @@ impl PeerContext {
     fn tell(&self, what: impl FnOnce(&dyn Inbox)) {
         if let Some(ends) = self.ends.get() {
             what(ends.inbox.as_ref());
-        }
-    }
-
-    /// Notes where a peer of this cluster says it is.
-    fn handle_greeting(&self, from: MemberId, urls: Vec<String>) {
-        if let Some(routes) = self.routes.upgrade() {
-            routes.update(|book| book.handle_greeting(from, &urls));
-        }
-        if !urls.is_empty() {
-            self.greeting.store(Arc::new(urls));
         }
     }
 }
@@ -203,6 +201,7 @@ impl Peers {
             questions: etcd::Questions::default(),
             own_urls: ArcSwap::default(),
             greeting: ArcSwap::default(),
+            history: OnceLock::new(),
             dialer,
             names: MemberNames::default(),
             log: StreamLog::default(),

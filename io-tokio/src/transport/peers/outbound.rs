@@ -14,7 +14,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
 use super::peer_log::Failure;
-use super::{PeerContext, REMOVED, etcd};
+use super::{HISTORY, PeerContext, REMOVED, encode_history, etcd};
 use crate::metrics::Count;
 use crate::transport::capacity::{
     ENVELOPE_BYTES_MAX, ENVELOPE_MESSAGES_MAX, ENVELOPES_AHEAD_MAX, LASTING_MESSAGES_MAX,
@@ -175,7 +175,10 @@ impl Outbound {
         self.sent.add(greeting.encoded_len() as u64);
         let _ = envelopes.try_send(greeting);
         let mut client = PeerClient::new(channel);
-        let answer = client.deliver(ReceiverStream::new(sent));
+        let mut request = tonic::Request::new(ReceiverStream::new(sent));
+        let history = encode_history(self.context.own_history());
+        request.metadata_mut().as_mut().insert(HISTORY, history);
+        let answer = client.deliver(request);
         let mut answer = std::pin::pin!(answer);
         loop {
             let next = async {

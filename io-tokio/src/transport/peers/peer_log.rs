@@ -89,7 +89,8 @@ impl PeerContext {
                 "local-member-id" = %own, "local-member-cluster-id" = %own_cluster,
                 "remote-peer-server-name" = %from, "remote-peer-cluster-id" = %ClusterId(cluster),
                 advice = "a member of another cluster has this member's URL: correct it there, in \
-                          --initial-cluster or with `member update`",
+                          --initial-cluster or with `member update`. A member that was added to a \
+                          cluster must first start with --initial-cluster-state existing",
                 "request cluster ID mismatch"
             ),
             OTHER_MEMBER => warn!(
@@ -140,8 +141,9 @@ impl Failure {
             "local-member-id" = %member, "local-member-cluster-id" = %cluster, url,
             error = "cluster ID mismatch",
             advice = "a member of another cluster answers at this URL: correct it in \
-                      --initial-cluster or with `member update`, or, if that member should belong \
-                      to this cluster, delete its data and start it again",
+                      --initial-cluster or with `member update`. If both should be one cluster, \
+                      the one that has never served must start on a new, empty directory with \
+                      --initial-cluster-state existing",
             "request sent was ignored by remote peer due to cluster ID mismatch"
         );
     }

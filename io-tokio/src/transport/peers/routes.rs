@@ -50,14 +50,16 @@ impl Routes {
             return;
         }
         let (context, current, routes) = (&self.context, self.queues.load(), book.routes());
-        context.own_urls.store(Arc::new(book.own_urls().to_vec()));
+        // A stream greets only once.
+        let has_moved =
+            *context.own_urls.swap(Arc::new(book.own_urls().to_vec())) != book.own_urls();
         context.urls.store(Arc::new(routes.clone()));
         context.accepted.retain(|member| routes.contains_key(&member));
         let next: PeerMap = routes
             .into_iter()
             .filter(|(_, urls)| !urls.is_empty())
             .map(|(member, urls)| match current.get(&member) {
-                Some(queues) if *queues.urls == *urls => (member, queues.clone()),
+                Some(queues) if *queues.urls == *urls && !has_moved => (member, queues.clone()),
                 _ => (member, self.open(member, urls)),
             })
             .collect();

@@ -72,6 +72,9 @@ pub(super) async fn follow(
 
 /// Delivers one message of an etcd member.
 pub(super) fn deliver(context: &PeerContext, from: MemberId, mut message: raftpb::Message) {
+    if !context.admits(from) {
+        return;
+    }
     match message.r#type() {
         MessageType::MsgHeartbeatResp => context.metrics.network.answered(from),
         MessageType::MsgSnap => {}

@@ -46,6 +46,7 @@ use crate::version;
 pub(super) use accepted::AcceptedStreams;
 pub(super) use link::Link;
 pub use pages::EtcdPages;
+pub(super) use pages::parse_greeting;
 pub(super) use program::EtcdMembers;
 pub(super) use questions::{ASKED_OVER_HTTP, Questions};
 pub(super) use sent_snapshot::send as send_snapshot;
@@ -92,12 +93,19 @@ pub(crate) struct Versions {
     server: String,
     /// That of the cluster, `X.Y.0`; something else until the members have agreed on one.
     #[serde(rename = "etcdcluster", default)]
-    pub(crate) cluster: String,
+    cluster: String,
     #[serde(default)]
     quorate: Option<String>,
 }
 
 impl Versions {
+    /// The cluster's version. A new cluster has none, or the lowest, until all members have
+    /// started: then this member's counts.
+    pub(crate) fn of_cluster(&self) -> &str {
+        let is_decided = self.cluster.starts_with("3.") && self.cluster != CLUSTER_VERSION_MIN;
+        if is_decided { &self.cluster } else { &self.server }
+    }
+
     /// Whether it runs etcd.
     pub(crate) const fn is_etcds(&self) -> bool {
         self.quorate.is_none()

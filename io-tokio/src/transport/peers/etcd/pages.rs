@@ -8,7 +8,8 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
 use prost::Message as _;
-use quorate_core::ids::MemberId;
+use quorate_core::ids::{ClusterId, MemberId};
+use quorate_core::start::Greeting;
 use quorate_proto::raftpb::{self, MessageType};
 use serde_json::Value;
 use tokio::sync::mpsc;
@@ -19,7 +20,7 @@ use super::frames::StreamKind;
 use super::{STALL_MAX, dialed, is_etcd, members, names, questions};
 use crate::driver::CoreHandle;
 use crate::transport::capacity::{CHUNKS_AHEAD_MAX, PEER_MESSAGE_BYTES_MAX};
-use crate::transport::peers::{PeerContext, Snapshots};
+use crate::transport::peers::{OTHER_HISTORY, PeerContext, Snapshots};
 use crate::version;
 
 /// Largest message before a snapshot's database.
@@ -153,14 +154,15 @@ impl EtcdPages {
         if id(headers, names::CLUSTER) != Some(self.context.identity.cluster.get()) {
             return Err(other_cluster());
         }
+        let Some(greeting) = parse_greeting(headers) else {
+            return Err((StatusCode::BAD_REQUEST, "the request names no sender".to_owned()));
+        };
+        self.context.check_greeting(&greeting);
         if let Err(reason) = self.context.check_rules() {
             return refuse(reason);
         }
-        let Some(from) = id(headers, names::FROM).filter(|from| *from != 0).map(MemberId) else {
-            return Err((StatusCode::BAD_REQUEST, "the request names no sender".to_owned()));
-        };
-        let urls = text(names::PEER_URLS).into_iter().flat_map(|urls| urls.split(','));
-        self.context.handle_greeting(from, urls.map(str::to_owned).collect());
+        let from = greeting.from;
+        self.context.note_urls(greeting);
         Ok(from)
     }
 
@@ -213,6 +215,9 @@ impl EtcdPages {
     ) -> Result<Response<Body>, Failure> {
         if self.context.removed.borrow().contains(&from) {
             return Err((StatusCode::FORBIDDEN, "removed member".to_owned()));
+        }
+        if !self.context.admits(from) {
+            return Err((StatusCode::INTERNAL_SERVER_ERROR, OTHER_HISTORY.to_owned()));
         }
         self.note_etcd(from).await;
         let arriving = self.context.metrics.network.snapshot_from(from);
@@ -316,6 +321,17 @@ async fn announce(body: &mut Incoming) -> Result<(raftpb::Message, Bytes), Strin
             None => return Err("the snapshot was cut off".to_owned()),
         }
     }
+}
+
+/// Returns what the headers of an etcd member's request say of its sender.
+pub(in super::super) fn parse_greeting(headers: &HeaderMap) -> Option<Greeting> {
+    let urls = headers.get(names::PEER_URLS).and_then(|urls| urls.to_str().ok());
+    Some(Greeting {
+        cluster: ClusterId(id(headers, names::CLUSTER)?),
+        from: MemberId(id(headers, names::FROM).filter(|from| *from != 0)?),
+        peer_urls: urls.into_iter().flat_map(|urls| urls.split(',')).map(str::to_owned).collect(),
+        ..Greeting::default()
+    })
 }
 
 /// Reads an ID in hexadecimal.

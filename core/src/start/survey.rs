@@ -1,0 +1,137 @@
+//! One round of questions to the peers that a member knows of, and the greetings of others.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::{Answer, Greeting, is_published};
+use crate::address_book::{GREETINGS_MAX, bounded};
+use crate::config::Peer;
+use crate::ids::{ClusterId, MemberId};
+use crate::membership::has_served;
+
+/// One URL of a peer, and what came of the question to it.
+#[derive(Debug)]
+pub(super) struct Target {
+    pub(super) member: MemberId,
+    pub(super) url: String,
+    /// Its name, if the asker has it in a list; other peers have only greeted.
+    name: Option<String>,
+    outcome: Option<Result<Answer, String>>,
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct Survey {
+    /// The newest greeting of each peer, oldest first.
+    greetings: Vec<Greeting>,
+    targets: Vec<Target>,
+    /// Whether a peer has greeted since this round began.
+    pub(super) has_news: bool,
+}
+
+impl Survey {
+    pub(super) fn handle_greeting(&mut self, greeting: Greeting) {
+        let peer_urls = bounded(&greeting.peer_urls).cloned().collect();
+        let greeting = Greeting { peer_urls, ..greeting };
+        if self.greetings.contains(&greeting) {
+            return;
+        }
+        self.greetings.retain(|earlier| earlier.from != greeting.from);
+        if self.greetings.len() == GREETINGS_MAX {
+            self.greetings.remove(0);
+        }
+        self.greetings.push(greeting);
+        self.has_news = true;
+    }
+
+    pub(super) fn greetings(&self) -> &[Greeting] {
+        &self.greetings
+    }
+
+    /// Begins a round with these peers and those that greeted. Each URL is asked once.
+    pub(super) fn begin(&mut self, own: MemberId, listed: &[Peer]) -> &[Target] {
+        self.has_news = false;
+        self.targets.clear();
+        // A peer knows its ID better than a list does.
+        let greeted = self.greetings.iter().map(|it| (it.from, &it.peer_urls));
+        let all = greeted.chain(listed.iter().map(|peer| (peer.id, &peer.peer_urls)));
+        for (member, urls) in all.filter(|(member, _)| *member != own) {
+            for url in urls {
+                if self.targets.iter().all(|target| target.url != *url) {
+                    let peer = listed.iter().find(|peer| peer.peer_urls.contains(url));
+                    let name = peer.map(|peer| peer.name.clone());
+                    self.targets.push(Target { member, url: url.clone(), name, outcome: None });
+                }
+            }
+        }
+        &self.targets
+    }
+
+    /// Notes an outcome. Returns the peer, if it was awaited.
+    pub(super) fn handle_answer(
+        &mut self,
+        url: &str,
+        outcome: Result<Answer, String>,
+    ) -> Option<MemberId> {
+        let mut awaited = self.targets.iter_mut().filter(|target| target.outcome.is_none());
+        let target = awaited.find(|target| target.url == url)?;
+        target.outcome = Some(outcome);
+        Some(target.member)
+    }
+
+    /// Whether no question is open.
+    pub(super) fn is_complete(&self) -> bool {
+        self.targets.iter().all(|target| target.outcome.is_some())
+    }
+
+    pub(super) fn answers(&self) -> impl Iterator<Item = (&Target, &Answer)> + Clone {
+        self.targets.iter().filter_map(|it| Some((it, it.outcome.as_ref()?.as_ref().ok()?)))
+    }
+
+    /// Each URL that did not answer, with the reason.
+    pub(super) fn failures(&self) -> Vec<String> {
+        let failure =
+            |it: &Target| Some(format!("{}: {}", it.url, it.outcome.as_ref()?.as_ref().err()?));
+        self.targets.iter().filter_map(failure).collect()
+    }
+
+    /// The listed peers of which no URL gave an answer that `counts`.
+    fn without(&self, counts: impl Fn(&Answer) -> bool) -> impl Iterator<Item = &Target> {
+        self.targets.iter().filter(move |target| {
+            let mut own = self.answers().filter(|(other, _)| other.member == target.member);
+            target.name.is_some() && !own.any(|(_, answer)| counts(answer))
+        })
+    }
+
+    /// Whether each listed peer has answered, if only that it is starting.
+    pub(super) fn has_heard_all(&self) -> bool {
+        self.without(|_| true).next().is_none()
+    }
+
+    /// The listed peers that told nothing about that cluster, as in `--initial-cluster`.
+    pub(super) fn silent(&self, cluster: ClusterId) -> Vec<String> {
+        let describe = |it: &Target| {
+            let why = match &it.outcome {
+                Some(Ok(answer)) if answer.members.is_empty() => " (still starting)",
+                Some(Ok(_)) => " (of another cluster)",
+                _ => "",
+            };
+            format!("{}={}{why}", it.name.as_deref().unwrap_or_default(), it.url)
+        };
+        // An empty list may be that of a member which is about to apply its log again. But beside
+        // restored members that have had no leader, it is that of one which joins them.
+        let is_restored = |it: &Answer| it.history().is_restored() && !it.has_begun();
+        let may_be_empty = self.answers().any(|(_, it)| it.cluster == cluster && is_restored(it));
+        let tells = |it: &Answer| it.cluster == cluster && (may_be_empty || !it.members.is_empty());
+        self.without(tells).map(describe).collect()
+    }
+
+    /// Whether that member has served, as its cluster knows; `None` if it cannot tell yet.
+    pub(super) fn has_served(&self, cluster: ClusterId, member: MemberId) -> Option<bool> {
+        let answers = self.answers().filter(|(_, answer)| answer.cluster == cluster);
+        let members = answers.flat_map(|(_, answer)| &answer.members);
+        let listed: Vec<_> = members.map(|it| (MemberId(it.id), is_published(it))).collect();
+        has_served(member, &listed, !self.silent(cluster).is_empty())
+    }
+}

@@ -1,0 +1,127 @@
+//! Drives the core's [`Start`]: asks its questions, and listens for greetings on the peer ports.
+
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use quorate_core::Machine as _;
+use quorate_core::membership::MemberRecord;
+use quorate_core::start::{
+    BlankLog, Decision, Flags, Greeting, Start, StartInput, StartOutput, StartRefusal,
+};
+use tokio::sync::mpsc;
+use tracing::{info, warn};
+
+use super::{Bootstrap, BootstrapError, join, questions, show, texts};
+use crate::cli::Settings;
+use crate::clock::Clock;
+use crate::transport::bind::Bound;
+use crate::transport::listen::Connections;
+use crate::transport::peers::take_greetings;
+use crate::transport::{Dialer, IoThreads};
+
+/// Greetings that wait for the machine.
+const GREETINGS_MAX: usize = 64;
+/// Time in which requests that have arrived are still answered.
+const DRAIN_MAX: Duration = Duration::from_millis(100);
+
+/// The means to meet other members before this one runs.
+#[derive(Clone, Copy)]
+pub(crate) struct Network<'a> {
+    pub(crate) dialer: &'a Dialer,
+    /// The peer ports, which the member serves afterwards.
+    pub(crate) ports: &'a [Bound],
+    pub(crate) threads: &'a IoThreads,
+}
+
+/// Decides what a member without entries becomes.
+///
+/// # Errors
+/// Why it cannot start, and what to do.
+pub(crate) async fn first_start(
+    settings: &Settings,
+    log: Option<BlankLog>,
+    Network { dialer, ports, threads }: Network<'_>,
+) -> Result<Bootstrap, String> {
+    let (settings, named) = super::describe(settings).await.map_err(|error| error.to_string())?;
+    let ports: Result<Vec<Bound>, _> = ports.iter().map(Bound::try_clone).collect();
+    let ports = ports.map_err(|error| format!("cannot listen for other members: {error}"))?;
+    info!("this member has no data: it looks for the members of a running cluster first");
+    let (greet, greetings) = mpsc::channel(GREETINGS_MAX);
+    let connections = Connections::default();
+    let deciding = async {
+        let outcome = decide(&settings, (named, log), dialer, greetings).await;
+        connections.drain(DRAIN_MAX).await;
+        outcome
+    };
+    let ((), outcome) =
+        tokio::join!(biased; take_greetings(ports, greet, &connections, threads), deciding);
+    match outcome {
+        Err(StartRefusal::Contradiction(advice)) => Err(advice),
+        outcome => conclude(&settings, dialer, outcome).await.map_err(|error| error.to_string()),
+    }
+}
+
+/// Runs the machine, for the cluster that the flags name.
+pub(super) async fn decide(
+    settings: &Settings,
+    (named, log): (Bootstrap, Option<BlankLog>),
+    dialer: &Dialer,
+    mut greetings: mpsc::Receiver<Greeting>,
+) -> Result<Decision, StartRefusal> {
+    let Bootstrap { member, cluster, peers, .. } = named;
+    let (is_new, election_timeout) = (settings.is_new_cluster, settings.election_timeout);
+    let flags = Flags { cluster, member, peers, is_new, election_timeout };
+    let clock = Clock::start();
+    let mut start = Start::new(flags, log, clock.now());
+    let mut asked = FuturesUnordered::new();
+    loop {
+        start.handle_timeout(clock.now());
+        while let Some(output) = start.poll_output() {
+            match output {
+                StartOutput::Ask(question) => {
+                    asked.push(questions::answer(dialer, &settings.advertise_peer, question));
+                }
+                StartOutput::Warn(text) => warn!("{text}"),
+                StartOutput::Decided(outcome) => return outcome,
+            }
+        }
+        let rest = clock.until(start.poll_timeout());
+        let input = tokio::select! {
+            biased;
+            Some((url, outcome)) = asked.next() => StartInput::Answered { url, outcome },
+            Some(greeting) = greetings.recv() => StartInput::Greeted(greeting),
+            () = tokio::time::sleep(rest.unwrap_or_default()), if rest.is_some() => continue,
+        };
+        start.handle(clock.now(), input);
+    }
+}
+
+/// Completes a decision with the programs of the members to join, or words a refusal as etcd does.
+pub(super) async fn conclude(
+    settings: &Settings,
+    dialer: &Dialer,
+    outcome: Result<Decision, StartRefusal>,
+) -> Result<Bootstrap, BootstrapError> {
+    let Decision { cluster, member, peers, is_founder: is_new, has_served } =
+        outcome.map_err(|refusal| match refusal {
+            StartRefusal::NotListed(members) => not_listed(settings, &members),
+            StartRefusal::NoAnswer(why) | StartRefusal::Contradiction(why) => {
+                BootstrapError::CannotAsk(why)
+            }
+        })?;
+    let found = Bootstrap { member, cluster, peers, is_new, has_served, etcd_members: Vec::new() };
+    if is_new { Ok(found) } else { join::find_etcd(dialer, found).await }
+}
+
+fn not_listed(settings: &Settings, running: &[MemberRecord]) -> BootstrapError {
+    let listed = &settings.initial_cluster;
+    if listed.len() == running.len() {
+        return BootstrapError::NoMatch(texts(&settings.advertise_peer).join(","));
+    }
+    let urls: Vec<_> = running.iter().flat_map(|member| member.peer_urls.clone()).collect();
+    BootstrapError::CountMismatch(
+        format!("{} members ({})", listed.len(), show(listed)),
+        format!("{} ({})", running.len(), urls.join(",")),
+    )
+}

@@ -1,0 +1,101 @@
+//! Asks a peer the core's [`Question`], with pages that etcd's members serve, too.
+//!
+//! ```text
+//!   GET /members          its cluster and members; from Quorate also its history
+//!   GET /members/hashkv   its revision, if that is needed and it tells no history
+//! ```
+//!
+//! See etcd v3.7.1 `server/etcdserver/cluster_util.go`
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{HeaderMap, Request, StatusCode};
+use http_body_util::{BodyExt as _, Full, Limited};
+use quorate_core::ids::{ClusterId, LogIndex};
+use quorate_core::membership::MemberRecord;
+use quorate_core::start::{Answer, Question};
+use serde_json::Value;
+use tokio::time::timeout;
+
+use super::resolve;
+use crate::cli::Url;
+use crate::transport::Dialer;
+use crate::transport::peers::{APPLIED, parse_history};
+
+/// Timeout of each part of a question.
+const ANSWER_MAX: Duration = Duration::from_secs(2);
+/// Maximum size of an answer.
+const ANSWER_BYTES_MAX: usize = 1 << 20;
+const CLUSTER: &str = "x-etcd-cluster-id";
+
+/// Asks a question for the member that advertises `own`. Returns its URL with the outcome.
+pub(super) async fn answer(
+    dialer: &Dialer,
+    own: &[Url],
+    Question { url, needs_revision }: Question,
+) -> (String, Result<Answer, String>) {
+    let asking = async {
+        let url = Url::parse(&url).map_err(|error| error.to_string())?;
+        let mut answer = ask(dialer, &url).await?;
+        answer.own_urls = find_own_urls(own, &answer.members).await;
+        if needs_revision && answer.history.is_none() && !answer.members.is_empty() {
+            let asked = timeout(ANSWER_MAX, revision(dialer, &url, answer.cluster)).await;
+            answer.revision = asked.ok().flatten();
+        }
+        Ok(answer)
+    };
+    let outcome = asking.await;
+    (url, outcome)
+}
+
+/// Asks a member for the members of its cluster.
+pub(crate) async fn ask(dialer: &Dialer, url: &Url) -> Result<Answer, String> {
+    let late = |_| format!("no answer within {} s", ANSWER_MAX.as_secs());
+    let asked = timeout(ANSWER_MAX, dialer.get(url, "/members", ANSWER_BYTES_MAX));
+    let page = asked.await.map_err(late)??;
+    let history = parse_history(page.headers());
+    if page.status() == StatusCode::SERVICE_UNAVAILABLE && history.is_some() {
+        return Ok(Answer { history, ..Answer::default() });
+    }
+    let cluster = number(page.headers(), CLUSTER, 16).map(ClusterId);
+    Ok(Answer {
+        cluster: cluster.ok_or("its answer names no cluster: is it a peer URL?")?,
+        members: serde_json::from_slice(page.body()).map_err(|error| error.to_string())?,
+        applied: LogIndex(number(page.headers(), APPLIED, 10).unwrap_or(0)),
+        history,
+        ..Answer::default()
+    })
+}
+
+fn number(headers: &HeaderMap, name: &str, radix: u32) -> Option<u64> {
+    u64::from_str_radix(headers.get(name)?.to_str().ok()?, radix).ok()
+}
+
+async fn revision(dialer: &Dialer, url: &Url, cluster: ClusterId) -> Option<u64> {
+    let request = Request::get("/members/hashkv").header(CLUSTER, cluster.to_string());
+    let request = request.body(Full::new(Bytes::from_static(b"{}"))).ok()?;
+    let body = dialer.request(url, request).await.ok()?.into_body();
+    let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await.ok()?.to_bytes();
+    serde_json::from_slice::<Value>(&body).ok()?["header"]["revision"].as_u64()
+}
+
+/// The members' URLs that are among `own`, or else those that resolve alike.
+async fn find_own_urls(own: &[Url], members: &[MemberRecord]) -> Vec<String> {
+    let texts = |member: &MemberRecord| member.peer_urls.clone();
+    let is_own = |text: &String| Url::parse(text).is_ok_and(|url| own.contains(&url));
+    let is_literal = |urls: &Vec<String>| !urls.is_empty() && urls.iter().all(is_own);
+    if let Some(urls) = members.iter().map(texts).find(is_literal) {
+        return urls;
+    }
+    let (own, all): (_, Vec<String>) = (own.to_vec(), members.iter().flat_map(texts).collect());
+    // The replica's loop runs on this thread, and must not wait for a name server.
+    let resolving = tokio::task::spawn_blocking(move || {
+        let addresses: Vec<_> = own.iter().filter_map(resolve).collect();
+        let leads_here = |url: Url| {
+            own.contains(&url) || resolve(&url).is_some_and(|at| addresses.contains(&at))
+        };
+        all.into_iter().filter(|text| Url::parse(text).is_ok_and(leads_here)).collect()
+    });
+    resolving.await.unwrap_or_default()
+}

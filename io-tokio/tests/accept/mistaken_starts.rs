@@ -1,0 +1,230 @@
+//! Members are started on the wrong data or with the wrong flags. No write is lost, no second
+//! history is served, and the log says what to do.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use crate::members::{END_MAX, admit, change, id_of};
+use crate::support::api::{Api, agreed_state, leader_of};
+use crate::support::ctl::Ctl;
+use crate::support::offline::{Tool, text};
+use crate::support::{Cluster, Member, Options, is_quorate, judge, program, wait_for};
+
+const SOON: Duration = Duration::from_secs(30);
+const OTHER_HISTORY: &str = "has another history under cluster ID";
+
+fn keys(member: &Member) -> usize {
+    Api::new(member.client).range_all(false).unwrap().kvs.len()
+}
+
+fn put(member: &Member, key: &str) {
+    let api = Api::new(member.client);
+    wait_for(SOON, "a write", || api.put(key, b"1".to_vec()).is_ok());
+}
+
+fn wipe(member: &mut Member) {
+    member.kill();
+    fs::remove_dir_all(&member.data_dir).unwrap();
+}
+
+/// Starts a member that must end by itself with these words, and never serve.
+fn assert_refuses(member: &mut Member, words: &str) {
+    member.spawn();
+    wait_for(END_MAX, "the member to end", || member.has_ended());
+    let log = member.log();
+    assert!(log.contains(words) && !log.contains("ready to serve client requests"), "{log}");
+}
+
+/// Three members of that program with one key. Each one's flags name only those before it.
+fn grown_cluster(server: PathBuf) -> Option<(Cluster, Ctl)> {
+    let mut options = Options::default();
+    options.flags.push("--strict-reconfig-check=false".into());
+    let mut cluster = Cluster::prepare(1, &options);
+    let ctl = Ctl::find(&cluster).filter(|_| is_quorate())?;
+    cluster.members[0].program.clone_from(&server);
+    cluster.members[0].start();
+    for number in 1..3 {
+        let mut new = cluster.prepare_joiner(number);
+        new.program.clone_from(&server);
+        let new = admit(&ctl, &cluster, new);
+        cluster.members.push(new);
+    }
+    put(&cluster.members[0], "old");
+    let ctl = ctl.at(cluster.members[1].url());
+    change(&ctl.at(cluster.endpoints()), &["move-leader", &id_of(&ctl, &cluster.members[1])]);
+    agreed_state(&cluster, 1);
+    Some((cluster, ctl))
+}
+
+#[test]
+fn wiped_members_of_a_grown_cluster_get_its_data() {
+    let Some((mut cluster, ctl)) = grown_cluster(program()) else { return };
+    for number in [0, 1] {
+        wipe(&mut cluster.members[number]);
+        cluster.members[number].start();
+        assert_eq!(keys(&cluster.members[number]), 1);
+    }
+    // The flags of the first member, after it was added again under another ID.
+    let (id, first) = (id_of(&ctl, &cluster.members[0]), &mut cluster.members[0]);
+    wipe(first);
+    change(&ctl, &["member", "remove", &id]);
+    change(&ctl, &["member", "add", "m0", &format!("--peer-urls={}", first.peer_url())]);
+    first.start();
+    assert_eq!(keys(first), 1);
+}
+
+#[test]
+fn wiped_first_member_waits_beside_etcd() {
+    let Some((mut cluster, _)) = judge::find().and_then(grown_cluster) else { return };
+    let first = &mut cluster.members[0];
+    wipe(first);
+    first.program = program();
+    for _ in 0..2 {
+        first.spawn();
+        wait_for(SOON, "its advice", || first.log().contains("runs etcd, which sends no snapshot"));
+        assert!(!first.log().contains("became leader"));
+        first.kill();
+    }
+}
+
+#[test]
+fn first_member_that_founded_unheard_stops_for_good() {
+    let Some((mut cluster, _)) = grown_cluster(program()) else { return };
+    cluster.members.iter_mut().for_each(Member::kill);
+    let [first, others @ ..] = &mut cluster.members[..] else { unreachable!() };
+    fs::remove_dir_all(&first.data_dir).unwrap();
+    first.start();
+    put(first, "stray");
+    others.iter_mut().for_each(Member::spawn);
+    wait_for(SOON, "the second history to end", || first.has_ended());
+    assert!(first.log().contains(OTHER_HISTORY), "{}", first.log());
+    others.iter_mut().for_each(Member::wait_until_ready);
+    others.iter_mut().for_each(Member::kill);
+
+    assert_refuses(first, "remove the file");
+    fs::remove_file(first.data_dir.join("member/other-history")).unwrap();
+    first.start();
+    assert_eq!(Api::new(first.client).get_at("stray", 0).unwrap().count, 1, "its data was kept");
+}
+
+#[test]
+fn forgotten_existing_is_named() {
+    let mut cluster = Cluster::start(2);
+    let Some(ctl) = Ctl::find(&cluster).filter(|_| is_quorate()) else { return };
+    put(&cluster.members[0], "old");
+    let mut new = cluster.prepare_joiner(2);
+    change(&ctl, &["member", "add", "m2", &format!("--peer-urls={}", new.peer_url())]);
+    new.join(&cluster.members);
+    new.replace_flag("initial-cluster-state", "new");
+    new.start();
+    assert!(new.log().contains("set --initial-cluster-state existing"));
+    assert_eq!(keys(&new), 1);
+
+    cluster.members.push(new);
+    agreed_state(&cluster, 0);
+    wipe(&mut cluster.members[2]);
+    assert_refuses(&mut cluster.members[2], "start with --initial-cluster-state existing");
+    assert!(!cluster.members[2].data_dir.join("member/wal").exists(), "nothing is written");
+}
+
+fn save(member: &Member, file: &Path) {
+    let save = ["ctl", "--endpoints", &member.url(), "snapshot", "save"];
+    assert!(Command::new(program()).args(save).arg(file).output().unwrap().status.success());
+}
+
+/// Three members that were never started, and the snapshot of another cluster with one key.
+fn cluster_to_restore() -> (Cluster, PathBuf) {
+    let (old, cluster) = (Cluster::start(1), Cluster::prepare(3, &Options::default()));
+    let file = cluster.dir().join("saved.db");
+    put(&old.members[0], "saved");
+    save(&old.members[0], &file);
+    (cluster, file)
+}
+
+#[test]
+fn empty_members_get_the_data_of_a_restored_one() {
+    if !is_quorate() {
+        return;
+    }
+    let (mut cluster, file) = cluster_to_restore();
+    Tool::ours().restore(&file, &cluster.members[0], &cluster.members, &[]);
+    cluster.members[0].spawn();
+    wait_for(SOON, "its peer port", || cluster.members[0].log().contains("serving peer traffic"));
+    cluster.members[1..].iter_mut().for_each(Member::spawn);
+    cluster.members.iter_mut().for_each(Member::wait_until_ready);
+    assert_eq!(agreed_state(&cluster, 0).0.len(), 1);
+}
+
+#[test]
+fn restored_member_keeps_its_data_beside_a_running_cluster() {
+    if !is_quorate() {
+        return;
+    }
+    let (mut cluster, file) = cluster_to_restore();
+    cluster.members[1..].iter_mut().for_each(Member::spawn);
+    cluster.members[1..].iter_mut().for_each(Member::wait_until_ready);
+    // First the others began empty. Then the snapshot is of their own history.
+    for _ in 0..2 {
+        Tool::ours().restore(&file, &cluster.members[0], &cluster.members, &[]);
+        assert_refuses(&mut cluster.members[0], OTHER_HISTORY);
+        let aside = cluster.dir().join("aside");
+        fs::rename(&cluster.members[0].data_dir, &aside).unwrap();
+        let kept = aside.join("kept.db");
+        Tool::ours().run(&["snapshot", "save", text(&kept), "--data-dir", text(&aside)]);
+        let (status, _) = Tool::ours().run(&["snapshot", "status", text(&kept)]);
+        assert_eq!(status.split(", ").nth(1), Some("2"), "its revision: {status}");
+        fs::remove_dir_all(aside).unwrap();
+
+        cluster.members[0].start();
+        if keys(&cluster.members[0]) == 0 {
+            put(&cluster.members[0], "new");
+        }
+        agreed_state(&cluster, 0);
+        save(&cluster.members[1], &file);
+        wipe(&mut cluster.members[0]);
+    }
+}
+
+#[test]
+fn new_and_restored_clusters_begin_with_both_programs() {
+    let (Some(etcd), Some(etcdutl)) = (judge::find(), Tool::etcds()) else { return };
+    for (etcds, is_restored) in [(2, false), (2, true), (1, false)] {
+        let (mut cluster, file) = cluster_to_restore();
+        for number in 0..3 {
+            let (utl, server) = match number < etcds {
+                true => (&etcdutl, etcd.clone()),
+                false => (&Tool::ours(), program()),
+            };
+            if is_restored {
+                utl.restore(&file, &cluster.members[number], &cluster.members, &[]);
+            }
+            cluster.members[number].program = server;
+        }
+        cluster.members.iter_mut().rev().for_each(Member::spawn);
+        cluster.members.iter_mut().for_each(Member::wait_until_ready);
+        put(&cluster.members[2], "new");
+        assert_eq!(agreed_state(&cluster, 0).0.len(), 1 + usize::from(is_restored));
+    }
+}
+
+#[test]
+fn member_that_starts_from_an_old_copy_catches_up_under_the_same_leader() {
+    if !is_quorate() {
+        return;
+    }
+    let mut cluster = Cluster::start(3);
+    let (leader, copy) = (leader_of(&cluster), cluster.dir().join("copy"));
+    let follower = &mut cluster.members[(leader + 1) % 3];
+    follower.kill();
+    assert!(
+        Command::new("cp").arg("-a").arg(&follower.data_dir).arg(&copy).status().unwrap().success()
+    );
+    follower.start();
+    (0..5).for_each(|key| put(follower, &key.to_string()));
+    wipe(follower);
+    fs::rename(copy, &follower.data_dir).unwrap();
+    follower.start();
+    assert_eq!(agreed_state(&cluster, leader).0.len(), 5);
+}
