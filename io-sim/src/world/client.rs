@@ -348,7 +348,8 @@ impl<B: Build, O: Observer> World<B, O> {
             }
             return;
         }
-        if !self.nodes[node].is_up() {
+        // Production serves no client before it has a leader.
+        if !self.nodes[node].is_up() || self.nodes[node].restored_at.is_some() {
             return self.refuse_connection(node, client, &message);
         }
         let is_fenced = self.nodes[node].view.as_ref().is_some_and(|view| view.facts.is_fenced);

@@ -1,5 +1,7 @@
 //! Delivers messages between members, and the snapshots that follow `MsgSnap` messages.
 //!
+//! A message reaches only a URL that its sender's address book has.
+//!
 //! A snapshot is copied when it is sent. Its transfer takes time and may fail; then it waits at the
 //! receiver until the replica installs it. The sender learns the result.
 
@@ -36,7 +38,12 @@ pub(super) struct MessageInFlight {
 impl<B: Build, O: Observer> World<B, O> {
     /// Sends a message to another member.
     pub(super) fn send(&mut self, from: usize, to: MemberId, message: PeerMessage) {
-        let Some(to) = self.nodes.iter().position(|node| node.id() == to) else {
+        let sender = &self.nodes[from].identity;
+        let is_reached = |node: &Node<B>| node.id() == to && sender.routes_to(to, &node.identity);
+        let Some(to) = self.nodes.iter().position(is_reached) else {
+            if message.message.as_ref().map(MessageClass::of) == Some(MessageClass::Snapshot) {
+                self.learn(from, MILLISECOND, ReplicaInput::SnapshotSent { to, delivered: false });
+            }
             return self.learn(from, 10 * MILLISECOND, ReplicaInput::Unreachable { to });
         };
         let Some(body) = &message.message else { return };
@@ -142,7 +149,10 @@ impl<B: Build, O: Observer> World<B, O> {
         let MessageInFlight { from, to, at, connection, message, is_copy } = transit;
         let (a, b) = (Place::Member(from), Place::Member(to));
         let arrives = self.network.arrive(a, b, connection) && self.nodes[at].is_up();
-        let is_whole = arrives && !self.turns_away(at, from);
+        let is_whole = arrives && !self.turns_away(at, from) && {
+            self.greet(at, from);
+            self.nodes[at].identity.admits(self.nodes[from].id())
+        };
         if let Some(content) = snapshot {
             let delivered = is_whole && self.stage(at, &message, content);
             if !is_copy && delivered {
@@ -172,6 +182,9 @@ impl<B: Build, O: Observer> World<B, O> {
         let Some(Message::Raft(raft)) = &message.message else { return false };
         let snapshot = raft.snapshot.as_ref();
         let Some(meta) = snapshot.and_then(|s| s.metadata.as_ref()) else { return false };
+        if !self.admits_snapshot(node, LogIndex(meta.index), content.revision()) {
+            return false;
+        }
         let Node { staged, applied, .. } = &mut self.nodes[node];
         staged.retain(|index, _| *index > applied.0);
         let has_room = staged.len() < STAGED_MAX;

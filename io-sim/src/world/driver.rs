@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use quorate_core::config::Peer;
 use quorate_core::error::StorageFault;
 use quorate_core::ids::{MemberId, StreamId};
 use quorate_core::time::Time;
@@ -73,8 +74,10 @@ pub(super) enum Event {
     Removed(usize, u64),
     /// A member learns that no other runs etcd any more.
     EtcdGone(usize),
-    /// A member without data asks the others whether it ever had any.
-    AskOthers(usize, u64),
+    /// A turn of the machine that decides who a member is, or that checks its history.
+    Identify(usize),
+    /// A member is stopped for that long, to get an old copy of its directory.
+    StopForCopy(usize, u64),
     /// The machines' and the operator's regular work.
     Upkeep,
     /// A client gives up a call.
@@ -276,7 +279,8 @@ impl<B: Build, O: Observer> World<B, O> {
             Event::Removed(node, boot) if !self.is_stale(node, boot) => {
                 self.give_replica(node, ReplicaInput::Removed);
             }
-            Event::AskOthers(node, boot) if !self.is_stale(node, boot) => self.ask_others(node),
+            Event::Identify(node) => self.turn_identity(node),
+            Event::StopForCopy(node, rest) => self.stop_for_copy(node, rest),
             Event::EtcdGone(node) => self.learn_end_of_etcd(node),
             Event::Upkeep => self.keep_up(),
             Event::GiveUp(call) => self.give_up(call),
@@ -488,10 +492,8 @@ impl<B: Build, O: Observer> World<B, O> {
         self.wake(node, Part::State);
     }
 
-    fn start(&mut self, node: usize) {
-        if self.nodes[node].is_up() || self.nodes[node].is_lost || !self.nodes[node].is_member() {
-            return;
-        }
+    /// Opens a member on its disk. `known` are the members that `Start` has found.
+    pub(super) fn open(&mut self, node: usize, known: Vec<Peer>) {
         self.nodes[node].failing = None;
         if std::mem::take(&mut self.nodes[node].is_heard) {
             self.reset_links(node);
@@ -505,7 +507,7 @@ impl<B: Build, O: Observer> World<B, O> {
         match opened {
             Ok((log, stored)) => {
                 self.nodes[node].note_conf_state(stored.index);
-                self.ask_if_first(node, &log);
+                self.begin_checks(node, &log, known);
                 self.tell(&Observation::Started { member, boot, log, stored });
                 self.tell_conf_state(node);
                 self.wake_both(node);

@@ -53,6 +53,7 @@ impl<B: Build, O: Observer> World<B, O> {
                 Wanted::Update => {
                     let (id, url) =
                         (self.nodes[leader].id().get(), format!("http://last-{call}:2380"));
+                    self.nodes[leader].identity.urls.push(url.clone());
                     Request::MemberUpdate(pb::MemberUpdateRequest { id, peer_ur_ls: vec![url] })
                 }
             };

@@ -1,7 +1,7 @@
 //! Faults that destroy data: a member loses its disk, or rows of its store.
 //!
 //! ```text
-//!   replace-disk   stop -> empty log, empty store -> start with the flags it always had
+//!   replace-disk   stop -> empty log, empty store -> start (other ways: `mistakes`)
 //!   lose-rows      crash -> rows gone, newest of `meta` there -> start: must notice
 //!   damage         a read finds a damaged row -> the member serves nothing until it is repaired
 //!                                                                  |
@@ -13,19 +13,15 @@
 //!
 //! A sole member may refuse to start without its rows. Then its operator puts the old disk back.
 
+use quorate_core::StateInput;
 use quorate_core::error::StorageFault;
 use quorate_core::ids::{LogIndex, MemberId};
-use quorate_core::membership::has_served;
-use quorate_core::storage::LogContents;
-use quorate_core::{ReplicaInput, StateInput};
 use quorate_proto::etcdserverpb as pb;
 
-use super::driver::{Event, MILLISECOND, SECOND, World};
-use super::network::Place;
-use super::node::{Build, Node};
+use super::driver::{MILLISECOND, World};
+use super::node::Build;
 use super::observe::{Observation, Observer, Stop};
-use super::plan::Fault;
-use super::queue::Class;
+use super::plan::{Fault, Replacement};
 
 /// Text of the fault that a member is told of.
 pub(super) const DAMAGE: &str = "a damaged row, for a test";
@@ -44,9 +40,11 @@ impl<B: Build, O: Observer> World<B, O> {
     /// False if the member may not lose anything now, or had nothing to lose.
     pub(super) fn inflict_loss(&mut self, node: usize, fault: Fault) -> bool {
         match fault {
-            Fault::ReplaceDisk { existing, orderly, rest, .. } => {
-                self.replace_disk(node, existing == 1, (orderly == 1, rest))
-            }
+            Fault::ReplaceDisk { existing, orderly, rest, .. } => match Replacement::of(existing) {
+                Replacement::OldCopy => self.copy_directory(node, rest),
+                Replacement::LateRollback => self.roll_back_late(node, rest),
+                how => self.replace_disk(node, how, (orderly == 1, rest)),
+            },
             Fault::LoseRows { table, how, share, rest, .. } => {
                 self.lose_rows(node, (table, how, share), rest)
             }
@@ -55,19 +53,45 @@ impl<B: Build, O: Observer> World<B, O> {
         }
     }
 
-    fn replace_disk(&mut self, node: usize, existing: bool, (orderly, rest): (bool, u64)) -> bool {
-        if !self.may_lose(node) || !self.is_known_to_all(node) {
+    fn replace_disk(
+        &mut self,
+        node: usize,
+        how: Replacement,
+        (orderly, rest): (bool, u64),
+    ) -> bool {
+        let store = self.nodes[node].store.snapshot();
+        let is_sound = self.nodes[node].view.as_ref().is_some_and(|view| !view.facts.is_fenced);
+        let may_restore = is_sound && self.has_first_members() && store.revision() > 1;
+        let is_impossible = how == Replacement::Restored && !may_restore;
+        if is_impossible || !self.may_lose(node) || !self.is_known_to_all(node) {
             return false;
         }
         let upto = self.nodes[node].log.last();
         self.stop(node, Stop::Crash, orderly);
-        self.nodes[node].replace_disk(existing);
+        self.lose_disk(node, upto);
+        self.choose_flags(node, how);
+        if how == Replacement::Restored {
+            self.restore(node, store);
+        }
+        self.start_after(node, rest);
+        true
+    }
+
+    /// Empties the disk of a member that is down, whose log ended at `upto`.
+    pub(super) fn lose_disk(&mut self, node: usize, upto: LogIndex) {
+        self.nodes[node].replace_disk();
         self.loss = Some(Loss { node, upto, is_log_lost: true });
         let member = self.nodes[node].id();
         self.note(Some(node), || format!("= disk replaced, log ended at {upto}"));
         self.tell(&Observation::DiskReplaced { member });
-        self.start_after(node, rest);
-        true
+    }
+
+    /// Notes that the store of a member that is down is of no use. It had applied `upto`.
+    pub(super) fn lose_store(&mut self, node: usize, upto: LogIndex) {
+        self.nodes[node].applied = (LogIndex(0), 0);
+        self.loss = Some(Loss { node, upto, is_log_lost: false });
+        let member = self.nodes[node].id();
+        self.tell(&Observation::RowsLost { member });
     }
 
     fn lose_rows(&mut self, node: usize, which: (u64, u64, u64), rest: u64) -> bool {
@@ -83,11 +107,8 @@ impl<B: Build, O: Observer> World<B, O> {
         if lost == 0 {
             return false;
         }
-        self.nodes[node].applied = (LogIndex(0), 0);
-        self.loss = Some(Loss { node, upto, is_log_lost: false });
-        let member = self.nodes[node].id();
         self.note(Some(node), || format!("= {lost} rows lost"));
-        self.tell(&Observation::RowsLost { member });
+        self.lose_store(node, upto);
         true
     }
 
@@ -106,7 +127,7 @@ impl<B: Build, O: Observer> World<B, O> {
     }
 
     /// Whether the quorum survives without this member, and no other member lacks data.
-    fn may_lose(&self, node: usize) -> bool {
+    pub(super) fn may_lose(&self, node: usize) -> bool {
         let member = &self.nodes[node];
         member.is_member()
             && !member.is_lost
@@ -146,58 +167,5 @@ impl<B: Build, O: Observer> World<B, O> {
         self.count_fired("rows-restored");
         self.start_after(node, 100 * MILLISECOND);
         true
-    }
-
-    /// A member that started asks the others at once if this may be its first start.
-    pub(super) fn ask_if_first(&mut self, node: usize, log: &LogContents) {
-        if self.nodes[node].config.has_served && !log.has_data() {
-            self.ask_others_after(node, 10 * MILLISECOND);
-        }
-    }
-
-    pub(super) fn ask_others_after(&mut self, node: usize, rest: u64) {
-        let event = Event::AskOthers(node, self.nodes[node].boot);
-        self.queue.push(self.now() + rest, Class::Network, event);
-    }
-
-    /// A member that has no data hears from the others whether it ever served, as production does
-    /// (`io-tokio/src/bootstrap/lost.rs`). It asks until they agree that it did not, or know that
-    /// it did.
-    pub(super) fn ask_others(&mut self, node: usize) {
-        let id = self.nodes[node].id();
-        let answers = |other: &&Node<B>| self.reaches(node, other.id());
-        let lists: Vec<_> = self.nodes.iter().filter(answers).map(|it| it.known.clone()).collect();
-        if lists.iter().all(|list| list.is_empty()) {
-            return self.ask_others_after(node, SECOND);
-        }
-        let named = self.nodes[node].named.iter().map(|member| MemberId(member.id));
-        let is_silent = named.filter(|other| *other != id).any(|other| !self.reaches(node, other));
-        let listed = lists.iter().flat_map(|list| list.iter());
-        let listed = listed.map(|it| (MemberId(it.id), !it.client_ur_ls.is_empty()));
-        match has_served(id, &listed.collect::<Vec<_>>(), is_silent) {
-            Some(false) => {
-                // A silent member may know better, and the note outlives this answer.
-                if !is_silent {
-                    self.nodes[node].note_first_log();
-                }
-                self.give_replica(node, ReplicaInput::NeverServed);
-            }
-            Some(true) => {}
-            None => self.ask_others_after(node, SECOND),
-        }
-    }
-
-    /// Whether another member runs and answers that one.
-    fn reaches(&self, node: usize, other: MemberId) -> bool {
-        let at = self.nodes.iter().position(|it| it.id() == other && other != MemberId(0));
-        at.filter(|at| *at != node && self.nodes[*at].is_up()).is_some_and(|at| {
-            let (now, a, b) = (self.now(), Place::Member(node), Place::Member(at));
-            !self.network.is_cut(now, a, b) && !self.network.is_cut(now, b, a)
-        })
-    }
-
-    fn start_after(&mut self, node: usize, rest: u64) {
-        let at = self.now().saturating_add(rest);
-        self.queue.push(at, Class::Fault, Event::Start(node));
     }
 }

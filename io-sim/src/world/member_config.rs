@@ -66,7 +66,7 @@ pub fn new_config(plan: &Plan, number: usize) -> Config {
             0 => defaults.quota_backend_bytes,
             bytes => bytes,
         },
-        // Also at the first start, until other members say that it has never served.
+        // Until `Start` or other members say that it has never served.
         has_served: true,
         tight_limits: TightLimits(fault_profile.pinch),
         ..defaults

@@ -89,6 +89,9 @@ impl<B: Build, O: Observer> World<B, O> {
         let facts = &view.facts;
         let before = self.nodes[node].view.as_ref();
         let is_new = before.is_none_or(|before| before.facts.members != facts.members);
+        if is_new || before.is_some_and(|before| before.history() != view.history()) {
+            self.follow_view(node, &view);
+        }
         // A member that waits for a snapshot knows only where to request it.
         if is_new && !facts.members.is_empty() && !facts.is_fenced {
             self.nodes[node].known = Arc::clone(&facts.members);

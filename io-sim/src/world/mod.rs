@@ -10,8 +10,8 @@
 //!                `------ observers ---'            oracles check; a trace hash identifies the run
 //! ```
 //!
-//! Reading order: [`plan`], [`node`], [`driver`], `outputs`, `faults`, `losses`, `client`,
-//! `operator`, `membership`, `liveness_phase`, [`run`](mod@run).
+//! Reading order: [`plan`], [`node`], [`driver`], `start`, `outputs`, `faults`, `losses`,
+//! `mistakes`, `client`, `operator`, `membership`, `liveness_phase`, [`run`](mod@run).
 //!
 //! Invariants:
 //! - the same plan gives the same trace: random numbers are drawn by key, and the queue defines the
@@ -41,6 +41,7 @@ mod liveness_phase;
 mod losses;
 pub mod member_config;
 mod membership;
+mod mistakes;
 pub mod network;
 pub mod node;
 pub mod observe;
@@ -54,6 +55,7 @@ pub mod recording;
 mod releases;
 pub mod rng;
 pub mod run;
+mod start;
 pub mod table;
 pub mod toy;
 pub mod trace;

@@ -17,7 +17,9 @@ use quorate_core::error::StorageFault;
 use quorate_core::history::ReadError;
 use quorate_core::ids::{LogIndex, MemberId};
 use quorate_core::membership::MemberRecord;
+use quorate_core::output::Persist;
 use quorate_core::schema::is_adopted;
+use quorate_core::start::{HistoryId, check_rules_followed};
 use quorate_core::storage::{LogContents, SnapshotMetadata, StateRead, Table};
 use quorate_core::time::Time;
 use quorate_core::{
@@ -29,9 +31,11 @@ use quorate_proto::raftpb::ConfState;
 
 use super::clock::Clock;
 use super::disk::{Log, Pace, Store};
+use super::mistakes::OldCopy;
 use super::proposals::Proposals;
 use super::releases;
 use super::rng::Rng;
+use super::start::Identity;
 use super::table::Content;
 
 /// The two machines under test, and how to open and read them: the one seam between the world
@@ -139,20 +143,24 @@ pub(super) struct Node<B: Build> {
     pub(super) awaits: Option<String>,
     /// Like `awaits`, for the next member on this machine, once the present one is gone.
     awaits_next: Option<String>,
-    /// The members it has been since the beginning, but for the first.
+    /// The URL of the last member on this machine, until another gets it.
+    pub(super) former_url: Option<String>,
+    /// The members it has been.
     been: BTreeSet<MemberId>,
     pub(super) role: Role,
     pub(super) applied: (LogIndex, u64),
     /// The last entry it acknowledged to a leader since it has this disk.
     pub(super) acknowledged: LogIndex,
-    /// Whether its log is known to be its first one.
-    is_first_log: bool,
+    pub(super) identity: Identity,
+    /// Whether this member has had another disk before.
+    pub(super) has_lost_disk: bool,
+    /// The revision of the snapshot that its disk was restored from.
+    pub(super) restored_at: Option<i64>,
+    pub(super) old_copy: Option<OldCopy>,
     /// Whether the log begins with entries of etcd members; `None` before its first entry.
     log_is_from_etcd: Option<bool>,
     /// The members it showed last, in any run since it has this disk.
     pub(super) known: Arc<[pb::Member]>,
-    /// The members that its flags name.
-    pub(super) named: Vec<MemberRecord>,
     /// Whether messages that it sent before it stopped still arrive.
     pub(super) is_heard: bool,
     pub(super) view: Option<View>,
@@ -179,12 +187,7 @@ pub(super) struct Node<B: Build> {
 impl<B: Build> Node<B> {
     /// A member that was never started.
     pub(super) fn new(config: Config, clock: Clock, pace: Pace, rng: Rng) -> Self {
-        let record = |peer: &Peer| MemberRecord {
-            id: peer.id.get(),
-            peer_urls: peer.peer_urls.clone(),
-            ..MemberRecord::default()
-        };
-        let named = config.bootstrap.iter().map(record).collect();
+        let (identity, been) = (Identity::new(&config), BTreeSet::from([config.member]));
         Self {
             config,
             machines: None,
@@ -204,14 +207,17 @@ impl<B: Build> Node<B> {
             is_lost: false,
             awaits: None,
             awaits_next: None,
-            been: BTreeSet::new(),
+            former_url: None,
+            been,
             role: Role::default(),
             applied: (LogIndex(0), 0),
             acknowledged: LogIndex(0),
-            is_first_log: false,
+            identity,
+            has_lost_disk: false,
+            restored_at: None,
+            old_copy: None,
             log_is_from_etcd: None,
             known: Arc::default(),
-            named,
             is_heard: false,
             view: None,
             pinned: None,
@@ -251,7 +257,7 @@ impl<B: Build> Node<B> {
         !self.is_member() && self.awaits.is_none()
     }
 
-    /// Whether it is, or was, that member, which had joined.
+    /// Whether it is, or was, that member.
     pub(super) fn has_been(&self, id: MemberId) -> bool {
         self.been.contains(&id)
     }
@@ -271,46 +277,67 @@ impl<B: Build> Node<B> {
     /// From now on it is that member, and has yet to learn everything.
     pub(super) fn become_member(&mut self, id: MemberId, members: &[pb::Member]) {
         let name = format!("m{}", id.get());
-        let record = |member: &pb::Member| MemberRecord {
-            id: member.id,
+        let peer = |member: &pb::Member| Peer {
+            id: MemberId(member.id),
+            name: member.name.clone(),
             peer_urls: member.peer_ur_ls.clone(),
-            ..MemberRecord::default()
         };
-        self.named = members.iter().map(record).collect();
-        self.awaits = None;
+        let flags = &mut self.identity.flags;
+        (flags.member, flags.peers, flags.is_new) = (id, members.iter().map(peer).collect(), false);
+        self.identity.urls = self.awaits.take().into_iter().collect();
         self.been.insert(id);
         self.config.member = id;
         self.config.client_urls = vec![format!("http://{name}:2379")];
         self.config.name = name;
         self.config.bootstrap.clear();
-        self.config.has_served = false;
+        self.has_lost_disk = false;
     }
 
     /// The disk is lost, and with it who it was. It does not run.
     pub(super) fn wipe(&mut self) {
         self.config.member = MemberId(0);
         self.awaits = self.awaits_next.take();
+        self.former_url = std::mem::take(&mut self.identity.urls).into_iter().next();
         self.empty_disk();
     }
 
-    /// The disk is lost, and the member starts on an empty one with the flags it always had: they
-    /// name the first members, or say that the cluster is `existing`. It does not run.
-    pub(super) fn replace_disk(&mut self, existing: bool) {
-        if existing {
-            self.config.bootstrap.clear();
-        }
-        // The others know where clients reach it.
-        self.config.has_served = true;
+    /// The disk is lost, and the member gets an empty one. It does not run.
+    pub(super) fn replace_disk(&mut self) {
+        self.has_lost_disk = true;
         self.empty_disk();
     }
 
-    /// Others confirmed that it has never served, which it notes beside its log.
-    pub(super) fn note_first_log(&mut self) {
-        self.is_first_log = true;
+    /// Puts a log and a store on an empty disk.
+    pub(super) fn fill_disk(&mut self, log: LogContents, store: Content) {
+        let LogContents { metadata, hard_state, entries } = log;
+        let snapshot = (metadata.index > LogIndex(0)).then_some(metadata);
+        let persist = Persist { number: 1, hard_state: Some(hard_state), entries, snapshot };
+        self.log.write(persist, Some(store.clone()));
+        self.log.begin();
+        self.log.complete();
+        self.log.crash(self.pace.rng());
+        self.store.crash(self.pace.rng(), Some(store));
+        self.identity.has_log = true;
+        self.log_is_from_etcd = Some(self.config.log_is_from_etcd);
+    }
+
+    /// Whether log and store hold nothing.
+    pub(super) fn is_blank(&mut self) -> bool {
+        self.log.last() == LogIndex(0)
+            && self.store.durable().rows() == 0
+            && self.log.load(&SnapshotMetadata::default()) == Ok(LogContents::default())
+    }
+
+    /// The history of a store that was restored, as its state finds it.
+    pub(super) fn restored_history(&self) -> HistoryId {
+        let first_revision = self.restored_at.map_or(0, i64::unsigned_abs);
+        HistoryId { first_revision, first_entry: 0 }
     }
 
     fn empty_disk(&mut self) {
-        self.is_first_log = false;
+        self.identity.end();
+        (self.identity.has_log, self.identity.is_first_log) = (false, false);
+        (self.restored_at, self.old_copy) = (None, None);
         self.log_is_from_etcd = None;
         (self.log, self.store) = (Log::default(), Store::default());
         self.pace.heal();
@@ -335,20 +362,24 @@ impl<B: Build> Node<B> {
         self.config.rules_known = releases::rules_known(&self.config, self.boot);
         let begins_beside_etcd = !self.config.etcd_members.is_empty();
         self.config.log_is_from_etcd = *self.log_is_from_etcd.get_or_insert(begins_beside_etcd);
-        let (state, log) = match self.open_disk(build, local) {
+        self.config.has_served = !self.identity.is_first_log;
+        let (mut state, mut log) = match self.open_disk(build, local) {
             Err(fault) if self.store.lacks_rows() => {
                 self.replace_store(fault)?;
                 self.open_disk(build, local)?
             }
             opened => opened?,
         };
+        if let Err(fault) =
+            check_rules_followed(self.store.durable(), &log, self.config.rules_known)
+        {
+            self.replace_store(fault)?;
+            (state, log) = self.open_disk(build, local)?;
+        }
         let stored = build.snapshot_metadata(&state);
         self.config.newcomers_need_snapshot = is_adopted(&self.store.snapshot())?;
         let replica = build.open_replica(&self.config, stored.clone(), log.clone(), local)?;
         self.machines = Some(Machines { replica, state });
-        // The next start finds a data directory.
-        self.is_first_log |= !self.config.has_served;
-        self.config.has_served = !self.is_first_log;
         self.stored = stored.index;
         Ok((log, stored))
     }
@@ -364,7 +395,13 @@ impl<B: Build> Node<B> {
     /// there is neither.
     fn replace_store(&mut self, found: StorageFault) -> Result<(), StorageFault> {
         let metadata = self.log.beginning();
-        let mut rows = rows_awaiting_snapshot(&metadata, &self.named);
+        let record = |peer: &Peer| MemberRecord {
+            id: peer.id.get(),
+            peer_urls: peer.peer_urls.clone(),
+            ..MemberRecord::default()
+        };
+        let named: Vec<_> = self.identity.flags.peers.iter().map(record).collect();
+        let mut rows = rows_awaiting_snapshot(&metadata, &named);
         if metadata.index > LogIndex(0) {
             rows.extend(self.store.rescue(Table::Members));
             let log = self.log.load(&metadata).map_err(StorageFault::new)?;
@@ -379,6 +416,7 @@ impl<B: Build> Node<B> {
     /// Power is gone: memory is lost, and what the disk may lose.
     pub(super) fn lose_power(&mut self) {
         self.machines = None;
+        self.identity.end();
         self.boot += 1;
         self.replica_inbox.clear();
         self.state_inbox.clear();

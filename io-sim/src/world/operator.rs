@@ -31,13 +31,16 @@ const TRIES_MAX: u32 = 8;
 /// Minimum number of members that removals leave.
 const MEMBERS_MIN: usize = 1;
 
-/// The URL of a machine that joins. `given` counts all URLs, so that none is used twice.
+/// The URL of a machine that joins. `given` counts all URLs, so that each is new.
 fn url_of(machine: usize, given: u64) -> String {
     format!("http://s{machine}-{given}:2380")
 }
 
-/// The machine that joins, or joined, with this URL.
+/// The machine that this URL was made for.
 pub(super) fn machine_at(url: &str) -> Option<usize> {
+    if let Some(id) = url.strip_prefix("http://m").and_then(|it| it.strip_suffix(":2380")) {
+        return id.parse::<usize>().ok()?.checked_sub(1);
+    }
     url.strip_prefix("http://s")?.split_once('-')?.0.parse().ok()
 }
 
@@ -268,10 +271,11 @@ impl<B: Build, O: Observer> World<B, O> {
             MemberChange::Update { place } => {
                 self.clients.operator.given += 1;
                 let url = format!("http://moved-{}:2380", self.clients.operator.given);
-                // A member that was not started yet would not find itself in the list under its old
-                // URL.
-                let is_living = |id: &MemberId| self.nodes.iter().any(|node| node.id() == *id);
-                pick(place).filter(is_living).map(|id| Wanted::Update(id, url))
+                // The machine is reached at its old URL, too.
+                let id = pick(place)?;
+                let node = self.nodes.iter_mut().find(|node| node.id() == id)?;
+                node.identity.urls.push(url.clone());
+                Some(Wanted::Update(id, url))
             }
             MemberChange::MoveLeader { place } => pick(place).map(Wanted::MoveLeader),
             MemberChange::Remove { .. }
@@ -288,12 +292,15 @@ impl<B: Build, O: Observer> World<B, O> {
             member_list.has_url(url) || unconfirmed.iter().any(is_it)
         };
         for node in &mut self.nodes {
-            node.awaits = node.awaits.take().filter(may_come);
+            node.awaits = node.awaits.take().filter(&may_come);
         }
         let machine = self.nodes.iter().position(|node| node.is_free())?;
+        // Half of all members that replace another one get its URL.
+        let former = self.nodes[machine].former_url.take().filter(|url| !may_come(url));
         let operator = &mut self.clients.operator;
         operator.given += 1;
-        let url = url_of(machine, operator.given);
+        let former = former.filter(|_| operator.given.is_multiple_of(2));
+        let url = former.unwrap_or_else(|| url_of(machine, operator.given));
         self.nodes[machine].awaits = Some(url.clone());
         Some(Wanted::Add { id: MemberId(0), machine, url, is_learner })
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use quorate_core::ids::{RequestId, Term};
 use quorate_core::output::{Batch, Note, Persist};
 use quorate_core::peer::Message;
+use quorate_core::start::HistoryInput;
 use quorate_core::storage::{EntryKind, SnapshotMetadata};
 use quorate_core::{ReplicaInput, ReplicaOutput, StateInput, StateOutput};
 use quorate_proto::peer::PeerMessage;
@@ -60,10 +61,10 @@ impl<B: Build, O: Observer> World<B, O> {
                 self.tell(&Observation::Misbehaved { member, from, how });
             }
             ReplicaOutput::Note(note) => {
-                if matches!(note, Note::DataLost { .. }) {
-                    self.ask_others_after(node, 10 * MILLISECOND);
+                self.tell(&Observation::Noted { member, note: note.clone() });
+                if let Note::DataLost { leader } = note {
+                    self.turn_check(node, Some(HistoryInput::DataLost { leader }));
                 }
-                self.tell(&Observation::Noted { member, note });
             }
             ReplicaOutput::Removed => self.retire(node),
             ReplicaOutput::Halt(fault) => self.halt(node, fault.what),

@@ -17,10 +17,12 @@ use super::plain_text::{worded_enum, worded_struct};
 
 mod calls;
 mod generate;
+mod mistakes;
 mod text;
 mod varied;
 
 pub use calls::ClientCall;
+pub use mistakes::Replacement;
 pub use text::PlanError;
 
 worded_struct! {
@@ -277,11 +279,11 @@ worded_enum! {
             /// Duration.
             rest,
         }
-        /// A member stops, gets an empty disk, and restarts with its original flags.
+        /// A member stops, gets another disk, and restarts.
         ReplaceDisk "replace-disk" {
             /// The member.
             node,
-            /// `--initial-cluster-state`: 0 `new`, 1 `existing`.
+            /// The number of a [`Replacement`]: the disk and the flags with which it starts.
             existing,
             /// 1: an orderly stop, so the messages it sent last still arrive.
             orderly,

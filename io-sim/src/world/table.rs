@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::error::StorageFault;
+use quorate_core::start::revision_in;
 use quorate_core::storage::{StateRead, Table, Write};
 
 const ROWS_MAX: usize = 32;
@@ -84,6 +85,15 @@ impl Content {
         let rows = self.tables[table as usize].iter().flat_map(|chunk| chunk.iter());
         let write = |row: &Row| Write { table, key: row.0.clone(), value: Some(row.1.clone()) };
         rows.map(write).collect()
+    }
+
+    /// The revision of the state that has these rows.
+    pub(super) fn revision(&self) -> i64 {
+        let last = self.tables[Table::Key as usize].last().and_then(|chunk| chunk.last());
+        let meta = self.tables[Table::Meta as usize].iter().flat_map(|chunk| chunk.iter());
+        let rows = last.map(|row| (Table::Key, row)).into_iter();
+        let rows = rows.chain(meta.map(|row| (Table::Meta, row)));
+        rows.map(|(table, row)| revision_in(table, &row.0, &row.1)).fold(1, i64::max)
     }
 
     /// Bytes of all keys and values.

@@ -8,12 +8,12 @@
 //! - a member with a replaced disk does not vote or stand for election before it has every
 //!   committed entry again that it had. It may vote for the other one of two voters, without which
 //!   nothing was committed. It does not acknowledge entries to a leader of an earlier term than its
-//!   last entry had.
+//!   last entry had. An old copy of the disk is exempt: nothing on it shows that it is old.
 //!
 //! [`linear`](super::linear) checks that an answered write is in the committed log;
 //! [`raft`](super::raft) checks that a committed entry is durable on a quorum.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::ids::MemberId;
 use quorate_core::storage::{Entry, HardState, LogContents, SnapshotMetadata};
@@ -38,12 +38,19 @@ pub struct Durability {
     terms: BTreeMap<u64, u64>,
     /// The number of voters that each member knows.
     voters: BTreeMap<MemberId, usize>,
+    /// Members that have not started since their disk was replaced.
+    replaced: BTreeSet<MemberId>,
+    /// Members whose disk was replaced by an old copy.
+    copies: BTreeSet<MemberId>,
 }
 
 impl Observer for Durability {
     fn observe(&mut self, _at: Time, seen: &Observation) -> Result<(), Violation> {
         let judged = match seen {
             Observation::Started { member, log, stored, .. } => {
+                if self.replaced.remove(member) && log.has_data() {
+                    self.copies.insert(*member);
+                }
                 self.check_start(*member, log, stored)
             }
             Observation::Persisting { member, hard_state: Some(state), .. } => {
@@ -65,6 +72,8 @@ impl Observer for Durability {
                 Ok(())
             }
             Observation::DiskReplaced { member } => {
+                self.replaced.insert(*member);
+                self.copies.remove(member);
                 self.written.remove(member);
                 self.synced.remove(member);
                 Ok(())
@@ -136,7 +145,8 @@ impl Durability {
     /// Other members rely on the data of a disk that was replaced.
     fn check_forgetful(&mut self, sent: Sent) -> Result<(), String> {
         let log = self.logs.of(sent.from);
-        let Some(disk) = &log.forgotten else { return Ok(()) };
+        let forgotten = log.forgotten.as_ref().filter(|_| !self.copies.contains(&sent.from));
+        let Some(disk) = forgotten else { return Ok(()) };
         let Sent { from, term, index, .. } = sent;
         let is_needed = |candidate| self.voters.get(&candidate).is_some_and(|voters| *voters <= 2);
         match sent.kind {

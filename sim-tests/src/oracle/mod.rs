@@ -3,7 +3,7 @@
 //! ```text
 //!   world --Observation--> Oracles --+-- raft, durability, agreement, membership, lease, auth,
 //!                                    |   reconfig, version, compaction, bounds, progress,
-//!                                    |   liveness: at once
+//!                                    |   liveness, history: at once
 //!                                    +-- Recorder --at the end--> linear, watch, locks
 //! ```
 //!
@@ -27,6 +27,7 @@ pub mod auth;
 pub mod bounds;
 pub mod compaction;
 pub mod durability;
+mod history;
 pub mod lease;
 pub mod linear;
 pub mod liveness;
@@ -55,6 +56,7 @@ pub fn check_history(history: &History, settings: Settings) -> Result<(), Violat
 /// All oracles as one observer.
 #[derive(Default)]
 pub struct Oracles {
+    history: history::OneHistory,
     raft: raft::Raft,
     durability: durability::Durability,
     agreement: agreement::Agreement,
@@ -108,6 +110,7 @@ impl Observer for Oracles {
     fn observe(&mut self, at: Time, seen: &Observation) -> Result<(), Violation> {
         self.recorder.observe(at, seen)?;
         check_crash(seen)?;
+        self.history.observe(at, seen)?;
         self.raft.observe(at, seen)?;
         self.durability.observe(at, seen)?;
         self.agreement.observe(at, seen)?;

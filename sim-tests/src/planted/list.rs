@@ -38,6 +38,20 @@ const FIRST: &[Bug] = &[
         oracle: "durability",
     },
     Bug {
+        name: "wiped-first-member-founds",
+        from: "Quorate: kubeadm's first node starts on an empty directory",
+        breaks: "a second cluster with the same ID acknowledges writes",
+        place: "core/src/start/first_start.rs decide(): a sole member founds without listening",
+        oracle: "history",
+    },
+    Bug {
+        name: "unknown-leader-unanswered",
+        from: "Quorate: a member was down while its leader joined",
+        breaks: "the member cannot answer its leader, and never catches up",
+        place: "core/src/address_book.rs handle_greeting(): greetings of non-members are ignored",
+        oracle: "settled",
+    },
+    Bug {
         name: "ack-before-sync",
         from: "etcd 14370: a write acknowledged before the log is synced",
         breaks: "an acknowledged write is lost in a crash",

@@ -2,7 +2,7 @@
 
 use quorate_core::storage::Table;
 use quorate_core::tight_limits::TightLimit;
-use quorate_io_sim::world::plan::{Fault, FaultProfile, TimedFault};
+use quorate_io_sim::world::plan::{Fault, FaultProfile, Replacement, TimedFault};
 
 use super::Bar;
 use super::events::duration;
@@ -132,8 +132,7 @@ fn sentence_of_machine(fault: &Fault, member: &dyn Fn(u64) -> String, rest: &str
             format!("the store of {} completes nothing for {rest}", member(node))
         }
         Fault::ReplaceDisk { node, existing, .. } => {
-            let state = if existing == 1 { "existing" } else { "new" };
-            format!("{} gets an empty disk and starts as {state} after {rest}", member(node))
+            format!("{} {} after {rest}", member(node), Replacement::of(existing).describe())
         }
         Fault::LoseRows { node, table, .. } => {
             let table = Table::from_number(table as u32).filter(|table| *table != Table::Meta);

@@ -264,6 +264,7 @@ fn rule(oracle: &str) -> &'static str {
         "linear" => "all answers fit one order of the writes, and this order fits real time",
         "watch" => "a watch gets each change of its keys once, in order, complete and unaltered",
         "agreement" => "members that applied the same entries have the same data",
+        "history" => "all members that serve under one cluster ID have one history",
         "durability" => "what a member has confirmed is on its disk, and stays there",
         "raft" => "a term has one leader, logs are equal, and committed entries stay",
         "lease" => "a lease lives as long as its last renewal allows, and no longer",

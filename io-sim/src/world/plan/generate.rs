@@ -29,7 +29,11 @@ impl Plan {
         let client_calls = random_calls(seed, &shape);
         let plan =
             Self { seed, shape, fault_profile, quorum, faults, client_calls, ..Self::default() };
-        plan.with_member_changes().with_auth_changes().with_tight_limits().with_variety()
+        plan.with_member_changes()
+            .with_auth_changes()
+            .with_tight_limits()
+            .with_variety()
+            .with_mistakes()
     }
 
     /// In a quarter of all seeds there are users, and an auth admin changes their permissions.
