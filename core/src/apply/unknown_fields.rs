@@ -54,11 +54,15 @@ pub(crate) fn check_understood(entry: &Entry) -> Result<(), &'static str> {
     }
 }
 
-/// Each member that applies such an entry would hash the password itself, to another hash.
+/// Each member that applies such an entry would hash the password itself, to another hash. etcd
+/// ignores a password that comes with a hash, or for a user who is to have none.
 fn has_clear_password(request: &InternalRaftRequest) -> bool {
-    let added = request.auth_user_add.as_ref().map(|add| &add.password);
-    let changed = request.auth_user_change_password.as_ref().map(|change| &change.password);
-    added.or(changed).is_some_and(|password| !password.is_empty())
+    let added = request.auth_user_add.as_ref();
+    let added = added.filter(|add| add.options.is_none_or(|options| !options.no_password));
+    let added = added.map(|add| (&add.password, &add.hashed_password));
+    let changed = request.auth_user_change_password.as_ref();
+    let changed = changed.map(|change| (&change.password, &change.hashed_password));
+    added.or(changed).is_some_and(|(password, hash)| !password.is_empty() && hash.is_empty())
 }
 
 /// Whether `dispatch` handles the request or it only reads: etcd's log has some reads, too.

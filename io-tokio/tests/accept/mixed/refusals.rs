@@ -110,3 +110,31 @@ fn a_member_stops_before_it_would_count_another_majority() {
     assert!(cluster.members[1].log().contains("--max-learners had no room here"), "it says why");
     ctl.run(&["put", "the others", "go on"]);
 }
+
+/// etcd leaves such a password in the entry, also if it will refuse the entry.
+#[test]
+fn a_password_for_a_user_without_one_stops_no_member() {
+    let Some((cluster, ctl)) = start(Setting::None, Setting::None) else { return };
+    let add = |name: &str| {
+        let add = json!({ "name": name, "password": "x", "options": { "no_password": true } });
+        let request = "POST /v3/auth/user/add";
+        wire::ask(cluster.members[0].client, request, "", add.to_string().as_bytes()).0
+    };
+    assert_eq!(add("root"), 200);
+    assert_caught_up(&cluster);
+    ctl.run(&["user", "add", "admin:pw"]);
+    ctl.run(&["user", "grant-role", "admin", "root"]);
+    ctl.run(&["auth", "enable"]);
+    assert_eq!(add("without a login"), 400);
+    ctl.run(&["--user=admin:pw", "auth", "disable"]);
+    assert_caught_up(&cluster);
+}
+
+/// Waits until the member of Quorate has applied all that etcd has.
+fn assert_caught_up(cluster: &Cluster) {
+    let applied = |member: &Member| Some(Api::new(member.client).status().ok()?.raft_applied_index);
+    let wanted = applied(&cluster.members[0]).expect("etcd serves");
+    wait_for(CATCH_UP_MAX, "the member of Quorate to apply etcd's entries", || {
+        applied(&cluster.members[1]) >= Some(wanted)
+    });
+}
