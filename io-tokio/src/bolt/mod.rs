@@ -17,7 +17,8 @@
 //! ([`StateRead`](quorate_core::storage::StateRead)).
 //!
 //! Invariants
-//! - Written files pass bbolt's own check, and equal rows give equal files.
+//! - Written files pass bbolt's own check, and have the shape that it needs to change them
+//!   (`tree.rs`). Equal rows give equal files.
 //! - Nothing read from a file is trusted: each page is validated whenever it is read, and opening a
 //!   file checks all its pages against each other.
 //!

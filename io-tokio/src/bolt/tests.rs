@@ -112,6 +112,39 @@ fn what_is_written_is_read() {
     }
 }
 
+/// Checks the invariants of `tree.rs` below a page; returns its first key, its height and its rows.
+fn check_shape(file: &[u8], id: u64) -> (Vec<u8>, usize, usize) {
+    let rest = &file[id as usize * format::PAGE_BYTES..];
+    let pages = 1 + format::PageHeader::parse(rest).unwrap().overflow as usize;
+    let bytes = Bytes::copy_from_slice(&rest[..pages * format::PAGE_BYTES]);
+    let page = format::Page::parse(id, bytes).unwrap();
+    if page.kind == format::PageKind::Leaf {
+        return (page.key(0).to_vec(), 1, page.len());
+    }
+    assert!(page.len() >= 2, "branch {id} has one child");
+    let children: Vec<_> = (0..page.len()).map(|at| check_shape(file, page.child(at))).collect();
+    for (at, (key, height, _)) in children.iter().enumerate() {
+        assert_eq!((&key[..], *height), (page.key(at), children[0].1));
+    }
+    (page.key(0).to_vec(), children[0].1 + 1, children.iter().map(|child| child.2).sum())
+}
+
+#[test]
+fn trees_of_every_size_have_the_shape_that_bbolt_needs() {
+    // Branches for 123, 4, 2 and not even one of these keys; each row fills a leaf.
+    for (key_bytes, rows_max) in [(17, 250), (1_000, 90), (2_000, 40), (5_000, 40)] {
+        for rows in 1..=rows_max {
+            let mut pages = tree::Pages { next: 0, out: bytes::BytesMut::new() };
+            let mut tree = tree::Tree::default();
+            for row in 0..rows {
+                tree.push((0, format!("{row:0key_bytes$}").as_bytes(), &[0; 2_100]), &mut pages);
+            }
+            let root = tree.finish_pages(&mut pages);
+            assert_eq!(check_shape(&pages.out, root).2, rows, "keys of {key_bytes} bytes");
+        }
+    }
+}
+
 #[test]
 fn our_own_rows_stay_here_and_the_layouts_version_is_always_there() {
     let folder = crate::disk::memory_dir();
@@ -232,9 +265,11 @@ fn memory_does_not_grow_with_what_is_written() {
 
 #[test]
 fn a_row_etcd_could_not_hold_is_a_fault() {
-    let rows = vec![(Table::AuthUsers, Bytes::from(vec![b'x'; 32_769]), Bytes::new())];
-    let fault = BoltSnapshot::measure(&snapshot(&rows)).err().unwrap().what;
-    assert!(fault.contains("does not fit into etcd's format"), "{fault}");
+    for key_bytes in [0, 32_769] {
+        let rows = vec![(Table::AuthUsers, Bytes::from(vec![b'x'; key_bytes]), Bytes::new())];
+        let fault = BoltSnapshot::measure(&snapshot(&rows)).err().unwrap().what;
+        assert!(fault.contains("does not fit into etcd's format"), "{fault}");
+    }
 }
 
 #[test]

@@ -1,4 +1,9 @@
 //! Builds a tree from rows in order, and writes each page when it is full.
+//!
+//! bbolt relies on these invariants when it changes a tree, although its own check omits some:
+//! - A branch has at least two children, so that a page that shrinks has a sibling to merge with.
+//! - A branch names each child by the child's first key.
+//! - All leaves are at the same depth, and only the root of an empty bucket has no rows.
 
 use bytes::{BufMut, BytesMut};
 
@@ -6,7 +11,7 @@ use super::format::{ELEMENT_BYTES, HEADER_BYTES, PAGE_BYTES, PageHeader, PageKin
 
 /// Largest bucket that is stored inline in the root.
 const INLINE_BYTES_MAX: usize = PAGE_BYTES / 4;
-/// Fewest children of a branch, even if their keys are long, so that trees stay shallow.
+/// Fewest children of a branch, even if their keys are long.
 const CHILDREN_MIN: usize = 2;
 
 /// Output of finished pages.
@@ -38,6 +43,12 @@ impl Draft {
         self.heads.push(Head { tag, key_bytes: key.len(), value_bytes: value.len() });
         self.data.extend_from_slice(key);
         self.data.extend_from_slice(value);
+    }
+
+    /// Removes the last child of a branch; returns its page and its key.
+    fn pop_child(&mut self) -> (u64, Vec<u8>) {
+        let head = self.heads.pop().expect("a full branch has children");
+        (head.tag, self.data.split_off(self.data.len() - head.key_bytes))
     }
 
     fn bytes(&self) -> usize {
@@ -127,9 +138,12 @@ impl Tree {
         if self.levels.len() == level + 1 {
             self.levels.push(Draft::default());
         }
-        let above = &self.levels[level + 1];
-        if above.heads.len() >= CHILDREN_MIN && !above.fits(&key, &[]) {
+        let above = &mut self.levels[level + 1];
+        if above.heads.len() > CHILDREN_MIN && !above.fits(&key, &[]) {
+            // The new child may be the last one, so the next branch begins with its neighbour.
+            let (neighbour, its_key) = above.pop_child();
             self.close(level + 1, pages);
+            self.levels[level + 1].push(neighbour, &its_key, &[]);
         }
         self.levels[level + 1].push(id, &key, &[]);
     }

@@ -163,22 +163,22 @@ impl Pass {
 
     /// Reads the next rows; returns true if the table has no more.
     fn read(&mut self, table: Table) -> Result<bool, StorageFault> {
-        let (mut bytes, mut next, mut too_long) = (0, None, None);
+        let (mut bytes, mut next, mut misfit) = (0, None, None);
         let (tree, pages) = (&mut self.tree, &mut self.pages);
         self.rows.scan(table, &self.from, &[], &mut |key, value| {
             if bytes >= STEP_BYTES {
                 next = Some(key.to_vec());
                 return ControlFlow::Break(());
             }
-            if key.len() > KEY_BYTES_MAX {
-                too_long = Some(key.len());
+            if !(1..=KEY_BYTES_MAX).contains(&key.len()) {
+                misfit = Some(key.len());
                 return ControlFlow::Break(());
             }
             bytes += key.len() + value.len();
             tree.push((0, key, value), pages);
             ControlFlow::Continue(())
         })?;
-        if let Some(bytes) = too_long {
+        if let Some(bytes) = misfit {
             return Err(StorageFault::new(format!(
                 "a key of {bytes} bytes in {} does not fit into etcd's format",
                 table.name()

@@ -10,6 +10,7 @@ use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use rustix::process::Signal;
 
+use crate::support::api::Api;
 use crate::support::offline::{Asked, Contents, Tool, text};
 use crate::support::secured::flag;
 use crate::support::{self, Cluster, Options, judge};
@@ -59,6 +60,37 @@ fn a_snapshot_goes_to_etcd_and_back() {
     let (ours, here) = restored(&Tool::ours(), None, &back, &[]);
     assert_eq!(here, there);
     assert_eq!(ours.members.len(), 1);
+}
+
+/// Two of these records fill a leaf, and 123 leaves a branch.
+#[test]
+fn etcd_compacts_snapshots_whose_last_branch_is_nearly_empty_or_full() {
+    let (Some(judge), Some(etcdutl)) = (judge::find(), Tool::etcds()) else { return };
+    let ours = Cluster::start(1);
+    let (api, file) = (Api::new(ours.members[0].client), ours.dir().join("ours.db"));
+    let put = |key: String| api.put(&key, vec![b'v'; 1_900]).expect("a put");
+    let mut written = 0;
+    for leaves in [123, 124, 125, 245, 246, 247] {
+        for row in 2 * written..2 * (leaves - 1) {
+            put(format!("key {row}"));
+        }
+        written = leaves;
+        // The compaction leaves half of the last leaf, which bbolt merges with a sibling.
+        put(format!("last {leaves}"));
+        let revision = put(format!("last {leaves}"));
+        Asked::new(ours.members[0].client).save(&file);
+        let mut etcd = Cluster::prepare(1, &Options::default());
+        etcdutl.restore(&file, &etcd.members[0], &etcd.members, &[]);
+        etcd.members[0].program = judge.clone();
+        etcd.members[0].start();
+        let compacted = block_on(async {
+            let mut kv = KvClient::new(support::api::channel(etcd.members[0].client));
+            kv.compact(pb::CompactionRequest { revision, physical: true }).await
+        });
+        compacted.unwrap_or_else(|status| panic!("{leaves} leaves: {status}"));
+        let keys = |api: &Api| api.range_all(false).expect("all keys").kvs;
+        assert!(keys(&Api::new(etcd.members[0].client)) == keys(&api), "{leaves} leaves");
+    }
 }
 
 #[test]
