@@ -45,6 +45,7 @@
 //! | [`auth`] | users, roles, permissions |
 //! | `membership` | members and membership changes |
 //! | `alarm` | alarms and the quota |
+//! | [`disk_budget`] | free space, and who may write to it |
 //! | `upkeep` | proposals the core makes by itself |
 //! | [`concurrency`] | lock and election, on top of all that |
 //!
@@ -102,6 +103,7 @@ pub mod canonical;
 pub mod concurrency;
 pub mod config;
 pub mod counters;
+pub mod disk_budget;
 pub mod error;
 pub mod history;
 pub mod ids;

@@ -15,7 +15,7 @@
 //!
 //! Invariant: a leader that pauses replication to members keeps an active quorum with space.
 //!
-//! Deliberately absent: how much free space is enough. The shell decides that.
+//! Deliberately absent: how much free space is enough. [`crate::disk_budget`] decides that.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;

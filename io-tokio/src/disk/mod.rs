@@ -33,6 +33,7 @@
 // Deprecated aliases.
 pub use crate::renamed::in_disk::*;
 
+pub(crate) mod budget;
 pub mod dir;
 pub mod etcd_members;
 pub mod faults;
@@ -119,6 +120,11 @@ pub trait StateWrite: Send {
     /// any thread.
     fn defragment(&mut self) -> Defragment;
 
+    /// Likewise, when nobody asked for it: the function then takes less of the free space.
+    fn defragment_automatically(&mut self) -> Defragment {
+        self.defragment()
+    }
+
     /// Removes files that were replaced and that no snapshot uses any more. Later snapshots do not
     /// use them.
     fn release(&mut self) -> Result<(), StorageFault>;
@@ -177,35 +183,6 @@ pub struct Size {
     pub disk_free: u64,
     /// Whether the disk is so full that the log and the store may soon not grow any more.
     pub is_disk_low: bool,
-}
-
-/// Free space below which a disk counts as nearly full: enough for a segment of the log, a journal
-/// of the store, and its write buffers.
-const DISK_RESERVE_BYTES: u64 = 160 << 20;
-/// On a small disk, the reserve is this fraction (1/4) of its size.
-const DISK_RESERVE_PART: u64 = 4;
-/// A disk stays nearly full until this fraction (1/4) of the reserve is free in addition, since
-/// catching up needs space.
-const DISK_ROOM_PART: u64 = 4;
-
-/// Space on a disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct DiskSpace {
-    free: u64,
-    /// Whether the disk is nearly full.
-    is_low: bool,
-}
-
-impl DiskSpace {
-    /// Measures the disk of `folder`; `None` if the system does not say.
-    fn measure(folder: &Path, was_low: bool) -> Option<Self> {
-        let disk = rustix::fs::statvfs(folder).ok()?;
-        let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
-        let reserve = DISK_RESERVE_BYTES.min(bytes(disk.f_blocks) / DISK_RESERVE_PART);
-        let more = if was_low { reserve / DISK_ROOM_PART } else { 0 };
-        let free = bytes(disk.f_bavail);
-        Some(Self { free, is_low: free < reserve + more })
-    }
 }
 
 /// Creates a fault from an I/O error: what failed, at which path, why, and what to do.

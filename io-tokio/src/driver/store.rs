@@ -133,7 +133,7 @@ impl StoreLoop {
                     (self.last, self.must_sync) = (0, false);
                 }
                 ToStore::Defragment(done) => {
-                    self.sweep.ask(done, &self.common.observer, || self.store.defragment());
+                    self.sweep.ask(done, &self.common.observer, &mut *self.store);
                 }
                 ToStore::Stop => {
                     self.finish_writes()?;
@@ -229,7 +229,7 @@ impl StoreLoop {
     fn report_size(&mut self) {
         self.reported_at = Instant::now();
         let size = self.store.size();
-        self.sweep.consider(size, &self.common.observer, || self.store.defragment());
+        self.sweep.consider(size, &self.common.observer, &mut *self.store);
         self.common.observer.store_measured(&size);
         // The free space changes all the time, and only matters when the disk is nearly full.
         let size = Size { disk_free: 0, ..size };

@@ -294,7 +294,7 @@ fn a_disk_that_fills_up_loses_nothing_and_can_be_made_room_on() {
 }
 
 /// Allocated bytes in a folder, without the journals, whose size is fixed.
-fn used(folder: &std::path::Path) -> (u64, u64) {
+pub(crate) fn used(folder: &std::path::Path) -> (u64, u64) {
     use std::os::unix::fs::MetadataExt as _;
     let (mut tables, mut journals) = (0, 0);
     for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {

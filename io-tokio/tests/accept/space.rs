@@ -2,15 +2,19 @@
 
 use std::env;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use quorate_proto::etcdserverpb::StatusResponse;
+use quorate_proto::etcdserverpb::kv_client::KvClient;
+use quorate_proto::etcdserverpb::{DeleteRangeRequest, StatusResponse};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
+use rustix::process::Signal;
 use tonic::Code;
 
-use crate::maintenance::SmallDisk;
-use crate::support::api::{Api, agreed_state, leader_of};
+use crate::maintenance::{SmallDisk, used};
+use crate::support::api::{Api, agreed_state, background, leader_of};
+use crate::support::offline::{Tool, text};
 use crate::support::{Cluster, Member, Options, is_quorate, judge, wait_for, wire};
 
 const SOON: Duration = Duration::from_secs(30);
@@ -173,18 +177,26 @@ struct Ballast(PathBuf);
 impl Ballast {
     /// Leaves an eighth of the disk free.
     fn put(folder: &Path) -> Self {
+        let disk = statvfs(folder).expect("a file system");
+        Self::leaving(folder, disk.f_blocks / 8 * disk.f_frsize)
+    }
+
+    fn leaving(folder: &Path, free: u64) -> Self {
         let path = folder.join("ballast");
         let file = std::fs::File::create(&path).expect("a file");
-        let disk = statvfs(folder).expect("a file system");
-        let bytes = (disk.f_bavail - disk.f_blocks / 8) * disk.f_frsize;
+        let bytes = free_bytes(folder) - free;
         fallocate(&file, FallocateFlags::empty(), 0, bytes).expect("room for it");
         Self(path)
     }
 
     fn room(&self) -> u64 {
-        let disk = statvfs(&self.0).expect("a file system");
-        disk.f_bavail * disk.f_frsize
+        free_bytes(&self.0)
     }
+}
+
+fn free_bytes(path: &Path) -> u64 {
+    let disk = statvfs(path).expect("a file system");
+    disk.f_bavail * disk.f_frsize
 }
 
 impl Drop for Ballast {
@@ -254,4 +266,180 @@ fn a_full_disk_takes_one_member_out_and_two_refuse_writes() {
     wait_for(SOON, "nothing is wrong", || (0..3).all(|number| told(number).errors.is_empty()));
     let (state, _) = agreed_state(&cluster, full);
     assert_eq!(state[0].value[..], [2]);
+}
+
+const MIB: u64 = 1 << 20;
+
+/// Gives a member a disk of 200 MiB, which is low with less than 50 MiB free.
+fn mount_small_disk(member: &Member) -> Option<SmallDisk> {
+    let disk = is_quorate().then(|| SmallDisk::mount(&member.data_dir, 200 * MIB))?;
+    if disk.is_none() {
+        eprintln!("SKIPPED: no file system can be mounted here");
+    }
+    disk
+}
+
+/// Puts 1 MiB for each key; returns the last revision.
+fn put_mebibytes(api: &Api, keys: impl Iterator<Item = u64>) -> i64 {
+    let value = noise(1, MIB as usize);
+    keys.map(|key| api.put(&format!("key {key}"), value.clone()).expect("a put")).fold(0, i64::max)
+}
+
+fn wait_for_line(member: &Member, text: &str) {
+    wait_for(SOON, text, || member.log().contains(text));
+}
+
+/// Waits until the files that a defragmentation of so many MiB replaced are gone.
+fn wait_for_one_copy(member: &Member, mebibytes: u64) {
+    let wal = used(&member.data_dir.join("member/wal")).0;
+    let journals = used(&member.data_dir.join("member/store")).1;
+    let taken = || 200 * MIB - free_bytes(&member.data_dir);
+    wait_for(SOON, "one copy of the records", || taken() < wal + journals + (mebibytes + 2) * MIB);
+}
+
+#[test]
+fn defragmentation_removes_its_files_when_its_space_vanishes() {
+    let mut cluster = Cluster::prepare(1, &Options::default());
+    let member = &mut cluster.members[0];
+    let Some(_disk) = mount_small_disk(member) else { return };
+    member.start();
+    let (client, store) = (member.client, member.data_dir.join("member/store"));
+    let api = Api::new(client);
+    put_mebibytes(&api, 0..36);
+    api.defragment().expect("there is room");
+    // On a busy machine, a run may be over before the member is stopped.
+    let refused = (0..5).find_map(|_| {
+        wait_for_one_copy(member, 36);
+        let before = used(&store).0;
+        let call = std::thread::spawn(move || Api::new(client).defragment());
+        while used(&store).0 < before + 4 * MIB && !call.is_finished() {
+            sleep(Duration::from_millis(1));
+        }
+        member.signal(Signal::STOP);
+        let _ballast = Ballast::leaving(&member.data_dir, 15 * MIB);
+        member.signal(Signal::CONT);
+        let refused = call.join().expect("an answer").err()?;
+        assert!(used(&store).0 < before + MIB, "{} bytes, {before} before", used(&store).0);
+        Some(refused)
+    });
+    let refused = refused.expect("a run that is interrupted");
+    assert!(refused.message().contains("not enough disk space"), "{refused:?}");
+    member.kill();
+    member.start();
+    assert_eq!(Api::new(client).get_at("key 0", 0).expect("a range").kvs[0].value.len(), 1 << 20);
+}
+
+#[test]
+fn defragmentation_waits_until_its_copy_fits() {
+    let mut cluster = Cluster::prepare(1, &Options::default());
+    let member = &mut cluster.members[0];
+    let Some(_disk) = mount_small_disk(member) else { return };
+    member.start();
+    let api = Api::new(member.client);
+    // Every file has live records and others.
+    let revision = put_mebibytes(&api, (0..36).map(|n| if n % 3 == 0 { 0 } else { n }));
+    api.defragment().expect("there is room");
+    let size = || api.status().expect("a status").db_size.unsigned_abs();
+    wait_for_one_copy(member, 36);
+
+    let ballast = Ballast::leaving(&member.data_dir, 60 * MIB);
+    api.compact(revision).expect("a compaction");
+    wait_for_line(member, "not enough disk space: 26 MiB are needed");
+    api.put("small", vec![1]).expect("the disk is not low");
+    drop(ballast);
+
+    let ballast = Ballast::leaving(&member.data_dir, 20 * MIB);
+    let refused = api.defragment().expect_err("the copy does not fit");
+    assert!(refused.message().contains("not enough disk space"), "{refused:?}");
+    assert!(ballast.room() > 18 * MIB && size() > 35 * MIB);
+    drop(ballast);
+    wait_for(SOON, "a defragmentation that nobody asks for", || size() < 30 * MIB);
+}
+
+#[test]
+fn merge_that_the_store_begins_waits_for_space() {
+    let mut cluster = Cluster::prepare(1, &Options::default());
+    let member = &mut cluster.members[0];
+    let Some(_disk) = mount_small_disk(member) else { return };
+    member.start();
+    let api = Api::new(member.client);
+    put_mebibytes(&api, 0..56);
+    api.defragment().expect("there is room");
+    wait_for_one_copy(member, 56);
+    let ballast = Ballast::leaving(&member.data_dir, 15 * MIB);
+    let (runtime, channels) = background(&[member.client]);
+    let delete = |key: u64| {
+        let request = DeleteRangeRequest { key: format!("key {key}").into(), ..Default::default() };
+        let deleted = runtime.block_on(KvClient::new(channels[0].clone()).delete_range(request));
+        deleted.expect("a deletion").into_inner().header.expect("a header").revision
+    };
+    // Each round leaves a file that overlaps the large one. The store merges four such files.
+    let is_waiting = (0..7).any(|round| {
+        let revision = (5 * round..5 * round + 5).map(delete).fold(0, i64::max);
+        api.compact(revision).expect("a compaction");
+        sleep(Duration::from_millis(300));
+        delete(55 - round);
+        api.defragment().expect_err("it syncs the store, but its copy does not fit");
+        sleep(Duration::from_millis(300));
+        member.log().contains("the store waits for disk space")
+    });
+    assert!(is_waiting && ballast.room() > 4 * MIB, "{} bytes are free", ballast.room());
+    drop(ballast);
+    wait_for(SOON, "the end of the merge", || api.defragment().is_ok());
+    wait_for(SOON, "room", || api.put("small", vec![1]).is_ok());
+}
+
+#[test]
+fn snapshot_that_does_not_fit_is_given_up_and_comes_again() {
+    receive_snapshot_on_small_disk(None);
+}
+
+#[test]
+fn snapshot_from_etcd_that_does_not_fit_is_given_up_and_comes_again() {
+    if let Some(etcd) = judge::find() {
+        receive_snapshot_on_small_disk(Some(&etcd));
+    }
+}
+
+fn receive_snapshot_on_small_disk(others: Option<&Path>) {
+    let flags = ["--snapshot-count=10", "--snapshot-catchup-entries=5"].map(str::to_owned);
+    let mut cluster = Cluster::prepare(3, &Options { flags: flags.to_vec() });
+    let Some(_disk) = mount_small_disk(&cluster.members[2]) else { return };
+    for member in &mut cluster.members {
+        member.program = others.unwrap_or(&member.program).to_owned();
+        member.spawn();
+    }
+    cluster.members.iter_mut().for_each(Member::wait_until_ready);
+    let late = &mut cluster.members[2];
+    late.signal(Signal::TERM);
+    late.wait_for_exit(SOON);
+    if others.is_some() {
+        let adopted = late.data_dir.with_extension("etcd");
+        let copied = Command::new("cp").arg("-r").arg(&late.data_dir).arg(&adopted).status();
+        assert!(copied.expect("cp runs").success());
+        // etcd's log would take most of the small disk.
+        std::fs::remove_dir_all(late.data_dir.join("member")).expect("etcd's data");
+        Tool::ours().run(&["adopt", text(&adopted), "--data-dir", text(&late.data_dir)]);
+        late.program = crate::support::program();
+    }
+    let api = Api::new(cluster.members[0].client);
+    wait_for(SOON, "a leader", || api.put("small", vec![1]).is_ok());
+    put_mebibytes(&api, 0..16);
+    // A log is cut only after the store has synced.
+    for _ in 0..60 {
+        api.put("small", vec![1]).expect("a put");
+        sleep(Duration::from_millis(50));
+    }
+    let late = &mut cluster.members[2];
+    let ballast = Ballast::leaving(&late.data_dir, 60 * MIB);
+    late.spawn();
+    wait_for_line(late, "gave up receiving a snapshot");
+    wait_for(SOON, "the snapshot's space", || ballast.room() > 58 * MIB);
+    assert!(!late.has_ended());
+    drop(ballast);
+    let applied = api.status().expect("a status").raft_applied_index;
+    let late = Api::new(late.client);
+    wait_for(SOON, "the snapshot", || {
+        late.status().is_ok_and(|it| it.raft_applied_index >= applied)
+    });
 }

@@ -11,9 +11,10 @@ use quorate_core::schema::{adopted_row, stored_metadata};
 use quorate_proto::peer::SnapshotHeader;
 use quorate_proto::raftpb;
 
-use super::receive::{Incoming, SnapshotError, remove};
+use super::receive::{Incoming, SnapshotError, give_up, remove};
 use super::send::SnapshotChunks;
 use crate::bolt::BoltFile;
+use crate::disk::budget::Claim;
 use crate::disk::fault;
 use crate::disk::overlay::Overlay;
 
@@ -29,10 +30,11 @@ impl Incoming {
         announce: raftpb::Message,
         pieces: &mut dyn Iterator<Item = Result<Bytes, String>>,
     ) -> Result<raftpb::Message, SnapshotError> {
-        let _only_one = self.begin()?;
+        let (_only_one, mut claim) = self.begin()?;
         let folder = self.folder().join(FOLDER);
         remove(&folder);
-        let taken = write(&folder, pieces).and_then(|file| self.convert(file, announce));
+        let file = write(&folder, pieces, &mut claim);
+        let taken = file.and_then(|file| self.convert(file, announce, &mut claim));
         remove(&folder);
         taken
     }
@@ -41,6 +43,7 @@ impl Incoming {
         &self,
         file: BoltFile,
         announce: raftpb::Message,
+        claim: &mut Claim,
     ) -> Result<raftpb::Message, SnapshotError> {
         let about = announce.snapshot.as_ref().and_then(|it| it.metadata.as_ref());
         if about.map(|about| about.index) != Some(stored_metadata(&file)?.index.get()) {
@@ -51,7 +54,7 @@ impl Incoming {
         let mut broken = None;
         let chunks = SnapshotChunks::new(header, rows);
         let chunks = chunks.map_while(|chunk| chunk.map_err(|fault| broken = Some(fault)).ok());
-        let taken = self.take_in(chunks);
+        let taken = self.take_in(chunks, claim);
         broken.map_or(taken, |fault| Err(fault.into()))
     }
 }
@@ -60,6 +63,7 @@ impl Incoming {
 fn write(
     folder: &Path,
     pieces: &mut dyn Iterator<Item = Result<Bytes, String>>,
+    claim: &mut Claim,
 ) -> Result<BoltFile, SnapshotError> {
     let path = folder.join("db");
     let failed = |error| fault("cannot write", &path, &error);
@@ -67,6 +71,7 @@ fn write(
     let mut file = File::create(&path).map_err(failed)?;
     for piece in pieces {
         let piece = piece.map_err(|_| SnapshotError::CutOff)?;
+        claim.ask(piece.len()).map_err(give_up)?;
         file.write_all(&piece).map_err(failed)?;
     }
     drop(file);

@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 
 use bytes::Bytes;
+use prost::Message as _;
+use quorate_core::disk_budget::{NoSpace, Work};
 use quorate_core::error::StorageFault;
 use quorate_core::ids::{LogIndex, Term};
 use quorate_core::storage::{SnapshotMetadata, StateRead, Table};
@@ -15,8 +17,9 @@ use quorate_proto::raftpb;
 
 use super::READY_MAX;
 use super::send::{SnapshotChunks, add_row};
+use crate::disk::budget::Claim;
 use crate::disk::store::{Generation, StoredSize, store_fault};
-use crate::disk::{DiskSpace, SnapshotWrite, sync_tree};
+use crate::disk::{SnapshotWrite, sync_tree};
 
 /// The reason why a snapshot was not received.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -24,7 +27,7 @@ pub enum SnapshotError {
     /// Another snapshot is being received.
     #[error("another snapshot is being received")]
     Busy,
-    /// The disk is nearly full.
+    /// The disk is nearly full, or would be with the snapshot.
     #[error("this member's disk is nearly full")]
     Full,
     /// The stream ended before the snapshot did.
@@ -84,8 +87,8 @@ impl Incoming {
         &self,
         chunks: impl Iterator<Item = SnapshotChunk>,
     ) -> Result<raftpb::Message, SnapshotError> {
-        let _only_one = self.begin()?;
-        self.take_in(chunks)
+        let (_only_one, mut claim) = self.begin()?;
+        self.take_in(chunks, &mut claim)
     }
 
     /// The folder of the store.
@@ -94,21 +97,22 @@ impl Incoming {
     }
 
     /// Begins to receive a snapshot, if there is no other and enough disk space.
-    pub(super) fn begin(&self) -> Result<MutexGuard<'_, ()>, SnapshotError> {
-        if DiskSpace::measure(&self.folder, false).is_some_and(|disk| disk.is_low) {
-            return Err(SnapshotError::Full);
-        }
-        match self.receiving.try_lock() {
-            Err(TryLockError::WouldBlock) => Err(SnapshotError::Busy),
-            Ok(guard) => Ok(guard),
-            Err(TryLockError::Poisoned(guard)) => Ok(guard.into_inner()),
-        }
+    pub(super) fn begin(&self) -> Result<(MutexGuard<'_, ()>, Claim), SnapshotError> {
+        let only_one = match self.receiving.try_lock() {
+            Err(TryLockError::WouldBlock) => return Err(SnapshotError::Busy),
+            Ok(guard) => guard,
+            Err(TryLockError::Poisoned(guard)) => guard.into_inner(),
+        };
+        // Neither protocol tells a snapshot's size.
+        let claim = Claim::begin(Work::IncomingSnapshot, &self.folder, 0);
+        Ok((only_one, claim.map_err(|_| SnapshotError::Full)?))
     }
 
     /// Makes a database of the chunks, and keeps it until it is installed.
     pub(super) fn take_in(
         &self,
         mut chunks: impl Iterator<Item = SnapshotChunk>,
+        claim: &mut Claim,
     ) -> Result<raftpb::Message, SnapshotError> {
         let Some(Chunk::Header(header)) = chunks.next().and_then(|chunk| chunk.chunk) else {
             return Err(SnapshotError::Malformed("it does not begin with a header"));
@@ -122,9 +126,13 @@ impl Incoming {
         let path = self.folder.join(format!("{:016x}-{:016x}.incoming", index.get(), term.get()));
         let staged = Staged { index, term, path };
         self.forget(&staged);
+        let mut refusal = None;
+        let chunks = chunks.map_while(|chunk| {
+            claim.ask(chunk.encoded_len()).map_err(|it| refusal = Some(it)).ok().map(|()| chunk)
+        });
         if let Err(error) = fill(&staged.path, chunks) {
             remove(&staged.path);
-            return Err(error);
+            return Err(refusal.map_or(error, give_up));
         }
         self.keep(staged);
         Ok(announce)
@@ -165,6 +173,12 @@ impl Incoming {
     fn ready(&self) -> MutexGuard<'_, Vec<Staged>> {
         self.ready.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Logs why a snapshot that has begun does not fit.
+pub(super) fn give_up(refusal: NoSpace) -> SnapshotError {
+    tracing::warn!(error = %refusal, "gave up receiving a snapshot, and removed its files");
+    SnapshotError::Full
 }
 
 /// Removes a snapshot that will not be installed. If that fails, the next start does it.

@@ -116,6 +116,7 @@ impl Checkpoints {
         let removals = size.removed().saturating_sub(self.removed);
         let has_tables = is_worth_tables(generation, pending)
             || self.buffered_removals + removals >= TABLES_FROM;
+        let ingesting = generation.merges.lock_ingestion();
         // Begun only if there are new records, since it creates a file.
         let mut tables = None;
         let (mut last, mut unsynced) = (self.last.clone(), 0);
@@ -150,6 +151,7 @@ impl Checkpoints {
             tables.finish().map_err(failed)?;
             self.buffered_removals = 0;
         }
+        drop(ingesting);
         self.buffered_removals += removals;
         self.removed = size.removed();
         for table in Table::ALL.into_iter().filter(|table| *table != Table::Key) {

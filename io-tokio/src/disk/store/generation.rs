@@ -1,6 +1,7 @@
 //! A generation of the store: one fjall database with a keyspace for each table, and one for the
 //! stored size.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -10,16 +11,19 @@ use fjall::compaction::Leveled;
 use fjall::{
     AbstractTree as _, Database, Keyspace, KeyspaceCreateOptions, PersistMode, Readable, SeqNo,
 };
+use quorate_core::disk_budget::Work;
 use quorate_core::error::StorageFault;
 use quorate_core::schema::{checksum, meta};
 use quorate_core::storage::{Table, Write};
 
 use super::deferred_deletion::DeferredDeletion;
 use super::journal_check::Reach;
+use super::merge_space::{self, Merges};
 use super::pace::{self, TableFolders};
 use super::record_cache::RecordCache;
 use super::{StoredSize, checkpoint, fjall_errors, journal_check, tree_check};
 use crate::background;
+use crate::disk::budget::Claim;
 use crate::disk::{CompactionPriority, fault, sync_folder, sync_tree};
 
 /// Maximum memory of fjall's block cache. Records have their own cache.
@@ -53,6 +57,7 @@ pub(in crate::disk) struct Generation {
     pub(super) database: Database,
     /// Whether nothing is written any more. Running compactions then stop pausing.
     is_over: Arc<AtomicBool>,
+    pub(super) merges: Arc<Merges>,
     /// The first failure to read.
     damage: OnceLock<StorageFault>,
     /// The end of the journals when the database was opened.
@@ -82,6 +87,13 @@ impl Drop for Folder {
     }
 }
 
+impl Drop for Generation {
+    /// Closing the database waits for its merges, which may be waiting for space.
+    fn drop(&mut self) {
+        self.end();
+    }
+}
+
 /// Runs `start` on a thread with a higher niceness, which the workers that it starts inherit.
 fn below_others<T: Send>(start: impl FnOnce() -> T + Send) -> T {
     let body = || {
@@ -105,13 +117,16 @@ impl Generation {
     fn open_checked(path: &Path, reach: Option<Reach>) -> Result<Self, StorageFault> {
         let failed = |e| store_fault("cannot open", path, &e);
         let table_folders = TableFolders::default();
-        let factory = table_folders.clone();
+        let is_over = Arc::default();
+        let merges = Merges::new(path, &is_over);
+        let (paced, budgeted) = (table_folders.clone(), Arc::clone(&merges));
+        let filters = move |table: &str| Some(budgeted.around(table, paced.of(table)));
         let builder = Database::builder(path)
             .cache_size(CACHE_BYTES)
             .max_journaling_size(JOURNALS_BYTES)
             .max_cached_files(Some(FILES_MAX))
             .manual_journal_persist(true)
-            .with_compaction_filter_factories(Arc::new(move |table| Some(factory.of(table))))
+            .with_compaction_filter_factories(Arc::new(filters))
             .worker_threads(WORKERS);
         let database = below_others(|| builder.open()).map_err(failed)?;
         let keyspace = |name: &str, bytes| {
@@ -132,7 +147,6 @@ impl Generation {
         let tables = Table::ALL.iter().map(table).collect::<Result<Vec<_>, _>>()?;
         let size = keyspace("quorate_tally", TABLE_BUFFER_BYTES)?;
         let folder = Folder { path: path.to_path_buf(), is_retired: AtomicBool::new(false) };
-        let (is_over, damage) = (Arc::default(), OnceLock::new());
         // Tables of new records are written before the batch that makes them valid
         // (`checkpoint.rs`), except by the first release.
         let is_noted = size.contains_key(checkpoint::NAME).map_err(failed)?;
@@ -145,7 +159,8 @@ impl Generation {
             record_cache: RecordCache::new(),
             database,
             is_over,
-            damage,
+            merges,
+            damage: OnceLock::new(),
             reach,
             has_lost_batches,
             folder,
@@ -202,6 +217,11 @@ impl Generation {
     /// Returns a table's keyspace.
     pub(in crate::disk) fn table(&self, table: Table) -> &Keyspace {
         &self.tables[table as usize]
+    }
+
+    /// Returns the keyspaces of all tables, and that of the size.
+    pub(super) fn keyspaces(&self) -> impl Iterator<Item = &Keyspace> {
+        self.tables.iter().chain([&self.size])
     }
 
     /// Returns the path of its folder.
@@ -269,8 +289,13 @@ impl Generation {
     }
 
     /// Compacts every table. Includes the keyspace of the size, since a journal is only removed
-    /// when no keyspace needs it.
-    pub(super) fn compact(&self, priority: CompactionPriority) -> Result<(), StorageFault> {
+    /// when no keyspace needs it. `in_use` is the size of all live rows.
+    pub(super) fn compact(
+        &self,
+        priority: CompactionPriority,
+        work: Work,
+        in_use: u64,
+    ) -> Result<(), StorageFault> {
         let mut deferred = DeferredDeletion::default();
         let mut merge = |table: &Keyspace| {
             if priority == CompactionPriority::AtOnce {
@@ -285,8 +310,15 @@ impl Generation {
                 false => table.major_compact(),
             })
         };
-        for table in self.tables.iter().chain([&self.size]) {
-            let merged = table.rotate_memtable_and_wait().and_then(|()| merge(table));
+        for table in self.keyspaces() {
+            // The copy has only live rows, and is no larger than what it replaces.
+            let bytes = (table.disk_space() + table.tree.active_memtable().size()).min(in_use);
+            // Asked before the flush, whose file may make fjall begin the same merge by itself.
+            let claim = Claim::begin(work, self.path(), bytes).map_err(|refusal| {
+                fault("cannot defragment the store in", self.path(), &io::Error::other(refusal))
+            })?;
+            let flushed = table.rotate_memtable_and_wait();
+            let merged = flushed.and_then(|()| merge_space::within(claim, table, || merge(table)));
             merged.map_err(|e| match store_fault("cannot defragment", self.path(), &e) {
                 fault if fault.is_damage => self.read_fault(&e),
                 fault => fault,

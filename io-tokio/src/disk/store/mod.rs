@@ -33,6 +33,7 @@ mod fjall_errors;
 mod generation;
 mod journal_check;
 mod kept;
+mod merge_space;
 mod new_files;
 mod pace;
 mod pending;
@@ -43,12 +44,12 @@ mod snapshot;
 mod tests;
 mod tree_check;
 
-use std::cell::Cell;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_core::disk_budget::Work;
 use quorate_core::error::StorageFault;
 use quorate_core::output::Batch;
 use quorate_core::start::is_kept_when_replaced;
@@ -58,9 +59,7 @@ pub(super) use generation::{Generation, store_fault};
 pub(super) use size::StoredSize;
 
 use super::snapshot::{Incoming, copy};
-use super::{
-    Defragment, DiskSpace, Size, StateWrite, create_folder, fault, sync_folder, sync_tree,
-};
+use super::{Defragment, Size, StateWrite, budget, create_folder, fault, sync_folder, sync_tree};
 use checkpoint::Checkpoints;
 use pending::Pending;
 use snapshot::StoreSnapshot;
@@ -82,8 +81,6 @@ pub struct Store {
     broken: Option<StorageFault>,
     /// Folders whose disks are checked for free space: the store's and the log's.
     disks: Vec<PathBuf>,
-    /// Whether one of them was nearly full at the last check.
-    is_disk_low: Cell<bool>,
 }
 
 impl Store {
@@ -103,12 +100,14 @@ impl Store {
             sync_tree(&draft)?;
             rename(&draft, &path, folder)?;
         }
+        // fjall may begin a merge at once, which must leave room for the log.
+        budget::observe(folder);
         let generation = Arc::new(open_guarded(&path)?);
         let checkpoints = Checkpoints::begin(&generation)?;
         let size = StoredSize::load(&generation)?;
         let incoming = Arc::new(Incoming::new(folder));
         let folder = folder.to_path_buf();
-        let (disks, is_disk_low) = (vec![folder.clone()], Cell::default());
+        let disks = vec![folder.clone()];
         let (epoch, is_synced, broken) = (0, false, None);
         Ok(Self {
             folder,
@@ -122,7 +121,6 @@ impl Store {
             is_synced,
             broken,
             disks,
-            is_disk_low,
         })
     }
 
@@ -207,6 +205,14 @@ impl Store {
         outcome
     }
 
+    fn defragment_as(&mut self, work: Work) -> Defragment {
+        if let Err(fault) = self.sync() {
+            return Box::new(move |_| Err(fault));
+        }
+        let (generation, in_use) = (Arc::clone(&self.generation), self.size.bytes());
+        Box::new(move |priority| generation.compact(priority, work, in_use))
+    }
+
     fn swap_in(&mut self, metadata: &SnapshotMetadata) -> Result<(), StorageFault> {
         let staged = self.incoming.take(metadata)?;
         let path = self.folder.join(name(self.number + 1));
@@ -278,11 +284,11 @@ impl StateWrite for Store {
     }
 
     fn defragment(&mut self) -> Defragment {
-        if let Err(fault) = self.sync() {
-            return Box::new(move |_| Err(fault));
-        }
-        let generation = Arc::clone(&self.generation);
-        Box::new(move |priority| generation.compact(priority))
+        self.defragment_as(Work::RequestedDefragmentation)
+    }
+
+    fn defragment_automatically(&mut self) -> Defragment {
+        self.defragment_as(Work::AutomaticDefragmentation)
     }
 
     fn release(&mut self) -> Result<(), StorageFault> {
@@ -300,11 +306,9 @@ impl StateWrite for Store {
     fn size(&self) -> Size {
         let in_use = self.size.bytes();
         let allocated = self.generation.bytes_occupied().max(in_use);
-        let was_low = self.is_disk_low.get();
-        let disks = self.disks.iter().filter_map(|folder| DiskSpace::measure(folder, was_low));
-        let fullest = disks.min_by_key(|disk| (!disk.is_low, disk.free));
-        let (disk_free, is_disk_low) = fullest.map_or((0, false), |disk| (disk.free, disk.is_low));
-        self.is_disk_low.set(is_disk_low);
+        let disks = self.disks.iter().filter_map(|folder| budget::observe(folder));
+        let fullest = disks.min_by_key(|(free, is_low)| (!is_low, *free));
+        let (disk_free, is_disk_low) = fullest.unwrap_or_default();
         Size { allocated, in_use, removed: self.size.removed(), disk_free, is_disk_low }
     }
 }

@@ -3,10 +3,19 @@
 //! fjall syncs a file once, at its end. The disk then writes many megabytes at once, and the log's
 //! next sync waits behind all of them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{DirEntry, File};
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+
+/// Lists the files of a table, which are named by numbers.
+pub(super) fn file_numbers(folder: &Path) -> io::Result<BTreeSet<u64>> {
+    let number = |entry: io::Result<DirEntry>| {
+        let name = entry.map(|entry| entry.file_name());
+        name.map(|name| name.to_str().and_then(|name| name.parse::<u64>().ok())).transpose()
+    };
+    std::fs::read_dir(folder)?.filter_map(number).collect()
+}
 
 /// The files of a table that were created after this was, by anybody.
 pub(super) struct NewFiles {
@@ -19,25 +28,16 @@ pub(super) struct NewFiles {
 
 impl NewFiles {
     pub(super) fn of(folder: PathBuf) -> Self {
-        let mut files = Self { folder, last_before: 0, lengths: BTreeMap::new() };
         // If the folder cannot be read, all files count as new.
-        files.last_before = files.numbers().into_iter().flatten().max().unwrap_or(0);
-        files
-    }
-
-    fn numbers(&self) -> io::Result<Vec<u64>> {
-        let number = |entry: io::Result<DirEntry>| {
-            let name = entry.map(|entry| entry.file_name());
-            name.map(|name| name.to_str().and_then(|name| name.parse().ok())).transpose()
-        };
-        std::fs::read_dir(&self.folder)?.filter_map(number).collect()
+        let last_before = file_numbers(&folder).into_iter().flatten().max().unwrap_or(0);
+        Self { folder, last_before, lengths: BTreeMap::new() }
     }
 
     /// Syncs the files that have grown.
     pub(super) fn sync(&mut self) -> io::Result<()> {
         // A failure is harmless (there may be no free descriptor): fjall syncs each file at its
         // end.
-        let Ok(numbers) = self.numbers() else { return Ok(()) };
+        let Ok(numbers) = file_numbers(&self.folder) else { return Ok(()) };
         for number in numbers.into_iter().filter(|number| *number > self.last_before) {
             // Another compaction may have removed the file.
             let Ok(file) = File::open(self.folder.join(number.to_string())) else { continue };
