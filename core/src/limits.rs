@@ -68,8 +68,8 @@ pub const KEY_METADATA_BYTES_MAX: usize = 64 << 10;
 pub const KEY_METADATA_ROWS_PER_BATCH: usize = 4;
 /// Nesting depth of clients' transactions: their messages may be 100 deep.
 pub const TXN_DEPTH_MAX: usize = 48;
-/// Nesting depth of transactions that etcd members may have written to the log: each level needs an
-/// operation, and etcd allows 128 by default.
+/// Nesting depth of transactions that etcd members write to the log with their default
+/// `--max-txn-ops`. Deeper ones are applied, too.
 pub const LOGGED_TXN_DEPTH_MAX: usize = 128;
 /// Operations and comparisons of a transaction and all nested in it, as a multiple of the limit for
 /// one level: without it, nesting would allow millions.
@@ -81,6 +81,13 @@ pub const COMPACT_KEYS_MAX: usize = 250;
 pub const REVOKES_PER_PASS_MAX: usize = 500;
 /// Leases in one checkpoint entry.
 pub const CHECKPOINTS_PER_ENTRY_MAX: usize = 1_000;
+/// Bytes of a user's or a role's name, which is the key of its row: snapshots hold no longer keys.
+pub(crate) const NAME_BYTES_MAX: usize = 32_768;
+/// Bytes of a row's key that the store can hold.
+pub(crate) const ROW_KEY_BYTES_MAX: usize = 65_535;
+/// Bytes of an entry or of a row's value. Each must fit into a message between members, of 512 MiB,
+/// with smaller ones; snapshots and the store hold more.
+pub(crate) const VALUE_BYTES_MAX: usize = 510 << 20;
 /// Largest TTL of a lease in seconds.
 pub const LEASE_TTL_MAX: i64 = 9_000_000_000;
 #[doc(hidden)]

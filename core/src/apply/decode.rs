@@ -1,9 +1,10 @@
 //! Decodes the requests in entries, also those that only etcd writes.
 //!
 //! - etcd 3.5 and older announce members and the cluster's version in the form of their old API.
-//! - etcd takes transactions nested as deep as `--max-txn-ops` allows, 128 by default. The protobuf
-//!   library stops at 100 nested messages, 2 for each transaction, so that no client's message can
-//!   exhaust the stack. Here, each nested transaction is decoded by itself.
+//! - etcd keeps parts of a client's request that it ignores: see [`lenient`].
+//! - etcd takes transactions nested as deep as `--max-txn-ops` allows, which may be thousands. The
+//!   protobuf library stops at 100 nested messages, and applying recurses. So such a transaction is
+//!   replaced by a flat one with the same effect. Its answer differs, but nobody here waits for it.
 //!
 //! See etcd v3.6 `server/etcdserver/server.go` (v2ToV3Request)
 
@@ -12,21 +13,26 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 use prost::Message;
-use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
-use quorate_proto::etcdserverpb::{InternalRaftRequest, RequestOp, TxnRequest, request_op};
+use quorate_proto::etcdserverpb::{
+    Compare, InternalRaftRequest, RequestOp, TxnRequest, request_op,
+};
 use quorate_proto::membershippb::{
     Attributes, ClusterMemberAttrSetRequest, ClusterVersionSetRequest,
 };
 use serde::Deserialize;
 
 use crate::apply_rules::ApplyRules;
-use crate::limits::LOGGED_TXN_DEPTH_MAX;
+use crate::schema::lenient::{self, take_field};
 
 /// Fields that hold a transaction, or parts of one.
-const TXN: u32 = 6;
-const TXN_SUCCESS: u32 = 2;
-const TXN_FAILURE: u32 = 3;
-const OP_TXN: u32 = 4;
+const TXN: u64 = 6;
+const TXN_COMPARE: u64 = 1;
+const TXN_SUCCESS: u64 = 2;
+const TXN_FAILURE: u64 = 3;
+const OP_TXN: u64 = 4;
+
+/// Tells whether a condition holds before the entry is applied.
+pub(super) type Holds<'a> = dyn FnMut(&Compare) -> bool + 'a;
 
 /// A request of etcd's old API; only the fields that matter.
 #[derive(Clone, PartialEq, Message)]
@@ -51,16 +57,20 @@ struct OldAttributes {
 }
 
 /// Decodes an entry's request; `None` if it has no meaning by these rules.
-pub(super) fn decode_request(data: &Bytes, rules: ApplyRules) -> Option<InternalRaftRequest> {
+pub(super) fn decode_request(
+    data: &Bytes,
+    rules: ApplyRules,
+    holds: &mut Holds<'_>,
+) -> Option<InternalRaftRequest> {
     let usual = InternalRaftRequest::decode(data.clone()).ok();
-    match rules {
-        ApplyRules::First => usual,
-        ApplyRules::Etcd => usual.or_else(|| decode_old(data)).or_else(|| decode_deep(data)),
+    if rules < ApplyRules::Etcd {
+        return usual;
     }
+    usual.or_else(|| decode_old(data)).or_else(|| decode_leniently(data, holds))
 }
 
 /// Decodes a request of the old API as the one that has replaced it.
-pub(super) fn decode_old(data: &Bytes) -> Option<InternalRaftRequest> {
+fn decode_old(data: &Bytes) -> Option<InternalRaftRequest> {
     let OldRequest { id, method, path, value } = OldRequest::decode(data.clone()).ok()?;
     if method != "PUT" {
         return None;
@@ -80,81 +90,121 @@ pub(super) fn decode_old(data: &Bytes) -> Option<InternalRaftRequest> {
     Some(InternalRaftRequest { cluster_member_attr_set: Some(set.into()), ..request })
 }
 
-/// Decodes a request with a deeply nested transaction.
-fn decode_deep(data: &Bytes) -> Option<InternalRaftRequest> {
-    let (txns, rest) = take_fields(data, &[TXN])?;
-    let [(_, txn)] = &txns[..] else { return None };
-    let txn = Some(decode_txn(txn, LOGGED_TXN_DEPTH_MAX)?.into());
-    Some(InternalRaftRequest { txn, ..InternalRaftRequest::decode(rest).ok()? })
-}
-
-fn decode_txn(data: &Bytes, depth_left: usize) -> Option<TxnRequest> {
-    let depth_left = depth_left.checked_sub(1)?;
-    let (ops, rest) = take_fields(data, &[TXN_SUCCESS, TXN_FAILURE])?;
-    let mut txn = TxnRequest::decode(rest).ok()?;
-    for (field, op) in ops {
-        let branch = if field == TXN_SUCCESS { &mut txn.success } else { &mut txn.failure };
-        let (nested, _) = take_fields(&op, &[OP_TXN])?;
-        branch.push(match &nested[..] {
-            [] => RequestOp::decode(op).ok()?,
-            [(_, nested)] => {
-                let nested = decode_txn(nested, depth_left)?;
-                RequestOp { request: Some(request_op::Request::RequestTxn(nested)) }
-            }
-            _ => return None,
-        });
-    }
-    Some(txn)
-}
-
-/// Splits a message into the content of its fields of these numbers, and all others.
-fn take_fields(message: &Bytes, numbers: &[u32]) -> Option<(Vec<(u32, Bytes)>, Bytes)> {
-    let (mut taken, mut rest, mut left) = (Vec::new(), Vec::new(), message.clone());
-    while !left.is_empty() {
-        let before = left.clone();
-        let (number, kind) = decode_key(&mut left).ok()?;
-        if numbers.contains(&number) && kind == WireType::LengthDelimited {
-            let length = usize::try_from(decode_varint(&mut left).ok()?).ok()?;
-            if length > left.len() {
-                return None;
-            }
-            taken.push((number, left.split_to(length)));
-        } else {
-            skip_field(kind, number, &mut left, DecodeContext::default()).ok()?;
-            rest.extend_from_slice(&before[..before.len() - left.len()]);
+/// Decodes a request that the protobuf library refuses.
+fn decode_leniently(mut data: &[u8], holds: &mut Holds<'_>) -> Option<InternalRaftRequest> {
+    let (mut txn, mut rest) = (None, Vec::new());
+    while !data.is_empty() {
+        let field = take_field(&mut data)?;
+        match field.content.filter(|_| field.number == TXN) {
+            Some(content) => txn = Some(flatten(content, holds)?.into()),
+            None => rest.extend_from_slice(field.encoded),
         }
     }
-    Some((taken, rest.into()))
+    let request = InternalRaftRequest { txn, ..lenient::decode(&rest)? };
+    // Requests of the old API have no header, and their fields mean something else.
+    request.header.is_some().then_some(request)
+}
+
+/// A part of a transaction that is still encoded.
+enum Part<'a> {
+    Txn(&'a [u8]),
+    Op(&'a [u8]),
+}
+
+/// Returns a transaction that always executes the operations of the branches taken. Its other
+/// branch has all conditions and the remaining operations, because permissions and alarms count
+/// them, too.
+fn flatten(txn: &[u8], holds: &mut Holds<'_>) -> Option<TxnRequest> {
+    let (mut taken, mut others) = (Vec::new(), TxnRequest::default());
+    let mut parts = alloc::vec![(Part::Txn(txn), true)];
+    while let Some((part, is_taken)) = parts.pop() {
+        match part {
+            Part::Txn(txn) => {
+                let compares = contents(txn, TXN_COMPARE)?.into_iter().map(lenient::decode);
+                let compares: Vec<Compare> = compares.collect::<Option<_>>()?;
+                let succeeds = is_taken && compares.iter().all(&mut *holds);
+                others.compare.extend(compares);
+                let fails = is_taken && !succeeds;
+                for (branch, is_taken) in [(TXN_SUCCESS, succeeds), (TXN_FAILURE, fails)] {
+                    let ops = contents(txn, branch)?.into_iter().rev();
+                    parts.extend(ops.map(|op| (Part::Op(op), is_taken)));
+                }
+            }
+            Part::Op(op) => match contents(op, OP_TXN)?.pop() {
+                Some(nested) => parts.push((Part::Txn(nested), is_taken)),
+                None if is_taken => taken.push(lenient::decode(op)?),
+                None => others.success.push(lenient::decode(op)?),
+            },
+        }
+    }
+    let others = RequestOp { request: Some(request_op::Request::RequestTxn(others)) };
+    Some(TxnRequest { compare: Vec::new(), success: taken, failure: alloc::vec![others] })
+}
+
+/// Returns the content of all fields with that number.
+fn contents(mut message: &[u8], number: u64) -> Option<Vec<&[u8]>> {
+    let mut found = Vec::new();
+    while !message.is_empty() {
+        let field = take_field(&mut message)?;
+        found.extend(field.content.filter(|_| field.number == number));
+    }
+    Some(found)
 }
 
 #[cfg(test)]
 mod tests {
-    use quorate_proto::etcdserverpb::{PutRequest, request_op::Request};
+    use prost::encoding::bytes::encode;
+    use quorate_proto::etcdserverpb::{PutRequest, RequestHeader, request_op::Request};
 
     use super::*;
 
-    /// An entry with a put in `depth` transactions, each in the one before.
-    fn nested(depth: usize) -> InternalRaftRequest {
-        let put = PutRequest { key: Bytes::from_static(b"deep"), ..PutRequest::default() };
-        let mut op = RequestOp { request: Some(Request::RequestPut(put)) };
+    fn put(key: &'static str) -> RequestOp {
+        let put = PutRequest { key: key.into(), ..PutRequest::default() };
+        RequestOp { request: Some(Request::RequestPut(put)) }
+    }
+
+    /// An entry with `depth` transactions. Each puts `before`, runs the next and puts `after` if
+    /// its condition holds, and else puts `else`. The innermost one's condition has the key `last`.
+    fn nested(depth: usize) -> Bytes {
+        let level = |key: &'static str| TxnRequest {
+            compare: [Compare { key: key.into(), ..Compare::default() }].into(),
+            success: [put("before")].into(),
+            failure: [put("else")].into(),
+        };
+        let mut txn = level("last").encode_to_vec();
         for _ in 1..depth {
-            let txn = TxnRequest { success: [op].into(), ..TxnRequest::default() };
-            op = RequestOp { request: Some(Request::RequestTxn(txn)) };
+            let mut op = Vec::new();
+            encode(4, &txn, &mut op);
+            txn = level("outer").encode_to_vec();
+            encode(2, &op, &mut txn);
+            encode(2, &put("after").encode_to_vec(), &mut txn);
         }
-        let txn = TxnRequest { failure: [op].into(), ..TxnRequest::default() };
-        InternalRaftRequest { id: 7, txn: Some(txn.into()), ..InternalRaftRequest::default() }
+        let header = Some(RequestHeader::default());
+        let mut entry = InternalRaftRequest { header, ..<_>::default() }.encode_to_vec();
+        encode(6, &txn, &mut entry);
+        entry.into()
     }
 
     #[test]
-    fn transactions_are_read_as_deep_as_etcd_takes_them() {
-        let is_read = |depth, rules| {
-            let request = nested(depth);
-            let read = decode_request(&request.encode_to_vec().into(), rules);
-            read.is_some_and(|read| read == request)
-        };
-        assert!(is_read(49, ApplyRules::First) && !is_read(50, ApplyRules::First));
-        assert!(is_read(50, ApplyRules::Etcd) && is_read(128, ApplyRules::Etcd));
-        assert!(!is_read(129, ApplyRules::Etcd));
+    fn transactions_of_any_depth_keep_their_effect() {
+        let read =
+            |depth, rules| decode_request(&nested(depth), rules, &mut |it| it.key == "outer");
+        assert!(read(49, ApplyRules::First).is_some() && read(50, ApplyRules::First).is_none());
+        for depth in [50, 129, 5_000] {
+            let txn = read(depth, ApplyRules::Etcd).unwrap().txn.unwrap();
+            let [before, after] = ["before", "after"].map(|key| alloc::vec![put(key); depth - 1]);
+            assert_eq!(txn.compare, []);
+            assert_eq!(txn.success, [before, [put("else")].into(), after].concat());
+            let Some(Request::RequestTxn(others)) = &txn.failure[0].request else { panic!() };
+            assert_eq!((others.compare.len(), others.success.len()), (depth, depth));
+        }
+    }
+
+    /// Its empty path and value have the numbers of a range and a put, and field 5 is a flag.
+    #[test]
+    fn other_requests_of_the_old_api_are_not_taken_for_puts() {
+        let sync = Bytes::from_static(b"\x08\x07\x12\x04SYNC\x1a\x00\x22\x00\x28\x00");
+        assert_eq!(decode_request(&sync, ApplyRules::Etcd, &mut |_| true), None);
     }
 
     #[test]
@@ -162,8 +212,8 @@ mod tests {
         let read = |method: &str, path: &str, value: &str| {
             let (method, path, value) = (method.into(), path.into(), value.into());
             let data = OldRequest { id: 7, method, path, value }.encode_to_vec().into();
-            assert_eq!(decode_request(&data, ApplyRules::First), None);
-            decode_request(&data, ApplyRules::Etcd)
+            assert_eq!(decode_request(&data, ApplyRules::First, &mut |_| true), None);
+            decode_request(&data, ApplyRules::Etcd, &mut |_| true)
         };
         let version = read("PUT", "/0/version", "3.5.0").and_then(|it| it.cluster_version_set);
         assert_eq!(version.unwrap().ver, "3.5.0");

@@ -62,7 +62,7 @@ use crate::schema::{self, Progress, fenced_row, layout};
 use crate::storage::{Entry, EntryKind, LogContents, SnapshotMetadata, StateRead, Table, Write};
 use crate::tight_limits::TightLimit;
 use crate::time::Time;
-use crate::txn::AnswerReads;
+use crate::txn::{self, AnswerReads};
 
 /// All state that entries change.
 pub(crate) struct ReplicatedState {
@@ -254,14 +254,20 @@ impl ReplicatedState {
         // Only members write entries, and they encode what they decoded: an entry that does not
         // decode is damage that every member would see alike. It is applied as an empty one. Beside
         // etcd members, `check_understood` has refused it.
-        let Some(request) = decode_request(&entry.data, self.rules) else {
-            return Ok(Outcome::default());
-        };
+        let Some(request) = self.decode(entry)? else { return Ok(Outcome::default()) };
         let id = request.header.as_ref().map_or(request.id, |header| header.id);
         let id = RequestId(id);
         let mut outcome = self.dispatch(now, (request, entry.index), reads_for(id))?;
         outcome.id = Some(id);
         Ok(outcome)
+    }
+
+    fn decode(&self, entry: &Entry) -> Result<Option<pb::InternalRaftRequest>, StorageFault> {
+        let mut fault = None;
+        let request = decode_request(&entry.data, self.rules, &mut |compare| {
+            txn::holds(self.kv.now(), compare).map_err(|it| fault = Some(it)).unwrap_or(false)
+        });
+        fault.map_or(Ok(request), Err)
     }
 
     fn apply_conf_change(&mut self, entry: &Entry) -> Outcome {

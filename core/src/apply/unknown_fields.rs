@@ -5,7 +5,7 @@ use prost::Message;
 use quorate_proto::etcdserverpb::InternalRaftRequest;
 use quorate_proto::raftpb::{ConfChange, ConfChangeV2};
 
-use super::decode::{decode_old, decode_request};
+use super::decode::decode_request;
 use crate::apply_rules::ApplyRules;
 use crate::auth;
 use crate::membership::Change;
@@ -17,12 +17,10 @@ const NOT_SERVED: &str = "a request of a kind that is not served here";
 /// and no downgrade may be in progress. The error says what it is.
 pub fn check_known(entry: &Entry) -> Result<(), &'static str> {
     check_understood(entry)?;
-    let data = &entry.data;
-    let request =
-        decode_request(data, ApplyRules::Etcd).filter(|_| entry.kind == EntryKind::Normal);
-    match request {
+    let request = InternalRaftRequest::decode(entry.data.clone()).ok();
+    match request.filter(|_| entry.kind == EntryKind::Normal) {
         // A shorter encoding shows that unknown fields were dropped: the envelope is canonical.
-        Some(request) if request.encoded_len() != data.len() && decode_old(data).is_none() => {
+        Some(request) if request.encoded_len() != entry.data.len() => {
             Err("a request with parts that are not known here")
         }
         Some(request) if request.downgrade_info_set.is_some() => Err(NOT_SERVED),
@@ -35,7 +33,7 @@ pub fn check_known(entry: &Entry) -> Result<(), &'static str> {
 pub(crate) fn check_understood(entry: &Entry) -> Result<(), &'static str> {
     match entry.kind {
         EntryKind::Normal if entry.data.is_empty() => Ok(()),
-        EntryKind::Normal => match decode_request(&entry.data, ApplyRules::Etcd) {
+        EntryKind::Normal => match decode_request(&entry.data, ApplyRules::Etcd, &mut |_| true) {
             Some(request) if has_clear_password(&request) => {
                 Err("a password in clear, as only etcd before 3.5 writes it")
             }
@@ -78,6 +76,7 @@ fn is_known(request: &InternalRaftRequest) -> bool {
         || request.cluster_version_set.is_some()
         || request.cluster_member_attr_set.is_some()
         || request.downgrade_info_set.is_some()
+        || request.downgrade_version_test.is_some()
         || request.authenticate.is_some()
         || auth::is_change(request)
         || request.auth_status.is_some()

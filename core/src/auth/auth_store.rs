@@ -14,7 +14,7 @@ use quorate_proto::etcdserverpb as pb;
 use super::ranges::{Ranges, Span};
 use super::{AuthInfo, ROOT};
 use crate::error::{Refusal, StorageFault};
-use crate::schema::meta;
+use crate::schema::{lenient, meta};
 use crate::storage::{StateRead, Table};
 
 /// Key of the row that stores whether auth is enabled: one byte.
@@ -228,7 +228,7 @@ fn load_named<M: Message + Default>(
     let (mut named, mut broken) = (BTreeMap::new(), None);
     snapshot.scan(table, &[], &[], &mut |key, value| {
         let name = String::from_utf8_lossy(key).to_string();
-        match M::decode(value.clone()) {
+        match M::decode(value.clone()).or_else(|error| lenient::decode(value).ok_or(error)) {
             Ok(message) => {
                 named.insert(name, message);
                 ControlFlow::Continue(())

@@ -4,8 +4,8 @@ use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{GeneralPurpose, PAD, STANDARD};
+use base64::{Engine as _, alphabet};
 use bytes::Bytes;
 use prost::Message;
 use quorate_proto::authpb::{Permission, Role, User, UserAddOptions};
@@ -14,13 +14,18 @@ use quorate_proto::etcdserverpb::{self as pb, InternalRaftRequest};
 use super::auth_store::{AuthStore, ENABLED, REVISION, has_no_password, is_root};
 use super::go_sort;
 use super::ranges::Span;
-use super::{AuthView, ROOT, Tokens};
+use super::{AuthInfo, AuthView, ROOT, Tokens};
 use crate::apply_rules::ApplyRules;
 use crate::error::{Refusal, StorageFault};
 use crate::ids::LogIndex;
+use crate::limits::{ROW_KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::schema::meta;
 use crate::storage::{StateRead, Table, Write};
 use crate::time::{Duration, Time};
+
+/// base64 whose last character may have spare bits set.
+const LENIENT: GeneralPurpose =
+    GeneralPurpose::new(&alphabet::STANDARD, PAD.with_decode_allow_trailing_bits(true));
 
 /// The rows an entry changed, and the token it issued.
 #[derive(Debug, Default)]
@@ -57,7 +62,7 @@ impl AuthView {
         }
         let change = Change::parse(request)?;
         let mut auth_store = AuthStore::clone(&self.auth_store);
-        let changed = auth_store.change(&change, rules);
+        let changed = auth_store.change(&change, rules).and_then(check_rows);
         if let Ok(writes) = &changed
             && !writes.is_empty()
         {
@@ -153,14 +158,45 @@ impl<'a> Change<'a> {
 type Outcome = Result<Vec<Write>, Refusal>;
 
 impl AuthStore {
+    /// Refuses a change before it is proposed, if its row would be too large or some member would
+    /// apply it differently. Only root learns that: others are refused when the entry is applied.
+    pub(crate) fn check_proposal(
+        &self,
+        who: &AuthInfo,
+        request: &InternalRaftRequest,
+        rules: ApplyRules,
+    ) -> Result<(), Refusal> {
+        let Some(change) = Change::parse(request).filter(|_| self.check_root(who).is_ok()) else {
+            return Ok(());
+        };
+        let row_bytes = match change {
+            Change::NewPassword(change) => self.users.get(&change.name).map(User::encoded_len),
+            Change::GrantRole { user, .. } => self.users.get(user).map(User::encoded_len),
+            Change::GrantPermission(grant) => self.roles.get(&grant.name).map(Role::encoded_len),
+            _ => None,
+        };
+        if row_bytes.unwrap_or(0) + request.encoded_len() > VALUE_BYTES_MAX {
+            return Err(Refusal::RequestTooLarge);
+        }
+        match change {
+            // Earlier releases with these rules accept only canonical base64.
+            Change::NewPassword(change) if rules == ApplyRules::Etcd => {
+                let load = |rules| load_hash(&change.hashed_password, rules);
+                let is_alike = load(ApplyRules::First) == load(rules);
+                is_alike.then_some(()).ok_or(Refusal::NoPasswordUser)
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Applies a change, or refuses it. Returns no rows if nothing changed.
     fn change(&mut self, change: &Change<'_>, rules: ApplyRules) -> Outcome {
         match *change {
             Change::Enable => self.enable(),
             Change::Disable => self.disable(),
-            Change::AddUser(add) => self.add_user(add),
+            Change::AddUser(add) => self.add_user(add, rules),
             Change::DeleteUser(name) => self.delete_user(name),
-            Change::NewPassword(change) => self.change_password(change),
+            Change::NewPassword(change) => self.change_password(change, rules),
             Change::GrantRole { user, role } => self.grant_role(user, role),
             Change::RevokeRole { user, role } => self.revoke_role(user, role),
             Change::AddRole(name) => self.add_role(name),
@@ -190,7 +226,7 @@ impl AuthStore {
         Ok(alloc::vec![enabled_row(false), self.raise()])
     }
 
-    fn add_user(&mut self, add: &pb::AuthUserAddRequest) -> Outcome {
+    fn add_user(&mut self, add: &pb::AuthUserAddRequest, rules: ApplyRules) -> Outcome {
         if add.name.is_empty() {
             return Err(Refusal::UserEmpty);
         }
@@ -200,7 +236,7 @@ impl AuthStore {
         let options = add.options.unwrap_or(UserAddOptions { no_password: false });
         let password = match options.no_password {
             true => Bytes::new(),
-            false => load_hash(&add.hashed_password)?,
+            false => load_hash(&add.hashed_password, rules)?,
         };
         let name = Bytes::copy_from_slice(add.name.as_bytes());
         self.put_user(User { name, password, roles: Vec::new(), options: Some(options) })
@@ -214,11 +250,11 @@ impl AuthStore {
         Ok(alloc::vec![gone(Table::AuthUsers, name), self.raise()])
     }
 
-    fn change_password(&mut self, change: &pb::AuthUserChangePasswordRequest) -> Outcome {
+    fn change_password(&mut self, change: &pb::AuthUserChangePasswordRequest, rules: ApplyRules) -> Outcome {
         let mut user = self.user(&change.name)?;
         user.password = match has_no_password(&user) {
             true => Bytes::new(),
-            false => load_hash(&change.hashed_password)?,
+            false => load_hash(&change.hashed_password, rules)?,
         };
         self.put_user(user)
     }
@@ -354,9 +390,22 @@ impl AuthStore {
     }
 }
 
-/// Decodes a password's hash. As in etcd, invalid base64 counts as no password.
-fn load_hash(hashed: &str) -> Result<Bytes, Refusal> {
-    STANDARD.decode(hashed).map(Bytes::from).map_err(|_| Refusal::NoPasswordUser)
+/// Refuses rows that would stop the store. etcd and earlier releases propose names of any length.
+fn check_rows(writes: Vec<Write>) -> Outcome {
+    let fits = |Write { key, value, .. }: &Write| {
+        key.len() <= ROW_KEY_BYTES_MAX && value.as_ref().map_or(0, Bytes::len) <= VALUE_BYTES_MAX
+    };
+    if writes.iter().all(fits) { Ok(writes) } else { Err(Refusal::RequestTooLarge) }
+}
+
+/// Decodes a password's hash. As in etcd, invalid base64 counts as no password, and line breaks and
+/// spare bits do not make it invalid.
+fn load_hash(hashed: &str, rules: ApplyRules) -> Result<Bytes, Refusal> {
+    let hash = match rules {
+        ApplyRules::First => STANDARD.decode(hashed),
+        _ => LENIENT.decode(hashed.replace(['\r', '\n'], "")),
+    };
+    hash.map(Bytes::from).map_err(|_| Refusal::NoPasswordUser)
 }
 
 fn enabled_row(is_enabled: bool) -> Write {

@@ -511,3 +511,57 @@ fn only_root_changes_users_and_only_of_today() {
     assert_eq!(check_watch(&auth_store(&desk), &nobody, keys), Ok(()));
     assert_eq!(auth_store(&desk).check_root(&nobody), Ok(()));
 }
+
+#[test]
+fn names_that_the_store_cannot_hold_are_refused_at_apply() {
+    let mut desk = Desk::set_up();
+    for add in [add_user, add_role] {
+        assert_eq!(desk.refused(add(&"n".repeat(65_536))), Refusal::RequestTooLarge);
+        assert!(desk.ask(add(&"n".repeat(65_535))).is_ok(), "as earlier releases do");
+    }
+}
+
+fn root() -> AuthInfo {
+    AuthInfo { user: ROOT.into(), revision: 1 }
+}
+
+#[test]
+fn role_that_would_outgrow_a_row_is_refused() {
+    let mut desk = Desk::set_up();
+    let mut auth_store = AuthStore::clone(&desk.auth.auth_store);
+    // All permissions share one buffer.
+    let large = Permission { key: vec![b'k'; 1 << 20].into(), ..Permission::default() };
+    auth_store.roles.get_mut("app").unwrap().key_permission = vec![large; 510];
+    let grant = permit("app", Type::Read, "z", "");
+    let check = |it: &AuthStore| it.check_proposal(&root(), &grant, ApplyRules::NEWEST);
+    assert_eq!(check(&auth_store), Err(Refusal::RequestTooLarge));
+    assert_eq!(check(&desk.auth.auth_store), Ok(()));
+    assert!(desk.ask(grant).is_ok());
+}
+
+#[test]
+fn hash_with_line_breaks_or_spare_bits_is_applied_as_in_etcd() {
+    for hash in ["QR==", "Q\r\nQ==\n"] {
+        let (name, hashed_password) = ("alice".into(), hash.into());
+        let change = pb::AuthUserChangePasswordRequest { name, hashed_password, ..<_>::default() };
+        let change = Fields { auth_user_change_password: Some(change.into()), ..Fields::default() };
+        let mut desk = Desk::set_up();
+        let proposed = desk.auth.auth_store.check_proposal(&root(), &change, ApplyRules::Etcd);
+        assert_eq!(proposed, Err(Refusal::NoPasswordUser), "an earlier release would refuse it");
+        desk.ask(change.clone()).unwrap();
+        assert_eq!(desk.auth.auth_store.password_hash("alice").unwrap(), "A");
+        let mut first = Desk { rules: ApplyRules::First, ..Desk::set_up() };
+        assert_eq!(first.ask(change).err(), Some(Refusal::NoPasswordUser));
+    }
+}
+
+/// etcd stores a user's options as the client sent them.
+#[test]
+fn user_with_an_option_of_another_wire_type_is_loaded() {
+    use crate::storage::{Table, Write};
+    let value = Some(Bytes::from_static(b"\x0a\x01u\x22\x03\x0a\x01x"));
+    let mut rows = Rows::default();
+    rows.write(&[Write { table: Table::AuthUsers, key: "u".into(), value }]);
+    let auth = AuthView::load(&rows, Duration::from_secs(300)).unwrap();
+    assert_eq!(auth.auth_store.user_names(), ["u"]);
+}

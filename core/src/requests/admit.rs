@@ -13,7 +13,7 @@ use crate::config::Config;
 use crate::error::Refusal;
 use crate::ids::RequestId;
 use crate::input::{Memory, Request};
-use crate::limits::{ANSWER_KEYS_AT_ONCE_MAX, APPLY_GAP_MAX};
+use crate::limits::{ANSWER_KEYS_AT_ONCE_MAX, APPLY_GAP_MAX, NAME_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::txn;
 
 /// The member's condition, which admission depends on.
@@ -36,8 +36,19 @@ pub(crate) fn check_shape(request: &Request, config: &Config) -> Result<(), Refu
         Request::Put(put) => txn::check_put(put),
         Request::DeleteRange(delete) => txn::check_delete(delete),
         Request::Txn(request) => txn::check_txn(request, config.txn_ops_max),
+        Request::Auth(request) => check_name(request),
         _ => Ok(()),
     }
+}
+
+/// Checks the name of a new user or role. Other rows have short keys that no client chooses.
+fn check_name(request: &InternalRaftRequest) -> Result<(), Refusal> {
+    let user = request.auth_user_add.as_ref().map(|add| &add.name);
+    let role = request.auth_role_add.as_ref().map(|add| &add.name);
+    if user.or(role).is_some_and(|name| name.len() > NAME_BYTES_MAX) {
+        return Err(Refusal::RequestTooLarge);
+    }
+    Ok(())
 }
 
 /// Refuses requests while applying lags behind.
@@ -110,7 +121,7 @@ pub(crate) fn encode(
         auth_revision: who.revision,
     });
     let data = InternalRaftRequest { header, ..request }.encode_to_vec();
-    if data.len() as u64 > config.request_bytes_max {
+    if data.len() as u64 > config.request_bytes_max || data.len() > VALUE_BYTES_MAX {
         return Err(Refusal::RequestTooLarge);
     }
     Ok(Bytes::from(data))

@@ -42,6 +42,7 @@ pub mod checksum;
 pub mod history_id;
 pub mod key_metadata;
 pub mod layout;
+pub(crate) mod lenient;
 pub mod meta;
 mod progress;
 pub mod record;

@@ -90,6 +90,7 @@ impl State {
             grant.id = self.pick_lease_id();
         }
         self.check_reads(&who, &envelope)?;
+        self.replicated.auth.auth_store.check_proposal(&who, &envelope, self.replicated.rules)?;
         self.check_leaves(&envelope, &waiter)?;
         let proposal = self.encode_entry(&who, envelope)?;
         // etcd refuses this last of all, when it applies the entry; here it is refused before.

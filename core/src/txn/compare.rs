@@ -48,7 +48,7 @@ fn choose_into(
 
 /// Whether the condition holds for all keys in its range. If none exists, a condition on values
 /// fails, and any other compares with zero.
-pub(super) fn holds(view: &KvView, compare: &pb::Compare) -> Result<bool, StorageFault> {
+pub(crate) fn holds(view: &KvView, compare: &pb::Compare) -> Result<bool, StorageFault> {
     let target = CompareTarget::try_from(compare.target).ok();
     let needs_record = matches!(target, Some(CompareTarget::Value | CompareTarget::Lease));
     let (mut is_any, mut fault) = (false, None);

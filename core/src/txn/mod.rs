@@ -43,6 +43,7 @@ pub use check::{
     is_serializable,
 };
 pub use check_encoded::check_encoded_txn;
+pub(crate) use compare::holds;
 pub use execute::{
     Leases, apply_delete_range, apply_put, apply_txn, read_range, read_range_holding,
 };

@@ -402,3 +402,21 @@ fn a_signed_token_ends_with_the_next_change_of_rights() {
     assert_eq!(refused.expect_err("likewise").code(), Code::InvalidArgument);
     assert_eq!(ctl.run(&["user", "list", ROOT]), "alice\nbob\nroot\n");
 }
+
+/// A name is the key of a row. etcd ends if it is too long for that.
+#[test]
+fn names_longer_than_a_snapshot_can_hold_are_refused() {
+    if !support::is_quorate() {
+        return;
+    }
+    let cluster = start(1);
+    let Some(ctl) = Ctl::find(&cluster) else { return };
+    for add in [&["role", "add"][..], &["user", "add", "--no-password"]] {
+        ctl.run(&[add, &[&"n".repeat(32_768)]].concat());
+        for bytes in [32_769, 65_536] {
+            says(&ctl.fail(&[add, &[&"n".repeat(bytes)]].concat()), "request is too large");
+        }
+    }
+    let saved = support::api::Api::new(cluster.members[0].client).snapshot_bytes();
+    assert!(saved.expect("a snapshot") > 4 * 32_768);
+}

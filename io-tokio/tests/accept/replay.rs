@@ -6,6 +6,7 @@
 //! ```
 
 mod load;
+mod matrix;
 
 use std::path::Path;
 use std::time::Duration;
@@ -54,22 +55,33 @@ fn check_replayed(data_dir: &Path, tokens: &[(&str, String)]) {
     }
 }
 
+/// Runs a load, which returns valid tokens, on a new etcd, and checks its log.
+fn check_load(flags: &[&str], load: impl FnOnce(&Cluster) -> Vec<(&'static str, String)>) {
+    let Some(judge) = judge::find() else { return };
+    let flags = flags.iter().chain(&["--bcrypt-cost=4"]).map(|flag| (*flag).to_owned());
+    let mut cluster = Cluster::prepare(1, &Options { flags: flags.collect() });
+    cluster.members[0].program = judge;
+    cluster.members[0].spawn();
+    cluster.members[0].wait_until_ready();
+    let tokens = load(&cluster);
+    std::thread::sleep(COMPACTION);
+    cluster.members[0].signal(Signal::TERM);
+    cluster.members[0].wait_for_exit(END_MAX);
+    check_replayed(&cluster.members[0].data_dir, &tokens);
+}
+
 #[test]
 fn the_log_of_etcd_gives_the_rows_of_etcd() {
-    let Some(judge) = judge::find() else { return };
-    let run = |seed: u64| {
-        let options = Options { flags: vec!["--bcrypt-cost=4".to_owned()] };
-        let mut cluster = Cluster::prepare(1, &options);
-        cluster.members[0].program = judge.clone();
-        cluster.members[0].spawn();
-        cluster.members[0].wait_until_ready();
-        let tokens = load::run(&cluster, seed);
-        std::thread::sleep(COMPACTION);
-        cluster.members[0].signal(Signal::TERM);
-        cluster.members[0].wait_for_exit(END_MAX);
-        check_replayed(&cluster.members[0].data_dir, &tokens);
-    };
+    let run = |seed: u64| check_load(&[], |cluster| load::run(cluster, seed));
     std::thread::scope(|scope| {
         (1..=SEEDS).for_each(|seed| drop(scope.spawn(move || run(seed))));
+    });
+}
+
+#[test]
+fn every_request_with_every_option_gives_the_rows_of_etcd() {
+    check_load(&matrix::FLAGS, |cluster| {
+        matrix::run(cluster);
+        Vec::new()
     });
 }
