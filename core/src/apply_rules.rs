@@ -12,6 +12,9 @@
 //! Releases before [`ApplyRules::Etcd`] ignore the number in that entry. They cannot go on
 //! unnoticed after it: they refuse a store or a snapshot with the newer row, their digests differ,
 //! and a leader sends them no more entries (`state/outdated_members.rs`).
+//!
+//! etcd knows no rules after [`ApplyRules::Etcd`]. When one of its members joins, the leader takes
+//! the cluster back to those with the same kind of entry, until the last one has left.
 
 /// The rules, in the order of their releases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,11 +26,14 @@ pub enum ApplyRules {
     /// addition, take transactions nested up to 128 deep and requests of etcd's old API, keep
     /// several permissions for one range, and number tokens as etcd does.
     Etcd = 2,
+    /// A lease has the log index of its grant. An expiry or a checkpoint names that index, and does
+    /// not affect a later lease with the same ID.
+    GrantIndexes = 3,
 }
 
 impl ApplyRules {
     /// The newest rules of this release.
-    pub const NEWEST: Self = Self::Etcd;
+    pub const NEWEST: Self = Self::GrantIndexes;
 
     /// The number that stands for them in entries, reports and the store.
     pub const fn number(self) -> u64 {
@@ -39,6 +45,7 @@ impl ApplyRules {
         match number {
             1 => Some(Self::First),
             2 => Some(Self::Etcd),
+            3 => Some(Self::GrantIndexes),
             _ => None,
         }
     }

@@ -20,7 +20,6 @@
 mod leadership;
 mod lost_data;
 mod proposals;
-mod reused_leases;
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -152,8 +151,7 @@ impl Replica {
     fn route(&mut self, input: ReplicaInput) -> Result<(), StorageFault> {
         match input {
             ReplicaInput::Propose { id, data, kind, in_term, may_forward } => {
-                let applied = self.node.applied();
-                self.proposals.push(Proposal { id, data, kind, in_term, may_forward, applied });
+                self.proposals.push(Proposal { id, data, kind, in_term, may_forward });
             }
             ReplicaInput::Barrier { context } => self.handle_barrier(context),
             ReplicaInput::Peer { from, message } => self.handle_peer(from, *message),

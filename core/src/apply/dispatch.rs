@@ -9,6 +9,7 @@ use quorate_proto::membershippb::DowngradeInfoSetRequest;
 use quorate_proto::mvccpb::event::EventType;
 
 use super::{Outcome, ReplicatedState};
+use crate::apply_rules::ApplyRules;
 use crate::auth::permission_check::{LeaseKeys, PermissionCheck};
 use crate::auth::{AuthInfo, Done};
 use crate::error::{Refusal, StorageFault};
@@ -97,7 +98,7 @@ impl ReplicatedState {
         } else if let Some(compaction) = compaction {
             Ok(self.compact(&compaction))
         } else if let Some(grant) = lease_grant {
-            Ok(self.grant(now, &grant))
+            Ok(self.grant(now, &grant, index))
         } else if let Some(revoke) = lease_revoke {
             self.revoke(&revoke)
         } else if let Some(checkpoint) = lease_checkpoint {
@@ -202,8 +203,10 @@ impl ReplicatedState {
         Outcome { result: Some(result), writes, ..Outcome::default() }
     }
 
-    fn grant(&mut self, now: Time, request: &pb::LeaseGrantRequest) -> Outcome {
-        let (result, writes) = match self.leases.grant(LeaseId(request.id), request.ttl, now) {
+    fn grant(&mut self, now: Time, request: &pb::LeaseGrantRequest, index: LogIndex) -> Outcome {
+        let index = if self.rules < ApplyRules::GrantIndexes { LogIndex(0) } else { index };
+        let granted = self.leases.grant_at(index, LeaseId(request.id), request.ttl, now);
+        let (result, writes) = match granted {
             Ok(grant) => {
                 let (id, ttl) = (grant.id.get(), grant.ttl);
                 let response = pb::LeaseGrantResponse { id, ttl, ..Default::default() };

@@ -25,6 +25,7 @@
 mod decode;
 mod dispatch;
 mod history_id;
+mod named_grants;
 mod unknown_fields;
 
 use alloc::collections::BTreeSet;
@@ -123,7 +124,8 @@ impl ReplicatedState {
         let was_adopted = schema::is_adopted(snapshot.as_ref())?;
         let is_empty = progress.metadata.index == LogIndex(0);
         let is_adopted = was_adopted || is_empty && config.log_is_from_etcd;
-        let unwritten = if is_adopted { config.rules_known } else { ApplyRules::First };
+        let of_etcd = config.rules_known.min(ApplyRules::Etcd);
+        let unwritten = if is_adopted { of_etcd } else { ApplyRules::First };
         let (rules, layout) = layout::check(snapshot.as_ref(), config.rules_known, unwritten)?;
         let mut rows_due = Vec::from_iter(layout);
         rows_due.extend((is_adopted && !was_adopted).then(schema::adopted_row));
@@ -157,14 +159,14 @@ impl ReplicatedState {
         Ok(this)
     }
 
-    /// Follows the newest rules from the first entry on, as etcd's members do. Returns false if
+    /// Follows etcd's rules from the first entry on, as its members do. Returns false if
     /// entries of a leader were applied already.
     pub(crate) fn begin_beside_etcd(&mut self) -> bool {
         if self.is_adopted || self.progress.metadata.index > LogIndex(0) && !self.is_initial() {
             return false;
         }
         self.is_adopted = true;
-        self.rules = self.rules_known;
+        self.rules = self.rules_known.min(ApplyRules::Etcd);
         let layout = layout::row(self.rules);
         self.rows_due.retain(|due| due.key != layout.key);
         self.rows_due.extend([layout, schema::adopted_row()]);
@@ -218,19 +220,25 @@ impl ReplicatedState {
         }
     }
 
-    /// Changes to newer rules from the next entry on. Returns the row that stores them.
-    fn apply_rules(&mut self, number: u64) -> Result<Option<Write>, StorageFault> {
+    /// Changes to newer rules, or back to etcd's, from the next entry on. Returns the rows to
+    /// store.
+    fn apply_rules(&mut self, number: u64) -> Result<Vec<Write>, StorageFault> {
         let Some(rules) = ApplyRules::from_number(number) else {
             let what = "from now on, the cluster needs a newer release: start that here";
-            return if number == 0 { Ok(None) } else { Err(StorageFault::new(what)) };
+            return if number == 0 { Ok(Vec::new()) } else { Err(StorageFault::new(what)) };
         };
-        if rules <= self.rules || rules > self.rules_known {
-            return Ok(None);
+        if rules == self.rules || rules == ApplyRules::First || rules > self.rules_known {
+            return Ok(Vec::new());
         }
         self.rules = rules;
         let row = layout::row(rules);
         self.rows_due.retain(|due| due.key != row.key);
-        Ok(Some(row))
+        let mut writes = alloc::vec![row];
+        if rules < ApplyRules::GrantIndexes {
+            // Members that get a snapshot from etcd have none, and all must have the same.
+            writes.extend(self.leases.forget_grant_indexes());
+        }
+        Ok(writes)
     }
 
     fn check_order(&self, entry: &Entry) -> Result<(), StorageFault> {
@@ -254,7 +262,8 @@ impl ReplicatedState {
         // Only members write entries, and they encode what they decoded: an entry that does not
         // decode is damage that every member would see alike. It is applied as an empty one. Beside
         // etcd members, `check_understood` has refused it.
-        let Some(request) = self.decode(entry)? else { return Ok(Outcome::default()) };
+        let Some(mut request) = self.decode(entry)? else { return Ok(Outcome::default()) };
+        self.drop_outdated(&mut request, &entry.data);
         let id = request.header.as_ref().map_or(request.id, |header| header.id);
         let id = RequestId(id);
         let mut outcome = self.dispatch(now, (request, entry.index), reads_for(id))?;

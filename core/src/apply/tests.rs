@@ -156,7 +156,7 @@ fn an_entry_changes_the_rules_for_good() {
         assert_eq!(replicated.rules, ApplyRules::Etcd);
     }
     let index = replicated.progress.metadata.index.next();
-    let entry = Entry { term: Term(2), index, kind: EntryKind::Normal, data: change_rules(3) };
+    let entry = Entry { term: Term(2), index, kind: EntryKind::Normal, data: change_rules(4) };
     let fault = replicated.apply(Time::ZERO, &entry, &|_| AnswerReads::NONE).err().unwrap();
     assert!(fault.what.contains("a newer release"), "{fault:?}");
 

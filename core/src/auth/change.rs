@@ -56,7 +56,7 @@ impl AuthView {
         if let Some(request) = &request.authenticate {
             let number = match rules {
                 ApplyRules::First => index,
-                ApplyRules::Etcd => LogIndex(index.get() - 1),
+                _ => LogIndex(index.get() - 1),
             };
             return Some(self.authenticate(request, number, now));
         }
@@ -332,7 +332,7 @@ impl AuthStore {
         let is_same = |one: &&mut Permission| one.range_end == wanted.range_end;
         let known = match rules {
             ApplyRules::First => from_key.find(is_same),
-            ApplyRules::Etcd => from_key.next().filter(is_same),
+            _ => from_key.next().filter(is_same),
         };
         match known {
             Some(known) => known.perm_type = wanted.perm_type,
@@ -340,7 +340,7 @@ impl AuthStore {
                 role.key_permission.push(wanted);
                 match rules {
                     ApplyRules::First => role.key_permission.sort_by(|a, b| a.key.cmp(&b.key)),
-                    ApplyRules::Etcd => {
+                    _ => {
                         go_sort::sort(&mut role.key_permission, |a, b| a.key < b.key)
                     }
                 }

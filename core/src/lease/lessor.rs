@@ -10,8 +10,9 @@ use quorate_proto::leasepb;
 
 use super::expiry::{Expiry, Timing};
 use crate::error::{Refusal, StorageFault};
-use crate::ids::LeaseId;
+use crate::ids::{LeaseId, LogIndex};
 use crate::limits::LEASE_TTL_MAX;
+use crate::schema::grant_indexes;
 use crate::storage::{Table, Write};
 use crate::time::{Duration, Time};
 
@@ -34,6 +35,8 @@ pub(super) struct Lease {
     pub(super) ttl: i64,
     /// Remaining TTL at the last checkpoint, in seconds; 0 if there is none.
     pub(super) remaining: i64,
+    /// The log index of its grant; 0 if that is not kept.
+    granted: LogIndex,
     pub(super) keys: BTreeSet<Bytes>,
 }
 
@@ -119,6 +122,17 @@ impl Lessor {
 
     /// Grants a lease of at least `ttl` seconds.
     pub fn grant(&mut self, id: LeaseId, ttl: i64, now: Time) -> Result<Grant, Refusal> {
+        self.grant_at(LogIndex(0), id, ttl, now)
+    }
+
+    /// Grants a lease that keeps the log index of its grant, unless that is 0.
+    pub(crate) fn grant_at(
+        &mut self,
+        granted: LogIndex,
+        id: LeaseId,
+        ttl: i64,
+        now: Time,
+    ) -> Result<Grant, Refusal> {
         if id == LeaseId(0) {
             return Err(Refusal::LeaseNotFound);
         }
@@ -128,13 +142,29 @@ impl Lessor {
         if self.leases.contains_key(&id) {
             return Err(Refusal::LeaseExist);
         }
-        let lease = Lease { ttl: ttl.max(self.ttl_min), remaining: 0, keys: BTreeSet::new() };
+        let lease =
+            Lease { ttl: ttl.max(self.ttl_min), remaining: 0, granted, keys: BTreeSet::new() };
         if let Some(expiry) = &mut self.expiry {
             expiry.enter(id, Timing::of(&lease, now), now);
         }
         let grant = Grant { id, ttl: lease.ttl, write: encode_row(id, &lease) };
         self.leases.insert(id, lease);
         Ok(grant)
+    }
+
+    /// The log index of a lease's grant; 0 if it is not kept, or if there is no such lease.
+    pub(crate) fn grant_index(&self, id: LeaseId) -> LogIndex {
+        self.leases.get(&id).map_or(LogIndex(0), |lease| lease.granted)
+    }
+
+    /// Forgets the log indexes of all grants. Returns the rows to store.
+    pub(crate) fn forget_grant_indexes(&mut self) -> Vec<Write> {
+        let with_index = self.leases.iter_mut().filter(|(_, lease)| lease.granted > LogIndex(0));
+        let forget = |(id, lease): (&LeaseId, &mut Lease)| {
+            lease.granted = LogIndex(0);
+            encode_row(*id, lease)
+        };
+        with_index.map(forget).collect()
     }
 
     /// Ends a lease and detaches its keys, which the caller must delete.
@@ -206,7 +236,7 @@ impl Lessor {
     /// The replicated state of all leases, by id.
     pub fn holdings(&self) -> impl Iterator<Item = Holding<'_>> {
         self.leases.iter().map(|(&id, lease)| {
-            let Lease { ttl, remaining, keys } = lease;
+            let Lease { ttl, remaining, keys, .. } = lease;
             Holding { id, ttl: *ttl, remaining: *remaining, keys }
         })
     }
@@ -244,7 +274,8 @@ fn row_key(id: LeaseId) -> Bytes {
 
 pub(super) fn encode_row(id: LeaseId, lease: &Lease) -> Write {
     let row = leasepb::Lease { id: id.get(), ttl: lease.ttl, remaining_ttl: lease.remaining };
-    let value = Some(Bytes::from(row.encode_to_vec()));
+    let granted = Some(lease.granted).filter(|index| *index > LogIndex(0));
+    let value = Some(grant_indexes::append(&row.encode_to_vec(), granted));
     Write { table: Table::Lease, key: row_key(id), value }
 }
 
@@ -256,5 +287,6 @@ fn load_row(key: &Bytes, value: &Bytes, ttl_min: i64) -> Result<(LeaseId, Lease)
         return Err(fault("holds another lease"));
     }
     let ttl = row.ttl.max(ttl_min);
-    Ok((id, Lease { ttl, remaining: row.remaining_ttl, keys: BTreeSet::new() }))
+    let granted = grant_indexes::load(value).next().unwrap_or(LogIndex(0));
+    Ok((id, Lease { ttl, remaining: row.remaining_ttl, granted, keys: BTreeSet::new() }))
 }

@@ -215,12 +215,6 @@ impl Node {
         !log.unstable_entries().is_empty() || log.unstable_snapshot().is_some()
     }
 
-    /// Returns the data of a leader's entries after `index`, written or not.
-    pub(crate) fn data_after(&self, index: LogIndex) -> impl Iterator<Item = &Bytes> {
-        let unwritten = self.node.raft.raft_log.unstable_entries();
-        self.node.store().after(index.get()).chain(unwritten).map(|entry| &entry.data)
-    }
-
     /// Appends or forwards proposals, all or none.
     pub(crate) fn propose(&mut self, proposals: impl Iterator<Item = Bytes>) -> bool {
         if self.node.raft.leader_id == 0 || self.is_full() {

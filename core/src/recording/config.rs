@@ -156,5 +156,8 @@ fn narrow(number: u64) -> usize {
 
 /// Recordings of a release with newer rules are replayed by the newest known ones.
 fn rules(number: u64) -> ApplyRules {
+    if number == 0 {
+        return ApplyRules::Etcd;
+    }
     ApplyRules::from_number(number).unwrap_or(ApplyRules::NEWEST)
 }

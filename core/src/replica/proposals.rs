@@ -9,8 +9,8 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use quorate_proto::raftpb;
 
-use super::{Replica, reused_leases};
-use crate::ids::{LogIndex, MemberId, RequestId, Term};
+use super::Replica;
+use crate::ids::{MemberId, RequestId, Term};
 use crate::limits::PENDING_BYTES_MAX;
 use crate::output::ReplicaOutput;
 use crate::storage::EntryKind;
@@ -22,8 +22,6 @@ pub(super) struct Proposal {
     pub(super) kind: EntryKind,
     pub(super) in_term: Term,
     pub(super) may_forward: bool,
-    /// `State` had applied at least this entry when it made the proposal.
-    pub(super) applied: LogIndex,
 }
 
 /// Forwarded messages with proposals of other members. What exceeds the limit is dropped, and times
@@ -68,10 +66,9 @@ impl Replica {
         let may_go = |p: &Proposal| p.in_term == role.term && (p.may_forward || role.is_leader);
         let (wanted, mut refused): (Vec<_>, Vec<_>) = self.proposals.drain(..).partition(may_go);
         let is_change = |p: &Proposal| p.kind != EntryKind::Normal;
-        let (changes, mut wanted): (Vec<_>, Vec<_>) = wanted.into_iter().partition(is_change);
+        let (changes, wanted): (Vec<_>, Vec<_>) = wanted.into_iter().partition(is_change);
         let is_refused = |p: &Proposal| !self.node.propose_change(p.data.clone());
         refused.extend(changes.into_iter().filter(is_refused));
-        refused.extend(reused_leases::take_outdated(&mut wanted, &self.node));
         if !wanted.is_empty() && !self.node.propose(wanted.iter().map(|p| p.data.clone())) {
             refused.extend(wanted);
         }

@@ -3,8 +3,8 @@
 //!
 //! The number is in a row that etcd does not have. A store without the row was written before there
 //! were numbers, and has the first layout; or an etcd member wrote it, and it goes on by etcd's
-//! rules. Rows have been the same in all layouts so far: the number stands for the
-//! [rules](ApplyRules) that later entries are applied by.
+//! rules. The number stands for the [rules](ApplyRules) that later entries are applied by. From
+//! layout 3 on, rows of leases have a [grant index](super::grant_indexes).
 
 use alloc::format;
 

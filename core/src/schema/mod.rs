@@ -11,7 +11,7 @@
 //! | | `quorate.adopted` | empty; not in etcd |
 //! | | `quorate.checksum` | see [`checksum`]; not in etcd |
 //! | | `quorate.history` | see [`history_id`]; not in etcd |
-//! | `lease` | lease id (8 bytes, big endian) | `leasepb.Lease` |
+//! | `lease` | lease id (8 bytes, big endian) | `leasepb.Lease`, then [`grant_indexes`] |
 //! | `alarm` | `etcdserverpb.AlarmMember` | empty |
 //! | `auth`, `authUsers`, `authRoles` | names | as the module `auth` encodes them |
 //! | `heads` | see [`key_metadata`]; not in etcd | records without their values |
@@ -40,6 +40,7 @@ pub use crate::renamed::in_schema::*;
 
 pub mod checksum;
 pub mod history_id;
+pub mod grant_indexes;
 pub mod key_metadata;
 pub mod layout;
 pub(crate) mod lenient;

@@ -18,6 +18,8 @@
 //! | attributes of a member that was not added yet | panics, and again at each start |
 //! | a key deleted by an open range and put in the same transaction | panics, or loses the key |
 //!
+//! Expiries name no grant beside etcd, and the leader takes the cluster back to etcd's rules.
+//!
 //! Digests and reports travel beside the log, and etcd has neither.
 
 use alloc::format;

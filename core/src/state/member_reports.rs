@@ -26,7 +26,7 @@ use crate::membership::MinorVersion;
 use crate::output::StateOutput;
 use crate::time::{Duration, Time, Wake};
 use crate::upkeep::announce::CLUSTER_VERSION;
-use crate::upkeep::version::Versions;
+use crate::upkeep::version::{Versions, decide_rules};
 
 /// Time between two reports.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -95,9 +95,10 @@ impl State {
         }
         self.handle_disk_of(from, report.is_disk_low);
         let Some(version) = MinorVersion::parse(&report.version) else { return };
-        // A newer release knows more rules than this one, and the newest ones are etcd's.
+        let runs_etcd = self.config.etcd_members.contains(&from);
+        // A newer release knows more rules than this one.
         let rules = match report.rules_known {
-            _ if self.config.etcd_members.contains(&from) => ApplyRules::NEWEST,
+            _ if runs_etcd => ApplyRules::Etcd,
             0 => ApplyRules::First,
             number => ApplyRules::from_number(number).unwrap_or(ApplyRules::NEWEST),
         };
@@ -105,7 +106,7 @@ impl State {
         if self.reports.abilities.insert(from, abilities) != Some(abilities) {
             self.announcer.on_facts();
         }
-        let is_outdated = rules < self.replicated.rules;
+        let is_outdated = rules < self.replicated.rules && !runs_etcd;
         self.note_outdated(from, is_outdated);
         if !is_outdated {
             self.compare(from, report);
@@ -134,7 +135,8 @@ impl State {
             downgrade: members.downgrade(),
             has_timed_out: self.reports.deadline.is_none(),
         };
-        let rules = self.lowest_rules().filter(|rules| *rules > self.replicated.rules);
+        let rules =
+            decide_rules(self.replicated.rules, self.lowest_rules(), self.has_etcd_members());
         let version = versions.decide().or_else(|| rules.and(members.version()))?;
         let apply_rules = rules.map_or(0, ApplyRules::number);
         let set = ClusterVersionSetRequest { ver: version.to_string(), apply_rules };

@@ -12,6 +12,7 @@ use crate::input::Request;
 use crate::output::{Response, StateOutput};
 use crate::requests::admit::{self, Conditions};
 use crate::requests::pending::{Sending, Waiter};
+use crate::schema::grant_indexes;
 use crate::storage::EntryKind;
 
 impl State {
@@ -115,8 +116,13 @@ impl State {
         waiter: Waiter,
     ) -> Result<(), Refusal> {
         self.check_leaves(&envelope, &waiter)?;
-        let proposal = self.encode_entry(&self.own_identity(), envelope)?;
-        self.submit(proposal, waiter)
+        let mut grants = self.replicated.grants_meant_by(&envelope);
+        if self.has_etcd_members() {
+            // They would ignore the indexes, also before the cluster is back at their rules.
+            grants.clear();
+        }
+        let (id, data) = self.encode_entry(&self.own_identity(), envelope)?;
+        self.submit((id, grant_indexes::append(&data, grants)), waiter)
     }
 
     fn encode_entry(

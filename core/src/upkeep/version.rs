@@ -7,6 +7,7 @@
 //!
 //! See etcd v3.7.1 `server/etcdserver/version/monitor.go`
 
+use crate::apply_rules::ApplyRules;
 use crate::membership::MinorVersion;
 
 /// The leader's knowledge.
@@ -39,6 +40,18 @@ impl Versions {
     }
 }
 
+/// Returns the rules that should replace the `current` ones, if any. `lowest` are the newest that
+/// all members of Quorate know, if all have reported.
+pub(crate) fn decide_rules(
+    current: ApplyRules,
+    lowest: Option<ApplyRules>,
+    has_etcd_members: bool,
+) -> Option<ApplyRules> {
+    let most = if has_etcd_members { ApplyRules::Etcd } else { ApplyRules::NEWEST };
+    let rules = lowest.unwrap_or(current).max(current).min(most);
+    (rules != current).then_some(rules)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -55,6 +68,17 @@ mod tests {
             has_timed_out: false,
         };
         versions.decide().map(MinorVersion::short)
+    }
+
+    #[test]
+    fn rules_rise_with_the_lowest_member_and_fall_only_for_etcd() {
+        use ApplyRules::{Etcd, First, GrantIndexes};
+        assert_eq!(decide_rules(First, Some(GrantIndexes), false), Some(GrantIndexes));
+        assert_eq!(decide_rules(First, Some(GrantIndexes), true), Some(Etcd));
+        assert_eq!(decide_rules(First, None, true), None);
+        assert_eq!(decide_rules(Etcd, Some(GrantIndexes), true), None);
+        assert_eq!(decide_rules(GrantIndexes, Some(Etcd), false), None);
+        assert_eq!(decide_rules(GrantIndexes, None, true), Some(Etcd));
     }
 
     #[test]

@@ -44,7 +44,7 @@ fn rules_change_for_all_once_all_know_them() {
     let rows = rows_of(&group, 3);
     group.restart(&config(3), rows);
     group.wait(5);
-    assert_eq!(stored(&group), [2, 2, 2]);
+    assert_eq!(stored(&group), [3, 3, 3]);
     group.put("k", "w");
     group.wait(5);
     assert!(are_equal(&group));
@@ -54,7 +54,7 @@ fn rules_change_for_all_once_all_know_them() {
     let newer = rows_of(&group, 3);
     let opened = State::open(&of_older(3), Arc::new(newer), group.now);
     let why = opened.err().unwrap().what;
-    assert!(why.starts_with("the store has layout 2"), "{why}");
+    assert!(why.starts_with("the store has layout 3"), "{why}");
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn an_older_release_that_comes_back_gets_no_entries_and_is_repaired_later() {
     group.restart(&of_older(3), old_rows);
     group.feed(MemberId(3), StateInput::Committed { entries: missed });
     group.wait(5);
-    assert_eq!(stored(&group), [2, 2, 1]);
+    assert_eq!(stored(&group), [3, 3, 1]);
     let outdated = |is_outdated| Note::MemberOutdated { member: MemberId(3), is_outdated };
     assert!(group.members[&MemberId(1)].notes.contains(&outdated(true)));
     assert_eq!(group.paused, [MemberId(3)]);
@@ -83,6 +83,33 @@ fn an_older_release_that_comes_back_gets_no_entries_and_is_repaired_later() {
     assert!(group.paused.is_empty());
     group.install(MemberId(3));
     group.wait(5);
-    assert_eq!((stored(&group), group.alarms()), (vec![2, 2, 2], vec![]));
+    assert_eq!((stored(&group), group.alarms()), (vec![3, 3, 3], vec![]));
     assert!(are_equal(&group));
+}
+
+#[test]
+fn leases_get_grant_indexes_only_once_all_members_know_them() {
+    let mut group = half_upgraded();
+    let grant = |group: &mut Group, id: i64| {
+        let lease_grant = Some(pb::LeaseGrantRequest { id, ttl: 60 }.into());
+        let request = pb::InternalRaftRequest { lease_grant, ..Default::default() };
+        group.commit(request.encode_to_vec().into());
+        group.wait(5);
+        assert!(are_equal(group));
+        let row = &rows_of(group, 1).0[&(Table::Lease, id.to_be_bytes().to_vec().into())];
+        pb::GrantIndexes::decode(row.clone()).unwrap().indexes
+    };
+    let rows = rows_of(&group, 3);
+    group.restart(&Config { rules_known: ApplyRules::Etcd, ..config(3) }, rows);
+    group.wait(5);
+    assert_eq!(stored(&group), [2, 2, 2]);
+    assert_eq!(grant(&mut group, 7), [0; 0]);
+
+    let rows = rows_of(&group, 3);
+    group.restart(&config(3), rows);
+    group.wait(5);
+    assert_eq!(stored(&group), [3, 3, 3]);
+    let next = group.last + 1;
+    assert_eq!(grant(&mut group, 8), [next]);
+    assert_eq!(group.alarms(), []);
 }

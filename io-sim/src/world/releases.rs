@@ -12,6 +12,8 @@ use super::rng::{Purpose, Rng, per_mille};
 /// How many runs begin with older members, and which part of their members is older.
 const RUNS: u32 = per_mille(250);
 const MEMBERS: u32 = per_mille(600);
+/// In which part of these runs the older release is the first one.
+const OLDEST_RUNS: u32 = per_mille(500);
 
 /// The rules for applying entries that the release of a member's start number `boot` knows.
 pub(super) fn rules_known(config: &Config, boot: u64) -> ApplyRules {
@@ -20,7 +22,9 @@ pub(super) fn rules_known(config: &Config, boot: u64) -> ApplyRules {
     // Members that are added later begin with the newest release.
     let is_first = boot == 0 && config.bootstrap.iter().any(|peer| peer.id == config.member);
     let is_possible = is_first && is_upgrade && !is_from_etcd(config.seed);
-    if is_possible && is_older() { ApplyRules::First } else { ApplyRules::NEWEST }
+    let is_oldest = Rng::new(config.seed, Purpose::Release, u64::MAX - 1).hits(OLDEST_RUNS);
+    let older = if is_oldest { ApplyRules::First } else { ApplyRules::Etcd };
+    if is_possible && is_older() { older } else { ApplyRules::NEWEST }
 }
 
 /// In how many runs some members report an older version, and after which part of their starts.

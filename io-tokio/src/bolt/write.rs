@@ -123,7 +123,8 @@ fn as_etcds(rows: &Arc<dyn StateRead>) -> Result<Overlay, StorageFault> {
         key: Bytes::from_static(name.as_bytes()),
         value,
     };
-    Ok(Overlay::new(Arc::clone(rows), changed.map(write)))
+    let leases = schema::grant_indexes::stripped_rows(rows.as_ref())?;
+    Ok(Overlay::new(Arc::clone(rows), changed.map(write).chain(leases)))
 }
 
 /// One pass over all rows.

@@ -382,8 +382,8 @@ impl Observer for DriverLog {
             Note::RulesChanged { rules } => {
                 info!(
                     "local-member-id" = %own, layout = rules.number(),
-                    "the cluster has changed to this release's store layout: do not start older \
-                     releases, which refuse this data"
+                    "the cluster has changed its store layout: do not start releases that do not \
+                     know it, which refuse this data"
                 );
             }
             Note::MemberOutdated { member, is_outdated } => {

@@ -1,18 +1,23 @@
-//! Leases renewed through a follower. A real etcd must pass as well.
+//! Leases renewed through a follower, and in snapshots. A real etcd must pass as well.
 
 use std::time::Duration;
 
 use bytes::Bytes;
+use prost::Message as _;
+use quorate_core::storage::{StateRead as _, Table};
+use quorate_io_tokio::bolt::BoltFile;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 use quorate_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest,
 };
+use quorate_proto::leasepb;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::support::Cluster;
-use crate::support::api::{channel, leader_of};
+use crate::support::api::{Api, channel, leader_of};
+use crate::support::ctl::Ctl;
 
 const TTL: i64 = 3;
 
@@ -60,4 +65,17 @@ async fn a_follower_passes_keep_alives_on() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     panic!("the lease does not end");
+}
+
+/// The log index of a grant means nothing in a restored cluster.
+#[test]
+fn a_snapshot_has_leases_as_etcd_stores_them() {
+    let cluster = Cluster::start(1);
+    let Some(ctl) = Ctl::find(&cluster) else { return };
+    let id = Api::new(cluster.members[0].client).grant(600).expect("a lease");
+    let path = cluster.dir().join("saved.db");
+    ctl.run(&["snapshot", "save", path.to_str().expect("plain text")]);
+    let file = BoltFile::open(&path, Duration::from_secs(1)).expect("a database");
+    let row = file.get(Table::Lease, &id.to_be_bytes()).expect("it reads").expect("the lease");
+    assert_eq!(row, leasepb::Lease { id, ttl: 600, remaining_ttl: 0 }.encode_to_vec());
 }

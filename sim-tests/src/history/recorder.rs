@@ -88,8 +88,8 @@ impl Recorder {
         if entry.kind != EntryKind::Normal {
             return;
         }
-        let Ok(request) = pb::InternalRaftRequest::decode(entry.data.clone()) else { return };
-        if self.judged.take(&request).is_err() {
+        let Ok(mut request) = pb::InternalRaftRequest::decode(entry.data.clone()) else { return };
+        if self.judged.take_entry(entry, &mut request).is_err() {
             return;
         }
         let id = request.header.as_ref().map_or(request.id, |header| header.id);

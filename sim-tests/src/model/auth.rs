@@ -153,7 +153,7 @@ impl Auth {
             self.forbid(revoke)
         } else if let Some(set) = &request.cluster_version_set {
             let rules = ApplyRules::from_number(set.apply_rules);
-            self.rules = self.rules.max(rules.unwrap_or_default());
+            self.rules = rules.filter(|rules| *rules > ApplyRules::First).unwrap_or(self.rules);
             Ok(false)
         } else {
             return None;
@@ -196,6 +196,11 @@ impl Auth {
         permitted.retain(|one| one.key != revoke.key || one.range_end != revoke.range_end);
         let is_changed = permitted.len() < before;
         is_changed.then_some(true).ok_or(Refusal::PermissionNotGranted)
+    }
+
+    /// The rules by which the cluster applies the next entry.
+    pub fn rules(&self) -> ApplyRules {
+        self.rules
     }
 
     /// The number in a token that the entry at `index` issues.

@@ -2,11 +2,12 @@
 
 use quorate_core::ApplyRules;
 use quorate_core::error::{Refusal, StorageFault};
-use quorate_core::storage::Rows;
+use quorate_core::storage::{Entry, Rows};
 use quorate_proto::etcdserverpb::InternalRaftRequest;
 
 use super::alarms::Alarms;
 use super::auth::{Auth, Who};
+use super::grants::Grants;
 use super::{Model, Settings};
 use crate::history::Call;
 
@@ -16,6 +17,7 @@ use crate::history::Call;
 pub struct Judged {
     alarms: Alarms,
     auth: Auth,
+    grants: Grants,
     before: Vec<Call>,
     keys: Option<Model>,
 }
@@ -29,7 +31,8 @@ impl Judged {
     /// Reads a member's store, whose keys are `keys`. `rules` hold if it names none.
     pub fn load(store: &Rows, keys: Model, rules: ApplyRules) -> Result<Self, StorageFault> {
         let (alarms, auth) = (Alarms::load(store), Auth::load(store, rules)?);
-        Ok(Self { alarms, auth, before: Vec::new(), keys: Some(keys) })
+        let grants = Grants::load(store)?;
+        Ok(Self { alarms, auth, grants, before: Vec::new(), keys: Some(keys) })
     }
 
     /// The current users and permissions.
@@ -45,6 +48,21 @@ impl Judged {
     /// The raised alarms.
     pub fn alarms(&self) -> &Alarms {
         &self.alarms
+    }
+
+    /// Like [`Self::take`], for the request in `entry`. Removes from it what was meant for earlier
+    /// leases with the same IDs.
+    pub fn take_entry(
+        &mut self,
+        entry: &Entry,
+        request: &mut InternalRaftRequest,
+    ) -> Result<(), Refusal> {
+        if self.auth.rules() >= ApplyRules::GrantIndexes {
+            self.grants.strip(entry, request);
+        }
+        self.take(request)?;
+        self.grants.apply(entry.index.get(), request, self.auth.rules());
+        Ok(())
     }
 
     /// Applies the next entry if alarms and permissions allow it, and returns the refusal

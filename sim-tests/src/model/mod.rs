@@ -32,6 +32,7 @@ use crate::history::{Call, Reply};
 pub mod alarms;
 pub mod auth;
 mod check;
+mod grants;
 mod hash;
 mod judged;
 mod range;

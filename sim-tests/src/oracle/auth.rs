@@ -162,9 +162,9 @@ impl Rights {
         if entry.kind != EntryKind::Normal || entry.data.is_empty() {
             return;
         }
-        let Ok(request) = InternalRaftRequest::decode(entry.data.clone()) else { return };
+        let Ok(mut request) = InternalRaftRequest::decode(entry.data.clone()) else { return };
         let before = (self.judged.auth().revision, self.judged.auth().is_enabled);
-        let judged = self.judged.take(&request);
+        let judged = self.judged.take_entry(entry, &mut request);
         let auth = self.judged.auth();
         if (auth.revision, auth.is_enabled) != before {
             self.rights.insert(index, auth.clone());

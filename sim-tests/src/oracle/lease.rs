@@ -17,6 +17,8 @@
 //! - *No endless lease*: checked whenever an entry is committed that the leader proposed after the
 //!   lease was due, and at the end of a run, when no client has renewed a lease for a while.
 //!   After a checkpoint, a new leader may only grant what was left then.
+//! - *IDs that are used again*: a late expiry or checkpoint spares the next lease with its ID,
+//!   except under rules without grant indexes.
 //! - *Only the leader*: an expiry enters the log in the term of the leader that proposed it.
 //! - *Time to live*: at most the granted TTL plus the extension, at least what the last
 //!   acknowledged renewal promises, at most what the last possible renewal allows.
@@ -67,6 +69,10 @@ struct Life {
     left_min: Duration,
     /// Time at which its expiry was proposed, if it expired.
     ended: Option<Time>,
+    /// The entry that granted it, if an earlier lease had this ID.
+    granted_again: Option<LogIndex>,
+    /// Whether an entry for that earlier lease has shortened it, as the rules allowed.
+    is_mistaken: bool,
     is_over: bool,
 }
 
@@ -97,6 +103,8 @@ struct Leadership {
 struct Proposal {
     at: Time,
     role: Role,
+    /// The member had applied at least this entry.
+    applied: LogIndex,
 }
 
 /// The oracle. See the module.
@@ -116,6 +124,9 @@ pub struct Lease {
     clients: BTreeSet<u64>,
     proposals: BTreeMap<u64, Proposal>,
     committed: LogIndex,
+    applied: BTreeMap<MemberId, LogIndex>,
+    /// Proposals that were made before this entry was applied need not name a grant.
+    unnamed_until: LogIndex,
     frozen: BTreeSet<MemberId>,
     thawed: Option<Time>,
     /// The last time at which an alarm forbade to revoke leases.
@@ -150,6 +161,7 @@ impl Lease {
     }
 
     fn note_applied(&mut self, at: Time, member: MemberId, index: LogIndex) {
+        self.applied.insert(member, index);
         let Some(leadership) =
             self.leadership.as_mut().filter(|leadership| leadership.member == member)
         else {
@@ -178,7 +190,8 @@ impl Lease {
             self.clients.insert(id);
         } else if !self.clients.contains(&id) {
             let role = self.roles.get(&member).copied().unwrap_or_default();
-            self.proposals.entry(id).or_insert(Proposal { at, role });
+            let applied = self.applied.get(&member).copied().unwrap_or_default();
+            self.proposals.entry(id).or_insert(Proposal { at, role, applied });
         }
     }
 
@@ -252,7 +265,7 @@ impl Lease {
     /// Notes an answer which says that a lease lives. The client asked at `called`.
     fn promise(&mut self, lease: i64, called: Time) -> Result<(), String> {
         let Some(life) = self.lives.get_mut(&lease) else { return Ok(()) };
-        life.promised = life.promised.max(Some(called));
+        life.promised = life.promised.max(Some(called)).filter(|_| !life.is_mistaken);
         let life = &self.lives[&lease];
         match life.ended {
             Some(ended) => self.check_end(lease, ended),
@@ -311,7 +324,9 @@ impl Lease {
         life: &Life,
         left: Duration,
     ) -> Result<(), String> {
-        let Some((_, Some(promised))) = asked.life else { return Ok(()) };
+        let Some((_, Some(promised))) = asked.life.filter(|_| !life.is_mistaken) else {
+            return Ok(());
+        };
         let due = (promised + self.pace.shortest(life.ttl)).since(at);
         if self.pace.shortest(due) < left + Duration::from_secs(1) {
             return Ok(());
@@ -352,34 +367,52 @@ impl Lease {
         {
             self.first_of_term = Some(entry.index);
         }
+        if self.judged.auth().rules() < ApplyRules::GrantIndexes {
+            self.unnamed_until = self.unnamed_until.max(entry.index);
+        }
         if entry.kind != EntryKind::Normal || entry.data.is_empty() {
             return Ok(());
         }
-        let Ok(request) = pb::InternalRaftRequest::decode(entry.data.clone()) else {
+        let Ok(mut request) = pb::InternalRaftRequest::decode(entry.data.clone()) else {
             return Ok(());
         };
         let id = request.header.as_ref().map_or(request.id, |header| header.id);
-        let is_permitted = self.judged.take(&request).is_ok();
+        let is_permitted = self.judged.take_entry(entry, &mut request).is_ok();
         if self.judged.alarms().is_raised(pb::AlarmType::Corrupt) {
             self.halted = Some(at);
         }
         if let Some(grant) = request.lease_grant.as_ref().filter(|_| is_permitted) {
-            self.begin(at, grant);
+            self.begin(at, grant, entry.index);
         }
         for point in request.lease_checkpoint.iter().flat_map(|it| &it.checkpoints) {
             let left = u64::try_from(point.remaining_ttl).ok().filter(|left| *left > 0);
+            if left.is_some() {
+                self.note_mistaken(point.id, id);
+            }
             if let Some(life) = self.lives.get_mut(&point.id) {
                 life.left = left.map(|left| (at, Duration::from_secs(left)));
                 life.left_min = life.left.map_or(life.left_min, |(_, it)| it.min(life.left_min));
             }
         }
         if let Some(revoke) = request.lease_revoke.as_ref().filter(|_| is_permitted) {
+            self.note_mistaken(revoke.id, id);
             self.check_revoke(entry.term, revoke.id, id)?;
         }
         self.look(at, id)
     }
 
-    fn begin(&mut self, at: Time, grant: &pb::LeaseGrantRequest) {
+    /// Drops the promises of a lease, if proposal `id` may have been meant for an earlier one with
+    /// its ID and could not say so.
+    fn note_mistaken(&mut self, lease: i64, id: u64) {
+        if let (Some(life), Some(proposal)) = (self.lives.get_mut(&lease), self.proposals.get(&id))
+            && Some(proposal.applied) < life.granted_again
+            && proposal.applied < self.unnamed_until
+        {
+            (life.is_mistaken, life.promised) = (true, None);
+        }
+    }
+
+    fn begin(&mut self, at: Time, grant: &pb::LeaseGrantRequest, index: LogIndex) {
         let last = self.lives.get(&grant.id);
         if last.is_some_and(|life| !life.is_over) || grant.ttl > LEASE_TTL_MAX {
             return;
@@ -396,6 +429,8 @@ impl Lease {
             left: None,
             left_min: Duration::from_secs(ttl),
             ended: None,
+            granted_again: last.map(|_| index),
+            is_mistaken: false,
             is_over: false,
         };
         self.lives.insert(grant.id, life);
@@ -406,7 +441,7 @@ impl Lease {
             return Ok(());
         };
         life.is_over = true;
-        let Some(Proposal { at, role }) = self.proposals.get(&id) else { return Ok(()) };
+        let Some(Proposal { at, role, .. }) = self.proposals.get(&id) else { return Ok(()) };
         life.ended = Some(*at);
         if !role.is_leader || role.term != term {
             let led = if role.is_leader { "led" } else { "did not lead" };
@@ -439,7 +474,7 @@ impl Lease {
     /// Entry `id` is committed: everything that its leader had to propose earlier must be done.
     fn look(&mut self, at: Time, id: u64) -> Result<(), String> {
         let Some(proposal) = self.proposals.get(&id) else { return Ok(()) };
-        let Proposal { at: proposed, role } = *proposal;
+        let Proposal { at: proposed, role, .. } = *proposal;
         let is_leading = self.leadership.is_some_and(|leadership| leadership.term == role.term);
         if at < self.next_look || !role.is_leader || !is_leading {
             return Ok(());
@@ -479,6 +514,8 @@ impl Observer for Lease {
         let judged = match seen {
             Observation::BeganAsEtcd => {
                 self.judged = Judged::with_rules(ApplyRules::Etcd);
+                // A leader may believe in a member of etcd whatever the rules are.
+                self.unnamed_until = LogIndex(u64::MAX);
                 Ok(())
             }
             Observation::Called { call, member, operation, .. } => {

@@ -334,3 +334,39 @@ fn a_new_leader_grants_what_a_checkpoint_left() {
     let expected = "lease 7 of 3 s lives 7000 ms after the last possible renewal";
     assert_eq!(said(14_000), expected);
 }
+
+#[test]
+fn late_expiry_may_end_the_next_lease_only_under_older_rules() {
+    let said = |rules: ApplyRules, indexes: &[u64]| {
+        let mut run = Run::new(0);
+        let (ver, apply_rules) = ("3.7.0".into(), rules.number());
+        let set = quorate_proto::membershippb::ClusterVersionSetRequest { ver, apply_rules };
+        run.commit(2_000, RequestId(101), None, |it| it.cluster_version_set = Some(set.into()));
+        let index = LogIndex(run.entries);
+        run.see(2_010, &Observation::Applied { member: LEADER, index, digest: 0 });
+        let revoke = pb::LeaseRevokeRequest { id: LEASE };
+        let called = run.call(11_100, Request::LeaseRevoke(revoke));
+        run.commit(11_110, RequestId(102), Some(called), |it| {
+            it.lease_revoke = Some(revoke.into())
+        });
+        let grant = pb::LeaseGrantRequest { ttl: 10, id: LEASE };
+        let called = run.call(11_200, Request::LeaseGrant(grant));
+        run.commit(11_210, RequestId(103), Some(called), |it| it.lease_grant = Some(grant.into()));
+        run.renew(11_300, 11_310);
+
+        let (id, lease_revoke) = (RequestId(104), Some(revoke.into()));
+        let expiry = pb::InternalRaftRequest { id: id.0, lease_revoke, ..Default::default() };
+        let named = pb::GrantIndexes { indexes: indexes.to_vec() };
+        let data = Bytes::from([expiry.encode_to_vec(), named.encode_to_vec()].concat());
+        let (member, term, index) = (LEADER, Term(2), LogIndex(run.entries + 1));
+        let proposed = Observation::Proposed { member, id, term, call: None, data: data.clone() };
+        run.see(11_400, &proposed);
+        let entries = vec![Entry { term, index, kind: EntryKind::Normal, data }];
+        run.see(11_405, &Observation::Committed { member, entries });
+        (run.oracle.lives[&LEASE].is_over, run.finish(12_000))
+    };
+    assert_eq!(said(ApplyRules::Etcd, &[]), (true, "fine".into()));
+    assert_eq!(said(ApplyRules::GrantIndexes, &[0]), (false, "fine".into()));
+    let early = "lease 7 of 10 s ended 100 ms after its last renewal's call";
+    assert_eq!(said(ApplyRules::GrantIndexes, &[]), (true, early.into()));
+}

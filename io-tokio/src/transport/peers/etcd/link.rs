@@ -85,8 +85,7 @@ impl Link<'_> {
             if let Some(Versions { server: version, .. }) =
                 versions_of(&self.context.dialer, url).await
             {
-                // It applies entries as the newest rules of ours do.
-                let rules_known = ApplyRules::NEWEST.number();
+                let rules_known = ApplyRules::Etcd.number();
                 let report = Report { version, rules_known, ..Report::default() };
                 self.context.tell(|inbox| inbox.deliver(self.to, Message::Report(report)));
             }
