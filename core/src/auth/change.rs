@@ -8,11 +8,11 @@ use base64::engine::general_purpose::{GeneralPurpose, PAD, STANDARD};
 use base64::{Engine as _, alphabet};
 use bytes::Bytes;
 use prost::Message;
-use quorate_proto::authpb::{Permission, Role, User, UserAddOptions};
+use quorate_proto::authpb::{Role, User, UserAddOptions};
 use quorate_proto::etcdserverpb::{self as pb, InternalRaftRequest};
 
 use super::auth_store::{AuthStore, ENABLED, REVISION, has_no_password, is_root};
-use super::go_sort;
+use super::permission_order;
 use super::ranges::Span;
 use super::{AuthInfo, AuthView, ROOT, Tokens};
 use crate::apply_rules::ApplyRules;
@@ -185,6 +185,13 @@ impl AuthStore {
                 let is_alike = load(ApplyRules::First) == load(rules);
                 is_alike.then_some(()).ok_or(Refusal::NoPasswordUser)
             }
+            Change::GrantPermission(grant) if rules == ApplyRules::Etcd => {
+                let both = self.roles.get(&grant.name).zip(grant.perm.as_ref());
+                let may_shuffle = both.is_some_and(|(role, wanted)| {
+                    permission_order::may_shuffle(&role.key_permission, wanted)
+                });
+                if may_shuffle { Err(Refusal::NotCapable) } else { Ok(()) }
+            }
             _ => Ok(()),
         }
     }
@@ -316,8 +323,6 @@ impl AuthStore {
         Ok(writes)
     }
 
-    /// Grants a permission, or changes the kind of one with the same range. etcd looks only at the
-    /// first one that begins with the key: if that ends elsewhere, it grants another one.
     fn grant_permission(
         &mut self,
         grant: &pb::AuthRoleGrantPermissionRequest,
@@ -328,24 +333,7 @@ impl AuthStore {
             return Err(Refusal::InvalidAuthMgmt);
         }
         let mut role = self.role(&grant.name)?;
-        let mut from_key = role.key_permission.iter_mut().filter(|one| one.key == wanted.key);
-        let is_same = |one: &&mut Permission| one.range_end == wanted.range_end;
-        let known = match rules {
-            ApplyRules::First => from_key.find(is_same),
-            _ => from_key.next().filter(is_same),
-        };
-        match known {
-            Some(known) => known.perm_type = wanted.perm_type,
-            None => {
-                role.key_permission.push(wanted);
-                match rules {
-                    ApplyRules::First => role.key_permission.sort_by(|a, b| a.key.cmp(&b.key)),
-                    _ => {
-                        go_sort::sort(&mut role.key_permission, |a, b| a.key < b.key)
-                    }
-                }
-            }
-        }
+        permission_order::grant(&mut role.key_permission, wanted, rules);
         self.put_role(role)
     }
 

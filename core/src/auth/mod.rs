@@ -31,8 +31,8 @@ pub use crate::renamed::in_auth::*;
 
 mod auth_store;
 mod change;
-mod go_sort;
 pub mod permission_check;
+mod permission_order;
 mod ranges;
 mod tokens;
 

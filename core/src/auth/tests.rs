@@ -565,3 +565,37 @@ fn user_with_an_option_of_another_wire_type_is_loaded() {
     let auth = AuthView::load(&rows, Duration::from_secs(300)).unwrap();
     assert_eq!(auth.auth_store.user_names(), ["u"]);
 }
+
+#[test]
+fn grant_that_etcd_may_order_differently_is_not_proposed_under_its_rules() {
+    // A role with that many permissions, of which two begin with `a` if `is_shared`.
+    let with = |count: usize, is_shared: bool| {
+        let mut desk = Desk::set_up();
+        desk.ask(permit("app", Type::Read, if is_shared { "a" } else { "b" }, "c")).unwrap();
+        for number in 4..count {
+            let mut grant = permit("app", Type::Read, "k", "");
+            let perm = grant.auth_role_grant_permission.as_mut().unwrap().perm.as_mut().unwrap();
+            perm.key = alloc::format!("k{number}").into();
+            desk.ask(grant).unwrap();
+        }
+        desk.auth.auth_store
+    };
+    let check = |auth_store: &AuthStore, (key, range_end), rules| {
+        auth_store.check_proposal(&root(), &permit("app", Type::Read, key, range_end), rules)
+    };
+    let (inserted, appended, changed) = (("j", ""), ("z", ""), ("a", "b"));
+    for count in [12, 48] {
+        let shared = with(count, true);
+        assert_eq!(check(&shared, inserted, ApplyRules::Etcd), Err(Refusal::NotCapable));
+        assert_eq!(check(&shared, inserted, ApplyRules::NEWEST), Ok(()));
+        assert_eq!(check(&shared, appended, ApplyRules::Etcd), Ok(()));
+        assert_eq!(check(&shared, changed, ApplyRules::Etcd), Ok(()));
+        assert_eq!(check(&with(count, false), inserted, ApplyRules::Etcd), Ok(()));
+    }
+    for count in [11, 49] {
+        assert_eq!(check(&with(count, true), inserted, ApplyRules::Etcd), Ok(()));
+    }
+    let ambiguous = |count, is_shared, rules| with(count, is_shared).ambiguous_roles(rules).count();
+    assert_eq!([12, 13, 60].map(|count| ambiguous(count, true, ApplyRules::Etcd)), [0, 1, 1]);
+    assert_eq!(ambiguous(13, false, ApplyRules::Etcd) + ambiguous(13, true, ApplyRules::NEWEST), 0);
+}

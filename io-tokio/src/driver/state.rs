@@ -19,6 +19,7 @@ use super::event_loop::{LoopBody, Next};
 use super::messages::{ToReplica, ToState, ToStore};
 use super::published::{Published, Publisher};
 use super::{Fatal, LoopContext, Queues};
+use crate::logging::ambiguous_roles::AmbiguousRoles;
 use crate::metrics::Op;
 
 /// Maximum delay of the message that entries were applied: it waits to be batched with others.
@@ -47,6 +48,7 @@ pub(super) struct StateLoop<S> {
     /// Whether client requests are dropped. Clients notice it by their closed channels.
     has_dismissed: bool,
     is_stopping: bool,
+    ambiguous_roles: AmbiguousRoles,
 }
 
 /// A client's request that waits for its answer.
@@ -130,6 +132,7 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
             applying_since: None,
             has_dismissed: false,
             is_stopping: false,
+            ambiguous_roles: AmbiguousRoles::default(),
         };
         outputs.into_iter().for_each(|output| this.execute(output));
         Ok(this)
@@ -247,7 +250,10 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
                 _ => return,
             },
             StateOutput::Stream { stream, frame } => return self.stream(stream, frame),
-            StateOutput::Publish(view) => return self.publisher.publish(view),
+            StateOutput::Publish(view) => {
+                self.ambiguous_roles.observe(&view.facts);
+                return self.publisher.publish(view);
+            }
             StateOutput::Store(batch) => return self.batches.push(batch),
             StateOutput::Send { to, message } => return self.common.transport.send(to, message),
             StateOutput::Note(note) => return self.common.observer.note(&note),

@@ -18,6 +18,7 @@
 // Deprecated aliases.
 pub use crate::renamed::in_logging::*;
 
+pub(crate) mod ambiguous_roles;
 mod driver_log;
 mod line;
 mod names;

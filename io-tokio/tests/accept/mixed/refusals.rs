@@ -130,6 +130,19 @@ fn a_password_for_a_user_without_one_stops_no_member() {
     assert_caught_up(&cluster);
 }
 
+#[test]
+fn a_role_that_etcd_may_order_differently_is_logged() {
+    let Some((cluster, ctl)) = start(Setting::None, Setting::None) else { return };
+    let warnings = || cluster.members[1].log().matches("a role may differ on members").count();
+    let grant = |end: u8| ctl.run(&["role", "grant-permission", "r", "read", "a", &format!("b{end}")]);
+    ctl.run(&["role", "add", "r"]);
+    (0..12).for_each(|end| drop(grant(end)));
+    assert_caught_up(&cluster);
+    assert_eq!(warnings(), 0);
+    grant(12);
+    wait_for(CATCH_UP_MAX, "the warning", || warnings() == 1);
+}
+
 /// Waits until the member of Quorate has applied all that etcd has.
 fn assert_caught_up(cluster: &Cluster) {
     let applied = |member: &Member| Some(Api::new(member.client).status().ok()?.raft_applied_index);

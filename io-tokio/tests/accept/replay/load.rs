@@ -44,6 +44,7 @@ pub(super) fn run(cluster: &Cluster, seed: u64) -> Vec<(&'static str, String)> {
         for _ in 0..CHANGES {
             change_roles(&mut auth, &mut rng).await;
         }
+        fill_large_roles(&mut auth, &mut rng).await;
         write_as_users(channel, &mut rng).await
     })
 }
@@ -122,7 +123,10 @@ async fn change_roles(auth: &mut AuthClient<Channel>, rng: &mut Rng) {
             let revoke = pb::AuthRoleRevokePermissionRequest { role, key, range_end };
             auth.role_revoke_permission(revoke).await.err()
         }
+        _ if is_full(auth, &role).await => None,
         _ => {
+            // etcd does not show how many root has: all of them end alike, so none share a key.
+            let range_end = if role == "root" { "e" } else { range_end };
             let (key, range_end) = (key.into(), range_end.into());
             let perm_type = *rng.pick(&[0, 1, 2]);
             let perm = Some(Permission { perm_type, key, range_end });
@@ -130,6 +134,30 @@ async fn change_roles(auth: &mut AuthClient<Channel>, rng: &mut Rng) {
             auth.role_grant_permission(grant).await.err()
         }
     };
+}
+
+/// Whether one more permission could make etcd shuffle those with the same first key.
+async fn is_full(auth: &mut AuthClient<Channel>, role: &str) -> bool {
+    let held = auth.role_get(pb::AuthRoleGetRequest { role: role.to_owned() }).await;
+    held.is_ok_and(|held| held.get_ref().perm.len() >= 12)
+}
+
+/// Fills roles in all ways in which etcd keeps the order of permissions with the same first key.
+async fn fill_large_roles(auth: &mut AuthClient<Channel>, rng: &mut Rng) {
+    let mut small: Vec<_> = (0..12).map(|number| 3 - number % 4).collect();
+    small.push(3);
+    let ascending = (0..60).map(|number| number / 3).collect();
+    let distinct = (0..49).map(|number| number * 20 % 49);
+    let large = distinct.chain((0..30).map(|_| rng.below(49))).collect();
+    for (name, keys) in [("small", small), ("ascending", ascending), ("large", large)] {
+        auth.role_add(pb::AuthRoleAddRequest { name: name.into() }).await.expect("a new role");
+        for (number, key) in keys.into_iter().enumerate() {
+            let (key, range_end) = (format!("{key:02}").into(), format!("z{number}").into());
+            let perm = Some(Permission { perm_type: 0, key, range_end });
+            let grant = pb::AuthRoleGrantPermissionRequest { name: name.into(), perm };
+            auth.role_grant_permission(grant).await.expect("a valid range");
+        }
+    }
 }
 
 /// Gives all users a password, turns authentication on, and writes as each of them.
