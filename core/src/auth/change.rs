@@ -257,7 +257,11 @@ impl AuthStore {
         Ok(alloc::vec![gone(Table::AuthUsers, name), self.raise()])
     }
 
-    fn change_password(&mut self, change: &pb::AuthUserChangePasswordRequest, rules: ApplyRules) -> Outcome {
+    fn change_password(
+        &mut self,
+        change: &pb::AuthUserChangePasswordRequest,
+        rules: ApplyRules,
+    ) -> Outcome {
         let mut user = self.user(&change.name)?;
         user.password = match has_no_password(&user) {
             true => Bytes::new(),

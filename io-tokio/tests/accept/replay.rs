@@ -6,7 +6,7 @@
 //! ```
 
 mod load;
-mod matrix;
+pub(crate) mod matrix;
 
 use std::path::Path;
 use std::time::Duration;

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use serde_json::json;
 
-use super::{CATCH_UP_MAX, joiner};
+use super::{CATCH_UP_MAX, assert_equal_hashes, joiner};
 use crate::members::{END_MAX, change, id_of};
 use crate::support::api::Api;
 use crate::support::ctl::Ctl;
@@ -131,10 +131,19 @@ fn a_password_for_a_user_without_one_stops_no_member() {
 }
 
 #[test]
+fn ignored_fields_and_deep_transactions_stop_no_member() {
+    let many = Setting::Flag("max-txn-ops", "1000");
+    let Some((cluster, _)) = start(many, Setting::None) else { return };
+    crate::replay::matrix::write_unusually(&cluster);
+    assert_equal_hashes(&cluster);
+}
+
+#[test]
 fn a_role_that_etcd_may_order_differently_is_logged() {
     let Some((cluster, ctl)) = start(Setting::None, Setting::None) else { return };
     let warnings = || cluster.members[1].log().matches("a role may differ on members").count();
-    let grant = |end: u8| ctl.run(&["role", "grant-permission", "r", "read", "a", &format!("b{end}")]);
+    let grant =
+        |end: u8| ctl.run(&["role", "grant-permission", "r", "read", "a", &format!("b{end}")]);
     ctl.run(&["role", "add", "r"]);
     (0..12).for_each(|end| drop(grant(end)));
     assert_caught_up(&cluster);

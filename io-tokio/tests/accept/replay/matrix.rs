@@ -260,6 +260,16 @@ impl Client {
     }
 }
 
+/// Sends the first member two writes whose entries the protobuf library refuses.
+pub(crate) fn write_unusually(cluster: &Cluster) {
+    let calls = vec![("KV/Put", [field(1, "a"), ignored()].concat()), ("KV/Txn", nested(200))];
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.expect("a runtime").block_on(async {
+        let client = Client { channel: api::channel(cluster.members[0].client), token: None };
+        assert_eq!(client.call_all(&calls).await, ["KV/Put", "KV/Txn"]);
+    });
+}
+
 pub(super) fn run(cluster: &Cluster) {
     let silent = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let peer = format!("http://{}", silent.local_addr().expect("an address"));
