@@ -7,6 +7,7 @@
 
 use quorate_core::ReplicaInput;
 use quorate_core::StateInput;
+use quorate_core::disk_budget::Work;
 use quorate_core::ids::{LogIndex, MemberId};
 use quorate_core::peer::{Class as MessageClass, Message};
 use quorate_proto::peer::PeerMessage;
@@ -177,12 +178,14 @@ impl<B: Build, O: Observer> World<B, O> {
     }
 
     /// Keeps a received snapshot until the replica installs it. Returns false if there are too
-    /// many.
+    /// many, or if it does not fit on the disk.
     fn stage(&mut self, node: usize, message: &PeerMessage, content: Content) -> bool {
         let Some(Message::Raft(raft)) = &message.message else { return false };
         let snapshot = raft.snapshot.as_ref();
         let Some(meta) = snapshot.and_then(|s| s.metadata.as_ref()) else { return false };
-        if !self.admits_snapshot(node, LogIndex(meta.index), content.revision()) {
+        if !self.write_work(node, Work::IncomingSnapshot, content.bytes())
+            || !self.admits_snapshot(node, LogIndex(meta.index), content.revision())
+        {
             return false;
         }
         let Node { staged, applied, .. } = &mut self.nodes[node];

@@ -16,6 +16,7 @@
 //! damaged bytes.
 
 pub mod log;
+pub(super) mod space;
 pub mod store;
 
 pub use log::Log;

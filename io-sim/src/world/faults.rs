@@ -233,7 +233,7 @@ impl<B: Build, O: Observer> World<B, O> {
                     self.crash(node, rest / 10, Stop::Crash);
                 }
             }
-            Ending::FullDisk => self.report_space(node, false),
+            Ending::FullDisk => self.give_space_back(node),
             Ending::LowMemory if is_same_run => {
                 self.give_state(node, StateInput::Memory(Memory::Enough));
             }

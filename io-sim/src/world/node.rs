@@ -30,6 +30,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::ConfState;
 
 use super::clock::Clock;
+use super::disk::space::Space;
 use super::disk::{Log, Pace, Store};
 use super::mistakes::OldCopy;
 use super::proposals::Proposals;
@@ -174,8 +175,8 @@ pub(super) struct Node<B: Build> {
     pub(super) credit: [Vec<(u64, usize)>; 2],
     /// The last entry that is durable in the store.
     pub(super) stored: LogIndex,
-    /// Whether its disk is nearly full.
-    pub(super) is_disk_low: bool,
+    /// The free space on its disk.
+    pub(super) space: Space,
     /// Bytes of the store's files, including what a rewrite would free.
     pub(super) files_bytes: u64,
     /// Damaged rows that were found in this run.
@@ -225,7 +226,7 @@ impl<B: Build> Node<B> {
             proposals: Proposals::default(),
             credit: [Vec::new(), Vec::new()],
             stored: LogIndex(0),
-            is_disk_low: false,
+            space: Space::default(),
             files_bytes: 0,
             damages: 0,
             conf_state_index: (LogIndex(0), false),

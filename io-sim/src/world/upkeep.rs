@@ -30,6 +30,7 @@ impl<B: Build, O: Observer> World<B, O> {
         self.queue.push(at, Class::Client, Event::Upkeep);
         for node in 0..self.nodes.len() {
             self.report_size(node);
+            self.do_background_work(node);
         }
         self.compare_hashes();
         self.clear_alarms();
