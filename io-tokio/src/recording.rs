@@ -16,6 +16,7 @@
 //! - Events that do not fit into the queue, or cannot be written, leave a gap. A new segment begins
 //!   behind it.
 //! - The folder has at most the size that the flag says. The oldest segments are removed first.
+//! - Every write asks the disk budget, and segments are removed when the member needs their space.
 //! - Only the owner can read the files.
 //!
 //! Deliberately absent: the Raft machine, whose effects on the state are among the inputs.

@@ -167,6 +167,9 @@ impl<S: Subscriber, W: Write + Send + 'static> Layer<S> for Lines<W> {
 
 /// Starts the process's log with the configured outputs. Only the first call counts.
 pub fn start(settings: &Settings) -> io::Result<()> {
+    // Old log files are compressed at once, maybe on the member's disks.
+    crate::disk::budget::observe(&settings.data_dir);
+    crate::disk::budget::observe(&settings.wal_dir);
     let outputs = Outputs::open(&settings.log_outputs, settings.log_rotation)?;
     start_with(settings.log_level, settings.log_format, outputs)
 }

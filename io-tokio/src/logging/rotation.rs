@@ -9,13 +9,15 @@
 //! - A line is never split between two files.
 //! - A writer waits for a rename at most. Another thread compresses and deletes old files.
 //! - If the file cannot be rotated, it keeps growing.
+//! - Lines and compressed files ask the disk budget. If it has no room for another full file, the
+//!   oldest ones are deleted, so that the logs stop growing.
 //! - New and compressed files have the owner and the mode of the file that they replace.
 //!
 //! See lumberjack v2.2 (`maxsize`, `maxage`, `maxbackups`, `localtime`, `compress`)
 
 use std::cmp::Reverse;
 use std::fs::{self, File, Metadata, OpenOptions};
-use std::io::{self, Write};
+use std::io::{self, BufRead as _, BufReader, Write};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -23,10 +25,13 @@ use std::time::{Duration, SystemTime};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use quorate_core::disk_budget::Work;
 use serde::Deserialize;
 use time::format_description::BorrowedFormatItem;
 use time::macros::format_description;
 use time::{OffsetDateTime, PrimitiveDateTime, UtcOffset};
+
+use crate::disk::budget::Claim;
 
 /// Default size limit of a file in megabytes.
 const SIZE_MAX: u64 = 100;
@@ -85,6 +90,8 @@ pub(super) struct Rotating {
     offset: UtcOffset,
     file: File,
     bytes: u64,
+    /// `None` until the budget has allowed a line.
+    claim: Option<Claim>,
     /// Wakes the thread that compresses and deletes old files.
     turned: SyncSender<()>,
 }
@@ -105,14 +112,16 @@ impl Rotating {
         std::thread::Builder::new()
             .name("log-files".to_owned())
             .spawn(move || keeper.keep(&turns))?;
-        let this = Self { path: path.to_owned(), rotation, offset, file, bytes, turned };
-        // Old files of an earlier run are processed now, in the background.
-        let _ = this.turned.try_send(());
-        Ok(this)
+        Ok(Self { path: path.to_owned(), rotation, offset, file, bytes, claim: None, turned })
     }
 
     /// Writes a line; rotates the file first if it is full.
     pub(super) fn write_line(&mut self, line: &[u8]) -> io::Result<()> {
+        if self.claim.is_none() {
+            let claim = Claim::begin(Work::LogLines, folder_of(&self.path), 0);
+            self.claim = Some(claim.map_err(io::Error::other)?);
+        }
+        self.claim.as_mut().map_or(Ok(()), |it| it.ask(line.len())).map_err(io::Error::other)?;
         let bytes = line.len() as u64;
         if self.bytes > 0 && self.bytes + bytes > self.rotation.bytes_max() {
             // If that fails, because of a full disk for instance, the old file stays in use.
@@ -148,6 +157,10 @@ fn keep_access(new: &File, old: &Metadata) {
     let _ = new.set_permissions(old.permissions());
 }
 
+fn folder_of(path: &Path) -> &Path {
+    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
 /// Splits a file's name at its last dot.
 fn name_of(path: &Path) -> (String, String) {
     let text = |part: Option<&std::ffi::OsStr>| {
@@ -166,12 +179,29 @@ struct Keeper {
 }
 
 impl Keeper {
-    /// Processes old files after each rotation, until the log is closed.
+    /// Processes the old files of an earlier run, then after each rotation until the log is closed.
     fn keep(&self, turns: &Receiver<()>) {
+        // After a failure, the next rotation tries again.
+        let _ = self.look(SystemTime::now());
         while turns.recv().is_ok() {
-            // Failures cannot be logged here. The next rotation tries again.
             let _ = self.look(SystemTime::now());
+            let _ = self.make_room();
         }
+    }
+
+    /// Deletes the oldest files if another full one does not fit, but no more than it will take.
+    fn make_room(&self) -> io::Result<()> {
+        let (mut old, bytes_max) = (self.old()?, self.rotation.bytes_max());
+        old.sort_by_key(|(_, stamp)| *stamp);
+        let mut freed = 0;
+        for (path, _) in old {
+            let claim = Claim::begin(Work::Diagnostics, folder_of(&self.path), bytes_max);
+            let Some(refusal) = claim.err().filter(|_| freed < bytes_max) else { break };
+            freed += fs::metadata(&path)?.len();
+            fs::remove_file(&path)?;
+            tracing::warn!(path = %path.display(), error = %refusal, "deleted the oldest log file");
+        }
+        Ok(())
     }
 
     fn look(&self, now: SystemTime) -> io::Result<()> {
@@ -187,9 +217,12 @@ impl Keeper {
                 self.rotation.days_max > 0 && oldest.is_some_and(|oldest| *stamp < oldest);
             let is_plain = !path.to_string_lossy().ends_with(COMPRESSED);
             if is_too_many || is_too_old {
+                // A crash may have left it.
+                let _ = fs::remove_file(with_suffix(path, UNFINISHED));
                 fs::remove_file(path)?;
             } else if self.rotation.is_compressed && is_plain {
-                compress(path)?;
+                // A file that stays as it is must not keep older ones from being deleted.
+                let _ = compress(path);
             }
         }
         Ok(())
@@ -198,8 +231,7 @@ impl Keeper {
     /// Lists the old files with the times of their rotation.
     fn old(&self) -> io::Result<Vec<(PathBuf, OffsetDateTime)>> {
         let (stem, end) = name_of(&self.path);
-        let folder = self.path.parent().filter(|folder| !folder.as_os_str().is_empty());
-        let entries = fs::read_dir(folder.unwrap_or(Path::new(".")))?;
+        let entries = fs::read_dir(folder_of(&self.path))?;
         let old = entries.filter_map(|entry| {
             let path = entry.ok()?.path();
             let name = path.file_name()?.to_string_lossy().into_owned();
@@ -212,16 +244,33 @@ impl Keeper {
     }
 }
 
-/// Replaces a file by a compressed one, atomically.
+fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(suffix);
+    name.into()
+}
+
+/// Replaces a file by a compressed one, atomically. After a failure, only the old one is left.
 fn compress(path: &Path) -> io::Result<()> {
-    let named = |end: &str| PathBuf::from(format!("{}{end}", path.display()));
-    let (mut old, new) = (File::open(path)?, File::create(named(UNFINISHED))?);
-    keep_access(&new, &old.metadata()?);
-    let mut encoder = GzEncoder::new(new, Compression::default());
-    io::copy(&mut old, &mut encoder)?;
-    encoder.finish()?.sync_all()?;
-    fs::rename(named(UNFINISHED), named(COMPRESSED))?;
+    let unfinished = with_suffix(path, UNFINISHED);
+    write_compressed(path, &unfinished)
+        .and_then(|()| fs::rename(&unfinished, with_suffix(path, COMPRESSED)))
+        .inspect_err(|_| _ = fs::remove_file(&unfinished))?;
     fs::remove_file(path)
+}
+
+fn write_compressed(from: &Path, to: &Path) -> io::Result<()> {
+    let mut claim = Claim::begin(Work::Diagnostics, folder_of(to), 0).map_err(io::Error::other)?;
+    let (old, new) = (File::open(from)?, File::create(to)?);
+    keep_access(&new, &old.metadata()?);
+    let (mut old, mut encoder) = (BufReader::new(old), GzEncoder::new(new, Compression::default()));
+    while let piece @ [_, ..] = old.fill_buf()? {
+        let bytes = piece.len();
+        claim.ask(bytes).map_err(io::Error::other)?;
+        encoder.write_all(piece)?;
+        old.consume(bytes);
+    }
+    encoder.finish()?.sync_all()
 }
 
 #[cfg(test)]
@@ -315,6 +364,7 @@ mod tests {
             "etcd.log",
             "etcd-2026-01-01T00-00-00.000.log.gz",
             "etcd-2026-01-08T00-00-00.000.log",
+            "etcd-2026-01-08T00-00-00.000.log.gz.part",
             "etcd-2026-01-09T00-00-00.000.log.gz",
             "etcd-2026-01-10T00-00-00.000.log",
             "etcd-other.log",

@@ -5,7 +5,11 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
+use quorate_core::disk_budget::Work;
 use quorate_core::recording::{header, record_head};
+use tracing::warn;
+
+use crate::disk::budget::Claim;
 
 /// The parts of the largest size. There are two segments, and each has a part for its inputs and
 /// one for its checkpoint. The last part is for what arrives before the next segment begins.
@@ -47,8 +51,38 @@ impl Segments {
     /// Begins a segment: makes room for it, and creates its file of inputs.
     pub(super) fn begin(&mut self) -> io::Result<RecordFile> {
         self.make_room()?;
+        // Older segments give way, since the latest events matter most.
+        while Claim::begin(Work::Diagnostics, &self.folder, 0).is_err() && self.remove_oldest()? {}
         self.last += 1;
         RecordFile::create(&self.path("inputs"))
+    }
+
+    /// Removes the oldest segment if the member needs its space. Returns whether none is left then.
+    pub(super) fn give_space_back(&self) -> io::Result<bool> {
+        let Err(refusal) = Claim::begin(Work::KeepingDiagnostics, &self.folder, 0) else {
+            return Ok(false);
+        };
+        if self.remove_oldest()? {
+            warn!(error = %refusal, "removed the oldest part of the recording");
+        }
+        Ok(self.files()?.is_empty())
+    }
+
+    /// Returns false if there is none.
+    fn remove_oldest(&self) -> io::Result<bool> {
+        let oldest = self.files()?.into_iter().map(|file| file.segment).min();
+        oldest.map_or(Ok(false), |segment| self.remove(segment).map(|()| true))
+    }
+
+    fn remove(&self, segment: u64) -> io::Result<()> {
+        // In this order, a copy that is being renamed is found under one of its names.
+        for kind in KINDS.iter().rev() {
+            match fs::remove_file(self.path_of(segment, kind)) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
     /// The path of the newest segment's checkpoint.
@@ -57,7 +91,11 @@ impl Segments {
     }
 
     fn path(&self, kind: &str) -> PathBuf {
-        self.folder.join(format!("{:016}.{kind}", self.last))
+        self.path_of(self.last, kind)
+    }
+
+    fn path_of(&self, segment: u64, kind: &str) -> PathBuf {
+        self.folder.join(format!("{segment:016}.{kind}"))
     }
 
     /// Removes the oldest segments until another one fits.
@@ -104,9 +142,10 @@ struct SegmentFile {
     path: PathBuf,
 }
 
-/// A file of records, which only its owner can read.
+/// A file of records, which only its owner can read. It grows as far as the disk budget allows.
 pub(super) struct RecordFile {
     file: File,
+    claim: Claim,
     /// Its size.
     pub(super) bytes: u64,
 }
@@ -114,15 +153,18 @@ pub(super) struct RecordFile {
 impl RecordFile {
     /// Creates the file. There must be none.
     pub(super) fn create(path: &Path) -> io::Result<Self> {
+        let claim = Claim::begin(Work::Diagnostics, path.parent().unwrap_or(path), 0);
+        let (mut claim, header) = (claim.map_err(io::Error::other)?, header());
+        claim.ask(header.len()).map_err(io::Error::other)?;
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
-        let header = header();
         file.write_all(&header)?;
-        Ok(Self { file, bytes: header.len() as u64 })
+        Ok(Self { file, claim, bytes: header.len() as u64 })
     }
 
     /// Appends a record.
     pub(super) fn add(&mut self, content: &[u8]) -> io::Result<()> {
         let head = record_head(content);
+        self.claim.ask(head.len() + content.len()).map_err(io::Error::other)?;
         self.file.write_all(&head)?;
         self.file.write_all(content)?;
         self.bytes += (head.len() + content.len()) as u64;

@@ -64,6 +64,11 @@ impl Writer {
             if !has_more {
                 break;
             }
+            // After a failure, the next turn tries again.
+            if self.segments.give_space_back().unwrap_or(false) && self.inputs.is_some() {
+                self.copying = None;
+                self.leave_gap("the member needs the disk space");
+            }
             self.ask_for_segment();
             thread::park_timeout(INTERVAL);
         }

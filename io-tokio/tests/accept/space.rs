@@ -443,3 +443,43 @@ fn receive_snapshot_on_small_disk(others: Option<&Path>) {
         late.status().is_ok_and(|it| it.raft_applied_index >= applied)
     });
 }
+
+#[test]
+fn recording_stops_and_gives_its_space_to_the_member() {
+    let mut cluster = Cluster::prepare(1, &Options::default());
+    let member = &mut cluster.members[0];
+    let Some(_disk) = mount_small_disk(member) else { return };
+    let folder = member.data_dir.join("recording");
+    member.replace_flag("record", &folder.display().to_string());
+    member.start();
+    // A value is recorded as a request and as an entry, so all would take 90 MiB.
+    put_mebibytes(&Api::new(member.client), 0..30);
+    wait_for_line(member, "the recording has a gap");
+    assert!(used(&folder).0 > 10 * MIB);
+    let ballast = Ballast::leaving(&member.data_dir, 60 * MIB);
+    wait_for(SOON, "the recording's space", || used(&folder).0 == 0 && ballast.room() > 55 * MIB);
+    Api::new(member.client).put("small", vec![1]).expect("the disk is not low");
+}
+
+#[test]
+fn rotated_logs_stop_growing_before_the_disk_is_low() {
+    let mut cluster = Cluster::prepare(1, &Options::default());
+    let member = &mut cluster.members[0];
+    let Some(_disk) = mount_small_disk(member) else { return };
+    let names = ["m-2020-01-01T00-00-00.000.log", "m-2020-01-02T00-00-00.000.log", "m.log"];
+    let paths = names.map(|name| member.data_dir.join(name));
+    member.start();
+    member.kill();
+    for path in &paths {
+        std::fs::write(path, noise(1, MIB as usize)).expect("a full log");
+    }
+    let _ballast = Ballast::leaving(&member.data_dir, 90 * MIB);
+    member.replace_flag("log-outputs", &format!("stderr,{}", paths[2].display()));
+    member.replace_flag("enable-log-rotation", "true");
+    member.replace_flag("log-rotation-config-json", r#"{"maxsize": 1, "compress": true}"#);
+    member.start();
+    wait_for_line(member, "deleted the oldest log file");
+    assert_eq!(paths.map(|path| path.exists()), [false, true, true]);
+    let files = std::fs::read_dir(&member.data_dir).expect("a folder").flatten();
+    assert_eq!(files.filter(|it| it.file_name().to_string_lossy().contains(".gz")).count(), 0);
+}
