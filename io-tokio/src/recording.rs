@@ -17,6 +17,7 @@
 //!   behind it.
 //! - The folder has at most the size that the flag says. The oldest segments are removed first.
 //! - Every write asks the disk budget, and segments are removed when the member needs their space.
+//! - While values are hashed, the folder has no segment with values in clear.
 //! - Only the owner can read the files.
 //!
 //! Deliberately absent: the Raft machine, whose effects on the state are among the inputs.

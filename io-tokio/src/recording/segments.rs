@@ -1,12 +1,14 @@
 //! The folder of a recording, and the files in it.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
+use prost::Message as _;
 use quorate_core::disk_budget::Work;
-use quorate_core::recording::{header, record_head};
+use quorate_core::recording::{Beginning, Records, header, record_head};
 use tracing::warn;
 
 use crate::disk::budget::Claim;
@@ -17,6 +19,9 @@ const PARTS: u64 = 5;
 
 /// The endings of a segment's files. The last one is that of an incomplete copy.
 const KINDS: [&str; 3] = ["inputs", "checkpoint", "checkpoint.part"];
+
+/// Bytes that are read to find a segment's first record.
+const BEGINNING_BYTES_MAX: u64 = 1 << 20;
 
 /// The folder. While it is in use, it is locked.
 pub(super) struct Segments {
@@ -72,6 +77,26 @@ impl Segments {
     fn remove_oldest(&self) -> io::Result<bool> {
         let oldest = self.files()?.into_iter().map(|file| file.segment).min();
         oldest.map_or(Ok(false), |segment| self.remove(segment).map(|()| true))
+    }
+
+    /// Removes the segments that are not known to have hashes in the place of values.
+    pub(super) fn remove_clear_values(&self) -> io::Result<()> {
+        let mut clear: BTreeSet<_> = self.files()?.into_iter().map(|file| file.segment).collect();
+        clear.retain(|segment| !self.beginning(*segment).is_some_and(|it| it.has_hashed_values));
+        clear.iter().try_for_each(|segment| self.remove(*segment))?;
+        if !clear.is_empty() {
+            warn!(
+                folder = %self.folder.display(), parts = clear.len(),
+                "removed earlier parts of the recording, because they had values in clear"
+            );
+        }
+        Ok(())
+    }
+
+    fn beginning(&self, segment: u64) -> Option<Beginning> {
+        let (file, mut bytes) = (File::open(self.path_of(segment, "inputs")).ok()?, Vec::new());
+        file.take(BEGINNING_BYTES_MAX).read_to_end(&mut bytes).ok()?;
+        Beginning::decode(Records::open(bytes.into()).ok()?.next()?.ok()?).ok()
     }
 
     fn remove(&self, segment: u64) -> io::Result<()> {

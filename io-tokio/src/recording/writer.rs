@@ -41,6 +41,9 @@ impl Writer {
         queue: Arc<Queue>,
     ) -> io::Result<JoinHandle<()>> {
         let segments = Segments::open(&settings.folder, settings.bytes_max)?;
+        if settings.hashes_values {
+            segments.remove_clear_values()?;
+        }
         let writer = Self {
             segments,
             queue,

@@ -80,6 +80,26 @@ fn contains(folder: &Path, bytes: &[u8]) -> bool {
     files.any(|file| file.windows(bytes.len()).any(|part| part == bytes))
 }
 
+#[test]
+fn hashing_removes_earlier_parts_with_values_and_keeps_others() {
+    let mut cluster = start(1, &[]);
+    let folder = folder(&cluster, 0);
+    let member = &mut cluster.members[0];
+    Api::new(member.client).put("key", SECRET.to_vec()).expect("a put");
+    wait_for(Duration::from_secs(20), "the recorded value", || contains(&folder, SECRET));
+    fs::write(folder.join("notes"), "the operator's").expect("a file");
+    member.replace_flag("record-hash-values", "true");
+    for part in [2, 3] {
+        member.kill();
+        member.start();
+        let copy = folder.join(format!("{part:016}.checkpoint"));
+        wait_for(Duration::from_secs(20), "a copy of the store", || copy.exists());
+        assert!(!contains(&folder, SECRET));
+    }
+    assert_eq!(replayed(&folder).len(), 2);
+    assert!(contains(&folder, b"the operator's"));
+}
+
 fn replay_after_kills_snapshots_and_expired_leases(hashes_values: bool) {
     let hashes = format!("--record-hash-values={hashes_values}");
     let mut cluster = start(3, &["--snapshot-count=200", "--snapshot-catchup-entries=50", &hashes]);
