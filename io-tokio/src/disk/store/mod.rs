@@ -33,6 +33,7 @@ mod fjall_errors;
 mod generation;
 mod journal_check;
 mod kept;
+mod journal_removal;
 mod merge_space;
 mod new_files;
 mod pace;
@@ -61,6 +62,7 @@ pub(super) use size::StoredSize;
 use super::snapshot::{Incoming, copy};
 use super::{Defragment, Size, StateWrite, budget, create_folder, fault, sync_folder, sync_tree};
 use checkpoint::Checkpoints;
+use journal_removal::JournalRemoval;
 use pending::Pending;
 use snapshot::StoreSnapshot;
 
@@ -70,6 +72,7 @@ pub struct Store {
     number: u64,
     generation: Arc<Generation>,
     checkpoints: Checkpoints,
+    journals: JournalRemoval,
     /// The rows written since the last checkpoint.
     pending: Pending,
     size: StoredSize,
@@ -114,6 +117,7 @@ impl Store {
             number,
             generation,
             checkpoints,
+            journals: JournalRemoval::default(),
             pending: Pending::default(),
             size,
             epoch,
@@ -259,6 +263,7 @@ impl StateWrite for Store {
                 store.checkpoints.write(&store.generation, &store.pending, &store.size)?;
                 store.pending = Pending::default();
             }
+            store.journals.advance(&store.generation)?;
             store.generation.sync()?;
             store.is_synced = true;
             Ok(())

@@ -205,6 +205,40 @@ fn an_incremental_defragmentation_leaves_new_records_where_they_are() {
     assert_eq!(rows(&*store.snapshot(), Table::Key, b"", b"").len(), 10 + 6_000 + 6_000 + 1);
 }
 
+#[test]
+fn journal_is_removed_although_its_last_write_to_a_table_was_merged_away() {
+    let root = memory_dir();
+    let mut store = Store::open(root.path()).unwrap();
+    // One table becomes empty, and another keeps an older row.
+    let rows_before = vec![put(Table::AuthUsers, &[0], b"kept"), put(Table::Lease, b"1", b"")];
+    store.write(batch(1, rows_before)).unwrap();
+    store.sync().unwrap();
+    store
+        .write(batch(2, vec![remove(Table::AuthUsers, b"a"), remove(Table::Lease, b"1")]))
+        .unwrap();
+    store.sync().unwrap();
+    let generation = Arc::clone(&store.generation);
+    let value: Vec<u8> = (0..1_024).flat_map(noise).collect();
+    for _ in 0..64 {
+        generation.commit(vec![put(Table::Alarm, b"large", &value)], None, None).unwrap();
+    }
+    // The first flush begins the next journal.
+    for _ in 0..2 {
+        generation.compact(CompactionPriority::AtOnce, Work::RequestedDefragmentation, 0).unwrap();
+    }
+    assert_eq!(generation.database.journal_count(), 2);
+    let due = std::time::Instant::now() + Duration::from_secs(30);
+    while generation.database.journal_count() > 1 {
+        assert!(std::time::Instant::now() < due, "the journal stays");
+        store.sync().unwrap();
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    drop((store, generation));
+    let snapshot = Store::open(root.path()).unwrap().snapshot();
+    assert_eq!(snapshot.get(Table::AuthUsers, &[0]).unwrap().unwrap(), "kept");
+    assert_eq!(rows(&*snapshot, Table::Lease, b"", b"").len(), 0);
+}
+
 /// Keys of the records that a reopened store has.
 fn records_found(root: &Path) -> Vec<u8> {
     let store = Store::open(root).unwrap();
