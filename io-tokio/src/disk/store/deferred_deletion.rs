@@ -8,6 +8,7 @@
 //! Deliberately absent: files of compactions that fjall begins by itself.
 
 use std::fs::{File, Metadata};
+use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
@@ -53,13 +54,18 @@ impl DeferredDeletion {
         let until = Instant::now() + LOOKED_FOR;
         let is_time = || !is_over.load(Ordering::Relaxed);
         while is_time() && !self.files.is_empty() && Instant::now() < until {
-            let has_name = |file: &File| file.metadata().is_ok_and(|it| it.nlink() > 0);
-            let (named, nameless) = self.files.into_iter().partition(has_name);
+            let (nameless, named): (Vec<_>, _) =
+                self.files.into_iter().partition(|file| is_deleted(&file.metadata()));
             self.files = named;
             nameless.iter().for_each(|file| shorten(file, is_time));
             thread::sleep(LOOK_INTERVAL);
         }
     }
+}
+
+/// Whether a file has no name any more. If the system does not say, the store may still need it.
+fn is_deleted(metadata: &io::Result<Metadata>) -> bool {
+    metadata.as_ref().is_ok_and(|it| it.nlink() == 0)
 }
 
 /// Truncates a file step by step, as long as `is_time` returns true.
@@ -103,6 +109,13 @@ mod tests {
             is_over.store(true, Ordering::Relaxed);
         });
         assert_eq!(kept.metadata().unwrap().len(), 7);
+    }
+
+    #[test]
+    fn failed_fstat_is_not_taken_for_a_deleted_file() {
+        let folder = crate::disk::memory_dir();
+        assert!(is_deleted(&tempfile::tempfile_in(folder.path()).unwrap().metadata()));
+        assert!(!is_deleted(&Err(rustix::io::Errno::IO.into())));
     }
 
     #[test]
