@@ -157,6 +157,20 @@ fn our_own_rows_stay_here_and_the_layouts_version_is_always_there() {
 }
 
 #[test]
+fn storage_version_follows_a_decided_cluster_version() {
+    for (stored, cluster, expected) in [
+        (Some("3.7.0"), "3.6.0", "3.6.0"),
+        (Some("3.6.0"), "3.7.0", "3.7.0"),
+        (Some("3.6.0"), "3.0.0", "3.6.0"),
+        (None, "3.0.0", "3.7.0"),
+    ] {
+        let mut rows: Rows = vec![(Table::Cluster, "clusterVersion".into(), cluster.into())];
+        rows.extend(stored.map(|it| (Table::Meta, "storageVersion".into(), it.into())));
+        assert_eq!(BoltSnapshot::measure(&snapshot(&rows)).unwrap().version().unwrap(), expected);
+    }
+}
+
+#[test]
 fn a_snapshot_that_was_changed_or_cut_anywhere_is_refused() {
     let folder = crate::disk::memory_dir();
     let path = folder.path().join("db");

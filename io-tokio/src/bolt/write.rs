@@ -23,6 +23,8 @@ const PAGES_FIRST: u64 = 2;
 /// An even number: etcd's first change of the file then overwrites the second meta page, so a crash
 /// during that write leaves the first one.
 const TXID: u64 = 2;
+/// The version of a cluster that has not heard from all members. etcd opens no storage of it.
+const UNDECIDED: &str = "3.0.0";
 
 /// An iterator over the bytes of a database, in pieces. Reading rows blocks.
 pub struct BoltSnapshot {
@@ -111,12 +113,10 @@ fn as_etcds(rows: &Arc<dyn StateRead>) -> Result<Overlay, StorageFault> {
     let own = schema::OWN_META.into_iter().chain([schema::history_id::NAME]);
     let name = schema::meta::STORAGE_VERSION;
     let stored = rows.get(Table::Meta, name.as_bytes())?;
-    // If it is not stored, the cluster version applies, which a new store may not have yet.
-    let clusters = || rows.get(Table::Cluster, b"clusterVersion");
-    let version = match stored {
-        Some(version) => version,
-        None => clusters()?.unwrap_or(Bytes::from_static(CLUSTER_VERSION.as_bytes())),
-    };
+    // etcd's storage follows the cluster's version, also downwards, but a stored row is only the
+    // one that came from etcd.
+    let clusters = rows.get(Table::Cluster, b"clusterVersion")?.filter(|it| it != UNDECIDED);
+    let version = clusters.or(stored).unwrap_or(Bytes::from_static(CLUSTER_VERSION.as_bytes()));
     let changed = own.map(|name| (name, None)).chain([(name, Some(version))]);
     let write = |(name, value): (&'static str, _)| Write {
         table: Table::Meta,

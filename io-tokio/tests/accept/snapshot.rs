@@ -285,6 +285,47 @@ fn the_tools_print_the_same() {
 }
 
 #[test]
+fn snapshot_saved_during_a_downgrade_is_restored_as_by_etcd() {
+    use pb::downgrade_request::DowngradeAction::{Cancel, Enable};
+    let (cluster, before, file) = saved();
+    let has_version = |api: &Api, version: &str| {
+        let told = || api.status().expect("a status").storage_version;
+        support::wait_for(END_MAX, version, || told() == version);
+    };
+    let api = Api::new(cluster.members[0].client);
+    api.downgrade(Enable, "3.6").expect("a downgrade");
+    has_version(&api, "3.6.0");
+    let endpoint = format!("--endpoints={}", cluster.endpoints());
+    let mut save = std::process::Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let saved = save.args(["ctl", &endpoint, "snapshot", "save", text(&file)]).output();
+    assert!(saved.expect("the tool runs").status.success());
+    let etcd = Tool::etcds().zip(judge::find()).map(|(tool, etcd)| (tool, Some(etcd)));
+    for (tool, program) in [(Tool::ours(), None)].into_iter().chain(etcd) {
+        let (restored, contents) = restored(&tool, program.as_deref(), &file, &[]);
+        assert_eq!(contents, before);
+        let api = Api::new(restored.members[0].client);
+        let downgrade = api.status().expect("a status").downgrade_info;
+        assert!(downgrade.is_some_and(|it| it.enabled), "{program:?}");
+        api.downgrade(Cancel, "").expect("the downgrade's end");
+        has_version(&api, "3.7.0");
+    }
+}
+
+#[test]
+fn restore_on_a_full_disk_leaves_nothing_behind() {
+    let (cluster, _, file) = saved();
+    let target = cluster.dir().join("small");
+    let Some(_disk) = crate::maintenance::SmallDisk::mount(&target, 8 << 20) else {
+        eprintln!("SKIPPED: no file system can be mounted here");
+        return;
+    };
+    let restore = ["snapshot", "restore", text(&file), "--data-dir", text(&target)];
+    let (_, error) = Tool::ours().fail(&restore);
+    assert!(error.contains("No space left on device"), "{error}");
+    assert_eq!(fs::read_dir(&target).expect("a folder").count(), 0);
+}
+
+#[test]
 fn three_members_restore_one_snapshot() {
     let (_before, before, file) = saved();
     let mut cluster = Cluster::prepare(3, &Options::default());

@@ -87,6 +87,7 @@ fn read(member: &Path, wal_dir: &Path, timeout: Duration) -> Result<InitialData,
     }
     let file = source::open(&member.join("snap").join("db"), timeout)?;
     source::check_known(&file)?;
+    source::check_no_downgrade(&file)?;
     let metadata = stored_metadata(&file)?;
     if metadata.index.get() == 0 || metadata.conf_state.voters.is_empty() {
         return Err(Failure::new(

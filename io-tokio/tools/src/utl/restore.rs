@@ -66,7 +66,9 @@ pub(super) fn restore(
     let vote = cluster.peers.first().map_or(0, |peer| peer.id.get());
     let hard_state = HardState { term: metadata.term, vote, commit: metadata.index };
     let entries = Vec::new();
-    recovery::begin(&dir, InitialData { identity, rows, metadata, entries, hard_state })?;
+    let data = InitialData { identity, rows, metadata, entries, hard_state };
+    // The directory was empty, and another attempt needs it so.
+    recovery::begin(&dir, data).inspect_err(|_| _ = std::fs::remove_dir_all(dir.member()))?;
     eprintln!(
         "restored snapshot {} to {}: added member {} to cluster {}",
         flags.file.display(),

@@ -40,7 +40,11 @@ pub(super) fn check_known(file: &BoltFile) -> Result<(), Failure> {
         let name = String::from_utf8_lossy(name);
         return Err(Failure::new(format!("its bucket {name:?} is unknown to this version")));
     }
-    check_version(file.get(Table::Meta, meta::STORAGE_VERSION.as_bytes())?)?;
+    check_version(file.get(Table::Meta, meta::STORAGE_VERSION.as_bytes())?)
+}
+
+/// Refuses a member whose cluster is going back to an older etcd.
+pub(super) fn check_no_downgrade(file: &BoltFile) -> Result<(), Failure> {
     let downgrade = file.get(Table::Cluster, b"downgrade")?;
     match downgrade.map(|json| serde_json::from_slice::<Downgrade>(&json)) {
         Some(Ok(Downgrade { enabled: true }) | Err(_)) => Err(Failure::new(
