@@ -45,6 +45,7 @@ pub use force_new_cluster::force_new_cluster;
 pub(crate) use reconfig_check::ReconfigConditions;
 pub use record::MemberRecord;
 pub(crate) use version::MinorVersion;
+pub use version::check_etcd_version;
 
 use crate::error::{Refusal, StorageFault};
 use crate::ids::MemberId;

@@ -1,4 +1,5 @@
-//! The cluster's version: major and minor number, parsed as etcd does.
+//! The cluster's version: major and minor number, parsed as etcd does. Also the releases of etcd
+//! that can be in one cluster with Quorate.
 //!
 //! See etcd v3.7.1 `server/etcdserver/version/downgrade.go`, `cluster_util.go`
 
@@ -57,6 +58,33 @@ impl fmt::Display for MinorVersion {
     }
 }
 
+/// The oldest supported patch of each minor version 3.N; every later minor version is supported.
+/// Older patches apply nested transactions, permissions and `MemberUpdate` differently.
+const ETCD_PATCHES_MIN: [(i64, i64); 2] = [(6, 14), (7, 1)];
+
+/// Checks that members which run this release of etcd apply entries as Quorate does.
+///
+/// # Errors
+/// It is older, or no version. The text names the release to upgrade to.
+pub fn check_etcd_version(text: &str) -> Result<(), String> {
+    let release = text.split('+').next().unwrap_or_default();
+    let patch = release.split('-').next().and_then(|numbers| numbers.rsplit('.').next());
+    let (Some(version), Some(patch)) = (MinorVersion::parse(text), patch.and_then(parse_number))
+    else {
+        return Err(format!("{text:?} is no version of etcd"));
+    };
+    // A pre-release comes before its release.
+    let found = (version, patch, !release.contains('-'));
+    let of_minor = |minor| MinorVersion { major: 3, minor };
+    match ETCD_PATCHES_MIN.into_iter().find(|(minor, _)| version <= of_minor(*minor)) {
+        Some((minor, patch)) if found < (of_minor(minor), patch, true) => Err(format!(
+            "etcd version {text} applies some entries differently than Quorate; upgrade it to \
+             3.{minor}.{patch} or later"
+        )),
+        _ => Ok(()),
+    }
+}
+
 fn parse_number(digits: &str) -> Option<i64> {
     let is_plain = digits.bytes().all(|byte| byte.is_ascii_digit());
     if is_plain { digits.parse().ok() } else { None }
@@ -82,6 +110,25 @@ mod tests {
             ("99999999999999999999.0.0", None),
         ] {
             assert_eq!(reformat(text).as_deref(), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn older_patches_of_etcd_are_refused_with_the_release_to_upgrade_to() {
+        for text in ["3.6.14", "3.6.100", "3.7.1", "3.7.1+a-b", "3.7.2-rc.0", "3.8.0", "4.0.0"] {
+            assert_eq!(check_etcd_version(text), Ok(()), "{text}");
+        }
+        for (text, end) in [
+            ("2.9.99", "3.6.14 or later"),
+            ("3.5.33", "3.6.14 or later"),
+            ("3.6.2", "3.6.14 or later"),
+            ("3.6.13", "3.6.14 or later"),
+            ("3.7.0", "3.7.1 or later"),
+            ("3.7.1-rc.9", "3.7.1 or later"),
+            ("3.7", "no version of etcd"),
+            ("", "no version of etcd"),
+        ] {
+            assert!(check_etcd_version(text).unwrap_err().ends_with(end), "{text}");
         }
     }
 

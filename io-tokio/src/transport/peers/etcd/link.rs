@@ -52,6 +52,9 @@ impl Link<'_> {
         if let Err(reason) = self.context.check_rules() {
             return Some(reason.to_owned());
         }
+        if let Err(reason) = self.context.check_release(&url).await {
+            return Some(reason);
+        }
         let kind = match self.class {
             Class::Bulk => StreamKind::Appends,
             Class::Urgent | Class::Snapshot => StreamKind::Messages,

@@ -90,7 +90,7 @@ pub(super) async fn is_etcd(dialer: &Dialer, url: &str) -> bool {
 #[derive(Deserialize)]
 pub(crate) struct Versions {
     #[serde(rename = "etcdserver")]
-    server: String,
+    pub(crate) server: String,
     /// That of the cluster, `X.Y.0`; something else until the members have agreed on one.
     #[serde(rename = "etcdcluster", default)]
     cluster: String,

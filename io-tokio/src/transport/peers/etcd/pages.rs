@@ -10,6 +10,7 @@ use hyper::body::Incoming;
 use prost::Message as _;
 use quorate_core::ids::{ClusterId, MemberId};
 use quorate_core::start::Greeting;
+use quorate_core::membership::check_etcd_version;
 use quorate_proto::raftpb::{self, MessageType};
 use serde_json::Value;
 use tokio::sync::mpsc;
@@ -145,10 +146,12 @@ impl EtcdPages {
     fn check(&self, headers: &HeaderMap) -> Result<MemberId, Failure> {
         let refuse = |text: &str| Err((StatusCode::PRECONDITION_FAILED, text.to_owned()));
         let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
-        let is_old = text(names::VERSION).is_none_or(|theirs| number(theirs) < number("3.0"));
+        if let Err(reason) = check_etcd_version(text(names::VERSION).unwrap_or_default()) {
+            return refuse(&reason);
+        }
         let needs_newer = text(names::CLUSTER_VERSION_MIN)
             .is_some_and(|least| number(least) > number(version::ETCD));
-        if is_old || needs_newer {
+        if needs_newer {
             return refuse("incompatible version");
         }
         if id(headers, names::CLUSTER) != Some(self.context.identity.cluster.get()) {

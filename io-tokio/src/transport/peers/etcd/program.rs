@@ -5,9 +5,12 @@ use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use quorate_core::ids::MemberId;
+use quorate_core::membership::check_etcd_version;
 use tokio::sync::Mutex;
 use tracing::{info, warn};
 
+use super::versions_of;
+use crate::cli::Url;
 use crate::disk::etcd_members::EtcdMembersFile;
 use crate::transport::peers::PeerContext;
 
@@ -37,6 +40,12 @@ impl PeerContext {
     /// Whether that member runs etcd.
     pub(in super::super) fn runs_etcd(&self, member: MemberId) -> bool {
         self.etcd_members.known.load().contains(&member)
+    }
+
+    /// Refuses to exchange messages with a release of etcd that applies entries differently.
+    pub(super) async fn check_release(&self, url: &Url) -> Result<(), String> {
+        let versions = versions_of(&self.dialer, url).await;
+        check_etcd_version(&versions.ok_or("it does not tell its version")?.server)
     }
 
     /// Notes which program a member runs. Returns when the core knows it.
