@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use http::{Request, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Bytes;
@@ -14,8 +15,8 @@ use serde_json::json;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, error, warn};
 
+use super::ANSWER_BYTES_MAX;
 use super::members::{HASHES, own_hash};
-use super::{ANSWER_BYTES_MAX, ANSWER_MAX};
 use crate::cli::Url;
 use crate::driver::CoreHandle;
 use crate::transport::peers::{PeerContext, Peers};
@@ -24,6 +25,8 @@ use crate::transport::peers::{PeerContext, Peers};
 const INTERVAL: Duration = Duration::from_secs(60);
 /// Time in which the others apply what this member has applied.
 const CATCH_UP: Duration = Duration::from_secs(1);
+/// Timeout of a member's hash, for which it reads all its keys.
+const HASH_MAX: Duration = Duration::from_secs(50);
 
 /// The hash of all keys up to a revision, and since which compaction.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq)]
@@ -33,26 +36,41 @@ pub(super) struct KeysHash {
     pub(super) compact_revision: i64,
 }
 
+/// A member's answer.
+#[derive(Deserialize)]
+struct HashResponse {
+    #[serde(flatten)]
+    keys: KeysHash,
+    #[serde(default)]
+    hash_revision: i64,
+}
+
 /// The outcome of a comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Comparison {
-    /// No comparable hash is another one.
+    /// Every other voting member has the same hash.
     Equal,
+    /// No hash differs, but some are missing or cannot be compared.
+    Unknown,
     /// Hashes differ, and no majority agrees on one.
     Split,
     /// A majority of the voting members has other keys than this one.
     Outvoted,
 }
 
-/// Compares with hashes of voting members. They count only if both sides have compacted alike.
-fn compare(own: KeysHash, others: &[KeysHash], voters: usize) -> Comparison {
+/// Compares with the hashes of all other voting members; `None` for one that gave none. They count
+/// only if both sides have compacted alike.
+fn compare(own: KeysHash, others: &[Option<KeysHash>], voters: usize) -> Comparison {
+    if others.iter().all(|hash| *hash == Some(own)) {
+        return Comparison::Equal;
+    }
     let is_comparable = |hash: &&KeysHash| hash.compact_revision == own.compact_revision;
     let different: Vec<&KeysHash> =
-        others.iter().filter(is_comparable).filter(|hash| **hash != own).collect();
+        others.iter().flatten().filter(is_comparable).filter(|hash| **hash != own).collect();
     let count = |hash: &KeysHash| different.iter().filter(|other| **other == hash).count();
     match different.iter().any(|hash| count(hash) > voters / 2) {
         true => Comparison::Outvoted,
-        false if different.is_empty() => Comparison::Equal,
+        false if different.is_empty() => Comparison::Unknown,
         false => Comparison::Split,
     }
 }
@@ -67,6 +85,14 @@ impl Peers {
             }
             let found = self.context.compare_now(core).await;
             if found == Comparison::Equal || self.context.compare_now(core).await != found {
+                continue;
+            }
+            if found == Comparison::Unknown {
+                warn!(
+                    advice = "check that all members answer, and compare them with `endpoint \
+                              hashkv`",
+                    "cannot compare this member's keys with those of all others"
+                );
                 continue;
             }
             if found == Comparison::Split {
@@ -87,27 +113,28 @@ impl Peers {
 
 impl PeerContext {
     async fn compare_now(&self, core: &CoreHandle) -> Comparison {
-        let Ok(view) = core.view().await else { return Comparison::Equal };
+        let Ok(view) = core.view().await else { return Comparison::Unknown };
         let (revision, members) = (view.kv.revision().get(), view.facts.members.clone());
-        let Ok((own, _)) = own_hash(view, revision).await else { return Comparison::Equal };
+        let Ok((own, _)) = own_hash(view, revision).await else { return Comparison::Unknown };
         sleep(CATCH_UP).await;
         let voters: Vec<_> = members.iter().filter(|member| !member.is_learner).collect();
-        let mut hashes = Vec::new();
-        for member in voters.iter().map(|member| MemberId(member.id)) {
+        // For the revision of a compaction, etcd answers with its hash from before that compaction.
+        let asked = if revision == own.compact_revision { 0 } else { revision };
+        let ids = voters.iter().map(|member| MemberId(member.id));
+        let hashes = ids.filter(|member| *member != self.identity.member).map(async |member| {
             for url in self.urls_of(member) {
-                match timeout(ANSWER_MAX, self.hash_of(member, &url, revision)).await {
-                    Ok(Ok(hash)) => {
-                        hashes.push(hash);
-                        break;
+                let error = match timeout(HASH_MAX, self.hash_of(member, &url, asked)).await {
+                    Ok(Ok(answer)) => {
+                        return (answer.hash_revision == revision).then_some(answer.keys);
                     }
-                    Ok(Err(error)) => {
-                        debug!("remote-peer-id" = %member, error, "no hash to compare");
-                    }
-                    Err(_) => {}
-                }
+                    Ok(Err(error)) => error,
+                    Err(late) => late.to_string(),
+                };
+                debug!("remote-peer-id" = %member, error, "no hash to compare");
             }
-        }
-        compare(own, &hashes, voters.len())
+            None
+        });
+        compare(own, &join_all(hashes).await, voters.len())
     }
 
     async fn hash_of(
@@ -115,7 +142,7 @@ impl PeerContext {
         member: MemberId,
         url: &str,
         revision: i64,
-    ) -> Result<KeysHash, String> {
+    ) -> Result<HashResponse, String> {
         let url = Url::parse(url).map_err(|error| error.to_string())?;
         let asked = Full::new(Bytes::from(json!({ "revision": revision }).to_string()));
         let mut request = Request::get(HASHES).body(asked).map_err(|error| error.to_string())?;
@@ -137,10 +164,13 @@ mod tests {
 
     #[test]
     fn only_a_majority_is_right_and_other_compactions_say_nothing() {
-        let hash = |hash, compact_revision| KeysHash { hash, compact_revision };
-        let own = hash(7, 3);
-        assert_eq!(compare(own, &[], 3), Comparison::Equal);
-        assert_eq!(compare(own, &[hash(8, 4), hash(8, 4)], 3), Comparison::Equal);
+        let hash = |hash, compact_revision| Some(KeysHash { hash, compact_revision });
+        let own = KeysHash { hash: 7, compact_revision: 3 };
+        assert_eq!(compare(own, &[hash(7, 3), hash(7, 3)], 3), Comparison::Equal);
+        assert_eq!(compare(own, &[None, None], 3), Comparison::Unknown);
+        assert_eq!(compare(own, &[hash(7, 3), None], 3), Comparison::Unknown);
+        assert_eq!(compare(own, &[hash(8, 4), hash(8, 4)], 3), Comparison::Unknown);
+        assert_eq!(compare(own, &[hash(8, 3), None], 3), Comparison::Split);
         assert_eq!(compare(own, &[hash(8, 3), hash(7, 3)], 3), Comparison::Split);
         assert_eq!(compare(own, &[hash(8, 3), hash(9, 3)], 3), Comparison::Split);
         assert_eq!(compare(own, &[hash(8, 3), hash(8, 3)], 3), Comparison::Outvoted);
