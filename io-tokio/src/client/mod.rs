@@ -11,6 +11,7 @@
 //! Invariants
 //! - A write that may have been executed is not sent again. A request that could not be sent waits
 //!   for a server until the command's time limit.
+//! - A learner refuses most calls before it executes them. They go to the next endpoint.
 //! - The password is sent once, for a token. Every call carries that token until the server no
 //!   longer accepts it.
 //!
@@ -398,11 +399,31 @@ impl Client {
         &self,
         ask: &impl AsyncFn(Connection) -> Result<Response<R>, Status>,
     ) -> Result<Response<R>, Status> {
-        let answer = ask(self.line().await).await;
-        if answer.as_ref().is_err_and(is_broken) {
+        let mut untried = self.places.len();
+        loop {
+            let status = match ask(self.line().await).await {
+                Ok(answer) => return Ok(answer),
+                Err(status) => status,
+            };
+            untried = untried.saturating_sub(1);
+            if is_broken(&status) {
+                self.hang_up().await;
+            }
+            if !self.leave_learner(&status).await || untried == 0 {
+                return Err(plain(status));
+            }
+        }
+    }
+
+    /// Moves on to the next endpoint, if there is one and this is a learner's refusal. Returns
+    /// whether it did.
+    pub async fn leave_learner(&self, status: &Status) -> bool {
+        let leaves = self.places.len() > 1
+            && status.message() == "etcdserver: rpc not supported for learner";
+        if leaves {
             self.hang_up().await;
         }
-        answer.map_err(plain)
+        leaves
     }
 
     /// Waits for a connection to any endpoint.

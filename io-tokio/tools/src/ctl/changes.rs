@@ -61,12 +61,14 @@ impl<'a> Changes<'a> {
                     }
                 }
                 Err(status) => {
-                    let call_error = CallError::from(plain(status));
-                    if !call_error.is_lost() {
-                        return Err(call_error);
+                    if !self.client.leave_learner(&status).await {
+                        let call_error = CallError::from(plain(status));
+                        if !call_error.is_lost() {
+                            return Err(call_error);
+                        }
+                        self.client.hang_up().await;
                     }
                     self.answers = None;
-                    self.client.hang_up().await;
                     tokio::time::sleep(RESUME_INTERVAL).await;
                 }
             }

@@ -6,7 +6,7 @@ use clap::Args;
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use quorate_proto::v3electionpb::{CampaignRequest, LeaderRequest, ResignRequest};
 
-use super::client::{CallError, Client, Connection, Repeat};
+use super::client::{Client, Connection, Repeat};
 use super::get::bytes;
 use super::session_lease::SessionLease;
 use super::{Session, signals};
@@ -52,10 +52,9 @@ async fn observe(name: &OsString, client: &Client, session: &Session) -> Result<
     let mut ended = signals::ended()?;
     let printer = session.printer()?;
     let observed = async {
-        let line = client.line().await;
         let request = LeaderRequest { name: bytes(name) };
-        let answer = line.election().observe(request).await.map_err(CallError::from)?;
-        let mut leaders = answer.into_inner();
+        let asked = async |line: Connection| line.election().observe(request.clone()).await;
+        let mut leaders = client.call(None, Repeat::Never, asked).await?;
         while let Ok(Some(leader)) = leaders.message().await {
             let kvs = leader.kv.into_iter().collect();
             printer.print(&RangeResponse { header: leader.header, kvs, more: false, count: 0 })?;

@@ -85,6 +85,10 @@ impl Forward {
                 None => return Err(failed(&client, error.into()).await),
             },
         };
+        if let Some(status) = Status::from_header_map(answer.headers()) {
+            // The request's body is gone, so only later calls reach a voting member.
+            client.leave_learner(&status).await;
+        }
         let limit = self.received_bytes_max;
         Ok(answer.map(|body| Body::new(Frames::to_client(body, limit, incoming))))
     }
