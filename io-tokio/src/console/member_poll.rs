@@ -3,6 +3,7 @@
 //! ```text
 //! this member ──> its own status
 //!             ──> GET /vitals from the peer URL of each other member, all at once
+//!             ──> GET /version from those without that page: they run etcd
 //! ```
 //!
 //! Invariants
@@ -13,7 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate_core::ids::MemberId;
+use quorate_core::view::Facts;
 use quorate_proto::etcdserverpb::Member;
 use serde_json::{Map, Value, json};
 use tokio::sync::Mutex;
@@ -24,6 +25,7 @@ use crate::grpc::status;
 use crate::http::{MEMBER_STATUS, member_status};
 use crate::metrics::Metrics;
 use crate::transport::Dialer;
+use crate::transport::peers::{Versions, versions_of};
 
 /// Timeout for a member's answer.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
@@ -31,6 +33,14 @@ const ANSWER_MAX: Duration = Duration::from_secs(1);
 const FRESH: Duration = Duration::from_millis(500);
 /// Largest answer of a member.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
+
+/// A member's answer.
+enum Answer {
+    /// The status of a member that runs Quorate.
+    Quorate(Value),
+    /// The version of one that runs etcd, which shows no more on its peer port.
+    Etcd(String),
+}
 
 /// Polls all members.
 pub struct MemberPoll {
@@ -61,7 +71,7 @@ impl MemberPoll {
 
     async fn ask_all(&self) -> Value {
         let facts = self.core.facts();
-        let members = facts.members.iter().map(|member| self.see(facts.member, member));
+        let members = facts.members.iter().map(|member| self.see(&facts, member));
         let members = futures_util::future::join_all(members).await;
         let alarms = facts.alarms.iter().map(|alarm| {
             let member = format!("{:x}", alarm.member_id);
@@ -76,11 +86,11 @@ impl MemberPoll {
         })
     }
 
-    async fn see(&self, own: MemberId, member: &Member) -> Value {
-        let said = if member.id == own.get() {
+    async fn see(&self, facts: &Facts, member: &Member) -> Value {
+        let said = if member.id == facts.member.get() {
             let view = self.core.view().await;
             let refused = |refusal| status::code_and_text(refusal).1.to_owned();
-            view.map(|view| member_status(&view, &self.metrics)).map_err(refused)
+            view.map(|view| Answer::Quorate(member_status(&view, &self.metrics))).map_err(refused)
         } else {
             let asked = tokio::time::timeout(ANSWER_MAX, self.ask(&member.peer_ur_ls)).await;
             asked.unwrap_or_else(|_| Err(format!("no answer within {ANSWER_MAX:?}")))
@@ -91,25 +101,45 @@ impl MemberPoll {
         fields.insert("isLearner".to_owned(), json!(member.is_learner));
         fields.insert("clientURLs".to_owned(), json!(member.client_ur_ls));
         fields.insert("peerURLs".to_owned(), json!(member.peer_ur_ls));
-        match said {
-            Ok(member_status) => fields.insert("vitals".to_owned(), member_status),
-            Err(reason) => fields.insert("trouble".to_owned(), json!(reason)),
+        let (name, value) = match said {
+            Ok(Answer::Quorate(member_status)) => ("vitals", member_status),
+            Ok(Answer::Etcd(version)) => {
+                ("etcd", json!({ "version": version, "role": role(facts, member) }))
+            }
+            Err(reason) => ("trouble", json!(reason)),
         };
+        fields.insert(name.to_owned(), value);
         Value::Object(fields)
     }
 
-    async fn ask(&self, urls: &[String]) -> Result<Value, String> {
+    async fn ask(&self, urls: &[String]) -> Result<Answer, String> {
         let mut last_error = "no peer URL of this member is known".to_owned();
         for url in urls {
             let url = Url::parse(url).map_err(|error| error.to_string())?;
             match self.dialer.get(&url, MEMBER_STATUS, ANSWER_BYTES_MAX).await {
                 Ok(page) if page.status().is_success() => {
-                    return serde_json::from_slice(page.body()).map_err(|error| error.to_string());
+                    let member_status = serde_json::from_slice(page.body());
+                    return member_status.map(Answer::Quorate).map_err(|error| error.to_string());
                 }
-                Ok(page) => last_error = format!("answered HTTP {}", page.status()),
+                Ok(page) => {
+                    match versions_of(&self.dialer, &url).await.filter(Versions::is_etcds) {
+                        Some(versions) => return Ok(Answer::Etcd(versions.server)),
+                        None => last_error = format!("answered HTTP {}", page.status()),
+                    }
+                }
                 Err(reason) => last_error = reason,
             }
         }
         Err(last_error)
+    }
+}
+
+/// The role of another member, as far as this one knows it.
+fn role(facts: &Facts, member: &Member) -> &'static str {
+    match facts.role.leader {
+        Some(leader) if leader.get() == member.id => "leader",
+        _ if member.is_learner => "learner",
+        Some(_) => "follower",
+        None => "unknown",
     }
 }

@@ -341,20 +341,21 @@
   }
 
   function drawTiles(up, own) {
-    const leader = seen.members.find((member) => member.vitals?.role === "leader");
+    const leader = seen.members.find((member) => (member.vitals ?? member.etcd)?.role === "leader");
     const vitals = own?.vitals ?? {};
-    const isWhole = up.length === seen.members.length;
+    const etcds = seen.members.filter((member) => member.etcd).length;
+    const isWhole = up.length + etcds === seen.members.length;
     const sum = (name) => up.reduce((total, member) => total + member.vitals[name], 0);
     const tile = (name, value, more, isBad) => el("div", { class: isBad ? "tile bad" : "tile" },
       el("div", { class: "name" }, name), el("div", { class: "number" }, value),
       el("div", { class: "more" }, more));
     $("tiles").replaceChildren(
-      tile("Members", `${up.length} of ${seen.members.length}`, isWhole ? "all answer" : "some do not answer", !isWhole),
-      tile("Leader", leader?.name ?? "none", leader ? `term ${number(leader.vitals.term)}` : "writes are refused", !leader),
+      tile("Members", `${up.length + etcds} of ${seen.members.length}`, isWhole ? "all answer" : "some do not answer", !isWhole),
+      tile("Leader", leader?.name ?? "none", leader ? `term ${number((leader.vitals ?? vitals).term ?? 0)}` : "writes are refused", !leader),
       tile("Revision", number(vitals.revision ?? 0), `history from ${number(Math.max(1, vitals.compacted ?? 0))}`),
       tile("Keys", number(vitals.keys ?? 0), `${sizeText(vitals.dbSizeInUse ?? 0)} in use`),
       tile("Leases", number(vitals.leases ?? 0), "active"),
-      tile("Watches", number(sum("watchers")), `${number(sum("watchersBehind"))} behind`));
+      tile("Watches", number(sum("watchers")), `${number(sum("watchersBehind"))} behind${etcds ? ", without etcd's" : ""}`));
   }
 
   function drawCharts() {
@@ -407,10 +408,18 @@
       el("span", { class: "under mono", title: (clientURLs ?? []).join(" ") }, id));
   }
 
+  const NOT_SHOWN = "etcd shows its figures only to clients";
+
+  const programCell = (program, version) => cell("", program, el("span", { class: "under" }, el("bdi", {}, visible(String(version)))));
+
   function memberRow(member, newest) {
-    const { vitals, trouble, id } = member;
+    const { vitals, etcd, trouble, id } = member;
+    if (etcd) {
+      return el("tr", {}, nameCell(member), cell("", el("span", { class: `chip ${etcd.role}` }, etcd.role)),
+        programCell("etcd", etcd.version), el("td", { colspan: 8, class: "dim" }, NOT_SHOWN));
+    }
     if (!vitals) {
-      const gone = el("td", { colspan: 9 }, el("span", { class: "chip bad" }, "down"), " ", el("span", { class: "dim" }, trouble));
+      const gone = el("td", { colspan: 10 }, el("span", { class: "chip bad" }, "down"), " ", el("span", { class: "dim" }, trouble));
       return el("tr", {}, nameCell(member), gone);
     }
     const rate = seen.rates.byMember[id] ?? {};
@@ -418,6 +427,7 @@
     const isBad = ["fenced", "without leader", "paused"].includes(vitals.role);
     return el("tr", {}, nameCell(member),
       cell("", el("span", { class: `chip ${isBad ? "bad" : vitals.role}` }, vitals.role)),
+      programCell("Quorate", vitals.version),
       cell("n", number(vitals.applied), el("span", { class: "under" }, `of ${number(vitals.committed)}`)),
       cell("lag", meter(lag / 1000, [0.1, 1]), number(lag)),
       cell("n", number(vitals.term)),
@@ -431,7 +441,7 @@
 
   function watchRow(member) {
     const { vitals, id } = member;
-    if (!vitals) return el("tr", {}, nameCell(member), el("td", { colspan: 4, class: "n dim" }, "does not answer"));
+    if (!vitals) return el("tr", {}, nameCell(member), el("td", { colspan: 4, class: "n dim" }, member.etcd ? NOT_SHOWN : "does not answer"));
     return el("tr", {}, nameCell(member),
       cell("n", number(vitals.streams)), cell("n", number(vitals.watchers)),
       cell("n", number(vitals.watchersBehind)), cell("n", rateText(seen.rates.byMember[id]?.events)));
