@@ -150,7 +150,11 @@ fn in_place(etcd_dir: &Path, found: InitialData, access: &Access) -> Result<(), 
     if draft.exists() {
         fs::remove_dir_all(&draft).map_err(|e| fault("cannot remove", &draft, &e))?;
     }
-    let failed = |fault: StorageFault| not_written(&fault, "solve this and run adopt again");
+    let failed = |fault: StorageFault| {
+        // On a full disk, etcd could not start again beside the draft. The next run tries again.
+        let _ = fs::remove_dir_all(&draft);
+        not_written(&fault, "solve this and run adopt again")
+    };
     let dir = DataDir::open(&draft).map_err(failed)?;
     recovery::begin(&dir, found).map_err(failed)?;
     let made = dir.member();
