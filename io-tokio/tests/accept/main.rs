@@ -38,6 +38,7 @@ mod members;
 mod metrics;
 mod migration;
 mod mistaken_starts;
+mod mistakes;
 mod mixed;
 mod network;
 mod node_client;

@@ -26,7 +26,7 @@ use tokio::runtime::Runtime;
 use tonic::Status;
 
 use crate::support::api::{Api, channel, leader_of};
-use crate::support::{Cluster, Member, Options, READY, is_quorate, wait_for};
+use crate::support::{Cluster, Member, Options, READY, is_quorate, number_from, wait_for};
 
 const BLOCK_BYTES: u64 = 4_096;
 /// A repair by the peers takes some seconds on a busy machine.
@@ -293,10 +293,6 @@ fn explain(found: &Answers, expected: &Answers) -> String {
         found.members,
         expected.members,
     )
-}
-
-fn number_from(name: &str, otherwise: u64) -> u64 {
-    std::env::var(name).map_or(otherwise, |value| value.parse().expect("a number"))
 }
 
 fn seeds(share: u64) -> impl Iterator<Item = Numbers> {

@@ -20,7 +20,7 @@ use crate::support::api::{Api, agreed_state, leader_of};
 use crate::support::history::{self, Recorder};
 use crate::support::load::Load;
 use crate::support::net::{self, Link, Net};
-use crate::support::{self, Cluster, Options, is_quorate, wait_for};
+use crate::support::{self, Cluster, Options, is_quorate, number_from, wait_for};
 
 const MEMBERS: usize = 3;
 /// The place of the clients.
@@ -206,10 +206,6 @@ impl Drop for Scene<'_> {
         self.cluster.members.iter_mut().for_each(support::Member::kill);
         self.platters.clear();
     }
-}
-
-fn number_from(name: &str, otherwise: u64) -> u64 {
-    std::env::var(name).map_or(otherwise, |value| value.parse().expect("a number"))
 }
 
 #[test]

@@ -20,7 +20,7 @@ use quorate_proto::mvccpb::{Event, KeyValue};
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Status, Streaming};
+use tonic::{Response, Status, Streaming};
 
 use super::history::Changes;
 use super::{Cluster, wait_for};
@@ -34,14 +34,26 @@ pub(crate) fn channel(addr: SocketAddr) -> Channel {
     endpoint.connect_timeout(Duration::from_millis(500)).tcp_nodelay(true).connect_lazy()
 }
 
+/// The client port of a member, with or without TLS.
+pub(crate) trait ClientPort {
+    /// A channel that connects at its first use, and reconnects if necessary.
+    fn channel(&self) -> Channel;
+}
+
+impl ClientPort for SocketAddr {
+    fn channel(&self) -> Channel {
+        channel(*self)
+    }
+}
+
 /// A thread for clients in the background, with a channel to each member.
-pub(crate) fn background(addrs: &[SocketAddr]) -> (Runtime, Vec<Channel>) {
+pub(crate) fn background(addrs: &[impl ClientPort]) -> (Runtime, Vec<Channel>) {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
         .build()
         .expect("a runtime");
-    let channels = runtime.block_on(async { addrs.iter().map(|addr| channel(*addr)).collect() });
+    let channels = runtime.block_on(async { addrs.iter().map(ClientPort::channel).collect() });
     (runtime, channels)
 }
 
@@ -52,18 +64,35 @@ pub(crate) struct Api {
 }
 
 impl Api {
-    pub(crate) fn new(addr: SocketAddr) -> Self {
+    pub(crate) fn new(addr: impl ClientPort) -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.expect("a runtime");
-        let channel = runtime.block_on(async { channel(addr) });
+        let channel = runtime.block_on(async { addr.channel() });
         Self { runtime, channel }
     }
 
     fn wait<T>(&self, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+        self.wait_at_most(CALL_MAX, call)
+    }
+
+    fn wait_at_most<T>(
+        &self,
+        within: Duration,
+        call: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
         self.runtime.block_on(async {
             let late = |_| Err(Status::deadline_exceeded("no answer"));
-            tokio::time::timeout(CALL_MAX, call).await.unwrap_or_else(late)
+            tokio::time::timeout(within, call).await.unwrap_or_else(late)
         })
+    }
+
+    /// Makes any call, with its own timeout.
+    pub(crate) fn call<T>(
+        &self,
+        within: Duration,
+        call: impl AsyncFnOnce(Channel) -> Result<Response<T>, Status>,
+    ) -> Result<T, Status> {
+        self.wait_at_most(within, call(self.channel.clone())).map(Response::into_inner)
     }
 
     pub(crate) fn status(&self) -> Result<StatusResponse, Status> {

@@ -1,6 +1,5 @@
 //! Clients that write and read while members die or change, and record all calls.
 
-use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,7 +12,7 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 use tonic::transport::Channel;
 
-use super::api::background;
+use super::api::{ClientPort, background};
 use super::history::{Call, Operation, Recorder};
 
 /// Time after which a client gives up and calls another member.
@@ -33,23 +32,39 @@ pub(crate) struct Load {
 
 impl Load {
     /// Starts clients, distributed over all members, each with a pause after every call.
-    pub(crate) fn start(addrs: &[SocketAddr], clients: u64, pause: Duration) -> Self {
+    pub(crate) fn start(addrs: &[impl ClientPort], clients: u64, pause: Duration) -> Self {
         Self::go_on(Arc::new(Recorder::new()), addrs, 0..clients, pause)
     }
 
     /// Like `start`, with new client numbers, and an existing history to continue.
     pub(crate) fn go_on(
         recorder: Arc<Recorder>,
-        addrs: &[SocketAddr],
+        addrs: &[impl ClientPort],
         clients: Range<u64>,
         pause: Duration,
+    ) -> Self {
+        Self::spawn(recorder, addrs, clients, pause, true)
+    }
+
+    /// Starts one client for each member, which stays with it through all failures. So whatever a
+    /// member answers after a restart is in the history.
+    pub(crate) fn pinned(addrs: &[impl ClientPort], pause: Duration) -> Self {
+        Self::spawn(Arc::new(Recorder::new()), addrs, 0..addrs.len() as u64, pause, false)
+    }
+
+    fn spawn(
+        recorder: Arc<Recorder>,
+        addrs: &[impl ClientPort],
+        clients: Range<u64>,
+        pause: Duration,
+        has_failover: bool,
     ) -> Self {
         let (runtime, channels) = background(addrs);
         let is_over = Arc::new(AtomicBool::new(false));
         let spawn = |number| {
             let (recorder, is_over) = (recorder.clone(), is_over.clone());
-            let channels = channels.clone();
-            let client = Client { number, channels, at: number as usize, recorder, sequence: 0 };
+            let (channels, at) = (channels.clone(), number as usize);
+            let client = Client { number, channels, at, has_failover, recorder, sequence: 0 };
             runtime.spawn(client.run(pause, is_over))
         };
         let tasks = clients.map(spawn).collect();
@@ -72,6 +87,7 @@ struct Client {
     number: u64,
     channels: Vec<Channel>,
     at: usize,
+    has_failover: bool,
     recorder: Arc<Recorder>,
     sequence: u64,
 }
@@ -84,7 +100,7 @@ impl Client {
             let called = self.recorder.now();
             let call =
                 if self.sequence.is_multiple_of(5) { self.get().await } else { self.put().await };
-            if call.revision().is_none() {
+            if self.has_failover && call.revision().is_none() {
                 self.at += 1;
             }
             self.recorder.push(self.number, member as u64 + 1, called, call);

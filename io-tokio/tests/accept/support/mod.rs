@@ -110,6 +110,11 @@ fn say_skipped(why: &str) {
     eprintln!("SKIPPED: {test}: {why}");
 }
 
+/// The number in an environment variable, if it is set.
+pub(crate) fn number_from(name: &str, otherwise: u64) -> u64 {
+    env::var(name).map_or(otherwise, |value| value.parse().expect("a number"))
+}
+
 /// Repeats a call until it returns the expected answer, or until the time is over; then asserts the
 /// last answer.
 pub(crate) fn assert_eventually<T>(within: Duration, expected: &T, mut ask: impl FnMut() -> T)
@@ -190,6 +195,8 @@ pub(crate) struct Member {
     pub(crate) has_variables: bool,
     flags: Vec<String>,
     scheme: &'static str,
+    /// The host in its advertised URLs.
+    host: String,
     child: Option<Child>,
     log_start: u64,
 }
@@ -309,6 +316,7 @@ impl Member {
             has_variables: false,
             flags,
             scheme,
+            host: client.ip().to_string(),
             child: None,
             log_start: 0,
         }
@@ -320,14 +328,26 @@ impl Member {
         self.flags.push(format!("--{name}={value}"));
     }
 
+    /// Makes it advertise URLs with this name of its address, from its first start on.
+    pub(crate) fn advertise_as(&mut self, host: &str) {
+        host.clone_into(&mut self.host);
+        self.replace_flag("advertise-client-urls", &self.url());
+        self.replace_flag("initial-advertise-peer-urls", &self.peer_url());
+    }
+
+    /// The value of one of its flags.
+    pub(crate) fn flag(&self, name: &str) -> Option<&str> {
+        self.flags.iter().rev().find_map(|flag| flag.strip_prefix(&format!("--{name}=")))
+    }
+
     /// Its entry in `--initial-cluster`.
-    fn initial(&self) -> String {
+    pub(crate) fn initial(&self) -> String {
         format!("{}={}", self.name, self.peer_url())
     }
 
     /// Its URL for other members.
     pub(crate) fn peer_url(&self) -> String {
-        format!("{}://{}", self.scheme, self.peer)
+        format!("{}://{}:{}", self.scheme, self.host, self.peer.port())
     }
 
     /// Makes it join the cluster of these members at its first start.
@@ -350,9 +370,14 @@ impl Member {
         ended
     }
 
+    /// Whether it has a process, which has not ended.
+    pub(crate) fn is_running(&mut self) -> bool {
+        !self.has_ended() && self.child.is_some()
+    }
+
     /// Its client URL.
     pub(crate) fn url(&self) -> String {
-        format!("{}://{}", self.scheme, self.client)
+        format!("{}://{}:{}", self.scheme, self.host, self.client.port())
     }
 
     /// Starts its process, and does not wait.

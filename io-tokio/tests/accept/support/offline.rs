@@ -29,6 +29,11 @@ impl Tool {
         Self { program: env!("CARGO_BIN_EXE_quorate").into(), first: &["utl"] }
     }
 
+    /// The tool in the server under test, which must be Quorate.
+    pub(crate) fn of_server() -> Self {
+        Self { program: super::program(), ..Self::ours() }
+    }
+
     /// etcdutl of the version whose file formats Quorate uses. Skips the test and returns `None` if
     /// there is none.
     pub(crate) fn etcds() -> Option<Self> {

@@ -1,16 +1,20 @@
 //! TLS files of a cluster: an authority, a certificate for all members, and one for a client.
 
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
+use hyper_util::rt::TokioIo;
 use tempfile::TempDir;
+use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use tonic::transport::{Channel, Endpoint};
 
+use super::api::ClientPort;
 use super::ctl::Ctl;
 use super::pki::{Authority, CertificateSpec, Issued, replace};
 use super::{Cluster, Options};
@@ -25,10 +29,15 @@ pub(crate) struct Pki {
 
 impl Pki {
     pub(crate) fn new() -> Self {
+        Self::for_hosts(CertificateSpec::default().hosts)
+    }
+
+    /// Like `new`, with these hosts in the members' certificate.
+    pub(crate) fn for_hosts(hosts: &[&str]) -> Self {
         let dir = TempDir::with_prefix("pki").expect("a temporary directory");
         let authority = Authority::new(dir.path(), "ca");
         let member = authority
-            .issue("member", &CertificateSpec { serial: 10, ..CertificateSpec::default() });
+            .issue("member", &CertificateSpec { serial: 10, hosts, ..CertificateSpec::default() });
         let client = authority.issue("client", &as_client(11, "root"));
         Self { dir, authority, member, client }
     }
@@ -68,6 +77,13 @@ impl Pki {
         Ctl::find(cluster).map(|ctl| ctl.with(shown(&self.authority.cert(), &self.client)))
     }
 
+    /// A member's client port, called with the client's certificate.
+    pub(crate) fn port(&self, addr: SocketAddr) -> TlsPort {
+        let mut config = client_config(&self.authority.cert(), &self.client);
+        config.alpn_protocols = vec![b"h2".to_vec()];
+        TlsPort { addr, connector: Arc::new(config).into() }
+    }
+
     /// Sets the variables with which a client program trusts the authority and uses this
     /// certificate.
     pub(crate) fn told_to(&self, mut program: Command, shown: &Issued) -> Command {
@@ -75,6 +91,43 @@ impl Pki {
         program.env("CERT_FILE", &shown.cert).env("KEY_FILE", &shown.key);
         program
     }
+}
+
+/// A client port with mutual TLS.
+#[derive(Clone)]
+pub(crate) struct TlsPort {
+    addr: SocketAddr,
+    connector: TlsConnector,
+}
+
+impl ClientPort for TlsPort {
+    fn channel(&self) -> Channel {
+        let port = self.clone();
+        let connect = tower::service_fn(move |_| {
+            let Self { addr, connector } = port.clone();
+            async move {
+                let stream = tokio::net::TcpStream::connect(addr).await?;
+                stream.set_nodelay(true)?;
+                connector.connect(server_name(), stream).await.map(TokioIo::new)
+            }
+        });
+        // The connector adds TLS, whatever the scheme says.
+        let endpoint = Endpoint::from_shared(format!("http://{}", self.addr)).expect("a URL");
+        endpoint.connect_with_connector_lazy(connect)
+    }
+}
+
+/// This machine's name if it stands for 127.0.0.1 only, otherwise `localhost`. A server cannot tell
+/// from the former that no other machine reaches it.
+pub(crate) fn loopback_name() -> String {
+    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let name = name.trim().to_lowercase();
+    let is_listed = |line: &str| line.split_whitespace().any(|word| word == name);
+    // A name that is not in this file would be sent to a name server.
+    let is_local = std::fs::read_to_string("/etc/hosts").is_ok_and(|it| it.lines().any(is_listed));
+    let addrs = is_local.then(|| (name.as_str(), 0).to_socket_addrs().ok()).flatten();
+    let is_loopback = |addr: SocketAddr| addr.ip() == std::net::Ipv4Addr::LOCALHOST;
+    if addrs.is_some_and(|mut addrs| addrs.all(is_loopback)) { name } else { "localhost".into() }
 }
 
 /// A flag with a path.
@@ -104,6 +157,15 @@ pub(crate) fn secured<T: Read + Write>(
     authority: &Path,
     shown: &Issued,
 ) -> StreamOwned<ClientConnection, T> {
+    let config = Arc::new(client_config(authority, shown));
+    StreamOwned::new(ClientConnection::new(config, server_name()).expect("a configuration"), io)
+}
+
+fn server_name() -> ServerName<'static> {
+    ServerName::try_from("localhost").expect("a name")
+}
+
+fn client_config(authority: &Path, shown: &Issued) -> ClientConfig {
     let mut roots = RootCertStore::empty();
     for one in CertificateDer::pem_file_iter(authority).expect("a file") {
         roots.add(one.expect("a certificate")).expect("an authority");
@@ -111,9 +173,7 @@ pub(crate) fn secured<T: Read + Write>(
     let cert = CertificateDer::from_pem_file(&shown.cert).expect("a certificate");
     let key = PrivateKeyDer::from_pem_file(&shown.key).expect("a key");
     let config = ClientConfig::builder().with_root_certificates(roots);
-    let config = Arc::new(config.with_client_auth_cert(vec![cert], key).expect("a pair"));
-    let name = ServerName::try_from("localhost").expect("a name");
-    StreamOwned::new(ClientConnection::new(config, name).expect("a configuration"), io)
+    config.with_client_auth_cert(vec![cert], key).expect("a pair")
 }
 
 /// The certificate that a port presents.

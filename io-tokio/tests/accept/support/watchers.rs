@@ -1,6 +1,5 @@
 //! Clients that watch every key while members die or change, each from another member on.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use tokio::runtime::Runtime;
@@ -9,7 +8,7 @@ use tokio::task::JoinHandle;
 use tonic::Status;
 use tonic::transport::Channel;
 
-use super::api::{background, watch_all};
+use super::api::{ClientPort, background, watch_all};
 use super::history::Changes;
 
 /// Time after which a watcher without news asks another member.
@@ -36,7 +35,7 @@ struct Seen {
 }
 
 impl Watchers {
-    pub(crate) fn start(addrs: &[SocketAddr], count: usize) -> Self {
+    pub(crate) fn start(addrs: &[impl ClientPort], count: usize) -> Self {
         let (runtime, channels) = background(addrs);
         let (last, until) = watch::channel(i64::MAX);
         let spawn = |first| runtime.spawn(follow(channels.clone(), first, until.clone()));

@@ -1,0 +1,62 @@
+//! Operators' actions and mistakes on real members of Quorate and etcd, with mutual TLS and host
+//! names, under load. A round starts a cluster and applies a few random steps. After a mistake the
+//! member may refuse to start or stop serving, and the operator corrects it. No acknowledged write
+//! may be lost, and all members must have served one history.
+//!
+//! ```text
+//! QUORATE_MISTAKES_ROUNDS=100   number of rounds
+//! QUORATE_MISTAKES_SEED=7       seed of the first round; each has its own
+//! QUORATE_MISTAKES_OLDER=path   an older release of Quorate, to roll members back to
+//! ```
+//!
+//! A seed decides programs, flags and steps. It does not decide timing.
+
+mod hosts;
+mod plan;
+mod steps;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
+use std::time::Instant;
+
+use crate::support::{is_quorate, judge, number_from};
+pub(crate) use hosts::Hosts;
+pub(crate) use plan::{Founding, Program};
+use plan::{Mistake, Plan, Step};
+
+fn run(plan: &Plan, etcd: &Path) {
+    let begun = Instant::now();
+    eprintln!("  {:?}", plan.founding);
+    let mut hosts = Hosts::found(&plan.founding, etcd);
+    for step in &plan.steps {
+        eprintln!("  {:5.1?} {step:?}", begun.elapsed());
+        steps::apply(&mut hosts, *step);
+        hosts.wait_until_all_serve();
+    }
+    let acknowledged = hosts.check();
+    eprintln!("  {:5.1?} {acknowledged} answers belong to one history", begun.elapsed());
+}
+
+#[test]
+fn random_actions_and_mistakes_lose_nothing() {
+    let Some(etcd) = judge::find().filter(|_| is_quorate()) else { return };
+    let first = number_from("QUORATE_MISTAKES_SEED", 1);
+    let seeds = first..first + number_from("QUORATE_MISTAKES_ROUNDS", 2);
+    let fails = |seed: &u64| {
+        eprintln!("round {seed}:");
+        let plan = Plan::draw(*seed, steps::older_release().is_some());
+        catch_unwind(AssertUnwindSafe(|| run(&plan, &etcd))).is_err()
+    };
+    let failed: Vec<u64> = seeds.filter(fails).collect();
+    assert!(failed.is_empty(), "the rounds with these seeds failed: {failed:?}");
+}
+
+/// Its flags name no other member, and yield the ID of the cluster that it founded.
+#[test]
+fn wiped_first_node_beside_etcd_founds_no_second_cluster() {
+    let Some(etcd) = judge::find().filter(|_| is_quorate()) else { return };
+    let programs = [Program::Quorate, Program::Etcd, Program::Etcd];
+    let founding = Founding { programs, is_grown: true, has_short_log: false };
+    let wipe = Step::Mistake { host: 0, mistake: Mistake::WipedDisk, is_prompt: false };
+    run(&Plan { founding, steps: vec![wipe] }, &etcd);
+}
