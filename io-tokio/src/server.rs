@@ -35,7 +35,7 @@ use crate::gateway::Gateway;
 use crate::grpc::{
     HeavyReads, Limits, PartialMessages, Passwords, Replies, ServiceContext, Services,
 };
-use crate::http::{ClusterFlags, Hosts, Pages, Surface};
+use crate::http::{Hosts, Pages, Surface};
 use crate::metrics::{Metrics, Traffic};
 use crate::queue_limits::{ARRIVING_BYTES_MAX, REPLY_BYTES_MAX};
 use crate::spans::Spans;
@@ -379,7 +379,7 @@ impl Server<'_> {
     fn bare_port<G>(&self, core: &CoreHandle, surface: Surface) -> Port<G> {
         let pages = Pages::new(surface, core.clone(), self.metrics.clone())
             .with_profiles(self.settings.has_profiles)
-            .with_cluster_flags(ClusterFlags::of(self.settings));
+            .with_flags_of(self.settings);
         Port {
             grpc: None,
             gateway: None,

@@ -11,9 +11,10 @@ use quorate_core::view::Facts;
 use serde_json::{Map, Value, json};
 
 use super::checks::{Check, Health, Probe};
-use super::cluster_flags::ClusterFlags;
+use super::cluster_flags::{self, ClusterFlags};
 use super::debug::{self, Debug};
 use super::member_status::member_status;
+use crate::cli::Settings;
 use crate::driver::CoreHandle;
 use crate::grpc::status;
 use crate::metrics::{self, Metrics};
@@ -38,7 +39,8 @@ pub struct Pages {
     core: CoreHandle,
     metrics: Arc<Metrics>,
     has_profiles: bool,
-    cluster_flags: ClusterFlags,
+    /// The page at [`ClusterFlags::PATH`].
+    cluster_flags: Arc<str>,
 }
 
 pub(super) type Page = Response<Full<Bytes>>;
@@ -52,7 +54,8 @@ pub(super) const JSON: HeaderValue = HeaderValue::from_static("application/json"
 impl Pages {
     /// Creates the pages of that port.
     pub fn new(surface: Surface, core: CoreHandle, metrics: Arc<Metrics>) -> Self {
-        Self { surface, core, metrics, has_profiles: false, cluster_flags: ClusterFlags::default() }
+        Self { surface, core, metrics, has_profiles: false, cluster_flags: Arc::default() }
+            .with_cluster_flags(ClusterFlags::default())
     }
 
     /// Enables or disables profiles.
@@ -62,7 +65,12 @@ impl Pages {
 
     /// Sets the flags that [`ClusterFlags::PATH`] shows.
     pub fn with_cluster_flags(self, cluster_flags: ClusterFlags) -> Self {
-        Self { cluster_flags, ..self }
+        Self { cluster_flags: json!(cluster_flags).to_string().into(), ..self }
+    }
+
+    /// Like `with_cluster_flags`, with all flags that `migrate` compares.
+    pub(crate) fn with_flags_of(self, settings: &Settings) -> Self {
+        Self { cluster_flags: cluster_flags::page(settings).to_string().into(), ..self }
     }
 
     /// Answers a request.
@@ -85,9 +93,7 @@ impl Pages {
                 self.page_of_view(kind, |view| self.metrics.text(view)).await
             }
             PageKind::Version => page(StatusCode::OK, JSON, versions(&self.core)),
-            PageKind::ClusterFlags => {
-                page(StatusCode::OK, JSON, json!(self.cluster_flags).to_string())
-            }
+            PageKind::ClusterFlags => page(StatusCode::OK, JSON, self.cluster_flags.to_string()),
             PageKind::Members => {
                 // Read first: the members may be newer than these, but not older.
                 let (facts, history) = self.core.facts_and_history();

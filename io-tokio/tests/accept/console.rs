@@ -157,6 +157,28 @@ fn see_overview(browser: &mut Browser, cluster: &mut Cluster) {
     browser.wait_for_text("#tiles", "3 of 3");
 }
 
+#[test]
+fn etcd_leader_is_shown_with_its_program_and_version() {
+    let Some(mut browser) = Browser::start() else { return };
+    let Some((mut cluster, ctl)) = crate::mixed::start_etcds(1) else { return };
+    let (mut new, console) = (cluster.prepare_joiner(1), free_addr());
+    new.replace_flag("console", "true");
+    new.replace_flag("listen-metrics-urls", &format!("http://{console}"));
+    let new = crate::members::admit(&ctl, &cluster, new);
+    cluster.members.push(new);
+    let version = support::api::Api::new(cluster.members[0].client).status().unwrap().version;
+    browser.open(&format!("http://{console}/console/"));
+    browser.wait_for_text("#tiles", "2 of 2");
+    browser.wait_for_text("#tiles .tile:nth-child(2)", "m0");
+    let cells = "[...document.querySelectorAll('#members td:is(:nth-child(2), :nth-child(3))')]\
+                 .map((it) => it.innerText.trim().split(/\\s+/).join(' '))";
+    let programs = [format!("etcd {version}"), format!("Quorate {}", env!("CARGO_PKG_VERSION"))];
+    assert_eq!(browser.eval(cells), json!(["leader", programs[0], "follower", programs[1]]));
+    assert_eq!(browser.eval("document.querySelectorAll('.bad').length"), 0);
+    cluster.members[0].kill();
+    browser.wait_for_text("#members tbody tr:nth-child(1)", "down");
+}
+
 fn see_keys(browser: &mut Browser) {
     browser.press("#nav a[href='#keys']");
     // HTML in a key is shown as text.

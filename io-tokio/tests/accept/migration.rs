@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
+use crate::mistakes::{Founding, Hosts, Program};
 use crate::support::api::{Api, agreed_state};
 use crate::support::history;
 use crate::support::load::Load;
@@ -56,6 +57,37 @@ fn newest_snapshot(cluster: &Cluster) -> PathBuf {
         (number("at term "), number("entry "), file)
     };
     cluster.members.iter().map(save).max().expect("a cluster has members").2
+}
+
+/// The members have joined as under kubeadm, and use mutual TLS and host names.
+#[test]
+fn migrate_guides_replacement_in_place_with_the_leader_last() {
+    let Some(judge) = judge::find() else { return };
+    let founding = Founding { programs: [Program::Etcd; 3], is_grown: true, has_short_log: false };
+    let mut hosts = Hosts::found(&founding, &judge);
+    let mut replaced = Vec::new();
+    let mut printed = String::new();
+    while !printed.contains("next: nothing: all members run Quorate") {
+        wait_for(END_MAX, "a step", || {
+            let output = hosts.ctl(0..3).args(["migrate", "--in-place", "--do"]).output().unwrap();
+            printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into();
+            eprintln!("{printed}");
+            output.status.success()
+        });
+        let Some((table, rest)) = printed.split_once("on the host of m") else { continue };
+        let host: usize = rest[..1].parse().unwrap();
+        let row = table.lines().find(|row| row.contains(&format!(" m{host} "))).unwrap();
+        assert!(row.contains(" etcd ") && row.ends_with("follower"), "{printed}");
+        let adopt = format!("quorate utl adopt {}\n", text(&hosts.member(host).data_dir));
+        assert!(rest.contains(&adopt), "{printed}");
+        hosts.replace_in_place(host);
+        hosts.wait_until_all_serve();
+        replaced.push(host);
+    }
+    replaced.sort_unstable();
+    assert_eq!(replaced, [0, 1, 2]);
+    let acknowledged = hosts.check();
+    assert!(acknowledged > 50, "too few answers to prove anything: {acknowledged}");
 }
 
 #[test]

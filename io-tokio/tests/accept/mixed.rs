@@ -1,6 +1,7 @@
 //! Members of etcd and of Quorate in one cluster.
 
 mod refusals;
+mod tools;
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::io::{Read as _, Write as _};
@@ -30,7 +31,7 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(20);
 const TTLS: [i64; 2] = [5, 4_000];
 
 /// Starts members that run etcd. Skips the test and returns `None` if it is not there.
-fn start_etcds(size: usize) -> Option<(Cluster, Ctl)> {
+pub(crate) fn start_etcds(size: usize) -> Option<(Cluster, Ctl)> {
     start_etcds_with(size, &Options::default())
 }
 

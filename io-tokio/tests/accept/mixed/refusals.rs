@@ -1,18 +1,22 @@
 //! Mixed clusters that cannot work are refused, with the reason, before a member of Quorate votes.
 
+use std::fs::{self, File};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::json;
 
-use super::{CATCH_UP_MAX, assert_equal_hashes, joiner};
+use super::tools::run_until;
+use super::{CATCH_UP_MAX, assert_equal_hashes, joiner, start_etcds};
 use crate::members::{END_MAX, change, id_of};
 use crate::support::api::Api;
 use crate::support::ctl::Ctl;
-use crate::support::{Cluster, Member, Options, judge, program, wait_for, wire};
+use crate::support::{Cluster, Member, Options, READY, judge, program, wait_for, wire};
 
 /// A setting of a member.
 #[derive(Clone, Copy, Debug)]
-enum Setting {
+pub(super) enum Setting {
     None,
     Flag(&'static str, &'static str),
     /// etcd does not show its variables.
@@ -30,7 +34,7 @@ impl Setting {
 }
 
 /// Starts `m0`, which runs etcd, and the learner `m1`, which runs Quorate.
-fn start(of_etcd: Setting, of_quorate: Setting) -> Option<(Cluster, Ctl)> {
+pub(super) fn start(of_etcd: Setting, of_quorate: Setting) -> Option<(Cluster, Ctl)> {
     let mut cluster = Cluster::prepare(1, &Options::default());
     cluster.members[0].program = judge::find()?;
     of_etcd.give(&mut cluster.members[0]);
@@ -52,13 +56,7 @@ fn add_learner(ctl: &Ctl, cluster: &mut Cluster, mut learner: Member) {
 
 /// Runs `migrate --do` until it prints these words.
 fn migrate_until(cluster: &Cluster, words: &str) {
-    wait_for(CATCH_UP_MAX, words, || {
-        let mut command = Command::new(program());
-        command.args(["ctl", "--endpoints", &cluster.members[0].url(), "migrate", "--do"]);
-        let output = command.output().expect("the program starts");
-        let printed = [output.stdout, output.stderr].concat();
-        String::from_utf8_lossy(&printed).contains(words)
-    });
+    run_until(&cluster.members[0].url(), "migrate --do", words);
 }
 
 fn is_still_learner(cluster: &Cluster) -> bool {
@@ -82,6 +80,92 @@ fn a_learner_with_other_flags_than_etcd_is_not_promoted() {
     }
     let Some((cluster, _)) = start(slow, slow) else { return };
     migrate_until(&cluster, "done: promote m1");
+}
+
+#[test]
+fn learner_that_would_refuse_clients_of_etcd_is_not_promoted() {
+    let unsigned = Setting::Flag("auth-token", "simple");
+    for (of_etcd, of_quorate, reason) in [
+        (
+            Setting::Variable("ETCD_QUOTA_BACKEND_BYTES", "8000000000"),
+            Setting::None,
+            "--quota-backend-bytes is 2147483648 on m1 and 8000000000 on m0",
+        ),
+        (
+            Setting::Flag("max-request-bytes", "5000000"),
+            Setting::None,
+            "--max-request-bytes is 1572864 on m1 and 5000000 on m0",
+        ),
+        (unsigned, Setting::Flag("auth-token", ""), "--auth-token is  on m1 and simple on m0"),
+    ] {
+        let Some((cluster, _)) = start(of_etcd, of_quorate) else { return };
+        migrate_until(&cluster, &format!("cannot continue the migration: {reason}"));
+        assert!(is_still_learner(&cluster), "{of_etcd:?}, {of_quorate:?}");
+    }
+}
+
+/// A copy of etcd that reports an older patch of its minor version, and that version.
+fn with_older_version(etcd: &Path, dir: &Path) -> (PathBuf, String) {
+    let banner = Command::new(etcd).arg("--version").output().expect("etcd runs").stdout;
+    let banner = String::from_utf8_lossy(&banner);
+    let version = banner.split_whitespace().nth(2).expect("a version");
+    let (minor, patch) = version.rsplit_once('.').expect("three numbers");
+    // The text in the program must keep its length.
+    let older = match patch.len() {
+        1 => format!("{minor}.0"),
+        _ => "3.6.10".to_owned(),
+    };
+    let copy = dir.join("older-etcd");
+    let mut sed = Command::new("sed");
+    sed.env("LC_ALL", "C").arg(format!("s/{}/{older}/g", version.replace('.', "[.]"))).arg(etcd);
+    assert!(sed.stdout(File::create(&copy).unwrap()).status().expect("sed runs").success());
+    fs::set_permissions(&copy, fs::Permissions::from_mode(0o755)).unwrap();
+    (copy, older)
+}
+
+#[test]
+fn older_patch_of_etcd_is_refused_by_migrate_and_by_members() {
+    let Some(etcd) = judge::find() else { return };
+    let mut cluster = Cluster::prepare(1, &Options::default());
+    let (older, version) = with_older_version(&etcd, cluster.dir());
+    cluster.members[0].program = older;
+    cluster.members[0].start();
+    let reason = format!("etcd version {version} applies some entries differently");
+    migrate_until(&cluster, &format!("cannot continue the migration: m0: {reason}"));
+    let Some(ctl) = Ctl::newest(&cluster) else { return };
+    let mut learner = joiner(&cluster, 1, &program());
+    let url = format!("--peer-urls={}", learner.peer_url());
+    change(&ctl, &["member", "add", &learner.name, &url, "--learner"]);
+    learner.join(&cluster.members);
+    learner.spawn();
+    wait_for(CATCH_UP_MAX, "the reason in its log", || learner.log().contains(&reason));
+    assert!(!learner.log().contains(READY));
+}
+
+#[test]
+fn messages_from_an_older_patch_of_etcd_are_refused() {
+    let cluster = Cluster::start(1);
+    let send = |version: &str| {
+        let header = format!("X-Server-Version: {version}\r\n");
+        wire::ask(cluster.members[0].peer, "POST /raft", &header, b"")
+    };
+    let (code, text) = send("3.6.13");
+    assert!(code == 412 && text.contains("upgrade it to 3.6.14 or later"), "{code}: {text}");
+    let (code, text) = send("3.6.14");
+    assert_eq!((code, text.trim()), (412, "cluster ID mismatch"));
+}
+
+#[test]
+fn members_whose_hashes_are_missing_do_not_count_as_equal() {
+    let Some((cluster, ctl)) = start_etcds(3) else { return };
+    let url = cluster.members[0].url();
+    for user in ["root", "reader"] {
+        ctl.run(&["user", "add", &format!("{user}:secret")]);
+    }
+    ctl.run(&["user", "grant-role", "root", "root"]);
+    ctl.run(&["auth", "enable"]);
+    run_until(&url, "--user root:secret migrate", "next: add a member");
+    run_until(&url, "--user reader:secret migrate", "the members' keys cannot be compared: m");
 }
 
 #[test]

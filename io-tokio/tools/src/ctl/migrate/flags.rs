@@ -1,19 +1,27 @@
-//! Checks that members apply entries by the same flags.
+//! Checks that members apply entries by the same flags, and serve the same clients.
 //!
 //! | Flag | If members differ |
 //! |---|---|
 //! | `--election-timeout` | short leases end early |
 //! | `--max-learners` | some refuse a learner that others accept |
+//! | `--quota-backend-bytes` | a lower one raises NOSPACE for the whole cluster |
+//! | `--max-request-bytes`, `--max-txn-ops` | a lower one refuses requests that worked |
+//! | `--auth-token` | some refuse the tokens of others |
+//! | `--client-cert-auth` | some do not take a certificate's name for the user |
 //!
-//! Quorate shows both on a page. etcd shows only its command line, which lacks what it has from
-//! variables or a file. But the shortest lease that it grants follows from its timeout.
+//! Quorate shows them on a page. etcd shows only its command line, which lacks what it has from
+//! variables or a file. But its status has the quota, and the shortest lease that it grants follows
+//! from its timeout.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::Config;
+use quorate_io_tokio::cli;
 use quorate_io_tokio::http::ClusterFlags;
 use quorate_proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
 use serde::Deserialize;
+use serde_json::Value;
 
 use super::Program;
 use super::survey::{ANSWER_MAX, Seen, Survey, page};
@@ -21,67 +29,156 @@ use crate::command_line::Failure;
 use crate::ctl::Session;
 use crate::ctl::client::{Client, Connection, Repeat};
 
+const TIMEOUT: &str = "election-timeout";
+const LEARNERS: &str = "max-learners";
+const TOKENS: &str = "auth-token";
+const CERTIFICATES: &str = "client-cert-auth";
+pub(super) const QUOTA: &str = "quota-backend-bytes";
+/// Limits that a new member must not lower.
+const LIMITS: [&str; 3] = [QUOTA, "max-request-bytes", "max-txn-ops"];
+/// No flag: the number of members that `--initial-cluster` names.
+pub(super) const INITIAL_MEMBERS: &str = "initial-members";
+
+/// The flags that a member shows.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Flags {
+    values: BTreeMap<String, String>,
+    /// etcd's arguments; empty if a file replaces them.
+    words: Vec<String>,
+}
+
 /// The part of `/debug/vars` that is needed.
 #[derive(Deserialize)]
 struct Vars {
     cmdline: Vec<String>,
 }
 
-/// Asks a member for its flags.
-pub(super) async fn ask(client: &Client, url: &str) -> ClusterFlags {
-    let own = page(client, url, ClusterFlags::PATH).await;
-    if let Some(flags) = own.and_then(|page| serde_json::from_str(&page).ok()) {
-        return flags;
+impl Flags {
+    /// Asks a member for its flags.
+    pub(super) async fn ask(client: &Client, url: &str) -> Self {
+        let vars = page(client, url, "/debug/vars").await.unwrap_or_default();
+        let words = serde_json::from_str::<Vars>(&vars).map(|vars| vars.cmdline);
+        let mut flags = Self::parse(words.unwrap_or_default().into_iter().skip(1).collect());
+        let own = page(client, url, ClusterFlags::PATH).await.unwrap_or_default();
+        let own: BTreeMap<String, Value> = serde_json::from_str(&own).unwrap_or_default();
+        for (flag, value) in own.iter().filter(|(_, value)| !value.is_null()) {
+            flags.set(flag, value.as_str().map_or_else(|| value.to_string(), str::to_owned));
+        }
+        flags
     }
-    let vars = page(client, url, "/debug/vars").await;
-    let vars = vars.and_then(|page| serde_json::from_str::<Vars>(&page).ok());
-    vars.map(|vars| parse(&vars.cmdline)).unwrap_or_default()
+
+    /// Takes what is compared from a program's arguments.
+    pub(super) fn parse(words: Vec<String>) -> Self {
+        let mut flags = Self::default();
+        // With a file, etcd ignores all other flags.
+        if argument(&words, "config-file").is_some() {
+            return flags;
+        }
+        for flag in [TIMEOUT, LEARNERS, CERTIFICATES].into_iter().chain(LIMITS) {
+            if let Some(value) = argument(&words, flag) {
+                flags.set(flag, value);
+            }
+        }
+        if let Some(options) = argument(&words, TOKENS) {
+            // Paths of keys may differ between hosts.
+            let is_kept = |part: &&str| !part.contains('=') || part.starts_with("sign-method=");
+            flags.set(TOKENS, options.split(',').filter(is_kept).collect::<Vec<_>>().join(","));
+        }
+        if let Some(list) = argument(&words, "initial-cluster") {
+            let names: BTreeSet<_> = list.split(',').map(|one| one.split('=').next()).collect();
+            flags.set(INITIAL_MEMBERS, names.len());
+        }
+        Self { words, ..flags }
+    }
+
+    pub(super) fn set(&mut self, flag: &str, value: impl ToString) {
+        self.values.insert(flag.to_owned(), value.to_string());
+    }
+
+    fn text(&self, flag: &str) -> Option<&str> {
+        self.values.get(flag).map(String::as_str)
+    }
+
+    /// The value of a number. A negative quota is no limit.
+    pub(super) fn number(&self, flag: &str) -> Option<u64> {
+        let number: i128 = self.text(flag)?.parse().ok()?;
+        Some(u64::try_from(number).unwrap_or(u64::MAX))
+    }
+
+    /// The value of any flag in the command line.
+    pub(super) fn argument(&self, flag: &str) -> Option<&str> {
+        argument(&self.words, flag)
+    }
+
+    /// Checks that Quorate can be started with this command line.
+    pub(super) fn check_accepted(&self) -> Result<(), String> {
+        cli::parse(&self.words, []).map(drop).map_err(|error| error.text)
+    }
+
+    /// The compared flags, as a new member needs them.
+    pub(super) fn to_arguments(&self) -> String {
+        let flags = [TIMEOUT, LEARNERS, CERTIFICATES].into_iter().chain(LIMITS);
+        let shown = flags.filter_map(|flag| Some(format!("--{flag}={}", self.text(flag)?)));
+        let tokens = self.argument(TOKENS).map(|options| format!("--{TOKENS}={options}"));
+        shown.chain(tokens).collect::<Vec<_>>().join(" ")
+    }
 }
 
 /// Reads a command line as Go does: one or two dashes, and the last value counts.
-fn parse(words: &[String]) -> ClusterFlags {
-    let value = |flag: &str| {
-        words.iter().enumerate().rev().find_map(|(at, word)| {
-            let rest = word.strip_prefix('-')?.trim_start_matches('-').strip_prefix(flag)?;
-            if rest.is_empty() {
-                words.get(at + 1).map(String::as_str)
-            } else {
-                rest.strip_prefix('=')
-            }
-        })
-    };
-    // With a file, etcd ignores all other flags.
-    let number = |flag| value(flag).filter(|_| value("config-file").is_none())?.parse().ok();
-    ClusterFlags {
-        election_timeout: number("election-timeout"),
-        max_learners: number("max-learners"),
-    }
+fn argument<'a>(words: &'a [String], flag: &str) -> Option<&'a str> {
+    words.iter().enumerate().rev().find_map(|(at, word)| {
+        match word.strip_prefix('-')?.trim_start_matches('-').strip_prefix(flag)? {
+            // A boolean takes a value only after `=`.
+            "" if flag == CERTIFICATES => Some("true"),
+            "" => words.get(at + 1).map(String::as_str),
+            rest => rest.strip_prefix('='),
+        }
+    })
 }
 
 /// Compares the flags that members show.
-pub(super) fn check_shown(survey: &Survey) -> Result<(), String> {
-    let shown = |flag: fn(ClusterFlags) -> Option<u64>| {
-        survey.members.iter().filter_map(move |member| Some((member, flag(member.flags()?)?)))
+pub(super) fn check_shown(survey: &Survey, to: Program) -> Result<(), String> {
+    let shown = |flag: &'static str| {
+        survey.members.iter().filter_map(move |member| Some((member, member.flags.number(flag)?)))
     };
-    let timeouts = difference(shown(|flags| flags.election_timeout));
-    let learners = difference(shown(|flags| flags.max_learners));
-    for (flag, found) in [("--election-timeout", timeouts), ("--max-learners", learners)] {
-        if let Some(found) = found {
-            return Err(format!("{flag} is {found}; restart one of them with the other's value"));
+    for flag in [TIMEOUT, LEARNERS] {
+        if let Some(found) = difference(shown(flag)) {
+            return Err(format!("--{flag} is {found}; restart one of them with the other's value"));
         }
     }
     // If the limit that is not shown is the higher one, members of Quorate stop by themselves
     // before it matters. They cannot notice a lower one.
-    let is_hidden = |member: &&Seen| member.flags().is_some_and(|it| it.max_learners.is_none());
-    let raised = shown(|flags| flags.max_learners).find(|(_, limit)| *limit > 1);
-    match raised.zip(survey.members.iter().find(is_hidden)) {
-        Some(((member, limit), hidden)) => Err(format!(
+    let is_hidden = |it: &&Seen| it.status.is_some() && it.flags.number(LEARNERS).is_none();
+    let raised = shown(LEARNERS).find(|(_, limit)| *limit > 1);
+    if let Some(((member, limit), hidden)) = raised.zip(survey.members.iter().find(is_hidden)) {
+        return Err(format!(
             "--max-learners is {limit} on {}, and {} does not show its own; restart both with the \
              same value in their command lines",
             member.name, hidden.name
-        )),
-        None => Ok(()),
+        ));
     }
+    let (new, old): (Vec<&Seen>, Vec<&Seen>) = survey.members.iter().partition(|it| it.runs(to));
+    new.iter().try_for_each(|new| old.iter().try_for_each(|old| check_successor(new, old)))
+}
+
+/// Checks that a new member serves the clients that an old one serves.
+fn check_successor(new: &Seen, old: &Seen) -> Result<(), String> {
+    for flag in LIMITS.into_iter().chain([TOKENS, CERTIFICATES]) {
+        let Some((has, wanted)) = new.flags.text(flag).zip(old.flags.text(flag)) else { continue };
+        let is_wrong = match flag {
+            TOKENS => has != wanted,
+            CERTIFICATES => has == "false" && wanted == "true",
+            _ => new.flags.number(flag) < old.flags.number(flag),
+        };
+        if is_wrong {
+            let (new, old) = (&new.name, &old.name);
+            return Err(format!(
+                "--{flag} is {has} on {new} and {wanted} on {old}; restart {new} with the value of \
+                 {old}"
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Compares the shortest leases of all members. This writes: each voter grants and revokes one.
@@ -94,7 +191,7 @@ pub(super) async fn check_leases(survey: &Survey, session: &Session) -> Result<(
     for member in &survey.members {
         if !member.is_learner {
             shortest.push((member, shortest_lease(&client.at(&member.url)).await?));
-        } else if let Some(timeout) = member.flags().and_then(|flags| flags.election_timeout) {
+        } else if let Some(timeout) = member.flags.number(TIMEOUT) {
             // Learners grant no leases.
             let election_timeout = Duration::from_millis(timeout);
             let ttl = Config { election_timeout, ..Config::default() }.lease_ttl_min();
@@ -133,15 +230,19 @@ mod tests {
 
     #[test]
     fn command_lines_are_read_as_etcd_reads_them() {
-        for (line, election_timeout, max_learners) in [
-            ("etcd --name a", None, None),
-            ("etcd --election-timeout=5000 -max-learners 2", Some(5_000), Some(2)),
-            ("etcd --election-timeout 1 --election-timeout=2", Some(2), None),
-            ("etcd --election-timeouts=1 --name max-learners --max-learners", None, None),
-            ("etcd --election-timeout=5000 --config-file=etcd.yml", None, None),
+        for (line, expected) in [
+            ("--name a", ""),
+            ("--election-timeout=5000 -max-learners 2", "election-timeout=5000 max-learners=2"),
+            ("--election-timeout 1 --election-timeout=2", "election-timeout=2"),
+            ("--election-timeouts=1 --name max-learners --max-learners", ""),
+            ("--election-timeout=5000 --config-file=etcd.yml", ""),
+            ("--client-cert-auth --max-txn-ops 9", "client-cert-auth=true max-txn-ops=9"),
+            ("--auth-token=jwt,pub-key=a,sign-method=ES256", "auth-token=jwt,sign-method=ES256"),
+            ("--initial-cluster-state=new --initial-cluster a=1,a=2,b=3", "initial-members=2"),
         ] {
-            let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
-            assert_eq!(parse(&words), ClusterFlags { election_timeout, max_learners }, "{line}");
+            let flags = Flags::parse(line.split(' ').map(str::to_owned).collect());
+            let found = flags.values.iter().map(|(flag, value)| format!("{flag}={value}"));
+            assert_eq!(found.collect::<Vec<_>>().join(" "), expected, "{line}");
         }
     }
 }

@@ -5,13 +5,17 @@
 //!                  └──--do──> done             an operator can stop after any of them
 //! ```
 
+mod checks;
 mod flags;
+mod hashes;
 mod step;
 mod survey;
 
 use std::ffi::OsString;
+use std::num::NonZeroUsize;
 
 use clap::{Args, ValueEnum};
+use quorate_io_tokio::cli::show_bytes;
 use quorate_proto::etcdserverpb::{
     MemberAddRequest, MemberPromoteRequest, MemberRemoveRequest, MoveLeaderRequest,
 };
@@ -21,14 +25,17 @@ use super::member::{added, check_url, split};
 use super::{QUORATE_CTL, Session};
 use crate::command_line::{self, Failure};
 use step::Step;
-use survey::Survey;
+use survey::{Seen, Survey};
 
 /// What `--help` says.
 pub(super) const ABOUT: &str = "\
 Replaces the members of a running cluster one by one, from etcd to Quorate or back
 
 Shows all members and the next step, and checks whether it is safe. With --do, does this one step.
-Clients stay connected to the members that remain.";
+Clients stay connected to the members that remain.
+
+With --in-place, each member keeps its host, name and URLs. Otherwise a new member is added before an
+old one is removed.";
 
 /// A server program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -65,7 +72,13 @@ pub(super) struct Arguments {
     peer_urls: String,
     /// number of voting members after the migration; required if it is even
     #[arg(long)]
-    size: Option<usize>,
+    size: Option<NonZeroUsize>,
+    /// replace etcd by Quorate on the same host, with the same name, URLs and data
+    #[arg(long = "in-place", conflicts_with_all = ["name", "peer_urls", "size"])]
+    is_in_place: bool,
+    /// name or ID of the member to remove or replace next (default: a follower)
+    #[arg(long)]
+    member: Option<String>,
     #[arg(value_name = "")]
     words: Vec<OsString>,
 }
@@ -77,18 +90,17 @@ pub(super) async fn migrate(asked: Arguments, session: &Session) -> Result<(), F
     }
     let survey = Survey::take(session).await?;
     command_line::print(survey.to_string().as_bytes())?;
-    let step = step::next(&survey, asked.to, asked.size).map_err(refused)?;
+    let step = step::next(&survey, &asked).map_err(refused)?;
     let told = step.tell(&survey, asked.to);
-    if !asked.does || matches!(step, Step::Start(_) | Step::Nothing) {
-        let again = match step {
-            Step::Nothing | Step::Start(_) => String::new(),
-            Step::Add => again(&asked, " --name NAME --peer-urls URL"),
-            _ => again(&asked, ""),
-        };
-        return command_line::print(format!("\nnext: {told}\n{again}").as_bytes());
+    if asked.does && !matches!(step, Step::Start(_) | Step::Nothing) {
+        flags::check_leases(&survey, session).await?;
     }
-    flags::check_leases(&survey, session).await?;
-    let done = act(&step, &asked, session).await?;
+    if !asked.does || matches!(step, Step::Start(_) | Step::Adopt(_) | Step::Nothing) {
+        let lines = instructions(&step, &survey, &asked);
+        let lines: Vec<String> = lines.iter().map(|line| format!("      {line}\n")).collect();
+        return command_line::print(format!("\nnext: {told}\n{}", lines.concat()).as_bytes());
+    }
+    let done = act(&step, &survey, &asked, session).await?;
     command_line::print(format!("\ndone: {told}\n{done}").as_bytes())
 }
 
@@ -96,15 +108,68 @@ fn refused(why: String) -> Failure {
     Failure::new(format!("cannot continue the migration: {why}"))
 }
 
+/// How the operator does a step.
+fn instructions(step: &Step, survey: &Survey, asked: &Arguments) -> Vec<String> {
+    let member = |id: u64| survey.members.iter().find(move |member| member.id == id);
+    let voters = survey.voters().count();
+    match *step {
+        Step::Add => {
+            let mut lines = vec![again(asked, " --name NAME --peer-urls URL")];
+            if asked.to == Program::Quorate && survey.voters().any(|it| it.runs(Program::Etcd)) {
+                lines.push(format!("or keep names and URLs: {QUORATE_CTL} migrate --in-place"));
+            }
+            lines
+        }
+        Step::Start(id) => {
+            let started = member(id).filter(|member| member.error.is_some());
+            started.map(checks::silence).into_iter().collect()
+        }
+        Step::Adopt(id) => member(id).map(|member| adoption(member, voters)).unwrap_or_default(),
+        Step::Nothing if voters.is_multiple_of(2) && asked.size.is_none() => {
+            let more = voters + 1;
+            vec![format!(
+                "{more} members would survive one more failure; add one with --size {more}"
+            )]
+        }
+        Step::Nothing => Vec::new(),
+        Step::Promote(_) | Step::MoveLeader { .. } | Step::Remove(_) => vec![again(asked, "")],
+    }
+}
+
+/// How a member is replaced in place, with its own paths if it shows them.
+fn adoption(member: &Seen, voters: usize) -> Vec<String> {
+    let data_dir = member.flags.argument("data-dir").unwrap_or("DATA-DIR");
+    let (wal_dir, except) = match member.flags.argument("wal-dir").filter(|dir| !dir.is_empty()) {
+        Some(dir) => (format!(" --wal-dir {dir}"), ", except --wal-dir"),
+        None => (String::new(), ""),
+    };
+    let bytes = show_bytes(member.status.as_ref().map_or(0, |status| status.bytes_in_use));
+    let stops = if voters < 3 && !member.is_learner { "; the cluster stops with it" } else { "" };
+    vec![
+        format!("1. check that its disk has room for a copy of its data, about {bytes}"),
+        format!("2. stop etcd{stops}"),
+        format!("3. quorate utl adopt {data_dir}{wal_dir}"),
+        format!("4. start Quorate with the flags that etcd had{except}"),
+        format!("5. {QUORATE_CTL} migrate --in-place"),
+    ]
+}
+
 /// The command that does the step.
 fn again(asked: &Arguments, more: &str) -> String {
     let to = if asked.to == Program::Etcd { " --to etcd" } else { "" };
+    let way = if asked.is_in_place { " --in-place" } else { "" };
     let size = asked.size.map_or(String::new(), |size| format!(" --size {size}"));
-    format!("      {QUORATE_CTL} migrate{to}{size}{more} --do\n")
+    let member = asked.member.as_ref().map_or(String::new(), |name| format!(" --member {name}"));
+    format!("{QUORATE_CTL} migrate{to}{way}{size}{member}{more} --do")
 }
 
 /// Does one step, and returns what to know about it.
-async fn act(step: &Step, asked: &Arguments, session: &Session) -> Result<String, Failure> {
+async fn act(
+    step: &Step,
+    survey: &Survey,
+    asked: &Arguments,
+    session: &Session,
+) -> Result<String, Failure> {
     let within = session.within();
     match *step {
         Step::Add => {
@@ -118,8 +183,11 @@ async fn act(step: &Step, asked: &Arguments, session: &Session) -> Result<String
             let answer = session.ask(within, Repeat::Never, adding).await?;
             let program = asked.to.name();
             let told = added(&answer, &asked.name, &asked.peer_urls);
+            let old = survey.voters().min_by_key(|member| member.runs(asked.to));
+            let flags = old.map(|old| old.flags.to_arguments()).unwrap_or_default();
             return Ok(format!(
-                "{told}\nStart {program} with these settings, then run `migrate` again.\n"
+                "{told}\nOther members have: {flags}\n\
+                 Start {program} with these settings, then run `migrate` again.\n"
             ));
         }
         Step::Promote(id) => {
@@ -138,7 +206,7 @@ async fn act(step: &Step, asked: &Arguments, session: &Session) -> Result<String
             let moving = async |line: Connection| line.maintenance().move_leader(request).await;
             client.call(within, Repeat::Never, moving).await?;
         }
-        Step::Start(_) | Step::Nothing => {}
+        Step::Start(_) | Step::Adopt(_) | Step::Nothing => {}
     }
     Ok(String::new())
 }

@@ -2,12 +2,17 @@
 //!
 //! ```text
 //!   add a learner -> start it -> promote it -> (move the leader) -> remove an old member -> again
+//!
+//!   in place:  (move the leader) -> stop etcd, adopt its directory, start Quorate -> again
 //! ```
 //!
-//! A member is added before another is removed, so a majority is up at every moment.
+//! A member is added before another is removed, and only one is stopped at a time. So a majority of
+//! three or more members is up at every moment.
 
+use super::checks::{check_addition, check_adoption, check_cluster, silence};
+use super::flags::INITIAL_MEMBERS;
 use super::survey::{Seen, Survey};
-use super::{Program, flags};
+use super::{Arguments, Program};
 
 /// A step. IDs are those of members.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,23 +28,25 @@ pub(super) enum Step {
         to: u64,
     },
     Remove(u64),
+    /// Start Quorate on the data of this member: only an operator can.
+    Adopt(u64),
     /// All members run the program.
     Nothing,
 }
 
 /// Returns the next step, or why the cluster should not be changed now.
-pub(super) fn next(survey: &Survey, to: Program, size: Option<usize>) -> Result<Step, String> {
-    if survey.has_alarms {
-        return Err("an alarm is raised; see `alarm list`".to_owned());
+pub(super) fn next(survey: &Survey, asked: &Arguments) -> Result<Step, String> {
+    let to = asked.to;
+    check_cluster(survey, to)?;
+    let chosen = asked.member.as_deref().map(|name| find(survey, name)).transpose()?;
+    if let Some(member) = chosen.filter(|one| one.runs(to))
+        && survey.members.iter().any(|other| other.status.is_some() && !other.runs(to))
+    {
+        return Err(format!("{} runs {} already; choose another --member", member.name, to.name()));
     }
-    if survey.has_difference {
-        return Err("members have different keys; see `endpoint hashkv`".to_owned());
+    if asked.is_in_place {
+        return next_in_place(survey, to, chosen);
     }
-    if let Some(silent) = survey.voters().find(|member| member.status.is_none()) {
-        return Err(format!("member {} does not answer", silent.name));
-    }
-    check_versions(survey)?;
-    flags::check_shown(survey)?;
     if let Some(learner) = survey.members.iter().find(|member| member.is_learner) {
         return match &learner.status {
             Some(status) if status.program != to => {
@@ -51,47 +58,76 @@ pub(super) fn next(survey: &Survey, to: Program, size: Option<usize>) -> Result<
         };
     }
     let voters = survey.voters().count();
-    let (new, old): (Vec<&Seen>, Vec<&Seen>) = survey.voters().partition(|one| one.runs(to));
-    if old.is_empty() && size.is_none_or(|size| voters <= size) {
-        return Ok(Step::Nothing);
-    }
-    let is_even = voters.is_multiple_of(2);
-    let size = match size {
-        Some(size) => size,
-        // An even number of members comes from the last addition.
-        None if is_even && !new.is_empty() => voters - 1,
-        None if is_even => {
-            return Err(format!(
-                "the cluster has an even number of members; confirm with --size {voters}"
-            ));
-        }
-        None => voters,
+    let old = survey.voters().filter(|one| !one.runs(to)).min_by_key(|one| one.is_leader());
+    let size = match asked.size {
+        Some(size) => size.get(),
+        None if old.is_none() => voters,
+        None => infer_size(survey, to)?,
     };
-    if voters <= size {
-        return Ok(Step::Add);
-    }
-    match (old.iter().find(|member| !member.is_leader()), new.first()) {
-        (Some(member), _) => Ok(Step::Remove(member.id)),
-        (None, Some(successor)) => {
-            let leader = old.first().map(|leader| leader.url.clone());
-            Ok(Step::MoveLeader { from: leader.unwrap_or_default(), to: successor.id })
+    match chosen.or(old) {
+        _ if old.is_none() && voters == size => Ok(Step::Nothing),
+        _ if voters <= size => {
+            check_addition(survey, to, &asked.name, &asked.peer_urls).map(|()| Step::Add)
         }
-        (None, None) => Err(format!("there are more members than --size {size}")),
+        Some(member) => Ok(hand_over(survey, member, to).unwrap_or(Step::Remove(member.id))),
+        None => Err(format!("there are more members than --size {size}; choose one with --member")),
     }
 }
 
-/// All members that answer must have version 3.6 or later.
-fn check_versions(survey: &Survey) -> Result<(), String> {
-    let minor = |version: &str| {
-        let mut parts = version.split('.').map(|part| part.parse::<u32>().unwrap_or(0));
-        (parts.next().unwrap_or(0), parts.next().unwrap_or(0))
-    };
-    let versions = survey.members.iter().filter_map(|member| member.status.as_ref());
-    let old = versions.map(|status| &status.version).find(|version| minor(version) < (3, 6));
-    match old {
-        Some(version) => Err(format!("a member has version {version}; upgrade all to 3.6 first")),
-        None => Ok(()),
+fn next_in_place(survey: &Survey, to: Program, chosen: Option<&Seen>) -> Result<Step, String> {
+    if to == Program::Etcd {
+        return Err("etcd cannot adopt Quorate's data; leave --in-place out".to_owned());
     }
+    if let Some(silent) = survey.members.iter().find(|member| member.status.is_none()) {
+        return Err(silence(silent));
+    }
+    let old = survey.members.iter().filter(|member| member.runs(Program::Etcd));
+    old.clone().try_for_each(check_adoption)?;
+    Ok(match old.min_by_key(|member| member.is_leader()).map(|next| chosen.unwrap_or(next)) {
+        Some(member) => hand_over(survey, member, to).unwrap_or(Step::Adopt(member.id)),
+        None => Step::Nothing,
+    })
+}
+
+/// Finds a member by its ID, or by its name if no other has it.
+fn find<'a>(survey: &'a Survey, name: &str) -> Result<&'a Seen, String> {
+    let is_meant = |one: &&Seen| one.name == name || format!("{:x}", one.id) == name;
+    match survey.members.iter().filter(is_meant).collect::<Vec<_>>()[..] {
+        [member] => Ok(member),
+        [] => Err(format!("no member has the name or ID {name}")),
+        _ => Err(format!("several members are named {name}; give --member an ID")),
+    }
+}
+
+/// Moves leadership away from a member that is about to go, if possible to one that stays.
+fn hand_over(survey: &Survey, member: &Seen, to: Program) -> Option<Step> {
+    let others = survey.voters().filter(|other| other.id != member.id && member.is_leader());
+    let successor = others.min_by_key(|other| !other.runs(to))?;
+    Some(Step::MoveLeader { from: member.url.clone(), to: successor.id })
+}
+
+/// The number of voting members to end with, if the operator has not said it.
+///
+/// An even number comes from the last addition, or from a removal that made room. To take the
+/// latter for the former would shrink three members to one. The lists that members were started
+/// with tell them apart: after an addition, the new member's is the longest and names all.
+fn infer_size(survey: &Survey, to: Program) -> Result<usize, String> {
+    let voters = survey.voters().count();
+    if !voters.is_multiple_of(2) {
+        return Ok(voters);
+    }
+    let listed = |member: &Seen| member.flags.number(INITIAL_MEMBERS);
+    let is_addition = |one: &Seen| one.runs(to) && listed(one).is_none_or(|it| it == voters as u64);
+    let was_larger = survey.voters().any(|member| listed(member) > Some(voters as u64));
+    if survey.voters().any(is_addition) && !was_larger {
+        return Ok(voters - 1);
+    }
+    Err(format!(
+        "the cluster has an even number of members; say how many it has in the end: --size {} if \
+         one was removed to make room, --size {} if one was added, or --size {voters}",
+        voters + 1,
+        voters - 1
+    ))
 }
 
 impl Step {
@@ -109,6 +145,7 @@ impl Step {
             Self::Promote(id) => format!("promote {}, so that it votes", name(*id)),
             Self::MoveLeader { to, .. } => format!("make {} the leader", name(*to)),
             Self::Remove(id) => format!("remove {}; its process ends by itself", name(*id)),
+            Self::Adopt(id) => format!("replace etcd by Quorate on the host of {}", name(*id)),
             Self::Nothing => format!("nothing: all members run {program}"),
         }
     }
@@ -116,8 +153,31 @@ impl Step {
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser;
+
+    use super::super::flags::Flags;
+    use super::super::hashes::Keys;
     use super::super::survey::Status;
     use super::*;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        asked: Arguments,
+    }
+
+    fn next_with(survey: &Survey, flags: &str) -> Result<Step, String> {
+        next(
+            survey,
+            &Line::parse_from(["migrate"].into_iter().chain(flags.split_whitespace())).asked,
+        )
+    }
+
+    /// Gives a member a command line.
+    fn started(mut survey: Survey, member: usize, line: &str) -> Survey {
+        survey.members[member].flags = Flags::parse(line.split(' ').map(str::to_owned).collect());
+        survey
+    }
 
     /// A member's program by a letter: `e` and `q`, in capitals for the leader; `-` does not
     /// answer; `l` is a learner of Quorate, `?` one that has not started.
@@ -135,23 +195,24 @@ mod tests {
                 is_learner: "l?".contains(letter),
                 status: program
                     .map(|program| Status::of(program, "3.7.4", letter.is_ascii_uppercase())),
+                error: (letter == '-').then(|| "refused".to_owned()),
+                ..Seen::default()
             }
         };
         Survey { members: (0..).zip(members.chars()).map(seen).collect(), ..Survey::default() }
     }
 
     /// Follows the steps until there is none, as a cluster would.
-    fn follow(mut members: String, to: Program, size: Option<usize>) -> Vec<String> {
-        let mut all = Vec::new();
+    fn follow(members: &str, flags: &str) -> String {
+        let (mut members, mut all) = (members.to_owned(), Vec::new());
         loop {
-            let step = next(&cluster(&members), to, size).expect("it is safe");
+            let step = next_with(&cluster(&members), flags).expect("it is safe");
             let at = |id: u64| usize::try_from(id).expect("a small number");
-            let letter = if to == Program::Quorate { "q" } else { "e" };
             match step {
-                Step::Nothing => return all,
+                Step::Nothing => return all.join(" "),
                 Step::Add => members.push('?'),
                 Step::Start(id) => members.replace_range(at(id)..=at(id), "l"),
-                Step::Promote(id) => members.replace_range(at(id)..=at(id), letter),
+                Step::Promote(id) | Step::Adopt(id) => members.replace_range(at(id)..=at(id), "q"),
                 Step::MoveLeader { to, .. } => {
                     members = members.to_lowercase();
                     let next = members[at(to)..=at(to)].to_uppercase();
@@ -165,24 +226,58 @@ mod tests {
 
     #[test]
     fn every_member_is_replaced_and_the_leader_last() {
-        let steps = follow("Eee".into(), Program::Quorate, None);
         let expected = "Eee? Eeel Eeeq Eeq Eeq? Eeql Eeqq Eqq Eqq? Eqql Eqqq eQqq Qqq";
-        assert_eq!(steps.join(" "), expected);
-        assert_eq!(follow("E".into(), Program::Quorate, None).join(" "), "E? El Eq eQ Q");
-        assert_eq!(follow("Ee".into(), Program::Quorate, Some(2)).last().unwrap(), "Qq");
+        assert_eq!(follow("Eee", ""), expected);
+        assert_eq!(follow("E", ""), "E? El Eq eQ Q");
+        assert!(follow("Ee", "--size 2").ends_with(" Qq"));
+        assert_eq!(follow("Qq", "--size 3"), "Qq? Qql Qqq");
+        assert_eq!(follow("Eee", "--in-place"), "Eqe Eqq eQq qQq");
+    }
+
+    #[test]
+    fn chosen_member_goes_next_and_hands_leadership_over_first() {
+        let moved = |to| Ok(Step::MoveLeader { from: "http://m0".to_owned(), to });
+        assert_eq!(next_with(&cluster("Eeeq"), "--member m2"), Ok(Step::Remove(2)));
+        assert_eq!(next_with(&cluster("Eeeq"), "--member 0"), moved(3));
+        assert_eq!(next_with(&cluster("Eee"), "--in-place --member m2"), Ok(Step::Adopt(2)));
+        assert_eq!(next_with(&cluster("Eee"), "--in-place --member m0"), moved(1));
+        assert_eq!(next_with(&cluster("Qqqq"), "--size 3 --member m1"), Ok(Step::Remove(1)));
     }
 
     #[test]
     fn unsafe_clusters_are_left_alone() {
-        let why = |survey: &Survey| next(survey, Program::Quorate, None).expect_err("unsafe");
-        assert!(why(&cluster("Ee-")).contains("m2 does not answer"));
-        assert!(why(&cluster("Ee")).contains("--size 2"));
-        assert!(why(&Survey { has_alarms: true, ..cluster("E") }).contains("alarm"));
-        assert!(why(&Survey { has_difference: true, ..cluster("E") }).contains("different keys"));
-        let mut old = cluster("E");
-        old.members[0].status = Some(Status::of(Program::Etcd, "3.5.33", true));
-        assert!(why(&old).contains("upgrade all to 3.6"));
-        let other = next(&cluster("Eel"), Program::Etcd, None).expect_err("another program");
-        assert!(other.contains("runs Quorate; remove it"), "{other}");
+        let old = |version| {
+            let mut old = cluster("E");
+            old.members[0].status = Some(Status::of(Program::Etcd, version, true));
+            old
+        };
+        let mut twins = cluster("Eee");
+        twins.members[2].name = "m1".to_owned();
+        let keys = |keys| Survey { keys, ..cluster("E") };
+        for (survey, flags, why) in [
+            (cluster("Ee-"), "", "m2 does not answer: refused"),
+            (cluster("Ee?"), "--in-place", "2 has not started"),
+            (cluster("Ee"), "", "--size 3 if one was removed"),
+            (started(cluster("Eq"), 1, "--initial-cluster=a=1,b=2,c=3"), "", "--size 3 if"),
+            (started(cluster("Eq"), 1, "--initial-cluster=a=1"), "", "--size 3 if"),
+            (cluster("Qqqq"), "--size 3", "choose one with --member"),
+            (Survey { has_alarms: true, ..cluster("E") }, "", "alarm"),
+            (keys(Keys::Different), "", "different keys"),
+            (keys(Keys::Unknown("late".to_owned())), "", "cannot be compared: late"),
+            (old("3.5.33"), "", "upgrade it to 3.6.14"),
+            (old("3.7.0"), "--in-place", "upgrade it to 3.7.1"),
+            (cluster("Eel"), "--to etcd", "runs Quorate; remove it"),
+            (cluster("Qqq"), "--to etcd --in-place", "etcd cannot adopt"),
+            (cluster("Eeeq"), "--member m3", "m3 runs Quorate already"),
+            (cluster("Eeeq"), "--member m9", "no member has the name or ID m9"),
+            (cluster("E"), "--name m0", "a member is named m0 already"),
+            (cluster("E"), "--name a,b", "has a comma"),
+            (cluster("E"), "--peer-urls http://user@host:1", "would refuse the peer URL"),
+            (twins, "", "\"m1\" of member 2 cannot stand"),
+            (started(cluster("Eee"), 0, "--no-such-flag"), "--in-place", "refuse the flags of m0"),
+        ] {
+            let found = next_with(&survey, flags).expect_err(why);
+            assert!(found.contains(why), "{found}");
+        }
     }
 }

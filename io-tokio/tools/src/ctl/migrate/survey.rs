@@ -3,16 +3,15 @@
 use std::fmt;
 use std::time::Duration;
 
-use quorate_io_tokio::http::ClusterFlags;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
-use quorate_proto::etcdserverpb::{
-    AlarmRequest, HashKvRequest, Member, MemberListRequest, StatusRequest,
-};
+use quorate_proto::etcdserverpb::{AlarmRequest, Member, MemberListRequest, StatusRequest};
 
-use super::{Program, flags};
+use super::Program;
+use super::flags::{Flags, QUOTA};
+use super::hashes::{self, Keys};
 use crate::command_line::Failure;
 use crate::ctl::Session;
-use crate::ctl::client::{Client, Connection, Repeat};
+use crate::ctl::client::{CallError, Client, Connection, Repeat};
 
 /// Timeout of one member's answer.
 pub(super) const ANSWER_MAX: Duration = Duration::from_secs(5);
@@ -26,8 +25,7 @@ pub(super) struct Survey {
     pub(super) members: Vec<Seen>,
     /// Whether alarms are raised.
     pub(super) has_alarms: bool,
-    /// Whether voting members have different keys.
-    pub(super) has_difference: bool,
+    pub(super) keys: Keys,
 }
 
 /// A member, as it answers.
@@ -37,9 +35,13 @@ pub(super) struct Seen {
     /// Empty until it has started.
     pub(super) name: String,
     pub(super) url: String,
+    pub(super) peer_urls: Vec<String>,
     pub(super) is_learner: bool,
-    /// `None` if it does not answer.
+    /// `None` if it does not answer, or does not serve.
     pub(super) status: Option<Status>,
+    /// Why it has no status, although it has started once.
+    pub(super) error: Option<String>,
+    pub(super) flags: Flags,
 }
 
 /// The status of a member that answers.
@@ -48,8 +50,9 @@ pub(super) struct Status {
     pub(super) program: Program,
     pub(super) version: String,
     pub(super) is_leader: bool,
-    flags: ClusterFlags,
-    revision: i64,
+    pub(super) is_downgrading: bool,
+    pub(super) revision: i64,
+    pub(super) bytes_in_use: u64,
 }
 
 impl Survey {
@@ -64,12 +67,12 @@ impl Survey {
         let alarms = client.call(session.within(), Repeat::IfLost, asked).await?.alarms;
         let seen = listed.members.into_iter().map(|member| see(&client, member));
         let members = futures_util::future::join_all(seen).await;
-        let has_difference = differ(&client, &members).await;
+        let keys = hashes::compare(&client, &members, session.within()).await;
         Ok(Self {
             cluster: listed.header.map_or(0, |header| header.cluster_id),
             members,
             has_alarms: !alarms.is_empty(),
-            has_difference,
+            keys,
         })
     }
 
@@ -82,8 +85,8 @@ impl Survey {
 impl Status {
     #[cfg(test)]
     pub(super) fn of(program: Program, version: &str, is_leader: bool) -> Self {
-        let (version, flags) = (version.to_owned(), ClusterFlags::default());
-        Self { program, version, is_leader, flags, revision: 1 }
+        let version = version.to_owned();
+        Self { program, version, is_leader, is_downgrading: false, revision: 1, bytes_in_use: 0 }
     }
 }
 
@@ -93,62 +96,76 @@ impl Seen {
         self.status.as_ref().is_some_and(|status| status.program == program)
     }
 
-    /// The flags that it shows; `None` if it does not answer.
-    pub(super) fn flags(&self) -> Option<ClusterFlags> {
-        self.status.as_ref().map(|status| status.flags)
-    }
-
     pub(super) fn is_leader(&self) -> bool {
         self.status.as_ref().is_some_and(|status| status.is_leader)
+    }
+
+    /// Asks it for its status and flags.
+    async fn ask(&mut self, client: &Client) -> Result<Status, String> {
+        let is_ours = page(client, &self.url, "/version").await?.contains("\"quorate\"");
+        self.flags = Flags::ask(client, &self.url).await;
+        let at = client.at(&self.url);
+        let asked = async |line: Connection| line.maintenance().status(StatusRequest {}).await;
+        let status = at.call(Some(ANSWER_MAX), Repeat::Never, asked).await.map_err(explain)?;
+        let header = status.header.unwrap_or_default();
+        if header.member_id != self.id {
+            return Err(format!("another member, {:x}, answers at {}", header.member_id, self.url));
+        }
+        if !self.is_learner {
+            // A member that is cut off or still catches up has a status, but is no part of a quorum.
+            let request = MemberListRequest { linearizable: true };
+            let asked = async |line: Connection| line.cluster().member_list(request).await;
+            let read = at.call(Some(ANSWER_MAX), Repeat::Never, asked).await;
+            read.map_err(|error| format!("a linearizable read fails: {error}"))?;
+        }
+        if status.db_size_quota != 0 {
+            self.flags.set(QUOTA, status.db_size_quota);
+        }
+        Ok(Status {
+            program: if is_ours { Program::Quorate } else { Program::Etcd },
+            version: status.version,
+            is_leader: header.member_id == status.leader,
+            is_downgrading: status.downgrade_info.is_some_and(|downgrade| downgrade.enabled),
+            revision: header.revision,
+            bytes_in_use: status.db_size_in_use.unsigned_abs(),
+        })
+    }
+}
+
+/// Other members have accepted this client, so a refusal of its status is about flags.
+fn explain(error: CallError) -> String {
+    match error {
+        CallError::Refused(_) if !error.is_lost() => format!(
+            "it refuses this client ({error}); give it the --auth-token and --client-cert-auth of \
+             the others"
+        ),
+        _ => error.to_string(),
     }
 }
 
 async fn see(client: &Client, member: Member) -> Seen {
-    let url = member.client_ur_ls.first().cloned().unwrap_or_default();
-    let status = if url.is_empty() { None } else { status_of(client, &url).await };
-    Seen { id: member.id, name: member.name, url, is_learner: member.is_learner, status }
-}
-
-async fn status_of(client: &Client, url: &str) -> Option<Status> {
-    let at = client.at(url);
-    let asked = async |line: Connection| line.maintenance().status(StatusRequest {}).await;
-    let status = at.call(Some(ANSWER_MAX), Repeat::Never, asked).await.ok()?;
-    let is_ours = page(client, url, "/version").await?.contains("\"quorate\"");
-    let header = status.header.unwrap_or_default();
-    Some(Status {
-        program: if is_ours { Program::Quorate } else { Program::Etcd },
-        version: status.version,
-        is_leader: header.member_id == status.leader,
-        flags: flags::ask(client, url).await,
-        revision: header.revision,
-    })
+    let mut seen = Seen {
+        id: member.id,
+        name: member.name,
+        url: member.client_ur_ls.into_iter().next().unwrap_or_default(),
+        peer_urls: member.peer_ur_ls,
+        is_learner: member.is_learner,
+        ..Seen::default()
+    };
+    if !seen.url.is_empty() {
+        match seen.ask(client).await {
+            Ok(status) => seen.status = Some(status),
+            Err(error) => seen.error = Some(error),
+        }
+    }
+    seen
 }
 
 /// Reads an HTTP page of a member.
-pub(super) async fn page(client: &Client, url: &str, path: &str) -> Option<String> {
+pub(super) async fn page(client: &Client, url: &str, path: &str) -> Result<String, String> {
     let page = client.connector().page(url, path, PAGE_BYTES_MAX);
-    tokio::time::timeout(ANSWER_MAX, page).await.ok()?.ok()
-}
-
-/// Whether voting members have different keys up to a revision that all of them have.
-async fn differ(client: &Client, members: &[Seen]) -> bool {
-    let voters = members.iter().filter(|member| !member.is_learner);
-    let voters: Vec<_> = voters.filter_map(|one| Some((one, one.status.as_ref()?))).collect();
-    let revision = voters.iter().map(|(_, status)| status.revision).min().unwrap_or(0);
-    let mut first = None;
-    for (member, _) in voters {
-        let request = HashKvRequest { revision };
-        let at = client.at(&member.url);
-        let asked = async |line: Connection| line.maintenance().hash_kv(request).await;
-        let Ok(found) = at.call(Some(ANSWER_MAX), Repeat::Never, asked).await else { continue };
-        let found = (found.compact_revision, found.hash);
-        let (compacted, hash) = *first.get_or_insert(found);
-        // Hashes since different compactions cannot be compared.
-        if compacted == found.0 && hash != found.1 {
-            return true;
-        }
-    }
-    false
+    let late = |_| Err(format!("no answer within {} s", ANSWER_MAX.as_secs()));
+    tokio::time::timeout(ANSWER_MAX, page).await.unwrap_or_else(late)
 }
 
 impl fmt::Display for Survey {

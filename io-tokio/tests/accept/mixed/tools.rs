@@ -1,0 +1,81 @@
+//! `quorate ctl` in the middle of a migration.
+
+use std::process::Command;
+use std::time::Instant;
+
+use super::refusals::{Setting, start};
+use super::{CATCH_UP_MAX, joiner, start_etcds_with};
+use crate::members::{admit, dismiss};
+use crate::support::following::Following;
+use crate::support::{Options, program};
+
+fn command(endpoints: &str, line: &str) -> Command {
+    let mut command = Command::new(program());
+    command.args(["ctl", "--endpoints", endpoints]).args(line.split(' '));
+    command
+}
+
+/// Runs `quorate ctl`, and returns its output and errors.
+fn run(endpoints: &str, line: &str) -> String {
+    let output = command(endpoints, line).output().expect("the program starts");
+    String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+}
+
+/// Runs `quorate ctl` until it prints these words.
+pub(super) fn run_until(endpoints: &str, line: &str, words: &str) {
+    let deadline = Instant::now() + CATCH_UP_MAX;
+    loop {
+        let printed = run(endpoints, line);
+        if printed.contains(words) {
+            return;
+        }
+        assert!(Instant::now() < deadline, "`{line}` does not print {words:?}, but:\n{printed}");
+        std::thread::sleep(CATCH_UP_MAX / 100);
+    }
+}
+
+#[test]
+fn calls_streams_and_logins_move_on_from_a_learner() {
+    let Some((cluster, ctl)) = start(Setting::None, Setting::None) else { return };
+    let learner = cluster.members[1].url();
+    let both = format!("{learner},{}", cluster.members[0].url());
+    run_until(&both, "migrate", "next: promote m1");
+    assert_eq!(run(&both, "put key value"), "OK\n");
+    let watch = Following::start(command(&both, "watch key --rev 1"));
+    assert_eq!(watch.next_lines(3), ["PUT", "key", "value"]);
+    let observer = Following::start(command(&both, "elect --listen office"));
+    let _candidate = Following::start(command(&both, "elect office alice"));
+    assert_eq!(observer.next_lines(2)[1], "alice");
+    for only_learners in [learner.clone(), format!("{learner},{learner}")] {
+        assert!(run(&only_learners, "put key other").contains("rpc not supported for learner"));
+    }
+    ctl.run(&["user", "add", "root:secret"]);
+    ctl.run(&["user", "grant-role", "root", "root"]);
+    ctl.run(&["auth", "enable"]);
+    assert_eq!(run(&both, "--user root:secret get key"), "key\nvalue\n");
+}
+
+/// With three hosts only, a member is removed before its successor is added.
+#[test]
+fn cluster_of_three_that_lacks_one_member_is_filled_up_again() {
+    let flags = vec!["--strict-reconfig-check=false".to_owned()];
+    let Some((mut cluster, ctl)) = start_etcds_with(3, &Options { flags }) else { return };
+    for number in [3, 4] {
+        let old = cluster.members.remove(0);
+        let (endpoints, ctl) = (cluster.endpoints(), ctl.at(cluster.endpoints()));
+        dismiss(&ctl, old);
+        run_until(&endpoints, "migrate --do", "--size 3 if one was removed");
+        run_until(&endpoints, "migrate --size 3", "next: add a member");
+        let taken = "migrate --size 3 --name m2 --peer-urls http://127.0.0.1:1 --do";
+        run_until(&endpoints, taken, "a member is named m2 already");
+        let new = admit(&ctl, &cluster, joiner(&cluster, number, &program()));
+        cluster.members.push(new);
+        // Hashes can also be compared when all history is compacted.
+        let revision = ctl.json(&["put", "key", "value"])["header"]["revision"].to_string();
+        ctl.run(&["compact", "--physical", &revision]);
+    }
+    let endpoints = cluster.endpoints();
+    run_until(&endpoints, "migrate --size 2 --member m2 --do", "done: remove m2");
+    let endpoints = endpoints.split_once(',').expect("three members").1;
+    run_until(endpoints, "migrate --size 3", "next: add a member");
+}

@@ -1,0 +1,60 @@
+//! Compares the keys of all voting members by their hashes.
+
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use quorate_proto::etcdserverpb::{HashKvRequest, HashKvResponse};
+
+use super::survey::Seen;
+use crate::ctl::client::{CallError, Client, Connection, Repeat};
+
+/// The outcome of a comparison.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) enum Keys {
+    /// All voting members gave the same hash.
+    #[default]
+    Equal,
+    Different,
+    /// Why a hash is missing, or cannot be compared.
+    Unknown(String),
+}
+
+/// Compares the voting members that answer, each of which has `within` for its hash.
+pub(super) async fn compare(client: &Client, members: &[Seen], within: Option<Duration>) -> Keys {
+    let voters: Vec<&Seen> =
+        members.iter().filter(|one| !one.is_learner && one.status.is_some()).collect();
+    if voters.len() < 2 {
+        return Keys::Equal;
+    }
+    let common = voters.iter().filter_map(|one| Some(one.status.as_ref()?.revision)).min();
+    // For the revision of a compaction, etcd answers with its hash from before that compaction. So
+    // the second attempt asks for the newest revision, which is the same on all idle members.
+    for revision in [common.unwrap_or(0), 0] {
+        let asked = voters.iter().map(|member| hash_of(client, member, revision, within));
+        let hashes = match try_join_all(asked).await {
+            Ok(hashes) => hashes,
+            Err(why) => return Keys::Unknown(why),
+        };
+        let scope = |hash: &HashKvResponse| (hash.compact_revision, hash.hash_revision);
+        if hashes.iter().all(|hash| scope(hash) == scope(&hashes[0])) {
+            let is_equal = hashes.iter().all(|hash| hash.hash == hashes[0].hash);
+            return if is_equal { Keys::Equal } else { Keys::Different };
+        }
+    }
+    Keys::Unknown("they are at different compactions; run `migrate` again".to_owned())
+}
+
+async fn hash_of(
+    client: &Client,
+    member: &Seen,
+    revision: i64,
+    within: Option<Duration>,
+) -> Result<HashKvResponse, String> {
+    let request = HashKvRequest { revision };
+    let asked = async |line: Connection| line.maintenance().hash_kv(request).await;
+    let name = &member.name;
+    client.at(&member.url).call(within, Repeat::Never, asked).await.map_err(|error| match error {
+        CallError::Late => format!("{name} gave no hash in time; raise --command-timeout"),
+        refused => format!("{name} gave no hash: {refused}"),
+    })
+}
