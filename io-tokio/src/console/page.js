@@ -1,5 +1,8 @@
 "use strict";
 (() => {
+  // So that the document's text has only the messages that it shows, not all that it could show.
+  document.currentScript.remove();
+
   // Data from the server enters the page only as text nodes: see `el`.
   const LOOK_EVERY = 2000;
   const SAMPLES_MAX = 120;
