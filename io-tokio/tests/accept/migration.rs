@@ -86,6 +86,19 @@ fn migrate_guides_replacement_in_place_with_the_leader_last() {
     }
     replaced.sort_unstable();
     assert_eq!(replaced, [0, 1, 2]);
+    assert_no_alarm_follows(hosts);
+}
+
+/// Lets members of Quorate compare their digests, which they do each second from an election on.
+fn assert_no_alarm_follows(mut hosts: Hosts) {
+    for leader in [0, 1] {
+        hosts.move_leader(leader);
+        std::thread::sleep(Duration::from_millis(1_500));
+    }
+    for host in 0..3 {
+        let log = hosts.member(host).log();
+        assert_eq!(log.lines().find(|line| line.contains("alarm raised")), None);
+    }
     let acknowledged = hosts.check();
     assert!(acknowledged > 50, "too few answers to prove anything: {acknowledged}");
 }

@@ -210,6 +210,14 @@ impl Hosts {
         self.add_learner(host);
         self.list_members(host, "existing");
         self.start(host, program);
+        if self.serves_within(host, STEP_MAX) {
+            return;
+        }
+        // Both programs end if the others answer late. A service manager starts them again.
+        if self.member(host).log().contains("cannot fetch cluster info") {
+            self.member(host).kill();
+            self.member(host).spawn();
+        }
         assert!(self.serves_within(host, STEP_MAX), "the new member m{host} does not serve");
     }
 
@@ -231,10 +239,10 @@ impl Hosts {
         self.start(host, Program::Quorate);
     }
 
-    pub(super) fn move_leader(&mut self, host: usize) {
+    pub(crate) fn move_leader(&mut self, host: usize) {
         let others = self.others(host);
         self.retry("moving the leader", &others, |at| {
-            let status = self.apis[host].status()?;
+            let status = self.status(host)?;
             let target_id = status.header.unwrap_or_default().member_id;
             if status.leader == target_id {
                 return Ok(());
@@ -254,6 +262,10 @@ impl Hosts {
         file
     }
 
+    fn status(&self, at: usize) -> Result<pb::StatusResponse, Status> {
+        self.call(at, async |it| MaintenanceClient::new(it).status(pb::StatusRequest {}).await)
+    }
+
     /// The revision of a linearizable read.
     fn revision(&self, at: usize) -> Result<i64, Status> {
         let request = pb::RangeRequest { key: "probe".into(), ..pb::RangeRequest::default() };
@@ -264,7 +276,7 @@ impl Hosts {
     /// Whether a host serves as the voting member that `at` lists for it. Promotes a learner.
     fn serves(&self, at: usize, host: usize) -> Result<bool, Status> {
         let listed = self.listed(at, host)?.expect("a member");
-        let status = self.apis[host].status()?;
+        let status = self.status(host)?;
         if status.header.unwrap_or_default().member_id != listed.id {
             return Ok(false);
         }
@@ -274,7 +286,7 @@ impl Hosts {
         }
         let known = self.revision(at)?;
         // A member with a history of its own may lead itself, and be ahead.
-        let has_same_leader = self.apis[at].status()?.leader == status.leader;
+        let has_same_leader = self.status(at)?.leader == status.leader;
         Ok(self.revision(host)? >= known && has_same_leader)
     }
 
