@@ -64,7 +64,7 @@ pub(super) enum Mistake {
     WipedDisk,
     /// It is added anew, and starts with the right list but `--initial-cluster-state new`.
     ForgottenExisting,
-    /// A snapshot is restored on this member only, with its own flags or with a list of all members.
+    /// A snapshot is restored on this member only, with its own flags or a list of all members.
     LoneRestore { lists_all: bool },
     /// It starts from an earlier copy of its directory.
     OldCopy,

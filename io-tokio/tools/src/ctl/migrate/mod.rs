@@ -34,8 +34,8 @@ Replaces the members of a running cluster one by one, from etcd to Quorate or ba
 Shows all members and the next step, and checks whether it is safe. With --do, does this one step.
 Clients stay connected to the members that remain.
 
-With --in-place, each member keeps its host, name and URLs. Otherwise a new member is added before an
-old one is removed.";
+With --in-place, each member keeps its host, name and URLs. Otherwise a new member is added before
+an old one is removed.";
 
 /// A server program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -112,7 +112,7 @@ impl Seen {
             return Err(format!("another member, {:x}, answers at {}", header.member_id, self.url));
         }
         if !self.is_learner {
-            // A member that is cut off or still catches up has a status, but is no part of a quorum.
+            // A member that is cut off or still catches up has a status, but helps no quorum.
             let request = MemberListRequest { linearizable: true };
             let asked = async |line: Connection| line.cluster().member_list(request).await;
             let read = at.call(Some(ANSWER_MAX), Repeat::Never, asked).await;
