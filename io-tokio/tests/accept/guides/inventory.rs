@@ -121,13 +121,14 @@ fn flags_of_the_comparison_exist() {
 }
 
 /// Help whose flags the text mentions without a command.
-const HELP: [&str; 12] = [
+const HELP: [&str; 13] = [
     "--help",
     "bench options",
     "bench range --help",
     "ctl check perf --help",
     "ctl make-mirror --help",
     "ctl member add --help",
+    "ctl migrate --help",
     "ctl options",
     "ctl top --help",
     "gateway start --help",
