@@ -39,8 +39,8 @@
 pub use crate::renamed::in_schema::*;
 
 pub mod checksum;
-pub mod history_id;
 pub mod grant_indexes;
+pub mod history_id;
 pub mod key_metadata;
 pub mod layout;
 pub(crate) mod lenient;

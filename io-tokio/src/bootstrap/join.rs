@@ -2,6 +2,7 @@
 
 use futures_util::future::join_all;
 use quorate_core::ids::MemberId;
+use quorate_core::membership::check_etcd_version;
 
 use super::{Bootstrap, BootstrapError};
 use crate::cli::Url;
@@ -32,6 +33,11 @@ pub(super) async fn find_etcd(
     let Some(first) = etcds.clone().find(|versions| versions.is_etcds()) else { return Ok(found) };
     if !ETCD_VERSIONS.contains(&minor(first.of_cluster())) {
         return Err(BootstrapError::OtherVersion(first.of_cluster().to_owned()));
+    }
+    if let Some(old) =
+        etcds.clone().find(|it| it.is_etcds() && check_etcd_version(&it.server).is_err())
+    {
+        return Err(BootstrapError::OtherVersion(old.server.clone()));
     }
     let is_etcd = |versions: &Option<Versions>| versions.as_ref().is_none_or(Versions::is_etcds);
     let members = told.iter().filter(|(_, versions)| is_etcd(versions));

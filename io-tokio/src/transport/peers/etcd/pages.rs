@@ -9,8 +9,8 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
 use prost::Message as _;
 use quorate_core::ids::{ClusterId, MemberId};
-use quorate_core::start::Greeting;
 use quorate_core::membership::check_etcd_version;
+use quorate_core::start::Greeting;
 use quorate_proto::raftpb::{self, MessageType};
 use serde_json::Value;
 use tokio::sync::mpsc;
@@ -146,6 +146,8 @@ impl EtcdPages {
     fn check(&self, headers: &HeaderMap) -> Result<MemberId, Failure> {
         let refuse = |text: &str| Err((StatusCode::PRECONDITION_FAILED, text.to_owned()));
         let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
+        // Even a member with which this one cannot work may show that it has another history.
+        let greeting = parse_greeting(headers).inspect(|it| self.context.check_greeting(it));
         if let Err(reason) = check_etcd_version(text(names::VERSION).unwrap_or_default()) {
             return refuse(&reason);
         }
@@ -157,10 +159,9 @@ impl EtcdPages {
         if id(headers, names::CLUSTER) != Some(self.context.identity.cluster.get()) {
             return Err(other_cluster());
         }
-        let Some(greeting) = parse_greeting(headers) else {
+        let Some(greeting) = greeting else {
             return Err((StatusCode::BAD_REQUEST, "the request names no sender".to_owned()));
         };
-        self.context.check_greeting(&greeting);
         if let Err(reason) = self.context.check_rules() {
             return refuse(reason);
         }
