@@ -489,7 +489,8 @@ impl Lease {
             return Ok(());
         };
         for (&lease, life) in self.lives.iter().filter(|(_, life)| !life.is_over) {
-            let (last, ttl) = match life.left {
+            // A checkpoint of an earlier lease does not move the present leader's deadline.
+            let (last, ttl) = match life.left.filter(|_| !life.is_mistaken) {
                 // A renewal would have cleared the checkpoint first.
                 Some((checked, left)) => (checked, left),
                 None => (life.renewed, life.ttl),
