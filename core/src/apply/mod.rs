@@ -173,6 +173,18 @@ impl ReplicatedState {
         true
     }
 
+    /// Gives up the digest that was chained from the first entry on, for that of adopted stores.
+    /// Members that take data over from etcd cannot have the former, and the two never agree.
+    /// Returns whether that is new.
+    pub(crate) fn restart_digest_beside_etcd(&mut self) -> bool {
+        if self.is_adopted || self.rules < ApplyRules::Etcd {
+            return false;
+        }
+        (self.is_adopted, self.progress.digest) = (true, 0);
+        self.rows_due.push(schema::adopted_row());
+        true
+    }
+
     /// Applies the next entry. `None` if it was applied before. `reads_for` returns what may be
     /// read for the response to a request.
     pub(crate) fn apply(
@@ -229,6 +241,10 @@ impl ReplicatedState {
         };
         if rules == self.rules || rules == ApplyRules::First || rules > self.rules_known {
             return Ok(Vec::new());
+        }
+        if rules < self.rules {
+            // Members that were down meanwhile have not met that etcd themselves.
+            self.restart_digest_beside_etcd();
         }
         self.rules = rules;
         let row = layout::row(rules);

@@ -31,6 +31,9 @@ impl State {
             if let Err(fault) = self.check_entry(entry) {
                 return self.halt(fault);
             }
+            if self.has_etcd_members() && self.replicated.restart_digest_beside_etcd() {
+                self.integrity.digest_history = Default::default();
+            }
             let before = self.replicated.progress.metadata.term;
             if entry.term > before {
                 self.follow_etcd_founders();

@@ -89,6 +89,17 @@ fn migrate_guides_replacement_in_place_with_the_leader_last() {
     assert_no_alarm_follows(hosts);
 }
 
+#[test]
+fn adopted_member_agrees_with_members_that_founded_the_cluster() {
+    let Some(judge) = judge::find() else { return };
+    let programs = [Program::Quorate, Program::Quorate, Program::Etcd];
+    let founding = Founding { programs, is_grown: true, has_short_log: false };
+    let mut hosts = Hosts::found(&founding, &judge);
+    hosts.replace_in_place(2);
+    hosts.wait_until_all_serve();
+    assert_no_alarm_follows(hosts);
+}
+
 /// Lets members of Quorate compare their digests, which they do each second from an election on.
 fn assert_no_alarm_follows(mut hosts: Hosts) {
     for leader in [0, 1] {
