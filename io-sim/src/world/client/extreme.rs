@@ -15,7 +15,7 @@ const TTL_MAX: i64 = 9_000_000_000;
 
 /// Any number, often one at which a comparison or an addition goes wrong.
 pub(super) fn number(rng: &mut Rng, known: i64) -> i64 {
-    let near = [known, known + 1, known - 1, -known];
+    let near = [known, known.wrapping_add(1), known.wrapping_sub(1), known.wrapping_neg()];
     let edges = [0, 1, -1, 2, i64::MIN, i64::MIN + 1, i64::MAX, i64::MAX - 1, 1 << 32, -(1 << 31)];
     match rng.below(8) {
         0 | 1 => *rng.pick(&near),
