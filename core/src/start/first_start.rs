@@ -286,7 +286,9 @@ impl Machine for Start {
     }
 
     fn handle_timeout(&mut self, now: Time) {
-        if self.next_at.is_some_and(|at| at <= now) {
+        if let Some(at) = self.next_at.filter(|at| *at <= now) {
+            // A process that did not run has not listened.
+            self.since += now.since(at);
             self.begin_round(now);
         }
     }

@@ -170,9 +170,10 @@ impl HistoryCheck {
     /// Whether that peer's messages and snapshots may reach this member.
     pub fn admits(&self, peer: MemberId) -> bool {
         let differs = |it: &Greeting| it.from == peer && it.history.differs(self.own.history);
+        let is_trusted = || !self.is_just_restored() && !self.is_impossible(peer);
         !self.is_stopped
             && !self.survey.greetings().iter().any(differs)
-            && self.shares_history.get(&peer).copied().unwrap_or(!self.is_just_restored())
+            && self.shares_history.get(&peer).copied().unwrap_or_else(is_trusted)
     }
 
     /// Whether a received snapshot may repair the state that `view` shows. Revisions never fall, so
@@ -214,7 +215,9 @@ impl HistoryCheck {
 
     fn has_other_history(&self, peer: MemberId, answer: &Answer) -> bool {
         let has_less = answer.revision.is_some_and(|it| it < self.own.history.first_revision);
-        let has_served = answer.find(self.own.member).is_some_and(is_published);
+        // Another member at its URLs has replaced it.
+        let has_served =
+            answer.find(self.own.member).map_or(answer.at_own_urls().is_some(), is_published);
         answer.cluster == self.own.cluster
             && !answer.members.is_empty()
             && (answer.history().differs(self.own.history)

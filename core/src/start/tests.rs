@@ -99,6 +99,22 @@ fn sole_member_founds_after_it_has_listened() {
 }
 
 #[test]
+fn stall_of_the_process_does_not_count_as_listening() {
+    let election_timeout = Duration::from_secs(1);
+    let flags = Flags {
+        cluster: OURS,
+        member: MemberId(1),
+        peers: peers(&[1]),
+        is_new: true,
+        election_timeout,
+    };
+    let mut start = Start::new(flags, None, Time::ZERO);
+    start.handle_timeout(Time::ZERO);
+    start.handle_timeout(Time::ZERO + Duration::from_secs(60));
+    assert_eq!(start.poll_output(), None);
+}
+
+#[test]
 fn founders_that_all_answer_do_not_listen() {
     let answers = [(2, Answer::default()), (3, answer(OURS, &[1, 2, 3], &[], history(1, 0)))];
     let founds = (vec![decided(OURS, &[1, 2, 3], true, true)], Duration::ZERO);
@@ -224,7 +240,9 @@ fn stops(outputs: &[HistoryOutput]) -> Option<bool> {
 #[test]
 fn second_founder_stops_and_the_grown_cluster_goes_on() {
     let grown = Answer { history: None, ..answer(OURS, &[1, 2, 3], &[1, 2, 3], history(0, 0)) };
-    assert_eq!(stops(&meet(&mut running(&[1], history(1, 8), 9), &[(2, grown)])), Some(true));
+    let mut second = running(&[1], history(1, 8), 9);
+    assert!(!second.admits(MemberId(2)), "its entries would replace data");
+    assert_eq!(stops(&meet(&mut second, &[(2, grown)])), Some(true));
 
     let mut healthy = running(&[1, 2, 3], history(1, 7), 9);
     let outputs = meet(&mut healthy, &[(2, answer(OURS, &[2], &[2], history(1, 8)))]);
@@ -256,7 +274,9 @@ fn restored_member_admits_only_peers_with_its_data() {
     let began_empty = answer(OURS, &all, &[2, 3], history(1, 8));
     let empty_etcd = Answer { history: None, revision: Some(2), ..began_empty.clone() };
     let goes_on = answer(OURS, &all, &all, history(0, 0));
-    for other in [began_empty, empty_etcd, goes_on] {
+    let mut has_replaced_it = goes_on.clone();
+    has_replaced_it.members[0].id = 9;
+    for other in [began_empty, empty_etcd, goes_on, has_replaced_it] {
         assert_eq!(stops(&meet(&mut restored(), &[(2, other)])), Some(false));
     }
 }
