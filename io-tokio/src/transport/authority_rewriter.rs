@@ -1,249 +1,198 @@
-//! Accepts requests of old clients whose `:authority` is a whole URL, or a path.
+//! Accepts requests whose `:authority` is not a host and a port.
 //!
-//! etcd's Go client up to 3.4 sends `http://127.0.0.1:2379` where only `127.0.0.1:2379` is allowed,
-//! whenever it calls one particular endpoint, as `etcdctl endpoint status` does; for a socket it
-//! sends the path. Go's servers accept that, but the HTTP/2 library here resets the stream. So the
-//! invalid characters are replaced as they are read, by others whose codes have as many bits: no
-//! byte moves, and the header tables of both sides keep their sizes.
+//! Clients send whole URLs, lists of addresses, paths of sockets, notes in brackets, or nothing
+//! there. Go's servers accept that, but the HTTP/2 library here resets the stream. So header blocks
+//! are collected as they are read, and passed on with a valid authority (`header_block.rs`).
 //!
 //! ```text
-//! | preface | SETTINGS ... | HEADERS: ... :authority = http://127.0.0.1:2379 ... | DATA ...
-//!                                                   = httpB--127.0.0.1:2379
-//!                                        /run/q.sock  = -run-q.sock
+//! read      | HEADERS .. :authority = #initially=[ | CONTINUATION a:1;b:2] .. | DATA ..
+//! passed on | HEADERS .. :authority = authority.invalid ..                    | DATA ..
 //! ```
 //!
 //! Invariants
-//! - Only header blocks are held back, in whole frames of at most [`BLOCK_BYTES_MAX`]; everything
-//!   else passes as it comes.
-//! - If the first block of a connection is valid, the others are not examined.
-//!
-//! Deliberately absent: decoding of headers; authorities in CONTINUATION frames.
+//! - Only header blocks are held back, up to [`HELD_BYTES_MAX`]; everything else passes as it
+//!   comes.
+//! - A block in one frame that needs no change is not copied, unless it is read in pieces.
+//! - A block that is malformed or too large ends the connection: the header tables of both sides
+//!   would differ after it.
 
-use std::ops::Range;
+use std::borrow::Cow;
+use std::mem;
 
 use bytes::BytesMut;
 
-use super::ping_limit::{FRAME_HEAD_BYTES, HEADERS, PREFACE_BYTES};
+use super::capacity::METADATA_BYTES_MAX;
+use super::header_block::HeaderTable;
+use super::ping_limit::{FRAME_BYTES_MAX, FRAME_HEAD_BYTES, HEADERS, PREFACE_BYTES};
 
-/// The largest frame a client may send by default.
-const BLOCK_BYTES_MAX: usize = 16 << 10;
-/// Flags of HEADERS frames: padding and priority come before the block.
+/// Limit for the frames of one block. The library would not take more either.
+const HELD_BYTES_MAX: usize = METADATA_BYTES_MAX as usize * 3 / 2;
+/// The type of the frames that follow a HEADERS frame.
+const CONTINUATION: u8 = 9;
+/// Flags of HEADERS frames.
+const END_HEADERS: u8 = 0x04;
 const PADDED: u8 = 0x08;
 const PRIORITY: u8 = 0x20;
-/// The index of `:authority` in HPACK's static table.
-const AUTHORITY: usize = 1;
-
-/// HPACK's Huffman codes for the characters of hosts and paths: number of bits, first and last
-/// code.
-const CODES: [(usize, u32, u32); 4] =
-    [(5, 0x00, 0x09), (6, 0x14, 0x2d), (7, 0x5c, 0x7b), (8, 0xf8, 0xfd)];
-const SLASH: (usize, u32) = (6, 0x18);
-const COLON: (usize, u32) = (7, 0x5c);
-/// Turn a slash into a dash, and a colon into a B.
-const TO_DASH: u32 = 0x18 ^ 0x16;
-const TO_LETTER: u32 = 0x5c ^ 0x5d;
+/// Length of the priority, which comes before the block.
+const PRIORITY_BYTES: usize = 5;
+/// A CONTINUATION frame that continues nothing. The library answers it with GOAWAY.
+const PROTOCOL_ERROR: [u8; FRAME_HEAD_BYTES] = [0, 0, 0, CONTINUATION, END_HEADERS, 0, 0, 0, 1];
 
 /// Rewrites invalid authorities in the bytes read from a connection.
 #[derive(Debug)]
 pub(super) struct AuthorityRewriter {
-    stage: Stage,
-    /// Bytes that were read and not examined yet.
-    held: BytesMut,
+    /// Bytes that pass before the next frame; `None` if all that follows does.
+    ahead: Option<usize>,
+    /// An incomplete frame header or block.
+    held: Vec<u8>,
+    /// Length of the complete frames of that block.
+    examined: usize,
+    table: HeaderTable,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
-    /// So many bytes pass unexamined.
-    Passing(usize),
-    /// The next byte begins a frame.
-    AtFrame,
-    /// All that follows passes unexamined.
-    Over,
+/// What becomes of the next bytes.
+enum Step {
+    /// So many pass unchanged.
+    Pass(usize),
+    /// So many are replaced by these.
+    Replace(usize, Vec<u8>),
 }
 
 impl Default for AuthorityRewriter {
     /// Starts at the first byte of a connection.
     fn default() -> Self {
-        Self { stage: Stage::Passing(PREFACE_BYTES), held: BytesMut::new() }
+        let table = HeaderTable::default();
+        Self { ahead: Some(PREFACE_BYTES), held: Vec::new(), examined: 0, table }
     }
 }
 
 impl AuthorityRewriter {
-    /// Whether all bytes read from now on pass unexamined.
-    pub(super) fn is_over(&self) -> bool {
-        self.stage == Stage::Over
-    }
-
-    /// Takes bytes that were read; returns those that can be passed on already.
-    pub(super) fn mend(&mut self, read: &[u8]) -> BytesMut {
-        self.held.extend_from_slice(read);
-        let mut ready = BytesMut::new();
-        while !self.held.is_empty() {
-            match self.stage {
-                Stage::Passing(left) => {
-                    let passed = left.min(self.held.len());
-                    ready.unsplit(self.held.split_to(passed));
-                    let left = left - passed;
-                    self.stage = if left == 0 { Stage::AtFrame } else { Stage::Passing(left) };
+    /// Takes bytes that were read. Returns how many at their beginning pass as they are, and
+    /// appends those that are to follow them to `ready`.
+    pub(super) fn filter(&mut self, read: &[u8], ready: &mut BytesMut) -> usize {
+        let mut held = mem::take(&mut self.held);
+        let is_in_place = held.is_empty();
+        if !is_in_place {
+            held.extend_from_slice(read);
+        }
+        let bytes = if is_in_place { read } else { &held[..] };
+        let (mut at, mut kept) = (0, 0);
+        while at < bytes.len() {
+            match self.step(&bytes[at..]) {
+                None => break,
+                Some(Step::Pass(length)) if is_in_place && kept == at => {
+                    at += length;
+                    kept = at;
                 }
-                Stage::AtFrame => {
-                    let Some(stage) = look(&mut self.held) else { break };
-                    self.stage = stage;
+                Some(Step::Pass(length)) => {
+                    ready.extend_from_slice(&bytes[at..][..length]);
+                    at += length;
                 }
-                Stage::Over => ready.unsplit(self.held.split()),
+                Some(Step::Replace(length, frames)) => {
+                    ready.extend_from_slice(&frames);
+                    at += length;
+                }
             }
         }
-        ready
+        self.held = if is_in_place || at > 0 { bytes[at..].to_vec() } else { held };
+        kept
     }
 
-    /// Ends the input, and returns the bytes held back.
-    pub(super) fn finish(&mut self) -> BytesMut {
-        self.stage = Stage::Over;
-        self.held.split()
-    }
-}
-
-/// Examines the frame at the beginning of `held`; `None` if too little of it is there.
-fn look(held: &mut BytesMut) -> Option<Stage> {
-    let &[a, b, c, kind, ..] = held.get(..FRAME_HEAD_BYTES)? else { return None };
-    let bytes = usize::from(a) << 16 | usize::from(b) << 8 | usize::from(c);
-    if kind != HEADERS {
-        return Some(Stage::Passing(FRAME_HEAD_BYTES + bytes));
-    }
-    if bytes > BLOCK_BYTES_MAX {
-        return Some(Stage::Over);
-    }
-    let frame = held.get_mut(..FRAME_HEAD_BYTES + bytes)?;
-    Some(if mend(frame) { Stage::Passing(frame.len()) } else { Stage::Over })
-}
-
-/// Rewrites the authority in a HEADERS frame; false if it was valid.
-fn mend(frame: &mut [u8]) -> bool {
-    let flags = frame[4];
-    let padding = usize::from(flags & PADDED != 0);
-    let priority = if flags & PRIORITY == 0 { 0 } else { 5 };
-    let Some(block) = frame.get_mut(FRAME_HEAD_BYTES + padding + priority..) else { return false };
-    let Some(value) = (Block { bytes: block, at: 0 }).authority() else { return false };
-    mend_value(&mut block[value])
-}
-
-/// Replaces slashes, and a colon before a slash; false if there were none.
-fn mend_value(value: &mut [u8]) -> bool {
-    let (mut at, mut colon_at, mut is_mended) = (0, None, false);
-    while let Some(code) = code_at(value, at) {
-        if code == SLASH {
-            flip(value, at + SLASH.0, TO_DASH);
-            if let Some(colon_at) = colon_at {
-                flip(value, colon_at + COLON.0, TO_LETTER);
+    /// Examines the beginning of `bytes`; `None` if too few are there.
+    fn step(&mut self, bytes: &[u8]) -> Option<Step> {
+        let Some(mut ahead) = self.ahead else { return Some(Step::Pass(bytes.len())) };
+        if ahead == 0 {
+            let first = bytes.first_chunk()?;
+            if first[3] == HEADERS {
+                return self.block(*first, bytes);
             }
-            is_mended = true;
+            ahead = frame_bytes(first);
         }
-        colon_at = (code == COLON).then_some(at);
-        at += code.0;
+        let passed = ahead.min(bytes.len());
+        self.ahead = Some(ahead - passed);
+        Some(Step::Pass(passed))
     }
-    is_mended
-}
 
-/// The Huffman code that begins at this bit.
-fn code_at(value: &[u8], at: usize) -> Option<(usize, u32)> {
-    CODES.into_iter().find_map(|(count, first, last)| {
-        let bit = |at: usize| Some(u32::from(value.get(at / 8)? >> (7 - at % 8) & 1));
-        let code = (at..at + count).try_fold(0, |code, at| Some(code << 1 | bit(at)?))?;
-        (first..=last).contains(&code).then_some((count, code))
-    })
-}
-
-/// Flips the bits in `mask` of a code that ends before bit `end`.
-fn flip(value: &mut [u8], end: usize, mask: u32) {
-    for bit in (0..u32::BITS as usize).filter(|bit| mask >> bit & 1 == 1) {
-        let at = end - 1 - bit;
-        value[at / 8] ^= 1 << (7 - at % 8);
-    }
-}
-
-/// A header block that is walked through without decoding its strings.
-struct Block<'a> {
-    bytes: &'a [u8],
-    at: usize,
-}
-
-impl Block<'_> {
-    /// The position of the value of `:authority`, if it is a literal in Huffman code.
-    fn authority(mut self) -> Option<Range<usize>> {
+    /// Examines the block at the beginning of `bytes`; `None` if it is incomplete.
+    fn block(&mut self, first: [u8; FRAME_HEAD_BYTES], bytes: &[u8]) -> Option<Step> {
         loop {
-            let first = *self.bytes.get(self.at)?;
-            let name = match first {
-                0x80.. => {
-                    self.number(7)?;
-                    continue;
-                }
-                0x40.. => self.number(6)?,
-                0x20.. => {
-                    self.number(5)?;
-                    continue;
-                }
-                _ => self.number(4)?,
-            };
-            if name == 0 {
-                self.text()?;
+            let head = bytes[self.examined..].first_chunk()?;
+            let end = self.examined + frame_bytes(head);
+            let belongs =
+                self.examined == 0 || (head[3] == CONTINUATION && head[5..] == first[5..]);
+            let fits = frame_bytes(head) <= FRAME_HEAD_BYTES + FRAME_BYTES_MAX;
+            if !belongs || !fits || end > HELD_BYTES_MAX {
+                return Some(self.refuse(bytes));
             }
-            let (value, is_huffman) = self.text()?;
-            if name == AUTHORITY {
-                return is_huffman.then_some(value);
+            let frames = bytes.get(..end)?;
+            if head[4] & END_HEADERS != 0 {
+                self.examined = 0;
+                return Some(self.rewrite(first, frames).unwrap_or_else(|| self.refuse(bytes)));
             }
+            self.examined = end;
         }
     }
 
-    /// Reads an HPACK integer that begins in the low `bits` of a byte.
-    fn number(&mut self, bits: u32) -> Option<usize> {
-        let max = (1 << bits) - 1;
-        let mut number = usize::from(*self.bytes.get(self.at)?) & max;
-        self.at += 1;
-        if number < max {
-            return Some(number);
+    /// Rewrites the frames of a complete block; `None` if it is malformed. Many small frames become
+    /// few large ones, since the library limits their number.
+    fn rewrite(&mut self, first: [u8; FRAME_HEAD_BYTES], frames: &[u8]) -> Option<Step> {
+        let (frame, mut rest) = frames.split_at(frame_bytes(&first));
+        let (flags, mut payload) = (first[4], &frame[FRAME_HEAD_BYTES..]);
+        if flags & PADDED != 0 {
+            let (padding, padded) = payload.split_first()?;
+            payload = &padded[..padded.len().checked_sub(usize::from(*padding))?];
         }
-        for shift in [0, 7, 14] {
-            let byte = usize::from(*self.bytes.get(self.at)?);
-            self.at += 1;
-            number += (byte & 0x7f) << shift;
-            if byte < 0x80 {
-                return Some(number);
-            }
+        let priority_bytes = if flags & PRIORITY == 0 { 0 } else { PRIORITY_BYTES };
+        let (priority, begun) = payload.split_at_checked(priority_bytes)?;
+        let mut block = Cow::Borrowed(begun);
+        while let Some(head) = rest.first_chunk() {
+            let (frame, after) = rest.split_at(frame_bytes(head));
+            block.to_mut().extend_from_slice(&frame[FRAME_HEAD_BYTES..]);
+            rest = after;
         }
-        None
+        Some(match self.table.rewrite(&block, HELD_BYTES_MAX)? {
+            Cow::Borrowed(_) if flags & END_HEADERS != 0 => Step::Pass(frames.len()),
+            block => Step::Replace(frames.len(), encode(first, &[priority, &block].concat())),
+        })
     }
 
-    /// Reads a string: its position, and whether it is in Huffman code.
-    fn text(&mut self) -> Option<(Range<usize>, bool)> {
-        let is_huffman = *self.bytes.get(self.at)? >= 0x80;
-        let length = self.number(7)?;
-        let range = self.at..self.at + length;
-        self.bytes.get(range.clone())?;
-        self.at = range.end;
-        Some((range, is_huffman))
+    fn refuse(&mut self, bytes: &[u8]) -> Step {
+        self.ahead = None;
+        Step::Replace(bytes.len(), PROTOCOL_ERROR.to_vec())
+    }
+}
+
+/// The length of a frame, with its header.
+fn frame_bytes(head: &[u8; FRAME_HEAD_BYTES]) -> usize {
+    FRAME_HEAD_BYTES + u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize
+}
+
+/// Makes the frames for this payload, with the stream and flags of `first`, but without padding.
+fn encode(first: [u8; FRAME_HEAD_BYTES], mut payload: &[u8]) -> Vec<u8> {
+    let (mut kind, mut flags) = (HEADERS, first[4] & !(PADDED | END_HEADERS));
+    let mut frames = Vec::with_capacity(FRAME_HEAD_BYTES + payload.len());
+    loop {
+        let (piece, rest) = payload.split_at(payload.len().min(FRAME_BYTES_MAX));
+        frames.extend_from_slice(&(piece.len() as u32).to_be_bytes()[1..]);
+        frames.extend([kind, if rest.is_empty() { flags | END_HEADERS } else { flags }]);
+        frames.extend_from_slice(&first[5..]);
+        frames.extend_from_slice(piece);
+        if rest.is_empty() {
+            return frames;
+        }
+        (kind, flags, payload) = (CONTINUATION, 0, rest);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::io;
-    use std::pin::Pin;
-    use std::task::{Context, Poll};
-
-    use tokio::io::{AsyncRead, AsyncReadExt as _, ReadBuf};
-
-    use super::super::filtered_io::FilteredIo;
     use super::*;
 
     const DATA: u8 = 0;
-    const PLAIN: &[u8] = b"\x08\x9d\x5c\x0b\x81\x70\xdc\x13\x2e\xbf";
-    const HTTP: &[u8] = b"\x9d\x29\xae\xe3\x0c\x04\x4e\xae\x05\xc0\xb8\x6e\x09\x97\x5f";
-    const HTTP_MENDED: &[u8] = b"\x9d\x29\xae\xea\xcb\x04\x4e\xae\x05\xc0\xb8\x6e\x09\x97\x5f";
-    const HTTPS: &[u8] = b"\x9d\x29\xad\x17\x18\x60\x22\x75\x70\x2e\x05\xc3\x70\x4c\xba\xff";
-    const HTTPS_MENDED: &[u8] = b"\x9d\x29\xad\x17\x56\x58\x22\x75\x70\x2e\x05\xc3\x70\x4c\xba\xff";
-
-    const PATH: &[u8] = b"\x62\xcb\x6a\x63\xb2\xe8\x39\x3a\xff";
-    const PATH_MENDED: &[u8] = b"\x5a\xcb\x6a\x5b\xb2\xe8\x39\x3a\xff";
+    /// POST, an authority, and `http`.
+    const VALID: &[u8] = b"\x83\x01\x03a:1\x86";
+    const INVALID: &[u8] = b"\x83\x01\x03a/1\x86";
+    const REPLACED: &[u8] = b"\x83\x01\x11authority.invalid\x86";
 
     fn frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
         let length = u32::try_from(payload.len()).unwrap().to_be_bytes();
@@ -251,77 +200,48 @@ mod tests {
         [&head, payload].concat()
     }
 
-    /// A block with POST, http, a path, the authority, and an indexed header.
-    fn block(authority: &[u8]) -> Vec<u8> {
-        let size = 0x80 | u8::try_from(authority.len()).unwrap();
-        [b"\x83\x86\x44\x02/a\x41", &[size][..], authority, b"\xc1"].concat()
-    }
-
-    /// Returns its bytes in pieces of at most that size.
-    struct Pieces(Vec<u8>, usize);
-
-    impl AsyncRead for Pieces {
-        fn poll_read(
-            mut self: Pin<&mut Self>,
-            _: &mut Context<'_>,
-            buffer: &mut ReadBuf<'_>,
-        ) -> Poll<io::Result<()>> {
-            let given = self.1.min(self.0.len()).min(buffer.remaining());
-            buffer.put_slice(&self.0[..given]);
-            self.0.drain(..given);
-            Poll::Ready(Ok(()))
-        }
-    }
-
-    /// Reads these frames after a preface, in pieces of several sizes.
-    async fn read(frames: &[Vec<u8>]) -> Vec<u8> {
+    /// Filters these frames after a preface, read in pieces of this size.
+    fn filtered(frames: &[Vec<u8>], size: usize) -> Vec<u8> {
         let sent = [vec![b'P'; PREFACE_BYTES], frames.concat()].concat();
-        let mut seen = Vec::new();
-        for size in [1, 7, sent.len()] {
-            let before = std::mem::take(&mut seen);
-            let (head, rest) = sent.split_at(size.min(3));
-            let pieces = Pieces(rest.to_vec(), size);
-            let mut mended = FilteredIo::new(pieces, head.into()).for_http2(None);
-            mended.read_to_end(&mut seen).await.unwrap();
-            assert!(before.is_empty() || before == seen);
+        let (mut rewriter, mut passed) = (AuthorityRewriter::default(), Vec::new());
+        for read in sent.chunks(size) {
+            let mut ready = BytesMut::new();
+            let kept = rewriter.filter(read, &mut ready);
+            passed.extend([&read[..kept], &ready].concat());
+            assert!(rewriter.held.len() <= HELD_BYTES_MAX + FRAME_HEAD_BYTES);
         }
-        seen.split_off(PREFACE_BYTES)
+        passed.split_off(PREFACE_BYTES)
     }
 
-    #[tokio::test]
-    async fn urls_and_paths_become_authorities() {
-        for (sent, expected) in
-            [(HTTP, HTTP_MENDED), (HTTPS, HTTPS_MENDED), (PATH, PATH_MENDED), (PLAIN, PLAIN)]
-        {
-            let frames = |authority: &[u8]| {
-                let padded = [&[2], &block(authority)[..], &[0, 0]].concat();
-                [
-                    frame(4, 0, &[0; 6]),
-                    frame(HEADERS, 4, &block(authority)),
-                    frame(HEADERS, 4 | PADDED, &padded),
-                    frame(HEADERS, 4 | PRIORITY, &[&[0; 5], &block(authority)[..]].concat()),
-                    frame(8, 0, &[0; 4]),
-                ]
-            };
-            assert_eq!(read(&frames(sent)).await, frames(expected).concat());
+    #[test]
+    fn only_header_blocks_are_rewritten() {
+        let data = frame(DATA, 0, INVALID);
+        let valid = frame(HEADERS, END_HEADERS | PADDED, &[&[1], VALID, &[0]].concat());
+        let sent = [
+            valid.clone(),
+            frame(HEADERS, 1 | PADDED | PRIORITY, &[b"\x02prio!", &INVALID[..4], &[0, 0]].concat()),
+            frame(CONTINUATION, 0, b""),
+            frame(CONTINUATION, END_HEADERS, &INVALID[4..]),
+            data.clone(),
+        ];
+        let rewritten = frame(HEADERS, 1 | END_HEADERS | PRIORITY, &[b"prio!", REPLACED].concat());
+        let expected = [valid, rewritten, data].concat();
+        for size in [1, 7, 40, 1_000] {
+            assert_eq!(filtered(&sent, size), expected, "{size}");
         }
     }
 
-    #[tokio::test]
-    async fn nothing_else_is_touched() {
-        let data = frame(DATA, 0, &[&block(HTTP)[..], HTTP].concat());
-        let sound = frame(HEADERS, 4, &block(PLAIN));
-        let cut = frame(HEADERS, 4, &block(HTTP)[..15]);
-        let huge = frame(HEADERS, 0, &[&block(HTTP)[..], &[0; BLOCK_BYTES_MAX]].concat());
-        for frames in [
-            [data.clone(), sound.clone(), data.clone()],
-            [sound.clone(), frame(HEADERS, 4, &block(HTTP)), data.clone()],
-            [cut, data.clone(), sound],
-            [huge, data.clone(), data],
+    #[test]
+    fn malformed_and_endless_blocks_end_the_connection() {
+        let begun = frame(HEADERS, 0, INVALID);
+        for sent in [
+            vec![frame(HEADERS, END_HEADERS, &INVALID[..5])],
+            vec![frame(HEADERS, END_HEADERS | PADDED, b"\x02\x83")],
+            vec![frame(HEADERS, END_HEADERS, &[0x83; FRAME_BYTES_MAX + 1])],
+            vec![begun.clone(), frame(DATA, 0, b"")],
+            vec![begun, frame(CONTINUATION, 0, b"").repeat(100_000)],
         ] {
-            assert_eq!(read(&frames).await, frames.concat());
+            assert!(filtered(&sent, 4_096).starts_with(&PROTOCOL_ERROR));
         }
-        let begun = frame(HEADERS, 4, &block(HTTP))[..20].to_vec();
-        assert_eq!(read(std::slice::from_ref(&begun)).await, begun);
     }
 }

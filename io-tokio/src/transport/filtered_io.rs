@@ -2,14 +2,15 @@
 //!
 //! ```text
 //! socket ──> bytes read before ──> authorities rewritten ──> pings counted ──> HTTP/2
-//! socket <───────────────────────────────────────────────── answers noted <── HTTP/2
+//! socket <────────────────────────────── resets logged <── answers noted <── HTTP/2
 //! ```
 //!
 //! Invariants
 //! - Bytes that were read to detect the protocol are passed on first.
-//! - All bytes are passed on, in order and in the same number.
+//! - All bytes are passed on, in order, except those of header blocks that are rewritten.
 
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -18,6 +19,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::authority_rewriter::AuthorityRewriter;
 use super::ping_limit::{Answers, Pings};
+use super::refusal_log::Resets;
 
 /// A connection whose bytes are inspected. See the module.
 #[derive(Debug)]
@@ -28,20 +30,23 @@ pub(super) struct FilteredIo<T> {
     rewriter: Option<AuthorityRewriter>,
     pings: Option<Pings>,
     answers: Option<Answers>,
+    resets: Option<Resets>,
 }
 
 impl<T> FilteredIo<T> {
     /// Wraps a connection of which `head` was read already.
     pub(super) const fn new(io: T, head: BytesMut) -> Self {
-        Self { io, ready: head, rewriter: None, pings: None, answers: None }
+        Self { io, ready: head, rewriter: None, pings: None, answers: None, resets: None }
     }
 
-    /// Adds what an HTTP/2 server needs.
-    pub(super) fn for_http2(self, pings: Option<Pings>) -> Self {
-        let mut rewriter = AuthorityRewriter::default();
-        let ready = rewriter.mend(&self.ready);
-        let answers = pings.as_ref().map(Pings::answers);
-        Self { ready, rewriter: Some(rewriter), pings, answers, ..self }
+    /// Adds what an HTTP/2 server needs, for a client at this address.
+    pub(super) fn for_http2(self, pings: Option<Pings>, from: Option<SocketAddr>) -> Self {
+        let (mut rewriter, mut rest) = (AuthorityRewriter::default(), BytesMut::new());
+        let mut ready = self.ready;
+        ready.truncate(rewriter.filter(&ready, &mut rest));
+        ready.unsplit(rest);
+        let (answers, resets) = (pings.as_ref().map(Pings::answers), Some(Resets::new(from)));
+        Self { io: self.io, ready, rewriter: Some(rewriter), pings, answers, resets }
     }
 }
 
@@ -69,18 +74,17 @@ impl<T: AsyncRead + Unpin> FilteredIo<T> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         while self.ready.is_empty() {
-            let Some(rewriter) = self.rewriter.as_mut().filter(|rewriter| !rewriter.is_over())
-            else {
-                return Pin::new(&mut self.io).poll_read(cx, buffer);
+            let before = buffer.filled().len();
+            ready!(Pin::new(&mut self.io).poll_read(cx, buffer))?;
+            let read = &buffer.filled()[before..];
+            let Some(rewriter) = self.rewriter.as_mut().filter(|_| !read.is_empty()) else {
+                return Poll::Ready(Ok(()));
             };
-            let mut block = [0; 4 << 10];
-            let mut read = ReadBuf::new(&mut block);
-            ready!(Pin::new(&mut self.io).poll_read(cx, &mut read))?;
-            self.ready = match read.filled() {
-                // At the end of input, incomplete frames are left to the HTTP/2 library.
-                [] => rewriter.finish(),
-                bytes => rewriter.mend(bytes),
-            };
+            let kept = rewriter.filter(read, &mut self.ready);
+            buffer.set_filled(before + kept);
+            if kept > 0 {
+                return Poll::Ready(Ok(()));
+            }
         }
         let taken = self.ready.len().min(buffer.remaining());
         buffer.put_slice(&self.ready[..taken]);
@@ -116,6 +120,9 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for FilteredIo<T> {
         let taken = ready!(Pin::new(&mut self.io).poll_write(cx, bytes))?;
         if let Some(answers) = &mut self.answers {
             answers.look(&bytes[..taken]);
+        }
+        if let Some(resets) = &mut self.resets {
+            resets.look(&bytes[..taken]);
         }
         Poll::Ready(Ok(taken))
     }

@@ -97,6 +97,8 @@ pub(super) struct KnownConnection {
 /// The facts known about the other side of a connection.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RemoteEnd {
+    /// `None` on a Unix socket.
+    pub(super) address: Option<SocketAddr>,
     is_secure: bool,
     name: Option<CertifiedName>,
 }
@@ -211,15 +213,16 @@ struct Handshake<'a> {
 impl Handshake<'_> {
     async fn meet(&self, mut io: BoxedIo) -> Result<KnownConnection, HandshakeError> {
         let mut head = BytesMut::new();
+        let plain = RemoteEnd { address: self.from, ..RemoteEnd::default() };
         let Some(keyring) = &self.policy.keyring else {
             self.listen(&mut io, &mut head).await?;
-            return Ok(KnownConnection { io, head, other_side: RemoteEnd::default() });
+            return Ok(KnownConnection { io, head, other_side: plain });
         };
         if self.policy.takes_plain {
             self.listen_once(&mut io, &mut head, 1).await?;
             if head.first() != Some(&HANDSHAKE) {
                 self.listen(&mut io, &mut head).await?;
-                return Ok(KnownConnection { io, head, other_side: RemoteEnd::default() });
+                return Ok(KnownConnection { io, head, other_side: plain });
             }
         }
         let shaken =
@@ -230,7 +233,7 @@ impl Handshake<'_> {
         })??;
         let (mut io, mut head): (BoxedIo, _) = (Box::new(stream), BytesMut::new());
         self.listen(&mut io, &mut head).await?;
-        Ok(KnownConnection { io, head, other_side: RemoteEnd { is_secure: true, name } })
+        Ok(KnownConnection { io, head, other_side: RemoteEnd { is_secure: true, name, ..plain } })
     }
 
     /// Waits for the first bytes; for HTTP/2, for the whole preface.

@@ -49,6 +49,7 @@ use super::metadata_limit;
 use super::peers::EtcdPages;
 use super::pending_connections::PendingConnections;
 use super::ping_limit::{ConnectionActivity, PREFACE_BYTES, Pings};
+use super::refusal_log::log_refusal;
 use super::upgrade::{Ending, Upgrade};
 use crate::console::Console;
 use crate::gateway::Gateway;
@@ -65,6 +66,8 @@ const GOODBYE_MAX: Duration = Duration::from_secs(1);
 const PENALTY_DELAY: Duration = Duration::from_secs(1);
 /// Pause of an accept loop when the system has no descriptor left.
 const ACCEPT_REST: Duration = Duration::from_millis(50);
+/// Why a request with too many headers is refused.
+const TOO_LARGE: &str = "the call's metadata is too large";
 
 /// Settings of HTTP/2 connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -223,7 +226,7 @@ fn is_grpc<B>(request: &Request<B>) -> bool {
 /// The answer to a request whose headers are too large even after trimming.
 fn too_large(is_grpc: bool) -> Response<Body> {
     if is_grpc {
-        return Status::resource_exhausted("the call's metadata is too large").into_http();
+        return Status::resource_exhausted(TOO_LARGE).into_http();
     }
     let mut answer = Response::new(Body::empty());
     *answer.status_mut() = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
@@ -437,7 +440,7 @@ where
 {
     let activity = Arc::new(ConnectionActivity::default());
     let pings = port.http2.keepalive_min_time.map(|min| Pings::new(min, activity.clone()));
-    let io = Merged::new(io.for_http2(pings), PREFACE_BYTES);
+    let io = Merged::new(io.for_http2(pings, other_side.address), PREFACE_BYTES);
     let (io, turns) = deferred(io, port.traffic.clone());
     let closing = turns.clone();
     let builder = port.http2.builder();
@@ -448,6 +451,9 @@ where
         let call = activity.enter();
         let is_grpc = is_grpc(&request);
         let has_room = metadata_limit::trim(&mut request);
+        if !has_room {
+            log_refusal(other_side.address, TOO_LARGE);
+        }
         let answering = match &port.grpc {
             _ if !has_room => Either::Right(Either::Left(ready(Ok(too_large(is_grpc))))),
             Some(grpc) if is_grpc => Either::Left(grpc.call(request)),
@@ -472,7 +478,8 @@ where
     };
     match turns.drive(serving).await {
         Some(Err(error)) => {
-            if is_broken_rule(&error) {
+            if let Some(rule) = broken_rule(&error) {
+                log_refusal(other_side.address, &format!("HTTP/2 connection closed: {rule}"));
                 penalty_delay(stopped).await;
             }
             Err(error.into())
@@ -496,10 +503,10 @@ async fn penalty_delay(mut stopped: watch::Receiver<bool>) {
     }
 }
 
-/// Whether the connection ended because its client broke a rule of HTTP/2.
-fn is_broken_rule(error: &hyper::Error) -> bool {
+/// The cause, if the connection ended because its client broke a rule of HTTP/2.
+fn broken_rule(error: &hyper::Error) -> Option<&h2::Error> {
     let source = error.source().and_then(|source| source.downcast_ref::<h2::Error>());
-    source.is_some_and(h2::Error::is_library)
+    source.filter(|error| error.is_library())
 }
 
 async fn serve_http1<T, G, P>(

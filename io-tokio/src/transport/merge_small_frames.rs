@@ -26,12 +26,10 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::ping_limit::{DATA, FRAME_HEAD_BYTES, FrameHeaders};
+use super::ping_limit::{DATA, FRAME_BYTES_MAX, FRAME_HEAD_BYTES, FrameHeaders};
 
 /// Frames of at least this size are not merged: the library does not count them.
 const SMALL_BYTES: usize = 256;
-/// The largest frame that may be sent by default.
-const FRAME_BYTES_MAX: usize = 16 << 10;
 /// The list of frames keeps this capacity between two reads.
 const FRAMES_KEPT: usize = 16;
 

@@ -25,6 +25,7 @@ mod dialed_http2_check;
 mod filtered_io;
 pub mod flush;
 mod handshake;
+mod header_block;
 mod input_end;
 pub mod listen;
 mod merge_small_frames;
@@ -32,6 +33,7 @@ mod metadata_limit;
 pub mod peers;
 mod pending_connections;
 mod ping_limit;
+mod refusal_log;
 mod threads;
 mod upgrade;
 

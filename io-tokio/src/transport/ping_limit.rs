@@ -41,6 +41,8 @@ const IDLE_MIN: Duration = Duration::from_secs(7_200);
 pub(super) const PREFACE_BYTES: usize = 24;
 /// Length of a frame header: length, type, flags, stream.
 pub(super) const FRAME_HEAD_BYTES: usize = 9;
+/// The largest payload of a frame that may be sent by default.
+pub(super) const FRAME_BYTES_MAX: usize = 16 << 10;
 /// Frame types.
 pub(super) const HEADERS: u8 = 1;
 pub(super) const DATA: u8 = 0;

@@ -11,6 +11,7 @@ mod apiserver;
 mod auth;
 mod auth_matrix;
 mod auth_table;
+mod authority;
 mod bench;
 mod compat;
 mod configuration;
