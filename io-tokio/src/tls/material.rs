@@ -13,13 +13,11 @@ use tokio_rustls::rustls::pki_types::{
 };
 use tokio_rustls::rustls::server::NoServerSessionStorage;
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
-use tokio_rustls::rustls::{
-    ClientConfig, Error, InconsistentKeys, RootCertStore, ServerConfig, SignatureScheme,
-};
+use tokio_rustls::rustls::{ClientConfig, Error, InconsistentKeys, ServerConfig, SignatureScheme};
 use x509_parser::prelude::{CertificateRevocationList, FromDer as _, X509Certificate};
 
 use super::names::without_zeros;
-use super::verifier::Verifier;
+use super::verifier::{Trusted, Verifier};
 use super::{Pair, Security, Source};
 
 /// Largest file that is accepted.
@@ -202,13 +200,13 @@ fn judge<'a>(
     provider: &CryptoProvider,
     remarks: &mut Vec<String>,
 ) -> Result<Verifier, String> {
-    let trusted = match &security.trusted_ca {
+    let certs = match &security.trusted_ca {
         Some(source) => certificates(source, held(source))?,
         None => Vec::new(),
     };
-    let mut roots = RootCertStore::empty();
-    for cert in &trusted {
-        roots.add(cert.clone()).map_err(|error| {
+    let mut trusted = Trusted::empty();
+    for cert in certs {
+        trusted.add(cert).map_err(|error| {
             let source = security.trusted_ca.as_ref().map(Source::to_string).unwrap_or_default();
             format!("a certificate in {source} cannot be read: {error}; remove it from the file")
         })?;
@@ -219,9 +217,8 @@ fn judge<'a>(
     };
     Ok(Verifier {
         is_blind: security.is_blind || security.self_made.is_some(),
-        hints: roots.subjects(),
-        roots: (!trusted.is_empty()).then_some(roots),
-        trusted,
+        hints: trusted.subjects(),
+        trusted: security.trusted_ca.is_some().then_some(trusted),
         revoked,
         allowed: security.allowed.clone(),
         algorithms: provider.signature_verification_algorithms,

@@ -21,6 +21,7 @@
 //! See etcd v3.7.1 `client/pkg/transport/listener.go`, `listener_tls.go`,
 //! `client/pkg/tlsutil/`, and Go's `crypto/x509` where etcd relies on it
 
+mod issuer;
 mod keyring;
 mod material;
 mod names;

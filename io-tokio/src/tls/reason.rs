@@ -131,6 +131,21 @@ fn of_chain(error: &webpki::Error) -> String {
              the trusted CA file, or issue one without CA:TRUE"
                 .to_owned()
         }
+        Pki::EndEntityUsedAsCa => {
+            "x509: parent certificate cannot sign this kind of certificate; use an issuer with \
+             CA:TRUE, and with keyCertSign if it has a key usage"
+                .to_owned()
+        }
+        Pki::PathLenConstraintViolated => {
+            "x509: too many intermediates for path length constraint; let an authority nearer to \
+             the root issue the certificate"
+                .to_owned()
+        }
+        Pki::UnsupportedCriticalExtension => {
+            "x509: unhandled critical extension; issue the certificate, or that of its authority, \
+             without it"
+                .to_owned()
+        }
         Pki::UnsupportedCertVersion => {
             "x509: certificate has version 1; issue one of version 3, the default of current tools"
                 .to_owned()

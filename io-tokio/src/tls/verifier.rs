@@ -2,17 +2,19 @@
 //!
 //! ```text
 //! certificate chain ──> is it one of the trusted certificates? ──> valid now, for this purpose
-//!                  '──> else it must lead to a trusted one (webpki)
+//!                  '──> else it must lead to a trusted one (webpki), by issuers that may issue
 //!                  ──> no certificate revoked ──> name allowed ──> accepted
 //! ```
 //!
-//! Two rules are Go's and not webpki's. A certificate that is itself among the trusted ones is
-//! accepted, even if it is a CA certificate: small clusters use one certificate for everything. And
-//! a certificate for any purpose (`anyExtendedKeyUsage`) is accepted for each.
+//! Beside those in `issuer.rs`, two rules are Go's and not webpki's. A certificate that is itself
+//! among the trusted ones is accepted, even if it is a CA certificate: small clusters use one
+//! certificate for everything. And a certificate for any purpose (`anyExtendedKeyUsage`) is
+//! accepted for each.
 //!
 //! See Go's `crypto/x509/verify.go`; etcd v3.7.1 `client/pkg/transport/listener_tls.go`
 //! (checkCRL: only serial numbers count, whatever the issuer and age of the list)
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -23,16 +25,17 @@ use tokio_rustls::rustls::client::danger::{
 use tokio_rustls::rustls::crypto::{
     WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
 };
-use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, TrustAnchor, UnixTime};
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use tokio_rustls::rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, RootCertStore,
     SignatureScheme,
 };
-use webpki::{EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeIdIter, KeyUsage};
+use webpki::{EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeIdIter, KeyUsage, VerifiedPath};
 use x509_parser::prelude::{ASN1Time, FromDer as _, X509Certificate};
 
 use super::Allowed;
+use super::issuer::{check_extensions, check_issuer};
 use super::names::{common_name, serial_of};
 
 /// The certificate cannot be decoded.
@@ -84,14 +87,60 @@ impl ExtendedKeyUsageValidator for Purpose {
     }
 }
 
+/// Trusted certificates.
+#[derive(Debug)]
+pub(super) struct Trusted {
+    certs: Vec<CertificateDer<'static>>,
+    /// The same as anchors, in the same order.
+    roots: RootCertStore,
+}
+
+impl Trusted {
+    pub(super) fn empty() -> Self {
+        Self { certs: Vec::new(), roots: RootCertStore::empty() }
+    }
+
+    pub(super) fn add(&mut self, cert: CertificateDer<'static>) -> Result<(), Error> {
+        self.roots.add(cert.clone())?;
+        self.certs.push(cert);
+        Ok(())
+    }
+
+    pub(super) fn subjects(&self) -> Vec<DistinguishedName> {
+        self.roots.subjects()
+    }
+
+    /// Checks what webpki leaves out of a path. Several certificates may stand behind its anchor,
+    /// such as an expired one and its renewal; one that passes is enough.
+    fn check_path(
+        &self,
+        path: &VerifiedPath<'_>,
+        now: UnixTime,
+        purpose: Purpose,
+    ) -> Result<(), CertificateError> {
+        let mut intermediates = 0;
+        for cert in path.intermediate_certificates() {
+            check_issuer(&parse(&cert.der())?, intermediates)?;
+            intermediates += 1;
+        }
+        let check = |cert: &CertificateDer<'_>| {
+            let cert = parse(cert)?;
+            check_issuer(&cert, intermediates)?;
+            check_trusted(&cert, now, purpose)
+        };
+        let all = self.certs.iter().zip(&self.roots.roots);
+        let checked = all.filter(|(_, root)| *root == path.anchor()).map(|(cert, _)| check(cert));
+        checked.reduce(Result::or).unwrap_or(Err(CertificateError::UnknownIssuer))
+    }
+}
+
 /// Verifies the certificates of the other side.
 #[derive(Debug)]
 pub(super) struct Verifier {
     /// Whether every certificate is accepted.
     pub(super) is_blind: bool,
-    pub(super) trusted: Vec<CertificateDer<'static>>,
-    /// The trusted certificates as anchors; `None` for the system's.
-    pub(super) roots: Option<RootCertStore>,
+    /// `None` for the system's.
+    pub(super) trusted: Option<Trusted>,
     pub(super) hints: Vec<DistinguishedName>,
     /// Revoked serial numbers, without leading zeros.
     pub(super) revoked: BTreeSet<Vec<u8>>,
@@ -110,13 +159,10 @@ impl Verifier {
         if self.is_blind {
             return Ok(());
         }
-        if self.trusted.contains(leaf) {
-            check_alone(leaf, now, purpose)?;
+        if self.trusted().certs.contains(leaf) {
+            check_trusted(&parse(leaf)?, now, purpose)?;
         } else {
-            let cert = EndEntityCert::try_from(leaf).map_err(refusal)?;
-            let (algorithms, roots) = (self.algorithms.all, &self.roots().roots);
-            let path = cert.verify_for_usage(algorithms, roots, issuers, now, purpose, None, None);
-            self.check_anchor(path.map_err(refusal)?.anchor(), now)?;
+            self.check_chain(leaf, issuers, now, purpose)?;
         }
         for shown in std::iter::once(leaf).chain(issuers) {
             if !self.revoked.is_empty() && self.revoked.contains(serial_of(shown)?) {
@@ -126,27 +172,38 @@ impl Verifier {
         self.check_allowed(leaf)
     }
 
-    /// Checks that a trusted certificate behind this anchor is valid now; webpki does not check
-    /// that. The system's store has only valid ones.
-    fn check_anchor(&self, anchor: &TrustAnchor<'_>, now: UnixTime) -> Result<(), Error> {
-        let trusted = self.trusted.iter().zip(&self.roots().roots);
-        let mut judged = trusted.filter(|(_, root)| *root == anchor).map(|(cert, _)| {
-            let (_, cert) = X509Certificate::from_der(cert).map_err(|_| BAD)?;
-            check_time(&cert, now)
-        });
-        let first = judged.next().unwrap_or(Ok(()));
-        if first.is_ok() || judged.any(|one| one.is_ok()) { Ok(()) } else { Ok(first?) }
+    fn check_chain(
+        &self,
+        leaf: &CertificateDer<'_>,
+        issuers: &[CertificateDer<'_>],
+        now: UnixTime,
+        purpose: Purpose,
+    ) -> Result<(), Error> {
+        let (trusted, refused) = (self.trusted(), Cell::new(None));
+        // After a refusal, webpki looks for another path.
+        let check = |path: &VerifiedPath<'_>| {
+            trusted.check_path(path, now, purpose).map_err(|why| {
+                refused.set(Some(why));
+                webpki::Error::UnknownIssuer
+            })
+        };
+        let cert = EndEntityCert::try_from(leaf).map_err(refusal)?;
+        let (all, roots) = (self.algorithms.all, &trusted.roots.roots);
+        let path = cert.verify_for_usage(all, roots, issuers, now, purpose, None, Some(&check));
+        path.map(drop).map_err(|error| refused.take().map_or_else(|| refusal(error), Error::from))
     }
 
-    fn roots(&self) -> &RootCertStore {
-        static SYSTEMS: OnceLock<RootCertStore> = OnceLock::new();
+    fn trusted(&self) -> &Trusted {
+        static SYSTEMS: OnceLock<Trusted> = OnceLock::new();
         let load = || {
-            let mut roots = RootCertStore::empty();
-            // Certificates that cannot be read are skipped, as usual for the system's.
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-            roots
+            let mut trusted = Trusted::empty();
+            for cert in rustls_native_certs::load_native_certs().certs {
+                // Certificates that cannot be read are skipped, as usual for the system's.
+                let _ = trusted.add(cert);
+            }
+            trusted
         };
-        self.roots.as_ref().unwrap_or_else(|| SYSTEMS.get_or_init(load))
+        self.trusted.as_ref().unwrap_or_else(|| SYSTEMS.get_or_init(load))
     }
 
     fn check_allowed(&self, leaf: &CertificateDer<'_>) -> Result<(), Error> {
@@ -161,14 +218,18 @@ impl Verifier {
     }
 }
 
+fn parse(cert: &[u8]) -> Result<X509Certificate<'_>, CertificateError> {
+    X509Certificate::from_der(cert).map(|(_, cert)| cert).map_err(|_| BAD)
+}
+
 /// Checks a certificate that is itself trusted, and so needs no chain.
-fn check_alone(
-    leaf: &CertificateDer<'_>,
+fn check_trusted(
+    cert: &X509Certificate<'_>,
     now: UnixTime,
     purpose: Purpose,
 ) -> Result<(), CertificateError> {
-    let (_, cert) = X509Certificate::from_der(leaf).map_err(|_| BAD)?;
-    check_time(&cert, now)?;
+    check_extensions(cert)?;
+    check_time(cert, now)?;
     let usage = cert.extended_key_usage().map_err(|_| BAD)?;
     let fits = usage.is_none_or(|usage| {
         let usage = usage.value;

@@ -66,4 +66,5 @@ mod support;
 mod tls;
 mod tracing;
 mod trouble;
+mod trust;
 mod write_answers;
