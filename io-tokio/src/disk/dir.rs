@@ -1,14 +1,16 @@
 //! The data directory: where things are, and that nobody else is there.
 
 use std::fs::{File, TryLockError};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use quorate_core::error::StorageFault;
+use rustix::io::Errno;
 
 use super::etcd_members::EtcdMembersFile;
 use super::first_log::FirstLog;
-use super::{create_folder, fault, sync_folder};
+use super::{create_folder, fault, sync_folder, sync_parent, wal};
 
 /// How long to wait for another process before saying so.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -21,7 +23,7 @@ pub struct DataDir {
     member: PathBuf,
     wal: PathBuf,
     /// Held, never read.
-    _lock: File,
+    _locks: [Option<File>; 2],
 }
 
 impl DataDir {
@@ -39,20 +41,26 @@ impl DataDir {
         create_folder(path)?;
         let member = path.join("member");
         create_folder(&member)?;
-        let lock = lock(&member.join("lock"), None)?;
-        if let Some(parent) = wal.parent() {
-            create_folder(parent)?;
-            sync_folder(parent)?;
+        let own_lock = member.join("lock");
+        let file = open_lock(&own_lock).map_err(|e| fault("cannot open", &own_lock, &e))?;
+        let own_lock = Some(lock(file, &own_lock, None)?);
+        if wal == member.join("wal") {
+            // Earlier releases created the log there, and a crash may have left it.
+            let _ = std::fs::remove_dir_all(member.join("wal.tmp"));
+        } else {
+            create_folder(wal)?;
         }
+        let locks = [own_lock, lock_log(&member, wal, None)?];
         // The process that created a folder may have died before it synced the name.
+        sync_parent(wal)?;
         sync_folder(&member)?;
         sync_folder(path)?;
         sync_parent(path)?;
-        Ok(Self { member, wal: wal.to_path_buf(), _lock: lock })
+        Ok(Self { member, wal: wal.to_path_buf(), _locks: locks })
     }
 
     /// Opens the directory of a stopped member. Waits up to `timeout` while another process uses
-    /// it, or for ever if that is zero. Creates only the lock.
+    /// it, or for ever if that is zero. Creates only the lock, and works without write access.
     pub fn open_stopped(path: &Path, wal: &Path, timeout: Duration) -> Result<Self, StorageFault> {
         refuse_etcds(path)?;
         refuse_second_log(path, wal)?;
@@ -61,13 +69,20 @@ impl DataDir {
             return Err(StorageFault::new(format!("no data directory at {}", path.display())));
         }
         let timeout = Some(timeout).filter(|timeout| !timeout.is_zero());
-        let lock = lock(&member.join("lock"), timeout)?;
-        Ok(Self { member, wal: wal.to_path_buf(), _lock: lock })
+        let own_lock = member.join("lock");
+        let own_lock = match open_lock(&own_lock).or_else(|_| File::open(&own_lock)) {
+            Ok(file) => Some(lock(file, &own_lock, timeout)?),
+            // No process has used this directory.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            Err(error) => return Err(fault("cannot open", &own_lock, &error)),
+        };
+        let locks = [own_lock, lock_log(&member, wal, timeout)?];
+        Ok(Self { member, wal: wal.to_path_buf(), _locks: locks })
     }
 
     /// Whether a member lives here already: its log appears complete or not at all.
     pub fn is_initialised(&self) -> bool {
-        self.wal.is_dir()
+        wal::exists(&self.wal)
     }
 
     /// `member/`.
@@ -96,18 +111,6 @@ impl DataDir {
     }
 }
 
-/// Makes the name of the data directory durable, unless it is in a folder only others may read.
-fn sync_parent(path: &Path) -> Result<(), StorageFault> {
-    let parent = path.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let synced = File::open(parent).and_then(|file| file.sync_all());
-    match synced {
-        Err(error) if error.kind() != std::io::ErrorKind::PermissionDenied => {
-            Err(fault("cannot sync", parent, &error))
-        }
-        _ => Ok(()),
-    }
-}
-
 /// etcd's log has our format, but what it came to is in etcd's database.
 fn refuse_etcds(path: &Path) -> Result<(), StorageFault> {
     let member = path.join("member");
@@ -125,8 +128,15 @@ fn refuse_etcds(path: &Path) -> Result<(), StorageFault> {
 fn refuse_second_log(path: &Path, wal: &Path) -> Result<(), StorageFault> {
     let own = path.join("member").join("wal");
     let is_same = || own.canonicalize().ok() == wal.canonicalize().ok();
-    if !own.is_dir() || !wal.is_dir() || is_same() {
+    if !wal::exists(&own) || is_same() {
         return Ok(());
+    }
+    if !wal::exists(wal) {
+        return Err(StorageFault::new(format!(
+            "the log is in {}, not in {}; start without --wal-dir, or move the log's files there",
+            own.display(),
+            wal.display()
+        )));
     }
     Err(StorageFault::new(format!(
         "there are two logs, in {} and in {}; start without --wal-dir to use the first, or move it \
@@ -136,14 +146,35 @@ fn refuse_second_log(path: &Path, wal: &Path) -> Result<(), StorageFault> {
     )))
 }
 
+fn open_lock(path: &Path) -> io::Result<File> {
+    File::options().create(true).truncate(false).write(true).open(path)
+}
+
+/// Locks the folder of a log elsewhere: two members with the same `--wal-dir` would write to one
+/// file.
+fn lock_log(
+    member: &Path,
+    wal: &Path,
+    timeout: Option<Duration>,
+) -> Result<Option<File>, StorageFault> {
+    let folder = File::open(wal).ok().filter(|_| wal != member.join("wal"));
+    // Not every file system can lock a folder.
+    let is_supported = |it: &File| !matches!(it.try_lock(), Err(TryLockError::Error(_)));
+    folder.filter(is_supported).map(|folder| lock(folder, wal, timeout)).transpose()
+}
+
 /// Takes the lock; gives up after `timeout`, if there is one.
-fn lock(path: &Path, timeout: Option<Duration>) -> Result<File, StorageFault> {
-    let mut options = File::options();
-    let opened = options.create(true).truncate(false).write(true).open(path);
-    let file = opened.map_err(|e| fault("cannot open", path, &e))?;
+fn lock(file: File, path: &Path, timeout: Option<Duration>) -> Result<File, StorageFault> {
     let start = Instant::now();
     while start.elapsed() < timeout.unwrap_or(LOCK_TIMEOUT) {
-        match file.try_lock() {
+        let locked = match file.try_lock() {
+            // NFS gives only a shared lock for a file that is open for reading.
+            Err(TryLockError::Error(e)) if Errno::from_io_error(&e) == Some(Errno::BADF) => {
+                file.try_lock_shared()
+            }
+            locked => locked,
+        };
+        match locked {
             Ok(()) => return Ok(file),
             Err(TryLockError::WouldBlock) => std::thread::sleep(LOCK_POLL),
             Err(TryLockError::Error(e)) => return Err(fault("cannot lock", path, &e)),
@@ -165,7 +196,10 @@ fn lock(path: &Path, timeout: Option<Duration>) -> Result<File, StorageFault> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_core::ids::{ClusterId, MemberId};
+
     use super::*;
+    use crate::disk::MemberIdentity;
 
     #[test]
     fn a_second_opener_waits_for_the_first() {
@@ -206,9 +240,13 @@ mod tests {
     fn a_log_elsewhere_is_left_alone_if_there_is_one_here() {
         let root = tempfile::tempdir().unwrap();
         let (own, other) = (root.path().join("member").join("wal"), root.path().join("etcds"));
-        std::fs::create_dir_all(&other).unwrap();
-        drop(DataDir::open_with_wal(root.path(), &other).unwrap());
+        let identity = MemberIdentity { member: MemberId(1), cluster: ClusterId(2) };
+        wal::create(&other, identity, &wal::Settings::default()).unwrap();
         std::fs::create_dir_all(&own).unwrap();
+        drop(DataDir::open_with_wal(root.path(), &other).unwrap());
+        wal::create(&own, identity, &wal::Settings::default()).unwrap();
+        let refused = DataDir::open_with_wal(root.path(), &root.path().join("empty"));
+        assert!(refused.unwrap_err().what.contains("start without --wal-dir"));
         for refused in [
             DataDir::open_with_wal(root.path(), &other),
             DataDir::open_stopped(root.path(), &other, Duration::from_millis(1)),
@@ -216,6 +254,16 @@ mod tests {
             assert!(refused.unwrap_err().what.contains("there are two logs"));
         }
         DataDir::open_with_wal(root.path(), &own.join("..").join("wal")).unwrap();
+    }
+
+    #[test]
+    fn two_data_directories_cannot_share_a_log() {
+        let root = tempfile::tempdir().unwrap();
+        let [first, second, log] = ["first", "second", "log"].map(|name| root.path().join(name));
+        drop(DataDir::open(&second).unwrap());
+        let _first = DataDir::open_with_wal(&first, &log).unwrap();
+        let refused = DataDir::open_stopped(&second, &log, Duration::from_millis(1));
+        assert!(refused.unwrap_err().what.contains("log is held by another process"));
     }
 
     #[test]

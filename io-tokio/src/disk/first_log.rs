@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_core::error::StorageFault;
 
-use super::{fault, sync_folder};
+use super::{fault, remove_if_present, sync_folder};
 
 /// Its name. The list of segments leaves it out.
 const NAME: &str = "first-log";
@@ -27,6 +27,10 @@ impl FirstLog {
     /// Whether this log is known to be the member's first.
     pub fn exists(&self) -> bool {
         self.0.exists()
+    }
+
+    pub(super) fn remove(&self) -> Result<(), StorageFault> {
+        remove_if_present(&self.0)
     }
 
     /// Creates the file durably.

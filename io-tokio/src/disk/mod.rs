@@ -227,7 +227,28 @@ pub(crate) fn create_folder(folder: &Path) -> Result<(), StorageFault> {
     }
     let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder);
     created.map_err(|e| fault("cannot create", folder, &e))?;
-    sync_folder(folder.parent().unwrap_or(folder))
+    sync_parent(folder)
+}
+
+/// Makes the name of a folder durable. Its parent is not ours: it may be unreadable, or on a
+/// read-only file system, which cannot sync.
+fn sync_parent(path: &Path) -> Result<(), StorageFault> {
+    use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
+    let parent = path.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let Err(error) = File::open(parent).and_then(|file| file.sync_all()) else { return Ok(()) };
+    match error.kind() {
+        InvalidInput | PermissionDenied | ReadOnlyFilesystem | Unsupported => Ok(()),
+        _ => Err(fault("cannot sync", parent, &error)),
+    }
+}
+
+/// Removes a file durably, if it exists.
+fn remove_if_present(path: &Path) -> Result<(), StorageFault> {
+    match std::fs::remove_file(path) {
+        Ok(()) => sync_folder(path.parent().unwrap_or(path)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(fault("cannot remove", path, &error)),
+    }
 }
 
 /// Reserves the blocks of a file up to `bytes`. If the file system cannot, only sets the file's

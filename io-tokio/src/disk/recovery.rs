@@ -83,12 +83,13 @@ pub struct InitialData {
 pub fn begin(dir: &DataDir, beginning: InitialData) -> Result<(), StorageFault> {
     let InitialData { identity, rows, metadata, entries, hard_state } = beginning;
     Store::create(&dir.store(), rows)?;
-    let draft = dir.wal().with_extension("draft");
+    let draft = wal::create_draft(dir.wal())?;
     wal::create(&draft, identity, &wal::Settings::default())?;
     let log = wal::open(&draft, &SnapshotMetadata::default(), wal::Settings::default());
     let (_, _, mut log) = log?;
     let (snapshot, hard_state) = (Some(metadata), Some(hard_state));
     log.append(&[Persist { snapshot, entries, hard_state, number: 0 }])?;
+    drop(log);
     // The rename makes the new log appear atomically.
     std::fs::rename(&draft, dir.wal()).map_err(|e| fault("cannot rename", &draft, &e))?;
     sync_folder(dir.wal().parent().unwrap_or(dir.wal()))

@@ -24,6 +24,7 @@ mod disk;
 mod e2e;
 mod etcdctl;
 mod examples;
+mod folders;
 mod gateway;
 mod go_client;
 mod guides;

@@ -45,7 +45,9 @@ use std::sync::Arc;
 
 use quorate_core::error::StorageFault;
 
+pub(super) use name::exists;
 pub use read::{FoundLog, beginning, open, read, read_identity};
+pub(super) use write::create_draft;
 pub use write::{LogWriter, create};
 
 use super::faults::{LogFaults, NoFaults};

@@ -9,6 +9,9 @@ use quorate_core::ids::LogIndex;
 
 use crate::disk::fault;
 
+/// Follows the name of a segment until it is complete.
+pub(super) const DRAFT_SUFFIX: &str = ".tmp";
+
 /// A segment's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Name {
@@ -32,6 +35,11 @@ impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}-{:016x}.wal", self.sequence, self.first.get())
     }
+}
+
+/// Whether `folder` holds a log. If it cannot be listed, it may: opening it then reports why.
+pub(in crate::disk) fn exists(folder: &Path) -> bool {
+    list(folder).map_or_else(|_| folder.try_exists().unwrap_or(true), |names| !names.is_empty())
 }
 
 /// Lists the segments in `folder`, oldest first. Fails if one is missing in between.

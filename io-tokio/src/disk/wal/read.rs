@@ -10,7 +10,7 @@ use quorate_proto::{etcdserverpb, raftpb, walpb};
 
 use super::fold::{self, Fold, Folded};
 use super::frame::{Record, RecordKind};
-use super::name::{self, Name};
+use super::name::{self, DRAFT_SUFFIX, Name};
 use super::scan::{Next, Scan};
 use super::synced::Synced;
 use super::write::{LogWriter, Tail};
@@ -147,7 +147,8 @@ fn remove_drafts(folder: &Path) -> Result<(), StorageFault> {
     let list = std::fs::read_dir(folder).map_err(|e| fault("cannot list", folder, &e))?;
     for entry in list {
         let path = entry.map_err(|e| fault("cannot list", folder, &e))?.path();
-        if path.extension().is_some_and(|ext| ext == "tmp") {
+        let segment = path.file_name().and_then(|file| file.to_str()?.strip_suffix(DRAFT_SUFFIX));
+        if segment.and_then(Name::parse).is_some() {
             std::fs::remove_file(&path).map_err(|e| fault("cannot remove", &path, &e))?;
         }
     }

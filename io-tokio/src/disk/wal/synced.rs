@@ -14,6 +14,10 @@ use std::fs::File;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
+use quorate_core::error::StorageFault;
+
+use crate::disk::remove_if_present;
+
 /// The file's name; etcd's tools ignore the file.
 const NAME: &str = "synced";
 
@@ -32,6 +36,11 @@ impl Synced {
         let number = |bytes: &[u8]| bytes.try_into().map(u64::from_le_bytes).ok();
         let this = Self { sequence: number(sequence)?, offset: number(offset)? };
         (this.encode()[..] == bytes[..]).then_some(this)
+    }
+
+    /// Removes the note durably, if there is one.
+    pub(super) fn remove(folder: &Path) -> Result<(), StorageFault> {
+        remove_if_present(&folder.join(NAME))
     }
 
     fn encode(self) -> [u8; 20] {

@@ -15,12 +15,15 @@ use quorate_core::storage::{Entry, EntryKind, HardState, SnapshotMetadata};
 use quorate_proto::{etcdserverpb, walpb};
 
 use super::frame::{self, RecordKind, frame_bytes_max};
-use super::name::Name;
+use super::name::{DRAFT_SUFFIX, Name};
 use super::read::Names;
 use super::synced::{Notes, Synced};
 use super::write_buffer::Frames;
 use super::{STEP_BYTES_MAX, Settings, ZEROS_AHEAD_BYTES};
-use crate::disk::{AppendCost, LogWrite, MemberIdentity, allocate, fault, sync_folder};
+use crate::disk::first_log::FirstLog;
+use crate::disk::{
+    AppendCost, LogWrite, MemberIdentity, allocate, create_folder, fault, sync_folder,
+};
 
 /// A sync that takes longer is logged, as in etcd.
 const SYNC_EXPECTED: Duration = Duration::from_secs(1);
@@ -71,25 +74,36 @@ pub(super) struct Tail {
     pub(super) hard_state: HardState,
 }
 
-/// Creates the log of a new member in `folder`, which must not exist. The operation is atomic.
+/// Creates the log of a new member in `folder`, which must not hold one. The operation is atomic.
+///
+/// The folder may exist, and is never replaced: it may be a mount point or a link, and hold files
+/// of others.
 pub fn create(
     folder: &Path,
     identity: MemberIdentity,
     settings: &Settings,
 ) -> Result<(), StorageFault> {
-    let draft = folder.with_extension("tmp");
-    if draft.exists() {
-        std::fs::remove_dir_all(&draft).map_err(|e| fault("cannot remove", &draft, &e))?;
+    if super::exists(folder) {
+        return Err(StorageFault::new(format!("{} already holds a log", folder.display())));
     }
-    crate::disk::create_folder(&draft)?;
+    create_folder(folder)?;
+    // Notes about a log whose segments were removed do not hold for the new one.
+    FirstLog::beside(folder).remove()?;
+    Synced::remove(folder)?;
     let name = Name { sequence: 0, first: LogIndex(0) };
     let mut crc = 0;
     let metadata = encode_metadata(identity);
     let start = SnapshotMetadata::default();
     let begin = begin(&mut crc, &metadata, &HardState::default(), Some(&start));
-    make_segment(&draft, name, (&begin, settings.segment_bytes))?;
-    std::fs::rename(&draft, folder).map_err(|e| fault("cannot rename", &draft, &e))?;
-    sync_folder(folder.parent().unwrap_or(folder))
+    make_segment(folder, name, (&begin, settings.segment_bytes)).map(drop)
+}
+
+/// Creates an empty folder beside `folder`, in which a log can be filled before it is renamed.
+pub(in crate::disk) fn create_draft(folder: &Path) -> Result<PathBuf, StorageFault> {
+    // A name that is taken belongs to somebody else.
+    let mut drafts = (0..u32::MAX).map(|number| folder.with_extension(format!("draft{number}")));
+    let draft = drafts.find(|draft| draft.symlink_metadata().is_err()).unwrap_or_default();
+    create_folder(&draft).map(|()| draft)
 }
 
 impl LogWriter {
@@ -380,7 +394,7 @@ fn make_segment(
     (begin, bytes): (&[u8], u64),
 ) -> Result<File, StorageFault> {
     let path = folder.join(name.to_string());
-    let draft = folder.join(format!("{name}.tmp"));
+    let draft = folder.join(format!("{name}{DRAFT_SUFFIX}"));
     let mut options = OpenOptions::new();
     options.write(true).read(true).create(true).truncate(true).mode(0o600);
     let work = || {

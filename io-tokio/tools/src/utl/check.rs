@@ -21,21 +21,21 @@ use quorate_core::storage::{LogRead as _, SnapshotMetadata, StateRead, Table};
 use quorate_core::time::Time;
 use quorate_core::{Config, Replica};
 use quorate_io_tokio::cli::show_bytes;
-use quorate_io_tokio::disk::store::Store;
-use quorate_io_tokio::disk::{DataDir, MemberIdentity, StateWrite as _, wal};
+use quorate_io_tokio::disk::{DataDir, MemberIdentity, wal};
 
+use super::directory::Readable;
 use super::status::hash_rows;
-use super::{Failure, directory, source};
+use super::{Failure, source};
 
 /// Interval of progress messages.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Checks a directory.
 pub(super) fn check(data_dir: &Path, wal_dir: &Path, timeout: Duration) -> Result<String, Failure> {
-    let dir = directory::lock(data_dir, wal_dir, timeout)?;
+    let readable = Readable::lock((data_dir, wal_dir), None, timeout)?;
     let mut found = Vec::new();
-    let stored = check_store(&dir).map_err(|failure| found.push(failure.text)).ok();
-    if let Err(failure) = check_log(&dir, stored) {
+    let stored = check_store(&readable).map_err(|failure| found.push(failure.text)).ok();
+    if let Err(failure) = check_log(&readable.dir, stored) {
         found.push(failure.text);
     }
     if found.is_empty() {
@@ -45,9 +45,8 @@ pub(super) fn check(data_dir: &Path, wal_dir: &Path, timeout: Duration) -> Resul
     Err(Failure::new(format!("found problems in {}:\n  {found}", data_dir.display())))
 }
 
-fn check_store(dir: &DataDir) -> Result<(SnapshotMetadata, Arc<dyn StateRead>), Failure> {
-    let store = Store::open(&dir.store())?;
-    let rows = store.snapshot();
+fn check_store(readable: &Readable) -> Result<(SnapshotMetadata, Arc<dyn StateRead>), Failure> {
+    let rows = readable.rows()?;
     for table in Table::ALL {
         check_table(&*rows, table)?;
     }

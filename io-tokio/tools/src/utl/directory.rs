@@ -1,5 +1,8 @@
 //! Opens, defragments and migrates a stopped member's data directory.
 
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,27 +14,82 @@ use quorate_io_tokio::cli::show_bytes;
 use quorate_io_tokio::disk::store::Store;
 use quorate_io_tokio::disk::{CompactionPriority, DataDir, StateWrite};
 use quorate_io_tokio::version;
+use rustix::fs::{Access, access};
+use tempfile::TempDir;
 
 use super::Failure;
 
-/// A locked data directory and its store.
-pub(super) struct Opened {
-    store: Store,
-    /// Dropped last, which releases the lock.
-    _dir: DataDir,
+/// A locked data directory, for commands that only read it.
+///
+/// The store cannot be opened without writing to it. On a read-only volume, a temporary copy is
+/// opened instead.
+pub(super) struct Readable {
+    pub(super) dir: DataDir,
+    copy: Option<TempDir>,
 }
 
-impl Opened {
-    /// Locks and opens a data directory.
-    pub(super) fn open(data_dir: &Path, timeout: Duration) -> Result<Self, Failure> {
-        let dir = lock(data_dir, &data_dir.join("member").join("wal"), timeout)?;
-        Ok(Self { store: Store::open(&dir.store())?, _dir: dir })
+impl Readable {
+    /// Locks a data directory. The copy is made in the system's folder for temporary files or, if
+    /// that fails, in the folder of the command's `output`.
+    pub(super) fn lock(
+        (data_dir, wal_dir): (&Path, &Path),
+        output: Option<&Path>,
+        timeout: Duration,
+    ) -> Result<Self, Failure> {
+        let dir = lock(data_dir, wal_dir, timeout)?;
+        let store = dir.store();
+        if access(&store, Access::WRITE_OK).is_ok() {
+            return Ok(Self { dir, copy: None });
+        }
+        let copy_to = |folder: &Path| {
+            let private = fs::Permissions::from_mode(0o700);
+            let copy = tempfile::Builder::new()
+                .prefix("quorate")
+                .permissions(private)
+                .tempdir_in(folder)?;
+            copy_store(&store.canonicalize()?, copy.path()).map(|()| copy)
+        };
+        let copied = copy_to(&std::env::temp_dir())
+            .or_else(|error| output.and_then(Path::parent).map_or(Err(error), &copy_to));
+        let copy = copied.map_err(|error| {
+            let (store, advice) = (store.display(), "set TMPDIR to a writable folder with room");
+            Failure::new(format!("cannot copy the read-only store {store}: {error}; {advice}"))
+        })?;
+        eprintln!("{} is read-only: reading a copy in {}", store.display(), copy.path().display());
+        Ok(Self { dir, copy: Some(copy) })
     }
 
-    /// A view of all rows.
-    pub(super) fn snapshot(&self) -> Arc<dyn StateRead> {
-        self.store.snapshot()
+    /// Likewise, for commands that do not read the log.
+    pub(super) fn lock_store(data_dir: &Path, timeout: Duration) -> Result<Self, Failure> {
+        Self::lock((data_dir, &data_dir.join("member").join("wal")), None, timeout)
     }
+
+    /// Opens the store, and returns a view of all rows. It must be dropped before `self`.
+    pub(super) fn rows(&self) -> Result<Arc<dyn StateRead>, Failure> {
+        let folder = self.copy.as_ref().map_or_else(|| self.dir.store(), |it| it.path().into());
+        Ok(Store::open(&folder)?.snapshot())
+    }
+}
+
+/// Copies a store into an empty folder. Tables are large and never change, so they are only linked,
+/// unless they cannot be synced, which opening does.
+fn copy_store(from: &Path, to: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(from)? {
+        let name = entry?.file_name();
+        let (source, target) = (from.join(&name), to.join(&name));
+        if source.is_dir() {
+            fs::create_dir(&target)?;
+            copy_store(&source, &target)?;
+            continue;
+        }
+        let mut file = File::open(&source)?;
+        if from.ends_with("tables") && file.sync_all().is_ok() {
+            symlink(&source, &target)?;
+        } else {
+            io::copy(&mut file, &mut File::create(&target)?)?;
+        }
+    }
+    Ok(())
 }
 
 /// Locks a data directory, which must hold a member's store.
@@ -49,10 +107,11 @@ pub(super) fn lock(data_dir: &Path, wal_dir: &Path, timeout: Duration) -> Result
 
 /// Merges all tables of the store, which frees the space of deleted rows.
 pub(super) fn defragment(data_dir: &Path, timeout: Duration) -> Result<String, Failure> {
-    let mut opened = Opened::open(data_dir, timeout)?;
-    let before = opened.store.size().allocated;
-    opened.store.defragment()(CompactionPriority::AtOnce)?;
-    let after = opened.store.size().allocated;
+    let dir = lock(data_dir, &data_dir.join("member").join("wal"), timeout)?;
+    let mut store = Store::open(&dir.store())?;
+    let before = store.size().allocated;
+    store.defragment()(CompactionPriority::AtOnce)?;
+    let after = store.size().allocated;
     let (before, after) = (show_bytes(before), show_bytes(after));
     eprintln!("finished defragmenting directory: {before} before, {after} now");
     Ok(String::new())
@@ -78,8 +137,8 @@ pub(super) fn migrate(
             )));
         }
     }
-    let opened = Opened::open(data_dir, timeout)?;
-    let row = opened.snapshot().get(Table::Meta, meta::STORAGE_VERSION.as_bytes())?;
+    let readable = Readable::lock_store(data_dir, timeout)?;
+    let row = readable.rows()?.get(Table::Meta, meta::STORAGE_VERSION.as_bytes())?;
     let found = row.map(|row| String::from_utf8_lossy(&row).into_owned());
     let found = found.unwrap_or_else(|| CLUSTER_VERSION.to_owned());
     if version::minor(&found) == target {

@@ -24,14 +24,17 @@ pub(super) fn recover(
     is_dry_run: bool,
     timeout: Duration,
 ) -> Result<String, Failure> {
-    let dir = directory::lock(data_dir, wal_dir, timeout)?;
-    let store = Store::open(&dir.store())?;
-    let stored = (stored_metadata(&*store.snapshot())?, store.snapshot());
     if is_dry_run {
-        let (identity, log, _) = wal::read(dir.wal(), &stored.0)?;
+        let readable = directory::Readable::lock((data_dir, wal_dir), None, timeout)?;
+        let rows = readable.rows()?;
+        let stored = (stored_metadata(&*rows)?, rows);
+        let (identity, log, _) = wal::read(readable.dir.wal(), &stored.0)?;
         let plan = plan(identity, &stored, &log.load(&stored.0)?)?;
         return Ok(format!("would do this: {}\n\n{}", plan.describe(identity.member), BEFORE));
     }
+    let dir = directory::lock(data_dir, wal_dir, timeout)?;
+    let store = Store::open(&dir.store())?;
+    let stored = (stored_metadata(&*store.snapshot())?, store.snapshot());
     let (identity, log, mut writer) = wal::open(dir.wal(), &stored.0, wal::Settings::default())?;
     let mut contents = log.load(&stored.0)?;
     let plan = plan(identity, &stored, &contents)?;

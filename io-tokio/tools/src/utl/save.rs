@@ -12,8 +12,7 @@ use quorate_core::schema::stored_metadata;
 use quorate_core::storage::LogRead as _;
 use quorate_io_tokio::bolt::BoltSnapshot;
 use quorate_io_tokio::bootstrap::replay::replay;
-use quorate_io_tokio::disk::store::Store;
-use quorate_io_tokio::disk::{MemberIdentity, StateWrite as _, wal};
+use quorate_io_tokio::disk::{MemberIdentity, wal};
 
 use super::{Failure, directory};
 use crate::command_line::part_file::PartFile;
@@ -24,8 +23,8 @@ pub(super) fn save(
     (data_dir, wal_dir): (&Path, &Path),
     timeout: Duration,
 ) -> Result<String, Failure> {
-    let dir = directory::lock(data_dir, wal_dir, timeout)?;
-    let rows = Store::open(&dir.store())?.snapshot();
+    let readable = directory::Readable::lock((data_dir, wal_dir), Some(path), timeout)?;
+    let (dir, rows) = (&readable.dir, readable.rows()?);
     let stored = stored_metadata(&*rows)?;
     let (MemberIdentity { member, cluster }, log, _) = wal::read(dir.wal(), &stored)?;
     let config = Config { member, cluster, ..Config::default() };

@@ -1,0 +1,160 @@
+//! Folders, mounts and copies of data directories, as operators make them.
+
+use std::fs;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use rustix::process::Signal;
+
+use crate::support::api::Api;
+use crate::support::offline::{Tool, text};
+use crate::support::{Cluster, Member, Options, is_quorate, program, skip};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+fn put(member: &Member, key: &str) {
+    Api::new(member.client).put(key, b"value".to_vec()).unwrap();
+}
+
+fn has(member: &Member, key: &str) -> bool {
+    Api::new(member.client).get_at(key, 0).unwrap().count == 1
+}
+
+fn assert_survives_restart(member: &mut Member) {
+    member.start();
+    put(member, "key");
+    member.kill();
+    member.start();
+    assert!(has(member, "key"));
+    member.kill();
+}
+
+/// Writes a script that runs the server's program in a namespace with these mounts; `None` if the
+/// system forbids that.
+fn with_mounts(dir: &Path, mounts: &str) -> Option<PathBuf> {
+    let (script, program) = (dir.join("mounted"), program());
+    let inner = format!("cd {} && {mounts} && exec \"$0\" \"$@\"", dir.display());
+    let outer = format!("#!/bin/sh\nexec unshare -rm sh -c '{inner}' {program:?} \"$@\"\n");
+    // A file that this process has open for writing may be inherited, and then cannot be run.
+    let draft = dir.join("mounted.txt");
+    fs::write(&draft, outer).unwrap();
+    fs::set_permissions(&draft, fs::Permissions::from_mode(0o700)).unwrap();
+    assert!(Command::new("cp").arg(&draft).arg(&script).status().unwrap().success());
+    if !Command::new(&script).arg("--version").output().unwrap().status.success() {
+        skip("cannot mount in a namespace");
+        return None;
+    }
+    Some(script)
+}
+
+#[test]
+fn wal_dir_may_exist_and_files_of_others_stay() {
+    if !is_quorate() {
+        return;
+    }
+    for name in ["blue.wal", "empty", "used/", "link"] {
+        let mut cluster = Cluster::prepare(1, &Options::default());
+        let dir = cluster.dir().to_owned();
+        let others = ["blue.tmp/notes", "used/lost+found/1", "used/notes.tmp", "m0/lost+found/1"];
+        for path in others.map(|path| dir.join(path)) {
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, "notes").unwrap();
+        }
+        fs::create_dir(dir.join("empty")).unwrap();
+        symlink("empty", dir.join("link")).unwrap();
+        cluster.members[0].replace_flag("wal-dir", &format!("{}/{name}", dir.display()));
+        assert_survives_restart(&mut cluster.members[0]);
+        assert!(others.iter().all(|path| dir.join(path).is_file()), "{name}");
+        assert!(dir.join("link").is_symlink());
+    }
+}
+
+#[test]
+fn folders_may_be_mount_points_in_a_read_only_parent() {
+    if !is_quorate() {
+        return;
+    }
+    let mut cluster = Cluster::prepare(1, &Options::default());
+    for folder in ["disks/data", "disks/log", "root/data", "root/log"] {
+        fs::create_dir_all(cluster.dir().join(folder)).unwrap();
+    }
+    let mounts = "mount --bind root root && mount -o remount,ro,bind root && \
+                  mount --bind disks/data root/data && mount --bind disks/log root/log && cd root";
+    let Some(script) = with_mounts(cluster.dir(), mounts) else { return };
+    let member = &mut cluster.members[0];
+    member.program = script;
+    member.replace_flag("data-dir", "data/");
+    member.replace_flag("wal-dir", "log");
+    assert_survives_restart(member);
+}
+
+#[test]
+fn empty_wal_dir_does_not_replace_a_lost_log() {
+    if !is_quorate() {
+        return;
+    }
+    let mut cluster = Cluster::prepare(1, &Options::default());
+    let (log, member) = (cluster.dir().join("log"), &mut cluster.members[0]);
+    member.replace_flag("wal-dir", text(&log));
+    member.start();
+    put(member, "key");
+    member.signal(Signal::TERM);
+    member.wait_for_exit(TIMEOUT);
+    fs::rename(&log, log.with_extension("unmounted")).unwrap();
+    fs::create_dir(&log).unwrap();
+    member.spawn();
+    assert!(!member.wait_for_exit(TIMEOUT).success());
+    assert_eq!(fs::read_dir(&log).unwrap().count(), 0, "{}", member.log());
+}
+
+#[test]
+fn restore_leaves_the_neighbours_of_wal_dir_alone() {
+    if !is_quorate() {
+        return;
+    }
+    let mut cluster = Cluster::start(1);
+    cluster.members[0].kill();
+    let path = |name: &str| text(&cluster.dir().join(name)).to_owned();
+    Tool::ours().run(&["snapshot", "save", &path("db"), "--data-dir", &path("m0")]);
+    let others = ["blue.tmp", "blue.draft", "blue.draft0"].map(path);
+    others.iter().for_each(|folder| fs::create_dir(folder).unwrap());
+    let places = ["--data-dir", &path("new"), "--wal-dir", &path("blue.wal")];
+    let mut restore = Command::new(program());
+    restore.args(["utl", "snapshot", "restore", &path("db")]).args(places);
+    assert!(restore.output().unwrap().status.success());
+    assert!(others.iter().all(|folder| Path::new(folder).is_dir()));
+}
+
+#[test]
+fn tools_read_a_read_only_volume() {
+    if !is_quorate() {
+        return;
+    }
+    let mut cluster = Cluster::start(1);
+    let member = &mut cluster.members[0];
+    put(member, "in a table");
+    Api::new(member.client).defragment().unwrap();
+    put(member, "in the log");
+    member.kill();
+    fs::create_dir(cluster.dir().join("tmp")).unwrap();
+    let mounts = "mount --bind m0 m0 && mount -o remount,ro,bind m0";
+    let Some(script) = with_mounts(cluster.dir(), mounts) else { return };
+    for (words, temporary) in [
+        ("snapshot save saved.db --data-dir m0", "tmp"),
+        ("snapshot save saved.db --data-dir m0", "m0"),
+        ("check m0", "tmp"),
+        ("hashkv m0", "tmp"),
+        ("recover --dry-run m0", "tmp"),
+    ] {
+        let mut tool = Command::new(&script);
+        let output = tool.arg("utl").args(words.split(' ')).env("TMPDIR", temporary).output();
+        let output = output.unwrap();
+        assert!(output.status.success(), "{words}: {}", String::from_utf8_lossy(&output.stderr));
+    }
+    assert_eq!(fs::read_dir(cluster.dir().join("tmp")).unwrap().count(), 0);
+    let saved = cluster.dir().join("saved.db");
+    let (status, _) = Tool::ours().run(&["snapshot", "status", text(&saved), "-w", "json"]);
+    assert!(status.contains("\"totalKey\":2"), "{status}");
+}
