@@ -10,7 +10,7 @@ use rustix::process::Signal;
 
 use crate::support::api::Api;
 use crate::support::offline::{Tool, text};
-use crate::support::{Cluster, Member, Options, is_quorate, program, skip};
+use crate::support::{Cluster, Member, Options, is_quorate, program, skip, wal};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -157,4 +157,54 @@ fn tools_read_a_read_only_volume() {
     let saved = cluster.dir().join("saved.db");
     let (status, _) = Tool::ours().run(&["snapshot", "status", text(&saved), "-w", "json"]);
     assert!(status.contains("\"totalKey\":2"), "{status}");
+}
+
+#[test]
+fn copy_of_a_running_member_starts_in_any_order_of_files() {
+    for is_reversed in [false, true] {
+        let mut cluster = Cluster::start(1);
+        let (copy, member) = (cluster.dir().join("copy"), &mut cluster.members[0]);
+        put(member, "before");
+        let mut paths = paths_below(&member.data_dir);
+        paths.sort_by(|a, b| if is_reversed { b.cmp(a) } else { a.cmp(b) });
+        for path in paths {
+            let target = copy.join(path.strip_prefix(&member.data_dir).unwrap());
+            if path.is_dir() {
+                fs::create_dir_all(target).unwrap();
+                continue;
+            }
+            fs::create_dir_all(target.parent().unwrap()).unwrap();
+            fs::copy(&path, target).unwrap();
+            put(member, "meanwhile");
+        }
+        member.kill();
+        fs::remove_dir_all(&member.data_dir).unwrap();
+        fs::rename(copy, &member.data_dir).unwrap();
+        assert_survives_restart(member);
+        member.start();
+        assert!(has(member, "before"));
+    }
+}
+
+fn paths_below(folder: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(folder).into_iter().flatten().map(|entry| entry.unwrap().path());
+    paths.flat_map(|path| [paths_below(&path), vec![path]].concat()).collect()
+}
+
+#[test]
+fn original_that_lost_synced_records_is_refused() {
+    if !is_quorate() {
+        return;
+    }
+    let mut cluster = Cluster::start(1);
+    let member = &mut cluster.members[0];
+    let segment = wal::segments(&member.data_dir).remove(0);
+    let early = segment.with_extension("early");
+    fs::copy(&segment, &early).unwrap();
+    put(member, "key");
+    member.kill();
+    fs::rename(early, segment).unwrap();
+    member.spawn();
+    assert!(!member.wait_for_exit(TIMEOUT).success());
+    assert!(member.log().contains("records that were synced"));
 }

@@ -18,7 +18,8 @@
 //! - Opening returns everything that was reported as persisted, or fails. It only cuts what a crash
 //!   can have interrupted: in the last segment, a frame with whole sectors of zeros, at most one
 //!   step from the last byte written, behind the synced part (`synced.rs`). Any other damage is an
-//!   error with the file, the offset and what to do.
+//!   error with the file, the offset and what to do. A copy of an open log may end earlier, where
+//!   the log ended when it was copied.
 //! - Lengths read from a file are checked against its size before they are used.
 //! - A failed write or sync is never retried: all further calls fail.
 //! - A file's name is durable before its content counts.

@@ -12,7 +12,7 @@ use super::fold::{self, Fold, Folded};
 use super::frame::{Record, RecordKind};
 use super::name::{self, DRAFT_SUFFIX, Name};
 use super::scan::{Next, Scan};
-use super::synced::Synced;
+use super::synced::{self, Synced};
 use super::write::{LogWriter, Tail};
 use super::{STEP_BYTES_MAX, Settings, damaged};
 use crate::disk::{MemberIdentity, fault, sync_folder};
@@ -93,14 +93,9 @@ impl Whole {
         for name in &names {
             tail = Some(reading.segment(folder.join(name.to_string()), *name == tail_name)?);
         }
-        if let (Some(synced), Some(end)) = (Synced::read(folder), &tail)
-            && synced.sequence == tail_name.sequence
-            && synced.offset > end.offset
-        {
-            let why = format!("records that were synced, up to offset {}, are gone", synced.offset);
-            return Err(damaged(&folder.join(tail_name.to_string()), end.offset, &why));
-        }
-        let End { crc, offset, last_frame } = tail.unwrap_or_default();
+        let end = tail.unwrap_or_default();
+        check_end(folder, tail_name, &end)?;
+        let End { crc, offset, last_frame, .. } = end;
         let Some(metadata) = reading.metadata else {
             return Err(fold::refuse(folder, "it does not name its member and cluster"));
         };
@@ -111,6 +106,29 @@ impl Whole {
         let tail = Tail { crc, offset, unsure, last, hard_state: folded.contents.hard_state };
         Ok(Self { identity, names, tail, folded })
     }
+}
+
+/// Fails if the last segment ends before the note of the last sync, unless it was copied earlier.
+fn check_end(folder: &Path, last: Name, end: &End) -> Result<(), StorageFault> {
+    let synced = Synced::read(folder).filter(|synced| synced.sequence == last.sequence);
+    let Some(Synced { offset, .. }) = synced.filter(|synced| synced.offset > end.offset) else {
+        return Ok(());
+    };
+    let path = folder.join(last.to_string());
+    if end.is_copy {
+        tracing::warn!(
+            path = %path.display(),
+            "missing-bytes" = offset - end.offset,
+            "the log is a copy of a running member's, and lacks what that member wrote meanwhile"
+        );
+        return Ok(());
+    }
+    let why = format!(
+        "records that were synced, up to offset {offset}, are gone (if this is a copy of a running \
+         member's directory, remove {})",
+        folder.join(synced::NAME).display()
+    );
+    Err(damaged(&path, end.offset, &why))
 }
 
 /// Reads the member and the cluster of a log, without opening it for writing.
@@ -161,6 +179,8 @@ struct End {
     crc: u32,
     offset: u64,
     last_frame: u64,
+    /// Whether a copy that was made during writes explains it.
+    is_copy: bool,
 }
 
 struct Reading {
@@ -178,7 +198,9 @@ impl Reading {
 
     /// Reads one segment to its end.
     fn segment(&mut self, path: PathBuf, is_last: bool) -> Result<End, StorageFault> {
+        let is_copy = is_last && path.parent().is_some_and(synced::is_copy);
         let mut scan = Scan::open(path, self.crc, is_last)?;
+        scan.is_copy = is_copy;
         self.records = 0;
         while let Next::Record(record) = scan.next()? {
             self.take(&scan, record)?;
@@ -187,7 +209,7 @@ impl Reading {
             return Err(scan.damage("the first records of the segment are missing"));
         }
         self.crc = scan.crc;
-        Ok(End { crc: scan.crc, offset: scan.offset, last_frame: scan.last })
+        Ok(End { crc: scan.crc, offset: scan.offset, last_frame: scan.last, is_copy: scan.is_copy })
     }
 
     fn take(&mut self, scan: &Scan, record: Record) -> Result<(), StorageFault> {

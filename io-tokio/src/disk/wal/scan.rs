@@ -17,6 +17,9 @@ pub(super) struct Scan {
     file: BufReader<File>,
     size: u64,
     is_last: bool,
+    /// Whether the segment may have been copied while it was written. Reset by an end that such a
+    /// copy cannot have.
+    pub(super) is_copy: bool,
     /// Offset of the next frame; everything before it is valid.
     pub(super) offset: u64,
     /// Offset of the last valid frame.
@@ -43,7 +46,7 @@ impl Scan {
         let file = File::open(&path).map_err(|e| fault("cannot open", &path, &e))?;
         let size = file.metadata().map_err(|e| fault("cannot read", &path, &e))?.len();
         let file = BufReader::with_capacity(256 << 10, file);
-        Ok(Self { path, file, size, is_last, offset: 0, last: 0, crc })
+        Ok(Self { path, file, size, is_last, is_copy: false, offset: 0, last: 0, crc })
     }
 
     /// Reads the next record.
@@ -86,6 +89,7 @@ impl Scan {
             Err(why) => why,
         };
         if self.is_last && frame::is_torn(body, lengths, self.offset + HEADER_BYTES) {
+            self.is_copy &= body.ends_with(&[0; HEADER_BYTES as usize]);
             let reach = STEP_BYTES_MAX.max(HEADER_BYTES + lengths.body());
             return self.torn(reach, why);
         }
@@ -122,6 +126,8 @@ impl Scan {
         }
         match self.last_data()? {
             None => Ok(Next::End),
+            // The writer has overtaken the program that made the copy, by any distance.
+            Some(_) if self.is_copy => Ok(Next::Torn),
             Some(last) => self.torn_until(last, STEP_BYTES_MAX, "zeros precede other data"),
         }
     }
@@ -129,7 +135,10 @@ impl Scan {
     fn torn(&mut self, reach: u64, why: &'static str) -> Result<Next, StorageFault> {
         match self.last_data()? {
             None => Ok(Next::Torn),
-            Some(last) => self.torn_until(last, reach, why),
+            Some(last) => {
+                self.is_copy = false;
+                self.torn_until(last, reach, why)
+            }
         }
     }
 
@@ -139,7 +148,8 @@ impl Scan {
         if last < self.offset + reach { Ok(Next::Torn) } else { Err(self.damage(why)) }
     }
 
-    fn cut_off(&self, why: &str) -> Result<Next, StorageFault> {
+    fn cut_off(&mut self, why: &str) -> Result<Next, StorageFault> {
+        self.is_copy = false;
         if self.is_last { Ok(Next::Torn) } else { Err(self.damage(why)) }
     }
 

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! wal/synced    sequence(8) offset(8) checksum(4)      numbers are little endian
+//! wal/in-use    inode(8) birth time(8) checksum(4)     of `synced`; removed when the log is closed
 //! ```
 //!
 //! After a crash any sector of the last step may be missing, and the scan cannot distinguish that
@@ -9,17 +10,23 @@
 //! everything before it was on the disk, and if it is incomplete now, it is damaged. The note
 //! itself is never synced. After a killed process the newest note is found; after a power cut an
 //! older one, which is still correct, or none.
+//!
+//! A copy of an open log may have got its segment earlier than its note. It is recognised by
+//! `in-use`, which names another file than the `synced` beside it. That is never so in the
+//! original, nor in a copy of a closed log.
 
 use std::fs::File;
-use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
-use std::path::Path;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 use quorate_core::error::StorageFault;
 
 use crate::disk::remove_if_present;
 
-/// The file's name; etcd's tools ignore the file.
-const NAME: &str = "synced";
+/// The names of the files; etcd's tools ignore them.
+pub(super) const NAME: &str = "synced";
+const IN_USE: &str = "in-use";
 
 /// The end of the synced records: a segment and an offset in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,43 +38,81 @@ pub(super) struct Synced {
 impl Synced {
     /// Reads the note; `None` if it is missing or invalid.
     pub(super) fn read(folder: &Path) -> Option<Self> {
-        let bytes = std::fs::read(folder.join(NAME)).ok()?;
-        let [sequence, offset] = [bytes.get(..8)?, bytes.get(8..16)?];
-        let number = |bytes: &[u8]| bytes.try_into().map(u64::from_le_bytes).ok();
-        let this = Self { sequence: number(sequence)?, offset: number(offset)? };
-        (this.encode()[..] == bytes[..]).then_some(this)
+        load(&folder.join(NAME)).map(|[sequence, offset]| Self { sequence, offset })
     }
 
     /// Removes the note durably, if there is one.
     pub(super) fn remove(folder: &Path) -> Result<(), StorageFault> {
-        remove_if_present(&folder.join(NAME))
+        remove_if_present(&folder.join(NAME))?;
+        remove_if_present(&folder.join(IN_USE))
     }
+}
 
-    fn encode(self) -> [u8; 20] {
-        let mut bytes = [0; 20];
-        bytes[..8].copy_from_slice(&self.sequence.to_le_bytes());
-        bytes[8..16].copy_from_slice(&self.offset.to_le_bytes());
-        let checksum = crc32c::crc32c(&bytes[..16]);
-        bytes[16..].copy_from_slice(&checksum.to_le_bytes());
-        bytes
-    }
+/// Whether the log in `folder` was copied from one that was not closed.
+pub(super) fn is_copy(folder: &Path) -> bool {
+    load(&folder.join(IN_USE)).is_some_and(|original| identify(folder) != Some(original))
+}
+
+/// Tells the file of the note from all copies of it. Numbers of inodes are used again, so the time
+/// of its birth counts too, if the file system knows it. Numbers of devices change at a reboot.
+fn identify(folder: &Path) -> Option<[u64; 2]> {
+    let file = folder.join(NAME).metadata().ok()?;
+    let born = file.created().ok().and_then(|born| born.duration_since(UNIX_EPOCH).ok());
+    Some([file.ino(), born.unwrap_or_default().as_nanos() as u64])
+}
+
+fn load(path: &Path) -> Option<[u64; 2]> {
+    let bytes = std::fs::read(path).ok()?;
+    let number = |at: usize| Some(u64::from_le_bytes(*bytes.get(at..)?.first_chunk()?));
+    let numbers = [number(0)?, number(8)?];
+    (encode(numbers)[..] == bytes[..]).then_some(numbers)
+}
+
+fn encode([first, second]: [u64; 2]) -> [u8; 20] {
+    let mut bytes = [0; 20];
+    bytes[..8].copy_from_slice(&first.to_le_bytes());
+    bytes[8..16].copy_from_slice(&second.to_le_bytes());
+    let checksum = crc32c::crc32c(&bytes[..16]);
+    bytes[16..].copy_from_slice(&checksum.to_le_bytes());
+    bytes
 }
 
 /// Writes notes. Without its file none are written, and the scan may take damage for a crash.
 #[derive(Debug)]
-pub(super) struct Notes(Option<File>);
+pub(super) struct Notes {
+    file: Option<File>,
+    folder: PathBuf,
+}
 
 impl Notes {
-    pub(super) fn open(folder: &Path) -> Self {
+    /// Opens the notes. A copy becomes an original here, so it first loses the note it came with.
+    pub(super) fn open(folder: &Path) -> Result<Self, StorageFault> {
+        if is_copy(folder) {
+            Synced::remove(folder)?;
+        }
         let mut options = File::options();
         options.write(true).create(true).truncate(false).mode(0o600);
-        Self(options.open(folder.join(NAME)).ok())
+        let file = options.open(folder.join(NAME)).ok();
+        if let (Some(own), Ok(in_use)) = (identify(folder), options.open(folder.join(IN_USE))) {
+            // After a failure, copies count as originals.
+            let _ = in_use.write_all_at(&encode(own), 0);
+        }
+        Ok(Self { file, folder: folder.to_path_buf() })
     }
 
     pub(super) fn write(&self, synced: Synced) {
-        if let Some(file) = &self.0 {
+        if let Some(file) = &self.file {
             // After a failure the older note stays, which is still correct.
-            let _ = file.write_all_at(&synced.encode(), 0);
+            let _ = file.write_all_at(&encode([synced.sequence, synced.offset]), 0);
+        }
+    }
+}
+
+impl Drop for Notes {
+    fn drop(&mut self) {
+        // A rollback may have put a copy in this place before the member has stopped.
+        if !is_copy(&self.folder) {
+            let _ = std::fs::remove_file(self.folder.join(IN_USE));
         }
     }
 }

@@ -59,7 +59,7 @@ fn files(folder: &Path) -> Vec<String> {
     let list = std::fs::read_dir(folder).unwrap();
     let mut names: Vec<_> =
         list.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
-    names.retain(|name| name != "synced");
+    names.retain(|name| name != "synced" && name != "in-use");
     names.sort();
     names
 }
@@ -425,6 +425,43 @@ fn a_crash_while_a_segment_is_made_leaves_nothing() {
     std::fs::write(&draft, b"half").unwrap();
     open_new(&folder).unwrap();
     assert!(!draft.exists());
+}
+
+/// Copies the notes of a log into a new folder, beside a segment with these bytes.
+fn copy_with(folder: &Path, name: &str, segment: &[u8]) -> PathBuf {
+    let copy = folder.with_file_name(name);
+    std::fs::create_dir(&copy).unwrap();
+    for note in ["synced", "in-use"].iter().filter(|note| folder.join(note).exists()) {
+        std::fs::copy(folder.join(note), copy.join(note)).unwrap();
+    }
+    std::fs::write(copy.join(&files(folder)[0]), segment).unwrap();
+    copy
+}
+
+#[test]
+fn only_a_copy_of_an_open_log_may_end_before_its_note() {
+    let (_root, folder) = new_log();
+    let path = folder.join(&files(&folder)[0]);
+    let (_, mut log) = open_new(&folder).unwrap();
+    log.append(&[batch(vec![entry(1, 1, b"one")], Some(state(1, 1)))]).unwrap();
+    let early = std::fs::read(&path).unwrap();
+    log.append(&[batch(vec![entry(2, 1, &[2; 3000]), entry(3, 1, &[3; 900])], None)]).unwrap();
+    let late = std::fs::read(&path).unwrap();
+    let overtaken = [&early[..1024], &late[1024..], &[7; 2 << 20]].concat();
+    let during_write = [&late[..1024], &early[1024..]].concat();
+    for (name, segment) in [("a", &early), ("b", &overtaken), ("c", &during_write)] {
+        let copy = copy_with(&folder, name, segment);
+        for _start in 0..2 {
+            assert_eq!(open_new(&copy).unwrap().0.entries, [entry(1, 1, b"one")], "{name}");
+        }
+    }
+    let is_refused = |folder: &Path| open_new(folder).unwrap_err().contains("that were synced");
+    let lost_sector = [&late[..1024], &[0; 512], &late[1536..]].concat();
+    assert!(is_refused(&copy_with(&folder, "damaged", &lost_sector)));
+    std::fs::write(&path, &early).unwrap();
+    assert!(is_refused(&folder));
+    drop(log);
+    assert!(is_refused(&copy_with(&folder, "closed", &early)));
 }
 
 #[derive(Debug)]

@@ -134,7 +134,7 @@ impl LogWriter {
             frames: Frames::default(),
             data: Vec::new(),
             cost: AppendCost::default(),
-            notes: Notes::open(folder),
+            notes: Notes::open(folder)?,
             settings,
             broken: None,
         })
