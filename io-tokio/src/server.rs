@@ -10,10 +10,11 @@
 //! Invariants
 //! - If a port cannot be bound, the start fails before anything is written to disk.
 //! - No client is served before this member's attributes are committed and it knows a leader.
-//! - A shutdown takes less than one and a half seconds.
+//! - A shutdown takes less than one and a half seconds, unless the log is not read.
 //!
 //! See etcd v3.7.1 `server/etcdmain/etcd.go`, `server/embed/etcd.go`
 
+use std::ffi::OsString;
 use std::future::Future;
 use std::io::{self, Write as _};
 use std::pin::Pin;
@@ -47,6 +48,7 @@ use crate::transport::{Dialer, IoThreads};
 use crate::{logging, member, memory, version};
 
 mod lifecycle_log;
+mod other_signals;
 mod ports;
 
 pub use ports::{Keyrings, Ports};
@@ -98,18 +100,20 @@ pub enum End {
 pub fn main() -> ExitCode {
     #[cfg(planted)]
     quorate_core::planted::choose(&std::env::var("QUORATE_PLANTED").unwrap_or_default());
-    let mut words = std::env::args_os();
-    let program = words.next().unwrap_or_default().to_string_lossy().into_owned();
-    let called = Called::by(&program);
-    let words: Vec<String> = words.map(|word| word.to_string_lossy().into_owned()).collect();
-    let outcome = cli::parse(&words, std::env::vars());
+    let text = |word: OsString| word.to_string_lossy().into_owned();
+    let mut words = std::env::args_os().map(text);
+    let called = Called::by(&words.next().unwrap_or_default());
+    let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
+    let outcome = cli::parse(&words.collect::<Vec<_>>(), variables);
     let run = |flags: &cli::Flags, warnings| {
         let settings = cli::understand(flags, called)?;
         logging::start(&settings).map_err(|error| CliError {
             code: 1,
             text: format!("cannot open --log-outputs: {error}; name files that can be written"),
         })?;
-        Ok(run(&settings, warnings))
+        let code = run(&settings, warnings);
+        logging::flush();
+        Ok(code)
     };
     let result = match outcome {
         Ok(Outcome::Run { flags, warnings }) => run(&flags, warnings),
@@ -161,6 +165,7 @@ fn run(settings: &Settings, warnings: Vec<String>) -> ExitCode {
 /// which is written at a normal exit.
 fn end_by(number: i32) -> ExitCode {
     if std::process::id() != 1 && !cfg!(counting) {
+        logging::flush();
         // Returns only if the signal could not be sent.
         let _ = signal_hook::low_level::emulate_default_handler(number);
     }
@@ -168,6 +173,7 @@ fn end_by(number: i32) -> ExitCode {
 }
 
 fn serve_settings(settings: &Settings) -> Result<End, String> {
+    other_signals::install().map_err(|error| format!("cannot handle signals: {error}"))?;
     let keyrings = Keyrings::open(settings)?;
     let ports = Ports::bind(settings, &keyrings)?;
     lifecycle_log::log_start(settings);

@@ -569,7 +569,7 @@ fn log_outputs(words: &str) -> Result<Vec<LogOutput>, CliError> {
             // systemd writes the standard error of its services to the journal.
             "default" | "stderr" | "/dev/stderr" | "systemd/journal" => LogOutput::Stderr,
             "stdout" | "/dev/stdout" => LogOutput::Stdout,
-            path => LogOutput::File(PathBuf::from(path)),
+            path => LogOutput::File(PathBuf::from(path.strip_prefix("file://").unwrap_or(path))),
         })
         .collect();
     if outputs.is_empty() {

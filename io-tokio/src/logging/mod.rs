@@ -8,7 +8,7 @@
 //! - Every line is one valid JSON object, whatever its fields contain.
 //! - Lines are never coloured or wrapped, because tests may read them from a terminal.
 //! - Only this project's events are written, not those of libraries.
-//! - A log that cannot be written does not stop the server.
+//! - A log that cannot be written, or is not read, does not stop the server (`queue.rs`).
 //!
 //! Deliberately absent: sampling.
 //!
@@ -22,12 +22,15 @@ pub(crate) mod ambiguous_roles;
 mod driver_log;
 mod line;
 mod names;
+mod queue;
 mod repeat;
 mod rotation;
 
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
 
 use serde_json::Value;
 use time::OffsetDateTime;
@@ -40,15 +43,23 @@ use tracing_subscriber::registry::Registry;
 
 use crate::cli::{LogFormat, LogLevel, LogOutput, Settings};
 use line::Line;
+use queue::{AllOutputs, Queue, may_block};
 
 pub use driver_log::{DriverLog, Loss};
 pub use names::MemberNames;
+pub(crate) use queue::dropped_lines;
 pub use repeat::{LastLogged, repeat_interval};
 use rotation::Rotating;
 pub use rotation::Rotation;
 
 /// The target of events that end the process. They get the level `fatal`, above `error`.
 pub const FATAL: &str = "quorate::fatal";
+
+/// Pause after an output that does not block was full.
+const FULL_PAUSE: Duration = Duration::from_millis(10);
+
+/// The queues of the process's log.
+static QUEUES: OnceLock<Vec<Arc<Queue>>> = OnceLock::new();
 
 /// A `tracing` layer that writes events as lines.
 #[derive(Debug)]
@@ -90,16 +101,36 @@ impl Outputs {
     }
 }
 
+impl Output {
+    fn write_line(&mut self, line: &[u8]) -> io::Result<()> {
+        match self {
+            Self::Stderr => write_waiting(io::stderr().lock(), line),
+            Self::Stdout => write_waiting(io::stdout().lock(), line),
+            Self::File(file) => file.write_all(line),
+            Self::Rotating(file) => file.write_line(line),
+        }
+    }
+}
+
+/// Writes all bytes, also to an inherited pipe that is set not to block.
+fn write_waiting(mut output: impl Write, mut bytes: &[u8]) -> io::Result<()> {
+    while !bytes.is_empty() {
+        match output.write(bytes) {
+            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+            Ok(written) => bytes = &bytes[written..],
+            Err(e) if e.kind() == io::ErrorKind::WouldBlock => std::thread::sleep(FULL_PAUSE),
+            Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
+            Err(e) => return Err(e),
+        }
+    }
+    Ok(())
+}
+
 impl Write for Outputs {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         for output in &mut self.0 {
             // One full disk must not silence the other outputs.
-            let _ = match output {
-                Output::Stderr => io::stderr().lock().write_all(bytes),
-                Output::Stdout => io::stdout().lock().write_all(bytes),
-                Output::File(file) => file.write_all(bytes),
-                Output::Rotating(file) => file.write_line(bytes),
-            };
+            let _ = output.write_line(bytes);
         }
         Ok(bytes.len())
     }
@@ -165,18 +196,31 @@ impl<S: Subscriber, W: Write + Send + 'static> Layer<S> for Lines<W> {
     }
 }
 
-/// Starts the process's log with the configured outputs. Only the first call counts.
+/// Starts the process's log with the configured outputs. Only the first call counts. Call
+/// [`flush`] before the process ends.
 pub fn start(settings: &Settings) -> io::Result<()> {
     // Old log files are compressed at once, maybe on the member's disks.
     crate::disk::budget::observe(&settings.data_dir);
     crate::disk::budget::observe(&settings.wal_dir);
     let outputs = Outputs::open(&settings.log_outputs, settings.log_rotation)?;
-    start_with(settings.log_level, settings.log_format, outputs)
+    start_queued(settings.log_level, settings.log_format, &settings.log_outputs, outputs)
 }
 
 /// Starts a log of JSON lines on standard error, for programs without log settings.
 pub fn start_plain(level: LogLevel) -> io::Result<()> {
-    start_with(level, LogFormat::Json, Outputs::open(&[LogOutput::Stderr], None)?)
+    install(Lines::new(level, LogFormat::Json, Outputs(vec![Output::Stderr])));
+    Ok(())
+}
+
+/// Like [`start_plain`], for services, which must go on while nobody reads their log. Call
+/// [`flush`] before the process ends.
+pub fn start_service(level: LogLevel) -> io::Result<()> {
+    start_queued(level, LogFormat::Json, &[LogOutput::Stderr], Outputs(vec![Output::Stderr]))
+}
+
+/// Waits until the log's lines are written. Gives up an output that takes none for a second.
+pub fn flush() {
+    QUEUES.get().into_iter().flatten().for_each(|queue| queue.flush());
 }
 
 /// Makes the value of a field that is a list, as in etcd's lines: `"urls":["a","b"]`.
@@ -193,11 +237,46 @@ pub fn print_line(level: &str, message: &str, fields: &[(&str, &str)]) {
     eprintln!("{{\"level\":{level},\"msg\":{message}{fields}}}");
 }
 
-fn start_with(level: LogLevel, format: LogFormat, outputs: Outputs) -> io::Result<()> {
-    let lines = Lines::new(level, format, outputs);
-    // Fails if a log was started before, which then stays.
-    let _ = tracing::subscriber::set_global_default(Registry::default().with(lines));
+fn start_queued(
+    level: LogLevel,
+    format: LogFormat,
+    named: &[LogOutput],
+    outputs: Outputs,
+) -> io::Result<()> {
+    let (mut direct, mut queued) = (Vec::new(), Vec::new());
+    for (output, named) in outputs.0.into_iter().zip(named) {
+        if may_block(named) { queued.push(output) } else { direct.push(output) }
+    }
+    let queues: Vec<Arc<Queue>> = queued.iter().map(|_| Arc::default()).collect();
+    if !install(Lines::new(level, format, AllOutputs { direct, queues: queues.clone() })) {
+        return Ok(());
+    }
+    for (output, queue) in queued.into_iter().zip(QUEUES.get_or_init(|| queues)) {
+        if matches!(output, Output::Stderr) {
+            queue_panics(queue);
+        }
+        std::thread::Builder::new().name("log output".into()).spawn(|| queue.drain_to(output))?;
+    }
     Ok(())
+}
+
+/// Returns false if a log was started before, which then stays.
+fn install<W: Write + Send + 'static>(lines: Lines<W>) -> bool {
+    tracing::subscriber::set_global_default(Registry::default().with(lines)).is_ok()
+}
+
+/// Sends messages of panics through the queue of standard error. Writing them directly could block
+/// the thread for ever, so that a broken member would not end.
+fn queue_panics(queue: &'static Queue) {
+    std::panic::set_hook(Box::new(|panic| {
+        let (thread, trace) = (std::thread::current(), Backtrace::capture());
+        let mut text = format!("thread '{}' {panic}\n", thread.name().unwrap_or("<unnamed>"));
+        if trace.status() == BacktraceStatus::Captured {
+            text.push_str(&trace.to_string());
+        }
+        queue.push(text.as_bytes());
+        queue.flush();
+    }));
 }
 
 #[cfg(test)]

@@ -1,5 +1,3 @@
-use std::sync::Arc;
-
 use tracing::{debug, error, info, warn};
 
 use super::*;

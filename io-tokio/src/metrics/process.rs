@@ -41,7 +41,9 @@ impl Collector for Process {
             gauge(prefix, "Limit of open file descriptors", limit)?;
         }
         let (received, sent) = network_bytes();
+        let dropped = Some(crate::logging::dropped_lines() as f64);
         for (name, help, value) in [
+            ("quorate_log_dropped_lines_total", "Log lines that an output did not take", dropped),
             ("process_cpu_seconds_total", "User and system CPU time in seconds", cpu_seconds()),
             ("process_network_receive_bytes_total", "Bytes this host received", received),
             ("process_network_transmit_bytes_total", "Bytes this host sent", sent),

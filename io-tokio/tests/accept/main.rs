@@ -64,6 +64,7 @@ mod snapshot;
 mod space;
 mod stuck;
 mod support;
+mod surroundings;
 mod tls;
 mod tracing;
 mod trouble;

@@ -37,10 +37,11 @@ pub(crate) const INPUTS_MAX: usize = 4;
 pub(crate) fn serve(level: LogLevel, run: impl Future<Output = Result<(), Failure>>) -> ExitCode {
     let failed = |error: io::Error| Failure::new(format!("cannot start: {error}"));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let ended = logging::start_plain(level)
+    let ended = logging::start_service(level)
         .and(runtime)
         .map_err(failed)
         .and_then(|runtime| runtime.block_on(run));
+    logging::flush();
     ended.map_or_else(|failure| failure.end(), |()| ExitCode::SUCCESS)
 }
 

@@ -1,0 +1,135 @@
+//! Log outputs, signals and environments that etcd runs with.
+
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io::{Read as _, Write as _};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::process::ExitStatusExt as _;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use rustix::fs::{CWD, Mode, OFlags, mkfifoat};
+use rustix::process::Signal;
+
+use crate::support::api::Api;
+use crate::support::{Cluster, Member, Options, READY, is_quorate, program, wait_for, wire};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A named pipe, which is read only on demand.
+struct Pipe(File);
+
+impl Pipe {
+    fn new(path: &Path) -> Self {
+        mkfifoat(CWD, path, Mode::RWXU).unwrap();
+        let flags = OFlags::RDWR | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        Self(rustix::fs::open(path, flags, Mode::empty()).unwrap().into())
+    }
+
+    fn fill(&mut self) {
+        while self.0.write(b"\n").is_ok() {}
+    }
+
+    fn read_until(&mut self, words: &str) {
+        let mut read = Vec::new();
+        wait_for(TIMEOUT, words, || {
+            // It ends with an error when the pipe is empty.
+            let _ = self.0.read_to_end(&mut read);
+            String::from_utf8_lossy(&read).contains(words)
+        });
+    }
+}
+
+/// A member that logs to a full pipe and to its usual file. It logs requests for unknown hosts.
+fn member_with_full_pipe() -> (Cluster, Pipe) {
+    let mut cluster = Cluster::prepare(1, &Options::default());
+    let path = cluster.dir().join("pipe");
+    let (mut pipe, member) = (Pipe::new(&path), &mut cluster.members[0]);
+    pipe.fill();
+    member.replace_flag("log-outputs", &format!("{},stderr", path.display()));
+    member.replace_flag("host-whitelist", &format!("{},test,localhost,x", member.client.ip()));
+    member.start();
+    (cluster, pipe)
+}
+
+fn dropped_lines(member: &Member) -> u64 {
+    let (_, page) = wire::get(member.client, "/metrics");
+    let value = page.lines().find_map(|line| line.strip_prefix("quorate_log_dropped_lines_total "));
+    value.expect("the metric").parse::<f64>().unwrap() as u64
+}
+
+#[test]
+fn blocked_log_output_drops_and_counts_lines() {
+    if !is_quorate() {
+        return;
+    }
+    let (cluster, mut pipe) = member_with_full_pipe();
+    let member = &cluster.members[0];
+    assert_eq!(dropped_lines(member), 0);
+    let request = format!("GET /version HTTP/1.1\r\nHost: {}\r\n\r\n", "h".repeat(50_000));
+    for _ in 0..30 {
+        assert_eq!(wire::Exchange::raw(member.client, &request, b"").code(TIMEOUT), Some(421));
+    }
+    Api::new(member.client).put("key", Vec::new()).unwrap();
+    let dropped = dropped_lines(member);
+    assert!(dropped >= 10, "{dropped}");
+    let logged = || member.log().matches("DNS rebinding").count();
+    wait_for(TIMEOUT, "all lines in the other output", || logged() == 30);
+    pipe.read_until("dropped log lines");
+}
+
+#[test]
+fn last_lines_reach_an_output_that_is_read_late() {
+    if !is_quorate() {
+        return;
+    }
+    let (mut cluster, mut pipe) = member_with_full_pipe();
+    let member = &mut cluster.members[0];
+    member.signal(Signal::TERM);
+    wait_for(TIMEOUT, "the last line", || member.log().contains("closed etcd server"));
+    pipe.read_until("closed etcd server");
+    assert_eq!(member.wait_for_exit(TIMEOUT).signal(), Some(Signal::TERM.as_raw()));
+}
+
+#[test]
+fn member_ends_although_its_log_is_never_read() {
+    if !is_quorate() {
+        return;
+    }
+    let (mut cluster, _pipe) = member_with_full_pipe();
+    cluster.members[0].signal(Signal::TERM);
+    cluster.members[0].wait_for_exit(TIMEOUT);
+}
+
+#[test]
+fn log_output_may_be_a_file_url() {
+    let mut cluster = Cluster::prepare(1, &Options::default());
+    let (path, member) = (cluster.dir().join("own.log"), &mut cluster.members[0]);
+    member.replace_flag("log-outputs", &format!("file://{}", path.display()));
+    member.spawn();
+    wait_for(TIMEOUT, READY, || fs::read_to_string(&path).is_ok_and(|log| log.contains(READY)));
+}
+
+#[test]
+fn signals_have_the_effect_that_they_have_on_etcd() {
+    use Signal as S;
+    let mut cluster = Cluster::start(1);
+    let member = &mut cluster.members[0];
+    let timers = [S::ALARM, S::VTALARM, S::PROF, S::XCPU];
+    for signal in [S::USR1, S::USR2, S::PIPE, S::IO, S::POWER, S::XFSZ].into_iter().chain(timers) {
+        member.signal(signal);
+        let put = Api::new(member.client).put("key", Vec::new());
+        assert!(put.is_ok() && !member.has_ended(), "{signal:?}");
+    }
+    member.signal(Signal::QUIT);
+    assert_eq!(member.wait_for_exit(TIMEOUT).code(), Some(2));
+}
+
+#[test]
+fn environment_need_not_be_unicode() {
+    let mut server = Command::new(program());
+    // Settings are checked after the environment is read.
+    server.arg("--election-timeout=1").env("NOTE", OsStr::from_bytes(b"caf\xe9"));
+    assert_eq!(server.output().unwrap().status.code(), Some(1));
+}
