@@ -49,7 +49,7 @@ use super::metadata_limit;
 use super::peers::EtcdPages;
 use super::pending_connections::PendingConnections;
 use super::ping_limit::{ConnectionActivity, PREFACE_BYTES, Pings};
-use super::refusal_log::log_refusal;
+use super::refusal_log::{HTTP1_PROXY_ADVICE, log_refusal};
 use super::upgrade::{Ending, Upgrade};
 use crate::console::Console;
 use crate::gateway::Gateway;
@@ -525,6 +525,9 @@ where
     let until = stop.clone();
     let number = ConnectionNumber::next();
     let answer = service_fn(|mut request: Request<Incoming>| {
+        if port.etcd.is_some() && is_grpc(&request) {
+            log_refusal(other_side.address, HTTP1_PROXY_ADVICE);
+        }
         request.extensions_mut().insert(exit.clone());
         request.extensions_mut().insert(input_end.clone());
         other_side.annotate(&mut request);

@@ -1,8 +1,9 @@
-//! Log outputs, signals and environments that etcd runs with.
+//! Log outputs, signals, environments and proxies that etcd runs with.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
+use std::net::SocketAddr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
@@ -11,9 +12,13 @@ use std::time::Duration;
 
 use rustix::fs::{CWD, Mode, OFlags, mkfifoat};
 use rustix::process::Signal;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
+use tokio::net::{TcpListener, TcpStream};
 
 use crate::support::api::Api;
-use crate::support::{Cluster, Member, Options, READY, is_quorate, program, wait_for, wire};
+use crate::support::{
+    Cluster, Member, Options, READY, free_addr, is_quorate, program, wait_for, wire,
+};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -132,4 +137,48 @@ fn environment_need_not_be_unicode() {
     // Settings are checked after the environment is read.
     server.arg("--election-timeout=1").env("NOTE", OsStr::from_bytes(b"caf\xe9"));
     assert_eq!(server.output().unwrap().status.code(), Some(1));
+}
+
+/// Forwards HTTP/1.1, and refuses the preface of HTTP/2.
+async fn http1_proxy(listener: TcpListener, target: SocketAddr) {
+    while let Ok((mut client, _)) = listener.accept().await {
+        tokio::spawn(async move {
+            let mut first = [0; 3];
+            client.read_exact(&mut first).await?;
+            if &first == b"PRI" {
+                return client.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
+            }
+            let mut server = TcpStream::connect(target).await?;
+            server.write_all(&first).await?;
+            copy_bidirectional(&mut client, &mut server).await.map(drop)
+        });
+    }
+}
+
+#[tokio::test]
+async fn member_behind_an_http1_proxy_is_named_in_the_log() {
+    if !is_quorate() {
+        return;
+    }
+    const TOLD: &str = "remote peer is behind a proxy that speaks only HTTP/1.1";
+    let mut cluster = Cluster::prepare(2, &Options::default());
+    let (proxy, target) = (free_addr(), cluster.members[1].peer);
+    let all = format!("m0={},m1=http://{proxy}", cluster.members[0].peer_url());
+    cluster.members[1].replace_flag("initial-advertise-peer-urls", &format!("http://{proxy}"));
+    for member in &mut cluster.members {
+        member.replace_flag("initial-cluster", &all);
+        member.spawn();
+    }
+    // The first failure, which alone is logged, has another cause.
+    wait_for(TIMEOUT, "a failure", || cluster.members[0].log().contains("peer became inactive"));
+    tokio::spawn(http1_proxy(TcpListener::bind(proxy).await.unwrap(), target));
+    let waiting = move || {
+        wait_for(TIMEOUT, TOLD, || cluster.members[0].log().contains(TOLD));
+        assert!(!cluster.members[1].log().contains(TOLD));
+        // Another kind of proxy takes HTTP/2, and passes calls on over HTTP/1.1.
+        wire::ask(target, "POST /call", "Content-Type: application/grpc\r\n", b"");
+        let is_told = || cluster.members[1].log().contains("not work through an HTTP/1.1 proxy");
+        wait_for(TIMEOUT, "a line about the call", is_told);
+    };
+    tokio::task::spawn_blocking(waiting).await.unwrap();
 }

@@ -2,16 +2,19 @@
 //!
 //! See etcd v3.7.1 `server/etcdserver/api/rafthttp/`
 
+use std::collections::BTreeSet;
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use quorate_core::ids::{ClusterId, MemberId};
 use tracing::{info, warn};
 
-use super::{MemberIdentity, OTHER_CLUSTER, OTHER_MEMBER, PeerContext, REMOVED};
+use super::{MemberIdentity, OTHER_CLUSTER, OTHER_MEMBER, PeerContext, REMOVED, versions_of};
 use crate::bootstrap::ask;
 use crate::cli::Url;
 use crate::logging::LastLogged;
+use crate::transport::DialError;
+use crate::transport::refusal_log::HTTP1_PROXY_ADVICE;
 
 /// Kind of a stream. etcd has two, and names them in its lines.
 const STREAM: &str = "stream Message";
@@ -23,6 +26,9 @@ pub(super) struct StreamLog {
     open: Mutex<BTreeMap<MemberId, usize>>,
     /// A refused member tries again at once.
     refused: Mutex<LastLogged<(u64, &'static str)>>,
+    /// Members that could not be reached, and are not known to speak HTTP/2 since.
+    unreachable: Mutex<BTreeSet<MemberId>>,
+    behind_proxy: Mutex<LastLogged<MemberId>>,
 }
 
 /// A stream that another member opened. Its begin and its end are logged.
@@ -111,6 +117,32 @@ impl PeerContext {
     }
 }
 
+impl PeerContext {
+    /// Logs if a member of Quorate that has just answered over HTTP/1.1 cannot be reached over
+    /// HTTP/2.
+    pub(super) async fn log_http1_proxy(&self, member: MemberId, url: &str) {
+        let unreachable = || self.log.unreachable.lock().unwrap_or_else(PoisonError::into_inner);
+        if !unreachable().remove(&member) {
+            return;
+        }
+        let Ok(parsed) = Url::parse(url) else { return };
+        if versions_of(&self.dialer, &parsed).await.is_some_and(|versions| versions.is_etcds()) {
+            return;
+        }
+        let Err(error) = self.dialer.channel(url).await else { return };
+        unreachable().insert(member);
+        let mut logged = self.log.behind_proxy.lock().unwrap_or_else(PoisonError::into_inner);
+        if matches!(error, DialError::Silent(_) | DialError::Handshake(_)) && logged.is_due(member)
+        {
+            warn!(
+                "remote-peer-id" = %member, "remote-peer-name" = self.names.name(member), url,
+                %error, advice = HTTP1_PROXY_ADVICE,
+                "remote peer is behind a proxy that speaks only HTTP/1.1"
+            );
+        }
+    }
+}
+
 /// Messages to a peer that were lost.
 pub(super) struct Failure {
     pub(super) to: MemberId,
@@ -127,6 +159,12 @@ impl Failure {
     pub(super) async fn log(self, context: Arc<PeerContext>) {
         let Self { to, url, event, error, has_answered } = self;
         let MemberIdentity { cluster, member } = context.identity;
+        {
+            let (lock, members) = (context.log.unreachable.lock(), context.urls.load());
+            let mut unreachable = lock.unwrap_or_else(PoisonError::into_inner);
+            unreachable.retain(|member| members.contains_key(member));
+            unreachable.insert(to);
+        }
         let other = if has_answered { other_cluster(&context, &url).await } else { None };
         let name = context.names.name(to);
         let Some(other) = other else {

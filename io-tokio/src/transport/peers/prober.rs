@@ -65,7 +65,12 @@ impl Peers {
             let peers = self.routes.queues.load_full();
             let asked = peers.iter().map(|(member, queues)| async {
                 let url = queues.urls.first().map_or("", String::as_str);
-                (*member, ask(&self.context, url).await)
+                let answer = ask(&self.context, url).await;
+                // A proxy answers for a member that is down, too, but not with the time.
+                if matches!(answer, Ok(Probe { drift: Some(_), .. })) {
+                    self.context.log_http1_proxy(*member, url).await;
+                }
+                (*member, answer)
             });
             for (member, answer) in join_all(asked).await {
                 self.context.note_probe(member, answer, &mut logged);
