@@ -3,6 +3,7 @@
 //! ```text
 //!   libFuzzer (bin/) --bytes--> client    calls of every kind, through requests, txn, apply, watch
 //!        |                      gateway   paths, bodies and answers of the JSON gateway
+//!        |                      frames    HTTP/2 frames, through the filters of the transport
 //!        v                      peer      messages, snapshots and questions of a faulty member
 //!   corpus/  --replayed by tests/corpus.rs, without libFuzzer--^
 //! ```
@@ -12,6 +13,7 @@
 
 pub mod client;
 pub mod corpus;
+pub mod frames;
 pub mod gateway;
 pub mod member;
 pub mod peer;

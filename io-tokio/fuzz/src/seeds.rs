@@ -21,6 +21,7 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
         "client" => {
             vec![keys(), history(), streams(), leases(), members(), procedures(), faults()]
         }
+        "frames" => crate::frames::seeds(),
         "gateway" => exchanges(),
         "peer" => vec![follower(), leader(), snapshots(), questions(), disks()],
         _ => Vec::new(),

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use quorate_fuzz::{client, corpus, gateway, peer, seeds};
+use quorate_fuzz::{client, corpus, frames, gateway, peer, seeds};
 
 static PANICS: AtomicUsize = AtomicUsize::new(0);
 
@@ -41,6 +41,11 @@ fn what_clients_of_the_gateway_send() {
 }
 
 #[test]
+fn http2_frames_pass_the_filters() {
+    replay("frames", frames::run);
+}
+
+#[test]
 fn what_other_members_send() {
     replay("peer", peer::run);
 }
@@ -51,6 +56,7 @@ fn one_input() {
     let Some(file) = std::env::var_os("QUORATE_FUZZ_INPUT") else { return };
     let input = std::fs::read(file).expect("the file can be read");
     match std::env::var("QUORATE_FUZZ_TARGET").as_deref() {
+        Ok("frames") => frames::run(&input),
         Ok("gateway") => gateway::run(&input),
         Ok("peer") => peer::run(&input),
         _ => client::run(&input),
