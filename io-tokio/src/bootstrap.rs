@@ -105,8 +105,8 @@ pub enum BootstrapError {
     CountMismatch(String, String),
     /// Members of the running cluster run an etcd with which this one cannot work.
     #[error(
-        "cannot join an etcd cluster of version \"{0}\": upgrade all its members to 3.6.14, 3.7.1 or \
-         later first, and wait until `endpoint status` shows that version everywhere"
+        "cannot join an etcd cluster of version \"{0}\": upgrade all its members to 3.6.14, 3.7.1 \
+         or later first, and wait until `endpoint status` shows that version everywhere"
     )]
     OtherVersion(String),
     /// The running cluster has no such member.

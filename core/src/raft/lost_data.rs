@@ -25,8 +25,8 @@
 //!   lack what was acknowledged after it.
 //! - Members of a new cluster, whose logs are all blank, deal with one another as ever.
 //!
-//! A member that was started from an old copy of its directory is treated alike, as soon as a leader
-//! credits it with entries that it lacks. The log of a later leader makes it whole, too.
+//! A member that was started from an old copy of its directory is treated alike, as soon as a
+//! leader credits it with entries that it lacks. The log of a later leader makes it whole, too.
 //!
 //! Deliberately absent: telling a new cluster's first member from one that lost its data when no
 //! member with data can be reached (see [`start`](crate::start)), and noticing an old copy before a

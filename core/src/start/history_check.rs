@@ -247,7 +247,7 @@ impl HistoryCheck {
     }
 
     /// Whether a round of questions is needed.
-    fn has_doubts(&self) -> bool {
+    fn has_reason_to_ask(&self) -> bool {
         let is_suspect =
             |it: &Greeting| it.history.differs(self.own.history) || self.is_impossible(it.from);
         self.own.may_be_first
@@ -385,7 +385,7 @@ impl Machine for HistoryCheck {
     }
 
     fn poll_timeout(&self) -> Option<Wake> {
-        let is_due = !self.is_stopped && self.survey.is_complete() && self.has_doubts();
+        let is_due = !self.is_stopped && self.survey.is_complete() && self.has_reason_to_ask();
         let pause = if self.survey.has_news { SHORT_PAUSE } else { PAUSE };
         is_due.then(|| Wake { at: self.idle_since + pause, timer: "history check" })
     }

@@ -1,9 +1,9 @@
 //! Members reach a leader that their membership does not know, or knows at another URL.
 
-use crate::members::{admit, change, id_of};
+use crate::members::{END_MAX, admit, change, id_of};
 use crate::support::api::{Api, agreed_state, leader_of};
 use crate::support::ctl::Ctl;
-use crate::support::{Cluster, Member, Options, free_addr, is_quorate, judge};
+use crate::support::{Cluster, Member, Options, free_addr, is_quorate, judge, wait_for};
 
 /// Starts three members that accept changes while one is down, and stops the last one.
 fn cluster_with_absent_member() -> Option<(Cluster, Ctl, Member)> {
@@ -13,6 +13,9 @@ fn cluster_with_absent_member() -> Option<(Cluster, Ctl, Member)> {
     let ctl = Ctl::find(&cluster)?.at(cluster.members[0].url());
     change(&ctl, &["put", "before", "1"]);
     agreed_state(&cluster, 0);
+    // etcd cannot join before all members have agreed on its rules.
+    let has_agreed = || cluster.members[0].log().contains("changed its store layout");
+    wait_for(END_MAX, "the newest layout", || !is_quorate() || has_agreed());
     cluster.members[2].kill();
     let absent = cluster.members.remove(2);
     Some((cluster, ctl, absent))

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use fjall::{Database, KeyspaceCreateOptions};
+use fjall::{Database, Keyspace, KeyspaceCreateOptions};
 use quorate_proto::mvccpb::KeyValue;
 use tonic::Code;
 
@@ -224,17 +224,20 @@ fn a_leader_whose_store_is_damaged_gives_leadership_away_and_is_repaired() {
     api.put("after", vec![1]).expect("a put");
 }
 
-/// Changes a record in a stopped member's store so that it can be read but is wrong.
-fn forge(member: &Member) {
+/// Changes a table in a stopped member's store.
+fn edit(member: &Member, table: &str, change: impl FnOnce(&Keyspace)) {
     let store = member.data_dir.join("member/store");
     let generation = fs::read_dir(&store).expect("a folder").find_map(|entry| {
         let path = entry.expect("an entry").path();
         path.file_name().is_some_and(|name| name.len() == 16).then_some(path)
     });
     let database = Database::builder(generation.expect("a generation")).open().expect("a store");
-    let keyspace =
-        |name| database.keyspace(name, KeyspaceCreateOptions::default).expect("a keyspace");
-    let records = keyspace("key");
+    change(&database.keyspace(table, KeyspaceCreateOptions::default).expect("a keyspace"));
+    database.persist(fjall::PersistMode::SyncAll).expect("a sync");
+}
+
+/// Changes a record so that it can be read but is wrong.
+fn forge(records: &Keyspace) {
     let last = records.iter().rev().find_map(|row| {
         let (key, value) = row.into_inner().expect("a row");
         let kv = <KeyValue as prost::Message>::decode(&value[..]).expect("a record");
@@ -243,7 +246,6 @@ fn forge(member: &Member) {
     let (row, mut kv) = last.expect("a record of the counter");
     kv.version += 1;
     records.insert(row, prost::Message::encode_to_vec(&kv)).expect("a write");
-    database.persist(fjall::PersistMode::SyncAll).expect("a sync");
 }
 
 #[test]
@@ -259,7 +261,7 @@ fn a_member_that_differs_is_fenced_and_repaired_and_its_alarm_taken_back() {
     apis[leader].put("counter", vec![0]).expect("a put");
     settle(&cluster.members[victim], &apis[victim]);
     cluster.members[victim].kill();
-    forge(&cluster.members[victim]);
+    edit(&cluster.members[victim], "key", forge);
     cluster.members[victim].start();
     let apis: Vec<Api> = cluster.members.iter().map(|it| Api::new(it.client)).collect();
     assert_right(&apis[victim]);
@@ -280,6 +282,7 @@ fn a_member_that_differs_is_fenced_and_repaired_and_its_alarm_taken_back() {
     });
     assert!(id != 0 && cluster.members[leader].log().contains(&format!("{id:x}")));
     assert_repaired(member);
+    assert!(member.data_dir.join("member/store/replaced").is_dir(), "the old data is kept");
     let counter = |api: &Api| {
         let found = api.get_at("counter", 0).expect("a range");
         found.kvs.first().map(|kv| (kv.version, kv.value.to_vec()))
@@ -289,6 +292,28 @@ fn a_member_that_differs_is_fenced_and_repaired_and_its_alarm_taken_back() {
     for api in &apis {
         wait_for(SOON, "equal", || counter(api) == Some((3, vec![2])));
     }
+}
+
+#[test]
+fn store_of_a_late_rollback_is_filled_again_without_an_alarm() {
+    if !is_quorate() {
+        return;
+    }
+    let mut cluster = start(3, &[]);
+    let victim = (leader_of(&cluster) + 1) % 3;
+    let member = &mut cluster.members[victim];
+    logged(member, "changed its store layout");
+    let api = Api::new(member.client);
+    fill_quickly(&api);
+    settle(member, &api);
+    member.kill();
+    // What the first release leaves, which passes over the change of layout in the log.
+    edit(member, "meta", |rows| rows.remove("quorate.layout").expect("a write"));
+    member.start();
+    logged(member, "without changing to store layout");
+    assert_repaired(member);
+    Api::new(member.client).put("after", vec![1]).expect("a put");
+    assert!(cluster.members.iter().all(|member| !member.log().contains("CORRUPT")));
 }
 
 #[test]
