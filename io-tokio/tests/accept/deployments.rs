@@ -98,6 +98,15 @@ fn bitnamis_container_starts_restarts_and_joins_again() {
     ];
     let mut cluster = prepare(&Options::default(), &variables);
     let Some(ctl) = Ctl::newest(&cluster) else { return };
+    let former_volume = cluster.dir().join("former");
+    cluster.members.iter_mut().for_each(|it| it.replace_flag("initial-cluster-token", "former"));
+    start_all(&mut cluster);
+    cluster.members.iter_mut().for_each(Member::kill);
+    fs::rename(&cluster.members[2].data_dir, &former_volume).expect("a move");
+    for member in &mut cluster.members {
+        let _ = fs::remove_dir_all(&member.data_dir);
+        member.replace_flag("initial-cluster-token", "present");
+    }
     start_all(&mut cluster);
     ctl.run(&["endpoint", "health"]);
     let (others, member) = cluster.members.split_at_mut(2);
@@ -117,8 +126,7 @@ fn bitnamis_container_starts_restarts_and_joins_again() {
     // The volume of another cluster, which had the same addresses.
     stop(member);
     fs::remove_dir_all(&member.data_dir).expect("its own directory");
-    member.replace_flag("initial-cluster-state", "new");
-    member.replace_flag("initial-cluster-token", "former");
+    fs::rename(former_volume, &member.data_dir).expect("a move");
     assert_eq!(look_for_membership(member), REFUSED[2]);
     remove(&ctl, member);
     add(&ctl, member, &[]);

@@ -138,8 +138,13 @@ fn older_patch_of_etcd_is_refused_by_migrate_and_by_members() {
     change(&ctl, &["member", "add", &learner.name, &url, "--learner"]);
     learner.join(&cluster.members);
     learner.spawn();
-    wait_for(CATCH_UP_MAX, "the reason in its log", || learner.log().contains(&reason));
-    assert!(!learner.log().contains(READY));
+    wait_for(END_MAX, "the learner to end", || learner.has_ended());
+    let log = learner.log();
+    assert!(
+        log.contains(&format!(r#"cannot join an etcd cluster of version \"{version}"#)),
+        "{log}"
+    );
+    assert!(!log.contains(READY));
 }
 
 #[test]
