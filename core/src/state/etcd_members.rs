@@ -42,7 +42,10 @@ impl State {
     /// Replaces the list of members that run etcd.
     pub(super) fn handle_etcd_members(&mut self, members: Vec<MemberId>) {
         self.config.etcd_members = members;
-        if self.has_etcd_members() && self.replicated.progress.metadata.index == LogIndex(0) {
+        // Founders must all decide alike, however early each of them meets etcd.
+        let is_joining = self.config.bootstrap.is_empty()
+            && self.replicated.progress.metadata.index == LogIndex(0);
+        if self.has_etcd_members() && is_joining {
             self.begin_beside_etcd();
         }
         self.announcer.on_facts();

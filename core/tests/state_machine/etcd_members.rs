@@ -1,5 +1,7 @@
 //! A leader with and without etcd members beside it.
 
+use quorate_core::config::Peer;
+
 use super::*;
 
 const LEASE: i64 = 7;
@@ -87,4 +89,15 @@ fn the_promotion_of_a_learner_above_the_limit_halts_the_member() {
     assert!(!halts(&[first, second, (ConfChangeAddNode, 21)]));
     assert!(!halts(&[first, (ConfChangeRemoveNode, 21), (ConfChangeAddNode, 21)]));
     assert!(halts(&[first, second, (ConfChangeAddNode, 22)]));
+}
+
+/// Another founder may meet etcd only after it has applied the first entries.
+#[test]
+fn founder_that_meets_etcd_early_keeps_its_rules() {
+    let founder = Peer { id: MemberId(1), name: "a".into(), peer_urls: Vec::new() };
+    for (bootstrap, rules) in [(vec![founder], ApplyRules::First), (Vec::new(), ApplyRules::Etcd)] {
+        let mut group = Group::with(Config { bootstrap, ..Config::default() });
+        group.meet_etcd(&[9]);
+        assert_eq!(group.newest(|view| view.facts.apply_rules), rules);
+    }
 }

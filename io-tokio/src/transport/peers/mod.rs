@@ -44,7 +44,7 @@ use quorate_core::peer::{Class, Message, PeerMessage, raftpb};
 use quorate_core::storage::StateRead;
 use quorate_proto::raftpb::MessageType;
 use tokio::runtime::Handle;
-use tokio::sync::watch;
+use tokio::sync::{SetOnce, watch};
 use tracing::{info, warn};
 
 use super::Dialer;
@@ -138,7 +138,7 @@ pub struct MemberIdentity {
 pub struct PeerContext {
     identity: MemberIdentity,
     metrics: Arc<Metrics>,
-    ends: OnceLock<Attached>,
+    ends: SetOnce<Attached>,
     /// Removed members, which get [`REMOVED`] as their only answer.
     removed: watch::Sender<BTreeSet<MemberId>>,
     /// Weak, because the streams that it keeps open hold this context.
@@ -192,7 +192,7 @@ impl Peers {
         let context = |routes: &Weak<Routes>| PeerContext {
             identity,
             metrics,
-            ends: OnceLock::new(),
+            ends: SetOnce::new(),
             removed: watch::Sender::default(),
             routes: routes.clone(),
             urls: ArcSwap::default(),

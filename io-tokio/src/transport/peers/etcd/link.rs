@@ -49,6 +49,8 @@ impl Link<'_> {
             Ok(url) => url,
             Err(error) => return Some(error.to_string()),
         };
+        // Only the core knows the rules.
+        self.context.ends.wait().await;
         if let Err(reason) = self.context.check_rules() {
             return Some(reason.to_owned());
         }

@@ -73,6 +73,8 @@ impl PeerContext {
     }
 
     async fn change_etcd_members(&self, change: impl FnOnce(&mut BTreeSet<MemberId>)) {
+        // Links begin before the core is attached, which must not miss this.
+        let ends = self.ends.wait().await;
         let _changing = self.etcd_members.changing.lock().await;
         let mut members = BTreeSet::clone(&self.etcd_members.known.load());
         change(&mut members);
@@ -86,6 +88,6 @@ impl PeerContext {
             }
         }
         self.etcd_members.known.store(Arc::new(members));
-        self.tell(|inbox| inbox.etcd_members(list));
+        ends.inbox.etcd_members(list);
     }
 }
