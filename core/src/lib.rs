@@ -139,7 +139,7 @@ mod requests;
 mod state;
 mod upkeep;
 
-pub use apply::{can_refill, check_known, rows_awaiting_snapshot};
+pub use apply::{can_refill, check_known, has_other_voters, rows_awaiting_snapshot};
 pub use apply_rules::ApplyRules;
 pub use config::Config;
 pub use input::{Memory, ReplicaInput, Request, Role, StateInput};

@@ -405,16 +405,16 @@ pub fn rows_awaiting_snapshot(metadata: &SnapshotMetadata, members: &[MemberReco
     writes
 }
 
-/// Whether a leader can refill a member's lost store: there is another voter, and `rows`, which the
-/// new store begins with, list it.
+/// Whether [there is another voter](has_other_voters), and `rows`, which a member's new store
+/// begins with, list it.
 pub fn can_refill(log: &LogContents, member: MemberId, rows: &[Write]) -> bool {
     let members = rows.iter().filter(|row| row.table == Table::Members).map(|row| &row.key);
     members.collect::<BTreeSet<_>>().len() > 1 && has_other_voters(log, member)
 }
 
 /// Whether there is another voter as of the last committed entry of a member's log: only another
-/// voter can refill a lost store. Flags may still name members that were removed long ago.
-fn has_other_voters(log: &LogContents, member: MemberId) -> bool {
+/// voter can refill a lost store. It need not be listed anywhere: its greeting tells its URLs.
+pub fn has_other_voters(log: &LogContents, member: MemberId) -> bool {
     let ConfState { voters, voters_outgoing, .. } = &log.metadata.conf_state;
     let mut all: BTreeSet<u64> = voters.iter().chain(voters_outgoing).copied().collect();
     let committed = log.entries.iter().take_while(|entry| entry.index <= log.hard_state.commit);

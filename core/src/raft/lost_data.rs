@@ -81,7 +81,7 @@ impl Blank {
 
     fn check_candidate(&self, message: &raftpb::Message) -> (Course, bool) {
         let has_data = message.log_term > 1 || message.index > self.last_index;
-        // A leader that began with this member's vote could have filled its log, had it not stopped.
+        // A leader that began with this member's vote could have filled its log before a crash.
         let is_elected_here =
             self.lost_in.is_none() && message.from == self.vote && message.log_term <= self.term;
         // With two voters, the other one has everything that this one can have acknowledged.

@@ -23,8 +23,8 @@ use quorate_core::start::{HistoryId, check_rules_followed};
 use quorate_core::storage::{LogContents, SnapshotMetadata, StateRead, Table};
 use quorate_core::time::Time;
 use quorate_core::{
-    Config, Machine, ReplicaInput, ReplicaOutput, Role, StateInput, StateOutput, View, can_refill,
-    rows_awaiting_snapshot,
+    Config, Machine, ReplicaInput, ReplicaOutput, Role, StateInput, StateOutput, View,
+    has_other_voters, rows_awaiting_snapshot,
 };
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::ConfState;
@@ -406,7 +406,7 @@ impl<B: Build> Node<B> {
         if metadata.index > LogIndex(0) {
             rows.extend(self.store.rescue(Table::Members));
             let log = self.log.load(&metadata).map_err(StorageFault::new)?;
-            if !can_refill(&log, self.config.member, &rows) {
+            if !has_other_voters(&log, self.config.member) {
                 return Err(found);
             }
         }

@@ -20,8 +20,8 @@ pub use crate::renamed::in_disk_recovery::*;
 
 use std::sync::Arc;
 
-use quorate_core::can_refill;
 use quorate_core::error::StorageFault;
+use quorate_core::has_other_voters;
 use quorate_core::ids::LogIndex;
 use quorate_core::output::Persist;
 use quorate_core::storage::{
@@ -141,7 +141,7 @@ pub fn replace_store(
         // The present members, if they can still be read, are better than earlier ones.
         rows.extend(Store::rescue(&dir.store(), Table::Members).unwrap_or_default());
         let (identity, log, _) = wal::read(dir.wal(), &metadata)?;
-        if !can_refill(&log.load(&metadata)?, identity.member, &rows) {
+        if !has_other_voters(&log.load(&metadata)?, identity.member) {
             return Err(refuse(found, metadata.index));
         }
     }

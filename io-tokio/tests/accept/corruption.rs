@@ -308,7 +308,11 @@ fn store_of_a_late_rollback_is_filled_again_without_an_alarm() {
     settle(member, &api);
     member.kill();
     // What the first release leaves, which passes over the change of layout in the log.
-    edit(member, "meta", |rows| rows.remove("quorate.layout").expect("a write"));
+    edit(member, "meta", |rows| {
+        for name in ["quorate.layout", "quorate.checksum"] {
+            rows.remove(name).expect("a write");
+        }
+    });
     member.start();
     logged(member, "without changing to store layout");
     assert_repaired(member);

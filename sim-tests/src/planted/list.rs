@@ -49,7 +49,7 @@ const FIRST: &[Bug] = &[
         from: "Quorate: a member was down while its leader joined",
         breaks: "the member cannot answer its leader, and never catches up",
         place: "core/src/address_book.rs handle_greeting(): greetings of non-members are ignored",
-        oracle: "settled",
+        oracle: "liveness",
     },
     Bug {
         name: "ack-before-sync",
@@ -539,6 +539,7 @@ mod tests {
                 "progress",
                 "locks",
                 "version",
+                "history",
                 "halt",
                 "panic",
             ];

@@ -161,7 +161,7 @@ impl Node {
             .iter()
             .map(|(&id, progress)| {
                 let is_self = id == raft.id;
-                let matches = progress.matched * 10 >= last * 9;
+                let matches = u128::from(progress.matched) * 10 >= u128::from(last) * 9;
                 let is_in_sync = is_self || matches && !self.lacks_data(id, progress.matched);
                 (MemberId(id), is_self || is_heard(MemberId(id)), is_in_sync)
             })
