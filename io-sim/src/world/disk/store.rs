@@ -144,7 +144,8 @@ impl Store {
         let lost = self.durable.lose(table, how, share);
         self.content = self.durable.clone();
         if lost > 0 {
-            self.whole.get_or_insert(whole);
+            // The member has run since an earlier loss, which was of rows that it can do without.
+            self.whole = Some(whole);
         }
         lost
     }
