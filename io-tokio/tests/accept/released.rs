@@ -10,7 +10,8 @@
 //! | `methods.txt` | gRPC methods, and the answer to an empty message | `pages.rs` |
 //! | `pages.txt` | HTTP requests, and the status of the answer | `pages.rs` |
 //!
-//! `0701b81.tar.gz` is its data, and `etcd.tar.gz` is data of etcd 3.7 for `quorate utl adopt`.
+//! `0701b81.tar.gz` is its data, `398ebc1.tar.gz` is data with layout 2, and `etcd.tar.gz` is data
+//! of etcd 3.7 for `quorate utl adopt`.
 //!
 //! ```text
 //! QUORATE_ACCEPT_SERVER=path   test this server. Simulators are expected beside it: quorate-sim
@@ -55,8 +56,12 @@ fn ctl(member: &Member, user: &str, words: &str) -> String {
 /// The archive contains `data/`, the directory of a single member. Segments and journals are
 /// truncated where their zeros begin.
 fn prepare_released() -> Cluster {
+    prepare_from("0701b81.tar.gz")
+}
+
+fn prepare_from(archive: &str) -> Cluster {
     let cluster = Cluster::prepare(1, &Options::default());
-    unpack("0701b81.tar.gz", cluster.dir());
+    unpack(archive, cluster.dir());
     std::fs::rename(cluster.dir().join("data"), &cluster.members[0].data_dir).expect("a name");
     cluster
 }
@@ -84,6 +89,23 @@ fn data_opens_whole() {
         cluster.members[0].start();
         assert_whole(&cluster.members[0]);
         cluster.members[0].kill();
+    }
+}
+
+#[test]
+fn data_with_layout_2_opens_whole() {
+    if !is_quorate() {
+        return;
+    }
+    let mut cluster = prepare_from("398ebc1.tar.gz");
+    let member = &mut cluster.members[0];
+    for _ in 0..2 {
+        member.start();
+        assert_eq!(ctl(member, "root:pw", "endpoint hashkv"), ", 4087357957, 104");
+        assert!(ctl(member, "root:pw", "get big/005 --rev 25").contains("round 1 of key 5;"));
+        assert!(ctl(member, "root:pw", "lease timetolive 1234 --keys").ends_with("([leased])"));
+        assert_eq!(ctl(member, "alice:pa", "get k1"), "k1\nv41");
+        member.kill();
     }
 }
 
