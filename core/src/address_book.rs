@@ -1,4 +1,4 @@
-//! Who is reached at which URL: from the membership, and from the greetings of peers.
+//! The URLs of other members, taken from the membership and from the greetings of peers.
 //!
 //! ```text
 //!   membership, as applied here   a: http://a   b: http://b

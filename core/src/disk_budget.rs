@@ -59,7 +59,7 @@ impl Disk {
         RESERVE_BYTES.min(self.total / RESERVE_PART)
     }
 
-    /// What a low disk needs above the reserve to have room again, since catching up takes space.
+    /// A low disk needs this much above the reserve to have room again: catching up takes space.
     fn margin(self) -> u64 {
         self.reserve() / 4
     }

@@ -1,4 +1,4 @@
-//! Who a member is, and whether its data belongs to the cluster that it meets.
+//! Decides who a member is, and whether its data belongs to the cluster that it meets.
 //!
 //! ```text
 //!   flags, an empty disk --> Start --found, join--> the member opens --> HistoryCheck --> stop
@@ -36,7 +36,7 @@ use crate::ids::{ClusterId, LogIndex, MemberId};
 use crate::membership::MemberRecord;
 pub use crate::schema::history_id::HistoryId;
 
-/// What a peer says of itself when it connects. Untrusted.
+/// A peer's description of itself, sent when it connects. Untrusted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Greeting {
     /// Its cluster.

@@ -165,7 +165,7 @@ impl Node {
         if raft.vote == 0 {
             raft.vote = from.get();
         }
-        // Of that term's leader, only a confirmed snapshot is taken.
+        // The member takes only a confirmed snapshot from that term's leader.
         self.recovery.lost_in.take_if(|term| *term == raft.term);
     }
 
