@@ -132,7 +132,7 @@ impl Replica {
             leadership: Leadership::new(config),
             awaits_snapshot: false,
             wants_snapshot: false,
-            waiting: Waiting::new(config, now),
+            waiting: Waiting::new(config),
             etcd_members: config.etcd_members.clone(),
             removal_grace: None,
             is_removed: false,
@@ -350,6 +350,7 @@ impl Replica {
 
     fn on_tick(&mut self) {
         self.next_tick += self.tick;
+        self.waiting.on_tick(self.tick);
         if self.node.role().is_leader || self.may_campaign() {
             self.node.tick();
             self.read_quorum.note_tick();

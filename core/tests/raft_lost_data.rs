@@ -7,6 +7,7 @@ use quorate_core::ids::{BarrierId, LogIndex, MemberId, Term};
 use quorate_core::input::ReplicaInput;
 use quorate_core::output::{Note, ReplicaOutput};
 use quorate_core::storage::SnapshotMetadata;
+use quorate_core::time::Duration;
 use quorate_proto::etcdserverpb::InternalRaftRequest;
 use quorate_proto::membershippb::ClusterMemberAttrSetRequest;
 use quorate_proto::raftpb::{self, ConfChangeType, MessageType};
@@ -364,4 +365,28 @@ fn a_first_member_that_hears_nobody_begins() {
     assert_eq!(leader(&net), Some(1));
     assert_eq!(net.member(1).durable.log.hard_state.term, Term(2));
     assert!(net.member(1).applied.index > LogIndex(1));
+}
+
+#[test]
+fn stall_of_a_restored_sole_member_does_not_count_as_listening() {
+    let mut net = Net::default();
+    net.add(1, &[1], |config| config.has_served = true);
+    net.member(1).now += Duration::from_secs(60);
+    net.run(28);
+    assert_eq!(leader(&net), None);
+    net.run(2);
+    assert_eq!(leader(&net), Some(1));
+}
+
+#[test]
+fn short_election_timeout_does_not_shorten_the_listening() {
+    let mut net = Net::default();
+    net.add(1, &[1], |config| {
+        config.has_served = true;
+        config.election_timeout = Duration::from_millis(200);
+    });
+    net.run(29);
+    assert_eq!(leader(&net), None);
+    net.run(2);
+    assert_eq!(leader(&net), Some(1));
 }

@@ -14,12 +14,15 @@ use crate::time::{Duration, Time};
 /// Election timeouts that a sole voter without data listens for. The others may have lost their
 /// leader just now, and then speak within two.
 const LISTENING_TIMEOUTS: u32 = 3;
+/// Shortest time of listening: peers connect again at their own pace, whatever the timeout.
+const LISTENING_MIN: Duration = Duration::from_secs(3);
 
 /// The state of a member whose log is blank.
 pub(super) struct Waiting {
-    /// Until then, a sole voter without data listens whether others speak to it: its cluster may
-    /// have grown before it lost its data.
-    listens_until: Time,
+    /// For this long, a sole voter without data still listens whether others speak to it: its
+    /// cluster may have grown before it lost its data. Ticks count it down, since a process that
+    /// did not run has not listened.
+    listening: Duration,
     /// The leader that was asked for a snapshot last, and when.
     asked: Option<(MemberId, Time)>,
     noted_at: Option<Time>,
@@ -27,20 +30,24 @@ pub(super) struct Waiting {
 }
 
 impl Waiting {
-    pub(super) fn new(config: &Config, now: Time) -> Self {
+    pub(super) fn new(config: &Config) -> Self {
         Self {
-            listens_until: now + config.election_timeout * LISTENING_TIMEOUTS,
+            listening: LISTENING_MIN.max(config.election_timeout * LISTENING_TIMEOUTS),
             asked: None,
             noted_at: None,
             note_interval: config.note_interval,
         }
+    }
+
+    pub(super) fn on_tick(&mut self, tick: Duration) {
+        self.listening = self.listening.saturating_sub(tick);
     }
 }
 
 impl Replica {
     /// Whether this member must not stand for election, because it has lost its data or may have.
     pub(super) fn waits_for_data(&self) -> bool {
-        let listens = || self.now < self.waiting.listens_until && self.node.is_sole_voter();
+        let listens = || !self.waiting.listening.is_zero() && self.node.is_sole_voter();
         self.node.awaits_data() || self.node.blank().is_some() && listens()
     }
 

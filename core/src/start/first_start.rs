@@ -83,7 +83,7 @@ pub enum StartOutput {
     Decided(Result<Decision, StartRefusal>),
 }
 
-/// What the member becomes.
+/// The role in which a member without entries begins.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
     /// Its cluster.

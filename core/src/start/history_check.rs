@@ -32,7 +32,7 @@ use crate::view::{Facts, View};
 
 /// Time between two rounds of questions, while something is open.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The same after a new greeting.
+/// Time between two rounds if a peer has greeted meanwhile.
 const SHORT_PAUSE: Duration = Duration::from_millis(50);
 
 /// A member as it was opened.
@@ -122,7 +122,7 @@ pub enum HistoryOutput {
     Warn(String),
     /// Stop serving at once, and end. The data stays.
     Stop {
-        /// What happened, and what to do.
+        /// The operator reads here what happened, and what to do.
         advice: String,
         /// Whether later starts must be refused, too: the member would serve before it is greeted.
         is_lasting: bool,
