@@ -31,7 +31,7 @@ const EXCEPTIONS: &[(&str, &str, &str, &str)] = &[
 ];
 
 /// The FUSE file system for tests.
-const PLATTER: &str = "io-tokio/tests/disk/platter/serve.rs";
+const PLATTER: &str = "io-tokio/program/tests/disk/faulty_fs/serve.rs";
 
 const KINDS: [&str; 8] = ["rs", "proto", "toml", "md", "sh", "yml", "yaml", "txt"];
 
@@ -104,7 +104,7 @@ fn scripts_and_guide_run_tests_that_exist() {
     const OF_OTHER_PACKAGES: [&str; 2] = ["cli", "shell"];
     let root = root();
     let read = |path: &str| std::fs::read_to_string(root.join(path)).expect("people write text");
-    let modules = read("io-tokio/tests/accept/main.rs");
+    let modules = read("io-tokio/program/tests/acceptance/main.rs");
     for path in [".ci/run", ".ci/nightly", "CONTRIBUTING.md"] {
         let text = read(path);
         let words = text.split([' ', '`', '\n']);

@@ -17,12 +17,12 @@
 
 mod cli;
 mod data;
+#[path = "../../../io-tokio/program/tests/disk/faulty_fs/mod.rs"]
+mod faulty_fs;
 mod figure;
 mod floor;
 mod measure;
 mod paced;
-#[path = "../../../io-tokio/tests/disk/platter/mod.rs"]
-mod platter;
 mod plot;
 mod row;
 mod rows;

@@ -15,8 +15,8 @@ use tempfile::TempDir;
 
 use crate::Outcome;
 use crate::cli::{Args, Flavour};
+use crate::faulty_fs::Platter;
 use crate::measure::{parse_cpu_ticks, parse_rss_kib, parse_written_bytes};
-use crate::platter::Platter;
 
 /// The line that a server logs when it serves.
 pub(crate) const READY: &str = "ready to serve client requests";

@@ -132,7 +132,7 @@ mod tests {
     /// `maintenance/snapshot` is left out: its number of messages varies.
     #[test]
     fn every_path_occurs_in_the_session_that_is_tested() {
-        let session = include_str!("../../tests/accept/gateway.txt");
+        let session = include_str!("../../program/tests/acceptance/gateway.txt");
         let absent = TABLE.iter().filter(|(path, ..)| {
             let path = format!("> POST /v3/{path}");
             !session.lines().any(|line| line == path || line.starts_with(&format!("{path} ")))

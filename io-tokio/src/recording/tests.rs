@@ -1,4 +1,4 @@
-//! The recorder with a real folder and thread. `tests/accept/recording.rs` replays recordings.
+//! The recorder with a real folder and thread. `tests/acceptance/recording.rs` replays recordings.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

@@ -14,7 +14,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use super::*;
 use pki::{Authority, CertificateSpec, Issued, replace, self_signed};
 
-#[path = "../../tests/accept/support/pki.rs"]
+#[path = "../../program/tests/acceptance/support/pki.rs"]
 #[allow(dead_code, reason = "acceptance tests use the rest")]
 mod pki;
 

@@ -1,6 +1,6 @@
 use super::*;
 
-#[path = "../../tests/accept/support/pairs.rs"]
+#[path = "../../program/tests/acceptance/support/pairs.rs"]
 mod pairs;
 
 use std::path::Path;

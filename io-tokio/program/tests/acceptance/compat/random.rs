@@ -1,0 +1,112 @@
+//! Sends random requests to a Quorate process and to a real etcd. Every answer, every watch event
+//! and every hash of the history must be equal.
+//!
+//! ```text
+//! QUORATE_COMPAT_ETCD=path         the etcd to compare with; else one on PATH, else
+//!                                  target/reference-etcd/etcd, which io-tokio/program/tests/reference_etcd builds
+//! QUORATE_COMPAT_SEEDS=200         number of scripts
+//! QUORATE_COMPAT_OPERATIONS=500    operations per script
+//! QUORATE_COMPAT_SEED=17           first seed; runs one script unless SEEDS is set
+//! ```
+
+use std::env;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Mutex;
+use std::time::Instant;
+
+use super::compare::LEVELLED;
+use super::differences::DIFFERENCES;
+use super::rng;
+use super::run::{Mismatch, Stats, run};
+use crate::support::judge;
+
+/// Default number of scripts, and of operations.
+const SEEDS: u64 = 8;
+const OPERATIONS: u64 = 500;
+/// Number of concurrent scripts.
+const PARALLEL_RUNS: usize = 8;
+
+fn number(name: &str) -> Option<u64> {
+    let value = env::var(name).ok()?;
+    Some(value.parse().unwrap_or_else(|_| panic!("{name}={value} is no number")))
+}
+
+#[test]
+fn random_scripts_are_answered_as_etcd_answers_them() {
+    let Some(judge) = judge::find() else { return };
+    let first = number("QUORATE_COMPAT_SEED");
+    let usual = if first.is_some() { 1 } else { SEEDS };
+    let count = number("QUORATE_COMPAT_SEEDS").unwrap_or(usual);
+    let operations = number("QUORATE_COMPAT_OPERATIONS").unwrap_or(OPERATIONS);
+    let first = first.unwrap_or(1);
+    let begin = Instant::now();
+    let (seeds, results) = (Mutex::new(first..first + count), Mutex::new(Vec::new()));
+    let run_some = || {
+        while let Some(seed) = take(&seeds) {
+            let result = run_one(&judge, seed, operations);
+            if let Err(mismatch) = &result {
+                report(seed, operations, mismatch);
+            }
+            results.lock().unwrap().push((seed, result));
+        }
+    };
+    std::thread::scope(|scope| {
+        (0..PARALLEL_RUNS).for_each(|_| drop(scope.spawn(run_some)));
+    });
+    let (mut total, mut failed) = (Stats::default(), Vec::new());
+    for (seed, result) in results.into_inner().unwrap() {
+        match result {
+            Ok(stats) => total.add(stats),
+            Err(_) => failed.push(seed),
+        }
+    }
+    eprintln!("{count} scripts against {}: {:?}\n{total:#?}", judge.display(), begin.elapsed());
+    assert!(failed.is_empty(), "answers differ in the scripts of seeds {failed:?}");
+}
+
+fn take(seeds: &Mutex<Range<u64>>) -> Option<u64> {
+    seeds.lock().expect("nobody panics while holding it").next()
+}
+
+fn run_one(judge: &Path, seed: u64, operations: u64) -> Result<Stats, Mismatch> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let operations = usize::try_from(operations).expect("a number of operations");
+    runtime.expect("a runtime").block_on(run(judge, seed, operations))
+}
+
+fn report(seed: u64, operations: u64, mismatch: &Mismatch) {
+    eprintln!("--- seed {seed}: the answers differ after {} operations", mismatch.after);
+    eprintln!("{}", mismatch.what);
+    eprintln!(
+        "repeat: QUORATE_COMPAT_SEED={seed} QUORATE_COMPAT_OPERATIONS={operations} \
+         cargo test -p quorate --test acceptance compat:: -- --nocapture"
+    );
+}
+
+#[test]
+fn the_known_differences_are_those_that_are_documented() {
+    let path = crate::support::round::workspace().join("docs/differences.md");
+    let text = std::fs::read_to_string(path).expect("the list of differences");
+    let tested = text.split("\n## ").find_map(|part| part.strip_prefix("Seen by the comparison\n"));
+    let tested = tested.expect("its part about this test");
+    let documented: Vec<&str> =
+        tested.lines().filter_map(|line| line.strip_prefix("### ")).collect();
+    let known: Vec<&str> = DIFFERENCES.iter().map(|known| known.name).collect();
+    assert_eq!(documented, known);
+}
+
+#[test]
+fn what_is_levelled_is_said_with_its_reason() {
+    assert!(LEVELLED.iter().all(|(what, why)| !what.is_empty() && !why.is_empty()));
+}
+
+#[test]
+fn the_same_seed_draws_the_same_values() {
+    let draw = |seed| {
+        let mut rng = rng::Rng::new(seed);
+        (0..20).map(|_| rng.draw()).collect::<Vec<_>>()
+    };
+    assert_eq!(draw(7), draw(7));
+    assert_ne!(draw(7), draw(8));
+}

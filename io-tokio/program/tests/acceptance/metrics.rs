@@ -1,0 +1,164 @@
+//! `/metrics`: the parser of Prometheus' Python client accepts the page. It contains every metric
+//! of a real etcd 3.7, with the same type and labels, except for those listed in `docs/metrics.md`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write as _;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use crate::support::ctl::Ctl;
+use crate::support::wire::get;
+use crate::support::{self, Cluster, Options, judge, python, wait_for};
+
+/// The metrics of a page: type, and the label sets of all series, by name.
+type Shape = BTreeMap<String, (String, BTreeSet<Vec<String>>)>;
+
+/// The metrics page of the first of three members, after calls of all kinds.
+fn told(program: Option<&std::path::Path>) -> Option<String> {
+    let flags = vec!["--metrics=extensive".to_owned()];
+    let mut cluster = Cluster::prepare(3, &Options { flags });
+    for member in &mut cluster.members {
+        if let Some(program) = program {
+            member.program = program.to_owned();
+        }
+        member.spawn();
+    }
+    cluster.members.iter_mut().for_each(support::Member::wait_until_ready);
+    let ctl = Ctl::find(&cluster)?.at(cluster.members[0].url());
+    for words in [
+        &["put", "a", "1"][..],
+        &["get", "a"],
+        &["del", "a"],
+        &["lease", "grant", "60"],
+        &["compaction", "2"],
+        &["defrag"],
+        &["endpoint", "hashkv"],
+        &["alarm", "list"],
+    ] {
+        ctl.run(words);
+    }
+    ctl.run_with_input(&["txn"], "\nput a 1\nput b 2\n\n\n");
+    let first = cluster.members[0].client;
+    let page = |path: &str| get(first, path);
+    for path in ["/health", "/livez", "/readyz"] {
+        assert_eq!(page(path).0, 200, "{path}");
+    }
+    // Every member counts what it applies.
+    for member in &cluster.members {
+        wait_for(Duration::from_secs(10), "the lease's TTL on each member", || {
+            get(member.client, "/metrics").1.contains("etcd_debugging_lease_ttl_total_sum 60")
+        });
+    }
+    wait_for(Duration::from_secs(10), "round trips", || {
+        page("/metrics").1.contains("etcd_network_peer_round_trip_time_seconds_count")
+    });
+    Some(page("/metrics").1)
+}
+
+fn shape(text: &str) -> Shape {
+    let mut shape = Shape::new();
+    for line in text.lines() {
+        if let Some(rest) = line.strip_prefix("# TYPE ") {
+            let (name, kind) = rest.split_once(' ').expect("a name and a type");
+            shape.entry(name.to_owned()).or_default().0 = kind.to_owned();
+        } else if !line.starts_with('#') && !line.is_empty() {
+            let end = line.find(['{', ' ']).expect("a value");
+            let labels = line[end..].strip_prefix('{').and_then(|rest| rest.split_once("} "));
+            let labels = labels.map_or("", |(labels, _)| labels).split("\",");
+            let names = labels.filter_map(|label| label.split_once('=')).map(|(name, _)| name);
+            let mut names: Vec<String> =
+                names.filter(|name| *name != "le").map(str::to_owned).collect();
+            names.sort_unstable();
+            let name = family(&shape, &line[..end]);
+            shape.entry(name).or_default().1.insert(names);
+        }
+    }
+    shape
+}
+
+/// The name of a series' metric.
+fn family(shape: &Shape, series: &str) -> String {
+    let parts = ["_bucket", "_sum", "_count"];
+    let whole = parts.iter().filter_map(|part| series.strip_suffix(part));
+    let found = whole.into_iter().find(|name| shape.contains_key(*name));
+    found.unwrap_or(series).to_owned()
+}
+
+/// Whether nothing was counted or measured.
+fn is_zero(page: &str, name: &str) -> bool {
+    let values = page.lines().filter_map(|line| {
+        let rest = line.strip_prefix(name)?;
+        rest.strip_prefix("_count").unwrap_or(rest).strip_prefix(' ')
+    });
+    values.map(|value| value.parse::<f64>().expect("a number")).all(|value| value == 0.0)
+}
+
+/// Metrics that `docs/metrics.md` lists as missing.
+fn left_out() -> Vec<String> {
+    let page = include_str!("../../../../docs/metrics.md");
+    let rows = page.lines().filter_map(|line| line.strip_prefix("| `"));
+    rows.filter_map(|row| row.split_once('`')).map(|(name, _)| name.to_owned()).collect()
+}
+
+#[test]
+fn whatever_etcd_tells_is_told() {
+    let Some(judge) = judge::find() else { return };
+    let (Some(their_page), Some(our_page)) = (told(Some(&judge)), told(None)) else { return };
+    let (theirs, ours) = (shape(&their_page), shape(&our_page));
+    let left_out = left_out();
+    let is_left_out = |name: &str| {
+        left_out.iter().any(|listed| match listed.strip_suffix('*') {
+            Some(start) => name.starts_with(start),
+            None => name == listed,
+        })
+    };
+    let mut wrong = Vec::new();
+    for (name, (kind, labels)) in &theirs {
+        match ours.get(name) {
+            None if is_left_out(name) => {}
+            None => wrong.push(format!("{name}: missing, a {kind} with {labels:?}")),
+            Some(own) if own.0 != *kind => {
+                wrong.push(format!("{name}: a {}, should be a {kind}", own.0));
+            }
+            Some(_) if is_left_out(name) => wrong.push(format!("{name}: told, yet listed")),
+            Some(own) => {
+                let lacking: Vec<_> = labels.difference(&own.1).collect();
+                if !lacking.is_empty() {
+                    wrong.push(format!("{name}: no series with {lacking:?}, but {:?}", own.1));
+                }
+            }
+        }
+    }
+    // The same calls count the same on both disks, or the help says why not.
+    for name in theirs.keys().filter(|name| name.starts_with("etcd_disk_")) {
+        let says_why = our_page.contains(&format!("# HELP {name} Always 0"));
+        if !says_why && is_zero(&our_page, name) && !is_zero(&their_page, name) {
+            wrong.push(format!("{name}: always 0"));
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(theirs.len() > 100, "only {} metrics compared", theirs.len());
+}
+
+#[test]
+fn prometheus_reads_it() {
+    let Some(python) = python::find("prometheus_client") else { return };
+    let Some(text) = told(None) else { return };
+    let script = "import sys\n\
+        from prometheus_client.parser import text_string_to_metric_families as read\n\
+        print(sum(len(family.samples) for family in read(sys.stdin.read())))";
+    let mut child = Command::new(python)
+        .args(["-c", script])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .expect("python runs");
+    let mut stdin = child.stdin.take().expect("a piped stdin");
+    stdin.write_all(text.as_bytes()).expect("python reads");
+    drop(stdin);
+    let output = child.wait_with_output().expect("our own child");
+    assert!(output.status.success());
+    let read: usize = String::from_utf8_lossy(&output.stdout).trim().parse().expect("a number");
+    let written = text.lines().filter(|line| !line.starts_with('#')).count();
+    assert_eq!(read, written);
+}

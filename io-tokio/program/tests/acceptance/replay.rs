@@ -1,0 +1,87 @@
+//! Applies the log of a real etcd, and compares every row with etcd's own database.
+//!
+//! ```text
+//!   random load --> etcd --stopped--+--> member/wal: all entries --> core --> rows --+--> equal?
+//!                                   '--> member/snap/db: rows -----------------------'
+//! ```
+
+mod load;
+pub(crate) mod matrix;
+
+use std::path::Path;
+use std::time::Duration;
+
+use quorate_core::auth::{Credential, Identified};
+use quorate_core::storage::{LogRead as _, SnapshotMetadata};
+use quorate_core::time::Time;
+use quorate_io_tokio::bolt::BoltFile;
+use quorate_io_tokio::disk::wal;
+use rustix::process::Signal;
+
+use self::follower::{Follower, listing};
+use crate::support::{Cluster, Options, judge};
+
+#[path = "../../../../core/tests/etcd_entries/follower.rs"]
+mod follower;
+
+const END_MAX: Duration = Duration::from_secs(20);
+/// Time in which etcd finishes a compaction.
+const COMPACTION: Duration = Duration::from_secs(2);
+/// Number of random loads.
+const SEEDS: u64 = 3;
+
+fn check_replayed(data_dir: &Path, tokens: &[(&str, String)]) {
+    let file = BoltFile::open(&data_dir.join("member/snap/db"), END_MAX).expect("a database");
+    let (_, log, _) =
+        wal::read(&data_dir.join("member/wal"), &SnapshotMetadata::default()).expect("a log");
+    let contents = log.load(&SnapshotMetadata::default()).expect("the whole log");
+    let mut follower = Follower::new();
+    let committed = contents.hard_state.commit;
+    for entry in contents.entries.into_iter().filter(|entry| entry.index <= committed) {
+        let index = entry.index;
+        follower.apply(entry).unwrap_or_else(|why| panic!("halted at entry {index}: {why}"));
+    }
+    follower.wait();
+    let (expected, found) = (listing(&file), listing(&follower.rows));
+    let differs = |(one, other): &(&str, &str)| one != other;
+    let difference = expected.lines().zip(found.lines()).find(differs);
+    assert_eq!(difference, None, "the first row that differs: etcd's, and ours");
+    assert_eq!(expected.lines().count(), found.lines().count());
+    for (user, token) in tokens {
+        let facts = &follower.view().facts;
+        let known = facts.auth.identify(Credential::Token(token), facts.applied, Time::ZERO);
+        let Ok(Identified::As { who, .. }) = known else { panic!("{token} is {known:?}") };
+        assert_eq!(&*who.user, *user);
+    }
+}
+
+/// Runs a load, which returns valid tokens, on a new etcd, and checks its log.
+fn check_load(flags: &[&str], load: impl FnOnce(&Cluster) -> Vec<(&'static str, String)>) {
+    let Some(judge) = judge::find() else { return };
+    let flags = flags.iter().chain(&["--bcrypt-cost=4"]).map(|flag| (*flag).to_owned());
+    let mut cluster = Cluster::prepare(1, &Options { flags: flags.collect() });
+    cluster.members[0].program = judge;
+    cluster.members[0].spawn();
+    cluster.members[0].wait_until_ready();
+    let tokens = load(&cluster);
+    std::thread::sleep(COMPACTION);
+    cluster.members[0].signal(Signal::TERM);
+    cluster.members[0].wait_for_exit(END_MAX);
+    check_replayed(&cluster.members[0].data_dir, &tokens);
+}
+
+#[test]
+fn the_log_of_etcd_gives_the_rows_of_etcd() {
+    let run = |seed: u64| check_load(&[], |cluster| load::run(cluster, seed));
+    std::thread::scope(|scope| {
+        (1..=SEEDS).for_each(|seed| drop(scope.spawn(move || run(seed))));
+    });
+}
+
+#[test]
+fn every_request_with_every_option_gives_the_rows_of_etcd() {
+    check_load(&matrix::FLAGS, |cluster| {
+        matrix::run(cluster);
+        Vec::new()
+    });
+}

@@ -1,0 +1,31 @@
+//! The `etcd-client` crate.
+//!
+//! The crate needs `protoc` to build. So the test program is its own Cargo workspace in
+//! `tests/acceptance/etcd_client/`, built only if `protoc` is on PATH.
+
+use std::process::Command;
+
+use crate::support::Cluster;
+use crate::support::round::{assert_steps, rust_client};
+
+fn assert_round(size: usize, steps: &[&str]) {
+    if let Some(client) = rust_client() {
+        assert_steps(Command::new(client), &mut Cluster::start(size), steps);
+    }
+}
+
+#[test]
+fn a_round_of_the_etcd_client_crate() {
+    let steps = ["puts_and_gets", "transactions", "watches", "leases", "deletes_and_compaction"];
+    assert_round(1, &steps);
+}
+
+#[test]
+fn locks_and_elections_of_the_etcd_client_crate() {
+    assert_round(1, &["locks", "elections"]);
+}
+
+#[test]
+fn a_watch_of_the_etcd_client_crate_outlives_its_member() {
+    assert_round(3, &["a_watch_outlives_its_member"]);
+}

@@ -1,0 +1,140 @@
+//! Runs `etcdctl`: Debian's version 3.4, or 3.7.
+
+use std::io::Write;
+use std::path::PathBuf;
+use std::process::{Command, Output, Stdio};
+
+use serde_json::Value;
+
+use super::following::Following;
+use super::{Cluster, find_client, skip};
+
+/// Path of etcdctl 3.7, built next to etcd or set by a variable. Skips the test and returns `None`
+/// if there is none.
+pub(crate) fn find_newest() -> Option<PathBuf> {
+    let named = std::env::var_os("QUORATE_COMPAT_ETCDCTL").map(PathBuf::from);
+    let built = super::round::workspace().join("target/reference-etcd/etcdctl");
+    let program = named.unwrap_or(built);
+    if !program.is_file() {
+        skip("no etcdctl 3.7: build ./etcdctl in io-tokio/program/tests/reference_etcd");
+        return None;
+    }
+    Some(program)
+}
+
+/// etcdctl with the endpoints of one cluster.
+#[derive(Clone)]
+pub(crate) struct Ctl {
+    program: PathBuf,
+    endpoints: String,
+    env: Vec<(String, String)>,
+}
+
+impl Ctl {
+    /// Returns `None` if etcdctl is not installed.
+    pub(crate) fn find(cluster: &Cluster) -> Option<Self> {
+        let (endpoints, env) = (cluster.endpoints(), Vec::new());
+        Some(Self { program: find_client("etcdctl")?, endpoints, env })
+    }
+
+    /// Like `find`, for version 3.7. Skips the test and returns `None` if there is none.
+    pub(crate) fn newest(cluster: &Cluster) -> Option<Self> {
+        let (endpoints, env) = (cluster.endpoints(), Vec::new());
+        Some(Self { program: find_newest()?, endpoints, env })
+    }
+
+    /// A copy of the client with other endpoints.
+    pub(crate) fn at(&self, endpoints: String) -> Self {
+        Self { endpoints, ..self.clone() }
+    }
+
+    /// A copy of the client with additional environment variables.
+    pub(crate) fn with(&self, env: Vec<(String, String)>) -> Self {
+        Self { env, ..self.clone() }
+    }
+
+    fn command(&self, args: &[&str]) -> Command {
+        let mut command = Command::new(&self.program);
+        command.env("ETCDCTL_API", "3").env("ETCDCTL_ENDPOINTS", &self.endpoints);
+        command.envs(self.env.iter().cloned());
+        command.args(["--command-timeout=10s", "--dial-timeout=5s"]).args(args);
+        command
+    }
+
+    /// Runs a command.
+    pub(crate) fn output(&self, args: &[&str]) -> Output {
+        self.command(args).stdin(Stdio::null()).output().expect("etcdctl runs")
+    }
+
+    /// Runs a command, which must succeed, and returns its output.
+    pub(crate) fn run(&self, args: &[&str]) -> String {
+        printed(args, &self.output(args))
+    }
+
+    /// Like `run`, with this input.
+    pub(crate) fn run_with_input(&self, args: &[&str], input: &str) -> String {
+        printed(args, &self.output_with_input(args, input))
+    }
+
+    /// Returns the output, or the last line of the error.
+    pub(crate) fn try_with_input(&self, args: &[&str], input: &str) -> Result<String, String> {
+        let output = self.output_with_input(args, input);
+        if output.status.success() {
+            return Ok(printed(args, &output));
+        }
+        let text = String::from_utf8_lossy(&output.stderr).into_owned();
+        Err(text.lines().last().unwrap_or_default().to_string())
+    }
+
+    pub(crate) fn output_with_input(&self, args: &[&str], input: &str) -> Output {
+        let mut command = self.command(args);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut child = command.spawn().expect("etcdctl runs");
+        let mut stdin = child.stdin.take().expect("a piped stdin");
+        stdin.write_all(input.as_bytes()).expect("etcdctl reads its input");
+        drop(stdin);
+        child.wait_with_output().expect("our own child")
+    }
+
+    /// Runs a command, which must succeed, and parses its output as JSON.
+    pub(crate) fn json(&self, args: &[&str]) -> Value {
+        let mut args = args.to_vec();
+        args.extend(["-w", "json"]);
+        let text = self.run(&args);
+        serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error} in {text}"))
+    }
+
+    /// Runs a command, which must fail, and returns the last line of the error.
+    pub(crate) fn fail(&self, args: &[&str]) -> String {
+        complaint(args, &self.output(args))
+    }
+
+    /// Like `fail`, with this input.
+    pub(crate) fn fail_with_input(&self, args: &[&str], input: &str) -> String {
+        complaint(args, &self.output_with_input(args, input))
+    }
+
+    /// Starts a command whose output is read line by line.
+    pub(crate) fn follow(&self, args: &[&str]) -> Following {
+        Following::start(self.command(args))
+    }
+
+    /// Watches a key. Returns when the watch has begun.
+    pub(crate) fn watch(&self, key: &str) -> Following {
+        let answer = self.json(&["get", key]);
+        let revision = answer["header"]["revision"].as_u64().expect("a revision");
+        self.follow(&["watch", key, &format!("--rev={}", revision + 1)])
+    }
+}
+
+fn printed(args: &[&str], output: &Output) -> String {
+    let complaint = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{args:?} failed: {complaint}");
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+fn complaint(args: &[&str], output: &Output) -> String {
+    assert!(!output.status.success(), "{args:?} should have failed");
+    let text = String::from_utf8_lossy(&output.stderr).into_owned();
+    text.lines().last().unwrap_or_default().to_string()
+}

@@ -1,0 +1,138 @@
+//! Runs client programs that execute named steps on a cluster, and that can request the death of
+//! members.
+//!
+//! ```text
+//! output         reaction of the test
+//! keys           the step succeeded
+//! ? kill 0       kill member 0 as in a power failure, and answer `done` on its stdin
+//! ? start 0      start member 0, wait until it serves, and answer `done`
+//! ? rotate 0     replace every certificate, and answer `done`; used by one test only
+//! ```
+//!
+//! - The arguments are the client URLs of all members, separated by commas, and the steps.
+//! - The program fails with a message at the first step that does not succeed.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use super::following::Following;
+use super::{Cluster, find_client, find_optional_client, python, skip};
+
+/// Timeout of a step.
+const STEP_WITHIN: Duration = Duration::from_secs(60);
+
+/// Steps of the Go client: bursts of calls, which must not end any stream.
+pub(crate) const BURSTS: [&str; 6] = [
+    "a_burst_of_keep_alives",
+    "bursts_on_many_streams",
+    "a_burst_of_watches",
+    "calls_cancelled_at_once",
+    "much_metadata",
+    "readers_that_stop",
+];
+
+/// Runs a client program, and asserts that exactly these steps succeeded, in order.
+pub(crate) fn assert_steps(program: Command, cluster: &mut Cluster, steps: &[&str]) {
+    assert_steps_with(program, cluster, steps, fulfil);
+}
+
+/// Like `assert_steps`, with a handler for other requests than killing and starting members.
+pub(crate) fn assert_steps_with(
+    mut program: Command,
+    cluster: &mut Cluster,
+    steps: &[&str],
+    mut fulfil: impl FnMut(&str, &mut Cluster),
+) {
+    program.arg(cluster.endpoints()).args(steps);
+    let mut client = Following::start(program);
+    let mut held = Vec::new();
+    while let Some(line) = client.next_line(STEP_WITHIN) {
+        if let Some(wanted) = line.strip_prefix("? ") {
+            fulfil(wanted, cluster);
+            client.enter("done");
+        } else {
+            held.push(line);
+        }
+    }
+    let status = client.wait();
+    let complaint = client.complaint();
+    assert_eq!(held, steps, "{complaint}");
+    assert!(status.success(), "{status}: {complaint}");
+}
+
+fn fulfil(wanted: &str, cluster: &mut Cluster) {
+    let (verb, number) = wanted.split_once(' ').expect("a verb and a member");
+    let member = &mut cluster.members[number.parse::<usize>().expect("the number of a member")];
+    match verb {
+        "kill" => member.kill(),
+        "start" => member.start(),
+        _ => panic!("nobody knows how to {verb}"),
+    }
+}
+
+/// The workspace's root folder.
+pub(crate) fn workspace() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("a workspace")
+}
+
+/// A file of the acceptance tests.
+pub(crate) fn script(name: &str) -> PathBuf {
+    workspace().join("io-tokio/program/tests/acceptance").join(name)
+}
+
+/// Folder for builds and installations of clients.
+pub(crate) fn target() -> PathBuf {
+    workspace().join("target")
+}
+
+/// The Go test program, built once for all tests. Returns `None` without `go`.
+pub(crate) fn go_client() -> Option<&'static PathBuf> {
+    static CLIENT: OnceLock<PathBuf> = OnceLock::new();
+    find_optional_client("go")?;
+    Some(CLIENT.get_or_init(|| {
+        let program = target().join("accept-go/round");
+        let mut command = Command::new("go");
+        command.args(["build", "-mod=readonly", "-o"]).arg(&program).arg(".");
+        let status = command.current_dir(script("go")).stdin(Stdio::null()).status();
+        assert!(status.expect("go runs").success(), "the client does not build");
+        program
+    }))
+}
+
+/// The Rust test program, built once for all tests. Returns `None` without `protoc`.
+pub(crate) fn rust_client() -> Option<&'static PathBuf> {
+    static CLIENT: OnceLock<PathBuf> = OnceLock::new();
+    find_client("protoc")?;
+    Some(CLIENT.get_or_init(|| {
+        let target = target().join("etcd-client");
+        let mut command = Command::new(env!("CARGO"));
+        command.args(["build", "--quiet", "--locked", "--manifest-path"]);
+        command.arg(script("etcd_client/Cargo.toml"));
+        command.arg("--target-dir").arg(&target).stdin(Stdio::null());
+        let status = command.status().expect("cargo runs");
+        assert!(status.success(), "the client does not build");
+        target.join("debug/accept-etcd-client")
+    }))
+}
+
+/// The Node.js test program. Returns `None` without `node` or the client.
+pub(crate) fn node_client() -> Option<Command> {
+    let node = find_optional_client("node")?;
+    let modules = target().join("accept-node/node_modules");
+    if !modules.join("etcd3").is_dir() {
+        skip("etcd3 for node is not installed below target/accept-node");
+        return None;
+    }
+    let mut program = Command::new(node);
+    program.arg(script("node/round.js")).env("NODE_PATH", modules);
+    Some(program)
+}
+
+/// The test program of a Python client. Returns `None` if it is not installed.
+pub(crate) fn python_client(client: &str) -> Option<Command> {
+    let mut program = Command::new(python::find(client)?);
+    program.arg(script("python").join(format!("{client}_round.py")));
+    Some(program)
+}

@@ -1,0 +1,238 @@
+//! Rounds of faults for three real processes, whose disks and network pass through this test:
+//! kills, power failures, pauses, failing, full or hanging disks, and partitions. After every
+//! round, no acknowledged write may be missing, all answers must be linearizable, and all members
+//! must be equal.
+//!
+//! ```text
+//! QUORATE_TROUBLE_ROUNDS=200   number of rounds
+//! QUORATE_TROUBLE_SEED=7       seed of the first round; each has its own
+//! ```
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustix::process::Signal;
+
+use crate::faulty_fs::{Illness, Loss, Platter, Rng};
+use crate::support::api::{Api, agreed_state, leader_of};
+use crate::support::history::{self, Recorder};
+use crate::support::load::Load;
+use crate::support::net::{self, Link, Net};
+use crate::support::{self, Cluster, Options, is_quorate, number_from, wait_for};
+
+const MEMBERS: usize = 3;
+/// The place of the clients.
+const CLIENTS_PLACE: usize = MEMBERS;
+const CLIENTS: u64 = 9;
+/// Time in which a write must be acknowledged while a majority works: a client gives up after three
+/// seconds, and there may be two elections.
+const RESUME_MAX: Duration = Duration::from_secs(12);
+/// Time in which a member must notice that its disk has failed, and stop.
+const END_MAX: Duration = Duration::from_secs(20);
+/// Number of rounds with the same members and a growing history.
+const ROUNDS_PER_CLUSTER: u64 = 10;
+
+/// A fault of a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Trouble {
+    /// Its process is killed.
+    Death,
+    /// Its process is killed, and unsynced data are lost.
+    PowerCut,
+    /// Its process is paused.
+    Sleep,
+    /// Its disk fails to sync. The member must stop by itself, and restarts with a working disk
+    /// that has the synced data.
+    SyncsFail,
+    /// Its disk is full. The member must also stop, but no data are lost.
+    Full,
+    /// Its disk does not complete writes and syncs.
+    Hang,
+    /// It is cut off from all others.
+    Partition,
+}
+
+const TROUBLES: [Trouble; 7] = [
+    Trouble::Death,
+    Trouble::PowerCut,
+    Trouble::Sleep,
+    Trouble::SyncsFail,
+    Trouble::Full,
+    Trouble::Hang,
+    Trouble::Partition,
+];
+
+/// Members with their own disks and places.
+struct Scene<'a> {
+    cluster: Cluster,
+    platters: Vec<Platter>,
+    net: &'a Net,
+    recorder: Arc<Recorder>,
+    /// Number of clients so far.
+    clients: u64,
+}
+
+impl<'a> Scene<'a> {
+    fn begin(net: &'a Net) -> Option<Self> {
+        let hosts: Vec<_> = (0..MEMBERS).map(net::address).collect();
+        let flags = vec!["--snapshot-count=500".to_string()];
+        let mut cluster = Cluster::prepare_at(&hosts, &Options { flags });
+        let mount = |member: &support::Member| {
+            std::fs::create_dir(&member.data_dir).expect("a folder for a disk");
+            Platter::mount(&member.data_dir)
+        };
+        let platters = cluster.members.iter().map(mount).collect::<Option<Vec<_>>>()?;
+        for (place, member) in cluster.members.iter_mut().enumerate() {
+            net.within(place, || member.spawn());
+        }
+        cluster.members.iter_mut().for_each(support::Member::wait_until_ready);
+        Some(Self { cluster, platters, net, recorder: Arc::new(Recorder::new()), clients: 0 })
+    }
+
+    /// Runs one round, checks the result, and describes the round.
+    fn round(&mut self, seed: u64) -> String {
+        let mut rng = Rng::new(seed);
+        let leader = leader_of(&self.cluster);
+        let victim = if rng.one_in(2) { leader } else { rng.below(MEMBERS as u64) as usize };
+        let trouble = TROUBLES[rng.below(TROUBLES.len() as u64) as usize];
+        let second = rng.one_in(4).then(|| {
+            let other = (victim + 1 + rng.below(2) as usize) % MEMBERS;
+            (other, TROUBLES[rng.below(TROUBLES.len() as u64) as usize])
+        });
+        let load = self.load();
+        std::thread::sleep(Duration::from_millis(300 + rng.below(500)));
+        let begun = load.recorder.now();
+        self.strike(victim, trouble);
+        if let Some((other, trouble)) = second {
+            self.strike(other, trouble);
+        }
+        let gap = second.is_none().then(|| self.resumed(&load, begun));
+        std::thread::sleep(Duration::from_millis(rng.below(2_000)));
+        self.mend(victim, trouble, &mut rng);
+        if let Some((other, trouble)) = second {
+            self.mend(other, trouble, &mut rng);
+        }
+        self.net.heal();
+        let healed = self.resumed(&load, load.recorder.now());
+        let operations = load.stop();
+        self.check(&operations);
+        let role = if victim == leader { "leader" } else { "member" };
+        format!("{trouble:?} of the {role}, {second:?}: writes after {gap:?}, healed {healed:?}")
+    }
+
+    fn load(&mut self) -> Load {
+        let addrs: Vec<_> = self.cluster.members.iter().map(|member| member.client).collect();
+        let clients = self.clients..self.clients + CLIENTS;
+        self.clients += CLIENTS;
+        Load::go_on(Arc::clone(&self.recorder), &addrs, clients, Duration::from_millis(15))
+    }
+
+    fn strike(&mut self, victim: usize, trouble: Trouble) {
+        let member = &mut self.cluster.members[victim];
+        let ill = match trouble {
+            Trouble::Death | Trouble::PowerCut => return member.kill(),
+            Trouble::Sleep => return member.signal(Signal::STOP),
+            Trouble::Partition => return self.cut_off(victim),
+            Trouble::SyncsFail => Illness { fails_syncs: true, ..Illness::default() },
+            Trouble::Full => Illness { is_full: true, ..Illness::default() },
+            Trouble::Hang => Illness { hangs: true, ..Illness::default() },
+        };
+        self.platters[victim].ail(ill);
+    }
+
+    fn cut_off(&self, victim: usize) {
+        let others = (0..=CLIENTS_PLACE).filter(|place| *place != victim);
+        let pairs: Vec<_> = others.flat_map(|other| [(victim, other), (other, victim)]).collect();
+        self.net.link(&pairs, Link { is_cut: true, ..Link::default() });
+    }
+
+    fn mend(&mut self, victim: usize, trouble: Trouble, rng: &mut Rng) {
+        let member = &mut self.cluster.members[victim];
+        let says = match trouble {
+            Trouble::Sleep => return member.signal(Signal::CONT),
+            Trouble::Partition => return,
+            Trouble::Hang => return self.platters[victim].ail(Illness::default()),
+            Trouble::Death | Trouble::PowerCut => None,
+            Trouble::SyncsFail => Some("cannot sync"),
+            Trouble::Full => Some("free space on this disk"),
+        };
+        if let Some(words) = says {
+            // Only a write can notice the fault.
+            self.net.heal();
+            let status = member.wait_for_exit(END_MAX);
+            let log = member.log();
+            assert!(!status.success() && log.contains(words), "{status}: {log}");
+            self.platters[victim].ail(Illness::default());
+        }
+        if matches!(trouble, Trouble::PowerCut | Trouble::SyncsFail) {
+            let unit = if rng.one_in(2) { 512 } else { 4096 };
+            let lost = Loss::Scattered { unit, has_garbage: false };
+            let loss = if rng.one_in(2) { Loss::All } else { lost };
+            self.platters[victim].cut(loss, rng);
+        }
+        let member = &mut self.cluster.members[victim];
+        self.net.within(victim, || member.spawn());
+        // Whether it serves is checked after all faults have ended.
+    }
+
+    /// Time until the first acknowledged write that was called after `since`.
+    fn resumed(&self, load: &Load, since: u64) -> Duration {
+        let mut acknowledged = None;
+        wait_for(RESUME_MAX, "a write", || {
+            acknowledged = load.recorder.first_ack_since(since);
+            acknowledged.is_some()
+        });
+        Duration::from_nanos(acknowledged.expect("waited for") - since)
+    }
+
+    fn check(&mut self, operations: &[history::Operation]) {
+        self.cluster.members.iter_mut().for_each(support::Member::wait_until_ready);
+        let (_, revision) = agreed_state(&self.cluster, 0);
+        let api = Api::new(self.cluster.members[0].client);
+        let changes = api.changes_until(revision).expect("the history can be watched");
+        assert_eq!(history::find_faults(operations, &changes), Vec::<String>::new());
+        history::check_order(operations, &changes);
+        for member in &self.cluster.members {
+            assert!(!member.log().contains("panicked"), "{}", member.log());
+        }
+    }
+}
+
+impl Drop for Scene<'_> {
+    fn drop(&mut self) {
+        // Disks can be unmounted only after their processes have ended.
+        self.cluster.members.iter_mut().for_each(support::Member::kill);
+        self.platters.clear();
+    }
+}
+
+#[test]
+fn nothing_acknowledged_is_lost_in_any_trouble() {
+    if !is_quorate() {
+        eprintln!("SKIPPED: what a server says of its disk is its own");
+        return;
+    }
+    let Some(net) = Net::build(MEMBERS + 1) else { return };
+    let (count, first) =
+        (number_from("QUORATE_TROUBLE_ROUNDS", 3), number_from("QUORATE_TROUBLE_SEED", 1));
+    let seeds: Vec<u64> = (first..first + count).collect();
+    let mut told: BTreeMap<u64, String> = BTreeMap::new();
+    for seeds in seeds.chunks(ROUNDS_PER_CLUSTER as usize) {
+        let went = net.within(CLIENTS_PLACE, || {
+            let Some(mut scene) = Scene::begin(&net) else { return ControlFlow::Break(()) };
+            for seed in seeds {
+                eprint!("round {seed}: ");
+                let what = scene.round(*seed);
+                eprintln!("{what}");
+                told.insert(*seed, what);
+            }
+            ControlFlow::Continue(())
+        });
+        if went.is_break() {
+            return;
+        }
+    }
+    println!("{} rounds", told.len());
+}
