@@ -78,7 +78,6 @@ impl AddressBook {
             || self.removed.contains(&from)
             || bounded(urls).next().is_none()
             || self.greetings.iter().any(is_known)
-            || !self.is_member(from) && crate::planted!("unknown-leader-unanswered")
         {
             return false;
         }

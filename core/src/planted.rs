@@ -1,28 +1,24 @@
-//! Bugs planted on purpose, to prove that the tests find them.
+//! The switch for planted bugs, which prove that the tests find mistakes.
 //!
-//! ```text
-//!   if planted!("torn-tail-accepted") { the bug } else { the right code }
-//! ```
+//! The bugs are not in this crate, but in `sim-tests/planted/`. They are applied to a copy of the
+//! source, each as a branch on the macro `planted!` with its name. That copy is built with
+//! `--cfg planted`, and a process enables at most one bug. Other builds do not have this module.
 //!
-//! In an ordinary build the macro is `false` and this module does not exist. With
-//! `--cfg planted` a build contains all bugs, and the process enables at most one of them. Their
-//! names and meanings are in `sim-tests/src/planted/list.rs`.
-//!
-//! A run in which `planted!` is never asked for a bug is the same with and without that bug.
-//! [`count_all`] enables none, and counts for each how often it would have struck.
+//! A run that never hits the branch of a bug is the same with and without that bug.
+//! [`count_all`] enables none, and counts the hits of each.
 
 use alloc::vec::Vec;
 use core::sync::atomic::{AtomicU64, Ordering};
 
 /// The number of the enabled bug; 0 is none.
 static CHOSEN: AtomicU64 = AtomicU64::new(0);
-/// How often the enabled bug struck.
-static STRUCK: AtomicU64 = AtomicU64::new(0);
+/// How often the enabled bug was hit.
+static HITS: AtomicU64 = AtomicU64::new(0);
 /// Stands for [`CHOSEN`] while all bugs are counted. No name has this number.
 const COUNTING: u64 = 1;
 /// Maximum number of bugs that can be counted.
 const BUGS_MAX: usize = 512;
-/// Number of each bug that would have struck, and how often, in the order of their first strikes.
+/// Number and hits of each bug that was hit, in the order of their first hits.
 static COUNTS: [(AtomicU64, AtomicU64); BUGS_MAX] =
     [const { (AtomicU64::new(0), AtomicU64::new(0)) }; BUGS_MAX];
 
@@ -31,20 +27,20 @@ pub fn choose(name: &str) {
     CHOSEN.store(number(name), Ordering::Relaxed);
 }
 
-/// Whether the bug of this number is enabled. Each call that says so counts as one strike: a
+/// Whether the bug of this number is enabled. Each call that says so counts as one hit: a
 /// condition that makes the bug matter stands before `planted!`.
 #[must_use]
 pub fn is_chosen(number: u64) -> bool {
     let chosen = CHOSEN.load(Ordering::Relaxed);
     if chosen == number {
-        STRUCK.fetch_add(1, Ordering::Relaxed);
+        HITS.fetch_add(1, Ordering::Relaxed);
     } else if chosen == COUNTING {
         count(number);
     }
     chosen == number
 }
 
-/// Enables no bug. From now on [`take_counts`] tells how often each would have struck.
+/// Enables no bug. From now on [`take_counts`] tells how often each was hit.
 pub fn count_all() {
     CHOSEN.store(COUNTING, Ordering::Relaxed);
 }
@@ -59,7 +55,7 @@ fn count(number: u64) {
     }
 }
 
-/// Returns number and strikes of each bug that would have struck since the last call.
+/// Returns number and hits of each bug that was hit since the last call.
 pub fn take_counts() -> Vec<(u64, u64)> {
     let take = |(counted, times): &(AtomicU64, AtomicU64)| {
         (counted.swap(0, Ordering::Relaxed), times.swap(0, Ordering::Relaxed))
@@ -67,10 +63,10 @@ pub fn take_counts() -> Vec<(u64, u64)> {
     COUNTS.iter().map(take).filter(|(number, _)| *number != 0).collect()
 }
 
-/// How often the enabled bug struck: never, if the simulator does not generate what it needs.
+/// How often the enabled bug was hit: never, if the simulator does not generate what it needs.
 #[must_use]
 pub fn struck() -> u64 {
-    STRUCK.load(Ordering::Relaxed)
+    HITS.load(Ordering::Relaxed)
 }
 
 /// A name's number (FNV-1a).

@@ -204,11 +204,6 @@ impl Replica {
             self.outputs.push_back(ReplicaOutput::BarrierLost { context: barrier });
             return;
         }
-        if self.node.role().is_leader && crate::planted!("read-barrier-skipped") {
-            let index = self.node.committed();
-            self.outputs.push_back(ReplicaOutput::BarrierReached { context: barrier, index });
-            return;
-        }
         let context = self.barriers.ask(barrier);
         self.node.ask_read(context);
     }
@@ -220,9 +215,6 @@ impl Replica {
         self.announce_role(effect.gave_up);
         if effect.is_removed {
             crate::probe!("removed by its own log");
-            if crate::planted!("removed-leaves-at-once") {
-                self.removal_grace = Some(self.now);
-            }
         }
     }
 
@@ -284,9 +276,7 @@ impl Replica {
         if let Some(last) = batches.last() {
             self.node.handle_persisted(last.ready);
         }
-        let snapshots_max = if crate::planted!("two-images-in-a-row") { 1 } else { usize::MAX };
-        let snapshots = batches.into_iter().filter_map(|batch| batch.snapshot);
-        for metadata in snapshots.take(snapshots_max) {
+        for metadata in batches.into_iter().filter_map(|batch| batch.snapshot) {
             crate::probe!("image installed");
             self.node.handle_applied(metadata.index);
             self.backlog.apply(metadata.index);

@@ -333,9 +333,6 @@ impl State {
             self.outdated.clear();
             self.integrity.on_leader();
         }
-        if role.term != before.term && crate::planted!("repeated-too-early") {
-            self.on_term_applied(role.term);
-        }
         self.settle_transfers();
         self.send_unsent();
         if role.is_leader {
@@ -357,11 +354,6 @@ impl State {
             self.release_physical(self.replicated.kv.compacted());
         }
         self.hub.on_installed(self.replicated.kv.now());
-        let auth_store = &self.replicated.auth.auth_store;
-        let rights = (auth_store.is_enabled(), auth_store.revision());
-        if self.checked_rights != rights && crate::planted!("watches-keep-old-rights") {
-            self.checked_rights = rights;
-        }
         self.check_watches();
         self.announcer.on_facts();
         let SnapshotMetadata { index, term, .. } = self.replicated.progress.metadata;
@@ -385,8 +377,7 @@ impl State {
             self.batches_in_flight.pop_front();
         }
         if let Some(revision) = revision {
-            let is_early = crate::planted!("records-dropped-early");
-            self.stored_revision = if is_early { self.replicated.kv.revision() } else { revision };
+            self.stored_revision = revision;
             self.show(snapshot);
         }
     }
@@ -417,10 +408,7 @@ impl State {
             self.integrity.owes_snapshot = true;
             return Ok(());
         }
-        let metadata = match crate::planted!("snapshot-named-too-new") {
-            true => self.snapshot_metadata(),
-            false => Progress::load(self.snapshot.as_ref())?.metadata,
-        };
+        let metadata = Progress::load(self.snapshot.as_ref())?.metadata;
         let snapshot = Arc::clone(&self.snapshot);
         self.outputs.push_back(StateOutput::SnapshotTaken { metadata, snapshot });
         Ok(())

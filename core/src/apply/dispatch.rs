@@ -154,9 +154,7 @@ impl ReplicatedState {
         }
         let needs_space = request.put.is_some()
             || request.lease_grant.is_some()
-            || request.txn.as_ref().is_some_and(|txn| {
-                crate::alarm::txn_cost(txn) > 0 || crate::planted!("deletion-needs-space")
-            });
+            || request.txn.as_ref().is_some_and(|txn| crate::alarm::txn_cost(txn) > 0);
         needs_space.then_some(Refusal::NoSpace)
     }
 
@@ -189,7 +187,7 @@ impl ReplicatedState {
             if event.r#type() == EventType::Put && kv.lease != 0 {
                 // The put was refused if there is no such lease.
                 let _ = self.leases.attach(LeaseId(kv.lease), &kv.key);
-            } else if !crate::planted!("deleted-key-stays-attached") {
+            } else {
                 self.leases.detach(&kv.key);
             }
         }
@@ -224,9 +222,6 @@ impl ReplicatedState {
                 return Ok(Outcome { result: Some(Err(refusal)), ..Outcome::default() });
             }
         };
-        if keys.len() > 1 && crate::planted!("revoke-spread") {
-            return self.revoke_one_by_one(keys, write);
-        }
         if keys.len() > 1 {
             crate::probe!("lease with several keys ended");
         }
@@ -238,24 +233,6 @@ impl ReplicatedState {
         })?;
         outcome.writes.push(write);
         Ok(outcome)
-    }
-
-    /// The planted mistake of that name: deletes each key in a revision of its own.
-    fn revoke_one_by_one(
-        &mut self,
-        keys: Vec<Bytes>,
-        write: Write,
-    ) -> Result<Outcome, StorageFault> {
-        let mut all = Outcome { writes: alloc::vec![write], ..Outcome::default() };
-        for key in keys {
-            let one = self.write(|writer, _| {
-                writer.delete_range(&KeyRange::One(key));
-                Ok(Response::LeaseRevoke(pb::LeaseRevokeResponse::default()))
-            })?;
-            all.writes.extend(one.writes);
-            (all.result, all.key_changes) = (one.result, one.key_changes);
-        }
-        Ok(all)
     }
 
     fn checkpoint(&mut self, now: Time, request: &pb::LeaseCheckpointRequest) -> Outcome {

@@ -135,9 +135,7 @@ impl ReplicatedState {
         let kv =
             Mvcc::open_showing(Arc::clone(&snapshot), key_metadata_max, &mut |key_metadata| {
                 checksums.add_record(key_metadata.row);
-                if !crate::planted!("attachments-lost-at-restart") {
-                    attach_again(&mut leases, key_metadata);
-                }
+                attach_again(&mut leases, key_metadata);
             })?;
         checksums.check(snapshot.as_ref())?;
         let mut this = Self {

@@ -52,16 +52,13 @@ impl AuthStore {
     /// Reads the tables `auth`, `authUsers` and `authRoles`.
     pub(super) fn load(snapshot: &dyn StateRead) -> Result<Self, StorageFault> {
         let mut this = Self {
-            is_enabled: snapshot.get(Table::Auth, ENABLED.as_bytes())?.as_deref() == Some(&[1])
-                && !crate::planted!("auth-off-after-restart"),
+            is_enabled: snapshot.get(Table::Auth, ENABLED.as_bytes())?.as_deref() == Some(&[1]),
             revision: meta::load_number_of(snapshot, Table::Auth, REVISION)?.unwrap_or(0),
             users: load_named(snapshot, Table::AuthUsers)?,
             roles: load_named(snapshot, Table::AuthRoles)?,
             rights: BTreeMap::new(),
         };
-        if !crate::planted!("rights-empty-after-load") {
-            this.merge_rights();
-        }
+        this.merge_rights();
         Ok(this)
     }
 
@@ -164,7 +161,7 @@ impl AuthStore {
             return Ok(());
         }
         self.check_somebody(who)?;
-        if who.revision < self.revision() && !crate::planted!("old-rights-count") {
+        if who.revision < self.revision() {
             crate::probe!("rights changed while a call was under way");
             return Err(Refusal::AuthOldRevision);
         }

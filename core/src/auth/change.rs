@@ -78,9 +78,7 @@ impl AuthView {
         match *change {
             Change::Disable => self.tokens.forget_all(),
             Change::DeleteUser(name) => self.tokens.forget_user(name),
-            Change::NewPassword(change) if !crate::planted!("token-outlives-password") => {
-                self.tokens.forget_user(&change.name);
-            }
+            Change::NewPassword(change) => self.tokens.forget_user(&change.name),
             _ => {}
         }
     }
@@ -280,9 +278,6 @@ impl AuthStore {
         }
         user.roles.push(role.to_string());
         user.roles.sort();
-        if crate::planted!("password-lost-with-grant") {
-            user.password = Bytes::new();
-        }
         self.put_user(user)
     }
 
@@ -318,7 +313,7 @@ impl AuthStore {
         let mut writes = alloc::vec![gone(Table::AuthRoles, name)];
         for (user_name, user) in &mut self.users {
             let before = user.roles.len();
-            user.roles.retain(|held| held != name || crate::planted!("role-survives-deletion"));
+            user.roles.retain(|held| held != name);
             if user.roles.len() != before {
                 writes.push(row(Table::AuthUsers, user_name, user));
             }

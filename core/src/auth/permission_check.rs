@@ -108,8 +108,7 @@ impl PermissionCheck<'_> {
         } else if let Some(txn) = &request.txn {
             self.check_txn(txn)
         } else if let Some(revoke) = &request.lease_revoke {
-            let checked = self.check_lease(LeaseId(revoke.id), Use::Write);
-            if checked.is_err() && crate::planted!("revoke-unjudged") { Ok(()) } else { checked }
+            self.check_lease(LeaseId(revoke.id), Use::Write)
         } else {
             Ok(())
         }
@@ -117,14 +116,8 @@ impl PermissionCheck<'_> {
 
     fn check_put(&self, put: &PutRequest) -> Result<(), Refusal> {
         self.check_key(&put.key, Use::Write)?;
-        if !crate::planted!("lease-of-others") {
-            self.check_lease(LeaseId(put.lease), Use::Write)?;
-        }
-        if put.prev_kv && !crate::planted!("previous-value-unjudged") {
-            self.check_key(&put.key, Use::Read)
-        } else {
-            Ok(())
-        }
+        self.check_lease(LeaseId(put.lease), Use::Write)?;
+        if put.prev_kv { self.check_key(&put.key, Use::Read) } else { Ok(()) }
     }
 
     fn check_delete(&self, delete: &DeleteRangeRequest) -> Result<(), Refusal> {
@@ -138,11 +131,7 @@ impl PermissionCheck<'_> {
             let range = (&compare.key, &compare.range_end);
             self.auth_store.check_keys(self.who, range, Use::Read)?;
         }
-        let failure = match crate::planted!("else-branch-unjudged") {
-            true => &[],
-            false => &txn.failure[..],
-        };
-        txn.success.iter().chain(failure).try_for_each(|op| self.check_op(op))
+        txn.success.iter().chain(&txn.failure).try_for_each(|op| self.check_op(op))
     }
 
     fn check_op(&self, op: &RequestOp) -> Result<(), Refusal> {
@@ -153,13 +142,7 @@ impl PermissionCheck<'_> {
             }
             Some(Request::RequestPut(put)) => self.check_put(put),
             Some(Request::RequestDeleteRange(delete)) => self.check_delete(delete),
-            Some(Request::RequestTxn(txn)) => {
-                let checked = self.check_txn(txn);
-                if checked.is_err() && crate::planted!("nested-txn-unjudged") {
-                    return Ok(());
-                }
-                checked
-            }
+            Some(Request::RequestTxn(txn)) => self.check_txn(txn),
             None => Ok(()),
         }
     }

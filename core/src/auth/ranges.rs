@@ -68,10 +68,6 @@ impl Ranges {
     pub(super) fn contain(&self, span: &Span) -> bool {
         let after = self.0.partition_point(|known| known.start <= span.start);
         let Some(last) = after.checked_sub(1).map(|place| &self.0[place]) else { return false };
-        let until = span.end.as_ref().and_then(|end| end.strip_suffix(&[0]));
-        if until.is_some() && until == last.end.as_deref() && crate::planted!("range-end-granted") {
-            return true;
-        }
         last.end.as_ref().is_none_or(|end| span.start < *end) && last.includes(span)
     }
 }

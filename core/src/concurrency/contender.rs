@@ -143,7 +143,7 @@ impl<E> Contender<E> {
     fn handle_seen(&mut self, seen: pb::RangeResponse) -> Step<Outcome<E>> {
         let rev = self.queue_position.map_or(0, |queue_position| queue_position.rev);
         let is_queued = seen.kvs.iter().any(|kv| kv.key == self.key && kv.create_revision == rev);
-        if !is_queued && !crate::planted!("lock-without-lease") {
+        if !is_queued {
             return self.lose();
         }
         let Some(before) = seen.kvs.into_iter().find(|kv| kv.create_revision < rev) else {

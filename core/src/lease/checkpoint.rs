@@ -168,6 +168,6 @@ impl Lessor {
             expiry.checkpoints.note_applied(id, remaining);
             expiry.checkpoints.schedule(id, lease.full_ttl(), now);
         }
-        (!crate::planted!("checkpoint-not-stored")).then(|| encode_row(id, lease))
+        Some(encode_row(id, lease))
     }
 }

@@ -160,9 +160,6 @@ impl Expiry {
             expired.push(id);
         }
         for &id in &expired {
-            if crate::planted!("expired-lease-forgotten") {
-                break;
-            }
             self.launch(id, retry);
         }
         expired
@@ -182,8 +179,6 @@ impl Lessor {
     /// what remained at its last checkpoint. If it was primary before, leases that it reported
     /// expired stay so, and checkpoints that it proposed may still be applied.
     pub fn promote(&mut self, now: Time, extend: Duration) {
-        let is_short = crate::planted!("leases-not-extended");
-        let extend = if is_short { Duration::ZERO } else { extend };
         let mut timings: Vec<(LeaseId, Timing)> =
             self.leases.iter().map(|(&id, lease)| (id, Timing::of(lease, now + extend))).collect();
         timings.sort_by_key(|(id, timing)| (timing.deadline, *id));
@@ -220,11 +215,11 @@ impl Lessor {
         let expiry = self.expiry.as_mut().ok_or(Refusal::NotLeader)?;
         let lease = self.leases.get(&id).ok_or(Refusal::LeaseNotFound)?;
         let has_expired = expiry.deadline(id).is_some_and(|deadline| deadline <= now);
-        if has_expired && !crate::planted!("expired-lease-renewed") {
+        if has_expired {
             return Ok(Renewal::Expired);
         }
         let is_cut_short = lease.remaining > 0 || expiry.checkpoints.is_in_flight(id);
-        if is_cut_short && !crate::planted!("lease-time-lost") {
+        if is_cut_short {
             crate::probe!("renewal of a lease cut short");
             // A checkpoint that came behind the clear would make the renewal time out.
             expiry.checkpoints.schedule(id, lease.ttl, now);

@@ -188,9 +188,7 @@ impl Lessor {
         if self.keys.get(key) == Some(&id) {
             return Ok(());
         }
-        if !crate::planted!("key-dies-with-old-lease") {
-            self.detach(key);
-        }
+        self.detach(key);
         // A slice of an entry or a record would keep all of it in memory.
         let key = Bytes::copy_from_slice(key);
         if let Some(lease) = self.leases.get_mut(&id) {

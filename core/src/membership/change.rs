@@ -119,18 +119,10 @@ impl Members {
         self.check_change(change)?;
         Ok(match change {
             Change::Add(record) => self.insert(record.clone()),
-            Change::Promote(member) => {
-                let writes = self.amend(*member, |known| known.is_learner = false);
-                if crate::planted!("promote-half-stored") { Vec::new() } else { writes }
-            }
+            Change::Promote(member) => self.amend(*member, |known| known.is_learner = false),
             Change::Update(record) => {
                 let urls = record.peer_urls.clone();
-                self.amend(MemberId(record.id), |known| {
-                    known.peer_urls = urls;
-                    if known.is_learner && crate::planted!("update-forgets-learner") {
-                        known.is_learner = false;
-                    }
-                })
+                self.amend(MemberId(record.id), |known| known.peer_urls = urls)
             }
             Change::Remove(member) => self.remove(*member),
         })
@@ -180,11 +172,7 @@ impl Members {
         let others = self.members.iter().filter(|(other, _)| **other != id);
         let mut taken = others.flat_map(|(_, record)| &record.peer_urls);
         let is_taken = taken.any(|url| urls.contains(url));
-        if is_taken && !crate::planted!("peer-url-shared") {
-            Err(Refusal::PeerUrlExist)
-        } else {
-            Ok(())
-        }
+        if is_taken { Err(Refusal::PeerUrlExist) } else { Ok(()) }
     }
 
     fn amend(&mut self, id: MemberId, amend: impl FnOnce(&mut MemberRecord)) -> Vec<Write> {

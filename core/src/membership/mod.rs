@@ -104,9 +104,6 @@ impl Members {
             };
             ControlFlow::Continue(())
         })?;
-        if !this.removed.is_empty() && crate::planted!("removals-forgotten") {
-            this.removed.clear();
-        }
         if let Some(version) = snapshot.get(Table::Cluster, CLUSTER_VERSION)? {
             let version = String::from_utf8_lossy(&version);
             this.version = MinorVersion::parse(&version);
@@ -116,7 +113,7 @@ impl Members {
         }
         if let Some(json) = snapshot.get(Table::Cluster, DOWNGRADE)? {
             match serde_json::from_slice::<DowngradeJson>(&json) {
-                Ok(it) if !it.enabled || crate::planted!("downgrade-forgotten") => {}
+                Ok(it) if !it.enabled => {}
                 Ok(it) => this.downgrade = MinorVersion::parse(&it.target_version),
                 Err(error) => broken = Some(format!("the cluster's downgrade: {error}")),
             }

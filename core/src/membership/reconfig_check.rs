@@ -77,11 +77,8 @@ impl Members {
         }
         let voters = self.count_voters(|_| true);
         let started = self.count_voters(MemberRecord::is_started);
-        let quorum = quorum_of(voters + 1);
         // The learner is started, too.
-        let is_enough = started + 1 > quorum
-            || started + 1 == quorum && !crate::planted!("promotion-not-counted");
-        if on.is_strict && !is_enough {
+        if on.is_strict && started + 1 < quorum_of(voters + 1) {
             return Err(Refusal::MemberNotEnoughStarted);
         }
         Ok(())

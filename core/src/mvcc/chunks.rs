@@ -367,9 +367,7 @@ impl<C: Chunk> Chunks<C> {
     fn last(&mut self, view: &KvView, more: bool) -> C {
         let mut chunk = self.finish_chunk();
         let is_counting = more || self.count_only;
-        let is_late = self.main != view.revision && crate::planted!("chunks-count-newest");
-        let main = if is_late { view.revision } else { self.main };
-        let uncounted = if is_counting { view.count(&self.keys, main) } else { 0 };
+        let uncounted = if is_counting { view.count(&self.keys, self.main) } else { 0 };
         let header = ResponseHeader { revision: self.revision.get(), ..ResponseHeader::default() };
         let count = i64::try_from(self.sent).unwrap_or(i64::MAX).saturating_add(uncounted);
         let end = chunk.end();

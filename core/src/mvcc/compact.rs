@@ -61,7 +61,6 @@ impl Mvcc {
             return Err(Refusal::FutureRev);
         }
         match &mut self.compaction {
-            Some(_) if crate::planted!("queued-compaction-lost") => {}
             Some(running) => running.queued = Some(target),
             None => {
                 let hash = Some(HashWalk::before_compaction(self.now.clone(), target));

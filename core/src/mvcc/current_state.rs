@@ -50,7 +50,7 @@ impl Mvcc {
         let revision = newest.max(compacted).max(1);
         let records = records.with_stored(revision);
         let now = KvView { revision, compacted, index, records, hashes: Arc::default() };
-        let is_unfinished = scheduled > finished && !crate::planted!("compaction-not-resumed");
+        let is_unfinished = scheduled > finished;
         let compaction = is_unfinished.then(|| Compaction::resumed(scheduled));
         Ok(Self { now, compaction, metadata_table })
     }
@@ -111,9 +111,7 @@ fn load_index(
     let mut newest = 0;
     let mut note = |key_metadata: &KeyMetadata<'_>| {
         let at = key_metadata.row.at;
-        if !(key_metadata.row.is_tombstone && crate::planted!("revision-differs-after-restart")) {
-            newest = at.main;
-        }
+        newest = at.main;
         let version = match key_metadata.row.is_tombstone {
             true => Version::tombstone(at),
             false => {

@@ -62,8 +62,7 @@ impl KvView {
             return Ok(*hash);
         }
         let until = if revision == 0 { self.revision } else { revision };
-        let is_refused = until == self.compacted && crate::planted!("compacted-hash-refused");
-        if until > 0 && (until < self.compacted || is_refused) {
+        if until > 0 && until < self.compacted {
             return Err(Refusal::Compacted.into());
         }
         if until > self.revision {
@@ -138,15 +137,10 @@ impl HashWalk {
 
     fn take_in(&mut self, row: RowKey, stored: &Bytes) -> Result<(), StorageFault> {
         let compacted = self.view.compacted;
-        if row.at.main <= compacted
-            && !self.is_needed(row, stored)?
-            && self.needs_any()?
-            && !crate::planted!("hash-follows-compaction")
-        {
+        if row.at.main <= compacted && !self.is_needed(row, stored)? && self.needs_any()? {
             return Ok(());
         }
-        let has_ended = row.at.main == compacted && row.is_tombstone;
-        if has_ended && !crate::planted!("hash-counts-tombstone") {
+        if row.at.main == compacted && row.is_tombstone {
             return Ok(());
         }
         self.digest.update(&row.at.to_array());

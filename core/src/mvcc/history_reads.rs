@@ -94,6 +94,5 @@ pub(super) fn key_metadata(at: RevisionKey, event: &Event) -> KeyMetadata<'_> {
         return KeyMetadata { row, key: &[], create_revision: 0, version: 0, lease: 0 };
     };
     let KeyValue { key, create_revision, version, lease, .. } = kv;
-    let lease = if crate::planted!("head-without-lease") { &0 } else { lease };
     KeyMetadata { row, key, create_revision: *create_revision, version: *version, lease: *lease }
 }

@@ -115,7 +115,7 @@ impl KeyMetadataTable {
 
     /// Lists removed records in a row, which must be stored in the batch that removes them.
     pub(super) fn remove(&mut self, rows: &[RowKey]) -> Option<Write> {
-        if rows.is_empty() || crate::planted!("heads-stay-when-records-go") {
+        if rows.is_empty() {
             return None;
         }
         let mut gone: Vec<_> = rows.iter().map(|row| row.at).collect();

@@ -157,7 +157,6 @@ impl KvView {
             }
             seen += 1;
             if !passes(request, &version) {
-                seen -= i64::from(crate::planted!("count-follows-filters"));
                 return ControlFlow::Continue(());
             }
             let taken = take((key, version)).map_err(ReadError::from);
@@ -167,7 +166,6 @@ impl KvView {
         match error {
             Some(error) => Err(error),
             None if flow.is_continue() => Ok(seen),
-            None if crate::planted!("count-stops-at-limit") => Ok(seen),
             None => Ok(self.count(&keys, main)),
         }
     }
@@ -266,10 +264,6 @@ pub(crate) fn has_filters(request: &RangeRequest) -> bool {
 fn sorting(request: &RangeRequest) -> Option<(SortTarget, bool)> {
     let target = SortTarget::try_from(request.sort_target).ok()?;
     let is_descending = request.sort_order == SortOrder::Descend as i32;
-    let has_order = request.sort_order != SortOrder::None as i32;
-    if target != SortTarget::Key && !has_order && crate::planted!("target-needs-order") {
-        return None;
-    }
     (target != SortTarget::Key || is_descending).then_some((target, is_descending))
 }
 
@@ -277,8 +271,6 @@ fn sorting(request: &RangeRequest) -> Option<(SortTarget, bool)> {
 /// etcd applies the limit before it sorts, unless there are filters.
 fn enough(request: &RangeRequest) -> Option<usize> {
     let cuts_first = request.sort_order == SortOrder::None as i32 && !has_filters(request);
-    let is_by_key = sorting(request).is_none_or(|(target, _)| target == SortTarget::Key);
-    let cuts_first = cuts_first || is_by_key && crate::planted!("limit-before-order");
     let is_settled = cuts_first || sorting(request).is_none();
     limit(request).filter(|_| is_settled).map(|limit| limit.saturating_add(1))
 }

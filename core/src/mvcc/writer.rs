@@ -85,9 +85,6 @@ impl<'a> Writer<'a> {
             self.mvcc.now.index.push(key, version);
             self.write(version, record::encode_tombstone(key.clone()));
         }
-        if self.events.len() > keys.len() && crate::planted!("deleted-counted-twice") {
-            return self.now().index.count(range, self.before);
-        }
         keys.len() as u64
     }
 

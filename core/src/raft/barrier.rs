@@ -43,10 +43,7 @@ impl Barriers {
         if !self.waiting.contains_key(&asked) {
             return Vec::new();
         }
-        let mut later = self.waiting.split_off(&(asked + 1));
-        if !later.is_empty() && crate::planted!("later-reads-settled") {
-            self.waiting.append(&mut later);
-        }
+        let later = self.waiting.split_off(&(asked + 1));
         core::mem::replace(&mut self.waiting, later).into_values().collect()
     }
 

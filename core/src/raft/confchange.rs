@@ -56,9 +56,6 @@ fn parse_single(single: &raftpb::ConfChangeSingle) -> Option<eraftpb::ConfChange
     use raftpb::ConfChangeType as Kind;
     let mut parsed = eraftpb::ConfChangeSingle::default();
     parsed.set_change_type(match Kind::try_from(single.r#type).ok()? {
-        Kind::ConfChangeAddLearnerNode if crate::planted!("learner-votes") => {
-            eraftpb::ConfChangeType::AddNode
-        }
         Kind::ConfChangeAddNode => eraftpb::ConfChangeType::AddNode,
         Kind::ConfChangeRemoveNode => eraftpb::ConfChangeType::RemoveNode,
         Kind::ConfChangeAddLearnerNode => eraftpb::ConfChangeType::AddLearnerNode,
@@ -154,11 +151,6 @@ impl ConfHistory {
     /// Returns the last known configuration up to `index`, and the last index it applies to.
     pub(crate) fn known_at(&self, index: u64) -> Option<(u64, &raftpb::ConfState)> {
         let mut at = index;
-        if let Some(Some(newest)) = self.since.values().next_back()
-            && crate::planted!("cut-mark-newest-group")
-        {
-            return Some((at, newest));
-        }
         for (&since, conf) in self.since.range(..=index).rev() {
             match conf {
                 Some(conf) => return Some((at, conf)),

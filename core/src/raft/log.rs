@@ -122,9 +122,7 @@ impl Log {
         }
         self.start = Point { index, term };
         let is_outdated = |snapshot: &Snapshot| snapshot.get_metadata().index < index;
-        if self.snapshot.as_ref().is_some_and(is_outdated)
-            && !crate::planted!("outdated-snapshot-offered")
-        {
+        if self.snapshot.as_ref().is_some_and(is_outdated) {
             self.snapshot = None;
         }
     }

@@ -92,7 +92,7 @@ impl ValidationContext {
     }
 
     fn check_address(&self, from: MemberId, message: &raftpb::Message) -> Result<(), Misbehaviour> {
-        if message.to != self.id && !crate::planted!("message-for-another") {
+        if message.to != self.id {
             return Err(Misbehaviour::Misdelivered);
         }
         if message.from != from.get() || message.from == 0 || message.from == self.id {
@@ -121,8 +121,7 @@ impl ValidationContext {
     }
 
     fn check_heartbeat(&self, message: &raftpb::Message) -> Result<(), Misbehaviour> {
-        let lacks_entries = message.term >= self.term && message.commit > self.last_index;
-        if lacks_entries && !crate::planted!("heartbeat-beyond-log") {
+        if message.term >= self.term && message.commit > self.last_index {
             return Err(Misbehaviour::MissingEntries);
         }
         Ok(())
@@ -183,11 +182,7 @@ impl ValidationContext {
         match kind {
             // Forwarded a second time, they would carry the wrong sender. A proposal is for one
             // term: its sender relies on it that no later leader accepts it.
-            Inner::MsgPropose => {
-                let is_stale =
-                    message.term != self.term && !crate::planted!("stale-proposal-taken");
-                self.role != StateRole::Leader || is_stale
-            }
+            Inner::MsgPropose => self.role != StateRole::Leader || message.term != self.term,
             Inner::MsgReadIndex => self.role != StateRole::Leader,
             // Only the leader this member follows can answer its request.
             Inner::MsgReadIndexResp => message.term != self.term || message.from != self.leader,
@@ -205,10 +200,7 @@ impl ValidationContext {
             }
             // The log starts over behind a requested snapshot. An answer to an earlier request
             // would remove entries that this member has acknowledged since.
-            Inner::MsgSnapshot => {
-                let is_old = snapshot_index(message) < self.asked_snapshot_at;
-                is_old && !crate::planted!("old-snapshot-taken")
-            }
+            Inner::MsgSnapshot => snapshot_index(message) < self.asked_snapshot_at,
             Inner::MsgTimeoutNow | Inner::MsgRequestPreVoteResponse => !self.may_campaign,
             _ => false,
         }

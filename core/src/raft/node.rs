@@ -107,15 +107,12 @@ impl Node {
         let conf = if stored.index.get() == 0 {
             eraftpb::ConfState::default()
         } else {
-            let is_old = !start.metadata.conf_state.voters.is_empty()
-                && crate::planted!("group-of-log-mark");
-            let conf_state = if is_old { &start.metadata.conf_state } else { &stored.conf_state };
-            confchange::parse_conf_state(conf_state)
+            confchange::parse_conf_state(&stored.conf_state)
                 .ok_or_else(|| StorageFault::new("the stored raft configuration is invalid"))?
         };
         let hard = eraftpb::HardState {
             term: start.hard_state.term.get(),
-            vote: if crate::planted!("vote-forgotten") { 0 } else { start.hard_state.vote },
+            vote: start.hard_state.vote,
             commit: start.hard_state.commit.get(),
             ..eraftpb::HardState::default()
         };

@@ -111,8 +111,6 @@ impl UnsyncedBatches {
     /// Returns a message if it may be sent now; holds it back otherwise.
     pub(crate) fn hold(&mut self, message: raftpb::Message) -> Option<raftpb::Message> {
         let behind = match message.r#type() {
-            Kind::MsgVote | Kind::MsgVoteResp if crate::planted!("vote-before-persist") => 0,
-            Kind::MsgAppResp if crate::planted!("ack-before-sync") => 0,
             // Promises: they must survive a crash of this member.
             Kind::MsgVote | Kind::MsgVoteResp | Kind::MsgAppResp => self.emitted,
             // No promises. A heartbeat's answer says which term this member is in now, and that it
@@ -146,9 +144,7 @@ impl UnsyncedBatches {
     /// `limits::APPLY_GAP_MAX` entries are handed out and not applied.
     pub(crate) fn hold_committed(&mut self, entries: Vec<Entry>) -> Option<Vec<Entry>> {
         let is_change = |entry: &Entry| entry.kind != EntryKind::Normal;
-        let is_late =
-            entries.iter().any(is_change) && !crate::planted!("change-before-commit-synced");
-        let behind = if is_late {
+        let behind = if entries.iter().any(is_change) {
             self.emitted
         } else {
             self.unsettled.back().map_or(0, |(behind, _)| *behind)

@@ -45,9 +45,7 @@ impl Waiter {
     /// a deposed leader, whose leases and reports are outdated.
     fn is_leaders_own(self) -> bool {
         match self {
-            Self::Expiry(_) => !crate::planted!("deposed-leader-revokes"),
-            Self::Checkpoint => !crate::planted!("checkpoint-repeated"),
-            Self::Decision => true,
+            Self::Expiry(_) | Self::Checkpoint | Self::Decision => true,
             Self::Client(_) | Self::Physical(_) | Self::Upkeep => false,
         }
     }
@@ -92,7 +90,6 @@ impl Pending {
     /// Ids follow etcd's layout: 16 bits of the member, 40 bits of start time, 8 bits that count
     /// and carry over.
     pub(crate) fn new(config: &Config) -> Self {
-        let boot = if crate::planted!("request-ids-repeat") { 0 } else { config.boot };
         Self {
             waiting: BTreeMap::new(),
             unsent: BTreeSet::new(),
@@ -106,7 +103,7 @@ impl Pending {
                 as u64,
             timeout: config.request_timeout(),
             prefix: config.member.get() << REQUEST_SUFFIX_BITS,
-            suffix: (boot & ((1 << 40) - 1)) << 8,
+            suffix: (config.boot & ((1 << 40) - 1)) << 8,
         }
     }
 
@@ -208,9 +205,6 @@ impl Pending {
     pub(crate) fn on_terms_skipped(&mut self, term: Term) {
         let is_doubtful = |p: &Proposal| p.sent_in.is_some_and(|sent_in| sent_in <= term);
         for proposal in self.waiting.values_mut().filter(|p| is_doubtful(p)) {
-            if crate::planted!("repeated-after-snapshot") {
-                break;
-            }
             self.kept_bytes -= size(proposal.data.take().as_ref());
         }
     }

@@ -79,10 +79,8 @@ impl<T> ReadQueue<T> {
         let contexts = &mut self.contexts;
         let late = |p: &&mut ReadBatch<T>| p.index.is_none() && now.since(p.asked_at) >= RETRY;
         if let Some(batch) = self.batches.iter_mut().find(late) {
-            if !crate::planted!("barrier-reused") {
-                *contexts += 1;
-                batch.context = BarrierId(*contexts);
-            }
+            *contexts += 1;
+            batch.context = BarrierId(*contexts);
             batch.asked_at = now;
             self.retries += 1;
             return Some(batch.context);
@@ -115,10 +113,7 @@ impl<T> ReadQueue<T> {
 
     /// Takes out a batch that is current at `applied`.
     pub(crate) fn poll_current(&mut self, applied: LogIndex) -> Option<Vec<T>> {
-        let is_applied = |index: LogIndex| {
-            index <= applied || index == applied.next() && crate::planted!("read-before-applied")
-        };
-        self.take(|batch| batch.index.is_some_and(is_applied))
+        self.take(|batch| batch.index.is_some_and(|index| index <= applied))
     }
 
     /// Takes out reads that timed out: a batch, or reads that found no leader to ask for a barrier.

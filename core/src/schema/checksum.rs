@@ -108,7 +108,7 @@ impl Checksum {
     }
 
     fn expect(&self, expected: &Self, applied: LogIndex) -> Result<(), StorageFault> {
-        if self == expected || crate::planted!("missing-rows-accepted") {
+        if self == expected {
             return Ok(());
         }
         let differs = |what, found, expected| match found == expected {
@@ -125,7 +125,7 @@ impl Checksum {
 
     /// Checks that the records that were read are those listed in the key metadata.
     pub(crate) fn check_named(&self, named: &Self) -> Result<(), StorageFault> {
-        if self == named || crate::planted!("missing-rows-accepted") {
+        if self == named {
             return Ok(());
         }
         let (found, expected) = (self.records, named.records);

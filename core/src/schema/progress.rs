@@ -51,17 +51,8 @@ impl Progress {
             key: Bytes::from_static(name.as_bytes()),
             value: Some(value),
         };
-        if writes.iter().any(|it| it.table == Table::Auth) && crate::planted!("auth-index-unsaved")
-        {
-            return;
-        }
         let number = |name, number| row(name, meta::encode_number(number));
-        let index = match self.metadata.index.get() {
-            index if crate::planted!("applied-index-ahead") => index + 1,
-            index if crate::planted!("entry-reapplied") => index - 1,
-            index => index,
-        };
-        writes.push(number(meta::CONSISTENT_INDEX, index));
+        writes.push(number(meta::CONSISTENT_INDEX, self.metadata.index.get()));
         writes.push(number(meta::TERM, self.metadata.term.get()));
         writes.push(number(DIGEST, self.digest));
         if with_conf_state {

@@ -172,9 +172,6 @@ impl Start {
     /// Returns `None` if another round may tell more.
     fn decide(&mut self, waited: Duration) -> Option<Result<Decision, StartRefusal>> {
         let Flags { cluster, is_new, election_timeout, .. } = self.flags;
-        if self.flags.peers.len() == 1 && is_new && crate::planted!("wiped-first-member-founds") {
-            return Some(Ok(self.found()));
-        }
         let answers = || self.survey.answers().map(|(_, answer)| answer);
         let running = || answers().filter(|answer| self.is_running(answer));
         let listing = running().filter_map(|it| Some((it, MemberId(self.find_own(it)?.id))));

@@ -28,12 +28,7 @@ impl State {
             }
             Request::LeaseTimeToLive(ask) => {
                 auth_store.check_somebody(who)?;
-                if !ask.keys {
-                    return Ok(());
-                }
-                let checked = gate.check_lease_keys(LeaseId(ask.id));
-                let is_bad = checked.is_err() && crate::planted!("lease-keys-unjudged");
-                if is_bad { Ok(()) } else { checked }
+                if ask.keys { gate.check_lease_keys(LeaseId(ask.id)) } else { Ok(()) }
             }
             Request::LeaseLeases(_) => {
                 auth_store.check_somebody(who)?;
@@ -68,10 +63,8 @@ impl State {
         let Response::LeaseTimeToLive(answer) = &response else { return Ok(response) };
         let auth_store = &self.replicated.auth.auth_store;
         let gate = PermissionCheck { auth_store, who, leases: &self.replicated.leases };
-        match gate.check_shown_keys(&answer.keys) {
-            Err(refusal) if !crate::planted!("lease-keys-unjudged") => Err(refusal),
-            _ => Ok(response),
-        }
+        gate.check_shown_keys(&answer.keys)?;
+        Ok(response)
     }
 
     /// Whether a write reads more than can be answered. The refusal tells how many keys there are:

@@ -126,9 +126,7 @@ impl State {
         }
         match waiter {
             Waiter::Client(token) => self.respond(token, result),
-            Waiter::Physical(token)
-                if result.is_ok() && !crate::planted!("physical-answered-early") =>
-            {
+            Waiter::Physical(token) if result.is_ok() => {
                 self.physical.push((self.replicated.kv.compacted(), token));
             }
             Waiter::Physical(token) => self.respond(token, result),

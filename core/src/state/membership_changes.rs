@@ -124,8 +124,7 @@ impl State {
     }
 
     pub(super) fn handle_change_request(&mut self, from: MemberId, change_request: ChangeRequest) {
-        let is_now =
-            change_request.term == self.role.term.get() || crate::planted!("stale-wish-taken");
+        let is_now = change_request.term == self.role.term.get();
         let is_for_us = self.role.is_leader && is_now;
         if is_for_us && self.replicated.members.contains(from) {
             self.queue_change(QueuedChange {
@@ -175,8 +174,7 @@ impl State {
         while self.role.is_leader
             && self.replicated.leases.is_primary()
             && !self.followers.active.is_empty()
-            && (self.membership_changes.proposed.is_none()
-                || crate::planted!("second-change-pending"))
+            && self.membership_changes.proposed.is_none()
             && let Some(change_request) = self.membership_changes.waiting.pop_front()
         {
             let change = ConfChange::decode(change_request.data.clone()).ok();
@@ -269,8 +267,7 @@ impl State {
 
     /// Ends the change under way if the replica did not take it, so that the next can start.
     pub(super) fn on_change_dropped(&mut self, id: RequestId) {
-        let is_under_way = self.membership_changes.proposed == Some(id);
-        if is_under_way && !crate::planted!("dropped-change-blocks") {
+        if self.membership_changes.proposed == Some(id) {
             self.membership_changes.on_settled();
         }
     }

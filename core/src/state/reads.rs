@@ -224,9 +224,7 @@ impl State {
                 }
                 !is_sure
             }
-            Question::Lease(_) => {
-                self.was_confirmed_recently() || !crate::planted!("lease-shown-by-deposed")
-            }
+            Question::Lease(_) => true,
         }
     }
 
@@ -234,10 +232,6 @@ impl State {
     /// other half allows for clock drift. When followers were last *heard* proves nothing: their
     /// messages may have been in transit for longer than a successor's election took.
     fn led_recently(&self) -> bool {
-        self.was_confirmed_recently() || crate::planted!("renewed-by-deposed")
-    }
-
-    fn was_confirmed_recently(&self) -> bool {
         let is_recent = |at: Time| self.now.since(at) < self.config.election_timeout / 2;
         self.confirmed.is_some_and(is_recent)
     }

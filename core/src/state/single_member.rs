@@ -43,15 +43,8 @@ impl State {
     pub(super) fn is_single_member(&self) -> bool {
         let applied = self.replicated.progress.metadata.index;
         let is_sure = self.single_member.reached.is_some_and(|index| index <= applied);
-        let members = &self.replicated.members;
         // A learner answers reads with what it has applied, which may not be applied here yet.
-        let count = match crate::planted!("alone-with-learners") {
-            true => members.voters().take(2).count(),
-            false => members.ids().take(2).count(),
-        };
-        self.role.is_leader
-            && !self.integrity.is_fenced()
-            && count == 1
-            && (is_sure || crate::planted!("alone-unasked"))
+        let count = self.replicated.members.ids().take(2).count();
+        self.role.is_leader && !self.integrity.is_fenced() && count == 1 && is_sure
     }
 }

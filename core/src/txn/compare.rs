@@ -52,10 +52,7 @@ pub(crate) fn holds(view: &KvView, compare: &pb::Compare) -> Result<bool, Storag
     let target = CompareTarget::try_from(compare.target).ok();
     let needs_record = matches!(target, Some(CompareTarget::Value | CompareTarget::Lease));
     let (mut is_any, mut fault) = (false, None);
-    let keys = match crate::planted!("compare-range-dropped") {
-        true => KeyRange::One(compare.key.clone()),
-        false => KeyRange::parse(&compare.key, &compare.range_end),
-    };
+    let keys = KeyRange::parse(&compare.key, &compare.range_end);
     let flow = view.visit(&keys, &mut |_, version| {
         is_any = true;
         let kv = match needs_record {
@@ -79,11 +76,7 @@ pub(crate) fn holds(view: &KvView, compare: &pb::Compare) -> Result<bool, Storag
     match fault {
         Some(fault) => Err(fault),
         None if is_any => Ok(flow.is_continue()),
-        None if target == Some(CompareTarget::Value)
-            && !crate::planted!("missing-value-is-empty") =>
-        {
-            Ok(false)
-        }
+        None if target == Some(CompareTarget::Value) => Ok(false),
         None => Ok(holds_for(compare, target, &KeyValue::default())),
     }
 }

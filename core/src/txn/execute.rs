@@ -146,8 +146,7 @@ fn keeps_parts(request: &pb::PutRequest) -> bool {
 /// Returns the value and the lease to put.
 fn parts(request: &pb::PutRequest, previous: Option<&KeyValue>) -> (bytes::Bytes, LeaseId) {
     let value = previous.filter(|_| request.ignore_value).map(|kv| &kv.value);
-    let keeps_lease = request.ignore_lease && !crate::planted!("ignore-lease-ignored");
-    let lease = previous.filter(|_| keeps_lease).map(|kv| kv.lease);
+    let lease = previous.filter(|_| request.ignore_lease).map(|kv| kv.lease);
     (value.unwrap_or(&request.value).clone(), LeaseId(lease.unwrap_or(request.lease)))
 }
 
@@ -163,10 +162,6 @@ pub(super) fn check_revision(view: &KvView, request: &pb::RangeRequest) -> Resul
     match request.revision {
         0 => Ok(()),
         revision if revision > view.revision().get() => Err(Refusal::FutureRev),
-        revision if crate::planted!("compacted-revision-refused") => {
-            let is_known = revision > view.compacted().get();
-            is_known.then_some(()).ok_or(Refusal::Compacted)
-        }
         revision if revision < view.compacted().get() => Err(Refusal::Compacted),
         _ => Ok(()),
     }
@@ -189,9 +184,7 @@ impl Precheck<'_> {
 
     /// Checks a put in the order of a single put: its lease first, its key second.
     fn check_put(&mut self, request: &pb::PutRequest) -> Result<(), Refusal> {
-        if !crate::planted!("txn-lease-unchecked") {
-            check_lease(request, self.leases)?;
-        }
+        check_lease(request, self.leases)?;
         if keeps_parts(request) {
             self.keeps_parts = true;
             self.view.version_of(&request.key).ok_or(Refusal::KeyNotFound)?;
@@ -201,7 +194,7 @@ impl Precheck<'_> {
 
     /// Whether a put may still fail: a delete may remove the key whose value or lease it keeps.
     fn may_fail_halfway(&self) -> bool {
-        self.keeps_parts && self.deletes && !crate::planted!("txn-half-applied")
+        self.keeps_parts && self.deletes
     }
 }
 
@@ -225,10 +218,6 @@ fn execute(
             }
             Some(Request::RequestDeleteRange(delete)) => {
                 Some(Response::ResponseDeleteRange(apply_delete_range(writer, delete, reads)?))
-            }
-            Some(Request::RequestTxn(nested)) if crate::planted!("compare-after-writes") => {
-                let path = choose(writer.now(), nested)?;
-                Some(Response::ResponseTxn(execute(writer, nested, (&mut path.iter(), reads))?))
             }
             Some(Request::RequestTxn(nested)) => {
                 Some(Response::ResponseTxn(execute(writer, nested, (path, reads))?))

@@ -104,10 +104,7 @@ impl<'a> Touched<'a> {
 
     fn take_in(&mut self, success: Self, failure: Self) -> Result<(), Refusal> {
         let only_failure = failure.puts.iter().filter(|key| !success.puts.contains(*key));
-        let checked = success.puts.iter().chain(only_failure).try_for_each(|key| self.put(key));
-        if checked.is_err() && !crate::planted!("nested-put-repeated") {
-            return checked;
-        }
+        success.puts.iter().chain(only_failure).try_for_each(|key| self.put(key))?;
         self.deletes.take_in(success.deletes);
         self.deletes.take_in(failure.deletes);
         Ok(())

@@ -59,10 +59,7 @@ impl ReadTxn {
             let response = pb::TxnResponse { header: header(view), succeeded, responses };
             return Ok(ReadStep::Done(response));
         };
-        let response = match read_range_holding(view, range_of(op)?, hold) {
-            Err(_) if crate::planted!("read-txn-error-swallowed") => pb::RangeResponse::default(),
-            response => response?,
-        };
+        let response = read_range_holding(view, range_of(op)?, hold)?;
         self.next += 1;
         Ok(ReadStep::Answer(pb::ResponseOp { response: Some(Response::ResponseRange(response)) }))
     }
@@ -83,9 +80,6 @@ pub fn read_txn(view: &KvView, request: &pb::TxnRequest) -> Result<pb::TxnRespon
 fn check_ranges(view: &KvView, ops: &[pb::RequestOp]) -> Result<(), Refusal> {
     let mut ranges = ops.iter().map(range_of);
     ranges.clone().try_for_each(|range| range.map(drop))?;
-    if crate::planted!("read-txn-error-swallowed") {
-        return Ok(());
-    }
     ranges.try_for_each(|range| check_revision(view, range?))
 }
 

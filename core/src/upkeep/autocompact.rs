@@ -107,11 +107,7 @@ impl AutoCompactor {
             (self.cut_at, self.has_cut) = (at, true);
         }
         let interval = if self.has_cut { age.min(INTERVAL_MAX) } else { age };
-        let sample = match crate::planted!("compacted-too-early") {
-            true => self.samples.back(),
-            false => self.samples.front(),
-        };
-        let oldest = sample.copied().filter(|_| now.since(self.cut_at) >= interval);
+        let oldest = self.samples.front().copied().filter(|_| now.since(self.cut_at) >= interval);
         let kept = (age.as_nanos() / self.pace().as_nanos() + 1).min(SAMPLES_MAX);
         self.samples.push_back(revision);
         while self.samples.len() as u128 > kept {

@@ -31,8 +31,7 @@ impl Versions {
         };
         let lowest = self.lowest?;
         let Some(target) = self.downgrade else {
-            let falls = lowest < cluster && crate::planted!("cluster-version-falls");
-            return (falls || cluster.may_rise_to(lowest)).then_some(lowest);
+            return cluster.may_rise_to(lowest).then_some(lowest);
         };
         // Members one version above the target understand it. The cluster's version is lowered
         // before they are replaced, so that members of the target version can join.

@@ -9,7 +9,7 @@ use super::hub::Hub;
 use super::throttle::Portion;
 use super::watcher::{Slot, SyncState};
 use crate::error::StorageFault;
-use crate::history::{History, KeyRange, ReadError};
+use crate::history::{History, ReadError};
 use crate::ids::{Revision, StreamId};
 use crate::time::Time;
 
@@ -105,10 +105,7 @@ impl Hub {
         watcher.next = slice.reached;
         if slice.reached > self.revision {
             watcher.sync_state = SyncState::Synced;
-            let is_range = !matches!(watcher.keys, KeyRange::One(_));
-            if !(is_range && crate::planted!("range-watch-stays-behind")) {
-                self.synced.insert(&watcher.keys, slot);
-            }
+            self.synced.insert(&watcher.keys, slot);
             if let Some(stream) = self.streams.get_mut(&stream) {
                 stream.synced += 1;
             }
@@ -131,10 +128,7 @@ impl Hub {
         let Some(watcher) = self.watchers.get(slot) else {
             return Ok(Slice { events: Vec::new(), reached: self.revision.next(), records: 0 });
         };
-        let compacted = history.compacted();
-        let is_refused =
-            watcher.next == compacted && crate::planted!("watch-at-compacted-canceled");
-        if watcher.next < compacted || is_refused {
+        if watcher.next < history.compacted() {
             return Err(SliceError::Compacted);
         }
         let mut read = 0;
@@ -146,9 +140,7 @@ impl Hub {
             read = records;
             slice.select(watcher.next, &watcher.keys)
         };
-        events.retain(|event| {
-            watcher.options.accept(event) || crate::planted!("filters-lost-when-behind")
-        });
+        events.retain(|event| watcher.options.accept(event));
         if watcher.options.prev_kv {
             for event in &mut events {
                 event.prev_kv = read_previous(event, history).map_err(SliceError::Fault)?;
@@ -162,9 +154,7 @@ impl Hub {
         crate::probe!("watch canceled by a compaction");
         watcher.sync_state = SyncState::Canceled;
         let (stream, id) = (watcher.stream, watcher.id);
-        let next = watcher.next;
-        let named = if crate::planted!("compact-revision-wrong") { next } else { compacted };
-        let frame = self.header.compacted(id, named);
+        let frame = self.header.compacted(id, compacted);
         self.push(stream, frame);
     }
 }

@@ -36,8 +36,7 @@ pub(super) fn read_previous(
     if is_put && kv.create_revision == kv.mod_revision {
         return Ok(None);
     }
-    let before = kv.mod_revision - i64::from(!crate::planted!("previous-value-is-new"));
-    match history.kv_at(&kv.key, Revision(before)) {
+    match history.kv_at(&kv.key, Revision(kv.mod_revision - 1)) {
         Ok(found) => Ok(found),
         Err(ReadError::Refused(_)) => Ok(None),
         Err(ReadError::Fault(fault)) => Err(fault),
@@ -77,13 +76,8 @@ impl Hub {
         self.history_cache.clear();
         let mut late = Vec::new();
         for (slot, watcher) in self.watchers.iter_mut() {
-            if watcher.sync_state == SyncState::Synced
-                && !crate::planted!("watchers-lost-at-install")
-            {
+            if watcher.sync_state == SyncState::Synced {
                 watcher.next = watcher.next.max(missed);
-                if crate::planted!("watch-goes-back") {
-                    watcher.next = Revision((missed.get() - 5).max(1));
-                }
                 if watcher.next <= self.revision {
                     late.push((slot, watcher.next));
                 }
@@ -115,7 +109,7 @@ impl Hub {
     ) -> Result<(), StorageFault> {
         let Some(&(slot, _)) = concerned.first() else { return Ok(()) };
         let Some(watcher) = self.watchers.get_mut(slot) else { return Ok(()) };
-        if watcher.next > changes.revision && !crate::planted!("future-watch-gets-old-events") {
+        if watcher.next > changes.revision {
             return Ok(());
         }
         let options = watcher.options;
@@ -127,8 +121,7 @@ impl Hub {
         }
         if !self.streams.get(&watcher.stream).is_some_and(|stream| stream.has_room()) {
             crate::probe!("watcher fell behind");
-            let has_seen = i64::from(!crate::planted!("watch-event-repeated"));
-            self.fall_behind(slot, Revision(changes.revision.get() - 1 + has_seen));
+            self.fall_behind(slot, changes.revision);
             return Ok(());
         }
         watcher.next = changes.revision.next();

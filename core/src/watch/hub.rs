@@ -370,12 +370,6 @@ impl Hub {
         let Some(watcher) = self.watchers.get_mut(slot) else { return };
         let (stream, fragment) = (watcher.stream, watcher.options.fragment);
         watcher.is_idle = false;
-        if crate::planted!("watch-splits-revision") {
-            for part in responses::split(response, 1) {
-                self.push(stream, WatchResponse { fragment: false, ..part });
-            }
-            return;
-        }
         if !fragment {
             return self.push(stream, response);
         }

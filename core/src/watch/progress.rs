@@ -68,13 +68,8 @@ impl Hub {
 
     fn notify(&mut self, stream: StreamId, slot: Slot) {
         let Some(watcher) = self.watchers.get_mut(slot) else { return };
-        let is_idle = !crate::planted!("progress-sent-once");
-        let was_idle = core::mem::replace(&mut watcher.is_idle, is_idle);
-        let is_synced =
-            watcher.sync_state == SyncState::Synced || crate::planted!("watch-progress-overtakes");
-        let has_begun =
-            watcher.start <= self.revision || crate::planted!("future-watch-told-progress");
-        let is_current = is_synced && has_begun;
+        let was_idle = core::mem::replace(&mut watcher.is_idle, true);
+        let is_current = watcher.sync_state == SyncState::Synced && watcher.start <= self.revision;
         let has_room = self.streams.get(&stream).is_some_and(|open| open.has_room());
         if watcher.options.progress && was_idle && is_current && has_room {
             let frame = self.header.progress(watcher.id, self.revision);
@@ -99,8 +94,7 @@ impl Hub {
             stream.progress_requested = false;
             return;
         }
-        let is_synced = stream.is_synced() || crate::planted!("watch-progress-overtakes");
-        if !is_synced || !stream.has_room() {
+        if !stream.is_synced() || !stream.has_room() {
             return;
         }
         let watchers = stream.ids.values().filter_map(|&slot| self.watchers.get(slot));

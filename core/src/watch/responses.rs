@@ -113,7 +113,7 @@ pub(super) fn split(mut frame: WatchResponse, bytes_max: usize) -> Vec<WatchResp
         part_bytes += event_bytes;
         part.events.push(event);
     }
-    part.fragment = crate::planted!("last-fragment-marked");
+    part.fragment = false;
     parts.push(part);
     parts
 }

@@ -339,10 +339,7 @@ impl Member {
             if let Some(rest) = host.failing
                 && host.pace.take_failure()
             {
-                if !quorate_core::planted!("fsync-error-retried") {
-                    return Err(Ending::Halt(String::from("fsync of the log failed"), rest));
-                }
-                host.log.lose_written();
+                return Err(Ending::Halt(String::from("fsync of the log failed"), rest));
             }
             host.log.complete()
         };

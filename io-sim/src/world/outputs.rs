@@ -140,10 +140,6 @@ impl<B: Build, O: Observer> World<B, O> {
         if let Some(rest) = self.nodes[node].failing
             && self.nodes[node].pace.take_failure()
         {
-            if quorate_core::planted!("fsync-error-retried") {
-                self.nodes[node].log.lose_written();
-                return self.log_done(node);
-            }
             return self.crash(node, rest, Stop::Halt(String::from("fsync of the log failed")));
         }
         let Some(done) = self.nodes[node].log.complete() else { return };

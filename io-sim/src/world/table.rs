@@ -54,14 +54,6 @@ impl Content {
         Ok(content)
     }
 
-    /// The part of a snapshot that exists when only half of its records are written, for a planted
-    /// bug.
-    pub(super) fn half(mut self) -> Self {
-        let chunks = Arc::make_mut(&mut self.tables[Table::Key as usize]);
-        chunks.truncate(chunks.len() / 2);
-        self
-    }
-
     /// Removes rows of a table, or of all tables but `meta` if `table` is `meta`, and returns their
     /// number. `how` and `share` are those of [`Fault::LoseRows`](super::plan::Fault::LoseRows). An
     /// empty table is replaced by the next one.

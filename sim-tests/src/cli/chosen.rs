@@ -9,6 +9,11 @@ use quorate_sim_tests::scenario::Subject;
 
 use super::explore::plan;
 
+/// Default of `--seconds`.
+pub(super) const SECONDS: u64 = 60;
+/// Default of `--nodes`.
+pub(super) const NODES: u64 = 3;
+
 #[derive(Debug, Args)]
 pub(super) struct Chosen {
     /// Seed to run.
@@ -18,10 +23,10 @@ pub(super) struct Chosen {
     #[arg(long, conflicts_with = "seed")]
     schedule: Option<PathBuf>,
     /// Length of the fault phase, in simulated seconds.
-    #[arg(long, default_value_t = 60)]
+    #[arg(long, default_value_t = SECONDS)]
     seconds: u64,
     /// Number of members, 1 to 9.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=9))]
+    #[arg(long, default_value_t = NODES, value_parser = clap::value_parser!(u64).range(1..=9))]
     nodes: u64,
     /// Run without faults.
     #[arg(long)]

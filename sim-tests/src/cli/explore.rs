@@ -12,10 +12,11 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use quorate_core::probes::{PROBES, hits};
 use quorate_io_sim::world::{Plan, Report};
 
+use super::chosen::{NODES, SECONDS};
 use super::each_minute::EachMinute;
 use super::failures::Failures;
 use super::reports::{Case, Result as Outcome};
-use super::say;
+use super::{invocation, say};
 use quorate_sim_tests::failure::{Failure, Found, check, observe};
 use quorate_sim_tests::scenario::{Subject, shape};
 
@@ -45,10 +46,10 @@ pub(super) struct RunArgs {
     #[arg(long, default_value_t = 0)]
     start: u64,
     /// Length of the fault phase, in simulated seconds.
-    #[arg(long, default_value_t = 60)]
+    #[arg(long, default_value_t = SECONDS)]
     seconds: u64,
     /// Number of members, 1 to 9.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=9))]
+    #[arg(long, default_value_t = NODES, value_parser = clap::value_parser!(u64).range(1..=9))]
     nodes: u64,
     /// Part of the seeds to run, as I/N: `0/4` to `3/4` split them over four machines.
     #[arg(long, default_value = "0/1", value_parser = parse_shard)]
@@ -79,8 +80,14 @@ pub(super) struct RunArgs {
 impl RunArgs {
     /// The command that runs one of these seeds again.
     fn command(&self, name: &str, seed: u64) -> String {
-        let calm = if self.calm { " --calm" } else { "" };
-        format!("quorate-sim {name} {seed} --seconds {} --nodes {}{calm}", self.seconds, self.nodes)
+        let mut command = format!("{} {name} {seed}", invocation::program());
+        if self.seconds != SECONDS {
+            command += &format!(" --seconds {}", self.seconds);
+        }
+        if self.nodes != NODES {
+            command += &format!(" --nodes {}", self.nodes);
+        }
+        command + if self.calm { " --calm" } else { "" }
     }
 }
 
@@ -145,7 +152,7 @@ impl Sum {
             say_probes(&hits);
         }
         #[cfg(planted)]
-        say(&format!("planted bug struck            {}", quorate_core::planted::struck()));
+        say(&format!("planted bug hit               {}", quorate_core::planted::struck()));
     }
 }
 

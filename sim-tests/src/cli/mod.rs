@@ -12,7 +12,8 @@ mod each_minute;
 mod explore;
 mod failures;
 #[cfg(planted)]
-mod hunt;
+mod hits;
+mod invocation;
 mod planted;
 mod recording;
 mod replay;
@@ -49,6 +50,9 @@ First steps:
 #[derive(Debug, Parser)]
 #[command(name = "quorate-sim", version, after_help = EXIT_CODES)]
 struct Cli {
+    /// Turn on a bug of docs/planted-bugs.md. Needs a checkout, of which it builds a changed copy.
+    #[arg(long, global = true, value_name = "BUG")]
+    planted: Option<String>,
     #[command(subcommand)]
     command: Command,
 }
@@ -67,12 +71,14 @@ enum Command {
     Coverage(coverage::CoverageArgs),
     /// Check the simulator: build in known bugs, and count the seeds until each is found.
     Planted(planted::PlantedArgs),
-    /// Run each seed once, and list how often each planted bug would strike in it.
+    /// Run each seed once, and list how often it hits each planted bug.
     #[cfg(planted)]
-    Strikes(hunt::StrikesArgs),
-    /// Run the seeds in which a planted bug strikes until one fails.
+    #[command(alias = "strikes")]
+    Hits(hits::HitsArgs),
+    /// Run the seeds that hit a planted bug until one fails.
     #[cfg(planted)]
-    Hunt(hunt::HuntArgs),
+    #[command(alias = "hunt")]
+    Search(hits::SearchArgs),
     /// Run each plan in this simulator and on madsim, and compare the verdicts.
     #[cfg(madsim)]
     OnMadsim(second::SecondArgs),
@@ -81,22 +87,21 @@ enum Command {
 /// Parses the arguments, runs the command and returns its exit code.
 pub(crate) fn main<S: Subject>() -> ExitCode {
     remember_panics();
-    #[cfg(planted)]
-    quorate_core::planted::choose(&std::env::var("QUORATE_PLANTED").unwrap_or_default());
-    let found = match Cli::parse().command {
+    let Cli { planted, command } = Cli::parse();
+    let found = planted::enable(planted).and_then(|()| match command {
         Command::Run(args) => explore::run::<S>(&args),
         Command::Replay(args) => replay::replay::<S>(&args),
         Command::Shrink(args) => shrink::shrink::<S>(&args),
         Command::Show(args) => show::show::<S>(&args),
         Command::Coverage(args) => coverage::list(&args),
-        Command::Planted(args) => planted::hunt(&args),
+        Command::Planted(args) => planted::find_all(&args),
         #[cfg(planted)]
-        Command::Strikes(args) => hunt::list_strikes::<S>(&args),
+        Command::Hits(args) => hits::list_hits::<S>(&args),
         #[cfg(planted)]
-        Command::Hunt(args) => hunt::hunt::<S>(&args),
+        Command::Search(args) => hits::search::<S>(&args),
         #[cfg(madsim)]
         Command::OnMadsim(args) => second::explore(&args),
-    };
+    });
     let found = found.unwrap_or_else(|error| {
         say_error(&error.to_string());
         Found::BadUsage

@@ -13,7 +13,7 @@ use quorate_sim_tests::shrink::shrink as shrink_plan;
 
 use super::chosen::Chosen;
 use super::each_minute::EachMinute;
-use super::{say, say_error};
+use super::{invocation, planted, say, say_error};
 
 #[derive(Debug, Args)]
 pub(super) struct ShrinkArgs {
@@ -22,9 +22,10 @@ pub(super) struct ShrinkArgs {
     /// Maximum number of runs. If they end before nothing is left to remove, the output says so.
     #[arg(long, default_value_t = 4_000)]
     runs: u64,
-    /// Folder in which to save the small schedule.
-    #[arg(long, default_value = "sim-tests/regressions")]
-    folder: PathBuf,
+    /// Folder in which to save the small schedule; if not given, `sim-tests/regressions`, or the
+    /// current one with `--planted`.
+    #[arg(long)]
+    folder: Option<PathBuf>,
     /// File name of the schedule, without extension; `seed_N_ORACLE` if not given.
     #[arg(long)]
     name: Option<String>,
@@ -76,23 +77,31 @@ pub(super) fn shrink<S: Subject>(args: &ShrinkArgs) -> Result<Found, io::Error> 
         let runs = args.runs;
         say(&format!(
             "\nThe limit of {runs} runs ended this; the schedule may become smaller. To go on:\n\
-             quorate-sim shrink --schedule {} --runs {}",
-            path.display(),
+             {} shrink --schedule {path} --runs {}",
+            invocation::program(),
             2 * runs,
         ));
     }
     Ok(last.found)
 }
 
-/// Saves the schedule and prints the test. Returns the schedule's path.
-fn keep(args: &ShrinkArgs, plan: &Plan, failure: &Failure) -> Result<PathBuf, io::Error> {
-    std::fs::create_dir_all(&args.folder)?;
+/// Saves the schedule and prints the test. Returns the schedule's path, quoted for the shell.
+fn keep(args: &ShrinkArgs, plan: &Plan, failure: &Failure) -> Result<String, io::Error> {
+    // A planted bug is not in the source, so there is nothing to fix and to keep a test for.
+    let is_regression = planted::enabled().is_none();
+    let default = if is_regression { "sim-tests/regressions" } else { "" };
+    let folder = args.folder.clone().unwrap_or_else(|| PathBuf::from(default));
+    std::fs::create_dir_all(&folder)?;
     let name = args.name.clone().unwrap_or_else(|| failure.name());
-    let path = args.folder.join(format!("{name}.schedule"));
+    let path = folder.join(format!("{name}.schedule"));
     let objection = failure.text.lines().next().unwrap_or_default();
     std::fs::write(&path, format!("# {objection}\n{}", plan.write()))?;
-    say(&format!("schedule saved to {0}\nquorate-sim show --schedule {0}", path.display()));
-    say(&format!("\n{}", test_of(plan, failure)));
+    let path = invocation::quote(&path.to_string_lossy());
+    say(&format!("schedule saved to {path}"));
+    say(&format!("see what happened: {} show --schedule {path}", invocation::program()));
+    if is_regression {
+        say(&format!("\n{}", test_of(plan, failure)));
+    }
     Ok(path)
 }
 

@@ -1,24 +1,24 @@
 //! Real bugs, rebuilt one at a time, to prove that the simulator finds them.
 //!
-//! Each bug is a branch on `planted!("name")` beside the correct code; ordinary builds contain
-//! none. The runner builds the simulator once with all bugs, in its own target folder. It runs each
-//! seed once without any, and notes which would strike. Then it turns each bug on, runs the seeds
-//! in which it strikes until one fails, and writes the table. The generator of plans does not know
-//! which bug is on.
-//!
 //! ```text
-//!   RUSTFLAGS="--cfg planted" cargo build ...
-//!   quorate-sim strikes FILE                     in this build only
-//!   quorate-sim hunt torn-tail-accepted FILE     in this build only
-//!   QUORATE_PLANTED=torn-tail-accepted target/planted/ci/quorate-sim run ...
+//!   core/src, io-sim/src --copy--> target/planted/source --cargo build--> quorate-sim, all bugs
+//!   sim-tests/planted/*.bug --replace texts--^              --cfg planted
 //! ```
+//!
+//! The wrong text of a bug is a branch on `planted!` with its name, so one build has all bugs, and
+//! a process turns on at most one. [`Hunt`] runs each seed once without any, and notes whose
+//! branches it hits. Then it turns each bug on, and runs the seeds that hit it until one fails. The
+//! generator of plans does not know which bug is on.
 
-mod from_issues;
+mod checkout;
+#[expect(dead_code, reason = "only the build script reads some fields")]
+mod file;
+mod hits;
 mod list;
 mod page;
 mod run;
-mod strikes;
 
+pub use checkout::Checkout;
+pub use hits::StrikeList;
 pub use list::{BUGS, Bug};
 pub use run::{Found, Hunt, SEEDS_MAX};
-pub use strikes::StrikeList;

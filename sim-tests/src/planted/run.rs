@@ -4,8 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use super::page::Page;
-use super::{BUGS, Bug, StrikeList};
+use super::{BUGS, Bug, Checkout, StrikeList};
 
 /// Default limit of seeds per bug.
 pub const SEEDS_MAX: u64 = 3_000;
@@ -18,7 +17,7 @@ const SHRINK_RUNS: &str = "2000";
 pub struct Found {
     /// The first seed that failed; `None` if none did.
     pub seed: Option<u64>,
-    /// All seeds below this one were run, or the bug does not strike in them.
+    /// All seeds below this one were run, or do not hit the bug.
     pub seeds_covered: u64,
     /// Verdict and oracle that found it, as the simulator printed them; empty if none did.
     pub signature: String,
@@ -37,7 +36,7 @@ pub struct Hunt {
     pub root: PathBuf,
     /// Limit of seeds.
     pub seeds_max: u64,
-    /// For each bug, this many of the seeds in which it strikes are run before the rest of any.
+    /// For each bug, this many of the seeds that hit it are run before the rest of any.
     pub first_seeds: usize,
     /// Number of seeds to run in parallel.
     pub jobs: u64,
@@ -46,16 +45,16 @@ pub struct Hunt {
 }
 
 impl Hunt {
-    /// Looks for the named bugs, or all if none is named, and calls `on_found` for each. After each
-    /// it rewrites `docs/planted-bugs.md`, keeping the rows of other bugs, and saves the small
-    /// schedule in `sim-tests/regressions/planted`.
+    /// Looks for the named bugs, or all if none is named, and calls `on_found` for each. Saves the
+    /// small schedules in `sim-tests/regressions/planted`, and renews `docs/planted-bugs.md`.
     pub fn run(&self, names: &[String], on_found: &mut dyn FnMut(&Bug, &Found)) -> io::Result<()> {
         let chosen = choose(names)?;
-        let binary = self.build()?;
-        let strikes = self.strikes(&binary)?;
-        let list = StrikeList::parse(&std::fs::read_to_string(&strikes)?);
-        let path = self.root.join("docs").join("planted-bugs.md");
-        let mut page = Page::parse(&std::fs::read_to_string(&path).unwrap_or_default());
+        let checkout = Checkout::open(&self.root)?;
+        checkout.write_page()?;
+        let binary = checkout.build()?;
+        let hits = self.list_hits(&binary, &checkout.target())?;
+        let list = StrikeList::parse(&std::fs::read_to_string(&hits)?);
+        let search = Search { hunt: self, binary: &binary, hits: &hits };
         let mut hunted: Vec<_> = chosen.into_iter().map(|bug| (bug, Found::default())).collect();
         for is_first in [true, false] {
             for (bug, found) in hunted.iter_mut().filter(|(_, found)| found.seed.is_none()) {
@@ -66,11 +65,9 @@ impl Hunt {
                     continue;
                 }
                 let later = if is_first { seeds.get(self.first_seeds).copied() } else { None };
-                let range = (found.seeds_covered, later.unwrap_or(self.seeds_max));
-                self.extend(&binary, (bug, found), (&strikes, range))?;
-                page.insert(bug, found);
-                std::fs::write(&path, page.text(&list, self.seeds_max))?;
-                if found.seed.is_some() || range.1 == self.seeds_max {
+                let until = later.unwrap_or(self.seeds_max);
+                search.extend(bug, found, until)?;
+                if found.seed.is_some() || until == self.seeds_max {
                     on_found(bug, found);
                 }
             }
@@ -78,69 +75,52 @@ impl Hunt {
         Ok(())
     }
 
-    /// Runs the seeds of a range in which the bug strikes, and shrinks the first that fails.
-    fn extend(
-        &self,
-        binary: &Path,
-        (bug, found): (&Bug, &mut Found),
-        (strikes, range): (&Path, (u64, u64)),
-    ) -> io::Result<()> {
-        let strikes = strikes.to_string_lossy();
-        let [from, until, jobs] = [range.0, range.1, self.jobs].map(|n| n.to_string());
-        let words = ["hunt", bug.name, &strikes, &from, &until, "--jobs", &jobs];
-        let (said, cpu_centis) = run_with(binary, bug, &words)?;
-        found.cpu_centis += cpu_centis;
-        found.seeds_covered = range.1;
-        let Some((seed, signature)) = parse_failure(&said) else { return Ok(()) };
-        (found.seed, found.signature) = (Some(seed), signature);
-        if self.shrinks {
-            let folder = self.root.join("sim-tests").join("regressions").join("planted");
-            let (seed, folder) = (seed.to_string(), folder.to_string_lossy());
-            let words =
-                ["shrink", &seed, "--runs", SHRINK_RUNS, "--folder", &folder, "--name", bug.name];
-            let (said, shrink_centis) = run_with(binary, bug, &words)?;
-            (found.shrunk, found.shrink_centis) = (parse_sizes(&said), shrink_centis);
-        }
-        Ok(())
-    }
-
-    /// Builds the simulator with all planted bugs, in its own target folder.
-    fn build(&self) -> io::Result<PathBuf> {
-        let folder = self.folder();
-        let status = Command::new("cargo")
-            .current_dir(&self.root)
-            .env("RUSTFLAGS", "--cfg planted")
-            .env("CARGO_TARGET_DIR", &folder)
-            .args(["build", "--quiet", "--profile", "ci", "-p", "quorate-sim-tests"])
-            .args(["--bin", "quorate-sim"])
-            .status()?;
-        if !status.success() {
-            return Err(io::Error::other("cannot build the simulator with the planted bugs"));
-        }
-        Ok(folder.join("ci").join("quorate-sim"))
-    }
-
-    fn folder(&self) -> PathBuf {
-        self.root.join("target").join("planted")
-    }
-
-    /// Returns the file with the strikes in all seeds. A later run of the same build uses it again.
-    fn strikes(&self, binary: &Path) -> io::Result<PathBuf> {
-        let path =
-            self.folder().join(format!("strikes-{:016x}.txt", hash(&std::fs::read(binary)?)));
+    /// Returns the file with the hits of all seeds. A later run of the same build uses it again.
+    fn list_hits(&self, binary: &Path, folder: &Path) -> io::Result<PathBuf> {
+        let path = folder.join(format!("hits-{:016x}.txt", hash(&std::fs::read(binary)?)));
         let start = |shard: u64| {
             let (seeds, shard) = (self.seeds_max.to_string(), format!("{shard}/{}", self.jobs));
             let mut command = Command::new(binary);
-            command.arg("strikes").arg(&path).args(["--seeds", &seeds, "--shard", &shard]);
+            command.arg("hits").arg(&path).args(["--seeds", &seeds, "--shard", &shard]);
             command.stdin(Stdio::null()).spawn()
         };
         let shards: Vec<_> = (0..self.jobs).map(start).collect::<io::Result<_>>()?;
         for mut shard in shards {
             if !shard.wait()?.success() {
-                return Err(io::Error::other("cannot list the seeds in which bugs strike"));
+                return Err(io::Error::other("cannot list the seeds that hit each bug"));
             }
         }
         Ok(path)
+    }
+}
+
+/// The planted build, and its file of hits.
+struct Search<'a> {
+    hunt: &'a Hunt,
+    binary: &'a Path,
+    hits: &'a Path,
+}
+
+impl Search<'_> {
+    /// Runs the remaining seeds below `until` that hit the bug, and shrinks the first that fails.
+    fn extend(&self, bug: &Bug, found: &mut Found, until: u64) -> io::Result<()> {
+        let hits = self.hits.to_string_lossy();
+        let [from, end, jobs] = [found.seeds_covered, until, self.hunt.jobs].map(|n| n.to_string());
+        let words = ["search", bug.name, &hits, &from, &end, "--jobs", &jobs];
+        let (said, cpu_centis) = run_with(self.binary, bug, &words)?;
+        found.cpu_centis += cpu_centis;
+        found.seeds_covered = until;
+        let Some((seed, signature)) = parse_failure(&said) else { return Ok(()) };
+        (found.seed, found.signature) = (Some(seed), signature);
+        if self.hunt.shrinks {
+            let folder = self.hunt.root.join("sim-tests/regressions/planted");
+            let (seed, folder) = (seed.to_string(), folder.to_string_lossy());
+            let words =
+                ["shrink", &seed, "--runs", SHRINK_RUNS, "--folder", &folder, "--name", bug.name];
+            let (said, shrink_centis) = run_with(self.binary, bug, &words)?;
+            (found.shrunk, found.shrink_centis) = (parse_sizes(&said), shrink_centis);
+        }
+        Ok(())
     }
 }
 
@@ -154,7 +134,7 @@ fn hash(bytes: &[u8]) -> u64 {
 fn run_with(binary: &Path, bug: &Bug, words: &[&str]) -> io::Result<(String, u64)> {
     let before = cpu_centis_of_children()?;
     let mut command = Command::new(binary);
-    command.env("QUORATE_PLANTED", bug.name).args(words);
+    command.args(["--planted", bug.name]).args(words);
     let output = command.stdin(Stdio::null()).stderr(Stdio::inherit()).output()?;
     let cpu_centis = cpu_centis_of_children()?.saturating_sub(before);
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -172,11 +152,7 @@ fn choose(names: &[String]) -> io::Result<Vec<&'static Bug>> {
     if names.is_empty() {
         return Ok(BUGS.iter().collect());
     }
-    let find = |name: &String| {
-        let found = BUGS.iter().find(|bug| bug.name == name);
-        found.ok_or_else(|| io::Error::other(format!("no planted bug is called {name}")))
-    };
-    names.iter().map(find).collect()
+    names.iter().map(|name| Bug::named(name)).collect()
 }
 
 /// Reads the failed seed, and its verdict and oracle, from the output: `seed 7: Correctness, raft,
@@ -185,7 +161,7 @@ fn parse_failure(said: &str) -> Option<(u64, String)> {
     let line = said.lines().find_map(|line| line.strip_prefix("seed "))?;
     let (seed, what) = line.split_once(": ")?;
     let signature: Vec<&str> = what.splitn(3, ", ").take(2).collect();
-    Some((seed.parse().ok()?, signature.join(", ").replace('|', "/")))
+    Some((seed.parse().ok()?, signature.join(", ")))
 }
 
 /// Reads the size of the shrunk plan from the output: `after 1 faults, 2 calls, ..`.
@@ -215,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_account_is_read_behind_any_name() {
+    fn cpu_time_is_parsed_whatever_the_process_name() {
         let stat = "7 (a) b) S 1 2 3 4 5 6 7 8 9 10 11 12 130 20 15 0\n";
         assert_eq!(parse_children(stat), Some(150));
         assert_eq!(parse_children("nothing"), None);
@@ -232,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_is_read_from_what_was_printed() {
+    fn failure_and_size_are_parsed_from_output() {
         let said = "seeds   8\nseed 7: Liveness, raft, at 19.9s: x, y\nquorate-sim replay 7\n";
         assert_eq!(parse_failure(said), Some((7, "Liveness, raft".to_owned())));
         assert_eq!(parse_failure("seeds   8\n"), None);

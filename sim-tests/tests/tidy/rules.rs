@@ -58,7 +58,7 @@ const CORE_DEPENDENCIES: [&str; 10] = [
     "xxhash-rust",
 ];
 
-const VOCABULARY: [&str; 18] = [
+const VOCABULARY: [&str; 17] = [
     "apply_rules",
     "config",
     "renamed",
@@ -72,7 +72,6 @@ const VOCABULARY: [&str; 18] = [
     "output",
     "peer",
     "tight_limits",
-    "planted",
     "probe",
     "stage",
     "storage",

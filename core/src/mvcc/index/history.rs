@@ -124,13 +124,6 @@ impl History {
         } else {
             decisive.at.next()
         };
-        let drops = decisive.at.main == compacted && crate::planted!("compaction-drops-live");
-        let keep = if drops { decisive.at.next() } else { keep };
-        let is_recreated = || self.hashed_as_of(decisive.at.main).is_none();
-        let keep = match cfg!(planted) && decisive.is_live() && is_recreated() {
-            true if crate::planted!("recreated-key-compacted") => decisive.at.next(),
-            _ => keep,
-        };
         match self.older.first() {
             Some(oldest) if oldest < keep => Remains::From(keep),
             _ => Remains::All,

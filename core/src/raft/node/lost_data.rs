@@ -88,7 +88,7 @@ impl Node {
         let last_term = raft.raft_log.last_term();
         let lost_in = self.recovery.lost_in.filter(|term| last_term <= *term);
         let is_blank = self.recovery.has_served && last_term <= 1 || lost_in.is_some();
-        (is_blank && !crate::planted!("blank-member-votes")).then(|| Blank {
+        is_blank.then(|| Blank {
             boot: self.recovery.boot,
             term: raft.term,
             vote: raft.vote,
@@ -132,8 +132,7 @@ impl Node {
             && message.term >= raft.term
             && raft.state != StateRole::Leader
             && self.blank().is_none_or(|blank| blank.lost_in.is_some())
-            && self.standing(from, false).check_envelope(from, message).is_ok()
-            && !crate::planted!("heartbeat-beyond-log");
+            && self.standing(from, false).check_envelope(from, message).is_ok();
         if !is_shown || self.recovery.lost_in >= Some(message.term) {
             return false;
         }
@@ -213,9 +212,6 @@ impl Node {
     /// Appends an entry that nobody can have acknowledged yet. Once it is committed, a quorum is
     /// known to follow this leader now, and the member that asked is not in it.
     fn append_confirmation(&mut self) -> Option<u64> {
-        if crate::planted!("blank-member-served-unconfirmed") {
-            return Some(0);
-        }
         let is_taken = self.call(|node| {
             let is_taken = node.raft.append_entry(&mut [eraftpb::Entry::default()]);
             node.raft.bcast_append();

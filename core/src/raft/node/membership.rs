@@ -71,8 +71,7 @@ impl Node {
     /// is under way.
     pub(crate) fn propose_change(&mut self, data: Bytes) -> bool {
         let raft = &self.node.raft;
-        let is_busy = raft.has_pending_conf() && !crate::planted!("second-change-pending");
-        if raft.state != StateRole::Leader || is_busy || self.is_full() {
+        if raft.state != StateRole::Leader || raft.has_pending_conf() || self.is_full() {
             return false;
         }
         let mut entry = eraftpb::Entry { data, ..eraftpb::Entry::default() };
@@ -101,8 +100,7 @@ impl Node {
             }
             let change = confchange::parse_change(&export_entry(entry));
             let leaves = change.is_some_and(|change| change.leave_joint());
-            let is_busy = raft.has_pending_conf() && !crate::planted!("second-change-pending");
-            if is_busy || is_joint != leaves {
+            if raft.has_pending_conf() || is_joint != leaves {
                 *entry = eraftpb::Entry::default();
             } else {
                 raft.pending_conf_index = index;
@@ -139,8 +137,7 @@ impl Node {
         let mut effect = Effect::default();
         let raft = &self.node.raft;
         // The crate would look for the leader among the members at its next commit, and panic.
-        let stays = crate::planted!("removed-leader-stays");
-        if raft.state == StateRole::Leader && !raft.promotable() && !stays {
+        if raft.state == StateRole::Leader && !raft.promotable() {
             self.step_down();
             effect.gave_up = "this member does not vote any more";
             crate::probe!("leader removed itself");

@@ -97,7 +97,7 @@ impl Log {
         Some(Completed { number, installed })
     }
 
-    /// Loses what the current sync covers, without any error: for a planted bug.
+    /// Loses what the current sync covers, without any error, as a disk that lies does.
     pub fn lose_written(&mut self) {
         let Some((_, upto)) = self.last.under_way else { return };
         while self.settled < upto && self.pending.pop_front().is_some() {
@@ -117,14 +117,7 @@ impl Log {
         if let Some(Record::Restart(_, snapshot)) = self.pending.pop_front()
             && rng.below(2) == 0
         {
-            let is_whole = !quorate_core::planted!("image-visible-half");
-            installed = Some(if is_whole { snapshot } else { snapshot.half() });
-        }
-        if quorate_core::planted!("torn-tail-accepted")
-            && let Some(Record::Entry(mut torn)) = self.pending.pop_front()
-        {
-            torn.data.truncate(torn.data.len() / 2);
-            self.durable.append(torn);
+            installed = Some(snapshot);
         }
         self.pending.clear();
         self.settled = 0;

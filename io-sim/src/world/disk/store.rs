@@ -72,7 +72,7 @@ impl Store {
         let mut done: Option<Executed> = None;
         let mut sync = false;
         for batch in self.queue.drain(..std::mem::take(&mut self.executing)) {
-            if batch.epoch != self.epoch && !quorate_core::planted!("install-overwritten") {
+            if batch.epoch != self.epoch {
                 continue;
             }
             self.content.apply(&batch.writes);
@@ -124,9 +124,7 @@ impl Store {
     pub fn crash(&mut self, rng: &mut Rng, installed: Option<Content>) {
         let epoch = self.epoch;
         let after = self.unsynced.drain(..).chain(self.queue.drain(..));
-        let is_ours =
-            |batch: &Batch| batch.epoch == epoch || quorate_core::planted!("install-overwritten");
-        let after: Vec<_> = after.filter(is_ours).collect();
+        let after: Vec<_> = after.filter(|batch| batch.epoch == epoch).collect();
         for batch in &after[..kept(after.len(), rng)] {
             self.durable.apply(&batch.writes);
         }

@@ -1,4 +1,4 @@
-//! `quorate-sim strikes` and `hunt`, in builds with planted bugs: `quorate-sim planted` calls them.
+//! `quorate-sim hits` and `search`, in the planted build: `quorate-sim planted` calls them.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write};
@@ -8,15 +8,16 @@ use std::sync::{Mutex, PoisonError};
 use clap::Args;
 use quorate_core::planted::{choose, count_all, number, take_counts};
 use quorate_sim_tests::failure::{Failure, Found, check};
-use quorate_sim_tests::planted::{BUGS, SEEDS_MAX, StrikeList};
+use quorate_sim_tests::planted::{BUGS, Bug, SEEDS_MAX, StrikeList};
 use quorate_sim_tests::scenario::Subject;
 
+use super::chosen::{NODES, SECONDS};
 use super::each_minute::EachMinute;
 use super::explore::{parse_shard, plan};
 use super::{say, say_error};
 
 #[derive(Debug, Args)]
-pub(super) struct StrikesArgs {
+pub(super) struct HitsArgs {
     /// File to which a line for each seed is added. Seeds that it has are not run.
     file: PathBuf,
     /// Number of seeds.
@@ -28,10 +29,10 @@ pub(super) struct StrikesArgs {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct HuntArgs {
+pub(super) struct SearchArgs {
     /// Name of the bug.
     bug: String,
-    /// File that `strikes` wrote.
+    /// File that `hits` wrote.
     file: PathBuf,
     /// First seed.
     from: u64,
@@ -42,8 +43,8 @@ pub(super) struct HuntArgs {
     jobs: u64,
 }
 
-/// Runs each seed once without any bug, and notes how often each would strike.
-pub(super) fn list_strikes<S: Subject>(args: &StrikesArgs) -> Result<Found, io::Error> {
+/// Runs each seed once without any bug, and notes how often it hits each.
+pub(super) fn list_hits<S: Subject>(args: &HitsArgs) -> Result<Found, io::Error> {
     let mut file = OpenOptions::new().append(true).create(true).open(&args.file)?;
     let list = StrikeList::parse(&std::fs::read_to_string(&args.file)?);
     let is_due = |seed: &u64| seed % args.shard.1 == args.shard.0 && !list.contains(*seed);
@@ -51,9 +52,9 @@ pub(super) fn list_strikes<S: Subject>(args: &StrikesArgs) -> Result<Found, io::
     count_all();
     let each_minute = EachMinute::start();
     for (done, &seed) in seeds.iter().enumerate() {
-        let (_, failure) = check::<S>(&plan::<S>(seed, 3, 60, false), true, 0);
+        let (_, failure) = check::<S>(&plan::<S>(seed, NODES, SECONDS, false), true, 0);
         let counts = take_counts();
-        let strikes: Vec<(&str, u64)> = BUGS
+        let hits: Vec<(&str, u64)> = BUGS
             .iter()
             .filter_map(|bug| {
                 let count = counts.iter().find(|(it, _)| *it == number(bug.name));
@@ -63,19 +64,20 @@ pub(super) fn list_strikes<S: Subject>(args: &StrikesArgs) -> Result<Found, io::
         if let Some(failure) = &failure {
             say_error(&format!("seed {seed} fails without any planted bug: {}", failure.text));
         }
-        let strikes = failure.is_none().then_some(&strikes[..]);
-        file.write_all(StrikeList::line(seed, strikes).as_bytes())?;
-        each_minute.say(|| format!("strikes in {} of {} seeds", done + 1, seeds.len()));
+        let hits = failure.is_none().then_some(&hits[..]);
+        file.write_all(StrikeList::line(seed, hits).as_bytes())?;
+        each_minute.say(|| format!("hits in {} of {} seeds", done + 1, seeds.len()));
     }
     Ok(Found::Nothing)
 }
 
-/// Turns a bug on, and runs the seeds in which it strikes until one fails.
-pub(super) fn hunt<S: Subject>(args: &HuntArgs) -> Result<Found, io::Error> {
+/// Turns a bug on, and runs the seeds that hit it until one fails.
+pub(super) fn search<S: Subject>(args: &SearchArgs) -> Result<Found, io::Error> {
     let list = StrikeList::parse(&std::fs::read_to_string(&args.file)?);
-    let mut seeds = list.seeds_of(&args.bug, args.until);
+    let bug = Bug::named(&args.bug)?;
+    let mut seeds = list.seeds_of(bug.name, args.until);
     seeds.retain(|seed| *seed >= args.from);
-    choose(&args.bug);
+    choose(bug.name);
     let each_minute = EachMinute::start();
     let state = Mutex::new((seeds.iter().enumerate(), None::<Failure>));
     std::thread::scope(|scope| {
@@ -87,7 +89,7 @@ pub(super) fn hunt<S: Subject>(args: &HuntArgs) -> Result<Found, io::Error> {
                         if state.1.is_some() { None } else { state.0.next() }
                     };
                     let Some((done, &seed)) = next else { break };
-                    let (_, failure) = check::<S>(&plan::<S>(seed, 3, 60, false), true, 0);
+                    let (_, failure) = check::<S>(&plan::<S>(seed, NODES, SECONDS, false), true, 0);
                     let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
                     each_minute.say(|| format!("{}: {done} of {} seeds", args.bug, seeds.len()));
                     // Another thread may have found one, and still run a lower seed.

@@ -1,5 +1,5 @@
-//! The seeds in which each planted bug would strike. In all others it changes nothing, so they need
-//! not be run to know that they do not find it.
+//! The seeds that hit the branch of each planted bug. In all others it changes nothing, so they
+//! need not be run to know that they do not find it.
 //!
 //! ```text
 //!   17 barrier-reused=2 read-before-applied=30
@@ -8,13 +8,13 @@
 
 use std::collections::BTreeMap;
 
-/// How often each bug would strike in a seed, by name; `None` if the seed fails without any bug.
-type Strikes = Option<BTreeMap<String, u64>>;
+/// How often a seed hits each bug, by name; `None` if the seed fails without any bug.
+type Hits = Option<BTreeMap<String, u64>>;
 
-/// The list. See the module.
+/// The planted bugs that each seed hits.
 #[derive(Debug, Default)]
 pub struct StrikeList {
-    seeds: BTreeMap<u64, Strikes>,
+    seeds: BTreeMap<u64, Hits>,
 }
 
 impl StrikeList {
@@ -31,34 +31,34 @@ impl StrikeList {
         self.seeds.contains_key(&seed)
     }
 
-    /// The seeds below `seeds_max` in which a bug strikes, lowest first.
+    /// The seeds below `seeds_max` that hit a bug, lowest first.
     #[must_use]
     pub fn seeds_of(&self, bug: &str, seeds_max: u64) -> Vec<u64> {
-        let strikes = |strikes: &Strikes| strikes.as_ref().is_some_and(|it| it.contains_key(bug));
+        let hits = |hits: &Hits| hits.as_ref().is_some_and(|it| it.contains_key(bug));
         let seeds = self.seeds.range(..seeds_max);
-        seeds.filter(|(_, it)| strikes(it)).map(|(seed, _)| *seed).collect()
+        seeds.filter(|(_, it)| hits(it)).map(|(seed, _)| *seed).collect()
     }
 
-    /// The line for a seed, with the strikes of each bug, or `None` if the seed fails.
+    /// The line for a seed, with the hits of each bug, or `None` if the seed fails.
     #[must_use]
-    pub fn line(seed: u64, strikes: Option<&[(&str, u64)]>) -> String {
-        let Some(strikes) = strikes else { return format!("{seed} fails\n") };
-        let strikes: String = strikes.iter().map(|(name, n)| format!(" {name}={n}")).collect();
-        format!("{seed}{strikes}\n")
+    pub fn line(seed: u64, hits: Option<&[(&str, u64)]>) -> String {
+        let Some(hits) = hits else { return format!("{seed} fails\n") };
+        let hits: String = hits.iter().map(|(name, n)| format!(" {name}={n}")).collect();
+        format!("{seed}{hits}\n")
     }
 }
 
-fn parse_line(line: &str) -> Option<(u64, Strikes)> {
-    let (seed, strikes) = line.split_once(' ').unwrap_or((line, ""));
+fn parse_line(line: &str) -> Option<(u64, Hits)> {
+    let (seed, hits) = line.split_once(' ').unwrap_or((line, ""));
     let seed = seed.parse().ok()?;
-    if strikes == "fails" {
+    if hits == "fails" {
         return Some((seed, None));
     }
-    let parse = |strike: &str| {
-        let (name, times) = strike.split_once('=')?;
+    let parse = |hit: &str| {
+        let (name, times) = hit.split_once('=')?;
         Some((name.to_owned(), times.parse().ok()?))
     };
-    Some((seed, Some(strikes.split_whitespace().filter_map(parse).collect())))
+    Some((seed, Some(hits.split_whitespace().filter_map(parse).collect())))
 }
 
 #[cfg(test)]
@@ -66,13 +66,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_is_its_lines() {
-        let strikes = [("vote-forgotten", 30), ("old-snapshot-taken", 2)];
+    fn list_is_parsed_from_its_complete_lines() {
+        let hits = [("vote-forgotten", 30), ("old-snapshot-taken", 2)];
         let lines = [
-            StrikeList::line(3, Some(&strikes)),
+            StrikeList::line(3, Some(&hits)),
             StrikeList::line(5, None),
             StrikeList::line(7, Some(&[])),
-            StrikeList::line(8, Some(&strikes[1..])),
+            StrikeList::line(8, Some(&hits[1..])),
         ];
         assert_eq!(lines[0], "3 vote-forgotten=30 old-snapshot-taken=2\n");
         let list = StrikeList::parse(&format!("{}9 vote-forgotten=1", lines.concat()));
