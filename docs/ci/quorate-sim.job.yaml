@@ -1,10 +1,12 @@
 # Seeds of the simulator on a Kubernetes cluster: an indexed Job, each pod a shard of the same
-# seeds. The image needs nothing but the quorate-sim binary and a shell.
+# seeds. In a checkout, with REGISTRY set to a registry from which the cluster pulls:
 #
-#   kubectl apply -f quorate-sim.job.yaml
-#   kubectl wait --for=condition=complete --timeout=3h job/quorate-sim
-#   kubectl logs -l batch.kubernetes.io/job-name=quorate-sim --tail=-1 --prefix | sort > seeds.txt
-#   grep 'seed ' seeds.txt        # every line of it replays anywhere
+#   podman build -f docs/ci/Containerfile -t "$REGISTRY/quorate-sim" .
+#   podman push "$REGISTRY/quorate-sim"
+#   sed "s|image: quorate-sim|image: $REGISTRY/quorate-sim|" docs/ci/quorate-sim.job.yaml | kubectl apply -f -
+#   kubectl get job quorate-sim --watch        # until it is Complete or Failed
+#   kubectl logs -l batch.kubernetes.io/job-name=quorate-sim --tail=-1 --prefix > seeds.txt
+#   grep 'reproduce with' seeds.txt            # these commands work on any machine
 apiVersion: batch/v1
 kind: Job
 metadata:
