@@ -1,4 +1,4 @@
-//! Plots: ratios with their targets, latency over load, memory over number of keys.
+//! Plots: ratios to etcd, latency over load, memory over number of keys.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use plotters::prelude::*;
 use crate::Outcome;
 use crate::cli::Flavour;
 use crate::figure::{Figure, Metric};
-use crate::row::{Bound, Row};
+use crate::row::Row;
 use crate::table::{Line, median};
 
 const BAR_HEIGHT: u32 = 34;
@@ -32,8 +32,6 @@ const METRICS: [Metric; 9] = [
     Metric::DiskMib,
     Metric::Seconds,
 ];
-/// Metrics of every window, which are also plotted for rows without a target.
-const WINDOW: [Metric; 4] = [Metric::Cpu, Metric::Rate, Metric::P50, Metric::P99];
 /// Smallest value on a logarithmic axis.
 const LOG_LEAST: f64 = 1e-3;
 /// Text after the number of keys in the names of the memory cases.
@@ -52,7 +50,6 @@ pub(crate) fn draw_all(lines: &[Line], figures: &[Figure], out: &Path) -> Outcom
             let bars: Vec<(&Line, f64)> = lines
                 .iter()
                 .filter(|line| (line.members, line.metric) == (count, metric))
-                .filter(|line| line.must().is_some() || WINDOW.contains(&metric))
                 .filter(|line| line.row != Row::Load)
                 .filter_map(|line| Some((line, line.to_etcd()?)))
                 .collect();
@@ -78,18 +75,17 @@ fn draw_bars(metric: Metric, bars: &[(&Line, f64)], path: &Path) -> Outcome<()> 
     let height = 110 + BAR_HEIGHT * bars.len() as u32;
     let area = SVGBackend::new(path, (WIDTH, height)).into_drawing_area();
     area.fill(&WHITE)?;
-    let musts = bars.iter().filter_map(|(line, _)| ratio_must(line));
-    let most = bars.iter().map(|(_, ratio)| *ratio).chain(musts).fold(1.0, f64::max) * 1.15;
+    let most = bars.iter().map(|(_, ratio)| *ratio).fold(1.0, f64::max) * 1.15;
     let mut chart = ChartBuilder::on(&area)
-        .caption(format!("{}: quorate / etcd, and what it must be", metric.title()), (FONT, 20))
+        .caption(format!("{}: Quorate / etcd", metric.title()), (FONT, 20))
         .margin(12)
         .x_label_area_size(30)
         .y_label_area_size(260)
         .build_cartesian_2d(0.0..most, (0..bars.len()).into_segmented())?;
     let label = |at: &SegmentValue<usize>| match at {
-        SegmentValue::CenterOf(bar) => bars
-            .get(*bar)
-            .map_or_else(String::new, |(line, _)| format!("{} {}", line.row.name(), line.case)),
+        SegmentValue::CenterOf(bar) => {
+            bars.get(*bar).map_or_else(String::new, |(line, _)| line.case.clone())
+        }
         _ => String::new(),
     };
     chart
@@ -100,12 +96,9 @@ fn draw_bars(metric: Metric, bars: &[(&Line, f64)], path: &Path) -> Outcome<()> 
         .y_label_formatter(&label)
         .x_label_formatter(&|ratio| format!("{ratio:.1}x"))
         .draw()?;
-    chart.draw_series(bars.iter().enumerate().map(|(at, (line, ratio))| {
-        let colour = match line.is_met() {
-            Some(true) => FINE,
-            Some(false) => WORSE,
-            None => OTHER,
-        };
+    chart.draw_series(bars.iter().enumerate().map(|(at, (_, ratio))| {
+        let is_ahead = if metric == Metric::Rate { *ratio >= 1.0 } else { *ratio <= 1.0 };
+        let colour = if is_ahead { FINE } else { WORSE };
         let corners = [(0.0, SegmentValue::Exact(at)), (*ratio, SegmentValue::Exact(at + 1))];
         let mut bar = Rectangle::new(corners, colour.mix(0.8).filled());
         bar.set_margin(4, 4, 0, 0);
@@ -115,21 +108,8 @@ fn draw_bars(metric: Metric, bars: &[(&Line, f64)], path: &Path) -> Outcome<()> 
         let text = format!(" {ratio:.2}x");
         Text::new(text, (*ratio, SegmentValue::CenterOf(at)), (FONT, 14))
     }))?;
-    chart.draw_series(bars.iter().enumerate().filter_map(|(at, (line, _))| {
-        let must = ratio_must(line)?;
-        let ends = [(must, SegmentValue::Exact(at)), (must, SegmentValue::Exact(at + 1))];
-        Some(PathElement::new(ends, BLACK.stroke_width(3)))
-    }))?;
     area.present()?;
     Ok(())
-}
-
-/// The ratio that a line must reach.
-fn ratio_must(line: &Line) -> Option<f64> {
-    match line.must()?.bound {
-        Bound::RatioAtMost(ratio) | Bound::RatioAtLeast(ratio) => Some(ratio),
-        Bound::AtMost(_) | Bound::AtLeast(_) => None,
-    }
 }
 
 /// The points of a server.
@@ -309,7 +289,7 @@ mod tests {
         let drawn = draw_all(&summarize(&figures), &figures, dir.path()).unwrap();
         let read = |name: &str| std::fs::read_to_string(dir.path().join(name)).unwrap();
         let bars = read("ratio-cpu_s_per_1000-1.svg");
-        assert!(bars.starts_with("<svg") && bars.contains("W2 put/64") && bars.contains("0.25x"));
+        assert!(bars.starts_with("<svg") && bars.contains("put/64") && bars.contains("0.25x"));
         assert!(read("load-put-1.svg").contains("p99 over load"));
         assert!(read("memory-1.svg").contains("resident memory"));
         assert!(read("ratio-rss_mib-1.svg").contains("200 keys of 256 B"));
