@@ -87,7 +87,7 @@ pages! {
         }
         Setup::default().program("etcd", etcd).program("etcdutl", etcdutl)
     }
-    performance "docs/performance.md" {
+    bench "docs/bench.md" {
         Setup::default().given(include_str!("guides/given/member.md"))
     }
     tls "docs/tls.md" {

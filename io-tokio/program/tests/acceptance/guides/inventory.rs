@@ -17,15 +17,13 @@ const FOR_DEVELOPERS: [&str; 4] =
     ["ARCHITECTURE.md", "CONTRIBUTING.md", "docs/fuzzing.md", "docs/simulation.md"];
 
 /// Blocks that are not run: page, beginning of the block, reason.
-const NOT_RUN: [(&str, &str, &str); 8] = [
+const NOT_RUN: [(&str, &str, &str); 6] = [
     ("docs/install.md", "rustup component", "builds for minutes; packaging:: runs the load"),
     ("docs/install.md", "podman build", "needs podman, and an image from a registry"),
     ("docs/kubernetes.md", "--etcd-servers=", "flags of the API server, which no test starts"),
-    ("docs/performance.md", "compare --members 3", "takes minutes"),
-    ("docs/performance.md", "cargo build --release", "takes minutes to hours"),
-    ("docs/performance.md", "pip download", "needs a registry"),
-    ("docs/performance.md", "compare strain", "takes minutes"),
-    ("docs/performance.md", "cargo bench", "takes minutes"),
+    ("docs/bench.md", "cargo build --release", "takes minutes to hours"),
+    ("docs/bench.md", "target/release/compare strain", "takes minutes"),
+    ("docs/bench.md", "cargo bench", "takes minutes"),
 ];
 
 /// All pages of the workspace, by their path in it.
@@ -106,7 +104,7 @@ fn files_and_targets_of_commands_exist() {
 #[test]
 fn flags_of_the_comparison_exist() {
     let fields = read("benches/src/compare/cli.rs");
-    let lines = blocks(&read("docs/performance.md")).into_iter().flat_map(|block| block.lines);
+    let lines = blocks(&read("docs/bench.md")).into_iter().flat_map(|block| block.lines);
     let mut checked = 0;
     for line in lines {
         let arguments = line.split_once("compare ").map_or("", |(_, arguments)| arguments);
@@ -152,8 +150,8 @@ fn commands_and_flags_in_the_text_exist() {
     let common = HELP.map(output).concat() + &read("docs/flags.md") + &FOREIGN.join(" ");
     let others = ["docs/exposure.md", "docs/kubernetes.md", "docs/metrics.md", "docs/sizing.md"];
     let mut commands = BTreeSet::new();
-    // The page on performance has the flags of `compare`.
-    for page in PAGES.iter().filter(|page| **page != "docs/performance.md").chain(&others) {
+    // The page on benchmarks has the flags of `compare`.
+    for page in PAGES.iter().filter(|page| **page != "docs/bench.md").chain(&others) {
         // Every second part is a block, and of the rest, every second part is code.
         let text: String = read(page).split("```").step_by(2).collect();
         let code = text.split('`').skip(1).step_by(2);
