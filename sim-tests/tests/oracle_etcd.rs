@@ -2,6 +2,9 @@
 //! Concurrent clients use a few keys through `etcdctl`, and a watch from revision 1 records the
 //! ground truth. The checker must accept the history, and reject it once it is corrupted.
 
+#[macro_use]
+extern crate quorate_test_harness;
+
 use std::io::Write as _;
 use std::net::TcpListener;
 use std::path::Path;
@@ -222,8 +225,7 @@ fn record(etcd: &Etcd) -> History {
 #[test]
 fn a_real_etcd_is_what_the_model_says() {
     if Command::new("etcd").arg("--version").output().is_err() {
-        eprintln!("SKIPPED: etcd is not installed");
-        return;
+        quorate_test_harness::missing("etcd not found");
     }
     let history = record(&Etcd::start());
     let mut text = Vec::new();
@@ -244,4 +246,8 @@ fn a_real_etcd_is_what_the_model_says() {
         }
     }
     assert_eq!(linear::check(&unanswered, Settings::default()), Ok(()));
+}
+
+fn main() {
+    quorate_test_harness::run();
 }

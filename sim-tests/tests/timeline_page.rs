@@ -1,5 +1,8 @@
 //! Opens the timeline of a run in headless Chromium, wide and as narrow as a phone.
 
+#[macro_use]
+extern crate quorate_test_harness;
+
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -9,12 +12,13 @@ use quorate_sim_tests::scenario::Members;
 use quorate_sim_tests::timeline::draw;
 
 /// The browser, under any of its names.
-fn browser() -> Option<PathBuf> {
-    let path = std::env::var_os("PATH")?;
+fn browser() -> PathBuf {
+    let path = std::env::var_os("PATH").unwrap_or_default();
     let names = ["chromium", "chromium-browser", "google-chrome"];
     let folders: Vec<_> = std::env::split_paths(&path).collect();
     let all = names.iter().flat_map(|name| folders.iter().map(move |folder| folder.join(name)));
-    all.into_iter().find(|program| program.is_file())
+    let found = all.into_iter().find(|program| program.is_file());
+    found.unwrap_or_else(|| quorate_test_harness::missing("no Chromium: install Debian's chromium"))
 }
 
 /// Returns the page's DOM after its script has run.
@@ -58,10 +62,7 @@ fn page(name: &str) -> (PathBuf, PathBuf) {
 
 #[test]
 fn the_picture_of_a_run_opens_in_a_browser() {
-    let Some(browser) = browser() else {
-        println!("SKIPPED: no Chromium here (Debian: apt-get install chromium)");
-        return;
-    };
+    let browser = browser();
     let (folder, page) = page("timeline");
     let seen = visit(&browser, &folder, &page, &[]);
     assert_eq!(between(&seen, "<h1 id=\"title\">", "<"), "seed 3");
@@ -87,10 +88,7 @@ const PHONE: u32 = 390;
 
 #[test]
 fn the_page_fits_a_phone() {
-    let Some(browser) = browser() else {
-        println!("SKIPPED: no Chromium here (Debian: apt-get install chromium)");
-        return;
-    };
+    let browser = browser();
     let (folder, page) = page("phone");
     let frame = folder.join("frame.html");
     let html = format!(
@@ -105,4 +103,8 @@ fn the_page_fits_a_phone() {
     // A scroll bar may take a part.
     assert!((PHONE - 30..=PHONE).contains(&width), "the content is {width} pixels wide");
     let _ = std::fs::remove_dir_all(&folder);
+}
+
+fn main() {
+    quorate_test_harness::run();
 }

@@ -125,7 +125,7 @@ impl Cluster {
         for number in 0..cluster.commands.len() {
             let folder = data_dir(cluster.dir.path(), number);
             fs::create_dir(&folder)?;
-            let platter = Platter::mount(&folder).ok_or("needs root and /dev/fuse")?;
+            let platter = Platter::mount(&folder)?;
             cluster.platters.push(platter);
         }
         cluster.launch()

@@ -1,5 +1,8 @@
 //! Runs all inputs of the corpora. No thread may panic.
 
+#[macro_use]
+extern crate quorate_test_harness;
+
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use quorate_fuzz::{client, corpus, frames, gateway, peer, seeds};
@@ -53,7 +56,9 @@ fn what_other_members_send() {
 /// Runs one input: the file in `QUORATE_FUZZ_INPUT`, with the target in `QUORATE_FUZZ_TARGET`.
 #[test]
 fn one_input() {
-    let Some(file) = std::env::var_os("QUORATE_FUZZ_INPUT") else { return };
+    let Some(file) = std::env::var_os("QUORATE_FUZZ_INPUT") else {
+        quorate_test_harness::ignore("QUORATE_FUZZ_INPUT is not set");
+    };
     let input = std::fs::read(file).expect("the file can be read");
     match std::env::var("QUORATE_FUZZ_TARGET").as_deref() {
         Ok("frames") => frames::run(&input),
@@ -61,4 +66,8 @@ fn one_input() {
         Ok("peer") => peer::run(&input),
         _ => client::run(&input),
     }
+}
+
+fn main() {
+    quorate_test_harness::run();
 }

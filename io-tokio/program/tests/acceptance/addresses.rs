@@ -3,14 +3,16 @@
 use crate::members::{END_MAX, admit, change, id_of};
 use crate::support::api::{Api, agreed_state, leader_of};
 use crate::support::ctl::Ctl;
-use crate::support::{Cluster, Member, Options, free_addr, is_quorate, judge, wait_for};
+use crate::support::{
+    Cluster, Member, Options, free_addr, is_quorate, judge, require_quorate, wait_for,
+};
 
 /// Starts three members that accept changes while one is down, and stops the last one.
-fn cluster_with_absent_member() -> Option<(Cluster, Ctl, Member)> {
+fn cluster_with_absent_member() -> (Cluster, Ctl, Member) {
     let mut options = Options::default();
     options.flags.push("--strict-reconfig-check=false".into());
     let mut cluster = Cluster::start_with(3, &options);
-    let ctl = Ctl::find(&cluster)?.at(cluster.members[0].url());
+    let ctl = Ctl::find(&cluster).at(cluster.members[0].url());
     change(&ctl, &["put", "before", "1"]);
     agreed_state(&cluster, 0);
     // etcd cannot join before all members have agreed on its rules.
@@ -18,7 +20,7 @@ fn cluster_with_absent_member() -> Option<(Cluster, Ctl, Member)> {
     wait_for(END_MAX, "the newest layout", || !is_quorate() || has_agreed());
     cluster.members[2].kill();
     let absent = cluster.members.remove(2);
-    Some((cluster, ctl, absent))
+    (cluster, ctl, absent)
 }
 
 fn make_leader(cluster: &Cluster, ctl: &Ctl, new: usize) {
@@ -34,7 +36,7 @@ fn assert_catches_up(ctl: &Ctl, mut absent: Member) {
 }
 
 fn member_follows_later_leader(leader: impl FnOnce(&mut Member)) {
-    let Some((mut cluster, ctl, absent)) = cluster_with_absent_member() else { return };
+    let (mut cluster, ctl, absent) = cluster_with_absent_member();
     let mut new = cluster.prepare_joiner(3);
     leader(&mut new);
     cluster.members.push(absent);
@@ -51,17 +53,15 @@ fn member_follows_leader_that_joined_while_it_was_down() {
 
 #[test]
 fn member_follows_etcd_leader_that_joined_while_it_was_down() {
-    let Some(etcd) = judge::find() else { return };
+    let etcd = judge::find();
     member_follows_later_leader(|new| new.program = etcd);
 }
 
 /// etcd keeps the URL that it knows.
 #[test]
 fn member_follows_leader_that_moved_while_it_was_down() {
-    if !is_quorate() {
-        return;
-    }
-    let Some((mut cluster, ctl, absent)) = cluster_with_absent_member() else { return };
+    require_quorate();
+    let (mut cluster, ctl, absent) = cluster_with_absent_member();
     let id = id_of(&ctl, &cluster.members[1]);
     let moved = &mut cluster.members[1];
     moved.peer = free_addr();

@@ -76,7 +76,7 @@ fn give(path: &Path, owner: u32) {
 
 #[test]
 fn a_member_that_was_stopped_is_adopted_in_place() {
-    let Some(judge) = judge::find() else { return };
+    let judge = judge::find();
     let mut cluster = etcd(&judge, 1);
     let asked = Asked::new(cluster.members[0].client);
     let (before, members) = (asked.contents(), asked.members());
@@ -114,7 +114,7 @@ fn a_member_that_was_stopped_is_adopted_in_place() {
 
 #[test]
 fn what_only_the_log_has_is_adopted_too() {
-    let Some(judge) = judge::find() else { return };
+    let judge = judge::find();
     let mut cluster = etcd(&judge, 1);
     let asked = Asked::new(cluster.members[0].client);
     let (before, members) = (asked.contents(), asked.members());
@@ -150,7 +150,7 @@ fn what_only_the_log_has_is_adopted_too() {
 
 #[test]
 fn a_cluster_of_three_is_adopted() {
-    let Some(judge) = judge::find() else { return };
+    let judge = judge::find();
     let mut cluster = etcd(&judge, 3);
     let asked: Vec<Asked> = cluster.members.iter().map(|m| Asked::new(m.client)).collect();
     let (before, members) = (asked[0].contents(), asked[0].members());
@@ -170,7 +170,7 @@ fn a_cluster_of_three_is_adopted() {
 
 #[test]
 fn users_and_their_rights_are_adopted() {
-    let Some(judge) = judge::find() else { return };
+    let judge = judge::find();
     for has_snapshot in [false, true] {
         adopt_with_users(&judge, has_snapshot);
     }
@@ -220,7 +220,7 @@ fn adopt_with_users(judge: &Path, has_snapshot: bool) {
 
 #[test]
 fn what_would_not_be_served_alike_is_refused() {
-    let Some(judge) = judge::find() else { return };
+    let judge = judge::find();
     let mut cluster = etcd(&judge, 1);
     let member = &mut cluster.members[0];
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

@@ -10,7 +10,7 @@ use rustix::process::Signal;
 use crate::support::api::{Api, leader_of};
 use crate::support::ctl::Ctl;
 use crate::support::offline::Tool;
-use crate::support::{Cluster, Member, Options, is_quorate, wait_for};
+use crate::support::{Cluster, Member, Options, require_quorate, wait_for};
 
 /// Time in which a member that was left behind must stop.
 const END_MAX: Duration = Duration::from_secs(15);
@@ -31,7 +31,7 @@ fn value_of(member: &Member, key: &str) -> Option<Vec<u8>> {
 #[test]
 fn the_member_that_is_left_goes_on_with_all_it_has() {
     let mut cluster = Cluster::start(3);
-    let Some(ctl) = Ctl::find(&cluster) else { return };
+    let ctl = Ctl::find(&cluster);
     let first = Api::new(cluster.members[0].client);
     for n in 0..200 {
         first.put(&format!("key{n}"), vec![b'v'; 100]).expect("a write to a healthy cluster");
@@ -62,10 +62,7 @@ fn the_member_that_is_left_goes_on_with_all_it_has() {
 
 #[test]
 fn the_offline_tool_says_what_it_will_do_and_does_it() {
-    if !is_quorate() {
-        eprintln!("SKIPPED: no other server has such a tool");
-        return;
-    }
+    require_quorate();
     let mut cluster = Cluster::start(3);
     let first = Api::new(cluster.members[0].client);
     first.put("key", b"1".to_vec()).expect("a write to a healthy cluster");
@@ -86,10 +83,7 @@ fn the_offline_tool_says_what_it_will_do_and_does_it() {
 
 #[test]
 fn what_the_log_holds_is_kept_even_if_nobody_knows_it_to_be_committed() {
-    if !is_quorate() {
-        eprintln!("SKIPPED: another server may throw away what it does not know to be committed");
-        return;
-    }
+    require_quorate();
     let mut cluster = Cluster::start(3);
     let leader = leader_of(&cluster);
     for (number, member) in cluster.members.iter().enumerate() {
@@ -106,10 +100,7 @@ fn what_the_log_holds_is_kept_even_if_nobody_knows_it_to_be_committed() {
 
 #[test]
 fn a_start_that_was_cut_short_is_a_first_start_again() {
-    if !is_quorate() {
-        eprintln!("SKIPPED: another server's directory is laid out in another way");
-        return;
-    }
+    require_quorate();
     let mut cluster = Cluster::prepare(1, &Options::default());
     let member = &mut cluster.members[0];
     let id = member_id(&[format!("http://{}", member.peer)], "accept");

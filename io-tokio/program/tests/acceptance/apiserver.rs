@@ -14,8 +14,9 @@ use crate::support::{go, program};
 const MODULE: &str = "k8s.io/apiserver@v0.37.2";
 
 #[test]
+#[ignore = "takes minutes to build and run: .ci/nightly does that"]
 fn its_storage_works_as_its_tests_want() {
-    let Some(module) = go::module(MODULE, &go::Changes::default()) else { return };
+    let module = go::module(MODULE, &go::Changes::default());
     let storage = module.join("pkg/storage");
     let server = storage.join("etcd3/testserver/test_server.go");
     fs::copy(script("apiserver/test_server.go"), server).expect("a file of ours");

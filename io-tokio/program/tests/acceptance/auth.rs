@@ -55,7 +55,7 @@ fn refused(ctl: &Ctl, args: &[&str]) {
 fn rights_are_asked_for_once_auth_is_on() {
     for size in [1, 3] {
         let cluster = start(size);
-        let Some(ctl) = Ctl::find(&cluster) else { return };
+        let ctl = Ctl::find(&cluster);
         set_up(&ctl);
         says(&ctl.fail(&["get", "shared"]), "etcdserver: user name is empty");
         says(
@@ -91,7 +91,7 @@ fn rights_are_asked_for_once_auth_is_on() {
 #[test]
 fn transactions_are_judged_whole() {
     let cluster = start(1);
-    let Some(ctl) = Ctl::find(&cluster) else { return };
+    let ctl = Ctl::find(&cluster);
     set_up(&ctl);
     let txn = |body: &str| ctl.try_with_input(&["txn", ALICE], body);
     assert_eq!(txn("\nput a/k v\n\n\n").expect("hers"), "SUCCESS\n\nOK\n");
@@ -109,7 +109,7 @@ fn transactions_are_judged_whole() {
 #[test]
 fn users_and_roles_change_while_auth_is_on() {
     let cluster = start(3);
-    let Some(ctl) = Ctl::find(&cluster) else { return };
+    let ctl = Ctl::find(&cluster);
     set_up(&ctl);
     let cases: [(&[&str], &str); 9] = [
         (&["user", "add", "alice:x", ROOT], "etcdserver: user name already exists"),
@@ -145,7 +145,7 @@ fn users_and_roles_change_while_auth_is_on() {
 #[test]
 fn auth_outlives_a_restart_and_reaches_a_member_that_was_down() {
     let mut cluster = start(3);
-    let Some(ctl) = Ctl::find(&cluster) else { return };
+    let ctl = Ctl::find(&cluster);
     cluster.members[0].kill();
     let two = ctl.at(format!("{},{}", cluster.members[1].url(), cluster.members[2].url()));
     set_up(&two);
@@ -226,7 +226,7 @@ fn put_new(number: usize) -> pb::PutRequest {
 #[test]
 fn a_token_is_good_at_every_member_until_its_user_changes() {
     let cluster = start(3);
-    let Some(ctl) = Ctl::find(&cluster) else { return };
+    let ctl = Ctl::find(&cluster);
     set_up(&ctl);
     let alice = Caller::log_in(&cluster, "alice", "apw");
     let (letters, index) = alice.token.split_once('.').expect("a dot");
@@ -247,7 +247,7 @@ fn a_token_is_good_at_every_member_until_its_user_changes() {
 #[test]
 fn a_lease_with_somebody_elses_keys_is_not_hers() {
     let cluster = start(1);
-    let Some(ctl) = Ctl::find(&cluster) else { return };
+    let ctl = Ctl::find(&cluster);
     set_up(&ctl);
     let root = Caller::log_in(&cluster, "root", "rpw");
     let alice = Caller::log_in(&cluster, "alice", "apw");
@@ -313,7 +313,7 @@ impl<'a> Watching<'a> {
 #[test]
 fn a_watch_of_keys_that_may_not_be_read_is_refused() {
     let cluster = start(1);
-    let Some(ctl) = Ctl::find(&cluster) else { return };
+    let ctl = Ctl::find(&cluster);
     set_up(&ctl);
     let alice = Caller::log_in(&cluster, "alice", "apw");
     let mut watching = Watching::start(&alice, 0, &["other", "a/k"]);
@@ -327,7 +327,7 @@ fn a_watch_of_keys_that_may_not_be_read_is_refused() {
 #[test]
 fn a_watch_ends_when_its_user_loses_the_right_to_it() {
     let cluster = start(3);
-    let Some(ctl) = Ctl::find(&cluster) else { return };
+    let ctl = Ctl::find(&cluster);
     set_up(&ctl);
     let alice = Caller::log_in(&cluster, "alice", "apw");
     let mut all: Vec<Watching<'_>> =
@@ -350,7 +350,7 @@ fn a_watch_ends_when_its_user_loses_the_right_to_it() {
 #[test]
 fn what_nobody_was_asked_for_ends_when_auth_is_turned_on() {
     let cluster = start(1);
-    let Some(ctl) = Ctl::find(&cluster) else { return };
+    let ctl = Ctl::find(&cluster);
     let nobody = Caller::nobody(&cluster);
     for number in 0..200 {
         nobody
@@ -384,7 +384,7 @@ fn a_signed_token_ends_with_the_next_change_of_rights() {
     let token = format!("--auth-token=jwt,sign-method=HS256,priv-key={}", secret.display());
     let cluster =
         Cluster::start_with(1, &Options { flags: vec!["--bcrypt-cost=4".to_owned(), token] });
-    let Some(ctl) = Ctl::find(&cluster) else { return };
+    let ctl = Ctl::find(&cluster);
     set_up(&ctl);
     let root = Caller::log_in(&cluster, "root", "rpw");
     let add = |name: &str| {
@@ -406,11 +406,9 @@ fn a_signed_token_ends_with_the_next_change_of_rights() {
 /// A name is the key of a row. etcd ends if it is too long for that.
 #[test]
 fn names_longer_than_a_snapshot_can_hold_are_refused() {
-    if !support::is_quorate() {
-        return;
-    }
+    support::require_quorate();
     let cluster = start(1);
-    let Some(ctl) = Ctl::find(&cluster) else { return };
+    let ctl = Ctl::find(&cluster);
     for add in [&["role", "add"][..], &["user", "add", "--no-password"]] {
         ctl.run(&[add, &[&"n".repeat(32_768)]].concat());
         for bytes in [32_769, 65_536] {

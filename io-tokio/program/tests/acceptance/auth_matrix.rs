@@ -208,7 +208,7 @@ impl Comparison {
 }
 
 fn compare(kind: Kind) {
-    let Some(judge) = judge::find() else { return };
+    let judge = judge::find();
     let dir = tempfile::TempDir::new().expect("a directory");
     let mut flags = vec!["--bcrypt-cost=4".to_owned()];
     if kind == Kind::Signed {

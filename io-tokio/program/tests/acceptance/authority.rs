@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::support::api::Api;
 use crate::support::secured::{Pki, secured};
-use crate::support::{Cluster, is_quorate, wait_for};
+use crate::support::{Cluster, require_quorate, wait_for};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 const AUTHORITIES: [&[u8]; 9] = [
@@ -131,9 +131,7 @@ fn any_authority_is_served_in_every_encoding() {
 
 #[test]
 fn any_authority_is_served_with_tls() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let pki = Pki::new();
     let cluster = Cluster::start_with(1, &pki.options());
     let stream = secured(connect(cluster.members[0].client), &pki.authority.cert(), &pki.client);
@@ -142,9 +140,7 @@ fn any_authority_is_served_with_tls() {
 
 #[test]
 fn refused_streams_are_logged_once() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let cluster = Cluster::start(1);
     let member = &cluster.members[0];
     let mut connection = Connection::new(connect(member.client));

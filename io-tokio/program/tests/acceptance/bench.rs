@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::support::api::Api;
 use crate::support::secured::{Pki, flag};
-use crate::support::{self, Cluster, free_addr, skip};
+use crate::support::{self, Cluster, free_addr};
 
 /// Timeout of a run with a few operations, on a busy machine.
 const RUN_MAX: Duration = Duration::from_secs(60);
@@ -94,12 +94,7 @@ fn every_command_does_what_it_reports_to_ours() {
 
 #[test]
 fn every_command_does_what_it_reports_to_etcd() {
-    let named = std::env::var_os("QUORATE_COMPAT_ETCD").map(PathBuf::from);
-    let built = crate::support::round::workspace().join("target/reference-etcd/etcd");
-    let etcd = named.unwrap_or(built);
-    if !etcd.is_file() {
-        return skip("no etcd 3.7: build io-tokio/program/tests/reference_etcd");
-    }
+    let etcd = support::judge::find();
     do_everything(&Served::start(Some(&etcd)));
 }
 

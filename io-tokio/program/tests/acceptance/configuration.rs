@@ -20,7 +20,7 @@ use std::thread;
 use serde_json::{Map, Value};
 use tempfile::TempDir;
 
-use crate::support::{is_quorate, judge, program};
+use crate::support::{is_quorate, judge, program, require_quorate};
 
 mod documents;
 mod rows;
@@ -82,12 +82,11 @@ struct Servers {
 }
 
 impl Servers {
-    /// Skips the test and returns `None` without a real etcd.
-    fn find() -> Option<Self> {
+    fn find() -> Self {
         let dir = TempDir::with_prefix("configuration").unwrap();
         std::fs::create_dir(dir.path().join("data")).unwrap();
         std::fs::write(dir.path().join("data/member"), "").unwrap();
-        Some(Self { programs: [judge::find()?, program()], dir, files: AtomicUsize::new(0) })
+        Self { programs: [judge::find(), program()], dir, files: AtomicUsize::new(0) }
     }
 
     /// Asserts that both servers answer all cases as expected.
@@ -248,7 +247,7 @@ fn cases(place: fn(Flags) -> Settings, rows: &[Row]) -> Vec<Case> {
 }
 
 fn compare(place: fn(Flags) -> Settings, groups: &[&[Row]]) {
-    let Some(servers) = Servers::find() else { return };
+    let servers = Servers::find();
     let cases: Vec<Case> = groups.iter().flat_map(|rows| cases(place, rows)).collect();
     servers.assert_all(&cases);
 }
@@ -261,7 +260,7 @@ fn flags_take_what_etcd_takes() {
 #[test]
 fn variables_take_what_etcd_takes() {
     // An empty variable is unset for both.
-    let Some(servers) = Servers::find() else { return };
+    let servers = Servers::find();
     let mut cases: Vec<Case> =
         rows::WORDS.iter().flat_map(|rows| cases(Settings::Environment, rows)).collect();
     cases.retain(|case| case.is_taken == [true, true]);
@@ -275,7 +274,7 @@ fn keys_of_a_file_take_what_etcd_takes() {
 
 #[test]
 fn files_are_read_as_etcd_reads_them() {
-    let Some(servers) = Servers::find() else { return };
+    let servers = Servers::find();
     let case = |(content, is_taken)| Case { settings: Settings::File(content), is_taken };
     servers.assert_all(&documents::all().into_iter().map(case).collect::<Vec<_>>());
 }
@@ -283,7 +282,8 @@ fn files_are_read_as_etcd_reads_them() {
 /// Text that looks like something else is taken as it was typed.
 #[test]
 fn names_are_never_changed() {
-    let Some(servers) = Servers::find().filter(|_| is_quorate()) else { return };
+    require_quorate();
+    let servers = Servers::find();
     for text in ["01", "1.10", "1e3", "0x10", "1_0", "yes", "n", "2024-01-01", "1:30", ".inf"] {
         let settings = ["name", "initial-cluster-token"].map(|it| (it.to_owned(), text.to_owned()));
         let case = Case { settings: Settings::Keys(settings.to_vec()), is_taken: [false, true] };
@@ -294,9 +294,7 @@ fn names_are_never_changed() {
 
 #[test]
 fn every_flag_is_compared() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let output = Command::new(program()).arg("--help").output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let flags =

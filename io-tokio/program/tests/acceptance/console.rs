@@ -159,8 +159,8 @@ fn see_overview(browser: &mut Browser, cluster: &mut Cluster) {
 
 #[test]
 fn etcd_leader_is_shown_with_its_program_and_version() {
-    let Some(mut browser) = Browser::start() else { return };
-    let Some((mut cluster, ctl)) = crate::mixed::start_etcds(1) else { return };
+    let mut browser = Browser::start();
+    let (mut cluster, ctl) = crate::mixed::start_etcds(1);
     let (mut new, console) = (cluster.prepare_joiner(1), free_addr());
     new.replace_flag("console", "true");
     new.replace_flag("listen-metrics-urls", &format!("http://{console}"));
@@ -219,7 +219,7 @@ fn see_keys(browser: &mut Browser) {
 
 #[test]
 fn people_see_members_keys_history_leases_watches_and_alarms() {
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     let (mut cluster, consoles) = start(3);
     let first = cluster.members[0].client;
     fill(first);
@@ -284,10 +284,7 @@ fn top_shows_a_cluster_on_a_terminal() {
     let traffic = Traffic::start(first);
     let program = env!("CARGO_BIN_EXE_quorate");
     let line = format!("{program} ctl --endpoints={} top --interval=1s", cluster.endpoints());
-    let Some(terminal) = Terminal::run(20, 112, &line) else {
-        support::skip("no `script`, which makes terminals");
-        return;
-    };
+    let terminal = Terminal::run(20, 112, &line);
     support::wait_for(Duration::from_secs(60), "a cluster that is written to", || {
         let text = terminal.text();
         let parts = ["members 3/3", "NAME", "m0", "m1", "m2", "leader", "follower", "q: quit"];
@@ -299,7 +296,7 @@ fn top_shows_a_cluster_on_a_terminal() {
     std::thread::sleep(Duration::from_secs(115));
     let page = terminal.page();
     drop(traffic);
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     browser.resize(1280, 860);
     browser.open(&format!("data:text/html;base64,{}", base64(&page)));
     let size = browser.eval(
@@ -328,7 +325,7 @@ fn set_up_users(member: SocketAddr) {
 
 #[test]
 fn with_users_on_there_is_nothing_but_the_login() {
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     let (cluster, consoles) = start(1);
     let server = cluster.members[0].client;
     put(server, "a/1", "for alice");

@@ -11,7 +11,7 @@ use quorate_proto::mvccpb::KeyValue;
 use tonic::Code;
 
 use crate::support::api::{Api, leader_of};
-use crate::support::{Cluster, Member, Options, is_quorate, wait_for};
+use crate::support::{Cluster, Member, Options, require_quorate, wait_for};
 
 const SOON: Duration = Duration::from_secs(30);
 const KEYS: usize = 300;
@@ -126,9 +126,7 @@ fn logged(member: &Member, what: &str) {
 
 #[test]
 fn a_store_damaged_while_the_member_is_down_is_filled_again_by_the_leader() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let mut cluster = start(3, &CUT_EARLY);
     let victim = (leader_of(&cluster) + 1) % 3;
     let api = Api::new(cluster.members[victim].client);
@@ -153,9 +151,7 @@ fn a_store_damaged_while_the_member_is_down_is_filled_again_by_the_leader() {
 
 #[test]
 fn a_young_store_is_filled_again_from_the_log() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let mut cluster = start(1, &[]);
     let api = Api::new(cluster.members[0].client);
     fill(&api);
@@ -170,9 +166,7 @@ fn a_young_store_is_filled_again_from_the_log() {
 
 #[test]
 fn a_sole_member_without_its_past_does_not_start_and_says_what_to_do() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let mut cluster = start(1, &CUT_EARLY);
     let api = Api::new(cluster.members[0].client);
     fill(&api);
@@ -190,9 +184,7 @@ fn a_sole_member_without_its_past_does_not_start_and_says_what_to_do() {
 
 #[test]
 fn a_store_damaged_under_a_running_member_is_noticed_and_filled_again() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let cluster = start(3, &[CUT_EARLY[0], CUT_EARLY[1], SCRUB]);
     let victim = (leader_of(&cluster) + 1) % 3;
     let (member, api) = (&cluster.members[victim], Api::new(cluster.members[victim].client));
@@ -208,9 +200,7 @@ fn a_store_damaged_under_a_running_member_is_noticed_and_filled_again() {
 
 #[test]
 fn a_leader_whose_store_is_damaged_gives_leadership_away_and_is_repaired() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let cluster = start(3, &[CUT_EARLY[0], CUT_EARLY[1], SCRUB]);
     let victim = leader_of(&cluster);
     let (member, api) = (&cluster.members[victim], Api::new(cluster.members[victim].client));
@@ -250,9 +240,7 @@ fn forge(records: &Keyspace) {
 
 #[test]
 fn a_member_that_differs_is_fenced_and_repaired_and_its_alarm_taken_back() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let mut cluster = start(3, &[]);
     let leader = leader_of(&cluster);
     let victim = (leader + 1) % 3;
@@ -296,9 +284,7 @@ fn a_member_that_differs_is_fenced_and_repaired_and_its_alarm_taken_back() {
 
 #[test]
 fn store_of_a_late_rollback_is_filled_again_without_an_alarm() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let mut cluster = start(3, &[]);
     let victim = (leader_of(&cluster) + 1) % 3;
     let member = &mut cluster.members[victim];
@@ -322,9 +308,7 @@ fn store_of_a_late_rollback_is_filled_again_without_an_alarm() {
 
 #[test]
 fn a_damaged_log_is_never_made_up_for() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let mut cluster = start(3, &[]);
     let victim = (leader_of(&cluster) + 1) % 3;
     fill(&Api::new(cluster.members[victim].client));

@@ -24,7 +24,7 @@ use crate::support::lines::{self, Line, Names};
 use crate::support::pki::Authority;
 use crate::support::secured::{Pki, flag, shown};
 use crate::support::wire::get;
-use crate::support::{self, Cluster, Options, skip, wait_for};
+use crate::support::{self, Cluster, Options, judge, wait_for};
 
 const SOON: Duration = Duration::from_secs(20);
 /// Minimum number of lines in the table.
@@ -199,7 +199,7 @@ type Open = fn(Option<&Path>, usize, Option<&Path>) -> Side;
 
 /// Runs the whole table with both tools, on servers opened this way.
 fn compare(server: Option<&Path>, open: Open) {
-    let Some(etcdctl) = find_newest() else { return };
+    let etcdctl = find_newest();
     let table = lines::parse(include_str!("ctl.txt"));
     assert!(table.len() >= LINES_MIN);
     let mut theirs = open(Some(&etcdctl), 1, server);
@@ -228,28 +228,23 @@ fn every_command_line_prints_what_etcdctl_prints_by_tls_with_users() {
 
 #[test]
 fn every_command_line_prints_what_etcdctl_prints_of_a_real_etcd() {
-    let named = env::var_os("QUORATE_COMPAT_ETCD").map(PathBuf::from);
-    let built = crate::support::round::workspace().join("target/reference-etcd/etcd");
-    let server = named.unwrap_or(built);
-    if server.is_file() {
-        compare(Some(&server), Side::new);
-        if !support::is_quick() {
-            compare(Some(&server), Side::secured);
-        }
-    } else {
-        skip("no etcd 3.7 or later: build io-tokio/program/tests/reference_etcd");
-    }
+    compare(Some(&judge::find()), Side::new);
+}
+
+#[test]
+fn output_equals_etcdctl_against_etcd_with_tls_and_users() {
+    support::require_long_run();
+    compare(Some(&judge::find()), Side::secured);
 }
 
 /// Runs the same scenario with both tools, each on its own cluster, and compares the outputs.
 fn both_tell(size: usize, story: fn(&mut Side) -> Vec<String>) {
     let mut told = story(&mut Side::new(None, size, None));
     told.iter_mut().for_each(|line| *line = line.trim_end().to_owned());
-    if let Some(etcdctl) = find_newest() {
-        let mut expected = story(&mut Side::new(Some(&etcdctl), size, None));
-        expected.iter_mut().for_each(|line| *line = line.trim_end().to_owned());
-        assert_eq!(told, expected);
-    }
+    let etcdctl = find_newest();
+    let mut expected = story(&mut Side::new(Some(&etcdctl), size, None));
+    expected.iter_mut().for_each(|line| *line = line.trim_end().to_owned());
+    assert_eq!(told, expected);
 }
 
 #[test]
@@ -502,9 +497,7 @@ fn certificates_that_do_not_fit_are_told() {
 
 #[test]
 fn the_speed_of_a_cluster_is_tried() {
-    if support::is_quick() {
-        return;
-    }
+    support::require_long_run();
     let side = Side::new(None, 1, None);
     // Whether a busy machine is fast enough does not matter here.
     let output = side.output(&["check", "perf", "--auto-compact", "--auto-defrag"]);

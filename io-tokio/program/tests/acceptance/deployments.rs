@@ -97,7 +97,7 @@ fn bitnamis_container_starts_restarts_and_joins_again() {
         ("ETCD_ROOT_PASSWORD", ""),
     ];
     let mut cluster = prepare(&Options::default(), &variables);
-    let Some(ctl) = Ctl::newest(&cluster) else { return };
+    let ctl = Ctl::newest(&cluster);
     let former_volume = cluster.dir().join("former");
     cluster.members.iter_mut().for_each(|it| it.replace_flag("initial-cluster-token", "former"));
     start_all(&mut cluster);
@@ -146,7 +146,7 @@ fn kubeadms_pod_starts_restarts_and_joins_again() {
     ];
     let flags = [pki.flags(), flags.map(str::to_owned).to_vec()].concat();
     let mut cluster = Cluster::prepare(1, &Options { flags });
-    let Some(ctl) = pki.ctl(&cluster) else { return };
+    let ctl = pki.ctl(&cluster);
     let mut second = cluster.prepare_joiner(1);
     let start = |member: &mut Member| {
         let probed = free_addr();
@@ -188,7 +188,7 @@ fn kubesprays_service_starts_restarts_and_joins_again() {
     ];
     let flags = [pki.flags(), flags.map(str::to_owned).to_vec()].concat();
     let mut cluster = prepare(&Options { flags }, &[("ETCD_PROXY", "off")]);
-    let Some(ctl) = pki.ctl(&cluster) else { return };
+    let ctl = pki.ctl(&cluster);
     start_all(&mut cluster);
     ctl.run(&["endpoint", "--cluster", "status"]);
     ctl.run(&["endpoint", "--cluster", "health"]);

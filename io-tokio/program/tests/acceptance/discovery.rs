@@ -90,7 +90,7 @@ fn members_meet_by_tls_with_a_name_and_a_password() {
     let pki = Pki::new();
     let flags = [pki.flags(), vec!["--bcrypt-cost=4".to_owned()]].concat();
     let service = Cluster::start_with(1, &Options { flags });
-    let Some(ctl) = pki.ctl(&service) else { return };
+    let ctl = pki.ctl(&service);
     ctl.run(&["put", "/_etcd/registry/t/_config/size", "2"]);
     ctl.run(&["user", "add", "root:secret"]);
     ctl.run(&["user", "grant-role", "root", "root"]);

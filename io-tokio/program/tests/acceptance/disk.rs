@@ -1,21 +1,18 @@
 //! A leader whose log disk hangs must not block the other members.
 //!
 //! Quorate reads `QUORATE_FAULT_LOG=hang-file:<path>`: while the file exists, every sync of the log
-//! blocks. Other servers do not support this, so the test skips them.
+//! blocks. Other servers do not support this, so the test is ignored for them.
 
 use std::fs;
 use std::time::{Duration, Instant};
 
 use crate::support::api::{Api, leader_of};
 use crate::support::load::Load;
-use crate::support::{Cluster, ELECTION_TIMEOUT, Options, is_quorate, wait_for};
+use crate::support::{Cluster, ELECTION_TIMEOUT, Options, require_quorate, wait_for};
 
 #[test]
 fn a_hung_log_disk_of_the_leader_holds_nobody_up() {
-    if !is_quorate() {
-        eprintln!("SKIPPED: this server has no aid to hang its log disk");
-        return;
-    }
+    require_quorate();
     let mut cluster = Cluster::prepare(3, &Options::default());
     let hang_file = |number: usize| cluster.dir().join(format!("hang-{number}"));
     let hang_files: Vec<_> = (0..3).map(hang_file).collect();

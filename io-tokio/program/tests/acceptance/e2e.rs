@@ -74,9 +74,9 @@ fn assert_passes(package: &str, some: &str) {
     // Only another of its packages needs it.
     requirements.push("-droprequire=go.etcd.io/etcd/cache/v3".to_owned());
     let changes = go::Changes { requirements, words: WORDS };
-    let Some(module) = go::module(MODULE, &changes) else { return };
-    let Some(etcdctl) = ctl::find_newest() else { return };
-    let Some(net) = Net::build(1) else { return };
+    let module = go::module(MODULE, &changes);
+    let etcdctl = ctl::find_newest();
+    let net = Net::build(1);
     let programs = module.join(format!("bin-{package}"));
     let _ = fs::remove_dir_all(&programs);
     fs::create_dir_all(&programs).expect("a folder of ours");
@@ -102,16 +102,19 @@ fn assert_passes(package: &str, some: &str) {
 /// Members are killed, isolated and replaced under load. etcd's checkers then compare what clients
 /// and watchers saw with each other, and with the requests in every member's log.
 #[test]
+#[ignore = "takes minutes to build and run: .ci/nightly does that"]
 fn histories_hold_before_etcds_judges() {
     assert_passes("robustness", "^TestRobustnessExploratory$/^Kubernetes/^ClusterOfSize3$");
 }
 
 #[test]
+#[ignore = "takes minutes to build and run: .ci/nightly does that"]
 fn clusters_do_what_etcds_do() {
     assert_passes("common", "^Test(KVPut|Txn|Role|Watch)");
 }
 
 #[test]
+#[ignore = "takes minutes to build and run: .ci/nightly does that"]
 fn programs_do_what_etcds_do() {
     assert_passes(
         "e2e",

@@ -45,11 +45,8 @@ on_one_and_three!(
 );
 
 fn with_cluster(size: usize, behaviour: fn(&Ctl, &Cluster)) {
-    if support::find_client("etcdctl").is_none() {
-        return;
-    }
     let cluster = Cluster::start(size);
-    let ctl = Ctl::find(&cluster).expect("etcdctl was there a moment ago");
+    let ctl = Ctl::find(&cluster);
     behaviour(&ctl, &cluster);
 }
 

@@ -37,13 +37,11 @@ struct Stage {
 }
 
 impl Stage {
-    /// Returns `None` if a client program is missing.
-    fn set() -> Option<Self> {
-        let python = python::find("aetcd")?;
-        support::find_client("etcdctl")?;
+    fn set() -> Self {
+        let python = python::find("aetcd");
         let cluster = Cluster::start(1);
-        let ctl = Ctl::find(&cluster)?;
-        Some(Self { cluster, ctl, python })
+        let ctl = Ctl::find(&cluster);
+        Self { cluster, ctl, python }
     }
 
     /// Starts an example.
@@ -105,7 +103,7 @@ fn assert_success(mut example: Following) {
 
 #[test]
 fn the_examples_do_what_they_say() {
-    let Some(stage) = &Stage::set() else { return };
+    let stage = &Stage::set();
     let examples: [(&str, Example); 10] = [
         ("service discovery", service_discovery),
         ("configuration", configuration),
@@ -368,7 +366,7 @@ fn health_monitoring(stage: &Stage) {
 
 #[test]
 fn who_follows_outlives_the_member() {
-    let Some(mut stage) = Stage::set() else { return };
+    let mut stage = Stage::set();
     let (file, position) = (stage.path("reader.conf"), stage.path("position"));
     let clients = stage.start("service_discover.sh", &["web"]);
     let reader = stage.start("config_follow.sh", &["shop", text(&file)]);
@@ -410,7 +408,7 @@ fn who_follows_outlives_the_member() {
 #[test]
 fn notifications_wait_for_who_is_away() {
     // This example compacts the history, so it needs its own cluster.
-    let Some(stage) = Stage::set() else { return };
+    let stage = Stage::set();
     let tell = |text: &str| {
         let put = stage.ctl.json(&["put", "topics/news", text]);
         put["header"]["revision"].to_string()

@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use quorate_test_harness::missing;
 use rustix::process::Signal;
 
 use crate::support::api::Api;
 use crate::support::offline::{Tool, text};
-use crate::support::{Cluster, Member, Options, is_quorate, program, skip, wal};
+use crate::support::{Cluster, Member, Options, program, require_quorate, wal};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -31,9 +32,8 @@ fn assert_survives_restart(member: &mut Member) {
     member.kill();
 }
 
-/// Writes a script that runs the server's program in a namespace with these mounts; `None` if the
-/// system forbids that.
-fn with_mounts(dir: &Path, mounts: &str) -> Option<PathBuf> {
+/// Writes a script that runs the server's program in a namespace with these mounts.
+fn with_mounts(dir: &Path, mounts: &str) -> PathBuf {
     let (script, program) = (dir.join("mounted"), program());
     let inner = format!("cd {} && {mounts} && exec \"$0\" \"$@\"", dir.display());
     let outer = format!("#!/bin/sh\nexec unshare -rm sh -c '{inner}' {program:?} \"$@\"\n");
@@ -43,17 +43,14 @@ fn with_mounts(dir: &Path, mounts: &str) -> Option<PathBuf> {
     fs::set_permissions(&draft, fs::Permissions::from_mode(0o700)).unwrap();
     assert!(Command::new("cp").arg(&draft).arg(&script).status().unwrap().success());
     if !Command::new(&script).arg("--version").output().unwrap().status.success() {
-        skip("cannot mount in a namespace");
-        return None;
+        missing("cannot mount in a namespace");
     }
-    Some(script)
+    script
 }
 
 #[test]
 fn wal_dir_may_exist_and_files_of_others_stay() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     for name in ["blue.wal", "empty", "used/", "link"] {
         let mut cluster = Cluster::prepare(1, &Options::default());
         let dir = cluster.dir().to_owned();
@@ -73,16 +70,14 @@ fn wal_dir_may_exist_and_files_of_others_stay() {
 
 #[test]
 fn folders_may_be_mount_points_in_a_read_only_parent() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let mut cluster = Cluster::prepare(1, &Options::default());
     for folder in ["disks/data", "disks/log", "root/data", "root/log"] {
         fs::create_dir_all(cluster.dir().join(folder)).unwrap();
     }
     let mounts = "mount --bind root root && mount -o remount,ro,bind root && \
                   mount --bind disks/data root/data && mount --bind disks/log root/log && cd root";
-    let Some(script) = with_mounts(cluster.dir(), mounts) else { return };
+    let script = with_mounts(cluster.dir(), mounts);
     let member = &mut cluster.members[0];
     member.program = script;
     member.replace_flag("data-dir", "data/");
@@ -92,9 +87,7 @@ fn folders_may_be_mount_points_in_a_read_only_parent() {
 
 #[test]
 fn empty_wal_dir_does_not_replace_a_lost_log() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let mut cluster = Cluster::prepare(1, &Options::default());
     let (log, member) = (cluster.dir().join("log"), &mut cluster.members[0]);
     member.replace_flag("wal-dir", text(&log));
@@ -111,9 +104,7 @@ fn empty_wal_dir_does_not_replace_a_lost_log() {
 
 #[test]
 fn restore_leaves_the_neighbours_of_wal_dir_alone() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let mut cluster = Cluster::start(1);
     cluster.members[0].kill();
     let path = |name: &str| text(&cluster.dir().join(name)).to_owned();
@@ -129,9 +120,7 @@ fn restore_leaves_the_neighbours_of_wal_dir_alone() {
 
 #[test]
 fn tools_read_a_read_only_volume() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let mut cluster = Cluster::start(1);
     let member = &mut cluster.members[0];
     put(member, "in a table");
@@ -140,7 +129,7 @@ fn tools_read_a_read_only_volume() {
     member.kill();
     fs::create_dir(cluster.dir().join("tmp")).unwrap();
     let mounts = "mount --bind m0 m0 && mount -o remount,ro,bind m0";
-    let Some(script) = with_mounts(cluster.dir(), mounts) else { return };
+    let script = with_mounts(cluster.dir(), mounts);
     for (words, temporary) in [
         ("snapshot save saved.db --data-dir m0", "tmp"),
         ("snapshot save saved.db --data-dir m0", "m0"),
@@ -193,9 +182,7 @@ fn paths_below(folder: &Path) -> Vec<PathBuf> {
 
 #[test]
 fn original_that_lost_synced_records_is_refused() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let mut cluster = Cluster::start(1);
     let member = &mut cluster.members[0];
     let segment = wal::segments(&member.data_dir).remove(0);

@@ -8,9 +8,8 @@ use crate::support::Cluster;
 use crate::support::round::{BURSTS, assert_steps, go_client};
 
 fn assert_round(size: usize, steps: &[&str]) {
-    if let Some(client) = go_client() {
-        assert_steps(Command::new(client), &mut Cluster::start(size), steps);
-    }
+    let client = go_client();
+    assert_steps(Command::new(client), &mut Cluster::start(size), steps);
 }
 
 #[test]

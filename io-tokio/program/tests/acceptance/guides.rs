@@ -18,21 +18,20 @@ use std::fmt::Write as _;
 use std::fs;
 use std::process::Command;
 
+use quorate_test_harness::missing;
+
 use crate::support::round::workspace;
-use crate::support::{find_client, judge, skip};
+use crate::support::{find_client, judge};
 use session::{Setup, follow};
 
-/// Declares a test for each page, which is skipped if its body returns early, and the list of all.
+/// Declares a test for each page, and the list of all.
 macro_rules! pages {
     ($($test:ident $page:literal $body:block)*) => {
         const PAGES: &[&str] = &[$($page),*];
         $(
             #[test]
             fn $test() {
-                let prepare = || -> Option<Setup> { Some($body) };
-                if let Some(setup) = prepare() {
-                    follow($page, &setup);
-                }
+                follow($page, &$body);
             }
         )*
     };
@@ -43,7 +42,7 @@ pages! {
         Setup::default().given(include_str!("guides/given/defaults.md")).stand_in("cargo")
     }
     backups "docs/backups.md" {
-        find_client("etcdctl")?;
+        find_client("etcdctl");
         let settings = page::read("io-tokio/packaging/systemd/quorate.yaml");
         Setup::default()
             .given(&format!("```\n# /etc/quorate/quorate.yaml\n{settings}```\n"))
@@ -57,7 +56,7 @@ pages! {
             .checked_by(include_str!("guides/given/console_after.md"))
     }
     debian "docs/debian.md" {
-        find_client("dpkg-deb")?;
+        find_client("dpkg-deb");
         Setup::default()
             .given(&other_machine("b", "10.0.0.2"))
             .given(&other_machine("c", "10.0.0.3"))
@@ -67,7 +66,7 @@ pages! {
             .stand_in("systemctl")
     }
     examples "docs/examples/README.md" {
-        find_client("etcdctl")?;
+        find_client("etcdctl");
         Setup::default().given(include_str!("guides/given/member.md"))
     }
     failures "docs/failures.md" { Setup::default() }
@@ -75,15 +74,14 @@ pages! {
         Setup::default().given(include_str!("guides/given/members.md"))
     }
     install "docs/install.md" {
-        find_client("dpkg-deb")?;
+        find_client("dpkg-deb");
         Setup::default().stand_in("cargo")
     }
     migration "docs/migration.md" {
-        let etcd = judge::find()?;
+        let etcd = judge::find();
         let etcdutl = etcd.with_file_name("etcdutl");
         if !etcdutl.is_file() {
-            skip("no etcdutl beside the etcd to compare with");
-            return None;
+            missing("no etcdutl beside the etcd to compare with");
         }
         Setup::default().program("etcd", etcd).program("etcdutl", etcdutl)
     }
@@ -91,8 +89,8 @@ pages! {
         Setup::default().given(include_str!("guides/given/member.md"))
     }
     tls "docs/tls.md" {
-        find_client("etcdctl")?;
-        find_client("openssl")?;
+        find_client("etcdctl");
+        find_client("openssl");
         Setup::default()
     }
     tuning "docs/tuning.md" { Setup::default() }

@@ -23,7 +23,7 @@ fn told(server: SocketAddr, lines: &str) -> String {
 
 #[test]
 fn origins_and_hosts_are_judged_as_by_etcd() {
-    let Some(judge) = judge::find() else { return };
+    let judge = judge::find();
     let listed =
         ["--cors=http://a.example:80,https://b.example:1", "--host-whitelist=127.0.0.1,me"];
     let mut compared = 0;
@@ -95,7 +95,7 @@ fn followed(server: SocketAddr, request: &str, body: &[u8]) -> (Vec<String>, u16
 /// An endpoint with a slash at its end makes paths such as `//health`.
 #[test]
 fn unclean_paths_lead_to_clean_ones_on_all_listeners() {
-    let Some(judge) = judge::find() else { return };
+    let judge = judge::find();
     let mut both = [Some(judge), None].map(|program| {
         let mut cluster = Cluster::prepare(1, &Options::default());
         let metrics = free_addr();
@@ -166,7 +166,7 @@ fn clients_that_have_sent_all_they_want_get_their_answer() {
 
 #[test]
 fn variables_have_etcds_names() {
-    let Some(judge) = judge::find() else { return };
+    let judge = judge::find();
     let both = judge::start_both(&judge, &[]);
     let [etcd, ours] = both.each_ref().map(|it| {
         let (code, text) = get(it.members[0].client, "/debug/vars");

@@ -61,11 +61,8 @@ fn nothing_acknowledged_is_lost_while_leaders_die() {
 /// Checks the checks: a real etcd must pass them while its leaders die.
 #[test]
 fn the_checks_accept_what_a_real_etcd_does() {
-    let built = target().join("judge/etcd");
-    let found = if built.is_file() { Some(built) } else { find_client("etcd") };
-    let Some(etcd) = found else {
-        return;
-    };
+    let built = target().join("reference-etcd/etcd");
+    let etcd = if built.is_file() { built } else { find_client("etcd") };
     let mut cluster = Cluster::prepare(3, &Options::default());
     for member in &mut cluster.members {
         member.program.clone_from(&etcd);

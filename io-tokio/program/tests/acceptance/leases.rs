@@ -21,7 +21,7 @@ use crate::support::ctl::Ctl;
 
 const TTL: i64 = 3;
 
-#[tokio::test]
+#[test]
 async fn a_follower_passes_keep_alives_on() {
     let started = tokio::task::spawn_blocking(|| {
         let cluster = Cluster::start(3);
@@ -71,7 +71,7 @@ async fn a_follower_passes_keep_alives_on() {
 #[test]
 fn a_snapshot_has_leases_as_etcd_stores_them() {
     let cluster = Cluster::start(1);
-    let Some(ctl) = Ctl::find(&cluster) else { return };
+    let ctl = Ctl::find(&cluster);
     let id = Api::new(cluster.members[0].client).grant(600).expect("a lease");
     let path = cluster.dir().join("saved.db");
     ctl.run(&["snapshot", "save", path.to_str().expect("plain text")]);

@@ -15,7 +15,7 @@ use tonic::transport::Channel;
 
 use crate::support::api::channel;
 use crate::support::ctl::Ctl;
-use crate::support::{Cluster, Member, Options, is_quorate};
+use crate::support::{Cluster, Member, Options, require_quorate};
 
 fn started(flags: &[&str]) -> (Cluster, SocketAddr) {
     let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
@@ -139,7 +139,7 @@ fn a_call_allows_pings_as_often_as_the_flag_says() {
 #[test]
 fn a_large_answer_is_no_reason_to_calm_down() {
     let (cluster, _) = started(&[]);
-    let Some(ctl) = Ctl::find(&cluster) else { return };
+    let ctl = Ctl::find(&cluster);
     let value = "v".repeat(200_000);
     for number in 0..5 {
         ctl.run_with_input(&["put", &format!("k{number}")], &value);
@@ -171,7 +171,7 @@ fn streams_are_as_many_as_the_flag_says() {
     assert_eq!(streams_max, Some(&[0, 3, 0, 0, 0, 7][..]));
 }
 
-#[tokio::test]
+#[test]
 async fn requests_are_as_large_as_the_flag_says() {
     let (_cluster, addr) = started(&["--max-request-bytes=10000"]);
     let mut kv = KvClient::new(channel(addr));
@@ -225,13 +225,10 @@ async fn most_resident<T>(member: &Member, work: impl Future<Output = T>) -> (u6
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn memory_is_as_much_as_the_flag_says() {
     const LIMIT: u64 = 512 << 20;
-    if !is_quorate() {
-        eprintln!("SKIPPED: no other server has the flag");
-        return;
-    }
+    require_quorate();
     let (cluster, addr) = started(&[&format!("--memory-limit-bytes={LIMIT}")]);
     let (member, kv) = (&cluster.members[0], KvClient::new(channel(addr)));
     let clients = (0..32).map(|client| put_much(KvClient::new(channel(addr)), client, 20));
@@ -264,7 +261,7 @@ async fn memory_is_as_much_as_the_flag_says() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn progress_is_notified_as_often_as_the_flag_says() {
     let (_cluster, addr) = started(&["--watch-progress-notify-interval=100ms"]);
     let create = WatchCreateRequest {

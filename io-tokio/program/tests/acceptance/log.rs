@@ -7,24 +7,24 @@ use std::time::Duration;
 use quorate_core::ids::{LogIndex, Term};
 use quorate_core::storage::{Entry, EntryKind, LogRead as _, SnapshotMetadata};
 use quorate_io_tokio::disk::wal;
+use quorate_test_harness::missing;
 use rustix::process::Signal;
 
 use crate::support::load::Load;
-use crate::support::{Cluster, Options, skip};
+use crate::support::{Cluster, Options};
 
-/// The log as etcd's code reads it, from its newest snapshot marker on; `None` without `go`.
-fn read_with_etcd(folder: &Path) -> Option<Vec<String>> {
+/// The log as etcd's code reads it, from its newest snapshot marker on.
+fn read_with_etcd(folder: &Path) -> Vec<String> {
     let source = crate::support::round::workspace().join("io-tokio/program/tests/wal_interop");
     let mut programs = ["go", "/usr/local/go/bin/go"].into_iter();
     let Some(go) = programs.find(|go| Command::new(go).arg("version").output().is_ok()) else {
-        skip("no `go` here, so etcd's code did not read our log");
-        return None;
+        missing("go not found");
     };
     let read = Command::new(go).current_dir(source).args(["run", "."]).arg(folder).output();
     let read = read.expect("go was there a moment ago");
     let text = String::from_utf8_lossy(&read.stdout).into_owned();
     assert!(read.status.success(), "{text}{}", String::from_utf8_lossy(&read.stderr));
-    Some(text.lines().map(str::to_owned).collect())
+    text.lines().map(str::to_owned).collect()
 }
 
 fn line(entry: &Entry) -> String {
@@ -81,7 +81,7 @@ fn etcd_reads_the_log_of_a_member_that_has_lived() {
     let member = &mut cluster.members[0];
     let folder = member.data_dir.join("member/wal");
     let check = |how: &str| {
-        let Some(found) = read_with_etcd(&folder) else { return };
+        let found = read_with_etcd(&folder);
         assert!(found == read_ourselves(&folder, &found[0]), "{how}: {:?}", &found[..3]);
     };
     member.signal(Signal::TERM);

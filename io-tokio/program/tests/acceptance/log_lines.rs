@@ -64,7 +64,7 @@ struct Story {
 }
 
 impl Story {
-    fn prepare(server: Option<&Path>) -> Option<Self> {
+    fn prepare(server: Option<&Path>) -> Self {
         let options = Options { flags: FLAGS.map(str::to_owned).to_vec() };
         let mut cluster = Cluster::prepare(3, &options);
         let mut other = Cluster::prepare(1, &options);
@@ -73,8 +73,8 @@ impl Story {
                 member.program = server.to_owned();
             }
         }
-        let ctl = Ctl::newest(&cluster)?;
-        Some(Self { cluster, other, ctl })
+        let ctl = Ctl::newest(&cluster);
+        Self { cluster, other, ctl }
     }
 
     /// Adds a learner, and returns its ID.
@@ -194,9 +194,9 @@ fn shapes(log: &str) -> BTreeMap<String, Vec<Shape>> {
 
 #[test]
 fn lines_that_scripts_look_for_are_etcds() {
-    let Some(judge) = judge::find() else { return };
-    let Some(etcd) = Story::prepare(Some(&judge)) else { return };
-    let Some(ours) = Story::prepare(None) else { return };
+    let judge = judge::find();
+    let etcd = Story::prepare(Some(&judge));
+    let ours = Story::prepare(None);
     let (theirs, ours) = std::thread::scope(|scope| {
         let theirs = scope.spawn(|| shapes(&etcd.run()));
         let ours = shapes(&ours.run());
@@ -224,7 +224,7 @@ fn lines_that_scripts_look_for_are_etcds() {
 /// Members of different clusters refuse each other, also if one runs etcd.
 #[test]
 fn an_etcd_of_another_cluster_is_recognized() {
-    let Some(judge) = judge::find() else { return };
+    let judge = judge::find();
     let mut other = Cluster::prepare(1, &Options::default());
     other.members[0].program = judge;
     other.members[0].start();

@@ -4,6 +4,9 @@
 //! run one part: `cargo test -p quorate --test acceptance kill::`.
 #![allow(clippy::unwrap_used, reason = "in tests an unwrap is an assertion")]
 
+#[macro_use]
+extern crate quorate_test_harness;
+
 mod addresses;
 mod adopt;
 mod alone;
@@ -30,6 +33,7 @@ mod folders;
 mod gateway;
 mod go_client;
 mod guides;
+mod harness;
 mod http;
 mod kill;
 mod leases;
@@ -70,3 +74,7 @@ mod tracing;
 mod trouble;
 mod trust;
 mod write_answers;
+
+fn main() {
+    quorate_test_harness::run();
+}

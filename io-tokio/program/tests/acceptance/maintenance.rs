@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quorate_proto::etcdserverpb::StatusResponse;
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
+use quorate_test_harness::ignore;
 use serde_json::Value;
 use tonic::Code;
 
@@ -52,12 +53,9 @@ fn fill(api: &Api) {
 
 #[test]
 fn a_full_cluster_is_made_usable_again() {
-    if support::find_client("etcdctl").is_none() {
-        return;
-    }
     for size in [1, 3] {
         let cluster = start(size, &[&format!("--quota-backend-bytes={QUOTA_BYTES}")]);
-        let ctl = Ctl::find(&cluster).expect("etcdctl was there a moment ago");
+        let ctl = Ctl::find(&cluster);
         let apis = apis(&cluster);
         let status_of_all = || apis.iter().map(status).collect::<Vec<_>>();
         assert!(status_of_all().iter().all(|one| one.db_size_quota == QUOTA_BYTES));
@@ -120,11 +118,8 @@ fn assert_defragments(ctl: &Ctl, cluster: &Cluster) {
 
 #[test]
 fn a_defragmentation_takes_no_client_s_time() {
-    if support::find_client("etcdctl").is_none() {
-        return;
-    }
     let cluster = start(3, &[]);
-    let ctl = Ctl::find(&cluster).expect("etcdctl was there a moment ago");
+    let ctl = Ctl::find(&cluster);
     let apis = apis(&cluster);
     for n in 0..50 {
         apis[0].put("k", noise(n, 10_000)).expect("a put");
@@ -238,12 +233,15 @@ fn old_revisions_go_by_themselves() {
 pub(crate) struct SmallDisk(std::path::PathBuf);
 
 impl SmallDisk {
-    pub(crate) fn mount(at: &std::path::Path, bytes: u64) -> Option<Self> {
+    pub(crate) fn mount(at: &std::path::Path, bytes: u64) -> Self {
         std::fs::create_dir_all(at).expect("a folder");
         let size = format!("size={bytes}");
         let mount =
             Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(at).output();
-        mount.is_ok_and(|it| it.status.success()).then(|| Self(at.to_path_buf()))
+        if !mount.is_ok_and(|it| it.status.success()) {
+            ignore("no right to mount a tmpfs");
+        }
+        Self(at.to_path_buf())
     }
 }
 
@@ -256,16 +254,11 @@ impl Drop for SmallDisk {
 
 #[test]
 fn a_disk_that_fills_up_loses_nothing_and_can_be_made_room_on() {
-    if !support::is_quorate() || support::find_client("etcdctl").is_none() {
-        return;
-    }
+    support::require_quorate();
     let mut cluster = Cluster::prepare(1, &Options::default());
-    let Some(_disk) = SmallDisk::mount(&cluster.members[0].data_dir, 480 << 20) else {
-        eprintln!("SKIPPED: no file system can be mounted here");
-        return;
-    };
+    let _disk = SmallDisk::mount(&cluster.members[0].data_dir, 480 << 20);
     cluster.members[0].start();
-    let ctl = Ctl::find(&cluster).expect("etcdctl was there a moment ago");
+    let ctl = Ctl::find(&cluster);
     let api = Api::new(cluster.members[0].client);
     let mut last = 0;
     let refused = (0..5_000).find_map(|n| {
@@ -312,9 +305,7 @@ pub(crate) fn used(folder: &std::path::Path) -> (u64, u64) {
 
 #[test]
 fn space_comes_back_by_itself() {
-    if !support::is_quorate() {
-        return;
-    }
+    support::require_quorate();
     const KEYS: u64 = 20_000;
     let cluster = start(1, &[]);
     let (api, store) = (&apis(&cluster)[0], cluster.members[0].data_dir.join("member/store"));

@@ -10,7 +10,7 @@ use crate::support::api::{Api, leader_of};
 use crate::support::ctl::Ctl;
 use crate::support::load::Load;
 use crate::support::{
-    Cluster, ELECTION_TIMEOUT, Member, Options, history, is_quick, is_quorate, wait_for,
+    Cluster, ELECTION_TIMEOUT, Member, Options, history, is_quick, require_quorate, wait_for,
 };
 
 /// Time for which a change may be refused: a new cluster does not count as healthy at once, and a
@@ -61,7 +61,7 @@ pub(crate) fn dismiss(ctl: &Ctl, mut old: Member) {
 #[test]
 fn a_learner_joins_and_becomes_a_voter() {
     let mut cluster = Cluster::start(1);
-    let Some(ctl) = Ctl::find(&cluster) else { return };
+    let ctl = Ctl::find(&cluster);
     ctl.run(&["put", "before", "1"]);
     let mut new = cluster.prepare_joiner(1);
     let url = format!("--peer-urls=http://{}", new.peer);
@@ -89,7 +89,7 @@ fn a_learner_joins_and_becomes_a_voter() {
 #[test]
 fn impossible_changes_are_refused_in_etcds_words() {
     let cluster = Cluster::start(1);
-    let Some(ctl) = Ctl::find(&cluster) else { return };
+    let ctl = Ctl::find(&cluster);
     let own = id_of(&ctl, &cluster.members[0]);
     let taken = format!("--peer-urls=http://{}", cluster.members[0].peer);
     let cases: [(&[&str], &str); 5] = [
@@ -121,7 +121,7 @@ fn impossible_changes_are_refused_in_etcds_words() {
 #[test]
 fn leadership_moves_and_removed_leaders_end() {
     let mut cluster = Cluster::start(3);
-    let Some(ctl) = Ctl::find(&cluster) else { return };
+    let ctl = Ctl::find(&cluster);
     let leader = leader_of(&cluster);
     let next = (leader + 1) % 3;
     let target = id_of(&ctl, &cluster.members[next]);
@@ -139,7 +139,7 @@ fn leadership_moves_and_removed_leaders_end() {
 #[test]
 fn a_member_removed_while_it_was_down_ends_when_it_comes_back() {
     let mut cluster = Cluster::start(3);
-    let Some(ctl) = Ctl::find(&cluster) else { return };
+    let ctl = Ctl::find(&cluster);
     let mut away = cluster.members.remove((leader_of(&cluster) + 1) % 3);
     let id = id_of(&ctl, &away);
     away.kill();
@@ -155,7 +155,7 @@ fn a_member_removed_while_it_was_down_ends_when_it_comes_back() {
 #[test]
 fn clients_of_a_removed_member_are_sent_away_at_once() {
     let mut cluster = Cluster::start(3);
-    let Some(ctl) = Ctl::find(&cluster) else { return };
+    let ctl = Ctl::find(&cluster);
     let mut old = cluster.members.remove((leader_of(&cluster) + 1) % 3);
     let (writer, watcher) = (Api::new(old.client), Api::new(old.client));
     writer.put("k", vec![1]).expect("it is a member yet");
@@ -180,7 +180,7 @@ fn a_member_answers_who_removes_it() {
             member.spawn();
         }
         cluster.members.iter_mut().for_each(Member::wait_until_ready);
-        let Some(ctl) = Ctl::find(&cluster) else { return };
+        let ctl = Ctl::find(&cluster);
         let leader = leader_of(&cluster);
         let own = if is_leader { leader } else { (leader + 1) % 3 };
         let member = &cluster.members[own];
@@ -210,7 +210,7 @@ fn a_member_that_was_not_added_is_refused_with_the_reason() {
 fn every_member_is_replaced_under_load() {
     let rounds = if is_quick() { 1 } else { 2 };
     let mut cluster = Cluster::start_with(3, &Options::default());
-    let Some(ctl) = Ctl::find(&cluster) else { return };
+    let ctl = Ctl::find(&cluster);
     let mut joiners: Vec<Member> =
         (3..3 + 3 * rounds).map(|number| cluster.prepare_joiner(number)).collect();
     let addrs: Vec<_> =
@@ -249,10 +249,7 @@ fn every_member_is_replaced_under_load() {
 /// answer.
 #[test]
 fn operators_learn_why_nobody_leads() {
-    if !is_quorate() {
-        eprintln!("SKIPPED: this server has logs of its own");
-        return;
-    }
+    require_quorate();
     let mut cluster = Cluster::prepare(3, &Options::default());
     for member in &mut cluster.members {
         member.env.push(("QUORATE_LOG_REPEAT_SECONDS".into(), "1".into()));

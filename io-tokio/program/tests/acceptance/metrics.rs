@@ -14,7 +14,7 @@ use crate::support::{self, Cluster, Options, judge, python, wait_for};
 type Shape = BTreeMap<String, (String, BTreeSet<Vec<String>>)>;
 
 /// The metrics page of the first of three members, after calls of all kinds.
-fn told(program: Option<&std::path::Path>) -> Option<String> {
+fn told(program: Option<&std::path::Path>) -> String {
     let flags = vec!["--metrics=extensive".to_owned()];
     let mut cluster = Cluster::prepare(3, &Options { flags });
     for member in &mut cluster.members {
@@ -24,7 +24,7 @@ fn told(program: Option<&std::path::Path>) -> Option<String> {
         member.spawn();
     }
     cluster.members.iter_mut().for_each(support::Member::wait_until_ready);
-    let ctl = Ctl::find(&cluster)?.at(cluster.members[0].url());
+    let ctl = Ctl::find(&cluster).at(cluster.members[0].url());
     for words in [
         &["put", "a", "1"][..],
         &["get", "a"],
@@ -52,7 +52,7 @@ fn told(program: Option<&std::path::Path>) -> Option<String> {
     wait_for(Duration::from_secs(10), "round trips", || {
         page("/metrics").1.contains("etcd_network_peer_round_trip_time_seconds_count")
     });
-    Some(page("/metrics").1)
+    page("/metrics").1
 }
 
 fn shape(text: &str) -> Shape {
@@ -102,8 +102,8 @@ fn left_out() -> Vec<String> {
 
 #[test]
 fn whatever_etcd_tells_is_told() {
-    let Some(judge) = judge::find() else { return };
-    let (Some(their_page), Some(our_page)) = (told(Some(&judge)), told(None)) else { return };
+    let judge = judge::find();
+    let (their_page, our_page) = (told(Some(&judge)), told(None));
     let (theirs, ours) = (shape(&their_page), shape(&our_page));
     let left_out = left_out();
     let is_left_out = |name: &str| {
@@ -142,8 +142,8 @@ fn whatever_etcd_tells_is_told() {
 
 #[test]
 fn prometheus_reads_it() {
-    let Some(python) = python::find("prometheus_client") else { return };
-    let Some(text) = told(None) else { return };
+    let python = python::find("prometheus_client");
+    let text = told(None);
     let script = "import sys\n\
         from prometheus_client.parser import text_string_to_metric_families as read\n\
         print(sum(len(family.samples) for family in read(sys.stdin.read())))";

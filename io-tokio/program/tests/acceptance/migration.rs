@@ -62,7 +62,7 @@ fn newest_snapshot(cluster: &Cluster) -> PathBuf {
 /// The members have joined as under kubeadm, and use mutual TLS and host names.
 #[test]
 fn migrate_guides_replacement_in_place_with_the_leader_last() {
-    let Some(judge) = judge::find() else { return };
+    let judge = judge::find();
     let founding = Founding { programs: [Program::Etcd; 3], is_grown: true, has_short_log: false };
     let mut hosts = Hosts::found(&founding, &judge);
     let mut replaced = Vec::new();
@@ -91,7 +91,7 @@ fn migrate_guides_replacement_in_place_with_the_leader_last() {
 
 #[test]
 fn adopted_member_agrees_with_members_that_founded_the_cluster() {
-    let Some(judge) = judge::find() else { return };
+    let judge = judge::find();
     let programs = [Program::Quorate, Program::Quorate, Program::Etcd];
     let founding = Founding { programs, is_grown: true, has_short_log: false };
     let mut hosts = Hosts::found(&founding, &judge);
@@ -116,8 +116,8 @@ fn assert_no_alarm_follows(mut hosts: Hosts) {
 
 #[test]
 fn three_members_move_to_quorate_and_back_while_clients_write() {
-    let Some(judge) = judge::find() else { return };
-    let Some(etcdutl) = Tool::etcds() else { return };
+    let judge = judge::find();
+    let etcdutl = Tool::etcds();
     let mut cluster = Cluster::prepare(3, &Options::default());
     start_all(&mut cluster, &judge);
     let addrs: Vec<_> = cluster.members.iter().map(|member| member.client).collect();

@@ -10,7 +10,7 @@ use crate::members::{END_MAX, admit, change, id_of};
 use crate::support::api::{Api, agreed_state, leader_of};
 use crate::support::ctl::Ctl;
 use crate::support::offline::{Tool, text};
-use crate::support::{Cluster, Member, Options, is_quorate, judge, program, wait_for};
+use crate::support::{Cluster, Member, Options, judge, program, require_quorate, wait_for};
 
 const SOON: Duration = Duration::from_secs(30);
 const OTHER_HISTORY: &str = "has another history under cluster ID";
@@ -38,11 +38,12 @@ fn assert_refuses(member: &mut Member, words: &str) {
 }
 
 /// Three members of that program with one key. Each one's flags name only those before it.
-fn grown_cluster(server: PathBuf) -> Option<(Cluster, Ctl)> {
+fn grown_cluster(server: PathBuf) -> (Cluster, Ctl) {
     let mut options = Options::default();
     options.flags.push("--strict-reconfig-check=false".into());
     let mut cluster = Cluster::prepare(1, &options);
-    let ctl = Ctl::find(&cluster).filter(|_| is_quorate())?;
+    require_quorate();
+    let ctl = Ctl::find(&cluster);
     cluster.members[0].program.clone_from(&server);
     cluster.members[0].start();
     for number in 1..3 {
@@ -55,12 +56,12 @@ fn grown_cluster(server: PathBuf) -> Option<(Cluster, Ctl)> {
     let ctl = ctl.at(cluster.members[1].url());
     change(&ctl.at(cluster.endpoints()), &["move-leader", &id_of(&ctl, &cluster.members[1])]);
     agreed_state(&cluster, 1);
-    Some((cluster, ctl))
+    (cluster, ctl)
 }
 
 #[test]
 fn wiped_members_of_a_grown_cluster_get_its_data() {
-    let Some((mut cluster, ctl)) = grown_cluster(program()) else { return };
+    let (mut cluster, ctl) = grown_cluster(program());
     for number in [0, 1] {
         wipe(&mut cluster.members[number]);
         cluster.members[number].start();
@@ -77,7 +78,7 @@ fn wiped_members_of_a_grown_cluster_get_its_data() {
 
 #[test]
 fn wiped_first_member_waits_beside_etcd() {
-    let Some((mut cluster, _)) = judge::find().and_then(grown_cluster) else { return };
+    let (mut cluster, _) = grown_cluster(judge::find());
     let first = &mut cluster.members[0];
     wipe(first);
     first.program = program();
@@ -91,7 +92,7 @@ fn wiped_first_member_waits_beside_etcd() {
 
 #[test]
 fn first_member_that_founded_unheard_stops_for_good() {
-    let Some((mut cluster, _)) = grown_cluster(program()) else { return };
+    let (mut cluster, _) = grown_cluster(program());
     cluster.members.iter_mut().for_each(Member::kill);
     let [first, others @ ..] = &mut cluster.members[..] else { unreachable!() };
     fs::remove_dir_all(&first.data_dir).unwrap();
@@ -112,7 +113,8 @@ fn first_member_that_founded_unheard_stops_for_good() {
 #[test]
 fn forgotten_existing_is_named() {
     let mut cluster = Cluster::start(2);
-    let Some(ctl) = Ctl::find(&cluster).filter(|_| is_quorate()) else { return };
+    require_quorate();
+    let ctl = Ctl::find(&cluster);
     put(&cluster.members[0], "old");
     let mut new = cluster.prepare_joiner(2);
     change(&ctl, &["member", "add", "m2", &format!("--peer-urls={}", new.peer_url())]);
@@ -145,9 +147,7 @@ fn cluster_to_restore() -> (Cluster, PathBuf) {
 
 #[test]
 fn empty_members_get_the_data_of_a_restored_one() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let (mut cluster, file) = cluster_to_restore();
     Tool::ours().restore(&file, &cluster.members[0], &cluster.members, &[]);
     cluster.members[0].spawn();
@@ -159,9 +159,7 @@ fn empty_members_get_the_data_of_a_restored_one() {
 
 #[test]
 fn restored_member_keeps_its_data_beside_a_running_cluster() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let (mut cluster, file) = cluster_to_restore();
     cluster.members[1..].iter_mut().for_each(Member::spawn);
     cluster.members[1..].iter_mut().for_each(Member::wait_until_ready);
@@ -189,7 +187,7 @@ fn restored_member_keeps_its_data_beside_a_running_cluster() {
 
 #[test]
 fn new_and_restored_clusters_begin_with_both_programs() {
-    let (Some(etcd), Some(etcdutl)) = (judge::find(), Tool::etcds()) else { return };
+    let (etcd, etcdutl) = (judge::find(), Tool::etcds());
     for (etcds, is_restored) in [(2, false), (2, true), (1, false)] {
         let (mut cluster, file) = cluster_to_restore();
         for number in 0..3 {
@@ -211,9 +209,7 @@ fn new_and_restored_clusters_begin_with_both_programs() {
 
 #[test]
 fn member_that_starts_from_an_old_copy_catches_up_under_the_same_leader() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let mut cluster = Cluster::start(3);
     let (leader, copy) = (leader_of(&cluster), cluster.dir().join("copy"));
     let follower = &mut cluster.members[(leader + 1) % 3];

@@ -19,7 +19,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::time::Instant;
 
-use crate::support::{is_quorate, judge, number_from};
+use crate::support::{judge, number_from, require_quorate};
 pub(crate) use hosts::Hosts;
 pub(crate) use plan::{Founding, Program};
 use plan::{Mistake, Plan, Step};
@@ -39,7 +39,8 @@ fn run(plan: &Plan, etcd: &Path) {
 
 #[test]
 fn random_actions_and_mistakes_lose_nothing() {
-    let Some(etcd) = judge::find().filter(|_| is_quorate()) else { return };
+    require_quorate();
+    let etcd = judge::find();
     let first = number_from("QUORATE_MISTAKES_SEED", 1);
     let seeds = first..first + number_from("QUORATE_MISTAKES_ROUNDS", 2);
     let fails = |seed: &u64| {
@@ -54,7 +55,8 @@ fn random_actions_and_mistakes_lose_nothing() {
 /// Its flags name no other member, and yield the ID of the cluster that it founded.
 #[test]
 fn wiped_first_node_beside_etcd_founds_no_second_cluster() {
-    let Some(etcd) = judge::find().filter(|_| is_quorate()) else { return };
+    require_quorate();
+    let etcd = judge::find();
     let programs = [Program::Quorate, Program::Etcd, Program::Etcd];
     let founding = Founding { programs, is_grown: true, has_short_log: false };
     let wipe = Step::Mistake { host: 0, mistake: Mistake::WipedDisk, is_prompt: false };

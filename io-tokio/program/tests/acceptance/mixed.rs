@@ -30,19 +30,19 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(20);
 /// Leases that are kept: one that ends soon without renewals, and one that etcd would checkpoint.
 const TTLS: [i64; 2] = [5, 4_000];
 
-/// Starts members that run etcd. Skips the test and returns `None` if it is not there.
-pub(crate) fn start_etcds(size: usize) -> Option<(Cluster, Ctl)> {
+/// Starts members that run etcd.
+pub(crate) fn start_etcds(size: usize) -> (Cluster, Ctl) {
     start_etcds_with(size, &Options::default())
 }
 
-fn start_etcds_with(size: usize, options: &Options) -> Option<(Cluster, Ctl)> {
-    let judge = judge::find()?;
+fn start_etcds_with(size: usize, options: &Options) -> (Cluster, Ctl) {
+    let judge = judge::find();
     let mut cluster = Cluster::prepare(size, options);
     cluster.members.iter_mut().for_each(|member| member.program.clone_from(&judge));
     cluster.members.iter_mut().for_each(Member::spawn);
     cluster.members.iter_mut().for_each(Member::wait_until_ready);
-    let ctl = Ctl::newest(&cluster)?;
-    Some((cluster, ctl))
+    let ctl = Ctl::newest(&cluster);
+    (cluster, ctl)
 }
 
 fn joiner(cluster: &Cluster, number: usize, program: &Path) -> Member {
@@ -131,7 +131,7 @@ fn renew(addr: SocketAddr, leases: &[(i64, i64)], is_over: &AtomicBool) -> (usiz
 
 #[test]
 fn a_learner_follows_etcd_through_its_own_death() {
-    let Some((mut cluster, ctl)) = start_etcds(1) else { return };
+    let (mut cluster, ctl) = start_etcds(1);
     let addrs = [cluster.members[0].client];
     let load = Load::start(&addrs, 8, Duration::from_millis(4));
     std::thread::sleep(Duration::from_secs(1));
@@ -157,7 +157,7 @@ fn a_learner_follows_etcd_through_its_own_death() {
 /// The log begins with entries of etcd, and does not say by which rules they were applied.
 #[test]
 fn a_member_that_joins_after_the_last_etcd_has_the_same_state() {
-    let Some((mut cluster, ctl)) = start_etcds(1) else { return };
+    let (mut cluster, ctl) = start_etcds(1);
     ctl.run(&["put", "before", "1"]);
     for number in [1, 2] {
         let new = joiner(&cluster, number, &program());
@@ -187,7 +187,7 @@ fn members_with_certificates_and_checks_share_a_cluster() {
     let checks =
         ["--feature-gates=InitialCorruptCheck=true", "--corrupt-check-time=1s"].map(str::to_owned);
     let options = Options { flags: [&pki.flags()[..], &checks].concat() };
-    let Some((mut cluster, ctl)) = start_etcds_with(1, &options) else { return };
+    let (mut cluster, ctl) = start_etcds_with(1, &options);
     let ctl = ctl.with(shown(&pki.authority.cert(), &pki.client));
     for number in [1, 2] {
         let new = joiner(&cluster, number, &program());
@@ -227,7 +227,7 @@ fn leads(ctl: &Ctl, member: &Member) -> bool {
 #[test]
 fn a_member_removed_while_it_was_down_ends_when_it_comes_back() {
     for etcds in [1, 2] {
-        let Some((mut cluster, ctl)) = start_etcds(etcds) else { return };
+        let (mut cluster, ctl) = start_etcds(etcds);
         for number in etcds..3 {
             let new = joiner(&cluster, number, &program());
             let new = admit(&ctl.at(cluster.endpoints()), &cluster, new);
@@ -248,7 +248,7 @@ fn a_member_removed_while_it_was_down_ends_when_it_comes_back() {
 #[test]
 fn every_etcd_is_replaced_and_back_under_load() {
     let size = if is_quick() { 1 } else { 3 };
-    let Some((mut cluster, ctl)) = start_etcds(size) else { return };
+    let (mut cluster, ctl) = start_etcds(size);
     // If the cluster began with etcd 3.6, it has another version when the last of them is gone.
     let built = round::workspace().join("target/reference-etcd/etcd");
     let etcd = if built.is_file() { built } else { cluster.members[0].program.clone() };

@@ -81,18 +81,17 @@ fn start(net: &Net, size: usize, program: &Path) -> Cluster {
     cluster
 }
 
-/// Starts members of etcd, which those of the server under test join until there are enough. Skips
-/// the test and returns `None` if there is no etcd.
-fn start_beside_etcd(net: &Net, etcds: usize) -> Option<Cluster> {
-    let mut cluster = start(net, etcds, &judge::find()?);
-    let ctl = Ctl::newest(&cluster)?;
+/// Starts members of etcd, which those of the server under test join until there are enough.
+fn start_beside_etcd(net: &Net, etcds: usize) -> Cluster {
+    let mut cluster = start(net, etcds, &judge::find());
+    let ctl = Ctl::newest(&cluster);
     for place in etcds..MEMBERS {
         let new = cluster.prepare_joiner_at(place, net::address(place));
         let ctl = ctl.at(cluster.endpoints());
         let new = net.within(place, || admit(&ctl, &cluster, new));
         cluster.members.push(new);
     }
-    Some(cluster)
+    cluster
 }
 
 /// Applies a fault, waits, and heals it. Returns how long writes took to continue, during the fault
@@ -132,22 +131,22 @@ fn resumed(load: &Load, since: u64, within: Duration, name: &str) -> Duration {
 
 #[test]
 fn nothing_acknowledged_is_lost_while_the_network_breaks() {
-    let Some(net) = Net::build(MEMBERS + 1) else { return };
+    let net = Net::build(MEMBERS + 1);
     let cluster = start(&net, MEMBERS, &program());
     println!("{}", assert_nothing_is_lost(&net, &cluster));
 }
 
 #[test]
 fn nothing_is_lost_beside_one_member_of_etcd() {
-    let Some(net) = Net::build(MEMBERS + 1) else { return };
-    let Some(cluster) = start_beside_etcd(&net, 1) else { return };
+    let net = Net::build(MEMBERS + 1);
+    let cluster = start_beside_etcd(&net, 1);
     println!("{}", assert_nothing_is_lost(&net, &cluster));
 }
 
 #[test]
 fn nothing_is_lost_beside_two_members_of_etcd() {
-    let Some(net) = Net::build(MEMBERS + 1) else { return };
-    let Some(cluster) = start_beside_etcd(&net, 2) else { return };
+    let net = Net::build(MEMBERS + 1);
+    let cluster = start_beside_etcd(&net, 2);
     println!("{}", assert_nothing_is_lost(&net, &cluster));
 }
 

@@ -12,9 +12,8 @@ use crate::support::Cluster;
 use crate::support::round::{assert_steps, node_client};
 
 fn assert_round(size: usize, steps: &[&str]) {
-    if let Some(program) = node_client() {
-        assert_steps(program, &mut Cluster::start(size), steps);
-    }
+    let program = node_client();
+    assert_steps(program, &mut Cluster::start(size), steps);
 }
 
 #[test]

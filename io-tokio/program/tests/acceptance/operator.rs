@@ -130,9 +130,9 @@ struct Bench {
 }
 
 impl Bench {
-    fn start(server: Option<&Path>) -> Option<Self> {
+    fn start(server: Option<&Path>) -> Self {
         let mut cluster = Cluster::prepare(3, &Options::default());
-        let ctl = Ctl::newest(&cluster)?;
+        let ctl = Ctl::newest(&cluster);
         for member in &mut cluster.members {
             if let Some(server) = server {
                 member.program = server.to_owned();
@@ -143,7 +143,7 @@ impl Bench {
         let mut bench = Self { ctl, cluster, ids: Vec::new() };
         bench.learn_ids();
         bench.settle();
-        Some(bench)
+        bench
     }
 
     fn learn_ids(&mut self) {
@@ -300,9 +300,9 @@ fn level(value: &mut Value) {
 
 #[test]
 fn an_operator_cannot_tell_them_apart() {
-    let Some(judge) = judge::find() else { return };
-    let Some(mut etcd) = Bench::start(Some(&judge)) else { return };
-    let Some(mut ours) = Bench::start(None) else { return };
+    let judge = judge::find();
+    let mut etcd = Bench::start(Some(&judge));
+    let mut ours = Bench::start(None);
     let (mut differences, mut served) = (Vec::new(), 0);
     for &step in SCRIPT {
         let (theirs, own) = (etcd.say(step), ours.say(step));
@@ -329,7 +329,7 @@ fn flags(program: &Path) -> BTreeSet<String> {
 fn every_flag_of_etcds_is_known() {
     // Flags that etcd's help text still lists, but its parser does not accept.
     const GONE: [&str; 2] = ["discovery", "discovery-proxy"];
-    let Some(judge) = judge::find() else { return };
+    let judge = judge::find();
     let (theirs, ours) = (flags(&judge), flags(&support::program()));
     let unknown: Vec<_> =
         theirs.difference(&ours).filter(|name| !GONE.contains(&name.as_str())).collect();

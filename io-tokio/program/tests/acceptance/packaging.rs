@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use crate::support::api::Api;
 use crate::support::wire::get;
-use crate::support::{Cluster, Options, find_optional_client, free_addr, skip, wait_for};
+use crate::support::{Cluster, Options, find_client, find_optional_client, free_addr, wait_for};
 
 fn packaging() -> PathBuf {
     crate::support::round::workspace().join("io-tokio/packaging")
@@ -108,7 +108,7 @@ fn every_alert_has_its_section() {
 /// for full disks and wrong clocks.
 #[test]
 fn alerts_fire_in_time() {
-    let Some(promtool) = find_optional_client("promtool") else { return };
+    let promtool = find_optional_client("promtool");
     let mut series = vec![
         json!({"series": "quorate_disk_free_bytes{job=\"full\"}", "values": "600000000x20"}),
         json!({"series": "quorate_disk_free_bytes{job=\"empty\"}", "values": "700000000x20"}),
@@ -214,10 +214,7 @@ fn the_work_of_a_profile_is_done() {
 /// Builds the package, and checks its contents.
 #[test]
 fn the_package_has_everything_in_its_place() {
-    if Command::new("dpkg-deb").arg("--version").output().is_err() {
-        skip("dpkg-deb not found");
-        return;
-    }
+    find_client("dpkg-deb");
     let dir = TempDir::with_prefix("packaging").unwrap();
     let built = Command::new(packaging().join("debian/build"))
         .arg(env!("CARGO_BIN_EXE_quorate"))

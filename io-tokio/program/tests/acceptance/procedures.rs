@@ -12,6 +12,7 @@ use quorate_proto::v3electionpb as epb;
 use quorate_proto::v3electionpb::election_client::ElectionClient;
 use quorate_proto::v3lockpb as lpb;
 use quorate_proto::v3lockpb::lock_client::LockClient;
+use quorate_test_harness::ignore;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tonic::transport::Channel;
@@ -213,17 +214,17 @@ async fn contend(cluster: &Cluster) {
     assert_eq!(clients[0].line("fifo").await.0, Vec::<String>::new());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_holds_at_a_time_in_the_order_of_arrival() {
     contend(&Cluster::start(1)).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_holds_at_a_time_at_three_members() {
     contend(&Cluster::start(3)).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_lock_answers() {
     let cluster = Cluster::start(1);
     let client = MemberClient::of(&cluster, 0);
@@ -255,7 +256,7 @@ async fn what_a_lock_answers() {
     assert_eq!(client.line("a").await.0.len(), 1);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_brings_no_lease_gets_one() {
     let cluster = Cluster::start(1);
     let client = MemberClient::of(&cluster, 0);
@@ -277,7 +278,7 @@ async fn who_brings_no_lease_gets_one() {
     assert_eq!(client.leader("e").await.expect("a leader").1, "w");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lease_that_ends_hands_the_lock_on() {
     let cluster = Cluster::start(3);
     let clients = [0, 1].map(|n| MemberClient::of(&cluster, n));
@@ -291,13 +292,12 @@ async fn a_lease_that_ends_hands_the_lock_on() {
     assert_eq!(held.key, format!("a/{second:x}"));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_waits_with_a_lease_that_ended_is_told_so() {
     let cluster = Cluster::start(1);
     let client = MemberClient::of(&cluster, 0);
     if client.version().await.starts_with("3.4.") {
-        eprintln!("etcd 3.4 says that it holds the lock");
-        return;
+        ignore("etcd 3.4 grants the lock although the lease has expired");
     }
     let (first, second) = (client.grant(120).await, client.grant(120).await);
     let held = client.lock("a", first).await.expect("a lock");
@@ -308,7 +308,7 @@ async fn who_waits_with_a_lease_that_ended_is_told_so() {
     assert_unknown(soon(waiting).await, "mutex: session is expired");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_leaves_while_waiting_leaves_nothing_behind() {
     let cluster = Cluster::start(3);
     let clients = [0, 1, 2].map(|n| MemberClient::of(&cluster, n));
@@ -336,7 +336,7 @@ async fn who_leaves_while_waiting_leaves_nothing_behind() {
     assert_eq!(clients[0].await_line("e", 1).await, [format!("e/{:x}", leases[0])]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiting_client_outlives_the_leader() {
     let mut cluster = Cluster::start(3);
     let leader = tokio::task::block_in_place(|| leader_of(&cluster));
@@ -365,7 +365,7 @@ async fn a_waiting_client_outlives_the_leader() {
     clients[1].proclaim(next, "x").await.expect("a proclamation");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_an_election_answers() {
     let cluster = Cluster::start(1);
     let client = MemberClient::of(&cluster, 0);
@@ -413,11 +413,10 @@ async fn what_an_election_answers() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_candidate_whose_lease_ended_never_leads() {
     if !is_quorate() {
-        eprintln!("etcd says that it leads");
-        return;
+        ignore("etcd elects the candidate although its lease has expired");
     }
     let cluster = Cluster::start(1);
     let client = MemberClient::of(&cluster, 0);
@@ -430,7 +429,7 @@ async fn a_candidate_whose_lease_ended_never_leads() {
     assert_unknown(soon(waiting).await, "election: not leader");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_observer_is_told_every_leader() {
     let mut cluster = Cluster::start(3);
     let leading = tokio::task::block_in_place(|| leader_of(&cluster));

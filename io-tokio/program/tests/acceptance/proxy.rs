@@ -1,9 +1,8 @@
 //! `quorate grpc-proxy`: forwards every call, and renames keys of a namespace as etcd's proxy does.
 
-use std::env;
 use std::fs::{self, File};
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
@@ -13,7 +12,7 @@ use crate::support::ctl::Ctl;
 use crate::support::round::{BURSTS, go_client};
 use crate::support::secured::{Pki, as_client, flag, shown};
 use crate::support::wire::get;
-use crate::support::{Cluster, Options, free_addr, skip, wait_for};
+use crate::support::{Cluster, Options, free_addr, judge, wait_for};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -64,7 +63,7 @@ fn every_kind_of_call_is_handed_on_to_a_secure_cluster() {
     let pki = Pki::new();
     let flags = [pki.flags(), vec!["--bcrypt-cost=4".to_owned()]].concat();
     let cluster = Cluster::start_with(3, &Options { flags });
-    let Some(direct) = pki.ctl(&cluster) else { return };
+    let direct = pki.ctl(&cluster);
     let nobody = pki.authority.issue("nobody", &as_client(12, ""));
     let flags = [
         format!("--endpoints={}", cluster.endpoints()),
@@ -73,8 +72,8 @@ fn every_kind_of_call_is_handed_on_to_a_secure_cluster() {
         flag("key", &nobody.key),
     ];
     let proxy = Proxy::start(None, &flags);
-    let Some(newest) = Ctl::newest(&cluster) else { return };
-    for ctl in [Ctl::find(&cluster).expect("it was there"), newest] {
+    let newest = Ctl::newest(&cluster);
+    for ctl in [Ctl::find(&cluster), newest] {
         let ctl = ctl.at(with_scheme(proxy.addr));
         assert_eq!(ctl.run(&["put", "a", "1"]), "OK\n");
         assert_eq!(ctl.run(&["get", "a"]), "a\n1\n");
@@ -107,7 +106,7 @@ fn every_kind_of_call_is_handed_on_to_a_secure_cluster() {
     direct.run(&["user", "add", "root:secret"]);
     direct.run(&["user", "grant-role", "root", "root"]);
     direct.run(&["auth", "enable"]);
-    let by_proxy = Ctl::find(&cluster).expect("it was there").at(with_scheme(proxy.addr));
+    let by_proxy = Ctl::find(&cluster).at(with_scheme(proxy.addr));
     let refused = by_proxy.fail(&["get", "a"]);
     assert!(refused.contains("etcdserver: user name is empty"), "{refused}");
     assert_eq!(by_proxy.run(&["get", "a", "--user=root:secret"]), "a\n1\n");
@@ -117,7 +116,7 @@ fn every_kind_of_call_is_handed_on_to_a_secure_cluster() {
 #[test]
 fn bursts_of_one_client_end_no_stream_of_another() {
     let cluster = Cluster::start(1);
-    let Some(client) = go_client() else { return };
+    let client = go_client();
     let proxy = Proxy::start(None, &[format!("--endpoints={}", cluster.endpoints())]);
     let output = Command::new(client).arg(with_scheme(proxy.addr)).args(BURSTS).output();
     let output = output.expect("the client runs");
@@ -129,7 +128,7 @@ fn bursts_of_one_client_end_no_stream_of_another() {
 #[test]
 fn the_next_member_is_asked_when_one_is_gone() {
     let mut cluster = Cluster::start(3);
-    let Some(ctl) = Ctl::find(&cluster) else { return };
+    let ctl = Ctl::find(&cluster);
     let proxy = Proxy::start(None, &[format!("--endpoints={}", cluster.endpoints())]);
     let ctl = ctl.at(with_scheme(proxy.addr));
     assert_eq!(ctl.run(&["put", "a", "1"]), "OK\n");
@@ -148,7 +147,7 @@ fn the_next_member_is_asked_when_one_is_gone() {
 #[test]
 fn members_that_nobody_named_are_found() {
     let mut cluster = Cluster::start(3);
-    let Some(ctl) = Ctl::find(&cluster) else { return };
+    let ctl = Ctl::find(&cluster);
     let named = format!("--endpoints={}", cluster.members[0].url());
     let proxy = Proxy::start(None, &[named, "--endpoints-auto-sync-interval=1s".to_owned()]);
     proxy.wait_to_say("members changed");
@@ -161,7 +160,7 @@ fn members_that_nobody_named_are_found() {
 fn clients_of_the_proxy_prove_who_they_are_to_it() {
     let pki = Pki::new();
     let cluster = Cluster::start(1);
-    let Some(ctl) = Ctl::find(&cluster) else { return };
+    let ctl = Ctl::find(&cluster);
     let member = &pki.member;
     let mut flags = vec![
         format!("--endpoints={}", cluster.endpoints()),
@@ -186,18 +185,6 @@ fn clients_of_the_proxy_prove_who_they_are_to_it() {
     let told = String::from_utf8_lossy(&named.stderr).into_owned();
     assert_eq!(named.status.code(), Some(1));
     assert!(told.contains("cert has non empty Common Name (root)"), "{told}");
-}
-
-/// A real etcd, which also has a proxy.
-fn real_etcd() -> Option<PathBuf> {
-    let named = env::var_os("QUORATE_COMPAT_ETCD").map(PathBuf::from);
-    let built = crate::support::round::workspace().join("target/reference-etcd/etcd");
-    let found = named.unwrap_or(built);
-    if !found.is_file() {
-        skip("no etcd 3.7 or later: build io-tokio/program/tests/reference_etcd");
-        return None;
-    }
-    Some(found)
 }
 
 /// Arguments and input of a command.
@@ -235,9 +222,9 @@ const LINES: &[Line] = &[
 ];
 
 /// The outputs of commands through a proxy of this program, and the member's contents afterwards.
-fn told(program: Option<&Path>) -> Option<Vec<String>> {
+fn told(program: Option<&Path>) -> Vec<String> {
     let cluster = Cluster::start(1);
-    let direct = Ctl::newest(&cluster)?;
+    let direct = Ctl::newest(&cluster);
     direct.run(&["put", "n", "before"]);
     direct.run(&["put", "ns0", "behind"]);
     let flags =
@@ -273,13 +260,13 @@ fn told(program: Option<&Path>) -> Option<Vec<String>> {
     direct.run(&["put", "foreign", "v", &format!("--lease={lease}")]);
     let held = ctl.json(&["lease", "timetolive", &lease, "--keys"]);
     told.push(held["keys"].to_string());
-    Some(told)
+    told
 }
 
 #[test]
 fn a_namespace_looks_as_through_etcds_proxy() {
-    let Some(etcd) = real_etcd() else { return };
-    let (Some(ours), Some(theirs)) = (told(None), told(Some(&etcd))) else { return };
+    let etcd = judge::find();
+    let (ours, theirs) = (told(None), told(Some(&etcd)));
     for (ours, theirs) in ours.iter().zip(&theirs) {
         assert_eq!(ours, theirs);
     }

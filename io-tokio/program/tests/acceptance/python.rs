@@ -4,9 +4,8 @@ use crate::support::Cluster;
 use crate::support::round::{assert_steps, python_client};
 
 fn assert_round(client: &str, size: usize, steps: &[&str]) {
-    if let Some(program) = python_client(client) {
-        assert_steps(program, &mut Cluster::start(size), steps);
-    }
+    let program = python_client(client);
+    assert_steps(program, &mut Cluster::start(size), steps);
 }
 
 #[test]

@@ -59,7 +59,7 @@ async fn member() -> (Cluster, KvClient<Channel>) {
     (cluster, kv)
 }
 
-#[tokio::test]
+#[test]
 async fn chunks_grow_and_together_they_are_the_whole_answer() {
     let (_cluster, mut kv) = member().await;
     for (limit, expected) in [
@@ -85,7 +85,7 @@ async fn chunks_grow_and_together_they_are_the_whole_answer() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn counts_and_empty_ranges_are_one_message() {
     let (_cluster, mut kv) = member().await;
     let one = RangeRequest { key: key(7), range_end: Bytes::new(), ..all() };
@@ -101,7 +101,7 @@ async fn counts_and_empty_ranges_are_one_message() {
     assert_eq!(kvs.collect::<Vec<_>>(), whole.kvs);
 }
 
-#[tokio::test]
+#[test]
 async fn what_cannot_be_answered_in_chunks_is_refused() {
     let (_cluster, mut kv) = member().await;
     kv.compact(CompactionRequest { revision: 4, physical: false }).await.expect("a compaction");
@@ -134,7 +134,7 @@ async fn what_cannot_be_answered_in_chunks_is_refused() {
 
 /// Later writes are invisible, and a compaction ends the stream. The reader is slow, so that both
 /// happen halfway.
-#[tokio::test]
+#[test]
 async fn a_stream_stays_at_its_revision_and_ends_with_it() {
     let (cluster, mut kv) = member().await;
     let write = |number: usize| {

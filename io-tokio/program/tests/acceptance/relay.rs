@@ -54,7 +54,7 @@ impl Drop for Relay {
 fn connections_are_carried_to_members_that_can_be_reached() {
     let pki = Pki::new();
     let mut cluster = Cluster::start_with(3, &pki.options());
-    let Some(ctl) = pki.ctl(&cluster) else { return };
+    let ctl = pki.ctl(&cluster);
     let delay = "--retry-delay=300ms".to_owned();
     let relay = Relay::start(&[format!("--endpoints={}", cluster.endpoints()), delay], None);
     let by_relay = ctl.at(format!("https://{}", relay.addr));
@@ -90,7 +90,7 @@ fn members_are_found_by_records_and_must_prove_that_they_are_the_domains() {
     let server = NameServer::start();
     let pki = Pki::new();
     let cluster = Cluster::start_with(1, &pki.options());
-    let Some(ctl) = pki.ctl(&cluster) else { return };
+    let ctl = pki.ctl(&cluster);
     let client = cluster.members[0].client.port();
     server.put("_etcd-client-ssl._tcp.example.test", &[client]);
     server.put("_etcd-client._tcp.example.test", &[1]);

@@ -33,7 +33,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::support::{Cluster, Member, Options, is_quick, is_quorate, program};
+use crate::support::{Cluster, Member, Options, is_quick, program, require_quorate};
 
 /// Unpacks an archive of `released/`.
 fn unpack(archive: &str, to: &Path) {
@@ -80,9 +80,7 @@ fn assert_whole(member: &Member) {
 
 #[test]
 fn data_opens_whole() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let mut cluster = prepare_released();
     // The second start reads what the first one wrote.
     for _ in 0..2 {
@@ -94,9 +92,7 @@ fn data_opens_whole() {
 
 #[test]
 fn data_with_layout_2_opens_whole() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let mut cluster = prepare_from("398ebc1.tar.gz");
     let member = &mut cluster.members[0];
     for _ in 0..2 {
@@ -114,9 +110,7 @@ fn data_with_layout_2_opens_whole() {
 fn data_opens_whole_after_a_start_that_was_killed() {
     /// A start takes less, so the last ones are killed while they serve.
     const LATEST: Duration = Duration::from_millis(500);
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let moments = if is_quick() { 8 } else { 200 };
     for moment in 0..moments {
         let mut cluster = prepare_released();

@@ -57,7 +57,7 @@ fn check_replayed(data_dir: &Path, tokens: &[(&str, String)]) {
 
 /// Runs a load, which returns valid tokens, on a new etcd, and checks its log.
 fn check_load(flags: &[&str], load: impl FnOnce(&Cluster) -> Vec<(&'static str, String)>) {
-    let Some(judge) = judge::find() else { return };
+    let judge = judge::find();
     let flags = flags.iter().chain(&["--bcrypt-cost=4"]).map(|flag| (*flag).to_owned());
     let mut cluster = Cluster::prepare(1, &Options { flags: flags.collect() });
     cluster.members[0].program = judge;

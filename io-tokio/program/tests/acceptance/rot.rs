@@ -26,7 +26,7 @@ use tokio::runtime::Runtime;
 use tonic::Status;
 
 use crate::support::api::{Api, channel, leader_of};
-use crate::support::{Cluster, Member, Options, READY, is_quorate, number_from, wait_for};
+use crate::support::{Cluster, Member, Options, READY, number_from, require_quorate, wait_for};
 
 const BLOCK_BYTES: u64 = 4_096;
 /// A repair by the peers takes some seconds on a busy machine.
@@ -322,9 +322,7 @@ fn start(size: usize, is_log_cut: bool) -> Cluster {
 /// A single member, whose log begins with the first entry or was compacted.
 #[test]
 fn a_sole_member_has_all_its_data_or_names_what_is_damaged() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let (runtime, mut ends) = (runtime(), Vec::new());
     let trials: Vec<_> = seeds(0).collect();
     let half = trials.len().div_ceil(2);
@@ -363,9 +361,7 @@ fn a_sole_member_has_all_its_data_or_names_what_is_damaged() {
 /// One member of three: only a damaged log can keep it from serving all data.
 #[test]
 fn a_member_with_peers_comes_back_with_all_data() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let (runtime, mut ends) = (runtime(), Vec::new());
     let trials: Vec<_> = seeds(1).collect();
     for trials in trials.chunks(TRIALS_PER_CLUSTER as usize) {

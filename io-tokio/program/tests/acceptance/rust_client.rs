@@ -9,9 +9,8 @@ use crate::support::Cluster;
 use crate::support::round::{assert_steps, rust_client};
 
 fn assert_round(size: usize, steps: &[&str]) {
-    if let Some(client) = rust_client() {
-        assert_steps(Command::new(client), &mut Cluster::start(size), steps);
-    }
+    let client = rust_client();
+    assert_steps(Command::new(client), &mut Cluster::start(size), steps);
 }
 
 #[test]

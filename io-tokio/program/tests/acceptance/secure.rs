@@ -23,17 +23,17 @@ const NOTICED_WITHIN: Duration = Duration::from_secs(20);
 const BETWEEN_CHANGES: Duration = Duration::from_secs(2);
 
 /// Three members with users: only root may log in, by certificate or password.
-fn start(pki: &Pki) -> Option<Cluster> {
+fn start(pki: &Pki) -> Cluster {
     let options = pki.options_with_list();
     // Settings for busy machines: cheap password hashes, and no unnecessary elections.
     let calm = ["--bcrypt-cost=4", "--heartbeat-interval=300", "--election-timeout=3000"];
     let flags = [options.flags, calm.map(str::to_owned).to_vec()].concat();
     let cluster = Cluster::start_with(3, &Options { flags });
-    let ctl = pki.ctl(&cluster)?;
+    let ctl = pki.ctl(&cluster);
     ctl.run(&["user", "add", "root:secret"]);
     ctl.run(&["user", "grant-role", "root", "root"]);
     ctl.run(&["auth", "enable"]);
-    Some(cluster)
+    cluster
 }
 
 /// A client certificate without a name: like etcd's, the JSON gateway accepts no others.
@@ -44,10 +44,10 @@ fn nobody(pki: &Pki) -> Issued {
 #[test]
 fn both_generations_of_etcdctl_are_served() {
     let pki = Pki::new();
-    let Some(cluster) = start(&pki) else { return };
+    let cluster = start(&pki);
     let files = shown(&pki.authority.cert(), &nobody(&pki));
     let who = [("ETCDCTL_USER".to_owned(), "root:secret".to_owned())];
-    for ctl in [Ctl::find(&cluster), Ctl::newest(&cluster)].into_iter().flatten() {
+    for ctl in [Ctl::find(&cluster), Ctl::newest(&cluster)] {
         let nameless = ctl.with(files.clone());
         let ctl = ctl.with([&files[..], &who].concat());
         assert_eq!(ctl.run(&["put", "a", "1"]), "OK\n");
@@ -73,10 +73,9 @@ fn both_generations_of_etcdctl_are_served() {
 }
 
 /// Clients authenticate twice: with a certificate for TLS, and with a password for the cluster.
-fn assert_round(program: Option<Command>, steps: &[&str]) {
-    let Some(program) = program else { return };
+fn assert_round(program: Command, steps: &[&str]) {
     let pki = Pki::new();
-    let Some(mut cluster) = start(&pki) else { return };
+    let mut cluster = start(&pki);
     let mut program = pki.told_to(program, &nobody(&pki));
     program.env("USER_NAME", "root").env("USER_PASSWORD", "secret");
     assert_steps(program, &mut cluster, steps);
@@ -85,16 +84,16 @@ fn assert_round(program: Option<Command>, steps: &[&str]) {
 #[test]
 fn the_go_client_is_served() {
     let steps = ["keys", "transactions", "watches", "leases", "mutexes", "elections"];
-    assert_round(go_client().map(Command::new), &steps);
+    assert_round(Command::new(go_client()), &steps);
 }
 
 /// Uses a certificate: with a password, this client requests a token whenever it resumes a watch,
 /// and gives up if there is no leader yet.
 #[test]
 fn a_watch_of_the_go_client_outlives_its_member() {
-    let Some(client) = go_client() else { return };
+    let client = go_client();
     let pki = Pki::new();
-    let Some(mut cluster) = start(&pki) else { return };
+    let mut cluster = start(&pki);
     let program = pki.told_to(Command::new(client), &pki.client);
     assert_steps(program, &mut cluster, &["a_watch_outlives_its_member"]);
 }
@@ -102,7 +101,7 @@ fn a_watch_of_the_go_client_outlives_its_member() {
 #[test]
 fn the_rust_client_is_served() {
     let steps = ["puts_and_gets", "transactions", "watches", "leases", "locks", "elections"];
-    assert_round(rust_client().map(Command::new), &steps);
+    assert_round(Command::new(rust_client()), &steps);
 }
 
 #[test]
@@ -127,9 +126,9 @@ fn etcd3gw_for_python_is_served() {
 /// one connection and on new ones.
 #[test]
 fn everything_is_replaced_under_load_and_no_request_fails() {
-    let Some(client) = go_client() else { return };
+    let client = go_client();
     let pki = Pki::new();
-    let Some(mut cluster) = start(&pki) else { return };
+    let mut cluster = start(&pki);
     let program = pki.told_to(Command::new(client), &pki.client);
     let second = Authority::new(pki.dir.path(), "second");
     assert_steps_with(program, &mut cluster, &["a_steady_load"], |wanted, cluster| {
@@ -137,7 +136,7 @@ fn everything_is_replaced_under_load_and_no_request_fails() {
         rotate(&pki, &second, cluster);
     });
     // New connections between members use the new files.
-    let ctl = pki.ctl(&cluster).unwrap();
+    let ctl = pki.ctl(&cluster);
     for number in 0..3 {
         cluster.members[number].kill();
         cluster.members[number].start();
@@ -197,7 +196,7 @@ fn is_let_in(addr: SocketAddr, authority: &Path, shown: &Issued) -> bool {
 #[test]
 fn certificates_that_are_no_good_are_refused_and_the_log_says_why() {
     let pki = Pki::new();
-    let Some(cluster) = start(&pki) else { return };
+    let cluster = start(&pki);
     let stranger = Authority::new(pki.dir.path(), "stranger");
     let of_client = |name: &str, wanted: &CertificateSpec<'_>| pki.authority.issue(name, wanted);
     let revoked = of_client("revoked", &as_client(41, "root"));

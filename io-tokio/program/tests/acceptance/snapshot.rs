@@ -47,7 +47,7 @@ fn restored(by: &Tool, program: Option<&Path>, file: &Path, more: &[&str]) -> (C
 
 #[test]
 fn a_snapshot_goes_to_etcd_and_back() {
-    let (Some(judge), Some(etcdutl)) = (judge::find(), Tool::etcds()) else { return };
+    let (judge, etcdutl) = (judge::find(), Tool::etcds());
     let (_ours, before, file) = saved();
     let (etcd, there) = restored(&etcdutl, Some(&judge), &file, &[]);
     assert_eq!(there, before);
@@ -65,7 +65,7 @@ fn a_snapshot_goes_to_etcd_and_back() {
 /// Two of these records fill a leaf, and 123 leaves a branch.
 #[test]
 fn etcd_compacts_snapshots_whose_last_branch_is_nearly_empty_or_full() {
-    let (Some(judge), Some(etcdutl)) = (judge::find(), Tool::etcds()) else { return };
+    let (judge, etcdutl) = (judge::find(), Tool::etcds());
     let ours = Cluster::start(1);
     let (api, file) = (Api::new(ours.members[0].client), ours.dir().join("ours.db"));
     let put = |key: String| api.put(&key, vec![b'v'; 1_900]).expect("a put");
@@ -95,7 +95,7 @@ fn etcd_compacts_snapshots_whose_last_branch_is_nearly_empty_or_full() {
 
 #[test]
 fn a_stopped_member_goes_to_etcd_with_its_whole_log() {
-    let (Some(judge), Some(etcdutl)) = (judge::find(), Tool::etcds()) else { return };
+    let (judge, etcdutl) = (judge::find(), Tool::etcds());
     let mut etcd = Cluster::prepare(1, &Options::default());
     let member = &mut etcd.members[0];
     member.program = judge.clone();
@@ -218,7 +218,7 @@ impl Guarded {
 
 #[test]
 fn users_go_to_etcd_and_back() {
-    let (Some(judge), Some(etcdutl)) = (judge::find(), Tool::etcds()) else { return };
+    let (judge, etcdutl) = (judge::find(), Tool::etcds());
     let ours = Cluster::start(1);
     let before = Guarded::new(&ours);
     before.set_up();
@@ -240,7 +240,7 @@ fn users_go_to_etcd_and_back() {
 
 #[test]
 fn revisions_are_lifted_as_etcdutl_lifts_them() {
-    let (Some(judge), Some(etcdutl)) = (judge::find(), Tool::etcds()) else { return };
+    let (judge, etcdutl) = (judge::find(), Tool::etcds());
     let (_cluster, before, file) = saved();
     let lift = ["--bump-revision=1000", "--mark-compacted"];
     let (_etcd, there) = restored(&etcdutl, Some(&judge), &file, &lift);
@@ -252,7 +252,7 @@ fn revisions_are_lifted_as_etcdutl_lifts_them() {
 
 #[test]
 fn the_tools_print_the_same() {
-    let Some(etcdutl) = Tool::etcds() else { return };
+    let etcdutl = Tool::etcds();
     let (cluster, before, file) = saved();
     // etcdutl's hashkv writes to the file, which invalidates its checksum.
     let copy = cluster.dir().join("copy.db");
@@ -299,8 +299,7 @@ fn snapshot_saved_during_a_downgrade_is_restored_as_by_etcd() {
     let mut save = std::process::Command::new(env!("CARGO_BIN_EXE_quorate"));
     let saved = save.args(["ctl", &endpoint, "snapshot", "save", text(&file)]).output();
     assert!(saved.expect("the tool runs").status.success());
-    let etcd = Tool::etcds().zip(judge::find()).map(|(tool, etcd)| (tool, Some(etcd)));
-    for (tool, program) in [(Tool::ours(), None)].into_iter().chain(etcd) {
+    for (tool, program) in [(Tool::ours(), None), (Tool::etcds(), Some(judge::find()))] {
         let (restored, contents) = restored(&tool, program.as_deref(), &file, &[]);
         assert_eq!(contents, before);
         let api = Api::new(restored.members[0].client);
@@ -315,10 +314,7 @@ fn snapshot_saved_during_a_downgrade_is_restored_as_by_etcd() {
 fn restore_on_a_full_disk_leaves_nothing_behind() {
     let (cluster, _, file) = saved();
     let target = cluster.dir().join("small");
-    let Some(_disk) = crate::maintenance::SmallDisk::mount(&target, 8 << 20) else {
-        eprintln!("SKIPPED: no file system can be mounted here");
-        return;
-    };
+    let _disk = crate::maintenance::SmallDisk::mount(&target, 8 << 20);
     let restore = ["snapshot", "restore", text(&file), "--data-dir", text(&target)];
     let (_, error) = Tool::ours().fail(&restore);
     assert!(error.contains("No space left on device"), "{error}");

@@ -15,7 +15,9 @@ use tonic::Code;
 use crate::maintenance::{SmallDisk, used};
 use crate::support::api::{Api, agreed_state, background, leader_of};
 use crate::support::offline::{Tool, text};
-use crate::support::{Cluster, Member, Options, is_quorate, judge, wait_for, wire};
+use crate::support::{
+    Cluster, Member, Options, is_quorate, judge, require_quorate, wait_for, wire,
+};
 
 const SOON: Duration = Duration::from_secs(30);
 
@@ -151,22 +153,15 @@ fn measure(cluster: &Cluster, loaded: Duration, idle: Duration) -> Found {
     found
 }
 
-/// `QUORATE_SPACE_SECONDS` sets the duration; from one minute on, an idle minute follows.
+/// `QUORATE_SPACE_SECONDS` sets the duration; from one minute on, an idle minute follows. With
+/// `QUORATE_ACCEPT_SERVER` it prints the same figures for etcd.
 #[test]
 fn what_kubernetes_leaves_behind_is_not_counted_and_not_moved_about() {
     let seconds = env::var("QUORATE_SPACE_SECONDS").ok().and_then(|text| text.parse().ok());
     let loaded = Duration::from_secs(seconds.unwrap_or(12));
     let idle = loaded.min(Duration::from_secs(60));
-    let options = Options::default();
-    let own = Cluster::start_with(1, &options);
-    let found = measure(&own, loaded, idle);
-    println!("quorate: {found:?}");
-    if let Some(etcd) = judge::find() {
-        let mut other = Cluster::prepare(1, &options);
-        other.members[0].program = etcd;
-        other.members[0].start();
-        println!("etcd:    {:?}", measure(&other, loaded, idle));
-    }
+    let found = measure(&Cluster::start(1), loaded, idle);
+    println!("{found:?}");
     assert!(found.percent <= PERCENT_MAX, "{found:?}");
     assert!(found.idle_bytes <= 50_000_000, "{found:?}");
 }
@@ -207,16 +202,11 @@ impl Drop for Ballast {
 
 #[test]
 fn a_full_disk_takes_one_member_out_and_two_refuse_writes() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let mut cluster = Cluster::prepare(3, &Options::default());
     let mount = |folder: &PathBuf| SmallDisk::mount(folder, 480 << 20);
     let folders: Vec<_> = cluster.members.iter().map(|it| it.data_dir.clone()).collect();
-    let Some(_disks) = folders.iter().map(mount).collect::<Option<Vec<_>>>() else {
-        eprintln!("SKIPPED: no file system can be mounted here");
-        return;
-    };
+    let _disks: Vec<_> = folders.iter().map(mount).collect();
     cluster.members.iter_mut().for_each(|member| member.spawn());
     cluster.members.iter_mut().for_each(|member| member.wait_until_ready());
     let apis: Vec<_> = cluster.members.iter().map(|member| Api::new(member.client)).collect();
@@ -271,12 +261,9 @@ fn a_full_disk_takes_one_member_out_and_two_refuse_writes() {
 const MIB: u64 = 1 << 20;
 
 /// Gives a member a disk of 200 MiB, which is low with less than 50 MiB free.
-fn mount_small_disk(member: &Member) -> Option<SmallDisk> {
-    let disk = is_quorate().then(|| SmallDisk::mount(&member.data_dir, 200 * MIB))?;
-    if disk.is_none() {
-        eprintln!("SKIPPED: no file system can be mounted here");
-    }
-    disk
+fn mount_small_disk(member: &Member) -> SmallDisk {
+    require_quorate();
+    SmallDisk::mount(&member.data_dir, 200 * MIB)
 }
 
 /// Puts 1 MiB for each key; returns the last revision.
@@ -301,7 +288,7 @@ fn wait_for_one_copy(member: &Member, mebibytes: u64) {
 fn defragmentation_removes_its_files_when_its_space_vanishes() {
     let mut cluster = Cluster::prepare(1, &Options::default());
     let member = &mut cluster.members[0];
-    let Some(_disk) = mount_small_disk(member) else { return };
+    let _disk = mount_small_disk(member);
     member.start();
     let (client, store) = (member.client, member.data_dir.join("member/store"));
     let api = Api::new(client);
@@ -333,7 +320,7 @@ fn defragmentation_removes_its_files_when_its_space_vanishes() {
 fn defragmentation_waits_until_its_copy_fits() {
     let mut cluster = Cluster::prepare(1, &Options::default());
     let member = &mut cluster.members[0];
-    let Some(_disk) = mount_small_disk(member) else { return };
+    let _disk = mount_small_disk(member);
     member.start();
     let api = Api::new(member.client);
     // Every file has live records and others.
@@ -360,7 +347,7 @@ fn defragmentation_waits_until_its_copy_fits() {
 fn merge_that_the_store_begins_waits_for_space() {
     let mut cluster = Cluster::prepare(1, &Options::default());
     let member = &mut cluster.members[0];
-    let Some(_disk) = mount_small_disk(member) else { return };
+    let _disk = mount_small_disk(member);
     member.start();
     let api = Api::new(member.client);
     put_mebibytes(&api, 0..56);
@@ -396,15 +383,13 @@ fn snapshot_that_does_not_fit_is_given_up_and_comes_again() {
 
 #[test]
 fn snapshot_from_etcd_that_does_not_fit_is_given_up_and_comes_again() {
-    if let Some(etcd) = judge::find() {
-        receive_snapshot_on_small_disk(Some(&etcd));
-    }
+    receive_snapshot_on_small_disk(Some(&judge::find()));
 }
 
 fn receive_snapshot_on_small_disk(others: Option<&Path>) {
     let flags = ["--snapshot-count=10", "--snapshot-catchup-entries=5"].map(str::to_owned);
     let mut cluster = Cluster::prepare(3, &Options { flags: flags.to_vec() });
-    let Some(_disk) = mount_small_disk(&cluster.members[2]) else { return };
+    let _disk = mount_small_disk(&cluster.members[2]);
     for member in &mut cluster.members {
         member.program = others.unwrap_or(&member.program).to_owned();
         member.spawn();
@@ -448,7 +433,7 @@ fn receive_snapshot_on_small_disk(others: Option<&Path>) {
 fn recording_stops_and_gives_its_space_to_the_member() {
     let mut cluster = Cluster::prepare(1, &Options::default());
     let member = &mut cluster.members[0];
-    let Some(_disk) = mount_small_disk(member) else { return };
+    let _disk = mount_small_disk(member);
     let folder = member.data_dir.join("recording");
     member.replace_flag("record", &folder.display().to_string());
     member.start();
@@ -465,7 +450,7 @@ fn recording_stops_and_gives_its_space_to_the_member() {
 fn rotated_logs_stop_growing_before_the_disk_is_low() {
     let mut cluster = Cluster::prepare(1, &Options::default());
     let member = &mut cluster.members[0];
-    let Some(_disk) = mount_small_disk(member) else { return };
+    let _disk = mount_small_disk(member);
     let names = ["m-2020-01-01T00-00-00.000.log", "m-2020-01-02T00-00-00.000.log", "m.log"];
     let paths = names.map(|name| member.data_dir.join(name));
     member.start();

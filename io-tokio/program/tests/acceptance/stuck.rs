@@ -60,7 +60,7 @@ async fn watch_all(
     WatchClient::new(channel(addr)).watch(messages).await.expect("a watch").into_inner()
 }
 
-#[tokio::test]
+#[test]
 async fn watchers_that_do_not_read_cost_what_the_bounds_say() {
     let cluster = tokio::task::spawn_blocking(filled).await.expect("a task");
     let member = &cluster.members[0];
@@ -87,7 +87,7 @@ async fn watchers_that_do_not_read_cost_what_the_bounds_say() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn ranges_that_are_not_read_cost_what_the_bounds_say() {
     let cluster = tokio::task::spawn_blocking(filled).await.expect("a task");
     let member = &cluster.members[0];

@@ -17,7 +17,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::support::api::Api;
 use crate::support::{
-    Cluster, Member, Options, READY, free_addr, is_quorate, program, wait_for, wire,
+    Cluster, Member, Options, READY, free_addr, program, require_quorate, wait_for, wire,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -66,9 +66,7 @@ fn dropped_lines(member: &Member) -> u64 {
 
 #[test]
 fn blocked_log_output_drops_and_counts_lines() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let (cluster, mut pipe) = member_with_full_pipe();
     let member = &cluster.members[0];
     assert_eq!(dropped_lines(member), 0);
@@ -86,9 +84,7 @@ fn blocked_log_output_drops_and_counts_lines() {
 
 #[test]
 fn last_lines_reach_an_output_that_is_read_late() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let (mut cluster, mut pipe) = member_with_full_pipe();
     let member = &mut cluster.members[0];
     member.signal(Signal::TERM);
@@ -99,9 +95,7 @@ fn last_lines_reach_an_output_that_is_read_late() {
 
 #[test]
 fn member_ends_although_its_log_is_never_read() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let (mut cluster, _pipe) = member_with_full_pipe();
     cluster.members[0].signal(Signal::TERM);
     cluster.members[0].wait_for_exit(TIMEOUT);
@@ -155,11 +149,9 @@ async fn http1_proxy(listener: TcpListener, target: SocketAddr) {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn member_behind_an_http1_proxy_is_named_in_the_log() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     const TOLD: &str = "remote peer is behind a proxy that speaks only HTTP/1.1";
     let mut cluster = Cluster::prepare(2, &Options::default());
     let (proxy, target) = (free_addr(), cluster.members[1].peer);

@@ -7,6 +7,7 @@ use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_test_harness::missing;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
@@ -22,7 +23,7 @@ const NOTICED_WITHIN: Duration = Duration::from_secs(20);
 fn etcdctl_proves_who_it_is_and_others_are_kept_out() {
     let pki = Pki::new();
     let cluster = Cluster::start_with(1, &pki.options());
-    let Some(ctl) = pki.ctl(&cluster) else { return };
+    let ctl = pki.ctl(&cluster);
     assert_eq!(ctl.run(&["put", "a", "1"]), "OK\n");
     assert_eq!(ctl.run(&["get", "a", "--print-value-only"]), "1\n");
     let watch = ctl.follow(&["watch", "a", "--rev=2"]);
@@ -34,7 +35,7 @@ fn etcdctl_proves_who_it_is_and_others_are_kept_out() {
     let backup = pki.path("backup").display().to_string();
     assert!(ctl.run(&["snapshot", "save", &backup]).contains("Snapshot saved"));
 
-    let nobody = Ctl::find(&cluster).unwrap();
+    let nobody = Ctl::find(&cluster);
     let variable = |path: PathBuf| ("ETCDCTL_CACERT".to_owned(), path.display().to_string());
     let nameless = nobody.with(vec![variable(pki.authority.cert())]);
     nameless.fail(&["get", "a", "--command-timeout=2s"]);
@@ -60,7 +61,7 @@ fn etcdctl_proves_who_it_is_and_others_are_kept_out() {
 fn three_members_survive_the_death_of_each() {
     let pki = Pki::new();
     let mut cluster = Cluster::start_with(3, &pki.options());
-    let Some(ctl) = pki.ctl(&cluster) else { return };
+    let ctl = pki.ctl(&cluster);
     let put_through = |ctl: &Ctl, key: &str, value: &str| {
         assert_eventually(NOTICED_WITHIN, &"OK\n".to_owned(), || {
             String::from_utf8_lossy(&ctl.output(&["put", key, value]).stdout).into_owned()
@@ -88,7 +89,7 @@ fn much_passes_through_tls() {
     let few = ["--snapshot-count=10", "--snapshot-catchup-entries=5"].map(str::to_owned);
     let options = Options { flags: [&pki.flags()[..], &few].concat() };
     let mut cluster = Cluster::start_with(3, &options);
-    let Some(ctl) = pki.ctl(&cluster) else { return };
+    let ctl = pki.ctl(&cluster);
     cluster.members[2].kill();
     let ctl = ctl.at([cluster.members[0].url(), cluster.members[1].url()].join(","));
     let value = |number: usize| char::from(b'a' + number as u8).to_string().repeat(200_000);
@@ -113,7 +114,7 @@ fn much_passes_through_tls() {
 fn a_revoked_client_stays_in_until_it_leaves_and_unusable_files_change_nothing() {
     let pki = Pki::new();
     let cluster = Cluster::start_with(1, &pki.options_with_list());
-    let Some(ctl) = pki.ctl(&cluster) else { return };
+    let ctl = pki.ctl(&cluster);
     let revoked = pki.authority.issue("revoked", &as_client(41, "root"));
     let revoked_ctl = ctl.with(shown(&pki.authority.cert(), &revoked));
     let watch = revoked_ctl.watch("k");
@@ -178,7 +179,7 @@ fn members_are_judged_by_list_name_and_address() {
 fn members_make_their_own_certificates() {
     let flags = vec!["--auto-tls".to_owned(), "--peer-auto-tls".to_owned()];
     let cluster = Cluster::start_with(3, &Options { flags });
-    let Some(ctl) = Ctl::find(&cluster) else { return };
+    let ctl = Ctl::find(&cluster);
     let blind = ["--insecure-transport=false", "--insecure-skip-tls-verify"];
     assert_eq!(ctl.run(&[&["put", "a", "1"][..], &blind].concat()), "OK\n");
     // The certificate is its own authority.
@@ -197,9 +198,9 @@ fn one_port_takes_both_and_metrics_are_asked_for_with_certificates() {
     member.replace_flag("listen-client-urls", &format!("http://{client},https://{client}"));
     member.replace_flag("listen-metrics-urls", &format!("https://{metrics}"));
     member.start();
-    let Some(ctl) = pki.ctl(&cluster) else { return };
+    let ctl = pki.ctl(&cluster);
     assert_eq!(ctl.run(&["put", "a", "1"]), "OK\n");
-    let plain = Ctl::find(&cluster).unwrap().at(format!("http://{client}"));
+    let plain = Ctl::find(&cluster).at(format!("http://{client}"));
     assert_eq!(plain.run(&["get", "a", "--print-value-only"]), "1\n");
     let connect = |address: SocketAddr| TcpStream::connect(address).unwrap();
     assert!(health(connect(client)).contains(HEALTHY));
@@ -236,8 +237,8 @@ fn sockets_in_the_file_system_serve_with_and_without_tls() {
             assert!(
                 health(secured(connect(), &pki.authority.cert(), &pki.client)).contains(HEALTHY)
             );
-        } else if let Some(ctl) = Ctl::find(&cluster) {
-            let ctl = ctl.at(format!("unix://{}", path("c1")));
+        } else {
+            let ctl = Ctl::find(&cluster).at(format!("unix://{}", path("c1")));
             assert_eq!(ctl.run(&["put", "a", "1"]), "OK\n");
         }
         // Files of a killed member do not prevent the next start.
@@ -252,10 +253,9 @@ fn sockets_in_the_file_system_serve_with_and_without_tls() {
 
 #[test]
 fn ipv6_is_as_good() {
-    let Ok(probe) = std::net::TcpListener::bind("[::1]:0") else {
-        return support::skip("no IPv6 here");
-    };
-    drop(probe);
+    if std::net::TcpListener::bind("[::1]:0").is_err() {
+        missing("no IPv6 on loopback");
+    }
     let pki = Pki::new();
     let mut cluster = Cluster::prepare(3, &pki.options());
     let ports: Vec<_> = cluster.members.iter().map(|m| (m.client.port(), m.peer.port())).collect();
@@ -271,7 +271,7 @@ fn ipv6_is_as_good() {
         member.spawn();
     }
     cluster.members.iter_mut().for_each(support::Member::wait_until_ready);
-    let Some(ctl) = pki.ctl(&cluster) else { return };
+    let ctl = pki.ctl(&cluster);
     assert_eq!(ctl.at(url(ports[0].0)).run(&["put", "a", "1"]), "OK\n");
     let by_ipv4 = ctl.at(format!("https://127.0.0.1:{}", ports[1].0));
     assert_eq!(by_ipv4.run(&["get", "a", "--print-value-only"]), "1\n");

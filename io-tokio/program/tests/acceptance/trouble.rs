@@ -8,11 +8,10 @@
 //! QUORATE_TROUBLE_SEED=7       seed of the first round; each has its own
 //! ```
 
-use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_test_harness::ignore;
 use rustix::process::Signal;
 
 use crate::faulty_fs::{Illness, Loss, Platter, Rng};
@@ -20,7 +19,7 @@ use crate::support::api::{Api, agreed_state, leader_of};
 use crate::support::history::{self, Recorder};
 use crate::support::load::Load;
 use crate::support::net::{self, Link, Net};
-use crate::support::{self, Cluster, Options, is_quorate, number_from, wait_for};
+use crate::support::{self, Cluster, Options, number_from, require_quorate, wait_for};
 
 const MEMBERS: usize = 3;
 /// The place of the clients.
@@ -75,20 +74,20 @@ struct Scene<'a> {
 }
 
 impl<'a> Scene<'a> {
-    fn begin(net: &'a Net) -> Option<Self> {
+    fn begin(net: &'a Net) -> Self {
         let hosts: Vec<_> = (0..MEMBERS).map(net::address).collect();
         let flags = vec!["--snapshot-count=500".to_string()];
         let mut cluster = Cluster::prepare_at(&hosts, &Options { flags });
         let mount = |member: &support::Member| {
             std::fs::create_dir(&member.data_dir).expect("a folder for a disk");
-            Platter::mount(&member.data_dir)
+            Platter::mount(&member.data_dir).unwrap_or_else(|why| ignore(why))
         };
-        let platters = cluster.members.iter().map(mount).collect::<Option<Vec<_>>>()?;
+        let platters = cluster.members.iter().map(mount).collect();
         for (place, member) in cluster.members.iter_mut().enumerate() {
             net.within(place, || member.spawn());
         }
         cluster.members.iter_mut().for_each(support::Member::wait_until_ready);
-        Some(Self { cluster, platters, net, recorder: Arc::new(Recorder::new()), clients: 0 })
+        Self { cluster, platters, net, recorder: Arc::new(Recorder::new()), clients: 0 }
     }
 
     /// Runs one round, checks the result, and describes the round.
@@ -210,29 +209,18 @@ impl Drop for Scene<'_> {
 
 #[test]
 fn nothing_acknowledged_is_lost_in_any_trouble() {
-    if !is_quorate() {
-        eprintln!("SKIPPED: what a server says of its disk is its own");
-        return;
-    }
-    let Some(net) = Net::build(MEMBERS + 1) else { return };
+    require_quorate();
+    let net = Net::build(MEMBERS + 1);
     let (count, first) =
         (number_from("QUORATE_TROUBLE_ROUNDS", 3), number_from("QUORATE_TROUBLE_SEED", 1));
     let seeds: Vec<u64> = (first..first + count).collect();
-    let mut told: BTreeMap<u64, String> = BTreeMap::new();
     for seeds in seeds.chunks(ROUNDS_PER_CLUSTER as usize) {
-        let went = net.within(CLIENTS_PLACE, || {
-            let Some(mut scene) = Scene::begin(&net) else { return ControlFlow::Break(()) };
+        net.within(CLIENTS_PLACE, || {
+            let mut scene = Scene::begin(&net);
             for seed in seeds {
-                eprint!("round {seed}: ");
-                let what = scene.round(*seed);
-                eprintln!("{what}");
-                told.insert(*seed, what);
+                eprintln!("round {seed}:");
+                eprintln!("  {}", scene.round(*seed));
             }
-            ControlFlow::Continue(())
         });
-        if went.is_break() {
-            return;
-        }
     }
-    println!("{} rounds", told.len());
 }

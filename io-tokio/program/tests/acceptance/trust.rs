@@ -17,7 +17,7 @@ use tokio_rustls::rustls::{ClientConnection, StreamOwned};
 
 use crate::support::pki::Issued;
 use crate::support::secured::{Pki, health};
-use crate::support::{Cluster, is_quorate};
+use crate::support::{Cluster, require_quorate};
 
 /// A change to the certificate of an ordinary authority.
 type Change = fn(&mut CertificateParams);
@@ -111,7 +111,7 @@ async fn is_admitted(keyring: &Arc<Keyring>, port: SocketAddr) -> bool {
     health(StreamOwned::new(connection, stream)).starts_with("HTTP/1.1")
 }
 
-#[tokio::test]
+#[test]
 async fn only_authorities_issue_certificates_of_clients_and_peers() {
     let pki = Pki::new();
     let all = issue_all(&pki);
@@ -125,11 +125,9 @@ async fn only_authorities_issue_certificates_of_clients_and_peers() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn only_authorities_issue_certificates_of_servers() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let pki = Pki::new();
     let all = issue_all(&pki);
     let dialer = Dialer::new(keyring(&pki, &pki.client));

@@ -10,7 +10,7 @@ use quorate_proto::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnReques
 use tonic::transport::Channel;
 
 use crate::support::api::channel;
-use crate::support::{Cluster, Member, is_quorate};
+use crate::support::{Cluster, Member, require_quorate};
 
 const KEYS: usize = 10_000;
 const RANGES: usize = 100;
@@ -61,7 +61,7 @@ async fn beside<T>(addr: Channel, work: impl Future<Output = T>) -> (T, Duration
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_the_member_whose_client_waits_builds_an_answer() {
     let mut cluster = Cluster::start(3);
     let client = channel(cluster.members[0].client);
@@ -76,9 +76,7 @@ async fn only_the_member_whose_client_waits_builds_an_answer() {
         matches!(&part.response, Some(Part::ResponseRange(range)) if range.kvs.len() == KEYS)
     });
     assert_eq!((found.count(), answer.responses.len()), (RANGES, RANGES + 1));
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     assert!(longest < lasted / 3, "others waited {longest:?} of {lasted:?}");
     let after = peaks(&cluster.members);
     for other in 1..3 {

@@ -329,7 +329,7 @@ fn put() -> Request {
     Request::Put(pb::PutRequest::default())
 }
 
-#[tokio::test]
+#[test]
 async fn proposals_made_while_the_log_syncs_leave_in_one_sync() {
     let bench = bench(true, false);
     let core = bench.running.core.clone();
@@ -355,7 +355,7 @@ async fn proposals_made_while_the_log_syncs_leave_in_one_sync() {
     assert_eq!(core.look(|facts| facts.applied), LogIndex(65));
 }
 
-#[tokio::test]
+#[test]
 async fn loops_stop_in_order_with_everything_synced() {
     let bench = bench(false, false);
     let core = bench.running.core.clone();
@@ -381,7 +381,7 @@ async fn loops_stop_in_order_with_everything_synced() {
     assert!(core.open_stream(1).is_err());
 }
 
-#[tokio::test]
+#[test]
 async fn a_hung_log_is_named_when_stopping() {
     let bench = bench(true, false);
     let core = bench.running.core.clone();
@@ -394,7 +394,7 @@ async fn a_hung_log_is_named_when_stopping() {
     drop(bench.permits);
 }
 
-#[tokio::test]
+#[test]
 async fn a_fault_and_a_panic_are_told() {
     let failing = bench(false, true);
     let core = failing.running.core.clone();
@@ -411,7 +411,7 @@ async fn a_fault_and_a_panic_are_told() {
     assert_eq!(panicking.running.fatal().await, Fatal::Panicked("replica"));
 }
 
-#[tokio::test]
+#[test]
 async fn state_hears_of_a_snapshot_before_anything_committed_after_it() {
     let bench = bench(false, false);
     let core = bench.running.core.clone();
@@ -427,7 +427,7 @@ async fn state_hears_of_a_snapshot_before_anything_committed_after_it() {
 }
 
 /// The log would be cut up to that entry.
-#[tokio::test]
+#[test]
 async fn a_batch_that_a_snapshot_replaced_is_never_reported_as_synced() {
     let bench = bench(false, false);
     let core = bench.running.core.clone();
@@ -455,7 +455,7 @@ fn announcement() -> raftpb::Message {
     announce
 }
 
-#[tokio::test]
+#[test]
 async fn an_announcement_without_its_snapshot_installs_nothing() {
     let bench = bench(false, false);
     let core = bench.running.core.clone();
@@ -465,7 +465,7 @@ async fn an_announcement_without_its_snapshot_installs_nothing() {
     assert!(!bench.taken().iter().any(|event| event.starts_with("swapped")));
 }
 
-#[tokio::test]
+#[test]
 async fn the_late_answer_of_an_abandoned_call_goes_to_nobody() {
     let bench = bench(false, false);
     let core = bench.running.core.clone();
@@ -485,7 +485,7 @@ fn frames(count: i64) -> pb::WatchRequest {
     pb::WatchRequest { request_union }
 }
 
-#[tokio::test]
+#[test]
 async fn streams_carry_frames_in_order_give_credit_and_close() {
     let bench = bench(false, false);
     let mut stream = bench.running.core.open_stream(1 << 20).unwrap();

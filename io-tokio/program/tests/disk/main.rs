@@ -1,8 +1,18 @@
 //! The log and the store on real disks, and on a simulated one that loses data and fails.
 #![allow(clippy::unwrap_used, reason = "in tests an unwrap is an assertion")]
 
+#[macro_use]
+extern crate quorate_test_harness;
+
 mod crash;
 mod driver;
 mod faulty_fs;
 mod recovery;
 mod wal_interop;
+
+fn main() {
+    match std::env::var(crash::cycles::LIFE_ENV) {
+        Ok(life) => crash::cycles::run_process_under_test(&life),
+        Err(_) => quorate_test_harness::run(),
+    }
+}

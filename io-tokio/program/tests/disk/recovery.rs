@@ -15,6 +15,7 @@ use quorate_io_tokio::disk::wal::{self, Settings};
 use quorate_io_tokio::disk::{DataDir, LogWrite, MemberIdentity, StateWrite, faults};
 use quorate_proto::peer::SnapshotHeader;
 use quorate_proto::raftpb;
+use quorate_test_harness::ignore;
 
 use crate::faulty_fs::{Illness, Loss, Platter, Rng, Synced};
 
@@ -174,7 +175,7 @@ fn a_store_that_lost_what_the_log_was_cut_for_is_refused() {
 #[test]
 fn what_is_read_after_a_failed_sync_stays() {
     let root = tempfile::tempdir().unwrap();
-    let Some(platter) = Platter::mount(root.path()) else { return };
+    let platter = Platter::mount(root.path()).unwrap_or_else(|why| ignore(why));
     let path = root.path().join("member");
     let (dir, mut member) = open(&path).unwrap();
     member.log_writer.append(&[entries(1, 3, 1)]).unwrap();
@@ -195,7 +196,7 @@ fn what_is_read_after_a_failed_sync_stays() {
 #[test]
 fn what_a_store_shows_after_a_failed_sync_stays() {
     let root = tempfile::tempdir().unwrap();
-    let Some(platter) = Platter::mount(root.path()) else { return };
+    let platter = Platter::mount(root.path()).unwrap_or_else(|why| ignore(why));
     let path = root.path().join("member");
     let (dir, mut member) = open(&path).unwrap();
     member.log_writer.append(&[entries(1, 9, 1)]).unwrap();
@@ -371,7 +372,7 @@ fn a_segment_that_begins_with_old_metadata_opens() {
 #[test]
 fn names_that_a_start_finds_stay() {
     let root = tempfile::tempdir().unwrap();
-    let Some(platter) = Platter::mount(root.path()) else { return };
+    let platter = Platter::mount(root.path()).unwrap_or_else(|why| ignore(why));
     let path = root.path().join("member");
     platter.ail(Illness { lies_about: Some(Synced::Folder), ..Illness::default() });
     let dir = DataDir::open(&path).unwrap();

@@ -1,5 +1,4 @@
-//! etcd's own code reads Quorate's log. Needs `go` and its module proxy, and is skipped without
-//! them.
+//! etcd's own code reads Quorate's log. Needs `go` and its module proxy.
 
 use std::path::Path;
 use std::process::Command;
@@ -10,6 +9,7 @@ use quorate_core::storage::{Entry, EntryKind, HardState, SnapshotMetadata};
 use quorate_io_tokio::disk::wal::{self, LogWriter, Settings};
 use quorate_io_tokio::disk::{LogWrite, MemberIdentity};
 use quorate_proto::raftpb::ConfState;
+use quorate_test_harness::ignore;
 
 const ME: MemberIdentity = MemberIdentity { member: MemberId(0xabc), cluster: ClusterId(0xdef) };
 
@@ -38,12 +38,13 @@ fn line(entry: &Entry) -> String {
     format!("entry {} {} {kind} {data}", entry.index, entry.term)
 }
 
-/// The contents of `folder` as etcd's code reads them; `None` without `go`.
-fn read_with_etcd(folder: &Path, index: u64, term: u64) -> Option<Vec<String>> {
+/// The contents of `folder` as etcd's code reads them.
+fn read_with_etcd(folder: &Path, index: u64, term: u64) -> Vec<String> {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/wal_interop");
     let go = ["go", "/usr/local/go/bin/go"]
         .into_iter()
-        .find(|go| Command::new(go).arg("version").output().is_ok())?;
+        .find(|go| Command::new(go).arg("version").output().is_ok())
+        .unwrap_or_else(|| ignore("go not found"));
     let output = Command::new(go)
         .current_dir(source)
         .args(["run", "."])
@@ -53,7 +54,7 @@ fn read_with_etcd(folder: &Path, index: u64, term: u64) -> Option<Vec<String>> {
         .expect("go was there a moment ago");
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));
-    Some(text.lines().map(str::to_owned).collect())
+    text.lines().map(str::to_owned).collect()
 }
 
 #[test]
@@ -80,14 +81,10 @@ fn etcd_reads_what_we_wrote() {
 
     let head = || vec!["metadata 08bc1510ef1b".to_owned(), "state 2 5 37".to_owned()];
     let expect = |from: usize| [head(), entries[from..].iter().map(line).collect()].concat();
-    let Some(found) = read_with_etcd(&folder, 0, 0) else {
-        eprintln!("SKIPPED: no `go` here, so etcd's code did not read our log");
-        return;
-    };
-    assert_eq!(found, expect(0));
+    assert_eq!(read_with_etcd(&folder, 0, 0), expect(0));
 
     log.cut(&snapshot_metadata(30, 1)).expect("cut");
-    assert_eq!(read_with_etcd(&folder, 30, 1).expect("go is here"), expect(30));
+    assert_eq!(read_with_etcd(&folder, 30, 1), expect(30));
     drop(log);
 
     let (_, _, mut log) =
@@ -98,6 +95,6 @@ fn etcd_reads_what_we_wrote() {
         ..Default::default()
     };
     log.append(&[install]).expect("installed");
-    let found = read_with_etcd(&folder, 35, 3).expect("go is here");
+    let found = read_with_etcd(&folder, 35, 3);
     assert_eq!(found[2..], [line(&entry(36, 3, b"after the image".to_vec()))]);
 }

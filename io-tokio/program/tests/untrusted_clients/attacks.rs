@@ -20,6 +20,7 @@ use hyper::client::conn::http2::{SendRequest, handshake};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message as _;
 use quorate_proto::etcdserverpb::RangeRequest;
+use quorate_test_harness::missing;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tempfile::TempDir;
 
@@ -30,7 +31,7 @@ use crate::frames::{
 use crate::support::api::Api;
 use crate::support::pki::{Authority, CertificateSpec};
 use crate::support::wire::Exchange;
-use crate::support::{is_quick, skip};
+use crate::support::{is_quick, require_long_run};
 use crate::{Exposed, insist, settle};
 
 pub(crate) const MIB: u64 = 1 << 20;
@@ -38,15 +39,14 @@ pub(crate) const MIB: u64 = 1 << 20;
 /// what the allocator keeps.
 pub(crate) const OTHERWISE: u64 = 64 * MIB;
 
-/// Raises the limit of open files. Skips the test if that is not allowed.
-fn may_open(descriptors: u64) -> bool {
+/// Raises the limit of open files. The test cannot run with a lower one.
+fn require_open_files(descriptors: u64) {
     let limit = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
     let is_enough = getrlimit(Resource::Nofile).current.is_none_or(|most| most >= descriptors);
     if !is_enough {
-        skip(&format!("this process may not open {descriptors} files"));
+        missing(format!("this process may not open {descriptors} files"));
     }
-    is_enough
 }
 
 /// Opens connections that send only these bytes, and holds them for a while.
@@ -60,9 +60,7 @@ fn hold(server: SocketAddr, count: usize, words: &[u8], while_held: Duration) {
 #[test]
 fn half_beginnings_hold_nobody_up() {
     let _turn = take_turn();
-    if !may_open(4_096) {
-        return;
-    }
+    require_open_files(4_096);
     let dir = TempDir::with_prefix("exposed").unwrap();
     let authority = Authority::new(dir.path(), "ca");
     let issued = authority.issue("member", &CertificateSpec::default());
@@ -108,9 +106,7 @@ const IDLE_CONNECTION_BYTES: u64 = 24 << 10;
 #[test]
 fn ten_thousand_idle_connections_are_borne() {
     let _turn = take_turn();
-    if !may_open(12_288) {
-        return;
-    }
+    require_open_files(12_288);
     let exposed = Exposed::start();
     let count = 10_000;
     let bound = count * IDLE_CONNECTION_BYTES + OTHERWISE;
@@ -445,12 +441,9 @@ fn list_and_take_nothing(target: SocketAddr, while_held: Duration) {
 
 #[test]
 fn a_thousand_lists_of_everything_take_their_turns() {
+    // The limits are tight, and on a busy machine there may be an election.
+    require_long_run();
     let _turn = take_turn();
-    if is_quick() {
-        // The limits are tight, and on a busy machine there may be an election.
-        println!("SKIPPED: needs a machine of its own; run it without QUORATE_ACCEPT_QUICK");
-        return;
-    }
     let exposed = Exposed::start();
     fill(&Api::new(exposed.target()));
     let within = Duration::from_secs(20);

@@ -4,6 +4,9 @@
 //! add to it.
 #![allow(clippy::unwrap_used, reason = "in tests an unwrap is an assertion")]
 
+#[macro_use]
+extern crate quorate_test_harness;
+
 mod attacks;
 mod frames;
 mod storm;
@@ -209,4 +212,8 @@ impl Needy {
 pub(crate) fn settle() {
     let calm = Instant::now() + Duration::from_secs(1);
     wait_for(Duration::from_secs(5), "a moment", || Instant::now() > calm);
+}
+
+fn main() {
+    quorate_test_harness::run();
 }

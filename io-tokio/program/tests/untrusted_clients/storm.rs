@@ -30,7 +30,7 @@ fn a_storm_of_half_open_handshakes_starves_nobody() {
     let pki = Pki::new();
     crate::leave_the_disk_alone();
     let cluster = Cluster::start_with(1, &pki.options());
-    let Some(ctl) = pki.ctl(&cluster) else { return };
+    let ctl = pki.ctl(&cluster);
     ctl.run(&["put", "a", "1"]);
     let watch = ctl.follow(&["watch", "a", "--rev=2"]);
     assert_eq!(watch.next_lines(3), ["PUT", "a", "1"]);

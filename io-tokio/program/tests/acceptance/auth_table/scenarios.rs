@@ -58,7 +58,7 @@ fn differences(judge: &Path, name: &str, text: &str) -> Vec<String> {
 
 #[test]
 fn etcd_and_ours_judge_alike() {
-    let Some(judge) = judge::find() else { return };
+    let judge = judge::find();
     let count: usize = SCENARIOS.iter().map(|(_, text)| rows(text).count()).sum();
     assert!(count >= ROWS_MIN, "{count} rows");
     let only = std::env::var("QUORATE_AUTH_TABLE_ONLY").ok();
@@ -140,7 +140,7 @@ fn compare_signed(judge: &Path, flag: &str, script: &str) -> Vec<String> {
 
 #[test]
 fn signed_tokens_are_good_at_both() {
-    let Some(judge) = judge::find() else { return };
+    let judge = judge::find();
     let dir = tempfile::TempDir::new().expect("a directory");
     pairs::write_all(dir.path());
     let file = |name: &str| dir.path().join(name).display().to_string();

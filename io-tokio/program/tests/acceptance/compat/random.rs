@@ -34,7 +34,7 @@ fn number(name: &str) -> Option<u64> {
 
 #[test]
 fn random_scripts_are_answered_as_etcd_answers_them() {
-    let Some(judge) = judge::find() else { return };
+    let judge = judge::find();
     let first = number("QUORATE_COMPAT_SEED");
     let usual = if first.is_some() { 1 } else { SEEDS };
     let count = number("QUORATE_COMPAT_SEEDS").unwrap_or(usual);

@@ -34,16 +34,16 @@ impl Setting {
 }
 
 /// Starts `m0`, which runs etcd, and the learner `m1`, which runs Quorate.
-pub(super) fn start(of_etcd: Setting, of_quorate: Setting) -> Option<(Cluster, Ctl)> {
+pub(super) fn start(of_etcd: Setting, of_quorate: Setting) -> (Cluster, Ctl) {
     let mut cluster = Cluster::prepare(1, &Options::default());
-    cluster.members[0].program = judge::find()?;
+    cluster.members[0].program = judge::find();
     of_etcd.give(&mut cluster.members[0]);
     cluster.members[0].start();
-    let ctl = Ctl::newest(&cluster)?;
+    let ctl = Ctl::newest(&cluster);
     let mut learner = joiner(&cluster, 1, &program());
     of_quorate.give(&mut learner);
     add_learner(&ctl, &mut cluster, learner);
-    Some((cluster, ctl))
+    (cluster, ctl)
 }
 
 fn add_learner(ctl: &Ctl, cluster: &mut Cluster, mut learner: Member) {
@@ -74,11 +74,11 @@ fn a_learner_with_other_flags_than_etcd_is_not_promoted() {
         (Setting::Flag("max-learners", "2"), Setting::None, "--max-learners is"),
         (Setting::None, two, "--max-learners is 2 on m1, and m0 does not show its own"),
     ] {
-        let Some((cluster, _)) = start(of_etcd, of_quorate) else { return };
+        let (cluster, _) = start(of_etcd, of_quorate);
         migrate_until(&cluster, &format!("cannot continue the migration: {reason}"));
         assert!(is_still_learner(&cluster), "{of_etcd:?}, {of_quorate:?}");
     }
-    let Some((cluster, _)) = start(slow, slow) else { return };
+    let (cluster, _) = start(slow, slow);
     migrate_until(&cluster, "done: promote m1");
 }
 
@@ -98,7 +98,7 @@ fn learner_that_would_refuse_clients_of_etcd_is_not_promoted() {
         ),
         (unsigned, Setting::Flag("auth-token", ""), "--auth-token is  on m1 and simple on m0"),
     ] {
-        let Some((cluster, _)) = start(of_etcd, of_quorate) else { return };
+        let (cluster, _) = start(of_etcd, of_quorate);
         migrate_until(&cluster, &format!("cannot continue the migration: {reason}"));
         assert!(is_still_learner(&cluster), "{of_etcd:?}, {of_quorate:?}");
     }
@@ -125,14 +125,14 @@ fn with_older_version(etcd: &Path, dir: &Path) -> (PathBuf, String) {
 
 #[test]
 fn older_patch_of_etcd_is_refused_by_migrate_and_by_members() {
-    let Some(etcd) = judge::find() else { return };
+    let etcd = judge::find();
     let mut cluster = Cluster::prepare(1, &Options::default());
     let (older, version) = with_older_version(&etcd, cluster.dir());
     cluster.members[0].program = older;
     cluster.members[0].start();
     let reason = format!("etcd version {version} applies some entries differently");
     migrate_until(&cluster, &format!("cannot continue the migration: m0: {reason}"));
-    let Some(ctl) = Ctl::newest(&cluster) else { return };
+    let ctl = Ctl::newest(&cluster);
     let mut learner = joiner(&cluster, 1, &program());
     let url = format!("--peer-urls={}", learner.peer_url());
     change(&ctl, &["member", "add", &learner.name, &url, "--learner"]);
@@ -162,7 +162,7 @@ fn messages_from_an_older_patch_of_etcd_are_refused() {
 
 #[test]
 fn members_whose_hashes_are_missing_do_not_count_as_equal() {
-    let Some((cluster, ctl)) = start_etcds(3) else { return };
+    let (cluster, ctl) = start_etcds(3);
     let url = cluster.members[0].url();
     for user in ["root", "reader"] {
         ctl.run(&["user", "add", &format!("{user}:secret")]);
@@ -175,7 +175,7 @@ fn members_whose_hashes_are_missing_do_not_count_as_equal() {
 
 #[test]
 fn a_learner_is_not_promoted_while_corrupt_is_raised() {
-    let Some((cluster, _)) = start(Setting::None, Setting::None) else { return };
+    let (cluster, _) = start(Setting::None, Setting::None);
     let alarm = json!({ "action": "ACTIVATE", "memberID": "1", "alarm": "CORRUPT" }).to_string();
     let request = "POST /v3/maintenance/alarm";
     assert_eq!(wire::ask(cluster.members[0].client, request, "", alarm.as_bytes()).0, 200);
@@ -187,7 +187,7 @@ fn a_learner_is_not_promoted_while_corrupt_is_raised() {
 #[test]
 fn a_member_stops_before_it_would_count_another_majority() {
     let two = Setting::Variable("ETCD_MAX_LEARNERS", "2");
-    let Some((mut cluster, ctl)) = start(two, Setting::None) else { return };
+    let (mut cluster, ctl) = start(two, Setting::None);
     let mut second = joiner(&cluster, 2, &cluster.members[0].program);
     two.give(&mut second);
     // A new etcd ends if it asks a member that does not know it.
@@ -203,7 +203,7 @@ fn a_member_stops_before_it_would_count_another_majority() {
 /// etcd leaves such a password in the entry, also if it will refuse the entry.
 #[test]
 fn a_password_for_a_user_without_one_stops_no_member() {
-    let Some((cluster, ctl)) = start(Setting::None, Setting::None) else { return };
+    let (cluster, ctl) = start(Setting::None, Setting::None);
     let add = |name: &str| {
         let add = json!({ "name": name, "password": "x", "options": { "no_password": true } });
         let request = "POST /v3/auth/user/add";
@@ -222,14 +222,14 @@ fn a_password_for_a_user_without_one_stops_no_member() {
 #[test]
 fn ignored_fields_and_deep_transactions_stop_no_member() {
     let many = Setting::Flag("max-txn-ops", "1000");
-    let Some((cluster, _)) = start(many, Setting::None) else { return };
+    let (cluster, _) = start(many, Setting::None);
     crate::replay::matrix::write_unusually(&cluster);
     assert_equal_hashes(&cluster);
 }
 
 #[test]
 fn a_role_that_etcd_may_order_differently_is_logged() {
-    let Some((cluster, ctl)) = start(Setting::None, Setting::None) else { return };
+    let (cluster, ctl) = start(Setting::None, Setting::None);
     let warnings = || cluster.members[1].log().matches("a role may differ on members").count();
     let grant =
         |end: u8| ctl.run(&["role", "grant-permission", "r", "read", "a", &format!("b{end}")]);

@@ -36,7 +36,7 @@ pub(super) fn run_until(endpoints: &str, line: &str, words: &str) {
 
 #[test]
 fn calls_streams_and_logins_move_on_from_a_learner() {
-    let Some((cluster, ctl)) = start(Setting::None, Setting::None) else { return };
+    let (cluster, ctl) = start(Setting::None, Setting::None);
     let learner = cluster.members[1].url();
     let both = format!("{learner},{}", cluster.members[0].url());
     run_until(&both, "migrate", "next: promote m1");
@@ -59,7 +59,7 @@ fn calls_streams_and_logins_move_on_from_a_learner() {
 #[test]
 fn cluster_of_three_that_lacks_one_member_is_filled_up_again() {
     let flags = vec!["--strict-reconfig-check=false".to_owned()];
-    let Some((mut cluster, ctl)) = start_etcds_with(3, &Options { flags }) else { return };
+    let (mut cluster, ctl) = start_etcds_with(3, &Options { flags });
     for number in [3, 4] {
         let old = cluster.members.remove(0);
         let (endpoints, ctl) = (cluster.endpoints(), ctl.at(cluster.endpoints()));

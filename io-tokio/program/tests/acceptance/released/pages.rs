@@ -15,7 +15,7 @@ use super::lists;
 use super::running::Running;
 use crate::support::api::{Api, channel};
 use crate::support::wire::{Exchange, get};
-use crate::support::{Cluster, Options, free_addr, is_quorate, program, wait_for};
+use crate::support::{Cluster, Options, free_addr, program, require_quorate, wait_for};
 
 /// Timeout of an answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
@@ -57,9 +57,7 @@ fn metrics(page: &str) -> BTreeSet<String> {
 
 #[test]
 fn all_metrics_are_there() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let flags = vec!["--metrics=extensive".to_owned()];
     let cluster = Cluster::start_with(3, &Options { flags });
     let first = cluster.members[0].client;
@@ -125,9 +123,7 @@ fn methods(server: SocketAddr) -> BTreeSet<String> {
 
 #[test]
 fn all_grpc_methods_answer_as_before() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let cluster = Cluster::start(1);
     let server = cluster.members[0].client;
     let listed = lists::names("methods.txt");
@@ -174,9 +170,7 @@ fn status(server: SocketAddr, request: &str) -> String {
 
 #[test]
 fn all_pages_answer_as_before() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let metrics = free_addr();
     let flags = [&format!("--listen-metrics-urls=http://{metrics}"), "--console", "--enable-pprof"];
     let cluster = Cluster::start_with(1, &Options { flags: flags.map(str::to_owned).to_vec() });

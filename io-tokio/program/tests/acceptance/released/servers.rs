@@ -14,7 +14,7 @@ use super::lists;
 use super::running::Running;
 use crate::support::dns::NameServer;
 use crate::support::secured::{Pki, shown};
-use crate::support::{Cluster, READY, free_addr, is_quorate, program};
+use crate::support::{Cluster, READY, free_addr, program, require_quorate};
 
 /// An unknown name. The server must complain about it, and about no other.
 const UNKNOWN: &str = "no-such-flag";
@@ -50,9 +50,7 @@ fn members() -> BTreeMap<String, Flags> {
 
 /// Starts a member of `servers.txt` in all ways. `known` replaces words in its values.
 fn start(name: &str, known: &[(&str, String)], env: &[(String, String)]) {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let flags = members().remove(name).expect("a member in servers.txt");
     let nested = nested_keys();
     let has_nested = flags.iter().any(|(flag, _)| nested.contains_key(flag));
@@ -223,9 +221,7 @@ fn a_member_finds_its_cluster_by_dns() {
 
 #[test]
 fn all_flags_of_the_server_are_used() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     if lists::is_writing() {
         lists::write("flags.txt", &lists::of_server());
     }

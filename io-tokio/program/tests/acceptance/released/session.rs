@@ -17,12 +17,14 @@ use std::os::unix::fs::symlink;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
+use quorate_test_harness::{ignore, missing};
+
 use super::running::Running;
 use super::{lists, unpack};
 use crate::support::dns::NameServer;
 use crate::support::lines::{self, Line, Names};
 use crate::support::secured::Pki;
-use crate::support::{Cluster, Options, free_addr, is_quorate, program, skip};
+use crate::support::{Cluster, Options, free_addr, program, require_quorate};
 
 /// Timeout of a repeated command.
 const ANSWER_WITHIN: Duration = Duration::from_secs(15);
@@ -246,9 +248,7 @@ fn used(file: &str, listed: &BTreeSet<String>) -> BTreeSet<String> {
 
 #[test]
 fn all_commands_of_the_tools_answer_as_before() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     let mut session = Session::new();
     session.cluster.members[0].start();
     unpack("etcd.tar.gz", session.cluster.dir());
@@ -256,26 +256,26 @@ fn all_commands_of_the_tools_answer_as_before() {
 }
 
 #[test]
-fn all_commands_of_the_simulators_answer_as_before() {
-    if !is_quorate() {
-        return;
+fn simulator_commands_respond_as_released() {
+    require_quorate();
+    if !lists::simulator("quorate-sim").is_file() {
+        missing("no quorate-sim: cargo build --workspace --bin quorate-sim");
     }
-    for name in SIMULATORS {
-        if lists::simulator(name).is_file() {
-            check(&format!("{name}.txt"), &mut Session::new());
-        } else if name == SIMULATORS[0] {
-            skip("no quorate-sim: cargo build --workspace --bin quorate-sim");
-        } else {
-            eprintln!("SKIPPED: {name}, which is not built");
-        }
+    check("quorate-sim.txt", &mut Session::new());
+}
+
+#[test]
+fn shell_simulator_commands_respond_as_released() {
+    require_quorate();
+    if !lists::simulator("quorate-shell-sim").is_file() {
+        ignore("no quorate-shell-sim: cargo build --workspace --features quorate-sim-tests/shell");
     }
+    check("quorate-shell-sim.txt", &mut Session::new());
 }
 
 #[test]
 fn all_commands_and_their_flags_are_used() {
-    if !is_quorate() {
-        return;
-    }
+    require_quorate();
     if lists::is_writing() {
         let mut names = lists::of_tools();
         for name in SIMULATORS {

@@ -13,12 +13,13 @@ use std::{env, fs};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use quorate_test_harness::missing;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::tungstenite::{self, Message, WebSocket, client::client_with_config};
 
-use super::{find_program, skip, wait_for};
+use super::{find_program, wait_for};
 
 /// Timeout for the browser's start, and for its answers.
 const ANSWER_MAX: Duration = Duration::from_secs(60);
@@ -41,13 +42,12 @@ pub(crate) struct Browser {
 }
 
 impl Browser {
-    /// Starts a browser. Skips the test and returns `None` if there is none.
-    pub(crate) fn start() -> Option<Self> {
+    /// Starts a browser.
+    pub(crate) fn start() -> Self {
         let named = env::var_os("QUORATE_ACCEPT_CHROMIUM").map(PathBuf::from);
         let program = named.or_else(|| PROGRAMS.into_iter().find_map(find_program));
         let Some(program) = program else {
-            skip("no Chromium: install Debian's chromium, or name one");
-            return None;
+            missing("no Chromium: install Debian's chromium, or name one");
         };
         let dir = TempDir::with_prefix("browser").expect("a temporary directory");
         let child = Command::new(program)
@@ -71,7 +71,7 @@ impl Browser {
         let told = VecDeque::new();
         let mut browser = Self { child, socket, session: String::new(), asked: 0, told, _dir: dir };
         browser.attach();
-        Some(browser)
+        browser
     }
 
     fn attach(&mut self) {

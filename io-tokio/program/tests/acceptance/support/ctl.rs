@@ -4,22 +4,21 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 
+use quorate_test_harness::missing;
 use serde_json::Value;
 
 use super::following::Following;
-use super::{Cluster, find_client, skip};
+use super::{Cluster, find_client};
 
-/// Path of etcdctl 3.7, built next to etcd or set by a variable. Skips the test and returns `None`
-/// if there is none.
-pub(crate) fn find_newest() -> Option<PathBuf> {
+/// Path of etcdctl 3.7, built next to etcd or set by a variable.
+pub(crate) fn find_newest() -> PathBuf {
     let named = std::env::var_os("QUORATE_COMPAT_ETCDCTL").map(PathBuf::from);
     let built = super::round::workspace().join("target/reference-etcd/etcdctl");
     let program = named.unwrap_or(built);
     if !program.is_file() {
-        skip("no etcdctl 3.7: build ./etcdctl in io-tokio/program/tests/reference_etcd");
-        return None;
+        missing("no etcdctl 3.7: .ci/clients builds it");
     }
-    Some(program)
+    program
 }
 
 /// etcdctl with the endpoints of one cluster.
@@ -31,16 +30,16 @@ pub(crate) struct Ctl {
 }
 
 impl Ctl {
-    /// Returns `None` if etcdctl is not installed.
-    pub(crate) fn find(cluster: &Cluster) -> Option<Self> {
+    /// The etcdctl on `PATH`.
+    pub(crate) fn find(cluster: &Cluster) -> Self {
         let (endpoints, env) = (cluster.endpoints(), Vec::new());
-        Some(Self { program: find_client("etcdctl")?, endpoints, env })
+        Self { program: find_client("etcdctl"), endpoints, env }
     }
 
-    /// Like `find`, for version 3.7. Skips the test and returns `None` if there is none.
-    pub(crate) fn newest(cluster: &Cluster) -> Option<Self> {
+    /// Like `find`, for version 3.7.
+    pub(crate) fn newest(cluster: &Cluster) -> Self {
         let (endpoints, env) = (cluster.endpoints(), Vec::new());
-        Some(Self { program: find_newest()?, endpoints, env })
+        Self { program: find_newest(), endpoints, env }
     }
 
     /// A copy of the client with other endpoints.

@@ -20,10 +20,10 @@ pub(crate) struct Changes {
     pub(crate) words: &'static [(&'static str, &'static str, &'static str)],
 }
 
-/// Copies a module, given by path and version. Skips the test and returns `None` without `go`.
-pub(crate) fn module(wanted: &str, changes: &Changes) -> Option<PathBuf> {
+/// Copies a module, given by path and version.
+pub(crate) fn module(wanted: &str, changes: &Changes) -> PathBuf {
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
-    find_optional_client("go")?;
+    find_optional_client("go");
     let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
     let mut hasher = DefaultHasher::new();
     changes.hash(&mut hasher);
@@ -34,7 +34,7 @@ pub(crate) fn module(wanted: &str, changes: &Changes) -> Option<PathBuf> {
         let told: Value = serde_json::from_slice(&told).expect("JSON, as was asked for");
         copy_of(Path::new(told["Dir"].as_str().expect("where the module is")), changes, &copy);
     }
-    Some(copy)
+    copy
 }
 
 /// Creates the copy atomically. Go's module cache is read-only, the copy is not.

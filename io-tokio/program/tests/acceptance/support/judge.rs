@@ -4,24 +4,23 @@ use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::support::{Cluster, Options, skip};
+use quorate_test_harness::missing;
+
+use crate::support::{Cluster, Options};
 
 /// The oldest etcd whose behaviour Quorate follows.
 const OLDEST: (u32, u32) = (3, 7);
 
-/// Path of the reference etcd. Skips the test and returns `None` if there is none.
-pub(crate) fn find() -> Option<PathBuf> {
+/// Path of the reference etcd.
+pub(crate) fn find() -> PathBuf {
     if let Some(named) = env::var_os("QUORATE_COMPAT_ETCD") {
-        return Some(named.into());
+        return named.into();
     }
     let dirs = env::var_os("PATH").unwrap_or_default();
     let on_path = env::split_paths(&dirs).map(|dir| dir.join("etcd"));
     let built = super::round::workspace().join("target/reference-etcd/etcd");
     let found = on_path.chain([built]).find(|path| path.is_file() && is_new_enough(path));
-    if found.is_none() {
-        skip("no etcd 3.7 or later: build io-tokio/program/tests/reference_etcd");
-    }
-    found
+    found.unwrap_or_else(|| missing("no etcd 3.7 or later: .ci/clients builds it"))
 }
 
 fn is_new_enough(program: &Path) -> bool {

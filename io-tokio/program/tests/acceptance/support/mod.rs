@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! QUORATE_ACCEPT_SERVER=path   run this server instead of Quorate (a real etcd must pass as well)
-//! QUORATE_REQUIRE_CLIENTS=1    a missing client program is a failure instead of a skip
+//! QUORATE_REQUIRE_CLIENTS=1    a test whose client program is missing fails, and is not ignored
 //! QUORATE_ACCEPT_QUICK=1       shorter runs
 //! ```
 //!
@@ -44,6 +44,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
+use quorate_test_harness::{ignore, missing};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
@@ -75,39 +76,33 @@ pub(crate) fn is_quick() -> bool {
     env::var_os("QUORATE_ACCEPT_QUICK").is_some_and(|value| value == "1")
 }
 
-/// Path of a client program. Skips the test and returns `None` if it is missing.
-pub(crate) fn find_client(name: &str) -> Option<PathBuf> {
-    let found = find_program(name);
-    if found.is_none() {
-        skip(&format!("{name} not found"));
+/// Ignores the test if the server under test is not Quorate.
+pub(crate) fn require_quorate() {
+    if !is_quorate() {
+        ignore("the server under test is not Quorate");
     }
-    found
+}
+
+/// Ignores the test in short runs.
+pub(crate) fn require_long_run() {
+    if is_quick() {
+        ignore("left out with QUORATE_ACCEPT_QUICK=1");
+    }
+}
+
+/// Path of a client program. Without it the test is ignored, or fails if clients are required.
+pub(crate) fn find_client(name: &str) -> PathBuf {
+    find_program(name).unwrap_or_else(|| missing(format!("{name} not found")))
 }
 
 /// Like `find_client`, for a program that may be missing even if clients are required.
-pub(crate) fn find_optional_client(name: &str) -> Option<PathBuf> {
-    let found = find_program(name);
-    if found.is_none() {
-        say_skipped(&format!("{name} not found"));
-    }
-    found
+pub(crate) fn find_optional_client(name: &str) -> PathBuf {
+    find_program(name).unwrap_or_else(|| ignore(format!("{name} not found")))
 }
 
 fn find_program(name: &str) -> Option<PathBuf> {
     let dirs = env::var_os("PATH").unwrap_or_default();
     env::split_paths(&dirs).map(|dir| dir.join(name)).find(|path| path.is_file())
-}
-
-/// Reports that the running test is skipped. This is a failure if clients are required.
-pub(crate) fn skip(why: &str) {
-    let are_required = env::var_os("QUORATE_REQUIRE_CLIENTS").is_some_and(|value| value == "1");
-    assert!(!are_required, "{why}, and QUORATE_REQUIRE_CLIENTS=1");
-    say_skipped(why);
-}
-
-fn say_skipped(why: &str) {
-    let test = std::thread::current().name().unwrap_or("a test").to_string();
-    eprintln!("SKIPPED: {test}: {why}");
 }
 
 /// The number in an environment variable, if it is set.

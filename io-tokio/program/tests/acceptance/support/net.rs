@@ -10,7 +10,7 @@
 //! ```
 //!
 //! - Needs root, `unshare`, `ip`, and a kernel with TUN, but no bridge, firewall or traffic
-//!   control. Without them, [`Net::build`] skips the test.
+//!   control. Without them, [`Net::build`] ignores the test.
 //! - A place exists as long as a process in it: a `cat` that ends with its input, at the latest
 //!   with the test. Nothing outside is changed, and nothing remains.
 //! - The number of delayed packets is limited: packets beyond [`DELAYED_MAX`] are lost.
@@ -26,6 +26,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use quorate_test_harness::ignore;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tun_rs::{DeviceBuilder, SyncDevice};
 
@@ -81,17 +82,16 @@ pub(crate) fn address(place: usize) -> Ipv4Addr {
 }
 
 impl Net {
-    /// Creates places. Skips the test and returns `None` if the system does not support them.
-    pub(crate) fn build(size: usize) -> Option<Self> {
-        let say = |why: String| eprintln!("SKIPPED: no network of its own for this test: {why}");
+    /// Creates places.
+    pub(crate) fn build(size: usize) -> Self {
         if !rustix::process::geteuid().is_root() {
-            say("not root".into());
-            return None;
+            ignore("only root can create network namespaces");
         }
-        find_optional_client("unshare")?;
-        find_optional_client("ip")?;
+        find_optional_client("unshare");
+        find_optional_client("ip");
         let made = (0..size).map(Place::make).collect::<Result<Vec<_>, _>>();
-        let (places, devices) = made.map_err(say).ok()?.into_iter().unzip();
+        let made = made.unwrap_or_else(|why| ignore(format!("no network namespace: {why}")));
+        let (places, devices) = made.into_iter().unzip();
         let switch = Arc::new(Switch {
             devices,
             links: Mutex::new(vec![vec![Link::default(); size]; size]),
@@ -107,7 +107,7 @@ impl Net {
         }
         let late = Arc::clone(&switch);
         thread::spawn(move || late.deliver_delayed());
-        Some(Self { places, switch })
+        Self { places, switch }
     }
 
     /// Runs `work` in a place. Processes and threads that it starts stay there.

@@ -13,10 +13,11 @@ use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::mvccpb::KeyValue;
+use quorate_test_harness::missing;
 use tonic::transport::Channel;
 
+use super::Member;
 use super::api::channel;
-use super::{Member, skip};
 
 /// An offline tool.
 pub(crate) struct Tool {
@@ -34,17 +35,15 @@ impl Tool {
         Self { program: super::program(), ..Self::ours() }
     }
 
-    /// etcdutl of the version whose file formats Quorate uses. Skips the test and returns `None` if
-    /// there is none.
-    pub(crate) fn etcds() -> Option<Self> {
+    /// etcdutl of the version whose file formats Quorate uses.
+    pub(crate) fn etcds() -> Self {
         let named = env::var_os("QUORATE_COMPAT_ETCDUTL").map(PathBuf::from);
         let built = super::round::workspace().join("target/reference-etcd/etcdutl");
         let program = named.unwrap_or(built);
         if !program.is_file() {
-            skip("no etcdutl 3.7: build ./etcdutl in io-tokio/program/tests/reference_etcd");
-            return None;
+            missing("no etcdutl 3.7: .ci/clients builds it");
         }
-        Some(Self { program, first: &[] })
+        Self { program, first: &[] }
     }
 
     pub(crate) fn output(&self, args: &[&str]) -> Output {

@@ -12,10 +12,12 @@ use std::env;
 use std::path::PathBuf;
 use std::process::Command;
 
-use super::{round, skip};
+use quorate_test_harness::missing;
 
-/// The Python interpreter for this client. Skips the test and returns `None` if there is none.
-pub(crate) fn find(client: &str) -> Option<PathBuf> {
+use super::round;
+
+/// The Python interpreter for this client.
+pub(crate) fn find(client: &str) -> PathBuf {
     let (variable, environment) = match client {
         "etcd3" => ("QUORATE_ACCEPT_PYTHON_ETCD3", "accept-venv-etcd3"),
         _ => ("QUORATE_ACCEPT_PYTHON", "accept-venv"),
@@ -27,8 +29,5 @@ pub(crate) fn find(client: &str) -> Option<PathBuf> {
         output.is_ok_and(|output| output.status.success())
     };
     let python = named.into_iter().chain([found, "python3".into()]).find(has_client);
-    if python.is_none() {
-        skip(&format!("a python with {client} not found"));
-    }
-    python
+    python.unwrap_or_else(|| missing(format!("a python with {client} not found")))
 }

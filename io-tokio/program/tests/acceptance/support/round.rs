@@ -17,8 +17,10 @@ use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use quorate_test_harness::missing;
+
 use super::following::Following;
-use super::{Cluster, find_client, find_optional_client, python, skip};
+use super::{Cluster, find_client, find_optional_client, python};
 
 /// Timeout of a step.
 const STEP_WITHIN: Duration = Duration::from_secs(60);
@@ -87,25 +89,25 @@ pub(crate) fn target() -> PathBuf {
     workspace().join("target")
 }
 
-/// The Go test program, built once for all tests. Returns `None` without `go`.
-pub(crate) fn go_client() -> Option<&'static PathBuf> {
+/// The Go test program, built once for all tests.
+pub(crate) fn go_client() -> &'static PathBuf {
     static CLIENT: OnceLock<PathBuf> = OnceLock::new();
-    find_optional_client("go")?;
-    Some(CLIENT.get_or_init(|| {
+    find_optional_client("go");
+    CLIENT.get_or_init(|| {
         let program = target().join("accept-go/round");
         let mut command = Command::new("go");
         command.args(["build", "-mod=readonly", "-o"]).arg(&program).arg(".");
         let status = command.current_dir(script("go")).stdin(Stdio::null()).status();
         assert!(status.expect("go runs").success(), "the client does not build");
         program
-    }))
+    })
 }
 
-/// The Rust test program, built once for all tests. Returns `None` without `protoc`.
-pub(crate) fn rust_client() -> Option<&'static PathBuf> {
+/// The Rust test program, built once for all tests.
+pub(crate) fn rust_client() -> &'static PathBuf {
     static CLIENT: OnceLock<PathBuf> = OnceLock::new();
-    find_client("protoc")?;
-    Some(CLIENT.get_or_init(|| {
+    find_client("protoc");
+    CLIENT.get_or_init(|| {
         let target = target().join("etcd-client");
         let mut command = Command::new(env!("CARGO"));
         command.args(["build", "--quiet", "--locked", "--manifest-path"]);
@@ -114,25 +116,24 @@ pub(crate) fn rust_client() -> Option<&'static PathBuf> {
         let status = command.status().expect("cargo runs");
         assert!(status.success(), "the client does not build");
         target.join("debug/accept-etcd-client")
-    }))
+    })
 }
 
-/// The Node.js test program. Returns `None` without `node` or the client.
-pub(crate) fn node_client() -> Option<Command> {
-    let node = find_optional_client("node")?;
+/// The Node.js test program.
+pub(crate) fn node_client() -> Command {
+    let node = find_optional_client("node");
     let modules = target().join("accept-node/node_modules");
     if !modules.join("etcd3").is_dir() {
-        skip("etcd3 for node is not installed below target/accept-node");
-        return None;
+        missing("etcd3 for node is not installed below target/accept-node");
     }
     let mut program = Command::new(node);
     program.arg(script("node/round.js")).env("NODE_PATH", modules);
-    Some(program)
+    program
 }
 
-/// The test program of a Python client. Returns `None` if it is not installed.
-pub(crate) fn python_client(client: &str) -> Option<Command> {
-    let mut program = Command::new(python::find(client)?);
+/// The test program of a Python client.
+pub(crate) fn python_client(client: &str) -> Command {
+    let mut program = Command::new(python::find(client));
     program.arg(script("python").join(format!("{client}_round.py")));
-    Some(program)
+    program
 }

@@ -73,8 +73,8 @@ impl Pki {
         Options { flags: [&self.flags()[..], &lists].concat() }
     }
 
-    pub(crate) fn ctl(&self, cluster: &Cluster) -> Option<Ctl> {
-        Ctl::find(cluster).map(|ctl| ctl.with(shown(&self.authority.cert(), &self.client)))
+    pub(crate) fn ctl(&self, cluster: &Cluster) -> Ctl {
+        Ctl::find(cluster).with(shown(&self.authority.cert(), &self.client))
     }
 
     /// A member's client port, called with the client's certificate.

@@ -9,7 +9,7 @@ use std::{os::unix::process::CommandExt as _, process::Child};
 
 use rustix::process::{Pid, Signal, kill_process_group};
 
-use super::find_program;
+use super::find_client;
 
 /// The first sixteen terminal colours, for a dark background.
 const COLORS: [&str; 16] = [
@@ -26,9 +26,9 @@ pub(crate) struct Terminal {
 }
 
 impl Terminal {
-    /// Runs a shell command. Returns `None` if no program that creates terminals is installed.
-    pub(crate) fn run(rows: u16, columns: u16, line: &str) -> Option<Self> {
-        let maker = find_program("script")?;
+    /// Runs a shell command.
+    pub(crate) fn run(rows: u16, columns: u16, line: &str) -> Self {
+        let maker = find_client("script");
         let line = format!("stty rows {rows} cols {columns}; exec {line}");
         let mut child = Command::new(maker)
             .args(["-qefc", &line, "/dev/null"])
@@ -48,7 +48,7 @@ impl Terminal {
                 seen.lock().expect("nobody panics with it").process(&bytes[..count]);
             }
         });
-        Some(Self { child, screen })
+        Self { child, screen }
     }
 
     /// The text on the screen.

@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 
 use quorate_core::storage::Table;
 use quorate_io_tokio::disk::store::Store;
+use quorate_test_harness::ignore;
 
 use super::member;
 use super::model::Model;
@@ -25,7 +26,7 @@ use super::story::{SIGN, Word};
 use crate::faulty_fs::{Illness, Loss, Moment, Platter, Rng, Synced};
 
 /// Variable for the process under test: its folder, its seed, and the size of its log segments.
-const LIFE_ENV: &str = "QUORATE_CRASH_LIFE";
+pub(crate) const LIFE_ENV: &str = "QUORATE_CRASH_LIFE";
 /// Maximum number of checks whether a process has made all its changes. Counting checks instead of
 /// time allows for a machine that pauses for a while.
 const LOOKS_MAX: u32 = 2_400;
@@ -71,22 +72,13 @@ struct Cycles {
 }
 
 impl Cycles {
-    fn begin() -> Option<Self> {
+    fn begin() -> Self {
         let root = tempfile::tempdir().unwrap();
-        let platter = Platter::mount(root.path())?;
+        let platter = Platter::mount(root.path()).unwrap_or_else(|why| ignore(why));
         let (model, stats) = (Model::default(), Stats::default());
         let folder = PathBuf::new();
         let (segment_bytes, has_garbage, is_about_names) = (0, false, false);
-        Some(Self {
-            platter,
-            root,
-            model,
-            folder,
-            segment_bytes,
-            has_garbage,
-            is_about_names,
-            stats,
-        })
+        Self { platter, root, model, folder, segment_bytes, has_garbage, is_about_names, stats }
     }
 
     fn go_elsewhere(&mut self, rng: &mut Rng) {
@@ -206,20 +198,12 @@ impl Cycles {
 fn start(folder: &Path, seed: u64, segment_bytes: u64) -> Child {
     let life = format!("{seed} {segment_bytes} {}", folder.display());
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args([
-        "--exact",
-        "crash::cycles::the_process_under_test",
-        "--nocapture",
-        "--test-threads=1",
-    ]);
     command.env(LIFE_ENV, life).stdin(Stdio::piped()).stdout(Stdio::piped());
     command.spawn().unwrap()
 }
 
-/// Does nothing, unless another test starts it as the process under test.
-#[test]
-fn the_process_under_test() {
-    let Ok(life) = std::env::var(LIFE_ENV) else { return };
+/// Runs instead of the tests in the process that `start` spawns.
+pub(crate) fn run_process_under_test(life: &str) {
     let mut parts = life.splitn(3, ' ');
     let mut number = || parts.next().unwrap().parse().unwrap();
     let (seed, segment_bytes) = (number(), number());
@@ -232,7 +216,7 @@ fn number_from(name: &str, otherwise: u64) -> u64 {
 
 #[test]
 fn what_was_said_to_be_safe_is_there_after_every_crash() {
-    let Some(mut cycles) = Cycles::begin() else { return };
+    let mut cycles = Cycles::begin();
     let count = number_from("QUORATE_CRASH_CYCLES", 60);
     let first = number_from("QUORATE_CRASH_SEED", 1);
     let begun = Instant::now();
@@ -251,7 +235,7 @@ fn what_was_said_to_be_safe_is_there_after_every_crash() {
 /// and removes files that it no longer needs; then the power fails.
 #[test]
 fn what_new_names_replaced_stays_until_they_are_synced() {
-    let Some(mut cycles) = Cycles::begin() else { return };
+    let mut cycles = Cycles::begin();
     cycles.is_about_names = true;
     let first = number_from("QUORATE_CRASH_SEED", 1);
     for seed in first..first + number_from("QUORATE_CRASH_CYCLES", 40) {
@@ -266,7 +250,7 @@ fn what_new_names_replaced_stays_until_they_are_synced() {
 #[test]
 fn a_store_syncs_the_names_it_finds_when_it_opens() {
     let root = tempfile::tempdir().unwrap();
-    let Some(platter) = Platter::mount(root.path()) else { return };
+    let platter = Platter::mount(root.path()).unwrap_or_else(|why| ignore(why));
     let folder = root.path().join("store");
     drop(Store::open(&folder).unwrap());
     platter.stand_still_at(Moment::FolderSync(Table::ALL.len() as u64));
@@ -283,7 +267,7 @@ fn a_store_syncs_the_names_it_finds_when_it_opens() {
 #[test]
 fn a_disk_that_lies_is_found_out() {
     for lie in [Synced::File, Synced::Folder] {
-        let Some(mut cycles) = Cycles::begin() else { return };
+        let mut cycles = Cycles::begin();
         cycles.platter.ail(Illness { lies_about: Some(lie), ..Illness::default() });
         let found = (1..=300).find_map(|seed| cycles.cycle(seed).err().map(|why| (seed, why)));
         let (seed, why) = found.expect("cycles that lose something");

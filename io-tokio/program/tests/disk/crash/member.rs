@@ -41,8 +41,6 @@ fn say(word: &Word) {
 
 /// Runs in this folder until it is killed or an operation fails.
 pub(crate) fn live(folder: &Path, seed: u64, segment_bytes: u64) {
-    // The test harness may have left an incomplete line.
-    let _ = writeln!(std::io::stdout());
     let mut settings = Settings { segment_bytes, ..Settings::default() };
     if seed.is_multiple_of(2) {
         // As if all writes were large.

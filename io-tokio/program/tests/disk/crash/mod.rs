@@ -7,7 +7,7 @@
 //!   model.rs    processes the reports; knows what the next start may find
 //! ```
 
-mod cycles;
+pub(crate) mod cycles;
 pub(crate) mod member;
 pub(crate) mod model;
 pub(crate) mod story;

@@ -19,7 +19,7 @@
 //! - After a failed sync, its data can still be read, but the next sync does not make them durable.
 //! - A durable sector of 512 bytes is old or new, never torn. One that was never durable may
 //!   contain anything, if the loss says so.
-//! - Needs root and `/dev/fuse`. Without them [`Platter::mount`] skips the test. A killed test
+//! - Needs root and `/dev/fuse`. Without them [`Platter::mount`] fails. A killed test
 //!   leaves a mount without a server in the folder for temporary files.
 //!
 //! Not included: links, renames between folders, and damage to durable data.
@@ -95,9 +95,8 @@ struct State {
 }
 
 impl Platter {
-    /// Mounts an empty disk in this folder. Skips the test and returns `None` if that is not
-    /// possible.
-    pub(crate) fn mount(folder: &Path) -> Option<Self> {
+    /// Mounts an empty disk in this folder. The error says why that is not possible.
+    pub(crate) fn mount(folder: &Path) -> Result<Self, String> {
         let state = State {
             disk: Disk::new(),
             illness: Illness::default(),
@@ -106,11 +105,8 @@ impl Platter {
         };
         let shared = Arc::new(Shared { state: Mutex::new(state), changed: Condvar::new() });
         match serve(&shared, folder) {
-            Ok(session) => Some(Self { shared, session: Some(session) }),
-            Err(error) => {
-                eprintln!("SKIPPED: no disk of its own for this test: {error}");
-                None
-            }
+            Ok(session) => Ok(Self { shared, session: Some(session) }),
+            Err(error) => Err(format!("a FUSE mount needs root and /dev/fuse: {error}")),
         }
     }
 

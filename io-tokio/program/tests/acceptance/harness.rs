@@ -1,0 +1,56 @@
+//! Tests that cannot run are reported as ignored, with the reason. This program runs itself for
+//! that, with a `PATH` on which nothing is found.
+
+use std::process::Command;
+
+use crate::support::round::workspace;
+
+const NEEDS_ETCDCTL: &str = "etcdctl::one::deletes";
+
+/// Returns the exit code, and the output without the padding of its columns.
+fn run_tests(arguments: &[&str], require_clients: &str) -> (Option<i32>, String) {
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    command.args(arguments).arg("--color=never");
+    command.env("PATH", "/nonexistent").env("QUORATE_REQUIRE_CLIENTS", require_clients);
+    let output = command.output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&output.stderr), "");
+    let text = String::from_utf8(output.stdout).unwrap();
+    (output.status.code(), text.split_whitespace().collect::<Vec<_>>().join(" "))
+}
+
+#[test]
+fn test_with_missing_program_is_ignored() {
+    let (code, text) = run_tests(&["--exact", NEEDS_ETCDCTL], "0");
+    assert!(text.contains(&format!("{NEEDS_ETCDCTL} ... ignored (etcdctl not found)")), "{text}");
+    assert!(text.contains("test result: ok. 0 passed; 0 failed; 1 ignored;"), "{text}");
+    assert_eq!(code, Some(0));
+}
+
+#[test]
+fn test_with_missing_program_fails_if_clients_are_required() {
+    let (code, text) = run_tests(&["--exact", NEEDS_ETCDCTL], "1");
+    let (_, failures) = text.split_once("failures:").expect(&text);
+    assert!(failures.contains(&format!("thread '{NEEDS_ETCDCTL}' panicked at ")), "{text}");
+    assert!(failures.contains("etcdctl not found, and QUORATE_REQUIRE_CLIENTS=1"), "{text}");
+    assert!(failures.contains("test result: FAILED. 0 passed; 1 failed; 0 ignored;"), "{text}");
+    assert_eq!(code, Some(101));
+}
+
+#[test]
+fn long_suites_start_only_on_request() {
+    let (_, text) = run_tests(&["apiserver::", "e2e::"], "0");
+    assert_eq!(text.matches("ignored (takes minutes to build").count(), 4, "{text}");
+    let (_, text) = run_tests(&["--ignored", "apiserver::", "e2e::", "--skip", "clusters_do"], "0");
+    assert_eq!(text.matches("ignored (go not found)").count(), 3, "{text}");
+}
+
+/// The compiler drops such a test without a warning.
+#[test]
+fn no_test_has_the_attribute_of_tokio() {
+    let mut grep = Command::new("grep");
+    grep.args(["-rnE", "--include=*.rs", r"^\s*#\[tokio::test"]);
+    grep.args(["acceptance", "disk", "untrusted_clients"]);
+    let output = grep.current_dir(workspace().join("io-tokio/program/tests")).output().unwrap();
+    let found = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(output.status.code(), Some(1), "write #[test] instead:\n{found}");
+}

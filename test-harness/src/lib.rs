@@ -1,0 +1,140 @@
+//! Runs tests that can find out at run time that they must be ignored, for example because a
+//! program is missing. With Rust's own harness such a test could only report "ok".
+//!
+//! A test target sets `harness = false` in its manifest, and begins like this:
+//!
+//! ```text
+//! #[macro_use]
+//! extern crate quorate_test_harness;
+//!
+//! fn main() {
+//!     quorate_test_harness::run();
+//! }
+//! ```
+//!
+//! That replaces `#[test]`, `println!` and `eprintln!` in all its modules. Write `#[test]` on
+//! `async` functions, too: the compiler drops a function with tokio's attribute from such a target.
+
+mod capture;
+
+use std::fmt::Display;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+use std::{env, panic, thread};
+
+use clap::Parser;
+use libtest_mimic::{Arguments, Completion, Failed, Trial};
+
+#[doc(hidden)]
+pub use capture::is_captured;
+#[doc(hidden)]
+pub use inventory::submit;
+pub use quorate_test_macros::test;
+
+/// A test that runs longer is named, so that one that hangs can be found.
+const SLOW: Duration = Duration::from_secs(60);
+
+/// What `#[test]` registers.
+#[doc(hidden)]
+pub struct Test {
+    /// The function's path, beginning with the crate.
+    pub path: &'static str,
+    /// The reason in `#[ignore]`.
+    pub ignored: Option<&'static str>,
+    pub function: fn(),
+}
+
+inventory::collect!(Test);
+
+/// The payload with which an ignored test unwinds.
+struct Ignored(String);
+
+/// Ends the running test, which is reported as ignored. Call it on the test's own thread.
+pub fn ignore(reason: impl Display) -> ! {
+    panic::resume_unwind(Box::new(Ignored(reason.to_string())))
+}
+
+/// Like [`ignore`], for something that CI must have: with `QUORATE_REQUIRE_CLIENTS=1` the test
+/// fails.
+#[track_caller]
+pub fn missing(reason: impl Display) -> ! {
+    let is_required = env::var_os("QUORATE_REQUIRE_CLIENTS").is_some_and(|value| value == "1");
+    assert!(!is_required, "{reason}, and QUORATE_REQUIRE_CLIENTS=1");
+    ignore(reason)
+}
+
+#[derive(Parser)]
+struct CommandLine {
+    #[command(flatten)]
+    arguments: Arguments,
+    /// Shows the output of all tests while they run, like `--nocapture`.
+    #[arg(long)]
+    no_capture: bool,
+    /// Further filters. A test runs if it matches any filter.
+    filters: Vec<String>,
+}
+
+/// Runs the tests that the command line selects, and ends the process.
+pub fn run() -> ! {
+    let CommandLine { mut arguments, no_capture, filters } = CommandLine::parse();
+    arguments.nocapture |= no_capture || arguments.show_output;
+    let threads = env::var("RUST_TEST_THREADS").ok().and_then(|text| text.parse().ok());
+    arguments.test_threads = arguments.test_threads.or(threads);
+    let tests = inventory::iter::<Test>.into_iter();
+    let mut trials: Vec<Trial> = tests.map(|test| test.to_trial(&arguments)).collect();
+    trials.sort_by(|a, b| a.name().cmp(b.name()));
+    apply_filters(&mut arguments, filters, &trials);
+    capture::capture_panics();
+    libtest_mimic::run(&arguments, trials).exit()
+}
+
+/// libtest-mimic takes one filter only, so this lists the tests that match none as skipped.
+fn apply_filters(arguments: &mut Arguments, filters: Vec<String>, trials: &[Trial]) {
+    let with_filter = |filter| Arguments { filter: Some(filter), ..arguments.clone() };
+    let mut selections: Vec<Arguments> = filters.into_iter().map(with_filter).collect();
+    selections.push(arguments.clone());
+    let is_left_out = |trial: &&Trial| selections.iter().all(|it| it.is_filtered_out(trial));
+    arguments.skip = trials.iter().filter(is_left_out).map(|it| it.name().to_owned()).collect();
+    (arguments.filter, arguments.exact) = (None, true);
+}
+
+impl Test {
+    fn name(&self) -> &'static str {
+        self.path.split_once("::").map_or(self.path, |(_crate, name)| name)
+    }
+
+    fn to_trial(&'static self, arguments: &Arguments) -> Trial {
+        let runs_ignored = arguments.ignored || arguments.include_ignored;
+        let captures = !arguments.nocapture;
+        // libtest-mimic prints the reason only if a test is ignored while it runs.
+        let run = move || match self.ignored {
+            Some(reason) if !runs_ignored => Ok(Completion::ignored_with(reason)),
+            _ => self.run(captures),
+        };
+        Trial::ignorable_test(self.name(), run)
+            .with_ignored_flag(runs_ignored && self.ignored.is_some())
+    }
+
+    /// Runs the function on a new thread with the test's name.
+    fn run(&self, captures: bool) -> Result<Completion, Failed> {
+        let (name, function) = (self.name(), self.function);
+        if captures {
+            capture::begin(name);
+        }
+        let (running, ended) = mpsc::channel::<()>();
+        let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {
+            let _running = running;
+            function();
+        })?;
+        if ended.recv_timeout(SLOW) == Err(RecvTimeoutError::Timeout) {
+            std::eprintln!("test {name} has been running for over {} seconds", SLOW.as_secs());
+        }
+        let result = thread.join();
+        let output = capture::end(name);
+        match result.map_err(|payload| payload.downcast::<Ignored>()) {
+            Ok(()) => Ok(Completion::Completed),
+            Err(Ok(ignored)) => Ok(Completion::ignored_with(ignored.0)),
+            Err(Err(_)) => Err(output.into()),
+        }
+    }
+}
