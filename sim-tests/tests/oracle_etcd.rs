@@ -223,7 +223,7 @@ fn record(etcd: &Etcd) -> History {
 }
 
 #[test]
-fn a_real_etcd_is_what_the_model_says() {
+fn model_accepts_history_of_a_real_etcd() {
     if Command::new("etcd").arg("--version").output().is_err() {
         quorate_test_harness::missing("etcd not found");
     }

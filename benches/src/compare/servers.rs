@@ -15,7 +15,7 @@ use tempfile::TempDir;
 
 use crate::Outcome;
 use crate::cli::{Args, Flavour};
-use crate::faulty_fs::Platter;
+use crate::faulty_fs::FaultyFs;
 use crate::measure::{parse_cpu_ticks, parse_rss_kib, parse_written_bytes};
 
 /// The line that a server logs when it serves.
@@ -97,7 +97,7 @@ pub(crate) struct Cluster {
     /// The first address is that of the initial leader.
     pub(crate) client_addrs: Vec<SocketAddr>,
     /// The members' simulated disks, if they have any, in the order of the addresses.
-    pub(crate) platters: Vec<Platter>,
+    pub(crate) disks: Vec<FaultyFs>,
     commands: Vec<Command>,
     children: Vec<Child>,
     dir: TempDir,
@@ -120,13 +120,17 @@ impl Cluster {
     }
 
     /// Like `start`, with a simulated disk for each member.
-    pub(crate) fn start_on_platters(program: &Program, members: u8, dir: &Path) -> Outcome<Self> {
+    pub(crate) fn start_on_faulty_disks(
+        program: &Program,
+        members: u8,
+        dir: &Path,
+    ) -> Outcome<Self> {
         let mut cluster = Self::prepare(program, members, dir)?;
         for number in 0..cluster.commands.len() {
             let folder = data_dir(cluster.dir.path(), number);
             fs::create_dir(&folder)?;
-            let platter = Platter::mount(&folder)?;
-            cluster.platters.push(platter);
+            let disk = FaultyFs::mount(&folder)?;
+            cluster.disks.push(disk);
         }
         cluster.launch()
     }
@@ -139,7 +143,7 @@ impl Cluster {
         let mut cluster = Self {
             flavour: program.flavour,
             client_addrs: clients.to_vec(),
-            platters: Vec::new(),
+            disks: Vec::new(),
             commands: Vec::new(),
             children: Vec::new(),
             dir,
@@ -294,8 +298,8 @@ impl Cluster {
     fn put_leader_first(&mut self) -> Outcome<()> {
         let leader = self.leader()?;
         self.client_addrs.swap(0, leader);
-        if !self.platters.is_empty() {
-            self.platters.swap(0, leader);
+        if !self.disks.is_empty() {
+            self.disks.swap(0, leader);
         }
         Ok(())
     }

@@ -10,7 +10,7 @@ use quorate_tools::bench::{Load, Target, drive};
 use super::Stage;
 use crate::Outcome;
 use crate::data::{self, Fill};
-use crate::faulty_fs::Illness;
+use crate::faulty_fs::Faults;
 use crate::figure::Metric;
 use crate::measure::{SETTLED_AFTER, Seen, window};
 use crate::paced::during;
@@ -27,12 +27,13 @@ const CONNECTIONS: usize = 4;
 
 pub(super) fn play(stage: &mut Stage<'_>) -> Outcome<()> {
     stage.say("starts");
-    let cluster = Cluster::start_on_platters(stage.program, stage.members, &stage.args.out_dir())?;
+    let cluster =
+        Cluster::start_on_faulty_disks(stage.program, stage.members, &stage.args.out_dir())?;
     let keys = data::keys(stage.sizes().keys);
     Fill::all(keys.clone(), VALUE_BYTES).run(&cluster)?;
     let puts = data::puts(keys.clone(), VALUE_BYTES);
     let gets: Arc<Lines> = Arc::new(move |turn| (0, data::get(keys.at(turn), false)));
-    let next_to = |leader: usize| (leader + 1) % cluster.platters.len();
+    let next_to = |leader: usize| (leader + 1) % cluster.disks.len();
     keep(stage, &cluster, next_to(cluster.leader()?), &puts)?;
     for (whose, is_leaders, delay) in [
         ("nobody's", false, Duration::ZERO),
@@ -83,7 +84,7 @@ fn keep(
 }
 
 fn set_delay(cluster: &Cluster, member: usize, sync_delay: Duration) {
-    cluster.platters[member].ail(Illness { sync_delay, ..Illness::default() });
+    cluster.disks[member].set_faults(Faults { sync_delay, ..Faults::default() });
 }
 
 /// Measures calls to the current leader only: answers of the slow follower would wait for its disk.

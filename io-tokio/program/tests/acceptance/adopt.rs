@@ -12,18 +12,18 @@ use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use rustix::process::Signal;
 
-use crate::support::offline::{Asked, Contents, Tool, files, text};
-use crate::support::{self, Cluster, Member, Options, judge};
+use crate::support::offline::{BlockingClient, Contents, Tool, files, text};
+use crate::support::{self, Cluster, Member, Options, reference_etcd};
 
 const END_MAX: Duration = Duration::from_secs(20);
 
 /// A real etcd cluster of this size, with some contents.
-fn etcd(judge: &Path, size: usize) -> Cluster {
+fn etcd(etcd_program: &Path, size: usize) -> Cluster {
     let mut cluster = Cluster::prepare(size, &Options::default());
-    cluster.members.iter_mut().for_each(|member| member.program = judge.to_owned());
+    cluster.members.iter_mut().for_each(|member| member.program = etcd_program.to_owned());
     cluster.members.iter_mut().for_each(Member::spawn);
     cluster.members.iter_mut().for_each(Member::wait_until_ready);
-    Asked::new(cluster.members[0].client).fill();
+    BlockingClient::new(cluster.members[0].client).fill();
     cluster
 }
 
@@ -40,7 +40,7 @@ fn start_as_ours(cluster: &mut Cluster) {
 }
 
 /// Compares the current contents with the earlier ones, up to the revision at that time.
-fn check_kept(asked: &Asked, before: &Contents, more: usize) {
+fn check_kept(asked: &BlockingClient, before: &Contents, more: usize) {
     let now = asked.contents();
     assert_eq!(now.revision, before.revision + more as i64);
     assert_eq!(now.kvs.len(), before.kvs.len() + more);
@@ -75,14 +75,14 @@ fn give(path: &Path, owner: u32) {
 }
 
 #[test]
-fn a_member_that_was_stopped_is_adopted_in_place() {
-    let judge = judge::find();
-    let mut cluster = etcd(&judge, 1);
-    let asked = Asked::new(cluster.members[0].client);
+fn stopped_member_is_adopted_in_place() {
+    let etcd_program = reference_etcd::find();
+    let mut cluster = etcd(&etcd_program, 1);
+    let asked = BlockingClient::new(cluster.members[0].client);
     let (before, members) = (asked.contents(), asked.members());
     let data_dir = text(&cluster.members[0].data_dir).to_owned();
-    let (_, complaint) = Tool::ours().fail(&["adopt", &data_dir, "--timeout=100ms"]);
-    assert!(complaint.contains("in use by another process"), "{complaint}");
+    let (_, error_output) = Tool::ours().fail(&["adopt", &data_dir, "--timeout=100ms"]);
+    assert!(error_output.contains("in use by another process"), "{error_output}");
     stop(&mut cluster.members[0]);
 
     let source = cluster.members[0].data_dir.join("member");
@@ -108,15 +108,15 @@ fn a_member_that_was_stopped_is_adopted_in_place() {
     cluster.members[0].kill();
     cluster.members[0].start();
     check_kept(&asked, &before, 1);
-    let (_, complaint) = Tool::ours().fail(&["adopt", &data_dir]);
-    assert!(complaint.contains("in Quorate's format already"), "{complaint}");
+    let (_, error_output) = Tool::ours().fail(&["adopt", &data_dir]);
+    assert!(error_output.contains("in Quorate's format already"), "{error_output}");
 }
 
 #[test]
-fn what_only_the_log_has_is_adopted_too() {
-    let judge = judge::find();
-    let mut cluster = etcd(&judge, 1);
-    let asked = Asked::new(cluster.members[0].client);
+fn entries_that_only_the_log_has_are_adopted() {
+    let etcd_program = reference_etcd::find();
+    let mut cluster = etcd(&etcd_program, 1);
+    let asked = BlockingClient::new(cluster.members[0].client);
     let (before, members) = (asked.contents(), asked.members());
     (0..20).for_each(|number| asked.put(&format!("late/{number}")));
     cluster.members[0].kill();
@@ -139,8 +139,8 @@ fn what_only_the_log_has_is_adopted_too() {
     Tool::ours().run(&[&adopt[..5], &[text(&prepared)]].concat());
     assert!(access(&prepared).iter().all(|(_, uid, ..)| *uid == owner));
     assert!(files(&from) == original, "the original was changed");
-    let (_, complaint) = Tool::ours().fail(&adopt);
-    assert!(complaint.contains("holds a member already"), "{complaint}");
+    let (_, error_output) = Tool::ours().fail(&adopt);
+    assert!(error_output.contains("holds a member already"), "{error_output}");
     std::fs::rename(&from, cluster.dir().join("etcds")).expect("a free name");
     std::fs::rename(&to, &from).expect("a free name");
     start_as_ours(&mut cluster);
@@ -149,10 +149,11 @@ fn what_only_the_log_has_is_adopted_too() {
 }
 
 #[test]
-fn a_cluster_of_three_is_adopted() {
-    let judge = judge::find();
-    let mut cluster = etcd(&judge, 3);
-    let asked: Vec<Asked> = cluster.members.iter().map(|m| Asked::new(m.client)).collect();
+fn three_member_cluster_is_adopted() {
+    let etcd_program = reference_etcd::find();
+    let mut cluster = etcd(&etcd_program, 3);
+    let asked: Vec<BlockingClient> =
+        cluster.members.iter().map(|m| BlockingClient::new(m.client)).collect();
     let (before, members) = (asked[0].contents(), asked[0].members());
     (0..20).for_each(|number| asked[1].put(&format!("late/{number}")));
     stop(&mut cluster.members[0]);
@@ -169,15 +170,15 @@ fn a_cluster_of_three_is_adopted() {
 }
 
 #[test]
-fn users_and_their_rights_are_adopted() {
-    let judge = judge::find();
+fn users_and_permissions_are_adopted() {
+    let etcd_program = reference_etcd::find();
     for has_snapshot in [false, true] {
-        adopt_with_users(&judge, has_snapshot);
+        adopt_with_users(&etcd_program, has_snapshot);
     }
 }
 
-fn adopt_with_users(judge: &Path, has_snapshot: bool) {
-    let mut cluster = etcd(judge, 1);
+fn adopt_with_users(etcd_program: &Path, has_snapshot: bool) {
+    let mut cluster = etcd(etcd_program, 1);
     let member = &mut cluster.members[0];
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.expect("a runtime");
@@ -219,9 +220,9 @@ fn adopt_with_users(judge: &Path, has_snapshot: bool) {
 }
 
 #[test]
-fn what_would_not_be_served_alike_is_refused() {
-    let judge = judge::find();
-    let mut cluster = etcd(&judge, 1);
+fn data_that_would_be_served_differently_is_refused() {
+    let etcd_program = reference_etcd::find();
+    let mut cluster = etcd(&etcd_program, 1);
     let member = &mut cluster.members[0];
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.expect("a runtime").block_on(async {
@@ -231,8 +232,8 @@ fn what_would_not_be_served_alike_is_refused() {
         maintenance.downgrade(downgrade).await.expect("a downgrade");
     });
     stop(member);
-    let (code, complaint) = Tool::ours().fail(&["adopt", text(&member.data_dir)]);
+    let (code, error_output) = Tool::ours().fail(&["adopt", text(&member.data_dir)]);
     assert_eq!(code, 1);
-    assert!(complaint.contains("a downgrade is in progress"), "{complaint}");
+    assert!(error_output.contains("a downgrade is in progress"), "{error_output}");
     assert!(!member.data_dir.join("member.etcd").exists());
 }

@@ -15,7 +15,7 @@ const MODULE: &str = "k8s.io/apiserver@v0.37.2";
 
 #[test]
 #[ignore = "takes minutes to build and run: .ci/nightly does that"]
-fn its_storage_works_as_its_tests_want() {
+fn kubernetes_storage_tests_pass() {
     let module = go::module(MODULE, &go::Changes::default());
     let storage = module.join("pkg/storage");
     let server = storage.join("etcd3/testserver/test_server.go");

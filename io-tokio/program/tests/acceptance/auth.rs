@@ -52,7 +52,7 @@ fn refused(ctl: &Ctl, args: &[&str]) {
 }
 
 #[test]
-fn rights_are_asked_for_once_auth_is_on() {
+fn permissions_are_checked_once_auth_is_enabled() {
     for size in [1, 3] {
         let cluster = start(size);
         let ctl = Ctl::find(&cluster);
@@ -89,7 +89,7 @@ fn rights_are_asked_for_once_auth_is_on() {
 }
 
 #[test]
-fn transactions_are_judged_whole() {
+fn transaction_needs_permission_for_all_operations() {
     let cluster = start(1);
     let ctl = Ctl::find(&cluster);
     set_up(&ctl);
@@ -143,7 +143,7 @@ fn users_and_roles_change_while_auth_is_on() {
 }
 
 #[test]
-fn auth_outlives_a_restart_and_reaches_a_member_that_was_down() {
+fn auth_survives_restart_and_reaches_member_that_was_down() {
     let mut cluster = start(3);
     let ctl = Ctl::find(&cluster);
     cluster.members[0].kill();
@@ -224,7 +224,7 @@ fn put_new(number: usize) -> pb::PutRequest {
 }
 
 #[test]
-fn a_token_is_good_at_every_member_until_its_user_changes() {
+fn token_is_valid_on_every_member_until_its_user_changes() {
     let cluster = start(3);
     let ctl = Ctl::find(&cluster);
     set_up(&ctl);
@@ -245,7 +245,7 @@ fn a_token_is_good_at_every_member_until_its_user_changes() {
 }
 
 #[test]
-fn a_lease_with_somebody_elses_keys_is_not_hers() {
+fn lease_with_keys_of_another_user_is_protected() {
     let cluster = start(1);
     let ctl = Ctl::find(&cluster);
     set_up(&ctl);
@@ -311,7 +311,7 @@ impl<'a> Watching<'a> {
 }
 
 #[test]
-fn a_watch_of_keys_that_may_not_be_read_is_refused() {
+fn watch_without_read_permission_is_refused() {
     let cluster = start(1);
     let ctl = Ctl::find(&cluster);
     set_up(&ctl);
@@ -325,7 +325,7 @@ fn a_watch_of_keys_that_may_not_be_read_is_refused() {
 }
 
 #[test]
-fn a_watch_ends_when_its_user_loses_the_right_to_it() {
+fn watch_ends_when_its_user_loses_permission() {
     let cluster = start(3);
     let ctl = Ctl::find(&cluster);
     set_up(&ctl);
@@ -348,7 +348,7 @@ fn a_watch_ends_when_its_user_loses_the_right_to_it() {
 }
 
 #[test]
-fn what_nobody_was_asked_for_ends_when_auth_is_turned_on() {
+fn unauthenticated_streams_end_when_auth_is_enabled() {
     let cluster = start(1);
     let ctl = Ctl::find(&cluster);
     let nobody = Caller::nobody(&cluster);
@@ -377,7 +377,7 @@ fn what_nobody_was_asked_for_ends_when_auth_is_turned_on() {
 }
 
 #[test]
-fn a_signed_token_ends_with_the_next_change_of_rights() {
+fn signed_token_expires_when_permissions_change() {
     let dir = tempfile::TempDir::new().expect("a directory");
     let secret = dir.path().join("secret");
     std::fs::write(&secret, "thirty-two bytes of no importance").expect("room");

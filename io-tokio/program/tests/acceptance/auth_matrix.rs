@@ -21,7 +21,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use prost_reflect::DescriptorPool;
 
 use crate::auth_table::{Side, answer_both};
-use crate::support::{self, judge};
+use crate::support::{self, reference_etcd};
 
 const ROWS: &str = include_str!("auth_matrix/rows.txt");
 /// Services for members only.
@@ -102,7 +102,7 @@ fn rows() -> Vec<Row> {
 }
 
 #[test]
-fn no_call_is_forgotten() {
+fn matrix_covers_every_call() {
     let pool = DescriptorPool::decode(quorate_proto::DESCRIPTORS).expect("our own messages");
     let services = pool.services().filter(|it| !it.full_name().starts_with(BETWEEN_MEMBERS));
     let offered: BTreeSet<String> = services
@@ -208,7 +208,7 @@ impl Comparison {
 }
 
 fn compare(kind: Kind) {
-    let judge = judge::find();
+    let etcd_program = reference_etcd::find();
     let dir = tempfile::TempDir::new().expect("a directory");
     let mut flags = vec!["--bcrypt-cost=4".to_owned()];
     if kind == Kind::Signed {
@@ -217,7 +217,7 @@ fn compare(kind: Kind) {
         let secret = secret.display();
         flags.push(format!("--auth-token=jwt,sign-method=HS256,priv-key={secret},ttl=1h"));
     }
-    let both = judge::start_both(&judge, &flags);
+    let both = reference_etcd::start_both(&etcd_program, &flags);
     let sides = both.each_ref().map(|cluster| Side::new(cluster.members[0].client));
     let mut all = Comparison { sides, differences: Vec::new(), cells: 0 };
     for row in begin() {
@@ -242,11 +242,11 @@ fn compare(kind: Kind) {
 }
 
 #[test]
-fn by_simple_tokens_both_judge_alike() {
+fn permissions_match_etcd_with_simple_tokens() {
     compare(Kind::Simple);
 }
 
 #[test]
-fn by_signed_tokens_both_judge_alike() {
+fn permissions_match_etcd_with_signed_tokens() {
     compare(Kind::Signed);
 }

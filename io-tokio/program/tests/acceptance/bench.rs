@@ -26,20 +26,20 @@ fn run(words: &[&str]) -> Output {
     bench(words).output().expect("the program runs")
 }
 
-fn complaint(words: &[&str]) -> (i32, String) {
+fn run_failing(words: &[&str]) -> (i32, String) {
     let output = run(words);
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     (output.status.code().expect("it ends by itself"), said)
 }
 
 /// A server, and the benchmark tool.
-struct Served {
+struct Benchmark {
     cluster: Cluster,
     endpoints: String,
     json: PathBuf,
 }
 
-impl Served {
+impl Benchmark {
     fn start(program: Option<&Path>) -> Self {
         let mut cluster = Cluster::prepare(1, &support::Options::default());
         if let Some(program) = program {
@@ -88,17 +88,17 @@ fn operations(report: &Value, track: &str) -> i64 {
 }
 
 #[test]
-fn every_command_does_what_it_reports_to_ours() {
-    do_everything(&Served::start(None));
+fn reports_match_what_quorate_did() {
+    do_everything(&Benchmark::start(None));
 }
 
 #[test]
-fn every_command_does_what_it_reports_to_etcd() {
-    let etcd = support::judge::find();
-    do_everything(&Served::start(Some(&etcd)));
+fn reports_match_what_etcd_did() {
+    let etcd = support::reference_etcd::find();
+    do_everything(&Benchmark::start(Some(&etcd)));
 }
 
-fn do_everything(served: &Served) {
+fn do_everything(served: &Benchmark) {
     let size = ["--clients=6", "--conns=2", "--total=300"];
     let with = |words: &[&'static str]| [words, &size].concat();
 
@@ -140,8 +140,8 @@ fn do_everything(served: &Served) {
 }
 
 #[test]
-fn a_run_lasts_as_long_and_is_as_fast_as_was_asked_for() {
-    let served = Served::start(None);
+fn run_keeps_requested_duration_and_rate() {
+    let served = Benchmark::start(None);
     let begun = Instant::now();
     let words = ["put", "--total=0", "--duration=1s", "--rate=100", "--clients=4"];
     let (report, risen) = served.measure(&words);
@@ -154,8 +154,8 @@ fn a_run_lasts_as_long_and_is_as_fast_as_was_asked_for() {
 }
 
 #[test]
-fn an_interrupt_ends_a_run_and_not_its_report() {
-    let served = Served::start(None);
+fn interrupted_run_still_prints_its_report() {
+    let served = Benchmark::start(None);
     let svg = served.cluster.dir().join("report.svg");
     let (json, picture) = (flag("json", &served.json), flag("svg", &svg));
     let words = ["put", "--total=0", &served.endpoints, &json, &picture];
@@ -176,8 +176,8 @@ fn an_interrupt_ends_a_run_and_not_its_report() {
 }
 
 #[test]
-fn a_server_that_dies_and_comes_back_is_counted_and_gone_on_with() {
-    let mut served = Served::start(None);
+fn run_counts_errors_and_continues_after_server_restart() {
+    let mut served = Benchmark::start(None);
     let json = flag("json", &served.json);
     // Some clients wait for their turn when the connection breaks, and notice it later.
     let words = ["put", "--total=0", "--duration=12s", "--clients=8", "--rate=60"];
@@ -199,7 +199,7 @@ fn a_server_that_dies_and_comes_back_is_counted_and_gone_on_with() {
 }
 
 #[test]
-fn wrong_words_are_refused_before_anything_is_asked() {
+fn invalid_options_are_refused_before_any_request() {
     let nobody = format!("--endpoints={}", free_addr());
     for (words, told) in [
         (&["put", "--nope"][..], "unknown flag: --nope"),
@@ -216,16 +216,16 @@ fn wrong_words_are_refused_before_anything_is_asked() {
         (&["put", "--json=/nowhere/report"], "cannot write /nowhere/report"),
         (&["nope"], "unknown command \"nope\" for \"quorate bench\""),
     ] {
-        let (code, said) = complaint(&[words, &[&nobody]].concat());
+        let (code, said) = run_failing(&[words, &[&nobody]].concat());
         assert!(code != 0 && said.contains(told), "{words:?}: {code}, {said}");
     }
 }
 
 #[test]
-fn a_dead_server_is_told_and_is_no_result() {
+fn unreachable_server_is_an_error() {
     let nobody = free_addr().to_string();
     for command in ["put", "watch", "watch-get", "lease-keepalive"] {
-        let (code, said) = complaint(&[command, "--endpoints", &nobody]);
+        let (code, said) = run_failing(&[command, "--endpoints", &nobody]);
         assert_eq!(code, 2, "{said}");
         let told = format!("Error: {nobody}: connection error:");
         assert!(said.starts_with(&told) && said.contains("connection refused"), "{said}");
@@ -233,7 +233,7 @@ fn a_dead_server_is_told_and_is_no_result() {
 }
 
 #[test]
-fn tls_and_passwords_are_those_of_ctl() {
+fn tls_and_password_flags_work_as_in_ctl() {
     let pki = Pki::new();
     let mut options = pki.options();
     options.flags.push("--bcrypt-cost=4".into());
@@ -266,7 +266,7 @@ fn tls_and_passwords_are_those_of_ctl() {
     assert_eq!(output.status.code(), Some(2));
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(said.contains("authentication failed, invalid user ID or password"), "{said}");
-    let stranger = ["put", "--total=1", shown[0], shown[1]];
-    let (code, said) = complaint(&stranger);
+    let without_login = ["put", "--total=1", shown[0], shown[1]];
+    let (code, said) = run_failing(&without_login);
     assert_eq!(code, 2, "{said}");
 }

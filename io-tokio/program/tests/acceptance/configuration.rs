@@ -20,7 +20,7 @@ use std::thread;
 use serde_json::{Map, Value};
 use tempfile::TempDir;
 
-use crate::support::{is_quorate, judge, program, require_quorate};
+use crate::support::{is_quorate, program, reference_etcd, require_quorate};
 
 mod documents;
 mod rows;
@@ -86,7 +86,7 @@ impl Servers {
         let dir = TempDir::with_prefix("configuration").unwrap();
         std::fs::create_dir(dir.path().join("data")).unwrap();
         std::fs::write(dir.path().join("data/member"), "").unwrap();
-        Self { programs: [judge::find(), program()], dir, files: AtomicUsize::new(0) }
+        Self { programs: [reference_etcd::find(), program()], dir, files: AtomicUsize::new(0) }
     }
 
     /// Asserts that both servers answer all cases as expected.
@@ -253,12 +253,12 @@ fn compare(place: fn(Flags) -> Settings, groups: &[&[Row]]) {
 }
 
 #[test]
-fn flags_take_what_etcd_takes() {
+fn flags_accept_the_same_values_as_etcd() {
     compare(Settings::CommandLine, rows::WORDS);
 }
 
 #[test]
-fn variables_take_what_etcd_takes() {
+fn variables_accept_the_same_values_as_etcd() {
     // An empty variable is unset for both.
     let servers = Servers::find();
     let mut cases: Vec<Case> =
@@ -268,7 +268,7 @@ fn variables_take_what_etcd_takes() {
 }
 
 #[test]
-fn keys_of_a_file_take_what_etcd_takes() {
+fn file_keys_accept_the_same_values_as_etcd() {
     compare(Settings::Keys, rows::KEYS);
 }
 
@@ -281,7 +281,7 @@ fn files_are_read_as_etcd_reads_them() {
 
 /// Text that looks like something else is taken as it was typed.
 #[test]
-fn names_are_never_changed() {
+fn names_are_read_verbatim() {
     require_quorate();
     let servers = Servers::find();
     for text in ["01", "1.10", "1e3", "0x10", "1_0", "yes", "n", "2024-01-01", "1:30", ".inf"] {

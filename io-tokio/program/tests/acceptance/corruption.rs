@@ -125,7 +125,7 @@ fn logged(member: &Member, what: &str) {
 }
 
 #[test]
-fn a_store_damaged_while_the_member_is_down_is_filled_again_by_the_leader() {
+fn store_damaged_while_down_is_repaired_by_leader() {
     require_quorate();
     let mut cluster = start(3, &CUT_EARLY);
     let victim = (leader_of(&cluster) + 1) % 3;
@@ -150,7 +150,7 @@ fn a_store_damaged_while_the_member_is_down_is_filled_again_by_the_leader() {
 }
 
 #[test]
-fn a_young_store_is_filled_again_from_the_log() {
+fn young_store_is_rebuilt_from_log() {
     require_quorate();
     let mut cluster = start(1, &[]);
     let api = Api::new(cluster.members[0].client);
@@ -165,7 +165,7 @@ fn a_young_store_is_filled_again_from_the_log() {
 }
 
 #[test]
-fn a_sole_member_without_its_past_does_not_start_and_says_what_to_do() {
+fn single_member_with_unrepairable_store_refuses_to_start() {
     require_quorate();
     let mut cluster = start(1, &CUT_EARLY);
     let api = Api::new(cluster.members[0].client);
@@ -183,7 +183,7 @@ fn a_sole_member_without_its_past_does_not_start_and_says_what_to_do() {
 }
 
 #[test]
-fn a_store_damaged_under_a_running_member_is_noticed_and_filled_again() {
+fn store_damaged_while_running_is_detected_and_repaired() {
     require_quorate();
     let cluster = start(3, &[CUT_EARLY[0], CUT_EARLY[1], SCRUB]);
     let victim = (leader_of(&cluster) + 1) % 3;
@@ -199,7 +199,7 @@ fn a_store_damaged_under_a_running_member_is_noticed_and_filled_again() {
 }
 
 #[test]
-fn a_leader_whose_store_is_damaged_gives_leadership_away_and_is_repaired() {
+fn leader_with_damaged_store_steps_down_and_is_repaired() {
     require_quorate();
     let cluster = start(3, &[CUT_EARLY[0], CUT_EARLY[1], SCRUB]);
     let victim = leader_of(&cluster);
@@ -239,7 +239,7 @@ fn forge(records: &Keyspace) {
 }
 
 #[test]
-fn a_member_that_differs_is_fenced_and_repaired_and_its_alarm_taken_back() {
+fn diverged_member_is_fenced_and_repaired_and_alarm_is_cleared() {
     require_quorate();
     let mut cluster = start(3, &[]);
     let leader = leader_of(&cluster);
@@ -283,7 +283,7 @@ fn a_member_that_differs_is_fenced_and_repaired_and_its_alarm_taken_back() {
 }
 
 #[test]
-fn store_of_a_late_rollback_is_filled_again_without_an_alarm() {
+fn store_of_late_rollback_is_repaired_without_alarm() {
     require_quorate();
     let mut cluster = start(3, &[]);
     let victim = (leader_of(&cluster) + 1) % 3;
@@ -307,7 +307,7 @@ fn store_of_a_late_rollback_is_filled_again_without_an_alarm() {
 }
 
 #[test]
-fn a_damaged_log_is_never_made_up_for() {
+fn member_with_damaged_log_refuses_to_start() {
     require_quorate();
     let mut cluster = start(3, &[]);
     let victim = (leader_of(&cluster) + 1) % 3;

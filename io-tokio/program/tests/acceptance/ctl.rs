@@ -24,7 +24,7 @@ use crate::support::lines::{self, Line, Names};
 use crate::support::pki::Authority;
 use crate::support::secured::{Pki, flag, shown};
 use crate::support::wire::get;
-use crate::support::{self, Cluster, Options, judge, wait_for};
+use crate::support::{self, Cluster, Options, reference_etcd, wait_for};
 
 const SOON: Duration = Duration::from_secs(20);
 /// Minimum number of lines in the table.
@@ -145,8 +145,8 @@ impl Side {
     /// Runs the tool, which must succeed, and returns its output.
     fn run(&self, words: &[&str]) -> String {
         let output = self.output(words);
-        let complaint = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{words:?} failed: {complaint}");
+        let error_output = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{words:?} failed: {error_output}");
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
@@ -217,39 +217,39 @@ fn compare(server: Option<&Path>, open: Open) {
 }
 
 #[test]
-fn every_command_line_prints_what_etcdctl_prints() {
+fn output_equals_etcdctl() {
     compare(None, Side::new);
 }
 
 #[test]
-fn every_command_line_prints_what_etcdctl_prints_by_tls_with_users() {
+fn output_equals_etcdctl_with_tls_and_users() {
     compare(None, Side::secured);
 }
 
 #[test]
-fn every_command_line_prints_what_etcdctl_prints_of_a_real_etcd() {
-    compare(Some(&judge::find()), Side::new);
+fn output_equals_etcdctl_against_etcd() {
+    compare(Some(&reference_etcd::find()), Side::new);
 }
 
 #[test]
 fn output_equals_etcdctl_against_etcd_with_tls_and_users() {
     support::require_long_run();
-    compare(Some(&judge::find()), Side::secured);
+    compare(Some(&reference_etcd::find()), Side::secured);
 }
 
 /// Runs the same scenario with both tools, each on its own cluster, and compares the outputs.
-fn both_tell(size: usize, story: fn(&mut Side) -> Vec<String>) {
-    let mut told = story(&mut Side::new(None, size, None));
+fn assert_same_output(size: usize, scenario: fn(&mut Side) -> Vec<String>) {
+    let mut told = scenario(&mut Side::new(None, size, None));
     told.iter_mut().for_each(|line| *line = line.trim_end().to_owned());
     let etcdctl = find_newest();
-    let mut expected = story(&mut Side::new(Some(&etcdctl), size, None));
+    let mut expected = scenario(&mut Side::new(Some(&etcdctl), size, None));
     expected.iter_mut().for_each(|line| *line = line.trim_end().to_owned());
     assert_eq!(told, expected);
 }
 
 #[test]
-fn a_watch_tells_events_as_they_come_and_runs_commands() {
-    both_tell(1, |side| {
+fn watch_prints_events_and_runs_commands() {
+    assert_same_output(1, |side| {
         let watch = side.follow(&["watch", "a", "--prefix", "--prev-kv"]);
         let run = "echo $ETCD_WATCH_REVISION $ETCD_WATCH_EVENT_TYPE $ETCD_WATCH_KEY";
         let run = format!("{run} $ETCD_WATCH_VALUE");
@@ -271,8 +271,8 @@ fn a_watch_tells_events_as_they_come_and_runs_commands() {
 }
 
 #[test]
-fn a_watch_goes_on_when_its_member_comes_back() {
-    both_tell(1, |side| {
+fn watch_resumes_after_member_restart() {
+    assert_same_output(1, |side| {
         let watch = side.follow(&["watch", "a"]);
         side.wait_for_watchers(1);
         side.run(&["put", "a", "1"]);
@@ -289,8 +289,8 @@ fn a_watch_goes_on_when_its_member_comes_back() {
 }
 
 #[test]
-fn watches_can_be_typed() {
-    both_tell(1, |side| {
+fn interactive_watch_reads_commands() {
+    assert_same_output(1, |side| {
         let mut typed = side.follow(&["watch", "-i"]);
         typed.enter("watch a --rev=2");
         side.wait_for_watchers(1);
@@ -308,8 +308,8 @@ fn watches_can_be_typed() {
 }
 
 #[test]
-fn a_lease_is_kept_alive_until_it_is_revoked() {
-    both_tell(1, |side| {
+fn lease_is_kept_alive_until_revoked() {
+    assert_same_output(1, |side| {
         let granted = side.run(&["lease", "grant", "2"]);
         let id = granted.split(' ').nth(1).expect("an id").to_owned();
         let mut kept = side.follow(&["lease", "keep-alive", &id]);
@@ -327,8 +327,8 @@ fn a_lease_is_kept_alive_until_it_is_revoked() {
 }
 
 #[test]
-fn a_lock_is_held_until_a_signal_and_waited_for() {
-    both_tell(1, |side| {
+fn lock_is_held_until_signal_and_blocks_others() {
+    assert_same_output(1, |side| {
         let mut first = side.follow(&["lock", "l"]);
         let mut told = vec![first.next_lines(2)[0][..2].to_owned()];
         let second = side.follow(&["lock", "l", "sh", "--", "-c", "echo held; exit 3"]);
@@ -345,8 +345,8 @@ fn a_lock_is_held_until_a_signal_and_waited_for() {
 }
 
 #[test]
-fn an_election_is_won_observed_and_resigned_from() {
-    both_tell(1, |side| {
+fn election_is_won_observed_and_resigned() {
+    assert_same_output(1, |side| {
         let observer = side.follow(&["elect", "-l", "e"]);
         let mut winner = side.follow(&["elect", "e", "one"]);
         let mut told = vec![winner.next_lines(2).remove(1), observer.next_lines(2).remove(1)];
@@ -361,8 +361,8 @@ fn an_election_is_won_observed_and_resigned_from() {
 }
 
 #[test]
-fn a_cluster_of_three_is_asked_and_led_elsewhere() {
-    both_tell(3, |side| {
+fn three_members_are_queried_and_leader_is_moved() {
+    assert_same_output(3, |side| {
         let endpoints = side.cluster.endpoints();
         let sorted = |text: String| {
             let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
@@ -388,8 +388,8 @@ fn a_cluster_of_three_is_asked_and_led_elsewhere() {
 }
 
 #[test]
-fn messages_above_the_clients_limits_are_named() {
-    both_tell(1, |side| {
+fn messages_above_client_limits_are_reported() {
+    assert_same_output(1, |side| {
         side.run(&["put", "m", "0123456789"]);
         let file = side.cluster.dir().join("snapshot").display().to_string();
         let there = side.cluster.members[0].client.to_string();
@@ -415,8 +415,8 @@ fn messages_above_the_clients_limits_are_named() {
 }
 
 #[test]
-fn a_mirror_follows_puts_and_deletions() {
-    both_tell(1, |side| {
+fn mirror_follows_puts_and_deletions() {
+    assert_same_output(1, |side| {
         let pki = Pki::new();
         let to = Cluster::start_with(1, &pki.options());
         let there = to.members[0].client.to_string();
@@ -450,30 +450,30 @@ fn a_mirror_follows_puts_and_deletions() {
 }
 
 #[test]
-fn the_next_endpoint_is_asked_when_one_is_down() {
+fn next_endpoint_is_used_when_one_is_down() {
     let side = Side::new(None, 1, None);
     let client = side.cluster.members[0].client;
     let endpoints = format!("--endpoints=127.0.0.1:1,http://{client}");
     assert_eq!(side.run(&[&endpoints, "put", "a", "1"]), "OK\n");
     let dead = ["--endpoints=127.0.0.1:1", "--command-timeout=300ms", "get", "a"];
     let output = side.output(&dead);
-    let complaint = String::from_utf8_lossy(&output.stderr).into_owned();
+    let error_output = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(1));
-    assert!(complaint.contains("connect: connection refused"), "{complaint}");
-    assert!(complaint.ends_with("Error: context deadline exceeded\n"), "{complaint}");
+    assert!(error_output.contains("connect: connection refused"), "{error_output}");
+    assert!(error_output.ends_with("Error: context deadline exceeded\n"), "{error_output}");
 }
 
 /// The log messages if the client rejects the server's certificate, and the reverse.
 #[test]
-fn certificates_that_do_not_fit_are_told() {
+fn rejected_certificates_are_reported() {
     let mut side = Side::secured(None, 1, None);
     let pki = side.pki.take().expect("certificates");
     let trusting = flag("cacert", &pki.authority.cert());
     let own = [flag("cert", &pki.client.cert), flag("key", &pki.client.key)];
-    let stranger = Authority::new(pki.dir.path(), "stranger");
+    let untrusted = Authority::new(pki.dir.path(), "untrusted");
     let elsewhere = format!("--endpoints={}", side.cluster.members[0].client);
     for (flags, reason) in [
-        (&[flag("cacert", &stranger.cert())][..], "signed by unknown authority"),
+        (&[flag("cacert", &untrusted.cert())][..], "signed by unknown authority"),
         (std::slice::from_ref(&trusting), "error reading server preface: "),
         (&["--insecure-transport=false".to_owned()], "signed by unknown authority"),
         (&[], "error reading server preface: "),
@@ -481,10 +481,10 @@ fn certificates_that_do_not_fit_are_told() {
         let mut words = vec!["get", "a", "--command-timeout=2s", &elsewhere];
         words.extend(flags.iter().map(String::as_str));
         let output = side.output(&words);
-        let complaint = String::from_utf8_lossy(&output.stderr).into_owned();
+        let error_output = String::from_utf8_lossy(&output.stderr).into_owned();
         assert_eq!(output.status.code(), Some(1));
-        assert!(complaint.contains(reason), "{complaint}");
-        assert!(complaint.ends_with("Error: context deadline exceeded\n"), "{complaint}");
+        assert!(error_output.contains(reason), "{error_output}");
+        assert!(error_output.ends_with("Error: context deadline exceeded\n"), "{error_output}");
     }
     for flags in [
         &[&own[..], &[trusting]].concat(),
@@ -496,7 +496,7 @@ fn certificates_that_do_not_fit_are_told() {
 }
 
 #[test]
-fn the_speed_of_a_cluster_is_tried() {
+fn check_perf_reports_and_removes_its_keys() {
     support::require_long_run();
     let side = Side::new(None, 1, None);
     // Whether a busy machine is fast enough does not matter here.
@@ -509,7 +509,7 @@ fn the_speed_of_a_cluster_is_tried() {
 }
 
 #[test]
-fn a_live_view_can_be_looked_at_once() {
+fn top_prints_a_single_view() {
     let side = Side::secured(None, 3, None);
     let text = side.run(&["top", "--once", "--interval=500ms"]);
     let (summary, table) = text.split_once('\n').expect("a line on the whole");

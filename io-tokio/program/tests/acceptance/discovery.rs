@@ -43,7 +43,7 @@ fn assert_refused(member: &mut Member, why: &str) {
 }
 
 #[test]
-fn members_meet_and_latecomers_are_refused() {
+fn members_discover_each_other_and_extra_ones_are_refused() {
     let service = Cluster::start(1);
     set_size(&service, "t", &SIZE.to_string());
     let mut cluster = prepare(&service, "t", SIZE + 1);
@@ -63,7 +63,7 @@ fn members_meet_and_latecomers_are_refused() {
 }
 
 #[test]
-fn whoever_waits_for_others_can_be_stopped() {
+fn member_that_waits_for_others_can_be_stopped() {
     let service = Cluster::start(1);
     set_size(&service, "t", "2");
     let mut cluster = prepare(&service, "t", 1);
@@ -75,7 +75,7 @@ fn whoever_waits_for_others_can_be_stopped() {
 }
 
 #[test]
-fn a_token_without_a_size_is_refused() {
+fn token_without_size_is_refused() {
     let service = Cluster::start(1);
     let mut cluster = prepare(&service, "t", 1);
     assert_refused(&mut cluster.members[0], "size key not found");
@@ -86,7 +86,7 @@ fn a_token_without_a_size_is_refused() {
 }
 
 #[test]
-fn members_meet_by_tls_with_a_name_and_a_password() {
+fn discovery_works_with_tls_and_password() {
     let pki = Pki::new();
     let flags = [pki.flags(), vec!["--bcrypt-cost=4".to_owned()]].concat();
     let service = Cluster::start_with(1, &Options { flags });
@@ -153,7 +153,7 @@ fn ctl(server: &NameServer, env: &[(String, String)], words: &[&str]) -> Output 
 }
 
 #[test]
-fn members_and_clients_are_found_by_records() {
+fn members_and_clients_use_srv_records() {
     let server = NameServer::start();
     let mut cluster = prepare_by_records(&server, Vec::new());
     let peers = ports(&cluster.members, |member| member.peer.port());
@@ -197,7 +197,7 @@ fn members_and_clients_are_found_by_records() {
 }
 
 #[test]
-fn one_of_several_clusters_of_a_domain_is_found_with_tls() {
+fn named_cluster_of_a_domain_is_discovered_with_tls() {
     let server = NameServer::start();
     let pki = Pki::new();
     let hosts = &["localhost", "127.0.0.1", "example.test"];

@@ -103,19 +103,19 @@ fn assert_passes(package: &str, some: &str) {
 /// and watchers saw with each other, and with the requests in every member's log.
 #[test]
 #[ignore = "takes minutes to build and run: .ci/nightly does that"]
-fn histories_hold_before_etcds_judges() {
+fn robustness_tests_of_etcd_pass() {
     assert_passes("robustness", "^TestRobustnessExploratory$/^Kubernetes/^ClusterOfSize3$");
 }
 
 #[test]
 #[ignore = "takes minutes to build and run: .ci/nightly does that"]
-fn clusters_do_what_etcds_do() {
+fn common_tests_of_etcd_pass() {
     assert_passes("common", "^Test(KVPut|Txn|Role|Watch)");
 }
 
 #[test]
 #[ignore = "takes minutes to build and run: .ci/nightly does that"]
-fn programs_do_what_etcds_do() {
+fn e2e_tests_of_etcd_pass() {
     assert_passes(
         "e2e",
         "^Test(Gateway|CtlV3(Elect|GetRev|Put|Snapshot)|CurlV3(Lock|Maintenance))",

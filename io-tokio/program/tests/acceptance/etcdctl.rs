@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::support::ctl::Ctl;
-use crate::support::{self, Cluster, assert_eventually};
+use crate::support::{Cluster, assert_eventually};
 
 const SOON: Duration = Duration::from_secs(5);
 const QUIET: Duration = Duration::from_millis(300);
@@ -26,22 +26,22 @@ macro_rules! on_one_and_three {
 }
 
 on_one_and_three!(
-    a_put_is_read_back,
-    a_put_keeps_what_it_is_told_to_keep,
-    ranges_and_limits,
-    every_sort_order,
-    every_output_format,
-    past_revisions,
-    deletes,
-    a_transaction_takes_one_branch,
-    a_transaction_compares_everything,
-    compaction_forgets,
-    a_watch_sees_the_past_and_the_present,
-    an_interactive_watch_can_be_cancelled,
-    a_lease_lives_and_is_revoked,
-    a_lease_expires,
-    members_and_their_state,
-    hashes_of_known_histories,
+    put_is_read_back,
+    put_can_keep_value_and_lease,
+    ranges_and_limits_select_keys,
+    every_sort_order_works,
+    every_output_format_works,
+    past_revisions_are_readable,
+    keys_are_deleted,
+    transaction_takes_one_branch,
+    transaction_compares_every_target,
+    compaction_removes_old_revisions,
+    watch_sees_past_and_new_events,
+    interactive_watch_can_be_cancelled,
+    lease_is_kept_alive_and_revoked,
+    lease_expires,
+    members_report_their_status,
+    known_histories_have_known_hashes,
 );
 
 fn with_cluster(size: usize, behaviour: fn(&Ctl, &Cluster)) {
@@ -62,7 +62,7 @@ fn anonymous(mut answer: Value) -> Value {
     answer
 }
 
-fn a_put_is_read_back(ctl: &Ctl, _: &Cluster) {
+fn put_is_read_back(ctl: &Ctl, _: &Cluster) {
     put(ctl, "a", "1");
     assert_eq!(ctl.run(&["get", "a"]), "a\n1\n");
     assert_eq!(ctl.run(&["get", "a", "--print-value-only"]), "1\n");
@@ -76,7 +76,7 @@ fn a_put_is_read_back(ctl: &Ctl, _: &Cluster) {
     assert_eq!(ctl.fail(&["put", "", "v"]), "Error: etcdserver: key is not provided");
 }
 
-fn a_put_keeps_what_it_is_told_to_keep(ctl: &Ctl, _: &Cluster) {
+fn put_can_keep_value_and_lease(ctl: &Ctl, _: &Cluster) {
     put(ctl, "a", "1");
     assert_eq!(ctl.run(&["put", "a", "2", "--prev-kv"]), "OK\na\n1\n");
     assert_eq!(ctl.run(&["put", "fresh", "1", "--prev-kv"]), "OK\n");
@@ -101,7 +101,7 @@ fn a_put_keeps_what_it_is_told_to_keep(ctl: &Ctl, _: &Cluster) {
     assert_eq!(ctl.fail(&["put", "absent", "v", "--ignore-lease"]), missing);
 }
 
-fn ranges_and_limits(ctl: &Ctl, _: &Cluster) {
+fn ranges_and_limits_select_keys(ctl: &Ctl, _: &Cluster) {
     for (key, value) in [("a", "1"), ("b", "2"), ("b/1", "3"), ("b/2", "4"), ("c", "5")] {
         put(ctl, key, value);
     }
@@ -120,7 +120,7 @@ fn ranges_and_limits(ctl: &Ctl, _: &Cluster) {
     assert_eq!(anonymous(ctl.json(&["get", "b", "--prefix", "--limit=3"]))["more"], Value::Null);
 }
 
-fn every_sort_order(ctl: &Ctl, _: &Cluster) {
+fn every_sort_order_works(ctl: &Ctl, _: &Cluster) {
     // key order x y z; create order y z x; change order z x y; versions x1 z2 y3; values y z x
     put(ctl, "y", "a");
     put(ctl, "z", "q");
@@ -150,7 +150,7 @@ fn every_sort_order(ctl: &Ctl, _: &Cluster) {
     assert_eq!(ctl.run(&newest), "y\na\n");
 }
 
-fn every_output_format(ctl: &Ctl, _: &Cluster) {
+fn every_output_format_works(ctl: &Ctl, _: &Cluster) {
     put(ctl, "a", "1");
     put(ctl, "a", "2");
     let fields = ctl.run(&["get", "a", "-w", "fields"]);
@@ -179,7 +179,7 @@ fn every_output_format(ctl: &Ctl, _: &Cluster) {
     );
 }
 
-fn past_revisions(ctl: &Ctl, _: &Cluster) {
+fn past_revisions_are_readable(ctl: &Ctl, _: &Cluster) {
     put(ctl, "a", "1");
     put(ctl, "a", "2");
     put(ctl, "b", "3");
@@ -201,7 +201,7 @@ fn past_revisions(ctl: &Ctl, _: &Cluster) {
     );
 }
 
-fn deletes(ctl: &Ctl, _: &Cluster) {
+fn keys_are_deleted(ctl: &Ctl, _: &Cluster) {
     for key in ["a", "b", "b/1", "b/2", "c", "d", "e"] {
         put(ctl, key, "v");
     }
@@ -218,7 +218,7 @@ fn deletes(ctl: &Ctl, _: &Cluster) {
     assert_eq!(anonymous(ctl.json(&["del", "x"])), json!({"header": {"revision": 12}}));
 }
 
-fn a_transaction_takes_one_branch(ctl: &Ctl, _: &Cluster) {
+fn transaction_takes_one_branch(ctl: &Ctl, _: &Cluster) {
     let script = "value(\"k\") = \"1\"\n\nput k 2\nget k\n\nput k 1\nget k\n\n";
     assert_eq!(ctl.run_with_input(&["txn"], script), "FAILURE\n\nOK\n\nk\n1\n");
     assert_eq!(ctl.run_with_input(&["txn"], script), "SUCCESS\n\nOK\n\nk\n2\n");
@@ -236,7 +236,7 @@ fn a_transaction_takes_one_branch(ctl: &Ctl, _: &Cluster) {
     assert_eq!(anonymous(ctl.json(&["get", "b"]))["kvs"][0]["mod_revision"], json!(6));
 }
 
-fn a_transaction_compares_everything(ctl: &Ctl, _: &Cluster) {
+fn transaction_compares_every_target(ctl: &Ctl, _: &Cluster) {
     put(ctl, "k", "m");
     put(ctl, "k", "m");
     let outcomes = [
@@ -258,7 +258,7 @@ fn a_transaction_compares_everything(ctl: &Ctl, _: &Cluster) {
     }
 }
 
-fn compaction_forgets(ctl: &Ctl, _: &Cluster) {
+fn compaction_removes_old_revisions(ctl: &Ctl, _: &Cluster) {
     for value in ["1", "2", "3"] {
         put(ctl, "a", value);
     }
@@ -275,12 +275,12 @@ fn compaction_forgets(ctl: &Ctl, _: &Cluster) {
     assert_eq!(ctl.run(&["get", "", "--prefix", "--rev=5"]), "a\n3\nb\n1\n");
     let output = ctl.output(&["watch", "a", "--rev=2"]);
     assert!(!output.status.success());
-    let complaint = String::from_utf8_lossy(&output.stderr);
+    let error_output = String::from_utf8_lossy(&output.stderr);
     let expected = "watch was canceled (etcdserver: mvcc: required revision has been compacted)";
-    assert!(complaint.contains(expected), "{complaint}");
+    assert!(error_output.contains(expected), "{error_output}");
 }
 
-fn a_watch_sees_the_past_and_the_present(ctl: &Ctl, _: &Cluster) {
+fn watch_sees_past_and_new_events(ctl: &Ctl, _: &Cluster) {
     put(ctl, "a", "1");
     put(ctl, "a", "2");
     put(ctl, "b", "x");
@@ -307,7 +307,7 @@ fn a_watch_sees_the_past_and_the_present(ctl: &Ctl, _: &Cluster) {
     assert_eq!(of_prefix.next_lines(6), ["PUT", "p", "1", "PUT", "q", "2"]);
 }
 
-fn an_interactive_watch_can_be_cancelled(ctl: &Ctl, _: &Cluster) {
+fn interactive_watch_can_be_cancelled(ctl: &Ctl, _: &Cluster) {
     put(ctl, "a", "1");
     let mut session = ctl.follow(&["watch", "-i"]);
     session.enter("watch a --rev=2");
@@ -331,7 +331,7 @@ fn grant(ctl: &Ctl, seconds: u32) -> String {
     id
 }
 
-fn a_lease_lives_and_is_revoked(ctl: &Ctl, _: &Cluster) {
+fn lease_is_kept_alive_and_revoked(ctl: &Ctl, _: &Cluster) {
     let lease = grant(ctl, 600);
     let attach = format!("--lease={lease}");
     assert_eq!(ctl.run(&["put", "l1", "v", &attach]), "OK\n");
@@ -372,7 +372,7 @@ fn a_lease_lives_and_is_revoked(ctl: &Ctl, _: &Cluster) {
     assert_eq!(ctl.run(&["lease", "timetolive", &lease]), expired);
 }
 
-fn a_lease_expires(ctl: &Ctl, _: &Cluster) {
+fn lease_expires(ctl: &Ctl, _: &Cluster) {
     let lease = grant(ctl, 2);
     assert_eq!(ctl.run(&["put", "k", "v", &format!("--lease={lease}")]), "OK\n");
     let watch = ctl.follow(&["watch", "k", "--rev=2"]);
@@ -383,7 +383,7 @@ fn a_lease_expires(ctl: &Ctl, _: &Cluster) {
     assert_eventually(SOON, &expired, || ctl.run(&["lease", "timetolive", &lease]));
 }
 
-fn members_and_their_state(ctl: &Ctl, cluster: &Cluster) {
+fn members_report_their_status(ctl: &Ctl, cluster: &Cluster) {
     put(ctl, "a", "1");
     let size = cluster.members.len();
     let list = ctl.json(&["member", "list"]);
@@ -443,7 +443,7 @@ fn hash_at(ctl: &Ctl, size: usize, revision: i64) -> (u64, i64) {
     first
 }
 
-fn hashes_of_known_histories(ctl: &Ctl, cluster: &Cluster) {
+fn known_histories_have_known_hashes(ctl: &Ctl, cluster: &Cluster) {
     let size = cluster.members.len();
     assert_eq!(hash_at(ctl, size, 1), (1_084_519_789, -1));
     put(ctl, "foo", "bar");

@@ -12,7 +12,7 @@ use rustix::process::Signal;
 use crate::support::ctl::Ctl;
 use crate::support::following::Following;
 use crate::support::round::workspace;
-use crate::support::{self, Cluster, assert_eventually, python};
+use crate::support::{Cluster, assert_eventually, python};
 
 /// Time without output that counts as silence.
 const SILENCE: Duration = Duration::from_millis(800);
@@ -27,17 +27,17 @@ const LATE: Duration = Duration::from_secs(3);
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The test of an example.
-type Example = fn(&Stage);
+type Example = fn(&Fixture);
 
 /// A cluster on which examples run.
-struct Stage {
+struct Fixture {
     cluster: Cluster,
     ctl: Ctl,
     python: PathBuf,
 }
 
-impl Stage {
-    fn set() -> Self {
+impl Fixture {
+    fn new() -> Self {
         let python = python::find("aetcd");
         let cluster = Cluster::start(1);
         let ctl = Ctl::find(&cluster);
@@ -85,7 +85,7 @@ fn read_until(example: &Following, line: &str, within: Duration) -> Vec<String> 
         match example.next_line(left) {
             Some(next) if next == line => return before,
             Some(next) => before.push(next),
-            None => panic!("it ended before {line:?}: {before:?}; {}", example.complaint()),
+            None => panic!("it ended before {line:?}: {before:?}; {}", example.error_output()),
         }
     }
 }
@@ -98,12 +98,12 @@ fn assert_lines(example: &Following, lines: &[&str]) {
 /// Asserts that it prints nothing more, and succeeds.
 fn assert_success(mut example: Following) {
     assert_eq!(example.next_line(TIMEOUT), None);
-    assert!(example.wait().success(), "{}", example.complaint());
+    assert!(example.wait().success(), "{}", example.error_output());
 }
 
 #[test]
-fn the_examples_do_what_they_say() {
-    let stage = &Stage::set();
+fn examples_behave_as_documented() {
+    let fixture = &Fixture::new();
     let examples: [(&str, Example); 10] = [
         ("service discovery", service_discovery),
         ("configuration", configuration),
@@ -119,20 +119,20 @@ fn the_examples_do_what_they_say() {
     std::thread::scope(|scope| {
         for (name, example) in examples {
             let thread = std::thread::Builder::new().name(name.into());
-            thread.spawn_scoped(scope, move || example(stage)).expect("a thread");
+            thread.spawn_scoped(scope, move || example(fixture)).expect("a thread");
         }
     });
 }
 
-fn service_discovery(stage: &Stage) {
-    let clients = stage.start("service_discover.sh", &["web"]);
-    let killed = stage.start("service_register.sh", &["web", "w1", "10.0.0.1:80", LEASE]);
+fn service_discovery(fixture: &Fixture) {
+    let clients = fixture.start("service_discover.sh", &["web"]);
+    let killed = fixture.start("service_register.sh", &["web", "w1", "10.0.0.1:80", LEASE]);
     assert_lines(&clients, &["+ w1 10.0.0.1:80"]);
-    let ended = stage.start("service_register.sh", &["web", "w2", "10.0.0.2:80", "60"]);
+    let ended = fixture.start("service_register.sh", &["web", "w2", "10.0.0.2:80", "60"]);
     assert_lines(&clients, &["+ w2 10.0.0.2:80"]);
     // It lasts longer than a lease that is not renewed.
     clients.assert_silent(LEASE_TTL + SILENCE);
-    let late_client = stage.start("service_discover.sh", &["web"]);
+    let late_client = fixture.start("service_discover.sh", &["web"]);
     assert_lines(&late_client, &["+ w1 10.0.0.1:80", "+ w2 10.0.0.2:80"]);
     killed.signal(Signal::KILL);
     assert!(read_until(&clients, "- w1", LEASE_TTL + LATE).is_empty());
@@ -142,10 +142,10 @@ fn service_discovery(stage: &Stage) {
     assert_success(ended);
 }
 
-fn configuration(stage: &Stage) {
-    let files = ["reader0.conf", "reader1.conf", "reader2.conf"].map(|name| stage.path(name));
+fn configuration(fixture: &Fixture) {
+    let files = ["reader0.conf", "reader1.conf", "reader2.conf"].map(|name| fixture.path(name));
     let start = |file: &PathBuf| {
-        stage.start("config_follow.sh", &["shop", text(file), "wc", "-l", text(file)])
+        fixture.start("config_follow.sh", &["shop", text(file), "wc", "-l", text(file)])
     };
     let readers = files.each_ref().map(start);
     for (reader, file) in readers.iter().zip(&files) {
@@ -154,7 +154,7 @@ fn configuration(stage: &Stage) {
     }
     let publish = |settings: &[&str]| {
         let args = [&["shop"], settings].concat();
-        let publisher = stage.start("config_publish.sh", &args);
+        let publisher = fixture.start("config_publish.sh", &args);
         assert_lines(&publisher, &["SUCCESS", "", "OK"]);
     };
     // Each reader is notified once, and finds all keys of the transaction.
@@ -175,15 +175,15 @@ fn configuration(stage: &Stage) {
     }
 }
 
-fn load_balancing(stage: &Stage) {
-    let mut balancer = stage.start("load_balancing.py", &["api"]);
+fn load_balancing(fixture: &Fixture) {
+    let mut balancer = fixture.start("load_balancing.py", &["api"]);
     assert_lines(&balancer, &["instances:"]);
     balancer.enter("r0");
     assert_lines(&balancer, &["r0 -> nobody"]);
-    let lease = stage.ctl.run(&["lease", "grant", "60"]);
+    let lease = fixture.ctl.run(&["lease", "grant", "60"]);
     let lease = lease.split(' ').nth(1).expect("a lease has an id");
-    stage.ctl.run(&["put", "services/api/a", "10.0.0.1:80", "--lease", lease]);
-    stage.ctl.run(&["put", "services/api/b", "10.0.0.2:80"]);
+    fixture.ctl.run(&["put", "services/api/a", "10.0.0.1:80", "--lease", lease]);
+    fixture.ctl.run(&["put", "services/api/b", "10.0.0.2:80"]);
     assert_lines(&balancer, &["instances: 10.0.0.1:80", "instances: 10.0.0.1:80 10.0.0.2:80"]);
     let mut picks = Vec::new();
     for request in ["r1", "r2", "r3", "r4"] {
@@ -193,7 +193,7 @@ fn load_balancing(stage: &Stage) {
     let expected = ["r1 -> 10.0.0.2:80", "r2 -> 10.0.0.1:80", "r3 -> 10.0.0.2:80"];
     assert_eq!(picks[..3], expected);
     assert_eq!(picks[3], "r4 -> 10.0.0.1:80");
-    stage.ctl.run(&["lease", "revoke", lease]);
+    fixture.ctl.run(&["lease", "revoke", lease]);
     assert_lines(&balancer, &["instances: 10.0.0.2:80"]);
     for request in ["r5", "r6"] {
         balancer.enter(request);
@@ -201,13 +201,13 @@ fn load_balancing(stage: &Stage) {
     }
 }
 
-fn lock_in_python(stage: &Stage) {
-    let go = stage.path("go");
-    let holder = hold_until(stage, "order", &go);
+fn lock_in_python(fixture: &Fixture) {
+    let go = fixture.path("go");
+    let holder = hold_until(fixture, "order", &go);
     let start = |(place, name): (usize, &&str)| {
-        let waiter = stage.start("lock.py", &["order", name]);
+        let waiter = fixture.start("lock.py", &["order", name]);
         assert_lines(&waiter, &[&format!("{name} waits")]);
-        stage.wait_for_count("locks/order/", place as i64 + 2);
+        fixture.wait_for_count("locks/order/", place as i64 + 2);
         waiter
     };
     let names = ["first", "second", "third"];
@@ -223,37 +223,37 @@ fn lock_in_python(stage: &Stage) {
         assert_lines(&waiter, &[&format!("{name} is done")]);
         assert_success(waiter);
     }
-    assert_eq!(stage.ctl.run(&["get", "work/order", "--print-value-only"]), "third\n");
+    assert_eq!(fixture.ctl.run(&["get", "work/order", "--print-value-only"]), "third\n");
     assert_success(holder);
 }
 
 /// Holds a lock, in shell, until a file exists.
-fn hold_until(stage: &Stage, lock: &str, file: &Path) -> Following {
+fn hold_until(fixture: &Fixture, lock: &str, file: &Path) -> Following {
     let script = "echo holds; while ! test -e \"$0\"; do sleep 0.05; done";
-    let holder = stage.start("lock.sh", &[lock, "sh", "-c", script, text(file)]);
+    let holder = fixture.start("lock.sh", &[lock, "sh", "-c", script, text(file)]);
     assert_lines(&holder, &["holds"]);
     holder
 }
 
-fn lost_lock(stage: &Stage) {
-    let mut holder = stage.start("lock.py", &["lost", "holder", "60"]);
+fn lost_lock(fixture: &Fixture) {
+    let mut holder = fixture.start("lock.py", &["lost", "holder", "60"]);
     read_until(&holder, "holder holds the lock", TIMEOUT);
-    let entry = stage.ctl.json(&["get", "--prefix", "locks/lost/"]);
+    let entry = fixture.ctl.json(&["get", "--prefix", "locks/lost/"]);
     let lease = entry["kvs"][0]["lease"].as_i64().expect("a lock has a lease");
-    stage.ctl.run(&["lease", "revoke", &format!("{lease:x}")]);
+    fixture.ctl.run(&["lease", "revoke", &format!("{lease:x}")]);
     // It stops without further output.
     assert_eq!(holder.next_line(SESSION), None);
     assert!(!holder.wait().success());
 }
 
-fn lock_in_shell(stage: &Stage) {
-    let (go, diary) = (stage.path("go too"), stage.path("diary"));
-    let holder = hold_until(stage, "backup", &go);
+fn lock_in_shell(fixture: &Fixture) {
+    let (go, diary) = (fixture.path("go too"), fixture.path("diary"));
+    let holder = hold_until(fixture, "backup", &go);
     let start = |(place, name): (usize, &&str)| {
         let script = "echo in $1 >>$0; sleep 0.2; echo out $1 >>$0";
         let args = ["backup", "sh", "-c", script, text(&diary), name];
-        let waiter = stage.start("lock.sh", &args);
-        stage.wait_for_count("locks/backup/", place as i64 + 2);
+        let waiter = fixture.start("lock.sh", &args);
+        fixture.wait_for_count("locks/backup/", place as i64 + 2);
         waiter
     };
     let waiters: Vec<Following> = ["a", "b", "c"].iter().enumerate().map(start).collect();
@@ -264,8 +264,8 @@ fn lock_in_shell(stage: &Stage) {
     assert_eq!(diary, "in a\nout a\nin b\nout b\nin c\nout c\n");
 }
 
-fn queue(stage: &Stage) {
-    let queue = |args: &[&str]| stage.start("work_queue.py", args);
+fn queue(fixture: &Fixture) {
+    let queue = |args: &[&str]| fixture.start("work_queue.py", args);
     assert_success(queue(&["put", "pictures", "1.png", "2.png"]));
     let first = queue(&["work", "pictures", "first"]);
     first.assert_silent(SILENCE * 2);
@@ -274,7 +274,7 @@ fn queue(stage: &Stage) {
     assert_lines(&first, &["first does 1.png", "first does 2.png", "first does 3.png"]);
     // It prints the job before it takes it: if it were killed at once, the job would go to another
     // worker.
-    stage.wait_for_count("queues/pictures/", 1);
+    fixture.wait_for_count("queues/pictures/", 1);
     drop(first);
 
     // The job of a dead worker goes to another one.
@@ -286,19 +286,19 @@ fn queue(stage: &Stage) {
     other.assert_silent(SESSION);
     killed.signal(Signal::KILL);
     assert!(read_until(&other, "other does 4.png", SESSION + LATE).is_empty());
-    stage.wait_for_count("queues/pictures/", 1);
+    fixture.wait_for_count("queues/pictures/", 1);
 }
 
-fn barrier(stage: &Stage) {
+fn barrier(fixture: &Fixture) {
     let arrive = |name: &str| {
-        let example = stage.start("barrier.py", &["start", "3", name]);
+        let example = fixture.start("barrier.py", &["start", "3", name]);
         assert_lines(&example, &[&format!("{name} waits")]);
         example
     };
     let first = arrive("first");
     let killed = arrive("killed");
     killed.signal(Signal::KILL);
-    stage.wait_for_count("barriers/start/", 1);
+    fixture.wait_for_count("barriers/start/", 1);
     let second = arrive("second");
     first.assert_silent(SILENCE);
     second.assert_silent(SILENCE);
@@ -312,16 +312,16 @@ fn barrier(stage: &Stage) {
     assert_success(late);
 }
 
-fn leader_election(stage: &Stage) {
+fn leader_election(fixture: &Fixture) {
     let stand = |name: &str, leader: &str| {
-        let example = stage.start("leader_election.py", &["office", name]);
+        let example = fixture.start("leader_election.py", &["office", name]);
         read_until(&example, &format!("{name} sees {leader} lead"), TIMEOUT);
         example
     };
     let mut candidates = vec![stand("a", "a")];
     for (place, name) in [(2, "b"), (3, "c")] {
         candidates.push(stand(name, "a"));
-        stage.wait_for_count("elections/office/", place);
+        fixture.wait_for_count("elections/office/", place);
     }
     let [killed, ended, last] = candidates.try_into().unwrap_or_else(|_| unreachable!());
     killed.signal(Signal::KILL);
@@ -329,7 +329,7 @@ fn leader_election(stage: &Stage) {
     let term = take_office(&ended, "b", SESSION);
     ended.signal(Signal::INT);
     assert_success(ended);
-    let left = stage.ctl.json(&["get", "--prefix", "elections/office/"]);
+    let left = fixture.ctl.json(&["get", "--prefix", "elections/office/"]);
     assert_eq!(left["count"], 1, "it has not waited for the end of its session");
     assert!(take_office(&last, "c", SESSION) > term);
 }
@@ -344,12 +344,12 @@ fn take_office(candidate: &Following, name: &str, within: Duration) -> u64 {
     term.parse().expect("a number")
 }
 
-fn health_monitoring(stage: &Stage) {
-    let well = stage.path("well");
-    let monitor = stage.start("health_monitor.py", &["web", "db"]);
+fn health_monitoring(fixture: &Fixture) {
+    let well = fixture.path("well");
+    let monitor = fixture.start("health_monitor.py", &["web", "db"]);
     assert_lines(&monitor, &["db is not healthy", "web is not healthy", "0 of 2"]);
-    let _web = stage.start("health_agent.sh", &["web", LEASE, "test", "-e", text(&well)]);
-    let killed = stage.start("health_agent.sh", &["db", LEASE, "true"]);
+    let _web = fixture.start("health_agent.sh", &["web", LEASE, "test", "-e", text(&well)]);
+    let killed = fixture.start("health_agent.sh", &["db", LEASE, "true"]);
     assert_lines(&monitor, &["db is healthy", "1 of 2"]);
     fs::write(&well, "").expect("a file");
     assert_lines(&monitor, &["web is healthy", "2 of 2"]);
@@ -365,32 +365,32 @@ fn health_monitoring(stage: &Stage) {
 }
 
 #[test]
-fn who_follows_outlives_the_member() {
-    let mut stage = Stage::set();
-    let (file, position) = (stage.path("reader.conf"), stage.path("position"));
-    let clients = stage.start("service_discover.sh", &["web"]);
-    let reader = stage.start("config_follow.sh", &["shop", text(&file)]);
-    let balancer = stage.start("load_balancing.py", &["web"]);
-    let listener = stage.start("notification.py", &["news", text(&position)]);
-    let monitor = stage.start("health_monitor.py", &["web"]);
+fn watching_examples_survive_member_restart() {
+    let mut fixture = Fixture::new();
+    let (file, position) = (fixture.path("reader.conf"), fixture.path("position"));
+    let clients = fixture.start("service_discover.sh", &["web"]);
+    let reader = fixture.start("config_follow.sh", &["shop", text(&file)]);
+    let balancer = fixture.start("load_balancing.py", &["web"]);
+    let listener = fixture.start("notification.py", &["news", text(&position)]);
+    let monitor = fixture.start("health_monitor.py", &["web"]);
     assert!(reader.next_lines(1)[0].starts_with("revision "));
     assert_lines(&balancer, &["instances:"]);
     assert_lines(&listener, &["listening"]);
     assert_lines(&monitor, &["web is not healthy", "0 of 1"]);
-    let web = stage.start("service_register.sh", &["web", "w1", "10.0.0.1:80"]);
+    let web = fixture.start("service_register.sh", &["web", "w1", "10.0.0.1:80"]);
     assert_lines(&clients, &["+ w1 10.0.0.1:80"]);
     assert_lines(&balancer, &["instances: 10.0.0.1:80"]);
 
-    stage.cluster.members[0].kill();
+    fixture.cluster.members[0].kill();
     std::thread::sleep(SILENCE);
-    stage.cluster.members[0].start();
+    fixture.cluster.members[0].start();
     for (key, value) in [
         ("services/web/w2", "10.0.0.2:80"),
         ("config/shop/pool", "20"),
         ("topics/news", "back again"),
         ("health/web", "healthy"),
     ] {
-        stage.ctl.run(&["put", key, value]);
+        fixture.ctl.run(&["put", key, value]);
     }
     // The instance may have registered again, which changes nothing.
     let is_known = |lines: Vec<String>| lines.iter().all(|line| line == "+ w1 10.0.0.1:80");
@@ -406,18 +406,18 @@ fn who_follows_outlives_the_member() {
 }
 
 #[test]
-fn notifications_wait_for_who_is_away() {
+fn notifications_reach_reader_that_was_down() {
     // This example compacts the history, so it needs its own cluster.
-    let stage = Stage::set();
+    let fixture = Fixture::new();
     let tell = |text: &str| {
-        let put = stage.ctl.json(&["put", "topics/news", text]);
+        let put = fixture.ctl.json(&["put", "topics/news", text]);
         put["header"]["revision"].to_string()
     };
-    let position = stage.path("position");
-    let listen = || stage.start("notification.py", &["news", text(&position)]);
+    let position = fixture.path("position");
+    let listen = || fixture.start("notification.py", &["news", text(&position)]);
     tell("before anybody listened");
     let listener = listen();
-    let other = stage.start("notification.py", &["news", text(&stage.path("other"))]);
+    let other = fixture.start("notification.py", &["news", text(&fixture.path("other"))]);
     assert_lines(&listener, &["listening"]);
     assert_lines(&other, &["listening"]);
     let first = tell("one");
@@ -435,7 +435,7 @@ fn notifications_wait_for_who_is_away() {
     tell("four");
     let fifth = tell("five");
     tell("six");
-    stage.ctl.run(&["compact", &fifth]);
+    fixture.ctl.run(&["compact", &fifth]);
     let listener = listen();
     assert_lines(&listener, &["messages were lost to compaction", "five", "six"]);
     tell("seven");

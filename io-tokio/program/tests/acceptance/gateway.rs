@@ -1,4 +1,4 @@
-//! The JSON gateway of one member: a recorded session (`accept/gateway.txt`), websockets, and a
+//! The JSON gateway of one member: a recorded session (`acceptance/gateway.txt`), websockets, and a
 //! server without the gateway.
 //!
 
@@ -90,7 +90,7 @@ fn steps(text: &str) -> Vec<(String, Vec<String>)> {
 }
 
 #[test]
-fn the_session_goes_as_written() {
+fn recorded_session_gets_the_same_responses() {
     let cluster = Cluster::start(1);
     let server = cluster.members[0].client;
     let mut ids = None;
@@ -141,7 +141,7 @@ fn told(socket: &mut WebSocket<TcpStream>) -> String {
 }
 
 #[test]
-fn websockets_carry_one_message_a_frame() {
+fn websockets_carry_one_message_per_frame() {
     let cluster = Cluster::start(1);
     let server = cluster.members[0].client;
     let mut socket = websocket(server, "/v3/watch");
@@ -202,7 +202,7 @@ fn events_arrive_while_the_stream_is_open_and_calls_are_counted() {
 }
 
 #[test]
-fn a_server_may_do_without() {
+fn gateway_can_be_disabled() {
     let flags = vec!["--enable-grpc-gateway=false".into()];
     let cluster = Cluster::start_with(1, &Options { flags });
     let server = cluster.members[0].client;

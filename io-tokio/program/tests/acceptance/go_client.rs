@@ -13,17 +13,17 @@ fn assert_round(size: usize, steps: &[&str]) {
 }
 
 #[test]
-fn a_round_of_the_go_client() {
+fn basic_calls_work() {
     assert_round(1, &["keys", "transactions", "watches", "leases", "state"]);
 }
 
 #[test]
-fn the_concurrency_package() {
+fn concurrency_package_works() {
     assert_round(1, &["mutexes", "elections", "a_lost_session", "transactional_memory"]);
 }
 
 #[test]
-fn the_layers_above_the_go_client() {
+fn packages_above_the_kv_api_work() {
     let steps = [
         "a_leasing_cache",
         "a_mirror",
@@ -35,11 +35,11 @@ fn the_layers_above_the_go_client() {
 }
 
 #[test]
-fn bursts_of_an_honest_client_end_no_stream() {
+fn bursts_of_calls_end_no_stream() {
     assert_round(1, &BURSTS);
 }
 
 #[test]
-fn a_watch_of_the_go_client_outlives_its_member() {
+fn watch_survives_death_of_its_member() {
     assert_round(3, &["a_watch_outlives_its_member"]);
 }

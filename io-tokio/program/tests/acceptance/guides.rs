@@ -21,7 +21,7 @@ use std::process::Command;
 use quorate_test_harness::missing;
 
 use crate::support::round::workspace;
-use crate::support::{find_client, judge};
+use crate::support::{find_client, reference_etcd};
 use session::{Setup, follow};
 
 /// Declares a test for each page, and the list of all.
@@ -78,7 +78,7 @@ pages! {
         Setup::default().stand_in("cargo")
     }
     migration "docs/migration.md" {
-        let etcd = judge::find();
+        let etcd = reference_etcd::find();
         let etcdutl = etcd.with_file_name("etcdutl");
         if !etcdutl.is_file() {
             missing("no etcdutl beside the etcd to compare with");

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use crate::support::round::workspace;
 
-const NEEDS_ETCDCTL: &str = "etcdctl::one::deletes";
+const NEEDS_ETCDCTL: &str = "etcdctl::one::keys_are_deleted";
 
 /// Returns the exit code, and the output without the padding of its columns.
 fn run_tests(arguments: &[&str], require_clients: &str) -> (Option<i32>, String) {
@@ -40,7 +40,7 @@ fn test_with_missing_program_fails_if_clients_are_required() {
 fn long_suites_start_only_on_request() {
     let (_, text) = run_tests(&["apiserver::", "e2e::"], "0");
     assert_eq!(text.matches("ignored (takes minutes to build").count(), 4, "{text}");
-    let (_, text) = run_tests(&["--ignored", "apiserver::", "e2e::", "--skip", "clusters_do"], "0");
+    let (_, text) = run_tests(&["--ignored", "apiserver::", "e2e::", "--skip", "common"], "0");
     assert_eq!(text.matches("ignored (go not found)").count(), 3, "{text}");
 }
 

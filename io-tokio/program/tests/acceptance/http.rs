@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::support::wire::{Exchange, ask, get};
-use crate::support::{self, Cluster, Options, free_addr, judge};
+use crate::support::{self, Cluster, Options, free_addr, reference_etcd};
 
 const ANSWER_MAX: Duration = Duration::from_secs(20);
 
@@ -22,14 +22,14 @@ fn told(server: SocketAddr, lines: &str) -> String {
 }
 
 #[test]
-fn origins_and_hosts_are_judged_as_by_etcd() {
-    let judge = judge::find();
+fn origins_and_hosts_are_checked_as_by_etcd() {
+    let etcd_program = reference_etcd::find();
     let listed =
         ["--cors=http://a.example:80,https://b.example:1", "--host-whitelist=127.0.0.1,me"];
     let mut compared = 0;
     for flags in [&[][..], &listed] {
         let flags: Vec<String> = flags.iter().map(|flag| (*flag).to_owned()).collect();
-        let both = judge::start_both(&judge, &flags);
+        let both = reference_etcd::start_both(&etcd_program, &flags);
         for line in ["GET /version", "GET /nothing", "POST /v3/kv/range", "OPTIONS /v3/kv/put"] {
             for more in [
                 "host: 127.0.0.1:2379",
@@ -52,7 +52,7 @@ fn origins_and_hosts_are_judged_as_by_etcd() {
 }
 
 #[test]
-fn http_has_listeners_of_its_own_where_they_are_given() {
+fn http_uses_separate_listeners_if_configured() {
     let mut cluster = Cluster::prepare(1, &Options::default());
     let http = free_addr();
     let member = &mut cluster.members[0];
@@ -94,9 +94,9 @@ fn followed(server: SocketAddr, request: &str, body: &[u8]) -> (Vec<String>, u16
 
 /// An endpoint with a slash at its end makes paths such as `//health`.
 #[test]
-fn unclean_paths_lead_to_clean_ones_on_all_listeners() {
-    let judge = judge::find();
-    let mut both = [Some(judge), None].map(|program| {
+fn unclean_paths_are_redirected_on_all_listeners() {
+    let etcd_program = reference_etcd::find();
+    let mut both = [Some(etcd_program), None].map(|program| {
         let mut cluster = Cluster::prepare(1, &Options::default());
         let metrics = free_addr();
         let member = &mut cluster.members[0];
@@ -143,7 +143,7 @@ fn unclean_paths_lead_to_clean_ones_on_all_listeners() {
 /// `nc` closes its sending side at the end of its input. etcd answers, too, but often cancels what
 /// it does for the answer.
 #[test]
-fn clients_that_have_sent_all_they_want_get_their_answer() {
+fn half_closed_connections_get_their_response() {
     let cluster = Cluster::start(1);
     for (request, body) in [
         ("GET /health", ""),
@@ -165,9 +165,9 @@ fn clients_that_have_sent_all_they_want_get_their_answer() {
 }
 
 #[test]
-fn variables_have_etcds_names() {
-    let judge = judge::find();
-    let both = judge::start_both(&judge, &[]);
+fn debug_variables_have_etcds_names() {
+    let etcd_program = reference_etcd::find();
+    let both = reference_etcd::start_both(&etcd_program, &[]);
     let [etcd, ours] = both.each_ref().map(|it| {
         let (code, text) = get(it.members[0].client, "/debug/vars");
         assert_eq!(code, 200);
@@ -189,7 +189,7 @@ fn variables_have_etcds_names() {
 }
 
 #[test]
-fn profiles_are_taken_where_they_are_asked_for() {
+fn profiles_are_served_if_enabled() {
     let cluster = Cluster::start(1);
     assert_eq!(get(cluster.members[0].client, "/debug/pprof/").0, 404);
     let flags = vec!["--enable-pprof".to_owned()];

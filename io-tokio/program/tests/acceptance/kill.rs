@@ -26,7 +26,7 @@ fn extent() -> (usize, Duration) {
 }
 
 #[test]
-fn nothing_acknowledged_is_lost_while_leaders_die() {
+fn acknowledged_writes_survive_leader_kills() {
     let (kills, asleep) = extent();
     let flags = vec!["--snapshot-count=500".to_string()];
     let mut cluster = Cluster::start_with(3, &Options { flags });
@@ -60,7 +60,7 @@ fn nothing_acknowledged_is_lost_while_leaders_die() {
 
 /// Checks the checks: a real etcd must pass them while its leaders die.
 #[test]
-fn the_checks_accept_what_a_real_etcd_does() {
+fn history_checks_accept_a_real_etcd() {
     let built = target().join("reference-etcd/etcd");
     let etcd = if built.is_file() { built } else { find_client("etcd") };
     let mut cluster = Cluster::prepare(3, &Options::default());
@@ -108,7 +108,7 @@ fn put_a_follower_to_sleep(cluster: &Cluster, how_long: Duration) -> usize {
 }
 
 #[test]
-fn a_sleeper_wakes_up_to_a_snapshot() {
+fn paused_follower_catches_up_by_snapshot() {
     // The default of --snapshot-catchup-entries, and the older fixed number, is 5,000 entries.
     let flags = vec!["--snapshot-count=500".to_string()];
     let cluster = Cluster::start_with(3, &Options { flags });
@@ -161,7 +161,7 @@ fn change(value: &'static str, mod_revision: i64) -> (i64, Vec<Event>) {
 }
 
 #[test]
-fn the_checks_accept_what_is_right_and_reject_what_is_not() {
+fn history_checks_accept_valid_and_reject_invalid_histories() {
     let changes: Changes = [change("x", 2), change("y", 3)].into();
     let right = [acknowledged_put(1, 1, "x", 2), acknowledged_put(2, 1, "y", 3), read(3, 3, 3)];
     assert_eq!(history::find_faults(&right, &changes), Vec::<String>::new());

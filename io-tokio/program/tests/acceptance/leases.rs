@@ -22,7 +22,7 @@ use crate::support::ctl::Ctl;
 const TTL: i64 = 3;
 
 #[test]
-async fn a_follower_passes_keep_alives_on() {
+async fn follower_forwards_keep_alives() {
     let started = tokio::task::spawn_blocking(|| {
         let cluster = Cluster::start(3);
         let leader = leader_of(&cluster);
@@ -69,7 +69,7 @@ async fn a_follower_passes_keep_alives_on() {
 
 /// The log index of a grant means nothing in a restored cluster.
 #[test]
-fn a_snapshot_has_leases_as_etcd_stores_them() {
+fn snapshot_stores_leases_as_etcd_does() {
     let cluster = Cluster::start(1);
     let ctl = Ctl::find(&cluster);
     let id = Api::new(cluster.members[0].client).grant(600).expect("a lease");

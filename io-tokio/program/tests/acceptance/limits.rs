@@ -104,7 +104,7 @@ fn too_many_pings() -> Option<(u8, String)> {
 }
 
 #[test]
-fn who_pings_without_a_call_is_told_to_calm_down() {
+fn pings_without_a_call_get_goaway() {
     let (_cluster, addr) = started(&[]);
     let mut frames = Frames::dial(addr);
     for _ in 0..3 {
@@ -117,7 +117,7 @@ fn who_pings_without_a_call_is_told_to_calm_down() {
 }
 
 #[test]
-fn a_call_allows_pings_as_often_as_the_flag_says() {
+fn pings_during_a_call_are_limited_by_flag() {
     let (_cluster, addr) = started(&["--grpc-keepalive-min-time=300ms"]);
     let mut frames = Frames::dial(addr);
     frames.open_watch();
@@ -137,7 +137,7 @@ fn a_call_allows_pings_as_often_as_the_flag_says() {
 
 /// Go clients ping whenever data arrives, to measure the bandwidth.
 #[test]
-fn a_large_answer_is_no_reason_to_calm_down() {
+fn pings_during_a_large_response_are_allowed() {
     let (cluster, _) = started(&[]);
     let ctl = Ctl::find(&cluster);
     let value = "v".repeat(200_000);
@@ -149,7 +149,7 @@ fn a_large_answer_is_no_reason_to_calm_down() {
 }
 
 #[test]
-fn a_client_that_does_not_answer_is_cut_off() {
+fn unresponsive_client_is_disconnected() {
     let flags = ["--grpc-keepalive-interval=1s", "--grpc-keepalive-timeout=500ms"];
     let (_cluster, addr) = started(&flags);
     let mut frames = Frames::dial(addr);
@@ -162,7 +162,7 @@ fn a_client_that_does_not_answer_is_cut_off() {
 }
 
 #[test]
-fn streams_are_as_many_as_the_flag_says() {
+fn concurrent_streams_are_limited_by_flag() {
     let (_cluster, addr) = started(&["--max-concurrent-streams=7"]);
     let mut frames = Frames::dial(addr);
     let (kind, settings) = frames.next().expect("settings");
@@ -172,7 +172,7 @@ fn streams_are_as_many_as_the_flag_says() {
 }
 
 #[test]
-async fn requests_are_as_large_as_the_flag_says() {
+async fn request_size_is_limited_by_flag() {
     let (_cluster, addr) = started(&["--max-request-bytes=10000"]);
     let mut kv = KvClient::new(channel(addr));
     let mut put = async |bytes: usize| {
@@ -226,7 +226,7 @@ async fn most_resident<T>(member: &Member, work: impl Future<Output = T>) -> (u6
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
-async fn memory_is_as_much_as_the_flag_says() {
+async fn memory_is_limited_by_flag() {
     const LIMIT: u64 = 512 << 20;
     require_quorate();
     let (cluster, addr) = started(&[&format!("--memory-limit-bytes={LIMIT}")]);
@@ -262,7 +262,7 @@ async fn memory_is_as_much_as_the_flag_says() {
 }
 
 #[test]
-async fn progress_is_notified_as_often_as_the_flag_says() {
+async fn progress_interval_follows_flag() {
     let (_cluster, addr) = started(&["--watch-progress-notify-interval=100ms"]);
     let create = WatchCreateRequest {
         key: Bytes::from_static(b"k"),

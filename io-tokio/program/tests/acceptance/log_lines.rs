@@ -1,5 +1,5 @@
-//! Scripts and alerts look for lines of etcd's log. etcd and Quorate run the same story, and both
-//! logs must have the messages of `log_lines.txt`, with the same fields.
+//! Scripts and alerts look for lines of etcd's log. etcd and Quorate run the same scenario, and
+//! both logs must have the messages of `log_lines.txt`, with the same fields.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::support::api::leader_of;
 use crate::support::ctl::Ctl;
-use crate::support::{Cluster, Member, Options, free_addr, judge, wait_for};
+use crate::support::{Cluster, Member, Options, free_addr, reference_etcd, wait_for};
 
 const SOON: Duration = Duration::from_secs(30);
 
@@ -57,13 +57,13 @@ fn answer(mut stream: TcpStream) {
 }
 
 /// A cluster, a second one whose member has a peer URL of the first, and everything they logged.
-struct Story {
+struct Scenario {
     cluster: Cluster,
     other: Cluster,
     ctl: Ctl,
 }
 
-impl Story {
+impl Scenario {
     fn prepare(server: Option<&Path>) -> Self {
         let options = Options { flags: FLAGS.map(str::to_owned).to_vec() };
         let mut cluster = Cluster::prepare(3, &options);
@@ -94,9 +94,9 @@ impl Story {
     /// A member joins, becomes a voter, gets a second URL and is removed. Another one was not
     /// added.
     fn join_and_leave(&self) -> [Member; 2] {
-        let mut stranger = self.joiner(8);
-        stranger.spawn();
-        wait_for(SOON, "the stranger to give up", || stranger.has_ended());
+        let mut outsider = self.joiner(8);
+        outsider.spawn();
+        wait_for(SOON, "the outsider to give up", || outsider.has_ended());
         let mut new = self.joiner(3);
         let id = self.add(&new.name, new.peer);
         new.start();
@@ -111,7 +111,7 @@ impl Story {
         });
         self.ctl.run(&["member", "remove", &id]);
         wait_for(SOON, "the removed member to end", || new.has_ended());
-        [stranger, new]
+        [outsider, new]
     }
 
     /// Runs all of it, and returns everything that was logged.
@@ -193,14 +193,14 @@ fn shapes(log: &str) -> BTreeMap<String, Vec<Shape>> {
 }
 
 #[test]
-fn lines_that_scripts_look_for_are_etcds() {
-    let judge = judge::find();
-    let etcd = Story::prepare(Some(&judge));
-    let ours = Story::prepare(None);
+fn well_known_log_lines_match_etcd() {
+    let etcd_program = reference_etcd::find();
+    let etcd = Scenario::prepare(Some(&etcd_program));
+    let ours = Scenario::prepare(None);
     let (theirs, ours) = std::thread::scope(|scope| {
         let theirs = scope.spawn(|| shapes(&etcd.run()));
         let ours = shapes(&ours.run());
-        (theirs.join().expect("etcd tells its story"), ours)
+        (theirs.join().expect("etcd completes the scenario"), ours)
     });
     let mut differences = Vec::new();
     let rows = include_str!("log_lines.txt").lines();
@@ -223,10 +223,10 @@ fn lines_that_scripts_look_for_are_etcds() {
 
 /// Members of different clusters refuse each other, also if one runs etcd.
 #[test]
-fn an_etcd_of_another_cluster_is_recognized() {
-    let judge = judge::find();
+fn etcd_of_another_cluster_is_recognized() {
+    let etcd_program = reference_etcd::find();
     let mut other = Cluster::prepare(1, &Options::default());
-    other.members[0].program = judge;
+    other.members[0].program = etcd_program;
     other.members[0].start();
     let mut cluster = Cluster::prepare(1, &Options::default());
     let (member, other) = (&mut cluster.members[0], &other.members[0]);

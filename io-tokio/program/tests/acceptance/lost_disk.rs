@@ -65,13 +65,13 @@ fn nothing_acknowledged_is_lost(mut cluster: Cluster, [a, b, c]: [usize; 3]) {
 }
 
 #[test]
-fn started_as_a_member_of_a_new_cluster_it_loses_nothing() {
+fn wiped_member_with_state_new_loses_nothing() {
     let (cluster, members) = cluster(&Options::default());
     nothing_acknowledged_is_lost(cluster, members);
 }
 
 #[test]
-fn started_as_one_that_joins_it_loses_nothing() {
+fn wiped_member_with_state_existing_loses_nothing() {
     let (mut cluster, members) = cluster(&Options::default());
     cluster.members[members[2]].replace_flag("initial-cluster-state", "existing");
     nothing_acknowledged_is_lost(cluster, members);
@@ -79,7 +79,7 @@ fn started_as_one_that_joins_it_loses_nothing() {
 
 /// The flags of the Kubernetes manifest, with a lost volume and a restarted pod.
 #[test]
-fn with_the_flags_of_the_manifest_it_loses_nothing() {
+fn wiped_member_with_manifest_flags_loses_nothing() {
     let manifest =
         crate::support::round::workspace().join("io-tokio/packaging/kubernetes/quorate.yaml");
     let manifest = fs::read_to_string(manifest).unwrap();
@@ -114,7 +114,7 @@ fn with_the_flags_of_the_manifest_it_loses_nothing() {
 
 /// While the other members have a leader, it recovers by itself within seconds.
 #[test]
-fn a_running_cluster_fills_it_again() {
+fn wiped_member_is_refilled_by_running_cluster() {
     for state in ["new", "existing"] {
         let (mut cluster, [a, b, c]) = cluster(&Options::default());
         put(&cluster.members[a], 0..5);
@@ -129,7 +129,7 @@ fn a_running_cluster_fills_it_again() {
 
 /// One of two members needs the other one, which has all data.
 #[test]
-fn one_of_two_is_filled_by_the_other() {
+fn wiped_member_of_two_is_refilled_by_the_other() {
     let mut cluster = Cluster::start(2);
     let a = leader_of(&cluster);
     put(&cluster.members[a], 0..5);
@@ -140,7 +140,7 @@ fn one_of_two_is_filled_by_the_other() {
 
 /// It must not count as a member that lost its data, because no leader could be elected without it.
 #[test]
-fn a_first_member_that_starts_late_counts_at_once() {
+fn founding_member_that_starts_late_votes_at_once() {
     let mut cluster = Cluster::prepare(3, &Options::default());
     cluster.members[0].spawn();
     cluster.members[1].spawn();

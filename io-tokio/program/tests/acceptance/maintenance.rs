@@ -52,7 +52,7 @@ fn fill(api: &Api) {
 }
 
 #[test]
-fn a_full_cluster_is_made_usable_again() {
+fn cluster_over_quota_can_be_recovered() {
     for size in [1, 3] {
         let cluster = start(size, &[&format!("--quota-backend-bytes={QUOTA_BYTES}")]);
         let ctl = Ctl::find(&cluster);
@@ -117,7 +117,7 @@ fn assert_defragments(ctl: &Ctl, cluster: &Cluster) {
 }
 
 #[test]
-fn a_defragmentation_takes_no_client_s_time() {
+fn defragmentation_does_not_block_clients() {
     let cluster = start(3, &[]);
     let ctl = Ctl::find(&cluster);
     let apis = apis(&cluster);
@@ -137,7 +137,7 @@ fn a_defragmentation_takes_no_client_s_time() {
 }
 
 #[test]
-fn a_member_tells_how_it_is() {
+fn member_reports_its_status() {
     let cluster = start(3, &[]);
     let apis = apis(&cluster);
     apis[0].put("k", noise(1, 100_000)).expect("a put");
@@ -156,7 +156,7 @@ fn a_member_tells_how_it_is() {
 }
 
 #[test]
-fn a_downgrade_is_enabled_and_cancelled() {
+fn downgrade_is_enabled_and_cancelled() {
     use DowngradeAction::{Cancel, Enable, Validate};
     let cluster = start(3, &[]);
     let leader = leader_of(&cluster);
@@ -203,7 +203,7 @@ fn a_downgrade_is_enabled_and_cancelled() {
 }
 
 #[test]
-fn a_downgrade_outlives_a_restart() {
+fn downgrade_survives_restart() {
     let mut cluster = start(1, &[]);
     let version = |cluster: &Cluster| apis(cluster)[0].downgrade(DowngradeAction::Cancel, "");
     assert_eventually(SOON, &Some("3.7".to_owned()), || version(&cluster).ok());
@@ -215,7 +215,7 @@ fn a_downgrade_outlives_a_restart() {
 }
 
 #[test]
-fn old_revisions_go_by_themselves() {
+fn auto_compaction_removes_old_revisions() {
     let cluster = start(3, &["--auto-compaction-retention=2s"]);
     let apis = apis(&cluster);
     let first = apis[0].put("k", vec![0]).expect("a put");
@@ -253,7 +253,7 @@ impl Drop for SmallDisk {
 }
 
 #[test]
-fn a_disk_that_fills_up_loses_nothing_and_can_be_made_room_on() {
+fn full_disk_loses_nothing_and_can_be_freed() {
     support::require_quorate();
     let mut cluster = Cluster::prepare(1, &Options::default());
     let _disk = SmallDisk::mount(&cluster.members[0].data_dir, 480 << 20);
@@ -304,7 +304,7 @@ pub(crate) fn used(folder: &std::path::Path) -> (u64, u64) {
 }
 
 #[test]
-fn space_comes_back_by_itself() {
+fn disk_space_is_reclaimed_automatically() {
     support::require_quorate();
     const KEYS: u64 = 20_000;
     let cluster = start(1, &[]);

@@ -59,7 +59,7 @@ pub(crate) fn dismiss(ctl: &Ctl, mut old: Member) {
 }
 
 #[test]
-fn a_learner_joins_and_becomes_a_voter() {
+fn learner_joins_and_becomes_voter() {
     let mut cluster = Cluster::start(1);
     let ctl = Ctl::find(&cluster);
     ctl.run(&["put", "before", "1"]);
@@ -87,7 +87,7 @@ fn a_learner_joins_and_becomes_a_voter() {
 }
 
 #[test]
-fn impossible_changes_are_refused_in_etcds_words() {
+fn invalid_changes_are_refused_with_etcds_errors() {
     let cluster = Cluster::start(1);
     let ctl = Ctl::find(&cluster);
     let own = id_of(&ctl, &cluster.members[0]);
@@ -119,7 +119,7 @@ fn impossible_changes_are_refused_in_etcds_words() {
 }
 
 #[test]
-fn leadership_moves_and_removed_leaders_end() {
+fn leadership_moves_and_removed_leaders_exit() {
     let mut cluster = Cluster::start(3);
     let ctl = Ctl::find(&cluster);
     let leader = leader_of(&cluster);
@@ -137,7 +137,7 @@ fn leadership_moves_and_removed_leaders_end() {
 }
 
 #[test]
-fn a_member_removed_while_it_was_down_ends_when_it_comes_back() {
+fn member_removed_while_down_exits_after_restart() {
     let mut cluster = Cluster::start(3);
     let ctl = Ctl::find(&cluster);
     let mut away = cluster.members.remove((leader_of(&cluster) + 1) % 3);
@@ -153,7 +153,7 @@ fn a_member_removed_while_it_was_down_ends_when_it_comes_back() {
 
 /// A removed member runs for a while, because its vote may be needed, but its clients must leave.
 #[test]
-fn clients_of_a_removed_member_are_sent_away_at_once() {
+fn clients_of_removed_member_are_refused_at_once() {
     let mut cluster = Cluster::start(3);
     let ctl = Ctl::find(&cluster);
     let mut old = cluster.members.remove((leader_of(&cluster) + 1) % 3);
@@ -172,7 +172,7 @@ fn clients_of_a_removed_member_are_sent_away_at_once() {
 
 /// The others apply a removal before the removed member's slow disk has it.
 #[test]
-fn a_member_answers_who_removes_it() {
+fn member_responds_to_its_own_removal() {
     for is_leader in [false, true] {
         let mut cluster = Cluster::prepare(3, &Options::default());
         for member in &mut cluster.members {
@@ -195,14 +195,14 @@ fn a_member_answers_who_removes_it() {
 }
 
 #[test]
-fn a_member_that_was_not_added_is_refused_with_the_reason() {
+fn member_that_was_not_added_is_refused_with_reason() {
     let cluster = Cluster::start(1);
-    let mut stranger = cluster.prepare_joiner(1);
-    stranger.join(&cluster.members);
-    stranger.spawn();
-    wait_for(END_MAX, "the stranger to give up", || stranger.has_ended());
-    assert!(stranger.log().contains("member count is unequal"), "it says why");
-    assert!(!stranger.data_dir.join("member").join("wal").exists(), "nothing is written");
+    let mut outsider = cluster.prepare_joiner(1);
+    outsider.join(&cluster.members);
+    outsider.spawn();
+    wait_for(END_MAX, "the outsider to give up", || outsider.has_ended());
+    assert!(outsider.log().contains("member count is unequal"), "it says why");
+    assert!(!outsider.data_dir.join("member").join("wal").exists(), "nothing is written");
 }
 
 /// Every member is replaced, one by one, while clients write and members are killed.
@@ -248,7 +248,7 @@ fn every_member_is_replaced_under_load() {
 /// The log says why leadership moves. While there is no quorum, it repeats which members do not
 /// answer.
 #[test]
-fn operators_learn_why_nobody_leads() {
+fn log_explains_leader_changes_and_missing_quorum() {
     require_quorate();
     let mut cluster = Cluster::prepare(3, &Options::default());
     for member in &mut cluster.members {
@@ -289,7 +289,7 @@ fn operators_learn_why_nobody_leads() {
 
 /// A member is ready only when it can reach the leader.
 #[test]
-fn the_first_write_at_a_restarted_member_reaches_the_leader() {
+fn first_write_at_restarted_member_reaches_leader() {
     let mut cluster = Cluster::start(3);
     let follower = (leader_of(&cluster) + 1) % 3;
     for number in 0..if is_quick() { 4 } else { 10 } {

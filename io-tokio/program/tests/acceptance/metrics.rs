@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::support::ctl::Ctl;
 use crate::support::wire::get;
-use crate::support::{self, Cluster, Options, judge, python, wait_for};
+use crate::support::{self, Cluster, Options, python, reference_etcd, wait_for};
 
 /// The metrics of a page: type, and the label sets of all series, by name.
 type Shape = BTreeMap<String, (String, BTreeSet<Vec<String>>)>;
@@ -101,9 +101,9 @@ fn left_out() -> Vec<String> {
 }
 
 #[test]
-fn whatever_etcd_tells_is_told() {
-    let judge = judge::find();
-    let (their_page, our_page) = (told(Some(&judge)), told(None));
+fn all_metrics_of_etcd_are_exported() {
+    let etcd = reference_etcd::find();
+    let (their_page, our_page) = (told(Some(&etcd)), told(None));
     let (theirs, ours) = (shape(&their_page), shape(&our_page));
     let left_out = left_out();
     let is_left_out = |name: &str| {
@@ -141,7 +141,7 @@ fn whatever_etcd_tells_is_told() {
 }
 
 #[test]
-fn prometheus_reads_it() {
+fn prometheus_parser_accepts_the_page() {
     let python = python::find("prometheus_client");
     let text = told(None);
     let script = "import sys\n\

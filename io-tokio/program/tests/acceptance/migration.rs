@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
-use crate::mistakes::{Founding, Hosts, Program};
+use crate::operator_mistakes::{Founding, Hosts, Program};
 use crate::support::api::{Api, agreed_state};
 use crate::support::history;
 use crate::support::load::Load;
 use crate::support::offline::{Tool, text};
-use crate::support::{self, Cluster, Member, Options, judge, wait_for};
+use crate::support::{self, Cluster, Member, Options, reference_etcd, wait_for};
 
 const CLIENTS: u64 = 16;
 const END_MAX: Duration = Duration::from_secs(20);
@@ -26,7 +26,8 @@ fn start_all(cluster: &mut Cluster, program: &Path) {
 /// Stops all members, runs `convert`, starts them with `program`, and waits until a write is
 /// acknowledged. Returns how long that took after the last member had stopped.
 fn replace(
-    (cluster, program): (&mut Cluster, &Path),
+    cluster: &mut Cluster,
+    program: &Path,
     load: &Load,
     convert: impl FnOnce(&Cluster),
 ) -> Duration {
@@ -62,9 +63,9 @@ fn newest_snapshot(cluster: &Cluster) -> PathBuf {
 /// The members have joined as under kubeadm, and use mutual TLS and host names.
 #[test]
 fn migrate_guides_replacement_in_place_with_the_leader_last() {
-    let judge = judge::find();
+    let etcd = reference_etcd::find();
     let founding = Founding { programs: [Program::Etcd; 3], is_grown: true, has_short_log: false };
-    let mut hosts = Hosts::found(&founding, &judge);
+    let mut hosts = Hosts::found(&founding, &etcd);
     let mut replaced = Vec::new();
     let mut printed = String::new();
     while !printed.contains("next: nothing: all members run Quorate") {
@@ -91,10 +92,10 @@ fn migrate_guides_replacement_in_place_with_the_leader_last() {
 
 #[test]
 fn adopted_member_agrees_with_members_that_founded_the_cluster() {
-    let judge = judge::find();
+    let etcd = reference_etcd::find();
     let programs = [Program::Quorate, Program::Quorate, Program::Etcd];
     let founding = Founding { programs, is_grown: true, has_short_log: false };
-    let mut hosts = Hosts::found(&founding, &judge);
+    let mut hosts = Hosts::found(&founding, &etcd);
     hosts.replace_in_place(2);
     hosts.wait_until_all_serve();
     assert_no_alarm_follows(hosts);
@@ -116,20 +117,20 @@ fn assert_no_alarm_follows(mut hosts: Hosts) {
 
 #[test]
 fn three_members_move_to_quorate_and_back_while_clients_write() {
-    let judge = judge::find();
-    let etcdutl = Tool::etcds();
+    let etcd = reference_etcd::find();
+    let etcdutl = Tool::etcdutl();
     let mut cluster = Cluster::prepare(3, &Options::default());
-    start_all(&mut cluster, &judge);
+    start_all(&mut cluster, &etcd);
     let addrs: Vec<_> = cluster.members.iter().map(|member| member.client).collect();
     let load = Load::start(&addrs, CLIENTS, Duration::from_millis(5));
     std::thread::sleep(Duration::from_secs(2));
-    let there = replace((&mut cluster, &support::program()), &load, |cluster| {
+    let there = replace(&mut cluster, &support::program(), &load, |cluster| {
         for member in &cluster.members {
             Tool::ours().run(&["adopt", text(&member.data_dir)]);
         }
     });
     std::thread::sleep(Duration::from_secs(2));
-    let back = replace((&mut cluster, &judge), &load, |cluster| {
+    let back = replace(&mut cluster, &etcd, &load, |cluster| {
         let file = newest_snapshot(cluster);
         for member in &cluster.members {
             let aside = cluster.dir().join(format!("{}.quorate", member.name));

@@ -10,7 +10,9 @@ use crate::members::{END_MAX, admit, change, id_of};
 use crate::support::api::{Api, agreed_state, leader_of};
 use crate::support::ctl::Ctl;
 use crate::support::offline::{Tool, text};
-use crate::support::{Cluster, Member, Options, judge, program, require_quorate, wait_for};
+use crate::support::{
+    Cluster, Member, Options, program, reference_etcd, require_quorate, wait_for,
+};
 
 const SOON: Duration = Duration::from_secs(30);
 const OTHER_HISTORY: &str = "has another history under cluster ID";
@@ -78,7 +80,7 @@ fn wiped_members_of_a_grown_cluster_get_its_data() {
 
 #[test]
 fn wiped_first_member_waits_beside_etcd() {
-    let (mut cluster, _) = grown_cluster(judge::find());
+    let (mut cluster, _) = grown_cluster(reference_etcd::find());
     let first = &mut cluster.members[0];
     wipe(first);
     first.program = program();
@@ -91,7 +93,7 @@ fn wiped_first_member_waits_beside_etcd() {
 }
 
 #[test]
-fn first_member_that_founded_unheard_stops_for_good() {
+fn first_member_that_founded_a_second_cluster_stops_permanently() {
     let (mut cluster, _) = grown_cluster(program());
     cluster.members.iter_mut().for_each(Member::kill);
     let [first, others @ ..] = &mut cluster.members[..] else { unreachable!() };
@@ -111,7 +113,7 @@ fn first_member_that_founded_unheard_stops_for_good() {
 }
 
 #[test]
-fn forgotten_existing_is_named() {
+fn missing_state_existing_is_named_in_the_log() {
     let mut cluster = Cluster::start(2);
     require_quorate();
     let ctl = Ctl::find(&cluster);
@@ -187,7 +189,7 @@ fn restored_member_keeps_its_data_beside_a_running_cluster() {
 
 #[test]
 fn new_and_restored_clusters_begin_with_both_programs() {
-    let (etcd, etcdutl) = (judge::find(), Tool::etcds());
+    let (etcd, etcdutl) = (reference_etcd::find(), Tool::etcdutl());
     for (etcds, is_restored) in [(2, false), (2, true), (1, false)] {
         let (mut cluster, file) = cluster_to_restore();
         for number in 0..3 {

@@ -22,7 +22,8 @@ use crate::support::locks::{self, Locks};
 use crate::support::secured::{Pki, shown};
 use crate::support::watchers::Watchers;
 use crate::support::{
-    Cluster, ELECTION_TIMEOUT, Member, Options, history, is_quick, judge, program, round, wait_for,
+    Cluster, ELECTION_TIMEOUT, Member, Options, history, is_quick, program, reference_etcd, round,
+    wait_for,
 };
 
 /// Time in which all members apply what one has applied.
@@ -36,9 +37,9 @@ pub(crate) fn start_etcds(size: usize) -> (Cluster, Ctl) {
 }
 
 fn start_etcds_with(size: usize, options: &Options) -> (Cluster, Ctl) {
-    let judge = judge::find();
+    let etcd_program = reference_etcd::find();
     let mut cluster = Cluster::prepare(size, options);
-    cluster.members.iter_mut().for_each(|member| member.program.clone_from(&judge));
+    cluster.members.iter_mut().for_each(|member| member.program.clone_from(&etcd_program));
     cluster.members.iter_mut().for_each(Member::spawn);
     cluster.members.iter_mut().for_each(Member::wait_until_ready);
     let ctl = Ctl::newest(&cluster);
@@ -130,7 +131,7 @@ fn renew(addr: SocketAddr, leases: &[(i64, i64)], is_over: &AtomicBool) -> (usiz
 }
 
 #[test]
-fn a_learner_follows_etcd_through_its_own_death() {
+fn learner_follows_etcd_across_restart() {
     let (mut cluster, ctl) = start_etcds(1);
     let addrs = [cluster.members[0].client];
     let load = Load::start(&addrs, 8, Duration::from_millis(4));
@@ -156,7 +157,7 @@ fn a_learner_follows_etcd_through_its_own_death() {
 
 /// The log begins with entries of etcd, and does not say by which rules they were applied.
 #[test]
-fn a_member_that_joins_after_the_last_etcd_has_the_same_state() {
+fn member_that_joins_after_last_etcd_has_same_state() {
     let (mut cluster, ctl) = start_etcds(1);
     ctl.run(&["put", "before", "1"]);
     for number in [1, 2] {
@@ -182,7 +183,7 @@ fn a_member_that_joins_after_the_last_etcd_has_the_same_state() {
 
 /// Members show each other certificates, and etcd compares their hashes, as many installations do.
 #[test]
-fn members_with_certificates_and_checks_share_a_cluster() {
+fn mixed_cluster_works_with_tls_and_hash_checks() {
     let pki = Pki::new();
     let checks =
         ["--feature-gates=InitialCorruptCheck=true", "--corrupt-check-time=1s"].map(str::to_owned);
@@ -225,7 +226,7 @@ fn leads(ctl: &Ctl, member: &Member) -> bool {
 
 /// The others tell it, whichever program they run.
 #[test]
-fn a_member_removed_while_it_was_down_ends_when_it_comes_back() {
+fn member_removed_while_down_exits_after_restart() {
     for etcds in [1, 2] {
         let (mut cluster, ctl) = start_etcds(etcds);
         for number in etcds..3 {

@@ -12,7 +12,7 @@ use crate::support::ctl::Ctl;
 use crate::support::history::{self, Changes, Operation};
 use crate::support::load::Load;
 use crate::support::net::{self, Link, Net};
-use crate::support::{self, Cluster, Options, is_quick, judge, program, wait_for};
+use crate::support::{self, Cluster, Options, is_quick, program, reference_etcd, wait_for};
 
 const MEMBERS: usize = 3;
 /// The place of the clients.
@@ -29,7 +29,7 @@ const HEAL_MAX: Duration = Duration::from_secs(20);
 const REUNION_MAX: Duration = Duration::from_secs(90);
 
 /// Duration of each fault.
-fn trouble_lasts() -> Duration {
+fn fault_duration() -> Duration {
     if is_quick() { Duration::from_secs(2) } else { Duration::from_secs(20) }
 }
 
@@ -38,7 +38,7 @@ const CUT: Link =
 
 /// A fault: its name, the state of the links, and whether writes must continue. Member 0 is the
 /// leader when it begins.
-struct Trouble {
+struct Fault {
     name: &'static str,
     link: Link,
     pairs: &'static [(usize, usize)],
@@ -48,8 +48,8 @@ struct Trouble {
 
 const ALL: &[(usize, usize)] = &[(0, 1), (1, 0), (0, 2), (2, 0), (1, 2), (2, 1)];
 
-fn troubles() -> Vec<Trouble> {
-    let cut = |name, pairs| Trouble { name, link: CUT, pairs, has_majority: true };
+fn faults() -> Vec<Fault> {
+    let cut = |name, pairs| Fault { name, link: CUT, pairs, has_majority: true };
     let slow = Link {
         delay: Duration::from_millis(60),
         jitter: Duration::from_millis(60),
@@ -62,9 +62,9 @@ fn troubles() -> Vec<Trouble> {
         cut("the leader does not hear the others", &[(1, 0), (2, 0)]),
         cut("the leader and one other do not hear each other", &[(0, 1), (1, 0)]),
         cut("one other hears nobody", &[(0, 1), (2, 1), (CLIENTS_PLACE, 1)]),
-        Trouble { name: "everything is slow", link: slow, pairs: ALL, has_majority: true },
-        Trouble { name: "a tenth is lost", link: lossy, pairs: ALL, has_majority: true },
-        Trouble { name: "nobody hears anybody", link: CUT, pairs: ALL, has_majority: false },
+        Fault { name: "everything is slow", link: slow, pairs: ALL, has_majority: true },
+        Fault { name: "a tenth is lost", link: lossy, pairs: ALL, has_majority: true },
+        Fault { name: "nobody hears anybody", link: CUT, pairs: ALL, has_majority: false },
     ]
 }
 
@@ -83,7 +83,7 @@ fn start(net: &Net, size: usize, program: &Path) -> Cluster {
 
 /// Starts members of etcd, which those of the server under test join until there are enough.
 fn start_beside_etcd(net: &Net, etcds: usize) -> Cluster {
-    let mut cluster = start(net, etcds, &judge::find());
+    let mut cluster = start(net, etcds, &reference_etcd::find());
     let ctl = Ctl::newest(&cluster);
     for place in etcds..MEMBERS {
         let new = cluster.prepare_joiner_at(place, net::address(place));
@@ -96,26 +96,26 @@ fn start_beside_etcd(net: &Net, etcds: usize) -> Cluster {
 
 /// Applies a fault, waits, and heals it. Returns how long writes took to continue, during the fault
 /// and after it.
-fn suffer(trouble: &Trouble, net: &Net, cluster: &Cluster, load: &Load) -> [Option<Duration>; 2] {
+fn inject(fault: &Fault, net: &Net, cluster: &Cluster, load: &Load) -> [Option<Duration>; 2] {
     let leader = leader_of(cluster);
     // Members are numbered from the leader on.
     let place = |number: usize| match number {
         CLIENTS_PLACE => CLIENTS_PLACE,
         number => (leader + number) % MEMBERS,
     };
-    let pairs: Vec<_> = trouble.pairs.iter().map(|(a, b)| (place(*a), place(*b))).collect();
-    net.link(&pairs, trouble.link);
+    let pairs: Vec<_> = fault.pairs.iter().map(|(a, b)| (place(*a), place(*b))).collect();
+    net.link(&pairs, fault.link);
     let begun = load.recorder.now();
-    let within = trouble.has_majority.then(|| resumed(load, begun, RESUME_MAX, trouble.name));
-    std::thread::sleep(trouble_lasts());
-    if !trouble.has_majority {
+    let within = fault.has_majority.then(|| resumed(load, begun, RESUME_MAX, fault.name));
+    std::thread::sleep(fault_duration());
+    if !fault.has_majority {
         let moment = Duration::from_secs(1);
         let since = load.recorder.now() - u64::try_from(moment.as_nanos()).unwrap_or(0);
-        assert_eq!(load.recorder.first_ack_since(since), None, "{}", trouble.name);
+        assert_eq!(load.recorder.first_ack_since(since), None, "{}", fault.name);
     }
     net.heal();
     let healed = load.recorder.now();
-    let after = resumed(load, healed, HEAL_MAX, trouble.name);
+    let after = resumed(load, healed, HEAL_MAX, fault.name);
     [within, Some(after)]
 }
 
@@ -130,21 +130,21 @@ fn resumed(load: &Load, since: u64, within: Duration, name: &str) -> Duration {
 }
 
 #[test]
-fn nothing_acknowledged_is_lost_while_the_network_breaks() {
+fn acknowledged_writes_survive_network_faults() {
     let net = Net::build(MEMBERS + 1);
     let cluster = start(&net, MEMBERS, &program());
     println!("{}", assert_nothing_is_lost(&net, &cluster));
 }
 
 #[test]
-fn nothing_is_lost_beside_one_member_of_etcd() {
+fn mixed_cluster_with_one_etcd_survives_network_faults() {
     let net = Net::build(MEMBERS + 1);
     let cluster = start_beside_etcd(&net, 1);
     println!("{}", assert_nothing_is_lost(&net, &cluster));
 }
 
 #[test]
-fn nothing_is_lost_beside_two_members_of_etcd() {
+fn mixed_cluster_with_two_etcds_survives_network_faults() {
     let net = Net::build(MEMBERS + 1);
     let cluster = start_beside_etcd(&net, 2);
     println!("{}", assert_nothing_is_lost(&net, &cluster));
@@ -171,11 +171,11 @@ fn run(net: &Net, cluster: &Cluster) -> (Vec<String>, Vec<Operation>, Changes) {
     let addrs: Vec<_> = cluster.members.iter().map(|member| member.client).collect();
     let load = Load::start(&addrs, CLIENTS, Duration::from_millis(20));
     std::thread::sleep(Duration::from_secs(1));
-    let tell = |trouble: Trouble| {
-        let [within, after] = suffer(&trouble, net, cluster, &load);
-        format!("{}: writes went on after {within:?}, healed {after:?}", trouble.name)
+    let tell = |fault: Fault| {
+        let [within, after] = inject(&fault, net, cluster, &load);
+        format!("{}: writes went on after {within:?}, healed {after:?}", fault.name)
     };
-    let told = troubles().into_iter().map(tell).collect();
+    let told = faults().into_iter().map(tell).collect();
     let operations = load.stop();
     // A member of etcd may need long to reach another one again.
     wait_for(REUNION_MAX, "reads through every member", || {

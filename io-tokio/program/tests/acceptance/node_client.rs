@@ -17,16 +17,16 @@ fn assert_round(size: usize, steps: &[&str]) {
 }
 
 #[test]
-fn a_round_of_the_node_client() {
+fn basic_calls_work() {
     assert_round(1, &["keys", "transactions", "watches", "leases"]);
 }
 
 #[test]
-fn what_the_node_client_shares() {
+fn locks_elections_and_stm_work() {
     assert_round(1, &["locks", "elections", "transactional_memory"]);
 }
 
 #[test]
-fn a_watch_of_the_node_client_outlives_its_member() {
+fn watch_survives_death_of_its_member() {
     assert_round(3, &["a_watch_outlives_its_member"]);
 }

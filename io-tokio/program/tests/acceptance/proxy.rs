@@ -12,7 +12,7 @@ use crate::support::ctl::Ctl;
 use crate::support::round::{BURSTS, go_client};
 use crate::support::secured::{Pki, as_client, flag, shown};
 use crate::support::wire::get;
-use crate::support::{Cluster, Options, free_addr, judge, wait_for};
+use crate::support::{Cluster, Options, free_addr, reference_etcd, wait_for};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -59,7 +59,7 @@ fn with_scheme(addr: SocketAddr) -> String {
 }
 
 #[test]
-fn every_kind_of_call_is_handed_on_to_a_secure_cluster() {
+fn every_kind_of_call_is_forwarded_to_secured_cluster() {
     let pki = Pki::new();
     let flags = [pki.flags(), vec!["--bcrypt-cost=4".to_owned()]].concat();
     let cluster = Cluster::start_with(3, &Options { flags });
@@ -121,12 +121,12 @@ fn bursts_of_one_client_end_no_stream_of_another() {
     let output = Command::new(client).arg(with_scheme(proxy.addr)).args(BURSTS).output();
     let output = output.expect("the client runs");
     let held = String::from_utf8_lossy(&output.stdout);
-    let complaint = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(held.lines().collect::<Vec<_>>(), BURSTS, "{complaint}");
+    let error_output = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(held.lines().collect::<Vec<_>>(), BURSTS, "{error_output}");
 }
 
 #[test]
-fn the_next_member_is_asked_when_one_is_gone() {
+fn next_member_is_used_when_one_is_down() {
     let mut cluster = Cluster::start(3);
     let ctl = Ctl::find(&cluster);
     let proxy = Proxy::start(None, &[format!("--endpoints={}", cluster.endpoints())]);
@@ -145,7 +145,7 @@ fn the_next_member_is_asked_when_one_is_gone() {
 }
 
 #[test]
-fn members_that_nobody_named_are_found() {
+fn unlisted_members_are_discovered() {
     let mut cluster = Cluster::start(3);
     let ctl = Ctl::find(&cluster);
     let named = format!("--endpoints={}", cluster.members[0].url());
@@ -157,7 +157,7 @@ fn members_that_nobody_named_are_found() {
 }
 
 #[test]
-fn clients_of_the_proxy_prove_who_they_are_to_it() {
+fn proxy_authenticates_its_clients() {
     let pki = Pki::new();
     let cluster = Cluster::start(1);
     let ctl = Ctl::find(&cluster);
@@ -239,8 +239,8 @@ fn told(program: Option<&Path>) -> Vec<String> {
             continue;
         }
         let Output { stdout, stderr, status } = ctl.output_with_input(words, typed);
-        let complaint = String::from_utf8_lossy(&stderr).into_owned();
-        let complaint = complaint.lines().rfind(|line| line.starts_with("Error: "));
+        let error_output = String::from_utf8_lossy(&stderr).into_owned();
+        let error_output = error_output.lines().rfind(|line| line.starts_with("Error: "));
         let out = String::from_utf8_lossy(&stdout).into_owned();
         let out: Vec<_> = out
             .lines()
@@ -250,7 +250,7 @@ fn told(program: Option<&Path>) -> Vec<String> {
                     .any(|id| line.starts_with(id))
             })
             .collect();
-        told.push(format!("{words:?}: {out:?} {complaint:?} {:?}", status.code()));
+        told.push(format!("{words:?}: {out:?} {error_output:?} {:?}", status.code()));
         told.push(direct.run(&["get", "", "--prefix"]));
     }
     // A lease shows only the keys of the namespace.
@@ -264,8 +264,8 @@ fn told(program: Option<&Path>) -> Vec<String> {
 }
 
 #[test]
-fn a_namespace_looks_as_through_etcds_proxy() {
-    let etcd = judge::find();
+fn namespace_behaves_as_in_etcds_proxy() {
+    let etcd = reference_etcd::find();
     let (ours, theirs) = (told(None), told(Some(&etcd)));
     for (ours, theirs) in ours.iter().zip(&theirs) {
         assert_eq!(ours, theirs);

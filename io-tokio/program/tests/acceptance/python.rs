@@ -9,7 +9,7 @@ fn assert_round(client: &str, size: usize, steps: &[&str]) {
 }
 
 #[test]
-fn a_round_of_etcd3() {
+fn etcd3_basic_calls_work() {
     let steps = [
         "put_and_get",
         "prefixes",
@@ -26,44 +26,44 @@ fn a_round_of_etcd3() {
 }
 
 #[test]
-fn a_watch_of_etcd3_outlives_its_member() {
+fn etcd3_watch_survives_death_of_its_member() {
     assert_round("etcd3", 3, &["a_watch_outlives_its_member"]);
 }
 
 #[test]
-fn a_round_of_aetcd() {
+fn aetcd_basic_calls_work() {
     let steps = ["keys", "transactions", "watches", "leases", "locks", "elections"];
     assert_round("aetcd", 1, &steps);
 }
 
 #[test]
-fn a_watch_of_aetcd_outlives_its_member() {
+fn aetcd_watch_survives_death_of_its_member() {
     assert_round("aetcd", 3, &["a_watch_outlives_its_member"]);
 }
 
 #[test]
-fn a_round_of_etcd3gw() {
+fn etcd3gw_basic_calls_work() {
     let steps = ["keys", "transactions", "watches", "leases", "locks", "elections", "state"];
     assert_round("etcd3gw", 1, &steps);
 }
 
 #[test]
-fn server_side_locks_and_elections_of_etcd3gw() {
+fn etcd3gw_server_side_locks_and_elections_work() {
     assert_round("etcd3gw", 1, &["server_side_locks", "server_side_elections"]);
 }
 
 #[test]
-fn a_watch_of_etcd3gw_outlives_its_member() {
+fn etcd3gw_watch_survives_death_of_its_member() {
     assert_round("etcd3gw", 3, &["a_watch_outlives_its_member"]);
 }
 
 #[test]
-fn databases_agree_by_patroni_on_who_leads() {
+fn patroni_nodes_agree_on_a_leader() {
     let steps = ["one_begins_and_one_leads", "who_leads_hands_over", "who_is_silent_is_replaced"];
     assert_round("patroni", 1, &steps);
 }
 
 #[test]
-fn a_leader_of_patroni_stays_while_a_member_is_dead() {
+fn patroni_leader_stays_while_a_member_is_down() {
     assert_round("patroni", 3, &["who_leads_stays_while_a_member_is_dead"]);
 }

@@ -60,7 +60,7 @@ async fn member() -> (Cluster, KvClient<Channel>) {
 }
 
 #[test]
-async fn chunks_grow_and_together_they_are_the_whole_answer() {
+async fn chunks_grow_and_add_up_to_the_full_response() {
     let (_cluster, mut kv) = member().await;
     for (limit, expected) in [
         (0, vec![10, 20, 40, 80, 51]),
@@ -102,7 +102,7 @@ async fn counts_and_empty_ranges_are_one_message() {
 }
 
 #[test]
-async fn what_cannot_be_answered_in_chunks_is_refused() {
+async fn ranges_that_cannot_be_chunked_are_refused() {
     let (_cluster, mut kv) = member().await;
     kv.compact(CompactionRequest { revision: 4, physical: false }).await.expect("a compaction");
     let compacted = "etcdserver: mvcc: required revision has been compacted";
@@ -135,7 +135,7 @@ async fn what_cannot_be_answered_in_chunks_is_refused() {
 /// Later writes are invisible, and a compaction ends the stream. The reader is slow, so that both
 /// happen halfway.
 #[test]
-async fn a_stream_stays_at_its_revision_and_ends_with_it() {
+async fn stream_keeps_its_revision_and_ends_on_compaction() {
     let (cluster, mut kv) = member().await;
     let write = |number: usize| {
         let client = cluster.members[0].client;

@@ -41,11 +41,11 @@ fn start(size: usize, flags: &[&str]) -> Cluster {
 }
 
 /// Replays a recording under the oracles.
-fn judged(folder: &Path) -> (Vec<SegmentReport>, Verdict) {
-    judge(&Recording::open(folder).expect("a recording"))
+fn replay_folder(folder: &Path) -> (Vec<SegmentReport>, Verdict) {
+    replay_recording(&Recording::open(folder).expect("a recording"))
 }
 
-fn judge(recording: &Recording) -> (Vec<SegmentReport>, Verdict) {
+fn replay_recording(recording: &Recording) -> (Vec<SegmentReport>, Verdict) {
     let (mut segments, mut checker) = (Vec::new(), Checker::new(usize::MAX, true));
     recording.replay(20, &mut checker, &mut |segment| segments.push(segment)).expect("a recording");
     (segments, checker.finish())
@@ -53,7 +53,7 @@ fn judge(recording: &Recording) -> (Vec<SegmentReport>, Verdict) {
 
 /// Replays a recording to which no oracle may object.
 fn replayed(folder: &Path) -> Vec<SegmentReport> {
-    let (segments, verdict) = judged(folder);
+    let (segments, verdict) = replay_folder(folder);
     assert!(verdict.failure.is_none(), "{:?}", verdict.failure);
     segments
 }
@@ -140,7 +140,7 @@ fn replay_after_kills_snapshots_and_expired_leases(hashes_values: bool) {
     for member in 0..3 {
         let folder = folder(&cluster, member);
         assert_eq!(contains(&folder, SECRET), !hashes_values);
-        let (segments, verdict) = judged(&folder);
+        let (segments, verdict) = replay_folder(&folder);
         assert!(verdict.failure.is_none(), "{:?}", verdict.failure);
         assert!(verdict.checked > 0, "member {member}: {segments:#?}");
         assert!(verdict.draw(String::new()).contains(r#""applied":[["#), "member {member}");
@@ -163,7 +163,7 @@ fn replay_after_kills_snapshots_and_expired_leases(hashes_values: bool) {
 }
 
 #[test]
-fn a_long_recording_is_replayed_from_any_checkpoint() {
+fn long_recording_is_replayed_from_any_checkpoint() {
     let mut cluster = start(1, &["--record-max-bytes=268435456"]);
     let api = Api::new(cluster.members[0].client);
     let folder = folder(&cluster, 0);
@@ -183,7 +183,8 @@ fn a_long_recording_is_replayed_from_any_checkpoint() {
     assert!(segments.iter().all(|it| it.origin == Origin::Start && is_whole(it)), "{segments:#?}");
     assert!(segments.len() > 1);
     let split = |count| Recording::open(&folder).expect("a recording").split(count);
-    let apart: Vec<_> = split(segments.len()).iter().flat_map(|it| judge(it).0).collect();
+    let apart: Vec<_> =
+        split(segments.len()).iter().flat_map(|it| replay_recording(it).0).collect();
     assert!(apart.iter().all(is_whole) && apart[1].origin == Origin::Checkpoint, "{apart:#?}");
     assert!(apart.iter().map(|it| it.applied).eq(segments.iter().map(|it| it.applied)));
     fs::remove_file(folder.join(format!("{:016}.inputs", 1))).expect("a first segment");
@@ -203,7 +204,7 @@ fn ctl(cluster: &Cluster, words: &str) -> Command {
 }
 
 #[test]
-fn the_oracles_know_what_a_member_with_users_refuses() {
+fn oracles_accept_permission_errors() {
     let mut cluster = start(1, &["--bcrypt-cost=4"]);
     let run = |cluster: &Cluster, words: &str| {
         ctl(cluster, words).output().expect("the program runs").status.success()
@@ -227,7 +228,7 @@ fn the_oracles_know_what_a_member_with_users_refuses() {
         cluster.members[0].start();
     }
     cluster.members[0].kill();
-    let (_, verdict) = judged(&folder(&cluster, 0));
+    let (_, verdict) = replay_folder(&folder(&cluster, 0));
     assert!(verdict.failure.is_none() && verdict.checked > 16, "{:?}", verdict.failure);
 }
 
@@ -258,7 +259,7 @@ fn a_planted_bug_of_the_server_is_reproduced() {
     let folder = folder(&cluster, 0);
 
     choose(BUG);
-    let (segments, verdict) = judged(&folder);
+    let (segments, verdict) = replay_folder(&folder);
     assert!(segments.iter().all(is_whole), "the same code repeats the bug: {segments:#?}");
     let summary = verdict.summary().expect("an oracle objects").to_string();
     println!("{summary}");
@@ -293,7 +294,7 @@ fn falsify(file: &Bytes) -> Vec<u8> {
 }
 
 #[test]
-fn differences_and_damage_are_found_where_they_are() {
+fn differences_and_damage_are_located() {
     let mut cluster = start(1, &[]);
     let api = Api::new(cluster.members[0].client);
     for n in 0..20 {
@@ -310,7 +311,7 @@ fn differences_and_damage_are_found_where_they_are() {
     let file = Bytes::from(fs::read(&path).expect("a recording"));
     let end = |file: &[u8]| {
         fs::write(&path, file).expect("a file of ours");
-        judged(&folder).0.remove(0).end
+        replay_folder(&folder).0.remove(0).end
     };
     assert_eq!(end(&file), End::Equal);
 

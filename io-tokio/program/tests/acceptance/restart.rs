@@ -18,7 +18,7 @@ use crate::support::{
 const MOMENTS: [u64; 8] = [213, 871, 97, 1_409, 37, 640, 1_103, 311];
 
 #[test]
-fn nothing_acknowledged_is_lost_by_sudden_deaths() {
+fn acknowledged_writes_survive_kills() {
     let mut cluster = Cluster::start(1);
     let addrs = [cluster.members[0].client];
     let load = Load::start(&addrs, 16, Duration::from_millis(2));
@@ -59,7 +59,7 @@ fn key_count(cluster: &Cluster) -> i64 {
 }
 
 #[test]
-fn a_torn_last_record_is_cut() {
+fn torn_last_record_is_truncated() {
     let mut cluster = dead_member_with_keys(40);
     let segment = wal::segments(&cluster.members[0].data_dir).pop().expect("a segment");
     let mut bytes = fs::read(&segment).expect("a segment");
@@ -86,7 +86,7 @@ fn a_torn_last_record_is_cut() {
 }
 
 #[test]
-fn a_flipped_byte_in_the_middle_is_refused() {
+fn flipped_byte_inside_the_log_is_refused() {
     let mut cluster = dead_member_with_keys(40);
     let segment = wal::segments(&cluster.members[0].data_dir).pop().expect("a segment");
     let mut bytes = fs::read(&segment).expect("a segment");
@@ -113,7 +113,7 @@ fn a_flipped_byte_in_the_middle_is_refused() {
 }
 
 #[test]
-fn a_member_that_waits_for_its_directory_ends_on_a_signal() {
+fn member_that_waits_for_its_directory_exits_on_signal() {
     let first = Cluster::start(1);
     for signal in [Signal::TERM, Signal::INT] {
         let mut second = Cluster::prepare(1, &Options::default());
@@ -147,7 +147,7 @@ fn clients_are_not_served_before_a_leader_is_known() {
 }
 
 #[test]
-fn a_leader_asked_to_leave_hands_over_first() {
+fn leader_transfers_leadership_before_it_stops() {
     let mut cluster = Cluster::start(3);
     let leader = leader_of(&cluster);
     let other = Api::new(cluster.members[(leader + 1) % 3].client);

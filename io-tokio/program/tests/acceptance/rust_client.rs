@@ -14,17 +14,17 @@ fn assert_round(size: usize, steps: &[&str]) {
 }
 
 #[test]
-fn a_round_of_the_etcd_client_crate() {
+fn basic_calls_work() {
     let steps = ["puts_and_gets", "transactions", "watches", "leases", "deletes_and_compaction"];
     assert_round(1, &steps);
 }
 
 #[test]
-fn locks_and_elections_of_the_etcd_client_crate() {
+fn locks_and_elections_work() {
     assert_round(1, &["locks", "elections"]);
 }
 
 #[test]
-fn a_watch_of_the_etcd_client_crate_outlives_its_member() {
+fn watch_survives_death_of_its_member() {
     assert_round(3, &["a_watch_outlives_its_member"]);
 }

@@ -11,16 +11,16 @@ use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use rustix::process::Signal;
 
 use crate::support::api::Api;
-use crate::support::offline::{Asked, Contents, Tool, text};
+use crate::support::offline::{BlockingClient, Contents, Tool, text};
 use crate::support::secured::flag;
-use crate::support::{self, Cluster, Options, judge};
+use crate::support::{self, Cluster, Options, reference_etcd};
 
 const END_MAX: std::time::Duration = std::time::Duration::from_secs(20);
 
 /// A Quorate member with contents, and its snapshot.
 fn saved() -> (Cluster, Contents, PathBuf) {
     let cluster = Cluster::start(1);
-    let asked = Asked::new(cluster.members[0].client);
+    let asked = BlockingClient::new(cluster.members[0].client);
     asked.fill();
     let file = cluster.dir().join("ours.db");
     asked.save(&file);
@@ -37,7 +37,7 @@ fn restored(by: &Tool, program: Option<&Path>, file: &Path, more: &[&str]) -> (C
         member.program = program.to_owned();
     }
     member.start();
-    let asked = Asked::new(member.client);
+    let asked = BlockingClient::new(member.client);
     let (peer, (_, members)) = (format!("http://{}", member.peer), asked.members());
     assert_eq!(members.len(), 1);
     assert_eq!(members[0].1, [peer]);
@@ -46,13 +46,13 @@ fn restored(by: &Tool, program: Option<&Path>, file: &Path, more: &[&str]) -> (C
 }
 
 #[test]
-fn a_snapshot_goes_to_etcd_and_back() {
-    let (judge, etcdutl) = (judge::find(), Tool::etcds());
+fn snapshot_round_trips_through_etcd() {
+    let (etcd_program, etcdutl) = (reference_etcd::find(), Tool::etcdutl());
     let (_ours, before, file) = saved();
-    let (etcd, there) = restored(&etcdutl, Some(&judge), &file, &[]);
+    let (etcd, there) = restored(&etcdutl, Some(&etcd_program), &file, &[]);
     assert_eq!(there, before);
 
-    let asked = Asked::new(etcd.members[0].client);
+    let asked = BlockingClient::new(etcd.members[0].client);
     asked.put("written by etcd");
     let back = etcd.dir().join("etcds.db");
     asked.save(&back);
@@ -65,7 +65,7 @@ fn a_snapshot_goes_to_etcd_and_back() {
 /// Two of these records fill a leaf, and 123 leaves a branch.
 #[test]
 fn etcd_compacts_snapshots_whose_last_branch_is_nearly_empty_or_full() {
-    let (judge, etcdutl) = (judge::find(), Tool::etcds());
+    let (etcd_program, etcdutl) = (reference_etcd::find(), Tool::etcdutl());
     let ours = Cluster::start(1);
     let (api, file) = (Api::new(ours.members[0].client), ours.dir().join("ours.db"));
     let put = |key: String| api.put(&key, vec![b'v'; 1_900]).expect("a put");
@@ -78,10 +78,10 @@ fn etcd_compacts_snapshots_whose_last_branch_is_nearly_empty_or_full() {
         // The compaction leaves half of the last leaf, which bbolt merges with a sibling.
         put(format!("last {leaves}"));
         let revision = put(format!("last {leaves}"));
-        Asked::new(ours.members[0].client).save(&file);
+        BlockingClient::new(ours.members[0].client).save(&file);
         let mut etcd = Cluster::prepare(1, &Options::default());
         etcdutl.restore(&file, &etcd.members[0], &etcd.members, &[]);
-        etcd.members[0].program = judge.clone();
+        etcd.members[0].program = etcd_program.clone();
         etcd.members[0].start();
         let compacted = block_on(async {
             let mut kv = KvClient::new(support::api::channel(etcd.members[0].client));
@@ -94,13 +94,13 @@ fn etcd_compacts_snapshots_whose_last_branch_is_nearly_empty_or_full() {
 }
 
 #[test]
-fn a_stopped_member_goes_to_etcd_with_its_whole_log() {
-    let (judge, etcdutl) = (judge::find(), Tool::etcds());
+fn stopped_member_is_exported_to_etcd_with_all_log_entries() {
+    let (etcd_program, etcdutl) = (reference_etcd::find(), Tool::etcdutl());
     let mut etcd = Cluster::prepare(1, &Options::default());
     let member = &mut etcd.members[0];
-    member.program = judge.clone();
+    member.program = etcd_program.clone();
     member.start();
-    let asked = Asked::new(member.client);
+    let asked = BlockingClient::new(member.client);
     asked.fill();
     member.signal(Signal::TERM);
     member.wait_for_exit(END_MAX);
@@ -118,7 +118,7 @@ fn a_stopped_member_goes_to_etcd_with_its_whole_log() {
     let save = ["snapshot", "save", text(&file), &data_dir];
     let (said, _) = Tool::ours().run(&save);
     assert_eq!(said, format!("Snapshot saved at {}\n", file.display()));
-    let (_, there) = restored(&etcdutl, Some(&judge), &file, &[]);
+    let (_, there) = restored(&etcdutl, Some(&etcd_program), &file, &[]);
     assert_eq!(there, before);
 
     // The member itself goes on, and is not saved while it runs.
@@ -127,11 +127,11 @@ fn a_stopped_member_goes_to_etcd_with_its_whole_log() {
     assert_eq!(asked.contents(), before);
     asked.put("written by Quorate");
     let before = asked.contents();
-    let (_, complaint) = Tool::ours().fail(&[&save[..], &["--timeout=100ms"]].concat());
-    assert!(complaint.contains("stop the server that runs here first"), "{complaint}");
+    let (_, error_output) = Tool::ours().fail(&[&save[..], &["--timeout=100ms"]].concat());
+    assert!(error_output.contains("stop the server that runs here first"), "{error_output}");
     etcd.members[0].kill();
     Tool::ours().run(&save);
-    let (_, there) = restored(&etcdutl, Some(&judge), &file, &[]);
+    let (_, there) = restored(&etcdutl, Some(&etcd_program), &file, &[]);
     assert_eq!(there, before);
 }
 
@@ -217,8 +217,8 @@ impl Guarded {
 }
 
 #[test]
-fn users_go_to_etcd_and_back() {
-    let (judge, etcdutl) = (judge::find(), Tool::etcds());
+fn users_round_trip_through_etcd() {
+    let (etcd_program, etcdutl) = (reference_etcd::find(), Tool::etcdutl());
     let ours = Cluster::start(1);
     let before = Guarded::new(&ours);
     before.set_up();
@@ -226,7 +226,7 @@ fn users_go_to_etcd_and_back() {
     before.save(&there);
     let mut etcd = Cluster::prepare(1, &Options::default());
     etcdutl.restore(&there, &etcd.members[0], &etcd.members, &[]);
-    etcd.members[0].program = judge;
+    etcd.members[0].program = etcd_program;
     etcd.members[0].start();
     let between = Guarded::new(&etcd);
     assert_eq!(between.told(), before.told());
@@ -239,11 +239,11 @@ fn users_go_to_etcd_and_back() {
 }
 
 #[test]
-fn revisions_are_lifted_as_etcdutl_lifts_them() {
-    let (judge, etcdutl) = (judge::find(), Tool::etcds());
+fn revisions_are_bumped_as_by_etcdutl() {
+    let (etcd_program, etcdutl) = (reference_etcd::find(), Tool::etcdutl());
     let (_cluster, before, file) = saved();
     let lift = ["--bump-revision=1000", "--mark-compacted"];
-    let (_etcd, there) = restored(&etcdutl, Some(&judge), &file, &lift);
+    let (_etcd, there) = restored(&etcdutl, Some(&etcd_program), &file, &lift);
     let (_ours, here) = restored(&Tool::ours(), None, &file, &lift);
     assert_eq!(here, there);
     assert_eq!(here.revision, before.revision + 1_000);
@@ -251,8 +251,8 @@ fn revisions_are_lifted_as_etcdutl_lifts_them() {
 }
 
 #[test]
-fn the_tools_print_the_same() {
-    let etcdutl = Tool::etcds();
+fn utl_output_equals_etcdutl() {
+    let etcdutl = Tool::etcdutl();
     let (cluster, before, file) = saved();
     // etcdutl's hashkv writes to the file, which invalidates its checksum.
     let copy = cluster.dir().join("copy.db");
@@ -299,7 +299,7 @@ fn snapshot_saved_during_a_downgrade_is_restored_as_by_etcd() {
     let mut save = std::process::Command::new(env!("CARGO_BIN_EXE_quorate"));
     let saved = save.args(["ctl", &endpoint, "snapshot", "save", text(&file)]).output();
     assert!(saved.expect("the tool runs").status.success());
-    for (tool, program) in [(Tool::ours(), None), (Tool::etcds(), Some(judge::find()))] {
+    for (tool, program) in [(Tool::ours(), None), (Tool::etcdutl(), Some(reference_etcd::find()))] {
         let (restored, contents) = restored(&tool, program.as_deref(), &file, &[]);
         assert_eq!(contents, before);
         let api = Api::new(restored.members[0].client);
@@ -328,18 +328,18 @@ fn three_members_restore_one_snapshot() {
     for member in &cluster.members {
         Tool::ours().restore(&file, member, &cluster.members, &[]);
         let again = ["snapshot", "restore", text(&file), "--data-dir", text(&member.data_dir)];
-        let (code, complaint) = Tool::ours().fail(&again);
+        let (code, error_output) = Tool::ours().fail(&again);
         assert_eq!(code, 1);
-        assert!(complaint.contains("not empty or could not be read"), "{complaint}");
+        assert!(error_output.contains("not empty or could not be read"), "{error_output}");
     }
     cluster.members.iter_mut().for_each(support::Member::spawn);
     cluster.members.iter_mut().for_each(support::Member::wait_until_ready);
     for member in &cluster.members {
-        let asked = Asked::new(member.client);
+        let asked = BlockingClient::new(member.client);
         assert_eq!(asked.contents(), before);
         assert_eq!(asked.members().1.len(), 3);
     }
-    Asked::new(cluster.members[1].client).put("and it goes on");
+    BlockingClient::new(cluster.members[1].client).put("and it goes on");
 }
 
 #[test]
@@ -350,10 +350,10 @@ fn damaged_snapshots_are_refused_and_leave_nothing_behind() {
     let refuse = |content: &[u8], flags: &[&str]| {
         fs::write(&bad, content).expect("a file");
         let restore = ["snapshot", "restore", text(&bad), "--data-dir", text(&target)];
-        let (code, complaint) = Tool::ours().fail(&[&restore, flags].concat());
-        assert_eq!(code, 1, "{complaint}");
-        assert!(complaint.starts_with("Error: ") && !target.exists(), "{complaint}");
-        complaint
+        let (code, error_output) = Tool::ours().fail(&[&restore, flags].concat());
+        assert_eq!(code, 1, "{error_output}");
+        assert!(error_output.starts_with("Error: ") && !target.exists(), "{error_output}");
+        error_output
     };
     for at in (0..good.len()).step_by(good.len() / 15) {
         let mut changed = good.clone();
@@ -373,7 +373,7 @@ fn damaged_snapshots_are_refused_and_leave_nothing_behind() {
 }
 
 #[test]
-fn a_stopped_members_data_is_checked() {
+fn data_of_stopped_member_is_checked() {
     let (mut cluster, before, _) = saved();
     let member = &mut cluster.members[0];
     let data_dir = text(&member.data_dir).to_owned();
@@ -398,8 +398,8 @@ fn a_stopped_members_data_is_checked() {
     let mut content = fs::read(&segment).expect("a segment");
     content[2_000] ^= 1;
     fs::write(&segment, content).expect("a segment");
-    let (_, complaint) = Tool::ours().fail(&check);
-    assert!(complaint.contains("is damaged at offset"), "{complaint}");
+    let (_, error_output) = Tool::ours().fail(&check);
+    assert!(error_output.contains("is damaged at offset"), "{error_output}");
 }
 
 fn block_on<T>(work: impl Future<Output = T>) -> T {
@@ -409,10 +409,10 @@ fn block_on<T>(work: impl Future<Output = T>) -> T {
 
 /// A slow client gets the state at the time of its request.
 #[test]
-fn a_snapshot_does_not_move_while_it_is_read() {
+fn snapshot_is_stable_during_download() {
     let (cluster, before, _) = saved();
     let (addr, file) = (cluster.members[0].client, cluster.dir().join("slow.db"));
-    let asked = Asked::new(addr);
+    let asked = BlockingClient::new(addr);
     block_on(async {
         let mut client = MaintenanceClient::new(support::api::channel(addr));
         let answer = client.snapshot(pb::SnapshotRequest {}).await.expect("a snapshot");
@@ -433,7 +433,7 @@ fn a_snapshot_does_not_move_while_it_is_read() {
 
 /// With the maximum number of slow downloads, the next one is refused until one of them ends.
 #[test]
-fn snapshots_under_way_are_bounded() {
+fn concurrent_downloads_are_limited() {
     let cluster = Cluster::start(1);
     let addr = cluster.members[0].client;
     block_on(async {

@@ -1,5 +1,5 @@
-//! TLS between real processes: which clients and members are admitted. `accept/secure.rs` tests the
-//! replacement of certificates in a running cluster.
+//! TLS between real processes: which clients and members are admitted. `secured_cluster.rs` tests
+//! the replacement of certificates in a running cluster.
 
 use std::fs;
 use std::net::{SocketAddr, TcpStream};
@@ -20,7 +20,7 @@ use crate::support::{self, Cluster, Options, assert_eventually, wait_for};
 const NOTICED_WITHIN: Duration = Duration::from_secs(20);
 
 #[test]
-fn etcdctl_proves_who_it_is_and_others_are_kept_out() {
+fn only_clients_with_trusted_certificates_are_admitted() {
     let pki = Pki::new();
     let cluster = Cluster::start_with(1, &pki.options());
     let ctl = pki.ctl(&cluster);
@@ -39,10 +39,10 @@ fn etcdctl_proves_who_it_is_and_others_are_kept_out() {
     let variable = |path: PathBuf| ("ETCDCTL_CACERT".to_owned(), path.display().to_string());
     let nameless = nobody.with(vec![variable(pki.authority.cert())]);
     nameless.fail(&["get", "a", "--command-timeout=2s"]);
-    let stranger = Authority::new(pki.dir.path(), "stranger");
-    let other = stranger.issue("other", &as_client(12, "root"));
+    let untrusted = Authority::new(pki.dir.path(), "untrusted");
+    let other = untrusted.issue("other", &as_client(12, "root"));
     nobody.with(shown(&pki.authority.cert(), &other)).fail(&["get", "a", "--command-timeout=2s"]);
-    nobody.with(shown(&stranger.cert(), &pki.client)).fail(&["get", "a", "--command-timeout=2s"]);
+    nobody.with(shown(&untrusted.cert(), &pki.client)).fail(&["get", "a", "--command-timeout=2s"]);
     let plain = nobody.at(cluster.endpoints().replace("https", "http"));
     plain.fail(&["get", "a", "--command-timeout=2s"]);
     let log = cluster.members[0].log();
@@ -84,7 +84,7 @@ fn three_members_survive_the_death_of_each() {
 
 /// Large answers, and a snapshot for a member that is far behind.
 #[test]
-fn much_passes_through_tls() {
+fn large_responses_and_snapshots_pass_through_tls() {
     let pki = Pki::new();
     let few = ["--snapshot-count=10", "--snapshot-catchup-entries=5"].map(str::to_owned);
     let options = Options { flags: [&pki.flags()[..], &few].concat() };
@@ -111,7 +111,7 @@ fn much_passes_through_tls() {
 }
 
 #[test]
-fn a_revoked_client_stays_in_until_it_leaves_and_unusable_files_change_nothing() {
+fn revoked_client_keeps_open_connection_and_invalid_files_are_ignored() {
     let pki = Pki::new();
     let cluster = Cluster::start_with(1, &pki.options_with_list());
     let ctl = pki.ctl(&cluster);
@@ -130,10 +130,10 @@ fn a_revoked_client_stays_in_until_it_leaves_and_unusable_files_change_nothing()
     assert_heard("2");
 
     replace(&pki.member.cert, b"nothing");
-    let complaint = "TLS files have changed and cannot be used";
-    wait_for(NOTICED_WITHIN, "a complaint", || {
+    let error_output = "TLS files have changed and cannot be used";
+    wait_for(NOTICED_WITHIN, "a error_output", || {
         ctl.run(&["get", "k"]);
-        cluster.members[0].log().contains(complaint)
+        cluster.members[0].log().contains(error_output)
     });
     assert_heard("3");
 }
@@ -141,7 +141,7 @@ fn a_revoked_client_stays_in_until_it_leaves_and_unusable_files_change_nothing()
 const HEALTHY: &str = "\"health\":\"true\"";
 
 #[test]
-fn members_are_judged_by_list_name_and_address() {
+fn peers_are_checked_by_revocation_list_name_and_address() {
     let pki = Pki::new();
     let named = pki
         .authority
@@ -176,7 +176,7 @@ fn members_are_judged_by_list_name_and_address() {
 }
 
 #[test]
-fn members_make_their_own_certificates() {
+fn members_generate_their_own_certificates() {
     let flags = vec!["--auto-tls".to_owned(), "--peer-auto-tls".to_owned()];
     let cluster = Cluster::start_with(3, &Options { flags });
     let ctl = Ctl::find(&cluster);
@@ -190,7 +190,7 @@ fn members_make_their_own_certificates() {
 }
 
 #[test]
-fn one_port_takes_both_and_metrics_are_asked_for_with_certificates() {
+fn one_port_serves_tls_and_plain_and_metrics_need_certificates() {
     let pki = Pki::new();
     let mut cluster = Cluster::prepare(1, &pki.options());
     let member = &mut cluster.members[0];
@@ -212,7 +212,7 @@ fn one_port_takes_both_and_metrics_are_asked_for_with_certificates() {
 }
 
 #[test]
-fn sockets_in_the_file_system_serve_with_and_without_tls() {
+fn unix_sockets_serve_with_and_without_tls() {
     let pki = Pki::new();
     let dir = TempDir::with_prefix("unix").unwrap();
     let path = |name: &str| dir.path().join(name).display().to_string();
@@ -252,7 +252,7 @@ fn sockets_in_the_file_system_serve_with_and_without_tls() {
 }
 
 #[test]
-fn ipv6_is_as_good() {
+fn tls_works_over_ipv6() {
     if std::net::TcpListener::bind("[::1]:0").is_err() {
         missing("no IPv6 on loopback");
     }

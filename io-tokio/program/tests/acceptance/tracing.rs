@@ -100,7 +100,7 @@ fn spans(received: &Receiver<ExportTraceServiceRequest>, count: usize) -> Vec<Sp
 }
 
 #[test]
-fn a_callers_trace_is_continued_to_the_collector() {
+fn trace_of_caller_is_continued_to_collector() {
     let place = free_addr();
     let received = collect(place);
     let flags = [
@@ -151,7 +151,7 @@ fn a_callers_trace_is_continued_to_the_collector() {
 }
 
 #[test]
-fn slow_calls_are_told_in_the_log_without_values() {
+fn slow_calls_are_logged_without_values() {
     let dir = tempfile::TempDir::new().expect("a directory");
     let path = dir.path().join("etcd.log");
     let flags = vec![

@@ -30,7 +30,7 @@ type Events = Arc<Mutex<Vec<String>>>;
 
 /// A replica that commits an entry as soon as it is persisted, and installs on a `MsgSnap`.
 #[derive(Default)]
-struct Echo {
+struct EchoReplica {
     outputs: std::collections::VecDeque<ReplicaOutput>,
     proposed: Vec<Entry>,
     sent: Vec<(u64, Vec<Entry>)>,
@@ -38,7 +38,7 @@ struct Echo {
     number: u64,
 }
 
-impl Machine for Echo {
+impl Machine for EchoReplica {
     type Input = ReplicaInput;
     type Output = ReplicaOutput;
 
@@ -194,13 +194,13 @@ impl Machine for KvStore {
 }
 
 /// A log whose appends wait for a permit each.
-struct Gated {
+struct GatedLog {
     permits: Option<Receiver<()>>,
     events: Events,
     fails: bool,
 }
 
-impl LogWrite for Gated {
+impl LogWrite for GatedLog {
     fn append(&mut self, batches: &[Persist]) -> Result<AppendCost, StorageFault> {
         if let Some(permits) = &self.permits {
             permits.recv().unwrap();
@@ -218,19 +218,19 @@ impl LogWrite for Gated {
     }
 }
 
-impl Drop for Gated {
+impl Drop for GatedLog {
     fn drop(&mut self) {
         self.events.lock().unwrap().push("log closed".into());
     }
 }
 
 /// A store that reports its syncs and installations.
-struct Told {
+struct ReportingStore {
     store: Store,
     events: Events,
 }
 
-impl StateWrite for Told {
+impl StateWrite for ReportingStore {
     fn write(&mut self, batch: Batch) -> Result<bool, StorageFault> {
         self.store.write(batch)
     }
@@ -277,7 +277,7 @@ impl Transport for Nowhere {
     fn send_snapshot(&self, _: MemberId, _: raftpb::Message, _: Arc<dyn StateRead>) {}
 }
 
-struct Bench {
+struct Fixture {
     running: Running,
     _streams: IoThreads,
     events: Events,
@@ -285,18 +285,18 @@ struct Bench {
     _root: tempfile::TempDir,
 }
 
-fn bench(is_gated: bool, fails: bool) -> Bench {
+fn bench(is_gated: bool, fails: bool) -> Fixture {
     let root = tempfile::tempdir().unwrap();
     let store = Store::open(root.path()).unwrap();
     let events = Events::default();
     let (permits, gate) = channel();
     let incoming = store.incoming();
-    let log = Gated { permits: is_gated.then_some(gate), events: Arc::clone(&events), fails };
+    let log = GatedLog { permits: is_gated.then_some(gate), events: Arc::clone(&events), fails };
     let parts = Parts {
-        replica: Echo::default(),
+        replica: EchoReplica::default(),
         state: KvStore::new(&events),
         log: Box::new(log),
-        store: Box::new(Told { store, events: Arc::clone(&events) }),
+        store: Box::new(ReportingStore { store, events: Arc::clone(&events) }),
         incoming,
         transport: Arc::new(Nowhere),
         observer: Arc::new(Unobserved),
@@ -305,10 +305,10 @@ fn bench(is_gated: bool, fails: bool) -> Bench {
     };
     let streams = IoThreads::start("test-peer", 1).unwrap();
     let running = driver::start(parts, streams.next()).unwrap();
-    Bench { running, _streams: streams, events, permits, _root: root }
+    Fixture { running, _streams: streams, events, permits, _root: root }
 }
 
-impl Bench {
+impl Fixture {
     async fn wait_for(&self, event: &str) {
         let is_there = || self.events.lock().unwrap().iter().any(|it| it == event);
         for _ in 0..5_000 {
@@ -330,7 +330,7 @@ fn put() -> Request {
 }
 
 #[test]
-async fn proposals_made_while_the_log_syncs_leave_in_one_sync() {
+async fn proposals_made_during_a_sync_share_the_next_one() {
     let bench = bench(true, false);
     let core = bench.running.core.clone();
     let call = |core: &driver::CoreHandle| {
@@ -382,7 +382,7 @@ async fn loops_stop_in_order_with_everything_synced() {
 }
 
 #[test]
-async fn a_hung_log_is_named_when_stopping() {
+async fn hung_log_is_named_on_shutdown() {
     let bench = bench(true, false);
     let core = bench.running.core.clone();
     let call = tokio::spawn(async move { core.request(Ok(AuthInfo::default()), put()).await });
@@ -395,7 +395,7 @@ async fn a_hung_log_is_named_when_stopping() {
 }
 
 #[test]
-async fn a_fault_and_a_panic_are_told() {
+async fn faults_and_panics_are_reported() {
     let failing = bench(false, true);
     let core = failing.running.core.clone();
     let call = tokio::spawn(async move { core.request(Ok(AuthInfo::default()), put()).await });
@@ -412,7 +412,7 @@ async fn a_fault_and_a_panic_are_told() {
 }
 
 #[test]
-async fn state_hears_of_a_snapshot_before_anything_committed_after_it() {
+async fn state_gets_snapshot_before_later_entries() {
     let bench = bench(false, false);
     let core = bench.running.core.clone();
     core.request(Ok(AuthInfo::default()), put()).await.unwrap();
@@ -428,7 +428,7 @@ async fn state_hears_of_a_snapshot_before_anything_committed_after_it() {
 
 /// The log would be cut up to that entry.
 #[test]
-async fn a_batch_that_a_snapshot_replaced_is_never_reported_as_synced() {
+async fn batch_replaced_by_snapshot_is_never_reported_as_synced() {
     let bench = bench(false, false);
     let core = bench.running.core.clone();
     for synced in [None, Some("synced 2"), None] {
@@ -456,7 +456,7 @@ fn announcement() -> raftpb::Message {
 }
 
 #[test]
-async fn an_announcement_without_its_snapshot_installs_nothing() {
+async fn announcement_without_snapshot_installs_nothing() {
     let bench = bench(false, false);
     let core = bench.running.core.clone();
     core.deliver(MemberId(2), quorate_core::peer::Message::Raft(Box::new(announcement())));
@@ -466,7 +466,7 @@ async fn an_announcement_without_its_snapshot_installs_nothing() {
 }
 
 #[test]
-async fn the_late_answer_of_an_abandoned_call_goes_to_nobody() {
+async fn late_response_to_abandoned_call_is_dropped() {
     let bench = bench(false, false);
     let core = bench.running.core.clone();
     let call = core.request(Ok(AuthInfo::default()), Request::LeaseLeases(Default::default()));

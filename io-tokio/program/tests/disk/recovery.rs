@@ -17,7 +17,7 @@ use quorate_proto::peer::SnapshotHeader;
 use quorate_proto::raftpb;
 use quorate_test_harness::ignore;
 
-use crate::faulty_fs::{Illness, Loss, Platter, Rng, Synced};
+use crate::faulty_fs::{Faults, FaultyFs, Loss, Rng, Synced};
 
 const ME: MemberIdentity = MemberIdentity { member: MemberId(1), cluster: ClusterId(2) };
 
@@ -90,7 +90,7 @@ fn indices(recovered: &Recovered) -> Vec<u64> {
 }
 
 #[test]
-fn a_killed_member_finds_what_was_synced() {
+fn killed_member_recovers_synced_data() {
     let root = tempfile::tempdir().unwrap();
     let (_dir, mut live) = open(&root.path().join("live")).unwrap();
     live.log_writer.append(&[entries(1, 9, 1)]).unwrap();
@@ -104,7 +104,7 @@ fn a_killed_member_finds_what_was_synced() {
 }
 
 #[test]
-fn a_crash_at_any_step_of_installing_a_snapshot_is_recovered_from() {
+fn snapshot_installation_recovers_from_crash_at_any_step() {
     let root = tempfile::tempdir().unwrap();
     let path = |name: &str| root.path().join(name);
     let (_sender_dir, mut sender) = open(&path("sender")).unwrap();
@@ -151,12 +151,12 @@ fn a_crash_at_any_step_of_installing_a_snapshot_is_recovered_from() {
         found.log_writer.append(&[entries(51, 52, 5)]).unwrap();
         drop((_dir, found));
         let (_dir, found) = open(&path(name)).unwrap();
-        assert_eq!(indices(&found), [51, 52], "{name}: the log goes on behind the image");
+        assert_eq!(indices(&found), [51, 52], "{name}: the log goes on behind the snapshot");
     }
 }
 
 #[test]
-fn a_store_that_lost_what_the_log_was_cut_for_is_refused() {
+fn store_behind_the_start_of_the_log_is_refused() {
     let root = tempfile::tempdir().unwrap();
     let (dir, mut member) = open(root.path()).unwrap();
     member.log_writer.append(&[entries(1, 9, 1)]).unwrap();
@@ -173,46 +173,46 @@ fn a_store_that_lost_what_the_log_was_cut_for_is_refused() {
 /// After a failed sync, the system's cache still shows data that are not on the disk. A start must
 /// write such data again, because the next power failure would lose them.
 #[test]
-fn what_is_read_after_a_failed_sync_stays() {
+fn log_read_after_failed_sync_is_made_durable() {
     let root = tempfile::tempdir().unwrap();
-    let platter = Platter::mount(root.path()).unwrap_or_else(|why| ignore(why));
+    let disk = FaultyFs::mount(root.path()).unwrap_or_else(|why| ignore(why));
     let path = root.path().join("member");
     let (dir, mut member) = open(&path).unwrap();
     member.log_writer.append(&[entries(1, 3, 1)]).unwrap();
-    platter.ail(Illness { fails_syncs: true, ..Illness::default() });
+    disk.set_faults(Faults { fails_syncs: true, ..Faults::default() });
     let fault = member.log_writer.append(&[entries(4, 5, 1)]).unwrap_err();
     assert!(fault.what.contains("cannot sync"), "{fault}");
     drop((dir, member));
-    platter.ail(Illness::default());
+    disk.set_faults(Faults::default());
     let (dir, found) = open(&path).unwrap();
     assert_eq!(indices(&found), [1, 2, 3, 4, 5]);
     drop((dir, found));
-    platter.cut(Loss::All, &mut Rng::new(1));
+    disk.cut(Loss::All, &mut Rng::new(1));
     let (_dir, found) = open(&path).unwrap();
     assert_eq!(indices(&found), [1, 2, 3, 4, 5]);
 }
 
 /// Also true for the store, whose journal is synced from time to time.
 #[test]
-fn what_a_store_shows_after_a_failed_sync_stays() {
+fn store_read_after_failed_sync_is_made_durable() {
     let root = tempfile::tempdir().unwrap();
-    let platter = Platter::mount(root.path()).unwrap_or_else(|why| ignore(why));
+    let disk = FaultyFs::mount(root.path()).unwrap_or_else(|why| ignore(why));
     let path = root.path().join("member");
     let (dir, mut member) = open(&path).unwrap();
     member.log_writer.append(&[entries(1, 9, 1)]).unwrap();
     member.store.write(applied(5, 1)).unwrap();
     member.store.sync().unwrap();
     member.store.write(applied(6, 1)).unwrap();
-    platter.ail(Illness { fails_syncs: true, ..Illness::default() });
+    disk.set_faults(Faults { fails_syncs: true, ..Faults::default() });
     let fault = member.store.sync().unwrap_err();
     assert!(fault.what.contains("cannot sync"), "{fault}");
     drop((dir, member));
-    platter.ail(Illness::default());
+    disk.set_faults(Faults::default());
     let (dir, found) = open(&path).unwrap();
     let stored = found.stored.clone();
     assert!(stored.index >= LogIndex(5));
     drop((dir, found));
-    platter.cut(Loss::All, &mut Rng::new(1));
+    disk.cut(Loss::All, &mut Rng::new(1));
     let (_dir, found) = open(&path).unwrap();
     assert_eq!(found.stored, stored, "the log may be cut for what was found");
 }
@@ -235,7 +235,7 @@ fn change(path: &Path, at: usize, byte: u8) {
 }
 
 #[test]
-fn an_older_journal_that_is_not_whole_is_refused_with_its_place() {
+fn incomplete_older_journal_is_refused_with_its_position() {
     let root = tempfile::tempdir().unwrap();
     let store = stored_batches(root.path());
     std::fs::write(store.join("1.jnl"), b"").unwrap();
@@ -254,7 +254,7 @@ fn an_older_journal_that_is_not_whole_is_refused_with_its_place() {
 }
 
 #[test]
-fn a_batch_whose_number_leaves_none_for_later_ones_is_not_taken() {
+fn batch_with_exhausted_sequence_number_is_discarded() {
     let root = tempfile::tempdir().unwrap();
     let journal = stored_batches(root.path()).join("0.jnl");
     let whole = std::fs::read(&journal).unwrap();
@@ -268,7 +268,7 @@ fn a_batch_whose_number_leaves_none_for_later_ones_is_not_taken() {
 }
 
 #[test]
-fn a_journal_with_records_of_an_unknown_kind_is_not_cut() {
+fn journal_with_unknown_records_is_not_truncated() {
     let root = tempfile::tempdir().unwrap();
     let journal = stored_batches(root.path()).join("0.jnl");
     change(&journal, 0, 9);
@@ -279,7 +279,7 @@ fn a_journal_with_records_of_an_unknown_kind_is_not_cut() {
 }
 
 #[test]
-fn a_list_of_files_that_is_not_the_last_one_written_is_refused() {
+fn outdated_file_list_is_refused() {
     let root = tempfile::tempdir().unwrap();
     let store = stored_batches(root.path());
     let current = store.join("keyspaces/3/current");
@@ -295,7 +295,7 @@ fn a_list_of_files_that_is_not_the_last_one_written_is_refused() {
 
 /// fjall merges in the background, and only reports that it accepts no more writes.
 #[test]
-fn damage_that_a_merge_finds_is_told_with_its_file() {
+fn damage_found_by_merge_is_reported_with_its_file() {
     let root = tempfile::tempdir().unwrap();
     let (_dir, mut member) = open(root.path()).unwrap();
     // Releases write out the store's size, so its files get merged. Its keyspace is the last one
@@ -336,7 +336,7 @@ fn damage_that_a_merge_finds_is_told_with_its_file() {
 
 /// The oldest segment may begin with metadata of a position long before its entries.
 #[test]
-fn a_segment_that_begins_with_old_metadata_opens() {
+fn segment_that_begins_with_old_metadata_opens() {
     let root = tempfile::tempdir().unwrap();
     let (dir, live) = open(root.path()).unwrap();
     drop(live);
@@ -370,29 +370,29 @@ fn a_segment_that_begins_with_old_metadata_opens() {
 
 /// If a process dies between renaming a file and syncing the name, the next start must sync it.
 #[test]
-fn names_that_a_start_finds_stay() {
+fn start_syncs_unsynced_renames() {
     let root = tempfile::tempdir().unwrap();
-    let platter = Platter::mount(root.path()).unwrap_or_else(|why| ignore(why));
+    let disk = FaultyFs::mount(root.path()).unwrap_or_else(|why| ignore(why));
     let path = root.path().join("member");
-    platter.ail(Illness { lies_about: Some(Synced::Folder), ..Illness::default() });
+    disk.set_faults(Faults { lies_about: Some(Synced::Folder), ..Faults::default() });
     let dir = DataDir::open(&path).unwrap();
     recovery::create(&dir, ME).unwrap();
     drop(dir);
-    platter.ail(Illness::default());
+    disk.set_faults(Faults::default());
     // From here on, new files are created only for an end and a start of the log.
     let (dir, found) = open(&path).unwrap();
     drop((dir, found));
-    platter.ail(Illness { lies_about: Some(Synced::Folder), ..Illness::default() });
+    disk.set_faults(Faults { lies_about: Some(Synced::Folder), ..Faults::default() });
     let (dir, mut member) = open(&path).unwrap();
     member.log_writer.append(&[entries(1, 3, 1)]).unwrap();
     let snapshot = Persist { snapshot: Some(snapshot_metadata(0, 0)), ..entries(1, 3, 2) };
     member.log_writer.append(&[snapshot]).unwrap();
     drop((dir, member));
-    platter.ail(Illness::default());
+    disk.set_faults(Faults::default());
     let (dir, mut member) = open(&path).unwrap();
     member.log_writer.append(&[entries(4, 5, 2)]).unwrap();
     drop((dir, member));
-    platter.cut(Loss::All, &mut Rng::new(1));
+    disk.cut(Loss::All, &mut Rng::new(1));
     let (_dir, found) = open(&path).unwrap();
     assert_eq!(indices(&found), [1, 2, 3, 4, 5]);
 }
@@ -400,7 +400,7 @@ fn names_that_a_start_finds_stay() {
 /// A crash can keep the end of a long batch and lose its middle, because unsynced data are written
 /// in any order.
 #[test]
-fn a_batch_without_its_middle_never_was() {
+fn batch_with_missing_middle_is_discarded() {
     let root = tempfile::tempdir().unwrap();
     let live = root.path().join("live");
     let (_dir, mut member) = open(&live).unwrap();
@@ -438,7 +438,7 @@ fn a_batch_without_its_middle_never_was() {
 }
 
 #[test]
-fn a_lost_log_and_a_wrong_directory_are_refused() {
+fn lost_log_and_wrong_directory_are_refused() {
     let root = tempfile::tempdir().unwrap();
     let (dir, mut member) = open(root.path()).unwrap();
     member.store.write(applied(5, 1)).unwrap();
@@ -457,7 +457,7 @@ fn a_lost_log_and_a_wrong_directory_are_refused() {
 }
 
 #[test]
-fn a_crash_while_initialising_leaves_a_directory_that_can_be() {
+fn initialisation_can_be_repeated_after_crash() {
     let root = tempfile::tempdir().unwrap();
     let member = root.path().join("member");
     std::fs::create_dir_all(member.join("wal.tmp")).unwrap();
@@ -471,9 +471,9 @@ fn a_crash_while_initialising_leaves_a_directory_that_can_be() {
 }
 
 #[test]
-fn trouble_is_made_as_the_environment_asks() {
+fn faults_are_injected_as_the_environment_says() {
     let root = tempfile::tempdir().unwrap();
-    let file = root.path().join("trouble");
+    let file = root.path().join("faults");
     let hang = faults::parse(Some(&format!("hang-file:{}", file.display()))).unwrap();
     hang.before_sync().unwrap();
     std::fs::write(&file, b"").unwrap();

@@ -58,7 +58,7 @@ fn read_with_etcd(folder: &Path, index: u64, term: u64) -> Vec<String> {
 }
 
 #[test]
-fn etcd_reads_what_we_wrote() {
+fn etcd_reads_quorates_log() {
     let root = tempfile::tempdir().expect("a folder");
     let folder = root.path().join("wal");
     let mut log = new_log(&folder);
@@ -91,10 +91,10 @@ fn etcd_reads_what_we_wrote() {
         wal::open(&folder, &snapshot_metadata(30, 1), settings()).expect("etcd left it well");
     let install = Persist {
         snapshot: Some(snapshot_metadata(35, 3)),
-        entries: vec![entry(36, 3, b"after the image".to_vec())],
+        entries: vec![entry(36, 3, b"after the snapshot".to_vec())],
         ..Default::default()
     };
     log.append(&[install]).expect("installed");
     let found = read_with_etcd(&folder, 35, 3);
-    assert_eq!(found[2..], [line(&entry(36, 3, b"after the image".to_vec()))]);
+    assert_eq!(found[2..], [line(&entry(36, 3, b"after the snapshot".to_vec()))]);
 }

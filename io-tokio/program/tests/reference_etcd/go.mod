@@ -1,4 +1,4 @@
-module judge
+module etcd
 
 go 1.26.0
 

@@ -69,7 +69,7 @@ async fn greeted(fake: &mut Fake) -> tokio::sync::mpsc::Sender<pb::WatchResponse
 }
 
 #[tokio::test]
-async fn a_refusal_keeps_its_code_and_text() {
+async fn refusal_keeps_its_code_and_text() {
     let fake = Fake::new(leading());
     let served = served(&fake);
     let server = address(&served);
@@ -115,7 +115,7 @@ async fn only_marked_headers_reach_the_services() {
 }
 
 #[tokio::test]
-async fn a_stream_outlives_its_half_close_and_ends_with_its_client() {
+async fn stream_survives_half_close_and_ends_with_its_client() {
     let mut fake = Fake::new(leading());
     let served = served(&fake);
     let server = address(&served);
@@ -148,7 +148,7 @@ async fn a_stream_outlives_its_half_close_and_ends_with_its_client() {
 }
 
 #[tokio::test]
-async fn a_client_that_leaves_in_the_middle_of_its_body_is_missed() {
+async fn disconnect_inside_a_body_is_noticed() {
     let mut fake = Fake::new(leading());
     let served = served(&fake);
     let server = address(&served);
@@ -170,7 +170,7 @@ async fn a_client_that_leaves_in_the_middle_of_its_body_is_missed() {
 
 /// The client may be gone, but it may also only have sent all it wants to.
 #[tokio::test]
-async fn a_closed_sending_side_ends_only_calls_that_wait_for_others() {
+async fn half_close_ends_only_calls_that_wait_for_others() {
     let mut fake = Fake::new(leading());
     let served = served(&fake);
     let server = address(&served);
@@ -193,7 +193,7 @@ async fn a_closed_sending_side_ends_only_calls_that_wait_for_others() {
 }
 
 #[tokio::test]
-async fn a_websocket_that_closes_ends_its_call() {
+async fn closed_websocket_ends_its_call() {
     let mut fake = Fake::new(leading());
     let served = served(&fake);
     let server = address(&served);
@@ -223,7 +223,7 @@ async fn a_websocket_that_closes_ends_its_call() {
 }
 
 #[tokio::test]
-async fn a_stopping_server_ends_streams_and_websockets() {
+async fn shutdown_ends_streams_and_websockets() {
     let mut fake = Fake::new(leading());
     let served = served(&fake);
     let server = address(&served);
@@ -265,7 +265,7 @@ async fn http2(served: &Served) -> SendRequest<Full<bytes::Bytes>> {
 
 /// Browsers and Prometheus prefer HTTP/2 if there is TLS.
 #[tokio::test]
-async fn http2_carries_pages_where_there_is_no_grpc() {
+async fn http2_serves_pages_on_ports_without_grpc() {
     let fake = Fake::new(leading());
     let served = serve(loopback(), None::<NoGrpc>, fake.pages(Surface::Metrics));
     let mut sender = http2(&served).await;
@@ -300,7 +300,7 @@ async fn http2_carries_json_beside_grpc() {
 }
 
 #[tokio::test]
-async fn large_heads_and_slow_bodies_hurt_nobody() {
+async fn large_headers_and_slow_bodies_block_no_client() {
     let fake = Fake::new(leading());
     let served = served(&fake);
     let server = address(&served);
@@ -330,9 +330,9 @@ async fn large_heads_and_slow_bodies_hurt_nobody() {
 }
 
 /// Reproducible pseudorandom numbers.
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn below(&mut self, bound: usize) -> usize {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963);
         usize::try_from(self.0 >> 33).unwrap() % bound.max(1)
@@ -367,7 +367,7 @@ const POISON: [&[u8]; 24] = [
     b"-",
 ];
 
-fn mutated(body: &[u8], dice: &mut Dice) -> Vec<u8> {
+fn mutated(body: &[u8], dice: &mut Rng) -> Vec<u8> {
     let mut body = body.to_vec();
     for _ in 0..=dice.below(3) {
         let at = dice.below(body.len() + 1);
@@ -401,14 +401,14 @@ fn seeds() -> Vec<(String, String)> {
 }
 
 #[tokio::test]
-async fn whatever_is_sent_is_answered() {
+async fn random_requests_get_a_response() {
     let fake = Fake::new(leading());
     let metrics = fake.metrics.clone();
     let served = served(&fake);
     let server = address(&served);
     let answering = tokio::spawn(answer_all(fake));
     let hammering = spawn_blocking(move || {
-        let mut dice = Dice(1);
+        let mut dice = Rng(1);
         for (path, body) in seeds() {
             // Streams wait for their first message, which never comes here.
             let is_stream = path.ends_with("watch") || path.ends_with("keepalive");

@@ -38,7 +38,7 @@ impl Write for Log {
 }
 
 #[tokio::test]
-async fn a_server_without_free_descriptors_says_so_once() {
+async fn descriptor_exhaustion_is_logged_once() {
     let log = Log::default();
     let lines = Lines::new(LogLevel::Warn, LogFormat::Json, log.clone());
     let _subscribed = tracing::subscriber::set_default(Registry::default().with(lines));

@@ -1,12 +1,12 @@
 //! Tests the servers in front of a scripted member, on loopback.
 #![allow(clippy::unwrap_used, reason = "in tests an unwrap is an assertion")]
 
+mod certificate_users;
 mod fake;
 mod gateway;
 mod listener;
-mod names;
+mod locks_and_elections;
 mod peers;
-mod procedures;
 mod program;
 mod server;
 mod services;

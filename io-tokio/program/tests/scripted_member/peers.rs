@@ -25,31 +25,31 @@ use tokio::sync::mpsc;
 use crate::fake::{Fake, Served, bind_to, dialer, leading, loopback, serve};
 
 #[derive(Debug, PartialEq)]
-enum Heard {
+enum Received {
     Message(u64, Box<raftpb::Message>),
     Sent(u64, bool),
     Unreachable(u64),
     Removed,
 }
 
-struct Ear(mpsc::UnboundedSender<Heard>);
+struct ChannelInbox(mpsc::UnboundedSender<Received>);
 
-impl Inbox for Ear {
+impl Inbox for ChannelInbox {
     fn deliver(&self, from: MemberId, message: Message) {
         let Message::Raft(message) = message else { panic!("{message:?}") };
-        let _ = self.0.send(Heard::Message(from.get(), message));
+        let _ = self.0.send(Received::Message(from.get(), message));
     }
 
     fn snapshot_sent(&self, to: MemberId, delivered: bool) {
-        let _ = self.0.send(Heard::Sent(to.get(), delivered));
+        let _ = self.0.send(Received::Sent(to.get(), delivered));
     }
 
     fn unreachable(&self, to: MemberId) {
-        let _ = self.0.send(Heard::Unreachable(to.get()));
+        let _ = self.0.send(Received::Unreachable(to.get()));
     }
 
     fn removed(&self) {
-        let _ = self.0.send(Heard::Removed);
+        let _ = self.0.send(Received::Removed);
     }
 }
 
@@ -62,7 +62,7 @@ struct SnapshotStore {
     furthest: AtomicU64,
     is_full: bool,
     breaks_off: bool,
-    inbox: OnceLock<Ear>,
+    inbox: OnceLock<ChannelInbox>,
 }
 
 impl Snapshots for SnapshotStore {
@@ -109,7 +109,7 @@ struct Snapshot(Vec<(Bytes, Bytes)>);
 
 impl StateRead for Snapshot {
     fn get(&self, _: Table, _: &[u8]) -> Result<Option<Bytes>, StorageFault> {
-        Err(StorageFault::new("an image is only scanned"))
+        Err(StorageFault::new("a snapshot is only scanned"))
     }
 
     fn scan(
@@ -130,7 +130,7 @@ impl StateRead for Snapshot {
 
 struct Member {
     peers: Peers,
-    heard: mpsc::UnboundedReceiver<Heard>,
+    heard: mpsc::UnboundedReceiver<Received>,
     snapshots: Arc<SnapshotStore>,
     inbound: Inbound,
     metrics: Arc<Metrics>,
@@ -142,10 +142,10 @@ impl Member {
         let identity = MemberIdentity { cluster: ClusterId(cluster), member: MemberId(member) };
         let handle = tokio::runtime::Handle::current();
         let peers = Peers::new(identity, metrics.clone(), dialer(), handle);
-        let (ear, heard) = mpsc::unbounded_channel();
-        snapshots.inbox.set(Ear(ear.clone())).ok();
+        let (sender, heard) = mpsc::unbounded_channel();
+        snapshots.inbox.set(ChannelInbox(sender.clone())).ok();
         let snapshots = Arc::new(snapshots);
-        let inbound = peers.attach(Arc::new(Ear(ear)), snapshots.clone());
+        let inbound = peers.attach(Arc::new(ChannelInbox(sender)), snapshots.clone());
         Self { peers, heard, snapshots, inbound, metrics }
     }
 
@@ -160,7 +160,7 @@ impl Member {
         (format!("http://{}", port.address), self.serve(port))
     }
 
-    async fn hear(&mut self) -> Heard {
+    async fn hear(&mut self) -> Received {
         let heard = tokio::time::timeout(Duration::from_secs(60), self.heard.recv()).await;
         heard.unwrap().unwrap()
     }
@@ -168,7 +168,7 @@ impl Member {
     /// The next message; reports of losses are skipped.
     async fn hear_message(&mut self) -> (u64, raftpb::Message) {
         loop {
-            if let Heard::Message(from, message) = self.hear().await {
+            if let Received::Message(from, message) = self.hear().await {
                 return (from, *message);
             }
         }
@@ -219,7 +219,7 @@ async fn messages_of_a_class_arrive_once_and_in_order() {
 }
 
 #[tokio::test]
-async fn a_peer_that_is_not_there_is_reported_and_found_when_it_comes() {
+async fn unreachable_peer_is_reported_and_reconnected() {
     let mut a = Member::new(7, 1, SnapshotStore::default());
     let mut b = Member::new(7, 2, SnapshotStore::default());
     let port = loopback();
@@ -227,7 +227,7 @@ async fn a_peer_that_is_not_there_is_reported_and_found_when_it_comes() {
     drop(port);
     a.peers.set_members([(MemberId(2), vec![format!("http://{address}")])]);
     a.peers.send(MemberId(2), heartbeat(1));
-    assert_eq!(a.hear().await, Heard::Unreachable(2));
+    assert_eq!(a.hear().await, Received::Unreachable(2));
     let served = b.serve(bind_to(address.port()));
     let sending = async {
         loop {
@@ -243,7 +243,7 @@ async fn a_peer_that_is_not_there_is_reported_and_found_when_it_comes() {
 }
 
 #[tokio::test]
-async fn a_proposal_waits_for_the_connection_and_an_append_does_not() {
+async fn proposal_waits_for_connection_and_append_does_not() {
     let mut a = Member::new(7, 1, SnapshotStore::default());
     let mut b = Member::new(7, 2, SnapshotStore::default());
     let port = loopback();
@@ -257,21 +257,21 @@ async fn a_proposal_waits_for_the_connection_and_an_append_does_not() {
         PeerMessage { message: Some(Message::Raft(Box::new(proposal.clone()))) },
     );
     // One report for each class of messages.
-    assert_eq!(a.hear().await, Heard::Unreachable(2));
-    assert_eq!(a.hear().await, Heard::Unreachable(2));
+    assert_eq!(a.hear().await, Received::Unreachable(2));
+    assert_eq!(a.hear().await, Received::Unreachable(2));
     let _served = b.serve(bind_to(address.port()));
     assert_eq!(b.hear_message().await, (1, proposal));
     assert_eq!(a.metrics.network.send_failures(MemberId(2)).get(), 1);
 }
 
 #[tokio::test]
-async fn a_stranger_is_refused_and_nothing_of_it_is_believed() {
+async fn unknown_peer_is_refused_and_its_messages_are_dropped() {
     let mut a = Member::new(8, 1, SnapshotStore::default());
     let mut b = Member::new(7, 2, SnapshotStore::default());
     let (url, _served) = b.serve_somewhere();
     a.peers.set_members([(MemberId(2), vec![url])]);
     a.peers.send(MemberId(2), heartbeat(1));
-    assert_eq!(a.hear().await, Heard::Unreachable(2));
+    assert_eq!(a.hear().await, Received::Unreachable(2));
     a.peers.send_snapshot(
         MemberId(2),
         raft(raftpb::MessageType::MsgSnap, 1),
@@ -279,8 +279,8 @@ async fn a_stranger_is_refused_and_nothing_of_it_is_believed() {
     );
     loop {
         match a.hear().await {
-            Heard::Sent(2, false) => break,
-            heard => assert_eq!(heard, Heard::Unreachable(2)),
+            Received::Sent(2, false) => break,
+            heard => assert_eq!(heard, Received::Unreachable(2)),
         }
     }
     assert!(b.heard.try_recv().is_err());
@@ -288,23 +288,23 @@ async fn a_stranger_is_refused_and_nothing_of_it_is_believed() {
 }
 
 #[tokio::test]
-async fn a_removed_member_is_told_so_and_not_believed() {
+async fn removed_member_is_notified_and_its_messages_are_dropped() {
     let mut a = Member::new(7, 1, SnapshotStore::default());
     let mut b = Member::new(7, 2, SnapshotStore::default());
     b.peers.set_removed(&[MemberId(1)]);
     let (url, _served) = b.serve_somewhere();
     a.peers.set_members([(MemberId(2), vec![url])]);
     a.peers.send(MemberId(2), heartbeat(1));
-    assert_eq!(a.hear().await, Heard::Removed);
+    assert_eq!(a.hear().await, Received::Removed);
     assert!(b.heard.try_recv().is_err());
     // It continues to try, with growing pauses for each of its two streams.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let messages = std::iter::from_fn(|| a.heard.try_recv().ok());
-    assert!(messages.filter(|heard| *heard == Heard::Removed).count() < 20);
+    assert!(messages.filter(|heard| *heard == Received::Removed).count() < 20);
 }
 
 #[tokio::test]
-async fn a_removed_member_with_nothing_to_say_is_told_so_too() {
+async fn silent_removed_member_is_notified() {
     let mut a = Member::new(7, 1, SnapshotStore::default());
     let mut b = Member::new(7, 2, SnapshotStore::default());
     let (url, _served) = b.serve_somewhere();
@@ -313,16 +313,16 @@ async fn a_removed_member_with_nothing_to_say_is_told_so_too() {
     assert_eq!(b.hear_message().await.0, 1);
     // Reported on the open, idle stream.
     b.peers.set_removed(&[MemberId(3), MemberId(1)]);
-    assert_eq!(a.hear().await, Heard::Removed);
+    assert_eq!(a.hear().await, Received::Removed);
     // Also reported on the first stream of a member that connects later.
     let mut late = Member::new(7, 3, SnapshotStore::default());
     late.peers.set_members([(MemberId(2), vec![url])]);
-    assert_eq!(late.hear().await, Heard::Removed);
+    assert_eq!(late.hear().await, Received::Removed);
     assert!(b.heard.try_recv().is_err());
 }
 
 #[tokio::test]
-async fn a_snapshot_arrives_whole_and_is_announced_afterwards() {
+async fn snapshot_is_announced_after_it_is_complete() {
     let mut a = Member::new(7, 1, SnapshotStore::default());
     let mut b = Member::new(7, 2, SnapshotStore::default());
     let (url, _served) = b.serve_somewhere();
@@ -332,7 +332,7 @@ async fn a_snapshot_arrives_whole_and_is_announced_afterwards() {
     let announce = raft(raftpb::MessageType::MsgSnap, 9);
     a.peers.send_snapshot(MemberId(2), announce.clone(), Arc::new(Snapshot(rows.clone())));
     assert_eq!(b.hear_message().await, (1, announce));
-    assert_eq!(a.hear().await, Heard::Sent(2, true));
+    assert_eq!(a.hear().await, Received::Sent(2, true));
     let kept = b.snapshots.kept.lock().unwrap();
     let received: Vec<_> = kept[0]
         .iter()
@@ -379,7 +379,7 @@ async fn cutting(to: std::net::SocketAddr, cuts: usize, bytes: u64) -> (String, 
 }
 
 #[tokio::test]
-async fn a_snapshot_whose_stream_is_cut_goes_on_where_it_was() {
+async fn interrupted_snapshot_resumes() {
     let mut a = Member::new(7, 1, SnapshotStore::default());
     let mut b = Member::new(7, 2, SnapshotStore::default());
     let port = loopback();
@@ -392,7 +392,7 @@ async fn a_snapshot_whose_stream_is_cut_goes_on_where_it_was() {
     let announce = raft(raftpb::MessageType::MsgSnap, 9);
     a.peers.send_snapshot(MemberId(2), announce.clone(), Arc::new(Snapshot(rows)));
     assert_eq!(b.hear_message().await, (1, announce));
-    assert_eq!(a.hear().await, Heard::Sent(2, true));
+    assert_eq!(a.hear().await, Received::Sent(2, true));
     {
         let kept = b.snapshots.kept.lock().unwrap();
         let numbers = kept[0].iter().filter_map(|chunk| match &chunk.chunk {
@@ -408,7 +408,7 @@ async fn a_snapshot_whose_stream_is_cut_goes_on_where_it_was() {
 }
 
 #[tokio::test]
-async fn another_snapshot_takes_the_place_of_one_that_broke_off() {
+async fn new_snapshot_replaces_interrupted_one() {
     let mut b = Member::new(7, 2, SnapshotStore::default());
     let port = loopback();
     let address = port.socket_address().unwrap();
@@ -435,16 +435,16 @@ async fn another_snapshot_takes_the_place_of_one_that_broke_off() {
     let announce = raft(raftpb::MessageType::MsgSnap, 9);
     loop {
         new.peers.send_snapshot(MemberId(2), announce.clone(), Arc::new(Snapshot(Vec::new())));
-        if new.hear().await == Heard::Sent(2, true) {
+        if new.hear().await == Received::Sent(2, true) {
             break;
         }
     }
     assert_eq!(b.hear_message().await, (3, announce));
-    assert_eq!(lost.hear().await, Heard::Sent(2, false));
+    assert_eq!(lost.hear().await, Received::Sent(2, false));
 }
 
 #[tokio::test]
-async fn a_snapshot_that_breaks_off_or_cannot_be_kept_is_not_announced() {
+async fn incomplete_or_unstorable_snapshot_is_not_announced() {
     let broken = || SnapshotStore { breaks_off: true, ..SnapshotStore::default() };
     let full = || SnapshotStore { is_full: true, ..SnapshotStore::default() };
     for (from, to) in [(broken(), SnapshotStore::default()), (SnapshotStore::default(), full())] {
@@ -454,14 +454,14 @@ async fn a_snapshot_that_breaks_off_or_cannot_be_kept_is_not_announced() {
         a.peers.set_members([(MemberId(2), vec![url])]);
         let announce = raft(raftpb::MessageType::MsgSnap, 9);
         a.peers.send_snapshot(MemberId(2), announce, Arc::new(Snapshot(Vec::new())));
-        assert_eq!(a.hear().await, Heard::Sent(2, false));
+        assert_eq!(a.hear().await, Received::Sent(2, false));
         assert!(b.heard.try_recv().is_err());
         assert_eq!(*b.snapshots.given_up.lock().unwrap(), 1);
     }
 }
 
 #[tokio::test]
-async fn a_full_queue_drops_and_says_so() {
+async fn full_queue_drops_and_reports_messages() {
     let mut a = Member::new(7, 1, SnapshotStore::default());
     // A port that accepts connections and never answers.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -470,6 +470,6 @@ async fn a_full_queue_drops_and_says_so() {
     for term in 0..2_000 {
         a.peers.send(MemberId(2), heartbeat(term));
     }
-    assert_eq!(a.hear().await, Heard::Unreachable(2));
+    assert_eq!(a.hear().await, Received::Unreachable(2));
     assert_eq!(a.metrics.network.send_failures(MemberId(2)).get(), 2_000 - 1_024);
 }

@@ -16,7 +16,7 @@ fn text(bytes: &[u8]) -> &str {
 }
 
 #[test]
-fn the_version_is_printed_and_nothing_else() {
+fn version_prints_only_the_version() {
     let output = run(&["--version"], &[]);
     assert_eq!(output.status.code(), Some(0));
     assert!(text(&output.stdout).starts_with("etcd Version: 3.7.4\nGit SHA: "));
@@ -24,7 +24,7 @@ fn the_version_is_printed_and_nothing_else() {
 }
 
 #[test]
-fn help_goes_to_both_outputs() {
+fn help_goes_to_stdout_and_stderr() {
     let output = run(&["--help"], &[]);
     assert_eq!(output.status.code(), Some(0));
     assert_eq!(text(&output.stderr), "Usage: quorate [flags]\n");
@@ -32,7 +32,7 @@ fn help_goes_to_both_outputs() {
 }
 
 #[test]
-fn wrong_words_end_with_etcds_codes() {
+fn invalid_arguments_exit_with_etcds_codes() {
     for (words, variables, code, text_start) in [
         (&["--nope"][..], &[][..], 2, "flag provided but not defined: -nope\n"),
         (&["x"], &[], 1, "unknown command \"x\"; --help lists all commands and flags\n"),
@@ -47,7 +47,7 @@ fn wrong_words_end_with_etcds_codes() {
 }
 
 #[test]
-fn a_start_that_fails_is_told_in_the_log() {
+fn failed_start_is_logged() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("--listen-peer-urls=http://{}", taken.local_addr().unwrap());
     let output = run(&[&url, "--log-level=debug"], &[("ETCD_ODD", "1")]);

@@ -27,7 +27,7 @@ struct NoSnapshots;
 
 impl Snapshots for NoSnapshots {
     fn chunks(&self, _: SnapshotHeader, _: Arc<dyn StateRead>) -> Chunks {
-        panic!("nobody asked for an image")
+        panic!("nobody asked for a snapshot")
     }
 
     fn receive(
@@ -35,7 +35,7 @@ impl Snapshots for NoSnapshots {
         _: MemberId,
         _: &mut dyn Iterator<Item = SnapshotChunk>,
     ) -> Result<(), String> {
-        panic!("nobody sent an image: {:?}", raftpb::Message::default())
+        panic!("nobody sent a snapshot: {:?}", raftpb::Message::default())
     }
 }
 
@@ -146,7 +146,7 @@ async fn after_reads(calls: &mut UnboundedReceiver<Call>) -> Option<Call> {
 }
 
 #[tokio::test]
-async fn a_leader_hands_over_before_it_stops_on_a_signal() {
+async fn leader_transfers_leadership_before_it_stops_on_signal() {
     let _process = PROCESS.lock().await;
     let mut facts = leading();
     facts.members = [0xa, 0xb, 0xc].map(|id| pb::Member { id, ..Default::default() }).into();

@@ -69,7 +69,7 @@ fn put(key: impl Into<bytes::Bytes>) -> pb::PutRequest {
 }
 
 #[tokio::test]
-async fn answers_and_refusals_reach_their_callers_and_are_counted() {
+async fn responses_and_refusals_reach_callers_and_are_counted() {
     let fake = Fake::new(leading());
     let metrics = fake.metrics.clone();
     let served = served(&fake);
@@ -111,7 +111,7 @@ async fn answers_and_refusals_reach_their_callers_and_are_counted() {
 }
 
 #[tokio::test]
-async fn the_gate_asks_for_a_version_and_for_a_leader() {
+async fn preconditions_check_api_version_and_leader() {
     let mut facts = leading();
     facts.cluster_version = "".into();
     facts.role.leader = None;
@@ -139,7 +139,7 @@ async fn the_gate_asks_for_a_version_and_for_a_leader() {
 }
 
 #[tokio::test]
-async fn clients_are_counted_by_the_version_they_say_they_speak() {
+async fn clients_are_counted_by_api_version() {
     use tonic::metadata::{AsciiMetadataValue, MetadataMap};
     let fake = Fake::new(leading());
     let served = served(&fake);
@@ -173,7 +173,7 @@ async fn clients_are_counted_by_the_version_they_say_they_speak() {
 }
 
 #[tokio::test]
-async fn a_learner_serves_its_status_and_what_it_has() {
+async fn learner_serves_status_and_local_reads() {
     let mut facts = leading();
     let learner = pb::Member { id: 0xa, is_learner: true, ..Default::default() };
     facts.members = [learner].into();
@@ -198,7 +198,7 @@ async fn a_learner_serves_its_status_and_what_it_has() {
 }
 
 #[tokio::test]
-async fn a_watch_outlives_its_clients_half_close() {
+async fn watch_survives_half_close() {
     let mut fake = Fake::new(leading());
     let served = served(&fake);
     let mut client = WatchClient::new(dial(&served).await);
@@ -228,7 +228,7 @@ async fn a_watch_outlives_its_clients_half_close() {
 }
 
 #[tokio::test]
-async fn a_watch_whose_client_goes_is_counted_once() {
+async fn watch_of_disconnected_client_is_counted_once() {
     let mut fake = Fake::new(leading());
     let served = served(&fake);
     let failures = |fake: &Fake| {
@@ -276,7 +276,7 @@ async fn end_of(
 }
 
 #[tokio::test]
-async fn a_watch_ends_at_what_is_no_message_and_says_so() {
+async fn watch_ends_with_error_on_undecodable_message() {
     let fake = Fake::new(leading());
     let served = served(&fake);
     let path = "/etcdserverpb.Watch/Watch";
@@ -289,7 +289,7 @@ async fn a_watch_ends_at_what_is_no_message_and_says_so() {
 }
 
 #[tokio::test]
-async fn what_does_not_exist_is_named_as_etcds_transport_names_it() {
+async fn unknown_services_and_methods_get_etcds_errors() {
     let fake = Fake::new(leading());
     let served = served(&fake);
     for (path, words) in [
@@ -304,7 +304,7 @@ async fn what_does_not_exist_is_named_as_etcds_transport_names_it() {
 }
 
 #[tokio::test]
-async fn a_watch_that_needs_a_leader_ends_without_one() {
+async fn watch_that_requires_leader_ends_without_one() {
     let mut fake = Fake::new(leading());
     let served = served(&fake);
     let mut client = WatchClient::new(dial(&served).await);
@@ -402,7 +402,7 @@ async fn pages_are_served_on_the_same_port() {
 }
 
 #[tokio::test]
-async fn draining_says_goodbye_and_finishes_what_was_begun() {
+async fn draining_sends_goaway_and_finishes_running_calls() {
     let mut fake = Fake::new(leading());
     let served = served(&fake);
     let mut client = KvClient::new(dial(&served).await);
@@ -422,12 +422,12 @@ async fn draining_says_goodbye_and_finishes_what_was_begun() {
 }
 
 /// A connection that counts the bytes sent on it.
-struct Tallied {
+struct CountingStream {
     io: tokio::io::DuplexStream,
     sends: Arc<AtomicUsize>,
 }
 
-impl AsyncRead for Tallied {
+impl AsyncRead for CountingStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -437,7 +437,7 @@ impl AsyncRead for Tallied {
     }
 }
 
-impl AsyncWrite for Tallied {
+impl AsyncWrite for CountingStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -457,7 +457,7 @@ impl AsyncWrite for Tallied {
 }
 
 #[tokio::test]
-async fn answers_that_are_ready_together_leave_together() {
+async fn responses_ready_together_are_sent_together() {
     const CALLS: usize = 64;
     let mut fake = Fake::new(leading());
     let traffic = Traffic::default();
@@ -473,7 +473,7 @@ async fn answers_that_are_ready_together_leave_together() {
     });
     let (near, far) = tokio::io::duplex(1 << 20);
     let sends = Arc::new(AtomicUsize::new(0));
-    let tallied = Tallied { io: far, sends: sends.clone() };
+    let tallied = CountingStream { io: far, sends: sends.clone() };
     let (stop, stopped) = tokio::sync::watch::channel(false);
     let threads = IoThreads::start("test-io", 1).unwrap();
     let serving = threads.next().spawn(listen::serve(tallied, port, stopped));
@@ -544,7 +544,7 @@ async fn sent_back(services: &Services, frames: &[&[u8]]) -> (HeaderMap, Vec<u8>
 }
 
 #[tokio::test]
-async fn a_message_in_one_piece_is_answered_as_one_in_several() {
+async fn fragmented_and_unfragmented_messages_get_the_same_response() {
     let fake = Fake::new(leading());
     let services = fake.services().unwrap();
     let answering = answer_puts(fake);

@@ -73,7 +73,7 @@ async fn name_of(common_name: &str, asks_clients: bool) -> String {
 }
 
 #[tokio::test]
-async fn a_call_has_the_name_in_its_connections_certificate() {
+async fn call_carries_name_from_client_certificate() {
     assert_eq!(name_of("alice", true).await, "alice");
     assert_eq!(name_of("", true).await, "nobody");
     // As in etcd, only required certificates identify users; merely trusted ones do not.

@@ -58,7 +58,7 @@ fn hold(server: SocketAddr, count: usize, words: &[u8], while_held: Duration) {
 
 /// Incomplete connections cost little, each and in total.
 #[test]
-fn half_beginnings_hold_nobody_up() {
+fn incomplete_connections_block_no_client() {
     let _turn = take_turn();
     require_open_files(4_096);
     let dir = TempDir::with_prefix("exposed").unwrap();
@@ -73,11 +73,11 @@ fn half_beginnings_hold_nobody_up() {
 
     // A TLS record that announces a longer ClientHello than it contains.
     let hello = [22, 3, 1, 2, 0, 1, 0, 1, 252, 3, 3];
-    exposed.bear("half handshakes", OTHERWISE, |_| hold(secure, count, &hello, a_while));
-    exposed.bear("half prefaces", OTHERWISE, |target| {
+    exposed.withstand("half handshakes", OTHERWISE, |_| hold(secure, count, &hello, a_while));
+    exposed.withstand("half prefaces", OTHERWISE, |target| {
         hold(target, count, b"PRI * HTTP/2.0\r\n", a_while);
     });
-    exposed.bear("heads that trickle", OTHERWISE, |target| {
+    exposed.withstand("headers that trickle", OTHERWISE, |target| {
         let head = b"POST /v3/kv/put HTTP/1.1\r\nhost: x\r\nx-slow: ";
         let mut held: Vec<Raw> = (0..count).map(|_| Raw::say(target, head)).collect();
         for _ in 0..3 {
@@ -85,7 +85,7 @@ fn half_beginnings_hold_nobody_up() {
             std::thread::sleep(Duration::from_secs(1));
         }
     });
-    exposed.bear("half bodies", OTHERWISE, |target| {
+    exposed.withstand("half bodies", OTHERWISE, |target| {
         let half =
             b"POST /v3/kv/put HTTP/1.1\r\nhost: x\r\ncontent-length: 1000000\r\n\r\n{\"key\":";
         hold(target, count, half, a_while);
@@ -104,13 +104,13 @@ pub(crate) fn take_turn() -> MutexGuard<'static, ()> {
 const IDLE_CONNECTION_BYTES: u64 = 24 << 10;
 
 #[test]
-fn ten_thousand_idle_connections_are_borne() {
+fn ten_thousand_idle_connections_are_tolerated() {
     let _turn = take_turn();
     require_open_files(12_288);
     let exposed = Exposed::start();
     let count = 10_000;
     let bound = count * IDLE_CONNECTION_BYTES + OTHERWISE;
-    let most = exposed.bear("idle connections", bound, |target| {
+    let most = exposed.withstand("idle connections", bound, |target| {
         let held: Vec<Raw> = (0..count).map(|_| Raw::http2(target, 65_535)).collect();
         std::thread::sleep(Duration::from_secs(3));
         // New clients can still connect.
@@ -122,7 +122,7 @@ fn ten_thousand_idle_connections_are_borne() {
     settle();
     // The process takes memory again that it gave back to the system.
     let given_back = most.saturating_sub(exposed.rss_bytes());
-    exposed.bear("idle connections again", given_back + 24 * MIB, |target| {
+    exposed.withstand("idle connections again", given_back + 24 * MIB, |target| {
         let held: Vec<Raw> = (0..count).map(|_| Raw::http2(target, 65_535)).collect();
         std::thread::sleep(Duration::from_secs(1));
         drop(held);
@@ -152,19 +152,19 @@ fn repeat(raw: &mut Raw, until: Instant, words: &[u8]) {
 }
 
 #[test]
-fn floods_of_frames_are_borne() {
+fn frame_floods_are_tolerated() {
     let _turn = take_turn();
     let exposed = Exposed::start();
     let head = head_of_a_call();
-    exposed.bear("pings", OTHERWISE, |target| {
+    exposed.withstand("pings", OTHERWISE, |target| {
         let pings = frame(PING, 0, 0, &[7; 8]).repeat(500);
         flood(target, 65_535, |raw, until| repeat(raw, until, &pings));
     });
-    exposed.bear("settings", OTHERWISE, |target| {
+    exposed.withstand("settings", OTHERWISE, |target| {
         let settings = frame(SETTINGS, 0, 0, &[]).repeat(500);
         flood(target, 65_535, |raw, until| repeat(raw, until, &settings));
     });
-    exposed.bear("calls taken back", OTHERWISE, |target| {
+    exposed.withstand("calls taken back", OTHERWISE, |target| {
         flood(target, 65_535, |raw, until| {
             for first in (1..).step_by(400) {
                 let call = |stream| {
@@ -179,7 +179,7 @@ fn floods_of_frames_are_borne() {
             }
         });
     });
-    exposed.bear("empty data", OTHERWISE, |target| {
+    exposed.withstand("empty data", OTHERWISE, |target| {
         let empty = frame(DATA, 0, 1, &[]).repeat(1_000);
         flood(target, 65_535, |raw, until| {
             raw.write(&frame(HEADERS, END_HEADERS, 1, &head));
@@ -188,7 +188,7 @@ fn floods_of_frames_are_borne() {
     });
     // As much as the windows of four connections allow, and the overhead of keeping it.
     let unread = 4 * 12 * MIB + OTHERWISE;
-    exposed.bear("data byte by byte", unread, |target| {
+    exposed.withstand("data byte by byte", unread, |target| {
         let byte = |stream| frame(DATA, 0, stream, &[0]);
         let bytes = [byte(1), byte(3)].concat().repeat(500);
         flood(target, 65_535, |raw, until| {
@@ -198,7 +198,7 @@ fn floods_of_frames_are_borne() {
             repeat(raw, until, &bytes);
         });
     });
-    exposed.bear("data for calls that are over", unread, |target| {
+    exposed.withstand("data for calls that are over", unread, |target| {
         let late = frame(DATA, 0, 1, &[0; 300]).repeat(100);
         flood(target, 65_535, |raw, until| {
             raw.write(&frame(HEADERS, END_HEADERS | END_STREAM, 1, &head));
@@ -206,7 +206,7 @@ fn floods_of_frames_are_borne() {
             while Instant::now() < until && raw.write(&late) {}
         });
     });
-    exposed.bear("calls that begin", 4 * 16_384 * (6 << 10) + OTHERWISE, |target| {
+    exposed.withstand("calls that begin", 4 * 16_384 * (6 << 10) + OTHERWISE, |target| {
         flood(target, 65_535, |raw, until| {
             for first in (1..).step_by(400) {
                 let call = |stream| frame(HEADERS, END_HEADERS, stream, &head);
@@ -221,10 +221,10 @@ fn floods_of_frames_are_borne() {
 }
 
 #[test]
-fn floods_of_heads_are_borne() {
+fn header_floods_are_tolerated() {
     let _turn = take_turn();
     let exposed = Exposed::start();
-    exposed.bear("heads without an end", OTHERWISE, |target| {
+    exposed.withstand("headers without an end", OTHERWISE, |target| {
         let more = frame(CONTINUATION, 0, 1, &b"\x00\x01a\x01b".repeat(1_000));
         flood(target, 65_535, |raw, until| {
             raw.write(&frame(HEADERS, 0, 1, &head_of_a_call()));
@@ -236,7 +236,7 @@ fn floods_of_heads_are_borne() {
         raw.write(&much);
         assert!(raw.is_left_within(Duration::from_secs(10)), "a head without an end");
     });
-    exposed.bear("heads that unfold", OTHERWISE, |target| {
+    exposed.withstand("headers that unfold", OTHERWISE, |target| {
         let block = bomb();
         flood(target, 65_535, |raw, until| {
             for stream in (1..).step_by(2) {
@@ -248,7 +248,7 @@ fn floods_of_heads_are_borne() {
             }
         });
     });
-    exposed.bear("heads of HTTP/1 without an end", OTHERWISE, |target| {
+    exposed.withstand("headers of HTTP/1 without an end", OTHERWISE, |target| {
         flood(target, 65_535, |_, until| {
             let mut raw = Raw::say(target, b"GET /health HTTP/1.1\r\nhost: x\r\n");
             let header = [b"x-long: ".as_slice(), &[b'x'; 1_000], b"\r\n"].concat();
@@ -258,10 +258,10 @@ fn floods_of_heads_are_borne() {
 }
 
 #[test]
-fn what_is_too_large_is_refused() {
+fn oversized_requests_are_refused() {
     let _turn = take_turn();
     let exposed = Exposed::start();
-    exposed.bear("too large requests", OTHERWISE + 64 * MIB, |target| {
+    exposed.withstand("too large requests", OTHERWISE + 64 * MIB, |target| {
         std::thread::scope(|scope| {
             for _ in 0..16 {
                 scope.spawn(|| {
@@ -379,10 +379,10 @@ fn send_halves(target: SocketAddr, within: Duration) -> u64 {
 }
 
 #[test]
-fn messages_without_an_end_are_bounded_together() {
+fn unfinished_messages_share_a_memory_limit() {
     let _turn = take_turn();
     let exposed = Exposed::start_without_spare_memory();
-    exposed.bear("halves of messages", ARRIVING + OTHERWISE, |target| {
+    exposed.withstand("halves of messages", ARRIVING + OTHERWISE, |target| {
         let refused = send_halves(target, Duration::from_secs(10));
         let count = (HALVES[0] * HALVES[1]) as u64;
         let kept = PARTS / SENT as u64;
@@ -440,7 +440,7 @@ fn list_and_take_nothing(target: SocketAddr, while_held: Duration) {
 }
 
 #[test]
-fn a_thousand_lists_of_everything_take_their_turns() {
+fn thousand_full_ranges_use_bounded_memory() {
     // The limits are tight, and on a busy machine there may be an election.
     require_long_run();
     let _turn = take_turn();
@@ -448,14 +448,14 @@ fn a_thousand_lists_of_everything_take_their_turns() {
     fill(&Api::new(exposed.target()));
     let within = Duration::from_secs(20);
     for path in ["/etcdserverpb.KV/Range", "/etcdserverpb.KV/RangeStream"] {
-        exposed.bear(path, REPLIES + OTHERWISE, |target| {
+        exposed.withstand(path, REPLIES + OTHERWISE, |target| {
             let [whole, bytes] = list_everything(target, path, within);
             eprintln!("{path}: {whole} of 1000 whole, {} MiB within {within:?}", bytes / MIB);
             // Ranges are answered one by one, streams concurrently.
             assert!(whole * (STORED - MIB) <= bytes && bytes > STORED, "{whole}, {bytes} bytes");
         });
     }
-    exposed.bear("lists nobody takes", REPLIES + OTHERWISE, |target| {
+    exposed.withstand("lists nobody takes", REPLIES + OTHERWISE, |target| {
         list_and_take_nothing(target, Duration::from_secs(2));
     });
 }

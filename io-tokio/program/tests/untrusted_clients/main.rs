@@ -8,12 +8,12 @@
 extern crate quorate_test_harness;
 
 mod attacks;
+mod expensive_requests;
 mod frames;
-mod storm;
+mod handshake_flood;
 #[path = "../acceptance/support/mod.rs"]
 #[allow(dead_code, reason = "acceptance tests use the rest")]
 mod support;
-mod work;
 
 use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -38,7 +38,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Keeps clusters in a file system in memory, if there is enough. A leader with a slow disk hands
 /// over leadership, which could not be told apart from the effect of an attack.
-fn leave_the_disk_alone() {
+fn use_memory_for_data() {
     let memory = Path::new("/dev/shm");
     let room = statvfs(memory).map_or(0, |of| of.f_bavail * of.f_frsize);
     if room >= CLUSTER_BYTES_MAX {
@@ -56,14 +56,14 @@ pub(crate) struct Exposed {
 
 impl Exposed {
     pub(crate) fn start() -> Self {
-        leave_the_disk_alone();
+        use_memory_for_data();
         Self::of(Cluster::start(3))
     }
 
     /// Members whose allocator returns freed memory at once, instead of keeping it for a second: so
     /// what they occupy is what they hold.
     pub(crate) fn start_without_spare_memory() -> Self {
-        leave_the_disk_alone();
+        use_memory_for_data();
         let mut cluster = Cluster::prepare(3, &Options::default());
         for member in &mut cluster.members {
             member.env.push(("MIMALLOC_PURGE_DELAY".into(), "0".into()));
@@ -75,14 +75,14 @@ impl Exposed {
 
     /// One member with these flags, for tests that do not concern the other members.
     pub(crate) fn alone(flags: &[&str]) -> Self {
-        leave_the_disk_alone();
+        use_memory_for_data();
         let flags = flags.iter().map(|flag| format!("--{flag}")).collect();
         Self::of(Cluster::start_with(1, &Options { flags }))
     }
 
     /// Members that also listen for TLS, each at its second address in the result.
     pub(crate) fn start_secure(flags: &[String]) -> (Self, Vec<SocketAddr>) {
-        leave_the_disk_alone();
+        use_memory_for_data();
         let mut cluster = Cluster::prepare(3, &Options::default());
         let mut secure = Vec::new();
         for member in &mut cluster.members {
@@ -118,10 +118,16 @@ impl Exposed {
     /// Runs `attack` on the leader while a regular client writes and reads there and at another
     /// member. Asserts that this client is always served, that there is no election, and that the
     /// leader's memory grows by at most `growth_max` bytes. Returns the most memory it had.
-    pub(crate) fn bear(&self, what: &str, growth_max: u64, attack: impl FnOnce(SocketAddr)) -> u64 {
+    pub(crate) fn withstand(
+        &self,
+        what: &str,
+        growth_max: u64,
+        attack: impl FnOnce(SocketAddr),
+    ) -> u64 {
         let before = self.rss_bytes();
         let other = (self.leader + 1) % self.cluster.members.len();
-        let needy = [self.leader, other].map(|it| Needy::start(self.cluster.members[it].client));
+        let needy =
+            [self.leader, other].map(|it| RegularClient::start(self.cluster.members[it].client));
         let peak = AtomicU64::new(0);
         let is_over = AtomicBool::new(false);
         std::thread::scope(|scope| {
@@ -136,7 +142,7 @@ impl Exposed {
             is_over.store(true, Ordering::Relaxed);
             attacked.unwrap_or_else(|panic| resume_unwind(panic));
         });
-        let served = needy.map(Needy::stop);
+        let served = needy.map(RegularClient::stop);
         let peak = peak.into_inner();
         let grown = peak.saturating_sub(before);
         eprintln!("{what}: {} KiB more, others served: {served:?}", grown >> 10);
@@ -176,12 +182,12 @@ pub(crate) fn insist<T>(call: impl Fn() -> Result<T, Status>) -> T {
 }
 
 /// A regular client, which writes and reads at a constant rate and needs every answer.
-struct Needy {
+struct RegularClient {
     is_over: Arc<AtomicBool>,
     thread: JoinHandle<Served>,
 }
 
-impl Needy {
+impl RegularClient {
     fn start(server: SocketAddr) -> Self {
         let is_over = Arc::new(AtomicBool::new(false));
         let until = is_over.clone();

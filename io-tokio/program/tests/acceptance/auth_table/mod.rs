@@ -1,8 +1,8 @@
 //! One of the two servers, and the language of the scenarios.
 
+mod calls;
 mod scenarios;
 mod streams;
-mod words;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -27,7 +27,7 @@ const CALL_MAX: Duration = Duration::from_secs(10);
 /// Time without a message that proves silence.
 const SILENCE: Duration = Duration::from_millis(500);
 
-/// One of the two servers. See the module.
+/// One of the two servers, with the tokens of the users who have logged in.
 pub(crate) struct Side {
     runtime: Runtime,
     server: SocketAddr,
@@ -52,7 +52,7 @@ pub(crate) fn answer_both(sides: &mut [Side; 2], row: &str) -> [String; 2] {
 }
 
 /// The result of a call as text.
-pub(crate) type Said = Result<String, Status>;
+pub(crate) type CallResult = Result<String, Status>;
 
 impl Side {
     pub(crate) fn new(server: SocketAddr) -> Self {
@@ -221,7 +221,7 @@ impl Side {
     }
 
     /// Logs in, and stores the token under the user's name or another one.
-    fn log_in(&mut self, who: &str, (name, password): (&str, &str), under: &str) -> Said {
+    fn log_in(&mut self, who: &str, name: &str, password: &str, under: &str) -> CallResult {
         let (name, password) = (name.to_owned(), password.to_owned());
         let ask = pb::AuthenticateRequest { name, password };
         let answer: pb::AuthenticateResponse =

@@ -10,7 +10,7 @@
 use std::path::Path;
 
 use super::{Side, answer_both};
-use crate::support::{self, judge, pairs};
+use crate::support::{self, pairs, reference_etcd};
 
 /// Minimum number of rows in all scenarios.
 const ROWS_MIN: usize = 450;
@@ -26,7 +26,7 @@ const SCENARIOS: [(&str, &str); 12] = [
     ("watches", include_str!("watches.txt")),
     ("tokens", include_str!("tokens.txt")),
     ("expiry", include_str!("expiry.txt")),
-    ("recipes", include_str!("recipes.txt")),
+    ("locks_and_elections", include_str!("locks_and_elections.txt")),
     ("gateway", include_str!("gateway.txt")),
 ];
 
@@ -35,12 +35,12 @@ fn rows(text: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Runs a scenario. Returns every row whose answers differ.
-fn differences(judge: &Path, name: &str, text: &str) -> Vec<String> {
+fn differences(etcd_program: &Path, name: &str, text: &str) -> Vec<String> {
     let mut flags = vec!["--bcrypt-cost=4".to_owned()];
     if name == "expiry" {
         flags.push("--auth-token-ttl=6".to_owned());
     }
-    let both = judge::start_both(judge, &flags);
+    let both = reference_etcd::start_both(etcd_program, &flags);
     let mut sides = both.each_ref().map(|cluster| Side::new(cluster.members[0].client));
     let mut found = Vec::new();
     for (number, row) in rows(text).enumerate() {
@@ -57,8 +57,8 @@ fn differences(judge: &Path, name: &str, text: &str) -> Vec<String> {
 }
 
 #[test]
-fn etcd_and_ours_judge_alike() {
-    let judge = judge::find();
+fn auth_scenarios_match_etcd() {
+    let etcd_program = reference_etcd::find();
     let count: usize = SCENARIOS.iter().map(|(_, text)| rows(text).count()).sum();
     assert!(count >= ROWS_MIN, "{count} rows");
     let only = std::env::var("QUORATE_AUTH_TABLE_ONLY").ok();
@@ -66,7 +66,7 @@ fn etcd_and_ours_judge_alike() {
     let all: Vec<String> = SCENARIOS
         .iter()
         .filter(|(name, _)| chosen(name))
-        .flat_map(|(name, text)| differences(&judge, name, text))
+        .flat_map(|(name, text)| differences(&etcd_program, name, text))
         .collect();
     assert!(all.is_empty(), "{} of {count} rows:\n{}", all.len(), all.join("\n"));
 }
@@ -115,9 +115,9 @@ wrong> get other
 -> login alice npw";
 
 /// Runs the script on both servers, with tokens as the flag says. Returns the differences.
-fn compare_signed(judge: &Path, flag: &str, script: &str) -> Vec<String> {
+fn compare_signed(etcd_program: &Path, flag: &str, script: &str) -> Vec<String> {
     let flags = ["--bcrypt-cost=4".to_owned(), format!("--auth-token={flag}")];
-    let both = judge::start_both(judge, &flags);
+    let both = reference_etcd::start_both(etcd_program, &flags);
     let mut sides = both.each_ref().map(|cluster| Side::new(cluster.members[0].client));
     let mut found = Vec::new();
     let mut compare = |sides: &mut [Side; 2], row: &str| {
@@ -139,8 +139,8 @@ fn compare_signed(judge: &Path, flag: &str, script: &str) -> Vec<String> {
 }
 
 #[test]
-fn signed_tokens_are_good_at_both() {
-    let judge = judge::find();
+fn signed_tokens_are_valid_on_both_servers() {
+    let etcd_program = reference_etcd::find();
     let dir = tempfile::TempDir::new().expect("a directory");
     pairs::write_all(dir.path());
     let file = |name: &str| dir.path().join(name).display().to_string();
@@ -157,16 +157,16 @@ fn signed_tokens_are_good_at_both() {
             name => format!(",pub-key={}", file(&format!("{name}.pub"))),
         };
         let flag = format!("jwt,sign-method={method},priv-key={}{public},ttl=10m", file(name));
-        all.extend(compare_signed(&judge, &flag, &format!("setup\n{SIGNED}")));
+        all.extend(compare_signed(&etcd_program, &flag, &format!("setup\n{SIGNED}")));
     }
     // A token that lives for seconds; one that can only be verified; and none.
     let short = format!("jwt,sign-method=ES256,priv-key={},ttl=6s", file("p256"));
     let script = "setup\nalice> put a/1 v\npause 8\nalice> put a/1 v\nalice> watch a/1";
-    all.extend(compare_signed(&judge, &short, script));
+    all.extend(compare_signed(&etcd_program, &short, script));
     let verified = format!("jwt,sign-method=ES256,pub-key={}", file("p256.pub"));
     let script = "-> user add root rpw\n-> user grant root root\n-> auth enable\n\
                   -> login root no\n-> login root rpw\nwrong> put a/1 v";
-    all.extend(compare_signed(&judge, &verified, script));
-    all.extend(compare_signed(&judge, "", script));
+    all.extend(compare_signed(&etcd_program, &verified, script));
+    all.extend(compare_signed(&etcd_program, "", script));
     assert!(all.is_empty(), "{} rows:\n{}", all.len(), all.join("\n"));
 }

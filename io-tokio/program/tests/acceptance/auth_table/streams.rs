@@ -7,12 +7,12 @@ use quorate_proto::health::{
 };
 use quorate_proto::v3electionpb as election;
 
-use super::words::{key, names};
-use super::{Said, Side};
+use super::calls::{key, names};
+use super::{CallResult, Side};
 
 impl Side {
     /// Creates a watch, asks for progress, and cancels it.
-    pub(super) fn converse(&self, who: &str, name: &str) -> Said {
+    pub(super) fn converse(&self, who: &str, name: &str) -> CallResult {
         let message = |union| pb::WatchRequest { request_union: Some(union) };
         let create = pb::WatchCreateRequest { key: key(name), ..<_>::default() };
         let cancel =
@@ -23,7 +23,7 @@ impl Side {
     }
 
     /// Adds a learner, to which later rows refer by that name.
-    pub(super) fn add_learner(&mut self, who: &str, url: &str) -> Said {
+    pub(super) fn add_learner(&mut self, who: &str, url: &str) -> CallResult {
         let peer_ur_ls = vec![url.to_owned()];
         let request = pb::MemberAddRequest { peer_ur_ls, is_learner: true };
         let path = "/etcdserverpb.Cluster/MemberAdd";
@@ -33,7 +33,7 @@ impl Side {
     }
 
     /// Calls that use the leadership won by the last successful campaign.
-    pub(super) fn ask_seat(&self, who: &str, words: &[&str]) -> Said {
+    pub(super) fn ask_seat(&self, who: &str, words: &[&str]) -> CallResult {
         let leader = self.seat.clone();
         match *words {
             ["proclaim", value] => {
@@ -51,14 +51,14 @@ impl Side {
         }
     }
 
-    pub(super) fn observe(&self, who: &str, name: &str) -> Said {
+    pub(super) fn observe(&self, who: &str, name: &str) -> CallResult {
         let request = election::LeaderRequest { name: key(name) };
         let path = "/v3electionpb.Election/Observe";
         let told = self.streamed::<election::LeaderResponse>(who, path, &request);
         told.map(|told| format!("{told:?}"))
     }
 
-    pub(super) fn ask_health(&self, who: &str, words: &[&str]) -> Said {
+    pub(super) fn ask_health(&self, who: &str, words: &[&str]) -> CallResult {
         let request = HealthCheckRequest::default();
         match *words {
             ["list"] => {

@@ -10,8 +10,8 @@ use quorate_proto::etcdserverpb::response_op::Response;
 use quorate_proto::mvccpb::{Event, KeyValue};
 
 use super::call::{Answer, Call, Method, Reply};
-use super::streams::{Heard, WatchName, at};
-use crate::support::judge::level_spaces;
+use super::streams::{Received, WatchName, at};
+use crate::support::reference_etcd::level_spaces;
 
 /// Answers for which etcd itself has no order or no fixed value, and the reason. Everything else is
 /// compared unchanged.
@@ -138,7 +138,7 @@ fn level_ties(request: &pb::RangeRequest, reply: &mut pb::RangeResponse) {
 
 /// Responses of a watch: complete, or, if they could be split anywhere, as events by revision.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Told {
+pub(crate) enum WatchResponses {
     Whole(Vec<pb::WatchResponse>),
     Joined {
         events: BTreeMap<i64, Vec<Event>>,
@@ -151,11 +151,11 @@ pub(crate) enum Told {
 /// Everything received on a stream, normalized. `from_the_past` tells whether a watch began before
 /// the revision at which it was created.
 pub(crate) fn level_heard(
-    mut heard: Heard,
+    mut heard: Received,
     from_the_past: impl Fn(WatchName) -> bool,
-) -> (Heard, BTreeMap<WatchName, Told>) {
+) -> (Received, BTreeMap<WatchName, WatchResponses>) {
     let told = core::mem::take(&mut heard.watches).into_iter().map(|(name, told)| {
-        let told = if from_the_past(name) { join(told) } else { Told::Whole(told) };
+        let told = if from_the_past(name) { join(told) } else { WatchResponses::Whole(told) };
         (name, told)
     });
     let told = told.collect();
@@ -163,7 +163,7 @@ pub(crate) fn level_heard(
 }
 
 /// Events by revision.
-fn join(told: Vec<pb::WatchResponse>) -> Told {
+fn join(told: Vec<pb::WatchResponse>) -> WatchResponses {
     let mut events: BTreeMap<i64, Vec<Event>> = BTreeMap::new();
     let (mut canceled, mut split) = (None, None);
     let mut is_part = false;
@@ -178,7 +178,7 @@ fn join(told: Vec<pb::WatchResponse>) -> Told {
             events.entry(at(&event)).or_default().push(event);
         }
     }
-    Told::Joined { events, canceled, split }
+    WatchResponses::Joined { events, canceled, split }
 }
 
 /// Whether an answer may differ for a short time: the call is repeated until both agree.

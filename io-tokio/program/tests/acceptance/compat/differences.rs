@@ -30,34 +30,34 @@ const NO_MESSAGE: &str = "Words about a body that is no message";
 pub(crate) const LATE_PROGRESS: &str = "Progress that cannot be told at once";
 
 /// The intended difference that explains these answers, if any.
-pub(crate) fn explain(call: &Call, judge: &Answer, ours: &Answer) -> Option<&'static str> {
-    let known = DIFFERENCES.iter().find(|known| (known.explains)(call, judge, ours));
+pub(crate) fn explain(call: &Call, etcd: &Answer, ours: &Answer) -> Option<&'static str> {
+    let known = DIFFERENCES.iter().find(|known| (known.explains)(call, etcd, ours));
     known.map(|known| known.name)
 }
 
 /// The intended difference that explains these ends of streams, if any. Each end includes the
 /// number of answers.
 pub(crate) fn explain_end(
-    judge: &(usize, Refused),
+    etcd: &(usize, Refused),
     ours: &(usize, Refused),
 ) -> Option<&'static str> {
-    (judge.0 == ours.0 && is_no_message_to(&judge.1, &ours.1)).then_some(NO_MESSAGE)
+    (etcd.0 == ours.0 && is_no_message_to(&etcd.1, &ours.1)).then_some(NO_MESSAGE)
 }
 
-fn is_no_message(_: &Call, judge: &Answer, ours: &Answer) -> bool {
-    matches!((judge, ours), (Err(judge), Err(ours)) if is_no_message_to(judge, ours))
+fn is_no_message(_: &Call, etcd: &Answer, ours: &Answer) -> bool {
+    matches!((etcd, ours), (Err(etcd), Err(ours)) if is_no_message_to(etcd, ours))
 }
 
-fn is_no_message_to(judge: &Refused, ours: &Refused) -> bool {
+fn is_no_message_to(etcd: &Refused, ours: &Refused) -> bool {
     const WORDS: [&str; 2] =
         ["grpc: error unmarshalling request: ", "grpc: failed to unmarshal the received message: "];
-    let is_told = WORDS.iter().any(|words| judge.1.starts_with(words));
-    is_told && judge.0 == Code::Internal && ours.0 == Code::Internal
+    let is_told = WORDS.iter().any(|words| etcd.1.starts_with(words));
+    is_told && etcd.0 == Code::Internal && ours.0 == Code::Internal
 }
 
-fn is_of_another_type(call: &Call, judge: &Answer, ours: &Answer) -> bool {
+fn is_of_another_type(call: &Call, etcd: &Answer, ours: &Answer) -> bool {
     let is_seen = matches!(ours, Err((Code::Internal, text)) if text.contains("invalid wire type"));
-    call.is_read() && is_seen && judge != ours
+    call.is_read() && is_seen && etcd != ours
 }
 
 fn is_too_deep(call: &Call, _: &Answer, ours: &Answer) -> bool {

@@ -1,7 +1,7 @@
 //! Runs one random script on two servers, and compares the answers.
 //!
 //! ```text
-//!   seed --> script --step--+--> a real etcd, the judge --+--> normalized --> equal?
+//!   seed --> script --step--+--> the reference etcd ------+--> normalized --> equal?
 //!              ^            `--> Quorate -----------------'        |
 //!              `---- revisions, open watches, as etcd reports them
 //! ```

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! QUORATE_COMPAT_ETCD=path         the etcd to compare with; else one on PATH, else
-//!                                  target/reference-etcd/etcd, which io-tokio/program/tests/reference_etcd builds
+//!                                  target/reference-etcd/etcd, which .ci/clients builds
 //! QUORATE_COMPAT_SEEDS=200         number of scripts
 //! QUORATE_COMPAT_OPERATIONS=500    operations per script
 //! QUORATE_COMPAT_SEED=17           first seed; runs one script unless SEEDS is set
@@ -19,7 +19,7 @@ use super::compare::LEVELLED;
 use super::differences::DIFFERENCES;
 use super::rng;
 use super::run::{Mismatch, Stats, run};
-use crate::support::judge;
+use crate::support::reference_etcd;
 
 /// Default number of scripts, and of operations.
 const SEEDS: u64 = 8;
@@ -33,8 +33,8 @@ fn number(name: &str) -> Option<u64> {
 }
 
 #[test]
-fn random_scripts_are_answered_as_etcd_answers_them() {
-    let judge = judge::find();
+fn random_scripts_get_etcds_responses() {
+    let etcd = reference_etcd::find();
     let first = number("QUORATE_COMPAT_SEED");
     let usual = if first.is_some() { 1 } else { SEEDS };
     let count = number("QUORATE_COMPAT_SEEDS").unwrap_or(usual);
@@ -44,7 +44,7 @@ fn random_scripts_are_answered_as_etcd_answers_them() {
     let (seeds, results) = (Mutex::new(first..first + count), Mutex::new(Vec::new()));
     let run_some = || {
         while let Some(seed) = take(&seeds) {
-            let result = run_one(&judge, seed, operations);
+            let result = run_one(&etcd, seed, operations);
             if let Err(mismatch) = &result {
                 report(seed, operations, mismatch);
             }
@@ -61,7 +61,7 @@ fn random_scripts_are_answered_as_etcd_answers_them() {
             Err(_) => failed.push(seed),
         }
     }
-    eprintln!("{count} scripts against {}: {:?}\n{total:#?}", judge.display(), begin.elapsed());
+    eprintln!("{count} scripts against {}: {:?}\n{total:#?}", etcd.display(), begin.elapsed());
     assert!(failed.is_empty(), "answers differ in the scripts of seeds {failed:?}");
 }
 
@@ -69,10 +69,10 @@ fn take(seeds: &Mutex<Range<u64>>) -> Option<u64> {
     seeds.lock().expect("nobody panics while holding it").next()
 }
 
-fn run_one(judge: &Path, seed: u64, operations: u64) -> Result<Stats, Mismatch> {
+fn run_one(etcd: &Path, seed: u64, operations: u64) -> Result<Stats, Mismatch> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let operations = usize::try_from(operations).expect("a number of operations");
-    runtime.expect("a runtime").block_on(run(judge, seed, operations))
+    runtime.expect("a runtime").block_on(run(etcd, seed, operations))
 }
 
 fn report(seed: u64, operations: u64, mismatch: &Mismatch) {
@@ -85,7 +85,7 @@ fn report(seed: u64, operations: u64, mismatch: &Mismatch) {
 }
 
 #[test]
-fn the_known_differences_are_those_that_are_documented() {
+fn known_differences_are_documented() {
     let path = crate::support::round::workspace().join("docs/differences.md");
     let text = std::fs::read_to_string(path).expect("the list of differences");
     let tested = text.split("\n## ").find_map(|part| part.strip_prefix("Seen by the comparison\n"));
@@ -97,12 +97,12 @@ fn the_known_differences_are_those_that_are_documented() {
 }
 
 #[test]
-fn what_is_levelled_is_said_with_its_reason() {
+fn normalized_fields_are_documented_with_reasons() {
     assert!(LEVELLED.iter().all(|(what, why)| !what.is_empty() && !why.is_empty()));
 }
 
 #[test]
-fn the_same_seed_draws_the_same_values() {
+fn same_seed_draws_same_values() {
     let draw = |seed| {
         let mut rng = rng::Rng::new(seed);
         (0..20).map(|_| rng.draw()).collect::<Vec<_>>()

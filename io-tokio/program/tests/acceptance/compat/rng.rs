@@ -2,7 +2,7 @@
 
 use quorate_core::rng::{Domain, sample, sample_below};
 
-/// The random number generator. See the module.
+/// A reproducible sequence of random numbers.
 pub(crate) struct Rng {
     seed: u64,
     drawn: u64,

@@ -20,7 +20,7 @@ use super::differences::{explain, explain_end};
 use super::script::{Known, Script, Step};
 use super::side::Side;
 use super::streams::WatchName;
-use crate::support::judge;
+use crate::support::reference_etcd;
 
 /// Maximum number of concurrent reads.
 const TOGETHER_MAX: usize = 8;
@@ -96,9 +96,9 @@ struct Run {
 }
 
 /// Runs the script of `seed`.
-pub(crate) async fn run(judge: &Path, seed: u64, operations: usize) -> Result<Stats, Mismatch> {
+pub(crate) async fn run(etcd: &Path, seed: u64, operations: usize) -> Result<Stats, Mismatch> {
     let mut script = Script::new(seed);
-    let clusters = judge::start_both(judge, &script.flags());
+    let clusters = reference_etcd::start_both(etcd, &script.flags());
     let mut run = Run {
         sides: [Side::new(&clusters[0]), Side::new(&clusters[1])],
         clusters,
@@ -158,12 +158,12 @@ impl Run {
     }
 
     async fn stray(&mut self, path: &'static str, bodies: &[Bytes]) -> Outcome<()> {
-        let [judge, ours] = &self.sides;
-        let (judge, ours) = tokio::join!(judge.stray(path, bodies), ours.stray(path, bodies));
-        if judge == ours {
+        let [etcd, ours] = &self.sides;
+        let (etcd, ours) = tokio::join!(etcd.stray(path, bodies), ours.stray(path, bodies));
+        if etcd == ours {
             return Ok(());
         }
-        let name = explain_end(&judge, &ours).ok_or_else(|| difference(&judge, &ours))?;
+        let name = explain_end(&etcd, &ours).ok_or_else(|| difference(&etcd, &ours))?;
         *self.stats.known.entry(name).or_default() += 1;
         Ok(())
     }
@@ -173,7 +173,7 @@ impl Run {
         self.settle().await?;
         self.close_all();
         self.forgotten.clone_from(&self.compacted);
-        judge::restart_both(&mut self.clusters);
+        reference_etcd::restart_both(&mut self.clusters);
         for (side, cluster) in self.sides.iter_mut().zip(&self.clusters) {
             side.reconnect(cluster);
         }
@@ -183,14 +183,14 @@ impl Run {
     /// Sends a call to both. If the answers are equal, returns whether the call succeeded.
     async fn ask(&mut self, call: &Call) -> Outcome<bool> {
         let answers = self.both(call).await;
-        self.judge(call, answers)
+        self.check_equal(call, answers)
     }
 
     async fn ask_together(&mut self, reads: &mut Vec<Call>) -> Outcome<()> {
         let reads = core::mem::take(reads);
         let answers = join_all(reads.iter().map(|call| self.both(call))).await;
         for (call, answers) in reads.iter().zip(answers) {
-            self.judge(call, answers).map_err(|what| format!("{call:?}\n{what}"))?;
+            self.check_equal(call, answers).map_err(|what| format!("{call:?}\n{what}"))?;
         }
         Ok(())
     }
@@ -198,30 +198,30 @@ impl Run {
     async fn both(&self, call: &Call) -> [Answer; 2] {
         let deadline = Instant::now() + SETTLE_MAX;
         loop {
-            let [judge, ours] = &self.sides;
-            let (mut judge, mut ours) = tokio::join!(judge.call(call), ours.call(call));
-            level(call, &mut judge);
+            let [etcd, ours] = &self.sides;
+            let (mut etcd, mut ours) = tokio::join!(etcd.call(call), ours.call(call));
+            level(call, &mut etcd);
             level(call, &mut ours);
             let may_agree = is_momentary(call) && Instant::now() < deadline;
-            if judge == ours || !may_agree {
-                return [judge, ours];
+            if etcd == ours || !may_agree {
+                return [etcd, ours];
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 
-    fn judge(&mut self, call: &Call, [mut judge, ours]: [Answer; 2]) -> Outcome<bool> {
-        if judge != ours && !self.is_open(call) {
-            let known = explain(call, &judge, &ours);
-            let name = known.ok_or_else(|| difference(&judge, &ours))?;
+    fn check_equal(&mut self, call: &Call, [mut etcd, ours]: [Answer; 2]) -> Outcome<bool> {
+        if etcd != ours && !self.is_open(call) {
+            let known = explain(call, &etcd, &ours);
+            let name = known.ok_or_else(|| difference(&etcd, &ours))?;
             *self.stats.known.entry(name).or_default() += 1;
         }
-        self.stats.note(call, &judge);
-        if let Ok(reply) = &mut judge {
+        self.stats.note(call, &etcd);
+        if let Ok(reply) = &mut etcd {
             let revision = reply.header_mut().map_or(0, |header| header.revision);
             self.known.revision = self.known.revision.max(revision);
         }
-        Ok(judge.is_ok())
+        Ok(etcd.is_ok())
     }
 
     /// Whether two different answers are correct.
@@ -260,7 +260,7 @@ impl Run {
         loop {
             let answers = self.both(call).await;
             if answers.iter().all(&is_it) || Instant::now() > deadline {
-                return self.judge(call, answers).map(|_| ());
+                return self.check_equal(call, answers).map(|_| ());
             }
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
@@ -282,7 +282,7 @@ impl Run {
             let answers = self.both(&call).await;
             // After this time the lease may have expired on either server, or on both.
             if begin.elapsed() < SHORT_LEASE {
-                self.judge(&call, answers)?;
+                self.check_equal(&call, answers)?;
             }
         }
         Ok(())
@@ -310,26 +310,26 @@ impl Run {
                 side.note_picked(reply);
             }
         }
-        self.judge(&call, answers).map(|_| ())
+        self.check_equal(&call, answers).map(|_| ())
     }
 
     async fn keep_alive(&mut self, ids: &[i64]) -> Outcome<()> {
-        let [judge, ours] = &self.sides;
-        let (mut judge, mut ours) = tokio::join!(judge.keep_alive(ids), ours.keep_alive(ids));
-        for answers in judge.iter_mut().chain(&mut ours) {
+        let [etcd, ours] = &self.sides;
+        let (mut etcd, mut ours) = tokio::join!(etcd.keep_alive(ids), ours.keep_alive(ids));
+        for answers in etcd.iter_mut().chain(&mut ours) {
             answers.iter_mut().filter_map(|it| it.header.as_mut()).for_each(level_header);
         }
-        if judge == ours { Ok(()) } else { Err(difference(&judge, &ours)) }
+        if etcd == ours { Ok(()) } else { Err(difference(&etcd, &ours)) }
     }
 }
 
 /// Describes the first difference between two values.
-pub(crate) fn difference(judge: &impl Debug, ours: &impl Debug) -> String {
+pub(crate) fn difference(etcd: &impl Debug, ours: &impl Debug) -> String {
     const BEFORE: usize = 300;
     const AFTER: usize = 1_500;
-    let [judge, ours] = [format!("{judge:?}"), format!("{ours:?}")];
-    let same = judge.chars().zip(ours.chars()).take_while(|(one, other)| one == other).count();
+    let [etcd, ours] = [format!("{etcd:?}"), format!("{ours:?}")];
+    let same = etcd.chars().zip(ours.chars()).take_while(|(one, other)| one == other).count();
     let from = same.saturating_sub(BEFORE);
     let part = |text: &str| text.chars().skip(from).take(BEFORE + AFTER).collect::<String>();
-    format!("etcd:    {}\nquorate: {}", part(&judge), part(&ours))
+    format!("etcd:    {}\nquorate: {}", part(&etcd), part(&ours))
 }

@@ -23,7 +23,7 @@ const CALL_MAX: Duration = Duration::from_secs(20);
 /// Leases whose IDs the server chose get these numbers in scripts and comparisons, counting up.
 pub(crate) const PICKED: i64 = 1 << 60;
 
-/// One of the two servers. See the module.
+/// A client of one of the two servers.
 pub(crate) struct Side {
     channel: Channel,
     pub(crate) streams: Streams,

@@ -26,7 +26,7 @@ const FLOOD_BYTES: usize = 256 << 10;
 
 /// Everything received on one stream.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Heard {
+pub(crate) struct Received {
     /// Answers to create and cancel requests.
     pub(crate) answers: Vec<pb::WatchResponse>,
     /// Responses of each watch after its creation.
@@ -39,7 +39,7 @@ pub(crate) struct Heard {
     created: BTreeMap<i64, usize>,
 }
 
-impl Heard {
+impl Received {
     fn take_in(&mut self, mut response: pb::WatchResponse) {
         response.header.iter_mut().for_each(level_header);
         let id = response.watch_id;
@@ -78,8 +78,8 @@ impl Heard {
     }
 
     /// Removes at most `times_max` progress notifications that etcd did not send.
-    pub(crate) fn forgive_late_progress(&mut self, judge: &Self, times_max: usize) {
-        let mut expected = judge.progress.iter().peekable();
+    pub(crate) fn forgive_late_progress(&mut self, etcd: &Self, times_max: usize) {
+        let mut expected = etcd.progress.iter().peekable();
         let mut left = times_max;
         self.progress.retain(|told| {
             let is_expected = expected.next_if(|next| *next == told).is_some();
@@ -116,7 +116,7 @@ pub(crate) fn at(event: &quorate_proto::mvccpb::Event) -> i64 {
 /// One open stream.
 struct Stream {
     requests: mpsc::Sender<pb::WatchRequest>,
-    heard: Arc<Mutex<Heard>>,
+    heard: Arc<Mutex<Received>>,
     listening: AbortHandle,
 }
 
@@ -135,7 +135,7 @@ pub(crate) struct Streams {
 impl Streams {
     pub(crate) fn open(&mut self, number: u64, channel: Channel) {
         let (requests, outgoing) = mpsc::channel(16);
-        let heard = Arc::new(Mutex::new(Heard::default()));
+        let heard = Arc::new(Mutex::new(Received::default()));
         let ear = Arc::clone(&heard);
         let listening = tokio::spawn(async move {
             let end = listen(channel, outgoing, &ear).await.err();
@@ -162,24 +162,24 @@ impl Streams {
     }
 
     /// A copy of everything received on a stream so far.
-    pub(crate) fn heard(&self, number: u64) -> Heard {
+    pub(crate) fn heard(&self, number: u64) -> Received {
         self.open.get(&number).map(|stream| lock(&stream.heard).clone()).unwrap_or_default()
     }
 
     /// Reads the received data without a copy.
-    pub(crate) fn look<T>(&self, number: u64, look: impl FnOnce(&Heard) -> T) -> Option<T> {
+    pub(crate) fn look<T>(&self, number: u64, look: impl FnOnce(&Received) -> T) -> Option<T> {
         self.open.get(&number).map(|stream| look(&lock(&stream.heard)))
     }
 }
 
-fn lock(heard: &Mutex<Heard>) -> std::sync::MutexGuard<'_, Heard> {
+fn lock(heard: &Mutex<Received>) -> std::sync::MutexGuard<'_, Received> {
     heard.lock().expect("nobody panics while holding it")
 }
 
 async fn listen(
     channel: Channel,
     outgoing: mpsc::Receiver<pb::WatchRequest>,
-    heard: &Mutex<Heard>,
+    heard: &Mutex<Received>,
 ) -> Result<(), tonic::Status> {
     let mut client = WatchClient::new(channel).max_decoding_message_size(usize::MAX);
     let mut answers = client.watch(ReceiverStream::new(outgoing)).await?.into_inner();

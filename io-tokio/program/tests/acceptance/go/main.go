@@ -89,8 +89,8 @@ func tlsConfig() *tls.Config {
 	return &tls.Config{RootCAs: pool, Certificates: []tls.Certificate{pair}}
 }
 
-func ask(wish string) {
-	fmt.Println("?", wish)
+func ask(request string) {
+	fmt.Println("?", request)
 	answer, err := stdin.ReadString('\n')
 	check(err)
 	expect(answer, "done\n")

@@ -12,7 +12,7 @@ use super::{CATCH_UP_MAX, assert_equal_hashes, joiner, start_etcds};
 use crate::members::{END_MAX, change, id_of};
 use crate::support::api::Api;
 use crate::support::ctl::Ctl;
-use crate::support::{Cluster, Member, Options, READY, judge, program, wait_for, wire};
+use crate::support::{Cluster, Member, Options, READY, program, reference_etcd, wait_for, wire};
 
 /// A setting of a member.
 #[derive(Clone, Copy, Debug)]
@@ -36,7 +36,7 @@ impl Setting {
 /// Starts `m0`, which runs etcd, and the learner `m1`, which runs Quorate.
 pub(super) fn start(of_etcd: Setting, of_quorate: Setting) -> (Cluster, Ctl) {
     let mut cluster = Cluster::prepare(1, &Options::default());
-    cluster.members[0].program = judge::find();
+    cluster.members[0].program = reference_etcd::find();
     of_etcd.give(&mut cluster.members[0]);
     cluster.members[0].start();
     let ctl = Ctl::newest(&cluster);
@@ -64,7 +64,7 @@ fn is_still_learner(cluster: &Cluster) -> bool {
 }
 
 #[test]
-fn a_learner_with_other_flags_than_etcd_is_not_promoted() {
+fn learner_with_other_flags_than_etcd_is_not_promoted() {
     let slow = Setting::Variable("ETCD_ELECTION_TIMEOUT", "2000");
     let two = Setting::Variable("ETCD_MAX_LEARNERS", "2");
     for (of_etcd, of_quorate, reason) in [
@@ -125,7 +125,7 @@ fn with_older_version(etcd: &Path, dir: &Path) -> (PathBuf, String) {
 
 #[test]
 fn older_patch_of_etcd_is_refused_by_migrate_and_by_members() {
-    let etcd = judge::find();
+    let etcd = reference_etcd::find();
     let mut cluster = Cluster::prepare(1, &Options::default());
     let (older, version) = with_older_version(&etcd, cluster.dir());
     cluster.members[0].program = older;
@@ -174,7 +174,7 @@ fn members_whose_hashes_are_missing_do_not_count_as_equal() {
 }
 
 #[test]
-fn a_learner_is_not_promoted_while_corrupt_is_raised() {
+fn learner_is_not_promoted_during_corrupt_alarm() {
     let (cluster, _) = start(Setting::None, Setting::None);
     let alarm = json!({ "action": "ACTIVATE", "memberID": "1", "alarm": "CORRUPT" }).to_string();
     let request = "POST /v3/maintenance/alarm";
@@ -185,7 +185,7 @@ fn a_learner_is_not_promoted_while_corrupt_is_raised() {
 
 /// Nothing shows that etcd allows two learners, and the member of Quorate refuses the second.
 #[test]
-fn a_member_stops_before_it_would_count_another_majority() {
+fn member_stops_before_its_quorum_would_differ() {
     let two = Setting::Variable("ETCD_MAX_LEARNERS", "2");
     let (mut cluster, ctl) = start(two, Setting::None);
     let mut second = joiner(&cluster, 2, &cluster.members[0].program);
@@ -202,7 +202,7 @@ fn a_member_stops_before_it_would_count_another_majority() {
 
 /// etcd leaves such a password in the entry, also if it will refuse the entry.
 #[test]
-fn a_password_for_a_user_without_one_stops_no_member() {
+fn password_for_passwordless_user_stops_no_member() {
     let (cluster, ctl) = start(Setting::None, Setting::None);
     let add = |name: &str| {
         let add = json!({ "name": name, "password": "x", "options": { "no_password": true } });
@@ -223,12 +223,12 @@ fn a_password_for_a_user_without_one_stops_no_member() {
 fn ignored_fields_and_deep_transactions_stop_no_member() {
     let many = Setting::Flag("max-txn-ops", "1000");
     let (cluster, _) = start(many, Setting::None);
-    crate::replay::matrix::write_unusually(&cluster);
+    crate::etcd_log_replay::matrix::write_unusually(&cluster);
     assert_equal_hashes(&cluster);
 }
 
 #[test]
-fn a_role_that_etcd_may_order_differently_is_logged() {
+fn role_that_etcd_may_order_differently_is_logged() {
     let (cluster, ctl) = start(Setting::None, Setting::None);
     let warnings = || cluster.members[1].log().matches("a role may differ on members").count();
     let grant =

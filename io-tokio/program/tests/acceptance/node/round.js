@@ -17,8 +17,8 @@ const { Etcd3, EtcdLeaseInvalidError, EtcdLockFailedError } = require("etcd3");
 const urls = process.argv[2].split(",");
 const answers = createInterface({ input: process.stdin })[Symbol.asyncIterator]();
 
-async function ask(wish) {
-  console.log("?", wish);
+async function ask(request) {
+  console.log("?", request);
   assert.equal((await answers.next()).value, "done");
 }
 

@@ -11,9 +11,9 @@ import sys
 from urllib.parse import urlsplit
 
 
-def ask(wish):
-    print("?", wish, flush=True)
-    assert sys.stdin.readline() == "done\n", wish
+def ask(request):
+    print("?", request, flush=True)
+    assert sys.stdin.readline() == "done\n", request
 
 
 def host_and_port(url):

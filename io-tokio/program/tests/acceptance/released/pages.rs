@@ -56,7 +56,7 @@ fn metrics(page: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn all_metrics_are_there() {
+fn released_metrics_exist() {
     require_quorate();
     let flags = vec!["--metrics=extensive".to_owned()];
     let cluster = Cluster::start_with(3, &Options { flags });
@@ -122,7 +122,7 @@ fn methods(server: SocketAddr) -> BTreeSet<String> {
 }
 
 #[test]
-fn all_grpc_methods_answer_as_before() {
+fn grpc_methods_respond_as_released() {
     require_quorate();
     let cluster = Cluster::start(1);
     let server = cluster.members[0].client;
@@ -169,7 +169,7 @@ fn status(server: SocketAddr, request: &str) -> String {
 }
 
 #[test]
-fn all_pages_answer_as_before() {
+fn http_pages_respond_as_released() {
     require_quorate();
     let metrics = free_addr();
     let flags = [&format!("--listen-metrics-urls=http://{metrics}"), "--console", "--enable-pprof"];
@@ -180,18 +180,18 @@ fn all_pages_answer_as_before() {
         [("client", member.client), ("metrics", metrics), ("peer", member.peer), ("proxy", proxy)];
     let ports = BTreeMap::from(ports);
     let recorded = lists::read("pages.txt");
-    let mut played = String::new();
+    let mut actual = String::new();
     for line in recorded.lines() {
         let Some((_, request)) = line.split_once(' ').filter(|_| !line.starts_with('#')) else {
-            played += &format!("{line}\n");
+            actual += &format!("{line}\n");
             continue;
         };
         let (port, asked) = request.split_once(' ').expect("a port and a request");
-        played += &format!("{} {request}\n", status(ports[port], asked));
+        actual += &format!("{} {request}\n", status(ports[port], asked));
     }
     if lists::is_writing() {
-        std::fs::write(lists::path("pages.txt"), &played).expect("a folder of this repository");
+        std::fs::write(lists::path("pages.txt"), &actual).expect("a folder of this repository");
     }
-    let played = played.lines().map(str::to_owned).collect();
-    lists::assert_all(&lists::names("pages.txt"), &played, "answers are different");
+    let actual = actual.lines().map(str::to_owned).collect();
+    lists::assert_all(&lists::names("pages.txt"), &actual, "answers are different");
 }

@@ -168,33 +168,33 @@ fn assert_no_complaint(source: Source, log: &str, flags: &Flags) {
     let messages: BTreeSet<String> =
         parsed.filter_map(|line| line["msg"].as_str().map(str::to_owned)).collect();
     let unknown = name_of(UNKNOWN);
-    let complaint = messages.iter().find(|message| message.contains(&unknown));
-    let complaint = complaint.unwrap_or_else(|| panic!("nothing about {unknown} in\n{log}"));
+    let error_output = messages.iter().find(|message| message.contains(&unknown));
+    let error_output = error_output.unwrap_or_else(|| panic!("nothing about {unknown} in\n{log}"));
     for (flag, _) in flags {
-        let same = complaint.replace(&unknown, &name_of(flag));
+        let same = error_output.replace(&unknown, &name_of(flag));
         assert!(!messages.contains(&same), "{source:?}: {same}");
     }
 }
 
 #[test]
-fn a_member_takes_all_flags() {
+fn member_accepts_all_flags() {
     start("plain", &[], &[]);
 }
 
 #[test]
-fn a_member_takes_all_flags_of_certificates() {
+fn member_accepts_all_certificate_flags() {
     let pki = Pki::new();
     std::fs::write(pki.path("list"), pki.authority.revoke(&[99])).expect("a folder of ours");
     start("certificates", &[("$pki", pki.dir.path().display().to_string())], &[]);
 }
 
 #[test]
-fn a_member_makes_its_own_certificates() {
+fn member_generates_its_own_certificates() {
     start("own certificates", &[], &[]);
 }
 
 #[test]
-fn a_member_finds_its_cluster_by_a_service() {
+fn member_finds_cluster_by_discovery_service() {
     let pki = Pki::new();
     let service = Cluster::start_with(1, &pki.options());
     for source in [CommandLine, Environment, File, NestedFile] {
@@ -212,7 +212,7 @@ fn a_member_finds_its_cluster_by_a_service() {
 }
 
 #[test]
-fn a_member_finds_its_cluster_by_dns() {
+fn member_finds_cluster_by_dns() {
     let server = NameServer::start();
     let peer = free_addr();
     server.put("_etcd-server-blue._tcp.example.test", &[peer.port()]);

@@ -76,19 +76,19 @@ impl Session {
     }
 
     /// Runs all commands of a file, and returns the file with their current answers.
-    fn play(&mut self, text: &str) -> String {
-        let mut played = String::new();
+    fn run_script(&mut self, text: &str) -> String {
+        let mut actual = String::new();
         for line in text.lines().filter(|line| !line.starts_with(RECORDED)) {
             if line.starts_with("## ") {
-                played += &self.stop_all();
+                actual += &self.stop_all();
             }
-            played += &format!("{line}\n");
+            actual += &format!("{line}\n");
             if STEPS.iter().any(|start| line.starts_with(start)) {
                 let answer = self.take(&line[..1], &line[2..]);
-                played.extend(answer.lines().map(|line| format!("{RECORDED}{line}\n")));
+                actual.extend(answer.lines().map(|line| format!("{RECORDED}{line}\n")));
             }
         }
-        played + &self.stop_all()
+        actual + &self.stop_all()
     }
 
     /// Stops the commands in the background, and returns the output of those that have ended.
@@ -128,7 +128,7 @@ impl Session {
         let shown = line.shown(&output, &self.names);
         let failure = match shown.code {
             Some(0) => String::new(),
-            code => format!("exit code {}: {}", code.unwrap_or(-1), shown.complaint),
+            code => format!("exit code {}: {}", code.unwrap_or(-1), shown.error_output),
         };
         // Short IDs are padded.
         let out = shown.out.replace("  ID", " ID");
@@ -186,12 +186,12 @@ impl Session {
             std::fs::write(&path, &line.typed).expect("a folder of ours");
             command.stdin(std::fs::File::open(path).expect("a file")).output().expect("a program")
         };
-        let complaint = String::from_utf8_lossy(&output.stderr);
+        let error_output = String::from_utf8_lossy(&output.stderr);
         if !line.env.is_empty() {
-            assert!(complaint.contains(UNKNOWN), "nothing about {UNKNOWN}: {complaint}");
+            assert!(error_output.contains(UNKNOWN), "nothing about {UNKNOWN}: {error_output}");
         }
         for (name, _) in &line.env {
-            assert!(!complaint.contains(name), "{complaint}");
+            assert!(!error_output.contains(name), "{error_output}");
         }
         output
     }
@@ -210,23 +210,23 @@ impl Session {
     }
 }
 
-/// Plays a file and compares the answers, or records them.
+/// Runs a file and compares the answers, or records them.
 fn check(file: &str, session: &mut Session) {
     let recorded = lists::read(file);
-    let played = session.play(&recorded);
+    let actual = session.run_script(&recorded);
     if lists::is_writing() {
-        assert!(!played.contains(&format!("{RECORDED}{FAILED}")), "{played}");
-        std::fs::write(lists::path(file), played).expect("a folder of this repository");
+        assert!(!actual.contains(&format!("{RECORDED}{FAILED}")), "{actual}");
+        std::fs::write(lists::path(file), actual).expect("a folder of this repository");
         return;
     }
     let steps = |text: &str| -> Vec<String> {
         let starts = text.replace(&format!("\n{RECORDED}"), "\r");
         starts.lines().map(|step| step.replace('\r', "\n  ")).collect()
     };
-    let both = steps(&recorded).into_iter().zip(steps(&played));
+    let both = steps(&recorded).into_iter().zip(steps(&actual));
     let different: Vec<String> = both
-        .filter(|(recorded, played)| recorded != played)
-        .map(|(recorded, played)| format!("recorded: {recorded}\nnow: {played}\n"))
+        .filter(|(recorded, actual)| recorded != actual)
+        .map(|(recorded, actual)| format!("recorded: {recorded}\nnow: {actual}\n"))
         .collect();
     assert!(different.is_empty(), "{} differ:\n{}", different.len(), different.join("\n"));
 }
@@ -247,7 +247,7 @@ fn used(file: &str, listed: &BTreeSet<String>) -> BTreeSet<String> {
 }
 
 #[test]
-fn all_commands_of_the_tools_answer_as_before() {
+fn tool_commands_respond_as_released() {
     require_quorate();
     let mut session = Session::new();
     session.cluster.members[0].start();

@@ -196,7 +196,7 @@ impl Browser {
         // All earlier events have arrived when this call returns.
         self.eval("0");
         let told = std::mem::take(&mut self.told);
-        let is_complaint = |told: &Value| match told["method"].as_str() {
+        let is_error = |told: &Value| match told["method"].as_str() {
             Some("Runtime.exceptionThrown") => true,
             Some("Log.entryAdded") => {
                 let entry = &told["params"]["entry"];
@@ -204,10 +204,7 @@ impl Browser {
             }
             _ => false,
         };
-        told.iter()
-            .filter(|told| is_complaint(told))
-            .map(|told| told["params"].to_string())
-            .collect()
+        told.iter().filter(|told| is_error(told)).map(|told| told["params"].to_string()).collect()
     }
 }
 

@@ -105,12 +105,12 @@ impl Ctl {
 
     /// Runs a command, which must fail, and returns the last line of the error.
     pub(crate) fn fail(&self, args: &[&str]) -> String {
-        complaint(args, &self.output(args))
+        error_output(args, &self.output(args))
     }
 
     /// Like `fail`, with this input.
     pub(crate) fn fail_with_input(&self, args: &[&str], input: &str) -> String {
-        complaint(args, &self.output_with_input(args, input))
+        error_output(args, &self.output_with_input(args, input))
     }
 
     /// Starts a command whose output is read line by line.
@@ -127,12 +127,12 @@ impl Ctl {
 }
 
 fn printed(args: &[&str], output: &Output) -> String {
-    let complaint = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{args:?} failed: {complaint}");
+    let error_output = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{args:?} failed: {error_output}");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-fn complaint(args: &[&str], output: &Output) -> String {
+fn error_output(args: &[&str], output: &Output) -> String {
     assert!(!output.status.success(), "{args:?} should have failed");
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
     text.lines().last().unwrap_or_default().to_string()

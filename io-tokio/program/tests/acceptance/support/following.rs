@@ -18,16 +18,16 @@ pub(crate) struct Following {
     child: Child,
     stdin: Option<ChildStdin>,
     lines: Receiver<String>,
-    complaint: File,
+    error_output: File,
     is_over: bool,
 }
 
 impl Following {
     /// Starts a program in its own process group.
     pub(crate) fn start(mut command: Command) -> Self {
-        let complaint = tempfile::tempfile().expect("a temporary file");
+        let error_output = tempfile::tempfile().expect("a temporary file");
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).process_group(0);
-        command.stderr(complaint.try_clone().expect("a second handle"));
+        command.stderr(error_output.try_clone().expect("a second handle"));
         let mut child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
         let stdout = child.stdout.take().expect("a piped stdout");
         let (sender, lines) = mpsc::channel();
@@ -38,7 +38,7 @@ impl Following {
                 }
             }
         });
-        Self { stdin: child.stdin.take(), child, lines, complaint, is_over: false }
+        Self { stdin: child.stdin.take(), child, lines, error_output, is_over: false }
     }
 
     /// The next line of output; `None` if there is none in time, or the program has ended.
@@ -47,7 +47,7 @@ impl Following {
             Ok(line) => Some(line),
             Err(RecvTimeoutError::Disconnected) => None,
             Err(RecvTimeoutError::Timeout) => {
-                panic!("no line within {within:?}; it complained: {}", self.complaint())
+                panic!("no line within {within:?}; its stderr: {}", self.error_output())
             }
         }
     }
@@ -57,7 +57,7 @@ impl Following {
         let mut got = Vec::new();
         while got.len() < count {
             let Some(line) = self.next_line(LINE_WITHIN) else {
-                panic!("it ended after the lines {got:?}; it complained: {}", self.complaint());
+                panic!("it ended after the lines {got:?}; its stderr: {}", self.error_output());
             };
             got.push(line);
         }
@@ -78,11 +78,11 @@ impl Following {
     }
 
     /// Everything that it has written to stderr.
-    pub(crate) fn complaint(&self) -> String {
-        let length = self.complaint.metadata().expect("an open file has a length").len();
-        let mut text = vec![0; usize::try_from(length).expect("a short complaint")];
+    pub(crate) fn error_output(&self) -> String {
+        let length = self.error_output.metadata().expect("an open file has a length").len();
+        let mut text = vec![0; usize::try_from(length).expect("a short error_output")];
         // Reading at an offset does not move the position for writing.
-        self.complaint.read_exact_at(&mut text, 0).expect("a file can be read");
+        self.error_output.read_exact_at(&mut text, 0).expect("a file can be read");
         String::from_utf8_lossy(&text).into_owned()
     }
 

@@ -65,8 +65,8 @@ pub(crate) fn build(module: &Path, package: &str) -> PathBuf {
 /// Runs a command, which must succeed, and returns its output.
 pub(crate) fn run(command: &mut Command) -> Vec<u8> {
     let output = command.stdin(Stdio::null()).output().expect("the program runs");
-    let (said, complained) = (&output.stdout, String::from_utf8_lossy(&output.stderr));
-    let told = || format!("{}{complained}", String::from_utf8_lossy(said));
+    let (stdout, stderr) = (&output.stdout, String::from_utf8_lossy(&output.stderr));
+    let told = || format!("{}{stderr}", String::from_utf8_lossy(stdout));
     assert!(output.status.success(), "{command:?}: {}", told());
     output.stdout
 }

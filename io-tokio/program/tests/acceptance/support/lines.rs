@@ -77,7 +77,7 @@ fn parse_words(text: &str) -> Vec<Vec<u8>> {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Shown {
     pub(crate) out: String,
-    pub(crate) complaint: String,
+    pub(crate) error_output: String,
     pub(crate) code: Option<i32>,
 }
 
@@ -93,14 +93,14 @@ impl Line {
             (_, true) => self.fields(&output.stdout),
             _ => self.masked(&output.stdout, names),
         };
-        let complaint = String::from_utf8_lossy(&output.stderr).into_owned();
+        let error_output = String::from_utf8_lossy(&output.stderr).into_owned();
         let is_log = |line: &&str| line.is_empty() || line.starts_with("{\"level\":");
-        let mut told = complaint.lines().filter(|line| !is_log(line));
+        let mut told = error_output.lines().filter(|line| !is_log(line));
         // The usage text follows some errors.
         let error = told.clone().find(|line| line.starts_with("Error: "));
-        let complaint = error.or_else(|| told.next_back()).unwrap_or_default();
-        let complaint = self.masked(complaint.as_bytes(), names);
-        Shown { out, complaint, code: output.status.code() }
+        let error_output = error.or_else(|| told.next_back()).unwrap_or_default();
+        let error_output = self.masked(error_output.as_bytes(), names);
+        Shown { out, error_output, code: output.status.code() }
     }
 
     fn masked(&self, bytes: &[u8], names: &Names) -> String {

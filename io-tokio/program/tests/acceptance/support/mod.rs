@@ -17,7 +17,6 @@ pub(crate) mod dns;
 pub(crate) mod following;
 pub(crate) mod go;
 pub(crate) mod history;
-pub(crate) mod judge;
 pub(crate) mod lines;
 pub(crate) mod load;
 pub(crate) mod locks;
@@ -27,6 +26,7 @@ pub(crate) mod pairs;
 #[allow(dead_code, reason = "unit tests use the rest")]
 pub(crate) mod pki;
 pub(crate) mod python;
+pub(crate) mod reference_etcd;
 pub(crate) mod round;
 pub(crate) mod secured;
 pub(crate) mod terminal;

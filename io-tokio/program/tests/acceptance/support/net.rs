@@ -50,7 +50,7 @@ pub(crate) struct Link {
     pub(crate) jitter: Duration,
 }
 
-/// The network. See the module.
+/// Network namespaces whose packets the test forwards, delays or drops.
 pub(crate) struct Net {
     places: Vec<Place>,
     switch: Arc<Switch>,
@@ -58,7 +58,7 @@ pub(crate) struct Net {
 
 /// A network namespace, kept alive by an idle process.
 pub(crate) struct Place {
-    keeper: Child,
+    holder: Child,
     namespace: File,
 }
 
@@ -137,14 +137,14 @@ impl Place {
     fn make(number: usize) -> Result<(Self, SyncDevice), String> {
         let mut command = Command::new("unshare");
         command.args(["--net", "cat"]).stdin(Stdio::piped()).stdout(Stdio::null());
-        let keeper = command.spawn().map_err(|error| format!("unshare: {error}"))?;
-        let link = format!("/proc/{}/ns/net", keeper.id());
+        let holder = command.spawn().map_err(|error| format!("unshare: {error}"))?;
+        let link = format!("/proc/{}/ns/net", holder.id());
         let ours = fs::read_link("/proc/self/ns/net").map_err(|error| error.to_string())?;
         let namespace = File::open(&link).map_err(|error| format!("{link}: {error}"))?;
-        let mut place = Self { keeper, namespace };
+        let mut place = Self { holder, namespace };
         let mut has_left = true;
         wait_for(Duration::from_secs(10), "a network namespace", || {
-            has_left = !matches!(place.keeper.try_wait(), Ok(None));
+            has_left = !matches!(place.holder.try_wait(), Ok(None));
             has_left || fs::read_link(&link).is_ok_and(|theirs| theirs != ours)
         });
         if has_left {
@@ -174,8 +174,8 @@ impl Place {
 impl Drop for Place {
     fn drop(&mut self) {
         // The process may have ended already.
-        let _ = self.keeper.kill();
-        let _ = self.keeper.wait();
+        let _ = self.holder.kill();
+        let _ = self.holder.wait();
     }
 }
 

@@ -36,7 +36,7 @@ impl Tool {
     }
 
     /// etcdutl of the version whose file formats Quorate uses.
-    pub(crate) fn etcds() -> Self {
+    pub(crate) fn etcdutl() -> Self {
         let named = env::var_os("QUORATE_COMPAT_ETCDUTL").map(PathBuf::from);
         let built = super::round::workspace().join("target/reference-etcd/etcdutl");
         let program = named.unwrap_or(built);
@@ -64,9 +64,9 @@ impl Tool {
     pub(crate) fn fail(&self, args: &[&str]) -> (i32, String) {
         let output = self.output(args);
         assert!(!output.status.success(), "{args:?} should have failed");
-        let complaint = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(!complaint.contains("panicked"), "{args:?}: {complaint}");
-        (output.status.code().expect("it ends by itself"), complaint)
+        let error_output = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(!error_output.contains("panicked"), "{args:?}: {error_output}");
+        (output.status.code().expect("it ends by itself"), error_output)
     }
 
     /// Restores `file` for a member that was never started, as part of a cluster with `all`
@@ -105,12 +105,12 @@ pub(crate) struct Contents {
 }
 
 /// A server, called from a thread that may block.
-pub(crate) struct Asked {
+pub(crate) struct BlockingClient {
     runtime: tokio::runtime::Runtime,
     addr: SocketAddr,
 }
 
-impl Asked {
+impl BlockingClient {
     pub(crate) fn new(addr: SocketAddr) -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         Self { runtime: runtime.expect("a runtime"), addr }

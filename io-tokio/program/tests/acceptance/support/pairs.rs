@@ -17,7 +17,7 @@ pub(crate) fn write_all(dir: &Path) {
     let rsa = RsaKeyPair::generate(KeySize::Rsa2048).expect("luck");
     let private = AsDer::<Pkcs8V1Der<'_>>::as_der(&rsa).expect("a form");
     let public = AsDer::<PublicKeyX509Der<'_>>::as_der(rsa.public_key()).expect("a form");
-    write(dir, "rsa", ("PRIVATE KEY", private.as_ref()), public.as_ref());
+    write(dir, "rsa", "PRIVATE KEY", private.as_ref(), public.as_ref());
     for (name, algorithm) in [
         ("p256", &ECDSA_P256_SHA256_FIXED_SIGNING),
         ("p384", &ECDSA_P384_SHA384_FIXED_SIGNING),
@@ -27,11 +27,11 @@ pub(crate) fn write_all(dir: &Path) {
         let public = AsDer::<PublicKeyX509Der<'_>>::as_der(pair.public_key()).expect("a form");
         if name == "p384" {
             let private = pair.to_pkcs8v1().expect("a form");
-            write(dir, name, ("PRIVATE KEY", private.as_ref()), public.as_ref());
+            write(dir, name, "PRIVATE KEY", private.as_ref(), public.as_ref());
         } else {
             let key = pair.private_key();
             let private = AsDer::<EcPrivateKeyRfc5915Der<'_>>::as_der(&key).expect("a form");
-            write(dir, name, ("EC PRIVATE KEY", private.as_ref()), public.as_ref());
+            write(dir, name, "EC PRIVATE KEY", private.as_ref(), public.as_ref());
         }
     }
     write_ed(dir, "ed");
@@ -43,10 +43,10 @@ pub(crate) fn write_ed(dir: &Path, name: &str) {
     let pair = Ed25519KeyPair::generate().expect("luck");
     let private = pair.to_pkcs8v1().expect("a form");
     let public = AsDer::<PublicKeyX509Der<'_>>::as_der(pair.public_key()).expect("a form");
-    write(dir, name, ("PRIVATE KEY", private.as_ref()), public.as_ref());
+    write(dir, name, "PRIVATE KEY", private.as_ref(), public.as_ref());
 }
 
-fn write(dir: &Path, name: &str, (kind, private): (&str, &[u8]), public: &[u8]) {
+fn write(dir: &Path, name: &str, kind: &str, private: &[u8], public: &[u8]) {
     let pem = |kind: &str, der: &[u8]| {
         let text = BASE64.encode(der);
         let lines: Vec<&str> =

@@ -59,9 +59,9 @@ pub(crate) fn assert_steps_with(
         }
     }
     let status = client.wait();
-    let complaint = client.complaint();
-    assert_eq!(held, steps, "{complaint}");
-    assert!(status.success(), "{status}: {complaint}");
+    let error_output = client.error_output();
+    assert_eq!(held, steps, "{error_output}");
+    assert!(status.success(), "{status}: {error_output}");
 }
 
 fn fulfil(wanted: &str, cluster: &mut Cluster) {

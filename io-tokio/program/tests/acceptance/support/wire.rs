@@ -34,7 +34,7 @@ impl Exchange {
     /// Sends a raw head and body.
     pub(crate) fn raw(server: SocketAddr, head: &str, body: &[u8]) -> Self {
         let mut stream = TcpStream::connect(server).expect("the server listens");
-        stream.write_all(head.as_bytes()).expect("the server reads heads");
+        stream.write_all(head.as_bytes()).expect("the server reads headers");
         // A server may refuse the request before it has read the body.
         let _ = stream.write_all(body);
         Self { stream: BufReader::new(stream), head: String::new() }
@@ -82,7 +82,7 @@ impl Exchange {
     /// The body of an answer with a content length.
     pub(crate) fn body(&mut self) -> String {
         let (_, rest) = self.head.split_once("\r\ncontent-length: ").expect("a known length");
-        let (length, _) = rest.split_once("\r\n").expect("heads end in line breaks");
+        let (length, _) = rest.split_once("\r\n").expect("headers end in line breaks");
         self.wait_at_most(ANSWER_MAX);
         self.take(length.parse().expect("a number"))
     }

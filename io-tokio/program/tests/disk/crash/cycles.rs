@@ -9,7 +9,7 @@
 //!
 //! Each cycle opens what the previous one left; the folder is replaced from time to time. The
 //! process dies at a random change of its disk, sometimes while it opens. Then unsynced data are
-//! lost, torn or kept at random (`platter`).
+//! lost, torn or kept at random (`faulty_fs`).
 
 use std::io::{BufRead, BufReader, Write as _};
 use std::path::{Path, PathBuf};
@@ -22,8 +22,8 @@ use quorate_test_harness::ignore;
 
 use super::member;
 use super::model::Model;
-use super::story::{SIGN, Word};
-use crate::faulty_fs::{Illness, Loss, Moment, Platter, Rng, Synced};
+use super::reports::{PREFIX, Report};
+use crate::faulty_fs::{Faults, FaultyFs, Loss, Moment, Rng, Synced};
 
 /// Variable for the process under test: its folder, its seed, and the size of its log segments.
 pub(crate) const LIFE_ENV: &str = "QUORATE_CRASH_LIFE";
@@ -60,7 +60,7 @@ struct Stats {
 
 /// Cycles on one disk.
 struct Cycles {
-    platter: Platter,
+    disk: FaultyFs,
     root: tempfile::TempDir,
     model: Model,
     folder: PathBuf,
@@ -74,11 +74,11 @@ struct Cycles {
 impl Cycles {
     fn begin() -> Self {
         let root = tempfile::tempdir().unwrap();
-        let platter = Platter::mount(root.path()).unwrap_or_else(|why| ignore(why));
+        let disk = FaultyFs::mount(root.path()).unwrap_or_else(|why| ignore(why));
         let (model, stats) = (Model::default(), Stats::default());
         let folder = PathBuf::new();
         let (segment_bytes, has_garbage, is_about_names) = (0, false, false);
-        Self { platter, root, model, folder, segment_bytes, has_garbage, is_about_names, stats }
+        Self { disk, root, model, folder, segment_bytes, has_garbage, is_about_names, stats }
     }
 
     fn go_elsewhere(&mut self, rng: &mut Rng) {
@@ -100,11 +100,11 @@ impl Cycles {
             self.go_elsewhere(&mut rng);
         }
         self.stats.cycles += 1;
-        let before = self.platter.changes();
+        let before = self.disk.changes();
         if rng.one_in(4) && !self.is_about_names {
             let is_fresh = !self.folder.exists();
             let changes = if is_fresh { CREATION_CHANGES } else { OPENING_CHANGES };
-            self.platter.stand_still_at(Moment::Change(1 + rng.below(changes)));
+            self.disk.freeze_at(Moment::Change(1 + rng.below(changes)));
         }
         let moment = match rng.below(3) {
             _ if self.is_about_names => Moment::FolderSync(1 + rng.below(LIFE_FOLDER_SYNCS)),
@@ -112,12 +112,12 @@ impl Cycles {
             _ => Moment::Change(1 + rng.below(LIFE_CHANGES)),
         };
         let (words, has_ended) = self.live(seed, moment);
-        let changes = self.platter.changes();
+        let changes = self.disk.changes();
         self.stats.changes += changes - before;
         self.model.start();
-        for word in words {
+        for report in words {
             self.stats.words += 1;
-            match self.model.hear(word) {
+            match self.model.hear(report) {
                 Err(why) if self.has_garbage && why.contains("log segment") => {
                     self.stats.refused += 1;
                     self.go_elsewhere(&mut rng);
@@ -132,13 +132,13 @@ impl Cycles {
         self.stats.opening += u64::from(!self.model.has_opened);
         self.has_garbage &= !self.model.has_opened;
         let loss = self.draw_loss(changes, &mut rng);
-        self.platter.cut(loss, &mut rng);
+        self.disk.cut(loss, &mut rng);
         Ok(())
     }
 
     /// Runs a process until its disk freezes, at the latest at `moment` after it has opened, and
     /// kills it. Returns its reports, and whether it ended by itself.
-    fn live(&self, seed: u64, moment: Moment) -> (Vec<Word>, bool) {
+    fn live(&self, seed: u64, moment: Moment) -> (Vec<Report>, bool) {
         let mut child = start(&self.folder, seed, self.segment_bytes);
         let out = BufReader::new(child.stdout.take().unwrap());
         let go_ahead = child.stdin.take().unwrap();
@@ -146,7 +146,7 @@ impl Cycles {
             let listening = scope.spawn(|| self.listen(out, go_ahead, moment));
             let mut looks = 0;
             let mut has_ended = false;
-            while !has_ended && !self.platter.wait_for_standstill(LOOK_PAUSE) {
+            while !has_ended && !self.disk.wait_until_frozen(LOOK_PAUSE) {
                 has_ended = child.try_wait().unwrap().is_some();
                 looks += 1;
                 if looks == LOOKS_MAX {
@@ -156,7 +156,7 @@ impl Cycles {
             // The process dies before the disk answers again, so it never sees the result of its
             // last call.
             child.kill().unwrap();
-            self.platter.go_on();
+            self.disk.unfreeze();
             child.wait().unwrap();
             let words = listening.join().unwrap();
             assert!(looks < LOOKS_MAX, "it lives for ever: seed {seed}, {:?}", words.last());
@@ -165,12 +165,12 @@ impl Cycles {
     }
 
     /// Reads all reports. After the process has opened, it waits until its changes are counted.
-    fn listen(&self, out: impl BufRead, mut go_ahead: ChildStdin, moment: Moment) -> Vec<Word> {
+    fn listen(&self, out: impl BufRead, mut go_ahead: ChildStdin, moment: Moment) -> Vec<Report> {
         let lines = out.lines().map_while(Result::ok);
-        let words = lines.filter_map(|line| serde_json::from_str(line.strip_prefix(SIGN)?).ok());
-        let count = |word: &Word| {
-            if matches!(word, Word::Found(_)) {
-                self.platter.stand_still_at(moment);
+        let words = lines.filter_map(|line| serde_json::from_str(line.strip_prefix(PREFIX)?).ok());
+        let count = |report: &Report| {
+            if matches!(report, Report::Found(_)) {
+                self.disk.freeze_at(moment);
                 go_ahead.write_all(b"\n").unwrap();
             }
         };
@@ -215,7 +215,7 @@ fn number_from(name: &str, otherwise: u64) -> u64 {
 }
 
 #[test]
-fn what_was_said_to_be_safe_is_there_after_every_crash() {
+fn durable_data_survives_every_crash() {
     let mut cycles = Cycles::begin();
     let count = number_from("QUORATE_CRASH_CYCLES", 60);
     let first = number_from("QUORATE_CRASH_SEED", 1);
@@ -234,7 +234,7 @@ fn what_was_said_to_be_safe_is_there_after_every_crash() {
 /// A process renames a file and dies before the new name is synced. The next one uses the new name
 /// and removes files that it no longer needs; then the power fails.
 #[test]
-fn what_new_names_replaced_stays_until_they_are_synced() {
+fn replaced_files_stay_until_renames_are_synced() {
     let mut cycles = Cycles::begin();
     cycles.is_about_names = true;
     let first = number_from("QUORATE_CRASH_SEED", 1);
@@ -248,16 +248,16 @@ fn what_new_names_replaced_stays_until_they_are_synced() {
 /// When fjall opens, it removes files that renamed ones replaced, so the new names must be durable
 /// by then. fjall does not sync the folders of tables itself.
 #[test]
-fn a_store_syncs_the_names_it_finds_when_it_opens() {
+fn store_syncs_its_directories_on_open() {
     let root = tempfile::tempdir().unwrap();
-    let platter = Platter::mount(root.path()).unwrap_or_else(|why| ignore(why));
+    let disk = FaultyFs::mount(root.path()).unwrap_or_else(|why| ignore(why));
     let folder = root.path().join("store");
     drop(Store::open(&folder).unwrap());
-    platter.stand_still_at(Moment::FolderSync(Table::ALL.len() as u64));
+    disk.freeze_at(Moment::FolderSync(Table::ALL.len() as u64));
     std::thread::scope(|scope| {
         let opening = scope.spawn(|| Store::open(&folder).map(drop));
-        let is_reached = platter.wait_for_standstill(Duration::from_secs(20));
-        platter.go_on();
+        let is_reached = disk.wait_until_frozen(Duration::from_secs(20));
+        disk.unfreeze();
         // The call that was blocked has failed by now.
         let _ = opening.join().unwrap();
         assert!(is_reached, "the folder of each table is synced");
@@ -265,10 +265,10 @@ fn a_store_syncs_the_names_it_finds_when_it_opens() {
 }
 
 #[test]
-fn a_disk_that_lies_is_found_out() {
+fn disk_that_skips_syncs_is_detected() {
     for lie in [Synced::File, Synced::Folder] {
         let mut cycles = Cycles::begin();
-        cycles.platter.ail(Illness { lies_about: Some(lie), ..Illness::default() });
+        cycles.disk.set_faults(Faults { lies_about: Some(lie), ..Faults::default() });
         let found = (1..=300).find_map(|seed| cycles.cycle(seed).err().map(|why| (seed, why)));
         let (seed, why) = found.expect("cycles that lose something");
         println!("{lie:?}: cycle {seed}: {why:.200}");

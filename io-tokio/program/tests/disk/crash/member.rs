@@ -24,19 +24,19 @@ use quorate_io_tokio::disk::{
 use quorate_proto::peer::SnapshotHeader;
 use quorate_proto::raftpb;
 
-use super::story::{
-    Append, Found, Hard, Log, METADATA_KEY, Metadata, Rows, SIGN, Step, Word, digest, entry,
-    parse_metadata, writes_of_all,
+use super::reports::{
+    Append, Found, HardFields, Log, METADATA_KEY, Metadata, PREFIX, Report, Rows, Step, digest,
+    entry, parse_metadata, writes_of_all,
 };
 use crate::faulty_fs::Rng;
 
 const ME: MemberIdentity = MemberIdentity { member: MemberId(1), cluster: ClusterId(2) };
 
-fn say(word: &Word) {
-    let line = serde_json::to_string(word).expect("words are JSON");
+fn say(report: &Report) {
+    let line = serde_json::to_string(report).expect("reports are JSON");
     let mut out = std::io::stdout().lock();
     // If the parent does not read any more, it is about to kill this process.
-    let _ = writeln!(out, "{SIGN}{line}").and_then(|()| out.flush());
+    let _ = writeln!(out, "{PREFIX}{line}").and_then(|()| out.flush());
 }
 
 /// Runs in this folder until it is killed or an operation fails.
@@ -48,7 +48,7 @@ pub(crate) fn live(folder: &Path, seed: u64, segment_bytes: u64) {
     }
     let mut member = match Member::open(folder, seed, settings) {
         Ok(member) => member,
-        Err(fault) => return say(&Word::Refused(fault.what)),
+        Err(fault) => return say(&Report::Refused(fault.what)),
     };
     let mut go_ahead = String::new();
     if std::io::stdin().read_line(&mut go_ahead).is_err() {
@@ -56,10 +56,10 @@ pub(crate) fn live(folder: &Path, seed: u64, segment_bytes: u64) {
     }
     loop {
         let Some(step) = member.draw() else { continue };
-        say(&Word::Begins(step.clone()));
+        say(&Report::Begins(step.clone()));
         match member.perform(step) {
-            Ok(()) => say(&Word::Done),
-            Err(fault) => return say(&Word::Failed(fault.what)),
+            Ok(()) => say(&Report::Done),
+            Err(fault) => return say(&Report::Failed(fault.what)),
         }
     }
 }
@@ -108,7 +108,7 @@ fn read_log(contents: LogContents) -> Result<Log, StorageFault> {
         log.terms.push(metadata.term);
     }
     let HardState { term, vote, commit } = contents.hard_state;
-    log.hard = Hard { term: term.get(), vote, commit: commit.get() };
+    log.hard = HardFields { term: term.get(), vote, commit: commit.get() };
     Ok(log)
 }
 
@@ -130,7 +130,7 @@ impl Member {
         let Recovered { stored, snapshot, log, log_writer, store, .. } = recovered;
         let (log, digest) = (read_log(log.load(&stored)?)?, digest_of(snapshot.as_ref())?);
         let stored = metadata_of(&stored);
-        say(&Word::Found(Found { log: log.clone(), stored, digest }));
+        say(&Report::Found(Found { log: log.clone(), stored, digest }));
         let (stored_safely, rng) = (stored, Rng::new(seed));
         let _dir = dir;
         Ok(Self { _dir, log_writer, store, rng, log, stored, stored_safely, installed: 0 })
@@ -159,7 +159,7 @@ impl Member {
         let before = log.hard;
         let has_new_term = self.rng.one_in(12);
         if has_new_term {
-            log.hard = Hard { term: before.term + 1, vote: self.rng.below(4), ..before };
+            log.hard = HardFields { term: before.term + 1, vote: self.rng.below(4), ..before };
         }
         log.hard.term = log.hard.term.max(1);
         let may_go = log.hard.commit.max(log.metadata.index).max(self.stored.index);
@@ -258,10 +258,10 @@ impl Member {
         self.store.install(&metadata.to_snapshot())?;
         self.installed += 1;
         (self.stored, self.stored_safely) = (metadata, metadata);
-        say(&Word::Done);
-        let hard = Hard { term: metadata.term, vote: 0, commit: metadata.index };
+        say(&Report::Done);
+        let hard = HardFields { term: metadata.term, vote: 0, commit: metadata.index };
         let start = Append { snapshot: Some(metadata), entries: Vec::new(), hard: Some(hard) };
-        say(&Word::Begins(Step::Append(vec![start.clone()])));
+        say(&Report::Begins(Step::Append(vec![start.clone()])));
         self.append(&[start])
     }
 
@@ -277,8 +277,11 @@ impl Member {
 }
 
 fn persist(batch: &Append) -> Persist {
-    let hard =
-        |it: Hard| HardState { term: Term(it.term), vote: it.vote, commit: LogIndex(it.commit) };
+    let hard = |it: HardFields| HardState {
+        term: Term(it.term),
+        vote: it.vote,
+        commit: LogIndex(it.commit),
+    };
     Persist {
         number: 0,
         hard_state: batch.hard.map(hard),

@@ -3,11 +3,11 @@
 //! ```text
 //!   member.rs   the process that is killed: opens, reports what it found, then writes;
 //!               reports each step before and after its execution
-//!   story.rs    the reports, and the contents of entries and rows
+//!   reports.rs  the reports, and the contents of entries and rows
 //!   model.rs    processes the reports; knows what the next start may find
 //! ```
 
 pub(crate) mod cycles;
 pub(crate) mod member;
 pub(crate) mod model;
-pub(crate) mod story;
+pub(crate) mod reports;

@@ -1,8 +1,8 @@
 //! The allowed contents after a crash: everything reported as durable, and a prefix of what came
 //! later. A log record and a batch of rows are each present completely or not at all.
 
-use super::story::{
-    Append, Found, Hard, Log, Metadata, Rows, Step, Word, apply, digest, writes_of_all,
+use super::reports::{
+    Append, Found, HardFields, Log, Metadata, Report, Rows, Step, apply, digest, writes_of_all,
 };
 
 /// A record of the log.
@@ -10,11 +10,11 @@ use super::story::{
 enum Record {
     Restart(Metadata),
     Entry(Metadata),
-    Hard(Hard),
+    HardFields(HardFields),
     Cut(Metadata),
 }
 
-/// The model. See the module.
+/// What the next start may find after a crash.
 #[derive(Default)]
 pub(crate) struct Model {
     log: Log,
@@ -31,17 +31,17 @@ pub(crate) struct Model {
 
 impl Model {
     /// Processes a report. Returns an error if it shows something that is not allowed.
-    pub(crate) fn hear(&mut self, word: Word) -> Result<(), String> {
-        match word {
-            Word::Found(found) => self.find(&found),
-            Word::Refused(why) => Err(format!("it does not open: {why}")),
-            Word::Failed(why) => Err(format!("{:?} failed: {why}", self.step)),
-            Word::Begins(step) => {
+    pub(crate) fn hear(&mut self, report: Report) -> Result<(), String> {
+        match report {
+            Report::Found(found) => self.find(&found),
+            Report::Refused(why) => Err(format!("it does not open: {why}")),
+            Report::Failed(why) => Err(format!("{:?} failed: {why}", self.step)),
+            Report::Begins(step) => {
                 self.begin(&step);
                 self.step = Some(step);
                 Ok(())
             }
-            Word::Done => {
+            Report::Done => {
                 if let Some(step) = self.step.take() {
                     self.end(&step);
                 }
@@ -69,7 +69,7 @@ impl Model {
     fn append(&mut self, batch: &Append) {
         self.records.extend(batch.snapshot.map(Record::Restart));
         self.records.extend(batch.entries.iter().copied().map(Record::Entry));
-        self.records.extend(batch.hard.map(Record::Hard));
+        self.records.extend(batch.hard.map(Record::HardFields));
     }
 
     fn end(&mut self, step: &Step) {
@@ -125,7 +125,7 @@ impl Model {
 fn take(log: &mut Log, record: Record) {
     match record {
         Record::Entry(entry) => log.put(entry),
-        Record::Hard(hard) => log.hard = hard,
+        Record::HardFields(hard) => log.hard = hard,
         Record::Cut(metadata) => log.cut(metadata),
         Record::Restart(metadata) => (log.metadata, log.terms) = (metadata, Vec::new()),
     }

@@ -57,7 +57,8 @@ pub(crate) trait Content: Clone {
     fn scatter(
         versions: &[Self; 3],
         pending: &[(u64, Self::Change)],
-        loss: (usize, bool),
+        unit: usize,
+        has_garbage: bool,
         rng: &mut Rng,
     ) -> Self;
 }
@@ -105,7 +106,7 @@ impl<C: Content> Held<C> {
             Loss::Scattered { unit, has_garbage } => {
                 let between = self.prefix(rng.below(self.pending.len() as u64 + 1) as usize);
                 let versions = [self.durable.clone(), between, self.current.clone()];
-                C::scatter(&versions, &self.pending, (unit, has_garbage), rng)
+                C::scatter(&versions, &self.pending, unit, has_garbage, rng)
             }
         };
         *self = Self { current: left.clone(), durable: left, pending: Vec::new() };
@@ -181,7 +182,7 @@ impl Bytes {
         }
     }
 
-    fn unit(&self, (page, from): (u64, usize), size: usize) -> &[u8] {
+    fn unit(&self, page: u64, from: usize, size: usize) -> &[u8] {
         const ZEROS: [u8; PAGE_BYTES] = [0; PAGE_BYTES];
         match self.pages.get(&page) {
             Some(page) => &page[from..from + size],
@@ -213,7 +214,8 @@ impl Content for Bytes {
     fn scatter(
         versions: &[Self; 3],
         pending: &[(u64, Edit)],
-        (unit, has_garbage): (usize, bool),
+        unit: usize,
+        has_garbage: bool,
         rng: &mut Rng,
     ) -> Self {
         let known: BTreeSet<u64> =
@@ -228,7 +230,7 @@ impl Content for Bytes {
         for page in touched {
             let never_was_safe = !versions[0].pages.contains_key(&page);
             for from in (0..PAGE_BYTES).step_by(unit) {
-                let chosen = versions[rng.below(3) as usize].unit((page, from), unit);
+                let chosen = versions[rng.below(3) as usize].unit(page, from, unit);
                 let is_garbage = has_garbage && never_was_safe && rng.one_in(4);
                 let sector = &mut left.page(page)[from..from + unit];
                 sector.copy_from_slice(chosen);
@@ -262,7 +264,8 @@ impl Content for Names {
     fn scatter(
         versions: &[Self; 3],
         _pending: &[(u64, Self::Change)],
-        _loss: (usize, bool),
+        _unit: usize,
+        _has_garbage: bool,
         rng: &mut Rng,
     ) -> Self {
         versions[rng.below(3) as usize].clone()

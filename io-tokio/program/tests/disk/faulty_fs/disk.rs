@@ -13,7 +13,7 @@ const ROOT: u64 = 1;
 /// Result of a call.
 pub(crate) type Outcome<T> = Result<T, Errno>;
 
-/// The disk. See the module.
+/// All files and folders, each in its current and its synced version.
 pub(crate) struct Disk {
     nodes: BTreeMap<u64, Node>,
     next: u64,

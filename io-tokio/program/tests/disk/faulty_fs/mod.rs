@@ -19,11 +19,11 @@
 //! - After a failed sync, its data can still be read, but the next sync does not make them durable.
 //! - A durable sector of 512 bytes is old or new, never torn. One that was never durable may
 //!   contain anything, if the loss says so.
-//! - Needs root and `/dev/fuse`. Without them [`Platter::mount`] fails. A killed test
+//! - Needs root and `/dev/fuse`. Without them [`FaultyFs::mount`] fails. A killed test
 //!   leaves a mount without a server in the folder for temporary files.
 //!
 //! Not included: links, renames between folders, and damage to durable data.
-#![allow(dead_code, reason = "each test binary compiles this room for itself and uses a part")]
+#![allow(dead_code, reason = "each test binary compiles this module and uses a part of it")]
 
 mod content;
 mod disk;
@@ -44,7 +44,7 @@ const CALLS_MAX: usize = 16;
 
 /// Faults of a disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Illness {
+pub(crate) struct Faults {
     /// Every sync fails.
     pub(crate) fails_syncs: bool,
     /// Calls that need more space fail.
@@ -73,8 +73,8 @@ pub(crate) enum Moment {
     FolderSync(u64),
 }
 
-/// The simulated disk. See the module.
-pub(crate) struct Platter {
+/// A mounted file system that loses unsynced data and injects faults.
+pub(crate) struct FaultyFs {
     shared: Arc<Shared>,
     session: Option<BackgroundSession>,
 }
@@ -87,22 +87,18 @@ struct Shared {
 
 struct State {
     disk: Disk,
-    illness: Illness,
+    faults: Faults,
     /// The change at which the disk will freeze.
     moment: Option<Moment>,
     /// Whether it is frozen: calls are not answered until their processes are dead.
-    stands_still: bool,
+    is_frozen: bool,
 }
 
-impl Platter {
+impl FaultyFs {
     /// Mounts an empty disk in this folder. The error says why that is not possible.
     pub(crate) fn mount(folder: &Path) -> Result<Self, String> {
-        let state = State {
-            disk: Disk::new(),
-            illness: Illness::default(),
-            moment: None,
-            stands_still: false,
-        };
+        let state =
+            State { disk: Disk::new(), faults: Faults::default(), moment: None, is_frozen: false };
         let shared = Arc::new(Shared { state: Mutex::new(state), changed: Condvar::new() });
         match serve(&shared, folder) {
             Ok(session) => Ok(Self { shared, session: Some(session) }),
@@ -115,21 +111,21 @@ impl Platter {
     }
 
     /// Sets or ends the disk's faults.
-    pub(crate) fn ail(&self, illness: Illness) {
-        self.state().illness = illness;
+    pub(crate) fn set_faults(&self, faults: Faults) {
+        self.state().faults = faults;
         self.shared.changed.notify_all();
     }
 
     /// Freezes the disk at that change, which is not executed.
-    pub(crate) fn stand_still_at(&self, moment: Moment) {
+    pub(crate) fn freeze_at(&self, moment: Moment) {
         self.state().moment = Some(moment);
     }
 
     /// Waits until the disk is frozen. Returns false if it is not in time.
-    pub(crate) fn wait_for_standstill(&self, within: Duration) -> bool {
+    pub(crate) fn wait_until_frozen(&self, within: Duration) -> bool {
         let deadline = Instant::now() + within;
         let mut state = self.state();
-        while !state.stands_still {
+        while !state.is_frozen {
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
                 return false;
@@ -141,9 +137,9 @@ impl Platter {
     }
 
     /// Ends the freeze. Blocked calls fail: their processes must be dead, or about to be.
-    pub(crate) fn go_on(&self) {
+    pub(crate) fn unfreeze(&self) {
         let mut state = self.state();
-        (state.moment, state.stands_still) = (None, false);
+        (state.moment, state.is_frozen) = (None, false);
         self.shared.changed.notify_all();
     }
 
@@ -158,10 +154,10 @@ impl Platter {
     }
 }
 
-impl Drop for Platter {
+impl Drop for FaultyFs {
     fn drop(&mut self) {
-        self.ail(Illness::default());
-        self.go_on();
+        self.set_faults(Faults::default());
+        self.unfreeze();
         if let Some(session) = self.session.take()
             && let Err(error) = session.umount_and_join()
         {
@@ -172,7 +168,7 @@ impl Drop for Platter {
 
 fn serve(shared: &Arc<Shared>, folder: &Path) -> std::io::Result<BackgroundSession> {
     let mut config = Config::default();
-    config.mount_options = vec![MountOption::FSName("platter".into())];
+    config.mount_options = vec![MountOption::FSName("faulty-fs".into())];
     config.n_threads = Some(CALLS_MAX);
     fuser::spawn_mount(Server::new(Arc::clone(shared)), folder, &config)
 }

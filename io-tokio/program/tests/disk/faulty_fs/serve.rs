@@ -22,7 +22,7 @@ const WRITE_BYTES_MAX: u32 = 1 << 20;
 /// process is warned.
 const DISK_PAGES: u64 = 1 << 20;
 
-/// The FUSE server. See the module.
+/// Translates the kernel's FUSE calls into operations on the disk.
 pub(super) struct Server {
     shared: Arc<Shared>,
 }
@@ -52,13 +52,13 @@ impl Server {
         if let Some(left) = counted {
             *left = left.saturating_sub(1);
             if *left == 0 {
-                (state.moment, state.stands_still) = (None, true);
+                (state.moment, state.is_frozen) = (None, true);
                 self.shared.changed.notify_all();
             }
         }
         let mut has_stood_still = false;
-        while state.stands_still || (state.illness.hangs && operation != FileOperation::Look) {
-            has_stood_still |= state.stands_still;
+        while state.is_frozen || (state.faults.hangs && operation != FileOperation::Look) {
+            has_stood_still |= state.is_frozen;
             state = self.shared.changed.wait(state).expect("no thread panics holding it");
         }
         if has_stood_still { Err(Errno::EIO) } else { Ok(state) }
@@ -72,7 +72,7 @@ impl Server {
 
     fn make(&self, parent: INodeNo, name: &OsStr, node: Node) -> Outcome<FileAttr> {
         let mut state = self.enter(FileOperation::Change)?;
-        if state.illness.is_full {
+        if state.faults.is_full {
             return Err(Errno::ENOSPC);
         }
         let number = state.disk.make(parent.0, name, node)?;
@@ -82,7 +82,7 @@ impl Server {
     fn write_at(&self, ino: INodeNo, at: u64, bytes: &[u8]) -> Outcome<u32> {
         let mut state = self.enter(FileOperation::Change)?;
         let end = at + bytes.len() as u64;
-        if state.illness.is_full && !state.disk.has_room(ino.0, end) {
+        if state.faults.is_full && !state.disk.has_room(ino.0, end) {
             return Err(Errno::ENOSPC);
         }
         state.disk.edit(ino.0, Edit::Write { at, bytes: bytes.to_vec() })?;
@@ -103,20 +103,20 @@ impl Server {
         if mode != 0 {
             return Err(Errno::ENOSYS);
         }
-        if state.illness.is_full && !state.disk.has_room(ino.0, until) {
+        if state.faults.is_full && !state.disk.has_room(ino.0, until) {
             return Err(Errno::ENOSPC);
         }
         state.disk.allocate(ino.0, until)
     }
 
     fn sync(&self, ino: INodeNo, what: Synced) -> Outcome<()> {
-        let delay = self.enter(FileOperation::Look)?.illness.sync_delay;
+        let delay = self.enter(FileOperation::Look)?.faults.sync_delay;
         std::thread::sleep(delay);
         let is_folder = what == Synced::Folder;
         let operation = if is_folder { FileOperation::SyncFolder } else { FileOperation::Change };
         let mut state = self.enter(operation)?;
-        let fails = state.illness.fails_syncs;
-        if state.illness.lies_about == Some(what) { Ok(()) } else { state.disk.sync(ino.0, fails) }
+        let fails = state.faults.fails_syncs;
+        if state.faults.lies_about == Some(what) { Ok(()) } else { state.disk.sync(ino.0, fails) }
     }
 
     fn list(&self, ino: INodeNo) -> Outcome<Vec<(u64, FileType, std::ffi::OsString)>> {

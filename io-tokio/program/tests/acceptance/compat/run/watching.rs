@@ -11,11 +11,11 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 
 use super::super::call::{Call, Method};
-use super::super::compare::{Told, level_heard};
+use super::super::compare::{WatchResponses, level_heard};
 use super::super::differences::LATE_PROGRESS;
 use super::super::script::{SENTINEL, WatchStep};
 use super::super::side::Side;
-use super::super::streams::{Heard, WatchName};
+use super::super::streams::{Received, WatchName};
 use super::{Outcome, Run, SETTLE_MAX, difference};
 
 /// ID of each stream's watch on the sentinel.
@@ -28,7 +28,7 @@ impl Run {
     pub(super) fn live_streams(&self) -> Vec<(u64, Vec<i64>)> {
         let streams = &self.sides[0].streams;
         let live = |number| {
-            let ids = streams.look(number, Heard::live).unwrap_or_default();
+            let ids = streams.look(number, Received::live).unwrap_or_default();
             (number, ids.into_iter().filter(|id| *id != GUARD).collect())
         };
         streams.numbers().into_iter().map(live).collect()
@@ -66,9 +66,9 @@ impl Run {
     }
 
     fn close(&mut self, stream: u64) {
-        let [judge, ours] = [0, 1].map(|n| self.sides[n].streams.heard(stream));
-        self.stats.events += judge.events();
-        let late = ours.progress.len().saturating_sub(judge.progress.len());
+        let [etcd, ours] = [0, 1].map(|n| self.sides[n].streams.heard(stream));
+        self.stats.events += etcd.events();
+        let late = ours.progress.len().saturating_sub(etcd.progress.len());
         *self.stats.known.entry(LATE_PROGRESS).or_default() += late;
         self.unanswered.remove(&stream);
         self.sides.iter_mut().for_each(|side| side.streams.close(stream));
@@ -80,7 +80,7 @@ impl Run {
         let is_past = (1..=self.known.revision).contains(&request.start_revision);
         self.send(stream, Some(RequestUnion::CreateRequest(request))).await;
         self.answered(stream, 1).await?;
-        let name = self.sides[0].streams.look(stream, Heard::newest).flatten();
+        let name = self.sides[0].streams.look(stream, Received::newest).flatten();
         if let (Some(name), true) = (name, is_past) {
             self.past.insert((stream, name));
             self.is_catching_up = true;
@@ -111,9 +111,9 @@ impl Run {
             side.streams.look(stream, |heard| heard.answers.len() >= wanted).unwrap_or_default()
         };
         let have_all = self.wait(has_all).await;
-        let [judge, ours] = [0, 1].map(|n| self.sides[n].streams.heard(stream));
-        let (judge, ours) = ((judge.answers, judge.end), (ours.answers, ours.end));
-        if judge == ours { have_all } else { Err(difference(&judge, &ours)) }
+        let [etcd, ours] = [0, 1].map(|n| self.sides[n].streams.heard(stream));
+        let (etcd, ours) = ((etcd.answers, etcd.end), (ours.answers, ours.end));
+        if etcd == ours { have_all } else { Err(difference(&etcd, &ours)) }
     }
 
     /// Creates and cancels watches on the sentinel: all earlier requests were then processed. If
@@ -158,22 +158,22 @@ impl Run {
     async fn compare_heard(&mut self, stream: u64) -> Outcome<()> {
         let deadline = Instant::now() + SETTLE_MAX;
         loop {
-            let [judge, mut ours] = [0, 1].map(|n| self.heard(n, stream));
+            let [etcd, mut ours] = [0, 1].map(|n| self.heard(n, stream));
             let late_max = self.unanswered.get(&stream).copied().unwrap_or_default();
-            ours.0.forgive_late_progress(&judge.0, late_max);
-            if judge == ours {
+            ours.0.forgive_late_progress(&etcd.0, late_max);
+            if etcd == ours {
                 return Ok(());
             }
             if Instant::now() > deadline {
-                return Err(difference(&judge, &ours));
+                return Err(difference(&etcd, &ours));
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
 
-    fn heard(&self, side: usize, stream: u64) -> (Heard, BTreeMap<WatchName, Told>) {
+    fn heard(&self, side: usize, stream: u64) -> (Received, BTreeMap<WatchName, WatchResponses>) {
         let heard = self.sides[side].streams.heard(stream);
-        let is_flooded = self.sides[0].streams.look(stream, Heard::is_flooded) == Some(true);
+        let is_flooded = self.sides[0].streams.look(stream, Received::is_flooded) == Some(true);
         level_heard(heard, |name| is_flooded || self.past.contains(&(stream, name)))
     }
 

@@ -1,8 +1,8 @@
 //! Draws the next step from the seed and from etcd's answers so far.
 
-mod hostile;
 mod kv;
 mod lease;
+mod malformed;
 mod txn;
 mod watch;
 
@@ -55,7 +55,7 @@ pub(crate) struct World {
     pub(crate) txn_ops_max: usize,
 }
 
-/// The generator of steps. See the module.
+/// Generates the steps of one script.
 pub(crate) struct Script {
     rng: Rng,
     pub(crate) world: World,
@@ -77,7 +77,7 @@ enum Family {
     Watch,
     Members,
     Alarm,
-    Hostile,
+    Malformed,
     Stray,
     Flood,
     Restart,
@@ -94,7 +94,7 @@ const WEIGHTS: [(usize, Family); 14] = [
     (110, Family::Watch),
     (12, Family::Members),
     (4, Family::Alarm),
-    (60, Family::Hostile),
+    (60, Family::Malformed),
     (4, Family::Stray),
     (2, Family::Flood),
     (1, Family::Restart),
@@ -139,7 +139,7 @@ impl Script {
             Family::Watch => Step::Watch(self.watch_step(known)),
             Family::Members => Step::Call(self.member_call()),
             Family::Alarm => self.alarm_steps(known),
-            Family::Hostile => Step::Call(self.hostile_call(known)),
+            Family::Malformed => Step::Call(self.malformed_call(known)),
             Family::Stray => self.stray_step(),
             Family::Flood => self.flood_steps(known),
             Family::Restart => Step::Restart,

@@ -14,7 +14,7 @@ const WRITING_DEPTH_MAX: usize = 40;
 
 /// The kind of a transaction's operations.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Taste {
+enum TxnKind {
     Reads,
     Mixed,
 }
@@ -27,30 +27,30 @@ impl Script {
         if self.rng.one_in(40) {
             return self.deep_txn();
         }
-        let taste = if self.rng.one_in(4) { Taste::Reads } else { Taste::Mixed };
-        let mut txn = self.txn(known, taste, 3);
+        let kind = if self.rng.one_in(4) { TxnKind::Reads } else { TxnKind::Mixed };
+        let mut txn = self.txn(known, kind, 3);
         let mut keys = Vec::new();
         puts(&txn, &mut keys);
         narrow(&mut txn, &keys);
         txn
     }
 
-    fn txn(&mut self, known: &Known, taste: Taste, depth: usize) -> pb::TxnRequest {
+    fn txn(&mut self, known: &Known, kind: TxnKind, depth: usize) -> pb::TxnRequest {
         let compares = self.rng.weigh(&[(3, 0), (5, 1), (2, 2), (1, 4)]);
         pb::TxnRequest {
             compare: (0..compares).map(|_| self.compare(known)).collect(),
-            success: self.branch(known, taste, depth),
-            failure: self.branch(known, taste, depth),
+            success: self.branch(known, kind, depth),
+            failure: self.branch(known, kind, depth),
         }
     }
 
-    fn branch(&mut self, known: &Known, taste: Taste, depth: usize) -> Vec<pb::RequestOp> {
+    fn branch(&mut self, known: &Known, kind: TxnKind, depth: usize) -> Vec<pb::RequestOp> {
         let size = self.rng.weigh(&[(2, 0), (4, 1), (4, 2), (2, 3), (1, 5)]);
-        (0..size).map(|_| self.op(known, taste, depth)).collect()
+        (0..size).map(|_| self.op(known, kind, depth)).collect()
     }
 
-    fn op(&mut self, known: &Known, taste: Taste, depth: usize) -> pb::RequestOp {
-        let random = if taste == Taste::Reads { 0 } else { self.rng.below(40) };
+    fn op(&mut self, known: &Known, kind: TxnKind, depth: usize) -> pb::RequestOp {
+        let random = if kind == TxnKind::Reads { 0 } else { self.rng.below(40) };
         let request = match random {
             0..=12 => Request::RequestRange(self.modest_range(known)),
             13..=26 => Request::RequestPut(self.put()),
@@ -63,8 +63,8 @@ impl Script {
     }
 
     fn nested(&mut self, known: &Known, depth: usize) -> pb::TxnRequest {
-        let taste = if self.rng.one_in(4) { Taste::Reads } else { Taste::Mixed };
-        self.txn(known, taste, depth)
+        let kind = if self.rng.one_in(4) { TxnKind::Reads } else { TxnKind::Mixed };
+        self.txn(known, kind, depth)
     }
 
     /// A range that is mostly valid: a refused one would fail the whole transaction.

@@ -67,8 +67,8 @@ pub async fn leases(client: &mut Client) -> Outcome {
     assert_eq!(lease.ttl(), 60);
     client.put("l", "v", Some(PutOptions::new().with_lease(lease.id()))).await?;
     assert_eq!(client.get("l", None).await?.kvs()[0].lease(), lease.id());
-    let (mut keeper, mut answers) = client.lease_keep_alive(lease.id()).await?;
-    keeper.keep_alive().await?;
+    let (mut renewals, mut answers) = client.lease_keep_alive(lease.id()).await?;
+    renewals.keep_alive().await?;
     let kept = answers.message().await?.ok_or("the keep-alive ended")?;
     assert_eq!((kept.id(), kept.ttl()), (lease.id(), 60));
     let left = client.lease_time_to_live(lease.id(), None).await?;

@@ -40,7 +40,7 @@ pub async fn locks(client: &mut Client) -> Outcome {
 pub async fn elections(client: &mut Client) -> Outcome {
     let first = client.lease_grant(60, None).await?.id();
     let second = client.lease_grant(60, None).await?.id();
-    assert!(complaint(client).await.contains("election: no leader"));
+    assert!(error_text(client).await.contains("election: no leader"));
     let won = client.campaign("office", "first", first).await?;
     let office = won.leader().ok_or("a leader has a key")?.clone();
     assert_eq!(office.key_str()?, format!("office/{first:x}"));
@@ -62,11 +62,11 @@ pub async fn elections(client: &mut Client) -> Outcome {
     assert_eq!(leader.kv().map(|kv| kv.value().to_vec()), Some(b"second".to_vec()));
     // A leader resigns when its lease ends.
     client.lease_revoke(second).await?;
-    assert!(complaint(client).await.contains("election: no leader"));
+    assert!(error_text(client).await.contains("election: no leader"));
     Ok(())
 }
 
 /// The error of a leader request without a leader.
-async fn complaint(client: &mut Client) -> String {
+async fn error_text(client: &mut Client) -> String {
     client.leader("office").await.err().map(|error| error.to_string()).unwrap_or_default()
 }

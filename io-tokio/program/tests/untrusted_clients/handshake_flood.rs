@@ -15,9 +15,9 @@ use crate::support::secured::Pki;
 
 /// Ends a storm when dropped, also after a failed assertion; the test would otherwise wait for its
 /// threads for ever.
-struct Calm<'a>(&'a AtomicBool);
+struct StopGuard<'a>(&'a AtomicBool);
 
-impl Drop for Calm<'_> {
+impl Drop for StopGuard<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -25,10 +25,10 @@ impl Drop for Calm<'_> {
 
 /// Connections that send nothing, and some that send half a message, thousands per second.
 #[test]
-fn a_storm_of_half_open_handshakes_starves_nobody() {
+fn half_open_handshakes_starve_no_client() {
     let _turn = take_turn();
     let pki = Pki::new();
-    crate::leave_the_disk_alone();
+    crate::use_memory_for_data();
     let cluster = Cluster::start_with(1, &pki.options());
     let ctl = pki.ctl(&cluster);
     ctl.run(&["put", "a", "1"]);
@@ -39,7 +39,7 @@ fn a_storm_of_half_open_handshakes_starves_nobody() {
     let is_over = AtomicBool::new(false);
     let hello = client_hello();
     std::thread::scope(|scope| {
-        let calm = Calm(&is_over);
+        let calm = StopGuard(&is_over);
         for words in [&[][..], &hello[..40], &hello] {
             let is_over = &is_over;
             scope.spawn(move || storm(address, words, is_over));

@@ -11,7 +11,7 @@ use crate::support::load::Load;
 use crate::support::{Cluster, ELECTION_TIMEOUT, Options, require_quorate, wait_for};
 
 #[test]
-fn a_hung_log_disk_of_the_leader_holds_nobody_up() {
+fn leader_with_hung_log_disk_blocks_no_other_member() {
     require_quorate();
     let mut cluster = Cluster::prepare(3, &Options::default());
     let hang_file = |number: usize| cluster.dir().join(format!("hang-{number}"));

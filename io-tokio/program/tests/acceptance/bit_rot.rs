@@ -2,11 +2,11 @@
 //! data, get them from its peers, or refuse to start and name the file.
 //!
 //! ```text
-//! QUORATE_ROT_TRIALS=1000   number of trials; half of them with one member of three
-//! QUORATE_ROT_SEED=7        seed of the first trial; each has its own
+//! QUORATE_ROT_TRIALS=1000   number of runs; half of them with one member of three
+//! QUORATE_ROT_SEED=7        seed of the first run; each has its own
 //! ```
 //!
-//! A trial changes one byte, or replaces a block of 4 KiB by zeros or its earlier contents, in one
+//! A run changes one byte, or replaces a block of 4 KiB by zeros or its earlier contents, in one
 //! file below `member/`.
 
 use std::fs::{self, File};
@@ -34,10 +34,10 @@ const SOON: Duration = Duration::from_secs(60);
 /// More than one of the store's journals holds, so that there is an older one.
 const FILLING_BYTES: usize = 68_000_000;
 const FILLER_BYTES: usize = 12_000;
-/// Number of trials with the same cluster, for one member of three.
-const TRIALS_PER_CLUSTER: u64 = 40;
+/// Number of runs with the same cluster, for one member of three.
+const RUNS_PER_CLUSTER: u64 = 40;
 
-/// Random numbers of one trial.
+/// Random numbers of one run.
 struct Numbers {
     seed: u64,
     drawn: u64,
@@ -225,7 +225,7 @@ fn damage(member: &Path, before: &Path, numbers: &mut Numbers) -> Option<String>
     Some(format!("{} bytes at {at} of {}", new.len(), path.display()))
 }
 
-/// The result of a trial.
+/// The result of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
     AllData,
@@ -235,10 +235,11 @@ enum End {
 
 /// Starts a member with changed data. It must finally give the expected answers, or report the
 /// damage. Until then it may refuse to answer, but never answer incorrectly.
-fn judge(
+fn start_and_check(
     runtime: &Runtime,
     member: &mut Member,
-    (expected, revision): (&Answers, i64),
+    expected: &Answers,
+    revision: i64,
 ) -> Result<End, String> {
     member.spawn();
     let deadline = Instant::now() + SOON;
@@ -321,12 +322,12 @@ fn start(size: usize, is_log_cut: bool) -> Cluster {
 
 /// A single member, whose log begins with the first entry or was compacted.
 #[test]
-fn a_sole_member_has_all_its_data_or_names_what_is_damaged() {
+fn single_member_has_all_data_or_reports_the_damage() {
     require_quorate();
     let (runtime, mut ends) = (runtime(), Vec::new());
-    let trials: Vec<_> = seeds(0).collect();
-    let half = trials.len().div_ceil(2);
-    let mut trials = trials.into_iter();
+    let runs: Vec<_> = seeds(0).collect();
+    let half = runs.len().div_ceil(2);
+    let mut runs = runs.into_iter();
     for is_log_cut in [true, false] {
         let mut cluster = start(1, is_log_cut);
         let member = &mut cluster.members[0];
@@ -340,18 +341,18 @@ fn a_sole_member_has_all_its_data_or_names_what_is_damaged() {
         member.signal(Signal::TERM);
         wait_for(SOON, "stopped", || member.has_ended());
         copy(&data, &root.join("stopped"));
-        for mut numbers in trials.by_ref().take(half) {
+        for mut numbers in runs.by_ref().take(half) {
             let (now, before) = match numbers.below(2) {
                 0 => (root.join("killed"), root.join("stopped")),
                 _ => (root.join("stopped"), root.join("killed")),
             };
             copy(&now, &data);
             let Some(what) = damage(&data, &before, &mut numbers) else { continue };
-            let judged = judge(&runtime, member, (&expected, revision));
+            let outcome = start_and_check(&runtime, member, &expected, revision);
             let seed = numbers.seed / 2;
-            let judged = judged.unwrap_or_else(|why| panic!("seed {seed}, {what}: {why}"));
-            eprintln!("seed {seed}: {judged:?}: {what}");
-            ends.push(judged);
+            let outcome = outcome.unwrap_or_else(|why| panic!("seed {seed}, {what}: {why}"));
+            eprintln!("seed {seed}: {outcome:?}: {what}");
+            ends.push(outcome);
             member.kill();
         }
     }
@@ -360,18 +361,18 @@ fn a_sole_member_has_all_its_data_or_names_what_is_damaged() {
 
 /// One member of three: only a damaged log can keep it from serving all data.
 #[test]
-fn a_member_with_peers_comes_back_with_all_data() {
+fn member_with_peers_recovers_all_data() {
     require_quorate();
     let (runtime, mut ends) = (runtime(), Vec::new());
-    let trials: Vec<_> = seeds(1).collect();
-    for trials in trials.chunks(TRIALS_PER_CLUSTER as usize) {
+    let runs: Vec<_> = seeds(1).collect();
+    for runs in runs.chunks(RUNS_PER_CLUSTER as usize) {
         let mut cluster = start(3, true);
         let victim = (leader_of(&cluster) + 1) % 3;
         let other = (victim + 1) % 3;
         fill(&runtime, &cluster.members[victim]);
         let kept = cluster.members[victim].data_dir.with_extension("kept");
-        for (number, trial) in trials.iter().enumerate() {
-            let mut numbers = Numbers { seed: trial.seed, drawn: 0 };
+        for (number, run) in runs.iter().enumerate() {
+            let mut numbers = Numbers { seed: run.seed, drawn: 0 };
             let data = cluster.members[victim].data_dir.join("member");
             end(&mut cluster.members[victim], &mut numbers);
             copy(&data, &kept.join("now"));
@@ -382,12 +383,12 @@ fn a_member_with_peers_comes_back_with_all_data() {
             let damaged = damage(&data, &kept.join("before"), &mut numbers);
             let what = damaged.unwrap_or_else(|| "nothing".into());
             let member = &mut cluster.members[victim];
-            let judged = judge(&runtime, member, (&expected, revision));
+            let outcome = start_and_check(&runtime, member, &expected, revision);
             let seed = numbers.seed / 2;
-            let judged = judged.unwrap_or_else(|why| panic!("seed {seed}, {what}: {why}"));
-            eprintln!("seed {seed}: {judged:?}: {what}");
-            ends.push(judged);
-            if judged == End::Refused {
+            let outcome = outcome.unwrap_or_else(|why| panic!("seed {seed}, {what}: {why}"));
+            eprintln!("seed {seed}: {outcome:?}: {what}");
+            ends.push(outcome);
+            if outcome == End::Refused {
                 // It never ran, so it may continue with its previous data.
                 copy(&kept.join("now"), &data);
                 member.start();
@@ -402,7 +403,7 @@ fn a_member_with_peers_comes_back_with_all_data() {
 fn tell(ends: &[End]) {
     let count = |end| ends.iter().filter(|it| **it == end).count();
     eprintln!(
-        "{} trials: {} with all data, {} repaired, {} refused",
+        "{} runs: {} with all data, {} repaired, {} refused",
         ends.len(),
         count(End::AllData),
         count(End::Repaired),

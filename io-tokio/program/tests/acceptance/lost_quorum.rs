@@ -29,7 +29,7 @@ fn value_of(member: &Member, key: &str) -> Option<Vec<u8>> {
 }
 
 #[test]
-fn the_member_that_is_left_goes_on_with_all_it_has() {
+fn remaining_member_continues_with_all_its_data() {
     let mut cluster = Cluster::start(3);
     let ctl = Ctl::find(&cluster);
     let first = Api::new(cluster.members[0].client);
@@ -61,7 +61,7 @@ fn the_member_that_is_left_goes_on_with_all_it_has() {
 }
 
 #[test]
-fn the_offline_tool_says_what_it_will_do_and_does_it() {
+fn offline_tool_does_what_it_announces() {
     require_quorate();
     let mut cluster = Cluster::start(3);
     let first = Api::new(cluster.members[0].client);
@@ -82,7 +82,7 @@ fn the_offline_tool_says_what_it_will_do_and_does_it() {
 }
 
 #[test]
-fn what_the_log_holds_is_kept_even_if_nobody_knows_it_to_be_committed() {
+fn entries_not_known_to_be_committed_are_kept() {
     require_quorate();
     let mut cluster = Cluster::start(3);
     let leader = leader_of(&cluster);
@@ -99,7 +99,7 @@ fn what_the_log_holds_is_kept_even_if_nobody_knows_it_to_be_committed() {
 }
 
 #[test]
-fn a_start_that_was_cut_short_is_a_first_start_again() {
+fn interrupted_first_start_is_repeated() {
     require_quorate();
     let mut cluster = Cluster::prepare(1, &Options::default());
     let member = &mut cluster.members[0];

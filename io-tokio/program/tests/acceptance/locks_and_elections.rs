@@ -215,17 +215,17 @@ async fn contend(cluster: &Cluster) {
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_holds_at_a_time_in_the_order_of_arrival() {
+async fn lock_is_exclusive_and_granted_in_order() {
     contend(&Cluster::start(1)).await;
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_holds_at_a_time_at_three_members() {
+async fn lock_is_exclusive_across_three_members() {
     contend(&Cluster::start(3)).await;
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_lock_answers() {
+async fn lock_calls_return_expected_responses() {
     let cluster = Cluster::start(1);
     let client = MemberClient::of(&cluster, 0);
     let lease = client.grant(120).await;
@@ -257,7 +257,7 @@ async fn what_a_lock_answers() {
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_brings_no_lease_gets_one() {
+async fn lock_without_lease_gets_one() {
     let cluster = Cluster::start(1);
     let client = MemberClient::of(&cluster, 0);
     let held = client.lock("a", 0).await.expect("a lock");
@@ -279,7 +279,7 @@ async fn who_brings_no_lease_gets_one() {
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lease_that_ends_hands_the_lock_on() {
+async fn expired_lease_passes_lock_on() {
     let cluster = Cluster::start(3);
     let clients = [0, 1].map(|n| MemberClient::of(&cluster, n));
     let (first, second) = (clients[0].grant(2).await, clients[1].grant(120).await);
@@ -293,7 +293,7 @@ async fn a_lease_that_ends_hands_the_lock_on() {
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_waits_with_a_lease_that_ended_is_told_so() {
+async fn waiter_whose_lease_ended_gets_an_error() {
     let cluster = Cluster::start(1);
     let client = MemberClient::of(&cluster, 0);
     if client.version().await.starts_with("3.4.") {
@@ -309,7 +309,7 @@ async fn who_waits_with_a_lease_that_ended_is_told_so() {
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_leaves_while_waiting_leaves_nothing_behind() {
+async fn cancelled_waiter_leaves_no_key() {
     let cluster = Cluster::start(3);
     let clients = [0, 1, 2].map(|n| MemberClient::of(&cluster, n));
     let mut leases = Vec::new();
@@ -337,7 +337,7 @@ async fn who_leaves_while_waiting_leaves_nothing_behind() {
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_waiting_client_outlives_the_leader() {
+async fn waiter_survives_death_of_leader() {
     let mut cluster = Cluster::start(3);
     let leader = tokio::task::block_in_place(|| leader_of(&cluster));
     let clients = [1, 2].map(|n| MemberClient::of(&cluster, (leader + n) % 3));
@@ -366,7 +366,7 @@ async fn a_waiting_client_outlives_the_leader() {
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_an_election_answers() {
+async fn election_calls_return_expected_responses() {
     let cluster = Cluster::start(1);
     let client = MemberClient::of(&cluster, 0);
     assert_unknown(client.leader("e").await, "election: no leader");
@@ -391,9 +391,9 @@ async fn what_an_election_answers() {
     let waiting = client.start_campaign("e", second, "w1");
     client.await_line("e", 2).await;
     assert_waits(&waiting).await;
-    let stranger = epb::LeaderKey { rev: leader.rev + 1, ..leader.clone() };
-    assert_unknown(client.proclaim(stranger.clone(), "x").await, "election: not leader");
-    assert_eq!(client.resign(stranger).await.expect("no word of it"), now + 2);
+    let wrong_key = epb::LeaderKey { rev: leader.rev + 1, ..leader.clone() };
+    assert_unknown(client.proclaim(wrong_key.clone(), "x").await, "election: not leader");
+    assert_eq!(client.resign(wrong_key).await.expect("no word of it"), now + 2);
     assert!(!waiting.is_finished());
     assert_eq!(client.resign(leader.clone()).await.expect("a resignation"), now + 3);
     let next = soon(waiting).await.expect("an election");
@@ -414,7 +414,7 @@ async fn what_an_election_answers() {
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_candidate_whose_lease_ended_never_leads() {
+async fn candidate_whose_lease_ended_never_leads() {
     if !is_quorate() {
         ignore("etcd elects the candidate although its lease has expired");
     }
@@ -430,7 +430,7 @@ async fn a_candidate_whose_lease_ended_never_leads() {
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_observer_is_told_every_leader() {
+async fn observer_sees_every_leader() {
     let mut cluster = Cluster::start(3);
     let leading = tokio::task::block_in_place(|| leader_of(&cluster));
     let clients = [1, 2].map(|n| MemberClient::of(&cluster, (leading + n) % 3));

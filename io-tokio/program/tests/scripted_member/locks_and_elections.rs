@@ -51,15 +51,15 @@ fn view_with(keys: &[&'static str]) -> View {
     View::new(store.view(), leading())
 }
 
-type Way<T> = oneshot::Sender<Result<T, Refusal>>;
+type Responder<T> = oneshot::Sender<Result<T, Refusal>>;
 
-async fn next_txn(fake: &mut Fake) -> (pb::TxnRequest, Way<Response>) {
+async fn next_txn(fake: &mut Fake) -> (pb::TxnRequest, Responder<Response>) {
     let call = tokio::time::timeout(Duration::from_secs(5), fake.calls.recv()).await;
     let Ok(Some(Call::Request(Request::Txn(txn), answer))) = call else { panic!("{call:?}") };
     (txn, answer)
 }
 
-async fn next_read(fake: &mut Fake) -> Way<()> {
+async fn next_read(fake: &mut Fake) -> Responder<()> {
     let Some(Call::Read(answer)) = fake.calls.recv().await else { panic!() };
     answer
 }
@@ -125,7 +125,7 @@ async fn waiting(
 }
 
 #[tokio::test]
-async fn a_lock_is_granted_or_not_when_the_one_before_it_is_gone() {
+async fn lock_is_decided_when_its_predecessor_is_gone() {
     let mut fake = Fake::new(leading());
     let served = served(&fake);
     let gone = pb::WatchResponse { events: vec![delete_event()], ..Default::default() };
@@ -149,7 +149,7 @@ async fn a_lock_is_granted_or_not_when_the_one_before_it_is_gone() {
 }
 
 #[tokio::test]
-async fn a_client_that_leaves_while_waiting_has_its_key_taken_back() {
+async fn key_of_cancelled_waiter_is_deleted() {
     let mut fake = Fake::new(leading());
     let served = served(&fake);
     let (call, stream, _frames) = waiting(&mut fake, &served).await;
@@ -162,7 +162,7 @@ async fn a_client_that_leaves_while_waiting_has_its_key_taken_back() {
 }
 
 #[tokio::test]
-async fn a_client_that_leaves_while_its_key_is_on_its_way_has_it_taken_back() {
+async fn key_of_client_that_leaves_during_the_put_is_deleted() {
     let mut fake = Fake::new(leading());
     let served = served(&fake);
     let call = lock(&served, 7).await;
@@ -176,7 +176,7 @@ async fn a_client_that_leaves_while_its_key_is_on_its_way_has_it_taken_back() {
 }
 
 #[tokio::test]
-async fn what_a_procedure_is_refused_is_told_in_words_only() {
+async fn refusals_keep_only_their_text() {
     let mut fake = Fake::new(leading());
     let served = served(&fake);
     for refusal in [Refusal::LeaseNotFound, Refusal::LeaderChanged, Refusal::PermissionDenied] {
@@ -195,7 +195,7 @@ async fn what_a_procedure_is_refused_is_told_in_words_only() {
 }
 
 #[tokio::test]
-async fn the_gate_stands_before_locks_and_elections() {
+async fn preconditions_apply_to_locks_and_elections() {
     let mut facts = leading();
     facts.role.leader = None;
     let fake = Fake::new(facts);
@@ -218,7 +218,7 @@ async fn the_gate_stands_before_locks_and_elections() {
 }
 
 #[tokio::test]
-async fn an_observer_outlives_what_time_heals_and_is_counted() {
+async fn observer_survives_transient_errors_and_is_counted() {
     let mut fake = Fake::new(leading());
     let metrics = fake.metrics.clone();
     fake.published.store(view_with(&["n/a"]).into());

@@ -4,7 +4,7 @@ use crate::members::{END_MAX, admit, change, id_of};
 use crate::support::api::{Api, agreed_state, leader_of};
 use crate::support::ctl::Ctl;
 use crate::support::{
-    Cluster, Member, Options, free_addr, is_quorate, judge, require_quorate, wait_for,
+    Cluster, Member, Options, free_addr, is_quorate, reference_etcd, require_quorate, wait_for,
 };
 
 /// Starts three members that accept changes while one is down, and stops the last one.
@@ -53,7 +53,7 @@ fn member_follows_leader_that_joined_while_it_was_down() {
 
 #[test]
 fn member_follows_etcd_leader_that_joined_while_it_was_down() {
-    let etcd = judge::find();
+    let etcd = reference_etcd::find();
     member_follows_later_leader(|new| new.program = etcd);
 }
 

@@ -36,10 +36,10 @@ fn is_new_enough(program: &Path) -> bool {
 
 /// Starts etcd and Quorate, in this order, with the same flags, and waits until both serve. As in
 /// all these tests, `QUORATE_ACCEPT_SERVER` replaces Quorate by another server.
-pub(crate) fn start_both(judge: &Path, flags: &[String]) -> [Cluster; 2] {
+pub(crate) fn start_both(etcd: &Path, flags: &[String]) -> [Cluster; 2] {
     let options = Options { flags: flags.to_vec() };
     let mut both = [Cluster::prepare(1, &options), Cluster::prepare(1, &options)];
-    both[0].members[0].program = judge.to_owned();
+    both[0].members[0].program = etcd.to_owned();
     both.iter_mut().for_each(|cluster| cluster.members[0].spawn());
     both.iter_mut().for_each(|cluster| cluster.members[0].wait_until_ready());
     both

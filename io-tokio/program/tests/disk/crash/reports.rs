@@ -11,7 +11,7 @@ use quorate_core::storage::{Entry, EntryKind, SnapshotMetadata, Table, Write};
 use serde::{Deserialize, Serialize};
 
 /// Prefix of each report's line.
-pub(crate) const SIGN: &str = "@ ";
+pub(crate) const PREFIX: &str = "@ ";
 /// Number of entries after which most records are removed.
 const RECORDS_KEPT: u64 = 40;
 
@@ -31,7 +31,7 @@ impl Metadata {
 
 /// Term, vote and commit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Hard {
+pub(crate) struct HardFields {
     pub(crate) term: u64,
     pub(crate) vote: u64,
     pub(crate) commit: u64,
@@ -42,7 +42,7 @@ pub(crate) struct Hard {
 pub(crate) struct Log {
     pub(crate) metadata: Metadata,
     pub(crate) terms: Vec<u64>,
-    pub(crate) hard: Hard,
+    pub(crate) hard: HardFields,
 }
 
 /// Prints terms as runs of equal ones, because there are thousands of entries.
@@ -101,7 +101,7 @@ pub(crate) struct Append {
     /// A snapshot, after which the log starts over.
     pub(crate) snapshot: Option<Metadata>,
     pub(crate) entries: Vec<Metadata>,
-    pub(crate) hard: Option<Hard>,
+    pub(crate) hard: Option<HardFields>,
 }
 
 /// A change of the log or store.
@@ -120,7 +120,7 @@ pub(crate) enum Step {
 
 /// A report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Word {
+pub(crate) enum Report {
     Found(Found),
     /// It does not open, with the reason.
     Refused(String),

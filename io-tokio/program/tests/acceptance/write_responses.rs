@@ -62,7 +62,7 @@ async fn beside<T>(addr: Channel, work: impl Future<Output = T>) -> (T, Duration
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_the_member_whose_client_waits_builds_an_answer() {
+async fn only_the_called_member_builds_the_response() {
     let mut cluster = Cluster::start(3);
     let client = channel(cluster.members[0].client);
     let mut kv = KvClient::new(client).max_decoding_message_size(usize::MAX);

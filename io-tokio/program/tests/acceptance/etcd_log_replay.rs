@@ -19,7 +19,7 @@ use quorate_io_tokio::disk::wal;
 use rustix::process::Signal;
 
 use self::follower::{Follower, listing};
-use crate::support::{Cluster, Options, judge};
+use crate::support::{Cluster, Options, reference_etcd};
 
 #[path = "../../../../core/tests/etcd_entries/follower.rs"]
 mod follower;
@@ -57,10 +57,10 @@ fn check_replayed(data_dir: &Path, tokens: &[(&str, String)]) {
 
 /// Runs a load, which returns valid tokens, on a new etcd, and checks its log.
 fn check_load(flags: &[&str], load: impl FnOnce(&Cluster) -> Vec<(&'static str, String)>) {
-    let judge = judge::find();
+    let etcd = reference_etcd::find();
     let flags = flags.iter().chain(&["--bcrypt-cost=4"]).map(|flag| (*flag).to_owned());
     let mut cluster = Cluster::prepare(1, &Options { flags: flags.collect() });
-    cluster.members[0].program = judge;
+    cluster.members[0].program = etcd;
     cluster.members[0].spawn();
     cluster.members[0].wait_until_ready();
     let tokens = load(&cluster);
@@ -71,7 +71,7 @@ fn check_load(flags: &[&str], load: impl FnOnce(&Cluster) -> Vec<(&'static str, 
 }
 
 #[test]
-fn the_log_of_etcd_gives_the_rows_of_etcd() {
+fn replaying_etcds_log_gives_etcds_rows() {
     let run = |seed: u64| check_load(&[], |cluster| load::run(cluster, seed));
     std::thread::scope(|scope| {
         (1..=SEEDS).for_each(|seed| drop(scope.spawn(move || run(seed))));

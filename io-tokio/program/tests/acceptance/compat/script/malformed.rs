@@ -11,7 +11,7 @@ const WATCH: &str = "/etcdserverpb.Watch/Watch";
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
 impl Script {
-    pub(super) fn hostile_call(&mut self, known: &Known) -> Call {
+    pub(super) fn malformed_call(&mut self, known: &Known) -> Call {
         let call = match self.rng.below(8) {
             0 | 1 => self.range_call(known),
             2 | 3 => self.put_call(),

@@ -33,7 +33,7 @@ const TXNS: usize = 40;
 const EMPTY_OPS: usize = 900_000;
 
 #[test]
-fn a_million_operations_are_refused_before_they_are_decoded() {
+fn million_operations_are_refused_before_decoding() {
     let _turn = take_turn();
     let exposed = Exposed::alone(&[]);
     let ops = [0x12, 0].repeat(EMPTY_OPS);
@@ -41,7 +41,7 @@ fn a_million_operations_are_refused_before_they_are_decoded() {
     let message = Bytes::from([&[0], &length[..], &ops].concat());
     // Each message exists twice for a moment: as received parts, and complete.
     let bound = OTHERWISE + (2 * TXNS * message.len()) as u64;
-    exposed.bear("a million operations", bound, |target| {
+    exposed.withstand("a million operations", bound, |target| {
         let refused = runtime().block_on(async {
             let mut calls = JoinSet::new();
             for _ in 0..TXNS {
@@ -56,7 +56,7 @@ fn a_million_operations_are_refused_before_they_are_decoded() {
     });
     let ops = vec!["{}"; EMPTY_OPS].join(",");
     let body = format!("{{\"success\":[{ops}]}}");
-    exposed.bear("the same in JSON", OTHERWISE, |target| {
+    exposed.withstand("the same in JSON", OTHERWISE, |target| {
         let mut exchange = Exchange::start(target, "POST /v3/kv/txn", "", body.as_bytes());
         assert_eq!(exchange.code(TIMEOUT), Some(400));
     });
@@ -103,7 +103,7 @@ async fn read_meanwhile(target: SocketAddr, done: &AtomicUsize) -> usize {
 }
 
 #[test]
-fn long_reads_of_one_client_leave_others_their_turns() {
+fn long_reads_do_not_starve_other_clients() {
     let _turn = take_turn();
     let exposed = Exposed::alone(&[]);
     let target = exposed.target();
@@ -140,7 +140,7 @@ fn long_reads_of_one_client_leave_others_their_turns() {
 }
 
 #[test]
-fn hashes_of_one_client_leave_others_their_turns() {
+fn hashes_do_not_starve_other_clients() {
     let _turn = take_turn();
     let exposed = Exposed::alone(&[]);
     let target = exposed.target();
@@ -186,7 +186,7 @@ async fn log_in(auth: &mut AuthClient<tonic::transport::Channel>, password: &str
 }
 
 #[test]
-fn wrong_passwords_do_not_lock_out_who_has_the_right_one() {
+fn wrong_passwords_do_not_block_valid_logins() {
     let _turn = take_turn();
     let exposed = Exposed::alone(&[]);
     let target = exposed.target();
@@ -215,7 +215,7 @@ fn wrong_passwords_do_not_lock_out_who_has_the_right_one() {
 /// A token names the entry that issued it. The member may not have that entry yet, but it must not
 /// be far ahead.
 #[test]
-fn nobody_waits_for_the_entry_of_a_token_that_is_made_up() {
+fn forged_token_does_not_wait_for_its_entry() {
     let _turn = take_turn();
     let exposed = Exposed::alone(&[]);
     let target = exposed.target();
@@ -237,7 +237,7 @@ fn nobody_waits_for_the_entry_of_a_token_that_is_made_up() {
 
 /// If this many operations are allowed, they are decoded on separate threads.
 #[test]
-fn many_operations_are_carried_out_where_they_are_allowed() {
+fn large_transactions_run_if_allowed() {
     let _turn = take_turn();
     let exposed = Exposed::alone(&["max-txn-ops=5000"]);
     let target = exposed.target();

@@ -51,7 +51,7 @@ impl Drop for Relay {
 }
 
 #[test]
-fn connections_are_carried_to_members_that_can_be_reached() {
+fn connections_are_forwarded_to_reachable_members() {
     let pki = Pki::new();
     let mut cluster = Cluster::start_with(3, &pki.options());
     let ctl = pki.ctl(&cluster);
@@ -86,7 +86,7 @@ fn connections_are_carried_to_members_that_can_be_reached() {
 }
 
 #[test]
-fn members_are_found_by_records_and_must_prove_that_they_are_the_domains() {
+fn members_from_srv_records_need_certificate_of_the_domain() {
     let server = NameServer::start();
     let pki = Pki::new();
     let cluster = Cluster::start_with(1, &pki.options());
@@ -124,7 +124,7 @@ fn refusal(words: &[&str], server: &NameServer) -> (Option<i32>, String) {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused() {
+fn invalid_arguments_are_refused() {
     let server = NameServer::start();
     let (code, told) = refusal(&[], &server);
     assert_eq!(code, Some(0));

@@ -151,7 +151,7 @@ fn refused<T>(outcome: Result<T, Status>) -> (Code, String) {
 }
 
 #[test]
-fn a_certificates_name_is_a_user() {
+fn certificate_name_is_the_user() {
     let (dir, threads) = (TempDir::new().unwrap(), IoThreads::start("peer", 1).unwrap());
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let entered = runtime.enter();
@@ -160,14 +160,14 @@ fn a_certificates_name_is_a_user() {
     runtime.block_on(async {
         lead(&member.core).await;
         set_up(&services).await;
-        calls_are_judged_by_names(&services).await;
+        calls_are_authorized_by_name(&services).await;
         gateway_refuses_names(&services).await;
     });
     (member.stop)();
     threads.stop();
 }
 
-async fn calls_are_judged_by_names(services: &Services) {
+async fn calls_are_authorized_by_name(services: &Services) {
     let named = |name: &str| Connection {
         services: services.clone(),
         name: Some(CertifiedName(name.into())),
@@ -180,7 +180,7 @@ async fn calls_are_judged_by_names(services: &Services) {
     let read = pb::RangeRequest { key: "a/1".into(), ..Default::default() };
     assert_eq!(kv.range(read.clone()).await.unwrap().into_inner().count, 1);
     KvClient::new(named("root")).put(put("b")).await.unwrap();
-    assert_eq!(refused(KvClient::new(named("stranger")).put(put("a/1")).await), denied);
+    assert_eq!(refused(KvClient::new(named("unknown")).put(put("a/1")).await), denied);
     // A certificate without a name refers to a user that does not exist.
     assert_eq!(refused(KvClient::new(named("")).put(put("a/1")).await), denied);
     let grant = pb::LeaseGrantRequest { ttl: 60, id: 0 };

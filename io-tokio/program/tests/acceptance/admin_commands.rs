@@ -37,7 +37,7 @@ type Step = (&'static str, Part);
 use Part::{All, Columns, Json, Lines, Until};
 
 use crate::support::ctl::Ctl;
-use crate::support::{self, Cluster, Options, assert_eventually, judge};
+use crate::support::{self, Cluster, Options, assert_eventually, reference_etcd};
 
 /// Pseudo-commands that wait until every member's storage version is lowered or restored. etcd
 /// checks for that every five seconds.
@@ -122,14 +122,14 @@ const SCRIPT: &[Step] = &[
 ];
 
 /// Three members, and `etcdctl` for them.
-struct Bench {
+struct Fixture {
     ctl: Ctl,
     cluster: Cluster,
     /// IDs by name, in `etcdctl`'s format.
     ids: Vec<(String, String)>,
 }
 
-impl Bench {
+impl Fixture {
     fn start(server: Option<&Path>) -> Self {
         let mut cluster = Cluster::prepare(3, &Options::default());
         let ctl = Ctl::newest(&cluster);
@@ -220,12 +220,12 @@ impl Bench {
             self.learn_ids();
         }
         let printed = part.of(&String::from_utf8_lossy(&output.stdout));
-        let complaints = String::from_utf8_lossy(&output.stderr).into_owned();
+        let errors = String::from_utf8_lossy(&output.stderr).into_owned();
         // Log lines contain the time.
         let is_log = |line: &&str| line.starts_with('{');
-        let complaints: Vec<&str> = complaints.lines().filter(|line| !is_log(line)).collect();
+        let errors: Vec<&str> = errors.lines().filter(|line| !is_log(line)).collect();
         let code = output.status.code();
-        let mut said = format!("{code:?}\n{printed}\n{}", complaints.join("\n"));
+        let mut said = format!("{code:?}\n{printed}\n{}", errors.join("\n"));
         for (name, meant) in self.words() {
             let decimal = u64::from_str_radix(&meant, 16).map(|id| id.to_string());
             said = said.replace(&meant, &name);
@@ -299,10 +299,10 @@ fn level(value: &mut Value) {
 }
 
 #[test]
-fn an_operator_cannot_tell_them_apart() {
-    let judge = judge::find();
-    let mut etcd = Bench::start(Some(&judge));
-    let mut ours = Bench::start(None);
+fn admin_commands_print_the_same_as_with_etcd() {
+    let etcd_program = reference_etcd::find();
+    let mut etcd = Fixture::start(Some(&etcd_program));
+    let mut ours = Fixture::start(None);
     let (mut differences, mut served) = (Vec::new(), 0);
     for &step in SCRIPT {
         let (theirs, own) = (etcd.say(step), ours.say(step));
@@ -326,11 +326,11 @@ fn flags(program: &Path) -> BTreeSet<String> {
 }
 
 #[test]
-fn every_flag_of_etcds_is_known() {
+fn every_flag_of_etcd_is_known() {
     // Flags that etcd's help text still lists, but its parser does not accept.
     const GONE: [&str; 2] = ["discovery", "discovery-proxy"];
-    let judge = judge::find();
-    let (theirs, ours) = (flags(&judge), flags(&support::program()));
+    let etcd_program = reference_etcd::find();
+    let (theirs, ours) = (flags(&etcd_program), flags(&support::program()));
     let unknown: Vec<_> =
         theirs.difference(&ours).filter(|name| !GONE.contains(&name.as_str())).collect();
     assert!(unknown.is_empty(), "{unknown:?}");

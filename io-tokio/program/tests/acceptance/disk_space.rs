@@ -16,7 +16,7 @@ use crate::maintenance::{SmallDisk, used};
 use crate::support::api::{Api, agreed_state, background, leader_of};
 use crate::support::offline::{Tool, text};
 use crate::support::{
-    Cluster, Member, Options, is_quorate, judge, require_quorate, wait_for, wire,
+    Cluster, Member, Options, is_quorate, reference_etcd, require_quorate, wait_for, wire,
 };
 
 const SOON: Duration = Duration::from_secs(30);
@@ -28,7 +28,7 @@ fn noise(seed: u64, bytes: usize) -> Vec<u8> {
 }
 
 #[test]
-fn a_large_value_written_anew_needs_no_more_than_its_size() {
+fn overwritten_large_value_needs_only_its_size() {
     const QUOTA: u64 = 32 << 20;
     const BYTES: usize = 900_000;
     let flags = vec![format!("--quota-backend-bytes={QUOTA}")];
@@ -156,7 +156,7 @@ fn measure(cluster: &Cluster, loaded: Duration, idle: Duration) -> Found {
 /// `QUORATE_SPACE_SECONDS` sets the duration; from one minute on, an idle minute follows. With
 /// `QUORATE_ACCEPT_SERVER` it prints the same figures for etcd.
 #[test]
-fn what_kubernetes_leaves_behind_is_not_counted_and_not_moved_about() {
+fn kubernetes_load_is_sized_correctly_and_idle_writes_are_bounded() {
     let seconds = env::var("QUORATE_SPACE_SECONDS").ok().and_then(|text| text.parse().ok());
     let loaded = Duration::from_secs(seconds.unwrap_or(12));
     let idle = loaded.min(Duration::from_secs(60));
@@ -201,7 +201,7 @@ impl Drop for Ballast {
 }
 
 #[test]
-fn a_full_disk_takes_one_member_out_and_two_refuse_writes() {
+fn one_full_disk_is_tolerated_and_two_refuse_writes() {
     require_quorate();
     let mut cluster = Cluster::prepare(3, &Options::default());
     let mount = |folder: &PathBuf| SmallDisk::mount(folder, 480 << 20);
@@ -344,7 +344,7 @@ fn defragmentation_waits_until_its_copy_fits() {
 }
 
 #[test]
-fn merge_that_the_store_begins_waits_for_space() {
+fn background_merge_waits_for_space() {
     let mut cluster = Cluster::prepare(1, &Options::default());
     let member = &mut cluster.members[0];
     let _disk = mount_small_disk(member);
@@ -377,13 +377,13 @@ fn merge_that_the_store_begins_waits_for_space() {
 }
 
 #[test]
-fn snapshot_that_does_not_fit_is_given_up_and_comes_again() {
+fn snapshot_that_does_not_fit_is_aborted_and_resent() {
     receive_snapshot_on_small_disk(None);
 }
 
 #[test]
-fn snapshot_from_etcd_that_does_not_fit_is_given_up_and_comes_again() {
-    receive_snapshot_on_small_disk(Some(&judge::find()));
+fn snapshot_from_etcd_that_does_not_fit_is_aborted_and_resent() {
+    receive_snapshot_on_small_disk(Some(&reference_etcd::find()));
 }
 
 fn receive_snapshot_on_small_disk(others: Option<&Path>) {

@@ -7,9 +7,9 @@ use quorate_proto::etcdserverpb::{self as pb, alarm_request::AlarmAction, reques
 use quorate_proto::{v3electionpb as election, v3lockpb as lock};
 use tonic::Status;
 
-use crate::support::judge::level_spaces;
+use crate::support::reference_etcd::level_spaces;
 
-use super::{Said, Side};
+use super::{CallResult, Side};
 
 pub(super) fn key(word: &str) -> Bytes {
     Bytes::copy_from_slice(word.as_bytes())
@@ -36,10 +36,10 @@ macro_rules! ask {
 }
 
 impl Side {
-    pub(super) fn ask(&mut self, who: &str, words: &[&str]) -> Said {
+    pub(super) fn ask(&mut self, who: &str, words: &[&str]) -> CallResult {
         match words {
-            ["login", name, password] => self.log_in(who, (name, password), name),
-            ["login", name, password, "as", under] => self.log_in(who, (name, password), under),
+            ["login", name, password] => self.log_in(who, name, password, name),
+            ["login", name, password, "as", under] => self.log_in(who, name, password, under),
             ["converse", name] => self.converse(who, name),
             ["member", "add-learner", url] => self.add_learner(who, url),
             ["proclaim", _] | ["resign-seat"] => self.ask_seat(who, words),
@@ -56,11 +56,11 @@ impl Side {
             ["put" | "get" | "del" | "range-stream" | "txn" | "compact" | "watch", ..] => {
                 self.ask_keys(who, words)
             }
-            _ => self.ask_upkeep(who, words),
+            _ => self.ask_maintenance(who, words),
         }
     }
 
-    fn ask_auth(&self, who: &str, what: &str) -> Said {
+    fn ask_auth(&self, who: &str, what: &str) -> CallResult {
         match what {
             "enable" => {
                 let request = pb::AuthEnableRequest {};
@@ -77,7 +77,7 @@ impl Side {
         }
     }
 
-    fn ask_user(&self, who: &str, words: &[&str]) -> Said {
+    fn ask_user(&self, who: &str, words: &[&str]) -> CallResult {
         let add = |name: &str| pb::AuthUserAddRequest { name: name.to_owned(), ..<_>::default() };
         let change = |name: &str, password: &str, hashed: &str| pb::AuthUserChangePasswordRequest {
             name: name.to_owned(),
@@ -126,7 +126,7 @@ impl Side {
         }
     }
 
-    fn ask_role(&self, who: &str, words: &[&str]) -> Said {
+    fn ask_role(&self, who: &str, words: &[&str]) -> CallResult {
         let permitted = |request| {
             ask!(self, who, "Auth/RoleGrantPermission", AuthRoleGrantPermissionResponse, request)
         };
@@ -171,7 +171,7 @@ impl Side {
         }
     }
 
-    fn ask_keys(&self, who: &str, words: &[&str]) -> Said {
+    fn ask_keys(&self, who: &str, words: &[&str]) -> CallResult {
         match *words {
             ["put", key, value, ref more @ ..] => {
                 ask!(self, who, "KV/Put", PutResponse, put(key, value, more))
@@ -213,7 +213,7 @@ impl Side {
         }
     }
 
-    fn ask_lease(&self, who: &str, words: &[&str]) -> Said {
+    fn ask_lease(&self, who: &str, words: &[&str]) -> CallResult {
         let number = |word: &str| word.parse().expect("a number");
         match *words {
             ["grant", id, ttl] => {
@@ -248,7 +248,7 @@ impl Side {
         }
     }
 
-    fn ask_member(&self, who: &str, words: &[&str]) -> Said {
+    fn ask_member(&self, who: &str, words: &[&str]) -> CallResult {
         let number = |word: &str| match word {
             "learner" => self.learner,
             word => word.parse().expect("a number"),
@@ -288,7 +288,7 @@ impl Side {
         }
     }
 
-    fn ask_upkeep(&self, who: &str, words: &[&str]) -> Said {
+    fn ask_maintenance(&self, who: &str, words: &[&str]) -> CallResult {
         let alarm = |action: AlarmAction| {
             let alarm = pb::AlarmType::Nospace.into();
             let action = action.into();
@@ -341,7 +341,7 @@ impl Side {
     }
 
     /// A candidate's key contains its lease.
-    fn ask_procedure(&mut self, who: &str, words: &[&str]) -> Said {
+    fn ask_procedure(&mut self, who: &str, words: &[&str]) -> CallResult {
         let number = |word: &str| word.parse::<i64>().expect("a number");
         match *words {
             ["lock", name, lease] => {

@@ -64,7 +64,7 @@ fn read_ourselves(folder: &Path, first: &str) -> Vec<String> {
 }
 
 #[test]
-fn etcd_reads_the_log_of_a_member_that_has_lived() {
+fn etcd_reads_log_after_load_compaction_and_restart() {
     let flags = vec!["--snapshot-count=150".into(), "--snapshot-catchup-entries=20".into()];
     let mut cluster = Cluster::start_with(1, &Options { flags });
     let addrs = [cluster.members[0].client];

@@ -19,7 +19,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::time::Instant;
 
-use crate::support::{judge, number_from, require_quorate};
+use crate::support::{number_from, reference_etcd, require_quorate};
 pub(crate) use hosts::Hosts;
 pub(crate) use plan::{Founding, Program};
 use plan::{Mistake, Plan, Step};
@@ -40,7 +40,7 @@ fn run(plan: &Plan, etcd: &Path) {
 #[test]
 fn random_actions_and_mistakes_lose_nothing() {
     require_quorate();
-    let etcd = judge::find();
+    let etcd = reference_etcd::find();
     let first = number_from("QUORATE_MISTAKES_SEED", 1);
     let seeds = first..first + number_from("QUORATE_MISTAKES_ROUNDS", 2);
     let fails = |seed: &u64| {
@@ -56,7 +56,7 @@ fn random_actions_and_mistakes_lose_nothing() {
 #[test]
 fn wiped_first_node_beside_etcd_founds_no_second_cluster() {
     require_quorate();
-    let etcd = judge::find();
+    let etcd = reference_etcd::find();
     let programs = [Program::Quorate, Program::Etcd, Program::Etcd];
     let founding = Founding { programs, is_grown: true, has_short_log: false };
     let wipe = Step::Mistake { host: 0, mistake: Mistake::WipedDisk, is_prompt: false };

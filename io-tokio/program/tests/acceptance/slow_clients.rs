@@ -61,7 +61,7 @@ async fn watch_all(
 }
 
 #[test]
-async fn watchers_that_do_not_read_cost_what_the_bounds_say() {
+async fn unread_watches_use_bounded_memory() {
     let cluster = tokio::task::spawn_blocking(filled).await.expect("a task");
     let member = &cluster.members[0];
     // A reader comes first, so that the cost of reading the history is not attributed to the
@@ -88,7 +88,7 @@ async fn watchers_that_do_not_read_cost_what_the_bounds_say() {
 }
 
 #[test]
-async fn ranges_that_are_not_read_cost_what_the_bounds_say() {
+async fn unread_ranges_use_bounded_memory() {
     let cluster = tokio::task::spawn_blocking(filled).await.expect("a task");
     let member = &cluster.members[0];
     let (key, range_end) = (Bytes::from_static(b"\0"), Bytes::from_static(b"\0"));

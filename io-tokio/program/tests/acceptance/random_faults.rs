@@ -14,7 +14,7 @@ use std::time::Duration;
 use quorate_test_harness::ignore;
 use rustix::process::Signal;
 
-use crate::faulty_fs::{Illness, Loss, Platter, Rng};
+use crate::faulty_fs::{Faults, FaultyFs, Loss, Rng};
 use crate::support::api::{Api, agreed_state, leader_of};
 use crate::support::history::{self, Recorder};
 use crate::support::load::Load;
@@ -35,7 +35,7 @@ const ROUNDS_PER_CLUSTER: u64 = 10;
 
 /// A fault of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Trouble {
+enum Fault {
     /// Its process is killed.
     Death,
     /// Its process is killed, and unsynced data are lost.
@@ -53,41 +53,41 @@ enum Trouble {
     Partition,
 }
 
-const TROUBLES: [Trouble; 7] = [
-    Trouble::Death,
-    Trouble::PowerCut,
-    Trouble::Sleep,
-    Trouble::SyncsFail,
-    Trouble::Full,
-    Trouble::Hang,
-    Trouble::Partition,
+const FAULTS: [Fault; 7] = [
+    Fault::Death,
+    Fault::PowerCut,
+    Fault::Sleep,
+    Fault::SyncsFail,
+    Fault::Full,
+    Fault::Hang,
+    Fault::Partition,
 ];
 
 /// Members with their own disks and places.
-struct Scene<'a> {
+struct Fixture<'a> {
     cluster: Cluster,
-    platters: Vec<Platter>,
+    disks: Vec<FaultyFs>,
     net: &'a Net,
     recorder: Arc<Recorder>,
     /// Number of clients so far.
     clients: u64,
 }
 
-impl<'a> Scene<'a> {
+impl<'a> Fixture<'a> {
     fn begin(net: &'a Net) -> Self {
         let hosts: Vec<_> = (0..MEMBERS).map(net::address).collect();
         let flags = vec!["--snapshot-count=500".to_string()];
         let mut cluster = Cluster::prepare_at(&hosts, &Options { flags });
         let mount = |member: &support::Member| {
             std::fs::create_dir(&member.data_dir).expect("a folder for a disk");
-            Platter::mount(&member.data_dir).unwrap_or_else(|why| ignore(why))
+            FaultyFs::mount(&member.data_dir).unwrap_or_else(|why| ignore(why))
         };
-        let platters = cluster.members.iter().map(mount).collect();
+        let disks = cluster.members.iter().map(mount).collect();
         for (place, member) in cluster.members.iter_mut().enumerate() {
             net.within(place, || member.spawn());
         }
         cluster.members.iter_mut().for_each(support::Member::wait_until_ready);
-        Self { cluster, platters, net, recorder: Arc::new(Recorder::new()), clients: 0 }
+        Self { cluster, disks, net, recorder: Arc::new(Recorder::new()), clients: 0 }
     }
 
     /// Runs one round, checks the result, and describes the round.
@@ -95,30 +95,30 @@ impl<'a> Scene<'a> {
         let mut rng = Rng::new(seed);
         let leader = leader_of(&self.cluster);
         let victim = if rng.one_in(2) { leader } else { rng.below(MEMBERS as u64) as usize };
-        let trouble = TROUBLES[rng.below(TROUBLES.len() as u64) as usize];
+        let fault = FAULTS[rng.below(FAULTS.len() as u64) as usize];
         let second = rng.one_in(4).then(|| {
             let other = (victim + 1 + rng.below(2) as usize) % MEMBERS;
-            (other, TROUBLES[rng.below(TROUBLES.len() as u64) as usize])
+            (other, FAULTS[rng.below(FAULTS.len() as u64) as usize])
         });
         let load = self.load();
         std::thread::sleep(Duration::from_millis(300 + rng.below(500)));
         let begun = load.recorder.now();
-        self.strike(victim, trouble);
-        if let Some((other, trouble)) = second {
-            self.strike(other, trouble);
+        self.inject(victim, fault);
+        if let Some((other, fault)) = second {
+            self.inject(other, fault);
         }
         let gap = second.is_none().then(|| self.resumed(&load, begun));
         std::thread::sleep(Duration::from_millis(rng.below(2_000)));
-        self.mend(victim, trouble, &mut rng);
-        if let Some((other, trouble)) = second {
-            self.mend(other, trouble, &mut rng);
+        self.mend(victim, fault, &mut rng);
+        if let Some((other, fault)) = second {
+            self.mend(other, fault, &mut rng);
         }
         self.net.heal();
         let healed = self.resumed(&load, load.recorder.now());
         let operations = load.stop();
         self.check(&operations);
         let role = if victim == leader { "leader" } else { "member" };
-        format!("{trouble:?} of the {role}, {second:?}: writes after {gap:?}, healed {healed:?}")
+        format!("{fault:?} of the {role}, {second:?}: writes after {gap:?}, healed {healed:?}")
     }
 
     fn load(&mut self) -> Load {
@@ -128,17 +128,17 @@ impl<'a> Scene<'a> {
         Load::go_on(Arc::clone(&self.recorder), &addrs, clients, Duration::from_millis(15))
     }
 
-    fn strike(&mut self, victim: usize, trouble: Trouble) {
+    fn inject(&mut self, victim: usize, fault: Fault) {
         let member = &mut self.cluster.members[victim];
-        let ill = match trouble {
-            Trouble::Death | Trouble::PowerCut => return member.kill(),
-            Trouble::Sleep => return member.signal(Signal::STOP),
-            Trouble::Partition => return self.cut_off(victim),
-            Trouble::SyncsFail => Illness { fails_syncs: true, ..Illness::default() },
-            Trouble::Full => Illness { is_full: true, ..Illness::default() },
-            Trouble::Hang => Illness { hangs: true, ..Illness::default() },
+        let ill = match fault {
+            Fault::Death | Fault::PowerCut => return member.kill(),
+            Fault::Sleep => return member.signal(Signal::STOP),
+            Fault::Partition => return self.cut_off(victim),
+            Fault::SyncsFail => Faults { fails_syncs: true, ..Faults::default() },
+            Fault::Full => Faults { is_full: true, ..Faults::default() },
+            Fault::Hang => Faults { hangs: true, ..Faults::default() },
         };
-        self.platters[victim].ail(ill);
+        self.disks[victim].set_faults(ill);
     }
 
     fn cut_off(&self, victim: usize) {
@@ -147,15 +147,15 @@ impl<'a> Scene<'a> {
         self.net.link(&pairs, Link { is_cut: true, ..Link::default() });
     }
 
-    fn mend(&mut self, victim: usize, trouble: Trouble, rng: &mut Rng) {
+    fn mend(&mut self, victim: usize, fault: Fault, rng: &mut Rng) {
         let member = &mut self.cluster.members[victim];
-        let says = match trouble {
-            Trouble::Sleep => return member.signal(Signal::CONT),
-            Trouble::Partition => return,
-            Trouble::Hang => return self.platters[victim].ail(Illness::default()),
-            Trouble::Death | Trouble::PowerCut => None,
-            Trouble::SyncsFail => Some("cannot sync"),
-            Trouble::Full => Some("free space on this disk"),
+        let says = match fault {
+            Fault::Sleep => return member.signal(Signal::CONT),
+            Fault::Partition => return,
+            Fault::Hang => return self.disks[victim].set_faults(Faults::default()),
+            Fault::Death | Fault::PowerCut => None,
+            Fault::SyncsFail => Some("cannot sync"),
+            Fault::Full => Some("free space on this disk"),
         };
         if let Some(words) = says {
             // Only a write can notice the fault.
@@ -163,13 +163,13 @@ impl<'a> Scene<'a> {
             let status = member.wait_for_exit(END_MAX);
             let log = member.log();
             assert!(!status.success() && log.contains(words), "{status}: {log}");
-            self.platters[victim].ail(Illness::default());
+            self.disks[victim].set_faults(Faults::default());
         }
-        if matches!(trouble, Trouble::PowerCut | Trouble::SyncsFail) {
+        if matches!(fault, Fault::PowerCut | Fault::SyncsFail) {
             let unit = if rng.one_in(2) { 512 } else { 4096 };
             let lost = Loss::Scattered { unit, has_garbage: false };
             let loss = if rng.one_in(2) { Loss::All } else { lost };
-            self.platters[victim].cut(loss, rng);
+            self.disks[victim].cut(loss, rng);
         }
         let member = &mut self.cluster.members[victim];
         self.net.within(victim, || member.spawn());
@@ -199,16 +199,16 @@ impl<'a> Scene<'a> {
     }
 }
 
-impl Drop for Scene<'_> {
+impl Drop for Fixture<'_> {
     fn drop(&mut self) {
         // Disks can be unmounted only after their processes have ended.
         self.cluster.members.iter_mut().for_each(support::Member::kill);
-        self.platters.clear();
+        self.disks.clear();
     }
 }
 
 #[test]
-fn nothing_acknowledged_is_lost_in_any_trouble() {
+fn acknowledged_writes_survive_random_faults() {
     require_quorate();
     let net = Net::build(MEMBERS + 1);
     let (count, first) =
@@ -216,10 +216,10 @@ fn nothing_acknowledged_is_lost_in_any_trouble() {
     let seeds: Vec<u64> = (first..first + count).collect();
     for seeds in seeds.chunks(ROUNDS_PER_CLUSTER as usize) {
         net.within(CLIENTS_PLACE, || {
-            let mut scene = Scene::begin(&net);
+            let mut fixture = Fixture::begin(&net);
             for seed in seeds {
                 eprintln!("round {seed}:");
-                eprintln!("  {}", scene.round(*seed));
+                eprintln!("  {}", fixture.round(*seed));
             }
         });
     }

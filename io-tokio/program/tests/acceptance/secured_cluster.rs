@@ -42,7 +42,7 @@ fn nobody(pki: &Pki) -> Issued {
 }
 
 #[test]
-fn both_generations_of_etcdctl_are_served() {
+fn old_and_new_etcdctl_are_served() {
     let pki = Pki::new();
     let cluster = start(&pki);
     let files = shown(&pki.authority.cert(), &nobody(&pki));
@@ -82,7 +82,7 @@ fn assert_round(program: Command, steps: &[&str]) {
 }
 
 #[test]
-fn the_go_client_is_served() {
+fn go_client_is_served() {
     let steps = ["keys", "transactions", "watches", "leases", "mutexes", "elections"];
     assert_round(Command::new(go_client()), &steps);
 }
@@ -90,7 +90,7 @@ fn the_go_client_is_served() {
 /// Uses a certificate: with a password, this client requests a token whenever it resumes a watch,
 /// and gives up if there is no leader yet.
 #[test]
-fn a_watch_of_the_go_client_outlives_its_member() {
+fn go_client_watch_survives_death_of_its_member() {
     let client = go_client();
     let pki = Pki::new();
     let mut cluster = start(&pki);
@@ -99,13 +99,13 @@ fn a_watch_of_the_go_client_outlives_its_member() {
 }
 
 #[test]
-fn the_rust_client_is_served() {
+fn rust_client_is_served() {
     let steps = ["puts_and_gets", "transactions", "watches", "leases", "locks", "elections"];
     assert_round(Command::new(rust_client()), &steps);
 }
 
 #[test]
-fn the_node_client_is_served() {
+fn node_client_is_served() {
     let steps = ["keys", "transactions", "watches", "leases", "locks", "elections"];
     assert_round(node_client(), &steps);
 }
@@ -125,7 +125,7 @@ fn etcd3gw_for_python_is_served() {
 /// Replaces certificates, the authority and the revocation list, while a client writes and reads on
 /// one connection and on new ones.
 #[test]
-fn everything_is_replaced_under_load_and_no_request_fails() {
+fn certificate_rotation_under_load_fails_no_request() {
     let client = go_client();
     let pki = Pki::new();
     let mut cluster = start(&pki);
@@ -194,10 +194,10 @@ fn is_let_in(addr: SocketAddr, authority: &Path, shown: &Issued) -> bool {
 }
 
 #[test]
-fn certificates_that_are_no_good_are_refused_and_the_log_says_why() {
+fn invalid_certificates_are_refused_and_logged() {
     let pki = Pki::new();
     let cluster = start(&pki);
-    let stranger = Authority::new(pki.dir.path(), "stranger");
+    let untrusted = Authority::new(pki.dir.path(), "untrusted");
     let of_client = |name: &str, wanted: &CertificateSpec<'_>| pki.authority.issue(name, wanted);
     let revoked = of_client("revoked", &as_client(41, "root"));
     replace(&pki.path("list"), &pki.authority.revoke(&[41]));
@@ -216,7 +216,7 @@ fn certificates_that_are_no_good_are_refused_and_the_log_says_why() {
         (of_client("expired", &expired), everywhere, "x509: certificate has expired"),
         (of_client("early", &early), everywhere, "x509: certificate is not valid yet"),
         (
-            stranger.issue("other", &as_client(11, "root")),
+            untrusted.issue("other", &as_client(11, "root")),
             everywhere,
             "x509: certificate signed by unknown authority",
         ),
