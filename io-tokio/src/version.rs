@@ -1,18 +1,33 @@
 //! The versions this server reports: the compatible version of etcd, and its own.
 
+use std::sync::OnceLock;
+
 use quorate_core::view::Facts;
 
 /// The etcd version this server is compatible with.
 pub const ETCD: &str = "3.7.4";
 /// The version of Quorate.
 pub const QUORATE: &str = env!("CARGO_PKG_VERSION");
-/// The commit this was built from, if the build set `QUORATE_GIT_SHA`.
+/// The value of `QUORATE_GIT_SHA` during the build. [`commit`] also knows the commit without it.
 pub const GIT_SHA: &str = match option_env!("QUORATE_GIT_SHA") {
     Some(sha) => sha,
     None => "not provided",
 };
 /// Reported in place of etcd's Go version.
 pub const LANGUAGE: &str = "none (Rust)";
+
+static COMMIT: OnceLock<&str> = OnceLock::new();
+
+/// Sets the commit that this process reports; empty means unknown. Only the first call counts.
+/// The program passes it at run time, because a constant would recompile this crate per commit.
+pub fn set_commit(commit: &'static str) {
+    COMMIT.get_or_init(|| commit);
+}
+
+/// The commit that the program was built from, or [`GIT_SHA`] if none was set.
+pub fn commit() -> &'static str {
+    COMMIT.get().copied().filter(|commit| !commit.is_empty()).unwrap_or(GIT_SHA)
+}
 
 /// The storage version in etcd's numbering. It equals the cluster version, as the layout has not
 /// changed since 3.6.
@@ -38,8 +53,9 @@ pub fn architecture() -> &'static str {
 /// The output of `--version`.
 pub fn banner() -> String {
     format!(
-        "etcd Version: {ETCD}\nGit SHA: {GIT_SHA}\nGo Version: {LANGUAGE}\n\
+        "etcd Version: {ETCD}\nGit SHA: {}\nGo Version: {LANGUAGE}\n\
          Go OS/Arch: {}/{}\nQuorate Version: {QUORATE}\n",
+        commit(),
         system(),
         architecture()
     )

@@ -239,23 +239,22 @@ impl Metrics {
 
 /// Adds the metrics whose values never change.
 fn put_constants(registry: &mut RegistryBuilder, quota_backend_bytes: u64) {
-    let version: Family<Labels, Gauge> = Family::default();
-    version.get_or_create(&vec![("server_version", crate::version::ETCD.to_owned())]).set(1);
-    registry.put("etcd_server_version", "The etcd version this server is compatible with", version);
-    let own: Family<Labels, Gauge> = Family::default();
-    own.get_or_create(&vec![("version", crate::version::QUORATE.to_owned())]).set(1);
-    registry.put("quorate_version", "The version of Quorate", own);
+    let mut info = |name, help, label, value: &str| {
+        let family: Family<Labels, Gauge> = Family::default();
+        family.get_or_create(&vec![(label, value.to_owned())]).set(1);
+        registry.put(name, help, family);
+    };
+    let help = "The etcd version this server is compatible with";
+    info("etcd_server_version", help, "server_version", crate::version::ETCD);
+    info("quorate_version", "The version of Quorate", "version", crate::version::QUORATE);
+    let help = "The commit that this program was built from";
+    info("quorate_build_info", help, "commit", crate::version::commit());
+    let help = "The language this server is written in, in place of a Go version";
+    info("etcd_server_go_version", help, "server_go_version", crate::version::LANGUAGE);
     let quota = registry.gauge("etcd_server_quota_backend_bytes", "Storage quota in bytes");
     quota.set(whole(quota_backend_bytes));
     let in_flight = "Requests for metrics being answered now";
     registry.gauge("promhttp_metric_handler_requests_in_flight", in_flight).set(1);
-    let go: Family<Labels, Gauge> = Family::default();
-    go.get_or_create(&vec![("server_go_version", crate::version::LANGUAGE.to_owned())]).set(1);
-    registry.put(
-        "etcd_server_go_version",
-        "The language this server is written in, in place of a Go version",
-        go,
-    );
 }
 
 /// Converts a value to the type of gauges.

@@ -37,7 +37,7 @@ pub(super) fn log_start(settings: &Settings) {
     info!(
         "etcd-version" = version::ETCD,
         "quorate-version" = version::QUORATE,
-        "git-sha" = version::GIT_SHA,
+        "git-sha" = version::commit(),
         "go-version" = version::LANGUAGE,
         "go-os" = version::system(),
         "go-arch" = version::architecture(),
