@@ -1,8 +1,10 @@
 //! Checks that the files in `io-tokio/packaging/` match the program.
 
+mod commit;
+
 use std::collections::BTreeSet;
 use std::fs;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -21,6 +23,13 @@ fn packaging() -> PathBuf {
 
 fn read(name: &str) -> String {
     fs::read_to_string(packaging().join(name)).unwrap()
+}
+
+/// The output of a command that must succeed.
+fn run(command: &mut Command) -> String {
+    let done = command.output().unwrap();
+    assert!(done.status.success(), "{command:?}: {}", String::from_utf8_lossy(&done.stderr));
+    String::from_utf8(done.stdout).unwrap()
 }
 
 /// systemd starts dependent services when the member reports readiness, which it does when it
@@ -216,19 +225,11 @@ fn the_work_of_a_profile_is_done() {
 fn the_package_has_everything_in_its_place() {
     find_client("dpkg-deb");
     let dir = TempDir::with_prefix("packaging").unwrap();
-    let built = Command::new(packaging().join("debian/build"))
-        .arg(env!("CARGO_BIN_EXE_quorate"))
-        .arg(dir.path())
-        .env("DPKG_DEB_COMPRESSOR_TYPE", "none")
-        .output()
-        .unwrap();
-    assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
-    let package = String::from_utf8(built.stdout).unwrap();
-    let list = Command::new("dpkg-deb").args(["--contents", package.trim_end()]).output().unwrap();
-    let list = String::from_utf8(list.stdout).unwrap();
+    let package = build_package(dir.path());
+    let list = run(Command::new("dpkg-deb").args(["--contents", &package]));
     let mut files: Vec<&str> = list
         .lines()
-        .filter(|line| !line.starts_with('d'))
+        .filter(|line| !line.starts_with('d') && !line.ends_with(".md") && !line.contains("/docs/"))
         .map(|line| line.split(" ./").nth(1).unwrap())
         .collect();
     files.sort_unstable();
@@ -237,35 +238,79 @@ fn the_package_has_everything_in_its_place() {
         [
             "etc/quorate/quorate.yaml",
             "usr/bin/quorate",
+            "usr/bin/quorate-sim",
             "usr/lib/quorate/etcdctl -> ../../bin/quorate",
             "usr/lib/quorate/etcdutl -> ../../bin/quorate",
             "usr/lib/systemd/system/quorate.service",
             "usr/share/bash-completion/completions/quorate",
             "usr/share/doc/quorate/changelog.gz",
             "usr/share/doc/quorate/copyright",
+            "usr/share/doc/quorate/io-tokio/packaging/monitoring -> ../../../../quorate/monitoring",
             "usr/share/fish/vendor_completions.d/quorate.fish",
+            "usr/share/man/man1/quorate-sim.1.gz",
             "usr/share/man/man1/quorate.1.gz",
+            "usr/share/quorate/monitoring/alerts.yaml",
+            "usr/share/quorate/monitoring/dashboard.json",
             "usr/share/zsh/vendor-completions/_quorate",
         ]
     );
-    let control = Command::new("dpkg-deb").args(["--field", package.trim_end()]).output().unwrap();
-    let control = String::from_utf8(control.stdout).unwrap();
+    let control = run(Command::new("dpkg-deb").args(["--field", &package]));
     let version = format!("Version: {}\n", env!("CARGO_PKG_VERSION"));
     for field in ["Package: quorate\n", &version, "Depends: libc6"] {
         assert!(control.contains(field), "{control}");
     }
-    check_scripts(package.trim_end(), dir.path());
+    let root = dir.path().join("root");
+    run(Command::new("dpkg-deb").args(["--raw-extract", &package]).arg(&root));
+    assert_eq!(run(Command::new(root.join("usr/bin/quorate-sim")).arg("stand-in")), "stand-in\n");
+    check_manual(&root.join("usr/share/doc/quorate"));
+    check_scripts(&root, dir.path());
+}
+
+/// Builds the package with a cargo that makes `echo` in place of the simulator. Returns its path.
+fn build_package(dir: &Path) -> String {
+    let script = "#!/bin/sh -e\n\
+        case $* in *'--profile ci -p quorate-sim-tests --bin quorate-sim '*) ;; *) exit 1 ;; esac\n\
+        install -D /bin/echo \"$CARGO_TARGET_DIR/ci/quorate-sim\"\n";
+    fs::write(dir.join("cargo"), script).unwrap();
+    fs::set_permissions(dir.join("cargo"), fs::Permissions::from_mode(0o755)).unwrap();
+    let package = run(Command::new(packaging().join("debian/build"))
+        .arg(env!("CARGO_BIN_EXE_quorate"))
+        .arg(dir)
+        .env("PATH", format!("{}:{}", dir.display(), std::env::var("PATH").unwrap()))
+        .env("CARGO_TARGET_DIR", dir.join("target"))
+        .env_remove("QUORATE_SIM")
+        .env("DPKG_DEB_COMPRESSOR_TYPE", "none"));
+    package.trim_end().to_owned()
+}
+
+/// The files that a page links to or shows.
+fn links(page: &Path) -> BTreeSet<String> {
+    let text: String = fs::read_to_string(page).unwrap().split("```").step_by(2).collect();
+    let targets = text.split("](").skip(1).filter_map(|rest| rest.split([')', '#']).next());
+    targets.filter(|it| !it.is_empty() && !it.contains("://")).map(str::to_owned).collect()
+}
+
+/// Every relative link works, and only links to source files are gone.
+fn check_manual(manual: &Path) {
+    let pages = run(Command::new("find").args([".", "-name", "*.md"]).current_dir(manual));
+    let mut pictures = 0;
+    for page in pages.lines() {
+        let packaged = manual.join(page);
+        let kept = links(&packaged);
+        for link in links(&packaging().join("../..").join(page)) {
+            let exists = packaged.parent().unwrap().join(&link).exists();
+            assert_eq!(kept.contains(&link), exists, "{page}: {link}");
+            let is_picture = link.ends_with(".png") || link.ends_with(".svg");
+            assert!(exists || !(is_picture || link.ends_with(".md")), "{page}: {link}");
+            pictures += usize::from(is_picture);
+        }
+    }
+    assert!(pages.contains("./README.md\n") && pictures > 5, "{pictures} pictures in {pages}");
 }
 
 /// Installs and removes the package below a directory where `etcd-client` has its `etcdctl`.
-fn check_scripts(package: &str, dir: &Path) {
-    let (root, stand_ins) = (dir.join("root"), dir.join("stand-ins"));
-    let run = |command: &mut Command| {
-        let done = command.output().unwrap();
-        assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
-        String::from_utf8(done.stdout).unwrap()
-    };
-    run(Command::new("dpkg-deb").arg("--raw-extract").args([Path::new(package), &root]));
+fn check_scripts(root: &Path, dir: &Path) {
+    let stand_ins = dir.join("stand-ins");
     // The test must not add users to this machine, nor change its services.
     fs::create_dir(&stand_ins).unwrap();
     for name in ["getent", "adduser", "systemctl"] {
@@ -277,7 +322,7 @@ fn check_scripts(package: &str, dir: &Path) {
     let path = format!("{}:{}", stand_ins.display(), std::env::var("PATH").unwrap());
     let script = |name: &str, args: &[&str]| {
         let mut script = Command::new(root.join("DEBIAN").join(name));
-        run(script.args(args).env("PATH", &path).env("DPKG_ROOT", &root))
+        run(script.args(args).env("PATH", &path).env("DPKG_ROOT", root))
     };
     let installed = ["etcdctl", "etcdutl"].map(|name| root.join("usr/bin").join(name));
     fs::write(&installed[0], "etcd-client's").unwrap();

@@ -133,6 +133,8 @@ impl Session {
             .env("PATH", format!("{path}:{}", std::env::var("PATH").unwrap()))
             .env("ROOT", dir.path().join("system"))
             .env("DPKG_DEB_COMPRESSOR_TYPE", "none")
+            // Otherwise the script for the Debian package builds the simulator, for minutes.
+            .env("QUORATE_SIM", "/bin/true")
             .process_group(0)
             .stdin(Stdio::piped())
             .stdout(out.try_clone().unwrap())
