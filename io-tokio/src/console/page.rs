@@ -1,4 +1,4 @@
-//! Builds the console's page from three files, and sets the browser's security headers.
+//! Builds the console's page from its files, and sets the browser's security headers.
 
 use std::sync::LazyLock;
 
@@ -15,7 +15,20 @@ use tonic::body::Body;
 
 const FRAME: &str = include_str!("page.html");
 const STYLE: &str = include_str!("page.css");
-const SCRIPT: &str = include_str!("page.js");
+/// The files share one scope. The last one starts the page.
+const SCRIPT: &str = concat!(
+    "\"use strict\";\n(() => {\n",
+    include_str!("script/dom.js"),
+    include_str!("script/api.js"),
+    include_str!("script/format.js"),
+    include_str!("script/overview.js"),
+    include_str!("script/key_detail.js"),
+    include_str!("script/key_tree.js"),
+    include_str!("script/leases.js"),
+    include_str!("script/watches.js"),
+    include_str!("script/main.js"),
+    "})();\n"
+);
 /// Placeholders in the page for the style and the script.
 const STYLE_PLACE: &str = "/* style */";
 const SCRIPT_PLACE: &str = "/* script */";

@@ -4,6 +4,8 @@
 //! QUORATE_ACCEPT_PICTURES=1   save screenshots to docs/pictures
 //! ```
 
+mod key_tree;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -88,7 +90,8 @@ fn grant(member: SocketAddr, id: u64, key: &str) {
 struct Traffic(Arc<AtomicBool>, Option<std::thread::JoinHandle<()>>);
 
 impl Traffic {
-    fn start(member: SocketAddr) -> Self {
+    /// Each write is a transaction with this many puts, up to 40.
+    fn start(member: SocketAddr, puts: u64) -> Self {
         let is_over = Arc::new(AtomicBool::new(false));
         let seen = is_over.clone();
         let writing = std::thread::spawn(move || {
@@ -96,10 +99,14 @@ impl Traffic {
                 if seen.load(Ordering::Relaxed) {
                     return;
                 }
-                let key = base64(&format!("orders/{:02}", turn % 40));
-                let put = json!({ "key": key, "value": base64(&format!("order {turn}")) });
+                let put = |order: u64| {
+                    let (key, value) =
+                        (format!("orders/{:02}", order % 40), format!("order {order}"));
+                    json!({ "request_put": { "key": base64(&key), "value": base64(&value) } })
+                };
+                let txn = json!({ "success": (turn..turn + puts).map(put).collect::<Vec<_>>() });
                 let range = json!({ "key": base64("config/region") });
-                for (path, body) in [("put", put), ("range", range)] {
+                for (path, body) in [("txn", txn), ("range", range)] {
                     ask(member, &format!("POST /v3/kv/{path}"), "", body.to_string().as_bytes());
                 }
                 std::thread::sleep(Duration::from_millis(10 + 25 * (turn / 60 % 3)));
@@ -118,17 +125,53 @@ impl Drop for Traffic {
     }
 }
 
-/// Saves a screenshot in the light and the dark scheme.
-fn picture(browser: &mut Browser, name: &str) {
+/// The width and height of the browser's window.
+fn window_size(browser: &mut Browser) -> (u32, u32) {
+    serde_json::from_value(browser.eval("[innerWidth, innerHeight]")).unwrap()
+}
+
+/// Saves a screenshot for the manual, as high as the page's content.
+fn picture(browser: &mut Browser, name: &str, scheme: &str) {
     if !are_pictures_wanted() {
         return;
     }
-    for scheme in ["dark", "light"] {
-        browser.prefer(scheme);
-        std::thread::sleep(Duration::from_millis(700));
-        let picture = browser.picture();
-        keep_picture(&format!("console-{name}-{scheme}.png"), &picture);
-    }
+    let (width, height) = window_size(browser);
+    browser.prefer(scheme);
+    let content = browser.eval("document.activeElement.blur(); document.body.offsetHeight");
+    browser.resize(width, serde_json::from_value(content).unwrap());
+    std::thread::sleep(Duration::from_millis(700));
+    keep_picture(&format!("console-{name}-{scheme}.png"), &browser.picture());
+    browser.resize(width, height);
+}
+
+/// At a width of 375 px, nothing reaches beyond the window, and no part scrolls sideways.
+fn assert_fits_phone(browser: &mut Browser) {
+    let (width, height) = window_size(browser);
+    browser.resize(375, 667);
+    browser.wait_until("the narrow window", "innerWidth === 375");
+    let too_wide = browser.eval(
+        "[...document.querySelectorAll('html, body *')].filter((it) => {
+            const style = getComputedStyle(it);
+            const isCut = style.overflowX === 'hidden';
+            const scrolls = !isCut && style.overflowX !== 'visible' || it.tagName === 'HTML';
+            return it.tagName !== 'INPUT' && scrolls && it.scrollWidth > it.clientWidth
+                || style.display !== 'inline' && it.getBoundingClientRect().right > 375;
+        }).map((it) => it.outerHTML.slice(0, 80))",
+    );
+    assert_eq!(too_wide, json!([]));
+    browser.resize(width, height);
+}
+
+/// Submits the form of the keys.
+fn find(browser: &mut Browser, prefix: &str, search: &str) {
+    browser.fill("#prefix", prefix);
+    browser.fill("#search", search);
+    browser.press("#find button");
+}
+
+/// Opens the first closed folder with this text.
+fn expand(browser: &mut Browser, folder: &str) {
+    browser.press_named("#found .folder[aria-expanded=false]", folder);
 }
 
 fn see_overview(browser: &mut Browser, cluster: &mut Cluster) {
@@ -146,13 +189,16 @@ fn see_overview(browser: &mut Browser, cluster: &mut Cluster) {
         "parseFloat(document.querySelector('#charts .number').innerText) > 0",
     );
     if are_pictures_wanted() {
-        std::thread::sleep(Duration::from_secs(75));
+        let _load = Traffic::start(cluster.members[1].client, 40);
+        std::thread::sleep(Duration::from_secs(62));
+        picture(browser, "overview", "light");
     }
-    picture(browser, "overview");
     // A member that is down is reported, and the others are still shown.
     cluster.members[2].kill();
     browser.wait_for_text("#tiles", "2 of 3");
     browser.wait_for_text("#members tbody tr:nth-child(3), #members tbody", "down");
+    browser.wait_for_text("#tiles", "1 unreachable");
+    assert_fits_phone(browser);
     cluster.members[2].start();
     browser.wait_for_text("#tiles", "3 of 3");
 }
@@ -179,18 +225,19 @@ fn etcd_leader_is_shown_with_its_program_and_version() {
     browser.wait_for_text("#members tbody tr:nth-child(1)", "down");
 }
 
-fn see_keys(browser: &mut Browser) {
+fn see_keys(browser: &mut Browser, member: SocketAddr) {
     browser.press("#nav a[href='#keys']");
-    // HTML in a key is shown as text.
-    browser.wait_for_text("#found", HOSTILE);
+    // HTML in a key and its value is shown as text.
+    browser.press_named("#found .key-button", HOSTILE);
+    browser.wait_for_text("#value", "<script>");
     assert_eq!(browser.eval("document.querySelectorAll('#keys img, #keys script').length"), 0);
-    browser.fill("#prefix", "config/");
+    call(member, "kv/deleterange", &json!({ "key": base64(HOSTILE) }));
     browser.press("#find button");
-    browser.wait_for_text("#count", "3");
-    browser.press_named("#found button", "config/greeting");
+    expand(browser, "config/");
+    browser.press_named("#found button", "greeting");
     // Control characters for text direction are shown as escapes.
     browser.wait_for_text("#value", "Grüße, \\u{202e}olleh");
-    browser.press_named("#found button", "config/limits");
+    browser.press_named("#found button", "limits");
     browser.wait_for_text("#value", "\"rate\": 400");
     browser.wait_until("history", "document.querySelectorAll('#history li').length === 5");
     let told = "[...document.querySelectorAll('#history .what')].map((it) => it.innerText)";
@@ -198,23 +245,38 @@ fn see_keys(browser: &mut Browser) {
     assert_eq!(browser.eval(told), expected);
     browser.press_named("#history button", "version 3");
     browser.wait_for_text("#value-title", "compared with revision");
-    browser.wait_for_text("#value .gone", "\"rate\": 100");
-    browser.wait_for_text("#value .come", "\"rate\": 250");
-    picture(browser, "history");
+    browser.wait_for_text("#value .removed", "\"rate\": 100");
+    browser.wait_for_text("#value .added", "\"rate\": 250");
+    picture(browser, "history", "dark");
+    assert_fits_phone(browser);
+    // The folder and the key stay open when the keys are listed again.
+    browser.press("#find button");
+    browser.wait_for_text("#value", "\"rate\": 400");
     // The keys at an old revision, at which the key was temporarily deleted.
     let revision = browser.eval("document.querySelector('#history button.deleted span').innerText");
     browser.fill("#revision", revision.as_str().expect("a number"));
-    browser.press("#find button");
-    browser.wait_for_text("#count", "0 at revision");
+    find(browser, "config/", "");
+    browser.wait_for_text("#count", "0 keys at revision");
     browser.fill("#revision", "1000000");
     browser.press("#find button");
     browser.wait_for_text("#find-wrong", "required revision is a future revision");
     browser.fill("#revision", "");
-    browser.fill("#prefix", "blobs/");
-    browser.press("#find button");
-    browser.wait_for_text("#found", "blobs/key");
-    browser.press_named("#found button", "blobs/key");
+    // The only folder opens by itself.
+    find(browser, "bl", "");
+    browser.press_named("#found .key-button", "key");
     browser.wait_for_text("#value", "ff 00 01 02 ff");
+}
+
+/// The detail stays below its lease while the table is drawn again.
+fn see_detail_below_lease(browser: &mut Browser) {
+    browser.press_named("#lease-table button", "services/billing/a/alive");
+    browser.wait_for_text("#lease-table #value", "up");
+    let above = "document.querySelector('#detail').closest('tr').previousSibling";
+    browser.eval(&format!("void (window.first = {above})"));
+    browser.wait_until("the next update", &format!("{above} !== first"));
+    assert_eq!(browser.eval(&format!("{above}.cells[0].innerText")), "51");
+    picture(browser, "leases", "light");
+    assert_fits_phone(browser);
 }
 
 #[test]
@@ -226,18 +288,18 @@ fn people_see_members_keys_history_leases_watches_and_alarms() {
     for (id, key) in [(0x51, "services/billing/a/alive"), (0x52, "services/search/b/alive")] {
         grant(first, id, key);
     }
-    let traffic = Traffic::start(first);
+    let traffic = Traffic::start(first, 1);
     browser.resize(1280, 760);
     browser.open(&format!("http://{}/console", consoles[0]));
     see_overview(&mut browser, &mut cluster);
-    see_keys(&mut browser);
+    see_keys(&mut browser, first);
 
     browser.press("#nav a[href='#leases']");
     browser.wait_for_text("#lease-table", "services/search/b/alive");
     browser.wait_for_text("#lease-table", "600 s");
     let ids = "[...document.querySelectorAll('#lease-table td.mono')].map((it) => it.innerText)";
     assert_eq!(browser.eval(&format!("{ids}.sort()")), json!(["51", "52"]));
-    picture(&mut browser, "leases");
+    see_detail_below_lease(&mut browser);
 
     browser.press("#nav a[href='#watches']");
     browser.press("#follow-go");
@@ -248,7 +310,8 @@ fn people_see_members_keys_history_leases_watches_and_alarms() {
         "[...document.querySelectorAll('#watch-table tbody tr')].some(\
          (row) => row.cells[2]?.innerText === '2')",
     );
-    picture(&mut browser, "watches");
+    picture(&mut browser, "watches", "dark");
+    assert_fits_phone(&mut browser);
     drop(traffic);
 
     let member = browser.eval("document.querySelector('#watch-table .mono').innerText");
@@ -257,16 +320,15 @@ fn people_see_members_keys_history_leases_watches_and_alarms() {
     call(first, "maintenance/alarm", &alarm);
     browser.wait_for_text("#alarms", "NOSPACE on m");
     browser.press("#nav a[href='#overview']");
-    picture(&mut browser, "alarm");
+    browser.wait_for_text("#members", "leader");
+    assert_fits_phone(&mut browser);
 
     // Without a quorum, it shows what this member knows.
     cluster.members[1..].iter_mut().for_each(support::Member::kill);
     browser.wait_for_text("#members", "without leader");
     browser.press("#nav a[href='#keys']");
-    browser.fill("#prefix", "config/");
-    browser.press("#find button");
-    browser.wait_for_text("#count", "3");
-    browser.press_named("#found button", "config/region");
+    find(&mut browser, "config/", "");
+    browser.press_named("#found button", "region");
     browser.wait_for_text("#value", "eu-central");
     browser.press("#nav a[href='#leases']");
     browser.wait_for_text("#lease-table", "no leader");
@@ -281,7 +343,7 @@ fn top_shows_a_cluster_on_a_terminal() {
     let (cluster, _) = start(3);
     let first = cluster.members[0].client;
     fill(first);
-    let traffic = Traffic::start(first);
+    let traffic = Traffic::start(first, 1);
     let program = env!("CARGO_BIN_EXE_quorate");
     let line = format!("{program} ctl --endpoints={} top --interval=1s", cluster.endpoints());
     let terminal = Terminal::run(20, 112, &line);
@@ -329,15 +391,17 @@ fn with_users_on_there_is_nothing_but_the_login() {
     let (cluster, consoles) = start(1);
     let server = cluster.members[0].client;
     put(server, "a/1", "for alice");
+    put(server, "a/folder/secret", "for alice");
     put(server, "b/1", "for root");
     set_up_users(server);
-    browser.resize(960, 600);
+    browser.resize(560, 440);
     browser.open(&format!("http://{}/console/", consoles[0]));
     browser.wait_for_text("#login", "Log in");
     let seen = "[...document.querySelectorAll('header, main')].filter((it) => !it.hidden)\
                 .map((it) => it.id)";
     assert_eq!(browser.eval(seen), json!(["login"]));
-    picture(&mut browser, "login");
+    picture(&mut browser, "login", "light");
+    assert_fits_phone(&mut browser);
     browser.fill("#user", "alice");
     browser.fill("#password", "wrong");
     browser.press("#login button");
@@ -347,15 +411,18 @@ fn with_users_on_there_is_nothing_but_the_login() {
     browser.wait_for_text("#tiles", "1 of 1");
     // The console has the permissions of its user.
     browser.press("#nav a[href='#keys']");
-    browser.wait_for_text("#find-wrong", "etcdserver: permission denied");
-    browser.fill("#prefix", "a/");
-    browser.press("#find button");
-    browser.press_named("#found button", "a/1");
+    browser.wait_for_text("#find-wrong", "permission denied. Enter a prefix that you may read.");
+    find(&mut browser, "a/", "1");
+    browser.wait_for_text("#found .progress", "Found 1 in all 2 keys");
+    find(&mut browser, "a/", "");
+    expand(&mut browser, "folder/");
+    browser.press_named("#found .key-button", "secret");
     browser.wait_for_text("#value", "for alice");
+    assert_fits_phone(&mut browser);
     // After a logout the data disappear.
     browser.press("#leave");
     assert_eq!(browser.eval(seen), json!(["login"]));
-    assert_eq!(browser.eval("document.body.textContent.includes('for alice')"), false);
+    assert_eq!(browser.eval("/for alice|secret/.test(document.body.textContent)"), false);
     let none: [String; 0] = [];
     assert_eq!(browser.complaints(), none);
 }

@@ -1,0 +1,223 @@
+// Lists keys as a tree of folders, or searches their names.
+//
+// etcd has no folders. A folder is the keys with a prefix that ends in a slash, and a listing skips
+// from its first key to the end of that prefix. No request asks for all keys.
+
+/** @typedef {{prefix: Key, revision: number, signal: AbortSignal}} Query */
+/** @typedef {{key: Key, count?: number}} Entry A key, or a folder with its number of keys. */
+
+/** Entries of a folder, or matches of a search, that one click adds. */
+const PAGE_ENTRIES = 100;
+const SEARCH_BATCH_KEYS = 2000;
+/** A folder that is the only entry opens by itself, down to this depth. */
+const AUTO_OPEN_DEPTH_MAX = 4;
+
+/** Ends the requests for the rows that are shown. @type {AbortController | undefined} */
+let listing;
+/** Folders stay open when the keys are listed again, as at another revision. @type {Set<Key>} */
+const openFolders = new Set();
+/** The key that was open before that. @type {Key | undefined} */
+let keyToReopen;
+
+/** @param {Query} query @param {Key} from @param {number} limit */
+async function readKeys({ prefix, revision, signal }, from, limit) {
+  const request = { ...rangeOf(prefix, from), revision, limit, keys_only: true };
+  const { kvs, count, more } = await range(request, signal);
+  return { keys: kvs.map((kv) => atob(kv.key)), count, more };
+}
+
+/** @param {Query} query */
+async function countKeys({ prefix, revision, signal }) {
+  return (await range({ ...rangeOf(prefix), revision, count_only: true }, signal)).count;
+}
+
+/**
+ * One page of a folder, and where the next page begins. Takes at most two requests for each entry.
+ * @param {Query} query
+ * @param {Key} from
+ * @returns {Promise<{entries: Entry[], next?: Key}>}
+ */
+async function readFolder(query, from) {
+  /** @type {Entry[]} */
+  const entries = [];
+  for (let start = from; ;) {
+    const { keys, more } = await readKeys(query, start, PAGE_ENTRIES + 1);
+    for (const key of keys) {
+      const last = entries.at(-1);
+      if (last?.count !== undefined && key.startsWith(last.key)) {
+        last.count += 1;
+        continue;
+      }
+      const slash = key.indexOf("/", query.prefix.length);
+      const entry = slash < 0 ? { key } : { key: key.slice(0, slash + 1), count: 1 };
+      if (entries.length === PAGE_ENTRIES) return { entries, next: entry.key };
+      entries.push(entry);
+    }
+    const last = entries.at(-1);
+    if (!more || !last) return { entries };
+    if (last.count !== undefined) last.count = await countKeys({ ...query, prefix: last.key });
+    start = last.count === undefined ? `${last.key}\0` : prefixEnd(last.key);
+  }
+}
+
+/** @param {Query} query @param {Key} key @param {Key} name */
+function keyRow(query, key, name) {
+  /** @param {HTMLElement} button */
+  const open = (button) => { keyToReopen = undefined; openKey(key, button, row, query.revision); };
+  // A key that ends in a slash is inside the folder of the same name.
+  const button = keyButton(name ? shownKey(name) : span("dim", "(no name)"), open);
+  const row = el("li", {}, button);
+  // The detail can only move into a row that is in the document.
+  if (key === keyToReopen) queueMicrotask(() => open(button));
+  return row;
+}
+
+/** @param {Query} query Its prefix is the folder. @param {Child[]} label @param {number} depth */
+function folderRow(query, label, depth) {
+  /** @type {AbortController | undefined} */
+  let contents;
+  const click = () => {
+    contents?.abort();
+    contents = contents ? undefined : new AbortController();
+    button.ariaExpanded = String(Boolean(contents));
+    if (row.contains($("detail"))) closeKey();
+    button.nextSibling?.remove();
+    if (!contents) {
+      openFolders.delete(query.prefix);
+      return;
+    }
+    openFolders.add(query.prefix);
+    const list = row.appendChild(el("ul", {}));
+    list.style.setProperty("--depth", String(depth + 1));
+    const signal = AbortSignal.any([query.signal, contents.signal]);
+    addPage(list, { ...query, signal }, query.prefix, depth + 1);
+  };
+  const attributes = { type: "button", class: "folder", "aria-expanded": "false", click };
+  const button = el("button", attributes, label);
+  const row = el("li", {}, button);
+  if (openFolders.has(query.prefix)) queueMicrotask(click);
+  return row;
+}
+
+/** @param {string} label @param {() => void} click */
+const quietButton = (label, click) =>
+  el("button", { type: "button", class: "quiet", click }, label);
+
+/** @param {HTMLElement} list @param {Query} query @param {Key} from @param {number} depth */
+async function addPage(list, query, from, depth) {
+  const status = list.appendChild(el("li", { class: "status" }, "Loading…"));
+  /** @param {string} label @param {Key} start */
+  const pageButton = (label, start) =>
+    quietButton(label, () => { status.remove(); addPage(list, query, start, depth); });
+  try {
+    const { entries, next } = await readFolder(query, from);
+    const isOnly = entries.length === 1 && from === query.prefix && depth < AUTO_OPEN_DEPTH_MAX;
+    status.before(...entries.map(({ key, count }) => {
+      const name = key.slice(query.prefix.lastIndexOf("/") + 1);
+      if (count === undefined) return keyRow(query, key, name);
+      if (isOnly) openFolders.add(key);
+      const label = [shownKey(name), span("dim", keysText(count))];
+      return folderRow({ ...query, prefix: key }, label, depth);
+    }));
+    if (next) status.replaceChildren(pageButton("Show more", next));
+    else status.remove();
+  } catch (error) {
+    status.replaceChildren(span("wrong", messageOf(error)), pageButton("Try again", from));
+  }
+}
+
+/**
+ * Lists the keys that contain a text, in any case. Reads the names in batches, and pauses after a
+ * page of matches or when the user stops it.
+ * @param {Query} query
+ * @param {string} text
+ * @param {number} total The number of keys with the prefix.
+ */
+function search(query, text, total) {
+  const [wanted, decoder] = [text.toLowerCase(), new TextDecoder()];
+  let [from, searched, matches, isRunning] = [query.prefix, 0, 0, false];
+  let isStopped = false;
+  const progress = span("progress");
+  const button = quietButton("", () => { if (isRunning) isStopped = true; else run(); });
+  const status = $("found").appendChild(el("li", { class: "status" }, progress, button));
+
+  /** Searches one batch, and returns whether keys are left. @param {number} matchesMax */
+  async function step(matchesMax) {
+    const { keys, more } = await readKeys(query, from, SEARCH_BATCH_KEYS);
+    for (const key of keys) {
+      if (matches === matchesMax) return true;
+      if (decoder.decode(bytesOf(key)).toLowerCase().includes(wanted)) {
+        status.before(keyRow(query, key, key));
+        matches += 1;
+      }
+      [from, searched] = [`${key}\0`, searched + 1];
+    }
+    return more;
+  }
+
+  async function run() {
+    [isRunning, isStopped, button.textContent] = [true, false, "Stop"];
+    const matchesMax = matches + PAGE_ENTRIES;
+    try {
+      for (let hasMore = true; hasMore && matches < matchesMax && !isStopped;) {
+        hasMore = await step(matchesMax);
+        const extent = hasMore ? `the first ${number(searched)} of ${keysText(total)}`
+          : `all ${keysText(searched)}`;
+        progress.textContent = `Found ${number(matches)} in ${extent}`;
+        button.hidden = !hasMore;
+      }
+    } catch (error) {
+      progress.replaceChildren(span("wrong", messageOf(error)));
+    }
+    [isRunning, button.textContent] = [false, "Continue"];
+  }
+
+  run();
+}
+
+function clearKeys() {
+  listing?.abort();
+  listing = undefined;
+  if ($("found").contains($("detail"))) closeKey();
+  for (const id of ["found", "count", "find-wrong"]) $(id).replaceChildren();
+}
+
+/** Shows what the form asks for. */
+async function findKeys() {
+  if ($("found").contains($("detail"))) keyToReopen = openedKey?.key;
+  clearKeys();
+  listing = new AbortController();
+  const [text, revision] = [field("search").value, Number(field("revision").value)];
+  const query = { prefix: keyOf(field("prefix").value), revision, signal: listing.signal };
+  try {
+    const total = await countKeys(query);
+    $("count").textContent = keysText(total) + (revision ? ` at revision ${number(revision)}` : "");
+    if (text) search(query, text, total);
+    else addPage($("found"), query, query.prefix, 0);
+  } catch (error) {
+    if (query.signal.aborted) return;
+    const message = messageOf(error);
+    const hint = message.endsWith("permission denied") ? ". Enter a prefix that you may read." : "";
+    $("find-wrong").textContent = message + hint;
+  }
+}
+
+/** Fits the slider to the revisions that the member has. */
+function drawRevisionSlider() {
+  const [status, slider] = [ownStatus(), field("past")];
+  if (!status) return;
+  const wasNewest = slider.value === slider.max;
+  slider.min = String(Math.max(1, status.compacted));
+  slider.max = String(status.revision);
+  if (wasNewest && !field("revision").value) slider.value = slider.max;
+}
+
+$("past").addEventListener("input", () => {
+  const { value, max } = field("past");
+  field("revision").value = value === max ? "" : value;
+});
+$("past").addEventListener("change", findKeys);
+$("revision").addEventListener("input", () => {
+  field("past").value = field("revision").value || field("past").max;
+});
+$("find").addEventListener("submit", (event) => { event.preventDefault(); findKeys(); });
