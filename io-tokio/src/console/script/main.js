@@ -53,9 +53,12 @@ function showLogin(reason) {
 }
 
 async function poll() {
+  const sentToken = token;
   try {
     /** @type {ClusterStatus} */
     const now = { ...await call("vitals"), seconds: performance.now() / 1000 };
+    // The user has logged out meanwhile.
+    if (token !== sentToken) return;
     now.members.sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
     const before = cluster;
     cluster = now;
