@@ -188,6 +188,18 @@ pub enum Misbehaviour {
     MissingEntries,
 }
 
+impl fmt::Display for Misbehaviour {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Malformed => "malformed",
+            Self::Misdelivered => "misdelivered",
+            Self::Stranger => "unknown peer",
+            Self::Inconsistent => "inconsistent",
+            Self::MissingEntries => "missing entries",
+        })
+    }
+}
+
 /// Storage failed, or its content is invalid. The member cannot go on from it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StorageFault {

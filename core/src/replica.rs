@@ -214,7 +214,7 @@ impl Replica {
         self.heard.retain(|member, _| self.node.has_member(*member));
         self.announce_role(effect.gave_up);
         if effect.is_removed {
-            crate::probe!("removed by its own log");
+            crate::probe!("member applied its own removal");
         }
     }
 
@@ -277,7 +277,7 @@ impl Replica {
             self.node.handle_persisted(last.ready);
         }
         for metadata in batches.into_iter().filter_map(|batch| batch.snapshot) {
-            crate::probe!("image installed");
+            crate::probe!("snapshot installed");
             self.node.handle_applied(metadata.index);
             self.backlog.apply(metadata.index);
             self.stored = metadata.index;
@@ -375,12 +375,12 @@ impl Replica {
             Some(StallStep::HandOver { number }) => {
                 self.outputs.push_back(ReplicaOutput::Note(Note::LogStalled { number }));
                 if is_leader && !is_single_member {
-                    crate::probe!("leadership handed over for a silent disk");
+                    crate::probe!("leadership transferred for a stalled disk");
                     self.hand_over(None, "this member's disk does not answer");
                 }
             }
             Some(StallStep::StepDown) if is_leader && !is_single_member => {
-                crate::probe!("leader stepped down for a silent disk");
+                crate::probe!("leader stepped down for a stalled disk");
                 self.node.step_down();
                 self.announce_role("this member's disk does not answer");
             }
@@ -397,7 +397,7 @@ impl Replica {
         let (committed, persisted) = (self.node.committed(), self.node.persisted());
         let Some(by) = self.lag.observe(self.now, committed, persisted) else { return };
         if self.hand_over(None, "this member's disk is slower than those of a majority") {
-            crate::probe!("leadership handed over for a slow disk");
+            crate::probe!("leadership transferred for a slow disk");
             self.outputs.push_back(ReplicaOutput::Note(Note::LogLags { by }));
         }
     }

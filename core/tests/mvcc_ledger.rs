@@ -451,7 +451,7 @@ fn key_metadata_that_are_not_those_of_the_records_are_found() {
     lost.0.remove(&row);
     assert_eq!(
         check_key_metadata(&lost).unwrap_err().what,
-        "heads from 2.0 on are not those of the records"
+        "key metadata from 2.0 on differs from the records"
     );
     let mut disordered = kv_store.snapshot.clone();
     let mut metadata_table =
@@ -460,7 +460,7 @@ fn key_metadata_that_are_not_those_of_the_records_are_found() {
         metadata_table.next().map(|(key, value)| (key.clone(), value.clone())).unwrap();
     disordered.0.insert(key, [&value[..], &value[..]].concat().into());
     let fault = Mvcc::open(Arc::new(disordered)).err().unwrap();
-    assert!(fault.what.starts_with("heads out of order at"), "{fault}");
+    assert!(fault.what.starts_with("key metadata out of order at"), "{fault}");
 }
 
 #[test]

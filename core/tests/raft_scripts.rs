@@ -57,7 +57,7 @@ fn message(message: &raftpb::Message) -> String {
         message.snapshot.as_ref().and_then(|snapshot| snapshot.metadata.as_ref())
     {
         let voters = metadata.conf_state.as_ref().map(|conf| conf.voters.clone());
-        let _ = write!(text, " image {}/{} {voters:?}", metadata.term, metadata.index);
+        let _ = write!(text, " snapshot {}/{} {voters:?}", metadata.term, metadata.index);
     }
     if message.commit != 0 {
         let _ = write!(text, " commit {}", message.commit);
@@ -78,7 +78,7 @@ fn snapshot_metadata(metadata: &SnapshotMetadata) -> String {
 fn persist(batch: &Persist) -> String {
     let mut text = format!("Persist #{}", batch.number);
     if let Some(metadata_) = &batch.snapshot {
-        let _ = write!(text, " image {}", snapshot_metadata(metadata_));
+        let _ = write!(text, " snapshot {}", snapshot_metadata(metadata_));
     }
     if let Some(hard) = batch.hard_state {
         let _ = write!(text, " term {} vote {} commit {}", hard.term, hard.vote, hard.commit);
@@ -134,7 +134,7 @@ fn show(output: &ReplicaOutput) -> String {
             format!("Role term {term} leader {leader}{own}")
         }
         ReplicaOutput::Cut { metadata: at } => format!("Cut {}", snapshot_metadata(at)),
-        ReplicaOutput::Misbehaved { from, how } => format!("Misbehaved {from}: {how:?}"),
+        ReplicaOutput::Misbehaved { from, how } => format!("Misbehaved {from}: {how}"),
         ReplicaOutput::Note(text) => format!("Note {}", note(text)),
         ReplicaOutput::TakeSnapshot | ReplicaOutput::Removed => format!("{output:?}"),
         ReplicaOutput::Halt(fault) => format!("Halt {fault}"),

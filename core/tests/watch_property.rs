@@ -331,7 +331,8 @@ impl World {
         }
         let client = self.clients.get_mut(&stream).unwrap();
         if !frame.events.is_empty() {
-            let watch = client.watches.get_mut(&frame.watch_id).expect("events of a stranger");
+            let watch =
+                client.watches.get_mut(&frame.watch_id).expect("events of an unknown watch");
             assert!(!frame.canceled && frame.compact_revision == 0);
             watch.check_events(frame, &self.log, !self.was_compacted);
             self.totals.events += frame.events.len();
@@ -348,7 +349,7 @@ impl World {
             watch.is_compacted = true;
             self.totals.compacted += 1;
         } else if frame.canceled {
-            client.watches.remove(&frame.watch_id).expect("a cancel of a stranger");
+            client.watches.remove(&frame.watch_id).expect("a cancel of an unknown watch");
         } else if frame.watch_id == -1 {
             assert!(!client.watches.is_empty(), "progress of nothing");
             for watch in client.watches.values_mut() {

@@ -162,7 +162,7 @@ impl AuthStore {
         }
         self.check_somebody(who)?;
         if who.revision < self.revision() {
-            crate::probe!("rights changed while a call was under way");
+            crate::probe!("auth revision changed during a call");
             return Err(Refusal::AuthOldRevision);
         }
         let user = self.users.get(&*who.user).ok_or(Refusal::PermissionDenied)?;

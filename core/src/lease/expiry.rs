@@ -220,7 +220,7 @@ impl Lessor {
         }
         let is_cut_short = lease.remaining > 0 || expiry.checkpoints.is_in_flight(id);
         if is_cut_short {
-            crate::probe!("renewal of a lease cut short");
+            crate::probe!("renewal of a checkpointed lease");
             // A checkpoint that came behind the clear would make the renewal time out.
             expiry.checkpoints.schedule(id, lease.ttl, now);
             return Ok(Renewal::ClearFirst);

@@ -87,7 +87,7 @@ impl KeyMetadataTable {
             .map(drop)
         })?;
         if gone.passed > 0 {
-            crate::probe!("start from heads that are gone in part");
+            crate::probe!("start from partly compacted key metadata");
         }
         let gone_rows = gone.rows;
         let gone = gone.sorted.len() as u64;
@@ -177,7 +177,7 @@ impl KeyMetadataTable {
 
     fn finish_renewal(&mut self) {
         let Some(renewal) = self.renewal.take() else { return };
-        crate::probe!("heads made anew");
+        crate::probe!("key metadata rewritten");
         self.gone -= renewal.gone;
         self.count = self.count - renewal.count + renewal.kept;
         if self.newest.as_ref() == Some(&renewal.until) {
@@ -268,7 +268,9 @@ pub fn check_key_metadata(snapshot: &dyn StateRead) -> Result<(), StorageFault> 
             return Ok(());
         }
         let RevisionKey { main, sub } = first;
-        Err(StorageFault::new(format!("heads from {main}.{sub} on are not those of the records")))
+        Err(StorageFault::new(format!(
+            "key metadata from {main}.{sub} on differs from the records"
+        )))
     })
 }
 
@@ -280,7 +282,7 @@ fn follows(
     let at = key_metadata.row.at;
     match newest.replace(at) {
         Some(before) if before >= at => {
-            Err(StorageFault::new(format!("heads out of order at {}.{}", at.main, at.sub)))
+            Err(StorageFault::new(format!("key metadata out of order at {}.{}", at.main, at.sub)))
         }
         _ => Ok(()),
     }

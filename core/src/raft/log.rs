@@ -239,7 +239,7 @@ impl Storage for Log {
         let knows = |snapshot: &&Snapshot| {
             let knows = has_member(snapshot, to);
             if !knows {
-                crate::probe!("image from before its receiver was added");
+                crate::probe!("snapshot older than its receiver's addition");
             }
             knows
         };

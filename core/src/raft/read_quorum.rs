@@ -76,7 +76,7 @@ impl ReadQuorum {
             self.round = Some(Round { context, asked_at: now, answered: Vec::new() });
         }
         if !core::mem::take(&mut self.is_due) && !self.quick.is_empty() {
-            crate::probe!("barrier asked of a quorum alone");
+            crate::probe!("read barrier sent to a quorum only");
             messages.retain(|message| !asks(message) || self.quick.contains(&MemberId(message.to)));
         }
     }
@@ -121,7 +121,7 @@ impl ReadQuorum {
     pub(crate) fn handle_timeout(&mut self, now: Time) -> bool {
         let is_late = self.poll_timeout().is_some_and(|wake| wake.at <= now);
         if is_late {
-            crate::probe!("quorum of a barrier was late");
+            crate::probe!("quorum of a read barrier was late");
             self.quick.clear();
             self.is_due = true;
         }

@@ -129,7 +129,7 @@ impl UnsyncedBatches {
         if self.is_written(behind) {
             return Some(message);
         }
-        crate::probe!("promise held back for the disk");
+        crate::probe!("message waited for fsync");
         // Raft repeats lost messages; only a peer that floods a stalled disk gets here.
         if self.held.len() == HELD_MAX {
             self.held.pop_front();
@@ -152,7 +152,7 @@ impl UnsyncedBatches {
         if self.is_written(behind) {
             return Some(entries);
         }
-        crate::probe!("change of the group held back for the disk");
+        crate::probe!("membership change waited for fsync");
         self.unsettled.push_back((behind, entries));
         None
     }

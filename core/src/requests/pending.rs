@@ -140,7 +140,7 @@ impl Pending {
         let proposal = Proposal { deadline, waiter, sent_in: led_in, data: kept, kind };
         self.waiting.insert(id, proposal);
         if led_in.is_none() {
-            crate::probe!("write kept until somebody leads");
+            crate::probe!("write queued until a leader is elected");
             self.unsent.insert(id);
             return Ok(None);
         }

@@ -22,7 +22,6 @@
 // Deprecated aliases.
 pub use crate::renamed::in_schema_key_metadata::*;
 
-use alloc::format;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
@@ -200,7 +199,7 @@ fn decode_number(rest: &mut &[u8]) -> Result<i64, StorageFault> {
 }
 
 fn undecodable() -> StorageFault {
-    StorageFault::new(format!("a row of {} does not decode", Table::KeyMetadata.name()))
+    StorageFault::new("a row of key metadata does not decode")
 }
 
 #[cfg(test)]
@@ -273,7 +272,7 @@ mod tests {
         assert!(visit_row(&row, whole, &mut |_| Ok(())).is_ok());
         for cut in 1..whole.len() {
             let fault = visit_row(&row, &whole[..cut], &mut |_| Ok(())).unwrap_err();
-            assert_eq!(fault.to_string(), "a row of heads does not decode");
+            assert_eq!(fault.to_string(), "a row of key metadata does not decode");
         }
         let negative = b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01\0\x02\0\0\x01k";
         assert!(visit_row(&at(0, 0).encode(), negative, &mut |_| Ok(())).is_err());

@@ -133,7 +133,7 @@ impl State {
                 data: change_request.change,
             });
         } else if !is_now {
-            crate::probe!("wish of another term refused");
+            crate::probe!("membership change request of another term refused");
         }
     }
 

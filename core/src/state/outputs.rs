@@ -110,7 +110,7 @@ impl State {
         }
         let is_single_member = self.is_single_member();
         if is_single_member {
-            crate::probe!("current without a barrier");
+            crate::probe!("single member needed no read barrier");
         }
         let facts = Facts {
             applied: self.replicated.progress.metadata.index,

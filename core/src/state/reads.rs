@@ -220,7 +220,7 @@ impl State {
                 let knows_it = leases.is_primary() && leases.exists(LeaseId(renewal.id));
                 let is_sure = knows_it && self.led_recently();
                 if !is_sure {
-                    crate::probe!("renewal asked for a barrier");
+                    crate::probe!("lease renewal needed a read barrier");
                 }
                 !is_sure
             }

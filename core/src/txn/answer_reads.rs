@@ -102,7 +102,7 @@ impl AnswerReads {
         {
             return Ok(result);
         }
-        crate::probe!("answer read after its entry was applied");
+        crate::probe!("response read after its entry was applied");
         let (view, request) = (view.clone(), request.clone());
         self.deferred.push(DeferredRead { place, view, request });
         Ok(RangeResult::default())

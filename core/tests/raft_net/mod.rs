@@ -364,7 +364,7 @@ impl Member {
     fn write(&mut self, batch: Persist) {
         if let Some(metadata) = batch.snapshot {
             let snapshot =
-                self.snapshots.remove(&metadata.index.get()).expect("the image is complete");
+                self.snapshots.remove(&metadata.index.get()).expect("the snapshot is complete");
             self.snapshots.retain(|&index, _| index > metadata.index.get());
             self.data = snapshot.clone();
             self.durable.data = snapshot;

@@ -597,7 +597,7 @@ fn a_follower_wishes_changes_of_its_leader_and_hears_refusals_of_that_term_only(
         },
         _ => None,
     });
-    let (to, change_request) = change_request.expect("a wish");
+    let (to, change_request) = change_request.expect("a change request");
     assert_eq!((to, change_request.term), (MemberId(12), 2));
     for (term, answer) in [(1, None), (2, Some(Err(Refusal::MemberNotFound)))] {
         let refusal =

@@ -301,7 +301,7 @@ impl Member {
             snapshot = self.staged.remove(&metadata.index);
             if snapshot.is_none() {
                 let what = format!("installs a snapshot at {} that never arrived", metadata.index);
-                return Err(wrong("image", what));
+                return Err(wrong("snapshot", what));
             }
         }
         self.host.lock().log.write(persist, snapshot);

@@ -111,7 +111,7 @@ impl<B: Build, O: Observer> World<B, O> {
         let rng = &mut self.nodes[transit.from].rng;
         let mut rest = content.rows() as u64 * 10_000 + rng.below(200 * MILLISECOND);
         if rng.hits(fault_profile.image_cut as u32) {
-            self.count_fired("image-cut");
+            self.count_fired("snapshot-cut");
             return self.fail_snapshot(transit.from, transit.to);
         }
         if self.phase == Phase::Faults {
@@ -124,7 +124,7 @@ impl<B: Build, O: Observer> World<B, O> {
             );
             if is_late {
                 rest += rng.below(left.clamp(1, 20 * SECOND));
-                self.count_fired("image-late");
+                self.count_fired("snapshot-late");
             }
             if is_double {
                 self.send_copy(rest, &transit, &content);
@@ -143,7 +143,7 @@ impl<B: Build, O: Observer> World<B, O> {
         let copy = MessageInFlight { connection, is_copy: true, ..transit.clone() };
         let event = Event::ArriveSnapshot(Box::new((copy, content.clone())));
         self.queue.push(at + rest, Class::Network, event);
-        self.count_fired("image-twice");
+        self.count_fired("snapshot-twice");
     }
 
     pub(super) fn arrive(&mut self, transit: MessageInFlight, snapshot: Option<Content>) {

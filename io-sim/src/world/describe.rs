@@ -63,7 +63,7 @@ impl Describe for PeerMessage {
             Some(Message::Ask(ask)) => format!("ask {}", ask.id),
             Some(Message::Answer(answer)) => format!("answer {}", answer.id),
             Some(Message::ChangeRequest(change_request)) => {
-                format!("wish {:x} t{}", change_request.id, change_request.term)
+                format!("change-request {:x} t{}", change_request.id, change_request.term)
             }
             Some(Message::ChangeRefusal(no)) => format!("refuses {:x} {}", no.id, no.refused),
             Some(Message::Report(report)) => format!("report {}", report.version),
@@ -101,6 +101,7 @@ impl Describe for ReplicaOutput {
                 let leader = role.leader.map_or_else(|| "nobody".into(), |id| id.to_string());
                 format!(">role t{} led by {leader}", role.term)
             }
+            Self::Misbehaved { from, how } => format!(">misbehaved {from}: {how}"),
             other => format!(">{}", short(other)),
         }
     }
@@ -124,14 +125,14 @@ impl Describe for StateInput {
             Self::Role(role) => format!("<role t{} leads:{}", role.term, role.is_leader),
             Self::CommitIndex { index } => format!("<commit-index {index}"),
             Self::Stored { number, .. } => format!("<stored {number}"),
-            Self::FilesRewritten { .. } => String::from("<relaid"),
+            Self::FilesRewritten { .. } => String::from("<files-rewritten"),
             Self::Synced { number } => format!("<synced {number}"),
             Self::Installed { .. } => String::from("<installed"),
             Self::TakeSnapshot => String::from("<take-snapshot"),
             Self::Ask { from, ask } => format!("<{from} ask {}", ask.id),
             Self::Answer { from, answer } => format!("<{from} answer {}", answer.id),
             Self::ChangeRequest { from, change_request } => {
-                format!("<{from} wish {:x} t{}", change_request.id, change_request.term)
+                format!("<{from} change-request {:x} t{}", change_request.id, change_request.term)
             }
             Self::ChangeRefusal { from, refusal } => {
                 format!("<{from} refuses {:x} {}", refusal.id, refusal.refused)
@@ -161,7 +162,7 @@ impl Describe for StateOutput {
             Self::Stream { stream, frame } => format!(">stream {stream} {}", short(frame)),
             Self::Publish(view) => format!(">publish {}", view.facts.applied),
             Self::Propose { id, data, .. } => format!(">propose {:x} {}B", id.0, data.len()),
-            Self::WantSnapshot => String::from(">want-image"),
+            Self::WantSnapshot => String::from(">want-snapshot"),
             Self::PauseReplication { to, .. } => format!(">pause {}", short(to)),
             Self::Published { members } => format!(">published {}", short(members)),
             Self::Barrier { context } => format!(">barrier {:x}", context.0),

@@ -236,7 +236,7 @@ impl<B: Build, O: Observer> World<B, O> {
             operator.unconfirmed.retain(|unsure| unsure != wanted_change);
         }
         if is_answered {
-            let word = operator.wanted_change.as_ref().map_or("no-wish", Wanted::word);
+            let word = operator.wanted_change.as_ref().map_or("no-member-change", Wanted::word);
             operator.drop_change();
             self.count_fired(word);
         }

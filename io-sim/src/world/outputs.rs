@@ -116,7 +116,7 @@ impl<B: Build, O: Observer> World<B, O> {
                 None => {
                     let what =
                         format!("installs a snapshot at {} that never arrived", metadata.index);
-                    return self.object(Verdict::Correctness, "image", what);
+                    return self.object(Verdict::Correctness, "snapshot", what);
                 }
             },
             None => None,

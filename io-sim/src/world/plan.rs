@@ -23,7 +23,7 @@ mod varied;
 
 pub use calls::ClientCall;
 pub use mistakes::Replacement;
-pub use text::PlanError;
+pub use text::{PlanError, schedule_key};
 
 worded_struct! {
     /// Size of the cluster and its load. Times are in milliseconds.

@@ -124,7 +124,7 @@ impl Sum {
             ("net-duplicated", counts.duplicated),
             ("net-reordered", counts.reordered),
             ("net-slowed", counts.slowed),
-            ("net-astray", counts.astray),
+            ("net-misdelivered", counts.astray),
             ("net-reset", counts.resets),
         ];
         let struck = report.fired.iter().map(|(word, times)| (*word, *times));

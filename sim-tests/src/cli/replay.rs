@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use quorate_io_sim::world::Plan;
+use quorate_io_sim::world::plan::schedule_key;
 
 use super::chosen::Chosen;
 use super::recording::RecordingArgs;
@@ -71,7 +72,7 @@ fn swarm(plan: &Plan) -> String {
     let faults: Vec<_> = faults.iter().map(|(word, n)| format!("{word} {n}")).collect();
     let fault_profile = plan.fault_profile.fields().filter(|(_, value)| *value > 0);
     let fault_profile: Vec<_> =
-        fault_profile.map(|(name, value)| format!("{name} {value}")).collect();
+        fault_profile.map(|(name, value)| format!("{} {value}", schedule_key(name))).collect();
     let (seed, quorum) = (plan.seed, plan.quorum);
     let (faults, fault_profile) = (faults.join(", "), fault_profile.join(", "));
     format!("seed {seed}, quorum {quorum:#b}\nfault profile: {fault_profile}\nfaults: {faults}")

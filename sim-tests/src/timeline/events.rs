@@ -395,7 +395,6 @@ impl EventLog {
                 return;
             }
             Observation::Misbehaved { member, from, how } => {
-                let how = spaced(&format!("{how:?}"));
                 (Kind::Minor, member, format!("refuses a message of member {from}: {how}"))
             }
             _ => return,

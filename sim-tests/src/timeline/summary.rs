@@ -279,7 +279,7 @@ fn rule(oracle: &str) -> &'static str {
             "soon after the faults end, there is a leader, all clients are served, all members are \
              equal, and compacted history is removed"
         }
-        "image" => "a member installs only a snapshot that it has received",
+        "snapshot" => "a member installs only a snapshot that it has received",
         "log-cut" => "a member keeps entries in its log until its store has them",
         "panic" => "no member panics",
         "halt" | "start" => "a member stops only if its disk fails, and can start again",

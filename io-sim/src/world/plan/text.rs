@@ -25,6 +25,27 @@ impl std::error::Error for PlanError {}
 
 const TITLE: &str = "quorate-schedule 1";
 
+/// Fields of the shape and the fault profile that have another key in the text: field, key. Older
+/// schedules use the field's name, so both are read.
+const KEYS: [(&str, &str); 6] = [
+    ("keepers", "lease_clients"),
+    ("upkeep_ms", "maintenance_ms"),
+    ("image_cut", "snapshot_cut"),
+    ("image_twice", "snapshot_twice"),
+    ("image_late", "snapshot_late"),
+    ("pinch", "tight_limits"),
+];
+
+/// Returns the key in a schedule for a field of [`Shape`](super::Shape) or
+/// [`FaultProfile`](super::FaultProfile).
+pub fn schedule_key(field: &str) -> &str {
+    KEYS.iter().find(|(name, _)| *name == field).map_or(field, |(_, key)| key)
+}
+
+fn field_of(key: &str) -> &str {
+    KEYS.iter().find(|(_, name)| *name == key).map_or(key, |(field, _)| field)
+}
+
 impl Plan {
     /// Writes the plan as text.
     pub fn write(&self) -> String {
@@ -32,10 +53,10 @@ impl Plan {
         let mut text = String::new();
         writeln!(text, "{TITLE}\nseed {}\nquorum {}", self.seed, self.quorum).expect(TAKEN);
         for (name, value) in self.shape.fields() {
-            writeln!(text, "shape {name} {value}").expect(TAKEN);
+            writeln!(text, "shape {} {value}", schedule_key(name)).expect(TAKEN);
         }
         for (name, value) in self.fault_profile.fields() {
-            writeln!(text, "weather {name} {value}").expect(TAKEN);
+            writeln!(text, "fault-profile {} {value}", schedule_key(name)).expect(TAKEN);
         }
         for timed_fault in &self.faults {
             write!(text, "fault {} ", timed_fault.at).expect(TAKEN);
@@ -48,12 +69,12 @@ impl Plan {
             text.push('\n');
         }
         for planned_change in &self.member_changes {
-            write!(text, "chore {} ", planned_change.at).expect(TAKEN);
+            write!(text, "member-change {} ", planned_change.at).expect(TAKEN);
             planned_change.member_change.write(&mut text);
             text.push('\n');
         }
         for planned_auth in &self.auth_changes {
-            write!(text, "order {} ", planned_auth.at).expect(TAKEN);
+            write!(text, "auth-change {} ", planned_auth.at).expect(TAKEN);
             planned_auth.order.write(&mut text);
             text.push('\n');
         }
@@ -85,13 +106,15 @@ impl Plan {
         Ok(plan)
     }
 
+    /// Parses one line. Where two keywords match, the second is that of older schedules.
     fn take(&mut self, line: &str) -> Result<(), String> {
         let words: Vec<_> = line.split_whitespace().collect();
         match words.as_slice() {
             ["seed", seed] => self.seed = number(seed)?,
             ["quorum", quorum] => self.quorum = number(quorum)?,
-            ["shape", name, value] if self.shape.set(name, number(value)?) => {}
-            ["weather", name, value] if self.fault_profile.set(name, number(value)?) => {}
+            ["shape", key, value] if self.shape.set(field_of(key), number(value)?) => {}
+            ["fault-profile" | "weather", key, value]
+                if self.fault_profile.set(field_of(key), number(value)?) => {}
             ["fault", at, fault, rest @ ..] => {
                 let unknown = || format!("unknown fault: {fault} {}", rest.join(" "));
                 let fault = Fault::read(fault, &numbers(rest)?).ok_or_else(unknown)?;
@@ -107,14 +130,15 @@ impl Plan {
                     client_call,
                 });
             }
-            ["chore", at, member_change, rest @ ..] => {
-                let unknown = || format!("unknown chore: {member_change} {}", rest.join(" "));
+            ["member-change" | "chore", at, member_change, rest @ ..] => {
+                let unknown =
+                    || format!("unknown member change: {member_change} {}", rest.join(" "));
                 let member_change =
                     MemberChange::read(member_change, &numbers(rest)?).ok_or_else(unknown)?;
                 self.member_changes.push(TimedMemberChange { at: number(at)?, member_change });
             }
-            ["order", at, order, rest @ ..] => {
-                let unknown = || format!("unknown order: {order} {}", rest.join(" "));
+            ["auth-change" | "order", at, order, rest @ ..] => {
+                let unknown = || format!("unknown auth change: {order} {}", rest.join(" "));
                 let order = AuthChange::read(order, &numbers(rest)?).ok_or_else(unknown)?;
                 self.auth_changes.push(TimedAuthChange { at: number(at)?, order });
             }
@@ -151,4 +175,28 @@ fn number(word: &str) -> Result<u64, String> {
 
 fn numbers(words: &[&str]) -> Result<Vec<u64>, String> {
     words.iter().map(|word| number(word)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn schedule_with_old_keys_is_read_and_written_with_new_keys() {
+        let plan = Plan::read(include_str!("old_keys.schedule")).unwrap();
+        let text = plan.write();
+        for line in [
+            "shape lease_clients 4",
+            "shape maintenance_ms 2000",
+            "fault-profile snapshot_cut 11",
+            "fault-profile snapshot_twice 12",
+            "fault-profile snapshot_late 13",
+            "fault-profile tight_limits 5",
+            "member-change 1000 add 1",
+            "auth-change 2000 add-user 1",
+        ] {
+            assert!(text.lines().any(|written| written == line), "{line} is not in:\n{text}");
+        }
+        assert_eq!(Plan::read(&text), Ok(plan));
+    }
 }
