@@ -1,7 +1,6 @@
 //! Checks conventions of the whole workspace: lengths, names, imports between modules of `core`,
 //! and forbidden words.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 #[path = "tidy/retired.rs"]
@@ -13,25 +12,6 @@ mod scan;
 
 use rules::Finding;
 use scan::Source;
-
-/// Exceptions: rule, file, subject and reason. The list only shrinks: an exception that is no
-/// longer needed fails the test.
-const EXCEPTIONS: &[(&str, &str, &str, &str)] = &[
-    ("arguments", "io-tokio/src/tls/verifier.rs", "verify_server_cert", "a trait of rustls's"),
-    ("arguments", PLATTER, "setattr", "a trait of fuser's"),
-    ("arguments", PLATTER, "mkdir", "a trait of fuser's"),
-    ("arguments", PLATTER, "create", "a trait of fuser's"),
-    ("arguments", PLATTER, "rename", "a trait of fuser's"),
-    ("arguments", PLATTER, "read", "a trait of fuser's"),
-    ("arguments", PLATTER, "write", "a trait of fuser's"),
-    ("arguments", PLATTER, "fsync", "a trait of fuser's"),
-    ("arguments", PLATTER, "fsyncdir", "a trait of fuser's"),
-    ("arguments", PLATTER, "readdir", "a trait of fuser's"),
-    ("arguments", PLATTER, "fallocate", "a trait of fuser's"),
-];
-
-/// The FUSE file system for tests.
-const PLATTER: &str = "io-tokio/program/tests/disk/faulty_fs/serve.rs";
 
 const KINDS: [&str; 8] = ["rs", "proto", "toml", "md", "sh", "yml", "yaml", "txt"];
 
@@ -74,28 +54,14 @@ fn findings(root: &Path) -> Vec<Finding> {
     findings
 }
 
-fn is_excepted(finding: &Finding) -> bool {
-    EXCEPTIONS.iter().any(|(rule, path, subject, _)| {
-        *rule == finding.rule && *path == finding.path && *subject == finding.subject
-    })
-}
-
 #[test]
 fn the_workspace_is_tidy() {
     let findings = findings(&root());
     let open: Vec<String> = findings
         .iter()
-        .filter(|finding| !is_excepted(finding))
         .map(|it| format!("{}: {} [{} {}]", it.path, it.why, it.rule, it.subject))
         .collect();
     assert!(open.is_empty(), "{} findings:\n{}", open.len(), open.join("\n"));
-
-    let needed: BTreeSet<(&str, &str, &str)> =
-        findings.iter().map(|it| (it.rule, it.path.as_str(), it.subject.as_str())).collect();
-    for (rule, path, subject, reason) in EXCEPTIONS {
-        let is_needed = needed.contains(&(*rule, *path, *subject));
-        assert!(is_needed, "not needed any more: {rule} {path} {subject} ({reason})");
-    }
 }
 
 /// A filter that fits no test runs none and succeeds, for example after a module was renamed.

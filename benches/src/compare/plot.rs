@@ -61,7 +61,7 @@ pub(crate) fn draw_all(lines: &[Line], figures: &[Figure], out: &Path) -> Outcom
         }
         for kind in ["get", "put"] {
             let path = out.join(format!("load-{kind}-{count}.svg"));
-            drawn += usize::from(draw_load(figures, (count, kind), &path)?);
+            drawn += usize::from(draw_load(figures, count, kind, &path)?);
         }
         let path = out.join(format!("memory-{count}.svg"));
         drawn += usize::from(draw_memory(figures, count, &path)?);
@@ -117,7 +117,7 @@ type Curve = (Flavour, Vec<(f64, f64)>);
 
 /// Plots median latency and p99 over operations per second, for each server. Returns whether there
 /// was any data.
-fn draw_load(figures: &[Figure], (members, kind): (u8, &str), path: &Path) -> Outcome<bool> {
+fn draw_load(figures: &[Figure], members: u8, kind: &str, path: &Path) -> Outcome<bool> {
     let of = |flavour: Flavour, metric: Metric| -> Vec<(f64, f64)> {
         let is_meant = |it: &&Figure| {
             it.row == Row::Load

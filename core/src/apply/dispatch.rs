@@ -56,14 +56,15 @@ impl ReplicatedState {
     pub(super) fn dispatch(
         &mut self,
         now: Time,
-        (request, index): (InternalRaftRequest, LogIndex),
+        request: InternalRaftRequest,
+        index: LogIndex,
         mut reads: AnswerReads,
     ) -> Result<Outcome, StorageFault> {
         let checked = self.refuse(&request).map_or(Ok(()), Err);
         if let Err(refusal) = checked.and_then(|()| self.check_author(&request)) {
             return Ok(Outcome { result: Some(Err(refusal)), ..Outcome::default() });
         }
-        if let Some(done) = self.auth.apply((&request, index), self.rules, now) {
+        if let Some(done) = self.auth.apply(&request, index, self.rules, now) {
             return Ok(outcome_of(done));
         }
         let InternalRaftRequest {

@@ -280,7 +280,7 @@ impl ReplicatedState {
         self.drop_outdated(&mut request, &entry.data);
         let id = request.header.as_ref().map_or(request.id, |header| header.id);
         let id = RequestId(id);
-        let mut outcome = self.dispatch(now, (request, entry.index), reads_for(id))?;
+        let mut outcome = self.dispatch(now, request, entry.index, reads_for(id))?;
         outcome.id = Some(id);
         Ok(outcome)
     }

@@ -154,7 +154,8 @@ impl AuthStore {
     pub(crate) fn check_keys(
         &self,
         who: &AuthInfo,
-        (key, range_end): (&Bytes, &Bytes),
+        key: &Bytes,
+        range_end: &Bytes,
         way: Use,
     ) -> Result<(), Refusal> {
         if !self.is_enabled {

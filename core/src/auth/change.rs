@@ -49,7 +49,8 @@ impl AuthView {
     /// Applies the entry at `index` if it is about auth. Permissions are checked before.
     pub(crate) fn apply(
         &mut self,
-        (request, index): (&InternalRaftRequest, LogIndex),
+        request: &InternalRaftRequest,
+        index: LogIndex,
         rules: ApplyRules,
         now: Time,
     ) -> Option<Result<Done, Refusal>> {
@@ -101,7 +102,7 @@ impl AuthView {
         let token = match request.simple_token.as_str() {
             // The requesting member signs a token itself.
             "" => String::new(),
-            prefix => self.tokens.issue(&request.name, (prefix, number), now),
+            prefix => self.tokens.issue(&request.name, prefix, number, now),
         };
         Ok(Done { writes: Vec::new(), token })
     }

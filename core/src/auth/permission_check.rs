@@ -44,7 +44,7 @@ pub fn check_range(
     who: &AuthInfo,
     request: &RangeRequest,
 ) -> Result<(), Refusal> {
-    auth_store.check_keys(who, (&request.key, &request.range_end), Use::Read)?;
+    auth_store.check_keys(who, &request.key, &request.range_end, Use::Read)?;
     auth_store.check_moment(who)
 }
 
@@ -56,7 +56,7 @@ pub fn check_watch(
 ) -> Result<(), Refusal> {
     let first = Bytes::from_static(&[0]);
     let key = if key.is_empty() { &first } else { key };
-    auth_store.check_keys(who, (key, range_end), Use::Read)
+    auth_store.check_keys(who, key, range_end, Use::Read)
 }
 
 /// Returns etcd's message for a refused watch.
@@ -121,15 +121,18 @@ impl PermissionCheck<'_> {
     }
 
     fn check_delete(&self, delete: &DeleteRangeRequest) -> Result<(), Refusal> {
-        let range = (&delete.key, &delete.range_end);
-        self.auth_store.check_keys(self.who, range, Use::Write)?;
-        if delete.prev_kv { self.auth_store.check_keys(self.who, range, Use::Read) } else { Ok(()) }
+        let (key, end) = (&delete.key, &delete.range_end);
+        self.auth_store.check_keys(self.who, key, end, Use::Write)?;
+        if delete.prev_kv {
+            self.auth_store.check_keys(self.who, key, end, Use::Read)
+        } else {
+            Ok(())
+        }
     }
 
     fn check_txn(&self, txn: &TxnRequest) -> Result<(), Refusal> {
         for compare in &txn.compare {
-            let range = (&compare.key, &compare.range_end);
-            self.auth_store.check_keys(self.who, range, Use::Read)?;
+            self.auth_store.check_keys(self.who, &compare.key, &compare.range_end, Use::Read)?;
         }
         txn.success.iter().chain(&txn.failure).try_for_each(|op| self.check_op(op))
     }
@@ -137,8 +140,7 @@ impl PermissionCheck<'_> {
     fn check_op(&self, op: &RequestOp) -> Result<(), Refusal> {
         match &op.request {
             Some(Request::RequestRange(range)) => {
-                let range = (&range.key, &range.range_end);
-                self.auth_store.check_keys(self.who, range, Use::Read)
+                self.auth_store.check_keys(self.who, &range.key, &range.range_end, Use::Read)
             }
             Some(Request::RequestPut(put)) => self.check_put(put),
             Some(Request::RequestDeleteRange(delete)) => self.check_delete(delete),
@@ -174,6 +176,6 @@ impl PermissionCheck<'_> {
     }
 
     fn check_key(&self, key: &Bytes, way: Use) -> Result<(), Refusal> {
-        self.auth_store.check_keys(self.who, (key, &Bytes::new()), way)
+        self.auth_store.check_keys(self.who, key, &Bytes::new(), way)
     }
 }

@@ -53,7 +53,7 @@ impl Desk {
 
     fn ask(&mut self, request: Fields) -> Result<Done, Refusal> {
         self.index += 1;
-        let done = self.auth.apply((&request, LogIndex(self.index)), self.rules, Time::ZERO);
+        let done = self.auth.apply(&request, LogIndex(self.index), self.rules, Time::ZERO);
         let done = done.expect("it is about auth")?;
         self.rows.write(&done.writes);
         Ok(done)

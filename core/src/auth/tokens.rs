@@ -46,7 +46,8 @@ impl Tokens {
     pub(super) fn issue(
         &mut self,
         user: &str,
-        (prefix, number): (&str, LogIndex),
+        prefix: &str,
+        number: LogIndex,
         now: Time,
     ) -> String {
         let token = format!("{prefix}.{number}");
@@ -116,7 +117,7 @@ mod tests {
     #[test]
     fn a_token_lives_from_its_last_use() {
         let mut tokens = Tokens::new(TTL);
-        let token = tokens.issue("alice", ("abc", LogIndex(7)), at(0));
+        let token = tokens.issue("alice", "abc", LogIndex(7), at(0));
         assert_eq!(token, "abc.7");
         assert_eq!(tokens.user_of(&token, at(9)), Some(("alice".into(), false)));
         assert_eq!(tokens.user_of(&token, at(10)), Some(("alice".into(), true)));
@@ -131,8 +132,8 @@ mod tests {
     #[test]
     fn a_users_tokens_go_together() {
         let mut tokens = Tokens::new(TTL);
-        let one = tokens.issue("alice", ("a", LogIndex(1)), at(0));
-        let two = tokens.issue("bob", ("b", LogIndex(2)), at(0));
+        let one = tokens.issue("alice", "a", LogIndex(1), at(0));
+        let two = tokens.issue("bob", "b", LogIndex(2), at(0));
         tokens.forget_user("alice");
         assert_eq!(tokens.user_of(&one, at(1)), None);
         assert!(tokens.user_of(&two, at(1)).is_some());
@@ -142,10 +143,10 @@ mod tests {
     fn their_number_is_bounded() {
         let mut tokens = Tokens::new(TTL);
         for n in 0..TOKENS_MAX as u64 {
-            tokens.issue("alice", ("a", LogIndex(n)), at(0));
+            tokens.issue("alice", "a", LogIndex(n), at(0));
         }
         assert!(tokens.renew("a.0", at(1)));
-        tokens.issue("alice", ("b", LogIndex(1)), at(2));
+        tokens.issue("alice", "b", LogIndex(1), at(2));
         assert_eq!(tokens.by_token.len(), TOKENS_MAX);
         // The token that expires first is gone, not the one that was renewed.
         assert_eq!(tokens.user_of("a.1", at(2)), None);

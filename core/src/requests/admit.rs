@@ -111,7 +111,8 @@ fn space_needed(request: &Request) -> u64 {
 
 /// Encodes the log entry of a request, within the size limit.
 pub(crate) fn encode(
-    (id, who): (RequestId, &AuthInfo),
+    id: RequestId,
+    who: &AuthInfo,
     request: InternalRaftRequest,
     config: &Config,
 ) -> Result<Bytes, Refusal> {

@@ -123,7 +123,9 @@ impl Pending {
     pub(crate) fn insert(
         &mut self,
         now: Time,
-        (id, data, kind): (RequestId, Bytes, EntryKind),
+        id: RequestId,
+        data: Bytes,
+        kind: EntryKind,
         waiter: Waiter,
         led_in: Option<Term>,
     ) -> Result<Option<Sending>, Refusal> {
@@ -258,8 +260,9 @@ mod tests {
     ) -> Result<(RequestId, bool), Refusal> {
         let id = pending.next_id();
         let data = Bytes::from(alloc::vec![0; bytes]);
-        let entry = (id, data, EntryKind::Normal);
-        pending.insert(Time(0), entry, waiter, led_in).map(|sending| (id, sending.is_some()))
+        pending
+            .insert(Time(0), id, data, EntryKind::Normal, waiter, led_in)
+            .map(|sending| (id, sending.is_some()))
     }
 
     fn ids(sent: &[Sending]) -> Vec<RequestId> {

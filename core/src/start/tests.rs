@@ -51,7 +51,8 @@ fn outcome(answers: &[(u64, Answer)], asked: &str) -> Result<Answer, String> {
 
 /// Runs the start of member 1 for up to a minute. Returns its outputs besides questions.
 fn start(
-    (listed, is_new): (&[u64], bool),
+    listed: &[u64],
+    is_new: bool,
     log: Option<BlankLog>,
     greetings: &[Greeting],
     answers: &[(u64, Answer)],
@@ -94,8 +95,8 @@ fn decided(cluster: ClusterId, ids: &[u64], is_founder: bool, has_served: bool) 
 fn sole_member_founds_after_it_has_listened() {
     let listened = Duration::from_millis(1_500);
     let founds = (vec![decided(OURS, &[1], true, false)], listened);
-    assert_eq!(start((&[1], true), None, &[], &[]), founds);
-    assert_eq!(start((&[1], true), None, &[greeting(OTHER, 2, history(0, 0))], &[]), founds);
+    assert_eq!(start(&[1], true, None, &[], &[]), founds);
+    assert_eq!(start(&[1], true, None, &[greeting(OTHER, 2, history(0, 0))], &[]), founds);
 }
 
 #[test]
@@ -118,7 +119,7 @@ fn stall_of_the_process_does_not_count_as_listening() {
 fn founders_that_all_answer_do_not_listen() {
     let answers = [(2, Answer::default()), (3, answer(OURS, &[1, 2, 3], &[], history(1, 0)))];
     let founds = (vec![decided(OURS, &[1, 2, 3], true, true)], Duration::ZERO);
-    assert_eq!(start((&[1, 2, 3], true), None, &[], &answers), founds);
+    assert_eq!(start(&[1, 2, 3], true, None, &[], &answers), founds);
 }
 
 #[test]
@@ -127,9 +128,9 @@ fn wiped_first_member_never_founds_once_it_is_greeted() {
     let answers = [(2, answer(OURS, &[1, 2, 3], &[1, 2, 3], history(0, 0)))];
     let blank = BlankLog { cluster: OURS, member: MemberId(1), is_first: false };
     for log in [None, Some(blank)] {
-        let (joins, _) = start((&[1], true), log, &greetings, &answers);
+        let (joins, _) = start(&[1], true, log, &greetings, &answers);
         assert_eq!(joins, [decided(OURS, &[1, 2, 3], false, true)]);
-        let (waits, _) = start((&[1], true), log, &greetings, &[]);
+        let (waits, _) = start(&[1], true, log, &greetings, &[]);
         assert!(matches!(&waits[..], [StartOutput::Warn(_)]), "{waits:?}");
     }
 }
@@ -137,20 +138,20 @@ fn wiped_first_member_never_founds_once_it_is_greeted() {
 #[test]
 fn wiped_member_joins_although_its_list_is_outdated() {
     let answers = [(2, answer(OTHER, &[1, 2, 3], &[1, 2, 3], history(1, 7)))];
-    let (joins, _) = start((&[1, 2], false), None, &[], &answers);
+    let (joins, _) = start(&[1, 2], false, None, &[], &answers);
     assert_eq!(joins, [decided(OTHER, &[1, 2, 3], false, true)]);
 }
 
 #[test]
 fn forgotten_existing_is_named_and_founds_nothing() {
     let added = [(2, answer(OTHER, &[1, 2], &[2], history(1, 7)))];
-    let (outputs, _) = start((&[1, 2], true), None, &[], &added);
+    let (outputs, _) = start(&[1, 2], true, None, &[], &added);
     let [StartOutput::Warn(warning), joins] = &outputs[..] else { panic!("{outputs:?}") };
     assert!(warning.contains("--initial-cluster-state existing"), "{warning}");
     assert_eq!(*joins, decided(OTHER, &[1, 2], false, false));
 
     let served = [(2, answer(OTHER, &[1, 2], &[1, 2], history(1, 7)))];
-    let (outputs, _) = start((&[1, 2], true), None, &[], &served);
+    let (outputs, _) = start(&[1, 2], true, None, &[], &served);
     let [StartOutput::Decided(Err(StartRefusal::Contradiction(advice)))] = &outputs[..] else {
         panic!("{outputs:?}")
     };
@@ -162,14 +163,14 @@ fn empty_founder_joins_restored_members_of_either_program() {
     let quorate = answer(OURS, &[1, 2], &[], history(9, 0));
     let etcd = |revision| Answer { history: None, revision, ..quorate.clone() };
     for restored in [quorate.clone(), etcd(Some(9)), etcd(None)] {
-        let (joins, _) = start((&[1, 2], true), None, &[], &[(2, restored)]);
+        let (joins, _) = start(&[1, 2], true, None, &[], &[(2, restored)]);
         assert_eq!(joins, [decided(OURS, &[1, 2], false, false)]);
     }
     let joining = Answer { cluster: OURS, ..Answer::default() };
     let answers = [(2, answer(OURS, &[1, 2, 3], &[], history(9, 0))), (3, joining)];
-    let (joins, _) = start((&[1, 2, 3], true), None, &[], &answers);
+    let (joins, _) = start(&[1, 2, 3], true, None, &[], &answers);
     assert_eq!(joins, [decided(OURS, &[1, 2, 3], false, false)], "all have answered");
-    let (founds, _) = start((&[1, 2], true), None, &[], &[(2, etcd(Some(1)))]);
+    let (founds, _) = start(&[1, 2], true, None, &[], &[(2, etcd(Some(1)))]);
     assert_eq!(founds, [decided(OURS, &[1, 2], true, true)]);
 }
 
@@ -178,17 +179,17 @@ fn member_that_was_not_added_or_was_removed_is_refused() {
     let without = answer(OURS, &[2, 3], &[2, 3], history(1, 7));
     let refused = [StartOutput::Decided(Err(StartRefusal::NotListed(without.members.clone())))];
     for is_new in [true, false] {
-        assert_eq!(start((&[1, 2], is_new), None, &[], &[(2, without.clone())]).0, refused);
+        assert_eq!(start(&[1, 2], is_new, None, &[], &[(2, without.clone())]).0, refused);
     }
     let silent = StartRefusal::NoAnswer(format!("{}: refused", url(2)));
-    assert_eq!(start((&[1, 2], false), None, &[], &[]).0, [StartOutput::Decided(Err(silent))]);
+    assert_eq!(start(&[1, 2], false, None, &[], &[]).0, [StartOutput::Decided(Err(silent))]);
 }
 
 #[test]
 fn blank_log_keeps_its_owner() {
     let blank = BlankLog { cluster: OTHER, member: MemberId(1), is_first: true };
     for is_new in [true, false] {
-        let (waits, _) = start((&[1], is_new), Some(blank), &[], &[]);
+        let (waits, _) = start(&[1], is_new, Some(blank), &[], &[]);
         assert_eq!(waits, [decided(OTHER, &[], false, false)]);
     }
 }

@@ -93,10 +93,10 @@ impl State {
         self.check_reads(&who, &envelope)?;
         self.replicated.auth.auth_store.check_proposal(&who, &envelope, self.replicated.rules)?;
         self.check_leaves(&envelope, &waiter)?;
-        let proposal = self.encode_entry(&who, envelope)?;
+        let (id, data) = self.encode_entry(&who, envelope)?;
         // etcd refuses this last of all, when it applies the entry; here it is refused before.
         has_space?;
-        self.submit(proposal, waiter)
+        self.submit(id, data, waiter)
     }
 
     /// Returns a positive lease id that is not in use.
@@ -122,7 +122,7 @@ impl State {
             grants.clear();
         }
         let (id, data) = self.encode_entry(&self.own_identity(), envelope)?;
-        self.submit((id, grant_indexes::append(&data, grants)), waiter)
+        self.submit(id, grant_indexes::append(&data, grants), waiter)
     }
 
     fn encode_entry(
@@ -131,10 +131,10 @@ impl State {
         envelope: InternalRaftRequest,
     ) -> Result<(RequestId, Bytes), Refusal> {
         let id = self.pending.next_id();
-        Ok((id, admit::encode((id, who), envelope, &self.config)?))
+        Ok((id, admit::encode(id, who, envelope, &self.config)?))
     }
 
-    fn submit(&mut self, (id, data): (RequestId, Bytes), waiter: Waiter) -> Result<(), Refusal> {
+    fn submit(&mut self, id: RequestId, data: Bytes, waiter: Waiter) -> Result<(), Refusal> {
         self.enter_log(id, data, EntryKind::Normal, waiter)
     }
 
@@ -146,7 +146,7 @@ impl State {
         kind: EntryKind,
         waiter: Waiter,
     ) -> Result<(), Refusal> {
-        let sending = self.pending.insert(self.now, (id, data, kind), waiter, self.led_in())?;
+        let sending = self.pending.insert(self.now, id, data, kind, waiter, self.led_in())?;
         self.send_to_leader(sending);
         Ok(())
     }

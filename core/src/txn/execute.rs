@@ -71,7 +71,7 @@ pub fn apply_txn(
     let mut precheck = Precheck { view: writer.now(), leases, keeps_parts: false, deletes: false };
     precheck.check(request, &mut path.iter())?;
     let savepoint = precheck.may_fail_halfway().then(|| writer.savepoint());
-    let mut response = match execute(writer, request, (&mut path.iter(), reads)) {
+    let mut response = match execute(writer, request, &mut path.iter(), reads) {
         Ok(response) => response,
         Err(error) => {
             savepoint.into_iter().for_each(|savepoint| writer.roll_back(savepoint));
@@ -202,7 +202,8 @@ impl Precheck<'_> {
 fn execute(
     writer: &mut Writer<'_>,
     txn: &pb::TxnRequest,
-    (path, reads): (&mut Path<'_>, &mut AnswerReads),
+    path: &mut Path<'_>,
+    reads: &mut AnswerReads,
 ) -> Result<pb::TxnResponse, ReadError> {
     let succeeded = take(path);
     let ops = branch(txn, succeeded);
@@ -220,7 +221,7 @@ fn execute(
                 Some(Response::ResponseDeleteRange(apply_delete_range(writer, delete, reads)?))
             }
             Some(Request::RequestTxn(nested)) => {
-                Some(Response::ResponseTxn(execute(writer, nested, (path, reads))?))
+                Some(Response::ResponseTxn(execute(writer, nested, path, reads)?))
             }
             None => None,
         };

@@ -135,8 +135,8 @@ impl Hub {
         let (mut events, reached, selected) = if self.recent.reaches(watcher.next) {
             self.recent.select(watcher.next, &watcher.keys)
         } else {
-            let revisions = (watcher.next, self.revision);
-            let (slice, records) = self.history_cache.reach(revisions, portion, history)?;
+            let (slice, records) =
+                self.history_cache.reach(watcher.next, self.revision, portion, history)?;
             read = records;
             slice.select(watcher.next, &watcher.keys)
         };

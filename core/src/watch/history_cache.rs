@@ -70,7 +70,8 @@ impl HistoryCache {
     /// Returns a slice that contains `from`, and the number of records read for it: 0 if cached.
     pub(super) fn reach(
         &mut self,
-        (from, until): (Revision, Revision),
+        from: Revision,
+        until: Revision,
         portion: Portion,
         history: &dyn History,
     ) -> Result<(&HistorySlice, usize), ReadError> {
@@ -78,7 +79,7 @@ impl HistoryCache {
         let (at, records) = match known {
             Some(at) => (at, 0),
             None => {
-                let slice = self.read((from, until), portion, history)?;
+                let slice = self.read(from, until, portion, history)?;
                 let records = slice.events.len();
                 if self.slices.len() >= self.slices_max {
                     self.slices.pop_front();
@@ -92,7 +93,8 @@ impl HistoryCache {
 
     fn read(
         &mut self,
-        (from, until): (Revision, Revision),
+        from: Revision,
+        until: Revision,
         portion: Portion,
         history: &dyn History,
     ) -> Result<HistorySlice, ReadError> {

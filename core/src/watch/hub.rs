@@ -224,9 +224,7 @@ impl Hub {
             Message::Request(request, user) => (request.request_union, user),
         };
         match request {
-            Some(RequestUnion::CreateRequest(request)) => {
-                self.create(now, stream, (&request, user))
-            }
+            Some(RequestUnion::CreateRequest(request)) => self.create(now, stream, &request, user),
             Some(RequestUnion::CancelRequest(request)) => {
                 self.cancel(stream, WatchId(request.watch_id));
             }
@@ -244,7 +242,8 @@ impl Hub {
         &mut self,
         now: Time,
         stream: StreamId,
-        (request, user): (&WatchCreateRequest, Arc<str>),
+        request: &WatchCreateRequest,
+        user: Arc<str>,
     ) {
         match self.parse(stream, request, user) {
             Err(reason) => self.refuse(stream, reason.to_string()),

@@ -102,7 +102,7 @@ impl Member {
             }
             StateOutput::Publish(view) => self.publish(view),
             StateOutput::Propose { id, data, kind, in_term, may_forward } => {
-                self.tell_proposed((id, in_term), kind, &data);
+                self.tell_proposed(id, in_term, kind, &data);
                 self.give_replica(ReplicaInput::Propose { id, data, kind, in_term, may_forward });
             }
             StateOutput::Changed { index, is_accepted } => {
@@ -147,8 +147,12 @@ impl Member {
     /// A membership change that is forwarded to the leader counts as proposed.
     fn tell_change_request(&mut self, message: &PeerMessage) {
         if let Some(Message::ChangeRequest(change)) = &message.message {
-            let which = (RequestId(change.id), Term(change.term));
-            self.tell_proposed(which, EntryKind::ConfChange, &change.change);
+            self.tell_proposed(
+                RequestId(change.id),
+                Term(change.term),
+                EntryKind::ConfChange,
+                &change.change,
+            );
         }
     }
 
@@ -166,14 +170,9 @@ impl Member {
         }
     }
 
-    fn tell_proposed(
-        &mut self,
-        (id, term): (RequestId, Term),
-        kind: EntryKind,
-        data: &bytes::Bytes,
-    ) {
+    fn tell_proposed(&mut self, id: RequestId, term: Term, kind: EntryKind, data: &bytes::Bytes) {
         let member = self.id;
-        let call = self.proposals.take((member, id), kind, data);
+        let call = self.proposals.take(member, id, kind, data);
         self.observer.tell(|| Observation::Proposed { member, id, term, call, data: data.clone() });
     }
 

@@ -43,22 +43,17 @@ impl<B: Build, O: Observer> World<B, O> {
             Fault::ReplaceDisk { existing, orderly, rest, .. } => match Replacement::of(existing) {
                 Replacement::OldCopy => self.copy_directory(node, rest),
                 Replacement::LateRollback => self.roll_back_late(node, rest),
-                how => self.replace_disk(node, how, (orderly == 1, rest)),
+                how => self.replace_disk(node, how, orderly == 1, rest),
             },
             Fault::LoseRows { table, how, share, rest, .. } => {
-                self.lose_rows(node, (table, how, share), rest)
+                self.lose_rows(node, table, how, share, rest)
             }
             Fault::Damage { .. } => self.find_damage(node),
             _ => false,
         }
     }
 
-    fn replace_disk(
-        &mut self,
-        node: usize,
-        how: Replacement,
-        (orderly, rest): (bool, u64),
-    ) -> bool {
+    fn replace_disk(&mut self, node: usize, how: Replacement, orderly: bool, rest: u64) -> bool {
         let store = self.nodes[node].store.snapshot();
         let is_sound = self.nodes[node].view.as_ref().is_some_and(|view| !view.facts.is_fenced);
         let may_restore = is_sound && self.has_first_members() && store.revision() > 1;
@@ -94,7 +89,7 @@ impl<B: Build, O: Observer> World<B, O> {
         self.tell(&Observation::RowsLost { member });
     }
 
-    fn lose_rows(&mut self, node: usize, which: (u64, u64, u64), rest: u64) -> bool {
+    fn lose_rows(&mut self, node: usize, table: u64, how: u64, share: u64, rest: u64) -> bool {
         let is_sole =
             self.member_list.members.len() == 1 && self.clients.operator.unconfirmed.is_empty();
         if !is_sole && !self.may_lose(node) || !self.nodes[node].is_up() {
@@ -102,7 +97,6 @@ impl<B: Build, O: Observer> World<B, O> {
         }
         let upto = self.nodes[node].applied.0;
         self.crash(node, rest, Stop::Crash);
-        let (table, how, share) = which;
         let lost = self.nodes[node].store.lose(table, how, share);
         if lost == 0 {
             return false;

@@ -194,9 +194,9 @@ impl<B: Build, O: Observer> World<B, O> {
             }
             StateOutput::Publish(view) => self.publish(node, view),
             StateOutput::Propose { id, data, kind, in_term, may_forward } => {
-                self.tell_proposed(node, (id, in_term), kind, &data);
+                self.tell_proposed(node, id, in_term, kind, &data);
                 let input = ReplicaInput::Propose { id, data, kind, in_term, may_forward };
-                self.give_proposal(node, (id, in_term), input);
+                self.give_proposal(node, id, in_term, input);
             }
             StateOutput::Changed { index, is_accepted } => {
                 self.give_replica(node, ReplicaInput::Changed { index, is_accepted });
@@ -238,7 +238,7 @@ impl<B: Build, O: Observer> World<B, O> {
     }
 
     /// Gives a proposal to the replica, which may refuse it.
-    fn give_proposal(&mut self, node: usize, (id, in_term): (RequestId, Term), it: ReplicaInput) {
+    fn give_proposal(&mut self, node: usize, id: RequestId, in_term: Term, it: ReplicaInput) {
         if self.is_refused(node) {
             self.give_state(node, StateInput::ProposalDropped { id, in_term });
         } else {
@@ -249,8 +249,13 @@ impl<B: Build, O: Observer> World<B, O> {
     /// A membership change that is forwarded to the leader counts as proposed.
     fn tell_change_request(&mut self, node: usize, message: &PeerMessage) {
         if let Some(Message::ChangeRequest(change)) = &message.message {
-            let which = (RequestId(change.id), Term(change.term));
-            self.tell_proposed(node, which, EntryKind::ConfChange, &change.change);
+            self.tell_proposed(
+                node,
+                RequestId(change.id),
+                Term(change.term),
+                EntryKind::ConfChange,
+                &change.change,
+            );
         }
     }
 
@@ -267,12 +272,13 @@ impl<B: Build, O: Observer> World<B, O> {
     fn tell_proposed(
         &mut self,
         node: usize,
-        (id, term): (RequestId, Term),
+        id: RequestId,
+        term: Term,
         kind: EntryKind,
         data: &bytes::Bytes,
     ) {
         let member = self.nodes[node].id();
-        let call = self.nodes[node].proposals.take((member, id), kind, data);
+        let call = self.nodes[node].proposals.take(member, id, kind, data);
         self.tell(&Observation::Proposed { member, id, term, call, data: data.clone() });
     }
 

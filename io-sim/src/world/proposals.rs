@@ -44,7 +44,8 @@ impl Proposals {
     /// the call is certain.
     pub(crate) fn take(
         &mut self,
-        (member, id): (MemberId, RequestId),
+        member: MemberId,
+        id: RequestId,
         kind: EntryKind,
         data: &Bytes,
     ) -> Option<CallId> {
@@ -128,7 +129,7 @@ mod tests {
         proposals.note(CallId(7), remove());
         proposals.forget(CallId(7));
         proposals.note(CallId(8), remove());
-        let mut take = |id| proposals.take((member, id), EntryKind::ConfChange, &data);
+        let mut take = |id| proposals.take(member, id, EntryKind::ConfChange, &data);
         assert_eq!(take(first), None);
         assert_eq!(take(second), Some(CallId(8)));
     }

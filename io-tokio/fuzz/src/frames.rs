@@ -204,11 +204,11 @@ impl Client {
         }
         // POST and `http`.
         block.extend([0x83, 0x86]);
-        self.table.encode(&mut block, form >> 4, (":path", format!("/{number}").as_bytes()));
-        self.table.encode(&mut block, form, (":authority", authority));
+        self.table.encode(&mut block, form >> 4, ":path", format!("/{number}").as_bytes());
+        self.table.encode(&mut block, form, ":authority", authority);
         let headers = std::mem::take(&mut self.headers);
         for (form, value) in &headers {
-            self.table.encode(&mut block, *form, ("x-note", value));
+            self.table.encode(&mut block, *form, "x-note", value);
         }
         let authority = Authority::try_from(authority).map(|valid| valid.to_string());
         self.requests.push(Seen {
@@ -254,7 +254,7 @@ struct Table {
 impl Table {
     /// Appends a field. The bits of `form`, from the lowest: add it to the table; use Huffman code;
     /// look it up in the static table; look it up in the dynamic table first.
-    fn encode(&mut self, block: &mut Vec<u8>, form: u8, (name, value): (&'static str, &[u8])) {
+    fn encode(&mut self, block: &mut Vec<u8>, form: u8, name: &'static str, value: &[u8]) {
         let [adds, is_huffman, uses_static, uses_dynamic] = [1, 2, 4, 8].map(|bit| form & bit != 0);
         let dynamic = (62..).zip(&self.entries).filter(|_| uses_dynamic);
         let dynamic = dynamic.map(|(index, (name, value))| (index, *name, &value[..]));

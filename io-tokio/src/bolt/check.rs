@@ -25,7 +25,7 @@ pub(super) fn check(file: &BoltFile) -> Result<Vec<(Bytes, Root)>, StorageFault>
         check.take(freelist)?;
     }
     let mut buckets = Vec::new();
-    check.subtree((file.meta.root, LEVELS_MAX), EVERY_KEY, &mut |page| {
+    check.subtree(file.meta.root, LEVELS_MAX, EVERY_KEY, &mut |page| {
         for at in 0..page.len() {
             if !page.is_bucket(at) {
                 return Err("a row is outside all buckets");
@@ -42,7 +42,7 @@ pub(super) fn check(file: &BoltFile) -> Result<Vec<(Bytes, Root)>, StorageFault>
                 sound.map_err(|why| file.unsound_page(file.meta.root, why))?;
             }
             Root::Page(page) => {
-                check.subtree((*page, LEVELS_MAX), EVERY_KEY, &mut check_rows)?;
+                check.subtree(*page, LEVELS_MAX, EVERY_KEY, &mut check_rows)?;
             }
         }
     }
@@ -60,7 +60,8 @@ struct Check<'a> {
 impl Check<'_> {
     fn subtree(
         &mut self,
-        (id, levels): (u64, usize),
+        id: u64,
+        levels: usize,
         bounds: Bounds<'_>,
         visit: &mut VisitLeaf<'_>,
     ) -> Result<(), StorageFault> {
@@ -78,7 +79,7 @@ impl Check<'_> {
             let next = at + 1;
             let until = if next < page.len() { Some(page.key(next)) } else { bounds.until };
             let below = Bounds { from: page.key(at), until };
-            self.subtree((page.child(at), levels - 1), below, visit)?;
+            self.subtree(page.child(at), levels - 1, below, visit)?;
         }
         Ok(())
     }

@@ -115,7 +115,7 @@ impl BoltFile {
         };
         let _ = match root {
             Root::Inline(page) => visit_rows(page, from, visit),
-            Root::Page(page) => self.subtree((*page, LEVELS_MAX), from, visit)?,
+            Root::Page(page) => self.subtree(*page, LEVELS_MAX, from, visit)?,
         };
         Ok(())
     }
@@ -123,7 +123,8 @@ impl BoltFile {
     /// Visits the rows below a page, starting at `from`.
     fn subtree(
         &self,
-        (id, levels): (u64, usize),
+        id: u64,
+        levels: usize,
         from: &[u8],
         visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, StorageFault> {
@@ -135,7 +136,7 @@ impl BoltFile {
         let is_exact = first < page.len() && page.key(first) == from;
         let first = if is_exact { first } else { first.saturating_sub(1) };
         for at in first..page.len() {
-            if self.subtree((page.child(at), levels - 1), from, visit)?.is_break() {
+            if self.subtree(page.child(at), levels - 1, from, visit)?.is_break() {
                 return Ok(ControlFlow::Break(()));
             }
         }

@@ -137,7 +137,7 @@ fn trees_of_every_size_have_the_shape_that_bbolt_needs() {
             let mut pages = tree::Pages { next: 0, out: bytes::BytesMut::new() };
             let mut tree = tree::Tree::default();
             for row in 0..rows {
-                tree.push((0, format!("{row:0key_bytes$}").as_bytes(), &[0; 2_100]), &mut pages);
+                tree.push(0, format!("{row:0key_bytes$}").as_bytes(), &[0; 2_100], &mut pages);
             }
             let root = tree.finish_pages(&mut pages);
             assert_eq!(check_shape(&pages.out, root).2, rows, "keys of {key_bytes} bytes");

@@ -125,7 +125,7 @@ impl Tree {
     }
 
     /// Adds the next row; keys must be in ascending order. `flags` is 1 for a bucket.
-    pub(super) fn push(&mut self, (flags, key, value): (u64, &[u8], &[u8]), pages: &mut Pages) {
+    pub(super) fn push(&mut self, flags: u64, key: &[u8], value: &[u8], pages: &mut Pages) {
         if !self.levels[0].heads.is_empty() && !self.levels[0].fits(key, value) {
             self.close(0, pages);
         }

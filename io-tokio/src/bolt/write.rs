@@ -155,7 +155,7 @@ impl Pass {
         };
         if self.read(*table)? {
             let value = std::mem::take(&mut self.tree).finish(&mut self.pages);
-            self.buckets.push((1, table.name().as_bytes(), &value), &mut self.pages);
+            self.buckets.push(1, table.name().as_bytes(), &value, &mut self.pages);
             self.table += 1;
             self.from.clear();
         }
@@ -176,7 +176,7 @@ impl Pass {
                 return ControlFlow::Break(());
             }
             bytes += key.len() + value.len();
-            tree.push((0, key, value), pages);
+            tree.push(0, key, value, pages);
             ControlFlow::Continue(())
         })?;
         if let Some(bytes) = misfit {

@@ -65,13 +65,13 @@ pub fn plan(
         kept: index.get().saturating_sub(log.hard_state.commit.max(stored.index).get()),
         revision: view.kv.revision().get(),
         removed: members.iter().filter(|one| one.id != config.member.get()).cloned().collect(),
-        hard_state: new_hard_state(log.hard_state, (index, term), entries.len() as u64),
+        hard_state: new_hard_state(log.hard_state, index, term, entries.len() as u64),
         entries,
     })
 }
 
 /// Commits the whole log without a vote. The old vote only counts in its own term.
-fn new_hard_state(old: HardState, (index, term): (LogIndex, Term), more: u64) -> HardState {
+fn new_hard_state(old: HardState, index: LogIndex, term: Term, more: u64) -> HardState {
     let vote = if old.term == term { old.vote } else { 0 };
     HardState { term, vote, commit: LogIndex(index.get() + more) }
 }

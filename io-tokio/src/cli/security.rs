@@ -60,8 +60,8 @@ pub(super) fn secure(
         urls: ("listen-peer-urls", &listen.peer),
     };
     let years = flags.self_signed_cert_validity;
-    let mut client = of_clients.understand((&fixtures.join("client"), years), &mut remarks)?;
-    let mut peer = of_peers.understand((&fixtures.join("peer"), years), &mut remarks)?;
+    let mut client = of_clients.understand(&fixtures.join("client"), years, &mut remarks)?;
+    let mut peer = of_peers.understand(&fixtures.join("peer"), years, &mut remarks)?;
     client.allowed =
         allowed("client", &flags.client_cert_allowed_cn, &flags.client_cert_allowed_hostname)?;
     peer.allowed = allowed("peer", &flags.peer_cert_allowed_cn, &flags.peer_cert_allowed_hostname)?;
@@ -121,7 +121,8 @@ struct Side<'a> {
 impl Side<'_> {
     fn understand(
         &self,
-        (fixtures, validity_years): (&Path, u32),
+        fixtures: &Path,
+        validity_years: u32,
         remarks: &mut Vec<String>,
     ) -> Result<Security, CliError> {
         let security = Security {
@@ -133,7 +134,7 @@ impl Side<'_> {
             asks_clients: self.auth.1,
             ..Security::default()
         };
-        let security = self.with_self_made(security, (fixtures, validity_years), remarks)?;
+        let security = self.with_self_made(security, fixtures, validity_years, remarks)?;
         self.check_urls(&security, remarks)?;
         Ok(security)
     }
@@ -155,7 +156,8 @@ impl Side<'_> {
     fn with_self_made(
         &self,
         security: Security,
-        (fixtures, validity_years): (&Path, u32),
+        fixtures: &Path,
+        validity_years: u32,
         remarks: &mut Vec<String>,
     ) -> Result<Security, CliError> {
         let (flag, is_wanted) = self.auto;

@@ -78,7 +78,7 @@ fn read_all(snapshot: &dyn StateRead) -> Result<(), StorageFault> {
         let mut from = Some(Vec::new());
         while let Some(first) = from.take() {
             let begun = Instant::now();
-            from = read_step(snapshot, table, (&first, &mut found))?;
+            from = read_step(snapshot, table, &first, &mut found)?;
             thread::sleep(begun.elapsed() * REST_FACTOR);
         }
     }
@@ -89,7 +89,8 @@ fn read_all(snapshot: &dyn StateRead) -> Result<(), StorageFault> {
 fn read_step(
     snapshot: &dyn StateRead,
     table: Table,
-    (from, found): (&[u8], &mut Checksum),
+    from: &[u8],
+    found: &mut Checksum,
 ) -> Result<Option<Vec<u8>>, StorageFault> {
     let (mut bytes, mut next, mut added) = (0, None, Ok(()));
     snapshot.scan(table, from, &[], &mut |key, value| {

@@ -76,7 +76,8 @@ pub(super) async fn first(
 /// large. The rest is read and discarded, to notice when the client leaves.
 pub(super) fn messages<S>(
     pieces: S,
-    (shape, converter): (&'static Shape, Converter),
+    shape: &'static Shape,
+    converter: Converter,
     bytes_max: usize,
     arrival: Arrival,
 ) -> impl Stream<Item = Bytes> + Send + 'static

@@ -134,14 +134,15 @@ impl Gateway {
         let metadata = metadata(request.headers());
         let body = request.into_body();
         let bytes_max = self.0.json_bytes_max;
-        let takes = (route.takes, self.converter(&metadata));
+        let converter = self.converter(&metadata);
         let arrival = self.0.services.arrival();
         if route.is_client_streaming {
-            let messages = input::messages(input::pieces(body), takes, bytes_max, arrival);
+            let messages =
+                input::messages(input::pieces(body), route.takes, converter, bytes_max, arrival);
             return self.call(route, metadata, messages).await;
         }
         let text = input::whole(body, bytes_max, arrival).await?;
-        let message = takes.1.read(route.takes, text).await?;
+        let message = converter.read(route.takes, text).await?;
         self.call(route, metadata, stream::iter([message])).await
     }
 

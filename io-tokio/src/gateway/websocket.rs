@@ -145,7 +145,7 @@ impl Conversation {
         let arrival = self.gateway.0.services.arrival();
         let converter = self.gateway.converter(&self.metadata);
         let answers = if route.is_client_streaming {
-            let messages = input::messages(pieces, (route.takes, converter), bytes_max, arrival);
+            let messages = input::messages(pieces, route.takes, converter, bytes_max, arrival);
             self.gateway.call(route, self.metadata, messages).await?
         } else {
             let text = input::first(pieces, bytes_max, arrival).await?;

@@ -222,7 +222,8 @@ impl Calls {
     fn encode_each(
         &self,
         encoder: &mut DescriptorEncoder<'_>,
-        (name, help): (&str, &str),
+        name: &str,
+        help: &str,
         pick: impl Fn(&OfMethod) -> &Count,
     ) -> fmt::Result {
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
@@ -243,17 +244,19 @@ fn labels(method: &Method) -> [(&'static str, &'static str); 3] {
 
 impl Collector for Calls {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        self.encode_each(&mut encoder, ("grpc_server_started_total", "Calls started"), |counts| {
+        self.encode_each(&mut encoder, "grpc_server_started_total", "Calls started", |counts| {
             &counts.started
         })?;
         self.encode_each(
             &mut encoder,
-            ("grpc_server_msg_received_total", "Messages received from clients"),
+            "grpc_server_msg_received_total",
+            "Messages received from clients",
             |counts| &counts.received,
         )?;
         self.encode_each(
             &mut encoder,
-            ("grpc_server_msg_sent_total", "Messages sent to clients"),
+            "grpc_server_msg_sent_total",
+            "Messages sent to clients",
             |counts| &counts.sent,
         )?;
         let mut family = encoder.encode_descriptor(

@@ -24,7 +24,7 @@ impl Default for Process {
 impl Collector for Process {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut gauge = |name: &str, help: &str, value: Option<f64>| match value {
-            Some(value) => print(&mut encoder, (name, help), MetricType::Gauge, value),
+            Some(value) => print(&mut encoder, name, help, MetricType::Gauge, value),
             None => Ok(()),
         };
         let (virtual_bytes, resident_bytes) = memory();
@@ -49,7 +49,7 @@ impl Collector for Process {
             ("process_network_transmit_bytes_total", "Bytes this host sent", sent),
         ] {
             if let Some(value) = value {
-                print(&mut encoder, (name, help), MetricType::Counter, value)?;
+                print(&mut encoder, name, help, MetricType::Counter, value)?;
             }
         }
         Ok(())
@@ -58,7 +58,8 @@ impl Collector for Process {
 
 fn print(
     encoder: &mut DescriptorEncoder<'_>,
-    (name, help): (&str, &str),
+    name: &str,
+    help: &str,
     kind: MetricType,
     value: f64,
 ) -> fmt::Result {

@@ -42,7 +42,8 @@ struct Found {
 /// Issues a token for a user, valid for an auth revision.
 pub(super) fn sign(
     keys: &Keys,
-    (username, revision): (&str, u64),
+    username: &str,
+    revision: u64,
     until: SystemTime,
 ) -> Result<String, Refusal> {
     let exp = until.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();

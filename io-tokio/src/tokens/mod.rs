@@ -101,7 +101,7 @@ impl Tokens {
 impl Signed {
     /// Issues a token for a user, valid for an auth revision.
     pub(crate) fn sign(&self, user: &str, revision: u64) -> Result<String, Refusal> {
-        jwt::sign(&self.keys.load(), (user, revision), SystemTime::now() + self.options.ttl)
+        jwt::sign(&self.keys.load(), user, revision, SystemTime::now() + self.options.ttl)
     }
 
     /// Returns the user of a token, if it is valid.

@@ -83,7 +83,7 @@ fn a_token_counts_under_its_method_and_in_its_time() {
     // Anybody may know the public key.
     let public = std::fs::read(dir.path().join("rsa.pub")).unwrap();
     let hmac = Keys::load(Method::Hs256, Files { private: Some(public), public: None }).unwrap();
-    let forged = jwt::sign(&hmac, ("root", 7), now + Duration::from_secs(9)).unwrap();
+    let forged = jwt::sign(&hmac, "root", 7, now + Duration::from_secs(9)).unwrap();
     assert_eq!(jwt::read(&keys, &forged, now), None);
 }
 

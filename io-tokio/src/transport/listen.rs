@@ -349,7 +349,7 @@ impl Connections {
                 };
                 if let Some(KnownConnection { io, head, other_side }) = known {
                     // Errors of a connection concern only its client.
-                    let _ = serve_known(io, (head, other_side), port, stop).await;
+                    let _ = serve_known(io, head, other_side, port, stop).await;
                 }
             });
         }
@@ -376,13 +376,14 @@ where
     G: Grpc,
     P: HttpResponder,
 {
-    serve_known(io, (BytesMut::new(), RemoteEnd::default()), port, stop).await
+    serve_known(io, BytesMut::new(), RemoteEnd::default(), port, stop).await
 }
 
 /// Like `serve`, for a connection of which the first bytes and the client are known.
 async fn serve_known<T, G, P>(
     mut io: T,
-    (mut head, other_side): (BytesMut, RemoteEnd),
+    mut head: BytesMut,
+    other_side: RemoteEnd,
     port: Arc<Port<G, P>>,
     stop: watch::Receiver<bool>,
 ) -> Result<(), Box<dyn std::error::Error + Send + Sync>>

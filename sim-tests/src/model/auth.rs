@@ -231,12 +231,7 @@ impl Auth {
     }
 
     /// Whether the user may read or write the whole range.
-    fn check_range(
-        &self,
-        who: &Who,
-        (key, end): (&Bytes, &Bytes),
-        kind: Type,
-    ) -> Result<(), Refusal> {
+    fn check_range(&self, who: &Who, key: &Bytes, end: &Bytes, kind: Type) -> Result<(), Refusal> {
         if !self.is_enabled {
             return Ok(());
         }
@@ -245,12 +240,12 @@ impl Auth {
             return Err(Refusal::AuthOldRevision);
         }
         let held = self.users.get(&who.user).ok_or(Refusal::PermissionDenied)?;
-        let is_permitted = held.contains(ROOT) || self.reaches(held, (key, end), kind);
+        let is_permitted = held.contains(ROOT) || self.reaches(held, key, end, kind);
         is_permitted.then_some(()).ok_or(Refusal::PermissionDenied)
     }
 
     /// Walks from the first key to the end of the range, along the user's permissions.
-    fn reaches(&self, held: &BTreeSet<String>, (key, end): (&Bytes, &Bytes), kind: Type) -> bool {
+    fn reaches(&self, held: &BTreeSet<String>, key: &Bytes, end: &Bytes, kind: Type) -> bool {
         let is_of = |one: &&Permission| {
             one.perm_type == kind as i32 || one.perm_type == Type::Readwrite as i32
         };
@@ -303,7 +298,7 @@ impl Auth {
 
     /// Checks a range request's permissions.
     pub fn check_read(&self, who: &Who, range: &pb::RangeRequest) -> Result<(), Refusal> {
-        self.check_range(who, (&range.key, &range.range_end), Type::Read)
+        self.check_range(who, &range.key, &range.range_end, Type::Read)
     }
 
     /// Checks the permissions of a read-only transaction.
@@ -321,7 +316,7 @@ struct By<'a> {
 
 impl By<'_> {
     fn check_key(&self, key: &Bytes, kind: Type) -> Result<(), Refusal> {
-        self.auth.check_range(self.who, (key, &Bytes::new()), kind)
+        self.auth.check_range(self.who, key, &Bytes::new(), kind)
     }
 
     fn check_lease(&self, id: i64) -> Result<(), Refusal> {
@@ -338,15 +333,15 @@ impl By<'_> {
     }
 
     fn check_delete(&self, delete: &pb::DeleteRangeRequest) -> Result<(), Refusal> {
-        let range = (&delete.key, &delete.range_end);
-        self.auth.check_range(self.who, range, Type::Write)?;
-        if delete.prev_kv { self.auth.check_range(self.who, range, Type::Read) } else { Ok(()) }
+        let (key, end) = (&delete.key, &delete.range_end);
+        self.auth.check_range(self.who, key, end, Type::Write)?;
+        if delete.prev_kv { self.auth.check_range(self.who, key, end, Type::Read) } else { Ok(()) }
     }
 
     fn check_txn(&self, txn: &pb::TxnRequest) -> Result<(), Refusal> {
         use request_op::Request as Op;
         for compare in &txn.compare {
-            self.auth.check_range(self.who, (&compare.key, &compare.range_end), Type::Read)?;
+            self.auth.check_range(self.who, &compare.key, &compare.range_end, Type::Read)?;
         }
         for op in txn.success.iter().chain(&txn.failure) {
             match &op.request {

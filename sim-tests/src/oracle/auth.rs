@@ -127,7 +127,7 @@ impl Observer for Rights {
                 if let Some(asked) = self.asked.get_mut(call) {
                     asked.identified = Some((index.0, who.clone()));
                 }
-                self.check_identity((at, *member), index.0, shown, &who)
+                self.check_identity(at, *member, index.0, shown, &who)
                     .map_err(|what| format!("call {} on member {member}: {what}", call.0))
             }
             Observation::Password { member, index, user, hash } => self
@@ -217,7 +217,8 @@ impl Rights {
 
     fn check_identity(
         &mut self,
-        (at, member): (Time, MemberId),
+        at: Time,
+        member: MemberId,
         index: u64,
         shown: &ShownCredential,
         who: &Result<Who, Refusal>,
@@ -246,7 +247,7 @@ impl Rights {
             && matches!(shown, ShownCredential::Token(token) if is_forgotten(token));
         if let (ShownCredential::Token(token), true) = (shown, is_named)
             && let Some(issued) = self.tokens.get(token).map(|token| token.issued)
-            && !self.token_times.allows(at, (member, issued), who.is_ok())
+            && !self.token_times.allows(at, member, issued, who.is_ok())
             && !is_excused
         {
             let due = if who.is_ok() { Err(Refusal::InvalidAuthToken) } else { expected };
@@ -286,7 +287,7 @@ impl Rights {
             (Some(judged), _) if is_answered || refused.is_some() => judged.err(),
             // It never reached the log: some later permissions must explain the refusal.
             (_, Some(refusal)) => {
-                self.was_refused(&who, (&asked.operation, index), refusal).then_some(refusal)
+                self.was_refused(&who, &asked.operation, index, refusal).then_some(refusal)
             }
             (_, None) => (!self.may_see(&who, index, outcome)).then_some(Refusal::PermissionDenied),
         };
@@ -301,12 +302,7 @@ impl Rights {
     }
 
     /// Whether any permissions from an entry on explain this refusal before proposal.
-    fn was_refused(
-        &self,
-        who: &Who,
-        (operation, index): (&Operation, u64),
-        refusal: Refusal,
-    ) -> bool {
+    fn was_refused(&self, who: &Who, operation: &Operation, index: u64, refusal: Refusal) -> bool {
         let Operation::Request(request) = operation else { return false };
         // The keys of a lease at that time are unknown here: only root may always see them.
         let may_be_denied = matches!(refusal, Refusal::PermissionDenied | Refusal::AuthOldRevision)

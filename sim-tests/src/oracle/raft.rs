@@ -201,7 +201,7 @@ impl Raft {
                 None => self.logs.of(member).accepted.term(index - 1),
             };
             self.check_kept(member, entry)?;
-            self.check_change(member, (entry, entries))?;
+            self.check_change(member, entry, entries)?;
             if !self.entries.contains_key(&(index, term)) {
                 self.check_proposed(entry)?;
             }
@@ -237,7 +237,8 @@ impl Raft {
     fn check_change(
         &mut self,
         member: MemberId,
-        (entry, batch): (&Entry, &[Entry]),
+        entry: &Entry,
+        batch: &[Entry],
     ) -> Result<(), String> {
         if entry.kind == EntryKind::Normal || entry.term.0 <= BOOTSTRAP_TERM {
             return Ok(());

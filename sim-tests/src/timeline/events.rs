@@ -163,8 +163,14 @@ impl EventLog {
         self.events.last_mut().expect("one was added")
     }
 
-    fn called(&mut self, at: Time, seen: (ClientId, CallId, MemberId), operation: &Operation) {
-        let (client, call, member) = seen;
+    fn called(
+        &mut self,
+        at: Time,
+        client: ClientId,
+        call: CallId,
+        member: MemberId,
+        operation: &Operation,
+    ) {
         let (kind, what, full) = match operation {
             Operation::Range(range) => in_words(&Call::Range(range.clone())),
             Operation::Request(request) => match Call::of(request.clone()) {
@@ -332,9 +338,8 @@ impl EventLog {
         event.subjects.extend(unsafe_entries.map(Subject::Entry));
     }
 
-    fn started(&mut self, at: Time, seen: (MemberId, u64), log: &LogContents, stored: u64) {
+    fn started(&mut self, at: Time, member: MemberId, boot: u64, log: &LogContents, stored: u64) {
         let end = log.entries.last().map_or(log.metadata.index, |last| last.index).get();
-        let (member, boot) = seen;
         let disk = self.disks.entry(member).or_default();
         let (safe, _) = (std::mem::replace(&mut disk.safe, end), disk.applied = stored);
         if boot == 0 {
@@ -456,8 +461,7 @@ impl EventLog {
         event.subjects.insert(Subject::Term(role.term.0));
     }
 
-    fn conf_state(&mut self, at: Time, seen: (MemberId, u64), conf_state: &ConfState) {
-        let (member, index) = seen;
+    fn conf_state(&mut self, at: Time, member: MemberId, index: u64, conf_state: &ConfState) {
         let list =
             |ids: &[u64]| ids.iter().map(|id| format!("{id:x}")).collect::<Vec<_>>().join(", ");
         let mut what = format!("counts voters {}", list(&conf_state.voters));
@@ -478,7 +482,7 @@ impl Observer for EventLog {
     fn observe(&mut self, at: Time, seen: &Observation) -> Result<(), Violation> {
         match seen {
             Observation::Called { client, call, member, operation } => {
-                self.called(at, (*client, *call, *member), operation);
+                self.called(at, *client, *call, *member, operation);
             }
             Observation::Returned { call, outcome, .. } => self.returned(at, *call, outcome),
             Observation::Identified { call, who: Ok(info), .. } if !info.user.is_empty() => {
@@ -493,7 +497,7 @@ impl Observer for EventLog {
             }
             Observation::Committed { member, entries } => self.committed(at, *member, entries),
             Observation::Started { member, boot, log, stored } => {
-                self.started(at, (*member, *boot), log, stored.index.get());
+                self.started(at, *member, *boot, log, stored.index.get());
             }
             Observation::Stopped { member, why } => self.stopped(at, *member, why),
             Observation::Role { member, role } => self.role(at, *member, *role),
@@ -505,7 +509,7 @@ impl Observer for EventLog {
                 self.disks.entry(*member).or_default().applied = index.get();
             }
             Observation::ConfState { member, index, conf_state } => {
-                self.conf_state(at, (*member, index.get()), conf_state);
+                self.conf_state(at, *member, index.get(), conf_state);
             }
             Observation::Healed { quorum } => {
                 let members: Vec<String> = quorum.iter().map(ToString::to_string).collect();

@@ -23,7 +23,7 @@ impl Verdict {
         let events = last_events(events);
         let begin = events.first().map_or(0, |event| event.at);
         let objection = self.failure.as_ref().map(|failure| failure.text.clone());
-        let machines = vec![machine(&self.excerpt, (begin, end))];
+        let machines = vec![machine(&self.excerpt, begin, end)];
         Picture { title, begin, end, objection, summary, machines, events, ..Picture::default() }
             .page()
     }
@@ -39,7 +39,7 @@ fn events(excerpt: &Excerpt) -> EventLog {
 }
 
 /// The member's roles and indexes between two times.
-fn machine(excerpt: &Excerpt, (begin, end): (u64, u64)) -> Machine {
+fn machine(excerpt: &Excerpt, begin: u64, end: u64) -> Machine {
     let names = vec![(begin, excerpt.member.to_string())];
     let mut machine = Machine { names, ..Machine::default() };
     let before = excerpt.role_before.iter().map(|seen| (0, seen));

@@ -19,7 +19,6 @@ const FUNCTION_LINES_MAX: usize = 70;
 const FILE_LINES_MAX: usize = 600;
 const TEST_LINES_MAX: usize = 150;
 const LINE_COLUMNS_MAX: usize = 100;
-const ARGUMENTS_MAX: usize = 5;
 
 /// Each marker is split in two, so that this file does not contain it.
 const MARKERS: [&str; 5] = [
@@ -133,10 +132,6 @@ fn functions(source: &Source) -> Vec<Finding> {
         if function.lines > FUNCTION_LINES_MAX {
             let why = format!("{} lines", function.lines);
             findings.push(finding("function", source, &function.name, why));
-        }
-        if function.arguments > ARGUMENTS_MAX {
-            let why = format!("{} arguments", function.arguments);
-            findings.push(finding("arguments", source, &function.name, why));
         }
     }
     findings
@@ -302,10 +297,6 @@ mod tests {
         assert_eq!(found("a/tests.rs", &"\n".repeat(601)), Vec::<String>::new());
         let tests = format!("#[cfg(test)]\nmod tests {{{}}}\n", "\n".repeat(599));
         assert_eq!(found("x.rs", &tests), ["tests:tests: 601 lines of tests"]);
-        assert_eq!(
-            found("x.rs", "fn a(a: A, b: B, c: C, d: D, e: E, f: F) {}"),
-            ["arguments:a: 6 arguments"]
-        );
     }
 
     #[test]

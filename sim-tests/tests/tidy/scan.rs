@@ -22,7 +22,6 @@ pub(crate) struct Function {
     pub(crate) start: usize,
     /// Number of lines from `fn` to the closing brace; 1 without a body.
     pub(crate) lines: usize,
-    pub(crate) arguments: usize,
 }
 
 impl Source {
@@ -80,12 +79,7 @@ impl Source {
         let open = start + 2 + parameters(rest)?;
         let close = matching(&self.code, open)?;
         let end = body_end(&self.code, close + 1);
-        Some(Function {
-            name,
-            start,
-            lines: 1 + count_lines(&self.code[start..end]),
-            arguments: arguments(&self.code[open + 1..close]),
-        })
+        Some(Function { name, start, lines: 1 + count_lines(&self.code[start..end]) })
     }
 }
 
@@ -147,29 +141,6 @@ fn body_end(code: &str, from: usize) -> usize {
         }
     }
     code.len()
-}
-
-/// Number of parameters, including the receiver.
-fn arguments(list: &str) -> usize {
-    let (mut depth, mut commas, mut is_open) = (0, 0, false);
-    let mut before = b' ';
-    for byte in list.bytes() {
-        match byte {
-            b'(' | b'[' | b'{' | b'<' => depth += 1,
-            b'>' if before == b'-' => {}
-            b')' | b']' | b'}' | b'>' => depth -= 1,
-            b',' if depth == 0 => {
-                commas += 1;
-                is_open = false;
-                before = byte;
-                continue;
-            }
-            _ => {}
-        }
-        is_open |= !byte.is_ascii_whitespace();
-        before = byte;
-    }
-    commas + usize::from(is_open)
 }
 
 /// Modules marked `#[cfg(test)]` that have a body in this file.
@@ -299,9 +270,8 @@ mod tests {
         let text = "impl A {\n  fn a<F: Fn(u8) -> u8>(&self, f: F, m: Map<u8, [u8; 2]>,) -> u8 {\n\
                     \n  {}\n  }\n}\ntrait B { fn b(); }\n type C = fn(u8);";
         let source = Source::new("x.rs", text);
-        let told: Vec<_> =
-            source.functions().into_iter().map(|it| (it.name, it.lines, it.arguments)).collect();
-        assert_eq!(told, [("a".to_owned(), 4, 3), ("b".to_owned(), 1, 0)]);
+        let told: Vec<_> = source.functions().into_iter().map(|it| (it.name, it.lines)).collect();
+        assert_eq!(told, [("a".to_owned(), 4), ("b".to_owned(), 1)]);
     }
 
     #[test]

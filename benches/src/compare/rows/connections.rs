@@ -45,7 +45,7 @@ pub(super) fn play(stage: &mut Stage<'_>) -> Outcome<()> {
     for (name, lines) in [("get", get), ("put", data::puts(data::keys(KEYS), VALUE_BYTES))] {
         let name = format!("{name}/{CONNECTIONS}");
         let load = Load::new(CONNECTIONS, CONNECTIONS, stage.args.threads);
-        stage.measure_calls((Row::W18, &name), &cluster, &load, lines)?;
+        stage.measure_calls(Row::W18, &name, &cluster, &load, lines)?;
     }
     Ok(())
 }

@@ -85,5 +85,5 @@ fn count(stage: &mut Stage<'_>, cluster: &Cluster, keys: u64) -> Outcome<()> {
     let request = data::count_of_everything();
     let calls = Arc::new(move |_| (0, Op::Range(request.clone(), Some(keys as usize))));
     let name = format!("count of {keys} keys");
-    stage.measure_calls((Row::W9, &name), cluster, &Load::new(1, 1, 1), calls)
+    stage.measure_calls(Row::W9, &name, cluster, &Load::new(1, 1, 1), calls)
 }

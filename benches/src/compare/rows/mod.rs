@@ -217,7 +217,8 @@ impl Stage<'_> {
     /// Measures clients that all make these calls, and notes the figures.
     fn measure_calls(
         &mut self,
-        (row, name): (Row, &str),
+        row: Row,
+        name: &str,
         cluster: &Cluster,
         load: &Load,
         calls: Arc<Lines>,

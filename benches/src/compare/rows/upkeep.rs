@@ -41,7 +41,7 @@ pub(super) fn play(stage: &mut Stage<'_>) -> Outcome<()> {
     let mut disturb = |what: String, work: &(dyn Fn() -> Outcome<()> + Sync)| {
         stage.say(&what);
         let (with, took) = during(&cluster, sizes.measured, work)?;
-        note(stage, &what, (&before, &with), took);
+        note(stage, &what, &before, &with, took);
         Outcome::Ok(())
     };
     disturb(format!("snapshot of {} MiB", sizes.store_mib), &|| cluster.ask(save))?;
@@ -49,7 +49,7 @@ pub(super) fn play(stage: &mut Stage<'_>) -> Outcome<()> {
     disturb(format!("{} MiB defragmented", sizes.store_mib), &|| defragment(&cluster))
 }
 
-fn note(stage: &mut Stage<'_>, case: &str, (before, with): (&Waits, &Waits), took: Duration) {
+fn note(stage: &mut Stage<'_>, case: &str, before: &Waits, with: &Waits, took: Duration) {
     stage.note(Row::W14, case, Metric::P99, with.p99);
     stage.note(Row::W14, case, Metric::Times, with.p99 / before.p99);
     stage.note(Row::W14, case, Metric::Longest, with.longest);

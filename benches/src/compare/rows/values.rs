@@ -28,7 +28,7 @@ pub(super) fn play(stage: &mut Stage<'_>) -> Outcome<()> {
         let puts = data::puts(data::keys(KEYS), value_bytes);
         let connections = data::connection_count(clients, cluster.client_addrs.len());
         let load = Load::new(clients, connections, stage.args.threads);
-        stage.measure_calls((Row::W17, &name), &cluster, &load, Arc::clone(&puts))?;
+        stage.measure_calls(Row::W17, &name, &cluster, &load, Arc::clone(&puts))?;
 
         // The count does not depend on the machine's speed, and takes longer than the rest.
         if stage.round > 1 {

@@ -85,15 +85,15 @@ fn inflict(trial: &Arc<Trial>, fault: Fault) -> bool {
         }
         Fault::Pause { node, rest, frozen } => pause(trial, Some(number(node)), rest, frozen),
         Fault::PauseLeader { rest, frozen } => pause(trial, trial.cluster.leader(), rest, frozen),
-        Fault::Cut { from, to, both, rest } => cut(trial, (from, to), both == 1, rest),
+        Fault::Cut { from, to, both, rest } => cut(trial, from, to, both == 1, rest),
         Fault::IsolateLeader { way, rest } => {
             let Some(leader) = trial.cluster.leader() else { return false };
             let (one, others) = (1 << leader, !(1 << leader));
-            let sets = if way == 1 { (others, one) } else { (one, others) };
-            cut(trial, sets, way == 0, rest)
+            let (from, to) = if way == 1 { (others, one) } else { (one, others) };
+            cut(trial, from, to, way == 0, rest)
         }
         Fault::Clog { from, to, rest } => {
-            cut(trial, (1 << number(from), 1 << number(to)), false, rest)
+            cut(trial, 1 << number(from), 1 << number(to), false, rest)
         }
         Fault::CutClients { node, way, rest } => {
             let (crowd, member) = (trial.crowd.id(), trial.cluster.node(number(node)));
@@ -177,7 +177,7 @@ fn pause(trial: &Arc<Trial>, member: Option<usize>, rest: u64, frozen: u64) -> b
     true
 }
 
-fn cut(trial: &Arc<Trial>, (from, to): (u64, u64), both: bool, rest: u64) -> bool {
+fn cut(trial: &Arc<Trial>, from: u64, to: u64, both: bool, rest: u64) -> bool {
     let has = |set: u64, member: usize| set >> member & 1 == 1;
     let mut is_any = false;
     for (a, b) in trial.cluster.pairs().filter(|&(a, b)| a != b && has(from, a) && has(to, b)) {

@@ -86,7 +86,7 @@ impl Observations {
                 Observation::Frame { client: WATCHER, stream: *self.streams.get(&stream)?, frame }
             }
             StateOutput::Propose { id, data, kind, in_term, .. } => {
-                let call = Some(self.proposals.take((member, id), kind, &data)?);
+                let call = Some(self.proposals.take(member, id, kind, &data)?);
                 Observation::Proposed { member, id, term: in_term, call, data }
             }
             StateOutput::Applied { index, digest } => {

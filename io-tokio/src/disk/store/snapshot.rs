@@ -29,7 +29,8 @@ impl StoreSnapshot {
     fn scan_stored(
         &self,
         table: Table,
-        (from, until): (&[u8], &[u8]),
+        from: &[u8],
+        until: &[u8],
         visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
     ) -> Result<(), StorageFault> {
         let range = (first(from), last(until));
@@ -80,10 +81,10 @@ impl StateRead for StoreSnapshot {
             return Ok(());
         }
         if self.pending.is_empty() {
-            return self.scan_stored(table, (from, until), visit);
+            return self.scan_stored(table, from, until, visit);
         }
         let written = self.pending.scan(table, from, until);
-        scan_changed(written, visit, |visit| self.scan_stored(table, (from, until), visit))
+        scan_changed(written, visit, |visit| self.scan_stored(table, from, until, visit))
     }
 
     fn flushed_until(&self, table: Table) -> Option<Bytes> {

@@ -56,7 +56,7 @@ pub fn open(
     // The process may have crashed after it renamed a segment, but before it synced the name.
     sync_folder(folder)?;
     let Whole { identity, names, tail, folded } = Whole::read(folder, stored)?;
-    let mut writer = LogWriter::resume((folder, names), tail, identity, settings)?;
+    let mut writer = LogWriter::resume(folder, names, tail, identity, settings)?;
     if folded.starts_over {
         writer.start_over(stored)?;
     }

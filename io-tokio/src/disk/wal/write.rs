@@ -95,7 +95,7 @@ pub fn create(
     let metadata = encode_metadata(identity);
     let start = SnapshotMetadata::default();
     let begin = begin(&mut crc, &metadata, &HardState::default(), Some(&start));
-    make_segment(folder, name, (&begin, settings.segment_bytes)).map(drop)
+    make_segment(folder, name, &begin, settings.segment_bytes).map(drop)
 }
 
 /// Creates an empty folder beside `folder`, in which a log can be filled before it is renamed.
@@ -108,7 +108,8 @@ pub(in crate::disk) fn create_draft(folder: &Path) -> Result<PathBuf, StorageFau
 
 impl LogWriter {
     pub(super) fn resume(
-        (folder, names): (&Path, Names),
+        folder: &Path,
+        names: Names,
         tail: Tail,
         identity: MemberIdentity,
         settings: Settings,
@@ -226,7 +227,7 @@ impl LogWriter {
         let sequence = self.names.last().map_or(0, |name| name.sequence + 1);
         let name = Name { sequence, first };
         let begin = begin(&mut self.crc, &self.metadata, &self.hard_state, snapshot);
-        self.file = make_segment(&self.folder, name, (&begin, self.settings.segment_bytes))?;
+        self.file = make_segment(&self.folder, name, &begin, self.settings.segment_bytes)?;
         self.names.push(name);
         self.size = self.settings.segment_bytes;
         self.offset = begin.len() as u64;
@@ -388,11 +389,7 @@ fn clean_tail(
 }
 
 /// Creates and syncs a segment under a temporary name, then renames it.
-fn make_segment(
-    folder: &Path,
-    name: Name,
-    (begin, bytes): (&[u8], u64),
-) -> Result<File, StorageFault> {
+fn make_segment(folder: &Path, name: Name, begin: &[u8], bytes: u64) -> Result<File, StorageFault> {
     let path = folder.join(name.to_string());
     let draft = folder.join(format!("{name}{DRAFT_SUFFIX}"));
     let mut options = OpenOptions::new();

@@ -95,7 +95,7 @@ impl PeerContext {
         let from = match self.check_envelope(&envelope) {
             Ok(from) => from,
             Err(reason) => {
-                self.log_refusal((envelope.cluster_id, envelope.from, envelope.to), reason);
+                self.log_refusal(envelope.cluster_id, envelope.from, envelope.to, reason);
                 return Ok(reason);
             }
         };

@@ -321,7 +321,7 @@ impl Transport for Peers {
             let sent = match etcds_url {
                 Some(url) => {
                     let SnapshotTransfer { to, announce, snapshot } = shipment;
-                    etcd::send_snapshot(&context, (to, url), announce, snapshot).await
+                    etcd::send_snapshot(&context, to, url, announce, snapshot).await
                 }
                 None => snapshot::send(&context, &urls, shipment, snapshots).await,
             };

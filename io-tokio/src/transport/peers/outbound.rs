@@ -53,7 +53,8 @@ enum End {
 impl Outbound {
     pub(super) fn new(
         context: Arc<PeerContext>,
-        (to, class): (MemberId, Class),
+        to: MemberId,
+        class: Class,
         urls: Arc<[String]>,
     ) -> Self {
         let sent = context.metrics.network.sent(to);

@@ -83,7 +83,7 @@ impl Drop for AcceptedStream<'_> {
 
 impl PeerContext {
     /// Logs why a stream is refused, once a minute for each sender.
-    pub(super) fn log_refusal(&self, (cluster, from, to): (u64, u64, u64), reason: &'static str) {
+    pub(super) fn log_refusal(&self, cluster: u64, from: u64, to: u64, reason: &'static str) {
         let mut refused = self.log.refused.lock().unwrap_or_else(PoisonError::into_inner);
         if !refused.is_due((from, reason)) {
             return;

@@ -74,7 +74,7 @@ impl Routes {
         let (urgent, urgent_queue) = mpsc::channel(URGENT_MESSAGES_MAX);
         let (bulk, bulk_queue) = mpsc::channel(BULK_MESSAGES_MAX);
         for (class, queue) in [(Class::Urgent, urgent_queue), (Class::Bulk, bulk_queue)] {
-            let stream = Outbound::new(self.context.clone(), (to, class), urls.clone());
+            let stream = Outbound::new(self.context.clone(), to, class, urls.clone());
             self.runtime.spawn(stream.run(queue));
         }
         let failures = self.context.metrics.network.send_failures(to);

@@ -124,7 +124,8 @@ impl Trial {
     async fn put_all(
         &self,
         keys: impl stream::Stream<Item = ()>,
-        (key_bytes, value_bytes): (usize, usize),
+        key_bytes: usize,
+        value_bytes: usize,
     ) -> Results {
         let started = Instant::now();
         let value = Bytes::from(vec![0; value_bytes]);
@@ -250,7 +251,7 @@ async fn perf(load: &str, prefix: &str, after: &After, session: &Session) -> Res
     let tried = tokio::select! {
         biased;
         () = ended.wait() => None,
-        results = trial.put_all(ticks.take_until(until), (256, 1_024)) => Some(results),
+        results = trial.put_all(ticks.take_until(until), 256, 1_024) => Some(results),
     };
     match trial.delete_all().await {
         Ok(revision) => trial.finish(revision, after).await?,
@@ -301,7 +302,7 @@ async fn datascale(
         )
         .as_bytes(),
     )?;
-    let results = trial.put_all(stream::iter((0..keys).map(|_| ())), (512, 512)).await;
+    let results = trial.put_all(stream::iter((0..keys).map(|_| ())), 512, 512).await;
     let used = resident("after").await? - before;
     let revision = trial.delete_all().await?;
     trial.finish(revision, after).await?;

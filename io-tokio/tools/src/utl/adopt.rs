@@ -40,7 +40,8 @@ const KEPT: &str = "member.etcd";
 
 /// Adopts `etcd_dir`, in place or to another directory.
 pub(super) fn adopt(
-    (etcd_dir, wal_dir): (&Path, &Path),
+    etcd_dir: &Path,
+    wal_dir: &Path,
     data_dir: Option<&Path>,
     timeout: Duration,
 ) -> Result<String, Failure> {

@@ -32,7 +32,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Checks a directory.
 pub(super) fn check(data_dir: &Path, wal_dir: &Path, timeout: Duration) -> Result<String, Failure> {
-    let readable = Readable::lock((data_dir, wal_dir), None, timeout)?;
+    let readable = Readable::lock(data_dir, wal_dir, None, timeout)?;
     let mut found = Vec::new();
     let stored = check_store(&readable).map_err(|failure| found.push(failure.text)).ok();
     if let Err(failure) = check_log(&readable.dir, stored) {

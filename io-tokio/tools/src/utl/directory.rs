@@ -32,7 +32,8 @@ impl Readable {
     /// Locks a data directory. The copy is made in the system's folder for temporary files or, if
     /// that fails, in the folder of the command's `output`.
     pub(super) fn lock(
-        (data_dir, wal_dir): (&Path, &Path),
+        data_dir: &Path,
+        wal_dir: &Path,
         output: Option<&Path>,
         timeout: Duration,
     ) -> Result<Self, Failure> {
@@ -61,7 +62,7 @@ impl Readable {
 
     /// Likewise, for commands that do not read the log.
     pub(super) fn lock_store(data_dir: &Path, timeout: Duration) -> Result<Self, Failure> {
-        Self::lock((data_dir, &data_dir.join("member").join("wal")), None, timeout)
+        Self::lock(data_dir, &data_dir.join("member").join("wal"), None, timeout)
     }
 
     /// Opens the store, and returns a view of all rows. It must be dropped before `self`.
@@ -121,7 +122,8 @@ pub(super) fn defragment(data_dir: &Path, timeout: Duration) -> Result<String, F
 /// nothing can be migrated.
 pub(super) fn migrate(
     data_dir: &Path,
-    (target, is_forced): (&str, bool),
+    target: &str,
+    is_forced: bool,
     timeout: Duration,
 ) -> Result<String, Failure> {
     let numbers: Option<Vec<u32>> = target.split('.').map(|part| part.parse().ok()).collect();

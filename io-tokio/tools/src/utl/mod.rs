@@ -93,7 +93,7 @@ fn run(words: Arguments, called: Called) -> Result<String, Failure> {
             print::render(&status::status(&file, timeout)?, format()?)
         }
         Command::Snapshot { command: Snapshot::Save { file, data_dir, log } } => {
-            save::save(&file, (&data_dir, &log.of(&data_dir)), timeout)
+            save::save(&file, &data_dir, &log.of(&data_dir), timeout)
         }
         Command::Snapshot { command: Snapshot::Restore(flags) } => {
             restore::restore(&flags, timeout, called)
@@ -103,11 +103,11 @@ fn run(words: Arguments, called: Called) -> Result<String, Failure> {
         }
         Command::Defrag { data_dir } => directory::defragment(&data_dir, timeout),
         Command::Migrate { data_dir, target_version, force } => {
-            directory::migrate(&data_dir, (&target_version, force), timeout)
+            directory::migrate(&data_dir, &target_version, force, timeout)
         }
         Command::Check { data_dir, log } => check::check(&data_dir, &log.of(&data_dir), timeout),
         Command::Adopt { etcd_dir, log, data_dir } => {
-            adopt::adopt((&etcd_dir, &log.of(&etcd_dir)), data_dir.as_deref(), timeout)
+            adopt::adopt(&etcd_dir, &log.of(&etcd_dir), data_dir.as_deref(), timeout)
         }
         Command::Recover { data_dir, log, dry_run } => {
             recover::recover(&data_dir, &log.of(&data_dir), dry_run, timeout)

@@ -25,7 +25,7 @@ pub(super) fn recover(
     timeout: Duration,
 ) -> Result<String, Failure> {
     if is_dry_run {
-        let readable = directory::Readable::lock((data_dir, wal_dir), None, timeout)?;
+        let readable = directory::Readable::lock(data_dir, wal_dir, None, timeout)?;
         let rows = readable.rows()?;
         let stored = (stored_metadata(&*rows)?, rows);
         let (identity, log, _) = wal::read(readable.dir.wal(), &stored.0)?;

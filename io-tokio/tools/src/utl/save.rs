@@ -20,10 +20,11 @@ use crate::command_line::part_file::PartFile;
 /// Saves the state after the last entry of a member's log.
 pub(super) fn save(
     path: &Path,
-    (data_dir, wal_dir): (&Path, &Path),
+    data_dir: &Path,
+    wal_dir: &Path,
     timeout: Duration,
 ) -> Result<String, Failure> {
-    let readable = directory::Readable::lock((data_dir, wal_dir), Some(path), timeout)?;
+    let readable = directory::Readable::lock(data_dir, wal_dir, Some(path), timeout)?;
     let (dir, rows) = (&readable.dir, readable.rows()?);
     let stored = stored_metadata(&*rows)?;
     let (MemberIdentity { member, cluster }, log, _) = wal::read(dir.wal(), &stored)?;

@@ -93,13 +93,14 @@ impl Run {
     fn call(&mut self, operation: Operation, index: u64) -> CallId {
         let shown = ShownCredential::CommonName("u1".into());
         let who = AuthInfo { user: "u1".into(), revision: self.oracle.at(index).revision };
-        self.call_as(operation, (shown, index), Ok(who))
+        self.call_as(operation, shown, index, Ok(who))
     }
 
     fn call_as(
         &mut self,
         operation: Operation,
-        (shown, index): (ShownCredential, u64),
+        shown: ShownCredential,
+        index: u64,
         who: Result<AuthInfo, Refusal>,
     ) -> CallId {
         self.calls += 1;
@@ -195,8 +196,12 @@ fn a_refusal_at_the_door_has_a_reason() {
     let call = run.call(Operation::Request(compact.clone()), run.index);
     assert_eq!(run.end(call, denied()), "fine");
     let mut run = Run::new();
-    let root = (ShownCredential::CommonName("root".into()), run.index);
-    let call = run.call_as(Operation::Request(compact), root, Ok(run.who("root")));
+    let call = run.call_as(
+        Operation::Request(compact),
+        ShownCredential::CommonName("root".into()),
+        run.index,
+        Ok(run.who("root")),
+    );
     assert!(run.end(call, denied()).contains("PermissionDenied"));
 }
 
@@ -215,7 +220,7 @@ fn a_token_is_its_users_as_long_as_it_is_good() {
     let shown = || ShownCredential::Token("t.9".into());
     let invalid = Err(Refusal::InvalidAuthToken);
     let said = |mut run: Run, index: u64, who| {
-        let call = run.call_as(range("a1"), (shown(), index), who);
+        let call = run.call_as(range("a1"), shown(), index, who);
         run.end(call, Outcome::Unknown)
     };
     let u1 = |run: &Run| Ok(run.who("u1"));
@@ -249,12 +254,16 @@ fn a_token_is_its_users_as_long_as_it_is_good() {
 fn nobody_is_asked_while_auth_is_off() {
     let mut run = Run::new();
     run.order(|it| it.auth_disable = Some(pb::AuthDisableRequest {}.into()));
-    let shown = (ShownCredential::CommonName("u1".into()), run.index);
-    let call = run.call_as(range("c1"), shown, Ok(AuthInfo::default()));
+    let call = run.call_as(
+        range("c1"),
+        ShownCredential::CommonName("u1".into()),
+        run.index,
+        Ok(AuthInfo::default()),
+    );
     assert_eq!(run.end(call, found()), "fine");
     let mut run = Run::new();
     let call =
-        run.call_as(range("a1"), (ShownCredential::Nothing, run.index), Ok(AuthInfo::default()));
+        run.call_as(range("a1"), ShownCredential::Nothing, run.index, Ok(AuthInfo::default()));
     assert!(
         run.end(call, found()).ends_with("should be refused as UserEmpty"),
         "reads without a user are refused while auth is on"

@@ -80,7 +80,8 @@ impl TokenTimes {
     pub(super) fn allows(
         &mut self,
         at: Time,
-        (member, issued): (MemberId, u64),
+        member: MemberId,
+        issued: u64,
         is_valid: bool,
     ) -> bool {
         let next = self.begin(at);
@@ -101,7 +102,8 @@ impl TokenTimes {
 mod tests {
     use super::*;
 
-    const TOKEN: (MemberId, u64) = (MemberId(1), 7);
+    const MEMBER: MemberId = MemberId(1);
+    const ISSUED: u64 = 7;
 
     fn at(seconds: u64) -> Time {
         Time::ZERO + Duration::from_secs(seconds)
@@ -111,34 +113,37 @@ mod tests {
         let pace = Pace { token_ttl: Duration::from_secs(16), ..Pace::default() };
         let mut times = TokenTimes::new(pace);
         times.issue(7);
-        times.apply(at(10), TOKEN.0, 9);
+        times.apply(at(10), MEMBER, 9);
         times
     }
 
     #[test]
     fn a_token_ends_neither_early_nor_late() {
-        assert!(!known().allows(at(25), TOKEN, false), "unused for 15 s of 16");
-        assert!(known().allows(at(26), TOKEN, false));
-        assert!(known().allows(at(31), TOKEN, true));
-        assert!(!known().allows(at(32), TOKEN, true), "18 s, and 4 s for a busy member");
+        assert!(!known().allows(at(25), MEMBER, ISSUED, false), "unused for 15 s of 16");
+        assert!(known().allows(at(26), MEMBER, ISSUED, false));
+        assert!(known().allows(at(31), MEMBER, ISSUED, true));
+        assert!(!known().allows(at(32), MEMBER, ISSUED, true), "18 s, and 4 s for a busy member");
     }
 
     #[test]
     fn each_use_renews_it_unless_it_comes_late() {
         let mut times = known();
-        assert!(times.allows(at(20), TOKEN, true));
-        assert!(!times.allows(at(35), TOKEN, false));
-        assert!(times.allows(at(34), TOKEN, true), "the member may be too busy to renew it");
-        assert!(times.allows(at(36), TOKEN, false));
+        assert!(times.allows(at(20), MEMBER, ISSUED, true));
+        assert!(!times.allows(at(35), MEMBER, ISSUED, false));
+        assert!(
+            times.allows(at(34), MEMBER, ISSUED, true),
+            "the member may be too busy to renew it"
+        );
+        assert!(times.allows(at(36), MEMBER, ISSUED, false));
     }
 
     #[test]
     fn after_a_pause_or_a_start_it_may_be_gone() {
         let mut times = known();
-        times.pause(at(11), TOKEN.0);
-        assert!(times.allows(at(12), TOKEN, false));
-        assert!(!times.allows(at(33), TOKEN, true));
-        times.forget(TOKEN.0, 9);
-        assert!(times.allows(at(12), TOKEN, false));
+        times.pause(at(11), MEMBER);
+        assert!(times.allows(at(12), MEMBER, ISSUED, false));
+        assert!(!times.allows(at(33), MEMBER, ISSUED, true));
+        times.forget(MEMBER, 9);
+        assert!(times.allows(at(12), MEMBER, ISSUED, false));
     }
 }

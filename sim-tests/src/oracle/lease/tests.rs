@@ -96,14 +96,15 @@ impl Run {
         call: Option<CallId>,
         fill: impl FnOnce(&mut pb::InternalRaftRequest),
     ) {
-        self.commit_in(2, ms, (id, call), fill);
+        self.commit_in(2, ms, id, call, fill);
     }
 
     fn commit_in(
         &mut self,
         term: u64,
         ms: u64,
-        (id, call): (RequestId, Option<CallId>),
+        id: RequestId,
+        call: Option<CallId>,
         fill: impl FnOnce(&mut pb::InternalRaftRequest),
     ) {
         let header = Some(pb::RequestHeader { id: id.0, ..Default::default() });
@@ -164,7 +165,7 @@ fn a_new_leader_extends_leases_by_an_election_timeout() {
         let mut run = Run::new(0);
         run.lead(3_000, LEADER, 3);
         let revoke = Some(pb::LeaseRevokeRequest { id: LEASE }.into());
-        run.commit_in(3, ms, (RequestId(200), None), |entry| entry.lease_revoke = revoke);
+        run.commit_in(3, ms, RequestId(200), None, |entry| entry.lease_revoke = revoke);
         run.finish(40_000)
     };
     assert_eq!(ended(14_000), "fine");
@@ -232,7 +233,7 @@ fn an_expiry_of_a_member_that_does_not_lead_is_found() {
     run.lead(12_000, OTHER, 3);
     let revoke = pb::LeaseRevokeRequest { id: LEASE };
     let fill = |entry: &mut pb::InternalRaftRequest| entry.lease_revoke = Some(revoke.into());
-    run.commit_in(3, 12_500, (RequestId(200), None), fill);
+    run.commit_in(3, 12_500, RequestId(200), None, fill);
     let expected = "lease 7 expired in term 3 by a member that led in term 2";
     assert_eq!(run.finish(40_000), expected);
 }

@@ -23,9 +23,10 @@ const MESSAGES_AT_ONCE_MAX: usize = 512;
 pub(super) async fn follow(
     context: &PeerContext,
     from: MemberId,
-    (url, kind): (&Url, StreamKind),
+    url: &Url,
+    kind: StreamKind,
 ) -> String {
-    let mut body = match open(context, from, (url, kind)).await {
+    let mut body = match open(context, from, url, kind).await {
         Ok(body) => body,
         Err(reason) => return reason,
     };
@@ -87,7 +88,8 @@ pub(super) fn deliver(context: &PeerContext, from: MemberId, mut message: raftpb
 async fn open(
     context: &PeerContext,
     to: MemberId,
-    (url, kind): (&Url, StreamKind),
+    url: &Url,
+    kind: StreamKind,
 ) -> Result<Incoming, String> {
     let path = format!("{}{:x}", kind.path(), context.identity.member.get());
     let mut request = Request::get(path).body(Full::default()).map_err(|e| e.to_string())?;

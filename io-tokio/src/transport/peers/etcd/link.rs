@@ -74,7 +74,7 @@ impl Link<'_> {
             .for_each_concurrent(QUESTIONS_AT_ONCE, |ask| self.context.ask(self.to, &url, ask));
         tokio::select! {
             biased;
-            reason = dialed::follow(self.context, self.to, (&url, kind)) => Some(reason),
+            reason = dialed::follow(self.context, self.to, &url, kind) => Some(reason),
             () = sending => None,
             () = asking => None,
             () = self.report(&url) => None,

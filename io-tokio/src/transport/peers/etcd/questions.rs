@@ -99,13 +99,13 @@ impl PeerContext {
         let asking = async {
             match question {
                 Question::KeepAlive(request) => {
-                    let found = self.fetch((to, url, RENEWALS), request.encode_to_vec()).await?;
+                    let found = self.fetch(to, url, RENEWALS, request.encode_to_vec()).await?;
                     let missing = LeaseKeepAliveResponse { id: request.id, ..Default::default() };
                     let renewed = found.map_or(Ok(missing), LeaseKeepAliveResponse::decode);
                     Ok::<_, String>(Outcome::KeepAlive(renewed.map_err(|e| e.to_string())?))
                 }
                 Question::Lease(request) => {
-                    let found = self.fetch((to, url, LEASES), request.encode_to_vec()).await?;
+                    let found = self.fetch(to, url, LEASES, request.encode_to_vec()).await?;
                     let found =
                         found.map_or_else(|| Ok(missing(&request)), LeaseInternalResponse::decode);
                     Ok(Outcome::Lease(found.map_err(|e| e.to_string())?))
@@ -127,7 +127,9 @@ impl PeerContext {
     /// Posts a question; `None` if the lease does not exist.
     async fn fetch(
         &self,
-        (to, url, path): (MemberId, &Url, &str),
+        to: MemberId,
+        url: &Url,
+        path: &str,
         question: Vec<u8>,
     ) -> Result<Option<Bytes>, String> {
         let request = Request::post(path).header("content-type", "application/protobuf");

@@ -31,7 +31,8 @@ type Piece = Result<Bytes, StorageFault>;
 /// Sends a snapshot; the error is the reason.
 pub(in super::super) async fn send(
     context: &PeerContext,
-    (to, url): (MemberId, &str),
+    to: MemberId,
+    url: &str,
     mut announce: raftpb::Message,
     snapshot: Arc<dyn StateRead>,
 ) -> Result<(), String> {

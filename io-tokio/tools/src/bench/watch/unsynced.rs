@@ -59,7 +59,7 @@ impl Unsynced {
                     self.watches / self.streams + usize::from(stream < self.watches % self.streams);
                 let wanted = watches as u64 * self.events;
                 watchers.spawn_local(async move {
-                    watch(&line, (start_revision, watches, wanted), &seen).await
+                    watch(&line, start_revision, watches, wanted, &seen).await
                 });
             }
             let mut stats = Stats::default();
@@ -93,7 +93,9 @@ impl Unsynced {
 
 async fn watch(
     line: &Connection,
-    (start_revision, watches, wanted): (i64, usize, u64),
+    start_revision: i64,
+    watches: usize,
+    wanted: u64,
     all_seen: &AtomicU64,
 ) -> Outcome<()> {
     let key = Bytes::from_static(WATCHED);

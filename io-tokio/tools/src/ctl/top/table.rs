@@ -54,7 +54,7 @@ pub(super) fn table(before: &Sample, now: &Sample) -> Table {
         let earlier = before.members.iter().find(|it| it.member.id == seen.member.id);
         let earlier = earlier.and_then(|seen| seen.said.as_ref().ok());
         match &seen.said {
-            Ok(said) => row(seen, said, earlier, (newest, seconds)),
+            Ok(said) => row(seen, said, earlier, newest, seconds),
             Err(why) => down(seen, why),
         }
     };
@@ -71,7 +71,8 @@ fn row(
     seen: &MemberSample,
     said: &MemberStatus,
     earlier: Option<&MemberStatus>,
-    (newest, seconds): (u64, f64),
+    newest: u64,
+    seconds: f64,
 ) -> Vec<String> {
     let MemberStatus { status, page } = said;
     let role = match seen.member.id {
