@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_counts_as_its_parts_however_deep() {
+    fn nested_txn_operations_are_counted() {
         use response_op::Response::{ResponsePut, ResponseRange, ResponseTxn};
         let inner = pb::TxnResponse {
             responses: vec![op(ResponsePut(Default::default()))],
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ttl_counts_below_the_next_power_of_two() {
+    fn lease_ttls_are_bucketed_by_powers_of_two() {
         let mut ttls = LeaseTtls::default();
         for ttl in [0, 1, 2, 3, 4, 5, 1 << 23, (1 << 23) + 1, 9_000_000_000] {
             ttls.note(ttl);
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_put_is_weighed_and_what_is_deleted_is_not() {
+    fn put_bytes_are_counted_and_deleted_bytes_are_not() {
         let kv = |version, value: &'static [u8]| KeyValue {
             key: Bytes::from_static(b"key"),
             value: Bytes::from_static(value),

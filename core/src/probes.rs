@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_probe_has_its_own_place() {
+    fn probe_names_are_unique() {
         for (n, name) in PROBES.iter().enumerate() {
             assert_eq!(place(name), n, "{name}");
         }

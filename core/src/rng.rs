@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_argument_matters_and_nothing_else() {
+    fn sample_depends_only_on_its_arguments() {
         let random = sample(1, 2, 3, 4);
         assert_eq!(random, sample(1, 2, 3, 4));
         for other in
@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn below_stays_below_and_reaches_everything() {
+    fn sample_below_covers_exactly_its_range() {
         let mut seen = [false; 7];
         for n in 0..200 {
             seen[sample_below(7, sample(9, 9, 9, n)) as usize] = true;

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bit_is_a_site() {
+    fn each_bit_tightens_one_limit() {
         let tight_limits =
             TightLimits(1 << TightLimit::Revokes as u32 | 1 << TightLimit::PendingBytes as u32);
         assert_eq!(tight_limits.bound(TightLimit::Revokes, 500), 64);

@@ -84,7 +84,7 @@ fn a_chunk_of_large_values_ends_when_it_is_twice_as_large_as_aimed_at() {
 }
 
 #[test]
-fn together_they_are_the_whole_answer() {
+fn chunks_concatenate_to_the_full_response() {
     let mut kv_store = kv_store_of([9; 250]);
     put_all(&mut kv_store, [3; 120]);
     kv_store.mutate(|writer| writer.put(&bytes("k0005x"), &bytes("new"), LeaseId(0)));
@@ -147,7 +147,7 @@ fn check_encoded(view: &KvView, request: &RangeRequest, whole: &RangeResponse) {
 /// A cached block of records never stands for other records, although leaves of the index are
 /// split, cut by compactions and rebuilt at a start.
 #[test]
-fn what_is_cached_is_what_would_be_read() {
+fn cached_chunks_equal_fresh_reads() {
     let (mut all_made, mut all_given) = (0, 0);
     for seed in 0..24 {
         let mut draws = 0..;
@@ -204,7 +204,7 @@ fn a_step_reads_a_few_keys_only() {
 }
 
 #[test]
-fn what_happens_meanwhile_is_not_seen() {
+fn concurrent_writes_are_not_visible() {
     let mut kv_store = kv_store_of([100; 40]);
     let expected = kv_store.mvcc.view().range(&all()).unwrap();
     let mut chunks = Chunks::begin(&kv_store.mvcc.view(), &all(), 100).unwrap();
@@ -223,7 +223,7 @@ fn what_happens_meanwhile_is_not_seen() {
 }
 
 #[test]
-fn a_compaction_meanwhile_ends_it() {
+fn concurrent_compaction_ends_the_range() {
     let mut kv_store = kv_store_of([100; 40]);
     kv_store.put("k", "v");
     let request = RangeRequest { revision: 2, ..all() };

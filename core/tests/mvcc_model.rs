@@ -257,7 +257,7 @@ fn run(seed: u64, steps: usize) {
 }
 
 #[test]
-fn the_kv_store_says_what_the_model_says() {
+fn key_store_matches_the_reference_model() {
     for seed in 1..=12 {
         run(seed, 600);
     }

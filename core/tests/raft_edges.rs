@@ -74,7 +74,7 @@ fn a_member_that_waits_for_a_snapshot_votes_when_its_leader_is_silent() {
 
 /// A client that writes through a follower waits for the failed transfer, not for a time-out.
 #[test]
-fn what_is_passed_on_while_a_successor_does_not_answer_is_proposed_later() {
+fn proposal_forwarded_during_a_stalled_transfer_is_proposed_later() {
     let mut net = Net::default();
     (1..=3).for_each(|id| net.add(id, &[1, 2, 3], |_| {}));
     net.run(40);
@@ -168,7 +168,7 @@ fn open(stored: u64, log: LogContents) -> Result<Replica, String> {
 }
 
 #[test]
-fn broken_word_halts_the_member_for_good() {
+fn shell_contract_violation_halts_the_member() {
     let without_voters =
         SnapshotMetadata { conf_state: ConfState::default(), ..snapshot_metadata(10) };
     let breaches = [
@@ -223,7 +223,7 @@ fn a_log_that_ends_before_the_store_starts_over() {
 /// The second-to-last change is committed, or the last would not have been proposed; but the last
 /// may still be replaced.
 #[test]
-fn what_two_changes_tell_of_the_commit_index_is_kept_before_it_counts() {
+fn commit_index_implied_by_two_conf_changes_is_persisted_first() {
     let mut log = contents(5, 22, 10);
     for place in [10, 14] {
         let data = ConfChange { node_id: 2, ..ConfChange::default() }.encode_to_vec().into();
@@ -265,7 +265,7 @@ fn a_disk_that_never_answers_stops_nothing_else() {
 }
 
 #[test]
-fn the_rest_serves_writes_within_two_election_timeouts_of_a_hang() {
+fn other_members_serve_writes_within_two_election_timeouts_of_a_hang() {
     for seed in 0..50 {
         let mut net = Net::default();
         for id in 1..=3 {

@@ -96,7 +96,7 @@ fn a_leader_whose_store_is_behind_sends_a_snapshot_when_it_has_caught_up() {
 }
 
 #[test]
-fn without_its_data_a_member_elects_nobody_who_lacks_it() {
+fn wiped_member_votes_for_no_candidate_that_lacks_its_data() {
     for is_new in [true, false] {
         let (mut net, a) = cluster(3);
         let [b, c] = others(a, 3)[..] else { unreachable!() };
@@ -117,7 +117,7 @@ fn without_its_data_a_member_elects_nobody_who_lacks_it() {
 }
 
 #[test]
-fn it_is_sent_a_snapshot_and_counts_again() {
+fn wiped_member_counts_again_after_a_snapshot() {
     for is_new in [true, false] {
         let (mut net, a) = cluster(3);
         let [b, c] = others(a, 3)[..] else { unreachable!() };
@@ -136,7 +136,7 @@ fn it_is_sent_a_snapshot_and_counts_again() {
 
 /// A message from the leader alone is not enough: the others may follow another leader by now.
 #[test]
-fn a_deposed_leader_serves_it_nothing() {
+fn deposed_leader_sends_a_wiped_member_no_snapshot() {
     let (mut net, old) = cluster(5);
     let [lost, x, y, z] = others(old, 5)[..] else { unreachable!() };
     part(&mut net, &[old, lost], &[x, y, z]);
@@ -192,7 +192,7 @@ fn a_snapshot_sent_before_the_loss_is_not_installed() {
 }
 
 #[test]
-fn the_other_one_of_two_has_everything() {
+fn wiped_member_of_two_votes_for_the_other() {
     for (is_new, ticks_without) in [(true, 0), (false, 0), (true, 50), (false, 50)] {
         let (mut net, a) = cluster(2);
         let b = 3 - a;
@@ -209,7 +209,7 @@ fn the_other_one_of_two_has_everything() {
 
 /// The member that lost its data may have added a third one and gone on with that.
 #[test]
-fn the_other_one_of_two_that_may_be_three_has_not() {
+fn wiped_member_of_two_does_not_vote_if_a_third_may_exist() {
     let (mut net, a) = cluster(2);
     let b = 3 - a;
     write(&mut net, a, 5);
@@ -252,7 +252,7 @@ fn late_start() -> (Net, u64) {
 }
 
 #[test]
-fn others_may_know_that_it_never_served() {
+fn peers_can_confirm_that_a_member_never_served() {
     let (mut net, a) = late_start();
     net.run(40);
     assert_eq!(leader(&net), None, "it may have served");
@@ -335,7 +335,7 @@ fn a_candidate_that_has_applied_its_address_knows_that_it_served() {
 
 /// Its flags name only itself: the other members were added later.
 #[test]
-fn a_first_member_begins_nothing_beside_the_cluster_it_began_once() {
+fn wiped_first_member_does_not_found_a_second_cluster() {
     let (mut net, a) = cluster(3);
     let c = others(a, 3)[1];
     write(&mut net, a, 5);
@@ -356,7 +356,7 @@ fn a_first_member_begins_nothing_beside_the_cluster_it_began_once() {
 }
 
 #[test]
-fn a_first_member_that_hears_nobody_begins() {
+fn first_member_founds_a_cluster_if_no_peer_responds() {
     let mut net = Net::default();
     net.add(1, &[1], |config| config.has_served = true);
     net.run(29);

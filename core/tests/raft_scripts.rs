@@ -373,7 +373,7 @@ fn ids(members: &[MemberId]) -> String {
 }
 
 #[test]
-fn transcripts_come_out_as_written() {
+fn transcripts() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts/raft");
     let listed = std::fs::read_dir(&folder).expect("the folder of transcripts");
     let mut paths: Vec<_> = listed.map(|entry| entry.expect("an entry").path()).collect();

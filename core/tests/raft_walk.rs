@@ -463,7 +463,7 @@ struct Heard {
 }
 
 #[test]
-fn lies_never_panic() {
+fn forged_messages_cause_no_panic() {
     let mut all = Heard::default();
     for seed in 0..200 {
         let heard = hear_lies(seed, [0, 1, 3, 5][seed as usize % 4]);
@@ -477,7 +477,7 @@ fn lies_never_panic() {
 }
 
 #[test]
-fn members_come_and_go() {
+fn members_agree_across_membership_changes() {
     use raftpb::ConfChangeType as Change;
     let mut walk = Walk::new(5, 3);
     walk.net.run(30);

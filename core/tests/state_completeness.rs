@@ -272,7 +272,7 @@ fn a_release_that_does_not_know_the_checksum_may_have_written_since() {
 
 /// Reading all rows while the member runs gives the same checksum.
 #[test]
-fn reading_all_rows_tells_if_they_are_all() {
+fn full_scan_detects_missing_rows() {
     let member = grown(TightLimits::default());
     let read = |rows: &Rows| {
         let mut found = Checksum::default();

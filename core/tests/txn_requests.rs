@@ -230,7 +230,7 @@ fn kv_store() -> KvStore {
 }
 
 #[test]
-fn puts_keep_what_they_are_told_to_keep() {
+fn put_honours_ignore_value_and_ignore_lease() {
     let mut kv_store = kv_store();
     let mut apply =
         |request| kv_store.mutate(|writer| apply_put(writer, &request, &Seven, &mut all())).0;
@@ -260,7 +260,7 @@ fn puts_keep_what_they_are_told_to_keep() {
 }
 
 #[test]
-fn deletes_tell_what_they_took() {
+fn delete_reports_the_deleted_keys() {
     let mut kv_store = kv_store();
     let request = pb::DeleteRangeRequest { prev_kv: true, ..delete("a", "\0") };
     let mut apply =
@@ -421,7 +421,7 @@ fn a_refused_transaction_leaves_no_trace() {
 }
 
 #[test]
-fn below_zero_is_the_newest_until_something_was_compacted() {
+fn negative_revision_reads_the_newest_until_the_first_compaction() {
     let mut kv_store = kv_store();
     let at = |revision| then(vec![op(pb::RangeRequest { revision, ..range("a", "") })]);
     let view = kv_store.mvcc.view();

@@ -32,7 +32,7 @@ const STREAMS: u64 = 3;
 const KEYS: u64 = 8;
 
 #[test]
-fn every_watch_gets_exactly_what_it_is_owed() {
+fn every_watch_gets_exactly_its_events() {
     let mut totals = Totals::default();
     for seed in 0..SEEDS {
         let mut world = World::new(seed);

@@ -81,7 +81,7 @@ fn a_transaction_takes_one_branch() {
 }
 
 #[test]
-fn a_watch_tells_of_a_lease_that_ends() {
+fn watch_reports_lease_expiry() {
     beside_a_cluster(|_, mut client| async move {
         let lease = client.lease_grant(2, None).await.unwrap().id();
         client.put("alive", "yes", Some(PutOptions::new().with_lease(lease))).await.unwrap();
@@ -109,7 +109,7 @@ fn a_watch_tells_of_a_lease_that_ends() {
 }
 
 #[test]
-fn the_members_are_told_by_name() {
+fn member_list_has_names() {
     beside_a_cluster(|cluster, mut client| async move {
         sleep(Duration::from_secs(1)).await;
         let list = client.member_list().await.unwrap();
@@ -122,7 +122,7 @@ fn the_members_are_told_by_name() {
 
 /// madsim restarts a running node: answered writes must survive.
 #[test]
-fn what_was_answered_survives_power_cuts_of_all_members() {
+fn acknowledged_writes_survive_power_loss_of_all_members() {
     beside_a_cluster(|cluster, mut client| async move {
         for round in 0..10 {
             client.put("round", format!("{round}"), None).await.unwrap();

@@ -18,7 +18,7 @@ fn both_schedulers_find_nothing() {
 }
 
 #[test]
-fn a_trial_is_the_same_twice() {
+fn madsim_run_is_deterministic() {
     let plan = plan(3, 3, SECONDS);
     assert_eq!(try_out(&plan), try_out(&plan));
 }

@@ -237,7 +237,7 @@ const SPOILT: [(&str, Spoil, &str); 7] = [
 ];
 
 #[test]
-fn each_spoilt_run_is_refused_by_its_oracle() {
+fn each_corrupted_run_is_refused_by_its_oracle() {
     for (oracle, spoil, what) in SPOILT {
         let mut seen = right();
         assert!(seen.iter_mut().any(spoil), "no event to corrupt for {oracle}");

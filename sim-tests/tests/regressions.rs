@@ -16,7 +16,7 @@ fn schedules(folder: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn what_once_failed_does_not_fail_again() {
+fn saved_schedules_pass() {
     let found = schedules(Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/regressions")));
     assert!(!found.is_empty(), "there are regressions");
     for path in found {

@@ -95,7 +95,7 @@ impl StateRead for Scanned {
 }
 
 #[test]
-fn keys_hang_on_their_leases_again_after_one_look_at_every_record() {
+fn keys_are_reattached_to_leases_in_one_scan() {
     let grant = |id| InternalRaftRequest {
         lease_grant: Some(pb::LeaseGrantRequest { ttl: 60, id }.into()),
         ..Default::default()
@@ -138,7 +138,7 @@ fn change_rules(apply_rules: u64) -> Bytes {
 }
 
 #[test]
-fn an_entry_changes_the_rules_for_good() {
+fn rules_entry_changes_the_rules_permanently() {
     let mut replicated = opened(Arc::new(Rows::default()), 0);
     let older = Config { rules_known: ApplyRules::First, ..Config::default() };
     let mut of_older = ReplicatedState::open(&older, Arc::new(Rows::default())).unwrap();
@@ -171,7 +171,7 @@ fn an_entry_changes_the_rules_for_good() {
 }
 
 #[test]
-fn data_of_etcd_goes_on_by_its_rules() {
+fn adopted_etcd_data_keeps_etcd_rules() {
     assert_eq!(opened(Arc::new(Adopted), 7).rules, ApplyRules::Etcd);
     // The store of a member that joined them may be filled again after the last of them has left,
     // and that of another member while some have joined.
@@ -237,7 +237,7 @@ fn a_member_left_over_has_nobody_to_fill_its_store() {
 }
 
 #[test]
-fn raised_alarms_refuse_what_they_must_and_nothing_else() {
+fn alarms_refuse_only_the_affected_requests() {
     let ask = |request: fn(&mut InternalRaftRequest)| {
         let mut all = InternalRaftRequest::default();
         request(&mut all);

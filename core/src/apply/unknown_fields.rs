@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_applied_in_full_is_known() {
+    fn fully_supported_entries_are_known() {
         assert_eq!(check_known(&entry(EntryKind::Normal, Vec::new())), Ok(()));
         assert_eq!(check_known(&entry(EntryKind::Normal, put().encode_to_vec())), Ok(()));
         let enable = InternalRaftRequest {
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_be_passed_over_is_not() {
+    fn entries_with_unsupported_fields_are_unknown() {
         let downgrade = InternalRaftRequest {
             downgrade_info_set: Some(DowngradeInfoSetRequest::default().into()),
             ..InternalRaftRequest::default()

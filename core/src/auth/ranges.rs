@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn what_touches_becomes_one() {
+    fn adjacent_permission_ranges_are_merged() {
         let ranges =
             Ranges::merge(vec![span("x", ""), span("b", "c"), span("a", "b"), span("a", "aa")]);
         assert_eq!(ranges.0.len(), 2);
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn an_open_end_reaches_everything() {
+    fn open_ended_range_covers_all_later_keys() {
         let ranges = Ranges::merge(vec![span("m", "\0"), span("n", "o")]);
         assert_eq!(ranges.0.len(), 1);
         assert!(ranges.contain(&span("z", "\0")) && ranges.contain(&span("m", "")));
@@ -106,14 +106,14 @@ mod tests {
     }
 
     #[test]
-    fn no_keys_at_all_are_where_they_would_begin() {
+    fn empty_range_is_checked_at_its_start_key() {
         let ranges = Ranges::merge(vec![span("b", "d"), span("x", "\0")]);
         assert!(ranges.contain(&span("c", "b")) && ranges.contain(&span("y", "c")));
         assert!(!ranges.contain(&span("d", "c")) && !ranges.contain(&span("a", "A")));
     }
 
     #[test]
-    fn nothing_contains_anything() {
+    fn empty_permission_set_contains_no_range() {
         assert!(!Ranges::default().contain(&span("a", "")));
     }
 }

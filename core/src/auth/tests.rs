@@ -174,7 +174,7 @@ fn forbid(role: &str, key: &'static str, range_end: &'static str) -> Fields {
 }
 
 #[test]
-fn auth_begins_with_a_root_that_is_root() {
+fn enabling_auth_requires_root_user_with_root_role() {
     let mut desk = Desk::new();
     assert_eq!(desk.revision(), 1);
     assert_eq!(desk.refused(enable()), Refusal::RootUserNotExist);
@@ -191,7 +191,7 @@ fn auth_begins_with_a_root_that_is_root() {
 }
 
 #[test]
-fn what_would_lock_everybody_out_is_refused_while_it_could() {
+fn changes_that_lock_out_root_are_refused_while_auth_is_on() {
     let mut desk = Desk::set_up();
     desk.ask(add_role("root")).unwrap();
     let locks = || [delete_user("root"), delete_role("root"), revoke_role("root", "root")];
@@ -206,7 +206,7 @@ fn what_would_lock_everybody_out_is_refused_while_it_could() {
 }
 
 #[test]
-fn every_change_has_its_refusals() {
+fn invalid_auth_changes_are_refused() {
     let mut desk = Desk::set_up();
     for (change, refusal) in [
         (add_user(""), Refusal::UserEmpty),
@@ -237,7 +237,7 @@ fn every_change_has_its_refusals() {
 }
 
 #[test]
-fn a_permission_given_again_replaces_its_kind() {
+fn repeated_grant_replaces_the_permission_type() {
     let mut desk = Desk::set_up();
     desk.ask(permit("app", Type::Read, "a", "c")).unwrap();
     desk.ask(permit("app", Type::Write, "a", "b")).unwrap();
@@ -251,7 +251,7 @@ fn a_permission_given_again_replaces_its_kind() {
 
 /// etcd compares a permission only with the first one that begins with the same key.
 #[test]
-fn a_second_range_from_one_key_is_granted_anew_as_in_etcd() {
+fn second_range_with_same_start_key_is_granted_as_in_etcd() {
     let granted = |rules| {
         let mut desk = Desk { rules, ..Desk::set_up() };
         desk.ask(permit("app", Type::Read, "a", "c")).unwrap();
@@ -274,7 +274,7 @@ fn a_second_range_from_one_key_is_granted_anew_as_in_etcd() {
 }
 
 #[test]
-fn tokens_have_the_number_of_the_entry_before() {
+fn token_carries_the_index_of_the_previous_entry() {
     for (rules, number) in [(ApplyRules::First, 10), (ApplyRules::Etcd, 9)] {
         let mut desk = Desk { rules, ..Desk::set_up() };
         let token = desk.log_in("alice");
@@ -289,7 +289,7 @@ fn tokens_have_the_number_of_the_entry_before() {
 
 /// Applies random changes and checks the invariants after each.
 #[test]
-fn the_book_is_its_rows_and_moves_by_one() {
+fn auth_store_reloads_from_rows_and_revision_rises_by_one() {
     for seed in 0..40 {
         let mut desk = Desk::new();
         desk.ask(add_user("root")).unwrap();
@@ -333,7 +333,7 @@ fn the_book_is_its_rows_and_moves_by_one() {
 }
 
 #[test]
-fn credentials_are_somebody_while_auth_is_on() {
+fn credentials_resolve_to_a_user_while_auth_is_on() {
     let mut desk = Desk::set_up();
     let token = desk.log_in("alice");
     let now = desk.who("alice");
@@ -364,7 +364,7 @@ fn credentials_are_somebody_while_auth_is_on() {
 }
 
 #[test]
-fn tokens_end_with_their_users_password() {
+fn password_change_invalidates_tokens() {
     let mut desk = Desk::set_up();
     let (alice, root) = (desk.log_in("alice"), desk.log_in("root"));
     desk.ask(change_password("alice", &STANDARD.encode("new"))).unwrap();
@@ -376,7 +376,7 @@ fn tokens_end_with_their_users_password() {
 }
 
 #[test]
-fn passwords_are_asked_for_where_there_is_one() {
+fn password_hash_exists_only_for_users_with_a_password() {
     let mut desk = Desk::set_up();
     desk.ask(add_user_with("cert", "", true)).unwrap();
     let auth_store = &desk.auth.auth_store;
@@ -404,7 +404,7 @@ fn txn(success: Vec<pb::RequestOp>, failure: Vec<pb::RequestOp>) -> Fields {
 }
 
 #[test]
-fn keys_are_checked_by_what_is_done_to_them() {
+fn key_permissions_depend_on_the_operation() {
     let desk = Desk::set_up();
     let check = |put: pb::PutRequest, leased: &[&'static str]| {
         let request = Fields { put: Some(put), ..Fields::default() };
@@ -439,7 +439,7 @@ fn keys_are_checked_by_what_is_done_to_them() {
 }
 
 #[test]
-fn a_transaction_is_checked_with_both_branches_and_all_that_is_nested() {
+fn txn_permissions_cover_both_branches_and_nested_txns() {
     use pb::request_op::Request::{RequestDeleteRange, RequestPut, RequestRange, RequestTxn};
     let desk = Desk::set_up();
     let good = || op(RequestPut(put("a", 0, false)));
@@ -472,7 +472,7 @@ fn a_transaction_is_checked_with_both_branches_and_all_that_is_nested() {
 }
 
 #[test]
-fn only_root_changes_users_and_only_of_today() {
+fn auth_changes_require_root() {
     let mut desk = Desk::set_up();
     assert_eq!(desk.check("root", &add_role("x"), &[]), Ok(()));
     assert_eq!(desk.check("alice", &add_role("x"), &[]), Err(Refusal::PermissionDenied));

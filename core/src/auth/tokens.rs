@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_lives_from_its_last_use() {
+    fn token_ttl_restarts_at_each_use() {
         let mut tokens = Tokens::new(TTL);
         let token = tokens.issue("alice", "abc", LogIndex(7), at(0));
         assert_eq!(token, "abc.7");
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_users_tokens_go_together() {
+    fn tokens_of_a_user_are_invalidated_together() {
         let mut tokens = Tokens::new(TTL);
         let one = tokens.issue("alice", "a", LogIndex(1), at(0));
         let two = tokens.issue("bob", "b", LogIndex(2), at(0));
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn their_number_is_bounded() {
+    fn token_count_is_bounded() {
         let mut tokens = Tokens::new(TTL);
         for n in 0..TOKENS_MAX as u64 {
             tokens.issue("alice", "a", LogIndex(n), at(0));

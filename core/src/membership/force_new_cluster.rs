@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn everybody_else_goes() {
+    fn all_other_members_are_removed() {
         let members = [member(1, false), member(2, false), member(3, true)];
         let expected = [(8, 3, Change::Remove(MemberId(1))), (9, 3, Change::Remove(MemberId(3)))];
         assert_eq!(changes(2, &members).as_deref(), Some(&expected[..]));
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_becomes_a_voter_first() {
+    fn surviving_learner_is_promoted_first() {
         let members = [member(1, false), member(3, true)];
         let expected = [(8, 3, Change::Promote(MemberId(3))), (9, 3, Change::Remove(MemberId(1)))];
         assert_eq!(changes(3, &members).as_deref(), Some(&expected[..]));

@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn clones_keep_what_they_saw() {
+    fn clones_do_not_see_later_pushes() {
         let mut run = RevisionList::default();
         let mut clones = Vec::new();
         for n in 0..2_500 {
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn cutting_leaves_the_end_and_clones_alone() {
+    fn truncation_keeps_the_tail_and_does_not_affect_clones() {
         for cut in [0, 1, 31, 32, 33, 1_023, 1_024, 1_025, 1_990, 1_999] {
             let mut run = RevisionList::default();
             (0..2_000).for_each(|n| run.push(At(n)));

@@ -67,7 +67,7 @@ mod tests {
     use alloc::vec;
 
     #[test]
-    fn an_answer_settles_it_and_all_before_it_once() {
+    fn response_completes_its_barrier_and_all_earlier_ones_once() {
         let mut barriers = Barriers::new(MemberId(1), 7);
         let contexts: Vec<_> = (10..14).map(|id| barriers.ask(BarrierId(id))).collect();
         assert_eq!(barriers.take_reached(&contexts[2]), [10, 11, 12].map(BarrierId));
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn another_boot_has_other_contexts() {
+    fn contexts_differ_between_boots() {
         let context = Barriers::new(MemberId(1), 7).ask(BarrierId(1));
         let mut later = Barriers::new(MemberId(1), 8);
         later.ask(BarrierId(2));

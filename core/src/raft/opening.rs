@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_behind_which_another_is_written_is_committed() {
+    fn conf_change_followed_by_another_counts_as_committed() {
         use EntryKind::{ConfChange, Normal};
         assert_eq!(committed(&[Normal, ConfChange, Normal], 1), 1);
         assert_eq!(committed(&[Normal, ConfChange, Normal, ConfChange], 1), 2);

@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn most_writes_are_late_before_another_should_lead() {
+    fn leader_hands_over_only_when_most_writes_lag() {
         let mut course = Course::new();
         assert!((0..9).all(|_| course.write(50).is_none()));
         assert_eq!(course.write(50), Some(Duration::from_millis(50)));
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn it_rests_after_an_attempt_and_forgets_what_it_saw_before_it_led() {
+    fn lag_detection_pauses_after_a_handover_and_resets_on_election() {
         let mut course = Course::new();
         assert_eq!((0..500).filter(|_| course.write(50).is_some()).count(), 2);
         let mut course = Course::new();

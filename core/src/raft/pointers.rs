@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn order_is_required() {
+    fn log_positions_out_of_order_are_refused() {
         let good = Pointers {
             purged: LogIndex(1),
             snapshot: LogIndex(1),

@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn who_answered_first_is_asked_alone_until_the_next_tick() {
+    fn only_the_fastest_quorum_is_asked_until_the_next_tick() {
         let mut read_quorum = ReadQuorum::default();
         assert_eq!(asked(&mut read_quorum, at(0), "a"), [2, 3]);
         answer(&mut read_quorum, at(0), 3, "a");
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn everybody_is_asked_when_the_quick_are_late_and_until_a_quorum_answers() {
+    fn all_followers_are_asked_when_the_fast_quorum_is_late() {
         let mut read_quorum = ReadQuorum::default();
         asked(&mut read_quorum, at(0), "a");
         answer(&mut read_quorum, at(2), 3, "a");
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn the_quick_have_timeout_anew_with_each_barrier_they_answer() {
+    fn fast_quorum_timeout_restarts_with_each_response() {
         let mut read_quorum = ReadQuorum::default();
         asked(&mut read_quorum, at(0), "a");
         answer(&mut read_quorum, at(0), 3, "a");
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn heartbeats_of_the_clock_go_to_everybody() {
+    fn periodic_heartbeats_go_to_all_followers() {
         let mut read_quorum = ReadQuorum::default();
         asked(&mut read_quorum, at(0), "a");
         answer(&mut read_quorum, at(0), 3, "a");

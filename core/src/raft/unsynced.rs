@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn promises_wait_for_their_batch_and_all_before() {
+    fn acknowledgements_wait_for_their_batch_and_earlier_ones() {
         let mut disk = UnsyncedBatches::new(Duration::from_nanos(10));
         disk.note_emitted(batch(1, 0));
         disk.note_emitted(batch(2, 0));
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_the_group_and_all_behind_it_wait_for_the_disk() {
+    fn conf_change_and_later_entries_wait_for_the_disk() {
         let mut disk = UnsyncedBatches::new(Duration::from_nanos(10));
         let entry = |index, kind| {
             Vec::from([Entry { term: Term(1), index: LogIndex(index), kind, data: Bytes::new() }])
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_stands_in_for_what_was_held() {
+    fn snapshot_replaces_held_entries() {
         let mut disk = UnsyncedBatches::new(Duration::from_nanos(10));
         let kind = EntryKind::ConfChange;
         let change = Entry { term: Term(1), index: LogIndex(2), kind, data: Bytes::new() };
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_is_noted_then_final() {
+    fn stalled_disk_causes_handover_then_step_down() {
         let mut disk = UnsyncedBatches::new(Duration::from_nanos(10));
         disk.note_emitted(batch(1, 100));
         assert_eq!(disk.poll_stall(Time(109)), None);

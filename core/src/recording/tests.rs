@@ -42,7 +42,7 @@ fn check(inputs: impl IntoIterator<Item = StateInput>) {
 }
 
 #[test]
-fn every_request_comes_back() {
+fn requests_round_trip() {
     let auth_user_add = Some(Box::new(pb::AuthUserAddRequest {
         name: "alice".into(),
         ..pb::AuthUserAddRequest::default()
@@ -86,7 +86,7 @@ fn every_request_comes_back() {
 }
 
 #[test]
-fn every_other_input_comes_back() {
+fn other_inputs_round_trip() {
     let (stream, context, members) = (StreamId(7), BarrierId(7), vec![FROM, MemberId(1)]);
     let snapshot: Arc<dyn StateRead> = Arc::new(Rows::default());
     let kinds = [EntryKind::Normal, EntryKind::ConfChange, EntryKind::ConfChangeV2];
@@ -131,7 +131,7 @@ fn every_other_input_comes_back() {
 }
 
 #[test]
-fn a_configuration_comes_back() {
+fn configuration_round_trips() {
     let peer = Peer { id: FROM, name: "a".into(), peer_urls: vec!["http://a".into()] };
     let filled = Config {
         member: FROM,

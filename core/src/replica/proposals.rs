@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_others_pass_on_is_bounded_and_keeps_its_order() {
+    fn forwarded_proposals_are_bounded_and_keep_their_order() {
         let mut forwarded = ForwardedProposals::default();
         let part = PENDING_BYTES_MAX as usize / 4;
         for from in 1..=5 {

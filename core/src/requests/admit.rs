@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn where_memory_is_short_what_stays_is_let_in_one_by_one() {
+    fn low_memory_admits_growing_writes_one_at_a_time() {
         let config = Config::default();
         let short = || Conditions { memory: Memory::Short, ..idle(&config) };
         let busy = Conditions { is_busy: true, ..short() };
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_store_and_full_disks_are_each_enough() {
+    fn full_store_or_full_disks_refuse_writes() {
         let put = Request::Put(pb::PutRequest { key: "k".into(), ..Default::default() });
         let free = Request::DeleteRange(pb::DeleteRangeRequest::default());
         let exceeds = |request: &Request, quota_backend_bytes| {

@@ -110,7 +110,7 @@ mod tests {
     use crate::ids::MemberId;
 
     #[test]
-    fn a_question_nobody_can_be_asked_wakes_nobody_before_its_deadline() {
+    fn query_without_a_leader_sets_no_timer_before_its_deadline() {
         let mut leader_queries = LeaderQueries::new(&Config::default());
         let question = Question::KeepAlive(LeaseKeepAliveRequest { id: 7 });
         leader_queries.insert(Time(10), Token(1), question).unwrap();
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_went_astray_finds_nobody() {
+    fn misdelivered_response_matches_no_query() {
         let ask = |member| {
             let config = Config { member: MemberId(member), boot: 5, ..Config::default() };
             let mut leader_queries = LeaderQueries::new(&config);

@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_taken_is_sent_in_the_next_term() {
+    fn dropped_proposal_is_resent_in_the_next_term() {
         let mut pending = pending();
         let (id, is_sent) = insert(&mut pending, 1, CLIENT, Some(TERM)).unwrap();
         assert!(is_sent && pending.is_sent_in(id, TERM));
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_snapshot_skipped_is_never_proposed_again() {
+    fn proposal_skipped_by_a_snapshot_is_not_resent() {
         let mut pending = pending();
         let (old, _) = insert(&mut pending, 1, CLIENT, Some(TERM)).unwrap();
         let (new, _) = insert(&mut pending, 1, CLIENT, Some(LATER)).unwrap();
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_leader_asks_of_itself_is_not_asked_by_its_successor() {
+    fn leader_only_proposal_is_not_resent_to_the_next_leader() {
         let mut pending = pending();
         for waiter in [Waiter::Expiry(LeaseId(7)), Waiter::Checkpoint, Waiter::Decision] {
             assert_eq!(insert(&mut pending, 1, waiter, None), Err(Refusal::NoLeader));
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_for_repetition_is_bounded() {
+    fn memory_for_resending_is_bounded() {
         let mut pending = pending();
         let large = PENDING_BYTES_MAX as usize;
         let (kept, _) = insert(&mut pending, large, CLIENT, Some(TERM)).unwrap();

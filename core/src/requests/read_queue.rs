@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_waits_shares_the_next_barrier() {
+    fn waiting_reads_share_the_next_barrier() {
         let mut read_queue = read_queue();
         read_queue.enter(Time(0), 'a').unwrap();
         read_queue.enter(Time(0), 'b').unwrap();

@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn key_metadata_come_back_as_they_were() {
+    fn key_metadata_round_trips() {
         // A record that only raises the revision has the empty key, created at 0.
         let lift =
             KeyMetadata { create_revision: 0, version: 0, lease: -1, ..put(at(i64::MAX, 0), b"") };
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_made_anew_keeps_its_place_and_without_key_metadata_goes() {
+    fn rewritten_row_keeps_its_key_and_empty_row_is_deleted() {
         let mut open_row = KeyMetadataRow::at(at(5, 0));
         open_row.push(&put(at(9, 0), b"k"));
         let row = open_row.into_row();
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_gone_is_told_by_number() {
+    fn removed_records_are_listed_in_numbered_rows() {
         let gone = [at(2, 0), at(2, 3), at(700, 0)];
         let row = encode_gone(9, gone);
         assert_eq!(row.key[..], *b"\xff\0\0\0\0\0\0\0\x09");

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_that_does_not_say_gets_the_row() {
+    fn store_without_a_layout_row_gets_one() {
         let checked = check(&Rows::default(), ApplyRules::NEWEST, ApplyRules::First);
         assert_eq!(checked, Ok((ApplyRules::First, Some(row(ApplyRules::First)))));
         let row = row(ApplyRules::First);

@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_revision_is_a_fault() {
+    fn malformed_revision_key_is_a_fault() {
         let rows: [&[u8]; 6] = [
             b"",
             b"\0\0\0\0\0\0\x01\x02_\0\0\0\0\0\0\0",

@@ -283,7 +283,7 @@ fn restored_member_admits_only_peers_with_its_data() {
 }
 
 #[test]
-fn of_two_that_have_not_begun_the_emptier_stops() {
+fn emptier_of_two_unstarted_members_stops() {
     let initial = |revision| [(2, answer(OURS, &[1, 2], &[], history(revision, 0)))];
     assert_eq!(stops(&meet(&mut running(&[1, 2], history(1, 0), 2), &initial(5))), Some(false));
     let outputs = meet(&mut running(&[1, 2], history(5, 0), 2), &initial(1));

@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_that_harm_etcd_do_not_leave() {
+    fn entries_that_harm_etcd_are_not_proposed() {
         let checkpoint = |remaining_ttl| {
             let checkpoints = alloc::vec![LeaseCheckpoint { id: 1, remaining_ttl }];
             let request = pb::LeaseCheckpointRequest { checkpoints };

@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_refused_is_what_is_refused_when_decoded() {
+    fn encoded_check_agrees_with_decoded_check() {
         let gets = |count| (0..count).map(get).collect::<Vec<_>>();
         let compare = pb::Compare { key: "k".into(), ..Default::default() };
         let compares = |count| pb::TxnRequest {
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_decode_is_left_to_who_decodes_it() {
+    fn undecodable_txn_is_left_to_the_decoder() {
         for message in [&b"\x12\xff"[..], b"\x12\x7f\x00", b"\x0b", b"\xff\xff\xff\xff\xff\xff"] {
             assert!(pb::TxnRequest::decode(message).is_err());
             assert!(check_encoded_txn(message, 8).is_ok());

@@ -153,19 +153,19 @@ mod tests {
     }
 
     #[test]
-    fn an_hour_is_kept_from_the_first_hour_on() {
+    fn one_hour_retention_compacts_after_the_first_hour() {
         // As in etcd, the current sample is added after the check.
         assert_eq!(run(60, 185), [(60, 1), (120, 55), (180, 115)]);
     }
 
     #[test]
-    fn a_day_is_kept_and_cut_hourly() {
+    fn one_day_retention_compacts_hourly() {
         let day = 24 * 60;
         assert_eq!(run(day, day + 125), [(day, 1), (day + 60, 55), (day + 120, 115)]);
     }
 
     #[test]
-    fn what_failed_is_asked_for_again_at_the_next_look() {
+    fn failed_compaction_is_retried_at_the_next_check() {
         let mut compactor = periodic(60);
         let mut poll = |minute, compacted| {
             compactor.poll(at(minute), Revision(minute as i64 + 1), Revision(compacted), true)
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_under_way_is_not_asked_for_at_each_look() {
+    fn pending_compaction_is_not_requested_again() {
         let second = AutoCompaction::Periodic(Duration::from_secs(1));
         let mut compactor = AutoCompactor::new(second, Revision(1), Time::ZERO);
         let asks = |look: &u32| {
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_looks_as_well_and_asks_as_soon_as_it_leads() {
+    fn follower_samples_revisions_and_compacts_once_it_leads() {
         let mut compactor = periodic(60);
         for look in 1..=12 {
             let (now, revision) = (at(6 * look), Revision(10 * look as i64));
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn revision_mode_keeps_that_many() {
+    fn revision_mode_keeps_the_configured_count() {
         let keep = AutoCompaction::Revisions(100);
         let mut compactor = AutoCompactor::new(keep, Revision(1), Time::ZERO);
         assert_eq!(compactor.poll(at(4), Revision(500), NEVER, true), None);

@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_trail_knows_its_newest_and_some_samples() {
+    fn digest_history_keeps_the_newest_and_some_samples() {
         let mut digest_history = DigestHistory::default();
         for index in 1..=100_000 {
             digest_history.note((LogIndex(index), index * 3));
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn the_minority_of_three_is_told_once_the_third_has_spoken() {
+    fn diverged_member_is_corrected_once_all_three_have_reported() {
         let all = [A, B, C];
         assert_eq!(check(&all, &[(B, 5, 5), (C, 5, 5)], 60), Verdict::Open);
         assert_eq!(check(&all, &[(B, 4, 4), (C, 5, 9)], 1), Verdict::Open);
@@ -231,14 +231,14 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_learns_that_it_is_the_odd_one() {
+    fn leader_detects_its_own_divergence() {
         let all = [A, B, C];
         assert_eq!(check(&all, &[(B, 5, 9), (C, 6, 8)], 1), Verdict::Open);
         assert_eq!(check(&all, &[(B, 5, 9), (C, 6, 8), (B, 6, 8)], 1), Verdict::Self_);
     }
 
     #[test]
-    fn without_a_majority_nobody_is_called_wrong() {
+    fn no_member_is_corrected_without_a_majority() {
         assert_eq!(check(&[A, B], &[(B, 5, 9)], 0), Verdict::Split);
         let all = [A, B, C];
         assert_eq!(check(&all, &[(B, 5, 9)], 9), Verdict::Open);
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_repaired_agrees_again() {
+    fn repaired_member_agrees_again() {
         let all = [A, B, C];
         let digests = [(B, 5, 5), (C, 5, 9), (C, 8, 8)];
         assert_eq!(check(&all, &digests, 60), Verdict::Open);

@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn it_rises_with_the_lowest_member_and_never_falls_by_itself() {
+    fn cluster_version_rises_with_the_lowest_member_and_never_falls() {
         assert_eq!(decide("3.0", "3.7", "").as_deref(), Some("3.7"));
         assert_eq!(decide("3.6", "3.7", "").as_deref(), Some("3.7"));
         assert_eq!(decide("3.7", "3.7", ""), None);
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn a_downgrade_takes_it_down_at_once_and_holds_it_there() {
+    fn downgrade_lowers_and_holds_the_cluster_version() {
         assert_eq!(decide("3.7", "3.7", "3.6").as_deref(), Some("3.6"));
         assert_eq!(decide("3.6", "3.7", "3.6"), None);
         assert_eq!(decide("3.6", "3.6", "3.6"), None);

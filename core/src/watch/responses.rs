@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn the_limit_itself_is_too_much_and_one_byte_less_is_not() {
+    fn response_is_fragmented_exactly_at_the_limit() {
         let whole = frame(&[100, 100]);
         let bytes = whole.encoded_len();
         assert_eq!(shape(&split(whole.clone(), bytes + 1)), [(2, false)]);

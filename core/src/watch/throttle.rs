@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn alone_it_goes_on_at_once() {
+    fn catch_up_is_not_throttled_on_an_idle_member() {
         let mut throttle = CatchUpThrottle::default();
         for _ in 0..3 {
             assert_eq!(throttle.take(ms(5), 1), Some(Portion::LARGE));
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn while_others_are_served_each_watcher_gets_one_small_slice_a_pause() {
+    fn catch_up_under_load_gets_one_small_slice_per_pause() {
         let mut throttle = CatchUpThrottle::default();
         throttle.note_served(ms(5));
         assert_eq!(throttle.take(ms(5), 1), Some(Portion::SMALL));

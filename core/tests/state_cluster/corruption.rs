@@ -9,7 +9,7 @@ fn is_fenced(notes: &[Note]) -> bool {
 const CORRUPT: i32 = pb::AlarmType::Corrupt as i32;
 
 #[test]
-fn members_that_are_equal_leave_each_other_alone() {
+fn equal_members_are_not_fenced() {
     let mut group = Group::new(3);
     for _ in 0..10 {
         group.put("k", "v");
@@ -21,7 +21,7 @@ fn members_that_are_equal_leave_each_other_alone() {
 }
 
 #[test]
-fn the_one_that_differs_fences_itself_and_is_repaired() {
+fn diverged_member_fences_itself_and_is_repaired() {
     let mut group = Group::new(3);
     group.put("k", "v");
     group.forge(MemberId(3));
@@ -67,7 +67,7 @@ fn a_leader_that_differs_from_the_others_fences_itself() {
 }
 
 #[test]
-fn of_two_that_differ_nobody_can_tell() {
+fn two_diverged_members_have_no_majority_to_decide() {
     let mut group = Group::new(2);
     group.put("k", "v");
     group.forge(MemberId(2));
@@ -78,7 +78,7 @@ fn of_two_that_differ_nobody_can_tell() {
 }
 
 #[test]
-fn what_does_not_read_is_replaced_but_not_for_ever() {
+fn unreadable_store_is_replaced_a_limited_number_of_times() {
     let mut group = Group::new(3);
     group.put("k", "v");
     let damage = || StorageFault::damage("a block that is not what it was");
@@ -97,7 +97,7 @@ fn what_does_not_read_is_replaced_but_not_for_ever() {
 }
 
 #[test]
-fn a_sole_member_that_does_not_read_halts() {
+fn sole_member_with_an_unreadable_store_halts() {
     let mut group = Group::new(1);
     let damage = StorageFault::damage("a block that is not what it was");
     group.feed(MemberId(1), StateInput::Damaged { fault: damage.clone() });
@@ -107,7 +107,7 @@ fn a_sole_member_that_does_not_read_halts() {
 }
 
 #[test]
-fn only_the_leader_is_believed() {
+fn only_the_leaders_corrections_are_accepted() {
     let mut group = Group::new(3);
     group.put("k", "v");
     let correction = quorate_proto::peer::Correction { index: group.last, digest: 1 };

@@ -25,7 +25,7 @@ fn assert_not_repeated(
 }
 
 #[test]
-fn it_does_not_set_the_version() {
+fn deposed_leader_does_not_set_the_version() {
     let downgrade = |group: &mut Group| {
         let set = DowngradeInfoSetRequest { enabled: true, ver: "3.6.0".into() };
         let downgrade_info_set = Some(set.into());
@@ -38,7 +38,7 @@ fn it_does_not_set_the_version() {
 }
 
 #[test]
-fn it_does_not_raise_the_alarm_for_full_disks() {
+fn deposed_leader_raises_no_alarm_for_full_disks() {
     let fill = |group: &mut Group| {
         for member in [2, 3] {
             group.hear(member, Report { is_disk_low: true, ..Report::default() });
@@ -48,7 +48,7 @@ fn it_does_not_raise_the_alarm_for_full_disks() {
 }
 
 #[test]
-fn it_does_not_raise_the_alarm_for_digests_without_a_majority() {
+fn deposed_leader_raises_no_alarm_for_digests_without_a_majority() {
     let differ = |group: &mut Group| {
         let index = group.last;
         for _ in 0..30 {

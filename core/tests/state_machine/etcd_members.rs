@@ -37,7 +37,7 @@ fn checkpoints_of_leases_are_cleared_and_none_are_made() {
 }
 
 #[test]
-fn what_would_end_etcd_members_is_refused() {
+fn requests_that_would_crash_etcd_members_are_refused() {
     let delete = pb::DeleteRangeRequest {
         key: "a".into(),
         range_end: b"\0"[..].into(),

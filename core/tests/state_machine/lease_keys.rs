@@ -84,7 +84,7 @@ fn told(user: &str, attached: &'static str) -> Result<usize, Refusal> {
 }
 
 #[test]
-fn a_key_attached_after_the_question_is_shown_only_to_who_may_read_it() {
+fn key_attached_during_a_lease_query_needs_read_permission() {
     assert_eq!(told("u1", "a2"), Ok(2));
     assert_eq!(told("u1", "c1"), Err(Refusal::PermissionDenied));
     assert_eq!(told("root", "c1"), Ok(2));

@@ -210,7 +210,7 @@ fn a_new_leader_announces_version_and_itself_without_being_woken() {
 }
 
 #[test]
-fn an_announcement_that_went_nowhere_is_made_again() {
+fn lost_announcement_is_repeated() {
     let mut group = Group::following();
     group.wait(Duration::from_millis(1_100));
     assert_eq!(group.sent.len(), 0, "a member that joins does not know itself yet");
@@ -271,7 +271,7 @@ fn a_put_is_answered_with_the_revision_it_made() {
 }
 
 #[test]
-fn where_memory_is_short_one_write_waits_at_a_time() {
+fn low_memory_admits_one_write_at_a_time() {
     let mut group = Group::led();
     group.is_deaf = true;
     for memory in [Memory::Short, Memory::Out] {
@@ -289,7 +289,7 @@ fn where_memory_is_short_one_write_waits_at_a_time() {
 }
 
 #[test]
-fn what_arrives_between_two_leaders_waits_for_the_next_one() {
+fn request_between_leaders_waits_for_the_next_leader() {
     let mut group = Group::new();
     assert_eq!(group.ask(put("a")), None, "nobody leads");
     group.lead();
@@ -297,7 +297,7 @@ fn what_arrives_between_two_leaders_waits_for_the_next_one() {
 }
 
 #[test]
-fn what_waits_for_a_leader_in_vain_times_out() {
+fn request_without_a_leader_times_out() {
     let mut group = Group::new();
     assert_eq!(group.ask(put("a")), None);
     group.wait(Duration::from_secs(7));
@@ -317,7 +317,7 @@ fn a_read_waits_for_a_leader_no_longer_than_a_write() {
 }
 
 #[test]
-fn what_was_lost_with_a_leader_is_proposed_to_the_next_one() {
+fn proposal_lost_with_a_leader_is_resent_to_the_next() {
     let mut group = Group::following();
     assert_eq!(group.ask(put("a")), None);
     assert_eq!(group.puts_sent(), [2]);
@@ -331,7 +331,7 @@ fn what_was_lost_with_a_leader_is_proposed_to_the_next_one() {
 }
 
 #[test]
-fn what_a_dead_leader_had_replicated_is_not_proposed_twice() {
+fn proposal_replicated_by_a_dead_leader_is_not_resent() {
     let mut group = Group::following();
     assert_eq!(group.ask(put("a")), None);
     let (_, data) = group.sent[0].clone();
@@ -345,7 +345,7 @@ fn what_a_dead_leader_had_replicated_is_not_proposed_twice() {
 }
 
 #[test]
-fn late_news_of_an_earlier_attempt_changes_nothing() {
+fn late_result_of_an_earlier_attempt_is_ignored() {
     let mut group = Group::following();
     assert_eq!(group.ask(put("a")), None);
     let id = |data: &Bytes| {
@@ -386,7 +386,7 @@ fn a_leader_that_slept_grants_the_lost_time_to_its_leases() {
 }
 
 #[test]
-fn a_leader_renews_unasked_only_while_a_quorum_confirmed_it_a_moment_ago() {
+fn renewal_skips_the_barrier_only_after_a_recent_quorum() {
     let renewal = || Request::LeaseKeepAlive(pb::LeaseKeepAliveRequest { id: 7 });
     let mut group = Group::led();
     group.grant(7, 60);
@@ -403,7 +403,7 @@ fn a_leader_renews_unasked_only_while_a_quorum_confirmed_it_a_moment_ago() {
 }
 
 #[test]
-fn only_the_leader_of_the_term_may_revoke_what_ran_out() {
+fn only_the_current_leader_revokes_expired_leases() {
     let mut group = Group::led();
     group.grant(7, 10);
     group.wait(Duration::from_millis(9_900));
@@ -439,7 +439,7 @@ fn a_batch_carries_the_applied_index_with_the_rows_it_covers() {
 }
 
 #[test]
-fn entries_are_followed_by_a_view_whatever_they_come_to() {
+fn view_is_published_after_entries_with_any_result() {
     let mut group = Group::led();
     let put = |key: &'static str| pb::PutRequest { key: key.into(), ..Default::default() };
     let request = |put| pb::InternalRaftRequest { put: Some(put), ..Default::default() };
@@ -455,7 +455,7 @@ fn entries_are_followed_by_a_view_whatever_they_come_to() {
 }
 
 #[test]
-fn what_is_too_large_is_called_that_even_where_no_space_is_left() {
+fn size_error_takes_precedence_over_no_space() {
     let mut group = Group::led();
     let alarm = pb::AlarmRequest { action: 1, member_id: 1, alarm: pb::AlarmType::Nospace as i32 };
     assert!(matches!(group.ask(Request::Alarm(alarm)), Some(Ok(Response::Alarm(_)))));
@@ -554,7 +554,7 @@ impl Group {
 }
 
 #[test]
-fn changes_of_the_group_are_checked_one_after_the_other() {
+fn membership_changes_are_checked_one_at_a_time() {
     let mut group = Group::of(&[member(1, "a")]);
     assert_eq!([group.ask(add(2)), group.ask(add(3))], [None, None]);
     assert_eq!(group.sent.len(), 1, "two would leave one of three");
@@ -576,7 +576,7 @@ fn changes_of_the_group_are_checked_one_after_the_other() {
 }
 
 #[test]
-fn a_change_that_is_impossible_by_the_time_it_is_applied_leaves_the_group_alone() {
+fn change_that_is_invalid_at_apply_leaves_the_membership_unchanged() {
     let mut group = Group::of(&[member(1, "a"), member(2, "b")]);
     group.change(member(2, "").encode_to_vec().into());
     let told =
@@ -586,7 +586,7 @@ fn a_change_that_is_impossible_by_the_time_it_is_applied_leaves_the_group_alone(
 }
 
 #[test]
-fn a_follower_wishes_changes_of_its_leader_and_hears_refusals_of_that_term_only() {
+fn follower_forwards_changes_and_accepts_refusals_of_the_same_term_only() {
     let mut group = Group::following();
     let remove = Request::MemberRemove(pb::MemberRemoveRequest { id: 5 });
     assert_eq!(group.ask(remove), None);
@@ -608,7 +608,7 @@ fn a_follower_wishes_changes_of_its_leader_and_hears_refusals_of_that_term_only(
 }
 
 #[test]
-fn a_leader_grants_wishes_of_members_in_its_own_term() {
+fn leader_accepts_change_requests_of_members_in_its_own_term() {
     let mut group = Group::of(&[member(1, "a"), member(2, "b"), member(3, "c")]);
     group.look_around(&[1, 2]);
     let change = ConfChange { id: 77, node_id: 3, r#type: 1, ..ConfChange::default() };
@@ -626,7 +626,7 @@ fn a_leader_grants_wishes_of_members_in_its_own_term() {
 }
 
 #[test]
-fn a_leader_never_ends_itself_even_if_nobody_keeps_up_yet() {
+fn leader_does_not_remove_itself_while_no_successor_keeps_up() {
     let mut group = Group::of(&[member(1, "a"), member(2, "b")]);
     group.look_around(&[1, 2]);
     let remove = Request::MemberRemove(pb::MemberRemoveRequest { id: 1 });
@@ -638,7 +638,7 @@ fn a_leader_never_ends_itself_even_if_nobody_keeps_up_yet() {
 }
 
 #[test]
-fn a_careless_leader_ends_itself_if_nobody_keeps_up_that_could_lead() {
+fn non_strict_leader_removes_itself_without_a_successor() {
     let careless = || {
         let mut group = Group::with(Config { is_reconfig_strict: false, ..Config::default() });
         group.lead();
@@ -656,7 +656,7 @@ fn a_careless_leader_ends_itself_if_nobody_keeps_up_that_could_lead() {
 }
 
 #[test]
-fn a_new_leader_checks_nothing_before_it_has_looked_who_is_there() {
+fn new_leader_delays_change_checks_until_it_has_heard_followers() {
     let mut group = Group::of(&[member(1, "a"), member(2, "b"), member(3, "c")]);
     group.feed(StateInput::Followers(Followers::default()));
     let remove = Request::MemberRemove(pb::MemberRemoveRequest { id: 3 });
@@ -694,7 +694,7 @@ impl Group {
 }
 
 #[test]
-fn who_is_the_whole_cluster_needs_no_barrier_once_one_was_reached() {
+fn single_member_needs_only_one_read_barrier() {
     let mut group = Group::led();
     group.change(member(1, "a").encode_to_vec().into());
     assert!(!group.is_shown_alone(), "it may have voted for another in the meantime");
@@ -710,7 +710,7 @@ fn who_is_the_whole_cluster_needs_no_barrier_once_one_was_reached() {
 }
 
 #[test]
-fn who_is_left_over_needs_a_barrier_of_the_group_without_the_others() {
+fn last_member_needs_read_barrier_after_the_others_are_removed() {
     let mut group = Group::led();
     for id in [1, 2] {
         group.change(member(id, "it").encode_to_vec().into());
@@ -734,7 +734,7 @@ fn who_is_left_over_needs_a_barrier_of_the_group_without_the_others() {
 }
 
 #[test]
-fn who_is_alone_by_a_snapshot_needs_a_barrier_anew() {
+fn single_member_needs_read_barrier_after_a_snapshot() {
     let mut group = Group::led();
     group.change(member(1, "a").encode_to_vec().into());
     group.read();
@@ -752,7 +752,7 @@ fn who_is_alone_by_a_snapshot_needs_a_barrier_anew() {
 }
 
 #[test]
-fn who_is_alone_and_leads_anew_needs_a_barrier_anew() {
+fn single_member_needs_read_barrier_after_reelection() {
     let mut group = Group::led();
     group.change(member(1, "a").encode_to_vec().into());
     group.read();

@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn turning_and_standing_still_lose_no_time_and_gain_none() {
+    fn rate_changes_and_freezes_keep_the_clock_continuous() {
         let mut clock = Clock::new(0, 1_000);
         clock.turn(SECOND, 0);
         assert_eq!(clock.local(2 * SECOND), Time(2 * SECOND + 1_000_000));

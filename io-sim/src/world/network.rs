@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_address_is_wrong_for_a_while() {
+    fn misrouting_ends_after_its_duration() {
         let mut network = network(FaultProfile::default());
         network.misroute(A, B, 2, 1_000);
         let Fate::Arrives { astray, .. } = network.send(999, A, B, 0) else { panic!() };
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reset_loses_what_is_under_way_and_nothing_later() {
+    fn reset_loses_only_messages_in_flight() {
         let mut network = network(FaultProfile::default());
         let Fate::Arrives { connection: old, .. } = network.send(0, A, B, 0) else { panic!() };
         network.reset(A, B);
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_of_fault_strikes() {
+    fn each_kind_of_fault_occurs() {
         let often = u64::from(per_mille(200));
         let mut network = network(FaultProfile {
             drop: often,

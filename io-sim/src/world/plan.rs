@@ -545,7 +545,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_plan_is_its_text() {
+    fn plan_round_trips_through_text() {
         for seed in 0..20 {
             let shape = Shape { seconds: 10, nodes: 3 + 2 * (seed % 2), ..Shape::R3 };
             let plan = Plan::draw(seed, shape);
@@ -555,7 +555,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_line_is_named() {
+    fn parse_error_names_its_line() {
         let text = Plan::draw(1, Shape { seconds: 1, ..Shape::R3 }).write();
         let wrong = format!("{text}fault 5 meteor 1\n");
         let line = wrong.lines().count();

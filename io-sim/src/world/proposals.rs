@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_put_up_after_its_caller_gave_up_is_nobody_elses() {
+    fn change_proposed_after_its_call_ended_is_not_attributed_to_another() {
         let (mut proposals, member) = (Proposals::default(), MemberId(1));
         let remove = || Request::MemberRemove(MemberRemoveRequest { id: 3 });
         let change = ConfChange {

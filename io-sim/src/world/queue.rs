@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn time_then_class_then_order_of_arrival() {
+    fn events_are_ordered_by_time_class_and_arrival() {
         let mut queue = Queue::default();
         queue.push(5, Class::Client, "client at 5");
         queue.push(5, Class::Disk, "disk at 5");

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn streams_do_not_move_each_other() {
+    fn streams_are_independent() {
         let mut a = Rng::new(1, Purpose::Link, 0);
         let mut b = Rng::new(1, Purpose::Link, 1);
         let first = a.bits();
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn chances_come_true_as_often_as_they_say() {
+    fn hit_rate_matches_the_probability() {
         let mut rng = Rng::new(7, Purpose::Disk, 0);
         let hits = (0..100_000).filter(|_| rng.hits(per_mille(250))).count();
         assert!((24_000..26_000).contains(&hits), "{hits}");

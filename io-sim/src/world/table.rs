@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_are_lost_from_where_it_says_and_never_from_meta() {
+    fn row_loss_hits_the_chosen_rows_and_spares_meta() {
         let mut content = Content::default();
         for (table, key) in [Table::Meta, Table::Lease, Table::Key]
             .into_iter()

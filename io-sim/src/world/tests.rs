@@ -138,7 +138,7 @@ fn a_panic_is_a_crash_with_its_message() {
 }
 
 #[test]
-fn two_runs_that_part_are_shown_where() {
+fn divergence_of_two_runs_is_located() {
     let plan = plan(1, SHAPE);
     let odd = || Planted::another_each_run();
     let (first, second) = (run_toy(&plan, odd()), run_toy(&plan, odd()));

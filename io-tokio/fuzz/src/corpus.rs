@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_packed_is_unpacked_sorted_and_once() {
+    fn corpus_round_trips_sorted_and_deduplicated() {
         let inputs = vec![b"bb".to_vec(), b"a".to_vec(), b"bb".to_vec(), Vec::new()];
         let packed = write(inputs);
         assert_eq!(read(&packed), [&b""[..], b"a", b"bb"]);

@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn lies_of_every_kind_reach_the_fence_that_refuses_them() {
+    fn each_kind_of_forged_message_reaches_its_check() {
         let nothing = raftpb::Message::default;
         let entry = |index, term| raftpb::Entry { index, term, ..raftpb::Entry::default() };
         let beyond = raftpb::Message { commit: 1, ..nothing() };

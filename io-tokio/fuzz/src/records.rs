@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read() {
+    fn records_round_trip() {
         let records = vec![Record::new(7, b"seven".as_slice()), Record::new(0, [])];
         let input = write(&records);
         assert_eq!(input, b"\x07\x05\x00seven\x00\x00\x00");
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mutation_stays_within_its_room() {
+    fn mutation_respects_the_size_limit() {
         let records = vec![Record::new(1, [1; 9]), Record::new(2, [2; 3]), Record::new(3, [])];
         let input = write(&records);
         let grow = |bytes: &mut [u8], _| bytes.len();

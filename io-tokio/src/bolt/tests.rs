@@ -78,7 +78,7 @@ fn some_rows(seed: u64, records: usize) -> Rows {
 }
 
 #[test]
-fn what_is_written_is_read() {
+fn bolt_file_round_trips() {
     let folder = crate::disk::memory_dir();
     for (seed, records) in [0, 1, 2, 30, 400, 3_000, 20_000].into_iter().enumerate() {
         let path = folder.path().join("db");
@@ -146,7 +146,7 @@ fn trees_of_every_size_have_the_shape_that_bbolt_needs() {
 }
 
 #[test]
-fn our_own_rows_stay_here_and_the_layouts_version_is_always_there() {
+fn export_omits_quorate_rows_and_has_a_storage_version() {
     let folder = crate::disk::memory_dir();
     let path = folder.path().join("db");
     let own = OWN_META
@@ -229,7 +229,7 @@ fn a_damaged_database_never_panics() {
 }
 
 #[test]
-fn a_tree_that_leads_to_itself_is_refused() {
+fn cyclic_tree_is_refused() {
     let folder = crate::disk::memory_dir();
     let path = folder.path().join("db");
     let mut file = written(&some_rows(5, 3_000));

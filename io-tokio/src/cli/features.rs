@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_counts_more_than_its_stage_and_a_stage_more_than_the_default() {
+    fn named_gate_overrides_its_stage_and_stage_overrides_the_default() {
         assert_eq!(on(""), ["FastLeaseKeepAlive", "TxnModeWriteWithSharedBuffer"]);
         assert_eq!(
             on("AllBeta=false, TxnModeWriteWithSharedBuffer=true"),

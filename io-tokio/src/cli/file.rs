@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_of_value_becomes_a_word() {
+    fn yaml_values_convert_to_flag_values() {
         let text = "name: a\nsnapshot-count: 5\nstrict-reconfig-check: false\n\
                     log-outputs: [stderr, '/a b']\ngrpc-keepalive-min-time: 5000000000\n\
                     data-dir:\n";
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_keys_are_told_and_wrong_values_refused() {
+    fn unknown_keys_are_reported_and_invalid_values_refused() {
         let content = parse(b"no-such: 1\nhelp: true\ndiscovery-config: {x: 1}\n").unwrap();
         let ignored = |what| format!("unknown key {what} in the configuration file: ignored");
         let mut warnings = content.warnings;

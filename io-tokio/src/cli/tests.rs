@@ -46,7 +46,7 @@ fn every_spelling_of_a_value_is_read() {
 }
 
 #[test]
-fn keep_alive_times_of_zero_are_gos() {
+fn zero_keepalive_times_use_gos_defaults() {
     let seconds = |words: &[&str]| {
         let found = settings(words);
         [found.keepalive_min_time, found.keepalive_interval, found.keepalive_timeout]
@@ -80,7 +80,7 @@ fn help_is_asked_for_in_four_ways() {
 }
 
 #[test]
-fn words_that_are_no_flags_end_the_program() {
+fn unknown_arguments_end_the_program() {
     for (words, code, text) in [
         (&["--nope"][..], 2, "flag provided but not defined: -nope"),
         (&["--name"], 2, "flag needs an argument: -name"),
@@ -185,7 +185,7 @@ fn retention_is_hours_a_duration_or_revisions() {
 }
 
 #[test]
-fn settings_that_make_no_sense_are_refused_with_a_sentence() {
+fn invalid_settings_are_refused_with_a_reason() {
     for (words, text) in [
         (
             &["--listen-client-urls=http://127.0.0.1:1"][..],
@@ -344,7 +344,7 @@ fn names_in_dns_stand_in_for_the_initial_cluster() {
 }
 
 #[test]
-fn flags_that_change_nothing_are_taken_with_a_warning_or_refused_with_a_cure() {
+fn flags_without_effect_warn_or_are_refused_with_advice() {
     let warnings = |words: &[&str], variables: &[(&str, &str)]| match outcome(words, variables) {
         Ok(Outcome::Run { warnings, .. }) => Ok(warnings),
         Err(error) => Err((error.code, error.text)),
@@ -364,7 +364,7 @@ fn flags_that_change_nothing_are_taken_with_a_warning_or_refused_with_a_cure() {
 }
 
 #[test]
-fn settings_that_make_no_sense_are_refused_with_a_cure() {
+fn invalid_settings_are_refused_with_advice() {
     let rotated = "--enable-log-rotation";
     for (words, why) in [
         (&["--console"][..], "--console needs --listen-metrics-urls"),
@@ -405,7 +405,7 @@ fn only_a_directory_turns_recording_on() {
 }
 
 #[test]
-fn of_a_configuration_file_everything_counts_and_nothing_else() {
+fn config_file_overrides_flags_and_environment() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("etcd.yml");
     std::fs::write(&path, "name: filed\nmax-wals: 3\nno-such: 1\n").unwrap();
@@ -428,7 +428,7 @@ fn of_a_configuration_file_everything_counts_and_nothing_else() {
 }
 
 #[test]
-fn the_page_about_flags_lists_those_that_change_nothing() {
+fn flags_page_lists_the_flags_without_effect() {
     let page = include_str!("../../../docs/flags.md");
     let mut rows = page.lines().filter(|line| line.starts_with("| `--")).map(str::to_owned);
     let row = |flag: &accepted::Accepted| format!("| `--{}` | {} |", flag.name, flag.why());
@@ -439,7 +439,7 @@ fn the_page_about_flags_lists_those_that_change_nothing() {
 }
 
 #[test]
-fn urls_say_whether_tls_is_spoken_and_where() {
+fn url_scheme_selects_tls() {
     for (text, is_secure, place) in [
         ("https://[::1]:1", true, Address::Port { host: "::1".to_owned(), port: 1 }),
         ("http://localhost:0", false, Address::Port { host: "localhost".to_owned(), port: 0 }),
@@ -459,7 +459,7 @@ const PAIR: [&str; 2] = ["--cert-file=c", "--key-file=k"];
 const PEER_PAIR: [&str; 2] = ["--peer-cert-file=c", "--peer-key-file=k"];
 
 #[test]
-fn both_kinds_of_connections_are_secured_by_flags_of_their_own() {
+fn client_and_peer_tls_have_separate_flags() {
     let words = [
         &PAIR[..],
         &PEER_PAIR,
@@ -485,7 +485,7 @@ fn both_kinds_of_connections_are_secured_by_flags_of_their_own() {
 }
 
 #[test]
-fn a_peer_port_that_is_open_to_the_network_is_told_once() {
+fn exposed_peer_port_causes_one_warning() {
     let told = |scheme: &str, hosts: [&str; 2], more: &[&str]| {
         let urls = hosts.map(|host| format!("{scheme}://{host}:2380"));
         let listen = format!("--listen-peer-urls={},{}", urls[0], urls[1]);
@@ -508,7 +508,7 @@ fn a_peer_port_that_is_open_to_the_network_is_told_once() {
 }
 
 #[test]
-fn a_certificate_that_is_made_is_for_where_one_listens() {
+fn self_signed_certificate_names_the_listen_hosts() {
     let words = [
         "--auto-tls",
         "--data-dir=d",
@@ -524,7 +524,7 @@ fn a_certificate_that_is_made_is_for_where_one_listens() {
 }
 
 #[test]
-fn suites_that_are_not_spoken_are_left_out_with_a_remark() {
+fn unsupported_cipher_suites_are_dropped_with_a_warning() {
     let known = "TLS_RSA_WITH_AES_128_GCM_SHA256,TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256";
     let found = settings(&[&format!("--cipher-suites={known}")]);
     assert_eq!(found.client_security.protocol.suites.unwrap().len(), 1);
@@ -533,7 +533,7 @@ fn suites_that_are_not_spoken_are_left_out_with_a_remark() {
 }
 
 #[test]
-fn tls_that_cannot_be_is_refused_with_a_sentence() {
+fn invalid_tls_settings_are_refused_with_a_reason() {
     let advertised = "--advertise-client-urls=https://127.0.0.1:1";
     let old = "--cipher-suites=TLS_RSA_WITH_AES_128_CBC_SHA";
     for (words, text) in [

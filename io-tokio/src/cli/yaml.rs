@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn every_encoding_with_a_mark_is_read() {
+    fn encodings_with_a_bom_are_read() {
         let text = "\u{feff}a: \u{e4}\r\n";
         let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_yaml_is_refused() {
+    fn invalid_yaml_is_refused() {
         for (text, why) in [
             ("a: &x [*x]", "an alias stands inside its own anchor"),
             ("? [a]\n: 1", "a key must be a text"),

@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn files_that_cannot_be_used_are_told() {
+    fn unusable_tls_files_are_reported() {
         let none = Secure::default;
         assert!(!none().is_asked() && none().security().is_ok());
         let half = Secure { key: "k".into(), ..none() }.security().unwrap_err();

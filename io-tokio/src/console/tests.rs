@@ -9,7 +9,7 @@ fn asked(headers: &[(&str, &str)]) -> bool {
 }
 
 #[test]
-fn only_the_own_page_may_ask() {
+fn cross_origin_requests_are_refused() {
     const JSON: (&str, &str) = ("content-type", "application/json");
     const HOST: (&str, &str) = ("host", "127.0.0.1:2381");
     assert!(asked(&[HOST, JSON]));
@@ -30,7 +30,7 @@ fn only_the_own_page_may_ask() {
 }
 
 #[test]
-fn by_http2_a_host_is_named_elsewhere() {
+fn http2_host_is_taken_from_the_authority() {
     let asked = |origin: &str| {
         let request = Request::post("https://db.example:2381/console/vitals");
         let request = request.header("content-type", "application/json").header("origin", origin);
@@ -41,7 +41,7 @@ fn by_http2_a_host_is_named_elsewhere() {
 }
 
 #[test]
-fn what_is_passed_on_is_a_closed_list() {
+fn only_listed_paths_are_served() {
     assert_eq!(find("/console/"), Some(ConsoleRoute::Page));
     assert_eq!(find("/console/vitals"), Some(ConsoleRoute::MemberStatus));
     assert_eq!(find("/console/v3/kv/range"), Some(ConsoleRoute::Call("/v3/kv/range")));

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn the_list_survives_and_nonsense_is_refused() {
+    fn etcd_member_list_round_trips_and_garbage_is_refused() {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let file = EtcdMembersFile::within(folder.path());
         assert_eq!(file.read().expect("no file, no members"), []);

@@ -377,12 +377,12 @@ mod tests {
     }
 
     #[test]
-    fn whoever_has_seen_enough_sees_no_more() {
+    fn scan_stops_when_the_visitor_stops() {
         assert_eq!(scan(&snapshot(), 0, &[], 3), [0, 1, 2]);
     }
 
     #[test]
-    fn a_fault_in_the_middle_is_told_after_what_came_before() {
+    fn fault_is_reported_after_the_preceding_rows() {
         struct Torn(Rows);
 
         impl StateRead for Torn {

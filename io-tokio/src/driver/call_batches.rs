@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn calls_leave_in_one_lot_and_their_answers_come_back_in_one() {
+    async fn calls_and_responses_travel_in_batches() {
         let queue_limits = Arc::new(QueueLimits::default());
         let (passed, batches) = std::sync::mpsc::channel();
         let pass_on = move |batch| passed.send(batch).expect("the test listens");
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn without_batching_for_that_core_a_call_comes_back() {
+    async fn call_is_returned_if_its_core_has_no_batching() {
         let (queue_limits, others) =
             (Arc::new(QueueLimits::default()), Arc::new(QueueLimits::default()));
         let batching = tokio::spawn(keep(Arc::clone(&others), drop));

@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stepped_loop_takes_what_is_there_and_never_waits() {
+    fn stepped_loop_drains_its_inbox_without_blocking() {
         let (sender, inbox) = channel();
         let mut stepped = Loop::new("told", Told(Vec::new(), None), inbox);
         assert_eq!(stepped.step(), Next::Turn);
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_task_takes_all_that_is_there_and_others_have_a_turn_after_each_of_its_own() {
+    async fn task_drains_its_inbox_and_yields_after_each_turn() {
         let (sender, told, started) = task(None);
         (1..=3).for_each(|message| sender.send(message).unwrap());
         yield_now().await;
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_task_that_panicked_is_joined_to_nothing() {
+    async fn joining_a_panicked_task_returns_nothing() {
         struct Wrong;
 
         impl LoopBody for Wrong {

@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_comes_while_entries_are_applied_gets_the_next_view() {
+    async fn reader_during_apply_gets_the_next_view() {
         let mut publisher = Publisher::new(view(1));
         let published = publisher.published();
         publisher.take_back();
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_view_that_was_looked_at_stays_for_a_while() {
+    async fn recently_read_view_is_retained() {
         let mut publisher = Publisher::new(view(1));
         let published = publisher.published();
         published.view().await.unwrap();

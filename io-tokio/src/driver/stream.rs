@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn filters_that_mean_nothing_are_not_kept() {
+    fn unknown_watch_filters_are_dropped() {
         let mut filters = [1, 0, 7, 1].repeat(1_000);
         keep_known_filters(&mut filters);
         assert_eq!(filters, [0, 1]);

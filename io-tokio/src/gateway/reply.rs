@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_code_has_its_status_and_every_word_its_escape() {
+    fn codes_map_to_http_statuses_and_text_is_escaped() {
         let codes = (1..=16).map(|code| http_code(Code::from_i32(code)).as_u16());
         let expected =
             [499, 500, 400, 504, 404, 409, 403, 429, 400, 409, 400, 501, 500, 503, 500, 401];

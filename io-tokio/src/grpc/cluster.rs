@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_of_new_members_are_judged_and_sorted() {
+    fn urls_of_new_members_are_validated_and_sorted() {
         let added = |urls: &[&str]| {
             let peer_ur_ls = urls.iter().map(|url| (*url).to_owned()).collect();
             addition(pb::MemberAddRequest { peer_ur_ls, is_learner: true })

@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mistakes_now_and_then_are_answered_at_once() {
+    fn occasional_errors_are_not_delayed() {
         let mut pace = ErrorDelay::default();
         let begun = Instant::now() + Duration::from_secs(60);
         for number in 0..1_000 {
@@ -48,7 +48,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_of_them_is_answered_slowly_but_within_a_second() {
+    fn flood_of_errors_is_delayed_by_at_most_a_second() {
         let mut pace = ErrorDelay::default();
         let now = Instant::now() + Duration::from_secs(60);
         let dues: Vec<_> = (0..1_000).map(|_| pace.next(now)).collect();

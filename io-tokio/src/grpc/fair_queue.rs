@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_is_bounded_and_who_leaves_gives_up_its_place() {
+    fn queue_is_bounded_and_canceled_waiters_free_their_place() {
         let [a, b] = [(); 2].map(|()| ConnectionNumber::next());
         let queue = FairQueue::new(BOUNDS);
         let turn = enter(&queue, a, None);

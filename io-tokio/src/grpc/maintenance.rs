@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn troubles_are_listed_as_etcd_words_them() {
+    fn status_errors_have_etcds_text() {
         let alarm = |member_id, alarm| pb::AlarmMember { member_id, alarm };
         let alarms = [alarm(12, 1), alarm(0, 2), alarm(3, 7)].into();
         let view = reads::view_of(Facts { alarms, ..Facts::default() });

@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_whole_is_counted_wherever_it_is_cut() {
+    fn partial_message_is_counted_at_every_split_point() {
         let message = |length: u8| {
             let mut bytes = vec![0, 0, 0, 0, length];
             bytes.resize(PREFIX_BYTES + usize::from(length), 7);
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_is_silent_for_longest_makes_room() {
+    fn longest_idle_message_is_evicted() {
         let partial_messages = PartialMessages::default();
         let third = ARRIVING_BYTES_MAX / 3;
         let [mut one, mut two, mut three, mut four] = [(); 4].map(|()| partial_messages.arrival());
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_alone_may_be_larger_until_there_is_another() {
+    async fn sole_message_may_exceed_the_budget() {
         let partial_messages = PartialMessages::default();
         let mut large = partial_messages.arrival();
         large.hold(2 * ARRIVING_BYTES_MAX);
@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_begins_too_much_over_and_over_hears_of_it_later() {
+    async fn repeated_oversized_messages_are_refused_with_a_delay() {
         let partial_messages = PartialMessages::default();
         let begun = Instant::now();
         for _ in 0..1_000 {

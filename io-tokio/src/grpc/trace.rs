@@ -237,7 +237,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_is_told_as_etcd_tells_it() {
+    fn range_trace_has_etcds_format() {
         let request = pb::RangeRequest {
             key: "a\"".into(),
             range_end: vec![0xff].into(),
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn steps_are_told_that_took_their_share() {
+    fn only_significant_steps_are_logged() {
         let mut trace = Trace::of_read("range", "/x", "read-only range ");
         let begin = Instant::now();
         let at = |millis| begin + Duration::from_millis(millis);
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_slow_call_is_asked_for_more() {
+    fn details_are_collected_only_for_slow_calls() {
         let thresholds = SlowThresholds { apply: Duration::ZERO, unary: Duration::from_secs(9) };
         let answer: Result<Response<()>, Status> = Ok(Response::new(()));
         let mut asked = 0;

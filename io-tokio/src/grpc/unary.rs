@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_one_whole_and_plain_message_goes_the_short_way() {
+    async fn fast_path_takes_only_one_complete_uncompressed_message() {
         let put = PutRequest { key: Bytes::from_static(b"key"), ..PutRequest::default() };
         let bytes = framed(&put).unwrap().to_vec();
         let put = Bytes::from(put.encode_to_vec());

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_are_asked_about_where_nothing_else_proves_them() {
+    fn host_whitelist_applies_only_without_tls() {
         let access = access("*", "a.example,10.0.0.1");
         let code = |request| access.judge(&request).err().map(|page| page.status().as_u16());
         assert_eq!(code(request("GET", &[(HOST.as_str(), "a.example:2379")])), None);
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_only_asked_is_answered_at_once() {
+    fn cors_preflight_is_answered_at_once() {
         let access = access("http://a:1", "*");
         let page = access.judge(&request("OPTIONS", &[("origin", "http://a:1")])).err().unwrap();
         assert_eq!(page.status(), 200);

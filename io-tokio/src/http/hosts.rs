@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_this_machine_and_known_names_are_let_in() {
+    fn ip_addresses_localhost_and_known_names_are_allowed() {
         let hosts = Hosts::new(["Db.Example".to_owned()]);
         let is_let_in = |host: &str| {
             let request = Request::builder().header(HOST, host).body(()).expect("a request");

@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_tells_who_it_is_and_how_far() {
+    fn status_has_identity_and_progress() {
         let own = MemberId(u64::MAX);
         let facts = Facts {
             member: own,
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_role_is_the_first_thing_that_matters() {
+    fn role_is_chosen_by_precedence() {
         let own = pb::Member { id: 5, is_learner: true, ..Default::default() };
         let leader = Role { leader: Some(MemberId(6)), ..Role::default() };
         let mut facts = Facts { member: MemberId(5), ..Facts::default() };

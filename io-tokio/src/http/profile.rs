@@ -207,7 +207,7 @@ mod tests {
 
     /// If other tests keep all processors busy, one second may be too short.
     #[tokio::test]
-    async fn what_is_busy_is_seen() {
+    async fn profile_shows_busy_code() {
         let is_over = Arc::new(AtomicBool::new(false));
         let seen_over = is_over.clone();
         let busy = std::thread::spawn(move || keep_a_processor_busy(&seen_over));

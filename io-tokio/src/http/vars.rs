@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_tools_read_is_there() {
+    fn debug_vars_has_the_fields_that_tools_read() {
         let facts = Facts {
             member: MemberId(0xab),
             applied: LogIndex(7),

@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_file_is_turned_over_between_two_lines() {
+    fn full_file_is_rotated_between_lines() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("etcd.log");
         fs::write(&path, "from before\n").unwrap();
@@ -391,7 +391,7 @@ mod tests {
         assert_eq!(text, "etcd-2026-01-10T00-00-00.000.log");
     }
     #[test]
-    fn more_days_than_there_have_been_are_for_ever() {
+    fn huge_max_age_keeps_all_files() {
         let dir = tempfile::TempDir::new().unwrap();
         let old = dir.path().join("etcd-2020-01-01T00-00-00.000.log");
         fs::write(&old, "old").unwrap();

@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_more_versions_are_told_apart_than_said() {
+    fn client_version_labels_are_bounded() {
         let clients = Clients::default();
         for n in 0..100 {
             clients.count(&format!("3.{n}"), n % 2 == 0);

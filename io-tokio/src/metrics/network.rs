@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_that_nobody_calls_done_failed() {
+    fn unfinished_snapshot_counts_as_failed() {
         let metrics = Metrics::new(0);
         metrics.network.snapshot_to(OTHER).done();
         drop(metrics.network.snapshot_to(OTHER));

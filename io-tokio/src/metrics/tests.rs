@@ -188,7 +188,7 @@ fn every_call_has_its_series_before_it_is_made() {
 }
 
 #[test]
-fn the_process_tells_about_itself() {
+fn process_metrics_are_exported() {
     let text = Metrics::new(0).text(&view());
     let resident = lines(&text, "process_resident_memory_bytes");
     let bytes: f64 = resident[1].rsplit(' ').next().unwrap().parse().unwrap();

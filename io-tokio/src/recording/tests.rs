@@ -43,7 +43,7 @@ fn read(settings: &RecordingSettings, segment: u64) -> (Beginning, Vec<Event>) {
 }
 
 #[test]
-fn what_happened_is_written_in_order_with_its_times() {
+fn events_are_written_in_order_with_their_times() {
     let dir = memory_dir();
     let settings = settings(dir.path());
     let mut recorder = recorder(&settings).unwrap();
@@ -70,7 +70,7 @@ fn what_happened_is_written_in_order_with_its_times() {
 }
 
 #[test]
-fn only_the_owner_can_read_it_and_only_one_member_can_write_it() {
+fn recording_is_private_and_has_one_writer() {
     let dir = memory_dir();
     let settings = settings(dir.path());
     let first = recorder(&settings);

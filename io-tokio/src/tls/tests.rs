@@ -105,7 +105,7 @@ async fn meet_until(server: &Arc<Keyring>, client: &Arc<Keyring>, is_so: impl Fn
 }
 
 #[tokio::test]
-async fn both_sides_prove_who_they_are_with_every_kind_of_key() {
+async fn mutual_tls_works_with_every_key_type() {
     let dir = TempDir::new().unwrap();
     let authority = Authority::new(dir.path(), "ca");
     for algorithm in [
@@ -180,7 +180,7 @@ async fn files_that_change_are_used_and_broken_ones_are_not() {
 }
 
 #[tokio::test]
-async fn whoever_comes_while_another_looks_is_given_what_that_one_finds() {
+async fn concurrent_callers_share_one_reload() {
     let dir = TempDir::new().unwrap();
     let authority = Authority::new(dir.path(), "ca");
     let own = authority.issue("own", &CertificateSpec { serial: 1, ..CertificateSpec::default() });
@@ -195,7 +195,7 @@ async fn whoever_comes_while_another_looks_is_given_what_that_one_finds() {
 }
 
 #[tokio::test]
-async fn who_has_no_certificate_or_the_wrong_one_is_refused_with_a_cure() {
+async fn missing_or_wrong_client_certificate_is_refused_with_advice() {
     let dir = TempDir::new().unwrap();
     let authority = Authority::new(dir.path(), "ca");
     let own = authority.issue("own", &CertificateSpec::default());
@@ -247,7 +247,7 @@ async fn who_has_no_certificate_or_the_wrong_one_is_refused_with_a_cure() {
 }
 
 #[tokio::test]
-async fn a_server_is_believed_only_by_its_names() {
+async fn server_certificate_must_match_the_name() {
     let dir = TempDir::new().unwrap();
     let authority = Authority::new(dir.path(), "ca");
     let own = authority
@@ -261,7 +261,7 @@ async fn a_server_is_believed_only_by_its_names() {
 }
 
 #[tokio::test]
-async fn one_self_signed_authority_may_be_the_certificate_of_everybody() {
+async fn one_self_signed_ca_can_be_every_members_certificate() {
     let dir = TempDir::new().unwrap();
     for is_authority in [true, false] {
         let wanted =
@@ -278,7 +278,7 @@ async fn one_self_signed_authority_may_be_the_certificate_of_everybody() {
 }
 
 #[tokio::test]
-async fn an_authority_is_believed_in_its_time_only() {
+async fn ca_is_trusted_only_while_it_is_valid() {
     let dir = TempDir::new().unwrap();
     let old = Authority::lasting(dir.path(), "ca", (-9, -1));
     let own = old.issue("own", &CertificateSpec::default());
@@ -295,7 +295,7 @@ async fn an_authority_is_believed_in_its_time_only() {
 }
 
 #[tokio::test]
-async fn names_that_are_allowed_are_asked_of_both_sides() {
+async fn allowed_names_are_checked_on_both_sides() {
     let dir = TempDir::new().unwrap();
     let authority = Authority::new(dir.path(), "ca");
     let wanted = CertificateSpec {
@@ -377,7 +377,7 @@ async fn suites_and_versions_are_those_of_the_flags() {
 }
 
 #[tokio::test]
-async fn members_that_make_their_own_certificates_believe_each_other() {
+async fn members_with_self_signed_certificates_trust_each_other() {
     let dir = TempDir::new().unwrap();
     let made = |name: &str| Security {
         self_made: Some(SelfMade {
@@ -401,7 +401,7 @@ async fn members_that_make_their_own_certificates_believe_each_other() {
 }
 
 #[test]
-fn files_that_cannot_be_used_are_refused_with_a_cure() {
+fn unusable_files_are_refused_with_advice() {
     let dir = TempDir::new().unwrap();
     let authority = Authority::new(dir.path(), "ca");
     let (a, b) = (

@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flags_are_understood() {
+    fn token_options_are_parsed() {
         assert_eq!(TokenKind::parse("simple"), Ok(TokenKind::Simple));
         assert_eq!(TokenKind::parse(""), Ok(TokenKind::Absent));
         let full = "jwt,pub-key=/a/b.pub,priv-key=/a/b,sign-method=ES512,ttl=10m,more=1";
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_named() {
+    fn invalid_token_options_are_named() {
         for (flag, why) in [
             ("bearer", "unknown token type \"bearer\""),
             ("jwt", "unknown sign-method \"\""),

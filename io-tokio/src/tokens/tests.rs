@@ -68,7 +68,7 @@ fn every_method_signs_and_verifies() {
 }
 
 #[test]
-fn a_token_counts_under_its_method_and_in_its_time() {
+fn token_is_valid_only_with_its_method_and_until_it_expires() {
     let dir = pairs();
     let rs256 = tokens(dir.path(), Method::Rs256, true, true).unwrap();
     let ps256 = tokens(dir.path(), Method::Ps256, true, true).unwrap();

@@ -260,7 +260,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_silent_clients_machine_is_probed() {
+    async fn client_sockets_have_tcp_keepalive() {
         let place = Address::Port { host: "127.0.0.1".to_owned(), port: 0 };
         let bound = bind(&place).unwrap();
         let address = bound.socket_address().unwrap();

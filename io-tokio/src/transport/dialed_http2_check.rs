@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_is_there_when_it_sends_its_settings() {
+    async fn settings_frame_confirms_an_http2_server() {
         let settings = [0, 0, 0, SETTINGS, 0, 0, 0, 0, 0];
         assert_eq!(told(&[&settings, b"more"]).await, Ok(()));
         assert_eq!(told(&[&settings[..2], &settings[2..]]).await, Ok(()));

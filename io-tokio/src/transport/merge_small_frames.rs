@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_the_library_must_judge_pass_as_they_are() {
+    fn frames_that_the_library_must_validate_pass_unchanged() {
         let padded = frame(DATA, 8, 1, b"\x01ab");
         let large = data(1, &[7; SMALL_BYTES]);
         for kept in [padded, large, data(1, b""), frame(DATA, END_STREAM, 1, b"e")] {

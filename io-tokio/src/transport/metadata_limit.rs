@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_large_head_loses_what_nobody_reads() {
+    fn only_large_headers_lose_their_unused_fields() {
         let mut small = call(&[("token", 40), ("x-mine", 8_000)]);
         assert!(trim(&mut small));
         assert_eq!(small.headers().len(), 2);
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_token_is_no_token() {
+    fn oversized_token_is_refused() {
         assert!(!trim(&mut call(&[("token", 200_000)])));
         let many = vec![("grpc-timeout", 1); 1_000];
         assert!(!trim(&mut call(&many)));

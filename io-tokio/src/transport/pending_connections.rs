@@ -106,7 +106,7 @@ mod tests {
 
     /// Silence counts from the last data received, not from when the connection was accepted.
     #[tokio::test]
-    async fn silence_counts_from_the_last_word() {
+    async fn idle_time_counts_from_the_last_data() {
         let pending_connections = PendingConnections::new(2);
         let (first, second) = (
             pending_connections.enter().await.unwrap(),
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_longest_silent_makes_room_and_the_busy_do_not() {
+    async fn longest_idle_connection_is_evicted() {
         let pending_connections = PendingConnections::new(2);
         let busy = pending_connections.enter().await.unwrap();
         assert_eq!(busy.wait_for(ready(7)).await, Some(7));

@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_fourth_of_a_burst_is_one_too_many_whatever_pieces_it_comes_in() {
+    async fn fourth_ping_of_a_burst_exceeds_the_limit_at_any_split() {
         for size in [1, 3, 9, 1_000] {
             let (mut pings, activity) = counted();
             let answers = frame(PING, ACK, &[7; 8]).repeat(9);
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn every_part_of_an_answer_forgives_and_nothing_else_does() {
+    async fn only_response_frames_reset_the_strikes() {
         for (kind, is_forgiving) in [(HEADERS, true), (DATA, true), (4, false), (PING, false)] {
             let (mut pings, activity) = counted();
             let mut answers = pings.answers();

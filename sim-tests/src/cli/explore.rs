@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn this_system_tells_cpu_time() {
+    fn cpu_time_is_available() {
         let before = cpu_time().unwrap();
         let began = Instant::now();
         while cpu_time().unwrap() < before + Duration::from_millis(20) {

@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_never_came_needs_a_reason_and_a_reason_needs_that() {
+    fn uncovered_inputs_need_a_reason_and_stale_reasons_fail() {
         let set = |names: &[&str]| names.iter().map(ToString::to_string).collect();
         let all = set(&["A", "B.x", "B.y", "C.x", "Cx"]);
         let seen = set(&["A", "B.x"]);

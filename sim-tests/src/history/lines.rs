@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn history_round_trips() {
         let mut text = Vec::new();
         write(&sample(), &mut text).unwrap();
         let first = text.split(|byte| *byte == b'\n').next().unwrap();

@@ -101,7 +101,7 @@ fn limits_sorts_and_filters() {
 }
 
 #[test]
-fn puts_keep_what_they_are_told_to() {
+fn put_honours_ignore_value_and_ignore_lease() {
     let mut model = Model::default();
     let keep = pb::PutRequest { ignore_value: true, ..put("a", "") };
     assert_eq!(model.apply(&Call::Put(keep.clone())), Err(Refusal::KeyNotFound));

@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn two_snapshots_in_place_before_the_first_is_told_of_are_in_order() {
+    fn two_snapshots_installed_before_the_first_report_are_accepted() {
         let installed = |index| {
             let metadata =
                 SnapshotMetadata { index: LogIndex(index), ..SnapshotMetadata::default() };

@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_applied_makes_room() {
+    fn applied_entries_free_the_apply_budget() {
         let mut oracle = Bounds::default();
         let big = usize::try_from(APPLY_BYTES_MAX).unwrap() + 1;
         let applied = Observation::Applied { member: MemberId(1), index: LogIndex(1), digest: 0 };

@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn what_reads_need_may_stay() {
+    fn records_that_reads_need_may_remain() {
         assert_eq!(said(&[("a", 4, false), ("b", 5, true), ("c", 5, false)]), None);
     }
 

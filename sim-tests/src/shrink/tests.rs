@@ -28,7 +28,7 @@ fn seed() -> u64 {
 }
 
 #[test]
-fn only_what_the_failure_needs_is_left() {
+fn shrunk_plan_keeps_only_what_the_failure_needs() {
     let mut fails = |plan: &Plan| (has_long_crash(plan) && puts_of(7)(plan)).then_some(60 * SECOND);
     let Shrunk { plan, runs, is_cut_short } = shrink(drawn(seed()), 10_000, &mut fails).unwrap();
     assert_eq!((plan.faults.len(), plan.client_calls.len()), (1, 1));

@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn rooms_keep_to_themselves() {
+    fn imports_across_layers_are_found() {
         let lease = |text| found("core/src/lease/lessor.rs", text);
         assert_eq!(lease("use crate::ids::A;\nuse crate::schema::b;"), Vec::<String>::new());
         assert_eq!(lease("\nuse crate::mvcc::A;"), ["room:mvcc: lease imports mvcc on line 2"]);

@@ -37,7 +37,7 @@ fn contexts_are_etcds_json() {
 }
 
 #[test]
-fn what_is_written_is_read() {
+fn membership_change_round_trips() {
     let all = [
         Change::Add(record(7, false)),
         Change::Add(record(7, true)),
@@ -53,7 +53,7 @@ fn what_is_written_is_read() {
 }
 
 #[test]
-fn contexts_of_others_are_no_changes() {
+fn foreign_contexts_are_not_membership_changes() {
     let mut change = Change::Add(record(7, false)).encode(ID);
     change.node_id = 8;
     assert_eq!(Change::load(&change), None);
@@ -90,7 +90,7 @@ fn impossible_changes_are_refused_and_change_nothing() {
 }
 
 #[test]
-fn the_group_follows_the_members() {
+fn raft_configuration_follows_the_member_list() {
     let mut state = ConfState::default();
     let steps = [
         (Change::Add(record(2, false)), &[2][..], &[][..]),

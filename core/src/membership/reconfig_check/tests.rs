@@ -109,7 +109,7 @@ fn a_removal_must_leave_a_quorum() {
 }
 
 #[test]
-fn who_is_not_strict_may_do_everything() {
+fn non_strict_mode_allows_every_change() {
     let members = members_of(3, 1, false);
     let followers = Followers::default();
     let on = ReconfigConditions {

@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn they_are_where_a_vector_has_them_and_copies_stay_as_they_were() {
+    fn histories_match_a_vector_and_clones_are_unaffected() {
         let (mut histories, mut model) = (Histories::default(), Vec::new());
         let mut before = Vec::new();
         for n in 0..600_u16 {

@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn it_has_what_changed_it() {
+    fn history_contains_the_revisions_that_changed_the_key() {
         let history = history("p-p.");
         let has = |main, sub| history.has(RevisionKey { main, sub });
         let seen: Vec<_> = (1..=6).filter(|main| has(*main, 0)).collect();
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn removed_rows_are_told_oldest_first() {
+    fn removed_rows_are_reported_oldest_first() {
         let history = history("pp.p");
         let told = |keep: i64, rows_max: usize| {
             let mut rows = Vec::new();

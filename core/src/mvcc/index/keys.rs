@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_found_whatever_they_share() {
+    fn keys_with_shared_prefixes_are_found() {
         let words =
             ["", "a", "a\0", "a\0\0", "ab", "abcdefgh", "abcdefgh\0", "abcdefghi", "b", "\u{ff}"];
         let prefixes = ["", "/registry/pods/", "/registry/pods/default/very-long-names/"];

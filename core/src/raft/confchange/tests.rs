@@ -49,14 +49,14 @@ fn an_empty_joint_change_leaves_but_an_update_does_not() {
 }
 
 #[test]
-fn a_group_is_not_larger_than_any_can_be() {
+fn oversized_configuration_is_refused() {
     let of = |size: usize| conf(&(1..=size as u64).collect::<Vec<_>>(), &[], &[], &[]);
     assert!(parse_conf_state(&of(MEMBERS_MAX)).is_some());
     assert!(parse_conf_state(&of(MEMBERS_MAX + 1)).is_none());
 }
 
 #[test]
-fn impossible_groups_are_refused() {
+fn invalid_configurations_are_refused() {
     let good = [
         conf(&[1], &[], &[], &[]),
         conf(&[1, 2, 3], &[4], &[], &[]),
@@ -81,7 +81,7 @@ fn impossible_groups_are_refused() {
 }
 
 #[test]
-fn history_knows_groups_by_index() {
+fn configurations_are_looked_up_by_index() {
     let metadata = |index, voters: &[u64]| SnapshotMetadata {
         index: LogIndex(index),
         term: Term(1),

@@ -30,7 +30,7 @@ fn check(standing: ValidationContext, message: raftpb::Message) -> Result<bool, 
 }
 
 #[test]
-fn kinds_that_never_travel_are_malformed() {
+fn local_message_types_are_malformed() {
     for number in (-1..30).filter(|number| parse_kind(*number).is_none()) {
         let message = raftpb::Message { r#type: number, ..message(Wire::MsgApp) };
         assert_eq!(check(MEMBER, message), Err(Misbehaviour::Malformed), "kind {number}");
@@ -103,7 +103,7 @@ fn answers_come_from_members_and_claim_no_more_than_was_sent() {
 }
 
 #[test]
-fn snapshots_need_a_place_and_a_possible_group() {
+fn snapshot_needs_a_position_and_a_valid_configuration() {
     let snapshot = |index, term, voters: &[u64]| raftpb::Message {
         snapshot: Some(raftpb::Snapshot {
             metadata: Some(raftpb::SnapshotMetadata {
@@ -132,7 +132,7 @@ fn snapshots_need_a_place_and_a_possible_group() {
 }
 
 #[test]
-fn forwards_are_for_leaders() {
+fn only_leaders_accept_forwarded_messages() {
     let leader = ValidationContext { role: StateRole::Leader, ..MEMBER };
     let forward = |kind, term, entries| raftpb::Message { term, entries, ..message(kind) };
     for (kind, term) in [(Wire::MsgProp, leader.term), (Wire::MsgReadIndex, 0)] {
@@ -158,7 +158,7 @@ fn forwards_are_for_leaders() {
 }
 
 #[test]
-fn appends_that_follow_one_another_leave_as_one() {
+fn consecutive_appends_are_merged() {
     let append = |index, entries, commit| raftpb::Message {
         index,
         log_term: 4,

@@ -166,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_tells_what_is_left() {
+    fn metrics_page_reveals_leaked_streams_and_calls() {
         let line = |family: &str, method: &str, code: &str, count: u8| {
             let labels = "grpc_type=\"unary\",grpc_service=\"s\",grpc_method=";
             format!("{family}{{{labels}\"{method}\"{code}}} {count}\n")

@@ -290,7 +290,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_its_number() {
+    fn key_numbers_round_trip() {
         for number in [0, 7, 10, 39, 1_234, 12_345] {
             assert_eq!(number_of(&key(number)), Some(number as usize));
         }

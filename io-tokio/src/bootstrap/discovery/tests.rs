@@ -19,7 +19,7 @@ fn place(size: usize, kvs: Vec<KeyValue>) -> Result<Vec<String>, BootstrapError>
 }
 
 #[test]
-fn members_are_those_who_came_first() {
+fn first_registrations_become_the_members() {
     let full = || Err(refused("cluster is full"));
     let (own, other, third) = (kv("a", "a=u", 5), kv("b", "b=v", 3), kv("c", "c=w", 4));
     let names = |names: &[&str]| Ok(names.iter().map(|name| (*name).to_owned()).collect());
@@ -33,7 +33,7 @@ fn members_are_those_who_came_first() {
 }
 
 #[test]
-fn the_size_is_a_number_above_zero() {
+fn cluster_size_must_be_positive() {
     let size = |value: &'static str| parse_size(&found(vec![kv("size", value, 1)]));
     assert_eq!(size("3"), Ok(3));
     for bad in ["0", "-1", "three", ""] {

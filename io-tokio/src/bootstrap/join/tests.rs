@@ -65,7 +65,7 @@ fn a_member_finds_itself_by_its_urls() {
 }
 
 #[test]
-fn lists_that_differ_are_refused_with_both() {
+fn mismatch_error_shows_both_member_lists() {
     let few = join_with(|a, b| members(&[a, b], &[])).unwrap_err().to_string();
     assert!(few.contains("member count is unequal"), "{few}");
     let other = join_with(|a, b| members(&[a, b, 4], &[])).unwrap_err().to_string();
@@ -92,7 +92,7 @@ fn join_by(settings: &Settings) -> Result<Bootstrap, BootstrapError> {
 }
 
 #[test]
-fn a_member_that_has_not_heard_yet_of_the_new_one_is_not_believed() {
+fn outdated_member_list_is_ignored() {
     let ([old, new], [a, b]) = listen();
     tell(old, vec![members(&[a, b], &[])]);
     tell(new, vec![members(&[a, b, 3], &[])]);

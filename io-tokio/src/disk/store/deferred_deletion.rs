@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_without_a_name_is_cut_down_and_one_with_a_name_is_left_alone() {
+    fn only_unlinked_files_are_truncated() {
         let folder = crate::disk::memory_dir();
         let merged = file_of(folder.path(), "1", 3 * STEP_BYTES + 5);
         let kept = file_of(folder.path(), "2", 7);
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn so_many_files_are_held_at_most() {
+    fn number_of_held_files_is_bounded() {
         let folder = crate::disk::memory_dir();
         for number in 0..FILES_MAX + 3 {
             file_of(folder.path(), &number.to_string(), 1);

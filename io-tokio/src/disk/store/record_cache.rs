@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_put_together_is_made_once_for_each_name() {
+    fn assembled_records_are_cached_by_key() {
         let (record_cache, mut makes) = (RecordCache::new(), 0);
         let mut together = |name: RecordsKey, what: Option<&'static str>| {
             let made = record_cache.together(&name, || {
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_large_missing_or_no_record_is_read_again() {
+    fn large_missing_and_non_record_rows_are_not_cached() {
         let record_cache = RecordCache::new();
         for key in [&[7; KEY_BYTES][..], &[7; KEY_BYTES + 1], b"name"] {
             assert_eq!(read(&record_cache, key, RECORD_BYTES_MAX), (RECORD_BYTES_MAX, true));
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_read_once_is_not_kept() {
+    fn records_read_only_once_are_not_cached() {
         let record_cache = RecordCache::new();
         let once = |key: &[u8]| record_cache.record_once(key, || Ok::<_, ()>(None)).unwrap();
         read(&record_cache, &[7; KEY_BYTES], 300);

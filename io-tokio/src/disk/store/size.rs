@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_weighs_what_it_weighed_when_it_came() {
+    fn deletion_subtracts_the_size_that_insertion_added() {
         let root = memory_dir();
         let mut store = Store::open(root.path()).unwrap();
         // Many small rows, and a large one that is replaced again and again.
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn a_guess_of_an_early_release_is_replaced_by_a_count() {
+    fn stored_size_estimate_is_replaced_by_a_count() {
         let root = memory_dir();
         let mut store = Store::open(root.path()).unwrap();
         write(&mut store, (0..100).map(|n| put(n, 50_000)).collect());
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn a_count_ends_with_its_store() {
+    fn recount_stops_when_its_store_closes() {
         let root = memory_dir();
         let mut store = Store::open(root.path()).unwrap();
         write(&mut store, (0..100).map(|n| put(n, 100_000)).collect());

@@ -292,7 +292,7 @@ fn only_large_checkpoints_create_files() {
 }
 
 #[test]
-fn leftovers_of_older_generations_and_snapshots_go() {
+fn old_generations_and_snapshots_are_removed() {
     let root = memory_dir();
     let mut store = Store::open(root.path()).unwrap();
     store.write(batch(1, vec![put(Table::Key, b"a", b"1")])).unwrap();
@@ -313,7 +313,7 @@ fn leftovers_of_older_generations_and_snapshots_go() {
 }
 
 #[test]
-fn workers_give_way_to_those_who_serve() {
+fn store_workers_run_at_low_priority() {
     let root = memory_dir();
     let _store = Store::open(root.path()).unwrap();
     let read = |task: &std::path::Path, file| std::fs::read_to_string(task.join(file)).ok();

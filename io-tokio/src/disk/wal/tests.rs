@@ -82,7 +82,7 @@ fn frame_ends(bytes: &[u8]) -> Vec<usize> {
 }
 
 #[test]
-fn what_was_appended_is_read_back() {
+fn appended_entries_are_read_back() {
     let (_root, folder) = new_log();
     assert_eq!(files(&folder), ["0000000000000000-0000000000000000.wal"]);
     let (found, mut log) = open_new(&folder).unwrap();
@@ -324,7 +324,7 @@ fn segments_follow_each_other_and_go_when_they_are_not_needed() {
 }
 
 #[test]
-fn rot_in_an_older_segment_is_never_taken_for_a_torn_write() {
+fn corruption_in_an_older_segment_is_not_taken_for_a_torn_write() {
     let (_root, folder) = new_log();
     let (_, mut log) = open_new(&folder).unwrap();
     for i in 1..=6 {

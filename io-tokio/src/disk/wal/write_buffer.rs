@@ -88,7 +88,7 @@ mod tests {
 
     /// More parts than one write takes, of sizes around the one from which data is shared.
     #[test]
-    fn whatever_is_shared_the_same_bytes_are_written() {
+    fn shared_and_copied_data_write_the_same_bytes() {
         let (mut frames, mut expected) = (Frames::default(), b"before".to_vec());
         for number in 0..PARTS_MAX {
             let tail = Bytes::from(vec![number as u8; SHARED_BYTES_MIN - 2 + number % 5]);

@@ -66,7 +66,7 @@ fn names_numbers_enums_and_bytes_are_taken_in_every_spelling() {
 }
 
 #[test]
-fn what_is_no_message_is_refused() {
+fn invalid_json_messages_are_refused() {
     for text in [
         "null",
         "[]",

@@ -82,7 +82,7 @@ async fn a_full_line_refuses() {
 
 /// A response may search for stalled ones while it is being sent itself.
 #[tokio::test]
-async fn who_waits_within_an_answer_may_give_up_others() {
+async fn waiter_within_a_response_may_evict_others() {
     let replies = Replies::default();
     let within = replies.clone();
     let frames = futures_util::stream::once(async move {
@@ -94,7 +94,7 @@ async fn who_waits_within_an_answer_may_give_up_others() {
 }
 
 #[tokio::test]
-async fn what_nobody_takes_is_given_up_when_others_wait() {
+async fn unread_response_is_evicted_when_others_wait() {
     let replies = Replies::default();
     let body = || Body::new(Full::new(Bytes::from(vec![1; 2 * SLICE_BYTES])));
     let (mut stalled, mut taken) = (replies.send(body()), replies.send(body()));

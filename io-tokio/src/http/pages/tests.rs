@@ -53,7 +53,7 @@ async fn health_of(member: &Member, query: &str) -> (u16, String) {
 }
 
 #[tokio::test]
-async fn health_tells_the_first_trouble() {
+async fn health_reports_the_first_failure() {
     let leaderless = Member { facts: Facts::default(), barrier: Ok(()) };
     let cut_off = Member { barrier: Err(Refusal::Timeout), ..healthy() };
     let good = r#"{"health":"true","reason":""}"#;
@@ -72,7 +72,7 @@ async fn health_tells_the_first_trouble() {
 }
 
 #[tokio::test]
-async fn a_members_own_word_needs_no_leader() {
+async fn serializable_health_check_needs_no_leader() {
     let alone = Member { facts: Facts::default(), barrier: Err(Refusal::NoLeader) };
     assert_eq!(health_of(&alone, "serializable=true").await.0, 200);
     assert_eq!(health_of(&alone, "serializable=1").await.0, 503);
@@ -135,7 +135,7 @@ async fn checks_list_themselves_when_asked_or_failing() {
 }
 
 #[test]
-fn each_surface_has_its_pages() {
+fn each_port_serves_its_own_pages() {
     let all = ["/health", "/livez", "/readyz/non_learner", "/metrics", "/version", "/members"];
     for (surface, served) in [
         (Surface::Client, [true, true, true, true, true, false]),

@@ -78,7 +78,7 @@ async fn for_a_while(running: impl Future<Output = ()>) {
 }
 
 #[tokio::test]
-async fn what_is_written_around_a_yield_leaves_in_one_send() {
+async fn writes_around_a_yield_share_one_send() {
     let socket = Socket::default();
     let (mut port, turns) = deferred(socket.clone(), Traffic::default());
     turns
@@ -182,7 +182,7 @@ async fn a_half_closed_peer_still_gets_its_answer() {
 
 /// TLS buffers bytes that its socket did not take until it is flushed.
 #[tokio::test]
-async fn what_a_socket_keeps_back_is_flushed() {
+async fn bytes_buffered_by_the_socket_are_flushed() {
     let socket = Socket::default();
     let (mut port, turns) = deferred(tokio::io::BufWriter::new(socket.clone()), Traffic::default());
     for_a_while(turns.drive(async move {

@@ -46,19 +46,19 @@ async fn begin(
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_breaks_a_rule_is_kept_from_coming_again_at_once() {
+async fn protocol_violation_delays_reconnection() {
     assert_eq!(last(BROKEN_RULE, Http2::with_streams(8)).await, PENALTY_DELAY);
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_pings_without_end_is_kept_from_coming_again_at_once() {
+async fn ping_flood_delays_reconnection() {
     let http2 =
         Http2 { keepalive_min_time: Some(Duration::from_secs(5)), ..Http2::with_streams(8) };
     assert!(last(&PING.repeat(100), http2).await >= PENALTY_DELAY);
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_leaves_is_let_go_at_once() {
+async fn normal_close_is_not_delayed() {
     let since = Instant::now();
     let (client, _stop, serving) = begin(b"", Http2::with_streams(8)).await;
     drop(client);
@@ -67,7 +67,7 @@ async fn who_leaves_is_let_go_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_stops_does_not_wait_for_penitents() {
+async fn shutdown_does_not_wait_for_penalty_delays() {
     let since = Instant::now();
     let (_client, stop, serving) = begin(BROKEN_RULE, Http2::with_streams(8)).await;
     let stopping = async {

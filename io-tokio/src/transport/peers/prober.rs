@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_journey_of_the_answer_is_no_drift() {
+    fn response_latency_does_not_count_as_clock_drift() {
         let sent = datetime!(2026-01-02 15:04:05 UTC);
         let took = Duration::from_secs(3);
         let drifts = [-2, 0, 3, 5]

@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "current_thread")]
-    async fn what_ends_before_the_begin_or_after_the_end_does_not_count() {
+    async fn operations_outside_the_measured_time_do_not_count() {
         let (warm, lasts) = (Duration::from_secs(5), Duration::from_secs(1));
         let bench_run =
             BenchRun::new(RunLimits { warm, lasts: Some(lasts), ..RunLimits::default() });
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "current_thread")]
-    async fn a_stop_gives_up_what_is_under_way() {
+    async fn stop_cancels_operations_in_flight() {
         let bench_run = BenchRun::new(RunLimits::default());
         bench_run.stop();
         assert_eq!(bench_run.unless_stopped(std::future::pending::<()>()).await, None);

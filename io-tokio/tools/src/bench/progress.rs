@@ -57,7 +57,7 @@ mod tests {
     use crate::bench::bench_run::RunLimits;
 
     #[test]
-    fn a_line_tells_how_much_of_what_is_done() {
+    fn progress_line_shows_the_completed_share() {
         let counted = BenchRun::new(RunLimits { total: Some(200), ..RunLimits::default() });
         assert_eq!(line(&counted, 50, 12.4), "50 of 200  25%  12/s");
         let lasts = Some(Duration::from_secs(9));

@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn merged_tallies_hold_every_operation() {
+    fn merged_stats_hold_every_operation() {
         let (mut one, mut other) = (Stats::default(), Stats::default());
         for micros in 1..=98 {
             one.succeed(Duration::from_micros(micros), Duration::ZERO);

@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_controls_a_terminal() {
+    fn control_characters_are_escaped() {
         for (text, shown) in [
             (&b"one\n\ttwo \\x1b \"\n"[..], "one\n\ttwo \\x1b \"\n"),
             (b"\x1b[2J\x1b]0;mine\x07\r\x7f\0", r"\x1b[2J\x1b]0;mine\a\r\x7f\x00"),
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn quoted_text_is_gos() {
+    fn quoting_matches_go() {
         for (bytes, quoted) in [
             (&b""[..], r#""""#),
             (b"it's a \"b\" \\", r#""it's a \"b\" \\""#),

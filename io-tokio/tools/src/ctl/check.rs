@@ -321,7 +321,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_trial_is_judged_by_rate_slowest_and_deviation() {
+    fn perf_check_tests_rate_slowest_request_and_deviation() {
         let results = Results { seconds: vec![0.01; 600], errors: BTreeMap::new(), took: 4.0 };
         let (text, is_well) = results.judge(150);
         assert!(is_well);

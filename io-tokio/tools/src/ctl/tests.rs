@@ -19,7 +19,7 @@ fn complaint(words: &[&str]) -> Reply {
 }
 
 #[test]
-fn it_is_called_by_name_or_as_a_subcommand() {
+fn ctl_runs_by_program_name_or_as_a_subcommand() {
     assert_eq!(called("quorate", &os(&["--name", "ctl"])), None);
     assert_eq!(called("quorate", &os(&["ctl", "get"])), Some(os(&["quorate ctl", "get"])));
     assert_eq!(called("/usr/bin/etcdctl", &os(&["get"])), Some(os(&["etcdctl", "get"])));
@@ -58,7 +58,7 @@ fn declarations_are_sound() {
 }
 
 #[test]
-fn wrong_words_are_answered_in_the_words_of_go() {
+fn usage_errors_have_etcdctls_text() {
     for (words, told) in [
         (&["get", "--nope"][..], "unknown flag: --nope"),
         (&["get", "-nx"], "unknown shorthand flag: 'n' in -nx"),

@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_too_large_or_refused_ends_it() {
+    async fn oversized_or_refused_message_ends_the_call() {
         let large = passed(&framed(&[b"eleven byte"]), 3, None).await.unwrap_err();
         assert_eq!(large.code(), tonic::Code::ResourceExhausted);
         let no: Change = Box::new(|_| Err(Status::invalid_argument("no")));

@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn equals_take_turns_and_those_that_cannot_be_reached_are_left_out() {
+    fn equal_endpoints_alternate_and_unreachable_ones_are_skipped() {
         let pool = pool(&[(0, 0), (0, 0), (1, 0)]);
         let picked: Vec<_> = (0..4).filter_map(|_| pool.pick()).collect();
         assert_eq!(picked, [0, 1, 0, 1]);
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn weights_are_kept_to() {
+    fn endpoints_are_chosen_by_weight() {
         let counts = counts(&pool(&[(0, 30), (0, 10), (0, 0), (7, 100)]));
         assert!((600..900).contains(&counts[0]), "{counts:?}");
         assert!((100..400).contains(&counts[1]), "{counts:?}");

@@ -10,7 +10,7 @@ fn words(text: &str) -> Result<Arguments, clap::Error> {
 }
 
 #[test]
-fn it_is_called_by_name_or_as_a_subcommand() {
+fn utl_runs_by_program_name_or_as_a_subcommand() {
     let own = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
     assert_eq!(called("quorate", &own(&["--name", "utl"])), None);
     assert_eq!(
@@ -21,7 +21,7 @@ fn it_is_called_by_name_or_as_a_subcommand() {
 }
 
 #[test]
-fn words_are_taken_as_etcdutl_takes_them() {
+fn arguments_are_parsed_as_by_etcdutl() {
     for text in [
         "snapshot restore --name=a f --data-dir d --skip-hash-check -w json",
         "snap rest f --name b --name=a --data-dir=d --skip-hash-check=true -wjson",

@@ -133,7 +133,7 @@ fn denied() -> Outcome {
 }
 
 #[test]
-fn reads_are_as_their_rights_are() {
+fn reads_must_follow_permissions() {
     for (key, outcome, is_fine) in [
         ("a1", found(), true),
         ("c1", denied(), true),
@@ -150,7 +150,7 @@ fn reads_are_as_their_rights_are() {
 }
 
 #[test]
-fn a_read_is_judged_as_of_what_it_is_read_from() {
+fn read_is_checked_at_the_index_of_its_view() {
     for (outcome, is_fine) in [(found(), false), (denied(), true)] {
         let mut run = Run::new();
         let before = run.index;
@@ -161,7 +161,7 @@ fn a_read_is_judged_as_of_what_it_is_read_from() {
 }
 
 #[test]
-fn writes_are_as_the_rights_of_their_entry_are() {
+fn writes_must_follow_the_permissions_at_their_entry() {
     let answered = || Outcome::Response(Response::Put(pb::PutResponse::default()));
     for (key, outcome, is_fine) in [
         ("a1", answered(), true),
@@ -190,7 +190,7 @@ fn writes_are_as_the_rights_of_their_entry_are() {
 }
 
 #[test]
-fn a_refusal_at_the_door_has_a_reason() {
+fn refusal_at_admission_needs_a_reason() {
     let compact = Request::Compact(pb::CompactionRequest { revision: 1, physical: false });
     let mut run = Run::new();
     let call = run.call(Operation::Request(compact.clone()), run.index);
@@ -216,7 +216,7 @@ fn with_token() -> Run {
 }
 
 #[test]
-fn a_token_is_its_users_as_long_as_it_is_good() {
+fn token_identifies_its_user_while_it_is_valid() {
     let shown = || ShownCredential::Token("t.9".into());
     let invalid = Err(Refusal::InvalidAuthToken);
     let said = |mut run: Run, index: u64, who| {
@@ -251,7 +251,7 @@ fn a_token_is_its_users_as_long_as_it_is_good() {
 }
 
 #[test]
-fn nobody_is_asked_while_auth_is_off() {
+fn no_credentials_are_needed_while_auth_is_off() {
     let mut run = Run::new();
     run.order(|it| it.auth_disable = Some(pb::AuthDisableRequest {}.into()));
     let call = run.call_as(

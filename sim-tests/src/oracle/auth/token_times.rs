@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn each_use_renews_it_unless_it_comes_late() {
+    fn timely_use_renews_a_token() {
         let mut times = known();
         assert!(times.allows(at(20), MEMBER, ISSUED, true));
         assert!(!times.allows(at(35), MEMBER, ISSUED, false));
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_pause_or_a_start_it_may_be_gone() {
+    fn token_may_be_lost_after_a_pause_or_restart() {
         let mut times = known();
         times.pause(at(11), MEMBER);
         assert!(times.allows(at(12), MEMBER, ISSUED, false));

@@ -73,7 +73,7 @@ fn right_then(more: Vec<Observation>) -> String {
 }
 
 #[test]
-fn what_was_on_its_way_may_be_there_or_not() {
+fn unsynced_entries_may_or_may_not_survive() {
     let two = vec![entry(1, 2), entry(2, 2)];
     let three = vec![entry(1, 2), entry(2, 2), entry(3, 3)];
     assert_eq!(right_then(vec![started(state(2, 3), two, 0)]), "fine");

@@ -142,7 +142,7 @@ fn a_lease_that_ends_in_time_is_accepted() {
 }
 
 #[test]
-fn an_early_death_is_found_in_either_order() {
+fn early_expiry_is_found_in_either_order() {
     let mut run = Run::new(0);
     run.renew(5_000, 5_100);
     run.expire(14_999);
@@ -214,7 +214,7 @@ fn only_a_clock_that_stood_still_excuses_the_ttl_of_an_earlier_lease() {
 }
 
 #[test]
-fn immortality_is_found_at_the_end_and_before() {
+fn lease_that_never_expires_is_found() {
     let run = Run::new(0);
     assert_eq!(run.finish(13_000), "fine");
     let run = Run::new(0);
@@ -254,7 +254,7 @@ fn times_to_live_are_plausible() {
 
 /// A member's question to the leader may arrive again after its answer; a client's may not.
 #[test]
-fn a_question_passed_on_may_renew_once_more() {
+fn forwarded_renewal_may_renew_once_more() {
     let said = |member, looked| {
         let mut run = Run::new(0);
         run.renew_at(2_000, 2_010, member);
@@ -300,7 +300,7 @@ fn a_late_renewal_counts_for_the_next_lease_with_that_id() {
 
 /// The old lease then still lives, even if a client is told that the ID is granted again.
 #[test]
-fn an_end_that_rights_forbid_is_none() {
+fn revoke_without_permission_does_not_end_a_lease() {
     let mut run = Run::new(0);
     let options = Some(quorate_proto::authpb::UserAddOptions { no_password: true });
     let root = pb::AuthUserAddRequest { name: "root".into(), options, ..Default::default() };

@@ -89,7 +89,7 @@ fn small_history() -> Right {
 }
 
 #[test]
-fn a_right_history_is_accepted_with_either_truth() {
+fn correct_history_is_accepted_by_log_and_by_changes() {
     let right = small_history();
     assert_eq!(said(&right.with_log()), "fine");
     assert_eq!(said(&right.with_changes()), "fine");
@@ -335,7 +335,7 @@ fn spoil(right: &mut Right, random: impl Fn(u64) -> u64) {
 }
 
 #[test]
-fn a_second_opinion_agrees_on_right_histories() {
+fn wgl_checker_agrees_on_correct_histories() {
     for seed in 0..400 {
         let right = random(seed, false);
         assert!(is_linearizable(&right.operations), "seed {seed}");
@@ -348,7 +348,7 @@ fn a_second_opinion_agrees_on_right_histories() {
 /// the checker also knows the ground truth, so it may reject a history for which an order exists,
 /// but never the reverse.
 #[test]
-fn a_second_opinion_agrees_on_spoilt_histories() {
+fn wgl_checker_agrees_on_corrupted_histories() {
     let (mut rejected, mut accepted) = (0, 0);
     for seed in 0..1_200 {
         let right = random(seed, true);
@@ -363,7 +363,7 @@ fn a_second_opinion_agrees_on_spoilt_histories() {
 }
 
 #[test]
-fn what_is_said_of_leases_must_have_been_right() {
+fn lease_responses_must_match_some_state() {
     let mut right = Right::default();
     right.call(Call::LeaseGrant(pb::LeaseGrantRequest { ttl: 10, id: 7 }), 10, 20);
     let (key, value) = ("a".into(), "1".into());

@@ -71,7 +71,7 @@ fn said(seen: &[Observation]) -> String {
 }
 
 #[test]
-fn what_follows_the_log_is_right() {
+fn membership_that_follows_the_log_is_accepted() {
     let stop = Observation::Stopped { member: MemberId(1), why: Stop::Removed };
     let seen = [
         conf_state(0, &[], &[]),
@@ -174,7 +174,7 @@ fn stopping_without_being_removed_is_found() {
 }
 
 #[test]
-fn forgetting_who_was_sent_away_is_found() {
+fn forgotten_removed_member_is_found() {
     let started = |commit: u64, stored: u64| {
         let hard_state = HardState { commit: LogIndex(commit), ..HardState::default() };
         let log = LogContents { hard_state, ..LogContents::default() };

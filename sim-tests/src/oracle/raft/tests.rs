@@ -118,7 +118,7 @@ fn an_older_entry_may_come_late_where_the_committed_one_was_never_held() {
 }
 
 #[test]
-fn what_a_deposed_leader_sent_may_come_late_though_it_is_newer_than_what_was_committed() {
+fn late_entries_of_a_deposed_leader_are_accepted() {
     let until = |committed_in| {
         vec![
             persisting(A, 1, vec![entry(2, 2)]),

@@ -27,7 +27,7 @@ fn found(log: &mut Log) -> (u64, Vec<(u64, u64)>) {
 }
 
 #[test]
-fn what_was_synced_survives_and_any_prefix_of_the_rest_may() {
+fn crash_keeps_synced_records_and_a_prefix_of_the_rest() {
     let mut seen = BTreeSet::new();
     for seed in 0..200 {
         let mut log = Log::default();

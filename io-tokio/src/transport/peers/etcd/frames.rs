@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn frames_round_trip() {
         for kind in StreamKind::ALL {
             let messages = [append(3, 2), append(5, 0)];
             let frames = [kind.encode(&messages[0]), kind.heartbeat(), kind.encode(&messages[1])];

@@ -55,7 +55,7 @@ fn steps_hold_every_operation() {
 }
 
 #[test]
-fn programs_read_the_same() {
+fn json_report_has_the_same_figures() {
     let tracks = || vec![("read", stats()), ("write", Stats::default())];
     let json = with_report(tracks(), json::render);
     let json: serde_json::Value = serde_json::from_str(&json).unwrap();

@@ -55,7 +55,7 @@ fn samples() -> [Sample; 2] {
 }
 
 #[test]
-fn lag_and_rates_come_of_two_looks() {
+fn lag_and_rates_come_from_two_samples() {
     let [before, now] = samples();
     assert_eq!(
         table::summary(&now),
@@ -69,7 +69,7 @@ fn lag_and_rates_come_of_two_looks() {
 }
 
 #[test]
-fn a_screen_shows_members_rates_and_trouble() {
+fn screen_shows_members_rates_and_errors() {
     let [before, now] = samples();
     let mut screen = Screen::new(before);
     screen.take(Ok(now));
@@ -89,7 +89,7 @@ fn a_screen_shows_members_rates_and_trouble() {
 }
 
 #[test]
-fn what_every_member_applied_was_written_once() {
+fn write_applied_by_all_members_counts_once() {
     let [mut before, mut now] = samples();
     for (sample, puts) in [(&mut before, 10), (&mut now, 50)] {
         sample.members[1] = seen(2, "two", said(2, 90, &page(puts, 7)));
@@ -103,7 +103,7 @@ fn what_every_member_applied_was_written_once() {
 }
 
 #[test]
-fn q_escape_and_interrupts_are_enough() {
+fn q_escape_and_interrupt_quit() {
     let key = |code, modifiers| Event::Key(KeyEvent::new(code, modifiers));
     assert!(is_enough(&key(KeyCode::Char('q'), KeyModifiers::NONE)));
     assert!(is_enough(&key(KeyCode::Esc, KeyModifiers::NONE)));

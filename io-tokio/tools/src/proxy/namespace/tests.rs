@@ -35,7 +35,7 @@ fn ranges_stay_within_the_namespace() {
 }
 
 #[test]
-fn a_transaction_is_renamed_to_its_depths_and_its_answer_back() {
+fn nested_txns_are_prefixed_and_responses_unprefixed() {
     let op = |request| RequestOp { request: Some(request) };
     let put = |key: &'static str| PutRequest { key: key.into(), ..PutRequest::default() };
     let txn = |put_key, get_key, inner_key| TxnRequest {
@@ -84,7 +84,7 @@ fn watches_and_leases_show_only_the_namespace() {
 }
 
 #[test]
-fn no_key_is_no_key_with_a_prefix_either() {
+fn empty_key_is_refused_despite_the_prefix() {
     let namespace = Namespace::new("ns/").unwrap();
     let renames = Namespace::renames("/etcdserverpb.KV/Put").unwrap();
     let refused = (renames.request)(&namespace, Bytes::new()).unwrap_err();

@@ -23,7 +23,7 @@ const CONTENDERS: usize = 5;
 const TTL: i64 = 9_000;
 
 #[test]
-fn whoever_holds_is_first_in_line_and_nobody_waits_for_ever() {
+fn lock_holder_is_first_in_the_queue_and_no_contender_starves() {
     let mut seen = Seen::default();
     for seed in 0..SEEDS {
         let mut world = World::new(seed);

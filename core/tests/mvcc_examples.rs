@@ -81,7 +81,7 @@ fn a_compaction_leaves_the_hash_of_what_was_there_before_it() {
 }
 
 #[test]
-fn before_all_history_there_is_a_hash_of_nothing() {
+fn hash_before_the_first_revision_is_the_empty_hash() {
     let mut kv_store = KvStore::new();
     let nothing = hash(&kv_store, 0).unwrap().0;
     kv_store.put("k", "v");
@@ -248,7 +248,7 @@ fn a_mutation_without_effect_takes_no_revision() {
 }
 
 #[test]
-fn rows_are_etcds() {
+fn rows_have_etcds_format() {
     let mut kv_store = KvStore::new();
     let (_, outcome) = kv_store.mutate(|writer| {
         writer.put(&bytes("k"), &bytes("v"), LeaseId(300));
@@ -314,7 +314,7 @@ fn a_compaction_goes_on_after_a_restart() {
 }
 
 #[test]
-fn compactions_asked_for_meanwhile_wait_and_the_newest_stands_for_all() {
+fn queued_compactions_collapse_into_the_newest() {
     let mut kv_store = KvStore::new();
     for n in 0..60 {
         kv_store.put(&format!("k{}", n % 6), "v");
@@ -362,7 +362,7 @@ fn drain_key_metadata(kv_store: &mut KvStore) -> Vec<Write> {
 }
 
 #[test]
-fn key_metadata_are_made_anew_once_half_are_gone() {
+fn key_metadata_is_rewritten_when_half_is_removed() {
     let mut kv_store = KvStore::new();
     for (key, value) in (0..40).map(|n| (n, "v")).chain((0..38).map(|n| (n, "again"))) {
         kv_store.put(&format!("k{key:02}"), value);
@@ -399,7 +399,7 @@ fn key_metadata_are_made_anew_once_half_are_gone() {
 }
 
 #[test]
-fn a_row_in_the_making_is_made_anew_too() {
+fn unfinished_key_metadata_row_is_rewritten_too() {
     let mut kv_store = KvStore::new();
     // Nine rows of key metadata are stored; two records are not in a row yet, and one is gone soon.
     (0..27).for_each(|n| assert!(kv_store.put(&format!("k{}", n % 9), "v").get() > 1));
@@ -439,7 +439,7 @@ fn a_store_without_key_metadata_gets_them_when_it_opens() {
 }
 
 #[test]
-fn key_metadata_that_are_not_those_of_the_records_are_found() {
+fn key_metadata_that_differs_from_the_records_is_detected() {
     let mut kv_store = letters();
     let rows = drain_key_metadata(&mut kv_store);
     kv_store.store(usize::MAX);
@@ -464,7 +464,7 @@ fn key_metadata_that_are_not_those_of_the_records_are_found() {
 }
 
 #[test]
-fn what_is_large_is_hashed_in_more_slices() {
+fn large_values_are_hashed_in_more_slices() {
     let mut kv_store = KvStore::new();
     let large = "x".repeat(256 << 10);
     for n in 0..8 {
@@ -477,7 +477,7 @@ fn what_is_large_is_hashed_in_more_slices() {
 }
 
 #[test]
-fn history_is_told_revision_by_revision() {
+fn history_is_read_revision_by_revision() {
     let mut kv_store = letters();
     kv_store.store(3);
     let view = kv_store.mvcc.view();

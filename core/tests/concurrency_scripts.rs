@@ -1,4 +1,4 @@
-//! Transcripts of locks and elections, in `scripts/recipe/`, against a single member.
+//! Transcripts of locks and elections, in `scripts/concurrency/`, against a single member.
 //!
 //! | command | meaning |
 //! |---|---|
@@ -37,7 +37,7 @@ use quorate_proto::v3lockpb as lpb;
 
 #[test]
 fn transcripts() {
-    transcript::run_all("recipe", || {
+    transcript::run_all("concurrency", || {
         let mut world = World::new();
         move |command: &str| world.run(command)
     });
