@@ -238,7 +238,7 @@ impl Replica {
             // etcd's followers do not say for which term a proposal is, and never repeat it.
             message.term = self.node.role().term.get();
         }
-        if self.settles_for_blank(from, &message) {
+        if self.handle_lost_data_message(from, &message) {
             return;
         }
         if self.node.has_member(from) {
@@ -411,7 +411,7 @@ impl Replica {
     }
 
     /// Refills the empty output queue. Returns whether it holds anything now.
-    fn pump(&mut self) -> bool {
+    fn refill_outputs(&mut self) -> bool {
         // Announce the role first: it must be known before a proposal is reported as dropped.
         self.announce_role("");
         self.flush_proposals();
@@ -571,7 +571,7 @@ impl Machine for Replica {
     }
 
     fn poll_output(&mut self) -> Option<ReplicaOutput> {
-        if self.outputs.is_empty() && (self.is_halted || !self.pump()) {
+        if self.outputs.is_empty() && (self.is_halted || !self.refill_outputs()) {
             return None;
         }
         self.outputs.pop_front()

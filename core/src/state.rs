@@ -277,7 +277,7 @@ impl State {
     }
 
     /// Runs `work`; if it cannot read the store, fences this member until it is repaired.
-    fn try_to(&mut self, work: impl FnOnce(&mut Self) -> Result<(), StorageFault>) {
+    fn run_or_fence(&mut self, work: impl FnOnce(&mut Self) -> Result<(), StorageFault>) {
         if let Err(fault) = work(self) {
             self.fence(CorruptionReason::Damaged(fault));
         }
@@ -468,7 +468,7 @@ impl Machine for State {
             StateInput::Correction { from, correction } => {
                 self.handle_correction(from, &correction);
             }
-            StateInput::TakeSnapshot => self.try_to(Self::take_snapshot),
+            StateInput::TakeSnapshot => self.run_or_fence(Self::take_snapshot),
             StateInput::Ask { from, ask } => self.handle_ask(from, ask),
             StateInput::Answer { answer, .. } => self.handle_answer(answer),
             StateInput::ChangeRequest { from, change_request } => {
@@ -499,7 +499,7 @@ impl Machine for State {
         self.on_late_reports();
         self.on_upkeep();
         if self.compact_at.is_some_and(|at| at <= self.now) {
-            self.try_to(Self::on_compaction);
+            self.run_or_fence(Self::on_compaction);
         }
         self.hub.handle_timeout(self.now);
     }

@@ -94,7 +94,7 @@ impl Checker {
         let observations = &self.verdict.excerpt.observations;
         let checked = start
             .map_err(|fault| wrong("start", fault.what))
-            .and_then(|(model, judged)| check(observations, model, judged));
+            .and_then(|(model, entry_check)| check(observations, model, entry_check));
         let end = observations.back().map_or(0, |(at, _)| at.0);
         self.verdict.failure = checked.err().map(|violation| describe(0, &violation, end));
         self.verdict.checked += self.entries;
@@ -147,9 +147,9 @@ fn load(Start { config, store, .. }: &Start<'_>) -> Result<(Model, Judged), Stor
 fn check(
     observations: &VecDeque<(Time, Observation)>,
     start: Model,
-    judged: Judged,
+    entry_check: Judged,
 ) -> Result<(), Violation> {
-    let mut recorder = Recorder::after(judged);
+    let mut recorder = Recorder::after(entry_check);
     observations.iter().try_for_each(|(at, seen)| recorder.observe(*at, seen))?;
     let mut history = recorder.into_history();
     forget_unprovable(&mut history);

@@ -6,15 +6,15 @@ use super::{Answer, Failure, Procedure, Step};
 
 /// One step, and the function that interprets its answer.
 pub struct Once<T, E> {
-    understand: fn(Answer<E>) -> Result<T, Failure<E>>,
+    parse: fn(Answer<E>) -> Result<T, Failure<E>>,
 }
 
 /// A procedure and its step.
-pub(super) type Begun<T, E> = (Once<T, E>, Step<Result<T, Failure<E>>>);
+pub(super) type Started<T, E> = (Once<T, E>, Step<Result<T, Failure<E>>>);
 
 impl<T, E> Once<T, E> {
-    pub(super) fn new(understand: fn(Answer<E>) -> Result<T, Failure<E>>) -> Self {
-        Self { understand }
+    pub(super) fn new(parse: fn(Answer<E>) -> Result<T, Failure<E>>) -> Self {
+        Self { parse }
     }
 }
 
@@ -25,7 +25,7 @@ impl<T, E> Procedure<E> for Once<T, E> {
         Step::Yield(match answer {
             Answer::Refused(why) | Answer::Unavailable(why) => Err(Failure::Refused(why)),
             Answer::ClientGone => Err(Failure::Abandoned),
-            answer => (self.understand)(answer),
+            answer => (self.parse)(answer),
         })
     }
 }

@@ -168,12 +168,12 @@ impl Stop {
 }
 
 /// The remaining budget of a step.
-struct Left {
+struct StepBudget {
     keys: usize,
     bytes: usize,
 }
 
-impl Left {
+impl StepBudget {
     const fn is_nothing(&self) -> bool {
         self.keys == 0 || self.bytes == 0
     }
@@ -252,7 +252,7 @@ impl<C: Chunk> Chunks<C> {
     /// Fills the chunk as far as one step may; returns `None` if there are no more keys.
     fn read(&mut self, view: &KvView) -> Option<Stop> {
         let keys = self.keys.clone();
-        let mut left = Left { keys: CHUNK_STEP_KEYS_MAX, bytes: CHUNK_STEP_BYTES_MAX };
+        let mut left = StepBudget { keys: CHUNK_STEP_KEYS_MAX, bytes: CHUNK_STEP_BYTES_MAX };
         let mut stop = None;
         let _ = view.index.visit_neighbours(&keys, self.main, &mut |live| {
             stop = self.read_neighbours(view, &live, &mut left).err();
@@ -265,7 +265,7 @@ impl<C: Chunk> Chunks<C> {
         &mut self,
         view: &KvView,
         live: &Live<'_>,
-        left: &mut Left,
+        left: &mut StepBudget,
     ) -> Result<(), Stop> {
         if self.take_together(view, live, left)? {
             return Ok(());
@@ -285,7 +285,7 @@ impl<C: Chunk> Chunks<C> {
         &mut self,
         view: &KvView,
         live: &Live<'_>,
-        left: &mut Left,
+        left: &mut StepBudget,
     ) -> Result<bool, Stop> {
         if self.keys_only || self.chunk.fields().is_none() || self.is_full() || left.is_nothing() {
             return Ok(false);

@@ -73,7 +73,7 @@ impl KeyMetadataTable {
         records_max: usize,
         show: &mut dyn FnMut(&KeyMetadata<'_>),
     ) -> Result<(Self, Option<RevisionKey>), StorageFault> {
-        let mut gone = Gone::load(snapshot)?;
+        let mut gone = RemovedRecords::load(snapshot)?;
         let (mut count, mut newest, mut covered) = (0, None, None);
         visit_rows(snapshot, &[], GONE, &mut |first, row| {
             newest = Some(Bytes::copy_from_slice(first));
@@ -216,7 +216,7 @@ impl Renewal {
 }
 
 /// The removed records that the store lists.
-struct Gone {
+struct RemovedRecords {
     sorted: Vec<RevisionKey>,
     /// How many of them were passed by [`has`](Self::has).
     passed: usize,
@@ -224,7 +224,7 @@ struct Gone {
     rows: (u64, u64),
 }
 
-impl Gone {
+impl RemovedRecords {
     fn load(snapshot: &dyn StateRead) -> Result<Self, StorageFault> {
         let (mut sorted, mut rows) = (Vec::new(), None);
         visit_rows(snapshot, GONE, &[], &mut |key, value| {
@@ -247,7 +247,7 @@ impl Gone {
 
 /// Checks that the key metadata is what a start would read from the records themselves.
 pub fn check_key_metadata(snapshot: &dyn StateRead) -> Result<(), StorageFault> {
-    let mut gone = Gone::load(snapshot)?;
+    let mut gone = RemovedRecords::load(snapshot)?;
     let mut covered: Option<RevisionKey> = None;
     visit_rows(snapshot, &[], GONE, &mut |key, row| {
         let from = covered.map_or(RevisionKey::default(), RevisionKey::next);

@@ -2,7 +2,7 @@
 //!
 //! Its log is blank, and yet it may have acknowledged entries and voted. What it would say now
 //! could contradict that: its vote could elect a member without acknowledged entries, and its
-//! answers could keep a deposed leader in office.
+//! answers could let a deposed leader go on leading.
 //!
 //! ```text
 //!   blank member                              leader of term 7
@@ -10,7 +10,7 @@
 //!        -- asks for a snapshot, with its boot ---->  appends an empty entry, waits until a
 //!        -- asks again -------------------------->    quorum (without the blank member) has it
 //!        <--- snapshot with that entry, for boot ---
-//!   whole: term 7, with the vote it gave in that term, or else one for that leader
+//!   recovered: term 7, with the vote it gave in that term, or else one for that leader
 //! ```
 //!
 //! Why that is enough: a quorum without this member followed the leader after the loss, so no later
@@ -19,14 +19,14 @@
 //!
 //! Invariants
 //! - Until the snapshot is installed, only votes that `check_candidate` allows are written, and
-//!   entries of leaders elected with them. So a log that is not blank is whole, and no flag on disk
-//!   is needed.
+//!   entries of leaders elected with them. So a log that is not blank is complete, and no flag on
+//!   disk is needed.
 //! - A snapshot counts only if it was confirmed for this very start: one sent before the loss may
 //!   lack what was acknowledged after it.
-//! - Members of a new cluster, whose logs are all blank, deal with one another as ever.
+//! - Members of a new cluster, whose logs are all blank, follow plain Raft among themselves.
 //!
 //! A member that was started from an old copy of its directory is treated alike, as soon as a
-//! leader credits it with entries that it lacks. The log of a later leader makes it whole, too.
+//! leader credits it with entries that it lacks. The log of a later leader completes it, too.
 //!
 //! Deliberately absent: telling a new cluster's first member from one that lost its data when no
 //! member with data can be reached (see [`start`](crate::start)), and noticing an old copy before a
@@ -36,7 +36,7 @@ use quorate_proto::raftpb::{self, MessageType as Kind};
 
 /// The treatment of a message by a blank member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Course {
+pub(crate) enum Handling {
     /// Handled as by any other member.
     Usual,
     /// It gets no answer.
@@ -61,25 +61,25 @@ pub(crate) struct Blank {
 }
 
 impl Blank {
-    /// Judges a message, and whether its sender has data.
-    pub(crate) fn check(&self, message: &raftpb::Message) -> (Course, bool) {
+    /// Returns how to handle a message, and whether its sender has data.
+    pub(crate) fn check(&self, message: &raftpb::Message) -> (Handling, bool) {
         match message.r#type() {
             Kind::MsgVote | Kind::MsgPreVote => self.check_candidate(message),
-            Kind::MsgSnap if message.blank_boot == self.boot => (Course::Usual, true),
+            Kind::MsgSnap if message.blank_boot == self.boot => (Handling::Usual, true),
             Kind::MsgApp | Kind::MsgHeartbeat | Kind::MsgSnap => self.check_leader(message),
             Kind::MsgVoteResp | Kind::MsgPreVoteResp => {
                 let has_data = message.commit_term > 1;
                 // A higher term binds nobody here: its candidate will ask.
                 let is_refusal_of_later = message.reject && message.term > self.term;
                 let is_useless = has_data || self.has_met_data || is_refusal_of_later;
-                (if is_useless { Course::Ignore } else { Course::Usual }, has_data)
+                (if is_useless { Handling::Ignore } else { Handling::Usual }, has_data)
             }
             // Meant for what this member was before.
-            _ => (Course::Ignore, false),
+            _ => (Handling::Ignore, false),
         }
     }
 
-    fn check_candidate(&self, message: &raftpb::Message) -> (Course, bool) {
+    fn check_candidate(&self, message: &raftpb::Message) -> (Handling, bool) {
         let has_data = message.log_term > 1 || message.index > self.last_index;
         // A leader that began with this member's vote could have filled its log before a crash.
         let is_elected_here =
@@ -87,13 +87,13 @@ impl Blank {
         // With two voters, the other one has everything that this one can have acknowledged.
         let may_vote =
             message.in_every_quorum || is_elected_here || !has_data && !self.has_met_data;
-        (if may_vote { Course::Usual } else { Course::Ignore }, has_data)
+        (if may_vote { Handling::Usual } else { Handling::Ignore }, has_data)
     }
 
-    fn check_leader(&self, message: &raftpb::Message) -> (Course, bool) {
+    fn check_leader(&self, message: &raftpb::Message) -> (Handling, bool) {
         // It steps down when it hears of the later term.
         if message.term < self.term {
-            return (Course::Usual, false);
+            return (Handling::Usual, false);
         }
         // A leader this member has just elected began with it; unless it credits this member with
         // entries that are not here.
@@ -102,9 +102,9 @@ impl Blank {
             message.r#type() == Kind::MsgHeartbeat && message.commit > self.last_index;
         let may_fill = self.lost_in.map_or(is_elected_here, |term| message.term > term);
         if may_fill && !is_credited {
-            return (Course::Usual, false);
+            return (Handling::Usual, false);
         }
-        (Course::AskSnapshot, true)
+        (Handling::AskSnapshot, true)
     }
 
     /// The request for a snapshot, in answer to a leader's message. A leader of an older version

@@ -21,8 +21,8 @@ use ::raft::{RawNode, Ready, SnapshotStatus, StateRole};
 use bytes::Bytes;
 use quorate_proto::raftpb;
 
-pub(crate) use self::lost_data::Asked;
 use self::lost_data::Recovery;
+pub(crate) use self::lost_data::SnapshotRequestResult;
 use self::membership::has_change;
 use super::confchange::{self, ConfHistory};
 use super::election_timeout::ElectionTimeouts;

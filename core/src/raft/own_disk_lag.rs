@@ -103,13 +103,13 @@ mod tests {
     const ELECTION: Duration = Duration::from_secs(1);
 
     /// A quorum has each entry 1 ms after it was proposed, this disk `lag` ms later, or before.
-    struct Course {
+    struct Cluster {
         lag: Lag,
         now: Time,
         index: u64,
     }
 
-    impl Course {
+    impl Cluster {
         fn new() -> Self {
             Self { lag: Lag::new(ELECTION), now: Time::ZERO, index: 0 }
         }
@@ -134,15 +134,15 @@ mod tests {
 
     #[test]
     fn leader_hands_over_only_when_most_writes_lag() {
-        let mut course = Course::new();
-        assert!((0..9).all(|_| course.write(50).is_none()));
-        assert_eq!(course.write(50), Some(Duration::from_millis(50)));
+        let mut cluster = Cluster::new();
+        assert!((0..9).all(|_| cluster.write(50).is_none()));
+        assert_eq!(cluster.write(50), Some(Duration::from_millis(50)));
         // A write in time, or here before a quorum has it, subtracts more than a late one adds.
-        for in_time in [|it: &mut Course| it.write(31), Course::write_first] {
-            let mut course = Course::new();
+        for in_time in [|it: &mut Cluster| it.write(31), Cluster::write_first] {
+            let mut cluster = Cluster::new();
             let mut round = |late: usize| {
-                let after = (0..late).find_map(|_| course.write(50));
-                after.or(in_time(&mut course))
+                let after = (0..late).find_map(|_| cluster.write(50));
+                after.or(in_time(&mut cluster))
             };
             assert!((0..100).all(|_| round(2).is_none()));
             assert!((0..100).any(|_| round(4).is_some()));
@@ -151,19 +151,19 @@ mod tests {
 
     #[test]
     fn a_pause_is_no_slow_disk() {
-        let mut course = Course::new();
-        assert!((0..3).all(|_| course.write(60_000).is_none()));
-        assert!(course.write(60_000).is_some());
+        let mut cluster = Cluster::new();
+        assert!((0..3).all(|_| cluster.write(60_000).is_none()));
+        assert!(cluster.write(60_000).is_some());
     }
 
     #[test]
     fn lag_detection_pauses_after_a_handover_and_resets_on_election() {
-        let mut course = Course::new();
-        assert_eq!((0..500).filter(|_| course.write(50).is_some()).count(), 2);
-        let mut course = Course::new();
+        let mut cluster = Cluster::new();
+        assert_eq!((0..500).filter(|_| cluster.write(50).is_some()).count(), 2);
+        let mut cluster = Cluster::new();
         for _ in 0..10 {
-            assert!((0..9).all(|_| course.write(50).is_none()));
-            course.lag.forget();
+            assert!((0..9).all(|_| cluster.write(50).is_none()));
+            cluster.lag.forget();
         }
     }
 }

@@ -18,12 +18,12 @@ pub(super) struct Leadership {
     note_interval: Duration,
     /// The successor of this leader, and the reason for the transfer.
     handover: Option<(MemberId, &'static str)>,
-    absence: Option<Absence>,
+    absence: Option<LeaderOutage>,
 }
 
 /// There is no leader, or it cannot be reached.
 #[derive(Clone, Copy)]
-struct Absence {
+struct LeaderOutage {
     since: Time,
     noted_at: Option<Time>,
 }
@@ -85,7 +85,7 @@ impl Replica {
         let Role { leader, is_leader, .. } = self.node.role();
         if is_leader || leader.is_some_and(|leader| self.has_heard(leader)) {
             let absence = self.leadership.absence.take();
-            if let Some(Absence { since, noted_at: Some(_) }) = absence {
+            if let Some(LeaderOutage { since, noted_at: Some(_) }) = absence {
                 let note = Note::LeaderFound { after: self.now.since(since) };
                 self.outputs.push_back(ReplicaOutput::Note(note));
             }
@@ -96,8 +96,8 @@ impl Replica {
             self.leadership.absence = None;
             return;
         }
-        let new = Absence { since: self.now, noted_at: None };
-        let Absence { since, noted_at } = *self.leadership.absence.get_or_insert(new);
+        let new = LeaderOutage { since: self.now, noted_at: None };
+        let LeaderOutage { since, noted_at } = *self.leadership.absence.get_or_insert(new);
         let is_due = match noted_at {
             Some(at) => self.now.since(at) >= self.leadership.note_interval,
             None => self.now.since(since) >= ELECTIONS_MAX * self.election_timeout,
@@ -110,7 +110,7 @@ impl Replica {
     /// Notes the absence of a leader, and the members that are silent.
     fn note_absence(&mut self) {
         let since = self.leadership.absence.map_or(self.now, |absence| absence.since);
-        self.leadership.absence = Some(Absence { since, noted_at: Some(self.now) });
+        self.leadership.absence = Some(LeaderOutage { since, noted_at: Some(self.now) });
         // Heartbeats and their answers came at each tick, until the quorum or the leader was lost.
         let recently = self.now - ELECTIONS_MAX * self.election_timeout;
         let heard_since = recently.max(since - self.election_timeout / 2);

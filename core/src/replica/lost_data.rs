@@ -7,8 +7,8 @@ use crate::config::Config;
 use crate::error::Misbehaviour;
 use crate::ids::MemberId;
 use crate::output::{Note, ReplicaOutput};
-use crate::raft::lost_data::Course;
-use crate::raft::node::Asked;
+use crate::raft::lost_data::Handling;
+use crate::raft::node::SnapshotRequestResult;
 use crate::time::{Duration, Time};
 
 /// Election timeouts that a sole voter without data listens for. The others may have lost their
@@ -53,7 +53,11 @@ impl Replica {
 
     /// Takes a message that is about lost data: a request for a snapshot, or what a member without
     /// data must not deal with. Whether it was such a message.
-    pub(super) fn settles_for_blank(&mut self, from: MemberId, message: &raftpb::Message) -> bool {
+    pub(super) fn handle_lost_data_message(
+        &mut self,
+        from: MemberId,
+        message: &raftpb::Message,
+    ) -> bool {
         if message.blank_boot != 0 && message.r#type() == MessageType::MsgAppResp {
             self.handle_request(from, message);
             return true;
@@ -65,10 +69,10 @@ impl Replica {
         }
         let Some(blank) = self.node.blank() else { return false };
         match self.node.check_for_blank(&blank, from, message) {
-            Ok(Course::Usual) => return false,
-            Ok(Course::Ignore) => {}
-            Ok(Course::AskSnapshot) if self.runs_etcd(from) => self.note_no_snapshot(from),
-            Ok(Course::AskSnapshot) => {
+            Ok(Handling::Usual) => return false,
+            Ok(Handling::Ignore) => {}
+            Ok(Handling::AskSnapshot) if self.runs_etcd(from) => self.note_no_snapshot(from),
+            Ok(Handling::AskSnapshot) => {
                 crate::probe!("member without data asked for a snapshot");
                 self.waiting.asked = Some((from, self.now));
                 self.send(blank.ask_snapshot(message));
@@ -81,8 +85,8 @@ impl Replica {
 
     fn handle_request(&mut self, from: MemberId, message: &raftpb::Message) {
         match self.node.handle_request(from, message) {
-            Ok(Asked::Known) => {}
-            Ok(Asked::New) => {
+            Ok(SnapshotRequestResult::Known) => {}
+            Ok(SnapshotRequestResult::New) => {
                 // A snapshot that was withheld from its previous disk is not on its way.
                 if self.paused.contains(from) {
                     self.node.handle_snapshot_sent(from, false);
@@ -90,7 +94,7 @@ impl Replica {
                 let note = Note::PeerWithoutData { member: from };
                 self.outputs.push_back(ReplicaOutput::Note(note));
             }
-            Ok(Asked::SteppedDown) => {
+            Ok(SnapshotRequestResult::SteppedDown) => {
                 self.announce_role("the only other voter lost its data, and has to vote again");
             }
             Err(how) => self.outputs.push_back(ReplicaOutput::Misbehaved { from, how }),

@@ -109,7 +109,7 @@ impl State {
         }
         self.check_watches();
         if let Some(changes) = outcome.key_changes {
-            self.try_to(|this| this.hub.on_applied(&changes, this.replicated.kv.now()));
+            self.run_or_fence(|this| this.hub.on_applied(&changes, this.replicated.kv.now()));
         }
     }
 

@@ -92,7 +92,7 @@ impl State {
     }
 
     /// Refuses an entry that would harm etcd members, if there are any.
-    pub(super) fn check_leaves(
+    pub(super) fn check_safe_for_etcd(
         &self,
         request: &InternalRaftRequest,
         waiter: &Waiter,

@@ -33,7 +33,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// The version and the rules that a member's release supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Abilities {
+struct Capabilities {
     version: MinorVersion,
     /// The newest rules for applying entries that it knows.
     rules: ApplyRules,
@@ -45,7 +45,7 @@ pub(super) struct Reports {
     /// When the next report is due.
     next_at: Time,
     /// The abilities of the other members, from their reports to this leader.
-    abilities: BTreeMap<MemberId, Abilities>,
+    abilities: BTreeMap<MemberId, Capabilities>,
     /// When this leader stops waiting for missing reports.
     deadline: Option<Time>,
 }
@@ -102,7 +102,7 @@ impl State {
             0 => ApplyRules::First,
             number => ApplyRules::from_number(number).unwrap_or(ApplyRules::NEWEST),
         };
-        let abilities = Abilities { version, rules };
+        let abilities = Capabilities { version, rules };
         if self.reports.abilities.insert(from, abilities) != Some(abilities) {
             self.announcer.on_facts();
         }
@@ -164,7 +164,7 @@ impl State {
     }
 
     /// The abilities of all other members, as far as they have reported.
-    fn abilities(&self) -> impl Iterator<Item = Option<Abilities>> {
+    fn abilities(&self) -> impl Iterator<Item = Option<Capabilities>> {
         let others = self.replicated.members.ids().filter(|id| *id != self.config.member);
         others.map(|id| self.reports.abilities.get(&id).copied())
     }

@@ -32,7 +32,7 @@ impl State {
         self.announce();
         self.propose_change();
         self.send_batch();
-        self.try_to(|this| this.hub.step(this.now, this.replicated.kv.now()));
+        self.run_or_fence(|this| this.hub.step(this.now, this.replicated.kv.now()));
         while let Some((stream, frame)) = self.hub.poll_frame() {
             self.outputs.push_back(StateOutput::Stream { stream, frame });
         }

@@ -64,7 +64,7 @@ impl State {
                 if matches!(request, Request::LeaseTimeToLive(ask) if ask.keys) {
                     self.lease_askers.insert(token, who);
                 }
-                return self.admit_question(token, request);
+                return self.admit_lease_query(token, request);
             }
             Request::LeaseLeases(_) => {
                 let leases = self.replicated.leases.list().into_iter();
@@ -92,7 +92,7 @@ impl State {
         }
         self.check_reads(&who, &envelope)?;
         self.replicated.auth.auth_store.check_proposal(&who, &envelope, self.replicated.rules)?;
-        self.check_leaves(&envelope, &waiter)?;
+        self.check_safe_for_etcd(&envelope, &waiter)?;
         let (id, data) = self.encode_entry(&who, envelope)?;
         // etcd refuses this last of all, when it applies the entry; here it is refused before.
         has_space?;
@@ -115,7 +115,7 @@ impl State {
         envelope: InternalRaftRequest,
         waiter: Waiter,
     ) -> Result<(), Refusal> {
-        self.check_leaves(&envelope, &waiter)?;
+        self.check_safe_for_etcd(&envelope, &waiter)?;
         let mut grants = self.replicated.grants_meant_by(&envelope);
         if self.has_etcd_members() {
             // They would ignore the indexes, also before the cluster is back at their rules.

@@ -159,7 +159,11 @@ impl State {
     }
 
     /// Admits a client's lease query: the leader answers it, other members forward it.
-    pub(super) fn admit_question(&mut self, token: Token, request: Request) -> Result<(), Refusal> {
+    pub(super) fn admit_lease_query(
+        &mut self,
+        token: Token,
+        request: Request,
+    ) -> Result<(), Refusal> {
         let question = match request {
             Request::LeaseKeepAlive(keep_alive) => Question::KeepAlive(keep_alive),
             Request::LeaseTimeToLive(ask) => Question::Lease(leasepb::LeaseInternalRequest {

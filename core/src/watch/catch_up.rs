@@ -6,7 +6,7 @@ use quorate_proto::mvccpb::Event;
 
 use super::fan_out::read_previous;
 use super::hub::Hub;
-use super::throttle::Portion;
+use super::throttle::StepBudget;
 use super::watcher::{Slot, SyncState};
 use crate::error::StorageFault;
 use crate::history::{History, ReadError};
@@ -85,7 +85,7 @@ impl Hub {
     fn catch_up(
         &mut self,
         slot: Slot,
-        portion: Portion,
+        portion: StepBudget,
         history: &dyn History,
     ) -> Result<usize, StorageFault> {
         if self.end_revoked(slot) {
@@ -122,7 +122,7 @@ impl Hub {
     fn read_slice(
         &mut self,
         slot: Slot,
-        portion: Portion,
+        portion: StepBudget,
         history: &dyn History,
     ) -> Result<Slice, SliceError> {
         let Some(watcher) = self.watchers.get(slot) else {

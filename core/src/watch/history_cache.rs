@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_proto::mvccpb::Event;
 
 use super::recent::{event_bytes, touches};
-use super::throttle::Portion;
+use super::throttle::StepBudget;
 use crate::history::{History, KeyRange, ReadError, Span};
 use crate::ids::Revision;
 use crate::limits::{CATCH_UP_REVISIONS_MAX, CATCH_UP_WINDOWS_MAX};
@@ -72,7 +72,7 @@ impl HistoryCache {
         &mut self,
         from: Revision,
         until: Revision,
-        portion: Portion,
+        portion: StepBudget,
         history: &dyn History,
     ) -> Result<(&HistorySlice, usize), ReadError> {
         let known = self.slices.iter().position(|slice| slice.covers(from));
@@ -95,7 +95,7 @@ impl HistoryCache {
         &mut self,
         from: Revision,
         until: Revision,
-        portion: Portion,
+        portion: StepBudget,
         history: &dyn History,
     ) -> Result<HistorySlice, ReadError> {
         let records_max = self.pace.min(portion.slice_records_max);

@@ -32,7 +32,7 @@ pub(super) struct CatchUpThrottle {
 
 /// The budget of one step of catching up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Portion {
+pub(super) struct StepBudget {
     /// Records after which no further slice is begun.
     pub(super) records_max: usize,
     /// Records in one slice.
@@ -41,7 +41,7 @@ pub(super) struct Portion {
     pub(super) slice_bytes_max: usize,
 }
 
-impl Portion {
+impl StepBudget {
     const LARGE: Self = Self {
         records_max: CATCH_UP_RECORDS_MAX,
         slice_records_max: CATCH_UP_REVISIONS_MAX,
@@ -74,16 +74,16 @@ impl CatchUpThrottle {
 
     /// Returns the budget of the step at `now`, or `None` if it is too early; `behind` is the
     /// number of watchers it is for.
-    pub(super) fn take(&mut self, now: Time, behind: usize) -> Option<Portion> {
+    pub(super) fn take(&mut self, now: Time, behind: usize) -> Option<StepBudget> {
         if now < self.next {
             return None;
         }
         if self.served_at.is_none_or(|at| now.since(at) > IDLE_AFTER) {
-            return Some(if self.is_tiny { Portion::TINY } else { Portion::LARGE });
+            return Some(if self.is_tiny { StepBudget::TINY } else { StepBudget::LARGE });
         }
         let turns = u32::try_from(behind.max(1)).unwrap_or(u32::MAX);
         self.next = now + PAUSE / turns;
-        Some(if self.is_tiny { Portion::TINY } else { Portion::SMALL })
+        Some(if self.is_tiny { StepBudget::TINY } else { StepBudget::SMALL })
     }
 }
 
@@ -99,7 +99,7 @@ mod tests {
     fn catch_up_is_not_throttled_on_an_idle_member() {
         let mut throttle = CatchUpThrottle::default();
         for _ in 0..3 {
-            assert_eq!(throttle.take(ms(5), 1), Some(Portion::LARGE));
+            assert_eq!(throttle.take(ms(5), 1), Some(StepBudget::LARGE));
         }
     }
 
@@ -107,11 +107,11 @@ mod tests {
     fn catch_up_under_load_gets_one_small_slice_per_pause() {
         let mut throttle = CatchUpThrottle::default();
         throttle.note_served(ms(5));
-        assert_eq!(throttle.take(ms(5), 1), Some(Portion::SMALL));
+        assert_eq!(throttle.take(ms(5), 1), Some(StepBudget::SMALL));
         assert_eq!(throttle.take(ms(6), 1), None);
         assert_eq!(throttle.due(), ms(7));
-        assert_eq!(throttle.take(ms(7), 4), Some(Portion::SMALL));
+        assert_eq!(throttle.take(ms(7), 4), Some(StepBudget::SMALL));
         assert_eq!(throttle.due(), ms(7) + PAUSE / 4);
-        assert_eq!(throttle.take(ms(16), 1), Some(Portion::LARGE));
+        assert_eq!(throttle.take(ms(16), 1), Some(StepBudget::LARGE));
     }
 }

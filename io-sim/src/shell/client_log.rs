@@ -60,8 +60,8 @@ impl ClientLog {
     pub(super) fn tell(&self, seen: &Observation) {
         let at = now();
         self.note(at, &line(&format!("{seen:?}")));
-        let judged = self.0.borrow_mut().observer.observe(at, seen);
-        if let Err(violation) = judged {
+        let checked = self.0.borrow_mut().observer.observe(at, seen);
+        if let Err(violation) = checked {
             self.object(violation);
         }
     }

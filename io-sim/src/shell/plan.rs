@@ -13,9 +13,9 @@ pub(super) const IMPATIENT_WRITERS: u32 = 1;
 /// Number of clients that watch. One that does not read must not disturb the others.
 pub(super) const WATCHERS: u32 = 3;
 /// Number of clients that renew leases.
-pub(super) const KEEPERS: u32 = 2;
+pub(super) const LEASE_CLIENTS: u32 = 2;
 /// Number of all clients, including the auditor.
-pub(super) const CLIENTS: u32 = WRITERS + IMPATIENT_WRITERS + WATCHERS + KEEPERS + 1;
+pub(super) const CLIENTS: u32 = WRITERS + IMPATIENT_WRITERS + WATCHERS + LEASE_CLIENTS + 1;
 
 /// Time from which faults strike.
 const FAULTS_FROM_MS: u64 = 3_000;

@@ -22,8 +22,8 @@ use super::clients::{audit, follow, keep, write};
 use super::host::{Host, serve};
 use super::network::{TurmoilSockets, client_address, member_address};
 use super::plan::{
-    CLIENTS, Endpoint, Fault, HEALS_AT_MS, IMPATIENT_WRITERS, KEEPERS, MEMBERS, Plan, TimedFault,
-    WATCHERS, WRITERS,
+    CLIENTS, Endpoint, Fault, HEALS_AT_MS, IMPATIENT_WRITERS, LEASE_CLIENTS, MEMBERS, Plan,
+    TimedFault, WATCHERS, WRITERS,
 };
 use super::run_state::{Changes, RunState};
 use crate::world::observe::{Observer, Verdict, Violation};
@@ -95,7 +95,7 @@ impl Trial {
             plan: Rc::clone(&plan),
             client_log,
             dialer: Dialer::new(Arc::clone(keyring)).by(Arc::new(TurmoilSockets)),
-            at_work: Cell::new(WRITERS + IMPATIENT_WRITERS + KEEPERS),
+            at_work: Cell::new(WRITERS + IMPATIENT_WRITERS + LEASE_CLIENTS),
             watching: Cell::new(WATCHERS),
             last_revision: Cell::new(None),
             changes: RefCell::default(),
@@ -146,7 +146,7 @@ impl Trial {
         for (place, number) in next(WATCHERS).into_iter().enumerate() {
             sim.client(client_address(number), follow(course(), number, place == 0));
         }
-        for number in next(KEEPERS) {
+        for number in next(LEASE_CLIENTS) {
             sim.client(client_address(number), keep(course(), number));
         }
         for number in next(1) {

@@ -3,7 +3,7 @@
 //! ```text
 //!   worker   makes its calls one by one, the last worker up to eight at once
 //!   watcher  follows some keys on a stream, and resumes at another member after a failure
-//!   keeper   renews one lease; in some runs it also takes locks
+//!   lease client   renews one lease; in some runs it also takes locks
 //! ```
 //!
 //! The last clients are the operator (`operator.rs`) and, if there are users, the auth admin.
@@ -42,7 +42,7 @@ use super::queue::Class;
 use super::rng::{Purpose, Rng};
 use locker::Locker;
 pub(super) use watcher::Watcher;
-pub(super) use worker::{Keeper, Worker};
+pub(super) use worker::{LeaseClient, Worker};
 
 /// Maximum size of an encoded watch frame, in bytes.
 const FRAME_BYTES_MAX: usize = 1_500_000;
@@ -90,9 +90,9 @@ pub(super) enum CallPurpose {
     Planned(usize, u32),
     /// The last put on a key, after the faults ended.
     FinalWrite(u64),
-    /// Grant or renewal of a keeper's lease.
+    /// Grant or renewal of a lease client's lease.
     Lease,
-    /// A step towards a keeper's lock.
+    /// A step towards a lease client's lock.
     Lock,
     /// A membership change of the operator.
     MemberChange,
@@ -117,12 +117,12 @@ pub(super) struct Stream {
     is_broken: bool,
 }
 
-/// All clients, numbered: workers, watchers, keepers, the operator, and the auth admin if there are
-/// users.
+/// All clients, numbered: workers, watchers, lease clients, the operator, and the auth admin if
+/// there are users.
 pub(super) struct Clients {
     pub(super) workers: Vec<Worker>,
     pub(super) watchers: Vec<Watcher>,
-    pub(super) keepers: Vec<Keeper>,
+    pub(super) lease_clients: Vec<LeaseClient>,
     pub(super) operator: Operator,
     pub(super) auth_admin: AuthAdmin,
     has_auth_admin: bool,
@@ -143,8 +143,8 @@ pub(super) struct Clients {
 impl Clients {
     pub(super) fn new(seed: u64, shape: &Shape, fault_profile: &FaultProfile) -> Self {
         let (workers, watchers) = (shape.workers as usize, shape.watchers as usize);
-        let keepers = shape.keepers as usize;
-        let total = workers + watchers + keepers + 1;
+        let lease_clients = shape.keepers as usize;
+        let total = workers + watchers + lease_clients + 1;
         let has_auth_admin = shape.users > 0;
         let mut rng: Vec<_> = (0..total + usize::from(has_auth_admin))
             .map(|n| Rng::new(seed, Purpose::Choice, n as u64))
@@ -154,16 +154,16 @@ impl Clients {
             .enumerate()
             .map(|(n, rng)| Watcher::new(rng, n, shape))
             .collect();
-        let keepers = rng[total - 1 - keepers..total - 1]
+        let lease_clients = rng[total - 1 - lease_clients..total - 1]
             .iter_mut()
             .enumerate()
-            .map(|(n, rng)| Keeper::new(rng, n, shape).with_locker(Locker::new(seed, n)))
+            .map(|(n, rng)| LeaseClient::new(rng, n, shape).with_locker(Locker::new(seed, n)))
             .collect();
         let new_worker = |n| Worker::new(n, shape).beside_etcd(is_from_etcd(seed));
         Self {
             workers: (0..workers).map(new_worker).collect(),
             watchers,
-            keepers,
+            lease_clients,
             operator: Operator::default(),
             auth_admin: AuthAdmin::default(),
             has_auth_admin,
@@ -193,9 +193,9 @@ impl Clients {
         (number < self.watchers.len()).then_some(number)
     }
 
-    fn keeper_of(&self, client: usize) -> Option<usize> {
+    fn lease_client_of(&self, client: usize) -> Option<usize> {
         let number = client.checked_sub(self.workers.len() + self.watchers.len())?;
-        (number < self.keepers.len()).then_some(number)
+        (number < self.lease_clients.len()).then_some(number)
     }
 
     /// The operator's number.
@@ -213,8 +213,8 @@ impl<B: Build, O: Observer> World<B, O> {
     pub(super) fn wake_client(&mut self, client: usize) {
         if let Some(watcher) = self.clients.watcher_of(client) {
             self.wake_watcher(client, watcher);
-        } else if let Some(keeper) = self.clients.keeper_of(client) {
-            self.wake_keeper(client, keeper);
+        } else if let Some(lease_client) = self.clients.lease_client_of(client) {
+            self.wake_lease_client(client, lease_client);
         } else if client == self.clients.operator_number() {
             self.wake_operator();
         } else if Some(client) == self.clients.auth_admin_number() {

@@ -27,7 +27,7 @@ struct EventCounter {
 }
 
 fn broken(what: &str) -> Result<(), Violation> {
-    Err(Violation { verdict: Verdict::Correctness, oracle: "witness", what: what.into() })
+    Err(Violation { verdict: Verdict::Correctness, oracle: "test", what: what.into() })
 }
 
 impl Observer for EventCounter {
@@ -127,7 +127,7 @@ fn a_plan_read_back_from_its_text_is_the_same_run() {
 #[test]
 fn members_that_differ_are_noticed() {
     let violation = run_toy(&plan(1, SHAPE), Planted::OwnDigest).violation.unwrap();
-    assert_eq!((violation.oracle, violation.what.as_str()), ("witness", "digests differ"));
+    assert_eq!((violation.oracle, violation.what.as_str()), ("test", "digests differ"));
 }
 
 #[test]

@@ -312,8 +312,8 @@ mod tests {
         assert_eq!(refused(how, MessageType::MsgApp, gap), [Misbehaviour::Inconsistent]);
         assert_eq!(refused(CLOSE, MessageType::MsgSnap, nothing()), [Misbehaviour::Malformed]);
         assert_eq!(refused(CLOSE, MessageType::MsgProp, nothing()), [Misbehaviour::Malformed]);
-        let stranger = refused(2 | Lie::TERM, MessageType::MsgHeartbeat, nothing());
-        assert_eq!(stranger, [Misbehaviour::Misdelivered]);
+        let misdelivered = refused(2 | Lie::TERM, MessageType::MsgHeartbeat, nothing());
+        assert_eq!(misdelivered, [Misbehaviour::Misdelivered]);
         // A correct message is not rejected.
         assert_eq!(refused(CLOSE, MessageType::MsgHeartbeat, nothing()), []);
     }

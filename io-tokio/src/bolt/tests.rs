@@ -177,11 +177,11 @@ fn a_snapshot_that_was_changed_or_cut_anywhere_is_refused() {
     let file = written(&some_rows(1, 60));
     let refused = |bytes: &[u8]| {
         std::fs::write(&path, bytes).unwrap();
-        let judged = open(&path).and_then(|file| match file.has_hash() {
+        let checked = open(&path).and_then(|file| match file.has_hash() {
             true => file.verify_hash(),
             false => Err(StorageFault::new("no checksum")),
         });
-        judged.unwrap_err().what
+        checked.unwrap_err().what
     };
     let mut rng = StdRng::seed_from_u64(2);
     for _ in 0..400 {

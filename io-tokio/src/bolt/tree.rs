@@ -25,7 +25,7 @@ pub(super) struct Pages {
 /// A page being filled.
 #[derive(Debug, Default)]
 struct Draft {
-    heads: Vec<Head>,
+    elements: Vec<Head>,
     /// Keys and values.
     data: Vec<u8>,
 }
@@ -40,19 +40,19 @@ struct Head {
 
 impl Draft {
     fn push(&mut self, tag: u64, key: &[u8], value: &[u8]) {
-        self.heads.push(Head { tag, key_bytes: key.len(), value_bytes: value.len() });
+        self.elements.push(Head { tag, key_bytes: key.len(), value_bytes: value.len() });
         self.data.extend_from_slice(key);
         self.data.extend_from_slice(value);
     }
 
     /// Removes the last child of a branch; returns its page and its key.
     fn pop_child(&mut self) -> (u64, Vec<u8>) {
-        let head = self.heads.pop().expect("a full branch has children");
+        let head = self.elements.pop().expect("a full branch has children");
         (head.tag, self.data.split_off(self.data.len() - head.key_bytes))
     }
 
     fn bytes(&self) -> usize {
-        HEADER_BYTES + self.heads.len() * ELEMENT_BYTES + self.data.len()
+        HEADER_BYTES + self.elements.len() * ELEMENT_BYTES + self.data.len()
     }
 
     fn fits(&self, key: &[u8], value: &[u8]) -> bool {
@@ -60,15 +60,15 @@ impl Draft {
     }
 
     fn first_key(&self) -> Vec<u8> {
-        let bytes = self.heads.first().map_or(0, |head| head.key_bytes);
+        let bytes = self.elements.first().map_or(0, |head| head.key_bytes);
         self.data[..bytes].to_vec()
     }
 
     fn encode(&self, id: u64, kind: PageKind, overflow: u32, out: &mut impl BufMut) {
-        let count = self.heads.len() as u16;
+        let count = self.elements.len() as u16;
         PageHeader { id, flags: kind.flags(), count, overflow }.encode(out);
-        let mut distance = self.heads.len() * ELEMENT_BYTES;
-        for head in &self.heads {
+        let mut distance = self.elements.len() * ELEMENT_BYTES;
+        for head in &self.elements {
             let (key, value) = (head.key_bytes as u32, head.value_bytes as u32);
             match kind {
                 PageKind::Branch => {
@@ -89,7 +89,7 @@ impl Draft {
     }
 
     fn clear(&mut self) {
-        self.heads.clear();
+        self.elements.clear();
         self.data.clear();
     }
 }
@@ -121,12 +121,12 @@ impl Default for Tree {
 impl Tree {
     #[cfg(test)]
     pub(super) fn bytes_held(&self) -> usize {
-        self.levels.iter().map(|draft| draft.data.capacity() + draft.heads.capacity() * 24).sum()
+        self.levels.iter().map(|draft| draft.data.capacity() + draft.elements.capacity() * 24).sum()
     }
 
     /// Adds the next row; keys must be in ascending order. `flags` is 1 for a bucket.
     pub(super) fn push(&mut self, flags: u64, key: &[u8], value: &[u8], pages: &mut Pages) {
-        if !self.levels[0].heads.is_empty() && !self.levels[0].fits(key, value) {
+        if !self.levels[0].elements.is_empty() && !self.levels[0].fits(key, value) {
             self.close(0, pages);
         }
         self.levels[0].push(flags, key, value);
@@ -139,7 +139,7 @@ impl Tree {
             self.levels.push(Draft::default());
         }
         let above = &mut self.levels[level + 1];
-        if above.heads.len() > CHILDREN_MIN && !above.fits(&key, &[]) {
+        if above.elements.len() > CHILDREN_MIN && !above.fits(&key, &[]) {
             // The new child may be the last one, so the next branch begins with its neighbour.
             let (neighbour, its_key) = above.pop_child();
             self.close(level + 1, pages);

@@ -1,7 +1,7 @@
 //! etcd's flags that have no effect here. They are accepted with a warning that says why, so that
 //! existing scripts work, or refused where ignoring them would mislead.
 
-use super::table::Word;
+use super::table::FlagValue;
 
 /// The type that a flag's value must have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -154,7 +154,7 @@ impl Accepted {
     }
 
     /// Returns the warning to log, or the error that stops the start.
-    pub(super) fn judge(&self, word: &str) -> Result<String, String> {
+    pub(super) fn check_supported(&self, word: &str) -> Result<String, String> {
         let is_default = word == self.default;
         match self.verdict {
             Without(why) => Ok(format!("--{} has no effect: {why}", self.name)),

@@ -1,7 +1,7 @@
 //! etcd's feature gates, and which of them are on.
 
 use super::parse::CliError;
-use super::table::Word as _;
+use super::table::FlagValue as _;
 
 /// A feature gate of etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

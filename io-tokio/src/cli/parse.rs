@@ -67,7 +67,7 @@ pub fn parse(
     } else {
         given = ParsedFlags::load(&path)?;
     }
-    let warnings = given.judge()?;
+    let warnings = given.check_supported()?;
     Ok(Outcome::Run { flags: Box::new(given.flags), warnings })
 }
 
@@ -157,7 +157,7 @@ impl ParsedFlags {
     }
 
     /// Returns the warnings, or refuses a flag whose value is not supported.
-    fn judge(&mut self) -> Result<Vec<String>, CliError> {
+    fn check_supported(&mut self) -> Result<Vec<String>, CliError> {
         let mut warnings = std::mem::take(&mut self.warnings);
         let metrics = &self.flags.metrics;
         if !["basic", "extensive"].contains(&metrics.as_str()) {
@@ -166,7 +166,7 @@ impl ParsedFlags {
         }
         for flag in ACCEPTED {
             if let Some(word) = self.accepted.get(flag.name) {
-                warnings.push(flag.judge(word).map_err(CliError::settings)?);
+                warnings.push(flag.check_supported(word).map_err(CliError::settings)?);
             }
         }
         Ok(warnings)

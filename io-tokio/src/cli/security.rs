@@ -60,8 +60,8 @@ pub(super) fn secure(
         urls: ("listen-peer-urls", &listen.peer),
     };
     let years = flags.self_signed_cert_validity;
-    let mut client = of_clients.understand(&fixtures.join("client"), years, &mut remarks)?;
-    let mut peer = of_peers.understand(&fixtures.join("peer"), years, &mut remarks)?;
+    let mut client = of_clients.validate(&fixtures.join("client"), years, &mut remarks)?;
+    let mut peer = of_peers.validate(&fixtures.join("peer"), years, &mut remarks)?;
     client.allowed =
         allowed("client", &flags.client_cert_allowed_cn, &flags.client_cert_allowed_hostname)?;
     peer.allowed = allowed("peer", &flags.peer_cert_allowed_cn, &flags.peer_cert_allowed_hostname)?;
@@ -119,7 +119,7 @@ struct Side<'a> {
 }
 
 impl Side<'_> {
-    fn understand(
+    fn validate(
         &self,
         fixtures: &Path,
         validity_years: u32,

@@ -3,7 +3,7 @@
 use super::units::parse_whole;
 
 /// A type that a flag's value is parsed into.
-pub(super) trait Word: Sized {
+pub(super) trait FlagValue: Sized {
     /// Whether the flag may be given without a value.
     const IS_BOOLEAN: bool = false;
     /// Whether the value is a duration.
@@ -15,13 +15,13 @@ pub(super) trait Word: Sized {
     fn read(word: &str) -> Result<Self, &'static str>;
 }
 
-impl Word for String {
+impl FlagValue for String {
     fn read(word: &str) -> Result<Self, &'static str> {
         Ok(word.to_owned())
     }
 }
 
-impl Word for bool {
+impl FlagValue for bool {
     const IS_BOOLEAN: bool = true;
 
     fn read(word: &str) -> Result<Self, &'static str> {
@@ -39,7 +39,7 @@ fn unsigned<T: TryFrom<i128>>(word: &str) -> Option<T> {
     T::try_from(number).ok()
 }
 
-impl Word for u64 {
+impl FlagValue for u64 {
     const IS_NUMBER: bool = true;
 
     fn read(word: &str) -> Result<Self, &'static str> {
@@ -47,7 +47,7 @@ impl Word for u64 {
     }
 }
 
-impl Word for u32 {
+impl FlagValue for u32 {
     const IS_NUMBER: bool = true;
 
     fn read(word: &str) -> Result<Self, &'static str> {
@@ -55,7 +55,7 @@ impl Word for u32 {
     }
 }
 
-impl Word for i64 {
+impl FlagValue for i64 {
     const IS_NUMBER: bool = true;
 
     fn read(word: &str) -> Result<Self, &'static str> {
@@ -64,7 +64,7 @@ impl Word for i64 {
     }
 }
 
-impl Word for std::time::Duration {
+impl FlagValue for std::time::Duration {
     const IS_DURATION: bool = true;
 
     /// A negative duration means zero: etcd treats both alike.
@@ -159,9 +159,9 @@ macro_rules! flags {
         pub(super) const TABLE: &[Flag] = &[$($(Flag {
             name: $name,
             default: $default,
-            is_boolean: <$kind as Word>::IS_BOOLEAN,
-            is_duration: <$kind as Word>::IS_DURATION,
-            is_number: <$kind as Word>::IS_NUMBER,
+            is_boolean: <$kind as FlagValue>::IS_BOOLEAN,
+            is_duration: <$kind as FlagValue>::IS_DURATION,
+            is_number: <$kind as FlagValue>::IS_NUMBER,
             section: Section::$section,
             help: $help,
         },)*)*];
@@ -169,7 +169,7 @@ macro_rules! flags {
         impl Default for Flags {
             fn default() -> Self {
                 Self {
-                    $($($field: <$kind as Word>::read($default)
+                    $($($field: <$kind as FlagValue>::read($default)
                         .expect("the table's defaults are readable"),)*)*
                     given: std::collections::BTreeSet::new(),
                 }
@@ -180,7 +180,7 @@ macro_rules! flags {
             /// Sets a flag to a parsed value; the error says what was expected.
             pub(super) fn set(&mut self, flag: &Flag, word: &str) -> Result<(), &'static str> {
                 match flag.name {
-                    $($($name => self.$field = Word::read(word)?,)*)*
+                    $($($name => self.$field = FlagValue::read(word)?,)*)*
                     _ => return Err("a flag of the table"),
                 }
                 self.given.insert(flag.name);

@@ -91,12 +91,12 @@ impl Console {
 
     /// Answers a request for a path that it owns.
     pub async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
-        let mut answer = self.judge_and_answer(request).await;
+        let mut answer = self.check_and_answer(request).await;
         page::secure(answer.headers_mut());
         answer
     }
 
-    async fn judge_and_answer(&self, request: Request<Incoming>) -> Response<Body> {
+    async fn check_and_answer(&self, request: Request<Incoming>) -> Response<Body> {
         let host = host_of(&request);
         // With TLS, the certificate already proves the host name.
         let is_secure = request.extensions().get::<IsSecure>().is_some();

@@ -98,7 +98,7 @@ pub(super) fn thread_replies(queue_limits: &Arc<QueueLimits>) -> Option<ThreadRe
 }
 
 /// Adds a message to this thread's batch, or returns it if the thread has no batching.
-pub(super) fn hand_in(queue_limits: &Arc<QueueLimits>, message: ToState) -> Option<ToState> {
+pub(super) fn enqueue(queue_limits: &Arc<QueueLimits>, message: ToState) -> Option<ToState> {
     let mut message = Some(message);
     with_here(queue_limits, |here| {
         if here.batch.is_empty() {
@@ -220,7 +220,7 @@ mod tests {
 
         let (one, mut first) = call(1, &queue_limits);
         let (two, mut second) = call(2, &queue_limits);
-        assert!(hand_in(&queue_limits, one).is_none() && hand_in(&queue_limits, two).is_none());
+        assert!(enqueue(&queue_limits, one).is_none() && enqueue(&queue_limits, two).is_none());
         assert!(batches.try_recv().is_err(), "the batch has not left yet");
         yield_now().await;
         let batch: Vec<ToState> = batches.try_recv().expect("the batch has left");
@@ -277,11 +277,11 @@ mod tests {
         let batching = tokio::spawn(keep(Arc::clone(&others), drop));
         yield_now().await;
         let (message, _answered) = call(1, &queue_limits);
-        assert_eq!(tokens(hand_in(&queue_limits, message).as_slice()), [1]);
+        assert_eq!(tokens(enqueue(&queue_limits, message).as_slice()), [1]);
         batching.abort();
         let _ = batching.await;
         let (message, _answered) = call(2, &others);
-        assert_eq!(tokens(hand_in(&others, message).as_slice()), [2]);
+        assert_eq!(tokens(enqueue(&others, message).as_slice()), [2]);
     }
 
     #[tokio::test]

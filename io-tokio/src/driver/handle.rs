@@ -73,7 +73,7 @@ impl CoreHandle {
         who: Result<AuthInfo, Refusal>,
         request: Request,
     ) -> Result<Response, Refusal> {
-        let token = Token(self.draw());
+        let token = Token(self.next_number());
         let (answer, answered) = self.reply_channel();
         self.send_batched(ToState::Call { token, who, request, answer })?;
         self.wait(token, answered).await
@@ -81,7 +81,7 @@ impl CoreHandle {
 
     /// Returns a view that is current enough for a linearizable read that starts now.
     pub async fn read(&self) -> Result<View, Refusal> {
-        let token = Token(self.draw());
+        let token = Token(self.next_number());
         let (answer, answered) = self.reply_channel();
         self.send_batched(ToState::Read { token, answer })?;
         self.wait(token, answered).await
@@ -126,7 +126,7 @@ impl CoreHandle {
 
     /// Opens a watch stream whose client accepts frames of at most that many bytes.
     pub fn open_stream(&self, frame_bytes_max: usize) -> Result<WatchStream, Refusal> {
-        let stream = StreamId(self.draw());
+        let stream = StreamId(self.next_number());
         let (frames, received) = mpsc::channel(STREAM_FRAMES_MAX);
         let sink = WatchSink {
             frames: Arc::new(frames),
@@ -281,13 +281,13 @@ impl CoreHandle {
         if !self.0.queue_limits.clients.take() {
             return Err(Refusal::RequestTooManyRequests);
         }
-        match call_batches::hand_in(&self.0.queue_limits, message) {
+        match call_batches::enqueue(&self.0.queue_limits, message) {
             Some(message) => self.0.to_state.send(message).map_err(|_| Refusal::Stopped),
             None => Ok(()),
         }
     }
 
-    fn draw(&self) -> u64 {
+    fn next_number(&self) -> u64 {
         self.0.next.fetch_add(1, Ordering::Relaxed)
     }
 

@@ -111,12 +111,12 @@ impl ServiceContext {
         who: &AuthInfo,
         check: impl FnOnce(&AuthStore, &AuthInfo) -> Result<(), Refusal>,
     ) -> Result<(), Status> {
-        let judged = self.core.look(|facts| {
+        let checked = self.core.look(|facts| {
             let auth_store = &facts.auth.auth_store;
             let revision = if who.user.is_empty() { 0 } else { auth_store.revision() };
             check(auth_store, &AuthInfo { user: who.user.clone(), revision })
         });
-        judged.map_err(status)
+        checked.map_err(status)
     }
 
     /// Returns a view to read from, and the caller as known to that view.

@@ -37,7 +37,7 @@ pub(super) struct Bounds {
 }
 
 /// The connection that a turn is charged to, and the user if one is named.
-type Payer = (ConnectionNumber, Option<String>);
+type Requester = (ConnectionNumber, Option<String>);
 
 /// The queue; cloning is cheap.
 #[derive(Clone, Debug)]
@@ -48,7 +48,7 @@ struct Queue {
     bounds: Bounds,
     /// Number of current turns, by connection.
     running: BTreeMap<ConnectionNumber, usize>,
-    lines: BTreeMap<Payer, VecDeque<Waiting>>,
+    lines: BTreeMap<Requester, VecDeque<Waiting>>,
     waiting: usize,
     /// Counts arrivals and turns.
     count: u64,
@@ -122,7 +122,7 @@ impl FairQueue {
 impl Queue {
     fn take_in(
         &mut self,
-        payer: Payer,
+        payer: Requester,
         begins: oneshot::Sender<Turn>,
         queue: &FairQueue,
     ) -> Result<(), Refusal> {
@@ -172,7 +172,7 @@ impl Queue {
     }
 
     /// Removes and returns the job that has the next turn.
-    fn next(&mut self) -> Option<(Payer, oneshot::Sender<Turn>)> {
+    fn next(&mut self) -> Option<(Requester, oneshot::Sender<Turn>)> {
         let may_run = |connection| {
             self.running.get(connection).is_none_or(|running| *running < self.bounds.of_one)
         };
@@ -193,7 +193,7 @@ impl Queue {
         Some((payer, first.begins))
     }
 
-    fn remember(&mut self, (connection, user): Payer) {
+    fn remember(&mut self, (connection, user): Requester) {
         if self.lines.is_empty() || self.connections.len().max(self.users.len()) >= CACHED_MAX {
             self.connections.clear();
             self.users.clear();

@@ -120,7 +120,7 @@ fn status_response(view: &View, quota_backend_bytes: u64) -> pb::StatusResponse 
         raft_index: facts.committed.get(),
         raft_term: facts.role.term.get(),
         raft_applied_index: facts.applied.get(),
-        errors: troubles(view),
+        errors: status_errors(view),
         db_size_in_use: signed(facts.db_size_in_use),
         is_learner: facts.members.iter().any(|m| m.id == facts.member.get() && m.is_learner),
         storage_version: version::storage(facts).to_owned(),
@@ -141,7 +141,7 @@ fn signed(value: u64) -> i64 {
 }
 
 /// Lists errors: a missing leader, a full disk, and each alarm.
-fn troubles(view: &View) -> Vec<String> {
+fn status_errors(view: &View) -> Vec<String> {
     let leaderless = match view.facts.role.leader {
         Some(_) => None,
         None => Some(code_and_text(Refusal::NoLeader).1.to_owned()),
@@ -210,6 +210,6 @@ mod tests {
             "alarm:CORRUPT",
             "memberID:3 alarm:7",
         ];
-        assert_eq!(troubles(&view), expected);
+        assert_eq!(status_errors(&view), expected);
     }
 }

@@ -31,7 +31,7 @@ mod election;
 mod error_delay;
 mod fair_queue;
 mod health;
-mod heavy;
+mod heavy_reads;
 mod kv;
 mod large_write_answers;
 mod lease;
@@ -66,7 +66,7 @@ use crate::tokens::Tokens;
 use crate::transport::peers::Peers;
 
 use credentials::Credentials;
-pub use heavy::HeavyReads;
+pub use heavy_reads::HeavyReads;
 pub(crate) use partial_messages::Arrival;
 pub use partial_messages::PartialMessages;
 pub use passwords::Passwords;

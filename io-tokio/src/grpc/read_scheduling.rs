@@ -14,7 +14,7 @@ use tonic::{Response, Status};
 use super::reply_memory::{PIECE_BYTES, Pieces, Reservation, framed};
 use super::status::{read_status, status};
 use super::trace::Trace;
-use super::{Credentials, ServiceContext, heavy, reads};
+use super::{Credentials, ServiceContext, heavy_reads, reads};
 use crate::metrics::Calls;
 use crate::transport::ConnectionNumber;
 
@@ -124,11 +124,11 @@ impl Reading for pb::RangeRequest {
         if self.range_end.is_empty() {
             return reads::range(view, self).map(Some);
         }
-        if reads::is_in_order(self) { Ok(None) } else { heavy::read_small_range(view, self) }
+        if reads::is_in_order(self) { Ok(None) } else { heavy_reads::read_small_range(view, self) }
     }
 
     fn is_heavy(&self, view: &View) -> bool {
-        !heavy::is_read_in_pieces(view, self)
+        !heavy_reads::is_read_in_pieces(view, self)
     }
 
     async fn read(
@@ -198,7 +198,7 @@ impl Reading for pb::TxnRequest {
         context: &ServiceContext,
         view: &View,
     ) -> Result<Option<pb::TxnResponse>, Status> {
-        let answer = heavy::read_small_txn(view, self)?;
+        let answer = heavy_reads::read_small_txn(view, self)?;
         answer.iter().for_each(|answer| context.count_read_txn(answer.responses.len()));
         Ok(answer)
     }

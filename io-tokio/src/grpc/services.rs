@@ -235,7 +235,7 @@ impl Services {
         }
         let kind = method.map_or(CallKind::Unary, |method| METHODS[method].kind);
         let wants_leader = kind != CallKind::Unary && requires_leader(request.headers());
-        let lost = wants_leader.then(|| Box::pin(leader_lost(inner.context.clone())) as Losing);
+        let lost = wants_leader.then(|| Box::pin(leader_lost(inner.context.clone())) as LeaderLost);
         let refused = |status: Status| Step::Refused(Some(Box::new(status)));
         let step = match inner.preconditions.check(&inner.context, kind, &request) {
             _ if method.is_none() => refused(nowhere(request.uri().path())),
@@ -332,11 +332,11 @@ struct CallRecord {
     since: Instant,
     span: Option<SpanContext>,
     /// Resolves when there is no leader, for streams that require one.
-    lost: Option<Losing>,
+    lost: Option<LeaderLost>,
     is_over: bool,
 }
 
-type Losing = Pin<Box<dyn Future<Output = ()> + Send>>;
+type LeaderLost = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 impl CallRecord {
     fn end(&mut self, code: Code) {

@@ -31,7 +31,7 @@ static ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 pub(super) async fn message<B>(
     request: Request<B>,
     bytes_max: usize,
-) -> Result<tonic::Request<Bytes>, Request<Begun<B>>>
+) -> Result<tonic::Request<Bytes>, Request<PeekedBody<B>>>
 where
     B: Body<Data = Bytes> + Unpin,
 {
@@ -39,19 +39,19 @@ where
     let first = body.frame().await;
     let data = first.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
     let is_plain = !head.headers.contains_key(&ENCODING);
-    let message = data.filter(|_| is_plain).and_then(|data| whole(data, bytes_max));
-    let second = if message.is_some() { what_follows(&mut body).await } else { None };
+    let message = data.filter(|_| is_plain).and_then(|data| single_message(data, bytes_max));
+    let second = if message.is_some() { next_nonempty_frame(&mut body).await } else { None };
     match message.filter(|_| second.is_none()) {
         Some(message) => {
             let metadata = MetadataMap::from_headers(head.headers);
             Ok(tonic::Request::from_parts(metadata, head.extensions, message))
         }
-        None => Err(Request::from_parts(head, Begun { taken: [first, second], body })),
+        None => Err(Request::from_parts(head, PeekedBody { taken: [first, second], body })),
     }
 }
 
 /// Returns the next frame that is not empty. Some clients end a body with an empty frame.
-async fn what_follows<B: Body<Data = Bytes> + Unpin>(body: &mut B) -> Taken<B> {
+async fn next_nonempty_frame<B: Body<Data = Bytes> + Unpin>(body: &mut B) -> FrameResult<B> {
     while !body.is_end_stream() {
         match body.frame().await {
             Some(Ok(frame)) if frame.data_ref().is_some_and(Bytes::is_empty) => {}
@@ -62,7 +62,7 @@ async fn what_follows<B: Body<Data = Bytes> + Unpin>(body: &mut B) -> Taken<B> {
 }
 
 /// Returns the message if `data` is exactly one message.
-fn whole(data: &Bytes, bytes_max: usize) -> Option<Bytes> {
+fn single_message(data: &Bytes, bytes_max: usize) -> Option<Bytes> {
     let ([0, length @ ..], _) = data.split_first_chunk::<PREFIX_BYTES>()? else { return None };
     let length = u32::from_be_bytes(*length) as usize;
     let is_whole = length <= bytes_max && data.len() == PREFIX_BYTES + length;
@@ -70,18 +70,18 @@ fn whole(data: &Bytes, bytes_max: usize) -> Option<Bytes> {
 }
 
 /// The result of reading a frame from a body.
-type Taken<B> = Option<Result<Frame<<B as Body>::Data>, <B as Body>::Error>>;
+type FrameResult<B> = Option<Result<Frame<<B as Body>::Data>, <B as Body>::Error>>;
 
 /// A body, and the frames that were read from it.
-pub(super) struct Begun<B: Body> {
-    taken: [Taken<B>; 2],
+pub(super) struct PeekedBody<B: Body> {
+    taken: [FrameResult<B>; 2],
     body: B,
 }
 
 /// The frames are moved out by value, so pinning does not matter.
-impl<B: Body + Unpin> Unpin for Begun<B> {}
+impl<B: Body + Unpin> Unpin for PeekedBody<B> {}
 
-impl<B: Body + Unpin> Body for Begun<B> {
+impl<B: Body + Unpin> Body for PeekedBody<B> {
     type Data = B::Data;
     type Error = B::Error;
 
@@ -112,7 +112,7 @@ pub(super) fn answer<A: Message>(
         Ok(framed) => framed,
         Err(status) => return status.into_http(),
     };
-    let mut answer = Response::new(tonic::body::Body::new(Whole::Message(message)));
+    let mut answer = Response::new(tonic::body::Body::new(ResponseBody::Message(message)));
     *answer.headers_mut() = metadata.into_headers();
     *answer.extensions_mut() = extensions;
     answer.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
@@ -120,13 +120,13 @@ pub(super) fn answer<A: Message>(
 }
 
 /// The body of a successful response: the parts still to be sent.
-enum Whole {
+enum ResponseBody {
     Message(Bytes),
     Trailers,
     Nothing,
 }
 
-impl Body for Whole {
+impl Body for ResponseBody {
     type Data = Bytes;
     type Error = Status;
 

@@ -168,8 +168,8 @@ mod tests {
         }
         let some = access("http://a:1,https://b:2", "*");
         assert_eq!(granted(&some, "https://b:2").unwrap(), "https://b:2");
-        for stranger in ["https://a:1", "http://a:1/", "http://c", "null"] {
-            assert_eq!(granted(&some, stranger), None, "{stranger}");
+        for origin in ["https://a:1", "http://a:1/", "http://c", "null"] {
+            assert_eq!(granted(&some, origin), None, "{origin}");
         }
     }
 

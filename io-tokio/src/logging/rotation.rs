@@ -108,10 +108,10 @@ impl Rotating {
             true => UtcOffset::current_local_offset().unwrap_or(UtcOffset::UTC),
             false => UtcOffset::UTC,
         };
-        let keeper = Keeper { path: path.to_owned(), rotation, offset };
+        let cleaner = Cleaner { path: path.to_owned(), rotation, offset };
         std::thread::Builder::new()
             .name("log-files".to_owned())
-            .spawn(move || keeper.keep(&turns))?;
+            .spawn(move || cleaner.keep(&turns))?;
         Ok(Self { path: path.to_owned(), rotation, offset, file, bytes, claim: None, turned })
     }
 
@@ -172,13 +172,13 @@ fn name_of(path: &Path) -> (String, String) {
 }
 
 /// Compresses and deletes old files.
-struct Keeper {
+struct Cleaner {
     path: PathBuf,
     rotation: Rotation,
     offset: UtcOffset,
 }
 
-impl Keeper {
+impl Cleaner {
     /// Processes the old files of an earlier run, then after each rotation until the log is closed.
     fn keep(&self, turns: &Receiver<()>) {
         // After a failure, the next rotation tries again.
@@ -374,9 +374,10 @@ mod tests {
         }
         let rotation =
             Rotation { days_max: 7, backups_max: 2, is_compressed: true, ..Rotation::default() };
-        let keeper = Keeper { path: dir.path().join("etcd.log"), rotation, offset: UtcOffset::UTC };
+        let cleaner =
+            Cleaner { path: dir.path().join("etcd.log"), rotation, offset: UtcOffset::UTC };
         let now = time::macros::datetime!(2026-01-10 12:00 UTC);
-        keeper.look(now.into()).unwrap();
+        cleaner.look(now.into()).unwrap();
         let expected = [
             "etcd-2026-01-09T00-00-00.000.log.gz",
             "etcd-2026-01-10T00-00-00.000.log.gz",
@@ -398,8 +399,8 @@ mod tests {
         for days_max in [u64::MAX, 100_000_000] {
             let rotation = Rotation { days_max, ..Rotation::default() };
             let path = dir.path().join("etcd.log");
-            let keeper = Keeper { path, rotation, offset: UtcOffset::UTC };
-            keeper.look(SystemTime::now()).unwrap();
+            let cleaner = Cleaner { path, rotation, offset: UtcOffset::UTC };
+            cleaner.look(SystemTime::now()).unwrap();
             assert!(old.exists());
         }
     }

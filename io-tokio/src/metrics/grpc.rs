@@ -11,7 +11,7 @@ use prometheus_client::metrics::MetricType;
 use tonic::Code;
 
 use super::Count;
-use super::timing::{Heading, Scale, Timing, Timings};
+use super::timing::{Descriptor, Scale, Timing, Timings};
 
 /// The kind of a call: unary or streaming.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -150,7 +150,7 @@ struct Inner {
 
 impl Default for Calls {
     fn default() -> Self {
-        let requests = Timings::new(Heading {
+        let requests = Timings::new(Descriptor {
             name: "etcd_server_request_duration_seconds",
             help: "Time from a request's arrival to its answer",
             constant: None,

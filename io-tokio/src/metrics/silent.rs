@@ -7,7 +7,7 @@ use super::{Count, RegistryBuilder};
 
 /// The reason why a metric has no value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Why {
+enum Reason {
     /// It belongs to etcd's v2 API, of which etcd itself has only kept the counters.
     SecondApi,
     /// It belongs to the gRPC proxy, which is a separate process.
@@ -26,7 +26,7 @@ enum Why {
     NoSendLoop,
 }
 
-impl Why {
+impl Reason {
     const fn text(self) -> &'static str {
         match self {
             Self::SecondApi => "Always 0: Quorate has no v2 API",
@@ -41,61 +41,65 @@ impl Why {
     }
 }
 
-const COUNTERS: &[(&str, Why)] = &[
-    ("etcd_debugging_store_expires_total", Why::SecondApi),
-    ("etcd_debugging_store_watch_requests_total", Why::SecondApi),
-    ("etcd_grpc_proxy_events_coalescing_total", Why::Proxy),
+const COUNTERS: &[(&str, Reason)] = &[
+    ("etcd_debugging_store_expires_total", Reason::SecondApi),
+    ("etcd_debugging_store_watch_requests_total", Reason::SecondApi),
+    ("etcd_grpc_proxy_events_coalescing_total", Reason::Proxy),
 ];
 
-const GAUGES: &[(&str, Why)] = &[
-    ("etcd_debugging_store_watchers", Why::SecondApi),
-    ("etcd_debugging_mvcc_pending_events_total", Why::NoBacklog),
-    ("etcd_server_snapshot_apply_in_progress_total", Why::AtOnce),
-    ("etcd_mvcc_db_open_read_transactions", Why::OtherStore),
-    ("etcd_grpc_proxy_cache_hits_total", Why::Proxy),
-    ("etcd_grpc_proxy_cache_keys_total", Why::Proxy),
-    ("etcd_grpc_proxy_cache_misses_total", Why::Proxy),
-    ("etcd_grpc_proxy_watchers_coalescing_total", Why::Proxy),
+const GAUGES: &[(&str, Reason)] = &[
+    ("etcd_debugging_store_watchers", Reason::SecondApi),
+    ("etcd_debugging_mvcc_pending_events_total", Reason::NoBacklog),
+    ("etcd_server_snapshot_apply_in_progress_total", Reason::AtOnce),
+    ("etcd_mvcc_db_open_read_transactions", Reason::OtherStore),
+    ("etcd_grpc_proxy_cache_hits_total", Reason::Proxy),
+    ("etcd_grpc_proxy_cache_keys_total", Reason::Proxy),
+    ("etcd_grpc_proxy_cache_misses_total", Reason::Proxy),
+    ("etcd_grpc_proxy_watchers_coalescing_total", Reason::Proxy),
 ];
 
 const MILLI: Scale = Scale::Doubling(0.001, 14);
 
-const HISTOGRAMS: &[(&str, Scale, Why)] = &[
-    ("etcd_debugging_disk_backend_commit_rebalance_duration_seconds", MILLI, Why::OtherStore),
-    ("etcd_debugging_disk_backend_commit_spill_duration_seconds", MILLI, Why::OtherStore),
-    ("etcd_debugging_disk_backend_commit_write_duration_seconds", MILLI, Why::OtherStore),
+const HISTOGRAMS: &[(&str, Scale, Reason)] = &[
+    ("etcd_debugging_disk_backend_commit_rebalance_duration_seconds", MILLI, Reason::OtherStore),
+    ("etcd_debugging_disk_backend_commit_spill_duration_seconds", MILLI, Reason::OtherStore),
+    ("etcd_debugging_disk_backend_commit_write_duration_seconds", MILLI, Reason::OtherStore),
     (
         "etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds",
         Scale::Doubling(1.0, 13),
-        Why::InSlices,
+        Reason::InSlices,
     ),
     (
         "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds",
         Scale::Doubling(100.0, 14),
-        Why::InSlices,
+        Reason::InSlices,
     ),
     (
         "etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds",
         Scale::Doubling(0.5, 14),
-        Why::InSlices,
+        Reason::InSlices,
     ),
     (
         "etcd_debugging_server_watch_send_loop_control_stream_duration_seconds",
         MILLI,
-        Why::NoSendLoop,
+        Reason::NoSendLoop,
     ),
-    ("etcd_debugging_server_watch_send_loop_progress_duration_seconds", MILLI, Why::NoSendLoop),
+    ("etcd_debugging_server_watch_send_loop_progress_duration_seconds", MILLI, Reason::NoSendLoop),
     (
         "etcd_debugging_server_watch_send_loop_watch_stream_duration_per_event_seconds",
         MILLI,
-        Why::NoSendLoop,
+        Reason::NoSendLoop,
     ),
-    ("etcd_debugging_server_watch_send_loop_watch_stream_duration_seconds", MILLI, Why::NoSendLoop),
-    ("etcd_debugging_snap_save_marshalling_duration_seconds", MILLI, Why::NoSnapshotFile),
-    ("etcd_debugging_snap_save_total_duration_seconds", MILLI, Why::NoSnapshotFile),
-    ("etcd_snap_db_fsync_duration_seconds", MILLI, Why::NoSnapshotFile),
-    ("etcd_snap_db_save_total_duration_seconds", Scale::Doubling(0.1, 10), Why::NoSnapshotFile),
-    ("etcd_snap_fsync_duration_seconds", MILLI, Why::NoSnapshotFile),
+    (
+        "etcd_debugging_server_watch_send_loop_watch_stream_duration_seconds",
+        MILLI,
+        Reason::NoSendLoop,
+    ),
+    ("etcd_debugging_snap_save_marshalling_duration_seconds", MILLI, Reason::NoSnapshotFile),
+    ("etcd_debugging_snap_save_total_duration_seconds", MILLI, Reason::NoSnapshotFile),
+    ("etcd_snap_db_fsync_duration_seconds", MILLI, Reason::NoSnapshotFile),
+    ("etcd_snap_db_save_total_duration_seconds", Scale::Doubling(0.1, 10), Reason::NoSnapshotFile),
+    ("etcd_snap_fsync_duration_seconds", MILLI, Reason::NoSnapshotFile),
 ];
 
 /// Registers all of them.

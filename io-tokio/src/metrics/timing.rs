@@ -91,7 +91,7 @@ impl EncodeMetric for Timing {
 
 /// The properties that all series of a metric share.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Heading {
+pub(super) struct Descriptor {
     /// The metric's name.
     pub(super) name: &'static str,
     /// Its HELP text.
@@ -110,14 +110,14 @@ pub(super) struct Heading {
 /// with its first value.
 #[derive(Clone, Debug)]
 pub(super) struct Timings {
-    heading: Heading,
+    heading: Descriptor,
     /// The failures and the successes of each kind.
     each: Arc<[[Timing; 2]]>,
 }
 
 impl Timings {
     /// Creates empty histograms.
-    pub(super) fn new(heading: Heading) -> Self {
+    pub(super) fn new(heading: Descriptor) -> Self {
         let pair = |_| [Timing::new(heading.scale), Timing::new(heading.scale)];
         Self { heading, each: heading.kinds.iter().map(pair).collect() }
     }
@@ -132,7 +132,7 @@ impl Timings {
 
 impl Collector for Timings {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let Heading { name, help, constant, label, kinds, .. } = self.heading;
+        let Descriptor { name, help, constant, label, kinds, .. } = self.heading;
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
         for (kind, pair) in kinds.iter().zip(self.each.iter()) {
             for (success, timing) in ["false", "true"].into_iter().zip(pair) {
@@ -179,7 +179,7 @@ mod tests {
 
     #[test]
     fn a_series_appears_with_its_first_value() {
-        let timings = Timings::new(Heading {
+        let timings = Timings::new(Descriptor {
             name: "t",
             help: "T",
             constant: Some(("version", "v3")),

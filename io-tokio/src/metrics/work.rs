@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_core::Request;
 
-use super::timing::{Heading, Scale, Timings};
+use super::timing::{Descriptor, Scale, Timings};
 use super::{Count, RegistryBuilder};
 
 /// Kinds of applied requests, with etcd's names.
@@ -56,7 +56,7 @@ pub struct Work {
 
 impl Work {
     pub(super) fn new(on: &mut RegistryBuilder) -> Self {
-        let applied = Timings::new(Heading {
+        let applied = Timings::new(Descriptor {
             name: "etcd_server_apply_duration_seconds",
             help: "Time from the first entry of a batch to the answer of an entry in it",
             constant: Some(("version", "v3")),
@@ -64,7 +64,7 @@ impl Work {
             kinds: OPS,
             scale: Scale::Doubling(0.0001, 20),
         });
-        let ranges = Timings::new(Heading {
+        let ranges = Timings::new(Descriptor {
             name: "etcd_server_range_duration_seconds",
             help: "Duration of a range request",
             constant: None,

@@ -76,7 +76,7 @@ impl Material {
         let shown = security.client_pair.as_ref().map(load).transpose()?.or_else(|| own.clone());
         let pairs = [(&security.pair, &own), (&security.client_pair, &shown)];
         let mut remarks = pairs.into_iter().filter_map(remark_on_time).collect();
-        let judge = Arc::new(judge(security, &held, &provider, &mut remarks)?);
+        let verifier = Arc::new(build_verifier(security, &held, &provider, &mut remarks)?);
         let wrong = |error: Error| format!("the TLS settings contradict each other: {error}");
         let versions = security.protocol.versions();
         let server = |own: Arc<CertifiedKey>| {
@@ -84,7 +84,7 @@ impl Material {
                 .with_protocol_versions(&versions)
                 .map_err(wrong)?;
             let builder = if security.must_clients_prove() {
-                builder.with_client_cert_verifier(judge.clone())
+                builder.with_client_cert_verifier(verifier.clone())
             } else {
                 builder.with_no_client_auth()
             };
@@ -100,7 +100,7 @@ impl Material {
             .with_protocol_versions(&versions)
             .map_err(wrong)?
             .dangerous()
-            .with_custom_certificate_verifier(judge);
+            .with_custom_certificate_verifier(verifier);
         let mut client = match shown {
             Some(pair) => builder.with_client_cert_resolver(Arc::new(FixedCertificate(pair))),
             None => builder.with_no_client_auth(),
@@ -194,7 +194,7 @@ fn private_key(source: &Source, bytes: &[u8]) -> Result<PrivateKeyDer<'static>, 
     })
 }
 
-fn judge<'a>(
+fn build_verifier<'a>(
     security: &Security,
     held: &impl Fn(&Source) -> &'a [u8],
     provider: &CryptoProvider,

@@ -27,7 +27,7 @@ mod material;
 mod names;
 mod protocol;
 mod reason;
-mod selfmade;
+mod self_signed;
 mod verifier;
 
 use std::fmt;
@@ -38,7 +38,7 @@ pub use material::Material;
 pub use names::{check_address, common_name, common_name_in};
 pub use protocol::{Protocol, Version};
 pub use reason::explain;
-pub use selfmade::SelfMade;
+pub use self_signed::SelfMade;
 
 /// A file, and the flag that named it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -49,7 +49,7 @@ struct Met {
 
 impl Met {
     /// The server's error.
-    fn complaint(self) -> String {
+    fn error(self) -> String {
         self.server.unwrap_err()
     }
 }
@@ -167,7 +167,7 @@ async fn files_that_change_are_used_and_broken_ones_are_not() {
 
     replace(&list, &authority.revoke(&[77, 2]));
     meet_until(&server, &caller, |met| met.server.is_err()).await;
-    assert!(meet(&server, &caller).await.complaint().starts_with("certificate revoked"));
+    assert!(meet(&server, &caller).await.error().starts_with("certificate revoked"));
 
     replace(&list, &authority.revoke(&[77]));
     let other = Authority::new(dir.path(), "other");
@@ -204,14 +204,14 @@ async fn missing_or_wrong_client_certificate_is_refused_with_advice() {
     let met = meet(&server, &keyring(nameless)).await;
     let cure = "remote error: tls: certificate required; the other side asks for a client ";
     assert!(met.client.as_ref().unwrap_err().starts_with(cure));
-    assert!(met.complaint().starts_with("client didn't provide a certificate; give it one"));
+    assert!(met.error().starts_with("client didn't provide a certificate; give it one"));
 
-    let stranger = Authority::new(dir.path(), "stranger");
+    let other_ca = Authority::new(dir.path(), "other");
     let server_only = [ExtendedKeyUsagePurpose::ServerAuth];
     let any = [ExtendedKeyUsagePurpose::Any];
     for (issuer, wanted, expected) in [
         (
-            &stranger,
+            &other_ca,
             CertificateSpec::default(),
             "x509: certificate signed by unknown authority; add its",
         ),
@@ -240,9 +240,9 @@ async fn missing_or_wrong_client_certificate_is_refused_with_advice() {
     ] {
         let shown = issuer.issue("shown", &wanted);
         let met = meet(&server, &keyring(secured(&shown, &authority.cert()))).await;
-        let complaint = met.server.err().unwrap_or_default();
-        assert!(complaint.starts_with(expected), "{complaint}");
-        assert_eq!(complaint.is_empty(), expected.is_empty(), "{complaint}");
+        let error = met.server.err().unwrap_or_default();
+        assert!(error.starts_with(expected), "{error}");
+        assert_eq!(error.is_empty(), expected.is_empty(), "{error}");
     }
 }
 
@@ -254,9 +254,9 @@ async fn server_certificate_must_match_the_name() {
         .issue("own", &CertificateSpec { hosts: &["127.0.0.1"], ..CertificateSpec::default() });
     let keyring = keyring(secured(&own, &authority.cert()));
     let met = meet_as(&keyring, &keyring, "localhost").await;
-    let complaint = met.client.unwrap_err();
+    let error = met.client.unwrap_err();
     let expected = "x509: certificate is valid for 127.0.0.1, not localhost; issue one";
-    assert!(complaint.starts_with(expected), "{complaint}");
+    assert!(error.starts_with(expected), "{error}");
     assert!(met.server.unwrap_err().starts_with("remote error: tls: bad certificate;"));
 }
 
@@ -272,8 +272,8 @@ async fn one_self_signed_ca_can_be_every_members_certificate() {
         let expired =
             self_signed(dir.path(), "old", &CertificateSpec { lasts: (-9, -1), ..wanted });
         let everybody = keyring(secured(&expired, &expired.cert));
-        let complaint = meet(&everybody, &everybody).await.client.unwrap_err();
-        assert!(complaint.starts_with("x509: certificate has expired"), "{complaint}");
+        let error = meet(&everybody, &everybody).await.client.unwrap_err();
+        assert!(error.starts_with("x509: certificate has expired"), "{error}");
     }
 }
 
@@ -283,8 +283,8 @@ async fn ca_is_trusted_only_while_it_is_valid() {
     let old = Authority::lasting(dir.path(), "ca", (-9, -1));
     let own = old.issue("own", &CertificateSpec::default());
     let expired = keyring(secured(&own, &old.cert()));
-    let complaint = meet(&expired, &expired).await.client.unwrap_err();
-    assert!(complaint.starts_with("x509: certificate has expired"), "{complaint}");
+    let error = meet(&expired, &expired).await.client.unwrap_err();
+    assert!(error.starts_with("x509: certificate has expired"), "{error}");
     // Two certificates of one authority: the renewed one before or after the old one.
     let renewed = old.renewed();
     for both in [[old.pem(), renewed.clone()], [renewed, old.pem()]] {
@@ -369,9 +369,9 @@ async fn suites_and_versions_are_those_of_the_flags() {
     let met = meet(&speaking(Tls12, Tls12, Some(chacha)), &any).await;
     assert_eq!(met.suite, Some(CipherSuite::TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256));
     let met = meet(&only_13, &only_12).await;
-    assert!(met.complaint().starts_with("tls: client offered only unsupported versions;"));
+    assert!(met.error().starts_with("tls: client offered only unsupported versions;"));
     let met = meet(&speaking(Tls12, Tls12, Some(aes)), &speaking(Tls12, Tls12, Some(chacha))).await;
-    assert!(met.complaint().starts_with("tls: no cipher suite supported by both"));
+    assert!(met.error().starts_with("tls: no cipher suite supported by both"));
     // Suites of 1.3 cannot be chosen.
     assert!(meet(&speaking(Tls12, Tls13, Some(aes)), &only_13).await.server.is_ok());
 }

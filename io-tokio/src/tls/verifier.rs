@@ -149,7 +149,7 @@ pub(super) struct Verifier {
 }
 
 impl Verifier {
-    fn judge(
+    fn verify_chain(
         &self,
         leaf: &CertificateDer<'_>,
         issuers: &[CertificateDer<'_>],
@@ -334,7 +334,7 @@ impl ClientCertVerifier for Verifier {
         issuers: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.judge(leaf, issuers, now, Purpose::Client)?;
+        self.verify_chain(leaf, issuers, now, Purpose::Client)?;
         Ok(ClientCertVerified::assertion())
     }
 
@@ -350,7 +350,7 @@ impl ServerCertVerifier for Verifier {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.judge(leaf, issuers, now, Purpose::Server)?;
+        self.verify_chain(leaf, issuers, now, Purpose::Server)?;
         if !self.is_blind {
             check_server_name(leaf, name)?;
         }

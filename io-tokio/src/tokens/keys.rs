@@ -47,10 +47,10 @@ enum Verifier {
 /// The algorithms of a method with a private and a public key.
 struct Pair {
     verifies: &'static dyn VerificationAlgorithm,
-    signs: Signs,
+    signs: Signing,
 }
 
-enum Signs {
+enum Signing {
     Rsa(&'static dyn RsaEncoding),
     Ec(&'static EcdsaSigningAlgorithm),
     Ed,
@@ -67,22 +67,28 @@ fn family(method: Method) -> Family {
         Method::Hs256 => Family::Hmac(hmac::HMAC_SHA256),
         Method::Hs384 => Family::Hmac(hmac::HMAC_SHA384),
         Method::Hs512 => Family::Hmac(hmac::HMAC_SHA512),
-        Method::Rs256 => pair(&sig::RSA_PKCS1_2048_8192_SHA256, Signs::Rsa(&sig::RSA_PKCS1_SHA256)),
-        Method::Rs384 => pair(&sig::RSA_PKCS1_2048_8192_SHA384, Signs::Rsa(&sig::RSA_PKCS1_SHA384)),
-        Method::Rs512 => pair(&sig::RSA_PKCS1_2048_8192_SHA512, Signs::Rsa(&sig::RSA_PKCS1_SHA512)),
-        Method::Ps256 => pair(&sig::RSA_PSS_2048_8192_SHA256, Signs::Rsa(&sig::RSA_PSS_SHA256)),
-        Method::Ps384 => pair(&sig::RSA_PSS_2048_8192_SHA384, Signs::Rsa(&sig::RSA_PSS_SHA384)),
-        Method::Ps512 => pair(&sig::RSA_PSS_2048_8192_SHA512, Signs::Rsa(&sig::RSA_PSS_SHA512)),
+        Method::Rs256 => {
+            pair(&sig::RSA_PKCS1_2048_8192_SHA256, Signing::Rsa(&sig::RSA_PKCS1_SHA256))
+        }
+        Method::Rs384 => {
+            pair(&sig::RSA_PKCS1_2048_8192_SHA384, Signing::Rsa(&sig::RSA_PKCS1_SHA384))
+        }
+        Method::Rs512 => {
+            pair(&sig::RSA_PKCS1_2048_8192_SHA512, Signing::Rsa(&sig::RSA_PKCS1_SHA512))
+        }
+        Method::Ps256 => pair(&sig::RSA_PSS_2048_8192_SHA256, Signing::Rsa(&sig::RSA_PSS_SHA256)),
+        Method::Ps384 => pair(&sig::RSA_PSS_2048_8192_SHA384, Signing::Rsa(&sig::RSA_PSS_SHA384)),
+        Method::Ps512 => pair(&sig::RSA_PSS_2048_8192_SHA512, Signing::Rsa(&sig::RSA_PSS_SHA512)),
         Method::Es256 => {
-            pair(&sig::ECDSA_P256_SHA256_FIXED, Signs::Ec(&sig::ECDSA_P256_SHA256_FIXED_SIGNING))
+            pair(&sig::ECDSA_P256_SHA256_FIXED, Signing::Ec(&sig::ECDSA_P256_SHA256_FIXED_SIGNING))
         }
         Method::Es384 => {
-            pair(&sig::ECDSA_P384_SHA384_FIXED, Signs::Ec(&sig::ECDSA_P384_SHA384_FIXED_SIGNING))
+            pair(&sig::ECDSA_P384_SHA384_FIXED, Signing::Ec(&sig::ECDSA_P384_SHA384_FIXED_SIGNING))
         }
         Method::Es512 => {
-            pair(&sig::ECDSA_P521_SHA512_FIXED, Signs::Ec(&sig::ECDSA_P521_SHA512_FIXED_SIGNING))
+            pair(&sig::ECDSA_P521_SHA512_FIXED, Signing::Ec(&sig::ECDSA_P521_SHA512_FIXED_SIGNING))
         }
-        Method::EdDsa => pair(&sig::ED25519, Signs::Ed),
+        Method::EdDsa => pair(&sig::ED25519, Signing::Ed),
     }
 }
 
@@ -184,16 +190,16 @@ impl Pair {
     fn load_private(&self, file: &[u8]) -> Result<Signer, String> {
         let (kind, der) = find_private(file)?;
         let loaded = match (&self.signs, kind) {
-            (Signs::Rsa(encoding), SectionKind::RsaPrivateKey) => {
+            (Signing::Rsa(encoding), SectionKind::RsaPrivateKey) => {
                 RsaKeyPair::from_der(&der).map(|key| Signer::Rsa(key, *encoding))
             }
-            (Signs::Rsa(encoding), _) => {
+            (Signing::Rsa(encoding), _) => {
                 RsaKeyPair::from_pkcs8(&der).map(|key| Signer::Rsa(key, *encoding))
             }
-            (Signs::Ec(algorithm), _) => {
+            (Signing::Ec(algorithm), _) => {
                 EcdsaKeyPair::from_private_key_der(algorithm, &der).map(Signer::Ec)
             }
-            (Signs::Ed, _) => Ed25519KeyPair::from_pkcs8_maybe_unchecked(&der).map(Signer::Ed),
+            (Signing::Ed, _) => Ed25519KeyPair::from_pkcs8_maybe_unchecked(&der).map(Signer::Ed),
         };
         loaded.map_err(|error| format!("priv-key does not suit the sign-method: {error}"))
     }

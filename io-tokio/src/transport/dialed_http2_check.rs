@@ -35,7 +35,11 @@ impl Http2Detector {
     }
 
     /// Checks the first bytes as soon as there are enough: a server begins with its settings.
-    fn judge(&mut self, read: &io::Result<()>, news: &[u8]) -> Option<Result<(), String>> {
+    fn check_first_bytes(
+        &mut self,
+        read: &io::Result<()>,
+        news: &[u8],
+    ) -> Option<Result<(), String>> {
         match read {
             Err(error) => return Some(Err(explain(error))),
             Ok(()) if news.is_empty() => {
@@ -62,7 +66,7 @@ impl AsyncRead for Http2Detector {
         let read = ready!(Pin::new(&mut self.wire).poll_read(cx, into));
         let news = &into.filled()[before..];
         if self.teller.is_some()
-            && let Some(outcome) = self.judge(&read, news)
+            && let Some(outcome) = self.check_first_bytes(&read, news)
             && let Some(teller) = self.teller.take()
         {
             // The receiver may be gone.

@@ -43,7 +43,10 @@ pub(super) struct Merged<T> {
 impl<T> Merged<T> {
     /// Wraps a connection whose frames begin after so many bytes.
     pub(super) const fn new(io: T, preface_bytes: usize) -> Self {
-        Self { io, merger: Merger { heads: FrameHeaders::after(preface_bytes), run: Vec::new() } }
+        Self {
+            io,
+            merger: Merger { frame_headers: FrameHeaders::after(preface_bytes), run: Vec::new() },
+        }
     }
 }
 
@@ -94,20 +97,20 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Merged<T> {
 /// Merges frames in the bytes read.
 #[derive(Debug)]
 struct Merger {
-    heads: FrameHeaders,
+    frame_headers: FrameHeaders,
     /// Consecutive small DATA frames; empty between two reads.
-    run: Vec<Small>,
+    run: Vec<SmallFrame>,
 }
 
 /// A complete small DATA frame in the bytes read.
 #[derive(Clone, Copy, Debug)]
-struct Small {
+struct SmallFrame {
     stream: [u8; 4],
     at: usize,
     end: usize,
 }
 
-impl Small {
+impl SmallFrame {
     const fn payload(self) -> Range<usize> {
         self.at + FRAME_HEAD_BYTES..self.end
     }
@@ -120,7 +123,7 @@ impl Merger {
         let (mut seen, mut done, mut kept) = (0, 0, 0);
         loop {
             let mut rest = &bytes[seen..];
-            let head = self.heads.next(&mut rest);
+            let head = self.frame_headers.next(&mut rest);
             seen = bytes.len() - rest.len();
             let small = head.and_then(|head| self.small(head, seen, bytes.len()));
             if let Some(small) = small {
@@ -150,12 +153,12 @@ impl Merger {
     }
 
     /// The frame whose header ends at `seen`, if it is small, complete and may be merged.
-    fn small(&self, head: [u8; FRAME_HEAD_BYTES], seen: usize, read: usize) -> Option<Small> {
+    fn small(&self, head: [u8; FRAME_HEAD_BYTES], seen: usize, read: usize) -> Option<SmallFrame> {
         let [_, _, _, kind, flags, stream @ ..] = head;
-        let length = self.heads.ahead();
+        let length = self.frame_headers.ahead();
         let is_small = kind == DATA && flags == 0 && (1..SMALL_BYTES).contains(&length);
         let at = seen.checked_sub(FRAME_HEAD_BYTES).filter(|_| is_small)?;
-        (seen + length <= read).then_some(Small { stream, at, end: seen + length })
+        (seen + length <= read).then_some(SmallFrame { stream, at, end: seen + length })
     }
 
     /// Merges the collected frames into one for each stream, or a few if they are many.

@@ -63,7 +63,7 @@ impl PendingConnection {
     /// Waits for data from the client; `None` if another connection needs the place.
     pub(super) async fn wait_for<T>(&self, other_side: impl Future<Output = T>) -> Option<T> {
         let sent_away = Arc::new(Notify::new());
-        let _silence = Silence::begin(&self.pending_connections, sent_away.clone());
+        let _silence = IdleGuard::begin(&self.pending_connections, sent_away.clone());
         tokio::select! {
             biased;
             said = other_side => Some(said),
@@ -73,12 +73,12 @@ impl PendingConnection {
 }
 
 /// Marks a connection as silent until this is dropped.
-struct Silence<'a> {
+struct IdleGuard<'a> {
     pending_connections: &'a PendingConnections,
     number: u64,
 }
 
-impl<'a> Silence<'a> {
+impl<'a> IdleGuard<'a> {
     fn begin(pending_connections: &'a PendingConnections, sent_away: Arc<Notify>) -> Self {
         let mut silent = pending_connections.silent();
         silent.begun += 1;
@@ -89,7 +89,7 @@ impl<'a> Silence<'a> {
     }
 }
 
-impl Drop for Silence<'_> {
+impl Drop for IdleGuard<'_> {
     fn drop(&mut self) {
         self.pending_connections.silent().waiting.remove(&self.number);
     }

@@ -170,13 +170,13 @@ impl FrameHeaders {
 #[derive(Debug)]
 pub(super) struct Answers {
     activity: Arc<ConnectionActivity>,
-    heads: FrameHeaders,
+    frame_headers: FrameHeaders,
 }
 
 impl Answers {
     /// Inspects bytes that were written.
     pub(super) fn look(&mut self, mut bytes: &[u8]) {
-        while let Some([_, _, _, kind, ..]) = self.heads.next(&mut bytes) {
+        while let Some([_, _, _, kind, ..]) = self.frame_headers.next(&mut bytes) {
             if matches!(kind, HEADERS | DATA) {
                 self.activity.has_answered.store(true, Ordering::Relaxed);
             }
@@ -189,7 +189,7 @@ impl Answers {
 pub(super) struct Pings {
     min_time: Duration,
     activity: Arc<ConnectionActivity>,
-    heads: FrameHeaders,
+    frame_headers: FrameHeaders,
     last_at: Option<Instant>,
     strikes: u8,
 }
@@ -197,23 +197,23 @@ pub(super) struct Pings {
 impl Pings {
     /// Starts at the first byte of a connection.
     pub(super) const fn new(min_time: Duration, activity: Arc<ConnectionActivity>) -> Self {
-        let heads = FrameHeaders::after(PREFACE_BYTES);
-        Self { min_time, activity, heads, last_at: None, strikes: 0 }
+        let frame_headers = FrameHeaders::after(PREFACE_BYTES);
+        Self { min_time, activity, frame_headers, last_at: None, strikes: 0 }
     }
 
     /// The counterpart that inspects the writes of the same connection, from its first byte.
     pub(super) fn answers(&self) -> Answers {
-        Answers { activity: self.activity.clone(), heads: FrameHeaders::after(0) }
+        Answers { activity: self.activity.clone(), frame_headers: FrameHeaders::after(0) }
     }
 
     /// Inspects bytes that were read.
     pub(super) fn look(&mut self, mut bytes: &[u8]) {
-        while let Some(head) = self.heads.next(&mut bytes) {
-            self.judge(head);
+        while let Some(head) = self.frame_headers.next(&mut bytes) {
+            self.check_frame(head);
         }
     }
 
-    fn judge(&mut self, head: [u8; FRAME_HEAD_BYTES]) {
+    fn check_frame(&mut self, head: [u8; FRAME_HEAD_BYTES]) {
         let [_, _, _, kind, flags, stream @ ..] = head;
         if kind == HEADERS {
             self.activity.last_stream.store(u32::from_be_bytes(stream), Ordering::Relaxed);

@@ -36,7 +36,7 @@ pub(super) fn log_refusal(from: Option<SocketAddr>, error: &str) {
 #[derive(Debug)]
 pub(super) struct Resets {
     from: Option<SocketAddr>,
-    heads: FrameHeaders,
+    frame_headers: FrameHeaders,
     /// Whether the current frame is a reset.
     is_reset: bool,
 }
@@ -44,17 +44,17 @@ pub(super) struct Resets {
 impl Resets {
     /// Starts at the first byte of a connection.
     pub(super) const fn new(from: Option<SocketAddr>) -> Self {
-        Self { from, heads: FrameHeaders::after(0), is_reset: false }
+        Self { from, frame_headers: FrameHeaders::after(0), is_reset: false }
     }
 
     /// Inspects bytes that were written.
     pub(super) fn look(&mut self, mut bytes: &[u8]) {
         loop {
-            let last = self.heads.ahead().checked_sub(1).filter(|_| self.is_reset);
+            let last = self.frame_headers.ahead().checked_sub(1).filter(|_| self.is_reset);
             if let Some(error) = last.and_then(|at| explain(*bytes.get(at)?)) {
                 log_refusal(self.from, error);
             }
-            let Some([_, _, _, kind, ..]) = self.heads.next(&mut bytes) else { return };
+            let Some([_, _, _, kind, ..]) = self.frame_headers.next(&mut bytes) else { return };
             self.is_reset = kind == RST_STREAM;
         }
     }

@@ -9,8 +9,8 @@ const WIDTH: usize = 44;
 pub(super) fn draw(lines: &[Line], nodes: usize) -> Vec<String> {
     let mut drawn = Vec::with_capacity(lines.len() + 1);
     if !lines.is_empty() {
-        let heads: String = (1..=nodes).map(|n| format!("{:<WIDTH$}", format!("m{n}"))).collect();
-        drawn.push(format!("{:>14} {}", "seconds", heads.trim_end()));
+        let titles: String = (1..=nodes).map(|n| format!("{:<WIDTH$}", format!("m{n}"))).collect();
+        drawn.push(format!("{:>14} {}", "seconds", titles.trim_end()));
     }
     drawn.extend(lines.iter().map(draw_line));
     drawn

@@ -14,12 +14,12 @@ mod failures;
 #[cfg(planted)]
 mod hits;
 mod invocation;
+#[cfg(madsim)]
+mod on_madsim;
 mod planted;
 mod recording;
 mod replay;
 mod reports;
-#[cfg(madsim)]
-mod second;
 mod show;
 mod shrink;
 
@@ -81,7 +81,7 @@ enum Command {
     Search(hits::SearchArgs),
     /// Run each plan in this simulator and on madsim, and compare the verdicts.
     #[cfg(madsim)]
-    OnMadsim(second::SecondArgs),
+    OnMadsim(on_madsim::OnMadsimArgs),
 }
 
 /// Parses the arguments, runs the command and returns its exit code.
@@ -100,7 +100,7 @@ pub(crate) fn main<S: Subject>() -> ExitCode {
         #[cfg(planted)]
         Command::Search(args) => hits::search::<S>(&args),
         #[cfg(madsim)]
-        Command::OnMadsim(args) => second::explore(&args),
+        Command::OnMadsim(args) => on_madsim::explore(&args),
     });
     let found = found.unwrap_or_else(|error| {
         say_error(&error.to_string());

@@ -25,14 +25,14 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::mvccpb::Event;
 
 mod call;
+mod describe;
 mod lines;
 mod recorder;
-mod words;
 
 pub use call::{Call, Reply};
+pub use describe::Detail;
 pub use lines::{BadLine, read, write};
 pub use recorder::Recorder;
-pub use words::Detail;
 
 /// A call of a client.
 #[derive(Clone, Debug, PartialEq)]

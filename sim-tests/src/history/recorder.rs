@@ -22,14 +22,14 @@ pub struct Recorder {
     log: Vec<Logged>,
     /// The newest committed entry seen.
     committed: u64,
-    judged: Judged,
+    entry_check: Judged,
     watched: Vec<Watched>,
 }
 
 impl Observer for Recorder {
     fn observe(&mut self, at: Time, seen: &Observation) -> Result<(), Violation> {
         match seen {
-            Observation::BeganAsEtcd => self.judged = Judged::with_rules(ApplyRules::Etcd),
+            Observation::BeganAsEtcd => self.entry_check = Judged::with_rules(ApplyRules::Etcd),
             Observation::Called { client, call, member, operation } => {
                 let call_made = match operation {
                     observe::Operation::Range(range) => Some(Call::Range(range.clone())),
@@ -64,8 +64,8 @@ impl Observer for Recorder {
 
 impl Recorder {
     /// A recorder for a run that begins with these alarms, permissions and keys.
-    pub fn after(judged: Judged) -> Self {
-        Self { judged, ..Self::default() }
+    pub fn after(entry_check: Judged) -> Self {
+        Self { entry_check, ..Self::default() }
     }
 
     /// Returns the recorded history.
@@ -89,7 +89,7 @@ impl Recorder {
             return;
         }
         let Ok(mut request) = pb::InternalRaftRequest::decode(entry.data.clone()) else { return };
-        if self.judged.take_entry(entry, &mut request).is_err() {
+        if self.entry_check.take_entry(entry, &mut request).is_err() {
             return;
         }
         let id = request.header.as_ref().map_or(request.id, |header| header.id);

@@ -32,15 +32,15 @@ use crate::history::{Call, Reply};
 pub mod alarms;
 pub mod auth;
 mod check;
+mod entry_check;
 mod grants;
 mod hash;
-mod judged;
 mod range;
 mod stored;
 mod txn;
 
 pub use check::{LEASE_TTL_MAX, check, key_written_twice};
-pub use judged::Judged;
+pub use entry_check::Judged;
 pub use range::{covers, sort_key};
 
 /// Settings of the cluster that the model stands for.

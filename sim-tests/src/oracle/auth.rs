@@ -3,7 +3,7 @@
 //! ```text
 //!   log:    enable @9    permit u1 @20    token t7.31 for u1 @31    delete u1 @40
 //!   rights:    R9            R20                                        R40
-//!   a read at a member that has applied 33, by t7.31: u1, judged by R20
+//!   a read at a member that has applied 33, by t7.31: u1, checked against R20
 //! ```
 //!
 //! - A token identifies its user, with the permissions that the member has applied. It is valid
@@ -56,18 +56,18 @@ struct Token {
 
 /// A call in progress.
 #[derive(Debug)]
-struct Asked {
+struct PendingCall {
     operation: Operation,
     /// The member's applied index when it authenticated the call, and the result.
     identified: Option<(u64, Result<Who, Refusal>)>,
     /// Result of the permission check at the call's entry.
-    judged: Option<Result<(), Refusal>>,
+    checked: Option<Result<(), Refusal>>,
 }
 
 /// The oracle. See the module.
 #[derive(Debug, Default)]
 pub struct Rights {
-    judged: Judged,
+    entry_check: Judged,
     /// State before the first change.
     first: Auth,
     /// Permissions from an entry on, for each entry that changes them.
@@ -80,15 +80,16 @@ pub struct Rights {
     passwords: Passwords,
     watches: Watches,
     proposed: BTreeMap<u64, CallId>,
-    asked: BTreeMap<CallId, Asked>,
+    asked: BTreeMap<CallId, PendingCall>,
 }
 
 impl Observer for Rights {
     fn observe(&mut self, at: Time, seen: &Observation) -> Result<(), Violation> {
-        let judged = match seen {
+        let checked = match seen {
             Observation::Called { call, operation, .. } => {
                 let operation = operation.clone();
-                self.asked.insert(*call, Asked { operation, identified: None, judged: None });
+                self.asked
+                    .insert(*call, PendingCall { operation, identified: None, checked: None });
                 Ok(())
             }
             Observation::Proposed { id, call: Some(call), .. } => {
@@ -100,7 +101,7 @@ impl Observer for Rights {
                 Ok(())
             }
             Observation::BeganAsEtcd => {
-                self.judged = Judged::with_rules(ApplyRules::Etcd);
+                self.entry_check = Judged::with_rules(ApplyRules::Etcd);
                 Ok(())
             }
             Observation::Started { member, stored, .. } => {
@@ -142,7 +143,7 @@ impl Observer for Rights {
             }
             _ => Ok(()),
         };
-        judged.map_err(|what| wrong(NAME, what))
+        checked.map_err(|what| wrong(NAME, what))
     }
 }
 
@@ -163,33 +164,33 @@ impl Rights {
             return;
         }
         let Ok(mut request) = InternalRaftRequest::decode(entry.data.clone()) else { return };
-        let before = (self.judged.auth().revision, self.judged.auth().is_enabled);
-        let judged = self.judged.take_entry(entry, &mut request);
-        let auth = self.judged.auth();
+        let before = (self.entry_check.auth().revision, self.entry_check.auth().is_enabled);
+        let checked = self.entry_check.take_entry(entry, &mut request);
+        let auth = self.entry_check.auth();
         if (auth.revision, auth.is_enabled) != before {
             self.rights.insert(index, auth.clone());
         }
-        if judged.is_ok() {
+        if checked.is_ok() {
             self.follow_tokens(index, &request);
             self.passwords.commit(index, &request);
         }
-        if let Some(revision) = self.judged.revision() {
+        if let Some(revision) = self.entry_check.revision() {
             self.watches.commit(index, revision);
         }
         let id = request.header.as_ref().map_or(request.id, |header| header.id);
         let call = self.proposed.remove(&id);
         if let Some(asked) = call.and_then(|call| self.asked.get_mut(&call)) {
-            asked.judged = Some(judged);
+            asked.checked = Some(checked);
         }
     }
 
     fn follow_tokens(&mut self, index: u64, request: &InternalRaftRequest) {
         if let Some(ask) = &request.authenticate
-            && self.judged.auth().is_enabled
-            && self.judged.auth().knows(&ask.name)
+            && self.entry_check.auth().is_enabled
+            && self.entry_check.auth().knows(&ask.name)
         {
             let token = Token { user: ask.name.clone(), issued: index, ended: None };
-            let number = self.judged.auth().token_number(index);
+            let number = self.entry_check.auth().token_number(index);
             self.tokens.insert(format!("{}.{number}", ask.simple_token), token);
             self.token_times.issue(index);
         }
@@ -280,11 +281,11 @@ impl Rights {
             }
             Ok(who) => who,
         };
-        let due = match (asked.judged, refused) {
+        let due = match (asked.checked, refused) {
             _ if is_read(&asked.operation) => {
-                judge_read(self.at(index), &who, &asked.operation).err()
+                check_read_permission(self.at(index), &who, &asked.operation).err()
             }
-            (Some(judged), _) if is_answered || refused.is_some() => judged.err(),
+            (Some(checked), _) if is_answered || refused.is_some() => checked.err(),
             // It never reached the log: some later permissions must explain the refusal.
             (_, Some(refusal)) => {
                 self.was_refused(&who, &asked.operation, index, refusal).then_some(refusal)
@@ -308,7 +309,7 @@ impl Rights {
         let may_be_denied = matches!(refusal, Refusal::PermissionDenied | Refusal::AuthOldRevision)
             && asks_about_leases(request);
         self.since(index).any(|auth| {
-            judge_at_admission(auth, who, request) == Err(refusal)
+            check_at_admission(auth, who, request) == Err(refusal)
                 || may_be_denied && auth.check_root(who).is_err()
         })
     }
@@ -359,7 +360,7 @@ fn is_read(operation: &Operation) -> bool {
     }
 }
 
-fn judge_read(auth: &Auth, who: &Who, operation: &Operation) -> Result<(), Refusal> {
+fn check_read_permission(auth: &Auth, who: &Who, operation: &Operation) -> Result<(), Refusal> {
     match operation {
         Operation::Range(range) => auth.check_read(who, range),
         Operation::Request(Request::Txn(txn)) => auth.check_read_txn(who, txn),
@@ -368,7 +369,7 @@ fn judge_read(auth: &Auth, who: &Who, operation: &Operation) -> Result<(), Refus
 }
 
 /// Checks the permissions that a member checks before it proposes a request.
-fn judge_at_admission(auth: &Auth, who: &Who, request: &Request) -> Result<(), Refusal> {
+fn check_at_admission(auth: &Auth, who: &Who, request: &Request) -> Result<(), Refusal> {
     match request {
         Request::Compact(_)
         | Request::MoveLeader(_)

@@ -60,7 +60,7 @@ impl Queue {
 
 impl Observer for Bounds {
     fn observe(&mut self, _at: Time, seen: &Observation) -> Result<(), Violation> {
-        let judged = match seen {
+        let checked = match seen {
             Observation::Started { member, .. } => {
                 self.unapplied.remove(member);
                 self.unpersisted.remove(member);
@@ -85,7 +85,7 @@ impl Observer for Bounds {
             Observation::Frame { frame, .. } => check_frame(frame),
             _ => Ok(()),
         };
-        judged.map_err(|what| wrong(NAME, what))
+        checked.map_err(|what| wrong(NAME, what))
     }
 }
 

@@ -48,7 +48,7 @@ pub struct Compaction {
 
 impl Observer for Compaction {
     fn observe(&mut self, at: Time, seen: &Observation) -> Result<(), Violation> {
-        let judged = match seen {
+        let checked = match seen {
             Observation::Compacted { member, call, revision, records } => {
                 match superfluous(*revision, records) {
                     Some((row, key)) => Err(format!(
@@ -85,7 +85,7 @@ impl Observer for Compaction {
             }
             _ => Ok(()),
         };
-        judged.map_err(|what| wrong(NAME, what))
+        checked.map_err(|what| wrong(NAME, what))
     }
 }
 

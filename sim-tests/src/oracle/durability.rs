@@ -46,7 +46,7 @@ pub struct Durability {
 
 impl Observer for Durability {
     fn observe(&mut self, _at: Time, seen: &Observation) -> Result<(), Violation> {
-        let judged = match seen {
+        let checked = match seen {
             Observation::Started { member, log, stored, .. } => {
                 if self.replaced.remove(member) && log.has_data() {
                     self.copies.insert(*member);
@@ -85,7 +85,7 @@ impl Observer for Durability {
             _ => Ok(()),
         };
         self.logs.follow(seen);
-        judged.map_err(|what| wrong(NAME, what))
+        checked.map_err(|what| wrong(NAME, what))
     }
 }
 

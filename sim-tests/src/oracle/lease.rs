@@ -78,7 +78,7 @@ struct Life {
 
 /// A call about one lease.
 #[derive(Debug)]
-struct Asked {
+struct LeaseCall {
     lease: i64,
     at: Time,
     /// The lease's number when the call was made, if it existed, and its `promised` time.
@@ -112,10 +112,10 @@ struct Proposal {
 pub struct Lease {
     pace: Pace,
     /// Requests that auth refuses neither grant nor revoke leases.
-    judged: Judged,
+    entry_check: Judged,
     lives: BTreeMap<i64, Life>,
     numbers: u64,
-    asked: BTreeMap<CallId, Asked>,
+    asked: BTreeMap<CallId, LeaseCall>,
     grants: BTreeMap<CallId, Time>,
     roles: BTreeMap<MemberId, Role>,
     leadership: Option<Leadership>,
@@ -213,7 +213,7 @@ impl Lease {
         let living = self.lives.get(&lease).filter(|life| !life.is_over);
         let life = living.map(|life| (life.number, life.promised));
         let of = (of, self.led_by(of));
-        self.asked.insert(call, Asked { lease, at, life, renews, of });
+        self.asked.insert(call, LeaseCall { lease, at, life, renews, of });
     }
 
     fn check_returned(&mut self, at: Time, call: CallId, outcome: &Outcome) -> Result<(), String> {
@@ -244,8 +244,8 @@ impl Lease {
         }
     }
 
-    fn check_renewal(&mut self, asked: &Asked, ttl: i64) -> Result<(), String> {
-        let (lease, Asked { at, life, .. }) = (asked.lease, asked);
+    fn check_renewal(&mut self, asked: &LeaseCall, ttl: i64) -> Result<(), String> {
+        let (lease, LeaseCall { at, life, .. }) = (asked.lease, asked);
         let Some(current) = self.lives.get(&lease) else {
             return Err(format!("lease {lease} was renewed, but was never granted"));
         };
@@ -287,7 +287,7 @@ impl Lease {
     fn check_time_to_live(
         &self,
         at: Time,
-        asked: &Asked,
+        asked: &LeaseCall,
         answer: &pb::LeaseTimeToLiveResponse,
     ) -> Result<(), String> {
         let (lease, ttl, granted) = (asked.lease, answer.ttl, answer.granted_ttl);
@@ -320,7 +320,7 @@ impl Lease {
     fn check_least(
         &self,
         at: Time,
-        asked: &Asked,
+        asked: &LeaseCall,
         life: &Life,
         left: Duration,
     ) -> Result<(), String> {
@@ -339,7 +339,7 @@ impl Lease {
     fn check_most(
         &self,
         at: Time,
-        asked: &Asked,
+        asked: &LeaseCall,
         life: &Life,
         left: Duration,
     ) -> Result<(), String> {
@@ -367,7 +367,7 @@ impl Lease {
         {
             self.first_of_term = Some(entry.index);
         }
-        if self.judged.auth().rules() < ApplyRules::GrantIndexes {
+        if self.entry_check.auth().rules() < ApplyRules::GrantIndexes {
             self.unnamed_until = self.unnamed_until.max(entry.index);
         }
         if entry.kind != EntryKind::Normal || entry.data.is_empty() {
@@ -377,8 +377,8 @@ impl Lease {
             return Ok(());
         };
         let id = request.header.as_ref().map_or(request.id, |header| header.id);
-        let is_permitted = self.judged.take_entry(entry, &mut request).is_ok();
-        if self.judged.alarms().is_raised(pb::AlarmType::Corrupt) {
+        let is_permitted = self.entry_check.take_entry(entry, &mut request).is_ok();
+        if self.entry_check.alarms().is_raised(pb::AlarmType::Corrupt) {
             self.halted = Some(at);
         }
         if let Some(grant) = request.lease_grant.as_ref().filter(|_| is_permitted) {
@@ -512,9 +512,9 @@ impl Lease {
 
 impl Observer for Lease {
     fn observe(&mut self, at: Time, seen: &Observation) -> Result<(), Violation> {
-        let judged = match seen {
+        let checked = match seen {
             Observation::BeganAsEtcd => {
-                self.judged = Judged::with_rules(ApplyRules::Etcd);
+                self.entry_check = Judged::with_rules(ApplyRules::Etcd);
                 // A leader may believe in a member of etcd whatever the rules are.
                 self.unnamed_until = LogIndex(u64::MAX);
                 Ok(())
@@ -564,7 +564,7 @@ impl Observer for Lease {
             Observation::Finished { .. } => self.check_living(at, WORK_AT_REST),
             _ => Ok(()),
         };
-        judged.map_err(|what| wrong(NAME, what))
+        checked.map_err(|what| wrong(NAME, what))
     }
 }
 

@@ -226,11 +226,11 @@ impl Liveness {
 impl Observer for Liveness {
     fn observe(&mut self, at: Time, seen: &Observation) -> Result<(), Violation> {
         self.note(at, seen);
-        let judged = match seen {
+        let checked = match seen {
             Observation::Finished { quorum } => self.check_end(at, quorum),
             _ => self.check_leader(at),
         };
-        judged.map_err(|what| Violation { verdict: Verdict::Liveness, oracle: NAME, what })
+        checked.map_err(|what| Violation { verdict: Verdict::Liveness, oracle: NAME, what })
     }
 }
 

@@ -62,7 +62,7 @@ pub struct Membership {
 
 impl Observer for Membership {
     fn observe(&mut self, _at: Time, seen: &Observation) -> Result<(), Violation> {
-        let judged = match seen {
+        let checked = match seen {
             Observation::Committed { member, entries } => {
                 self.handed.extend(entries.last().map(|entry| (*member, entry.index.0)));
                 entries.iter().try_for_each(|it| self.commit(it))
@@ -116,7 +116,7 @@ impl Observer for Membership {
             }
             _ => Ok(()),
         };
-        judged.map_err(|what| wrong(NAME, what))
+        checked.map_err(|what| wrong(NAME, what))
     }
 }
 

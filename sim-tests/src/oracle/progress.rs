@@ -106,9 +106,9 @@ impl Observer for Progress {
             }
             Observation::Healed { .. } => self.healed = Some(at),
             Observation::Finished { quorum } => {
-                let judged = self.check_end(at, quorum);
+                let checked = self.check_end(at, quorum);
                 let verdict = Verdict::Liveness;
-                return judged.map_err(|what| Violation { verdict, oracle: NAME, what });
+                return checked.map_err(|what| Violation { verdict, oracle: NAME, what });
             }
             _ => {}
         }

@@ -130,7 +130,7 @@ impl Observer for Raft {
         if let Observation::Role { member, role } = seen {
             self.terms.insert(*member, role.term.0);
         }
-        let judged = match seen {
+        let checked = match seen {
             Observation::Role { member, role } if role.is_leader => {
                 self.check_leader(*member, role.term)
             }
@@ -155,7 +155,7 @@ impl Observer for Raft {
             }
             _ => {}
         }
-        judged.map_err(|what| wrong(NAME, what))
+        checked.map_err(|what| wrong(NAME, what))
     }
 }
 

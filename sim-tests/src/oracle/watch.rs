@@ -40,7 +40,7 @@ pub(crate) fn check_from(history: &History, start: Model) -> Result<(), Violatio
     let mut streams: BTreeMap<u64, Stream> = BTreeMap::new();
     for watched in &history.watched {
         let stream = streams.entry(watched.stream).or_default();
-        let judged = match &watched.what {
+        let checked = match &watched.what {
             Traffic::Request(request) => {
                 stream.request(request);
                 Ok(())
@@ -48,7 +48,7 @@ pub(crate) fn check_from(history: &History, start: Model) -> Result<(), Violatio
             Traffic::Response(response) => stream.response(truth, response),
             Traffic::Ended => Ok(()),
         };
-        judged.map_err(|what| wrong(NAME, format!("stream {}: {what}", watched.stream)))?;
+        checked.map_err(|what| wrong(NAME, format!("stream {}: {what}", watched.stream)))?;
     }
     Ok(())
 }
@@ -156,7 +156,7 @@ impl Stream {
         let Some(watch) = self.watches.get_mut(&id) else {
             return Err(format!("a frame for watch {id}, which does not exist"));
         };
-        let judged = if watch.is_over && !response.canceled {
+        let checked = if watch.is_over && !response.canceled {
             Err("a frame after its end".to_owned())
         } else if response.canceled {
             let cancels = self.cancels.entry(id).or_default();
@@ -166,7 +166,7 @@ impl Stream {
         } else {
             watch.events(truths, response, revision)
         };
-        judged.map_err(|what| format!("watch {id}: {what}"))
+        checked.map_err(|what| format!("watch {id}: {what}"))
     }
 
     fn created(&mut self, response: &pb::WatchResponse, revision: i64) -> Result<(), String> {

@@ -105,7 +105,7 @@ struct Disk {
 pub struct EventLog {
     pub(super) events: Vec<Event>,
     pub(super) written: Vec<Written>,
-    /// Clients that are workers, watchers or keepers; then comes the operator.
+    /// Clients that are workers, watchers or lease clients; then comes the operator.
     ordinary: u32,
     /// Number of entries with which every cluster begins: one for each member.
     bootstrap: u64,

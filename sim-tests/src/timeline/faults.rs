@@ -197,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bar_lasts_as_long_as_its_fault_and_names_machines_as_lanes_do() {
+    fn fault_bar_has_the_faults_duration_and_the_machines_names() {
         let cut = Fault::Cut { from: 0b01, to: 0b110, both: 0, rest: 5_000_000 };
         let faults = [
             TimedFault { at: 1_000_000, fault: cut },

@@ -25,8 +25,8 @@ const ALIKE_MAX: usize = 3;
 /// Weight from which on the violation is about an event, and not just about its member or term.
 const CENTRAL: usize = 300;
 
-/// Oracles that judge a run at its end. The others end it with their objection.
-const JUDGE_AT_THE_END: [&str; 3] = ["linear", "watch", "locks"];
+/// Oracles that check a run at its end. The others end it with their objection.
+const CHECK_AT_THE_END: [&str; 3] = ["linear", "watch", "locks"];
 
 /// Maximum number of characters of a request and of its result in a line of text.
 const LINE_CHARS_MAX: usize = 90;
@@ -158,8 +158,8 @@ fn choose(mut events: Vec<Event>, subjects: &BTreeSet<Subject>, oracle: &str) ->
     let mut subjects_nearby = BTreeSet::new();
     let target = events.iter().max_by_key(|event| (named(event), event.at));
     if let Some(target) = target.filter(|target| named(target) >= CENTRAL).cloned() {
-        let is_judged_later = JUDGE_AT_THE_END.contains(&oracle);
-        let end = if is_judged_later { target.to.unwrap_or(target.at) } else { u64::MAX };
+        let is_checked_later = CHECK_AT_THE_END.contains(&oracle);
+        let end = if is_checked_later { target.to.unwrap_or(target.at) } else { u64::MAX };
         // Later events are no cause, and neither are other watches.
         events.retain(|event| {
             let is_other = target.kind == Kind::Watch && is_other_watch(event, &target);

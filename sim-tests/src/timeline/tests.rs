@@ -80,7 +80,7 @@ fn a_real_run_has_leaders_arrows_writes_and_answers() {
         list.as_array().map_or(0, |items| items.iter().filter(|item| is_it(item)).count())
     };
     let leads = |machine: &serde_json::Value| count(&machine["roles"], &|role| role[3] == true);
-    let machines = data["machines"].as_array().expect("lanes");
+    let machines = data["machines"].as_array().expect("machines");
     assert!(machines.len() >= 3);
     assert!(machines.iter().map(leads).sum::<usize>() > 0, "a member led");
     assert!(count(&data["arrows"], &|arrow| arrow["arrived"].is_u64()) > 100);

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::ops::ControlFlow;
 
 use super::Index;
-use super::history::{History, Remains};
+use super::history::{History, Retained};
 use super::tree::Node;
 use super::walk::Bounds;
 use crate::schema::{RevisionKey, RowKey};
@@ -103,9 +103,9 @@ impl Search {
         }
         self.work_left -= 1;
         let keep = match history.remains(self.compacted) {
-            Remains::All => return ControlFlow::Continue(()),
-            Remains::From(keep) => keep,
-            Remains::None => RevisionKey::last_of(i64::MAX),
+            Retained::All => return ControlFlow::Continue(()),
+            Retained::From(keep) => keep,
+            Retained::None => RevisionKey::last_of(i64::MAX),
         };
         let rows_before = self.rows.len();
         let untold = history.rows_before(keep, self.work_left, &mut self.rows);

@@ -70,7 +70,7 @@ impl Default for History {
 
 /// The part of a history that compaction keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Remains {
+pub(super) enum Retained {
     /// Everything.
     All,
     /// Changes from this one on.
@@ -112,21 +112,21 @@ impl History {
     /// The part that a compaction to `compacted` keeps. Reads at that revision need the newest
     /// version as of then. A tombstone is only needed if it is exactly at `compacted`: watches that
     /// start there must see it.
-    pub(super) fn remains(&self, compacted: i64) -> Remains {
-        let Some(decisive) = self.as_of(compacted) else { return Remains::All };
+    pub(super) fn remains(&self, compacted: i64) -> Retained {
+        let Some(decisive) = self.as_of(compacted) else { return Retained::All };
         if !decisive.is_live() && decisive.at.main == compacted {
             crate::probe!("compaction at the revision of a deletion");
         }
         let keep = if decisive.is_live() || decisive.at.main == compacted {
             decisive.at
         } else if decisive.at == self.newest.at {
-            return Remains::None;
+            return Retained::None;
         } else {
             decisive.at.next()
         };
         match self.older.first() {
-            Some(oldest) if oldest < keep => Remains::From(keep),
-            _ => Remains::All,
+            Some(oldest) if oldest < keep => Retained::From(keep),
+            _ => Retained::All,
         }
     }
 
@@ -236,22 +236,22 @@ mod tests {
 
     #[test]
     fn compaction_keeps_what_reads_at_its_revision_need() {
-        let from = |main| Remains::From(RevisionKey::first_of(main));
+        let from = |main| Retained::From(RevisionKey::first_of(main));
         for (changes, compacted, remains) in [
-            ("p", 2, Remains::All),
-            ("p", 9, Remains::All),
-            ("pp", 2, Remains::All),
+            ("p", 2, Retained::All),
+            ("p", 9, Retained::All),
+            ("pp", 2, Retained::All),
             ("pp", 3, from(3)),
             ("pp--p", 5, from(3)),
             ("pp.", 3, from(3)),
             ("pp.", 4, from(4)),
-            ("pp.", 5, Remains::None),
-            (".", 2, Remains::All),
-            (".", 3, Remains::None),
+            ("pp.", 5, Retained::None),
+            (".", 2, Retained::All),
+            (".", 3, Retained::None),
             ("pp.-p", 4, from(4)),
-            ("pp.-p", 5, Remains::From(RevisionKey { main: 4, sub: 1 })),
+            ("pp.-p", 5, Retained::From(RevisionKey { main: 4, sub: 1 })),
             ("pp.-p", 6, from(6)),
-            ("--p", 3, Remains::All),
+            ("--p", 3, Retained::All),
         ] {
             assert_eq!(history(changes).remains(compacted), remains, "{changes} at {compacted}");
         }

@@ -94,8 +94,8 @@ fn answers_come_from_members_and_claim_no_more_than_was_sent() {
     assert_eq!(check(leader, answer(21)), Err(Misbehaviour::Inconsistent));
     let refusal = |index| raftpb::Message { reject: true, ..answer(index) };
     assert_eq!([check(leader, refusal(8)), check(leader, refusal(9))], [Ok(false), Ok(true)]);
-    let stranger = ValidationContext { matched: None, ..leader };
-    assert_eq!(check(stranger, answer(20)), Err(Misbehaviour::Stranger));
+    let unknown_peer = ValidationContext { matched: None, ..leader };
+    assert_eq!(check(unknown_peer, answer(20)), Err(Misbehaviour::Stranger));
     let candidate = ValidationContext { role: StateRole::Candidate, ..MEMBER };
     let vote = || message(Wire::MsgVoteResp);
     assert_eq!(check(candidate, vote()), Err(Misbehaviour::Inconsistent));

@@ -16,7 +16,7 @@ use super::Node;
 use crate::config::Config;
 use crate::error::Misbehaviour;
 use crate::ids::MemberId;
-use crate::raft::lost_data::{Blank, Course};
+use crate::raft::lost_data::{Blank, Handling};
 use crate::raft::message::snapshot_index;
 
 /// Requests that are ignored after a snapshot was sent: they left before it arrived.
@@ -57,7 +57,7 @@ struct Request {
 
 /// The result of a request for a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Asked {
+pub(crate) enum SnapshotRequestResult {
     /// That member's loss was not known here.
     New,
     /// Nothing that others should hear of.
@@ -140,17 +140,17 @@ impl Node {
         true
     }
 
-    /// Judges a message to this member while it is blank.
+    /// Decides how to handle a message to this member while it is blank.
     pub(crate) fn check_for_blank(
         &mut self,
         blank: &Blank,
         from: MemberId,
         message: &raftpb::Message,
-    ) -> Result<Course, Misbehaviour> {
+    ) -> Result<Handling, Misbehaviour> {
         self.standing(from, false).check_envelope(from, message)?;
-        let (course, has_data) = blank.check(message);
+        let (handling, has_data) = blank.check(message);
         self.recovery.has_met_data |= has_data;
-        Ok(course)
+        Ok(handling)
     }
 
     /// Settles the vote after a blank member has stepped a message. If that brought a snapshot,
@@ -173,33 +173,33 @@ impl Node {
         &mut self,
         from: MemberId,
         message: &raftpb::Message,
-    ) -> Result<Asked, Misbehaviour> {
+    ) -> Result<SnapshotRequestResult, Misbehaviour> {
         self.standing(from, false).check_envelope(from, message)?;
         let raft = &self.node.raft;
         let (boot, term) = (message.blank_boot, raft.term);
         let is_leader = raft.state == StateRole::Leader && message.term == term;
         if !is_leader || raft.lead_transferee.is_some() || !self.has_member(from) {
-            return Ok(Asked::Known);
+            return Ok(SnapshotRequestResult::Known);
         }
         if !self.has_quorum_without(from) {
             // One of two: the other one's vote makes a new beginning, and what it acknowledged
             // before is counted no longer.
             self.step_down();
-            return Ok(Asked::SteppedDown);
+            return Ok(SnapshotRequestResult::SteppedDown);
         }
         let known = self.recovery.requests.get(&from);
         if let Some(known) = known.filter(|known| (known.boot, known.term) == (boot, term)) {
             if known.confirmed_by <= self.committed().get() {
                 self.send_confirmed(from);
             }
-            return Ok(Asked::Known);
+            return Ok(SnapshotRequestResult::Known);
         }
         let is_new = known.is_none_or(|known| known.boot != boot);
         if let Some(confirmed_by) = self.append_confirmation() {
             let request = Request { boot, term, confirmed_by, late: 0 };
             self.recovery.requests.insert(from, request);
         }
-        Ok(if is_new { Asked::New } else { Asked::Known })
+        Ok(if is_new { SnapshotRequestResult::New } else { SnapshotRequestResult::Known })
     }
 
     /// Whether `member` asked for a snapshot and does not have it yet: what it acknowledged before

@@ -5,7 +5,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use quorate_proto::etcdserverpb::{request_op, response_op};
 
-use super::words::{KeyValue, Span, answer, prefix_end, spans};
+use super::types::{KeyValue, Span, answer, prefix_end, spans};
 use super::{Answer, Ask, CallId, Client, Operation, Outcome, Result, unexpected, unpack};
 
 pub use pb::compare::CompareResult as CompareOp;

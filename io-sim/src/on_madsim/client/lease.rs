@@ -3,7 +3,7 @@
 use quorate_core::Request;
 use quorate_proto::etcdserverpb as pb;
 
-use super::words::answer;
+use super::types::answer;
 use super::{Client, Error, Result, unpack};
 
 /// Options of a grant.

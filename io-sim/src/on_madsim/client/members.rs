@@ -2,7 +2,7 @@
 
 use quorate_proto::etcdserverpb as pb;
 
-use super::words::answer;
+use super::types::answer;
 use super::{Answer, Ask, Client, Result, unexpected};
 
 answer! {

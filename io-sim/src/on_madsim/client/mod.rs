@@ -18,8 +18,8 @@ mod error;
 mod kv;
 mod lease;
 mod members;
+mod types;
 mod watch;
-mod words;
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -41,8 +41,8 @@ pub use lease::{
     LeaseTimeToLiveResponse,
 };
 pub use members::{Member, MemberListResponse, StatusResponse};
+pub use types::{KeyValue, ResponseHeader};
 pub use watch::{Event, EventType, WatchFilterType, WatchOptions, WatchResponse, WatchStream};
-pub use words::{KeyValue, ResponseHeader};
 
 use super::wire::{Answer, Ask};
 use crate::world::observe::{CallId, Operation, Outcome};

@@ -8,7 +8,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::mvccpb;
 
-use super::words::{KeyValue, Span, answer, spans};
+use super::types::{KeyValue, Span, answer, spans};
 use super::{Ask, Client, Error, REST, Result};
 
 pub use mvccpb::event::EventType;

@@ -1,4 +1,4 @@
-//! Workers, keepers and watchers: the clients of `world`, each as a task.
+//! Workers, lease clients and watchers: the clients of `world`, each as a task.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::on_madsim::host::now;
 use crate::on_madsim::wire::{Answer, Ask};
 use crate::world::client::request::final_write;
 use crate::world::client::watcher::{Look, Watcher, cancel};
-use crate::world::client::worker::{Keeper, TRIES_MAX, Worker, is_worth_a_retry};
+use crate::world::client::worker::{LeaseClient, TRIES_MAX, Worker, is_worth_a_retry};
 use crate::world::observe::{CallId, ClientId, Observation, Operation, Outcome};
 use crate::world::plan::{ClientCall, TimedCall};
 use crate::world::rng::{Purpose, Rng};
@@ -29,14 +29,14 @@ const TIMEOUT_S: [u64; 3] = [1, 3, 8];
 /// Interval at which an idle worker checks for work.
 const IDLE: Duration = Duration::from_millis(50);
 
-/// Starts all clients, numbered: workers, watchers, keepers.
+/// Starts all clients, numbered: workers, watchers, lease clients.
 pub(super) fn start(trial: &Arc<Trial>) {
     let shape = trial.plan.shape;
     let (workers, watchers) = (shape.workers as usize, shape.watchers as usize);
-    let keepers = shape.keepers as usize;
+    let lease_clients = shape.keepers as usize;
     let rng = |client: usize| Rng::new(trial.plan.seed, Purpose::Choice, client as u64);
     trial.course().owed = vec![Vec::new(); workers];
-    trial.course().leases = vec![0; keepers];
+    trial.course().leases = vec![0; lease_clients];
     for number in 0..workers {
         let caller = Caller { trial: trial.clone(), client: number, rng: rng(number) };
         trial.crowd.spawn(work(caller, Worker::new(number, &shape)));
@@ -49,11 +49,11 @@ pub(super) fn start(trial: &Arc<Trial>) {
         trial.course().watchers.push(watcher.clone());
         trial.crowd.spawn(watch(caller, watcher));
     }
-    for number in 0..keepers {
+    for number in 0..lease_clients {
         let client = workers + watchers + number;
         let mut caller = Caller { trial: trial.clone(), client, rng: rng(client) };
-        let keeper = Keeper::new(&mut caller.rng, number, &shape);
-        trial.crowd.spawn(keep(caller, keeper, number));
+        let lease_client = LeaseClient::new(&mut caller.rng, number, &shape);
+        trial.crowd.spawn(keep(caller, lease_client, number));
     }
 }
 
@@ -106,7 +106,7 @@ fn with<T>(worker: &Shared, look: impl FnOnce(&mut Worker) -> T) -> T {
     look(&mut worker.lock().unwrap_or_else(PoisonError::into_inner))
 }
 
-/// Makes a worker's planned calls when they are due, and the puts it owes before any other.
+/// Makes a worker's planned calls when they are due. Puts that must be repeated come first.
 async fn work(mut caller: Caller, worker: Worker) {
     let trial = caller.trial.clone();
     let places = worker.in_flight_max;
@@ -120,7 +120,7 @@ async fn work(mut caller: Caller, worker: Worker) {
         let owed = trial.course().owed[caller.client].pop();
         let due = client_calls.last().is_some_and(|planned_call| planned_call.at <= now());
         if let Some(key) = owed {
-            ring(&mut caller, &worker, key).await;
+            retry_last_put(&mut caller, &worker, key).await;
         } else if let (true, Some(planned_call)) = (due, client_calls.pop()) {
             let Ok(place) = room.clone().acquire_owned().await else { return };
             let (mut caller, worker) = (caller.clone(), worker.clone());
@@ -138,7 +138,7 @@ async fn work(mut caller: Caller, worker: Worker) {
 }
 
 /// Repeats the last put on a key until it is answered.
-async fn ring(caller: &mut Caller, worker: &Shared, key: u64) {
+async fn retry_last_put(caller: &mut Caller, worker: &Shared, key: u64) {
     let call = caller.trial.next_call();
     let member = with(worker, |worker| worker.node);
     let outcome = caller.call(member, call, final_write(key, call.0)).await;
@@ -185,19 +185,19 @@ async fn conclude(caller: &mut Caller, worker: &Shared, member: usize, outcome: 
 }
 
 /// Renews one lease until the last phase, in which all clients are idle.
-async fn keep(mut caller: Caller, mut keeper: Keeper, number: usize) {
+async fn keep(mut caller: Caller, mut lease_client: LeaseClient, number: usize) {
     let trial = caller.trial.clone();
     sleep(Duration::from_secs(1)).await;
     while trial.course().phase != Phase::Resting {
-        let (rest, request) = keeper.choose(now(), &mut caller.rng);
+        let (rest, request) = lease_client.choose(now(), &mut caller.rng);
         let until = now() + rest;
         if let Some(request) = request {
-            let (call, member) = (trial.next_call(), keeper.node);
+            let (call, member) = (trial.next_call(), lease_client.node);
             let outcome = caller.call(member, call, Operation::Request(request)).await;
-            if !keeper.learn(&outcome) {
-                keeper.node = caller.next_member(member);
+            if !lease_client.learn(&outcome) {
+                lease_client.node = caller.next_member(member);
             }
-            trial.course().leases[number] = keeper.lease;
+            trial.course().leases[number] = lease_client.lease;
         }
         sleep(Duration::from_nanos(until.saturating_sub(now()))).await;
     }

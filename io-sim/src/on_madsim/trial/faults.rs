@@ -21,11 +21,11 @@ const REVIVE_EVERY: Duration = Duration::from_millis(5);
 
 /// Starts the tasks that inject the faults and restart members.
 pub(super) fn start(trial: &Arc<Trial>) {
-    spawn(strike_all(trial.clone()));
+    spawn(inject_all(trial.clone()));
     spawn(revive(trial.clone()));
 }
 
-async fn strike_all(trial: Arc<Trial>) {
+async fn inject_all(trial: Arc<Trial>) {
     for timed_fault in trial.plan.faults.clone() {
         sleep_until(timed_fault.at).await;
         if trial.course().phase != Phase::Faults || trial.is_over() {

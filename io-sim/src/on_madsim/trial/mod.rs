@@ -2,7 +2,7 @@
 //! and another network.
 //!
 //! ```text
-//!   Plan --+-- calls   --> workers, watchers, keepers: a task each, on one node
+//!   Plan --+-- calls   --> workers, watchers, lease clients: a task each, on one node
 //!          +-- faults  --> madsim's kill, pause, clog; the host's disk and clock
 //!          `-- profile --> loss and latency of madsim's network, configuration of members
 //!   Observation --> the observer, as in `world`;   liveness phase --> recovery checks
@@ -110,7 +110,7 @@ struct TrialState {
     open: BTreeMap<CallId, ClientId>,
     answered: u64,
     fired: BTreeMap<&'static str, u64>,
-    /// The keepers' leases.
+    /// The lease clients' leases.
     leases: Vec<i64>,
     watchers: Vec<Arc<Mutex<Watcher>>>,
     /// Keys that each worker must put before the run may end.

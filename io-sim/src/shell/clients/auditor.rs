@@ -133,14 +133,14 @@ impl Auditor {
         let url = url(course.plan.is_secure, place, CLIENT_PORT);
         let Ok(url) = Url::parse(&url) else { return Some("no URL".to_owned()) };
         match course.dialer.get(&url, "/metrics", PAGE_BYTES_MAX).await {
-            Ok(page) => judge(&String::from_utf8_lossy(page.body())),
+            Ok(page) => find_leak(&String::from_utf8_lossy(page.body())),
             Err(why) => Some(why),
         }
     }
 }
 
 /// Finds remaining streams and calls in a page of metrics.
-fn judge(page: &str) -> Option<String> {
+fn find_leak(page: &str) -> Option<String> {
     let mut open: BTreeMap<&str, i64> = BTreeMap::new();
     for line in page.lines() {
         let Some((name, value)) = line.rsplit_once(' ') else { continue };
@@ -175,10 +175,10 @@ mod tests {
         let mut page = format!("# HELP\n{} 0\n", GAUGES[0]);
         page += &line(started, "Put", "", 3);
         page += &line(handled, "Put", ",grpc_code=\"OK\"", 2);
-        assert_eq!(judge(&page).as_deref(), Some("1 calls of Put"));
+        assert_eq!(find_leak(&page).as_deref(), Some("1 calls of Put"));
         page += &line(handled, "Put", ",grpc_code=\"Canceled\"", 1);
-        assert_eq!(judge(&page), None);
+        assert_eq!(find_leak(&page), None);
         page += &format!("{} 2\n", GAUGES[1]);
-        assert_eq!(judge(&page), Some(format!("{} 2", GAUGES[1])));
+        assert_eq!(find_leak(&page), Some(format!("{} 2", GAUGES[1])));
     }
 }

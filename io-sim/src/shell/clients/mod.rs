@@ -4,19 +4,19 @@
 //! |---|---|
 //! | `writer` | puts, gets, deletes, transactions; an impatient one leaves in the middle of them |
 //! | `watcher` | watches all keys and resumes after failures; sometimes stops reading for a while |
-//! | `keeper` | renews a lease with a key; a lease that ends too early is a violation |
+//! | `renewer` | renews a lease with a key; a lease that ends too early is a violation |
 //! | `auditor` | waits until all are served after the faults, and checks that nothing is left |
 //!
 //! Until the faults end, clients act at random. Then each has a task that must succeed in time.
 
 mod auditor;
 mod caller;
-mod keeper;
+mod renewer;
 mod watcher;
 mod writer;
 
 pub(super) use auditor::audit;
-pub(super) use keeper::keep;
+pub(super) use renewer::keep;
 pub(super) use watcher::follow;
 pub(super) use writer::write;
 

@@ -151,17 +151,17 @@ fn ended(key: Bytes) -> pb::WatchResponse {
 }
 
 impl<B: Build, O: Observer> World<B, O> {
-    /// A keeper does what is due for its lock.
+    /// A lease client does what is due for its lock.
     pub(super) fn go_on_locking(&mut self, client: usize, number: usize) {
-        let keeper = &mut self.clients.keepers[number];
-        let Some(locker) = &mut keeper.locker else { return };
-        let operation = locker.go_on(keeper.lease, &mut self.clients.rng[client]);
+        let lease_client = &mut self.clients.lease_clients[number];
+        let Some(locker) = &mut lease_client.locker else { return };
+        let operation = locker.go_on(lease_client.lease, &mut self.clients.rng[client]);
         self.ask_for_lock(client, number, operation);
     }
 
     pub(super) fn lock_concluded(&mut self, client: usize, outcome: Outcome) {
-        let Some(number) = self.clients.keeper_of(client) else { return };
-        let Some(locker) = &mut self.clients.keepers[number].locker else { return };
+        let Some(number) = self.clients.lease_client_of(client) else { return };
+        let Some(locker) = &mut self.clients.lease_clients[number].locker else { return };
         let (operation, held) = locker.learn(outcome);
         if let Some(LockResponse { key, header }) = held {
             let revision = header.map_or(0, |header| header.revision);
@@ -173,7 +173,7 @@ impl<B: Build, O: Observer> World<B, O> {
 
     fn ask_for_lock(&mut self, client: usize, number: usize, operation: Option<Operation>) {
         if let Some(operation) = operation {
-            let node = self.clients.keepers[number].node;
+            let node = self.clients.lease_clients[number].node;
             self.next_call();
             self.call(client, node, CallPurpose::Lock, operation);
         }

@@ -36,7 +36,7 @@ pub(super) struct Known<'a> {
     pub(super) revision: i64,
     /// Lease and mod revision of each key, as last seen.
     pub(super) keys: &'a [(i64, i64)],
-    /// IDs of the keepers' leases; 0 for none.
+    /// IDs of the lease clients' leases; 0 for none.
     pub(super) leases: &'a [i64],
     /// ID of its own lease; 0 for none.
     pub(super) lease: i64,

@@ -1,4 +1,4 @@
-//! Workers, which make planned calls, and keepers, which renew a lease.
+//! Workers, which make planned calls, and lease clients, which renew a lease.
 
 use std::collections::VecDeque;
 
@@ -119,7 +119,7 @@ impl Worker {
 }
 
 /// A client that renews one lease.
-pub(crate) struct Keeper {
+pub(crate) struct LeaseClient {
     pub(crate) lease: i64,
     ttl: i64,
     pub(crate) node: usize,
@@ -131,7 +131,7 @@ pub(crate) struct Keeper {
     pub(super) locker: Option<Locker>,
 }
 
-impl Keeper {
+impl LeaseClient {
     pub(crate) fn new(rng: &mut Rng, number: usize, shape: &Shape) -> Self {
         let node = number % shape.nodes as usize;
         let granted = 1_000 * (number as i64 + 1);
@@ -140,7 +140,7 @@ impl Keeper {
         Self { lease: 0, ttl, node, granted, is_waiting: false, idle_until: 0, locker: None }
     }
 
-    /// The same keeper, which also takes locks if there is a locker.
+    /// The same lease client, which also takes locks if there is a locker.
     pub(super) fn with_locker(self, locker: Option<Locker>) -> Self {
         Self { locker, ..self }
     }
@@ -247,7 +247,7 @@ impl<B: Build, O: Observer> World<B, O> {
         let call = self.next_call();
         let operation = match purpose {
             CallPurpose::Planned(number, _) => {
-                let leases: Vec<_> = self.clients.keepers.iter().map(|k| k.lease).collect();
+                let leases: Vec<_> = self.clients.lease_clients.iter().map(|k| k.lease).collect();
                 let client_call = self.plan.client_calls[number].client_call;
                 self.clients.workers[client].resolve(call, &leases, client_call)
             }
@@ -338,28 +338,28 @@ impl<B: Build, O: Observer> World<B, O> {
         self.queue.push(self.now() + rest, Class::Client, Event::Wake(client));
     }
 
-    pub(super) fn wake_keeper(&mut self, client: usize, number: usize) {
+    pub(super) fn wake_lease_client(&mut self, client: usize, number: usize) {
         if self.phase.is_last_wait() {
             return;
         }
         self.go_on_locking(client, number);
         let now = self.now();
         let rng = &mut self.clients.rng[client];
-        let keeper = &mut self.clients.keepers[number];
-        let (rest, request) = keeper.choose(now, rng);
+        let lease_client = &mut self.clients.lease_clients[number];
+        let (rest, request) = lease_client.choose(now, rng);
         self.queue.push(now + rest, Class::Client, Event::Wake(client));
         let Some(request) = request else { return };
-        let node = keeper.node;
+        let node = lease_client.node;
         self.next_call();
         self.call(client, node, CallPurpose::Lease, Operation::Request(request));
     }
 
     pub(super) fn lease_concluded(&mut self, client: usize, outcome: &Outcome) {
-        let Some(number) = self.clients.keeper_of(client) else { return };
-        let next = self.next_node(self.clients.keepers[number].node);
-        let keeper = &mut self.clients.keepers[number];
-        if !keeper.learn(outcome) {
-            keeper.node = next;
+        let Some(number) = self.clients.lease_client_of(client) else { return };
+        let next = self.next_node(self.clients.lease_clients[number].node);
+        let lease_client = &mut self.clients.lease_clients[number];
+        if !lease_client.learn(outcome) {
+            lease_client.node = next;
         }
     }
 }

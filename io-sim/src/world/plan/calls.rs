@@ -4,10 +4,10 @@ use crate::world::plain_text::worded_enum;
 
 worded_enum! {
     /// A call of a worker. Keys and leases are given by number: lease 0 is none, then come the
-    /// keepers' leases, then the worker's own newest one, then one that does not exist. A span is a
-    /// number of keys: 0 or 1 is only the first, 1000 all from it on, 999 none. Revisions count
-    /// back from the newest one that the client knows; those of one million and more are in the
-    /// future.
+    /// lease clients' leases, then the worker's own newest one, then one that does not exist. A
+    /// span is a number of keys: 0 or 1 is only the first, 1000 all from it on, 999 none. Revisions
+    /// count back from the newest one that the client knows; those of one million and more are in
+    /// the future.
     ClientCall {
         /// Puts a value that was never used before.
         Put "put" {

@@ -47,7 +47,7 @@ impl DeferredDeletion {
     pub(super) fn give_back(self, is_over: Arc<AtomicBool>) {
         let work = move || self.shorten_all(&is_over);
         // If no thread can be started, the files are deleted at once.
-        let _ = thread::Builder::new().name("leftovers".into()).spawn(work);
+        let _ = thread::Builder::new().name("file-deletion".into()).spawn(work);
     }
 
     fn shorten_all(mut self, is_over: &AtomicBool) {

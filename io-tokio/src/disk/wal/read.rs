@@ -55,7 +55,7 @@ pub fn open(
     remove_drafts(folder)?;
     // The process may have crashed after it renamed a segment, but before it synced the name.
     sync_folder(folder)?;
-    let Whole { identity, names, tail, folded } = Whole::read(folder, stored)?;
+    let ScannedLog { identity, names, tail, folded } = ScannedLog::read(folder, stored)?;
     let mut writer = LogWriter::resume(folder, names, tail, identity, settings)?;
     if folded.starts_over {
         writer.start_over(stored)?;
@@ -69,20 +69,20 @@ pub fn read(
     folder: &Path,
     stored: &SnapshotMetadata,
 ) -> Result<(MemberIdentity, FoundLog, Vec<PathBuf>), StorageFault> {
-    let Whole { identity, names, folded, .. } = Whole::read(folder, stored)?;
+    let ScannedLog { identity, names, folded, .. } = ScannedLog::read(folder, stored)?;
     let segments = names.iter().map(|name| folder.join(name.to_string())).collect();
     Ok((identity, FoundLog { stored: stored.clone(), contents: folded.contents }, segments))
 }
 
 /// Everything read from a log.
-struct Whole {
+struct ScannedLog {
     identity: MemberIdentity,
     names: Names,
     tail: Tail,
     folded: Folded,
 }
 
-impl Whole {
+impl ScannedLog {
     fn read(folder: &Path, stored: &SnapshotMetadata) -> Result<Self, StorageFault> {
         let mut reading = Reading::new(stored);
         let names = name::list(folder)?;

@@ -75,10 +75,10 @@ impl Scan {
             };
         }
         let body = self.read(lengths.body())?;
-        self.judge(&body, lengths)
+        self.check_record(&body, lengths)
     }
 
-    fn judge(&mut self, body: &Bytes, lengths: Lengths) -> Result<Next, StorageFault> {
+    fn check_record(&mut self, body: &Bytes, lengths: Lengths) -> Result<Next, StorageFault> {
         let why = match frame::parse(body, lengths) {
             Ok(record) if self.accept(&record) => {
                 self.last = self.offset;

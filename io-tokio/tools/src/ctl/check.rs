@@ -96,12 +96,12 @@ fn sized<T>(load: &str, sizes: [T; 4]) -> Result<T, Failure> {
 }
 
 /// A test with many connections to one cluster, and the prefix of its keys.
-struct Trial {
+struct LoadTest {
     clients: Vec<Client>,
     prefix: String,
 }
 
-impl Trial {
+impl LoadTest {
     async fn start(count: usize, prefix: &str, session: &Session) -> Result<Self, Failure> {
         let mut clients = Vec::with_capacity(count);
         for _ in 0..count {
@@ -204,7 +204,7 @@ impl Results {
     }
 
     /// Formats the result; returns whether the test has passed.
-    fn judge(&self, limit: u32) -> (String, bool) {
+    fn verdict(&self, limit: u32) -> (String, bool) {
         let count = self.seconds.len() as f64;
         let rate = if self.took > 0.0 { count / self.took } else { 0.0 };
         let slowest = self.seconds.iter().copied().fold(0.0, f64::max);
@@ -239,7 +239,7 @@ impl Results {
 
 async fn perf(load: &str, prefix: &str, after: &After, session: &Session) -> Result<(), Failure> {
     let (limit, clients) = sized(load, [(150, 50), (1_000, 200), (8_000, 500), (15_000, 1_000)])?;
-    let trial = Trial::start(clients, prefix, session).await?;
+    let load_test = LoadTest::start(clients, prefix, session).await?;
     let mut ended = signals::ended()?;
     eprintln!("writing {limit} keys a second for {PERF_SECONDS} seconds");
     let ticks = tokio::time::interval(Duration::from_secs(1) / limit);
@@ -251,10 +251,10 @@ async fn perf(load: &str, prefix: &str, after: &After, session: &Session) -> Res
     let tried = tokio::select! {
         biased;
         () = ended.wait() => None,
-        results = trial.put_all(ticks.take_until(until), 256, 1_024) => Some(results),
+        results = load_test.put_all(ticks.take_until(until), 256, 1_024) => Some(results),
     };
-    match trial.delete_all().await {
-        Ok(revision) => trial.finish(revision, after).await?,
+    match load_test.delete_all().await {
+        Ok(revision) => load_test.finish(revision, after).await?,
         Err(failure) => {
             let text =
                 format!("FAIL: Cleanup failed during key deletion: ERROR({})\n", failure.text);
@@ -262,7 +262,7 @@ async fn perf(load: &str, prefix: &str, after: &After, session: &Session) -> Res
         }
     }
     let Some(results) = tried else { return Err(Failure::interrupted("interrupted")) };
-    let (text, is_well) = results.judge(limit);
+    let (text, is_well) = results.verdict(limit);
     command_line::print(text.as_bytes())?;
     if is_well { Ok(()) } else { Err(Failure::told()) }
 }
@@ -275,8 +275,8 @@ async fn datascale(
 ) -> Result<(), Failure> {
     let sizes = [(10_000, 50), (100_000, 200), (1_000_000, 500), (3_000_000, 1_000)];
     let (keys, clients) = sized(load, sizes)?;
-    let trial = Trial::start(clients, prefix, session).await?;
-    let client = &trial.clients[0];
+    let load_test = LoadTest::start(clients, prefix, session).await?;
+    let client = &load_test.clients[0];
     let endpoint = client.endpoints().next().unwrap_or_default();
     let resident = async |when: &str| {
         let page =
@@ -302,10 +302,10 @@ async fn datascale(
         )
         .as_bytes(),
     )?;
-    let results = trial.put_all(stream::iter((0..keys).map(|_| ())), 512, 512).await;
+    let results = load_test.put_all(stream::iter((0..keys).map(|_| ())), 512, 512).await;
     let used = resident("after").await? - before;
-    let revision = trial.delete_all().await?;
-    trial.finish(revision, after).await?;
+    let revision = load_test.delete_all().await?;
+    load_test.finish(revision, after).await?;
     let errors = results.errors();
     if !errors.is_empty() {
         command_line::print(errors.as_bytes())?;
@@ -323,7 +323,7 @@ mod tests {
     #[test]
     fn perf_check_tests_rate_slowest_request_and_deviation() {
         let results = Results { seconds: vec![0.01; 600], errors: BTreeMap::new(), took: 4.0 };
-        let (text, is_well) = results.judge(150);
+        let (text, is_well) = results.verdict(150);
         assert!(is_well);
         assert_eq!(
             text,
@@ -332,7 +332,7 @@ mod tests {
         );
         let errors = BTreeMap::from([("no".to_owned(), 2)]);
         let results = Results { seconds: vec![0.0, 0.7], errors, took: 1.0 };
-        let (text, is_well) = results.judge(150);
+        let (text, is_well) = results.verdict(150);
         assert!(!is_well);
         assert_eq!(
             text,

@@ -11,7 +11,7 @@ fn os(words: &[&str]) -> Vec<OsString> {
     words.iter().map(OsString::from).collect()
 }
 
-fn complaint(words: &[&str]) -> Reply {
+fn usage_error(words: &[&str]) -> Reply {
     let root = root();
     let all = [&["ctl"], words].concat();
     let error = root.clone().try_get_matches_from(&all).unwrap_err();
@@ -75,18 +75,18 @@ fn usage_errors_have_etcdctls_text() {
              syntax",
         ),
     ] {
-        let Reply { out, err, code } = complaint(words);
+        let Reply { out, err, code } = usage_error(words);
         assert_eq!((out.as_str(), code), ("", 1));
         let first = format!("Error: {told}\nUsage:\n  quorate ctl get [options] <key>");
         assert!(err.starts_with(&first), "{err}");
     }
-    let unknown = complaint(&["gett"]);
+    let unknown = usage_error(&["gett"]);
     assert_eq!(
         unknown.err,
         "Error: unknown command \"gett\" for \"quorate ctl\"\n\nDid you mean this?\n\tget\n\n\
          Run 'quorate ctl --help' for usage.\n"
     );
-    let group = complaint(&["lease", "nope"]);
+    let group = usage_error(&["lease", "nope"]);
     assert!(group.code == 0 && group.out.contains("\n  keep-alive  Keeps a lease alive\n"));
 }
 

@@ -46,7 +46,7 @@ pub(super) fn restore(
     if (flags.bump_revision > 0) != flags.mark_compacted {
         return Err(Failure::words("--mark-compacted required if --revision-bump > 0"));
     }
-    let cluster = judge_cluster(flags)?;
+    let cluster = check_cluster(flags)?;
     let (data_dir, wal_dir) = places(flags, called)?;
     let file = source::open(&flags.file, timeout)?;
     check_hash(&file, flags.skip_hash_check)?;
@@ -80,7 +80,7 @@ pub(super) fn restore(
 }
 
 /// Validates the flags as a server does that starts a new cluster.
-fn judge_cluster(flags: &Restore) -> Result<Bootstrap, Failure> {
+fn check_cluster(flags: &Restore) -> Result<Bootstrap, Failure> {
     let words = [
         format!("--name={}", flags.name),
         format!("--initial-cluster={}", flags.initial_cluster),

@@ -49,7 +49,7 @@ impl Run {
     }
 
     fn revision(&self) -> u64 {
-        self.oracle.judged.auth().revision
+        self.oracle.entry_check.auth().revision
     }
 
     fn order(&mut self, fill: impl FnOnce(&mut InternalRaftRequest)) {

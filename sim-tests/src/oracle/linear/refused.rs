@@ -148,12 +148,12 @@ fn waiting(
     }
     let mut waiting: BTreeMap<usize, Vec<Open>> = BTreeMap::new();
     for (place, operation) in operations.iter().enumerate() {
-        let is_judged = match operation.outcome {
+        let is_checked = match operation.outcome {
             Outcome::Refused(refusal) => is_about_state(refusal),
             Outcome::Ok(_) => is_about_leases(&operation.call),
             Outcome::Unknown => false,
         };
-        if has_step[place] || !is_judged {
+        if has_step[place] || !is_checked {
             continue;
         }
         let window = windows[place];

@@ -70,12 +70,12 @@ impl Right {
     }
 }
 
-fn judge(history: &History) -> Result<(), Violation> {
+fn check_history(history: &History) -> Result<(), Violation> {
     check(history, Settings::default())
 }
 
 fn said(history: &History) -> String {
-    judge(history).map_or_else(|violation| violation.what, |()| "fine".to_owned())
+    check_history(history).map_or_else(|violation| violation.what, |()| "fine".to_owned())
 }
 
 /// Puts a, reads it, puts a again without an answer, and reads that.
@@ -353,10 +353,10 @@ fn wgl_checker_agrees_on_corrupted_histories() {
     for seed in 0..1_200 {
         let right = random(seed, true);
         let opinion = is_linearizable(&right.operations);
-        let verdict = judge(&right.with_changes()).is_ok();
+        let verdict = check_history(&right.with_changes()).is_ok();
         let knows_all = right.operations.iter().all(|it| it.outcome != Outcome::Unknown);
         assert!(opinion == verdict || opinion && !knows_all, "seed {seed}: {opinion} {verdict}");
-        assert!(opinion || judge(&right.with_log()).is_err(), "seed {seed}");
+        assert!(opinion || check_history(&right.with_log()).is_err(), "seed {seed}");
         *(if verdict { &mut accepted } else { &mut rejected }) += 1;
     }
     assert!(rejected > 300 && accepted > 100, "{rejected} rejected, {accepted} accepted");

@@ -66,8 +66,8 @@ fn added(ids: &[(u64, bool)]) -> Outcome {
 fn said(seen: &[Observation]) -> String {
     let mut oracle = Membership::default();
     let all = [&[committed()], seen].concat();
-    let judged = all.iter().try_for_each(|seen| oracle.observe(Time::ZERO, seen));
-    judged.err().map_or_else(String::new, |violation| violation.what)
+    let checked = all.iter().try_for_each(|seen| oracle.observe(Time::ZERO, seen));
+    checked.err().map_or_else(String::new, |violation| violation.what)
 }
 
 #[test]

@@ -241,8 +241,8 @@ fn a_group_begins_with_what_all_have() {
     };
     let mut oracle = Raft::default();
     let mut told = |seen: Vec<Observation>| {
-        let judged = seen.iter().try_for_each(|seen| oracle.observe(Time::ZERO, seen));
-        judged.map_err(|violation| violation.what)
+        let checked = seen.iter().try_for_each(|seen| oracle.observe(Time::ZERO, seen));
+        checked.map_err(|violation| violation.what)
     };
     let begin =
         |member| [empty(member), persisting(member, 1, first.clone()), persisted(member, 1)];

@@ -135,9 +135,9 @@ fn events_outside_the_question_are_found() {
     let foreign = vec![created(2), frame(3, vec![put("other", 3)])];
     let expected = "stream 1: watch 0: events of revision 3, which has none for this watch";
     assert_eq!(said(create(3), foreign), expected);
-    let stranger = pb::WatchResponse { watch_id: 8, ..frame(3, vec![]) };
+    let unknown_watch = pb::WatchResponse { watch_id: 8, ..frame(3, vec![]) };
     assert_eq!(
-        said(create(3), vec![created(1), stranger]),
+        said(create(3), vec![created(1), unknown_watch]),
         "stream 1: a frame for watch 8, which does not exist"
     );
     assert_eq!(

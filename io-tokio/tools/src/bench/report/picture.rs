@@ -24,7 +24,7 @@ const DECADE_STEPS: f64 = 20.0;
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 type Drawn = Result<(), Box<dyn Error>>;
 /// The name and the points of a line.
-type Course<'a> = (&'a str, Vec<(f64, f64)>);
+type NamedLine<'a> = (&'a str, Vec<(f64, f64)>);
 
 /// Draws the report and returns the SVG.
 pub(in crate::bench) fn draw(report: &Report<'_>) -> Result<String, String> {
@@ -42,7 +42,7 @@ fn draw_into(svg: &mut String, report: &Report<'_>) -> Drawn {
         report.benchmark, report.load.clients, report.load.connections, report.seconds
     );
     title.draw(&Text::new(text, (16, 12), (FONT, 20)))?;
-    let courses = |series: fn(&Stats) -> Vec<(f64, f64)>| -> Vec<Course<'_>> {
+    let courses = |series: fn(&Stats) -> Vec<(f64, f64)>| -> Vec<NamedLine<'_>> {
         let seen = report.tracks.iter().filter(|(_, stats)| stats.ops() > 0);
         seen.map(|(name, stats)| (*name, series(stats))).collect()
     };
@@ -88,13 +88,13 @@ fn rates(stats: &Stats) -> Vec<(f64, f64)> {
 }
 
 /// The range of an axis, which is never empty.
-fn bounds(courses: &[Course<'_>], of: fn(&(f64, f64)) -> f64) -> (f64, f64) {
+fn bounds(courses: &[NamedLine<'_>], of: fn(&(f64, f64)) -> f64) -> (f64, f64) {
     let all = || courses.iter().flat_map(|(_, points)| points.iter().map(of));
     let (least, most) = (all().fold(f64::INFINITY, f64::min), all().fold(0.0, f64::max));
     if least < most { (least, most) } else { (least.min(most), most.max(least.min(1.0)) + 1.0) }
 }
 
-fn distribution(area: &Area<'_>, courses: &[Course<'_>]) -> Drawn {
+fn distribution(area: &Area<'_>, courses: &[NamedLine<'_>]) -> Drawn {
     let ((least, most), (_, percentage_max)) =
         (bounds(courses, |it| it.0), bounds(courses, |it| it.1));
     let mut chart = ChartBuilder::on(area)
@@ -120,7 +120,7 @@ fn distribution(area: &Area<'_>, courses: &[Course<'_>]) -> Drawn {
     Ok(())
 }
 
-fn percentiles(area: &Area<'_>, courses: &[Course<'_>]) -> Drawn {
+fn percentiles(area: &Area<'_>, courses: &[NamedLine<'_>]) -> Drawn {
     let ((_, nines), (least, most)) = (bounds(courses, |it| it.0), bounds(courses, |it| it.1));
     let least = least.max(most / 1e6).max(1e-6);
     let mut chart = ChartBuilder::on(area)
@@ -143,7 +143,7 @@ fn percentiles(area: &Area<'_>, courses: &[Course<'_>]) -> Drawn {
     Ok(())
 }
 
-fn throughput(area: &Area<'_>, courses: &[Course<'_>]) -> Drawn {
+fn throughput(area: &Area<'_>, courses: &[NamedLine<'_>]) -> Drawn {
     let ((_, seconds), (_, most)) = (bounds(courses, |it| it.0), bounds(courses, |it| it.1));
     let mut chart = ChartBuilder::on(area)
         .caption("operations per second", (FONT, 16))

@@ -13,7 +13,7 @@ use quorate_sim_tests::second::{Opinions, ask_both, plan};
 use super::say;
 
 #[derive(Debug, Args)]
-pub(super) struct SecondArgs {
+pub(super) struct OnMadsimArgs {
     /// Number of seeds to run.
     #[arg(long, default_value_t = 100)]
     seeds: u64,
@@ -46,7 +46,7 @@ struct Sum {
 }
 
 /// Runs the seeds and prints the totals.
-pub(super) fn explore(args: &SecondArgs) -> Result<Found, io::Error> {
+pub(super) fn explore(args: &OnMadsimArgs) -> Result<Found, io::Error> {
     let (began, next) = (Instant::now(), AtomicU64::new(args.start));
     let end = args.start.saturating_add(args.seeds);
     let sum = Mutex::new(Sum::default());

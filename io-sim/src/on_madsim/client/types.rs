@@ -14,8 +14,8 @@ macro_rules! answer {
         impl $name {
             /// The member that answered, and its revision.
             #[must_use]
-            pub fn header(&self) -> Option<super::words::ResponseHeader> {
-                self.0.header.clone().map(super::words::ResponseHeader)
+            pub fn header(&self) -> Option<super::types::ResponseHeader> {
+                self.0.header.clone().map(super::types::ResponseHeader)
             }
         }
     };
@@ -157,28 +157,28 @@ macro_rules! spans {
             /// All keys from the named one to `end`, which is excluded.
             #[must_use]
             pub fn with_range(mut self, end: impl Into<Vec<u8>>) -> Self {
-                self.span = super::words::Span::Upto(end.into());
+                self.span = super::types::Span::Upto(end.into());
                 self
             }
 
             /// All keys from the named one on.
             #[must_use]
             pub fn with_from_key(mut self) -> Self {
-                self.span = super::words::Span::From;
+                self.span = super::types::Span::From;
                 self
             }
 
             /// All keys with the named prefix.
             #[must_use]
             pub fn with_prefix(mut self) -> Self {
-                self.span = super::words::Span::Prefix;
+                self.span = super::types::Span::Prefix;
                 self
             }
 
             /// All keys.
             #[must_use]
             pub fn with_all_keys(mut self) -> Self {
-                self.span = super::words::Span::All;
+                self.span = super::types::Span::All;
                 self
             }
         }

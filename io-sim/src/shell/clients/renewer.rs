@@ -30,21 +30,21 @@ const TTL_S: (u64, u64) = (4, 9);
 /// Renews one lease after another until the faults end. The last lease must survive until it is
 /// revoked.
 pub(in crate::shell) async fn keep(course: Rc<RunState>, number: u32) -> turmoil::Result {
-    let mut keeper = Keeper { caller: Caller::new(&course, number), granted: 0, held: None };
+    let mut renewer = Renewer { caller: Caller::new(&course, number), granted: 0, held: None };
     while !course.is_healed() {
-        keeper.go_on().await;
+        renewer.go_on().await;
     }
-    if timeout(DUE, keeper.renew_again()).await.is_err() {
+    if timeout(DUE, renewer.renew_again()).await.is_err() {
         course.client_log.miss(format!("client {number} cannot keep a lease alive"));
     }
-    if timeout(DUE, keeper.give_up()).await.is_err() {
+    if timeout(DUE, renewer.give_up()).await.is_err() {
         course.client_log.miss(format!("client {number} cannot revoke its lease"));
     }
     leave(&course.at_work);
     Ok(())
 }
 
-struct Keeper {
+struct Renewer {
     caller: Caller,
     /// Number of requested leases.
     granted: i64,
@@ -64,7 +64,7 @@ struct Held {
 
 type Renewals = (mpsc::Sender<pb::LeaseKeepAliveRequest>, Streaming<pb::LeaseKeepAliveResponse>);
 
-impl Keeper {
+impl Renewer {
     /// Ensures that there is a lease with a key, and renews it until the stream ends.
     async fn go_on(&mut self) {
         if !self.have_lease().await {
