@@ -31,7 +31,7 @@ const URLS_MAX: usize = 8;
 /// Longest URL in a greeting: a host name has up to 253 bytes.
 const URL_BYTES_MAX: usize = 512;
 
-/// One member's routes to the others. See the module.
+/// One member's routes to the others.
 #[derive(Clone, Debug)]
 pub struct AddressBook {
     own: MemberId,

@@ -129,7 +129,7 @@ struct Claim {
     granted: u64,
 }
 
-/// Decides who may write how much. See the module.
+/// Decides who may write how much.
 #[derive(Debug, Default)]
 pub struct DiskBudget {
     /// The disks of the log and the store, and whether each is low.

@@ -52,7 +52,7 @@ use crate::time::{Duration, Time, Wake};
 /// Election timeouts for which a member keeps running after it was told of its removal.
 const REMOVAL_GRACE_ELECTIONS: u32 = 5;
 
-/// One member's consensus. See the module.
+/// One member's Raft state machine: elections, replication and read barriers.
 pub struct Replica {
     now: Time,
     next_tick: Time,

@@ -94,7 +94,7 @@ struct BatchInFlight {
     finished: Option<Revision>,
 }
 
-/// The key-value state machine. See the module.
+/// The key-value state machine.
 pub struct State {
     config: Config,
     now: Time,

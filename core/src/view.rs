@@ -19,7 +19,7 @@ use crate::input::{Memory, Role};
 use crate::mvcc::KvView;
 use crate::schema::history_id::HistoryId;
 
-/// A shared, immutable view. See the module.
+/// A shared, immutable view.
 #[derive(Clone)]
 pub struct View(Arc<ViewData>, HistoryId);
 

@@ -64,7 +64,7 @@ impl Verdict {
     }
 }
 
-/// Listens to a replay. See the module.
+/// Checks the replay of a recording with the oracles.
 #[derive(Default)]
 pub struct Checker {
     observations_max: usize,

@@ -52,7 +52,7 @@ fn seconds(ttl: i64) -> Duration {
     Duration::from_secs(u64::try_from(ttl).unwrap_or(0))
 }
 
-/// See the module.
+/// The primary's lease deadlines, and its revokes that are not applied yet.
 #[derive(Debug)]
 pub(super) struct Expiry {
     deadlines: BTreeMap<LeaseId, Time>,

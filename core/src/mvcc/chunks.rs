@@ -42,7 +42,7 @@ use crate::schema::record;
 /// Maximum number of keys in the first chunk.
 const FIRST_CHUNK_KEYS_MAX: usize = 10;
 
-/// A range request being answered in chunks of type `C`. See the module.
+/// A range request being answered in chunks of type `C`.
 #[derive(Debug)]
 pub struct Chunks<C = RangeResponse> {
     /// The part of the range not visited yet.

@@ -18,7 +18,7 @@ pub(crate) trait HasRevision: Clone {
     fn at(&self) -> RevisionKey;
 }
 
-/// The sequence. See the module.
+/// Items in order of revisions: appended at the end, removed at the front.
 #[derive(Clone, Debug)]
 pub(crate) struct RevisionList<T> {
     root: Option<Arc<Block<T>>>,

@@ -9,7 +9,7 @@ use quorate_proto::raftpb::{self, MessageType as Kind};
 
 use crate::ids::MemberId;
 
-/// See the module.
+/// The members to which replication is paused.
 #[derive(Default)]
 pub(crate) struct Paused {
     members: Vec<MemberId>,

@@ -28,7 +28,7 @@ const TIMEOUT_FACTOR: u32 = 4;
 /// Shortest such time-out: a shorter one proves nothing on a busy machine.
 const TIMEOUT_MIN: Duration = Duration::from_millis(1);
 
-/// The followers to ask. See the module.
+/// The followers that a leader asks to confirm a read barrier.
 #[derive(Default)]
 pub(crate) struct ReadQuorum {
     /// The followers that answered first when all were asked; with the leader they are a quorum.

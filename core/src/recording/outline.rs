@@ -9,7 +9,7 @@ use crate::error::Refusal;
 use crate::output::{Response, StateOutput};
 use crate::rng::mix;
 
-/// The outline of all outputs so far. See the module.
+/// The outline of all outputs so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Outline(u64);
 

@@ -71,8 +71,8 @@ pub(crate) struct Sending {
     pub(crate) may_forward: bool,
 }
 
-/// See the module. Ids rise and all time-outs are equally long, so the first is the next to time
-/// out.
+/// Proposals that wait to be applied. IDs rise and all timeouts are equally long, so the first
+/// is the next to time out.
 #[derive(Debug)]
 pub(crate) struct Pending {
     waiting: BTreeMap<RequestId, Proposal>,

@@ -21,7 +21,7 @@ use crate::storage::{StateRead, Table, Write};
 /// The row's name. Not in etcd.
 pub const NAME: &str = "quorate.history";
 
-/// How a history began. See the module.
+/// How a history began.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HistoryId {
     /// The revision before the first leader: 1 if the cluster began empty, else its snapshot's.

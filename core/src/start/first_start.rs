@@ -109,7 +109,7 @@ pub enum StartRefusal {
     Contradiction(String),
 }
 
-/// The machine. See the module.
+/// Decides whether a member without data founds a cluster, joins one, waits or refuses.
 #[derive(Debug)]
 pub struct Start {
     flags: Flags,

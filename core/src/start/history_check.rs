@@ -129,7 +129,7 @@ pub enum HistoryOutput {
     },
 }
 
-/// The machine. See the module.
+/// Compares a running member's history with those of its peers.
 #[derive(Debug)]
 pub struct HistoryCheck {
     own: Opened,

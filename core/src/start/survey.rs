@@ -20,7 +20,7 @@ pub(super) struct Target {
     outcome: Option<Result<Answer, String>>,
 }
 
-/// See the module.
+/// The responses and greetings that peers sent in one round of questions.
 #[derive(Debug, Default)]
 pub(super) struct Survey {
     /// The newest greeting of each peer, oldest first.

@@ -30,7 +30,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Most samples kept: those of 30 days.
 const SAMPLES_MAX: u128 = 7_200;
 
-/// See the module. A failed compaction is requested again at the first check after its timeout.
+/// Requests automatic compactions. A failed one is repeated at the first check after its timeout.
 #[derive(Debug)]
 pub(crate) struct AutoCompactor {
     mode: AutoCompaction,

@@ -15,7 +15,7 @@ use crate::limits::{STREAM_BYTES_MAX, STREAM_FRAMES_MAX};
 use crate::tight_limits::{TightLimit, TightLimits};
 use crate::time::Time;
 
-/// See the module.
+/// One client's watch stream, with its watches, credit and queues.
 #[derive(Debug)]
 pub(super) struct Stream {
     /// Encoded size at which responses are split, for watches that asked for it.

@@ -12,7 +12,7 @@ use quorate_core::{Config, Machine, State, StateInput, StateOutput, View};
 /// Time for all slices of a compaction, in steps of three milliseconds.
 const STEPS: u32 = 500;
 
-/// See the module.
+/// A follower that applies recorded entries of etcd.
 pub(crate) struct Follower {
     state: State,
     pub(crate) rows: Rows,

@@ -12,7 +12,7 @@ use quorate_proto::mvccpb::{Event, KeyValue};
 /// One change of one key: its new value, or none if it was deleted.
 pub(crate) type Change = (Bytes, Option<Bytes>);
 
-/// See the module.
+/// A key store that keeps all records in one list.
 #[derive(Clone, Debug)]
 pub(crate) struct Memory {
     records: Vec<Event>,

@@ -64,7 +64,7 @@ pub(super) struct ClusterMember {
     pub(super) ip: Ipv4Addr,
 }
 
-/// A running cluster. See the module. Dropping it changes nothing, because madsim owns the nodes.
+/// A running cluster. Dropping it changes nothing, because madsim owns the nodes.
 pub struct Cluster {
     handle: Handle,
     pub(super) cluster_members: Vec<ClusterMember>,

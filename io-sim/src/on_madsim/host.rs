@@ -40,7 +40,7 @@ pub(super) struct PlannedCrash {
     pub(super) rest: u64,
 }
 
-/// The host of a member. See the module.
+/// A member's disk, clock and identity, which survive a power failure.
 pub(super) struct Host {
     pub(super) config: Config,
     pub(super) clock: Clock,

@@ -69,7 +69,7 @@ pub(super) struct Due {
     pub(super) sync: Option<u64>,
 }
 
-/// A run of a member. See the module.
+/// A member from its start until it loses power.
 pub(super) struct Member {
     pub(super) id: MemberId,
     pub(super) host: SharedHost,

@@ -63,7 +63,7 @@ pub struct TimedFault {
     pub until_ms: u64,
 }
 
-/// The plan of a run. See the module.
+/// The latencies, TLS settings and timed faults of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
     /// Seed of all random numbers.

@@ -16,7 +16,7 @@ pub(super) const DUE: Duration = Duration::from_secs(20);
 /// Interval between two checks.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// The shared state of a run. See the module.
+/// The shared state of a run.
 pub(super) struct RunState {
     pub(super) plan: Rc<Plan>,
     pub(super) client_log: ClientLog,

@@ -27,7 +27,7 @@ use super::observe::{CallId, Observation, Observer, Operation, Outcome, ShownCre
 use super::plan::AuthChange;
 use super::queue::Class;
 
-/// The auth admin. See the module.
+/// The client that changes users and roles.
 #[derive(Default)]
 pub(super) struct AuthAdmin {
     orders: VecDeque<AuthChange>,

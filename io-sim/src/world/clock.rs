@@ -10,7 +10,7 @@ use quorate_core::time::Time;
 
 const MILLION: u128 = 1_000_000;
 
-/// A member's clock. See the module.
+/// A member's clock.
 #[derive(Clone, Debug)]
 pub struct Clock {
     since: u64,

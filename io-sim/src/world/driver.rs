@@ -127,7 +127,7 @@ impl Phase {
     }
 }
 
-/// The simulator. See the module above.
+/// The simulator: members, network and clients, driven by one event queue.
 pub struct World<B: Build, O> {
     pub(super) build: B,
     pub(super) plan: Plan,

@@ -58,7 +58,7 @@ impl<B: Build, O: Observer> World<B, O> {
         }
     }
 
-    /// Whether a member without entries may be started now. See the module.
+    /// Whether a member without entries may be started now.
     pub(super) fn may_start_blank(&self, node: usize) -> bool {
         let member = &self.nodes[node];
         let flags = &member.identity.flags;

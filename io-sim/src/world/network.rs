@@ -76,7 +76,7 @@ pub struct Counts {
     pub resets: u64,
 }
 
-/// The network. See the module.
+/// The links between members and clients, with their faults.
 pub struct Network {
     members: usize,
     links: Vec<Link>,

@@ -117,7 +117,7 @@ pub(super) struct PlannedCrash {
     pub(super) rest: u64,
 }
 
-/// See the module.
+/// A simulated member: its two state machines, clock and disk.
 pub(super) struct Node<B: Build> {
     pub(super) config: Config,
     pub(super) machines: Option<Machines<B>>,

@@ -118,7 +118,7 @@ impl Wanted {
     }
 }
 
-/// The operator. See the module.
+/// The client that makes membership changes.
 #[derive(Default)]
 pub(super) struct Operator {
     queued_changes: VecDeque<MemberChange>,

@@ -478,7 +478,7 @@ pub struct TimedCall {
     pub client_call: ClientCall,
 }
 
-/// The plan of a run. See the module.
+/// Everything that determines a run: seed, cluster size, faults and calls.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
     /// Seed of all random numbers drawn during the run.

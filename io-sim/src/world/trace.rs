@@ -48,7 +48,7 @@ pub struct Step {
     pub lines: Vec<Line>,
 }
 
-/// The trace of a run. See the module.
+/// The running hash of all steps, and the lines that were asked for.
 #[derive(Default)]
 pub struct Trace {
     hash: u128,

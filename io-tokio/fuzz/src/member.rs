@@ -50,7 +50,7 @@ pub struct Slow {
     pub store: bool,
 }
 
-/// A member. See the module.
+/// A member that runs on the current thread.
 pub struct Member {
     config: Config,
     /// The member's clock.

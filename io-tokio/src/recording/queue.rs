@@ -23,7 +23,7 @@ pub(super) enum Work {
     Gap,
 }
 
-/// The queue. See the module.
+/// Carries events from the state's thread to the recorder's.
 #[derive(Default)]
 pub(super) struct Queue {
     content: Mutex<Content>,

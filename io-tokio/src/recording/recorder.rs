@@ -20,7 +20,7 @@ use crate::version;
 /// How long a member that stops waits until its last events are written.
 const END_MAX: Duration = Duration::from_millis(500);
 
-/// Records the events of one state. See the module.
+/// Records the events of one state.
 pub(crate) struct Recorder {
     queue: Arc<Queue>,
     writer: Option<JoinHandle<()>>,

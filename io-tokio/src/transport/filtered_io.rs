@@ -21,7 +21,7 @@ use super::authority_rewriter::AuthorityRewriter;
 use super::ping_limit::{Answers, Pings};
 use super::refusal_log::Resets;
 
-/// A connection whose bytes are inspected. See the module.
+/// A connection whose bytes are inspected.
 #[derive(Debug)]
 pub(super) struct FilteredIo<T> {
     io: T,

@@ -33,7 +33,7 @@ const SMALL_BYTES: usize = 256;
 /// The list of frames keeps this capacity between two reads.
 const FRAMES_KEPT: usize = 16;
 
-/// A connection whose small DATA frames are merged as they are read. See the module.
+/// A connection whose small DATA frames are merged as they are read.
 #[derive(Debug)]
 pub(super) struct Merged<T> {
     io: T,

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use super::say_error;
 
-/// The minutes that were reported. See the module.
+/// The minutes that were reported.
 pub(super) struct EachMinute {
     began: Instant,
     minutes_said: AtomicU64,

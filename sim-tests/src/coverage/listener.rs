@@ -18,7 +18,7 @@ use super::fields::Fields;
 use super::inputs::{name_of_replica_input, name_of_state_input, notable};
 use crate::scenario::Members;
 
-/// Opens the members of `core`, and listens. See the module.
+/// Opens the members of `core`, and listens.
 pub(super) struct Listener {
     notes: Notes,
 }

@@ -80,7 +80,7 @@ struct Lease {
     keys: BTreeSet<Bytes>,
 }
 
-/// The complete state. See the module.
+/// The reference model's complete state.
 #[derive(Clone, Debug)]
 pub struct Model {
     settings: Settings,

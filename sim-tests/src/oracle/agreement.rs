@@ -27,7 +27,7 @@ const DAMAGE: &str = "a damaged row, for a test";
 /// Most hashes of a run that are compared with the model.
 const HASHES_MAX: usize = 4;
 
-/// The oracle. See the module.
+/// Checks that members that applied the same entries have the same state.
 #[derive(Debug, Default)]
 pub struct Agreement {
     digests: BTreeMap<u64, (u64, MemberId)>,

@@ -64,7 +64,7 @@ struct PendingCall {
     checked: Option<Result<(), Refusal>>,
 }
 
-/// The oracle. See the module.
+/// Checks that requests succeed exactly if the user's permissions allow them.
 #[derive(Debug, Default)]
 pub struct Rights {
     entry_check: Judged,

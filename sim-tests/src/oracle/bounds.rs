@@ -23,7 +23,7 @@ const NAME: &str = "bounds";
 /// Maximum size of all batches on their way to the log, in bytes.
 const UNPERSISTED_BYTES_MAX: u64 = 256 << 20;
 
-/// The oracle. See the module.
+/// Checks that queues and messages stay within their limits.
 #[derive(Debug)]
 pub struct Bounds {
     apply_bytes_max: u64,

@@ -33,7 +33,7 @@ use super::wrong;
 
 const NAME: &str = "compaction";
 
-/// The oracle. See the module.
+/// Checks that compactions remove and keep the history that they should.
 #[derive(Debug, Default)]
 pub struct Compaction {
     /// Time for which automatic compaction keeps history; 0 if it is off.

@@ -26,7 +26,7 @@ use super::wrong;
 
 const NAME: &str = "durability";
 
-/// The oracle. See the module.
+/// Checks that members acknowledge only durable data, and never lose it.
 #[derive(Debug, Default)]
 pub struct Durability {
     logs: Logs,

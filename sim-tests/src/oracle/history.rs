@@ -20,7 +20,7 @@ const FIRST_TERM: Term = Term(1);
 /// The entries of the first term.
 type Beginning = BTreeMap<LogIndex, Bytes>;
 
-/// The oracle. See the module.
+/// Checks that all serving members of one cluster ID have one history.
 #[derive(Debug, Default)]
 pub(super) struct OneHistory {
     reference: Option<Beginning>,

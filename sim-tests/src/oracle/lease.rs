@@ -107,7 +107,7 @@ struct Proposal {
     applied: LogIndex,
 }
 
-/// The oracle. See the module.
+/// Checks that leases end neither early nor late, and only by the leader.
 #[derive(Debug, Default)]
 pub struct Lease {
     pace: Pace,

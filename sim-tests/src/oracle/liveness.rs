@@ -68,7 +68,7 @@ fn scale(span: Duration, times: u64, by: u64) -> Duration {
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
 }
 
-/// The oracle. See the module.
+/// Checks that the cluster works again after the faults end.
 #[derive(Debug, Default)]
 pub struct Liveness {
     pace: Pace,

@@ -10,7 +10,7 @@ use crate::model::{Model, Settings};
 
 const NAME: &str = "locks";
 
-/// The oracle. See the module.
+/// Checks that a client that acquires a lock is first in its queue.
 #[derive(Debug, Default)]
 pub struct Locks {
     /// Key and revision of each lock that a client got.

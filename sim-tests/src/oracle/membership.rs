@@ -34,7 +34,7 @@ use crate::history;
 
 const NAME: &str = "membership";
 
-/// The oracle. See the module.
+/// Checks that Raft's configuration equals the stored members.
 #[derive(Debug, Default)]
 pub struct Membership {
     /// The initial members, if they were set before the first entry seen.

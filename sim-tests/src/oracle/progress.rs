@@ -16,7 +16,7 @@ const NAME: &str = "progress";
 /// Time for messages, and for members with tight limits.
 const SLACK: Duration = Duration::from_secs(2);
 
-/// The oracle. See the module.
+/// Checks that idle watches get the progress notifications that they asked for.
 #[derive(Debug, Default)]
 pub struct Progress {
     /// Longest time between two notifications.

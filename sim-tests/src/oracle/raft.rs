@@ -31,7 +31,7 @@ const NAME: &str = "raft";
 /// it, and all members have them committed from the start.
 const BOOTSTRAP_TERM: u64 = 1;
 
-/// The oracle. See the module.
+/// Checks Raft's safety properties at every event.
 #[derive(Debug, Default)]
 pub struct Raft {
     logs: Logs,

@@ -24,7 +24,7 @@ const NAME: &str = "membership";
 /// The voters, and whether each has started.
 type Voters = Vec<(u64, bool)>;
 
-/// The oracle. See the module.
+/// Checks the refusals of membership changes for lack of started members.
 #[derive(Debug, Default)]
 pub struct Reconfig {
     committed: u64,

@@ -23,7 +23,7 @@ type Version = (u32, u32);
 /// The cluster's version, and the target of a downgrade that is enabled.
 type Decided = (Option<Version>, Option<Version>);
 
-/// The oracle. See the module.
+/// Checks that the cluster version falls only by a downgrade.
 #[derive(Debug, Default)]
 pub struct Versions {
     committed: u64,

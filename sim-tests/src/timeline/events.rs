@@ -100,7 +100,7 @@ struct Disk {
     applied: u64,
 }
 
-/// An observer that describes a run. See the module.
+/// An observer that describes a run.
 #[derive(Debug, Default)]
 pub struct EventLog {
     pub(super) events: Vec<Event>,

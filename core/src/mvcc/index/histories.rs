@@ -17,7 +17,7 @@ use super::history::History;
 /// Histories per chunk: with its reference counts, a chunk fills an allocation of 320 bytes.
 const CHUNK: usize = 7;
 
-/// The histories, in order of their keys. See the module.
+/// The histories, in order of their keys.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Histories {
     chunks: Vec<Arc<[History; CHUNK]>>,

@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 
 use crate::storage::leading_number;
 
-/// The strings. See the module.
+/// Sorted keys of one node, in one allocation.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Keys {
     bytes: Vec<u8>,

@@ -57,7 +57,7 @@ use crate::schema::RevisionKey;
 use tree::{Change, Node, Summary};
 use walk::Bounds;
 
-/// The index. See the module.
+/// Maps each key to the revisions that changed it.
 #[derive(Clone, Debug, Default)]
 pub struct Index {
     root: Arc<Node>,

@@ -75,7 +75,7 @@ impl ConnectOptions {
     }
 }
 
-/// A client of the cluster. See the module.
+/// A client of the cluster.
 #[derive(Clone, Debug)]
 pub struct Client {
     endpoints: Vec<SocketAddr>,

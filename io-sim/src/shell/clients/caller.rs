@@ -30,7 +30,7 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Larger than any message here.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
-/// A client with one connection. See the module.
+/// A client with one connection.
 pub(super) struct Caller {
     pub(super) id: ClientId,
     pub(super) course: Rc<RunState>,

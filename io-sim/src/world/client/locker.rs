@@ -44,7 +44,7 @@ enum Stage {
     Leaving,
 }
 
-/// A client that takes locks. See the module.
+/// A client that takes locks.
 #[derive(Debug, Default)]
 pub(in crate::world) struct Locker {
     stage: Stage,

@@ -29,7 +29,7 @@ struct Kept {
     entries: VecDeque<Entry>,
 }
 
-/// The log's part of the disk. See the module.
+/// The log's part of the disk.
 #[derive(Default)]
 pub struct Log {
     durable: Kept,

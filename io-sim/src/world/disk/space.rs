@@ -17,7 +17,7 @@ const SCALE: u64 = 4 << 10;
 /// Number of pieces in which work is written.
 const PIECES: u64 = 8;
 
-/// The space on a member's disk. See the module.
+/// The space on a member's disk.
 pub(in crate::world) struct Space {
     budget: DiskBudget,
     schedule: DefragmentationSchedule,

@@ -10,7 +10,7 @@ use super::kept;
 use crate::world::rng::Rng;
 use crate::world::table::Content;
 
-/// The store's part of the disk. See the module.
+/// The store's part of the disk.
 #[derive(Default)]
 pub struct Store {
     /// The content that readers see.

@@ -213,7 +213,7 @@ impl ReplayedMember {
     }
 }
 
-/// Rows that change below their readers. See the module above.
+/// Rows that change below their readers.
 struct SharedRows(RwLock<Rows>);
 
 impl SharedRows {

@@ -15,7 +15,7 @@ use super::Planted;
 
 pub(super) const TERM: u64 = 1;
 
-/// The replication state machine. See the module.
+/// A replica whose leader never changes.
 pub struct ToyReplica {
     me: MemberId,
     peers: Vec<MemberId>,

@@ -21,7 +21,7 @@ use quorate_proto::mvccpb;
 use super::Planted;
 use super::replica::snapshot_metadata;
 
-/// The state machine. See the module.
+/// A state machine that supports only puts and watches.
 pub struct ToyState {
     config: Config,
     planted: Planted,

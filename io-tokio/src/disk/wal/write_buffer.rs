@@ -19,7 +19,7 @@ const SHARED_BYTES_MIN: usize = 4 << 10;
 /// Maximum number of parts in one write: Linux takes no more.
 const PARTS_MAX: usize = 1024;
 
-/// See the module.
+/// Frames that wait to be written to the log.
 #[derive(Debug, Default)]
 pub(super) struct Frames {
     copied: Vec<u8>,

@@ -27,7 +27,7 @@ struct Life {
     dead_from: Time,
 }
 
-/// The tokens of all members. See the module.
+/// The tokens of all members.
 #[derive(Debug, Default)]
 pub(super) struct TokenTimes {
     pace: Pace,

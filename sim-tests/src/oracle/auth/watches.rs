@@ -15,7 +15,7 @@ use super::{at, may_read};
 use crate::model::auth::Auth;
 use crate::oracle::watch::is_denied;
 
-/// The open streams. See the module.
+/// The open streams.
 #[derive(Debug, Default)]
 pub(super) struct Watches {
     /// The user of each stream; `None` if it may watch all keys.

@@ -27,7 +27,7 @@ const QUESTIONS_AT_ONCE: usize = 16;
 /// Interval of questions for the member's version.
 const VERSION_INTERVAL: Duration = Duration::from_secs(4);
 
-/// See the module. It is used as long as the member speaks etcd's protocol.
+/// A link with an etcd member, used as long as that member speaks etcd's protocol.
 pub(in super::super) struct Link<'a> {
     pub(in super::super) context: &'a PeerContext,
     pub(in super::super) to: MemberId,

@@ -32,7 +32,7 @@ pub(super) type Failure = (StatusCode, String);
 /// Largest request that is not a message of raft.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 
-/// See the module.
+/// Serves etcd's peer protocol over HTTP.
 #[derive(Clone)]
 pub struct EtcdPages {
     context: Arc<PeerContext>,
