@@ -1,9 +1,11 @@
 //! Retired names: private metaphors, replaced by the field's terms.
 
+use std::fmt::Display;
+
 use super::rules::Finding;
 use super::scan::Source;
 
-/// Words that no name may contain, and their replacements.
+/// Words that no identifier, string literal or file name may contain, and their replacements.
 const NAMES: &[(&str, &str)] = &[
     ("afterlife", "upgraded connection"),
     ("amended", "overlay"),
@@ -14,6 +16,7 @@ const NAMES: &[(&str, &str)] = &[
     ("deed", "client call"),
     ("deserter", "impatient writer"),
     ("doom", "planned crash"),
+    ("door", "baseline server"),
     ("doubt", "reason"),
     ("dress", "attach"),
     ("duty", "task"),
@@ -23,9 +26,12 @@ const NAMES: &[(&str, &str)] = &[
     ("foresight", "precheck"),
     ("guest", "waiter"),
     ("haste", "priority"),
+    ("heads", "key metadata, or headers"),
     ("image", "snapshot"),
     ("ink", "style"),
     ("intake", "filtered I/O"),
+    ("judge", "reference etcd, oracle, or check"),
+    ("judged", "checked"),
     ("landing", "snapshot receiver"),
     ("lane", "queue"),
     ("lately", "record cache"),
@@ -44,6 +50,7 @@ const NAMES: &[(&str, &str)] = &[
     ("patience", "timeout"),
     ("penance", "penalty delay"),
     ("pinch", "tight limit"),
+    ("platter", "fault-injecting file system"),
     ("porch", "pending connections"),
     ("recipe", "procedure"),
     ("reign", "leadership"),
@@ -53,6 +60,7 @@ const NAMES: &[(&str, &str)] = &[
     ("solitude", "single member"),
     ("steward", "auth admin"),
     ("stint", "run"),
+    ("stranger", "unknown peer"),
     ("tally", "counters, or stats"),
     ("trail", "history"),
     ("vital", "member status"),
@@ -76,48 +84,66 @@ const EVERYWHERE: &[&str] = &[
     "steward",
 ];
 
-/// Names in schedule files and flags, which users see and which therefore stay.
-const VISIBLE: &[&str] = &["image_cut", "image_late", "image_twice", "mark_compacted", "pinch"];
+/// Retired words that are also ordinary English, which string literals may contain.
+const ORDINARY: &[&str] = &["doubt", "lot", "mark"];
 
-/// Longer identifiers, such as the names of tests, are sentences and may use these words.
-const SENTENCE_WORDS_MIN: usize = 5;
+/// Released names, which must stay: the beginning of a path, and the names that it may use.
+const RELEASED: &[(&str, &[&str])] = &[
+    // Public Rust items.
+    ("", &["Stranger", "image_cut", "image_late", "image_twice", "pinch"]),
+    ("io-tokio/src/http/access.rs", &["judge"]),
+    ("io-tokio/src/transport/", &["STRANGERS_MAX", "judge"]),
+    ("sim-tests/", &["Judged", "Judges", "judges"]),
+    // Keywords of schedules, stored names, an HTTP path and a flag.
+    ("io-sim/src/world/plan/text.rs", &["chore", "weather"]),
+    ("core/src/storage.rs", &["heads"]),
+    ("io-tokio/src/disk/store/generation.rs", &["quorate_tally"]),
+    ("io-tokio/", &["vitals", "mark_compacted"]),
+];
 
-/// Files of deprecated aliases, which need the old names.
-fn is_exempt(path: &str) -> bool {
-    path.ends_with("src/renamed.rs")
-}
+/// Words that a folder still uses: the beginning of a path, and the words. This list only shrinks.
+const PENDING: &[(&str, &[&str])] = &[
+    ("benches/", &["door", "heads", "judged", "ledger", "mailbox", "platter"]),
+    (
+        "io-tokio/program/tests/",
+        &["heads", "image", "judge", "judged", "luck", "platter", "recipe", "stranger"],
+    ),
+];
 
-/// Finds retired words in the names, comments and documents of a file. String literals are skipped.
+/// Finds retired words in a file's path, identifiers, string literals, comments and prose.
 pub(crate) fn names(source: &Source) -> Vec<Finding> {
-    if is_exempt(&source.path) {
+    // The aliases and this list need the old names.
+    if ["src/renamed.rs", "tidy/retired.rs"].iter().any(|end| source.path.ends_with(end)) {
         return Vec::new();
     }
     let mut findings = Vec::new();
-    let mut add = |line: usize, word: &str| {
+    let mut add = |place: &dyn Display, word: &str| {
         let better = NAMES.iter().find(|(old, _)| *old == word).map_or("", |(_, new)| new);
         findings.push(Finding {
             rule: "retired",
             path: source.path.clone(),
-            subject: format!("{line} {word}"),
+            subject: format!("{place} {word}"),
             why: format!("{word} is retired: {better}"),
         });
     };
-    let is_rust = source.is_rust();
-    for (number, (line, code)) in source.text.lines().zip(source.code.lines()).enumerate() {
+    for name in split_names(&source.path) {
+        retired_in(name, &source.path).into_iter().for_each(|word| add(&"path", word));
+    }
+    for (number, (line, code)) in (1..).zip(source.text.lines().zip(source.code.lines())) {
         let is_comment = line.trim_start().starts_with("//");
-        if is_rust && !is_comment {
-            for name in code.split(|it: char| !it.is_ascii_alphanumeric() && it != '_') {
-                let parts = parts(name);
-                let is_name = parts.len() < SENTENCE_WORDS_MIN && !VISIBLE.contains(&name);
-                for part in parts.iter().filter(|part| is_name && is_listed(part)) {
-                    add(number + 1, part.strip_suffix('s').filter(|it| is_old(it)).unwrap_or(part));
+        if source.is_rust() && !is_comment {
+            for name in split_names(line) {
+                for word in retired_in(name, &source.path) {
+                    if !ORDINARY.contains(&word) || split_names(code).any(|it| it == name) {
+                        add(&number, word);
+                    }
                 }
             }
         } else if is_comment || is_text(&source.path) {
             let words = line.split(|it: char| !it.is_ascii_alphabetic());
             for word in words.map(str::to_ascii_lowercase) {
                 if EVERYWHERE.contains(&word.as_str()) {
-                    add(number + 1, &word);
+                    add(&number, &word);
                 }
             }
         }
@@ -130,12 +156,22 @@ fn is_text(path: &str) -> bool {
     [".md", ".sh", ".proto"].iter().any(|kind| path.ends_with(kind))
 }
 
-fn is_old(word: &str) -> bool {
-    NAMES.iter().any(|(old, _)| *old == word)
+fn split_names(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|it: char| !it.is_ascii_alphanumeric() && it != '_').filter(|name| !name.is_empty())
 }
 
-fn is_listed(word: &str) -> bool {
-    is_old(word) || word.strip_suffix('s').is_some_and(is_old)
+/// The retired words in a name, singular or plural, unless the file at `path` may use it.
+fn retired_in(name: &str, path: &str) -> Vec<&'static str> {
+    let is_in = |list: &[(&str, &[&str])], item: &str| {
+        list.iter().any(|(prefix, items)| path.starts_with(prefix) && items.contains(&item))
+    };
+    let find = |part: &String| {
+        let singular = part.strip_suffix('s').unwrap_or(part);
+        NAMES.iter().map(|(old, _)| *old).find(|old| old == part || *old == singular)
+    };
+    let parts = parts(name);
+    let words = parts.iter().filter_map(find);
+    words.filter(|word| !is_in(RELEASED, name) && !is_in(PENDING, word)).collect()
 }
 
 /// Splits an identifier: `read_queue`, `ReadQueue` and `READ_QUEUE` have two words each.
@@ -166,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_use_of_a_retired_word_is_found() {
+    fn retired_words_are_found_in_names_and_prose() {
         let (word, shout) = (NAMES[0].0, NAMES[0].0.to_ascii_uppercase());
         for text in [format!("let my_{word} = 1;"), format!("const {shout}S_MAX: u8 = 1;")] {
             assert_eq!(found("x.rs", &text), [format!("1 {word}")], "{text}");
@@ -179,10 +215,22 @@ mod tests {
     }
 
     #[test]
-    fn data_aliases_and_sentences_may_use_them() {
-        let word = NAMES[0].0;
-        assert!(found("x.rs", &format!("let a = \"{word}\";")).is_empty());
-        assert!(found("core/src/renamed.rs", &format!("type {word} = u8;")).is_empty());
-        assert!(found("x.rs", &format!("fn the_{word}_is_there_again() {{}}")).is_empty());
+    fn retired_words_are_found_in_strings_long_names_and_paths() {
+        assert_eq!(found("x.rs", r#"probe!("heads made anew");"#), ["1 heads"]);
+        assert_eq!(found("x.rs", "fn a_refusal_at_the_door_has_a_reason() {}"), ["1 door"]);
+        assert_eq!(found("scripts/recipe/an_image.txt", ""), ["path recipe", "path image"]);
+    }
+
+    #[test]
+    fn ordinary_words_are_allowed_only_in_strings() {
+        assert!(found("x.rs", r#"let a = "a lot";"#).is_empty());
+        assert_eq!(found("x.rs", "let lot = 1;"), ["1 lot"]);
+    }
+
+    #[test]
+    fn released_names_are_allowed_only_in_their_place() {
+        assert!(found("core/src/renamed.rs", "type Pinch = u8;").is_empty());
+        assert!(found("core/src/storage.rs", r#"let table = "heads";"#).is_empty());
+        assert_eq!(found("core/src/view.rs", r#"let table = "heads";"#), ["1 heads"]);
     }
 }
