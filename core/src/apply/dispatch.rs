@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 use quorate_proto::etcdserverpb::{self as pb, AlarmType, InternalRaftRequest};
-use quorate_proto::membershippb::DowngradeInfoSetRequest;
+use quorate_proto::membershippb::{ClusterVersionSetRequest, DowngradeInfoSetRequest};
 use quorate_proto::mvccpb::event::EventType;
 
 use super::{Outcome, ReplicatedState};
@@ -107,14 +107,7 @@ impl ReplicatedState {
         } else if let Some(alarm) = alarm {
             Ok(self.alarm(&alarm))
         } else if let Some(set) = cluster_version_set {
-            let before = self.members.version();
-            let mut writes: Vec<_> = self.members.apply_version(&set.ver).into_iter().collect();
-            writes.extend(self.apply_rules(set.apply_rules)?);
-            let note = (self.members.version() != before).then(|| Note::ClusterVersion {
-                before: before.map_or_else(String::new, MinorVersion::short),
-                version: set.ver,
-            });
-            Ok(Outcome { writes, note, has_new_facts: true, ..Outcome::default() })
+            self.set_cluster_version(*set)
         } else if let Some(set) = downgrade_info_set {
             Ok(self.downgrade(&set))
         } else if let Some(set) = cluster_member_attr_set {
@@ -243,6 +236,20 @@ impl ReplicatedState {
             writes.extend(self.leases.apply_checkpoint(lease, point.remaining_ttl, now));
         }
         Outcome { writes, ..Outcome::default() }
+    }
+
+    fn set_cluster_version(
+        &mut self,
+        set: ClusterVersionSetRequest,
+    ) -> Result<Outcome, StorageFault> {
+        let before = self.members.version();
+        let mut writes: Vec<_> = self.members.apply_version(&set.ver).into_iter().collect();
+        writes.extend(self.apply_rules(set.apply_rules)?);
+        let note = (self.members.version() != before).then(|| Note::ClusterVersion {
+            before: before.map_or_else(String::new, MinorVersion::short),
+            version: set.ver,
+        });
+        Ok(Outcome { writes, note, has_new_facts: true, ..Outcome::default() })
     }
 
     fn downgrade(&mut self, set: &DowngradeInfoSetRequest) -> Outcome {
