@@ -85,7 +85,7 @@ const EVERYWHERE: &[&str] = &[
 ];
 
 /// Retired words that are also ordinary English, which string literals may contain.
-const ORDINARY: &[&str] = &["doubt", "lot", "mark"];
+const ORDINARY: &[&str] = &["doubt", "lot", "luck", "mark"];
 
 /// Released names, which must stay: the beginning of a path, and the names that it may use.
 const RELEASED: &[(&str, &[&str])] = &[
@@ -101,13 +101,14 @@ const RELEASED: &[(&str, &[&str])] = &[
     ("io-tokio/", &["vitals", "mark_compacted"]),
 ];
 
-/// Words that a folder still uses: the beginning of a path, and the words. This list only shrinks.
-const PENDING: &[(&str, &[&str])] = &[
-    ("benches/", &["door", "heads", "judged", "ledger", "mailbox", "platter"]),
-    (
-        "io-tokio/program/tests/",
-        &["heads", "image", "judge", "judged", "luck", "platter", "recipe", "stranger"],
-    ),
+/// Other exceptions: the beginning of a path, and the words that it may use.
+const TOLERATED: &[(&str, &[&str])] = &[
+    // Container images.
+    ("io-tokio/program/tests/acceptance/guides", &["image"]),
+    ("io-tokio/program/tests/acceptance/packaging", &["image"]),
+    // Not renamed yet.
+    ("benches/", &["door", "heads", "judged", "ledger", "mailbox"]),
+    ("io-tokio/program/tests/acceptance/console.rs", &["stranger"]),
 ];
 
 /// Finds retired words in a file's path, identifiers, string literals, comments and prose.
@@ -171,7 +172,7 @@ fn retired_in(name: &str, path: &str) -> Vec<&'static str> {
     };
     let parts = parts(name);
     let words = parts.iter().filter_map(find);
-    words.filter(|word| !is_in(RELEASED, name) && !is_in(PENDING, word)).collect()
+    words.filter(|word| !is_in(RELEASED, name) && !is_in(TOLERATED, word)).collect()
 }
 
 /// Splits an identifier: `read_queue`, `ReadQueue` and `READ_QUEUE` have two words each.
