@@ -103,12 +103,13 @@ const RELEASED: &[(&str, &[&str])] = &[
 
 /// Other exceptions: the beginning of a path, and the words that it may use.
 const TOLERATED: &[(&str, &[&str])] = &[
+    // The folder of git's branches.
+    ("io-tokio/program/build.rs", &["heads"]),
     // Container images.
     ("io-tokio/program/tests/acceptance/guides", &["image"]),
     ("io-tokio/program/tests/acceptance/packaging", &["image"]),
     // Not renamed yet.
     ("benches/", &["door", "heads", "judged", "ledger", "mailbox"]),
-    ("io-tokio/program/tests/acceptance/console.rs", &["stranger"]),
 ];
 
 /// Finds retired words in a file's path, identifiers, string literals, comments and prose.

@@ -280,7 +280,7 @@ fn see_detail_below_lease(browser: &mut Browser) {
 }
 
 #[test]
-fn people_see_members_keys_history_leases_watches_and_alarms() {
+fn views_show_members_keys_history_leases_watches_and_alarms() {
     let mut browser = Browser::start();
     let (mut cluster, consoles) = start(3);
     let first = cluster.members[0].client;
@@ -386,7 +386,7 @@ fn set_up_users(member: SocketAddr) {
 }
 
 #[test]
-fn with_users_on_there_is_nothing_but_the_login() {
+fn login_is_required_and_limits_keys_to_the_users_prefix() {
     let mut browser = Browser::start();
     let (cluster, consoles) = start(1);
     let server = cluster.members[0].client;
@@ -447,7 +447,7 @@ fn page_says(console: SocketAddr, path: &str, token: &str, body: &str) -> (u16, 
 }
 
 #[test]
-fn nothing_that_changes_anything_is_reached() {
+fn calls_that_write_are_not_served() {
     let (cluster, consoles) = start(1);
     let (server, console) = (cluster.members[0].client, consoles[0]);
     put(server, "a", "1");
@@ -495,7 +495,7 @@ fn nothing_that_changes_anything_is_reached() {
 }
 
 #[test]
-fn strangers_pages_get_nothing() {
+fn requests_from_other_sites_are_refused() {
     let (_cluster, consoles) = start(1);
     let console = consoles[0];
     let page = |host: &str| say(console, &format!("GET /console/ HTTP/1.1\nhost: {host}"), "");
@@ -540,7 +540,7 @@ fn strangers_pages_get_nothing() {
 }
 
 #[test]
-fn without_a_token_nothing_is_told() {
+fn calls_without_a_valid_token_are_refused() {
     let (cluster, consoles) = start(1);
     let (server, console) = (cluster.members[0].client, consoles[0]);
     put(server, "secret", "1");
@@ -573,7 +573,7 @@ fn without_a_token_nothing_is_told() {
 }
 
 #[test]
-fn it_is_there_only_when_asked_for() {
+fn console_is_off_by_default() {
     let mut cluster = Cluster::prepare(1, &Options::default());
     let place = free_addr();
     let member = &mut cluster.members[0];

@@ -35,7 +35,7 @@ fn run(command: &mut Command) -> String {
 /// systemd starts dependent services when the member reports readiness, which it does when it
 /// serves.
 #[test]
-fn a_supervisor_is_told_when_it_serves() {
+fn member_notifies_systemd_when_ready() {
     let mut cluster = Cluster::prepare(1, &Options::default());
     let path = cluster.dir().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
@@ -67,7 +67,7 @@ fn expressions(dashboard: &Value) -> Vec<&str> {
 }
 
 #[test]
-fn what_is_watched_is_told() {
+fn metrics_of_alerts_and_dashboard_exist() {
     let cluster = Cluster::start(2);
     let told = || -> BTreeSet<String> {
         let page = get(cluster.members[0].client, "/metrics").1;
@@ -162,7 +162,7 @@ fn alerts_fire_in_time() {
 
 /// A member serves with the service's configuration.
 #[test]
-fn the_services_configuration_serves() {
+fn member_starts_with_the_packaged_configuration() {
     let dir = TempDir::with_prefix("packaging").unwrap();
     let (client, peer) = (free_addr(), free_addr());
     let config = read("systemd/quorate.yaml")
@@ -206,7 +206,7 @@ fn the_manifest_fits_the_program() {
 
 /// Runs a thousandth of the workload for profile-guided optimization.
 #[test]
-fn the_work_of_a_profile_is_done() {
+fn pgo_workload_runs() {
     // Below the range of ephemeral ports.
     let port = 20_000 + std::process::id() % 1_000 * 10;
     let done = Command::new(packaging().join("pgo/load"))
@@ -222,7 +222,7 @@ fn the_work_of_a_profile_is_done() {
 
 /// Builds the package, and checks its contents.
 #[test]
-fn the_package_has_everything_in_its_place() {
+fn debian_package_has_programs_manual_and_monitoring_files() {
     find_client("dpkg-deb");
     let dir = TempDir::with_prefix("packaging").unwrap();
     let package = build_package(dir.path());
