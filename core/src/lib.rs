@@ -1,8 +1,24 @@
 //! Quorate's pure core: all server behaviour, without I/O.
 //!
-//! No file, socket, thread, clock or random number is touched here. The core is two deterministic
-//! machines ([`Machine`]); a shell feeds them [inputs](input) and executes their [outputs](output).
-//! The production shell does so with sockets and disks, the simulator with a seeded faulty world.
+//! ```
+//! use quorate_core::{Config, Machine, Replica, ReplicaOutput};
+//! use quorate_core::{config::Peer, ids::MemberId, storage::LogContents, time::Time};
+//!
+//! let id = MemberId(1);
+//! let peer = Peer { id, name: "m1".into(), peer_urls: vec!["http://m1:2380".into()] };
+//! let config = Config { member: id, bootstrap: vec![peer], ..Config::default() };
+//! let mut replica = Replica::open(&config, Default::default(), LogContents::default(), Time(0))?;
+//!
+//! // The replica writes nothing itself: it asks its shell to persist the cluster's first entry.
+//! let mut outputs = std::iter::from_fn(|| replica.poll_output());
+//! assert!(outputs.any(|it| matches!(it, ReplicaOutput::Persist(log) if log.entries.len() == 1)));
+//! # Ok::<(), quorate_core::error::StorageFault>(())
+//! ```
+//!
+//! The core is two deterministic machines ([`Machine`]). A shell feeds them [inputs](input) and the
+//! time, and executes their [outputs](output). The production shell does so with sockets and disks,
+//! the simulator with a seeded faulty world. `examples/minimal_shell.rs` is a complete shell in one
+//! file. To run a member in your program, use the crate `quorate` instead.
 //!
 //! ```text
 //!             clients                                  peers
@@ -23,34 +39,23 @@
 //! never touches the log. So a slow disk or a slow apply never delays heartbeats, elections or
 //! stepping down.
 //!
-//! # Reading order
+//! # Writing a shell
 //!
 //! [`Stage`](stage::Stage) names the stages of a request in order. Read [`input`] and [`output`]
-//! next, then the module of interest:
+//! next, then what your shell needs:
 //!
-//! | Module | Owns |
+//! | To | Use |
 //! |---|---|
-//! | [`ids`] [`time`] [`rng`] [`limits`] [`config`] | shared types |
-//! | [`error`] [`history`] [`storage`] | more shared types |
-//! | [`schema`] | the format of stored rows |
-//! | [`start`] | who a member is, and whether its data is its cluster's |
-//! | [`address_book`] | who is reached at which URL |
-//! | `raft` | consensus over bytes |
-//! | `requests` | requests in flight |
-//! | `apply` | applying one entry, with one outcome |
-//! | [`mvcc`] | keys and their history |
-//! | [`txn`] | one transaction |
-//! | [`watch`] | watch streams and their events |
-//! | [`lease`] | leases |
-//! | [`auth`] | users, roles, permissions |
-//! | `membership` | members and membership changes |
-//! | `alarm` | alarms and the quota |
-//! | [`disk_budget`] | free space, and who may write to it |
-//! | `upkeep` | proposals the core makes by itself |
-//! | [`concurrency`] | lock and election, on top of all that |
+//! | open a member | [`config`], [`storage`], [`ids`], [`time`], [`error`] |
+//! | carry messages between members | [`peer`], [`address_book`] |
+//! | serve reads | [`view`], [`txn`], [`mvcc`], [`history`] |
+//! | identify users | [`auth`] |
+//! | serve locks and elections | [`concurrency`] |
+//! | found or join a cluster, and detect lost data | [`start`] |
+//! | share a disk that may fill up | [`disk_budget`] |
 //!
-//! Modules import the shared types and what the table of `ARCHITECTURE.md` allows; modules of
-//! replicated state never import each other.
+//! Modules that are hidden from this documentation are internals of Quorate's own shells and tests.
+//! `ARCHITECTURE.md` describes the layers of all modules.
 #![no_std]
 #![deny(clippy::float_arithmetic)]
 
@@ -58,6 +63,7 @@ extern crate alloc;
 
 /// Whether this planted bug is compiled in and enabled: see [`planted`](mod@planted).
 #[cfg(planted)]
+#[doc(hidden)]
 #[macro_export]
 macro_rules! planted {
     ($name:literal) => {
@@ -67,6 +73,7 @@ macro_rules! planted {
 
 /// Whether this planted bug is compiled in and enabled: never in this build.
 #[cfg(not(planted))]
+#[doc(hidden)]
 #[macro_export]
 macro_rules! planted {
     ($name:literal) => {
@@ -76,6 +83,7 @@ macro_rules! planted {
 
 /// Counts that this place was reached: see [`probes`].
 #[cfg(probes)]
+#[doc(hidden)]
 #[macro_export]
 macro_rules! probe {
     ($name:literal) => {
@@ -85,6 +93,7 @@ macro_rules! probe {
 
 /// Does nothing in this build, but checks that the name exists.
 #[cfg(not(probes))]
+#[doc(hidden)]
 #[macro_export]
 macro_rules! probe {
     ($name:literal) => {
@@ -99,6 +108,7 @@ pub use crate::renamed::in_root::*;
 pub mod address_book;
 pub mod apply_rules;
 pub mod auth;
+#[doc(hidden)]
 pub mod canonical;
 pub mod concurrency;
 pub mod config;
@@ -108,27 +118,37 @@ pub mod error;
 pub mod history;
 pub mod ids;
 pub mod input;
+#[doc(hidden)]
 pub mod lease;
 pub mod limits;
 pub mod machine;
+#[doc(hidden)]
 pub mod membership;
 pub mod mvcc;
 pub mod output;
 pub mod peer;
 #[cfg(planted)]
+#[doc(hidden)]
 pub mod planted;
+#[doc(hidden)]
 pub mod probes;
+#[doc(hidden)]
 pub mod recording;
+#[doc(hidden)]
 pub mod renamed;
+#[doc(hidden)]
 pub mod rng;
+#[doc(hidden)]
 pub mod schema;
 pub mod stage;
 pub mod start;
 pub mod storage;
+#[doc(hidden)]
 pub mod tight_limits;
 pub mod time;
 pub mod txn;
 pub mod view;
+#[doc(hidden)]
 pub mod watch;
 
 mod alarm;
@@ -139,6 +159,7 @@ mod requests;
 mod state;
 mod upkeep;
 
+#[doc(hidden)]
 pub use apply::{can_refill, check_known, has_other_voters, rows_awaiting_snapshot};
 pub use apply_rules::ApplyRules;
 pub use config::Config;

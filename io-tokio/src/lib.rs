@@ -1,5 +1,21 @@
 //! The production shell: the same core with real sockets, a real disk and a real clock.
 //!
+//! ```
+//! use quorate_io_tokio::cli::{self, Called, Outcome};
+//!
+//! // A member is set up by etcd's flags and variables.
+//! let variables = [("ETCD_NAME".to_owned(), "m1".to_owned())];
+//! let Ok(Outcome::Run { flags, .. }) = cli::parse(&["--data-dir=data".to_owned()], variables)
+//! else {
+//!     panic!("the flags are refused")
+//! };
+//! let settings = cli::understand(&flags, Called::Quorate).expect("consistent flags");
+//! assert_eq!((settings.name.as_str(), settings.data_dir.to_str()), ("m1", Some("data")));
+//! ```
+//!
+//! **To run a member in your program or test, use the crate `quorate`.** This crate is its
+//! implementation, so most modules are hidden from this documentation:
+//!
 //! ```text
 //!   transport/  ports, connections, streams between members; tls/ certificates and keys
 //!       |  grpc/  gateway/  http/   decode requests; no server behaviour here
@@ -10,38 +26,64 @@
 //!   disk/       the log in etcd's format, the store in fjall, snapshots
 //! ```
 //!
-//! [`server`] starts these parts and connects them. [`cli`] declares every flag. [`console`] is the
+//! `server` starts these parts and connects them. `cli` declares every flag. `console` is the
 //! web page for operators.
 //!
-//! [`client`] talks to other servers, and [`srv`] finds them in DNS. [`bolt`] reads and writes
+//! `client` talks to other servers, and `srv` finds them in DNS. `bolt` reads and writes
 //! etcd's database files. The command-line tools, in `tools/`, use all three.
 
+#[doc(hidden)]
 pub use renamed::in_crate::*;
 
 mod background;
+#[doc(hidden)]
 pub mod bolt;
+#[doc(hidden)]
 pub mod bootstrap;
+#[doc(hidden)]
 pub mod cli;
+#[doc(hidden)]
 pub mod client;
+#[doc(hidden)]
 pub mod clock;
+#[doc(hidden)]
 pub mod console;
+#[doc(hidden)]
 pub mod disk;
+#[doc(hidden)]
 pub mod driver;
+#[doc(hidden)]
 pub mod gateway;
+#[doc(hidden)]
 pub mod grpc;
+#[doc(hidden)]
 pub mod http;
+#[doc(hidden)]
 pub mod logging;
+#[doc(hidden)]
 pub mod member;
 mod memory;
+#[doc(hidden)]
 pub mod metrics;
+#[doc(hidden)]
 pub mod queue_limits;
+#[doc(hidden)]
 pub mod recording;
+#[doc(hidden)]
 pub mod renamed;
+#[doc(hidden)]
 pub mod secrets;
+#[doc(hidden)]
 pub mod server;
+#[doc(hidden)]
 pub mod spans;
+#[doc(hidden)]
 pub mod srv;
+#[doc(hidden)]
 pub mod tls;
+#[doc(hidden)]
 pub mod tokens;
+#[doc(hidden)]
 pub mod transport;
+#[doc(hidden)]
 pub mod version;

@@ -1,5 +1,15 @@
 //! etcd's messages and services under etcd's names and numbers, and Quorate's own peer service.
 //!
+//! ```
+//! use prost::Message;
+//! use quorate_proto::etcdserverpb::PutRequest;
+//!
+//! let put = PutRequest { key: "foo".into(), value: "bar".into(), ..Default::default() };
+//! let bytes = put.encode_to_vec();
+//! assert_eq!(bytes, b"\x0a\x03foo\x12\x03bar"); // as etcd's clients send it
+//! assert_eq!(PutRequest::decode(&bytes[..]), Ok(put));
+//! ```
+//!
 //! The text of every message is in `proto/*.proto`; Rust is generated from it when the crate is
 //! built. By default there are only messages, usable without `std`; the feature `services` adds
 //! tonic's client and server stubs.
@@ -11,7 +21,9 @@
 extern crate alloc;
 
 #[cfg(feature = "services")]
+#[doc(hidden)]
 pub mod codec;
+#[doc(hidden)]
 pub mod wire;
 
 macro_rules! package {

@@ -45,6 +45,7 @@ mod current_state;
 mod encoded_keys;
 mod hash;
 mod history_reads;
+#[doc(hidden)]
 pub mod index;
 mod key_metadata;
 pub(crate) mod range;

@@ -25,6 +25,7 @@ mod host;
 mod member;
 mod outputs;
 mod reads;
+#[doc(hidden)]
 pub mod trial;
 mod wire;
 

@@ -10,7 +10,7 @@
 //!                `------ observers ---'            oracles check; a trace hash identifies the run
 //! ```
 //!
-//! Reading order: [`plan`], [`node`], [`driver`], `start`, `outputs`, `faults`, `losses`,
+//! Reading order: [`plan`], `node`, `driver`, `start`, `outputs`, `faults`, `losses`,
 //! `mistakes`, `client`, `operator`, `membership`, `liveness_phase`, [`run`](mod@run).
 //!
 //! Invariants:
@@ -28,21 +28,27 @@ pub use crate::renamed::in_world::*;
 mod auth_admin;
 mod beside_etcd;
 pub(crate) mod client;
+#[doc(hidden)]
 pub mod clock;
 mod conditions;
 mod delivery;
 mod describe;
+#[doc(hidden)]
 pub mod disk;
+#[doc(hidden)]
 pub mod driver;
 mod faults;
 mod last_requests;
 pub(crate) mod liveness_checks;
 mod liveness_phase;
 mod losses;
+#[doc(hidden)]
 pub mod member_config;
 mod membership;
 mod mistakes;
+#[doc(hidden)]
 pub mod network;
+#[doc(hidden)]
 pub mod node;
 pub mod observe;
 mod operator;
@@ -50,12 +56,16 @@ mod outputs;
 mod plain_text;
 pub mod plan;
 pub(crate) mod proposals;
+#[doc(hidden)]
 pub mod queue;
+#[doc(hidden)]
 pub mod recording;
 mod releases;
+#[doc(hidden)]
 pub mod rng;
 pub mod run;
 mod start;
+#[doc(hidden)]
 pub mod table;
 pub mod toy;
 pub mod trace;

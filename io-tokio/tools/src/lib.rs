@@ -1,12 +1,23 @@
 //! The command-line tools of the `quorate` program.
 //!
+//! ```
+//! use std::process::ExitCode;
+//!
+//! // A tool takes a command line, prints its output, and returns the exit code of etcd's tool.
+//! let utl = |line: &str| {
+//!     quorate_tools::utl::main(&line.split(' ').map(String::from).collect::<Vec<_>>())
+//! };
+//! assert_eq!(utl("etcdutl version"), ExitCode::SUCCESS);
+//! assert_eq!(utl("etcdutl snapshot status missing.db"), ExitCode::from(1));
+//! ```
+//!
 //! | Command | Module | Like |
 //! |---|---|---|
 //! | `quorate ctl` | [`ctl`]: the client | `etcdctl` |
 //! | `quorate utl` | [`utl`]: work on the files of a stopped member | `etcdutl` |
-//! | `quorate bench` | [`mod@bench`]: the load generator | etcd's `benchmark` |
-//! | `quorate gateway` | [`tcp_gateway`]: forwards connections | `etcd gateway` |
-//! | `quorate grpc-proxy` | [`proxy`]: forwards calls | `etcd grpc-proxy` |
+//! | `quorate bench` | `bench`: the load generator | etcd's `benchmark` |
+//! | `quorate gateway` | `tcp_gateway`: forwards connections | `etcd gateway` |
+//! | `quorate grpc-proxy` | `proxy`: forwards calls | `etcd grpc-proxy` |
 //!
 //! They use the server's library: its client, TLS, DNS, and the formats of its files.
 
@@ -14,11 +25,15 @@
 // Deprecated aliases.
 pub use crate::renamed::in_root::*;
 
+#[doc(hidden)]
 pub mod bench;
 mod command_line;
 pub mod ctl;
+#[doc(hidden)]
 pub mod proxy;
+#[doc(hidden)]
 pub mod renamed;
+#[doc(hidden)]
 pub mod tcp_gateway;
 pub mod utl;
 
