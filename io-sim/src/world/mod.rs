@@ -75,6 +75,7 @@ pub use node::Build;
 pub use plan::{Plan, Shape};
 pub use run::{Report, find_divergence, run};
 pub use trace::Wanted;
+#[doc(hidden)]
 pub use upkeep::superfluous;
 
 #[cfg(test)]
