@@ -80,6 +80,8 @@ pub struct Replica {
     /// Whether `State` waits for a snapshot to replace it.
     wants_snapshot: bool,
     waiting: Waiting,
+    /// See [`stand_first`](Self::stand_first).
+    stands_first: bool,
     /// The members that run etcd.
     etcd_members: Vec<MemberId>,
     /// End of the removal grace period. `is_removed` is set once `Removed` was emitted.
@@ -133,6 +135,7 @@ impl Replica {
             awaits_snapshot: false,
             wants_snapshot: false,
             waiting: Waiting::new(config),
+            stands_first: false,
             etcd_members: config.etcd_members.clone(),
             removal_grace: None,
             is_removed: false,
@@ -141,6 +144,12 @@ impl Replica {
         };
         replica.pointers().check_order()?;
         Ok(replica)
+    }
+
+    /// Makes this member stand for a new cluster's first election at once, and at each tick until
+    /// a quorum answers. That saves an election timeout. Choose one member, or votes may split.
+    pub fn stand_first(&mut self) {
+        self.stands_first = true;
     }
 
     /// Returns raft's current membership.
@@ -341,6 +350,9 @@ impl Replica {
     fn on_tick(&mut self) {
         self.next_tick += self.tick;
         self.waiting.on_tick(self.tick);
+        if self.stands_first {
+            self.node.forget_campaign();
+        }
         if self.node.role().is_leader || self.may_campaign() {
             self.node.tick();
             self.read_quorum.note_tick();
@@ -415,8 +427,9 @@ impl Replica {
         // Announce the role first: it must be known before a proposal is reported as dropped.
         self.announce_role("");
         self.flush_proposals();
-        if self.node.is_sole_voter() && self.may_campaign() {
-            self.node.campaign_alone();
+        self.stands_first &= self.role.term.get() <= 1;
+        if (self.stands_first || self.node.is_sole_voter()) && self.may_campaign() {
+            self.node.campaign_now();
         }
         self.watch_lag();
         let room = self.backlog.room(self.node.applied(), self.node.emitted());

@@ -418,3 +418,20 @@ fn a_newcomer_gets_no_first_entry_from_a_log_that_etcd_began() {
     assert!(!sends_first_entry(|config| config.log_is_from_etcd = true));
     assert!(!sends_first_entry(|config| config.newcomers_need_snapshot = true));
 }
+
+#[test]
+fn member_that_stands_first_leads_within_a_tick_of_its_quorum() {
+    let mut net = Net::default();
+    (1..=3).for_each(|id| net.add(id, &[1, 2, 3], |_| ()));
+    net.member(2).replica.as_mut().unwrap().stand_first();
+    net.crash(1);
+    net.crash(3);
+    net.run(3);
+    net.start(3);
+    net.run(1);
+    let roles = net.seen.iter().filter_map(|(id, output)| match output {
+        ReplicaOutput::Role(role) if role.is_leader => Some((*id, role.term.get())),
+        _ => None,
+    });
+    assert_eq!(roles.collect::<Vec<_>>(), [(2, 2)]);
+}

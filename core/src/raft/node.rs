@@ -59,7 +59,7 @@ pub(crate) struct Node {
     emitted: LogIndex,
     /// Membership changes among those, not yet decided by `State`.
     handed_out: BTreeMap<LogIndex, Entry>,
-    /// Term and applied index at which a sole voter last campaigned: it waits until one changes.
+    /// Term and applied index of the last campaign without a timeout.
     campaigned_at: Option<(u64, u64)>,
     recovery: Recovery,
 }
@@ -354,16 +354,21 @@ impl Node {
         raft.election_elapsed = (raft.election_elapsed + 1).min(raft.election_timeout());
     }
 
-    /// Stands for election at once, as a sole voter whose log is on disk.
-    pub(crate) fn campaign_alone(&mut self) {
+    /// Stands for election without waiting for a timeout, once for each term and applied index.
+    pub(crate) fn campaign_now(&mut self) {
         let raft = &self.node.raft;
         let at = (raft.term, raft.raft_log.applied);
-        if raft.state == StateRole::Leader || self.campaigned_at == Some(at) {
+        if raft.state == StateRole::Leader || !raft.promotable() || self.campaigned_at == Some(at) {
             return;
         }
         self.campaigned_at = Some(at);
         // Refused until membership changes are applied, and tried again then.
         let _ = self.call(|node| node.campaign());
+    }
+
+    /// Lets [`campaign_now`](Self::campaign_now) try once more.
+    pub(crate) fn forget_campaign(&mut self) {
+        self.campaigned_at = None;
     }
 
     /// Reports to the crate that everything up to its `ready` is on disk.

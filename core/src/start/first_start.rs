@@ -129,6 +129,14 @@ impl Start {
         Self { flags, log, since: now, survey, next_at: Some(now), has_warned: false, outputs }
     }
 
+    /// Like [`new`](Self::new) on an empty disk, if all peer URLs and the token were made up for
+    /// this start. No cluster can know them, so the member founds its own without asking.
+    pub fn at_new_urls(flags: Flags, now: Time) -> Self {
+        let mut start = Self { next_at: None, ..Self::new(flags, None, now) };
+        start.conclude(Ok(Decision { has_served: false, ..start.found() }));
+        start
+    }
+
     fn begin_round(&mut self, now: Time) {
         self.next_at = None;
         let Flags { cluster, member, is_new, .. } = self.flags;

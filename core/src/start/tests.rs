@@ -92,6 +92,16 @@ fn decided(cluster: ClusterId, ids: &[u64], is_founder: bool, has_served: bool) 
 }
 
 #[test]
+fn member_at_new_urls_founds_without_asking() {
+    let (member, election_timeout) = (MemberId(1), Duration::from_secs(1));
+    let flags =
+        Flags { cluster: OURS, member, peers: peers(&[1, 2, 3]), is_new: true, election_timeout };
+    let mut start = Start::at_new_urls(flags, Time::ZERO);
+    assert_eq!(start.poll_output(), Some(decided(OURS, &[1, 2, 3], true, false)));
+    assert_eq!((start.poll_output(), start.poll_timeout().is_none()), (None, true));
+}
+
+#[test]
 fn sole_member_founds_after_it_has_listened() {
     let listened = Duration::from_millis(1_500);
     let founds = (vec![decided(OURS, &[1], true, false)], listened);
