@@ -45,6 +45,7 @@ use std::net::{SocketAddr, ToSocketAddrs};
 
 use quorate_core::config::Peer;
 use quorate_core::ids::{ClusterId, MemberId};
+use quorate_core::start::Start;
 use sha1::{Digest, Sha1};
 
 use crate::cli::{Address, Settings, Url};
@@ -171,7 +172,8 @@ pub async fn bootstrap(settings: &Settings, dialer: &Dialer) -> Result<Bootstrap
         return Ok(named);
     }
     let (_, no_greetings) = tokio::sync::mpsc::channel(1);
-    let outcome = first_start::decide(&settings, (named, None), dialer, no_greetings).await;
+    let start = |now| Start::new(first_start::flags(&settings, named), None, now);
+    let outcome = first_start::decide(&settings, start, dialer, no_greetings).await;
     first_start::conclude(&settings, dialer, outcome).await
 }
 

@@ -52,6 +52,7 @@ pub mod console;
 pub mod disk;
 #[doc(hidden)]
 pub mod driver;
+pub mod embed;
 #[doc(hidden)]
 pub mod gateway;
 #[doc(hidden)]

@@ -10,7 +10,6 @@
 //! See etcd v3.7.1 `server/etcdserver/bootstrap.go`
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
@@ -26,9 +25,8 @@ use quorate_core::{Config, Replica, State, rows_awaiting_snapshot};
 use quorate_proto::peer::snapshot_chunk::Chunk;
 use quorate_proto::peer::{SnapshotChunk, SnapshotHeader, SnapshotRows};
 use quorate_proto::raftpb;
-use signal_hook::consts::{SIGINT, SIGTERM};
-use signal_hook::flag;
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::{debug, info, warn};
 
@@ -42,17 +40,44 @@ use crate::disk::recovery::Recovered;
 use crate::disk::snapshot::SnapshotChunks;
 use crate::disk::{DataDir, MemberIdentity, faults, recovery, wal};
 use crate::driver::{self, CoreHandle, Fatal, Parts, Running};
+use crate::embed::Stopped;
 use crate::logging::{DriverLog, repeat_interval};
 use crate::memory;
 use crate::metrics::Metrics;
 use crate::recording::{Recorder, record};
-use crate::server::{Ended, Member};
-use crate::transport::bind::Bound;
+use crate::server::{Ended, Member, Stop};
 use crate::transport::peers::{self, Chunks, Peers, SharedCheck, Snapshots};
 use crate::transport::{Dialer, IoThreads};
 
 /// How long the loops may take to stop.
 const STOP_MAX: Duration = Duration::from_millis(900);
+
+/// How a member is opened, beyond its settings.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Opening {
+    /// Time for which to wait for a data directory that is in use; `None` for no limit.
+    pub(crate) lock_timeout: Option<Duration>,
+    /// Size of the log's files, if not the usual one.
+    pub(crate) segment_bytes: Option<u64>,
+    /// See [`Replica::stand_first`].
+    pub(crate) stands_first: bool,
+    /// Ends the waits for the data directory and for other members.
+    pub(crate) stop: watch::Sender<Option<Stop>>,
+}
+
+impl Opening {
+    fn log_settings(&self) -> wal::Settings {
+        let segment_bytes = self.segment_bytes.unwrap_or(wal::SEGMENT_BYTES);
+        wal::Settings { segment_bytes, ..wal::Settings::default() }
+    }
+
+    /// Resolves when the member is asked to stop.
+    pub(crate) async fn stop_requested(&self) -> Stop {
+        let mut requests = self.stop.subscribe();
+        let request = requests.wait_for(Option::is_some).await.ok().and_then(|it| *it);
+        request.expect("the sender lives, and has sent a request")
+    }
+}
 
 /// Opens the disk and the two machines and starts their loops.
 ///
@@ -64,41 +89,43 @@ pub fn open(
     peer_threads: &IoThreads,
     dialer: &Dialer,
 ) -> Result<Member, String> {
-    open_at(settings, metrics, peer_threads, dialer, &[])
+    let network = Network { dialer, ports: &[], threads: peer_threads, has_new_urls: false };
+    Ok(open_at(settings, metrics, network, &Opening::default())?.map_end(Ended::from))
 }
 
-/// Like [`open`]. A member without data first listens at these peer ports for a running cluster.
+/// Like [`open`]. A member without data first listens at the peer ports for a running cluster.
 pub(crate) fn open_at(
     settings: &Settings,
     metrics: &Arc<Metrics>,
-    peer_threads: &IoThreads,
-    dialer: &Dialer,
-    ports: &[Bound],
-) -> Result<Member, String> {
+    network: Network<'_>,
+    opening: &Opening,
+) -> Result<Member<Stopped>, String> {
     let fault = |fault: StorageFault| fault.what;
     let faults = faults::parse(std::env::var(faults::FAULT_LOG_ENV).ok().as_deref())?;
-    let log_settings = wal::Settings { faults, ..wal::Settings::default() };
-    let dir = interruptible(|| lock(settings))?;
-    let runtime = peer_threads.next();
-    let network = Network { dialer, ports, threads: peer_threads };
+    let log_settings = wal::Settings { faults, ..opening.log_settings() };
+    let dir = lock(settings, opening).map_err(fault)?;
+    let (runtime, dialer) = (network.threads.next(), network.dialer);
     let is_restart = dir.is_initialised();
-    let bootstrap = identify(settings, &dir, network)?;
+    let bootstrap = identify(settings, &dir, network, opening)?;
     let identity = MemberIdentity { member: bootstrap.member, cluster: bootstrap.cluster };
     let clock = Clock::start();
     let mut known = bootstrap.peers.clone();
     let mut config = configure(settings, &dir, bootstrap);
-    let opened = open_disk(settings, (&dir, log_settings), (&config, clock.now()));
+    let opened = open_disk(settings, &dir, &log_settings, &config, clock.now());
     let (mut found, state, recorder) = opened.map_err(fault)?;
     config.newcomers_need_snapshot = is_adopted(found.snapshot.as_ref()).map_err(fault)?;
     let mut log = load_log(identity, &found).map_err(fault)?;
     if is_blank(&log) && is_restart {
-        known = begin_again(settings, &mut config, network)?;
+        known = begin_again(settings, &mut config, network, opening)?;
     }
     if settings.is_forced_alone && !is_blank(&log) {
         force_alone(&config, &mut found, &mut log)?;
     }
     let opened = Opened::new(&config, &log, state.history(), Vec::new());
-    let replica = Replica::open(&config, found.stored, log, clock.now()).map_err(fault)?;
+    let mut replica = Replica::open(&config, found.stored, log, clock.now()).map_err(fault)?;
+    if opening.stands_first {
+        replica.stand_first();
+    }
 
     let own = peers::MemberIdentity { cluster: identity.cluster, member: identity.member };
     let peers = Arc::new(Peers::new(own, Arc::clone(metrics), dialer.clone(), runtime.clone()));
@@ -142,18 +169,19 @@ async fn until_end(
     fatal: impl Future<Output = Fatal>,
     stopped: JoinHandle<(String, bool)>,
     note: OtherHistory,
-) -> Ended {
+) -> Stopped {
     tokio::select! {
         biased;
         fatal = fatal => match fatal {
-            Fatal::Removed => Ended::Removed,
-            other => Ended::Fatal(other.to_string()),
+            Fatal::Removed => Stopped::Removed,
+            Fatal::Halted(fault) => Stopped::Storage(fault.to_string()),
+            Fatal::Panicked(_) => Stopped::Failed(fatal.to_string()),
         },
         Ok((advice, is_lasting)) = stopped => {
             if is_lasting && let Err(fault) = note.create(&advice) {
                 warn!(error = fault.what, "cannot note that this member must not start again");
             }
-            Ended::Fatal(advice)
+            Stopped::OtherHistory(advice)
         }
     }
 }
@@ -193,19 +221,32 @@ fn first_start(
     settings: &Settings,
     log: Option<BlankLog>,
     network: Network<'_>,
+    opening: &Opening,
 ) -> Result<Bootstrap, String> {
-    let deciding = bootstrap::first_start(settings, log, network);
-    interruptible(|| network.threads.next().block_on(deciding))
+    network.threads.next().block_on(async {
+        tokio::select! {
+            biased;
+            _ = opening.stop_requested() => Err("the start was cancelled".to_owned()),
+            outcome = bootstrap::first_start(settings, log, network) => outcome,
+        }
+    })
 }
 
-/// Locks the data directory; waits as long as another process uses it.
-fn lock(settings: &Settings) -> Result<DataDir, String> {
-    let opened = DataDir::open_with_wal(&settings.data_dir, &settings.wal_dir);
-    opened.map_err(|fault| fault.what)
+/// Locks the data directory; waits while another process uses it.
+fn lock(settings: &Settings, opening: &Opening) -> Result<DataDir, StorageFault> {
+    let gives_up = |waited: Duration| {
+        opening.stop.borrow().is_some() || opening.lock_timeout.is_some_and(|it| waited >= it)
+    };
+    DataDir::open_unless(&settings.data_dir, &settings.wal_dir, &gives_up)
 }
 
 /// Identifies this member: by its log if it has one, otherwise by the settings.
-fn identify(settings: &Settings, dir: &DataDir, network: Network<'_>) -> Result<Bootstrap, String> {
+fn identify(
+    settings: &Settings,
+    dir: &DataDir,
+    network: Network<'_>,
+    opening: &Opening,
+) -> Result<Bootstrap, String> {
     OtherHistory::within(dir.member()).check().map_err(|fault| fault.what)?;
     if dir.is_initialised() {
         let MemberIdentity { member, cluster } =
@@ -214,10 +255,10 @@ fn identify(settings: &Settings, dir: &DataDir, network: Network<'_>) -> Result<
         let etcd_members = dir.etcd_members().read().map_err(|fault| fault.what)?;
         return Ok(Bootstrap { member, cluster, peers, is_new, has_served, etcd_members });
     }
-    let bootstrap = first_start(settings, None, network)?;
+    let bootstrap = first_start(settings, None, network, opening)?;
     let identity = MemberIdentity { member: bootstrap.member, cluster: bootstrap.cluster };
     dir.etcd_members().begin(&bootstrap.etcd_members).map_err(|fault| fault.what)?;
-    recovery::create(dir, identity).map_err(|fault| fault.what)?;
+    recovery::create_with(dir, identity, &opening.log_settings()).map_err(|fault| fault.what)?;
     if !bootstrap.has_served {
         dir.first_log().create().map_err(|fault| fault.what)?;
     }
@@ -228,8 +269,10 @@ fn identify(settings: &Settings, dir: &DataDir, network: Network<'_>) -> Result<
 /// the log or by the leader; not where this member shall go on alone, with what it has.
 fn open_disk(
     settings: &Settings,
-    (dir, log_settings): (&DataDir, wal::Settings),
-    (config, now): (&Config, Time),
+    dir: &DataDir,
+    log_settings: &wal::Settings,
+    config: &Config,
+    now: Time,
 ) -> Result<(Recovered, State, Option<Recorder>), StorageFault> {
     let identity = MemberIdentity { member: config.member, cluster: config.cluster };
     let metadata_of = |snapshot: &dyn StateRead| stored_metadata(snapshot);
@@ -291,6 +334,7 @@ fn begin_again(
     settings: &Settings,
     config: &mut Config,
     network: Network<'_>,
+    opening: &Opening,
 ) -> Result<Vec<Peer>, String> {
     // The flags of a member that joins need not be complete any more: it waits to be spoken to.
     if !settings.is_new_cluster {
@@ -298,7 +342,7 @@ fn begin_again(
     }
     let Config { cluster, member, has_served, .. } = *config;
     let log = BlankLog { cluster, member, is_first: !has_served };
-    let again = first_start(settings, Some(log), network)?;
+    let again = first_start(settings, Some(log), network, opening)?;
     config.has_served = again.has_served;
     if again.is_new {
         config.bootstrap.clone_from(&again.peers);
@@ -314,24 +358,6 @@ fn initial_members(settings: &Settings) -> Vec<MemberRecord> {
         ..MemberRecord::default()
     };
     bootstrap::peers_of(settings, &settings.initial_cluster).into_iter().map(record).collect()
-}
-
-/// Does something that may wait for ever: until it is done, a signal ends the process, which holds
-/// nothing yet.
-fn interruptible<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
-    let is_waiting = Arc::new(AtomicBool::new(true));
-    for signal in [SIGTERM, SIGINT] {
-        let condition = Arc::clone(&is_waiting);
-        // The first process of a container has no default action.
-        let registered = match std::process::id() {
-            1 => flag::register_conditional_shutdown(signal, 0, condition),
-            _ => flag::register_conditional_default(signal, condition),
-        };
-        registered.map_err(|error| format!("cannot start the signal handlers: {error}"))?;
-    }
-    let done = work();
-    is_waiting.store(false, Ordering::SeqCst);
-    done
 }
 
 fn configure(settings: &Settings, dir: &DataDir, bootstrap: Bootstrap) -> Config {

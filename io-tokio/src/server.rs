@@ -1,57 +1,56 @@
-//! Start and shutdown of the server.
+//! Serves an opened member at its ports, and stops it.
 //!
 //! ```text
-//! start   arguments -> settings -> log -> ports bound -> member opened -> peers served
-//!         -> attributes published, a leader known -> clients served: "ready to serve ..."
-//! end     signal -> leadership handed over -> connections drained -> member stopped
-//!         -> the process kills itself with the same signal
+//! start   peers served -> attributes published, a leader known -> clients served
+//! end     leadership handed over -> connections drained -> member stopped
 //! ```
 //!
+//! [`embed`](crate::embed) opens the member and runs this on a thread. `process.rs` adds what only
+//! a program may do.
+//!
 //! Invariants
-//! - If a port cannot be bound, the start fails before anything is written to disk.
 //! - No client is served before this member's attributes are committed and it knows a leader.
 //! - A shutdown takes less than one and a half seconds, unless the log is not read.
 //!
-//! See etcd v3.7.1 `server/etcdmain/etcd.go`, `server/embed/etcd.go`
+//! See etcd v3.7.1 `server/embed/etcd.go`
 
-use std::ffi::OsString;
+use std::cell::Cell;
 use std::future::Future;
-use std::io::{self, Write as _};
 use std::pin::Pin;
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use quorate_core::ids::MemberId;
 use quorate_core::view::Facts;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tokio::signal::unix::{Signal, SignalKind, signal};
-use tracing::{error, info, warn};
+use rustix::process::{Resource, getrlimit};
+use tracing::{info, warn};
 
-use crate::cli::{self, Address, Called, CliError, Outcome, Settings};
+use crate::cli::{self, Address, Settings};
 use crate::console::{Console, MemberPoll};
 use crate::driver::CoreHandle;
+use crate::embed::Stopped;
 use crate::gateway::Gateway;
 use crate::grpc::{
     HeavyReads, Limits, PartialMessages, Passwords, Replies, ServiceContext, Services,
 };
 use crate::http::{Hosts, Pages, Surface};
+use crate::memory;
 use crate::metrics::{Metrics, Traffic};
 use crate::queue_limits::{ARRIVING_BYTES_MAX, REPLY_BYTES_MAX};
 use crate::spans::Spans;
-use crate::tls::Keyring;
 use crate::tokens::Tokens;
 use crate::transport::listen::{Connections, Http2, NoGrpc, Port};
 use crate::transport::peers::{Inbound, PeerPort, Peers};
 use crate::transport::{Dialer, IoThreads};
-use crate::{logging, member, memory, version};
 
-mod lifecycle_log;
+pub(crate) mod lifecycle_log;
 mod other_signals;
 mod ports;
+mod process;
 
 pub use ports::{Keyrings, Ports};
+pub use process::{Signals, main, raise_descriptors};
 
 /// Timeout of a leadership transfer at shutdown.
 const TRANSFER_MAX: Duration = Duration::from_millis(500);
@@ -65,7 +64,7 @@ const MEMBERS_INTERVAL: Duration = Duration::from_millis(200);
 const REMOVAL_APPLIED_MAX: Duration = Duration::from_secs(1);
 
 /// An opened member that does not serve yet.
-pub struct Member {
+pub struct Member<E = Ended> {
     /// Consensus and state.
     pub core: CoreHandle,
     /// The streams to the other members.
@@ -73,9 +72,26 @@ pub struct Member {
     /// Receives the streams of the other members; returned by attaching `peers`.
     pub inbound: Inbound,
     /// Resolves when the member ends by itself.
-    pub ended: Pin<Box<dyn Future<Output = Ended> + Send>>,
+    pub ended: Pin<Box<dyn Future<Output = E> + Send>>,
     /// Stops the loops and closes the disk.
     pub stop: Box<dyn FnOnce() + Send>,
+}
+
+impl<E: 'static> Member<E> {
+    /// Converts the reason for its end.
+    pub(crate) fn map_end<T: 'static>(self, convert: fn(E) -> T) -> Member<T> {
+        let Self { core, peers, inbound, ended, stop } = self;
+        Member { core, peers, inbound, ended: Box::pin(async move { convert(ended.await) }), stop }
+    }
+}
+
+/// How a member is asked to stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stop {
+    /// It hands leadership over, and lets calls finish.
+    Orderly,
+    /// It does neither, like a process that is killed.
+    Abrupt,
 }
 
 /// The reason why a member ended by itself.
@@ -87,6 +103,15 @@ pub enum Ended {
     Fatal(String),
 }
 
+impl From<Stopped> for Ended {
+    fn from(stopped: Stopped) -> Self {
+        match stopped {
+            Stopped::Removed => Self::Removed,
+            other => Self::Fatal(other.to_string()),
+        }
+    }
+}
+
 /// The reason why a server ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum End {
@@ -94,170 +119,6 @@ pub enum End {
     Signal(i32),
     /// Its member ended.
     Member(Ended),
-}
-
-/// Runs the server with the arguments and the environment of this process.
-pub fn main() -> ExitCode {
-    #[cfg(planted)]
-    quorate_core::planted::choose(&std::env::var("QUORATE_PLANTED").unwrap_or_default());
-    let text = |word: OsString| word.to_string_lossy().into_owned();
-    let mut words = std::env::args_os().map(text);
-    let called = Called::by(&words.next().unwrap_or_default());
-    let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
-    let outcome = cli::parse(&words.collect::<Vec<_>>(), variables);
-    let run = |flags: &cli::Flags, warnings| {
-        let settings = cli::understand(flags, called)?;
-        logging::start(&settings).map_err(|error| CliError {
-            code: 1,
-            text: format!("cannot open --log-outputs: {error}; name files that can be written"),
-        })?;
-        let code = run(&settings, warnings);
-        logging::flush();
-        Ok(code)
-    };
-    let result = match outcome {
-        Ok(Outcome::Run { flags, warnings }) => run(&flags, warnings),
-        Ok(Outcome::Help) => {
-            eprintln!("Usage: {} [flags]", if called == Called::Etcd { "etcd" } else { "quorate" });
-            Ok(print(&cli::help(called)))
-        }
-        Ok(Outcome::Version) => Ok(print(&version::banner())),
-        Err(error) => Err(error),
-    };
-    result.unwrap_or_else(|error| {
-        eprintln!("{}", error.text);
-        ExitCode::from(error.code)
-    })
-}
-
-fn print(text: &str) -> ExitCode {
-    match io::stdout().write_all(text.as_bytes()) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(_) => ExitCode::FAILURE,
-    }
-}
-
-fn run(settings: &Settings, warnings: Vec<String>) -> ExitCode {
-    for warning in warnings {
-        warn!("{warning}");
-    }
-    match serve_settings(settings) {
-        Ok(End::Signal(number)) => end_by(number),
-        Ok(End::Member(Ended::Removed)) => {
-            let error = "the member has been permanently removed from the cluster";
-            warn!(error, "server error");
-            warn!("data-dir used by this member must be removed");
-            ExitCode::SUCCESS
-        }
-        Ok(End::Member(Ended::Fatal(reason))) => {
-            error!(target: logging::FATAL, error = reason, "the server stopped after an error");
-            ExitCode::FAILURE
-        }
-        Err(reason) => {
-            error!(target: logging::FATAL, error = reason, "discovery failed");
-            ExitCode::FAILURE
-        }
-    }
-}
-
-/// Ends the process with the signal itself, so that its parent sees the cause. The first process of
-/// a container cannot do that, and exits with success. So does a build that records a profile,
-/// which is written at a normal exit.
-fn end_by(number: i32) -> ExitCode {
-    if std::process::id() != 1 && !cfg!(counting) {
-        logging::flush();
-        // Returns only if the signal could not be sent.
-        let _ = signal_hook::low_level::emulate_default_handler(number);
-    }
-    ExitCode::SUCCESS
-}
-
-fn serve_settings(settings: &Settings) -> Result<End, String> {
-    other_signals::install().map_err(|error| format!("cannot handle signals: {error}"))?;
-    let keyrings = Keyrings::open(settings)?;
-    let ports = Ports::bind(settings, &keyrings)?;
-    lifecycle_log::log_start(settings);
-    let cannot_start = |what: &str| {
-        let what = what.to_owned();
-        move |error: io::Error| format!("cannot start {what}: {error}")
-    };
-    let tokens = Tokens::open(&settings.token_kind);
-    let tokens = tokens.map_err(|error| format!("cannot use --auth-token: {error}"))?;
-    let metrics = Arc::new(Metrics::new(settings.quota_backend_bytes));
-    for (feature, is_on) in &settings.features {
-        metrics.note_feature(feature.name, feature.stage, *is_on);
-    }
-    if settings.has_extensive_metrics {
-        metrics.calls.be_extensive();
-    }
-    let peer_threads = IoThreads::start("peer", 1).map_err(cannot_start("the peer thread"))?;
-    let io_threads = IoThreads::for_clients().map_err(cannot_start("the I/O threads"))?;
-    let spans = {
-        // Spans need a runtime that runs until the last of them is sent.
-        let _entered = io_threads.next().enter();
-        settings.collector.as_ref().map(Spans::start).transpose()
-    };
-    let spans =
-        spans.map_err(|error| format!("cannot send to --distributed-tracing-address: {error}"))?;
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(cannot_start("the main runtime"))?;
-    let _entered = runtime.enter();
-    let mut signals = Signals::new().map_err(cannot_start("the signal handlers"))?;
-    let dialer = dialer(settings, keyrings.peer);
-    let member = member::open_at(settings, &metrics, &peer_threads, &dialer, &ports.peer)?;
-    let server = Server {
-        settings,
-        metrics,
-        tokens,
-        spans,
-        dialer,
-        peer_threads: &peer_threads,
-        io_threads: &io_threads,
-    };
-    let end = runtime.block_on(server.run(member, ports, signals.next()));
-    server.spans.iter().for_each(Spans::stop);
-    io_threads.stop();
-    peer_threads.stop();
-    lifecycle_log::log_end(settings, "closed");
-    Ok(end)
-}
-
-/// Makes connections to members. If DNS names them and the system's CAs are trusted, their
-/// certificates must be for the discovery domain.
-fn dialer(settings: &Settings, keyring: Arc<Keyring>) -> Dialer {
-    let trusts_system = keyring.security().trusted_ca.is_none();
-    let dialer = Dialer::new(keyring);
-    match &settings.srv_names {
-        Some(names) if trusts_system => dialer.expecting(names.domain.clone()),
-        _ => dialer,
-    }
-}
-
-/// The two signals that ask a server to end.
-pub struct Signals {
-    terminate: Signal,
-    interrupt: Signal,
-}
-
-impl Signals {
-    /// Replaces the default action of both signals. Must be called within a runtime.
-    pub fn new() -> io::Result<Self> {
-        Ok(Self {
-            terminate: signal(SignalKind::terminate())?,
-            interrupt: signal(SignalKind::interrupt())?,
-        })
-    }
-
-    /// Waits for the next signal and returns its number.
-    pub async fn next(&mut self) -> i32 {
-        tokio::select! {
-            biased;
-            _ = self.terminate.recv() => SignalKind::terminate().as_raw_value(),
-            _ = self.interrupt.recv() => SignalKind::interrupt().as_raw_value(),
-        }
-    }
 }
 
 /// A server that runs a member.
@@ -286,10 +147,32 @@ impl Server<'_> {
         ports: Ports,
         signal: impl Future<Output = i32>,
     ) -> End {
-        let connections = Connections::within(raise_descriptors());
+        raise_descriptors();
+        let number = Cell::new(0);
+        let stop = async {
+            number.set(signal.await);
+            Stop::Orderly
+        };
+        match self.run_until(member, ports, process::notify_ready, stop).await {
+            Ok(None) => End::Signal(number.get()),
+            Ok(Some(ended)) => End::Member(ended),
+            Err(reason) => End::Member(Ended::Fatal(reason.to_owned())),
+        }
+    }
+
+    /// Serves until `requested` resolves (`None`), the member ends, or all ports fail. Then stops
+    /// the member. Calls `on_ready` when clients are served.
+    pub(crate) async fn run_until<E>(
+        &self,
+        member: Member<E>,
+        ports: Ports,
+        on_ready: impl FnOnce(),
+        requested: impl Future<Output = Stop>,
+    ) -> Result<Option<E>, &'static str> {
+        let connections = Connections::within(descriptors());
         let Member { core, peers, inbound, mut ended, stop } = member;
         self.io_threads.on_each(|| core.clone().run_batching());
-        let end = {
+        let (end, how) = {
             let serving = async {
                 tokio::join!(
                     follow_members(&core, &peers),
@@ -298,29 +181,23 @@ impl Server<'_> {
                     peers.compare_with_etcd(&core),
                     self.tokens.follow_files(),
                     memory::watch(self.settings.memory_limit, &core),
-                    self.serve((&core, &peers), inbound, ports, &connections),
+                    self.serve(&core, &peers, inbound, ports, &connections, on_ready),
                 );
             };
             tokio::select! {
                 biased;
-                number = signal => End::Signal(number),
-                ended = ended.as_mut() => End::Member(ended),
-                () = serving => {
-                    End::Member(Ended::Fatal("no port accepts connections any more".to_owned()))
-                }
+                how = requested => (Ok(None), Some(how)),
+                ended = ended.as_mut() => (Ok(Some(ended)), None),
+                () = serving => (Err("no port accepts connections any more"), None),
             }
         };
-        if let End::Signal(number) = end {
-            let name = if number == SignalKind::interrupt().as_raw_value() {
-                "interrupt"
-            } else {
-                "terminated"
-            };
-            info!(signal = name, "received signal; shutting down");
+        if how == Some(Stop::Orderly) {
             lifecycle_log::log_end(self.settings, "closing");
             hand_over(&core).await;
         }
-        connections.drain(DRAIN_MAX).await;
+        if how != Some(Stop::Abrupt) {
+            connections.drain(DRAIN_MAX).await;
+        }
         // It may hold references to what `stop` closes.
         drop(ended);
         stop();
@@ -330,10 +207,12 @@ impl Server<'_> {
     /// Serves all ports. Returns only when none of them accepts connections any more.
     async fn serve(
         &self,
-        (core, peers): (&CoreHandle, &Arc<Peers>),
+        core: &CoreHandle,
+        peers: &Arc<Peers>,
         inbound: Inbound,
         ports: Ports,
         connections: &Connections,
+        on_ready: impl FnOnce(),
     ) {
         let services = Services::new(self.context(core, peers));
         let peer = Arc::new(Port {
@@ -375,7 +254,7 @@ impl Server<'_> {
                 connections.accept(bound, http.clone(), self.io_threads)
             });
             let served_by_http: Vec<_> = served_by_http.collect();
-            notify_ready();
+            on_ready();
             tokio::join!(join_all(served), join_all(served_by_http));
         };
         tokio::join!(join_all(peers_served), join_all(metrics_served), clients_served);
@@ -554,18 +433,8 @@ async fn hand_over(core: &CoreHandle) {
     }
 }
 
-/// Raises the limit of file descriptors to the hard limit, as Go does. Returns the new limit.
-pub fn raise_descriptors() -> usize {
-    let limit = getrlimit(Resource::Nofile);
-    // After an error the old limit stays.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
-    let current = getrlimit(Resource::Nofile).current;
-    current.map_or(usize::MAX, |count| usize::try_from(count).unwrap_or(usize::MAX))
-}
-
-/// Notifies systemd, if it started this process and wants to know.
-fn notify_ready() {
-    if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
-        warn!(%error, "failed to notify systemd for readiness");
-    }
+/// The number of file descriptors that this process may have.
+fn descriptors() -> usize {
+    let limit = getrlimit(Resource::Nofile).current;
+    limit.map_or(usize::MAX, |count| usize::try_from(count).unwrap_or(usize::MAX))
 }

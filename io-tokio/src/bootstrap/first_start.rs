@@ -9,6 +9,7 @@ use quorate_core::membership::MemberRecord;
 use quorate_core::start::{
     BlankLog, Decision, Flags, Greeting, Start, StartInput, StartOutput, StartRefusal,
 };
+use quorate_core::time::Time;
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 
@@ -32,6 +33,8 @@ pub(crate) struct Network<'a> {
     /// The peer ports, which the member serves afterwards.
     pub(crate) ports: &'a [Bound],
     pub(crate) threads: &'a IoThreads,
+    /// Whether the peer URLs and the token were made up for this start.
+    pub(crate) has_new_urls: bool,
 }
 
 /// Decides what a member without entries becomes.
@@ -41,7 +44,7 @@ pub(crate) struct Network<'a> {
 pub(crate) async fn first_start(
     settings: &Settings,
     log: Option<BlankLog>,
-    Network { dialer, ports, threads }: Network<'_>,
+    Network { dialer, ports, threads, has_new_urls }: Network<'_>,
 ) -> Result<Bootstrap, String> {
     let (settings, named) = super::describe(settings).await.map_err(|error| error.to_string())?;
     let ports: Result<Vec<Bound>, _> = ports.iter().map(Bound::try_clone).collect();
@@ -50,7 +53,12 @@ pub(crate) async fn first_start(
     let (greet, greetings) = mpsc::channel(GREETINGS_MAX);
     let connections = Connections::default();
     let deciding = async {
-        let outcome = decide(&settings, (named, log), dialer, greetings).await;
+        let flags = flags(&settings, named);
+        let start = |now| match log {
+            None if has_new_urls => Start::at_new_urls(flags, now),
+            _ => Start::new(flags, log, now),
+        };
+        let outcome = decide(&settings, start, dialer, greetings).await;
         connections.drain(DRAIN_MAX).await;
         outcome
     };
@@ -62,18 +70,22 @@ pub(crate) async fn first_start(
     }
 }
 
-/// Runs the machine, for the cluster that the flags name.
+/// The machine's flags, for the cluster that the settings name.
+pub(super) fn flags(settings: &Settings, named: Bootstrap) -> Flags {
+    let Bootstrap { member, cluster, peers, .. } = named;
+    let (is_new, election_timeout) = (settings.is_new_cluster, settings.election_timeout);
+    Flags { cluster, member, peers, is_new, election_timeout }
+}
+
+/// Creates the machine, and runs it until it has decided.
 pub(super) async fn decide(
     settings: &Settings,
-    (named, log): (Bootstrap, Option<BlankLog>),
+    start: impl FnOnce(Time) -> Start,
     dialer: &Dialer,
     mut greetings: mpsc::Receiver<Greeting>,
 ) -> Result<Decision, StartRefusal> {
-    let Bootstrap { member, cluster, peers, .. } = named;
-    let (is_new, election_timeout) = (settings.is_new_cluster, settings.election_timeout);
-    let flags = Flags { cluster, member, peers, is_new, election_timeout };
     let clock = Clock::start();
-    let mut start = Start::new(flags, log, clock.now());
+    let mut start = start(clock.now());
     let mut asked = FuturesUnordered::new();
     loop {
         start.handle_timeout(clock.now());

@@ -274,6 +274,7 @@ impl ParsedFlags {
 /// The commands besides the server, as the help text lists them.
 const COMMANDS: &str = "\
 Commands:
+  dev         Throw-away cluster for tests
   ctl         Command-line client for etcd and Quorate, like etcdctl
   utl         Tool for snapshots and data directories, like etcdutl
   bench       Load generator for etcd and Quorate

@@ -43,7 +43,7 @@ use crate::transport::{CertifiedName, IsSecure};
 pub use member_poll::MemberPoll;
 
 /// The root of its paths.
-const ROOT: &str = "/console";
+pub(crate) const ROOT: &str = "/console";
 /// The calls that are passed on: reads, and the login.
 const PASSED_ON: [&str; 5] = [
     "/v3/auth/authenticate",

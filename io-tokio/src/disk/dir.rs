@@ -17,6 +17,9 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often to look meanwhile.
 const LOCK_POLL: Duration = Duration::from_millis(50);
 
+/// Says whether to stop waiting for a lock, after that time.
+type GivesUp<'a> = &'a dyn Fn(Duration) -> bool;
+
 /// A data directory, locked for this process until it is dropped.
 #[derive(Debug)]
 pub struct DataDir {
@@ -36,6 +39,15 @@ impl DataDir {
 
     /// Like [`open`](Self::open), with the log in another folder (`--wal-dir`).
     pub fn open_with_wal(path: &Path, wal: &Path) -> Result<Self, StorageFault> {
+        Self::open_unless(path, wal, &|_| false)
+    }
+
+    /// Like [`open_with_wal`](Self::open_with_wal), but the wait for a lock can be given up.
+    pub(crate) fn open_unless(
+        path: &Path,
+        wal: &Path,
+        gives_up: GivesUp<'_>,
+    ) -> Result<Self, StorageFault> {
         refuse_etcds(path)?;
         refuse_second_log(path, wal)?;
         create_folder(path)?;
@@ -43,14 +55,14 @@ impl DataDir {
         create_folder(&member)?;
         let own_lock = member.join("lock");
         let file = open_lock(&own_lock).map_err(|e| fault("cannot open", &own_lock, &e))?;
-        let own_lock = Some(lock(file, &own_lock, None)?);
+        let own_lock = Some(lock(file, &own_lock, gives_up)?);
         if wal == member.join("wal") {
             // Earlier releases created the log there, and a crash may have left it.
             let _ = std::fs::remove_dir_all(member.join("wal.tmp"));
         } else {
             create_folder(wal)?;
         }
-        let locks = [own_lock, lock_log(&member, wal, None)?];
+        let locks = [own_lock, lock_log(&member, wal, gives_up)?];
         // The process that created a folder may have died before it synced the name.
         sync_parent(wal)?;
         sync_folder(&member)?;
@@ -68,15 +80,15 @@ impl DataDir {
         if !member.is_dir() {
             return Err(StorageFault::new(format!("no data directory at {}", path.display())));
         }
-        let timeout = Some(timeout).filter(|timeout| !timeout.is_zero());
+        let gives_up = &|waited: Duration| !timeout.is_zero() && waited >= timeout;
         let own_lock = member.join("lock");
         let own_lock = match open_lock(&own_lock).or_else(|_| File::open(&own_lock)) {
-            Ok(file) => Some(lock(file, &own_lock, timeout)?),
+            Ok(file) => Some(lock(file, &own_lock, gives_up)?),
             // No process has used this directory.
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(fault("cannot open", &own_lock, &error)),
         };
-        let locks = [own_lock, lock_log(&member, wal, timeout)?];
+        let locks = [own_lock, lock_log(&member, wal, gives_up)?];
         Ok(Self { member, wal: wal.to_path_buf(), _locks: locks })
     }
 
@@ -155,18 +167,18 @@ fn open_lock(path: &Path) -> io::Result<File> {
 fn lock_log(
     member: &Path,
     wal: &Path,
-    timeout: Option<Duration>,
+    gives_up: GivesUp<'_>,
 ) -> Result<Option<File>, StorageFault> {
     let folder = File::open(wal).ok().filter(|_| wal != member.join("wal"));
     // Not every file system can lock a folder.
     let is_supported = |it: &File| !matches!(it.try_lock(), Err(TryLockError::Error(_)));
-    folder.filter(is_supported).map(|folder| lock(folder, wal, timeout)).transpose()
+    folder.filter(is_supported).map(|folder| lock(folder, wal, gives_up)).transpose()
 }
 
-/// Takes the lock; gives up after `timeout`, if there is one.
-fn lock(file: File, path: &Path, timeout: Option<Duration>) -> Result<File, StorageFault> {
-    let start = Instant::now();
-    while start.elapsed() < timeout.unwrap_or(LOCK_TIMEOUT) {
+/// Takes the lock, and waits for it if another process has it.
+fn lock(file: File, path: &Path, gives_up: GivesUp<'_>) -> Result<File, StorageFault> {
+    let (start, mut has_warned) = (Instant::now(), false);
+    loop {
         let locked = match file.try_lock() {
             // NFS gives only a shared lock for a file that is open for reading.
             Err(TryLockError::Error(e)) if Errno::from_io_error(&e) == Some(Errno::BADF) => {
@@ -179,19 +191,19 @@ fn lock(file: File, path: &Path, timeout: Option<Duration>) -> Result<File, Stor
             Err(TryLockError::WouldBlock) => std::thread::sleep(LOCK_POLL),
             Err(TryLockError::Error(e)) => return Err(fault("cannot lock", path, &e)),
         }
+        if gives_up(start.elapsed()) {
+            return Err(StorageFault::new(format!(
+                "{} is held by another process; stop the server that runs here first",
+                path.display()
+            )));
+        }
+        if start.elapsed() >= LOCK_TIMEOUT && !std::mem::replace(&mut has_warned, true) {
+            tracing::warn!(
+                path = %path.display(),
+                "the data directory is in use by another process; waiting until it is free"
+            );
+        }
     }
-    if timeout.is_some() {
-        return Err(StorageFault::new(format!(
-            "{} is held by another process; stop the server that runs here first",
-            path.display()
-        )));
-    }
-    tracing::warn!(
-        path = %path.display(),
-        "the data directory is in use by another process; waiting until it is free"
-    );
-    file.lock().map_err(|e| fault("cannot lock", path, &e))?;
-    Ok(file)
 }
 
 #[cfg(test)]

@@ -53,6 +53,15 @@ pub type ReadMetadata<'a> = &'a dyn Fn(&dyn StateRead) -> Result<SnapshotMetadat
 
 /// Initialises the directory for a new member. The operation is atomic, even in a crash.
 pub fn create(dir: &DataDir, identity: MemberIdentity) -> Result<(), StorageFault> {
+    create_with(dir, identity, &wal::Settings::default())
+}
+
+/// Like [`create`], with these settings of the log.
+pub(crate) fn create_with(
+    dir: &DataDir,
+    identity: MemberIdentity,
+    settings: &wal::Settings,
+) -> Result<(), StorageFault> {
     if !Store::open(&dir.store())?.is_empty()? {
         return Err(StorageFault::new(format!(
             "{} holds a store, but there is no log in {}: put the log back, or move the data \
@@ -61,7 +70,7 @@ pub fn create(dir: &DataDir, identity: MemberIdentity) -> Result<(), StorageFaul
             dir.wal().display()
         )));
     }
-    wal::create(dir.wal(), identity, &wal::Settings::default())
+    wal::create(dir.wal(), identity, settings)
 }
 
 /// The initial data of a member that is created from those of another.

@@ -223,7 +223,11 @@ impl CoreHandle {
 
     /// Transfers leadership to that member, or to the most up-to-date one, before a shutdown.
     pub fn transfer_leadership(&self, to: Option<MemberId>) {
-        let why = "this member is shutting down";
+        self.hand_over(to, "this member is shutting down");
+    }
+
+    /// Like `transfer_leadership`, with the reason for the log.
+    pub(crate) fn hand_over(&self, to: Option<MemberId>, why: &'static str) {
         self.send_to_replica(ReplicaInput::TransferLeader { to, why });
     }
 

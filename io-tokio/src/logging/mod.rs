@@ -25,6 +25,7 @@ mod names;
 mod queue;
 mod repeat;
 mod rotation;
+mod store_errors;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fs::{File, OpenOptions};
@@ -51,6 +52,8 @@ pub(crate) use queue::dropped_lines;
 pub use repeat::{LastLogged, repeat_interval};
 use rotation::Rotating;
 pub use rotation::Rotation;
+pub use store_errors::capture_store_errors;
+pub(crate) use store_errors::last_store_error;
 
 /// The target of events that end the process. They get the level `fatal`, above `error`.
 pub const FATAL: &str = "quorate::fatal";
@@ -262,6 +265,7 @@ fn start_queued(
 
 /// Returns false if a log was started before, which then stays.
 fn install<W: Write + Send + 'static>(lines: Lines<W>) -> bool {
+    capture_store_errors();
     tracing::subscriber::set_global_default(Registry::default().with(lines)).is_ok()
 }
 

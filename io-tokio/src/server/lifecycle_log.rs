@@ -13,7 +13,7 @@ use crate::{bootstrap, version};
 const REQUEST_BYTES_RECOMMENDED: u64 = 10 << 20;
 
 /// Logs the settings, and whether this member has started before.
-pub(super) fn log_start(settings: &Settings) {
+pub(crate) fn log_start(settings: &Settings) {
     if settings.request_bytes_max > REQUEST_BYTES_RECOMMENDED {
         warn!(
             "max-request-bytes" = settings.request_bytes_max,
@@ -88,7 +88,7 @@ pub(super) fn log_ready(bound: &Bound, traffic: &str) {
 }
 
 /// Logs that the server is `closing`, or is `closed`.
-pub(super) fn log_end(settings: &Settings, what: &str) {
+pub(crate) fn log_end(settings: &Settings, what: &str) {
     info!(
         name = settings.name,
         "data-dir" = %settings.data_dir.display(),

@@ -15,7 +15,7 @@ pub struct Ports {
     pub(super) client: Vec<Bound>,
     /// For HTTP clients, if they have ports of their own.
     pub(super) client_http: Vec<Bound>,
-    pub(super) peer: Vec<Bound>,
+    pub(crate) peer: Vec<Bound>,
     pub(super) metrics: Vec<Bound>,
 }
 
@@ -64,7 +64,7 @@ fn bind_all(
 pub struct Keyrings {
     /// `None` if clients are served without TLS.
     pub(super) client: Option<Arc<Keyring>>,
-    pub(super) peer: Arc<Keyring>,
+    pub(crate) peer: Arc<Keyring>,
 }
 
 impl Keyrings {

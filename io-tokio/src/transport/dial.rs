@@ -67,7 +67,7 @@ pub type Dialing<'a> = Pin<Box<dyn Future<Output = io::Result<BoxedIo>> + Send +
 
 /// Connects by the system's sockets.
 #[derive(Debug)]
-struct Sockets;
+pub(crate) struct Sockets;
 
 impl SocketSource for Sockets {
     fn dial<'a>(&'a self, place: &'a Address) -> Dialing<'a> {

@@ -40,8 +40,8 @@ mod upgrade;
 use std::sync::Arc;
 
 pub use connection_number::ConnectionNumber;
-pub(crate) use dial::innermost;
 pub use dial::{DialError, DialTimeouts, Dialer, Dialing, SocketSource};
+pub(crate) use dial::{Sockets, innermost};
 pub(crate) use dialed_http2_check::Http2Detector;
 pub use handshake::{ConnectionKind, ConnectionPolicy};
 pub use input_end::InputEnd;

@@ -21,10 +21,11 @@ use super::journal_check::Reach;
 use super::merge_space::{self, Merges};
 use super::pace::{self, TableFolders};
 use super::record_cache::RecordCache;
-use super::{StoredSize, checkpoint, fjall_errors, journal_check, tree_check};
+use super::{StoredSize, checkpoint, journal_check, tree_check};
 use crate::background;
 use crate::disk::budget::Claim;
 use crate::disk::{CompactionPriority, fault, sync_folder, sync_tree};
+use crate::logging::last_store_error;
 
 /// Maximum memory of fjall's block cache. Records have their own cache.
 const CACHE_BYTES: u64 = 32 << 20;
@@ -107,7 +108,6 @@ fn below_others<T: Send>(start: impl FnOnce() -> T + Send) -> T {
 impl Generation {
     /// Opens the database in `path`, or creates it.
     pub(in crate::disk) fn open(path: &Path) -> Result<Self, StorageFault> {
-        fjall_errors::listen();
         let reach = if path.is_dir() { Some(check(path)?) } else { None };
         let this = Self::open_checked(path, reach)?;
         this.settle_checksum()?;
@@ -408,7 +408,7 @@ pub(in crate::disk) fn store_fault(what: &str, path: &Path, error: &fjall::Error
     match error {
         Error::Io(io) | Error::Storage(LsmError::Io(io)) => fault(&what, path, io),
         Error::Poisoned => {
-            let why = fjall_errors::last().unwrap_or_else(|| "no reason given".to_owned());
+            let why = last_store_error().unwrap_or_else(|| "the log may say why".to_owned());
             match damaged_file(path) {
                 Some(file) => StorageFault::damage(format!(
                     "{what} {}: an earlier background write failed ({why}){file}",

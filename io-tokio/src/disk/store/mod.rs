@@ -29,7 +29,6 @@
 
 mod checkpoint;
 mod deferred_deletion;
-mod fjall_errors;
 mod generation;
 mod journal_check;
 mod journal_removal;

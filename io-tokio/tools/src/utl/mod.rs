@@ -70,6 +70,7 @@ pub(crate) fn declared(name: &'static str) -> clap::Command {
 
 /// Runs the tool; the first word is its name.
 pub fn main(words: &[String]) -> ExitCode {
+    quorate_io_tokio::logging::capture_store_errors();
     let called = match words.first().map(String::as_str) {
         Some(ETCDUTL) => Called::Etcd,
         _ => Called::Quorate,

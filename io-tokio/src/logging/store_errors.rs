@@ -29,14 +29,15 @@ fn is_of_store(target: &str) -> bool {
     ["fjall", "lsm_tree"].iter().any(|name| target.starts_with(name))
 }
 
-/// Starts to capture messages, unless the process has another logger.
-pub(super) fn listen() {
+/// Starts to capture messages, unless the process has another logger of the `log` crate. That is
+/// one for the whole process, so only a program may call this.
+pub fn capture_store_errors() {
     if log::set_logger(&Messages).is_ok() {
         log::set_max_level(LevelFilter::Error);
     }
 }
 
 /// Returns the last error message, if any.
-pub(super) fn last() -> Option<String> {
+pub(crate) fn last_store_error() -> Option<String> {
     LAST.lock().unwrap_or_else(PoisonError::into_inner).clone()
 }

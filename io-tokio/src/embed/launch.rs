@@ -1,0 +1,149 @@
+//! The life of a member on its own thread: ports, threads, opening, serving, and the end of all.
+
+use std::sync::Arc;
+
+use tempfile::TempDir;
+use tokio::sync::watch;
+
+use super::reserved_port::ReservedPort;
+use super::{Error, Stopped};
+use crate::bootstrap::Network;
+use crate::cli::Settings;
+use crate::driver::CoreHandle;
+use crate::member::{self, Opening};
+use crate::metrics::Metrics;
+use crate::server::{Keyrings, Ports, Server, lifecycle_log};
+use crate::spans::Spans;
+use crate::tls::Keyring;
+use crate::tokens::Tokens;
+use crate::transport::{Dialer, IoThreads, SocketSource, Sockets};
+
+/// Everything that a start needs. A copy starts the same member again.
+#[derive(Clone, Debug)]
+pub(super) struct Launch {
+    pub(super) settings: Settings,
+    pub(super) opening: Opening,
+    /// See [`Network`].
+    pub(super) has_new_urls: bool,
+    /// Makes the connections to other members.
+    pub(super) sockets: Arc<dyn SocketSource>,
+    pub(super) _reserved: Arc<Reserved>,
+}
+
+/// The ports and the folder that were chosen for a member.
+#[derive(Debug, Default)]
+pub(super) struct Reserved {
+    pub(super) ports: Vec<ReservedPort>,
+    pub(super) folder: Option<TempDir>,
+}
+
+/// What a member's thread tells its owner.
+#[derive(Default)]
+pub(super) struct Status {
+    /// Present while the member is open. It keeps the store open, so nobody may hold on to it.
+    pub(super) core: Option<CoreHandle>,
+    /// The first port for clients, as it was bound.
+    pub(super) client_port: u16,
+    pub(super) is_serving: bool,
+    /// Set last, when the member's threads have ended.
+    pub(super) end: Option<Result<Stopped, Error>>,
+}
+
+impl Launch {
+    pub(super) fn new(settings: Settings) -> Self {
+        Self {
+            settings,
+            opening: Opening::default(),
+            has_new_urls: false,
+            sockets: Arc::new(Sockets),
+            _reserved: Arc::default(),
+        }
+    }
+
+    /// Runs the member to its end. Blocking.
+    pub(super) fn run(&self, status: &watch::Sender<Status>) -> Result<Stopped, Error> {
+        let settings = &self.settings;
+        let keyrings = Keyrings::open(settings).map_err(Error::Start)?;
+        let ports = Ports::bind(settings, &keyrings).map_err(Error::Start)?;
+        lifecycle_log::log_start(settings);
+        let tokens = Tokens::open(&settings.token_kind);
+        let tokens =
+            tokens.map_err(|why| Error::Start(format!("cannot use --auth-token: {why}")))?;
+        let peer_threads = IoThreads::start("peer", 1).map_err(Error::cannot("start a thread"))?;
+        let io_threads = IoThreads::for_clients().map_err(Error::cannot("start a thread"))?;
+        let server = Server {
+            settings,
+            metrics: metrics(settings),
+            tokens,
+            spans: spans(settings, &io_threads)?,
+            dialer: self.dialer(keyrings.peer),
+            peer_threads: &peer_threads,
+            io_threads: &io_threads,
+        };
+        let end = self.serve(&server, ports, status);
+        status.send_modify(|status| status.core = None);
+        server.spans.iter().for_each(Spans::stop);
+        io_threads.stop();
+        peer_threads.stop();
+        end.inspect(|_| lifecycle_log::log_end(settings, "closed"))
+    }
+
+    fn serve(
+        &self,
+        server: &Server<'_>,
+        ports: Ports,
+        status: &watch::Sender<Status>,
+    ) -> Result<Stopped, Error> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(Error::cannot("start a runtime"))?;
+        let _entered = runtime.enter();
+        let network = Network {
+            dialer: &server.dialer,
+            ports: &ports.peer,
+            threads: server.peer_threads,
+            has_new_urls: self.has_new_urls,
+        };
+        let member = member::open_at(&self.settings, &server.metrics, network, &self.opening);
+        let member = member.map_err(Error::Start)?;
+        status.send_modify(|status| {
+            status.core = Some(member.core.clone());
+            status.client_port = ports.client_addresses().first().map_or(0, |it| it.port());
+        });
+        let on_ready = || status.send_modify(|status| status.is_serving = true);
+        let serving = server.run_until(member, ports, on_ready, self.opening.stop_requested());
+        Ok(match runtime.block_on(serving) {
+            Ok(ended) => ended.unwrap_or(Stopped::Requested),
+            Err(reason) => Stopped::Failed(reason.to_owned()),
+        })
+    }
+
+    /// Makes connections to members. If DNS names them and the system's CAs are trusted, their
+    /// certificates must be for the discovery domain.
+    fn dialer(&self, keyring: Arc<Keyring>) -> Dialer {
+        let trusts_system = keyring.security().trusted_ca.is_none();
+        let dialer = Dialer::new(keyring).by(Arc::clone(&self.sockets));
+        match &self.settings.srv_names {
+            Some(names) if trusts_system => dialer.expecting(names.domain.clone()),
+            _ => dialer,
+        }
+    }
+}
+
+fn metrics(settings: &Settings) -> Arc<Metrics> {
+    let metrics = Metrics::new(settings.quota_backend_bytes);
+    for (feature, is_on) in &settings.features {
+        metrics.note_feature(feature.name, feature.stage, *is_on);
+    }
+    if settings.has_extensive_metrics {
+        metrics.calls.be_extensive();
+    }
+    Arc::new(metrics)
+}
+
+fn spans(settings: &Settings, threads: &IoThreads) -> Result<Option<Spans>, Error> {
+    // Spans need a runtime that runs until the last of them is sent.
+    let _entered = threads.next().enter();
+    let spans = settings.collector.as_ref().map(Spans::start).transpose();
+    spans
+        .map_err(|why| Error::Start(format!("cannot send to --distributed-tracing-address: {why}")))
+}
