@@ -13,6 +13,7 @@
 //!
 //! | Command | Module | Like |
 //! |---|---|---|
+//! | `quorate dev` | `dev`: a throw-away cluster for tests | |
 //! | `quorate ctl` | [`ctl`]: the client | `etcdctl` |
 //! | `quorate utl` | [`utl`]: work on the files of a stopped member | `etcdutl` |
 //! | `quorate bench` | `bench`: the load generator | etcd's `benchmark` |
@@ -29,6 +30,7 @@ pub use crate::renamed::in_root::*;
 pub mod bench;
 mod command_line;
 pub mod ctl;
+mod dev;
 #[doc(hidden)]
 pub mod proxy;
 #[doc(hidden)]
@@ -53,13 +55,15 @@ pub fn main() -> Option<ExitCode> {
         return Some(bench::main(&words));
     }
     // The remaining commands only take text.
-    let text = words.into_iter().map(|word| word.to_string_lossy().into_owned());
-    let words: Vec<String> = text.collect();
-    if let Some(words) = utl::called(&program, &words) {
-        return Some(utl::main(&words));
+    let text: Vec<String> = words.iter().map(|word| word.to_string_lossy().into_owned()).collect();
+    if let Some(text) = utl::called(&program, &text) {
+        return Some(utl::main(&text));
     }
-    if tcp_gateway::is_called(&words) {
-        return Some(tcp_gateway::main(&words));
+    if text.first().is_some_and(|word| word == "dev") {
+        return Some(dev::main(&words));
     }
-    proxy::is_called(&words).then(|| proxy::main(&words))
+    if tcp_gateway::is_called(&text) {
+        return Some(tcp_gateway::main(&text));
+    }
+    proxy::is_called(&text).then(|| proxy::main(&text))
 }

@@ -23,6 +23,7 @@ mod corruption;
 mod ctl;
 mod data_dirs;
 mod deployments;
+mod dev;
 mod discovery;
 mod disk_space;
 mod e2e;

@@ -1,0 +1,204 @@
+//! `quorate dev`: a throw-away cluster for tests in any language.
+//!
+//! ```text
+//!   parent --> quorate dev: all members --> COMMAND, with ETCDCTL_ENDPOINTS
+//!                   '--pipe--> cleaner: owns the data folder
+//! ```
+//!
+//! Invariant: the members, their data and the command end with this process, even if it is killed;
+//! and this process ends with its parent.
+
+mod cleaner;
+
+use std::ffi::OsString;
+use std::io::{self, ErrorKind, IsTerminal as _};
+use std::os::unix::process::{ExitStatusExt as _, parent_id};
+use std::process::{ExitCode, ExitStatus};
+use std::time::Duration;
+
+use clap::{CommandFactory as _, Parser};
+use quorate_io_tokio::embed::{Cluster, Server};
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::process::{Child, Command};
+use tokio::signal::unix::{self, SignalKind};
+use tokio::time::{sleep, timeout};
+
+use crate::command_line::{Failure, flags, print};
+use cleaner::Cleaner;
+
+/// Interval at which the parent is looked for. The kernel's signal for its death would also come
+/// when only the parent's thread ends that started this process.
+const PARENT_INTERVAL: Duration = Duration::from_millis(100);
+/// Time that a command has to end after a signal, before it is killed.
+const GRACE: Duration = Duration::from_secs(5);
+
+/// The command line.
+#[derive(Debug, Parser)]
+#[command(
+    name = "quorate dev",
+    about = "Starts a throw-away cluster on free ports, for tests.",
+    after_help = "With a command, the cluster ends with it, and the command's exit status is \
+                  returned.\nWithout one, it runs until Ctrl-C, or until its parent process \
+                  ends. Its data is removed.\n\nExample:\n  quorate dev --members 3 -- quorate \
+                  ctl member list"
+)]
+struct Arguments {
+    /// number of members, 1 to 9
+    #[arg(long, default_value_t = 1, value_name = "N")]
+    #[arg(value_parser = clap::value_parser!(u8).range(1..=9))]
+    members: u8,
+    /// print the endpoints and the console's address as one line of JSON
+    #[arg(long)]
+    json: bool,
+    /// be the cleaner of another `quorate dev`
+    #[arg(long, hide = true)]
+    cleaner: bool,
+    /// command to run, with the endpoints in ETCDCTL_ENDPOINTS
+    #[arg(last = true)]
+    command: Vec<OsString>,
+}
+
+/// The declaration, for completions and manual pages.
+pub(crate) fn declared() -> clap::Command {
+    Arguments::command()
+}
+
+/// Runs the tool. The first word is its name.
+pub(crate) fn main(words: &[OsString]) -> ExitCode {
+    let arguments = match Arguments::try_parse_from(words) {
+        Ok(arguments) => arguments,
+        Err(error) => return flags::tell_usage(&error),
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let ended = runtime.map_err(cannot("start")).and_then(|it| it.block_on(run(&arguments)));
+    ended.map_or_else(|failure| failure.end(), ExitCode::from)
+}
+
+/// Returns the exit code.
+async fn run(arguments: &Arguments) -> Result<u8, Failure> {
+    let mut signals = Signals::new().map_err(cannot("handle signals"))?;
+    if arguments.cleaner {
+        return cleaner::run().map(|()| 0).map_err(|error| Failure::new(error.to_string()));
+    }
+    let mut cleaner = Cleaner::start().map_err(cannot("start"))?;
+    let builder = Server::builder().data_dir(&cleaner.folder).console();
+    let cluster = tokio::select! {
+        biased;
+        signal = signals.next() => return Ok(code_of_signal(signal.as_raw())),
+        started = Cluster::start_with(arguments.members.into(), builder) => {
+            started.map_err(|error| Failure::new(error.to_string()))?
+        }
+    };
+    let announcement = announcement(&cluster, arguments.json);
+    let Some((program, words)) = arguments.command.split_first() else {
+        print(announcement.as_bytes())?;
+        return tokio::select! {
+            biased;
+            _ = signals.next() => Ok(0),
+            failure = failure(&cluster) => Err(failure),
+        };
+    };
+    // Standard output belongs to the command.
+    eprint!("{announcement}");
+    let mut child = spawn(program, words, &cluster)?;
+    cleaner.watch(child.id());
+    tokio::select! {
+        biased;
+        status = wait(&mut child, &mut signals) => {
+            let status = status.map_err(cannot("wait for the command"))?;
+            let code = status.code().and_then(|code| u8::try_from(code).ok());
+            Ok(code.or(status.signal().map(code_of_signal)).unwrap_or(1))
+        }
+        failure = failure(&cluster) => Err(failure),
+    }
+}
+
+fn announcement(cluster: &Cluster, is_json: bool) -> String {
+    let (endpoints, console) = (cluster.endpoints(), cluster.console().unwrap_or_default());
+    match is_json {
+        true => format!("{}\n", serde_json::json!({ "endpoints": endpoints, "console": console })),
+        false => format!("ETCDCTL_ENDPOINTS={}\nconsole: {console}\n", endpoints.join(",")),
+    }
+}
+
+async fn failure(cluster: &Cluster) -> Failure {
+    let (number, stopped) = cluster.failure().await;
+    Failure::new(format!("member m{number} has stopped: {stopped}"))
+}
+
+/// Starts the command. It finds this program as `quorate`, even if that is not installed.
+fn spawn(program: &OsString, words: &[OsString], cluster: &Cluster) -> Result<Child, Failure> {
+    let mut command = Command::new(program);
+    command.args(words).env("ETCDCTL_ENDPOINTS", cluster.endpoints().join(","));
+    let own = std::env::current_exe().ok().and_then(|path| Some(path.parent()?.to_owned()));
+    let extended = |path| std::env::join_paths(std::env::split_paths(&path).chain(own)).ok();
+    command.envs(std::env::var_os("PATH").and_then(extended).map(|path| ("PATH", path)));
+    command.spawn().map_err(|error| Failure {
+        // As a shell does.
+        code: if error.kind() == ErrorKind::NotFound { 127 } else { 126 },
+        text: format!("cannot run {}: {error}", program.display()),
+    })
+}
+
+/// Waits for the command, and passes a signal on to it. The cluster runs until it has ended.
+async fn wait(child: &mut Child, signals: &mut Signals) -> io::Result<ExitStatus> {
+    let signal = loop {
+        tokio::select! {
+            biased;
+            status = child.wait() => return status,
+            // A terminal sends Ctrl-C to the command as well, which decides what it means.
+            signal = signals.next() => if signal != Signal::INT || !io::stdin().is_terminal() {
+                break signal;
+            },
+        }
+    };
+    if let Some(pid) = child.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
+        kill_process(pid, signal)?;
+    }
+    if timeout(GRACE, child.wait()).await.is_err() {
+        child.kill().await?;
+    }
+    child.wait().await
+}
+
+fn code_of_signal(number: i32) -> u8 {
+    u8::try_from(128 + number).unwrap_or(1)
+}
+
+fn cannot(what: &str) -> impl FnOnce(io::Error) -> Failure {
+    move |error| Failure::new(format!("cannot {what}: {error}"))
+}
+
+/// The signals that end this tool. The end of its parent counts as `SIGTERM`.
+struct Signals {
+    terminate: unix::Signal,
+    interrupt: unix::Signal,
+    hangup: unix::Signal,
+    parent: u32,
+}
+
+impl Signals {
+    fn new() -> io::Result<Self> {
+        Ok(Self {
+            terminate: unix::signal(SignalKind::terminate())?,
+            interrupt: unix::signal(SignalKind::interrupt())?,
+            hangup: unix::signal(SignalKind::hangup())?,
+            parent: parent_id(),
+        })
+    }
+
+    async fn next(&mut self) -> Signal {
+        let orphaned = async {
+            while parent_id() == self.parent {
+                sleep(PARENT_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = self.terminate.recv() => Signal::TERM,
+            _ = self.interrupt.recv() => Signal::INT,
+            _ = self.hangup.recv() => Signal::HUP,
+            () = orphaned => Signal::TERM,
+        }
+    }
+}
