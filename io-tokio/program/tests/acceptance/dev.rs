@@ -79,7 +79,7 @@ fn clusters_at_once_have_their_own_ports_and_leave_nothing() {
     }
     assert_eq!(urls.len(), 6 * count);
     all.iter_mut().for_each(|dev| dev.enter(""));
-    all.iter_mut().for_each(|dev| assert!(dev.wait().success(), "{}", dev.complaint()));
+    all.iter_mut().for_each(|dev| assert!(dev.wait().success(), "{}", dev.error_output()));
     assert_eq!(sandbox.leftovers(), (0, 0));
 }
 
