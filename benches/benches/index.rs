@@ -96,7 +96,7 @@ fn kv_store(criterion: &mut Criterion) {
     };
     (0..100_000).for_each(|number| drop(write(&mut mvcc, number)));
     let (mut n, mut view) = (0, mvcc.view());
-    criterion.bench_function("ledger/put 256 B, a new view after each", |bencher| {
+    criterion.bench_function("store/put 256 B, a new view after each", |bencher| {
         bencher.iter(|| {
             n += 1;
             black_box(write(&mut mvcc, n % 100_000));
@@ -109,11 +109,11 @@ fn kv_store(criterion: &mut Criterion) {
         limit: 1_000,
         ..RangeRequest::default()
     };
-    criterion.bench_function("ledger/range of 1,000 keys", |bencher| {
+    criterion.bench_function("store/range of 1,000 keys", |bencher| {
         bencher.iter(|| black_box(view.range(&page)));
     });
     let one = RangeRequest { key: Bytes::from(key(1)), ..RangeRequest::default() };
-    criterion.bench_function("ledger/get", |bencher| {
+    criterion.bench_function("store/get", |bencher| {
         bencher.iter(|| black_box(view.range(&one)));
     });
 }

@@ -43,7 +43,7 @@ pub(crate) struct Args {
     #[arg(long, value_delimiter = ',', ignore_case = true)]
     pub(crate) rows: Vec<Row>,
     /// Servers to measure
-    #[arg(long, value_delimiter = ',', default_value = "quorate,etcd,floor,door")]
+    #[arg(long, value_delimiter = ',', default_value = "quorate,etcd,floor,baseline")]
     pub(crate) servers: Vec<Flavour>,
     /// Folder for tables and plots, and for the servers' data during the run [default:
     /// target/compare]
@@ -60,7 +60,7 @@ pub(crate) enum Command {
         listen_client_urls: String,
         /// Use Quorate's own HTTP server instead of tonic's, and write requests to this folder
         #[arg(long)]
-        door: Option<PathBuf>,
+        baseline: Option<PathBuf>,
     },
     /// Measure the effect of difficult clients on others, and on memory
     Strain(StrainArgs),
@@ -109,13 +109,14 @@ pub(crate) enum Flavour {
     /// Answers from constants, with an unmodified tonic server.
     Floor,
     /// Answers from constants with Quorate's own HTTP server, and syncs writes.
-    Door,
+    #[value(alias = "door")]
+    Baseline,
 }
 
 impl Flavour {
     /// Whether the server answers from constants and stores nothing.
     pub(crate) const fn is_floor(self) -> bool {
-        matches!(self, Self::Floor | Self::Door)
+        matches!(self, Self::Floor | Self::Baseline)
     }
 
     pub(crate) const fn name(self) -> &'static str {
@@ -123,7 +124,7 @@ impl Flavour {
             Self::Quorate => "quorate",
             Self::Etcd => "etcd",
             Self::Floor => "floor",
-            Self::Door => "door",
+            Self::Baseline => "baseline",
         }
     }
 }

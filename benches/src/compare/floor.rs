@@ -111,12 +111,12 @@ impl Kv for Echo {
 
 /// Serves until it is killed: with Quorate's own HTTP server if there is a folder for writes. Logs
 /// the same line as the compared servers when it is ready.
-pub(crate) fn serve(url: &str, door_dir: Option<&Path>) -> Outcome<()> {
+pub(crate) fn serve(url: &str, journal_dir: Option<&Path>) -> Outcome<()> {
     let addr: SocketAddr = url.strip_prefix("http://").unwrap_or(url).parse()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        if let Some(dir) = door_dir {
-            return serve_behind_door(Journal::open(dir)?, addr).await;
+        if let Some(dir) = journal_dir {
+            return serve_baseline(Journal::open(dir)?, addr).await;
         }
         let incoming = tonic::transport::server::TcpIncoming::bind(addr)?.with_nodelay(Some(true));
         eprintln!("{}", crate::servers::READY);
@@ -126,7 +126,7 @@ pub(crate) fn serve(url: &str, door_dir: Option<&Path>) -> Outcome<()> {
     })
 }
 
-async fn serve_behind_door(journal: Journal, addr: SocketAddr) -> Outcome<()> {
+async fn serve_baseline(journal: Journal, addr: SocketAddr) -> Outcome<()> {
     let port = Port::<_, Pages> {
         grpc: Some(TowerToHyperService::new(KvServer::new(Echo::new(Some(journal))))),
         gateway: None,

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!                round 1                           round 2
-//! quorate -> etcd -> floor -> door   quorate -> etcd -> floor -> door   ...   medians, CSV, SVG
+//! quorate -> etcd -> floor -> baseline   quorate -> etcd -> floor -> baseline   ...   medians, CSV, SVG
 //!    |
 //!    +-- empty directory, start, fill, measure, kill
 //! ```
@@ -54,8 +54,8 @@ fn main() -> Outcome<()> {
     let args = Args::parse();
     raise_descriptors()?;
     match args.command {
-        Some(Command::EchoServer { ref listen_client_urls, ref door }) => {
-            floor::serve(listen_client_urls, door.as_deref())
+        Some(Command::EchoServer { ref listen_client_urls, ref baseline }) => {
+            floor::serve(listen_client_urls, baseline.as_deref())
         }
         Some(Command::Strain(ref strain)) => strain::run(&args, strain),
         Some(Command::Table { ref figures }) => join(&args, figures),

@@ -244,7 +244,7 @@ fn draw_curve(chart: &mut Chart<'_, '_>, flavour: Flavour, points: &[(f64, f64)]
         Flavour::Quorate => FINE,
         Flavour::Etcd => WORSE,
         Flavour::Floor => OTHER,
-        Flavour::Door => FAINT,
+        Flavour::Baseline => FAINT,
     };
     let line = LineSeries::new(points.iter().copied(), colour.stroke_width(2)).point_size(3);
     chart

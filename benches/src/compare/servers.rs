@@ -44,7 +44,7 @@ pub(crate) fn find_programs(args: &Args) -> Outcome<Vec<Program>> {
                 args.quorate.clone().unwrap_or_else(|| this.with_file_name("quorate"))
             }
             Flavour::Etcd => find_etcd(args)?,
-            Flavour::Floor | Flavour::Door => this.clone(),
+            Flavour::Floor | Flavour::Baseline => this.clone(),
         };
         let version = read_version(*flavour, &path)?;
         programs.push(Program { flavour: *flavour, path, version });
@@ -76,7 +76,9 @@ fn cache_dir() -> Option<PathBuf> {
 fn read_version(flavour: Flavour, path: &Path) -> Outcome<String> {
     match flavour {
         Flavour::Floor => return Ok("tonic, answering constants".into()),
-        Flavour::Door => return Ok("the same with quorate's HTTP server and synced writes".into()),
+        Flavour::Baseline => {
+            return Ok("the same with quorate's HTTP server and synced writes".into());
+        }
         Flavour::Quorate | Flavour::Etcd => {}
     }
     let output = Command::new(path).arg("--version").output().map_err(|error| {
@@ -153,8 +155,8 @@ impl Cluster {
             if program.flavour.is_floor() {
                 command.arg("echo-server");
                 command.arg(format!("--listen-client-urls=http://{}", clients[0]));
-                if program.flavour == Flavour::Door {
-                    command.arg("--door").arg(cluster.dir.path());
+                if program.flavour == Flavour::Baseline {
+                    command.arg("--baseline").arg(cluster.dir.path());
                 }
             } else {
                 command.args(member_flags(number, clients, peers, cluster.dir.path()));

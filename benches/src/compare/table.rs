@@ -18,7 +18,7 @@ pub(crate) struct Line {
     pub(crate) quorate: Option<f64>,
     pub(crate) etcd: Option<f64>,
     pub(crate) floor: Option<f64>,
-    pub(crate) door: Option<f64>,
+    pub(crate) baseline: Option<f64>,
 }
 
 impl Line {
@@ -35,7 +35,7 @@ impl Line {
             quorate: median_for(Flavour::Quorate),
             etcd: median_for(Flavour::Etcd),
             floor: median_for(Flavour::Floor),
-            door: median_for(Flavour::Door),
+            baseline: median_for(Flavour::Baseline),
         }
     }
 
@@ -45,8 +45,8 @@ impl Line {
     }
 
     /// Quorate's figure divided by that of its HTTP server with constant answers.
-    fn to_door(&self) -> Option<f64> {
-        ratio(self.quorate, self.door)
+    fn to_baseline(&self) -> Option<f64> {
+        ratio(self.quorate, self.baseline)
     }
 
     /// The target.
@@ -117,7 +117,8 @@ pub(crate) fn to_text(lines: &[Line], heading: &str) -> String {
 
 fn push_row_head(text: &mut String, row: Row) {
     let title = format!("{}  {}", row.name(), row.title());
-    let [a, b, c, d, e, f, g] = ["quorate", "etcd", "floor", "door", "q/etcd", "q/door", "must"];
+    let [a, b, c, d, e, f, g] =
+        ["quorate", "etcd", "floor", "baseline", "q/etcd", "q/base", "must"];
     let _ = writeln!(text, "\n{title:58} {a:>10} {b:>10} {c:>10} {d:>10} {e:>8} {f:>8}  {g}");
 }
 
@@ -137,20 +138,20 @@ fn push_line(text: &mut String, line: &Line) {
         figure(line.quorate),
         figure(line.etcd),
         figure(line.floor),
-        figure(line.door),
+        figure(line.baseline),
         times(line.to_etcd()),
-        times(line.to_door()),
+        times(line.to_baseline()),
     );
     let _ = writeln!(text, "{}", written.trim_end());
 }
 
 /// The number of targets reached, and those that are missed.
 fn verdict(lines: &[Line]) -> String {
-    let judged: Vec<(&Line, bool)> =
+    let bounded: Vec<(&Line, bool)> =
         lines.iter().filter_map(|line| Some((line, line.is_met()?))).collect();
-    let met = judged.iter().filter(|(_, is_met)| *is_met).count();
-    let mut text = format!("\n{met} of {} bounds are met\n", judged.len());
-    for (line, _) in judged.iter().filter(|(_, is_met)| !is_met) {
+    let met = bounded.iter().filter(|(_, is_met)| *is_met).count();
+    let mut text = format!("\n{met} of {} bounds are met\n", bounded.len());
+    for (line, _) in bounded.iter().filter(|(_, is_met)| !is_met) {
         let (row, metric) = (line.row.name(), line.metric.title());
         let _ =
             writeln!(text, "missed: {row}, {} member(s), {}: {metric}", line.members, line.case);
@@ -244,7 +245,7 @@ mod tests {
         assert_eq!(metrics, [Metric::Cpu, Metric::Rate]);
         assert!((lines[0].to_etcd().unwrap() - 0.2).abs() < 1e-9);
         assert_eq!(lines[1].quorate, Some(25_000.0));
-        assert_eq!((lines[1].door, lines[1].to_door()), (None, None));
+        assert_eq!((lines[1].baseline, lines[1].to_baseline()), (None, None));
         assert_eq!((lines[0].is_met(), lines[1].is_met()), (Some(true), Some(false)));
     }
 
@@ -254,7 +255,7 @@ mod tests {
         let words = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
         let lines: Vec<String> = text.lines().map(words).collect();
         for line in [
-            "W2 put, 64 clients quorate etcd floor door q/etcd q/door must",
+            "W2 put, 64 clients quorate etcd floor baseline q/etcd q/base must",
             "put/64 server CPU s per 1,000 0.0400 0.2000 - - 0.20x - <= 0.4x met",
             "put/64 operations/s 25000 20000 - - 1.25x - >= 1.5x MISSED",
             "1 of 2 bounds are met",

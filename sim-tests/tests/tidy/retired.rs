@@ -94,7 +94,8 @@ const RELEASED: &[(&str, &[&str])] = &[
     ("io-tokio/src/http/access.rs", &["judge"]),
     ("io-tokio/src/transport/", &["STRANGERS_MAX", "judge"]),
     ("sim-tests/", &["Judged", "Judges", "judges"]),
-    // Keywords of schedules, stored names, an HTTP path and a flag.
+    // Keywords of schedules, stored names, an HTTP path and flags.
+    ("benches/src/compare/cli.rs", &["door"]),
     ("io-sim/src/world/plan/text.rs", &["chore", "weather"]),
     ("core/src/storage.rs", &["heads"]),
     ("io-tokio/src/disk/store/generation.rs", &["quorate_tally"]),
@@ -108,8 +109,6 @@ const TOLERATED: &[(&str, &[&str])] = &[
     // Container images.
     ("io-tokio/program/tests/acceptance/guides", &["image"]),
     ("io-tokio/program/tests/acceptance/packaging", &["image"]),
-    // Not renamed yet.
-    ("benches/", &["door", "heads", "judged", "ledger", "mailbox"]),
 ];
 
 /// Finds retired words in a file's path, identifiers, string literals, comments and prose.

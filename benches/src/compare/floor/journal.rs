@@ -38,7 +38,7 @@ impl Journal {
     /// Returns when the bytes are on disk. Needs a running [`keep_reply`] in this thread.
     pub(super) async fn write(&self, bytes: Vec<u8>) {
         let (synced, is_synced) = oneshot::channel();
-        let reply = REPLY.with_borrow(Clone::clone).expect("a thread with a mailbox");
+        let reply = REPLY.with_borrow(Clone::clone).expect("a thread that takes replies");
         self.0.send(SyncRequest { bytes, synced, reply }).expect("the journal's thread goes on");
         is_synced.await.expect("the journal's thread goes on");
     }

@@ -1,7 +1,7 @@
 //! Measures the rows of the table in scenes, each on its own server.
 //!
 //! ```text
-//! scene: round 1: quorate, etcd, floor, door    round 2: ...    next scene
+//! scene: round 1: quorate, etcd, floor, baseline    round 2: ...    next scene
 //!           └ empty directory, start, fill, measure ── figures ──> table, CSV, plots
 //! ```
 //!

@@ -59,9 +59,9 @@ pub(super) fn run(cluster: &Cluster, args: &StrainArgs) -> Outcome<Vec<String>> 
     let half_head = b"GET /version HTTP/1.1\r\nhost: x\r\nx-";
     let attacks = [
         (format!("{connections} idle connections"), Attack::Hold(connections, PREFACE)),
-        (format!("{connections} half heads"), Attack::Hold(connections, half_head)),
+        (format!("{connections} half headers"), Attack::Hold(connections, half_head)),
         (format!("pings on {FLOODS} connections"), Attack::Flood(b"", PING)),
-        (format!("endless heads on {FLOODS}"), Attack::Flood(UNENDED_HEAD, MORE_HEAD)),
+        (format!("endless headers on {FLOODS}"), Attack::Flood(UNENDED_HEAD, MORE_HEAD)),
         (format!("{} MiB requests on {FLOODS}", OVERSIZED >> 20), Attack::Oversized),
         (format!("{} lists of {} MiB", args.lists, args.list_mib), Attack::Lists(args.lists)),
     ];
