@@ -21,6 +21,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} knows no leader"
+      # Every member reports all alarms. No `for`: a repair may take only seconds.
+      - alert: QuorateCorrupt
+        expr: max by (job, server_id) (etcd_debugging_server_alarms{alarm_type="CORRUPT"}) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} refuses writes: CORRUPT alarm for member {{ $labels.server_id }}"
       - alert: QuorateLeaderChangesOften
         expr: increase(etcd_server_leader_changes_seen_total[15m]) >= 4
         for: 5m

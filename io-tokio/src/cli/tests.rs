@@ -428,17 +428,6 @@ fn config_file_overrides_flags_and_environment() {
 }
 
 #[test]
-fn flags_page_lists_the_flags_without_effect() {
-    let page = include_str!("../../../docs/flags.md");
-    let mut rows = page.lines().filter(|line| line.starts_with("| `--")).map(str::to_owned);
-    let row = |flag: &accepted::Accepted| format!("| `--{}` | {} |", flag.name, flag.why());
-    for flag in accepted::ACCEPTED {
-        assert_eq!(rows.next(), Some(row(flag)));
-    }
-    assert_eq!(rows.next(), None);
-}
-
-#[test]
 fn url_scheme_selects_tls() {
     for (text, is_secure, place) in [
         ("https://[::1]:1", true, Address::Port { host: "::1".to_owned(), port: 1 }),

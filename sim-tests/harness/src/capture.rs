@@ -41,7 +41,9 @@ pub(crate) fn capture_panics() {
         // With `RUST_BACKTRACE=1`: the callers, without the standard library and this crate.
         let backtrace = Backtrace::capture().to_string();
         let places = backtrace.lines().map(str::trim).filter(|line| line.starts_with("at "));
-        for place in places.filter(|it| !it.contains("/rustc/") && !it.contains("sim-tests/harness/")) {
+        for place in
+            places.filter(|it| !it.contains("/rustc/") && !it.contains("sim-tests/harness/"))
+        {
             text.extend(["\n  ", place]);
         }
         if !is_captured(&text) {

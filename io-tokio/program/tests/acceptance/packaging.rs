@@ -10,6 +10,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
+use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
+use quorate_proto::etcdserverpb::{AlarmRequest, AlarmType};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -80,6 +83,15 @@ fn metrics_of_alerts_and_dashboard_exist() {
     {
         wait_for(Duration::from_secs(20), of_peers, || told().contains(of_peers));
     }
+    // It reports alarms only while one is raised.
+    let (action, alarm) = (AlarmAction::Activate.into(), AlarmType::Corrupt.into());
+    let raise = async |channel| {
+        MaintenanceClient::new(channel).alarm(AlarmRequest { action, member_id: 0, alarm }).await
+    };
+    Api::new(cluster.members[0].client).call(Duration::from_secs(20), raise).unwrap();
+    let series = r#"etcd_debugging_server_alarms{server_id="0",alarm_type="CORRUPT"} 1"#;
+    let is_reported = || get(cluster.members[0].client, "/metrics").1.contains(series);
+    wait_for(Duration::from_secs(20), series, is_reported);
     let told = told();
     let dashboard: Value = serde_json::from_str(&read("monitoring/dashboard.json")).unwrap();
     let drawn = metrics_in(&expressions(&dashboard).join(" "));
@@ -114,7 +126,7 @@ fn every_alert_has_its_section() {
 }
 
 /// Prometheus evaluates the alerts for clusters of any size, with any number of members down, and
-/// for full disks and wrong clocks.
+/// for full disks, wrong clocks and alarms.
 #[test]
 fn alerts_fire_in_time() {
     let promtool = find_optional_client("promtool");
@@ -124,6 +136,10 @@ fn alerts_fire_in_time() {
         json!({"series": "quorate_peer_clock_drift_seconds{job=\"late\"}", "values": "1.5x20"}),
         json!({"series": "quorate_peer_clock_drift_seconds{job=\"exact\"}", "values": "0.5x20"}),
     ];
+    for alarm in ["CORRUPT", "NOSPACE"] {
+        let name = format!("etcd_debugging_server_alarms{{job={alarm:?}, alarm_type={alarm:?}}}");
+        series.push(json!({"series": name, "values": "1x20"}));
+    }
     let firing = |alert: &str, job: &str, severity: &str| {
         let labels = format!("alertname=\"{alert}\", alertstate=\"firing\", job=\"{job}\"");
         json!({"labels": format!("ALERTS{{{labels}, severity=\"{severity}\"}}"), "value": 1})
@@ -131,6 +147,7 @@ fn alerts_fire_in_time() {
     let mut expected = vec![
         firing("QuorateDiskNearlyFull", "full", "warning"),
         firing("QuorateClockOff", "late", "warning"),
+        firing("QuorateCorrupt", "CORRUPT", "critical"),
     ];
     for (size, down) in (1..8).flat_map(|size| (0..=size).map(move |down| (size, down))) {
         let job = format!("etcd-{size}-{down}");
@@ -144,7 +161,7 @@ fn alerts_fire_in_time() {
             expected.push(firing("QuorateMajorityInDanger", &job, "critical"));
         }
     }
-    let names = "QuorateDiskNearlyFull|QuorateClockOff|QuorateMajorityInDanger";
+    let names = "QuorateDiskNearlyFull|QuorateClockOff|QuorateCorrupt|QuorateMajorityInDanger";
     let tests = json!({
         "rule_files": [packaging().join("monitoring/alerts.yaml")],
         "tests": [{"interval": "1m", "input_series": series, "promql_expr_test": [{

@@ -8,7 +8,7 @@ use std::process::Command;
 use serde_json::Value;
 
 use super::PAGES;
-use super::page::{blocks, read};
+use super::page::{Block, blocks, read};
 use crate::support::round::workspace;
 
 /// Pages for people who change Quorate. Their commands build and test it for minutes to hours, as
@@ -17,17 +17,31 @@ const FOR_DEVELOPERS: [&str; 4] =
     ["ARCHITECTURE.md", "CONTRIBUTING.md", "docs/fuzzing.md", "docs/simulation.md"];
 
 /// Blocks that are not run: page, beginning of the block, reason.
-const NOT_RUN: [(&str, &str, &str); 6] = [
+const NOT_RUN: &[(&str, &str, &str)] = &[
+    ("README.md", "$ cargo sim run", "builds for minutes; .ci/readme-sim runs it"),
+    ("README.md", "$ cargo sim --planted", "builds for minutes; .ci/readme-sim runs it"),
+    ("docs/embedding.md", "let server =", "an excerpt of the crate that .ci/embedding runs"),
     ("docs/install.md", "rustup component", "builds for minutes; packaging:: runs the load"),
     ("docs/install.md", "podman build", "needs podman, and an image from a registry"),
-    ("docs/kubernetes.md", "--etcd-servers=", "flags of the API server, which no test starts"),
+    ("docs/kubernetes.md", "podman build", "needs podman, and a registry"),
+    ("docs/kubernetes.md", "# kubeadm.yaml", "kubeadm needs a node; deployments:: has its flags"),
+    ("docs/kubernetes.md", "# patches/etcd.yaml", "kubeadm needs a node"),
+    ("docs/kubernetes.md", "kubeadm init", "kubeadm needs a node"),
+    ("docs/kubernetes.md", "export ETCDCTL_", "needs a node; migration:: adopts such members"),
+    ("docs/kubernetes.md", "# kubeadm-external.yaml", "kubeadm needs a node"),
     ("docs/bench.md", "cargo build --release", "takes minutes to hours"),
     ("docs/bench.md", "target/release/compare strain", "takes minutes"),
     ("docs/bench.md", "cargo bench", "takes minutes"),
 ];
 
+/// The position of a block in [`NOT_RUN`].
+pub(super) fn listed(page: &str, block: &Block) -> Option<usize> {
+    let first = block.lines.first()?;
+    NOT_RUN.iter().position(|(of, start, _)| *of == page && first.starts_with(start))
+}
+
 /// All pages of the workspace, by their path in it.
-fn pages() -> Vec<String> {
+pub(super) fn pages() -> Vec<String> {
     let mut pages = Vec::new();
     for folder in ["", "docs/", "docs/examples/", "docs/decisions/"] {
         for entry in fs::read_dir(workspace().join(folder)).unwrap() {
@@ -42,17 +56,14 @@ fn pages() -> Vec<String> {
 
 #[test]
 fn every_block_is_run_or_listed() {
-    let mut unused: BTreeSet<_> = NOT_RUN.iter().map(|(page, start, _)| (*page, *start)).collect();
+    let mut unused: BTreeSet<_> = NOT_RUN.iter().collect();
     for page in pages().iter().filter(|page| !FOR_DEVELOPERS.contains(&page.as_str())) {
         for block in blocks(&read(page)) {
-            let first = block.lines.first().map_or("", String::as_str);
-            let listed = unused.iter().find(|(of, start)| of == page && first.starts_with(start));
-            if let Some(listed) = listed.copied() {
-                unused.remove(&listed);
+            if listed(page, &block).is_some_and(|at| unused.remove(&NOT_RUN[at])) {
                 continue;
             }
             let is_run = PAGES.contains(&page.as_str()) && !block.commands().is_empty();
-            assert!(is_run, "{page}: neither run nor listed here: {first}");
+            assert!(is_run, "{page}: neither run nor listed here: {:?}", block.lines.first());
         }
     }
     assert!(unused.is_empty(), "not in the pages any more: {unused:?}");
@@ -134,11 +145,12 @@ const HELP: [&str; 13] = [
     "utl recover --help",
     "utl snapshot restore --help",
 ];
-/// Flags of etcd and kubeadm that Quorate does not have, as the pages say.
-const FOREIGN: [&str; 4] = ["--experimental-", "--patches", "--resolver-prefix", "--resolver-ttl"];
+/// Flags of etcd and Kubernetes that Quorate does not have, as the pages say.
+const FOREIGN: &str = "--experimental- --resolver-prefix --resolver-ttl --patches \
+    --etcd-servers --etcd-cafile --etcd-certfile --etcd-keyfile";
 
 /// What `quorate` prints with these arguments.
-fn output(arguments: &str) -> String {
+pub(super) fn output(arguments: &str) -> String {
     let arguments = arguments.split_whitespace();
     let output = Command::new(env!("CARGO_BIN_EXE_quorate")).args(arguments).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -147,8 +159,14 @@ fn output(arguments: &str) -> String {
 
 #[test]
 fn commands_and_flags_in_the_text_exist() {
-    let common = HELP.map(output).concat() + &read("docs/flags.md") + &FOREIGN.join(" ");
-    let others = ["docs/exposure.md", "docs/kubernetes.md", "docs/metrics.md", "docs/sizing.md"];
+    let common = HELP.map(output).concat() + &read("docs/flags.md") + FOREIGN;
+    let others = [
+        "docs/exposure.md",
+        "docs/kubernetes.md",
+        "docs/metrics.md",
+        "docs/sizing.md",
+        "docs/tls.md",
+    ];
     let mut commands = BTreeSet::new();
     // The page on benchmarks has the flags of `compare`.
     for page in PAGES.iter().filter(|page| **page != "docs/bench.md").chain(&others) {

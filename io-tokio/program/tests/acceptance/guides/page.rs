@@ -4,13 +4,16 @@
 //! ```console             a shell session: `$ ` begins a command, which continues after a `\`, and
 //! $ quorate --version    the lines below are part of its output
 //! etcd Version: 3.7.4
+//! $ systemctl start quorate   # on b and c
 //! ```
 //!
 //! ```yaml                a file, if the first line is a comment with its path
-//! # /etc/quorate/quorate.yaml
+//! # /etc/quorate/quorate.yaml on a, and likewise on b and c
 //! name: a
 //! ```
 //! ````
+//!
+//! `on` names the machines. With `likewise`, each has its own name and address in the text.
 
 use std::fs;
 
@@ -26,6 +29,8 @@ pub(super) struct Block {
 /// A command and the lines that it must print.
 pub(super) struct Entered {
     pub(super) command: String,
+    /// The remark that names its machines, such as `b and c`.
+    pub(super) on: Option<String>,
     pub(super) printed: Vec<String>,
 }
 
@@ -53,35 +58,54 @@ pub(super) fn blocks(page: &str) -> Vec<Block> {
     blocks
 }
 
+/// The block of a page that begins with this line, for a page that takes it for granted.
+pub(super) fn block(page: &str, first: &str) -> String {
+    let found = blocks(&read(page)).into_iter().find(|block| block.lines[0].starts_with(first));
+    let Block { kind, lines } = found.unwrap_or_else(|| panic!("{page}: {first}"));
+    format!("```{kind}\n{}\n```\n", lines.join("\n"))
+}
+
+impl Entered {
+    /// Whether the next line of the page belongs to the command.
+    fn is_open(&self) -> bool {
+        let is_in_loop = self.command.starts_with("for ") && !self.command.ends_with("done");
+        self.printed.is_empty() && (self.command.ends_with('\\') || is_in_loop)
+    }
+}
+
 impl Block {
-    /// The path of the file that the block is the content of.
-    pub(super) fn path(&self) -> Option<&str> {
-        let first = self.lines.first()?.strip_prefix("# ")?;
-        Some(first).filter(|path| path.starts_with('/') && !path.contains(' '))
+    /// The command that writes the file whose content the block is.
+    fn file(&self) -> Option<Entered> {
+        let first = self.lines.first()?.strip_prefix("# ").filter(|it| it.starts_with('/'))?;
+        let (path, on) = first.split_once(" on ").map_or((first, None), |it| (it.0, Some(it.1)));
+        let text = self.lines.join("\n");
+        let command =
+            format!("mkdir -p $(dirname {path})\ncat >{path} <<'END OF FILE'\n{text}\nEND OF FILE");
+        Some(Entered { command, on: on.map(str::to_owned), printed: Vec::new() })
     }
 
     /// The commands of a session, or the one that writes the file.
     pub(super) fn commands(&self) -> Vec<Entered> {
-        if let Some(path) = self.path() {
-            let text = self.lines.join("\n");
-            let command = format!(
-                "mkdir -p $(dirname {path})\ncat >{path} <<'END OF FILE'\n{text}\nEND OF FILE"
-            );
-            return vec![Entered { command, printed: Vec::new() }];
+        if let Some(file) = self.file() {
+            return vec![file];
         }
         let mut entered: Vec<Entered> = Vec::new();
         let lines = if self.kind == "console" { &*self.lines } else { &[] };
         for line in lines {
             if let Some(command) = line.strip_prefix("$ ") {
-                entered.push(Entered { command: command.to_owned(), printed: Vec::new() });
+                let command = command.to_owned();
+                entered.push(Entered { command, on: None, printed: Vec::new() });
                 continue;
             }
             let last = entered.last_mut().expect("a session begins with a command");
-            if last.printed.is_empty() && last.command.ends_with('\\') {
+            if last.is_open() {
                 last.command = format!("{}\n{line}", last.command);
             } else {
                 last.printed.push(line.clone());
             }
+        }
+        for Entered { command, on, .. } in &mut entered {
+            *on = command.rsplit_once("# on ").map(|(_, machines)| machines.to_owned());
         }
         entered
     }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! dir/bin       programs under the names that the page uses
-//! dir/system    stands for / in paths such as /var/lib/quorate and /etc/quorate
+//! dir/a, dir/b  stand for / of each machine, in paths such as /var/lib/quorate
 //! dir/work      the current directory, with the folders of a checkout that pages name
 //! dir/out       what the session printed
 //! ```
@@ -10,13 +10,12 @@
 //! All commands of a page are one session of bash. It continues when the lines that the page shows
 //! below a command have been printed, also by a program in the background.
 
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::os::unix::fs::symlink;
 use std::os::unix::process::CommandExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -24,20 +23,26 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tempfile::TempDir;
 
+use super::inventory::listed;
+use super::machines::{MACHINES, Machine, Network};
 use super::page::{self, Entered};
+use crate::support::program;
 use crate::support::round::workspace;
-use crate::support::{free_addr, program};
 
 /// Timeout of a command and its output.
 const COMMAND_WITHIN: Duration = Duration::from_secs(90);
-/// Printed before each command, with its number.
+/// Printed before each command, with its number and that of the attempt.
 const BEGIN: &str = "=== command ";
 /// Printed after each command, with its exit code.
 const END: &str = "=== exit code ";
-/// Folders of the system that a page may name.
-const FOLDERS: [&str; 4] = ["/etc/", "/srv/", "/usr/local/", "/var/lib/"];
-/// Hosts that pages name. All become this machine.
-const HOSTS: [&str; 5] = ["127.0.0.1", "localhost", "10.0.0.1", "10.0.0.2", "10.0.0.3"];
+/// Commands that a reader repeats while the cluster is not ready for them.
+const REPEATED: [&str; 3] =
+    ["quorate ctl endpoint health", "quorate ctl member ", "quorate ctl migrate"];
+/// The beginning of each session. Descriptor 3 tells it when to go on.
+const PREAMBLE: &str = "\
+exec 3<&0 </dev/null
+wait_for_all() { local job; for job; do wait $job || return; done; }
+";
 
 /// Programs and files that a page needs.
 #[derive(Default)]
@@ -45,12 +50,26 @@ pub(super) struct Setup {
     programs: Vec<(&'static str, PathBuf)>,
     given: String,
     checks: String,
+    /// Texts of the page, and what the test reads in their place.
+    replacements: Vec<(&'static str, String)>,
 }
 
 impl Setup {
     /// Blocks to run before those of the page.
     pub(super) fn given(mut self, blocks: &str) -> Self {
         self.given += blocks;
+        self
+    }
+
+    /// Blocks to run before the section with this heading.
+    pub(super) fn given_before(mut self, heading: &'static str, blocks: &str) -> Self {
+        self.replacements.push((heading, format!("{blocks}\n{heading}")));
+        self
+    }
+
+    /// A placeholder that the reader fills in, and the command that prints its value.
+    pub(super) fn placeholder(mut self, name: &'static str, command: &str) -> Self {
+        self.replacements.push((name, format!("$({command})")));
         self
     }
 
@@ -71,33 +90,6 @@ impl Setup {
         let folder = workspace().join("io-tokio/program/tests/acceptance/guides/stand_ins");
         self.program(name, folder.join(name))
     }
-}
-
-/// The text with free ports and folders.
-fn on_this_machine(text: &str, root: &Path) -> String {
-    let mut free = BTreeMap::new();
-    let mut text = text.to_owned();
-    for host in HOSTS {
-        let is_remote = host.starts_with("10.");
-        let (mut rest, mut replaced) = (&*text, String::new());
-        while let Some((before, after)) = rest.split_once(&format!("{host}:")) {
-            let digits = after.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(after.len());
-            let (port, after) = after.split_at(digits);
-            let key = (if is_remote { host } else { "" }, port.to_owned());
-            let port = free.entry(key).or_insert_with(|| free_addr().port().to_string());
-            let host = if is_remote { HOSTS[0] } else { host };
-            write!(replaced, "{before}{host}:{port}").unwrap();
-            rest = after;
-        }
-        text = replaced + rest;
-        if is_remote {
-            text = text.replace(host, HOSTS[0]);
-        }
-    }
-    for folder in FOLDERS {
-        text = text.replace(folder, &format!("{}{folder}", root.display()));
-    }
-    text
 }
 
 /// Whether a printed line matches the expected one, in which `...` stands for any text.
@@ -124,14 +116,15 @@ struct Session {
 
 impl Session {
     fn start(page: &str, dir: TempDir, script: &str) -> Self {
-        let path = ["system/usr/local/bin", "system/usr/bin", "bin"];
-        let path = path.map(|folder| dir.path().join(folder).display().to_string()).join(":");
+        let root = MACHINES[0].root(dir.path());
+        let path = [root.join("usr/local/bin"), root.join("usr/bin"), dir.path().join("bin")];
+        let path = path.map(|folder| folder.display().to_string()).join(":");
         let out = File::create(dir.path().join("out")).unwrap();
         let shell = Command::new("bash")
             .args(["-c", script])
             .current_dir(dir.path().join("work"))
             .env("PATH", format!("{path}:{}", std::env::var("PATH").unwrap()))
-            .env("ROOT", dir.path().join("system"))
+            .env("ROOT", root)
             .env("DPKG_DEB_COMPRESSOR_TYPE", "none")
             // Otherwise the script for the Debian package builds the simulator, for minutes.
             .env("QUORATE_SIM", "/bin/true")
@@ -146,28 +139,35 @@ impl Session {
     /// Waits until a command has ended and all its lines are printed, then lets the next one begin.
     fn await_command(&mut self, number: usize, entered: &Entered) {
         let begun = Instant::now();
-        let Entered { command, printed } = entered;
+        let Entered { command, printed, .. } = entered;
+        let is_repeated = REPEATED.iter().any(|start| command.starts_with(start));
+        let mut attempt = 1;
         loop {
             let out = fs::read(self.dir.path().join("out")).unwrap();
             let out = String::from_utf8_lossy(&out);
-            let part = out.split_once(&format!("{BEGIN}{number}\n")).map_or("", |(_, part)| part);
+            let begin = format!("{BEGIN}{number}.{attempt}\n");
+            let part = out.split_once(&begin).map_or("", |(_, part)| part);
             let code = part.lines().find_map(|line| line.strip_prefix(END));
             let is_printed = |expected: &&String| part.lines().any(|line| is_like(line, expected));
             let missing = printed.iter().find(|expected| !is_printed(expected));
             let is_refused = printed.iter().any(|line| line.starts_with("Error: "));
-            let page = &self.page;
-            if let Some(code) = code {
-                assert_eq!(code != "0", is_refused, "{page}: {command}\nexit code {code}\n{part}");
-                if missing.is_none() {
-                    break;
-                }
+            let is_as_shown = code.is_some_and(|code| (code != "0") == is_refused);
+            if is_as_shown && missing.is_none() {
+                break;
             }
+            let page = &self.page;
+            assert!(code.is_none() || is_as_shown || is_repeated, "{page}: {command}\n{part}");
             let is_over =
                 begun.elapsed() > COMMAND_WITHIN || self.shell.try_wait().unwrap().is_some();
-            assert!(!is_over, "{page}: {command}\n{missing:?} is not in\n{part}");
+            assert!(!is_over, "{page}: {command}\nmissing: {missing:?}\n{part}");
+            if is_repeated && code.is_some() {
+                thread::sleep(Duration::from_millis(200));
+                attempt += 1;
+                writeln!(self.shell.stdin.as_ref().unwrap(), "{attempt}").unwrap();
+            }
             thread::sleep(Duration::from_millis(10));
         }
-        self.shell.stdin.as_ref().unwrap().write_all(b"\n").unwrap();
+        writeln!(self.shell.stdin.as_ref().unwrap()).unwrap();
     }
 }
 
@@ -177,7 +177,7 @@ impl Drop for Session {
         let _ = kill_process_group(Pid::from_child(&self.shell), Signal::KILL);
         let _ = self.shell.wait();
         if thread::panicking() {
-            let logs = "tail -n 5 *log* ../system/etc/quorate/*.log 2>/dev/null";
+            let logs = "tail -n 5 *log* ../?/run/*.log 2>/dev/null";
             let work = self.dir.path().join("work");
             // Without the shell there are no logs to show.
             if let Ok(logs) = Command::new("sh").args(["-c", logs]).current_dir(work).output() {
@@ -190,8 +190,11 @@ impl Drop for Session {
 /// The folders of a session.
 fn place(setup: &Setup) -> TempDir {
     let dir = TempDir::with_prefix("guide").unwrap();
-    for folder in ["bin", "work", "system/usr/local/bin"] {
-        fs::create_dir_all(dir.path().join(folder)).unwrap();
+    for folder in ["bin", "work"] {
+        fs::create_dir(dir.path().join(folder)).unwrap();
+    }
+    for machine in MACHINES {
+        fs::create_dir_all(machine.root(dir.path()).join("usr/local/bin")).unwrap();
     }
     for (name, program) in [("quorate", program())].iter().chain(&setup.programs) {
         symlink(program, dir.path().join("bin").join(name)).unwrap();
@@ -202,19 +205,48 @@ fn place(setup: &Setup) -> TempDir {
     dir
 }
 
+/// A command as bash runs it here. With several machines it runs on all at once.
+fn localize(entered: &Entered, network: &mut Network<'_>) -> String {
+    let Some(remark) = &entered.on else {
+        return network.localize(&entered.command, MACHINES[0]);
+    };
+    let mut script = "started=\n".to_owned();
+    for machine in Machine::named_in(remark) {
+        let command = match remark.contains("likewise") {
+            true => machine.adapt(&entered.command),
+            false => entered.command.clone(),
+        };
+        let (command, root) = (network.localize(&command, machine), network.root(machine));
+        let root = root.display();
+        writeln!(script, "(export ROOT={root}\n{command}\n) & started+=\" $!\"").unwrap();
+    }
+    script + "wait_for_all $started"
+}
+
 /// Runs the commands of a page. Fails at the first one that fails or prints something else. Only a
 /// command whose output begins with `Error: ` on the page must fail.
 pub(super) fn follow(page: &str, setup: &Setup) {
     let dir = place(setup);
-    let text = format!("{}\n{}\n{}", setup.given, page::read(page), setup.checks);
-    let text = on_this_machine(&text, &dir.path().join("system"));
-    let entered: Vec<Entered> =
-        page::blocks(&text).iter().flat_map(page::Block::commands).collect();
+    let mut text = page::read(page);
+    for (old, new) in &setup.replacements {
+        assert!(text.contains(old), "{page} does not have {old}");
+        text = text.replace(old, new);
+    }
+    let text = format!("{}\n{text}\n{}", setup.given, setup.checks);
+    let blocks = page::blocks(&text).into_iter().filter(|block| listed(page, block).is_none());
+    let mut entered: Vec<Entered> = blocks.flat_map(|block| block.commands()).collect();
     assert!(!entered.is_empty(), "{page} shows no commands");
-    let mut script = "exec 3<&0 </dev/null\n".to_owned();
-    for (number, Entered { command, .. }) in entered.iter().enumerate() {
-        let end = format!("printf '\\n{END}%s\\n' $?\nread -r <&3");
-        writeln!(script, "echo '{BEGIN}{number}'\n{command}\n{end}").unwrap();
+    let mut network = Network::new(dir.path());
+    let mut script = PREAMBLE.to_owned();
+    for (number, entered) in entered.iter_mut().enumerate() {
+        let command = localize(entered, &mut network);
+        let begin = format!("attempt=1\nwhile [ $attempt ]; do\necho {BEGIN}{number}.$attempt");
+        let end = format!("printf '\\n{END}%s\\n' $?\nread -r attempt <&3\ndone");
+        writeln!(script, "{begin}\n{command}\n{end}").unwrap();
+        let machine = entered.on.as_ref().map_or(MACHINES[0], |on| Machine::named_in(on)[0]);
+        for line in &mut entered.printed {
+            *line = network.localize(line, machine);
+        }
     }
     let mut session = Session::start(page, dir, &script);
     for (number, entered) in entered.iter().enumerate() {
