@@ -2,8 +2,8 @@
 //! machine and under the same load.
 //!
 //! ```text
-//!                round 1                           round 2
-//! quorate -> etcd -> floor -> baseline   quorate -> etcd -> floor -> baseline   ...   medians, CSV, SVG
+//!                   round 1                 round 2
+//! quorate -> etcd -> floor -> baseline    the same    ...   medians, CSV, SVG
 //!    |
 //!    +-- empty directory, start, fill, measure, kill
 //! ```

@@ -36,12 +36,12 @@ impl Sandbox {
     /// Runs `quorate dev`, which must have cleaned up when it ends.
     fn run(&self, words: &[&str]) -> Output {
         let output = self.dev(words).output().unwrap();
-        assert_eq!(self.leftovers(), (0, 0));
+        assert_eq!(self.remaining(), (0, 0));
         output
     }
 
     /// The numbers of files and of processes.
-    fn leftovers(&self) -> (usize, usize) {
+    fn remaining(&self) -> (usize, usize) {
         let variable = [b"TMPDIR=", self.0.path().as_os_str().as_bytes()].concat();
         let is_ours = |process: &fs::DirEntry| {
             let environment = fs::read(process.path().join("environ")).unwrap_or_default();
@@ -52,7 +52,7 @@ impl Sandbox {
     }
 
     fn wait_until_empty(&self) {
-        wait_for(WITHIN, "no file and no process is left", || self.leftovers() == (0, 0));
+        wait_for(WITHIN, "no file and no process is left", || self.remaining() == (0, 0));
     }
 }
 
@@ -80,7 +80,7 @@ fn clusters_at_once_have_their_own_ports_and_leave_nothing() {
     assert_eq!(urls.len(), 6 * count);
     all.iter_mut().for_each(|dev| dev.enter(""));
     all.iter_mut().for_each(|dev| assert!(dev.wait().success(), "{}", dev.error_output()));
-    assert_eq!(sandbox.leftovers(), (0, 0));
+    assert_eq!(sandbox.remaining(), (0, 0));
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn without_a_command_it_serves_until_a_signal() {
     assert!(page(announced["console"].as_str().unwrap()).contains("<title>"));
     dev.signal(Signal::INT);
     assert!(dev.wait().success());
-    assert_eq!(sandbox.leftovers(), (0, 0));
+    assert_eq!(sandbox.remaining(), (0, 0));
 }
 
 fn page(url: &str) -> String {

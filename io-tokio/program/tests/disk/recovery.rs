@@ -296,6 +296,8 @@ fn outdated_file_list_is_refused() {
 /// fjall merges in the background, and only reports that it accepts no more writes.
 #[test]
 fn damage_found_by_merge_is_reported_with_its_file() {
+    // As the programs do: fjall gives the cause only to the logger.
+    quorate_io_tokio::logging::capture_store_errors();
     let root = tempfile::tempdir().unwrap();
     let (_dir, mut member) = open(root.path()).unwrap();
     // Releases write out the store's size, so its files get merged. Its keyspace is the last one

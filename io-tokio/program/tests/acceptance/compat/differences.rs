@@ -16,7 +16,7 @@ pub(crate) struct Difference {
 /// All intended differences.
 pub(crate) const DIFFERENCES: &[Difference] = &[
     Difference { name: NO_MESSAGE, explains: is_no_message },
-    Difference { name: "A known field of another wire type", explains: is_of_another_type },
+    Difference { name: "Fields with the wrong wire type", explains: is_of_another_type },
     Difference { name: "Transactions nested more than 48 deep", explains: is_too_deep },
     Difference { name: LATE_PROGRESS, explains: |_, _, _| false },
 ];
@@ -25,9 +25,9 @@ pub(crate) const DIFFERENCES: &[Difference] = &[
 const SUCCESS: u8 = 0x12;
 const TXN: u8 = 0x22;
 
-const NO_MESSAGE: &str = "Words about a body that is no message";
+const NO_MESSAGE: &str = "Error text for undecodable requests";
 /// Visible on streams only, not in answers.
-pub(crate) const LATE_PROGRESS: &str = "Progress that cannot be told at once";
+pub(crate) const LATE_PROGRESS: &str = "Progress requests while a watch lags";
 
 /// The intended difference that explains these answers, if any.
 pub(crate) fn explain(call: &Call, etcd: &Answer, ours: &Answer) -> Option<&'static str> {

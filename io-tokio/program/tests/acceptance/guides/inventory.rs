@@ -130,7 +130,7 @@ fn flags_of_the_comparison_exist() {
 }
 
 /// Help whose flags the text mentions without a command.
-const HELP: [&str; 13] = [
+const HELP: [&str; 14] = [
     "--help",
     "bench options",
     "bench range --help",
@@ -140,6 +140,7 @@ const HELP: [&str; 13] = [
     "ctl migrate --help",
     "ctl options",
     "ctl top --help",
+    "dev --help",
     "gateway start --help",
     "grpc-proxy start --help",
     "utl recover --help",

@@ -93,9 +93,13 @@ impl<'a> Network<'a> {
         while let Some((before, after)) = rest.split_once(&format!("{host}:")) {
             let digits = after.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(after.len());
             let (port, after) = after.split_at(digits);
-            let key = (owner, port.to_owned());
-            let port = self.ports.entry(key).or_insert_with(|| free_addr().port());
-            write!(replaced, "{before}{host}:{port}").unwrap();
+            write!(replaced, "{before}{host}:").unwrap();
+            // A page writes `...` for a port that the kernel chooses.
+            if !port.is_empty() {
+                let key = (owner, port.to_owned());
+                let port = self.ports.entry(key).or_insert_with(|| free_addr().port());
+                write!(replaced, "{port}").unwrap();
+            }
             rest = after;
         }
         replaced + rest
