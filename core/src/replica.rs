@@ -146,12 +146,6 @@ impl Replica {
         Ok(replica)
     }
 
-    /// Makes this member stand for a new cluster's first election at once, and at each tick until
-    /// a quorum answers. That saves an election timeout. Choose one member, or votes may split.
-    pub fn stand_first(&mut self) {
-        self.stands_first = true;
-    }
-
     /// Returns raft's current membership.
     pub fn conf_state(&self) -> raftpb::ConfState {
         self.node.conf_state()

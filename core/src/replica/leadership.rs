@@ -36,6 +36,12 @@ impl Leadership {
 }
 
 impl Replica {
+    /// Makes this member stand for a new cluster's first election at once, and at each tick until
+    /// a quorum answers. That saves an election timeout. Choose one member, or votes may split.
+    pub fn stand_first(&mut self) {
+        self.stands_first = true;
+    }
+
     /// Hands leadership to `to`, or to the most up-to-date active voter. Returns whether it began.
     pub(super) fn hand_over(&mut self, to: Option<MemberId>, why: &'static str) -> bool {
         let before = self.node.transferee();
