@@ -353,3 +353,15 @@ fn check_scripts(root: &Path, dir: &Path) {
     assert_eq!(fs::read(&installed[0]).unwrap(), b"etcd-client's");
     assert!(!installed[1].is_symlink());
 }
+
+/// That package is outside the workspace, so no build notices when a file that it borrows moves.
+#[test]
+fn package_with_the_old_name_finds_its_files() {
+    let folder = packaging().join("old-name");
+    let manifest = fs::read_to_string(folder.join("Cargo.toml")).unwrap();
+    let paths: Vec<&str> = manifest.split('"').filter(|text| text.starts_with("../")).collect();
+    assert_eq!(paths.len(), 4);
+    for path in paths {
+        assert!(folder.join(path).exists(), "{path}");
+    }
+}
