@@ -139,7 +139,8 @@ fn measure(cluster: &Cluster, loaded: Duration, idle: Duration) -> Found {
     // Until a compaction has ended, a snapshot has records that it removes.
     sleep(Duration::from_secs(2).saturating_sub(compacted_at.elapsed()));
     // If the load ended with a compaction, the idle store begins to free its space only now.
-    let deadline = Instant::now() + SOON;
+    // A snapshot that is read meanwhile keeps files in use; the store tries again a minute later.
+    let deadline = Instant::now() + Duration::from_secs(60) + SOON;
     found.percent = percent(&api);
     found.percent_max = found.percent_max.max(found.percent);
     while found.percent > PERCENT_MAX && Instant::now() < deadline {

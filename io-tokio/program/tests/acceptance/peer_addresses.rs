@@ -1,5 +1,8 @@
 //! Members reach a leader that their membership does not know, or knows at another URL.
 
+use std::fs;
+use std::process::Command;
+
 use crate::members::{END_MAX, admit, change, id_of};
 use crate::support::api::{Api, agreed_state, leader_of};
 use crate::support::ctl::Ctl;
@@ -9,9 +12,14 @@ use crate::support::{
 
 /// Starts three members that accept changes while one is down, and stops the last one.
 fn cluster_with_absent_member() -> (Cluster, Ctl, Member) {
-    let mut options = Options::default();
-    options.flags.push("--strict-reconfig-check=false".into());
-    let mut cluster = Cluster::start_with(3, &options);
+    stop_last_member(Cluster::start_with(3, &lenient()))
+}
+
+fn lenient() -> Options {
+    Options { flags: vec!["--strict-reconfig-check=false".into()] }
+}
+
+fn stop_last_member(mut cluster: Cluster) -> (Cluster, Ctl, Member) {
     let ctl = Ctl::find(&cluster).at(cluster.members[0].url());
     change(&ctl, &["put", "before", "1"]);
     agreed_state(&cluster, 0);
@@ -35,8 +43,8 @@ fn assert_catches_up(ctl: &Ctl, mut absent: Member) {
     assert_eq!(Api::new(absent.client).range_all(false).unwrap().kvs.len(), 2);
 }
 
-fn member_follows_later_leader(leader: impl FnOnce(&mut Member)) {
-    let (mut cluster, ctl, absent) = cluster_with_absent_member();
+fn member_follows_later_leader(before: (Cluster, Ctl, Member), leader: impl FnOnce(&mut Member)) {
+    let (mut cluster, ctl, absent) = before;
     let mut new = cluster.prepare_joiner(3);
     leader(&mut new);
     cluster.members.push(absent);
@@ -48,13 +56,34 @@ fn member_follows_later_leader(leader: impl FnOnce(&mut Member)) {
 
 #[test]
 fn member_follows_leader_that_joined_while_it_was_down() {
-    member_follows_later_leader(|_| {});
+    member_follows_later_leader(cluster_with_absent_member(), |_| {});
 }
 
 #[test]
 fn member_follows_etcd_leader_that_joined_while_it_was_down() {
     let etcd = reference_etcd::find();
-    member_follows_later_leader(|new| new.program = etcd);
+    member_follows_later_leader(cluster_with_absent_member(), |new| new.program = etcd);
+}
+
+#[test]
+fn member_that_missed_the_change_of_rules_follows_later_etcd_leader() {
+    require_quorate();
+    let etcd = reference_etcd::find();
+    // The rules stay the first ones until all three members have run.
+    let mut cluster = Cluster::prepare(3, &lenient());
+    cluster.members[0].spawn();
+    cluster.members[2].start();
+    cluster.members[2].kill();
+    assert!(!cluster.members[2].log().contains("changed its store layout"));
+    let data = cluster.members[2].data_dir.clone();
+    let early = data.with_extension("early");
+    assert!(Command::new("cp").arg("-a").args([&data, &early]).status().unwrap().success());
+    cluster.members[1].start();
+    cluster.members[2].start();
+    let before = stop_last_member(cluster);
+    fs::remove_dir_all(&data).unwrap();
+    fs::rename(&early, &data).unwrap();
+    member_follows_later_leader(before, |new| new.program = etcd);
 }
 
 /// etcd keeps the URL that it knows.

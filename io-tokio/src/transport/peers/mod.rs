@@ -35,6 +35,7 @@ mod snapshot;
 mod snapshot_receiver;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
@@ -146,6 +147,8 @@ pub struct PeerContext {
     /// The peer URLs of all others, as the address book has them.
     urls: ArcSwap<BTreeMap<MemberId, Vec<String>>>,
     etcd_members: etcd::EtcdMembers,
+    /// Whether a member of etcd leads that joined while this member was away.
+    has_later_etcd_leader: AtomicBool,
     /// Streams that etcd's members have opened here.
     accepted: etcd::AcceptedStreams,
     /// Questions of etcd's members that wait for an answer.
@@ -197,6 +200,7 @@ impl Peers {
             routes: routes.clone(),
             urls: ArcSwap::default(),
             etcd_members: etcd::EtcdMembers::default(),
+            has_later_etcd_leader: AtomicBool::new(false),
             accepted: etcd::AcceptedStreams::default(),
             questions: etcd::Questions::default(),
             own_urls: ArcSwap::default(),

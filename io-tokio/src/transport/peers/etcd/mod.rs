@@ -31,11 +31,13 @@ mod program;
 mod questions;
 mod sent_snapshot;
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use http::HeaderMap;
 use http::header::HeaderValue;
 use quorate_core::ids::MemberId;
+use quorate_proto::raftpb::{self, MessageType};
 use serde::Deserialize;
 
 use super::PeerContext;
@@ -123,7 +125,17 @@ impl PeerContext {
     /// Refuses to exchange messages with etcd until all members apply entries as it does.
     fn check_rules(&self) -> Result<(), &'static str> {
         let may_meet = self.ends.get().is_none_or(|ends| ends.inbox.supports_etcd_members());
-        if may_meet { Ok(()) } else { Err(OLD_RULES) }
+        let is_behind = self.has_later_etcd_leader.load(Ordering::Relaxed);
+        if may_meet || is_behind { Ok(()) } else { Err(OLD_RULES) }
+    }
+
+    /// Notes a leader that this member does not know. It joined later, and got its log and its
+    /// votes from members that had changed their rules. Only it can send that change here.
+    fn note_later_leader(&self, from: MemberId, message: &raftpb::Message) {
+        let leads = matches!(message.r#type(), MessageType::MsgHeartbeat | MessageType::MsgApp);
+        if leads && !self.urls.load().contains_key(&from) {
+            self.has_later_etcd_leader.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Returns the peer URLs of another member.

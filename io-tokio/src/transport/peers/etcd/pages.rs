@@ -117,10 +117,11 @@ impl EtcdPages {
     ) -> Result<Response<Body>, Failure> {
         let (head, body) = request.into_parts();
         let path = head.uri.path();
+        let sender = || self.admit(self.check(&head.headers)?);
         match page {
-            Page::Stream(kind) => self.open(self.check(&head.headers)?, kind, &head.headers),
+            Page::Stream(kind) => self.open(sender()?, kind, &head.headers),
             Page::Message => self.take(self.check(&head.headers)?, body).await,
-            Page::Snapshot => self.take_snapshot(self.check(&head.headers)?, body).await,
+            Page::Snapshot => self.take_snapshot(sender()?, body).await,
             Page::Lease => {
                 let asked = read(body, REQUEST_BYTES_MAX).await?;
                 let answer = self.context.answer(path, asked).await;
@@ -142,8 +143,8 @@ impl EtcdPages {
         }
     }
 
-    /// Returns the sender if it belongs to this cluster and speaks this protocol.
-    fn check(&self, headers: &HeaderMap) -> Result<MemberId, Failure> {
+    /// Returns the sender's greeting if it belongs to this cluster and speaks this protocol.
+    fn check(&self, headers: &HeaderMap) -> Result<Greeting, Failure> {
         let refuse = |text: &str| Err((StatusCode::PRECONDITION_FAILED, text.to_owned()));
         let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
         // Even a member with which this one cannot work may show that it has another history.
@@ -159,11 +160,13 @@ impl EtcdPages {
         if id(headers, names::CLUSTER) != Some(self.context.identity.cluster.get()) {
             return Err(other_cluster());
         }
-        let Some(greeting) = greeting else {
-            return Err((StatusCode::BAD_REQUEST, "the request names no sender".to_owned()));
-        };
+        greeting.ok_or_else(|| (StatusCode::BAD_REQUEST, "the request names no sender".to_owned()))
+    }
+
+    /// Returns the sender if this member may exchange messages with it, and notes its URLs.
+    fn admit(&self, greeting: Greeting) -> Result<MemberId, Failure> {
         if let Err(reason) = self.context.check_rules() {
-            return refuse(reason);
+            return Err((StatusCode::PRECONDITION_FAILED, reason.to_owned()));
         }
         let from = greeting.from;
         self.context.note_urls(greeting);
@@ -200,12 +203,14 @@ impl EtcdPages {
         }
     }
 
-    async fn take(&self, from: MemberId, body: Incoming) -> Result<Response<Body>, Failure> {
+    async fn take(&self, greeting: Greeting, body: Incoming) -> Result<Response<Body>, Failure> {
         let message = raftpb::Message::decode(read(body, PEER_MESSAGE_BYTES_MAX).await?);
         let message = message.map_err(|error| (StatusCode::BAD_REQUEST, error.to_string()))?;
-        if self.context.removed.borrow().contains(&from) {
+        if self.context.removed.borrow().contains(&greeting.from) {
             return Err((StatusCode::FORBIDDEN, "removed member".to_owned()));
         }
+        self.context.note_later_leader(greeting.from, &message);
+        let from = self.admit(greeting)?;
         self.note_etcd(from).await;
         dialed::deliver(&self.context, from, message);
         Ok(no_content())
