@@ -30,7 +30,7 @@ struct Disk {
     store: Rows,
 }
 
-/// What a member has for its client.
+/// The responses and views that wait for a member's client.
 #[derive(Default)]
 struct Client {
     /// Serves serializable reads and the member's status.

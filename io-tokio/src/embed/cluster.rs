@@ -201,7 +201,7 @@ impl Cluster {
 }
 
 impl Member {
-    /// What the member knows, if it runs.
+    /// Returns the member's status, if it runs.
     fn facts(&self) -> Option<Arc<Facts>> {
         self.server.as_ref()?.with_core(CoreHandle::facts)
     }

@@ -37,7 +37,7 @@ pub(super) struct Reserved {
     pub(super) folder: Option<TempDir>,
 }
 
-/// What a member's thread tells its owner.
+/// The state that a member's thread reports to its owner.
 #[derive(Default)]
 pub(super) struct Status {
     /// Present while the member is open. It keeps the store open, so nobody may hold on to it.

@@ -140,7 +140,7 @@ impl LeaseClient {
         Self { lease: 0, ttl, node, granted, is_waiting: false, idle_until: 0, locker: None }
     }
 
-    /// The same lease client, which also takes locks if there is a locker.
+    /// Makes this lease client take locks too, if a locker is given.
     pub(super) fn with_locker(self, locker: Option<Locker>) -> Self {
         Self { locker, ..self }
     }

@@ -14,7 +14,7 @@ enum Record {
     Cut(Metadata),
 }
 
-/// What the next start may find after a crash.
+/// The contents that the next start may find after a crash.
 #[derive(Default)]
 pub(crate) struct Model {
     log: Log,
