@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest};
 use quorate_tools::bench::work::{Lines, Op, Script};
-use quorate_tools::bench::{BenchRun, Keys, Load, RunLimits, drive, spread};
+use quorate_tools::bench::{BenchRun, Keys, Load, RunLimits, drive, noise, spread};
 
 use crate::Outcome;
 use crate::servers::Cluster;
@@ -41,16 +41,9 @@ pub(crate) fn count_of_everything() -> RangeRequest {
     RangeRequest { count_only: true, ..everything() }
 }
 
-/// An incompressible value, different for every seed.
-pub(crate) fn value(seed: u64, bytes: usize) -> Bytes {
-    let words = (0..bytes.div_ceil(8) as u64).flat_map(|at| spread(seed << 20 | at).to_le_bytes());
-    words.take(bytes).collect()
-}
-
 /// Puts of random keys.
 pub(crate) fn puts(keys: Keys, value_bytes: usize) -> Arc<Lines> {
-    let value = value(0, value_bytes);
-    Arc::new(move |turn| (0, put(keys.at(turn), &value)))
+    Arc::new(move |turn| (0, put(keys.at(turn), &noise(turn, value_bytes))))
 }
 
 /// A put.
@@ -103,7 +96,7 @@ impl Fill {
         let lines: Arc<Lines> = Arc::new(move |turn| {
             let first = self.first + turn * batch;
             let put = |number| {
-                let value = value(number, self.value_bytes);
+                let value = noise(number, self.value_bytes);
                 let put = PutRequest { key: self.keys.name(number), value, ..<_>::default() };
                 RequestOp { request: Some(Request::RequestPut(put)) }
             };
@@ -168,11 +161,5 @@ mod tests {
             let (_, Op::Range(range, Some(1_000))) = lines(turn) else { panic!("a range") };
             assert!(range.range_end <= keys(0).name(1_500), "{range:?}");
         }
-    }
-
-    #[test]
-    fn values_differ_and_have_their_size() {
-        assert_eq!(value(1, 13).len(), 13);
-        assert_ne!(value(1, 16), value(2, 16));
     }
 }

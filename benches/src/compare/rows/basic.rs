@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_tools::bench::watch::{EVENTS, Fan, Watched};
 use quorate_tools::bench::work::{Grant, KeepAlive, Lines, Script, Update, is_read};
-use quorate_tools::bench::{BenchRun, Keys, Load, Stats, Target, drive};
+use quorate_tools::bench::{BenchRun, Keys, Load, Stats, Target, drive, noise};
 
 use super::Stage;
 use crate::Outcome;
@@ -164,7 +164,7 @@ impl Case {
         bench_run: &Arc<BenchRun>,
         sizes: &Sizes,
     ) -> Result<Vec<Stats>, String> {
-        let (keys, value) = (data::keys(sizes.keys), data::value(0, VALUE_BYTES));
+        let (keys, value) = (data::keys(sizes.keys), noise(0, VALUE_BYTES));
         let ask = |lines: Arc<Lines>| {
             drive(target, load, bench_run, move |line, _| Script::new(line, &lines))
         };
@@ -175,7 +175,14 @@ impl Case {
             Kind::Range => ask(data::ranges(keys, RANGE_KEYS)),
             Kind::Mixed => ask(Arc::new(move |turn| {
                 let (key, is_read) = (keys.at(turn), is_read(turn, READS_PER_WRITE));
-                (0, if is_read { data::get(key, false) } else { data::put(key, &value) })
+                (
+                    0,
+                    if is_read {
+                        data::get(key, false)
+                    } else {
+                        data::put(key, &noise(turn, VALUE_BYTES))
+                    },
+                )
             })),
             Kind::Update => drive(target, load, bench_run, move |line, number| {
                 Update::new(line, format!("own/{number:06}").into(), value.clone())

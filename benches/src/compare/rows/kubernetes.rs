@@ -9,7 +9,7 @@ use quorate_proto::etcdserverpb::compare::CompareResult;
 use quorate_proto::etcdserverpb::{CompactionRequest, RangeRequest, WatchCreateRequest};
 use quorate_tools::bench::watch::{Watching, watch_of};
 use quorate_tools::bench::work::{Lines, Op, Script, update_if};
-use quorate_tools::bench::{Connection, Keys, Load, RunLimits, drive, spread};
+use quorate_tools::bench::{Connection, Keys, Load, RunLimits, drive, noise, spread};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
@@ -68,25 +68,21 @@ pub(super) fn play(stage: &mut Stage<'_>) -> Outcome<()> {
 struct Mix {
     leases: Keys,
     objects: Keys,
-    /// The longest value; the others are its beginnings.
-    value: Bytes,
 }
 
 impl Mix {
     fn new() -> Self {
-        let longest = OBJECT_BYTES_LOG2.1.exp2().ceil() as usize;
         Self {
             leases: Keys::numbered("registry/leases/", LEASES),
             objects: Keys::numbered("registry/pods/", OBJECTS),
-            value: data::value(0, longest),
         }
     }
 
     /// Creates each object once.
     fn fill(&self, turn: u64) -> (usize, Op) {
         let (key, value) = match turn.checked_sub(LEASES) {
-            None => (self.leases.name(turn), self.value.slice(..LEASE_BYTES)),
-            Some(object) => (self.objects.name(object), self.object(turn)),
+            None => (self.leases.name(turn), noise(turn, LEASE_BYTES)),
+            Some(object) => (self.objects.name(object), Self::object(turn)),
         };
         (0, data::put(key, &value))
     }
@@ -94,9 +90,9 @@ impl Mix {
     fn call(&self, turn: u64) -> (usize, Op) {
         let share = spread(!turn) % 1_000;
         let op = if share < LEASE_SHARE {
-            update(self.leases.at(turn), self.value.slice(..LEASE_BYTES))
+            update(self.leases.at(turn), noise(turn, LEASE_BYTES))
         } else if share < LEASE_SHARE + OBJECT_SHARE {
-            update(self.objects.at(turn), self.object(turn))
+            update(self.objects.at(turn), Self::object(turn))
         } else if share < LEASE_SHARE + OBJECT_SHARE + LIST_SHARE {
             let request = RangeRequest {
                 key: self.objects.name(spread(turn) % (OBJECTS - LIST_KEYS as u64)),
@@ -112,10 +108,10 @@ impl Mix {
     }
 
     /// A value whose size is drawn evenly over orders of magnitude.
-    fn object(&self, turn: u64) -> Bytes {
+    fn object(turn: u64) -> Bytes {
         let (least, most) = OBJECT_BYTES_LOG2;
         let drawn = spread(turn << 1) as f64 / u64::MAX as f64;
-        self.value.slice(..(least + drawn * (most - least)).exp2() as usize)
+        noise(turn, (least + drawn * (most - least)).exp2() as usize)
     }
 }
 

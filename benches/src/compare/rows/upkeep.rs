@@ -8,11 +8,11 @@ use quorate_proto::etcdserverpb::{
     CompactionRequest, DefragmentRequest, PutRequest, RangeRequest, SnapshotRequest, StatusRequest,
 };
 use quorate_tools::bench::work::{Lines, Op};
-use quorate_tools::bench::{Connection, Keys};
+use quorate_tools::bench::{Connection, Keys, noise};
 
 use super::Stage;
 use crate::Outcome;
-use crate::data::{ask_all, make_revisions, value};
+use crate::data::{ask_all, make_revisions};
 use crate::figure::Metric;
 use crate::paced::{Waits, calm, during};
 use crate::row::Row;
@@ -61,7 +61,7 @@ fn note(stage: &mut Stage<'_>, case: &str, before: &Waits, with: &Waits, took: D
 fn fill_large(cluster: &Cluster, mib: u64) -> Outcome<()> {
     let keys = Keys::numbered("large/", LARGE_KEYS);
     let lines: Arc<Lines> = Arc::new(move |turn| {
-        let (key, value) = (keys.name(turn % LARGE_KEYS), value(turn, LARGE_BYTES));
+        let (key, value) = (keys.name(turn % LARGE_KEYS), noise(turn, LARGE_BYTES));
         (0, Op::Put(PutRequest { key, value, ..PutRequest::default() }))
     });
     ask_all(cluster, (mib << 20) / LARGE_BYTES as u64, LARGE_CLIENTS, lines)

@@ -137,6 +137,46 @@ fn do_everything(served: &Benchmark) {
 
     let (report, risen) = served.measure(&with(&["lease-keepalive"]));
     assert_eq!((operations(&report, "keep-alive"), risen), (300, 0));
+
+    let (report, risen) = served.measure(&KUBERNETES);
+    let (writes, events) = (operations(&report, "write"), operations(&report, "watch lag"));
+    // Each node is created in one revision. Deletions have no lag, and the last writes may be late.
+    assert!(writes > 0 && (300 + writes..=300 + 72).contains(&risen), "{writes}, {risen}");
+    assert!((5 * writes..=6 * (risen - 300)).contains(&events), "{events} events of {writes}");
+    assert!(operations(&report, "page of a list") > 0);
+}
+
+const KUBERNETES: [&str; 5] =
+    ["kubernetes", "--nodes=300", "--pods-per-node=1", "--duration=2s", "--compact-interval=1s"];
+
+#[test]
+fn kubernetes_load_notices_a_lost_write() {
+    let served = Benchmark::start(None);
+    let mut command = bench(&[&KUBERNETES[..], &[&served.endpoints]].concat());
+    let running = command.stdout(Stdio::piped()).spawn().unwrap();
+    support::wait_for(RUN_MAX, "the load", || served.revision() > 301);
+    let key = "/quorate-bench/leases/kube-node-lease/node-0000299";
+    Api::new(served.cluster.members[0].client).put(key, vec![]).unwrap();
+    let output = running.wait_with_output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(output.status.code(), Some(1), "{text}");
+    assert!(text.contains("300 nodes: not held") && text.contains("write is lost"), "{text}");
+}
+
+#[test]
+fn pods_take_a_fraction_of_their_size_on_disk() {
+    support::require_quorate();
+    let served = Benchmark::start(None);
+    served.report(&["kubernetes", "--nodes=100", "--duration=1s"]);
+    let member = &served.cluster.members[0];
+    let api = Api::new(member.client);
+    api.defragment().unwrap();
+    let size = api.status().unwrap().db_size_in_use as f64;
+    let disk = crate::maintenance::used(&member.data_dir.join("member/store")).0 as f64;
+    assert!(size > 9e6 && (0.15..0.3).contains(&(disk / size)), "{disk} bytes for {size}");
+    let page = support::wire::get(member.client, "/metrics").1;
+    let told = page.lines().find_map(|it| it.strip_prefix("quorate_store_compression_ratio "));
+    assert!((0.15..0.3).contains(&told.unwrap().parse::<f64>().unwrap()), "{told:?}");
 }
 
 #[test]

@@ -14,6 +14,7 @@ pub(super) const GROUPS: &[Group] = &[
     ("Key-value commands", &["mixed", "put", "range", "txn-mixed", "txn-put"]),
     ("Watch commands", &["watch", "watch-get", "watch-latency"]),
     ("Lease commands", &["lease-keepalive"]),
+    ("Application commands", &["kubernetes"]),
     ("Utility commands", &["help", "options"]),
 ];
 
@@ -100,6 +101,8 @@ pub(super) enum Command {
     WatchGet(WatchGet),
     /// Keeps leases alive
     LeaseKeepalive(LeaseKeepalive),
+    /// Writes, watches, lists and compacts as a Kubernetes control plane does
+    Kubernetes(Kubernetes),
     /// Lists the global flags
     Options(Rest),
     /// Help about any command
@@ -291,6 +294,28 @@ pub(super) struct WatchGet {
 pub(super) struct LeaseKeepalive {
     #[command(flatten)]
     pub(super) amount: Amount,
+    #[arg(value_name = "")]
+    pub(super) words: Vec<OsString>,
+}
+
+/// Flags of `kubernetes`.
+#[derive(Args, Debug)]
+pub(super) struct Kubernetes {
+    /// nodes, each of which renews its lease every 10 s
+    #[arg(long, default_value_t = 1_000)]
+    pub(super) nodes: u64,
+    /// pods of 5 to 20 kB on each node
+    #[arg(long, default_value_t = 9)]
+    pub(super) pods_per_node: u64,
+    /// interval of compactions, which drop the history of all keys in the cluster
+    #[arg(long, default_value = "15s", value_parser = duration)]
+    pub(super) compact_interval: Duration,
+    /// repeat with more nodes until the cluster does not hold the load
+    #[arg(long)]
+    pub(super) search: bool,
+    /// growth of the nodes between the runs of --search, in percent
+    #[arg(long, default_value_t = 25)]
+    pub(super) step: u64,
     #[arg(value_name = "")]
     pub(super) words: Vec<OsString>,
 }

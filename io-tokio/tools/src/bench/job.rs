@@ -15,6 +15,8 @@ use super::cli::{
 };
 use super::drive::{Load, drive};
 use super::keys::Keys;
+use super::kubernetes::ControlPlane;
+use super::noise::noise;
 use super::stats::Stats;
 use super::target::Target;
 use super::watch::{EVENTS, Fan, MADE, PUTS, Unsynced, Watched};
@@ -39,6 +41,10 @@ pub(super) enum Job {
     Fan(Fan),
     /// Watches that replay old events, and reads.
     Unsynced(Unsynced),
+    /// Creating the objects of a Kubernetes cluster.
+    Founding(Arc<ControlPlane>),
+    /// The load of its control plane.
+    Kubernetes(Arc<ControlPlane>),
 }
 
 /// The work of a run, the names of its kinds of operations, and its limits.
@@ -73,7 +79,9 @@ impl Plan {
                 let job = Job::Unsynced(Unsynced { watches, streams, events: words.events });
                 (job, &["get"], (0, 0))
             }
-            Command::Options(_) | Command::Help(_) => return Err(Failure::told()),
+            Command::Kubernetes(_) | Command::Options(_) | Command::Help(_) => {
+                return Err(Failure::told());
+            }
         };
         let some = |number: u64| (number > 0).then_some(number);
         let lasts = Some(size.duration).filter(|duration| !duration.is_zero());
@@ -121,6 +129,8 @@ impl Job {
             Self::Unsynced(unsynced) => {
                 unsynced.drive(target, load, bench_run).map(|(stats, _)| vec![stats])
             }
+            Self::Founding(plane) => plane.found(target, load, bench_run),
+            Self::Kubernetes(plane) => plane.run(target, load, bench_run),
         }
     }
 }
@@ -136,7 +146,7 @@ impl Plan {
             // Connections carry the watch streams, so the number of writers does not matter.
             Job::Fan(_) | Job::Unsynced(_) => size.conns,
             // Connections without a client would be idle.
-            Job::Ask(_) | Job::KeepAlive => size.conns.min(size.clients),
+            _ => size.conns.min(size.clients),
         };
         let (clients, connections) = (size.clients as usize, connections as usize);
         Ok(Load { clients, connections, threads, tracks: self.tracks.len() })
@@ -155,8 +165,10 @@ impl Pairs {
         keys(self.key_size, self.key_space_size, self.sequential_keys)
     }
 
-    fn value(&self) -> Bytes {
-        filled(self.val_size as usize)
+    /// Returns the put of a key in a turn.
+    fn puts(&self) -> impl Fn(Bytes, u64) -> PutRequest + use<> {
+        let bytes = self.val_size as usize;
+        move |key, turn| PutRequest { key, value: noise(turn, bytes), ..PutRequest::default() }
     }
 }
 
@@ -165,20 +177,10 @@ fn keys(key_size: u64, count: u64, is_sequential: bool) -> Result<Keys, Failure>
     Ok(keys.sequential(is_sequential))
 }
 
-/// Returns incompressible bytes.
-fn filled(bytes: usize) -> Bytes {
-    let words = (0..bytes.div_ceil(8) as u64).flat_map(|at| super::spread(at).to_le_bytes());
-    words.take(bytes).collect()
-}
-
 fn put(words: &Put) -> Result<Job, Failure> {
     check_none(&words.words)?;
-    let (keys, value) = (words.pairs.keys()?, words.pairs.value());
-    Ok(Job::Ask(Arc::new(move |turn| (0, Op::Put(put_of(keys.at(turn), &value))))))
-}
-
-fn put_of(key: Bytes, value: &Bytes) -> PutRequest {
-    PutRequest { key, value: value.clone(), ..PutRequest::default() }
+    let (keys, put_of) = (words.pairs.keys()?, words.pairs.puts());
+    Ok(Job::Ask(Arc::new(move |turn| (0, Op::Put(put_of(keys.at(turn), turn))))))
 }
 
 fn range(words: &Range) -> Result<Job, Failure> {
@@ -216,10 +218,10 @@ fn txn_put(words: &TxnPut) -> Result<Job, Failure> {
         ));
     }
     // As in etcd's tool, each put of a transaction has another key.
-    let (keys, value, ops) = (words.pairs.keys()?, words.pairs.value(), words.txn_ops);
+    let (keys, put_of, ops) = (words.pairs.keys()?, words.pairs.puts(), words.txn_ops);
     Ok(Job::Ask(Arc::new(move |turn| {
         let key = |op| keys.name((turn * ops + op) % keys.count());
-        let put = |op| Request::RequestPut(put_of(key(op), &value));
+        let put = |op| Request::RequestPut(put_of(key(op), turn * ops + op));
         (0, Op::Txn(all_of((0..ops).map(put))))
     })))
 }
@@ -261,10 +263,10 @@ fn mix(
     write: impl Fn(PutRequest) -> Op + Send + Sync + 'static,
 ) -> Result<Job, Failure> {
     check_none(&words.words)?;
-    let (keys, value, ratio) = (words.pairs.keys()?, words.pairs.value(), words.rw_ratio);
+    let (keys, put_of, ratio) = (words.pairs.keys()?, words.pairs.puts(), words.rw_ratio);
     Ok(Job::Ask(Arc::new(move |turn| match is_read(turn, ratio) {
         true => (0, read(turn)),
-        false => (1, write(put_of(keys.at(turn), &value))),
+        false => (1, write(put_of(keys.at(turn), turn))),
     })))
 }
 
@@ -307,7 +309,7 @@ fn check_some(flag: &str, number: u64) -> Result<(), Failure> {
     if number > 0 { Ok(()) } else { Err(Failure::words(format!("--{flag} is 0; set 1 or more"))) }
 }
 
-fn check_none(words: &[OsString]) -> Result<(), Failure> {
+pub(super) fn check_none(words: &[OsString]) -> Result<(), Failure> {
     match words.first() {
         None => Ok(()),
         Some(word) => {

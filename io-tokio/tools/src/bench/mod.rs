@@ -11,8 +11,8 @@
 //!                        stats, time_series: latencies and errors ──report──> text, JSON, SVG
 //! ```
 //!
-//! Commands and flags have the names of etcd's `benchmark` tool; `mixed`, `--duration`,
-//! `--threads`, `--json` and `--svg` are ours.
+//! Commands and flags have the names of etcd's `benchmark` tool; `mixed`, `kubernetes`,
+//! `--duration`, `--threads`, `--json` and `--svg` are ours.
 //!
 //! Invariants
 //! - Memory does not grow with the number of operations: latencies are in histograms.
@@ -37,7 +37,9 @@ mod cli;
 mod drive;
 mod job;
 mod keys;
+mod kubernetes;
 mod named_cluster;
+mod noise;
 mod progress;
 mod report;
 mod session;
@@ -50,6 +52,7 @@ pub mod work;
 pub use bench_run::{BenchRun, RunLimits};
 pub use drive::{Load, Step, Work, drive, on_threads};
 pub use keys::{Keys, spread};
+pub use noise::noise;
 pub use stats::Stats;
 pub use target::Target;
 

@@ -11,6 +11,7 @@ use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
 use super::bench_run::BenchRun;
 use super::cli::{Arguments, Command, GROUPS};
 use super::job::Plan;
+use super::kubernetes::Trials;
 use super::report::{self, Report};
 use super::stats::Stats;
 use super::target::Target;
@@ -66,6 +67,12 @@ fn manual(root: &clap::Command) -> Manual<'_> {
     Manual { root, groups: GROUPS, footer }
 }
 
+/// The runs that a command consists of.
+enum Course {
+    Once(Load, Plan),
+    Trials(Trials),
+}
+
 /// Runs a command. Returns the text of commands that only print help.
 fn run(root: &clap::Command, matches: &ArgMatches, words: &[OsString]) -> Result<Reply, Failure> {
     let manual = manual(root);
@@ -82,8 +89,11 @@ fn run(root: &clap::Command, matches: &ArgMatches, words: &[OsString]) -> Result
         Some(command) if !is_help => command,
         _ => return said(manual.help(&manual.locate(&words[1..]))),
     };
-    let plan = Plan::of(command, &asked.size)?;
-    let load = plan.load(&asked.size)?;
+    let course = match command {
+        Command::Kubernetes(words) => Course::Trials(Trials::of(words, &asked.size)?),
+        _ => Plan::of(command, &asked.size)
+            .and_then(|it| Ok(Course::Once(it.load(&asked.size)?, it)))?,
+    };
     let has_terminal = io::stdin().is_terminal() && io::stderr().is_terminal();
     named_cluster::check(matches, &asked, has_terminal.then_some(ask))?;
     let (json, svg) = (create(&asked.output.json)?, create(&asked.output.svg)?);
@@ -91,14 +101,22 @@ fn run(root: &clap::Command, matches: &ArgMatches, words: &[OsString]) -> Result
     let runtime = runtime.map_err(|error| Failure::new(format!("cannot start: {error}")))?;
     let opening = Target::open(&asked.reach, asked.size.target_leader);
     let target = Arc::new(runtime.block_on(opening)?);
-    let (seen, is_interrupted, seconds) = runtime.block_on(attend(&plan, &target, &load))?;
     let benchmark = matches.subcommand_name().unwrap_or_default();
-    let tracks = plan.tracks.iter().copied().zip(seen).collect();
-    let report = Report { benchmark, target: &target, load, seconds, is_interrupted, tracks };
-    command_line::print(report::text::render(&report, &asked.output).as_bytes())?;
+    let report_of = |plan: &Plan, load: Load| {
+        let (seen, is_interrupted, seconds) = runtime.block_on(attend(plan, &target, &load))?;
+        let tracks = plan.tracks.iter().copied().zip(seen).collect();
+        Ok(Report { benchmark, target: &target, load, seconds, is_interrupted, tracks })
+    };
+    let (report, verdict) = match course {
+        Course::Once(load, plan) => (report_of(&plan, load)?, None),
+        Course::Trials(it) => it.run(&runtime, &target, report_of).map(|it| (it.0, Some(it.1)))?,
+    };
+    let last_line = verdict.as_ref().map(|verdict| format!("\n{verdict}\n")).unwrap_or_default();
+    command_line::print((report::text::render(&report, &asked.output) + &last_line).as_bytes())?;
     write(json, &asked.output.json, || Ok(report::json::render(&report)))?;
     write(svg, &asked.output.svg, || report::picture::draw(&report))?;
-    if report.has_succeeded() { Ok(Reply::default()) } else { Err(Failure::told()) }
+    let is_sound = verdict.is_none_or(|verdict| verdict.violation.is_none());
+    if report.has_succeeded() && is_sound { Ok(Reply::default()) } else { Err(Failure::told()) }
 }
 
 /// Runs the load on other threads, shows progress, and stops on a signal.

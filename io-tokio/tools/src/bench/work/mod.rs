@@ -18,6 +18,7 @@ pub use lease::{Grant, KeepAlive};
 pub use pages::Pages;
 pub use script::{Lines, Op, Script, is_read};
 pub use unread::Unread;
+pub(super) use update::mod_revision_after;
 pub use update::{Update, update_if};
 
 use tonic::Status;

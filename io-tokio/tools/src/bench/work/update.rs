@@ -62,7 +62,8 @@ pub fn update_if(compared: (CompareResult, i64), key: Bytes, value: Bytes) -> Tx
     }
 }
 
-fn mod_revision_after(answer: &TxnResponse) -> i64 {
+/// The revision of the key after an [`update_if`]; 0 if it failed and the key does not exist.
+pub(in crate::bench) fn mod_revision_after(answer: &TxnResponse) -> i64 {
     if answer.succeeded {
         return answer.header.as_ref().map_or(0, |header| header.revision);
     }

@@ -1,0 +1,206 @@
+//! `quorate bench kubernetes`: the load of a control plane, and whether the cluster holds it.
+//!
+//! ```text
+//! survey ──> create what is missing ──> writers, at the nodes' rate ──> survey: is anything lost?
+//!                                       watchers, a list, compactions    did each watcher see all?
+//! ```
+//!
+//! Each value ends with the time of its call, from which watchers measure their lag.
+
+mod acknowledged;
+mod objects;
+mod readers;
+mod trials;
+mod verdict;
+mod writers;
+
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures_util::future::{join_all, join4};
+use quorate_io_tokio::client::told;
+use tokio::sync::oneshot;
+use tonic::Status;
+
+use super::{BenchRun, Load, Outcome, Stats, Target, drive};
+use acknowledged::{Acknowledged, Revisions};
+use readers::Reader;
+pub(super) use trials::Trials;
+use writers::{Founder, LEASE_TURNS, ROUND_TURNS, Writer};
+
+/// The kinds of operations. Failures of grants and compactions count with the pages.
+const TRACKS: [&str; 3] = ["write", "watch lag", "page of a list"];
+const WRITES: usize = 0;
+/// All keys begin with this. It is not that of Kubernetes, whose objects must not be touched.
+const PREFIX: &str = "/quorate-bench/";
+const PREFIX_END: &str = "/quorate-bench0";
+const RENEWAL_SECONDS: u64 = 10;
+const WATCHERS: usize = 6;
+/// How long watchers may take after the last write, and the interval of checks.
+const WATCHERS_TIMEOUT: Duration = Duration::from_secs(30);
+const WATCHERS_INTERVAL: Duration = Duration::from_millis(20);
+/// Errors that mean that the cluster is wrong, and not only slow.
+const LOST: &str = "an acknowledged write is lost, or another client changed its key";
+const DISORDER: &str = "a watcher got an event twice or out of order";
+const MISSED: &str = "a watcher was not sent the event of an acknowledged write";
+
+/// The size and habits of a cluster. Its objects are numbered: first the leases, then the pods.
+#[derive(Clone, Copy, Debug)]
+struct Shape {
+    nodes: u64,
+    pods_per_node: u64,
+    compact_interval: Duration,
+}
+
+impl Shape {
+    /// Writes per second.
+    const fn rate(self) -> u64 {
+        (self.nodes * ROUND_TURNS).div_ceil(LEASE_TURNS * RENEWAL_SECONDS)
+    }
+
+    const fn pods(self) -> u64 {
+        self.nodes * self.pods_per_node
+    }
+
+    const fn objects(self) -> u64 {
+        self.nodes + self.pods()
+    }
+
+    fn objects_of(self, node: u64) -> impl Iterator<Item = u64> {
+        let first_pod = self.nodes + node * self.pods_per_node;
+        [node].into_iter().chain(first_pod..first_pod + self.pods_per_node)
+    }
+
+    fn key(self, object: u64) -> Bytes {
+        match object.checked_sub(self.nodes) {
+            None => format!("{PREFIX}leases/kube-node-lease/node-{object:07}").into(),
+            Some(pod) => format!("{PREFIX}pods/default/pod-{pod:09}").into(),
+        }
+    }
+
+    fn value(self, object: u64) -> Vec<u8> {
+        object.checked_sub(self.nodes).map_or_else(|| objects::lease(object), objects::pod)
+    }
+}
+
+/// What the clients of one size of cluster share.
+pub(super) struct ControlPlane {
+    shape: Shape,
+    acknowledged: Acknowledged,
+    /// Times in values count from here.
+    origin: Instant,
+    events_lease: AtomicI64,
+}
+
+impl ControlPlane {
+    /// Finds the objects that earlier runs have left.
+    async fn survey(shape: Shape, target: &Target) -> Outcome<Arc<Self>> {
+        let (acknowledged, origin) = (Acknowledged::new(Vec::new()), Instant::now());
+        let plane = Self { shape, acknowledged, origin, events_lease: AtomicI64::new(0) };
+        let revisions = Reader::new(&plane, target, 0).survey().await.map_err(|it| told(&it))?;
+        Ok(Arc::new(Self { acknowledged: Acknowledged::new(revisions), ..plane }))
+    }
+
+    /// Creates the objects that are missing.
+    pub(super) fn found(
+        self: &Arc<Self>,
+        target: &Arc<Target>,
+        load: &Load,
+        bench_run: &Arc<BenchRun>,
+    ) -> Outcome<Vec<Stats>> {
+        let plane = Arc::clone(self);
+        let seen = drive(target, load, bench_run, move |line, _| Founder {
+            line: line.clone(),
+            plane: Arc::clone(&plane),
+        })?;
+        seen[WRITES].check().map_err(|why| format!("cannot create the objects: {why}"))?;
+        Ok(seen)
+    }
+
+    /// Runs the load; returns the results of the [`TRACKS`].
+    pub(super) fn run(
+        self: &Arc<Self>,
+        target: &Arc<Target>,
+        load: &Load,
+        bench_run: &Arc<BenchRun>,
+    ) -> Outcome<Vec<Stats>> {
+        let (written, finished) = oneshot::channel();
+        let (plane, writing, load) = (Arc::clone(self), Arc::clone(target), *load);
+        let running = Arc::clone(bench_run);
+        let write = move || {
+            let make = move |line: &_, _| Writer { line: Clone::clone(line), plane: plane.clone() };
+            // The receiver is gone if the run was interrupted.
+            let _ = written.send(drive(&writing, &load, &running, make));
+        };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(|error| format!("cannot start: {error}"))?;
+        let writes = async {
+            std::thread::spawn(write);
+            let written = finished.await.map_err(|_| Status::unknown("a load thread panicked"))?;
+            Ok(written.map_err(Status::unavailable)?.swap_remove(WRITES))
+        };
+        runtime.block_on(self.observe(target, bench_run, writes)).map_err(|status| told(&status))
+    }
+
+    /// Reads beside the writes, and checks the result.
+    async fn observe(
+        &self,
+        target: &Target,
+        bench_run: &BenchRun,
+        writes: impl Future<Output = Result<Stats, Status>>,
+    ) -> Result<Vec<Stats>, Status> {
+        let reader = |member| Reader::new(self, target, member);
+        reader(0).grant().await?;
+        let first = reader(0).revision().await? + 1;
+        *self.acknowledged.revisions() = Revisions::from(first);
+        let seen = [(); WATCHERS].map(|()| RefCell::new(Revisions::from(first)));
+        let (lags, pages) = (RefCell::default(), RefCell::default());
+        let watch = |(member, seen)| reader(member).watch(first, seen, &lags, bench_run);
+        let for_ever = join4(
+            join_all(seen.iter().enumerate().map(watch)),
+            reader(0).list(&pages, bench_run),
+            reader(1).keep_granting(&pages),
+            reader(2).keep_compacting(first - 1, &pages),
+        );
+        let until_seen = async {
+            let writes = writes.await?;
+            let (last, since) = (self.acknowledged.revisions().last, Instant::now());
+            let is_behind = || seen.iter().any(|seen| seen.borrow().last < last);
+            while is_behind() && since.elapsed() < WATCHERS_TIMEOUT {
+                tokio::time::sleep(WATCHERS_INTERVAL).await;
+            }
+            Ok::<_, Status>(writes)
+        };
+        let mut writes = tokio::select! {
+            writes = until_seen => writes?,
+            _ = for_ever => unreachable!("readers do not end"),
+        };
+        let mut lags: Stats = lags.take();
+        for seen in seen.map(RefCell::into_inner) {
+            let acknowledged = self.acknowledged.revisions();
+            let why =
+                if seen.last < acknowledged.last { "a watcher stayed behind" } else { MISSED };
+            if let missing @ 1.. = acknowledged.missing_in(&seen) {
+                lags.fail_as(why, missing);
+            }
+        }
+        for (object, found) in (0..).zip(reader(0).survey().await?) {
+            if self.acknowledged.take(object).is_some_and(|known| !known.allows(found)) {
+                writes.fail_as(LOST, 1);
+            }
+        }
+        Ok(vec![writes, lags, pages.take()])
+    }
+
+    fn stamped(&self, mut value: Vec<u8>) -> Bytes {
+        value.extend((self.origin.elapsed().as_micros() as u64).to_le_bytes());
+        value.into()
+    }
+
+    fn stamp_of(&self, value: &[u8]) -> Option<Instant> {
+        self.origin.checked_add(Duration::from_micros(u64::from_le_bytes(*value.last_chunk()?)))
+    }
+}

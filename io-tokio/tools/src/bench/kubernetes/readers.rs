@@ -1,0 +1,196 @@
+//! What API servers do besides writing: they watch, list, grant leases and compact.
+
+use std::cell::RefCell;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use quorate_proto::etcdserverpb::{
+    CompactionRequest, LeaseGrantRequest, RangeRequest, RangeResponse, WatchCreateRequest,
+};
+use tokio::time::{MissedTickBehavior, interval, sleep};
+use tonic::{Code, Status};
+
+use super::acknowledged::Revisions;
+use super::{ControlPlane, DISORDER, PREFIX, PREFIX_END};
+use crate::bench::watch::{Watching, watch_of};
+use crate::bench::{BenchRun, Connection, Stats, Target};
+
+/// Objects in a page of a list, and in one without values.
+const PAGE_KEYS: i64 = 500;
+const KEYS_ONLY_PAGE_KEYS: i64 = 10_000;
+/// Interval of pages, and of new leases for events.
+const TICK: Duration = Duration::from_secs(1);
+/// Kubernetes keeps events for an hour; these end within a run.
+const EVENT_TTL_SECONDS: i64 = 30;
+const REDIAL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A client that turns to the next member when its connection breaks.
+pub(super) struct Reader<'a> {
+    plane: &'a ControlPlane,
+    target: &'a Target,
+    member: usize,
+    line: Option<Connection>,
+}
+
+impl<'a> Reader<'a> {
+    pub(super) const fn new(plane: &'a ControlPlane, target: &'a Target, member: usize) -> Self {
+        Self { plane, target, member, line: None }
+    }
+
+    async fn line(&mut self) -> Result<Connection, Status> {
+        let mut line = self.line.take().filter(|line| !line.is_closed()).ok_or_else(String::new);
+        for _ in 0..self.target.count() {
+            if line.is_err() {
+                self.member += 1;
+                line = self.target.line(self.member).await;
+            }
+        }
+        Ok(self.line.insert(line.map_err(Status::unavailable)?).clone())
+    }
+
+    async fn range(&mut self, request: RangeRequest) -> Result<RangeResponse, Status> {
+        Ok(self.line().await?.kv().range(request).await?.into_inner())
+    }
+
+    pub(super) async fn revision(&mut self) -> Result<i64, Status> {
+        let answer = self.range(RangeRequest { key: PREFIX.into(), ..Default::default() }).await?;
+        Ok(answer.header.map_or(0, |header| header.revision))
+    }
+
+    /// Returns the revision of each object; 0 for those that do not exist.
+    pub(super) async fn survey(&mut self) -> Result<Vec<i64>, Status> {
+        let shape = self.plane.shape;
+        let mut revisions = vec![0; shape.objects() as usize];
+        for (mut object, end) in [(0, shape.nodes), (shape.nodes, shape.objects())] {
+            while object < end {
+                // A bounded range, because the answer counts all its keys.
+                let last = end.min(object + KEYS_ONLY_PAGE_KEYS as u64) - 1;
+                let (key, range_end) = (shape.key(object), after(&shape.key(last)));
+                let page = RangeRequest { key, range_end, keys_only: true, ..Default::default() };
+                let mut found = self.range(page).await?.kvs.into_iter().peekable();
+                for object in object..=last {
+                    let key = shape.key(object);
+                    while let Some(kv) = found.next_if(|kv| kv.key <= key) {
+                        revisions[object as usize] =
+                            if kv.key == key { kv.mod_revision } else { 0 };
+                    }
+                }
+                object = last + 1;
+            }
+        }
+        Ok(revisions)
+    }
+
+    /// Follows all changes from `first` on, for ever. Notes their revisions in `seen`.
+    pub(super) async fn watch(
+        mut self,
+        first: i64,
+        seen: &RefCell<Revisions>,
+        lags: &RefCell<Stats>,
+        bench_run: &BenchRun,
+    ) {
+        loop {
+            let start_revision = first.max(seen.borrow().last + 1);
+            let all = watch_of(PREFIX.into(), PREFIX_END.into());
+            let request = WatchCreateRequest { start_revision, prev_kv: true, ..all };
+            let Err(status) = self.follow(request, seen, lags, bench_run).await;
+            lags.borrow_mut().fail(&status);
+            self.line = None;
+            sleep(REDIAL_INTERVAL).await;
+        }
+    }
+
+    async fn follow(
+        &mut self,
+        request: WatchCreateRequest,
+        seen: &RefCell<Revisions>,
+        lags: &RefCell<Stats>,
+        bench_run: &BenchRun,
+    ) -> Result<std::convert::Infallible, Status> {
+        let mut stream = Watching::open(&self.line().await?, request).await?;
+        loop {
+            let events = stream.next().await?.events;
+            let (now, mut seen, mut lags) = (Instant::now(), seen.borrow_mut(), lags.borrow_mut());
+            let since_begin = now.saturating_duration_since(bench_run.begun());
+            for kv in events.iter().filter_map(|event| event.kv.as_ref()) {
+                let is_in_order = kv.mod_revision >= seen.last;
+                // Only the events of an ending lease, which have no value, share a revision.
+                let is_new = seen.add(kv.mod_revision) || kv.value.is_empty();
+                if !is_in_order || !is_new {
+                    lags.fail_as(DISORDER, 1);
+                } else if let Some(called) = self.plane.stamp_of(&kv.value) {
+                    lags.succeed(now.saturating_duration_since(called), since_begin);
+                }
+            }
+        }
+    }
+
+    /// Reads the pods page by page, for ever. After a compaction it goes on at a newer revision.
+    pub(super) async fn list(mut self, pages: &RefCell<Stats>, bench_run: &BenchRun) {
+        let shape = self.plane.shape;
+        let (first, range_end) = (shape.key(shape.nodes), shape.key(shape.objects()));
+        let start = RangeRequest { key: first, range_end, limit: PAGE_KEYS, ..Default::default() };
+        let (mut request, mut ticks) = (start.clone(), ticks(TICK));
+        loop {
+            ticks.tick().await;
+            let called = Instant::now();
+            match self.range(request.clone()).await {
+                Ok(page) => {
+                    pages.borrow_mut().succeed(called.elapsed(), bench_run.begun().elapsed());
+                    if request.revision == 0 {
+                        request.revision = page.header.map_or(0, |header| header.revision);
+                    }
+                    match page.kvs.last().filter(|_| page.more) {
+                        Some(last) => request.key = after(&last.key),
+                        None => request = start.clone(),
+                    }
+                }
+                Err(status) if status.code() == Code::OutOfRange => request.revision = 0,
+                Err(status) => pages.borrow_mut().fail(&status),
+            }
+        }
+    }
+
+    /// Grants the lease that new events get.
+    pub(super) async fn grant(&mut self) -> Result<(), Status> {
+        let request = LeaseGrantRequest { ttl: EVENT_TTL_SECONDS, id: 0 };
+        let granted = self.line().await?.lease().lease_grant(request).await?;
+        self.plane.events_lease.store(granted.into_inner().id, Ordering::Relaxed);
+        Ok(())
+    }
+
+    pub(super) async fn keep_granting(mut self, failures: &RefCell<Stats>) {
+        loop {
+            sleep(TICK).await;
+            self.grant().await.unwrap_or_else(|status| failures.borrow_mut().fail(&status));
+        }
+    }
+
+    /// Compacts in each interval up to the revision of the interval before, for ever.
+    pub(super) async fn keep_compacting(mut self, mut revision: i64, failures: &RefCell<Stats>) {
+        loop {
+            sleep(self.plane.shape.compact_interval).await;
+            let compact = async {
+                let before = std::mem::replace(&mut revision, self.revision().await?);
+                let request = CompactionRequest { revision: before, physical: false };
+                self.line().await?.kv().compact(request).await
+            };
+            // Somebody else may have compacted further.
+            if let Some(status) = compact.await.err().filter(|it| it.code() != Code::OutOfRange) {
+                failures.borrow_mut().fail(&status);
+            }
+        }
+    }
+}
+
+fn ticks(period: Duration) -> tokio::time::Interval {
+    let mut ticks = interval(period);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    ticks
+}
+
+/// The least key that is greater.
+fn after(key: &[u8]) -> Bytes {
+    [key, b"\0"].concat().into()
+}
