@@ -36,6 +36,18 @@ pub trait History {
         visit: &mut dyn FnMut(Revision, mvccpb::Event),
     ) -> Result<Revision, ReadError>;
 
+    /// Like [`changes`](Self::changes), but reads only the records of these keys, so that quiet
+    /// ones cost nothing however much else happened. Also returns the cost, in records of a scan.
+    /// `None`, without a visit, if the keys change so often that a scan is better.
+    fn sparse_changes(
+        &self,
+        _span: Span,
+        _keys: &KeyRange,
+        _visit: &mut dyn FnMut(Revision, mvccpb::Event),
+    ) -> Result<Option<(Revision, usize)>, ReadError> {
+        Ok(None)
+    }
+
     /// The key's value as of revision `at`, if it existed then.
     fn kv_at(&self, key: &[u8], at: Revision) -> Result<Option<mvccpb::KeyValue>, ReadError>;
 }

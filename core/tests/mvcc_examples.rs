@@ -511,6 +511,38 @@ fn history_is_read_revision_by_revision() {
 }
 
 #[test]
+fn quiet_keys_are_found_without_a_scan_and_busy_ones_are_not() {
+    let mut kv_store = KvStore::new();
+    for number in 0..6_000 {
+        kv_store
+            .put(&format!("{}/{number}", if number % 2_000 == 7 { "quiet" } else { "busy" }), "");
+    }
+    let view = kv_store.mvcc.view();
+    let read = |from: &str, until: &str| {
+        let (records_max, bytes_max) = (1_000, usize::MAX);
+        let span = Span { from: Revision(1), until: Revision(i64::MAX), records_max, bytes_max };
+        let (keys, mut events) = (KeyRange::Between(bytes(from), bytes(until)), 0);
+        let read = view.sparse_changes(span, &keys, &mut |_, _| events += 1).unwrap();
+        read.map(|(next, cost)| (events, next.get(), cost))
+    };
+    assert_eq!(read("none/", "none0"), Some((0, 6_002, 0)));
+    assert_eq!(read("quiet/", "quiet0"), Some((3, 6_002, 24)));
+    assert_eq!(read("busy/", "busy0"), None);
+}
+
+#[test]
+fn compaction_of_few_changes_among_many_keys_takes_no_hash() {
+    let mut kv_store = KvStore::new();
+    (0..11_000).for_each(|number| _ = kv_store.put(&number.to_string(), ""));
+    let mut compact = |revision| {
+        kv_store.compact(revision);
+        hash(&kv_store, revision).unwrap().1
+    };
+    // A hash that was kept names the compaction before.
+    assert_eq!([compact(11_000), compact(11_001)], [-1, 11_001]);
+}
+
+#[test]
 fn compacted_history_is_refused_and_its_last_revision_served() {
     let mut kv_store = letters();
     kv_store.compact(5);

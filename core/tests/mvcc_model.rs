@@ -171,6 +171,23 @@ impl Model {
             expected.extend(touched.map(|event| (Revision(main), event.clone())));
         }
         assert_eq!((next, told), (Ok(Revision(unseen)), expected));
+        self.ask_sparse_history(view, Revision(from - 1).max(Revision(self.compacted)), &keys);
+    }
+
+    /// The index finds the same changes as a scan.
+    fn ask_sparse_history(&mut self, view: &KvView, from: Revision, keys: &KeyRange) {
+        let (records_max, bytes_max) = (self.below(60) as usize, self.below(200) as usize);
+        let span = Span { from, until: Revision(i64::MAX), records_max, bytes_max };
+        let (mut found, mut scanned) = (Vec::new(), Vec::new());
+        let read = view.sparse_changes(span, keys, &mut |at, event| found.push((at, event)));
+        if let Some((next, _)) = read.unwrap() {
+            let (until, records_max, bytes_max) =
+                (Revision(next.get() - 1), usize::MAX, usize::MAX);
+            assert!(from <= until && until.get() <= self.revision());
+            let span = Span { from, until, records_max, bytes_max };
+            view.changes(span, keys, &mut |at, event| scanned.push((at, event))).unwrap();
+        }
+        assert_eq!(found, scanned);
     }
 
     /// The last change of every key at the compacted revision survives its compaction.

@@ -14,12 +14,16 @@ use crate::ids::Revision;
 use crate::schema::meta;
 use crate::storage::{Table, Write};
 
+/// A compaction leaves a hash, which reads the whole store, if there are at most so many keys, or
+/// no more than the revisions that it drops. Otherwise its cost would follow the store's size.
+const HASHED_KEYS: u64 = 10_000;
+
 /// A compaction under way.
 pub(super) struct Compaction {
     target: i64,
     /// The next key to look at.
     cursor: Vec<u8>,
-    /// The hash of history before it; not taken if an earlier compaction was unfinished.
+    /// The hash of history before it, if it is taken; never if an earlier one was unfinished.
     hash: Option<HashWalk>,
     /// The revision requested meanwhile.
     queued: Option<i64>,
@@ -63,7 +67,9 @@ impl Mvcc {
         match &mut self.compaction {
             Some(running) => running.queued = Some(target),
             None => {
-                let hash = Some(HashWalk::before_compaction(self.now.clone(), target));
+                let changes = (target - self.now.compacted.max(0)).unsigned_abs();
+                let hash = (self.now.index.live() <= changes.max(HASHED_KEYS))
+                    .then(|| HashWalk::before_compaction(self.now.clone(), target));
                 self.compaction = Some(Compaction { hash, ..Compaction::resumed(target) });
             }
         }

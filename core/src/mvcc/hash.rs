@@ -57,7 +57,7 @@ impl KvView {
     /// The hash of history up to `revision` (0: the newest; negative: no history). Reads every
     /// record up to there, unless a compaction to exactly that revision left its hash.
     pub fn hash(&self, revision: i64) -> Result<KvHash, ReadError> {
-        let mut cached = self.hashes.iter();
+        let mut cached = self.hashes.iter().filter(|_| revision != 0);
         if let Some(hash) = cached.find(|hash| hash.hash_revision.get() == revision) {
             return Ok(*hash);
         }

@@ -13,6 +13,11 @@ use crate::ids::Revision;
 use crate::schema::key_metadata::KeyMetadata;
 use crate::schema::{RevisionKey, RowKey, record};
 
+/// Reading a record by itself costs as much as scanning so many.
+const SCANNED_PER_READ: usize = 8;
+/// Scanning a record costs as much as so many steps in the index.
+const INDEX_STEPS_PER_SCANNED: usize = 16;
+
 impl History for KvView {
     fn revision(&self) -> Revision {
         Revision(self.revision)
@@ -52,6 +57,36 @@ impl History for KvView {
             Ok(ControlFlow::Continue(()))
         })?;
         Ok(Revision(unseen))
+    }
+
+    fn sparse_changes(
+        &self,
+        span: Span,
+        keys: &KeyRange,
+        visit: &mut dyn FnMut(Revision, Event),
+    ) -> Result<Option<(Revision, usize)>, ReadError> {
+        let (from, until) = (span.from.get().max(0), span.until.get().min(self.revision));
+        let found = (self.compacted <= from && from <= until)
+            .then(|| self.index.since(keys, (from, until), span.records_max / SCANNED_PER_READ));
+        let Some(found) = found.flatten() else { return Ok(None) };
+        let cost = found.changes.len() * SCANNED_PER_READ;
+        if cost as i64 > found.until - from + 1 {
+            return Ok(None);
+        }
+        let (mut reached, mut bytes, mut current) = (found.until + 1, 0, None);
+        for (at, (key, version)) in found.changes {
+            if current.replace(at.main) != Some(at.main) && bytes >= span.bytes_max.max(1) {
+                reached = at.main;
+                break;
+            }
+            let event = match version.is_live() {
+                true => put(record::load(&self.records.get(at)?)?),
+                false => deletion(Bytes::copy_from_slice(key), at.main),
+            };
+            bytes += event.kv.as_ref().map_or(0, |kv| kv.key.len() + kv.value.len());
+            visit(Revision(at.main), event);
+        }
+        Ok(Some((Revision(reached), cost + found.work / INDEX_STEPS_PER_SCANNED)))
     }
 
     /// Returns `None` if `at` was compacted, and the newest version if `at` is in the future.

@@ -1,4 +1,7 @@
 //! Catches up watchers that are behind, a bounded slice at a time, in turns.
+//!
+//! The newest events are in memory. Before those, a watcher whose keys seldom change reads only its
+//! own records, which the index finds. The others share slices of the whole history.
 
 use alloc::vec::Vec;
 
@@ -7,9 +10,9 @@ use quorate_proto::mvccpb::Event;
 use super::fan_out::read_previous;
 use super::hub::Hub;
 use super::throttle::StepBudget;
-use super::watcher::{Slot, SyncState};
+use super::watcher::{Slot, SyncState, Watcher};
 use crate::error::StorageFault;
-use crate::history::{History, ReadError};
+use crate::history::{History, ReadError, Span};
 use crate::ids::{Revision, StreamId};
 use crate::time::Time;
 
@@ -35,6 +38,20 @@ impl From<ReadError> for SliceError {
             ReadError::Fault(fault) => Self::Fault(fault),
         }
     }
+}
+
+/// Returns events, the first revision not read, and the cost; `None` if a shared slice is better.
+fn read_sparse(
+    watcher: &Watcher,
+    until: Revision,
+    portion: StepBudget,
+    history: &dyn History,
+) -> Result<Option<(Vec<Event>, Revision, usize)>, ReadError> {
+    let (records_max, bytes_max) = (portion.slice_records_max, portion.slice_bytes_max);
+    let (span, mut events) =
+        (Span { from: watcher.next, until, records_max, bytes_max }, Vec::new());
+    let read = history.sparse_changes(span, &watcher.keys, &mut |_, event| events.push(event))?;
+    Ok(read.map(|(reached, cost)| (events, reached, cost)))
 }
 
 impl Hub {
@@ -134,6 +151,8 @@ impl Hub {
         let mut read = 0;
         let (mut events, reached, selected) = if self.recent.reaches(watcher.next) {
             self.recent.select(watcher.next, &watcher.keys)
+        } else if let Some(sparse) = read_sparse(watcher, self.revision, portion, history)? {
+            sparse
         } else {
             let (slice, records) =
                 self.history_cache.reach(watcher.next, self.revision, portion, history)?;

@@ -105,6 +105,19 @@ impl History {
         self.older.floor(RevisionKey::last_of(main)).copied()
     }
 
+    /// Visits the versions from `from` on, oldest first.
+    pub(super) fn visit(
+        &self,
+        from: RevisionKey,
+        visit: &mut dyn FnMut(&Version) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
+        if self.newest.at < from {
+            return ControlFlow::Continue(());
+        }
+        self.older.visit(from, visit)?;
+        visit(&self.newest)
+    }
+
     pub(super) fn has(&self, at: RevisionKey) -> bool {
         self.newest.at == at || self.older.floor(at).is_some_and(|version| version.at == at)
     }

@@ -38,6 +38,7 @@ mod compact;
 mod histories;
 mod history;
 mod keys;
+mod since;
 mod tree;
 mod walk;
 
