@@ -22,6 +22,7 @@
 //! - Work on a disk without log and store only has to fit.
 
 mod defragmentation;
+mod rewrites;
 #[cfg(test)]
 mod tests;
 
@@ -29,6 +30,7 @@ use alloc::collections::BTreeMap;
 use core::fmt;
 
 pub use defragmentation::{DefragmentationSchedule, Scope, StoreSize};
+pub use rewrites::{STORE_SEGMENT_BYTES, SegmentSize, plan_rewrites};
 
 use crate::time::{Duration, Time};
 

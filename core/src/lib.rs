@@ -52,7 +52,7 @@
 //! | identify users | [`auth`] |
 //! | serve locks and elections | [`concurrency`] |
 //! | found or join a cluster, and detect lost data | [`start`] |
-//! | share a disk that may fill up | [`disk_budget`] |
+//! | share a disk that may fill up, and memory | [`disk_budget`], [`memory_budget`] |
 //!
 //! Modules that are hidden from this documentation are internals of Quorate's own shells and tests.
 //! `ARCHITECTURE.md` describes the layers of all modules.
@@ -124,6 +124,7 @@ pub mod limits;
 pub mod machine;
 #[doc(hidden)]
 pub mod membership;
+pub mod memory_budget;
 pub mod mvcc;
 pub mod output;
 pub mod peer;

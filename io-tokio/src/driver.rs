@@ -93,6 +93,8 @@ pub trait Observer: Send + Sync {
     fn log_appended(&self, _cost: AppendCost) {}
     /// The store's size and the free disk space were measured.
     fn store_measured(&self, _size: &Size) {}
+    /// See [`StateWrite::compression_ratio`].
+    fn store_compressed(&self, _ratio: f64) {}
     /// The store took a turn's batches.
     fn store_written(&self, _took: Duration) {}
     /// The store was synced.

@@ -17,6 +17,8 @@ use quorate_core::config::Peer;
 use quorate_core::error::StorageFault;
 use quorate_core::ids::{LogIndex, MemberId};
 use quorate_core::membership::MemberRecord;
+use quorate_core::memory_budget::MemoryBudget;
+use quorate_core::schema::layout::allows_segments;
 use quorate_core::schema::{is_adopted, stored_metadata};
 use quorate_core::start::{BlankLog, Opened, check_layout, check_rules_followed, revision_in};
 use quorate_core::storage::{LogContents, LogRead, SnapshotMetadata, StateRead, Table};
@@ -34,10 +36,11 @@ use crate::bootstrap::lost::Others;
 use crate::bootstrap::{self, Bootstrap, Network, force_new_cluster};
 use crate::cli::Settings;
 use crate::clock::Clock;
+use crate::disk::compression::Compression;
 use crate::disk::other_history::OtherHistory;
 use crate::disk::read_ahead::ReadAhead;
 use crate::disk::recovery::Recovered;
-use crate::disk::snapshot::SnapshotChunks;
+use crate::disk::snapshot::{SnapshotChunks, pack, unpack};
 use crate::disk::{DataDir, MemberIdentity, faults, recovery, wal};
 use crate::driver::{self, CoreHandle, Fatal, Parts, Running};
 use crate::embed::Stopped;
@@ -277,7 +280,8 @@ fn open_disk(
     let identity = MemberIdentity { member: config.member, cluster: config.cluster };
     let metadata_of = |snapshot: &dyn StateRead| stored_metadata(snapshot);
     let open = || {
-        let found = recovery::open(dir, Some(identity), &metadata_of, log_settings.clone())?;
+        let mut found = recovery::open(dir, Some(identity), &metadata_of, log_settings.clone())?;
+        found.store.limit_memory(settings.memory_limit);
         check_layout(found.snapshot.as_ref(), config.rules_known)?;
         let ahead = ReadAhead::new(Arc::clone(&found.snapshot));
         let state = State::open(config, Arc::new(ahead), now);
@@ -391,7 +395,7 @@ fn configure(settings: &Settings, dir: &DataDir, bootstrap: Bootstrap) -> Config
         learners_max: settings.learners_max,
         token_ttl: settings.token_ttl,
         is_reconfig_strict: settings.is_reconfig_strict,
-        log_bytes_max: memory::budget(settings.memory_limit, 16, plain.log_bytes_max),
+        log_bytes_max: MemoryBudget::new(settings.memory_limit, 0).log,
         ..plain
     }
 }
@@ -414,7 +418,12 @@ impl CoreSnapshots {
 
 impl Snapshots for CoreSnapshots {
     fn chunks(&self, header: SnapshotHeader, snapshot: Arc<dyn StateRead>) -> Chunks {
-        Box::new(SnapshotChunks::new(header, snapshot))
+        // Older releases, which take no compressed chunks, may be members until then.
+        let mut compression = (allows_segments(&*snapshot) == Ok(true)).then(Compression::default);
+        Box::new(SnapshotChunks::new(header, snapshot).map(move |chunk| match &mut compression {
+            Some(compression) => Ok(pack(chunk?, compression)),
+            None => chunk,
+        }))
     }
 
     fn receive(
@@ -424,7 +433,7 @@ impl Snapshots for CoreSnapshots {
     ) -> Result<(), String> {
         let (mut index, mut revision) = (0, 1);
         // Without its end, the snapshot is discarded.
-        let chunks = chunks.take_while(|chunk| {
+        let chunks = chunks.map(unpack).take_while(|chunk| {
             match &chunk.chunk {
                 Some(Chunk::Header(header)) => {
                     let snapshot = header.announce.as_ref().and_then(|it| it.snapshot.as_ref());

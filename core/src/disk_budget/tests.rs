@@ -104,7 +104,7 @@ fn snapshot_that_did_not_fit_waits_for_space_or_time() {
 
 /// Half of the space is unused.
 fn wasteful(removed: u64) -> StoreSize {
-    StoreSize { allocated: 20 * MIB, in_use: 10 * MIB, removed: removed * MIB }
+    StoreSize { allocated: 20 * MIB, in_use: 10 * MIB, removed: removed * MIB, is_outdated: false }
 }
 
 #[test]
@@ -117,14 +117,22 @@ fn idle_store_is_not_rewritten_again_and_again() {
         scope
     };
     assert_eq!(look(0, 0), Some(Scope::Full), "what was left by an earlier run");
-    assert_eq!(look(1, 1), None, "too little is new");
+    assert_eq!(look(1, 0), None, "too little is new");
     assert_eq!(look(2, 3), Some(Scope::Incremental));
-    assert_eq!(look(3, 3), None);
-    assert_eq!(look(4, 4), None, "counted from the last one on");
+    assert_eq!(look(4, 3), None, "counted from the last one on");
     assert_eq!(look(5, 0), None, "another store, of which nothing has gone yet");
     assert_eq!(look(6, 2), Some(Scope::Incremental));
     assert_eq!([look(65, 2), look(66, 2)], [None, Some(Scope::Full)]);
     assert_eq!([look(185, 2), look(186, 2)], [None, Some(Scope::Full)]);
+}
+
+#[test]
+fn older_format_is_converted_although_nothing_is_wasted() {
+    let mut schedule = DefragmentationSchedule::default();
+    let size = StoreSize { allocated: 10 * MIB, ..wasteful(0) };
+    assert_eq!(schedule.consider(at(0), size), None);
+    let outdated = StoreSize { is_outdated: true, ..size };
+    assert_eq!(schedule.consider(at(0), outdated), Some(Scope::Incremental));
 }
 
 #[test]

@@ -40,6 +40,12 @@ pub(crate) fn check(
     })
 }
 
+/// Whether the store may keep its records in segments. The releases that cannot read those know
+/// only earlier layouts, and a member can go back to them until its cluster has left these.
+pub fn allows_segments(snapshot: &dyn StateRead) -> Result<bool, StorageFault> {
+    Ok(meta::load_number(snapshot, NAME)? >= Some(ApplyRules::GrantIndexes.number()))
+}
+
 /// The row that stores the rules.
 pub(crate) fn row(rules: ApplyRules) -> Write {
     Write {

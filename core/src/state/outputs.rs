@@ -78,7 +78,7 @@ impl State {
         let finished = self.applied_batch.finished.take().filter(|_| !self.physical.is_empty());
         let is_sync_due = finished.is_some()
             || self.applied_batch.entries_since_sync >= self.config.snapshot_count
-            || self.applied_batch.bytes_since_sync >= self.config.log_bytes_max / 2;
+            || self.applied_batch.bytes_since_sync >= self.config.log_bytes_max / 8;
         if is_sync_due {
             self.applied_batch.entries_since_sync = 0;
             self.applied_batch.bytes_since_sync = 0;

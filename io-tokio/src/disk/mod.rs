@@ -3,7 +3,7 @@
 //! ```text
 //! <data-dir>/member/lock                 locked while a process uses the directory
 //! <data-dir>/member/wal/                 the Raft log, in etcd's format       -> wal/
-//! <data-dir>/member/store/<n>/           the replicated state, in fjall       -> store/
+//! <data-dir>/member/store/<n>/           the replicated state                 -> store/
 //! <data-dir>/member/store/*.incoming/    a snapshot that is being received    -> snapshot/
 //! ```
 //!
@@ -34,6 +34,7 @@
 pub use crate::renamed::in_disk::*;
 
 pub(crate) mod budget;
+pub(crate) mod compression;
 pub mod dir;
 pub mod etcd_members;
 pub mod faults;
@@ -55,6 +56,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::error::StorageFault;
 use quorate_core::ids::{ClusterId, MemberId};
+use quorate_core::memory_budget::MemoryBudget;
 use quorate_core::output::{Batch, Persist};
 use quorate_core::storage::{SnapshotMetadata, StateRead};
 use quorate_proto::peer::SnapshotChunk;
@@ -109,6 +111,11 @@ pub trait StateWrite: Send {
         0
     }
 
+    /// The value of [`unsynced`](Self::unsynced) at which a sync is due.
+    fn unsynced_max(&self) -> u64 {
+        MemoryBudget::new(None, 0).new_rows
+    }
+
     /// Returns a snapshot of the present content.
     fn snapshot(&self) -> Arc<dyn StateRead>;
 
@@ -134,6 +141,16 @@ pub trait StateWrite: Send {
 
     /// Returns the size of the store.
     fn size(&self) -> Size;
+
+    /// The disk space of the records, over their size.
+    fn compression_ratio(&self) -> f64 {
+        1.0
+    }
+
+    /// Whether a defragmentation would convert records from an older release's format.
+    fn is_outdated(&self) -> bool {
+        false
+    }
 }
 
 /// Receives snapshots of other members' stores. The transport fills it, the store takes from it.
@@ -165,15 +182,14 @@ pub enum CompactionPriority {
     AtOnce,
     /// Pauses often, so that others have the disk most of the time.
     GivesWay,
-    /// Like `GivesWay`, but leaves files alone whose records are newer than all removed ones. Where
-    /// clients overwrite the same keys again and again, most of the data is there.
+    /// Like `GivesWay`, but rewrites only the segments with the most garbage.
     Incremental,
 }
 
 /// The size of the store, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Size {
-    /// Disk space.
+    /// Size of live rows and of garbage, before compression.
     pub allocated: u64,
     /// Size of live rows.
     pub in_use: u64,

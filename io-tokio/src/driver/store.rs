@@ -19,8 +19,6 @@ use crate::disk::{Size, StateWrite};
 const REST: Duration = Duration::from_millis(5);
 /// Minimum time between syncs, each of which syncs several files.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
-/// With so many bytes waiting, a sync is due at once.
-const UNSYNCED_MAX: u64 = 16 << 20;
 /// Time without writes after which the rest is synced. A restart then applies nothing again.
 const SYNC_IDLE_AFTER: Duration = Duration::from_secs(2);
 /// Interval of reports of the store's size while it changes.
@@ -154,8 +152,11 @@ impl StoreLoop {
             self.report_size();
         }
         if self.sweep.poll_release() {
-            self.release()?;
+            unless_damaged(self.store.release())?;
+            self.renew_snapshot();
             self.report_size();
+        } else if self.sweep.is_running() && !self.has_written {
+            self.renew_snapshot();
         }
         Ok(true)
     }
@@ -190,7 +191,8 @@ impl StoreLoop {
         let has_rested = self.synced_at.is_none_or(|at| at.elapsed() >= SYNC_INTERVAL);
         let is_idle = self.written_at.elapsed() >= SYNC_IDLE_AFTER;
         let unsynced = self.store.unsynced();
-        self.must_sync && has_rested || unsynced > 0 && is_idle || unsynced >= UNSYNCED_MAX
+        let is_full = unsynced >= self.store.unsynced_max();
+        self.must_sync && has_rested || unsynced > 0 && is_idle || is_full
     }
 
     /// Makes the written batches durable, and reports that.
@@ -206,16 +208,11 @@ impl StoreLoop {
         Ok(())
     }
 
-    /// Releases the files that a defragmentation replaced. The state gets a new snapshot, because
-    /// its old one keeps them open.
-    fn release(&mut self) -> Result<(), StorageFault> {
-        if unless_damaged(self.store.release())?.is_none() {
-            return Ok(());
-        }
-        if self.is_known {
+    /// Gives the state a new snapshot, because its old one keeps replaced files on the disk.
+    fn renew_snapshot(&mut self) {
+        if self.is_known && self.store.damage().is_none() {
             self.state_inputs.push(StateInput::FilesRewritten { snapshot: self.store.snapshot() });
         }
-        Ok(())
     }
 
     /// Reports damage, but only once: either the content is replaced, or the process ends.
@@ -231,6 +228,7 @@ impl StoreLoop {
         let size = self.store.size();
         self.sweep.consider(size, &self.common.observer, &mut *self.store);
         self.common.observer.store_measured(&size);
+        self.common.observer.store_compressed(self.store.compression_ratio());
         // The free space changes all the time, and only matters when the disk is nearly full.
         let size = Size { disk_free: 0, ..size };
         if self.reported.replace(size) != Some(size) {

@@ -61,8 +61,8 @@ impl Sweep {
         store: &mut dyn StateWrite,
     ) {
         self.serve_callers(observer, store);
-        let priority = match self.schedule.consider(now(), StoreSize { allocated, in_use, removed })
-        {
+        let size = StoreSize { allocated, in_use, removed, is_outdated: store.is_outdated() };
+        let priority = match self.schedule.consider(now(), size) {
             Some(Scope::Incremental) => CompactionPriority::Incremental,
             Some(Scope::Full) => CompactionPriority::GivesWay,
             None => return,
@@ -73,7 +73,7 @@ impl Sweep {
     fn serve_callers(&mut self, observer: &Arc<dyn Observer>, store: &mut dyn StateWrite) {
         self.look_after();
         if self.under_way.is_none() && !self.next_callers.is_empty() {
-            self.schedule.on_requested(now());
+            self.schedule.on_requested();
             self.begin(observer, CompactionPriority::GivesWay, store.defragment());
         }
     }
@@ -134,8 +134,13 @@ impl Sweep {
         self.releases.pop_front_if(|at| *at <= Instant::now()).is_some()
     }
 
+    /// Whether a run is replacing files.
+    pub(super) fn is_running(&self) -> bool {
+        self.under_way.is_some()
+    }
+
     /// Whether the store should check again soon.
     pub(super) fn is_busy(&self) -> bool {
-        self.under_way.is_some() || !self.releases.is_empty()
+        self.is_running() || !self.releases.is_empty()
     }
 }

@@ -441,6 +441,10 @@ impl Observer for DriverLog {
         *self.size.lock().unwrap_or_else(PoisonError::into_inner) = *size;
     }
 
+    fn store_compressed(&self, ratio: f64) {
+        self.metrics.compression_ratio.set(ratio);
+    }
+
     fn defragmenting(&self, took: Option<Duration>) {
         let disk = &self.metrics.disk;
         disk.defragmenting.set(i64::from(took.is_none()));

@@ -33,6 +33,7 @@ mod timing;
 mod work;
 
 use std::sync::Mutex;
+use std::sync::atomic::AtomicU64;
 
 use prometheus_client::encoding::text::encode_registry;
 use prometheus_client::metrics::family::Family;
@@ -73,6 +74,7 @@ pub struct Metrics {
     pub traffic: Traffic,
     /// The log and the store.
     pub disk: Disk,
+    pub(crate) compression_ratio: Gauge<f64, AtomicU64>,
     /// Durations of requests.
     pub work: Work,
     /// Leader changes that this member has seen.
@@ -152,6 +154,11 @@ impl Metrics {
                 ),
             },
             disk: Disk::new(on),
+            compression_ratio: on.put(
+                "quorate_store_compression_ratio",
+                "Disk space of the store's records, over their size",
+                Gauge::default(),
+            ),
             work,
             leader_changes: on.count(
                 "etcd_server_leader_changes_seen_total",

@@ -30,7 +30,7 @@ pub(in crate::world) struct Space {
 impl Default for Space {
     fn default() -> Self {
         let (budget, schedule) = Default::default();
-        let size = StoreSize { allocated: 0, in_use: 0, removed: 0 };
+        let size = StoreSize { allocated: 0, in_use: 0, removed: 0, is_outdated: false };
         Self { budget, schedule, free: TOTAL_BYTES, size }
     }
 }
@@ -64,7 +64,7 @@ impl Space {
     ) -> bool {
         let (allocated, in_use) = (allocated * SCALE, in_use * SCALE);
         let removed = self.size.removed + self.size.in_use.saturating_sub(in_use);
-        self.size = StoreSize { allocated, in_use, removed };
+        self.size = StoreSize { allocated, in_use, removed, is_outdated: false };
         self.schedule.consider(now, self.size).is_some()
     }
 

@@ -31,7 +31,7 @@ use crate::support::{Cluster, Member, Options, READY, number_from, require_quora
 const BLOCK_BYTES: u64 = 4_096;
 /// A repair by the peers takes some seconds on a busy machine.
 const SOON: Duration = Duration::from_secs(60);
-/// More than one of the store's journals holds, so that there is an older one.
+/// More than a segment of the log holds, and several of the store.
 const FILLING_BYTES: usize = 68_000_000;
 const FILLER_BYTES: usize = 12_000;
 /// Number of runs with the same cluster, for one member of three.
@@ -102,7 +102,7 @@ fn ask(runtime: &Runtime, member: &Member, revision: i64) -> Result<Answers, Sta
     })
 }
 
-/// Writes to every table, and more than one journal of data.
+/// Writes to every table, and several segments of data.
 fn fill(runtime: &Runtime, member: &Member) {
     let api = Api::new(member.client);
     let write = async {
@@ -143,9 +143,11 @@ fn write_some(api: &Api, round: u64) {
     }
 }
 
-/// Incompressible bytes.
+/// Bytes that compress in every other transaction.
 fn noise(seed: u64) -> Vec<u8> {
-    (0..FILLER_BYTES as u64 / 8).flat_map(|n| sample(seed, 9, 0, n).to_le_bytes()).collect()
+    let period = if (seed / 100).is_multiple_of(2) { 500 } else { u64::MAX };
+    let word = |n: u64| sample(seed, 9, 0, n % period).to_le_bytes();
+    (0..FILLER_BYTES as u64 / 8).flat_map(word).collect()
 }
 
 fn revision_of(api: &Api) -> i64 {

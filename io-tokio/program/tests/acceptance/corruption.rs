@@ -2,11 +2,16 @@
 //! not start, and says what to do.
 
 use std::fs::{self, File};
+use std::ops::ControlFlow;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use fjall::{Database, Keyspace, KeyspaceCreateOptions};
+use bytes::Bytes;
+use quorate_core::output::Batch;
+use quorate_core::storage::{StateRead, Table, Write};
+use quorate_io_tokio::disk::StateWrite as _;
+use quorate_io_tokio::disk::store::Store;
 use quorate_proto::mvccpb::KeyValue;
 use tonic::Code;
 
@@ -39,8 +44,7 @@ fn fill(api: &Api) {
     }
 }
 
-/// Writes the data fast, so that they are stored and damaged before the first scrub has read them
-/// into the store's cache, which later scrubs would read.
+/// Writes the data fast, so that they are stored and damaged before the first scrub.
 fn fill_quickly(api: &Api) {
     for first in (0..KEYS).step_by(100) {
         let pair = |n: usize| (format!("key {n:04}"), noise(n as u64, 4_096));
@@ -78,21 +82,21 @@ fn assert_repaired(member: &Member) {
     assert_right(&api);
 }
 
-/// All large tables of a member, including replaced ones that are still in use.
-fn tables(member: &Member) -> Vec<PathBuf> {
+/// All large segments of a member, including replaced ones that are still in use.
+fn segments(member: &Member) -> Vec<PathBuf> {
     let mut files = Vec::new();
     collect(&member.data_dir.join("member/store"), &mut files);
     let length = |path: &PathBuf| fs::metadata(path).map_or(0, |it| it.len());
-    let is_table = |path: &PathBuf| path.parent().is_some_and(|it| it.ends_with("tables"));
-    files.retain(|path| is_table(path) && length(path) > 200_000);
+    let is_segment = |path: &PathBuf| path.extension().is_some_and(|it| it == "segment");
+    files.retain(|path| is_segment(path) && length(path) > 200_000);
     files
 }
 
 /// Damages a member's stored data.
 fn damage(member: &Member, part: f64) {
-    let tables = tables(member);
-    assert!(!tables.is_empty(), "no tables below {}", member.data_dir.display());
-    tables.iter().for_each(|path| flip(path, part));
+    let segments = segments(member);
+    assert!(!segments.is_empty(), "no segments below {}", member.data_dir.display());
+    segments.iter().for_each(|path| flip(path, part));
 }
 
 fn collect(folder: &Path, files: &mut Vec<PathBuf>) {
@@ -113,11 +117,11 @@ fn flip(path: &Path, part: f64) {
     file.sync_all().expect("a sync");
 }
 
-/// Waits until the rows are in tables, not only in buffers.
+/// Waits until the records are in segments, not only in buffers.
 fn settle(member: &Member, api: &Api) {
     api.defragment().expect("an answer");
     wait_for(SOON, "defragmented", || member.log().contains("finished defragment"));
-    assert!(!tables(member).is_empty());
+    assert!(!segments(member).is_empty());
 }
 
 fn logged(member: &Member, what: &str) {
@@ -177,9 +181,9 @@ fn single_member_with_unrepairable_store_refuses_to_start() {
     member.spawn();
     assert!(!member.wait_for_exit(SOON).success());
     let log = member.log();
-    assert!(log.contains("ChecksumMismatch") && log.contains("restore a snapshot"), "{log}");
+    assert!(log.contains("the checksum of a block") && log.contains("restore a snapshot"), "{log}");
     // Nothing was deleted, so a repair is still possible.
-    assert!(!tables(member).is_empty());
+    assert!(!segments(member).is_empty());
 }
 
 #[test]
@@ -214,28 +218,28 @@ fn leader_with_damaged_store_steps_down_and_is_repaired() {
     api.put("after", vec![1]).expect("a put");
 }
 
-/// Changes a table in a stopped member's store.
-fn edit(member: &Member, table: &str, change: impl FnOnce(&Keyspace)) {
-    let store = member.data_dir.join("member/store");
-    let generation = fs::read_dir(&store).expect("a folder").find_map(|entry| {
-        let path = entry.expect("an entry").path();
-        path.file_name().is_some_and(|name| name.len() == 16).then_some(path)
-    });
-    let database = Database::builder(generation.expect("a generation")).open().expect("a store");
-    change(&database.keyspace(table, KeyspaceCreateOptions::default).expect("a keyspace"));
-    database.persist(fjall::PersistMode::SyncAll).expect("a sync");
+/// Changes rows in a stopped member's store.
+fn edit(member: &Member, change: impl FnOnce(&dyn StateRead) -> Vec<Write>) {
+    let mut store = Store::open(&member.data_dir.join("member/store")).expect("a store");
+    let writes = change(store.snapshot().as_ref());
+    store.write(Batch { writes, ..Batch::default() }).expect("a write");
+    store.sync().expect("a sync");
 }
 
 /// Changes a record so that it can be read but is wrong.
-fn forge(records: &Keyspace) {
-    let last = records.iter().rev().find_map(|row| {
-        let (key, value) = row.into_inner().expect("a row");
-        let kv = <KeyValue as prost::Message>::decode(&value[..]).expect("a record");
-        (kv.key == b"counter"[..]).then_some((key, kv))
-    });
-    let (row, mut kv) = last.expect("a record of the counter");
-    kv.version += 1;
-    records.insert(row, prost::Message::encode_to_vec(&kv)).expect("a write");
+fn forge(rows: &dyn StateRead) -> Vec<Write> {
+    let mut forged = Vec::new();
+    let mut visit = |key: &[u8], value: &Bytes| {
+        let mut kv = <KeyValue as prost::Message>::decode(&value[..]).expect("a record");
+        if kv.key == b"counter"[..] {
+            kv.version += 1;
+            let value = Some(prost::Message::encode_to_vec(&kv).into());
+            forged = vec![Write { table: Table::Key, key: Bytes::copy_from_slice(key), value }];
+        }
+        ControlFlow::Continue(())
+    };
+    rows.scan(Table::Key, b"", b"", &mut visit).expect("the records");
+    forged
 }
 
 #[test]
@@ -249,7 +253,7 @@ fn diverged_member_is_fenced_and_repaired_and_alarm_is_cleared() {
     apis[leader].put("counter", vec![0]).expect("a put");
     settle(&cluster.members[victim], &apis[victim]);
     cluster.members[victim].kill();
-    edit(&cluster.members[victim], "key", forge);
+    edit(&cluster.members[victim], forge);
     cluster.members[victim].start();
     let apis: Vec<Api> = cluster.members.iter().map(|it| Api::new(it.client)).collect();
     assert_right(&apis[victim]);
@@ -294,11 +298,8 @@ fn store_of_late_rollback_is_repaired_without_alarm() {
     settle(member, &api);
     member.kill();
     // What the first release leaves, which passes over the change of layout in the log.
-    edit(member, "meta", |rows| {
-        for name in ["quorate.layout", "quorate.checksum"] {
-            rows.remove(name).expect("a write");
-        }
-    });
+    let remove = |name: &'static str| Write { table: Table::Meta, key: name.into(), value: None };
+    edit(member, |_| ["quorate.layout", "quorate.checksum"].map(remove).into());
     member.start();
     logged(member, "without changing to store layout");
     assert_repaired(member);

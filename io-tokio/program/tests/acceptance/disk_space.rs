@@ -6,14 +6,17 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use quorate_proto::etcdserverpb::kv_client::KvClient;
-use quorate_proto::etcdserverpb::{DeleteRangeRequest, StatusResponse};
+use quorate_core::output::Batch;
+use quorate_core::storage::{Table, Write};
+use quorate_io_tokio::disk::store::Store;
+use quorate_io_tokio::disk::{CompactionPriority, StateWrite as _};
+use quorate_proto::etcdserverpb::StatusResponse;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use rustix::process::Signal;
 use tonic::Code;
 
 use crate::maintenance::{SmallDisk, used};
-use crate::support::api::{Api, agreed_state, background, leader_of};
+use crate::support::api::{Api, agreed_state, leader_of};
 use crate::support::offline::{Tool, text};
 use crate::support::{
     Cluster, Member, Options, is_quorate, reference_etcd, require_quorate, wait_for, wire,
@@ -296,8 +299,10 @@ fn defragmentation_removes_its_files_when_its_space_vanishes() {
     put_mebibytes(&api, 0..36);
     api.defragment().expect("there is room");
     // On a busy machine, a run may be over before the member is stopped.
-    let refused = (0..5).find_map(|_| {
+    let refused = (0..5).find_map(|key| {
         wait_for_one_copy(member, 36);
+        // Too little garbage for a run that nobody asks for.
+        api.compact(api.put(&format!("key {key}"), vec![1]).expect("a put")).expect("a compaction");
         let before = used(&store).0;
         let call = std::thread::spawn(move || Api::new(client).defragment());
         while used(&store).0 < before + 4 * MIB && !call.is_finished() {
@@ -314,7 +319,7 @@ fn defragmentation_removes_its_files_when_its_space_vanishes() {
     assert!(refused.message().contains("not enough disk space"), "{refused:?}");
     member.kill();
     member.start();
-    assert_eq!(Api::new(client).get_at("key 0", 0).expect("a range").kvs[0].value.len(), 1 << 20);
+    assert_eq!(Api::new(client).get_at("key 9", 0).expect("a range").kvs[0].value.len(), 1 << 20);
 }
 
 #[test]
@@ -332,49 +337,50 @@ fn defragmentation_waits_until_its_copy_fits() {
 
     let ballast = Ballast::leaving(&member.data_dir, 60 * MIB);
     api.compact(revision).expect("a compaction");
-    wait_for_line(member, "not enough disk space: 26 MiB are needed");
+    wait_for_line(member, "not enough disk space: 11 MiB are needed");
     api.put("small", vec![1]).expect("the disk is not low");
     drop(ballast);
 
-    let ballast = Ballast::leaving(&member.data_dir, 20 * MIB);
+    let ballast = Ballast::leaving(&member.data_dir, 18 * MIB);
     let refused = api.defragment().expect_err("the copy does not fit");
     assert!(refused.message().contains("not enough disk space"), "{refused:?}");
-    assert!(ballast.room() > 18 * MIB && size() > 35 * MIB);
+    assert!(ballast.room() > 16 * MIB && size() > 35 * MIB);
     drop(ballast);
     wait_for(SOON, "a defragmentation that nobody asks for", || size() < 30 * MIB);
 }
 
+/// With a store alone, because a member with a low disk takes no writes that fjall would merge.
 #[test]
 fn background_merge_waits_for_space() {
-    let mut cluster = Cluster::prepare(1, &Options::default());
-    let member = &mut cluster.members[0];
-    let _disk = mount_small_disk(member);
-    member.start();
-    let api = Api::new(member.client);
-    put_mebibytes(&api, 0..56);
-    api.defragment().expect("there is room");
-    wait_for_one_copy(member, 56);
-    let ballast = Ballast::leaving(&member.data_dir, 15 * MIB);
-    let (runtime, channels) = background(&[member.client]);
-    let delete = |key: u64| {
-        let request = DeleteRangeRequest { key: format!("key {key}").into(), ..Default::default() };
-        let deleted = runtime.block_on(KvClient::new(channels[0].clone()).delete_range(request));
-        deleted.expect("a deletion").into_inner().header.expect("a header").revision
+    let cluster = Cluster::prepare(1, &Options::default());
+    let (_disk, folder) = (mount_small_disk(&cluster.members[0]), &cluster.members[0].data_dir);
+    let mut store = Store::open(&folder.join("store")).expect("a store");
+    let write = |store: &mut Store, keys: &[u8]| {
+        let value = || Some(noise(1, 1_100_000).into());
+        let row =
+            |key: &u8| Write { table: Table::AuthRoles, key: vec![*key].into(), value: value() };
+        store.write(Batch { writes: keys.iter().map(row).collect(), ..Batch::default() })?;
+        store.sync()
     };
+    write(&mut store, &Vec::from_iter(1..=30)).expect("a write");
+    store.defragment()(CompactionPriority::AtOnce).expect("there is room");
+    store.release().expect("a write");
     // Each round leaves a file that overlaps the large one. The store merges four such files.
-    let is_waiting = (0..7).any(|round| {
-        let revision = (5 * round..5 * round + 5).map(delete).fold(0, i64::max);
-        api.compact(revision).expect("a compaction");
+    let ballast = (0..7).find_map(|_| {
         sleep(Duration::from_millis(300));
-        delete(55 - round);
-        api.defragment().expect_err("it syncs the store, but its copy does not fit");
-        sleep(Duration::from_millis(300));
-        member.log().contains("the store waits for disk space")
+        let ballast = Ballast::leaving(folder, 15 * MIB);
+        write(&mut store, &[1, 30]).expect("a write");
+        sleep(Duration::from_secs(1));
+        (ballast.room() < 8 * MIB).then_some(ballast)
     });
-    assert!(is_waiting && ballast.room() > 4 * MIB, "{} bytes are free", ballast.room());
+    let ballast = ballast.expect("a merge");
+    sleep(Duration::from_secs(1));
+    assert!(ballast.room() > 4 * MIB, "{} bytes are free", ballast.room());
     drop(ballast);
-    wait_for(SOON, "the end of the merge", || api.defragment().is_ok());
-    wait_for(SOON, "room", || api.put("small", vec![1]).is_ok());
+    wait_for(SOON, "the end of the merge", || {
+        store.defragment()(CompactionPriority::AtOnce).is_ok()
+    });
+    write(&mut store, &[31]).expect("the store still takes writes");
 }
 
 #[test]
@@ -438,8 +444,8 @@ fn recording_stops_and_gives_its_space_to_the_member() {
     let folder = member.data_dir.join("recording");
     member.replace_flag("record", &folder.display().to_string());
     member.start();
-    // A value is recorded as a request and as an entry, so all would take 90 MiB.
-    put_mebibytes(&Api::new(member.client), 0..30);
+    // A value is recorded as a request and as an entry, so all would take 66 MiB.
+    put_mebibytes(&Api::new(member.client), 0..22);
     wait_for_line(member, "the recording has a gap");
     assert!(used(&folder).0 > 10 * MIB);
     let ballast = Ballast::leaving(&member.data_dir, 60 * MIB);

@@ -31,9 +31,9 @@ mod session;
 
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use crate::support::{Cluster, Member, Options, is_quick, program, require_quorate};
+use crate::support::{Cluster, Member, Options, is_quick, program, require_quorate, wait_for};
 
 /// Unpacks an archive of `released/`.
 fn unpack(archive: &str, to: &Path) {
@@ -78,30 +78,41 @@ fn assert_whole(member: &Member) {
     assert!(ctl(member, "alice:pa", "get after1").contains("permission denied"));
 }
 
-#[test]
-fn data_opens_whole() {
-    require_quorate();
-    let mut cluster = prepare_released();
-    // The second start reads what the first one wrote.
-    for _ in 0..2 {
-        cluster.members[0].start();
-        assert_whole(&cluster.members[0]);
-        cluster.members[0].kill();
-    }
+fn assert_whole_with_layout_2(member: &Member) {
+    assert_eq!(ctl(member, "root:pw", "endpoint hashkv"), ", 4087357957, 104");
+    assert!(ctl(member, "root:pw", "get big/005 --rev 25").contains("round 1 of key 5;"));
+    assert!(ctl(member, "root:pw", "lease timetolive 1234 --keys").ends_with("([leased])"));
+    assert_eq!(ctl(member, "alice:pa", "get k1"), "k1\nv41");
 }
 
+/// Each start reads what the one before wrote, and is killed a little later in its work.
 #[test]
-fn data_with_layout_2_opens_whole() {
+fn data_of_both_layouts_moves_to_segments_and_stays_whole_although_killed() {
+    const SOON: Duration = Duration::from_secs(30);
     require_quorate();
-    let mut cluster = prepare_from("398ebc1.tar.gz");
-    let member = &mut cluster.members[0];
-    for _ in 0..2 {
-        member.start();
-        assert_eq!(ctl(member, "root:pw", "endpoint hashkv"), ", 4087357957, 104");
-        assert!(ctl(member, "root:pw", "get big/005 --rev 25").contains("round 1 of key 5;"));
-        assert!(ctl(member, "root:pw", "lease timetolive 1234 --keys").ends_with("([leased])"));
-        assert_eq!(ctl(member, "alice:pa", "get k1"), "k1\nv41");
-        member.kill();
+    let releases: [(_, fn(&Member)); 2] =
+        [("0701b81.tar.gz", assert_whole), ("398ebc1.tar.gz", assert_whole_with_layout_2)];
+    for (archive, assert_whole) in releases {
+        for moment in 0..if is_quick() { 1 } else { 50 } {
+            let mut cluster = prepare_from(archive);
+            let member = &mut cluster.members[0];
+            member.start();
+            assert_whole(member);
+            let (store, begun) = (member.data_dir.join("member/store"), Instant::now());
+            while !store.join("older-releases-cannot-read-this-store.incoming").exists() {
+                assert!(begun.elapsed() < SOON, "the store keeps its format");
+                std::thread::sleep(Duration::from_micros(200));
+            }
+            std::thread::sleep(Duration::from_millis(moment));
+            member.kill();
+            member.start();
+            assert_whole(member);
+            let records = store.join("0000000000000001/records");
+            wait_for(SOON, "segments", || records.read_dir().is_ok_and(|it| it.count() > 0));
+            member.kill();
+            member.start();
+            assert_whole(member);
+        }
     }
 }
 

@@ -130,7 +130,8 @@ fn snapshot_installation_recovers_from_crash_at_any_step() {
 
     let folders = |name: &str| {
         let list = std::fs::read_dir(path(name).join("member/store")).unwrap();
-        list.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect::<Vec<_>>()
+        let folders = list.map(Result::unwrap).filter(|entry| entry.path().is_dir());
+        folders.map(|entry| entry.file_name().into_string().unwrap()).collect::<Vec<_>>()
     };
     let (_dir, received) = open(&path("received")).unwrap();
     assert_eq!(

@@ -20,12 +20,14 @@
 // Deprecated aliases.
 pub use crate::renamed::in_disk_snapshot::*;
 
+mod compression;
 mod database;
 mod receive;
 mod send;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use compression::{pack, unpack};
 pub(super) use receive::copy;
 pub use receive::{Incoming, SnapshotError};
 pub use send::SnapshotChunks;

@@ -18,7 +18,7 @@ use quorate_proto::raftpb;
 use super::READY_MAX;
 use super::send::{SnapshotChunks, add_row};
 use crate::disk::budget::Claim;
-use crate::disk::store::{Generation, StoredSize, store_fault};
+use crate::disk::store::{Change, Generation, PackedKey, StoredSize, store_fault, uses_segments};
 use crate::disk::{SnapshotWrite, sync_tree};
 
 /// The reason why a snapshot was not received.
@@ -258,6 +258,9 @@ impl Filling {
         chunks: &mut Peekable<impl Iterator<Item = Chunk>>,
     ) -> Result<(), SnapshotError> {
         let failed = |e| store_fault("cannot write to", generation.path(), &e);
+        let has_segments =
+            table == Table::Key && generation.path().parent().is_some_and(uses_segments);
+        let mut records = generation.segment_writer();
         let mut rows = generation.table(table).start_ingestion().map_err(failed)?;
         let mut last_key = Bytes::new();
         let is_same = |next: &Chunk| matches!(next, Chunk::Rows(it) if it.table == table as u32);
@@ -270,11 +273,16 @@ impl Filling {
                 }
                 self.count(table, &row);
                 last_key = row.key.clone();
-                rows.write(row.key, row.value).map_err(failed)?;
+                match PackedKey::of(&row.key).filter(|_| has_segments) {
+                    Some(key) => records.push(key, &row.value)?,
+                    None => rows.write(row.key, row.value).map_err(failed)?,
+                }
             }
         }
         rows.finish().map_err(failed)?;
-        Ok(())
+        let mut change = Change::of(generation);
+        change.append(records.sync()?);
+        Ok(change.commit()?)
     }
 
     fn count(&mut self, table: Table, row: &SnapshotRow) {
@@ -289,7 +297,10 @@ impl Filling {
         if (end.rows, end.crc) != (self.rows, self.crc) {
             return Err(SnapshotError::Malformed("its checksum does not match"));
         }
-        generation.commit(Vec::new(), Some(&self.size), None)?;
+        let mut change = Change::of(generation);
+        change.note_size(&self.size);
+        change.note_checksum()?;
+        change.commit()?;
         generation.sync()?;
         Ok(())
     }

@@ -65,6 +65,11 @@ fn content(snapshot: &dyn StateRead) -> Vec<(Table, Vec<u8>, Bytes)> {
     rows
 }
 
+fn incoming_folders(store: &std::path::Path) -> usize {
+    let paths = std::fs::read_dir(store).unwrap().map(|entry| entry.unwrap().path());
+    paths.filter(|path| path.is_dir() && path.extension().is_some()).count()
+}
+
 #[test]
 fn chunks_are_bounded_and_a_row_is_never_split() {
     let root = memory_dir();
@@ -141,7 +146,7 @@ fn a_snapshot_cut_off_or_changed_anywhere_is_not_taken() {
         let outcome = incoming.receive(change.into_iter());
         assert!(matches!(outcome, Err(SnapshotError::Malformed(_))), "{outcome:?}");
     }
-    assert_eq!(std::fs::read_dir(root.path()).unwrap().count(), 1, "nothing is left behind");
+    assert_eq!(incoming_folders(root.path()), 0, "nothing is left behind");
     let fault = store.install(&snapshot_metadata(9, 2)).err().unwrap();
     assert!(fault.what.contains("is missing"), "{fault}");
 }
@@ -161,10 +166,7 @@ fn one_snapshot_is_received_at_a_time_and_the_newest_are_kept() {
     incoming.receive(chunks(&sender, &snapshot_metadata(7, 1)).into_iter()).unwrap();
     incoming.receive(chunks(&sender, &snapshot_metadata(8, 1)).into_iter()).unwrap();
     incoming.receive(chunks(&sender, &snapshot_metadata(8, 1)).into_iter()).unwrap();
-    let incoming_folders = || {
-        let list = std::fs::read_dir(root.path()).unwrap();
-        list.filter(|e| e.as_ref().unwrap().path().extension().is_some()).count()
-    };
+    let incoming_folders = || incoming_folders(root.path());
     assert_eq!(incoming_folders(), 2, "6 made room");
     store.install(&snapshot_metadata(7, 1)).unwrap();
     store.install(&snapshot_metadata(8, 1)).unwrap();

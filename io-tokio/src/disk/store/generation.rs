@@ -1,69 +1,68 @@
-//! A generation of the store: one fjall database with a keyspace for each table, and one for the
-//! stored size.
+//! A generation of the store: the segments with its records, and one fjall database with a keyspace
+//! for each table and one for the store's notes about itself.
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::Bytes;
-use fjall::compaction::Leveled;
+use fjall::compaction::filter::Factory;
 use fjall::{
     AbstractTree as _, Database, Keyspace, KeyspaceCreateOptions, PersistMode, Readable, SeqNo,
 };
-use quorate_core::disk_budget::Work;
 use quorate_core::error::StorageFault;
 use quorate_core::schema::{checksum, meta};
-use quorate_core::storage::{Table, Write};
+use quorate_core::storage::Table;
 
-use super::deferred_deletion::DeferredDeletion;
 use super::journal_check::Reach;
-use super::merge_space::{self, Merges};
-use super::pace::{self, TableFolders};
+use super::merge_space::MergeSpace;
 use super::record_cache::RecordCache;
-use super::{StoredSize, checkpoint, journal_check, tree_check};
+use super::segments::{SegmentFolder, SegmentWriter, Segments};
+use super::{checkpoint, journal_check, tree_check};
 use crate::background;
-use crate::disk::budget::Claim;
-use crate::disk::{CompactionPriority, fault, sync_folder, sync_tree};
+use crate::disk::{fault, sync_folder, sync_tree};
 use crate::logging::last_store_error;
 
 /// Maximum memory of fjall's block cache. Records have their own cache.
-const CACHE_BYTES: u64 = 32 << 20;
-/// Size at which the records' write buffer is flushed.
-const RECORDS_BUFFER_BYTES: u64 = 16 << 20;
-/// Size at which the write buffer of any other table is flushed.
+const CACHE_BYTES: u64 = 8 << 20;
+/// Size at which the write buffer of a table is flushed.
 const TABLE_BUFFER_BYTES: u64 = 2 << 20;
 /// Maximum size of fjall's journals.
 const JOURNALS_BYTES: u64 = 128 << 20;
-/// Maximum size of records that are compacted incrementally, since that may make one file of them.
-const INCREMENTAL_BYTES_MAX: u64 = 1 << 30;
 /// Number of fjall's workers: flushes must go on during compactions.
 const WORKERS: usize = 2;
 /// Niceness of the workers: requests come before compactions, which still progress on a busy
 /// machine.
 const WORKERS_NICENESS: i32 = 5;
 /// Maximum number of files that fjall keeps open.
-const FILES_MAX: usize = 256;
+const FILES_MAX: usize = 128;
 /// fjall's limit for the length of keys.
 pub(super) const KEY_BYTES_MAX: usize = u16::MAX as usize;
 /// Name of a file that exists while the database is closed, if the last process ended with a
 /// successful sync.
 const SYNCED: &str = "synced";
+/// A note with the checksum of all rows. If the table `meta` has another, one of the two keyspaces
+/// lost batches, and the list of segments cannot be trusted.
+pub(super) const CHECKSUM_COPY: &[u8] = b"checksum";
 
 /// A database and its folder. After `retire`, dropping the last handle removes the folder.
 pub(in crate::disk) struct Generation {
     tables: Vec<Keyspace>,
-    pub(super) size: Keyspace,
+    pub(super) notes: Keyspace,
+    /// Locked while the list and the database differ.
+    segments: Mutex<Segments>,
+    pub(super) segment_folder: Arc<SegmentFolder>,
+    /// Held by the defragmentation that runs.
+    pub(super) defragmenting: Mutex<()>,
     pub(super) record_cache: RecordCache,
     pub(super) database: Database,
-    /// Whether nothing is written any more. Running compactions then stop pausing.
+    /// Whether nothing is written any more. Running defragmentations then stop.
     is_over: Arc<AtomicBool>,
-    pub(super) merges: Arc<Merges>,
     /// The first failure to read.
     damage: OnceLock<StorageFault>,
     /// The end of the journals when the database was opened.
     reach: Option<Reach>,
-    /// Whether the journals lacked synced batches.
+    /// Whether the database lacked synced batches when it was opened.
     has_lost_batches: bool,
     /// Dropped last, after the database is closed.
     folder: Folder,
@@ -109,18 +108,18 @@ impl Generation {
     /// Opens the database in `path`, or creates it.
     pub(in crate::disk) fn open(path: &Path) -> Result<Self, StorageFault> {
         let reach = if path.is_dir() { Some(check(path)?) } else { None };
-        let this = Self::open_checked(path, reach)?;
+        let mut this = Self::open_checked(path, reach)?;
         this.settle_checksum()?;
+        this.load_segments()?;
         Ok(this)
     }
 
     fn open_checked(path: &Path, reach: Option<Reach>) -> Result<Self, StorageFault> {
         let failed = |e| store_fault("cannot open", path, &e);
-        let table_folders = TableFolders::default();
         let is_over = Arc::default();
-        let merges = Merges::new(path, &is_over);
-        let (paced, budgeted) = (table_folders.clone(), Arc::clone(&merges));
-        let filters = move |table: &str| Some(budgeted.around(table, paced.of(table)));
+        let merges = MergeSpace { folder: path.to_path_buf(), is_over: Arc::clone(&is_over) };
+        let merges: Arc<dyn Factory> = Arc::new(merges);
+        let filters = move |_: &str| Some(Arc::clone(&merges));
         let builder = Database::builder(path)
             .cache_size(CACHE_BYTES)
             .max_journaling_size(JOURNALS_BYTES)
@@ -129,37 +128,30 @@ impl Generation {
             .with_compaction_filter_factories(Arc::new(filters))
             .worker_threads(WORKERS);
         let database = below_others(|| builder.open()).map_err(failed)?;
-        let keyspace = |name: &str, bytes| {
-            let options = || {
-                KeyspaceCreateOptions::default()
-                    .max_memtable_size(bytes)
-                    .manual_journal_persist(true)
-            };
-            let keyspace = database.keyspace(name, options).map_err(failed)?;
-            table_folders.know(&keyspace);
-            Ok(keyspace)
+        let options = || {
+            KeyspaceCreateOptions::default()
+                .max_memtable_size(TABLE_BUFFER_BYTES)
+                .manual_journal_persist(true)
         };
-        let table = |table: &Table| {
-            let is_records = *table == Table::Key;
-            let bytes = if is_records { RECORDS_BUFFER_BYTES } else { TABLE_BUFFER_BYTES };
-            keyspace(table.name(), bytes)
-        };
-        let tables = Table::ALL.iter().map(table).collect::<Result<Vec<_>, _>>()?;
-        let size = keyspace("quorate_tally", TABLE_BUFFER_BYTES)?;
+        let keyspace = |name: &str| database.keyspace(name, options).map_err(failed);
+        let tables = Table::ALL.iter().map(|table| keyspace(table.name()));
+        let tables = tables.collect::<Result<Vec<_>, _>>()?;
+        let notes = keyspace("quorate_tally")?;
         let folder = Folder { path: path.to_path_buf(), is_retired: AtomicBool::new(false) };
-        // Tables of new records are written before the batch that makes them valid
-        // (`checkpoint.rs`), except by the first release.
-        let is_noted = size.contains_key(checkpoint::NAME).map_err(failed)?;
+        // With this note, files of records were written before the batch that made them valid.
+        let is_noted = notes.contains_key(checkpoint::LAST_RECORD).map_err(failed)?;
         let journaled = Table::ALL.into_iter().filter(|table| !is_noted || *table != Table::Key);
-        let journaled = journaled.map(|table| &tables[table as usize]);
+        let journaled = journaled.map(|table| &tables[table as usize]).chain([&notes]);
         let has_lost_batches = reach.as_ref().is_some_and(|reach| has_lost(reach, journaled));
         Ok(Self {
             tables,
-            size,
+            notes,
+            segments: Mutex::default(),
+            segment_folder: SegmentFolder::within(path),
+            defragmenting: Mutex::default(),
             record_cache: RecordCache::new(),
             database,
             is_over,
-            merges,
             damage: OnceLock::new(),
             reach,
             has_lost_batches,
@@ -189,15 +181,43 @@ impl Generation {
         removed.map_err(|e| store_fault("cannot write to", self.path(), &e))
     }
 
-    /// Returns the last key of a table that is in a finished file. If the journal lost synced
-    /// batches, returns `None`, because removed rows may have reappeared in any file.
-    pub(super) fn flushed_until(&self, table: Table) -> Option<Bytes> {
-        if self.has_lost_batches {
-            return None;
-        }
-        let version = self.table(table).tree.current_version();
-        let last = version.iter_tables().map(|file| file.metadata.key_range.max()).max();
-        last.map(|key| Bytes::copy_from_slice(key))
+    fn load_segments(&mut self) -> Result<(), StorageFault> {
+        let failed = |e| self.read_fault(&e);
+        let malformed = || self.place(StorageFault::damage("the list of segments is malformed"));
+        let segments = Segments::load(&self.notes, &self.segment_folder).map_err(failed)?;
+        let mut segments = segments.ok_or_else(malformed)?;
+        let first = self.table(Table::Key).first_key_value().map(|row| row.key());
+        segments.loose_from = first.transpose().map_err(failed)?.map(Bytes::from);
+        self.has_lost_batches |=
+            self.notes.get(CHECKSUM_COPY).map_err(failed)?.map(Bytes::from) != self.checksum()?;
+        self.segments = Mutex::new(segments);
+        Ok(())
+    }
+
+    /// Returns the stored checksum of all rows.
+    pub(super) fn checksum(&self) -> Result<Option<Bytes>, StorageFault> {
+        let row = self.table(Table::Meta).get(checksum::NAME);
+        Ok(row.map_err(|e| self.read_fault(&e))?.map(Bytes::from))
+    }
+
+    /// Whether removed records may have reappeared, or others be missing.
+    pub(super) fn has_lost_batches(&self) -> bool {
+        self.has_lost_batches
+    }
+
+    /// Returns the present list of segments. Nothing is committed while it is held.
+    pub(super) fn segments(&self) -> MutexGuard<'_, Segments> {
+        self.segments.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(in crate::disk) fn segment_writer(&self) -> SegmentWriter {
+        SegmentWriter::new(&self.segment_folder)
+    }
+
+    /// Whether the first loose record can begin a segment.
+    pub(super) fn can_move_loose_records(&self) -> bool {
+        let segments = self.segments();
+        segments.loose_from.as_ref().is_some_and(|first| segments.gap_from(first).is_some())
     }
 
     /// Adds the store's path and the end of its journals to a fault.
@@ -219,42 +239,14 @@ impl Generation {
         &self.tables[table as usize]
     }
 
-    /// Returns the keyspaces of all tables, and that of the size.
+    /// Returns the keyspaces of all tables, and that of the notes.
     pub(super) fn keyspaces(&self) -> impl Iterator<Item = &Keyspace> {
-        self.tables.iter().chain([&self.size])
+        self.tables.iter().chain([&self.notes])
     }
 
     /// Returns the path of its folder.
     pub(in crate::disk) fn path(&self) -> &Path {
         &self.folder.path
-    }
-
-    /// Writes rows atomically, with the store's size after them and a row beside it. The keys must
-    /// have been checked.
-    pub(in crate::disk) fn commit(
-        &self,
-        writes: Vec<Write>,
-        size: Option<&StoredSize>,
-        note: Option<(&'static [u8], Vec<u8>)>,
-    ) -> Result<(), StorageFault> {
-        let mut batch = self.database.batch();
-        for write in writes {
-            let table = self.table(write.table);
-            match write.value {
-                Some(value) => batch.insert(table, write.key, value),
-                None => batch.remove(table, write.key),
-            }
-        }
-        if let Some(size) = size {
-            self.record_cache.fit(size.bytes());
-        }
-        if let Some((key, value)) = size.and_then(StoredSize::encode) {
-            batch.insert(&self.size, key, value);
-        }
-        if let Some((key, value)) = note {
-            batch.insert(&self.size, key, value);
-        }
-        batch.commit().map_err(|e| store_fault("cannot write to", self.path(), &e))
     }
 
     /// Fails for keys on which fjall would panic.
@@ -285,76 +277,26 @@ impl Generation {
                 return Ok(false);
             }
         }
-        Ok(true)
+        Ok(self.segments().iter().all(|segment| segment.size().live == 0))
     }
 
-    /// Compacts every table. Includes the keyspace of the size, since a journal is only removed
-    /// when no keyspace needs it. `in_use` is the size of all live rows.
-    pub(super) fn compact(
-        &self,
-        priority: CompactionPriority,
-        work: Work,
-        in_use: u64,
-    ) -> Result<(), StorageFault> {
-        let mut deferred = DeferredDeletion::default();
-        let mut merge = |table: &Keyspace| {
-            if priority == CompactionPriority::AtOnce {
-                return table.major_compact();
-            }
-            deferred.hold(&pace::files_folder(table));
-            let is_incremental = priority == CompactionPriority::Incremental
-                && table == self.table(Table::Key)
-                && table.disk_space() <= INCREMENTAL_BYTES_MAX;
-            pace::give_way(table, &self.is_over, || match is_incremental {
-                true => self.merge_removals(table),
-                false => table.major_compact(),
-            })
-        };
-        for table in self.keyspaces() {
-            // The copy has only live rows, and is no larger than what it replaces.
-            let bytes = (table.disk_space() + table.tree.active_memtable().size()).min(in_use);
-            // Asked before the flush, whose file may make fjall begin the same merge by itself.
-            let claim = Claim::begin(work, self.path(), bytes).map_err(|refusal| {
-                fault("cannot defragment the store in", self.path(), &io::Error::other(refusal))
-            })?;
-            let flushed = table.rotate_memtable_and_wait();
-            let merged = flushed.and_then(|()| merge_space::within(claim, table, || merge(table)));
-            merged.map_err(|e| match store_fault("cannot defragment", self.path(), &e) {
-                fault if fault.is_damage => self.read_fault(&e),
-                fault => fault,
-            })?;
-        }
-        if priority != CompactionPriority::AtOnce {
-            deferred.give_back(Arc::clone(&self.is_over));
-        }
-        Ok(())
-    }
-
-    /// Merges the newest files with those that they overlap. After a compaction they contain its
-    /// removals (`checkpoint.rs`). Files of new records overlap no other, so fjall has moved them
-    /// to the last level.
-    fn merge_removals(&self, table: &Keyspace) -> fjall::Result<()> {
-        // With a smaller size, fjall would begin a level for them, and remove nothing.
-        let size = table.disk_space();
-        let strategy = Leveled::default().with_l0_threshold(1).with_table_target_size(size);
-        let unused_before = self.database.supervisor.snapshot_tracker.get_seqno_safe_to_gc();
-        Ok(table.tree.compact(Arc::new(strategy), unused_before)?)
-    }
-
-    /// Removes files that were compacted and that no snapshot uses. fjall only does that when it
-    /// flushes a write buffer, and only for files older than the last write.
-    pub(super) fn release(&self, size: &StoredSize) -> Result<(), StorageFault> {
-        self.commit(Vec::new(), Some(size), None)?;
-        let rotated = self.size.rotate_memtable();
+    /// Removes fjall's files that were merged and that no snapshot uses. fjall only does that when
+    /// it flushes a write buffer, and only for files older than the last write.
+    pub(super) fn release(&self) -> Result<(), StorageFault> {
+        let rotated = self.notes.rotate_memtable();
         rotated.map(|_| ()).map_err(|e| store_fault("cannot write to", self.path(), &e))
     }
 
-    /// Returns the disk space of the tables. Excludes write buffers, which are in memory and may
-    /// mostly hold removed rows; journals, which are preallocated; and the key metadata, which is
-    /// redundant.
+    /// Returns the size of all records in segments, and the disk space of fjall's tables. Excludes
+    /// write buffers, which are in memory and may mostly hold removed rows; journals, which are
+    /// preallocated; and the key metadata, which is redundant.
     pub(super) fn bytes_occupied(&self) -> u64 {
         let told = Table::ALL.iter().filter(|table| **table != Table::KeyMetadata);
-        told.map(|table| self.table(*table).disk_space()).sum()
+        told.map(|table| self.table(*table).disk_space()).sum::<u64>() + self.segments().weight()
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        self.is_over.load(Ordering::Relaxed)
     }
 
     /// Notes that nothing will be written any more.
@@ -371,7 +313,11 @@ impl Generation {
     /// Creates the fault for a failed read. Any such failure counts as damage, and the first one is
     /// remembered.
     pub(super) fn read_fault(&self, error: &fjall::Error) -> StorageFault {
-        let fault = store_fault("cannot read from", self.path(), error);
+        self.note_damage(store_fault("cannot read from", self.path(), error))
+    }
+
+    /// Likewise, for any fault of a read.
+    pub(super) fn note_damage(&self, fault: StorageFault) -> StorageFault {
         self.damage.get_or_init(|| StorageFault { is_damage: true, ..fault }).clone()
     }
 

@@ -1,7 +1,7 @@
-//! The store: the replicated state on disk, in fjall.
+//! The store: the replicated state on disk. Records are in segments, all other rows in fjall.
 //!
 //! ```text
-//! member/store/0000000000000001/    a generation: one database, one keyspace for each table
+//! member/store/0000000000000001/    a generation: a database of fjall, and `records/`
 //! member/store/0000000000000002/    the next one: a snapshot that replaced it
 //! member/store/damaged/             a damaged generation, set aside at a start
 //! member/store/replaced/            a generation that differed from the majority's
@@ -27,17 +27,18 @@
 //!
 //! See etcd v3.7.1 `server/storage/backend/`
 
+mod change;
 mod checkpoint;
-mod deferred_deletion;
+mod defragment;
+mod format;
 mod generation;
 mod journal_check;
 mod journal_removal;
 mod kept;
 mod merge_space;
-mod new_files;
-mod pace;
 mod pending;
 mod record_cache;
+mod segments;
 mod size;
 mod snapshot;
 #[cfg(test)]
@@ -51,16 +52,22 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_core::disk_budget::Work;
 use quorate_core::error::StorageFault;
+use quorate_core::memory_budget::MemoryBudget;
 use quorate_core::output::Batch;
+use quorate_core::schema::layout;
 use quorate_core::start::is_kept_when_replaced;
 use quorate_core::storage::{SnapshotMetadata, StateRead, Table, Write};
 
+pub(super) use change::Change;
+pub(super) use format::uses_segments;
 pub(super) use generation::{Generation, store_fault};
+pub(super) use segments::PackedKey;
 pub(super) use size::StoredSize;
 
 use super::snapshot::{Incoming, copy};
 use super::{Defragment, Size, StateWrite, budget, create_folder, fault, sync_folder, sync_tree};
 use checkpoint::Checkpoints;
+use defragment::Defragmentation;
 use journal_removal::JournalRemoval;
 use pending::Pending;
 use snapshot::StoreSnapshot;
@@ -75,6 +82,9 @@ pub struct Store {
     /// The rows written since the last checkpoint.
     pending: Pending,
     size: StoredSize,
+    /// Whether new records go to segments (`format.rs`).
+    uses_segments: bool,
+    memory_limit: Option<u64>,
     /// Number of snapshots installed in this run.
     epoch: u64,
     incoming: Arc<Incoming>,
@@ -96,6 +106,7 @@ impl Store {
         let number = tidy(folder)?;
         let path = folder.join(name(number));
         if !path.is_dir() {
+            format::begin_segments(folder)?;
             let draft = folder.join("first.incoming");
             drop(Generation::open(&draft)?);
             // fjall does not sync the names of its tables' folders.
@@ -108,6 +119,7 @@ impl Store {
         let checkpoints = Checkpoints::begin(&generation)?;
         let size = StoredSize::load(&generation)?;
         let incoming = Arc::new(Incoming::new(folder));
+        let uses_segments = uses_segments(folder);
         let folder = folder.to_path_buf();
         let disks = vec![folder.clone()];
         let (epoch, is_synced, broken) = (0, false, None);
@@ -119,6 +131,8 @@ impl Store {
             journals: JournalRemoval::default(),
             pending: Pending::default(),
             size,
+            uses_segments,
+            memory_limit: None,
             epoch,
             incoming,
             is_synced,
@@ -135,6 +149,7 @@ impl Store {
         if path.exists() {
             return Err(StorageFault::new(format!("{} already holds a store", folder.display())));
         }
+        format::begin_segments(folder)?;
         let draft = folder.join("first.incoming");
         copy(&draft, rows)?;
         rename(&draft, &path, folder)
@@ -146,7 +161,9 @@ impl Store {
         let number = tidy(folder)?;
         let (damaged, draft) = (folder.join(name(number)), folder.join("renewed.incoming"));
         let generation = Generation::open(&draft)?;
-        generation.commit(writes, Some(&StoredSize::default()), None)?;
+        let mut change = Change::of(&generation);
+        writes.into_iter().for_each(|write| change.write(write));
+        change.commit()?;
         generation.sync()?;
         drop(generation);
         sync_tree(&draft)?;
@@ -181,6 +198,16 @@ impl Store {
         self.disks.push(folder.to_path_buf());
     }
 
+    /// Fits the caches and buffers to the memory that the member may use.
+    pub(crate) fn limit_memory(&mut self, limit: Option<u64>) {
+        self.memory_limit = limit;
+        self.generation.record_cache.fit(self.memory());
+    }
+
+    fn memory(&self) -> MemoryBudget {
+        MemoryBudget::new(self.memory_limit, self.size.bytes())
+    }
+
     /// Returns the received snapshots that wait to be installed.
     pub fn incoming(&self) -> Arc<Incoming> {
         Arc::clone(&self.incoming)
@@ -208,12 +235,30 @@ impl Store {
         outcome
     }
 
-    fn defragment_as(&mut self, work: Work) -> Defragment {
-        if let Err(fault) = self.sync() {
-            return Box::new(move |_| Err(fault));
+    /// Begins to use segments, once no older release can take over anyway.
+    fn settle_format(&mut self) -> Result<(), StorageFault> {
+        if !self.uses_segments
+            && (self.generation.segments().last().is_some()
+                || layout::allows_segments(self.snapshot().as_ref())?)
+        {
+            format::begin_segments(&self.folder)?;
+            self.uses_segments = true;
         }
+        Ok(())
+    }
+
+    fn defragment_as(&mut self, work: Work) -> Defragment {
+        let sealed =
+            self.sync().and_then(|()| self.guard(|it| it.checkpoints.seal(&it.generation)));
+        let sealed_until = match sealed {
+            Ok(last) => last,
+            Err(fault) => return Box::new(move |_| Err(fault)),
+        };
+        self.checkpoints.remove_unlisted();
         let (generation, in_use) = (Arc::clone(&self.generation), self.size.bytes());
-        Box::new(move |priority| generation.compact(priority, work, in_use))
+        let uses_segments = self.uses_segments;
+        let run = Defragmentation { generation, work, uses_segments, in_use, sealed_until };
+        Box::new(move |priority| run.run(priority))
     }
 
     fn swap_in(&mut self, metadata: &SnapshotMetadata) -> Result<(), StorageFault> {
@@ -227,16 +272,19 @@ impl Store {
         std::mem::replace(&mut self.generation, generation).retire();
         self.number += 1;
         self.epoch += 1;
+        self.generation.record_cache.fit(self.memory());
         Ok(())
     }
 }
 
 impl Drop for Store {
     fn drop(&mut self) {
-        if self.is_synced && self.broken.is_none() {
+        self.generation.end();
+        // A defragmentation that is running may not have synced its last step yet.
+        let is_quiet = self.generation.defragmenting.try_lock().is_ok();
+        if self.is_synced && is_quiet && self.broken.is_none() {
             self.generation.note_synced();
         }
-        self.generation.end();
     }
 }
 
@@ -259,18 +307,25 @@ impl StateWrite for Store {
     fn sync(&mut self) -> Result<(), StorageFault> {
         self.guard(|store| {
             if !store.pending.is_empty() {
-                store.checkpoints.write(&store.generation, &store.pending, &store.size)?;
+                let Self { generation, pending, size, uses_segments, .. } = store;
+                store.checkpoints.write(generation, pending, size, *uses_segments)?;
+                store.checkpoints.remove_unlisted();
                 store.pending = Pending::default();
+                store.generation.record_cache.fit(store.memory());
             }
             store.journals.advance(&store.generation)?;
             store.generation.sync()?;
             store.is_synced = true;
-            Ok(())
+            store.settle_format()
         })
     }
 
     fn unsynced(&self) -> u64 {
         self.pending.bytes()
+    }
+
+    fn unsynced_max(&self) -> u64 {
+        self.memory().new_rows
     }
 
     fn snapshot(&self) -> Arc<dyn StateRead> {
@@ -299,7 +354,12 @@ impl StateWrite for Store {
         // It writes the size, which counts the pending rows.
         self.sync()?;
         self.is_synced = false;
-        self.guard(|store| store.generation.release(&store.size))
+        self.guard(|store| {
+            let mut change = Change::of(&store.generation);
+            change.note_size(&store.size);
+            change.commit()?;
+            store.generation.release()
+        })
     }
 
     fn damage(&self) -> Option<StorageFault> {
@@ -314,6 +374,14 @@ impl StateWrite for Store {
         let fullest = disks.min_by_key(|(free, is_low)| (!is_low, *free));
         let (disk_free, is_disk_low) = fullest.unwrap_or_default();
         Size { allocated, in_use, removed: self.size.removed(), disk_free, is_disk_low }
+    }
+
+    fn compression_ratio(&self) -> f64 {
+        self.generation.segments().compression_ratio()
+    }
+
+    fn is_outdated(&self) -> bool {
+        self.uses_segments && self.generation.can_move_loose_records()
     }
 }
 
@@ -338,7 +406,7 @@ fn tidy(folder: &Path) -> Result<u64, StorageFault> {
         let file = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         match u64::from_str_radix(file, 16) {
             Ok(number) if file.len() == 16 => numbers.push(number),
-            _ if file.ends_with(".incoming") => deferred.push(path),
+            _ if file.ends_with(".incoming") && file != format::NAME => deferred.push(path),
             _ => {}
         }
     }

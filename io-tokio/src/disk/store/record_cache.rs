@@ -1,6 +1,5 @@
-//! A cache of records that were read, and of values computed from several records. Records never
-//! change, so cached ones are always valid. fjall takes several times as long to find a record in
-//! a cached block.
+//! Caches of records that were read, of their decompressed blocks, and of values computed from
+//! several records. Records never change, so cached ones are always valid.
 //!
 //! Deliberately absent: records that were written lately. Most are never read again, and the core
 //! has the latest ones in memory.
@@ -10,24 +9,17 @@ use std::hash::Hash;
 use bytes::Bytes;
 use quick_cache::Weighter;
 use quick_cache::sync::{Cache, DefaultLifecycle};
+use quorate_core::memory_budget::MemoryBudget;
 use quorate_core::schema::RevisionKey;
 use quorate_core::storage::RecordsKey;
 use rustc_hash::FxBuildHasher;
 
 /// Length of a record's key. That of a tombstone is one byte longer.
 const KEY_BYTES: usize = RevisionKey::LEN;
-/// Maximum memory of each of the two caches. It is allocated on demand.
-const MEMORY_BYTES: u64 = 64 << 20;
-/// Their maximum memory in a store without data.
-const MEMORY_BYTES_MIN: u64 = 1 << 20;
 /// Records of at least this size are not cached: a lookup costs little compared with copying them.
 const RECORD_BYTES_MAX: usize = 16 << 10;
 /// Memory for an entry besides its value: its key twice, links, counters, and allocator overhead.
 const OVERHEAD_BYTES: usize = 112;
-/// Estimated number of cached records.
-const RECORDS: usize = (MEMORY_BYTES / 512) as usize;
-/// Estimated number of cached computed values.
-const TOGETHER: usize = (MEMORY_BYTES / (16 << 10)) as usize;
 
 type Key = [u8; KEY_BYTES];
 
@@ -35,13 +27,17 @@ type Key = [u8; KEY_BYTES];
 pub(super) struct RecordCache {
     records: Cached<Key>,
     together: Cached<RecordsKey>,
+    /// By the numbers of their files, and their own.
+    blocks: Cached<(u64, usize)>,
 }
 
 /// Clients cannot choose the keys, which are revisions, so a fast hasher is safe.
 type Cached<K> = Cache<K, Bytes, Weight, FxBuildHasher>;
 
-fn cached<K: Eq + Hash>(many: usize) -> Cached<K> {
-    Cache::with(many, MEMORY_BYTES, Weight, FxBuildHasher, DefaultLifecycle::default())
+/// Creates a cache for entries of about that size.
+fn cached<K: Eq + Hash>(bytes: u64, entry_bytes: u64) -> Cached<K> {
+    let entries = (bytes / entry_bytes) as usize;
+    Cache::with(entries, bytes, Weight, FxBuildHasher, DefaultLifecycle::default())
 }
 
 #[derive(Clone)]
@@ -55,21 +51,32 @@ impl<K> Weighter<K, Bytes> for Weight {
 
 impl RecordCache {
     pub(super) fn new() -> Self {
-        Self { records: cached(RECORDS), together: cached(TOGETHER) }
+        let most = MemoryBudget::new(None, u64::MAX);
+        Self {
+            records: cached(most.records, 640),
+            together: cached(most.ranges, 16 << 10),
+            blocks: cached(most.blocks, 256 << 10),
+        }
     }
 
-    /// Limits the memory by the size of the store's data. Beyond that, a cache would mostly hold
-    /// records that have been replaced.
-    pub(super) fn fit(&self, data_bytes: u64) {
-        let fitting = |bytes: u64| bytes.clamp(MEMORY_BYTES_MIN, MEMORY_BYTES);
-        // Small records need half as much memory again.
-        let records = fitting(data_bytes.saturating_add(data_bytes / 2));
+    pub(super) fn fit(&self, budget: MemoryBudget) {
         let before = self.records.capacity();
         // A change visits the whole cache.
-        if records.abs_diff(before) > before / 8 {
-            self.records.set_capacity(records);
-            self.together.set_capacity(fitting(data_bytes / 2));
+        if budget.records.abs_diff(before) > before / 8 {
+            self.records.set_capacity(budget.records);
+            self.together.set_capacity(budget.ranges);
+            self.blocks.set_capacity(budget.blocks);
         }
+    }
+
+    /// Returns the values of a block from the cache, or from `read`.
+    pub(super) fn block<E>(
+        &self,
+        name: (u64, usize),
+        read: impl FnOnce() -> Result<Bytes, E>,
+    ) -> Result<Bytes, E> {
+        let read = || read().inspect(|values| self.blocks.insert(name, values.clone()));
+        self.blocks.get(&name).map_or_else(read, Ok)
     }
 
     /// Returns a record from the cache, or from `read`, and does not keep it.
@@ -94,8 +101,7 @@ impl RecordCache {
         }
         let found = read()?;
         if let Some(record) = found.as_ref().filter(|record| record.len() < RECORD_BYTES_MAX) {
-            // Copied, since fjall's value would keep its whole block in memory.
-            self.records.insert(key, Bytes::copy_from_slice(record));
+            self.records.insert(key, record.clone());
         }
         Ok(found)
     }
@@ -175,9 +181,9 @@ mod tests {
             record_cache.records.weight()
         };
         assert!(fill() > 2 << 20);
-        record_cache.fit(1 << 20);
+        record_cache.fit(MemoryBudget::new(None, 1 << 20));
         assert!(fill() <= 2 << 20);
-        record_cache.fit(1 << 30);
+        record_cache.fit(MemoryBudget::new(None, 1 << 30));
         assert!(fill() > 2 << 20);
     }
 
@@ -195,13 +201,13 @@ mod tests {
     #[test]
     fn memory_is_bounded() {
         let record_cache = RecordCache::new();
-        let large = RECORD_BYTES_MAX - 1;
-        for number in 0..3 * MEMORY_BYTES / large as u64 {
+        let (large, most) = (RECORD_BYTES_MAX - 1, MemoryBudget::new(None, u64::MAX).records);
+        for number in 0..3 * most / large as u64 {
             let mut key = [0; KEY_BYTES];
             key[..8].copy_from_slice(&number.to_be_bytes());
             read(&record_cache, &key, large);
         }
-        assert!(record_cache.records.weight() <= MEMORY_BYTES);
-        assert!(record_cache.records.weight() > MEMORY_BYTES / 2);
+        assert!(record_cache.records.weight() <= most);
+        assert!(record_cache.records.weight() > most / 2);
     }
 }

@@ -11,19 +11,38 @@ use quorate_core::storage::{RecordsKey, StateRead, Table};
 use super::Generation;
 use super::generation::KEY_BYTES_MAX;
 use super::pending::Pending;
-use crate::disk::overlay::scan_changed;
+use super::segments::Segments;
+use crate::disk::overlay::{Visit, scan_changed};
 
 /// The content of the store at one moment. Its generation's folder stays while it exists.
 pub(super) struct StoreSnapshot {
     snapshot: Snapshot,
+    segments: Segments,
     generation: Arc<Generation>,
     pending: Pending,
 }
 
 impl StoreSnapshot {
     pub(super) fn take(generation: &Arc<Generation>, pending: Pending) -> Self {
-        let (snapshot, generation) = (generation.database.snapshot(), Arc::clone(generation));
-        Self { snapshot, generation, pending }
+        let present = generation.segments();
+        let (snapshot, segments) = (generation.database.snapshot(), present.clone());
+        Self { snapshot, segments, generation: Arc::clone(generation), pending }
+    }
+
+    /// The rows that fjall has. They end at the first failure.
+    fn rows<'a>(
+        &'a self,
+        table: Table,
+        from: &[u8],
+        until: &[u8],
+        failure: &'a mut Result<(), StorageFault>,
+    ) -> impl Iterator<Item = (Bytes, Bytes)> + use<'a> {
+        let range = (first(from), last(until));
+        let rows = self.snapshot.range::<&[u8], _>(self.generation.table(table), range);
+        rows.map_while(move |row| {
+            let row = row.into_inner().map_err(|e| *failure = Err(self.generation.read_fault(&e)));
+            row.ok().map(|(key, value)| (key.into(), value.into()))
+        })
     }
 
     fn scan_stored(
@@ -31,26 +50,43 @@ impl StoreSnapshot {
         table: Table,
         from: &[u8],
         until: &[u8],
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
+        visit: Visit<'_>,
     ) -> Result<(), StorageFault> {
-        let range = (first(from), last(until));
-        for row in self.snapshot.range::<&[u8], _>(self.generation.table(table), range) {
-            let (key, value) = row.into_inner().map_err(|e| self.generation.read_fault(&e))?;
-            if visit(&key, &value.into()).is_break() {
-                break;
+        let mut failure = Ok(());
+        if table != Table::Key {
+            let mut rows = self.rows(table, from, until, &mut failure);
+            _ = rows.try_for_each(|(key, value)| visit(&key, &value));
+            drop(rows);
+            return failure;
+        }
+        let in_segments = |visit: Visit<'_>| {
+            self.segments.scan(from, until, visit).map_err(|it| self.generation.note_damage(it))
+        };
+        // Before that key, fjall has only the marks of moved records, which take long to skip.
+        let loose_from = self.segments.loose_from.as_deref().map(|first| first.max(from));
+        let Some(loose_from) = loose_from.filter(|first| until.is_empty() || *first < until) else {
+            return in_segments(visit);
+        };
+        let loose = self.rows(table, loose_from, until, &mut failure);
+        scan_changed(loose.map(|(key, value)| (key, Some(value))), visit, in_segments)?;
+        failure
+    }
+
+    fn get_stored(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StorageFault> {
+        if table == Table::Key {
+            let record = self.segments.get(key, &self.generation.record_cache);
+            let record = record.map_err(|fault| self.generation.note_damage(fault))?;
+            if record.is_some() || !self.segments.may_be_loose(key) {
+                return Ok(record);
             }
         }
-        Ok(())
-    }
-}
-
-impl StoreSnapshot {
-    fn get_stored(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StorageFault> {
         if !(1..=KEY_BYTES_MAX).contains(&key.len()) {
             return Ok(None);
         }
         let value = self.snapshot.get(self.generation.table(table), key);
-        Ok(value.map_err(|e| self.generation.read_fault(&e))?.map(Bytes::from))
+        // Copied, since fjall's value would keep its whole block in memory.
+        let value = value.map_err(|e| self.generation.read_fault(&e))?;
+        Ok(value.map(|value| Bytes::copy_from_slice(&value)))
     }
 }
 
@@ -88,7 +124,9 @@ impl StateRead for StoreSnapshot {
     }
 
     fn flushed_until(&self, table: Table) -> Option<Bytes> {
-        self.generation.flushed_until(table)
+        let is_known = self.segments.loose_from.is_none() && !self.generation.has_lost_batches();
+        let last = self.segments.last().filter(|_| is_known && table == Table::Key);
+        last.map(|segment| segment.last_key().to_bytes())
     }
 
     fn cached(

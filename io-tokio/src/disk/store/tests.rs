@@ -1,15 +1,30 @@
 //! Tests of the store with a real fjall database.
 
-use std::collections::BTreeSet;
+mod segments;
+
 use std::ops::ControlFlow;
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::ids::LogIndex;
+use quorate_core::rng::sample;
+use quorate_core::schema::RevisionKey;
 use quorate_core::storage::{Table, Write};
 
 use super::*;
 use crate::disk::{CompactionPriority, memory_dir};
+
+/// The key of a record.
+pub(super) fn key(revision: u64) -> Bytes {
+    Bytes::copy_from_slice(&RevisionKey { main: revision.cast_signed(), sub: 0 }.to_array())
+}
+
+/// Opens a store that older releases can read: its records stay in fjall.
+pub(super) fn older_store(folder: &Path) -> Store {
+    drop(Store::open(folder).unwrap());
+    std::fs::remove_file(folder.join(format::NAME)).unwrap();
+    Store::open(folder).unwrap()
+}
 
 fn put(table: Table, key: &[u8], value: &[u8]) -> Write {
     let (key, value) = (Bytes::copy_from_slice(key), Some(Bytes::copy_from_slice(value)));
@@ -143,7 +158,7 @@ fn sizes_follow_what_is_live() {
 }
 
 fn noise(i: u64) -> Vec<u8> {
-    let word = |n: u64| quorate_core::rng::sample(1, 1, i, n).to_le_bytes();
+    let word = |n: u64| sample(1, 1, i, n).to_le_bytes();
     (0..128).flat_map(word).collect()
 }
 
@@ -152,57 +167,18 @@ fn defragmenting_gives_the_space_of_removed_rows_back() {
     for priority in [CompactionPriority::AtOnce, CompactionPriority::GivesWay] {
         let root = memory_dir();
         let mut store = Store::open(root.path()).unwrap();
-        let writes = (0..1_000_u64).map(|i| put(Table::Key, &i.to_be_bytes(), &noise(i))).collect();
+        let writes = (0..1_000_u64).map(|i| put(Table::Key, &key(i), &noise(i))).collect();
         store.write(batch(1, writes)).unwrap();
         store.defragment()(priority).unwrap();
         let full = store.size().allocated;
         assert!(full > 1_000_000, "{full}");
-        let writes = (0..990_u64).map(|i| remove(Table::Key, &i.to_be_bytes())).collect();
+        let writes = (0..990_u64).map(|i| remove(Table::Key, &key(i))).collect();
         store.write(batch(2, writes)).unwrap();
         store.defragment()(priority).unwrap();
         let small = store.size().allocated;
         assert!(small < 100_000, "{priority:?}: {small}");
         assert_eq!(rows(&*store.snapshot(), Table::Key, b"", b"").len(), 10);
     }
-}
-
-/// Clients that overwrite the same keys leave much to remove, and most of what remains is new.
-#[test]
-fn an_incremental_defragmentation_leaves_new_records_where_they_are() {
-    let root = memory_dir();
-    let mut store = Store::open(root.path()).unwrap();
-    let folder = pace::files_folder(store.generation.table(Table::Key));
-    let files = || {
-        let entries = std::fs::read_dir(&folder).unwrap().map(Result::unwrap);
-        entries.map(|entry| entry.file_name()).collect::<BTreeSet<_>>()
-    };
-    let mut index = 0;
-    let mut write = |store: &mut Store, writes| {
-        index += 1;
-        store.write(batch(index, writes)).unwrap();
-        store.sync().unwrap();
-        std::thread::sleep(Duration::from_millis(100));
-    };
-    let records = |from: u64| {
-        (from..from + 6_000).map(|i| put(Table::Key, &i.to_be_bytes(), &noise(i))).collect()
-    };
-    write(&mut store, records(0));
-    write(&mut store, records(10_000));
-    let before = files();
-    write(&mut store, records(20_000));
-    let new: BTreeSet<_> = files().difference(&before).cloned().collect();
-    let removals = (0..5_990_u64).map(|i| remove(Table::Key, &i.to_be_bytes())).collect::<Vec<_>>();
-    write(
-        &mut store,
-        [removals, vec![put(Table::Key, &30_000_u64.to_be_bytes(), b"new")]].concat(),
-    );
-    let full = store.size().allocated;
-    store.defragment()(CompactionPriority::Incremental).unwrap();
-    store.release().unwrap();
-    let small = store.size().allocated;
-    assert!(small < full - 5_000_000, "{full} bytes were {small} afterwards");
-    assert!(files().is_superset(&new), "{new:?} were rewritten");
-    assert_eq!(rows(&*store.snapshot(), Table::Key, b"", b"").len(), 10 + 6_000 + 6_000 + 1);
 }
 
 #[test]
@@ -220,11 +196,14 @@ fn journal_is_removed_although_its_last_write_to_a_table_was_merged_away() {
     let generation = Arc::clone(&store.generation);
     let value: Vec<u8> = (0..1_024).flat_map(noise).collect();
     for _ in 0..64 {
-        generation.commit(vec![put(Table::Alarm, b"large", &value)], None, None).unwrap();
+        generation.table(Table::Alarm).insert("large", &value).unwrap();
     }
     // The first flush begins the next journal.
     for _ in 0..2 {
-        generation.compact(CompactionPriority::AtOnce, Work::RequestedDefragmentation, 0).unwrap();
+        let (generation, work) = (Arc::clone(&generation), Work::RequestedDefragmentation);
+        Defragmentation { generation, work, uses_segments: true, in_use: 0, sealed_until: None }
+            .run(CompactionPriority::AtOnce)
+            .unwrap();
     }
     assert_eq!(generation.database.journal_count(), 2);
     let due = std::time::Instant::now() + Duration::from_secs(30);
@@ -246,11 +225,12 @@ fn records_found(root: &Path) -> Vec<u8> {
 }
 
 #[test]
-fn records_of_an_interrupted_checkpoint_go_and_can_come_again() {
+fn records_of_an_older_interrupted_checkpoint_go_and_can_come_again() {
     let root = memory_dir();
-    let mut store = Store::open(root.path()).unwrap();
+    let mut store = older_store(root.path());
     store.write(batch(1, vec![put(Table::Key, b"a", b"1")])).unwrap();
     store.sync().unwrap();
+    store.generation.notes.insert(checkpoint::LAST_RECORD, b"\0\0\0\0\0\0\0\0a").unwrap();
     let mut tables = store.generation.table(Table::Key).start_ingestion().unwrap();
     tables.write(&b"b"[..], &b"2"[..]).unwrap();
     tables.finish().unwrap();
@@ -261,34 +241,6 @@ fn records_of_an_interrupted_checkpoint_go_and_can_come_again() {
     store.sync().unwrap();
     drop(store);
     assert_eq!(records_found(root.path()), b"ab");
-}
-
-/// Otherwise files would pile up: a quiet member syncs after each write.
-#[test]
-fn only_large_checkpoints_create_files() {
-    let root = memory_dir();
-    let mut store = Store::open(root.path()).unwrap();
-    let folder = pace::files_folder(store.generation.table(Table::Key));
-    let files = || std::fs::read_dir(&folder).unwrap().count();
-    let before = files();
-    for index in 1..=50_u64 {
-        let record = put(Table::Key, &index.to_be_bytes(), &[7; 100]);
-        store.write(batch(index, vec![record, put(Table::Lease, b"12345678", &[7; 8])])).unwrap();
-        store.sync().unwrap();
-    }
-    assert_eq!(files(), before);
-    let large = |from: u64| {
-        let key = |i: u64| (from + i).to_be_bytes();
-        (0..6_000).map(|i| put(Table::Key, &key(i), &noise(i))).collect::<Vec<_>>()
-    };
-    for from in [1_000, 10_000, 20_000] {
-        store.write(batch(from, large(from))).unwrap();
-        store.sync().unwrap();
-    }
-    assert!((before + 1..=before + 6).contains(&files()), "{}", files());
-    drop(store);
-    let store = Store::open(root.path()).unwrap();
-    assert_eq!(rows(&*store.snapshot(), Table::Key, b"", b"").len(), 18_050);
 }
 
 #[test]
@@ -309,7 +261,7 @@ fn old_generations_and_snapshots_are_removed() {
     let mut left: Vec<_> =
         std::fs::read_dir(root.path()).unwrap().map(|e| e.unwrap().file_name()).collect();
     left.sort();
-    assert_eq!(left, ["000000000000000a", "not ours"]);
+    assert_eq!(left, ["000000000000000a", "not ours", format::NAME]);
 }
 
 #[test]

@@ -72,8 +72,8 @@ impl Readable {
     }
 }
 
-/// Copies a store into an empty folder. Tables are large and never change, so they are only linked,
-/// unless they cannot be synced, which opening does.
+/// Copies a store into an empty folder. Tables and segments are large and never change, so they are
+/// only linked, unless they cannot be synced, which opening does.
 fn copy_store(from: &Path, to: &Path) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let name = entry?.file_name();
@@ -84,7 +84,7 @@ fn copy_store(from: &Path, to: &Path) -> io::Result<()> {
             continue;
         }
         let mut file = File::open(&source)?;
-        if from.ends_with("tables") && file.sync_all().is_ok() {
+        if (from.ends_with("tables") || from.ends_with("records")) && file.sync_all().is_ok() {
             symlink(&source, &target)?;
         } else {
             io::copy(&mut file, &mut File::create(&target)?)?;
@@ -106,7 +106,7 @@ pub(super) fn lock(data_dir: &Path, wal_dir: &Path, timeout: Duration) -> Result
     Ok(dir)
 }
 
-/// Merges all tables of the store, which frees the space of deleted rows.
+/// Frees the space of deleted rows.
 pub(super) fn defragment(data_dir: &Path, timeout: Duration) -> Result<String, Failure> {
     let dir = lock(data_dir, &data_dir.join("member").join("wal"), timeout)?;
     let mut store = Store::open(&dir.store())?;

@@ -117,6 +117,12 @@ fn create(dir: &DataDir, settings: &Settings) -> Result<(), StorageFault> {
     if !Store::open(&dir.store())?.is_empty()? {
         return Err(StorageFault::new("the log was lost"));
     }
+    if settings.segment_bytes.ilog2().is_multiple_of(2) {
+        // The store of an older release. Its records move to segments when the layout changes.
+        let _ = std::fs::remove_file(
+            dir.store().join("older-releases-cannot-read-this-store.incoming"),
+        );
+    }
     wal::create(dir.wal(), ME, settings)
 }
 

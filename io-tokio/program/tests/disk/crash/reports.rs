@@ -7,6 +7,7 @@ use std::fmt;
 use bytes::Bytes;
 use quorate_core::ids::{LogIndex, Term};
 use quorate_core::rng::{sample, sample_below};
+use quorate_core::schema::{RevisionKey, layout, meta};
 use quorate_core::storage::{Entry, EntryKind, SnapshotMetadata, Table, Write};
 use serde::{Deserialize, Serialize};
 
@@ -14,6 +15,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) const PREFIX: &str = "@ ";
 /// Number of entries after which most records are removed.
 const RECORDS_KEPT: u64 = 40;
+/// The entry after which a store of an older release moves its records to segments.
+const LAYOUT_CHANGES_AT: u64 = 200;
 
 /// A position in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -135,7 +138,10 @@ fn random(metadata: Metadata, n: u64) -> u64 {
 }
 
 fn blob(metadata: Metadata, size: u64) -> Bytes {
-    let words = (0..size.div_ceil(8)).flat_map(|n| random(metadata, 100 + n).to_le_bytes());
+    // Half of them repeat themselves, and are compressed.
+    let period = if random(metadata, 8).is_multiple_of(2) { 4 } else { u64::MAX };
+    let words =
+        (0..size.div_ceil(8)).flat_map(|n| random(metadata, 100 + n % period).to_le_bytes());
     words.take(usize::try_from(size).unwrap_or(0)).collect()
 }
 
@@ -163,7 +169,7 @@ pub(crate) fn parse_metadata(value: &[u8]) -> Option<Metadata> {
 }
 
 fn record_key(index: u64) -> Bytes {
-    Bytes::copy_from_slice(&index.to_be_bytes())
+    Bytes::copy_from_slice(&RevisionKey { main: index.cast_signed(), sub: 0 }.to_array())
 }
 
 /// The rows that an entry writes.
@@ -178,6 +184,10 @@ pub(crate) fn writes(metadata: Metadata) -> Vec<Write> {
     ];
     if let Some(old) = metadata.index.checked_sub(RECORDS_KEPT).filter(|old| old % 50 != 0) {
         writes.push(row(Table::Key, record_key(old), None));
+    }
+    if metadata.index == LAYOUT_CHANGES_AT {
+        let (key, number) = (Bytes::from_static(b"quorate.layout"), layout::LAYOUT);
+        writes.push(row(Table::Meta, key, Some(meta::encode_number(number))));
     }
     let tables = [Table::Lease, Table::AuthUsers, Table::Members, Table::Cluster, Table::Alarm];
     let table = tables[sample_below(tables.len() as u64, random(metadata, 4)) as usize];

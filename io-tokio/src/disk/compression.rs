@@ -1,0 +1,50 @@
+//! Compression of records, in the store and between members.
+
+use std::cell::RefCell;
+use std::io;
+
+use zstd::bulk::{Compressor, Decompressor};
+
+/// zstd's level; decision 017 compares it with others.
+const LEVEL: i32 = 1;
+/// Compression must save this fraction (1/8) of a block.
+const SAVED_PART: usize = 8;
+/// Maximum number of blocks that are not tried after one that did not compress.
+const SKIPPED_MAX: u32 = 15;
+
+thread_local! {
+    /// Kept, because it takes longer to create than to use.
+    static DECOMPRESSOR: RefCell<Decompressor<'static>> = RefCell::default();
+}
+
+/// Compresses blocks, and tries less and less often while that does not pay.
+#[derive(Default)]
+pub(crate) struct Compression {
+    compressor: Option<Compressor<'static>>,
+    skips_left: u32,
+    skips: u32,
+}
+
+impl Compression {
+    /// Returns `None` if the values are better left as they are.
+    pub(super) fn compress(&mut self, values: &[u8]) -> Option<Vec<u8>> {
+        if let Some(left) = self.skips_left.checked_sub(1) {
+            self.skips_left = left;
+            return None;
+        }
+        let compressor = match &mut self.compressor {
+            Some(compressor) => compressor,
+            none => none.insert(Compressor::new(LEVEL).ok()?),
+        };
+        let pays = |stored: &Vec<u8>| stored.len() < values.len() - values.len() / SAVED_PART;
+        let stored = compressor.compress(values).ok().filter(pays);
+        self.skips_left = if stored.is_some() { 0 } else { self.skips };
+        self.skips = if stored.is_some() { 0 } else { SKIPPED_MAX.min(2 * self.skips + 1) };
+        stored
+    }
+}
+
+/// Fails if the result would be larger than `bytes_max`.
+pub(super) fn decompress(stored: &[u8], bytes_max: usize) -> io::Result<Vec<u8>> {
+    DECOMPRESSOR.with_borrow_mut(|it| it.decompress(stored, bytes_max))
+}
