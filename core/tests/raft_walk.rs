@@ -189,9 +189,10 @@ impl Walk {
                     assert!(index >= LogIndex(newest), "a stale read: {index} < {newest}");
                     self.reached += 1;
                 }
-                // A removed member's late answers.
+                // Late answers of a removed member, or to one whose new disk names nobody yet.
                 ReplicaOutput::Misbehaved { how: Misbehaviour::Stranger, .. }
-                    if self.net.members.len() == 4 => {}
+                    if self.net.members.len() == 4
+                        || self.replaced > 0 && self.refilled.0 == id => {}
                 ReplicaOutput::Misbehaved { how, .. } => panic!("{how:?} between honest members"),
                 ReplicaOutput::Note(Note::DataLost { .. }) => without_data.push(id),
                 _ => {}

@@ -108,6 +108,11 @@ impl Log {
         self.applied = self.applied.max(index);
     }
 
+    /// Returns the bytes of all entries.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
     /// Returns the bytes of the entries that are not applied.
     pub(crate) fn unapplied_bytes(&self) -> u64 {
         self.unapplied_bytes

@@ -11,25 +11,27 @@
 
 mod lost_data;
 mod membership;
+mod snapshots;
 
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
 
 use ::raft::eraftpb::{self, MessageType};
-use ::raft::{RawNode, Ready, SnapshotStatus, StateRole};
+use ::raft::{RawNode, Ready, StateRole};
 use bytes::Bytes;
 use quorate_proto::raftpb;
 
 use self::lost_data::Recovery;
 pub(crate) use self::lost_data::SnapshotRequestResult;
 use self::membership::has_change;
+pub(crate) use self::snapshots::CutRule;
 use super::confchange::{self, ConfHistory};
 use super::election_timeout::ElectionTimeouts;
 use super::log::{Log, Point};
 use super::message::{
     ValidationContext, encode_message, export_entry, export_hard_state, export_snapshot,
-    import_entry, import_snapshot, order_messages,
+    import_entry, order_messages,
 };
 use super::opening::{crate_config, load_log};
 use crate::config::Config;
@@ -62,6 +64,10 @@ pub(crate) struct Node {
     /// Term and applied index of the last campaign without a timeout.
     campaigned_at: Option<(u64, u64)>,
     recovery: Recovery,
+    /// Followers that got a snapshot and have not caught up yet, and the last entry that each has.
+    receivers: BTreeMap<u64, u64>,
+    /// Term and index of this member's last acknowledgement of an append.
+    acknowledged: (u64, u64),
 }
 
 /// Everything a member must do now, from one `Ready` of the crate.
@@ -132,6 +138,8 @@ impl Node {
             handed_out: BTreeMap::new(),
             campaigned_at: None,
             recovery: Recovery::new(config),
+            receivers: BTreeMap::new(),
+            acknowledged: (0, 0),
         };
         this.call(|_| ());
         this.node.mut_store().note_applied(stored.index.get());
@@ -301,7 +309,11 @@ impl Node {
         }
         let fills_blank =
             message.get_msg_type() == MessageType::MsgSnapshot && self.blank().is_some();
+        let is_empty =
+            message.get_msg_type() == MessageType::MsgAppend && message.entries.is_empty();
+        let (committed, queued) = (self.committed(), self.node.raft.msgs.len());
         let stepped = self.call(|node| node.step(message));
+        self.spare_acknowledgement(queued, is_empty && self.committed() > committed);
         if fills_blank {
             self.note_filled(from);
         }
@@ -309,6 +321,22 @@ impl Node {
             Err(::raft::Error::StepPeerNotFound) => Err(Misbehaviour::Stranger),
             // A forwarded proposal was refused; its sender times out.
             _ => Ok(()),
+        }
+    }
+
+    /// Drops the answer to an append that only told of a commit, if it repeats the last one: under
+    /// light load these are a quarter of all messages. If that one was lost, the leader asks again
+    /// after its next heartbeat, then without a new commit.
+    fn spare_acknowledgement(&mut self, queued_before: usize, is_commit_only: bool) {
+        let queue = &mut self.node.raft.msgs;
+        if let [answer] = &queue[queued_before..]
+            && answer.get_msg_type() == MessageType::MsgAppendResponse
+            && !answer.reject
+        {
+            let this = (answer.term, answer.index);
+            if core::mem::replace(&mut self.acknowledged, this) == this && is_commit_only {
+                queue.pop();
+            }
         }
     }
 
@@ -442,81 +470,6 @@ impl Node {
         self.node.raft.pending_request_snapshot = 0;
     }
 
-    /// Reports that messages to `to` are being lost.
-    pub(crate) fn handle_unreachable(&mut self, to: MemberId) {
-        self.call(|node| node.report_unreachable(to.get()));
-    }
-
-    /// Reports that the transfer of a snapshot to `to` has ended.
-    pub(crate) fn handle_snapshot_sent(&mut self, to: MemberId, is_delivered: bool) {
-        let status = if is_delivered { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
-        self.call(|node| node.report_snapshot(to.get(), status));
-        let is_sending =
-            |progress: &::raft::Progress| progress.state == ::raft::ProgressState::Snapshot;
-        if !self.node.raft.prs().iter().any(|(_, progress)| is_sending(progress)) {
-            self.node.mut_store().offer_snapshot(None);
-        }
-    }
-
-    /// Whether raft has asked for a snapshot that does not exist yet.
-    pub(crate) fn take_snapshot_request(&self) -> bool {
-        self.node.store().take_snapshot_request()
-    }
-
-    /// Makes a snapshot available, and announces it to followers that need it.
-    pub(crate) fn offer_snapshot(
-        &mut self,
-        metadata: &SnapshotMetadata,
-    ) -> Result<(), StorageFault> {
-        // A slow store has not written its first batch yet. Followers ask again.
-        if metadata.index == LogIndex(0) {
-            return Ok(());
-        }
-        let snapshot = import_snapshot(metadata).ok_or_else(|| {
-            StorageFault::new("a snapshot with an invalid raft configuration was taken")
-        })?;
-        self.node.mut_store().offer_snapshot(Some(snapshot));
-        let raft = &self.node.raft;
-        if raft.state != StateRole::Leader {
-            return Ok(());
-        }
-        let purged = self.purged().get();
-        let is_behind = |progress: &::raft::Progress| progress.next_idx <= purged;
-        let mut behind: Vec<u64> = raft
-            .prs()
-            .iter()
-            .filter(|&(&id, progress)| id != raft.id && is_behind(progress))
-            .map(|(&id, _)| id)
-            .collect();
-        behind.sort_unstable();
-        self.call(|node| behind.into_iter().for_each(|id| node.raft.send_append(id)));
-        // Another one would be the same until the store has advanced: followers that this one does
-        // not help ask again with their next answer.
-        self.take_snapshot_request();
-        Ok(())
-    }
-
-    /// From now on, new members begin with a snapshot, not with the first entry.
-    pub(crate) fn withhold_first_entry(&mut self) {
-        self.node.mut_store().withholds_first = true;
-    }
-
-    /// Cuts the log behind the durable point. Returns its new start, if that moved.
-    pub(crate) fn cut(&mut self, stored: LogIndex, config: &CutRule) -> Option<SnapshotMetadata> {
-        let window = self.node.store();
-        let wanted = window.cut_point(stored.get(), config.entries_kept, config.bytes_max);
-        let (index, conf_state) = self.history.known_at(wanted)?;
-        if index <= window.start().index {
-            return None;
-        }
-        let term = Term(window.term_at(index)?);
-        let metadata =
-            SnapshotMetadata { index: LogIndex(index), term, conf_state: conf_state.clone() };
-        self.node.mut_store().cut(index);
-        self.history.cut(index);
-        Some(metadata)
-    }
-
     /// Takes out the work to do, with at most `commits_max` committed entries.
     pub(crate) fn take_work(&mut self, commits_max: usize) -> Option<Work> {
         self.step_early_reads();
@@ -581,11 +534,4 @@ impl Node {
         }
         work
     }
-}
-
-/// Limits for the part of the log that is kept behind the durable point.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct CutRule {
-    pub(crate) entries_kept: u64,
-    pub(crate) bytes_max: u64,
 }

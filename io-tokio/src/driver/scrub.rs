@@ -2,8 +2,8 @@
 //!
 //! Disks change bytes silently. The scrub reports what it cannot read like any other read does
 //! (`Generation::damage`). It finds lost rows by the checksum of all rows that each batch stores.
-//! It does not read blocks again that are in fjall's cache: those are correct, and are checked
-//! after they were evicted, or at the next start, which reads everything.
+//! Segments are always read from the disk. Blocks in fjall's cache are not: those are correct, and
+//! are checked after they were evicted, or at the next start.
 //! It uses at most a tenth of one CPU, at a low priority.
 
 use std::ops::ControlFlow;
@@ -32,7 +32,7 @@ pub(super) struct Scrub {
 }
 
 impl Scrub {
-    /// The first scrub begins after one interval, since the start has just read everything.
+    /// The first scrub begins after one interval, so that restarts do not cause more of them.
     pub(super) fn new(interval: Duration) -> Self {
         Self { interval, next_at: Instant::now() + interval, under_way: None }
     }

@@ -17,6 +17,9 @@ use crate::disk::{Size, StateWrite};
 /// Pause after a turn that wrote. No client waits for the store, and each report costs the other
 /// loops a turn and a new view, so batches that arrive meanwhile are written and reported together.
 const REST: Duration = Duration::from_millis(5);
+/// The pause after a turn with so few rows, for which waking up is most of the cost.
+const LIGHT_REST: Duration = Duration::from_millis(20);
+const LIGHT_ROWS_MAX: usize = 128;
 /// Minimum time between syncs, each of which syncs several files.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// Time without writes after which the rest is synced. A restart then applies nothing again.
@@ -39,6 +42,8 @@ pub(super) struct StoreLoop {
     is_known: bool,
     /// Whether the present turn wrote.
     has_written: bool,
+    /// Number of rows that it wrote.
+    rows: usize,
     /// Number of the last batch written; 0 if there is none since the last snapshot.
     last: u64,
     /// Whether a batch since the last sync asked for one.
@@ -73,6 +78,7 @@ impl LoopBody for StoreLoop {
         self.hand_over();
         self.sweep.answer();
         match taken {
+            Ok(true) if self.has_written && self.rows <= LIGHT_ROWS_MAX => Next::Rest(LIGHT_REST),
             Ok(true) if self.has_written => Next::Rest(REST),
             Ok(true) => Next::Turn,
             Ok(false) => Next::End,
@@ -99,6 +105,7 @@ impl StoreLoop {
             written: None,
             is_known: true,
             has_written: false,
+            rows: 0,
             last: 0,
             must_sync: false,
             synced_at: None,
@@ -113,7 +120,7 @@ impl StoreLoop {
 
     /// Returns false after [`ToStore::Stop`].
     fn take_turn(&mut self, works: impl Iterator<Item = ToStore>) -> Result<bool, StorageFault> {
-        self.has_written = false;
+        (self.has_written, self.rows) = (false, 0);
         for work in works {
             match work {
                 ToStore::Batches(batches) => self.write(batches)?,
@@ -165,6 +172,7 @@ impl StoreLoop {
         let start = Instant::now();
         for batch in batches {
             let (number, sync) = (batch.number, batch.sync);
+            self.rows += batch.writes.len();
             if unless_damaged(self.store.write(batch))?.unwrap_or(false) {
                 self.written = Some(number);
                 self.last = number;

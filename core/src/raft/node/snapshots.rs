@@ -1,0 +1,125 @@
+//! The beginning of the log: where it is cut, and snapshots for the followers that are behind it.
+//!
+//! A large snapshot takes minutes. The entries after it stay until its receiver has them, or it
+//! would need the next snapshot at once, and so on for as long as clients write.
+
+use alloc::vec::Vec;
+
+use ::raft::{ProgressState, SnapshotStatus, StateRole};
+
+use super::Node;
+use crate::error::StorageFault;
+use crate::ids::{LogIndex, MemberId, Term};
+use crate::raft::message::import_snapshot;
+use crate::storage::SnapshotMetadata;
+
+/// For receivers of snapshots, the log may grow to this multiple of its usual maximum.
+const HELD_FACTOR: u64 = 8;
+
+/// Limits for the part of the log that is kept behind the durable point.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CutRule {
+    pub(crate) entries_kept: u64,
+    pub(crate) bytes_max: u64,
+}
+
+impl Node {
+    /// Reports that messages to `to` are being lost.
+    pub(crate) fn handle_unreachable(&mut self, to: MemberId) {
+        self.receivers.remove(&to.get());
+        self.call(|node| node.report_unreachable(to.get()));
+    }
+
+    /// Reports that the transfer of a snapshot to `to` has ended.
+    pub(crate) fn handle_snapshot_sent(&mut self, to: MemberId, is_delivered: bool) {
+        let status = if is_delivered { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
+        self.note_receivers();
+        self.receivers.retain(|id, _| is_delivered || *id != to.get());
+        self.call(|node| node.report_snapshot(to.get(), status));
+        let is_sending = |progress: &::raft::Progress| progress.state == ProgressState::Snapshot;
+        if !self.node.raft.prs().iter().any(|(_, progress)| is_sending(progress)) {
+            self.node.mut_store().offer_snapshot(None);
+        }
+    }
+
+    /// Whether raft has asked for a snapshot that does not exist yet.
+    pub(crate) fn take_snapshot_request(&self) -> bool {
+        self.node.store().take_snapshot_request()
+    }
+
+    /// Makes a snapshot available, and announces it to followers that need it.
+    pub(crate) fn offer_snapshot(
+        &mut self,
+        metadata: &SnapshotMetadata,
+    ) -> Result<(), StorageFault> {
+        // A slow store has not written its first batch yet. Followers ask again.
+        if metadata.index == LogIndex(0) {
+            return Ok(());
+        }
+        let snapshot = import_snapshot(metadata).ok_or_else(|| {
+            StorageFault::new("a snapshot with an invalid raft configuration was taken")
+        })?;
+        self.node.mut_store().offer_snapshot(Some(snapshot));
+        let raft = &self.node.raft;
+        if raft.state != StateRole::Leader {
+            return Ok(());
+        }
+        let purged = self.purged().get();
+        let is_behind = |progress: &::raft::Progress| progress.next_idx <= purged;
+        let mut behind: Vec<u64> = raft
+            .prs()
+            .iter()
+            .filter(|&(&id, progress)| id != raft.id && is_behind(progress))
+            .map(|(&id, _)| id)
+            .collect();
+        behind.sort_unstable();
+        self.call(|node| behind.into_iter().for_each(|id| node.raft.send_append(id)));
+        // Another one would be the same until the store has advanced: followers that this one does
+        // not help ask again with their next answer.
+        self.take_snapshot_request();
+        Ok(())
+    }
+
+    /// From now on, new members begin with a snapshot, not with the first entry.
+    pub(crate) fn withhold_first_entry(&mut self) {
+        self.node.mut_store().withholds_first = true;
+    }
+
+    /// Cuts the log behind the durable point. Returns its new start, if that moved.
+    pub(crate) fn cut(&mut self, stored: LogIndex, config: &CutRule) -> Option<SnapshotMetadata> {
+        let wanted =
+            self.node.store().cut_point(stored.get(), config.entries_kept, config.bytes_max);
+        let (wanted, window) = (self.needed_after(wanted, config), self.node.store());
+        let (index, conf_state) = self.history.known_at(wanted)?;
+        if index <= window.start().index {
+            return None;
+        }
+        let term = Term(window.term_at(index)?);
+        let metadata =
+            SnapshotMetadata { index: LogIndex(index), term, conf_state: conf_state.clone() };
+        self.node.mut_store().cut(index);
+        self.history.cut(index);
+        Some(metadata)
+    }
+
+    /// Notes the followers to which a snapshot is on its way.
+    fn note_receivers(&mut self) {
+        let all = self.node.raft.prs().iter();
+        let receiving = all.filter(|(_, progress)| progress.state == ProgressState::Snapshot);
+        self.receivers.extend(receiving.map(|(id, progress)| (*id, progress.pending_snapshot)));
+    }
+
+    /// Returns the index, at most `wanted`, after which receivers of snapshots still need entries.
+    fn needed_after(&mut self, wanted: u64, rule: &CutRule) -> u64 {
+        self.note_receivers();
+        let (raft, window) = (&self.node.raft, self.node.store());
+        let may_hold = raft.state == StateRole::Leader
+            && window.bytes() <= rule.bytes_max.saturating_mul(HELD_FACTOR);
+        self.receivers.retain(|id, has| {
+            let Some(progress) = raft.prs().get(*id).filter(|_| may_hold) else { return false };
+            *has = progress.matched.max(*has);
+            *has >= window.start().index && progress.matched < wanted
+        });
+        self.receivers.values().copied().fold(wanted, u64::min)
+    }
+}
