@@ -5,6 +5,8 @@
 //!   | log entries 8 | new rows 1 | fjall 3 | records 10 | ranges 8 | blocks 2 |    32nds
 //!                                          '------ the caches: at most twice the data
 //! ```
+//!
+//! fjall's share does not shrink with the limit, since a database keeps the buffers it began with.
 
 /// The budget of a member without a limit.
 const BYTES_MAX: u64 = 256 << 20;

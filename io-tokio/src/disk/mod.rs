@@ -43,6 +43,7 @@ pub(crate) mod other_history;
 pub mod overlay;
 pub mod read_ahead;
 pub mod recovery;
+mod removal;
 pub mod snapshot;
 pub mod store;
 pub mod wal;

@@ -22,6 +22,7 @@ use tracing::info;
 use super::segments::{PackedKey, Segment, SegmentFile};
 use super::{Change, Generation, store_fault};
 use crate::disk::budget::Claim;
+use crate::disk::removal::Doomed;
 use crate::disk::{CompactionPriority, fault};
 
 /// Bytes copied between two pauses.
@@ -75,9 +76,11 @@ impl Pace {
             sleep(READERS_INTERVAL);
             self.waits_for_readers = Instant::now() < deadline;
         }
-        self.since = Instant::now();
+        let is_unused = self.gives_way && Arc::strong_count(&file) == 1;
+        let doomed = is_unused.then(|| Doomed::hold(&file.path())).flatten();
         drop(file);
-        self.rest();
+        doomed.into_iter().for_each(Doomed::free);
+        self.since = Instant::now();
     }
 }
 

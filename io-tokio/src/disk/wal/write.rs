@@ -21,6 +21,7 @@ use super::synced::{Notes, Synced};
 use super::write_buffer::Frames;
 use super::{STEP_BYTES_MAX, Settings, ZEROS_AHEAD_BYTES};
 use crate::disk::first_log::FirstLog;
+use crate::disk::removal::Doomed;
 use crate::disk::{
     AppendCost, LogWrite, MemberIdentity, allocate, create_folder, fault, sync_folder,
 };
@@ -307,13 +308,13 @@ impl LogWriter {
         let mut held = Vec::new();
         for name in self.names.drain(..count) {
             let path = self.folder.join(name.to_string());
-            held.extend(File::open(&path));
+            held.extend(Doomed::hold(&path));
             std::fs::remove_file(&path).map_err(|e| fault("cannot remove", &path, &e))?;
         }
         sync_folder(&self.folder)?;
-        // Whoever closes a removed segment frees its pages and blocks, which takes as long as fifty
-        // syncs. If no thread can be started, this one does.
-        let _ = std::thread::Builder::new().name("old segments".into()).spawn(|| drop(held));
+        // If no thread can be started, their space is freed at once.
+        let free = || held.into_iter().for_each(Doomed::free);
+        let _ = std::thread::Builder::new().name("old segments".into()).spawn(free);
         Ok(())
     }
 

@@ -81,7 +81,7 @@ pub(in crate::disk) struct SegmentFile {
 }
 
 impl SegmentFile {
-    pub(super) fn path(&self) -> PathBuf {
+    pub(in crate::disk) fn path(&self) -> PathBuf {
         self.folder.path_of(self.number)
     }
 
