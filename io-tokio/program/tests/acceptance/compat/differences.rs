@@ -4,7 +4,7 @@ use prost::encoding::decode_varint;
 use quorate_core::limits::TXN_DEPTH_MAX;
 use tonic::Code;
 
-use super::call::{Answer, Call, Method, Refused};
+use super::call::{Answer, Call, Method, Refused, Reply};
 
 /// An intended difference, with its heading in the list.
 pub(crate) struct Difference {
@@ -19,6 +19,7 @@ pub(crate) const DIFFERENCES: &[Difference] = &[
     Difference { name: "Fields with the wrong wire type", explains: is_of_another_type },
     Difference { name: "Transactions nested more than 48 deep", explains: is_too_deep },
     Difference { name: LATE_PROGRESS, explains: |_, _, _| false },
+    Difference { name: "The newest hash after a compaction to 0", explains: is_stale_hash },
 ];
 
 /// Protobuf tags of a transaction's success branch, and of a nested transaction.
@@ -58,6 +59,12 @@ fn is_no_message_to(etcd: &Refused, ours: &Refused) -> bool {
 fn is_of_another_type(call: &Call, etcd: &Answer, ours: &Answer) -> bool {
     let is_seen = matches!(ours, Err((Code::Internal, text)) if text.contains("invalid wire type"));
     call.is_read() && is_seen && etcd != ours
+}
+
+fn is_stale_hash(_: &Call, etcd: &Answer, ours: &Answer) -> bool {
+    let (Ok(Reply::HashKv(etcd)), Ok(Reply::HashKv(ours))) = (etcd, ours) else { return false };
+    let is_newest = ours.header.is_some_and(|header| header.revision == ours.hash_revision);
+    etcd.header == ours.header && etcd.hash_revision == 0 && is_newest
 }
 
 fn is_too_deep(call: &Call, _: &Answer, ours: &Answer) -> bool {

@@ -89,7 +89,7 @@ fn known_differences_are_documented() {
     let path = crate::support::round::workspace().join("docs/differences.md");
     let text = std::fs::read_to_string(path).expect("the list of differences");
     let tested =
-        text.split("\n## ").find_map(|part| part.strip_prefix("Decoding and progress requests\n"));
+        text.split("\n## ").find_map(|part| part.strip_prefix("Answers to unusual requests\n"));
     let tested = tested.expect("its part about this test");
     let documented: Vec<&str> =
         tested.lines().filter_map(|line| line.strip_prefix("### ")).collect();
