@@ -1,4 +1,4 @@
-//! What the cluster has acknowledged, to compare with what it shows later.
+//! Remembers acknowledged writes, so that later reads and events can be checked against them.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 /// Marks an object that a client is writing.
 const BUSY: i64 = i64::MIN;
 
-/// What is known of an object.
+/// An object's state, as far as answers have told it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Known {
     /// The revision of its last acknowledged write; 0 if it does not exist.

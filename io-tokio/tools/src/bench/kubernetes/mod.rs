@@ -86,7 +86,7 @@ impl Shape {
     }
 }
 
-/// What the clients of one size of cluster share.
+/// The state that all clients of a run share.
 pub(super) struct ControlPlane {
     shape: Shape,
     acknowledged: Acknowledged,

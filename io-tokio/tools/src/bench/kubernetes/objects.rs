@@ -18,7 +18,7 @@ const CONTAINER_FIELDS: &str = "args command workingDir livenessProbe failureThr
     timeoutSeconds resources limits cpu memory requests cpu memory terminationMessagePath \
     terminationMessagePolicy";
 const CONDITIONS: &str = "PodReadyToStartContainers Initialized Ready ContainersReady PodScheduled";
-/// What the API server fills in for each pod.
+/// The API server adds these defaults to each pod.
 const POD_DEFAULTS: &str = "kube-root-ca.crt ca.crt metadata.namespace Always ClusterFirst default \
     default-scheduler node.kubernetes.io/not-ready Exists NoExecute node.kubernetes.io/unreachable \
     Exists NoExecute PreemptLowerPriority Running Burstable";

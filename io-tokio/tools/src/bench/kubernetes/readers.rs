@@ -1,4 +1,4 @@
-//! What API servers do besides writing: they watch, list, grant leases and compact.
+//! The clients that act as API servers: they watch, list, grant leases and compact.
 
 use std::cell::RefCell;
 use std::sync::atomic::Ordering;

@@ -23,7 +23,7 @@ const FOUNDERS: u64 = 16;
 /// answer does not hold back the next calls.
 const IN_FLIGHT_PART: u64 = 5;
 
-/// What the command line asks for.
+/// The runs that the command line asks for.
 pub(in crate::bench) struct Trials {
     first: Shape,
     /// The growth from one run to the next, in percent; `None` for a single run.

@@ -18,7 +18,7 @@ pub(in crate::bench) struct Verdict {
     write_millis: f64,
     lag_millis: f64,
     errors: u64,
-    /// What the cluster did that it never may.
+    /// The guarantee that the cluster broke, if any.
     pub(in crate::bench) violation: Option<&'static str>,
 }
 

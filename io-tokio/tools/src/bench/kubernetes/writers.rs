@@ -14,11 +14,11 @@ use super::{ControlPlane, LOST, PREFIX, WRITES, objects};
 use crate::bench::work::{mod_revision_after, update_if};
 use crate::bench::{Connection, Step, Work, spread};
 
-/// In each round of turns, so many renew leases, so many change pods, and one writes an event.
+/// A round has these turns for leases and for pods, and one more for an event.
 pub(super) const LEASE_TURNS: u64 = 20;
 const POD_TURNS: u64 = 3;
 pub(super) const ROUND_TURNS: u64 = LEASE_TURNS + POD_TURNS + 1;
-/// Of so many changes of pods, one deletes and one creates.
+/// A cycle has this many changes of pods: one deletion, one creation, and updates.
 const POD_LIFE: u64 = 5;
 /// Changes of pods between a deletion and the creation that makes up for it.
 const POD_ABSENCE: u64 = 20 * POD_LIFE + 1;
