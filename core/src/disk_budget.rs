@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!   free space on a disk with the log or the store, if it has 640 MiB or more
-//!   320 MiB  recordings and old logs stop growing
-//!   240      recordings are removed
+//!   320 MiB  recordings, old logs and the backlog of a backup stop growing
+//!   240      recordings and that backlog are removed
 //!   200      a defragmentation that nobody asked for ends; a low disk has room again
 //!   160      the disk is low: its member takes no entries (`state/disks.rs`)
 //!    80      a snapshot is given up, and lines of the log are dropped
@@ -79,9 +79,9 @@ pub enum Work {
     StoreMerge,
     /// A snapshot from the leader. It may use part of the reserve, since it replaces the store.
     IncomingSnapshot,
-    /// Files that a member can do without: recordings and old logs.
+    /// Files that a member can do without: recordings, old logs, and backups on its own disk.
     Diagnostics,
-    /// Keeping the recordings that are written already; asked with 0 bytes.
+    /// Keeping recordings and a backup's backlog that are written already; asked with 0 bytes.
     KeepingDiagnostics,
     /// Lines of the log, which must still be able to say that the disk is low.
     LogLines,

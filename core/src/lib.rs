@@ -109,6 +109,8 @@ pub mod address_book;
 pub mod apply_rules;
 pub mod auth;
 #[doc(hidden)]
+pub mod backup;
+#[doc(hidden)]
 pub mod canonical;
 pub mod concurrency;
 pub mod config;

@@ -34,6 +34,7 @@ mod proposals;
 mod reads;
 mod repair;
 mod response_header;
+mod shown;
 mod single_member;
 
 use alloc::collections::{BTreeMap, VecDeque};
@@ -443,7 +444,7 @@ impl Machine for State {
                 self.hub.handle_ready(self.now, stream, frames);
             }
             StateInput::StreamClosed { stream } => self.hub.close(stream),
-            StateInput::Committed { entries } => self.handle_committed(entries),
+            StateInput::Committed { entries } => self.handle_committed(entries, None),
             StateInput::BarrierReached { context, index } => {
                 self.handle_reached(context, index);
             }

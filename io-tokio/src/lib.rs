@@ -27,7 +27,7 @@
 //! ```
 //!
 //! `server` starts these parts and connects them. `cli` declares every flag. `console` is the
-//! web page for operators.
+//! web page for operators. `backup` writes to a bucket, and reads from it for the tools.
 //!
 //! `client` talks to other servers, and `srv` finds them in DNS. `bolt` reads and writes
 //! etcd's database files. The command-line tools, in `tools/`, use all three.
@@ -36,6 +36,8 @@
 pub use renamed::in_crate::*;
 
 mod background;
+#[doc(hidden)]
+pub mod backup;
 #[doc(hidden)]
 pub mod bolt;
 #[doc(hidden)]

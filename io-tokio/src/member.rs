@@ -10,7 +10,7 @@
 //! See etcd v3.7.1 `server/etcdserver/bootstrap.go`
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::config::Peer;
@@ -32,6 +32,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::{debug, info, warn};
 
+use crate::backup::{self, BackupSettings, Tapped};
 use crate::bootstrap::lost::Others;
 use crate::bootstrap::{self, Bootstrap, Network, force_new_cluster};
 use crate::cli::Settings;
@@ -64,6 +65,8 @@ pub(crate) struct Opening {
     pub(crate) segment_bytes: Option<u64>,
     /// See [`Replica::stand_first`].
     pub(crate) stands_first: bool,
+    /// The continuous backup, if there is one.
+    pub(crate) backup: Option<BackupSettings>,
     /// Ends the waits for the data directory and for other members.
     pub(crate) stop: watch::Sender<Option<Stop>>,
 }
@@ -107,6 +110,8 @@ pub(crate) fn open_at(
     let faults = faults::parse(std::env::var(faults::FAULT_LOG_ENV).ok().as_deref())?;
     let log_settings = wal::Settings { faults, ..opening.log_settings() };
     let dir = lock(settings, opening).map_err(fault)?;
+    let backup = opening.backup.as_ref().map(|it| backup::Service::open(it, dir.member()));
+    let backup = backup.transpose()?;
     let (runtime, dialer) = (network.threads.next(), network.dialer);
     let is_restart = dir.is_initialised();
     let bootstrap = identify(settings, &dir, network, opening)?;
@@ -141,7 +146,7 @@ pub(crate) fn open_at(
     let losses = listener.losses();
     let parts = Parts {
         replica,
-        state,
+        state: Tapped::new(state, backup.as_ref().map(backup::Service::tap)),
         incoming: found.store.incoming(),
         log: Box::new(found.log_writer),
         store: Box::new(found.store),
@@ -152,19 +157,23 @@ pub(crate) fn open_at(
     };
     let running = start_loops(parts, recorder, runtime).map_err(fault)?;
     let core = running.core.clone();
+    let backup = backup.map(|it| it.start(core.clone(), Arc::clone(metrics), runtime.clone()));
     let snapshots = CoreSnapshots { core: core.clone(), check: Arc::clone(&check) };
     let inbound = peers.attach(Arc::new(core.clone()), Arc::new(snapshots));
     let checked = core.clone();
     let stopped = runtime.spawn(async move { others.run(&check, losses, checked).await });
     let ended = Box::pin(until_end(running.fatal(), stopped, OtherHistory::within(dir.member())));
-    let stop = Box::new(move || {
-        if let Err(name) = running.stop(STOP_MAX) {
-            warn!(thread = name, "a loop did not stop in time");
-        }
-        // The lock is let go of last.
-        drop(dir);
-    });
+    let backup = backup.transpose().map_err(|error| format!("cannot start a thread: {error}"))?;
+    let stop = Box::new(move || close(running, backup, dir));
     Ok(Member { core, peers, inbound, ended, stop })
+}
+
+/// Stops the loops, then the backup of their last changes. The lock is let go of last.
+fn close(running: Running, backup: Option<backup::Running>, dir: DataDir) {
+    if let Err(name) = running.stop(STOP_MAX) {
+        warn!(thread = name, "a loop did not stop in time");
+    }
+    drop((backup, dir));
 }
 
 /// Waits until a loop fails, or the history check stops the member.
@@ -191,7 +200,7 @@ async fn until_end(
 
 /// Starts the loops. Only a recorded state has the recorder's code around it.
 fn start_loops(
-    parts: Parts<Replica, State>,
+    parts: Parts<Replica, Tapped>,
     recorder: Option<Recorder>,
     runtime: &Handle,
 ) -> Result<Running, StorageFault> {
@@ -365,7 +374,6 @@ fn initial_members(settings: &Settings) -> Vec<MemberRecord> {
 }
 
 fn configure(settings: &Settings, dir: &DataDir, bootstrap: Bootstrap) -> Config {
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let seed = rand::random();
     debug!(seed, "random seed of this run");
     let plain = Config::default();
@@ -379,7 +387,7 @@ fn configure(settings: &Settings, dir: &DataDir, bootstrap: Bootstrap) -> Config
         client_urls: settings.advertise_client.iter().map(ToString::to_string).collect(),
         bootstrap: if bootstrap.is_new { bootstrap.peers } else { Vec::new() },
         seed,
-        boot: u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX),
+        boot: backup::now_ms(),
         heartbeat_interval: settings.heartbeat_interval,
         election_timeout: settings.election_timeout,
         note_interval: repeat_interval(),

@@ -29,6 +29,7 @@ mod named_grants;
 mod unknown_fields;
 
 use alloc::collections::BTreeSet;
+use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
@@ -94,6 +95,8 @@ pub(crate) struct ReplicatedState {
 pub(crate) struct Outcome {
     /// The proposal's id; `None` if no client waits for the entry.
     pub(crate) id: Option<RequestId>,
+    /// The user who asked for it, if authentication is on.
+    pub(crate) user: String,
     /// The response, without its header.
     pub(crate) result: Option<Result<Response, Refusal>>,
     /// Changes for watchers.
@@ -280,9 +283,9 @@ impl ReplicatedState {
         self.drop_outdated(&mut request, &entry.data);
         let id = request.header.as_ref().map_or(request.id, |header| header.id);
         let id = RequestId(id);
-        let mut outcome = self.dispatch(now, request, entry.index, reads_for(id))?;
-        outcome.id = Some(id);
-        Ok(outcome)
+        let user = request.header.as_ref().map_or_else(String::new, |it| it.username.clone());
+        let outcome = self.dispatch(now, request, entry.index, reads_for(id))?;
+        Ok(Outcome { id: Some(id), user, ..outcome })
     }
 
     fn decode(&self, entry: &Entry) -> Result<Option<pb::InternalRaftRequest>, StorageFault> {

@@ -4,7 +4,9 @@ use alloc::vec::Vec;
 
 use super::State;
 use super::repair::CorruptionReason;
+use super::shown::Shown;
 use crate::apply::Outcome;
+use crate::backup::Position;
 use crate::error::Refusal;
 use crate::ids::RequestId;
 use crate::limits::{ANSWER_BYTES_AT_ONCE_MAX, ANSWER_KEYS_AT_ONCE_MAX};
@@ -16,7 +18,8 @@ use crate::tight_limits::TightLimit;
 use crate::txn::AnswerReads;
 
 impl State {
-    pub(super) fn handle_committed(&mut self, entries: Vec<Entry>) {
+    /// `shown` gets the change that each entry makes.
+    pub(super) fn handle_committed(&mut self, entries: Vec<Entry>, mut shown: Option<Shown<'_>>) {
         self.applied_batch.has_new_view = true;
         let budget = ReadBudget {
             keys: self.config.tight_limits.bound(TightLimit::CatchUp, ANSWER_KEYS_AT_ONCE_MAX),
@@ -31,6 +34,7 @@ impl State {
             if let Err(fault) = self.check_entry(entry) {
                 return self.halt(fault);
             }
+            let after = Position::of(&self.replicated.progress);
             if self.has_etcd_members() && self.replicated.restart_digest_beside_etcd() {
                 self.integrity.digest_history = Default::default();
             }
@@ -45,7 +49,12 @@ impl State {
                 false => AnswerReads::NONE,
             };
             match self.replicated.apply(self.now, entry, &reads_for) {
-                Ok(Some(outcome)) => self.handle_outcome(entry, outcome),
+                Ok(Some(mut outcome)) => {
+                    if let Some(shown) = &mut shown {
+                        shown.push(after, &self.replicated, &mut outcome);
+                    }
+                    self.handle_outcome(entry, outcome);
+                }
                 Ok(None) => {}
                 Err(fault) => return self.fence(CorruptionReason::Damaged(fault)),
             }

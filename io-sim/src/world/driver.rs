@@ -9,6 +9,7 @@ use quorate_core::ids::{MemberId, StreamId};
 use quorate_core::time::Time;
 use quorate_core::{Machine, ReplicaInput, StateInput};
 
+use super::backups::{BackupEvent, Backups};
 use super::beside_etcd::known_at_start;
 use super::client::{Clients, ToClient, ToMember};
 use super::delivery::MessageInFlight;
@@ -78,6 +79,8 @@ pub(super) enum Event {
     Identify(usize),
     /// A member is stopped for that long, to get an old copy of its directory.
     StopForCopy(usize, u64),
+    /// A step of a member's backup.
+    Backup(usize, u64, Box<BackupEvent>),
     /// The machines' and the operator's regular work.
     Upkeep,
     /// A client gives up a call.
@@ -138,6 +141,7 @@ pub struct World<B: Build, O> {
     pub(super) nodes: Vec<Node<B>>,
     pub(super) network: Network,
     pub(super) clients: Clients,
+    pub(super) backups: Backups,
     pub(super) trace: Trace,
     pub(super) phase: Phase,
     pub(super) compaction_grace: CompactionGrace,
@@ -174,6 +178,7 @@ impl<B: Build, O: Observer> World<B, O> {
             nodes,
             network,
             clients,
+            backups: Backups::new(&plan),
             trace: Trace::new(wanted),
             phase: Phase::Faults,
             compaction_grace: CompactionGrace::default(),
@@ -282,6 +287,7 @@ impl<B: Build, O: Observer> World<B, O> {
             Event::Identify(node) => self.turn_identity(node),
             Event::StopForCopy(node, rest) => self.stop_for_copy(node, rest),
             Event::EtcdGone(node) => self.learn_end_of_etcd(node),
+            Event::Backup(node, boot, event) => self.step_backup(node, boot, *event),
             Event::Upkeep => self.keep_up(),
             Event::GiveUp(call) => self.give_up(call),
             Event::Heal => self.heal(),
@@ -416,6 +422,7 @@ impl<B: Build, O: Observer> World<B, O> {
         let now = self.queue.now();
         let local = self.nodes[node].clock.local(now);
         self.trace.begin(now, node, Part::State as u8);
+        let (times, mut changes) = ((local, self.time_of_day_ms(node)), Vec::new());
         for _ in 0..TURN_INPUTS_MAX {
             let Some(input) = self.nodes[node].state_inbox.pop_front() else { break };
             self.trace.take(&input);
@@ -425,7 +432,7 @@ impl<B: Build, O: Observer> World<B, O> {
                 member.proposals.note(CallId(token.get()), request.clone());
             }
             let Some(machines) = &mut member.machines else { return };
-            machines.state.handle(local, input);
+            self.build.handle_showing(&mut machines.state, times, input, &mut changes);
         }
         if let Some(machines) = &mut self.nodes[node].machines
             && machines.state.poll_timeout().is_some_and(|wake| wake.at <= local)
@@ -443,6 +450,7 @@ impl<B: Build, O: Observer> World<B, O> {
             }
             self.execute_state(node, output);
         }
+        self.show_to_backup(node, changes);
         self.trace.end();
     }
 

@@ -173,8 +173,7 @@ impl<B: Build, O: Observer> World<B, O> {
             },
             Phase::Resting(until) if now < until && self.has_leases() => {}
             // The last leases end now: wait until all members have applied that.
-            Phase::Resting(until) => match self.check_equal().and_then(|()| self.check_compacted())
-            {
+            Phase::Resting(until) => match self.check_at_rest() {
                 Ok(()) => self.conclude_all(),
                 Err(_) if self.compaction_grace.lasts(now) => {}
                 Err(what) if now >= until + liveness_checks::TIMEOUT => {
@@ -185,6 +184,12 @@ impl<B: Build, O: Observer> World<B, O> {
             Phase::Faults | Phase::Done => return,
         }
         self.queue.push(now + LOOK_EVERY, Class::Fault, Event::Look);
+    }
+
+    fn check_at_rest(&mut self) -> Result<(), String> {
+        self.check_equal()?;
+        self.check_compacted()?;
+        self.inside().try_for_each(|node| self.check_backed_up(node))
     }
 
     fn check_leader(&self) -> Result<(), String> {
@@ -262,6 +267,8 @@ impl<B: Build, O: Observer> World<B, O> {
         while let Some((&call, _)) = self.clients.calls.first_key_value() {
             self.conclude(call, Outcome::Unknown);
         }
+        let first = self.inside().next();
+        self.tell_final_bucket(first.map_or(0, |node| self.nodes[node].applied.0.get()));
         let quorum = self.quorum();
         self.tell(&Observation::Finished { quorum });
         self.phase = Phase::Done;

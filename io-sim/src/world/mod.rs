@@ -26,7 +26,9 @@
 pub use crate::renamed::in_world::*;
 
 mod auth_admin;
+mod backups;
 mod beside_etcd;
+pub mod bucket;
 pub(crate) mod client;
 #[doc(hidden)]
 pub mod clock;

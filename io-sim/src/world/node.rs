@@ -12,6 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use quorate_core::backup::Change;
 use quorate_core::config::Peer;
 use quorate_core::error::StorageFault;
 use quorate_core::history::ReadError;
@@ -29,6 +30,8 @@ use quorate_core::{
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::ConfState;
 
+use super::backups::RunningBackup;
+use super::bucket::Objects;
 use super::clock::Clock;
 use super::disk::space::Space;
 use super::disk::{Log, Pace, Store};
@@ -66,6 +69,24 @@ pub trait Build {
         log: LogContents,
         now: Time,
     ) -> Result<Self::Replica, StorageFault>;
+
+    /// Gives the state an input, and adds the changes that a backup needs to `changes`.
+    #[doc(hidden)]
+    fn handle_showing(
+        &self,
+        state: &mut Self::State,
+        (now, _time_ms): (Time, u64),
+        input: StateInput,
+        _changes: &mut Vec<Change>,
+    ) {
+        state.handle(now, input);
+    }
+
+    /// The timeline whose backup the state's member writes; never one for a state without backups.
+    #[doc(hidden)]
+    fn leads_timeline(&self, _state: &Self::State) -> Option<u64> {
+        None
+    }
 
     /// Whom raft counts.
     fn conf_state(&self, replica: &Self::Replica) -> ConfState;
@@ -175,6 +196,10 @@ pub(super) struct Node<B: Build> {
     pub(super) credit: [Vec<(u64, usize)>; 2],
     /// The last entry that is durable in the store.
     pub(super) stored: LogIndex,
+    /// Its backup machine, while it runs.
+    pub(super) backup: Option<RunningBackup>,
+    /// The backup's backlog on its disk.
+    pub(super) backlog: Objects,
     /// The free space on its disk.
     pub(super) space: Space,
     /// Bytes of the store's files, including what a rewrite would free.
@@ -226,6 +251,8 @@ impl<B: Build> Node<B> {
             proposals: Proposals::default(),
             credit: [Vec::new(), Vec::new()],
             stored: LogIndex(0),
+            backup: None,
+            backlog: Objects::default(),
             space: Space::default(),
             files_bytes: 0,
             damages: 0,
@@ -341,6 +368,7 @@ impl<B: Build> Node<B> {
         (self.restored_at, self.old_copy) = (None, None);
         self.log_is_from_etcd = None;
         (self.log, self.store) = (Log::default(), Store::default());
+        self.backlog = Objects::default();
         self.pace.heal();
         (self.applied, self.stored) = ((LogIndex(0), 0), LogIndex(0));
         (self.acknowledged, self.known) = (LogIndex(0), Arc::default());
@@ -416,7 +444,7 @@ impl<B: Build> Node<B> {
 
     /// Power is gone: memory is lost, and what the disk may lose.
     pub(super) fn lose_power(&mut self) {
-        self.machines = None;
+        (self.machines, self.backup) = (None, None);
         self.identity.end();
         self.boot += 1;
         self.replica_inbox.clear();

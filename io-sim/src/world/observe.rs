@@ -37,6 +37,8 @@ use quorate_core::{Request, Response, Role, txn};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::{self, ConfState, MessageType};
 
+use super::bucket::BucketObservation;
+
 /// A client, numbered from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientId(pub u32);
@@ -486,6 +488,11 @@ pub struct Violation {
 pub trait Observer {
     /// An event at simulator time `at`.
     fn observe(&mut self, at: Time, seen: &Observation) -> Result<(), Violation>;
+
+    /// An event of the bucket that the cluster backs up to.
+    fn observe_bucket(&mut self, _at: Time, _seen: &BucketObservation) -> Result<(), Violation> {
+        Ok(())
+    }
 }
 
 /// Ignores all events.
@@ -500,5 +507,10 @@ impl<A: Observer, B: Observer> Observer for (A, B) {
     fn observe(&mut self, at: Time, seen: &Observation) -> Result<(), Violation> {
         self.0.observe(at, seen)?;
         self.1.observe(at, seen)
+    }
+
+    fn observe_bucket(&mut self, at: Time, seen: &BucketObservation) -> Result<(), Violation> {
+        self.0.observe_bucket(at, seen)?;
+        self.1.observe_bucket(at, seen)
     }
 }

@@ -4,6 +4,7 @@
 //!   libFuzzer (bin/) --bytes--> client    calls of every kind, through requests, txn, apply, watch
 //!        |                      gateway   paths, bodies and answers of the JSON gateway
 //!        |                      frames    HTTP/2 frames, through the filters of the transport
+//!        |                      backup    names and objects of a bucket, through a restore
 //!        v                      peer      messages, snapshots and questions of a faulty member
 //!   corpus/  --replayed by tests/corpus.rs, without libFuzzer--^
 //! ```
@@ -11,6 +12,7 @@
 //! A target is a function of bytes that panics if an invariant is violated. `docs/fuzzing.md`
 //! describes how to run them.
 
+pub mod backup;
 pub mod client;
 pub mod corpus;
 pub mod frames;

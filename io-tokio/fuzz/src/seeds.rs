@@ -18,6 +18,7 @@ use crate::records::{self, Record};
 /// The seeds of a target.
 pub fn of(target: &str) -> Vec<Vec<u8>> {
     let lists = match target {
+        "backup" => crate::backup::seeds(),
         "client" => {
             vec![keys(), history(), streams(), leases(), members(), procedures(), faults()]
         }

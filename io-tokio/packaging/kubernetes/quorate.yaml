@@ -77,7 +77,12 @@ spec:
           env:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+          # The Secret has AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY for --backup-url.
+          envFrom:
+            - secretRef: {name: quorate-backup, optional: true}
           args:
+            # Backs up every change within a second: see docs/backups.md.
+            # - --backup-url=s3://BUCKET/quorate?region=REGION
             - --name=$(POD)
             - --data-dir=/var/lib/quorate/data
             - --listen-client-urls=http://0.0.0.0:2379

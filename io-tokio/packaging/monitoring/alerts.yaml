@@ -87,6 +87,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "the disk of {{ $labels.instance }} is nearly full: the others go on without it"
+      - alert: QuorateBackupLags
+        expr: quorate_backup_lag_seconds > 30
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "the backup of {{ $labels.instance }} lacks the changes of the last {{ $value | humanizeDuration }}"
       - alert: QuorateClockOff
         expr: quorate_peer_clock_drift_seconds > 1
         for: 2m

@@ -41,7 +41,7 @@ mod tree;
 mod write;
 
 pub use read::BoltFile;
-pub use write::{BoltSnapshot, PIECE_BYTES};
+pub use write::{BoltSnapshot, PIECE_BYTES, as_etcds};
 
 /// Length of the checksum after a snapshot's database.
 pub const HASH_BYTES: usize = 32;

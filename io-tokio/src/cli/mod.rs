@@ -24,6 +24,7 @@
 pub use crate::renamed::in_cli::*;
 
 mod accepted;
+mod backup;
 mod discovery;
 mod features;
 mod file;
@@ -35,6 +36,7 @@ mod units;
 mod url;
 mod yaml;
 
+pub(crate) use backup::backup;
 pub use discovery::{Discovery, SrvNames};
 pub use features::Feature;
 pub use parse::{CliError, Outcome, help, parse};

@@ -277,6 +277,7 @@ Commands:
   dev         Throw-away cluster for tests
   ctl         Command-line client for etcd and Quorate, like etcdctl
   utl         Tool for snapshots and data directories, like etcdutl
+  backup      Restores, checks and searches a continuous backup
   bench       Load generator for etcd and Quorate
   gateway     TCP gateway to the members of a cluster
   grpc-proxy  gRPC proxy to the members of a cluster

@@ -370,6 +370,13 @@ flags! {
             "Accepted and ignored: members compare their states every second.";
         "downgrade-check-time" => downgrade_check_time: std::time::Duration = "5s",
             "Accepted and ignored: every change to a downgrade is handled at once.";
+        "backup-url" => backup_url: String = "",
+            "Back up every change within a second to file:///DIRECTORY or s3://BUCKET/PREFIX; set \
+             it on all members.";
+        "backup-key-file" => backup_key_file: String = "",
+            "File of 32 or more random bytes: the key that encrypts and authenticates the backup.";
+        "backup-retention" => backup_retention: std::time::Duration = "48h",
+            "Time for which each state can be restored from the backup.";
         "record" => record: String = "",
             "Directory for a recording of what enters this member's state, with users' data; \
              'quorate-sim replay --recording' runs it again.";

@@ -1,4 +1,4 @@
-//! Compression of records, in the store and between members.
+//! Compression of records, in the store, between members and in backups.
 
 use std::cell::RefCell;
 use std::io;
@@ -11,6 +11,8 @@ const LEVEL: i32 = 1;
 const SAVED_PART: usize = 8;
 /// Maximum number of blocks that are not tried after one that did not compress.
 const SKIPPED_MAX: u32 = 15;
+/// Size of a sample, of which there is one in 16 times as many bytes.
+const SAMPLE_BYTES: usize = 64 << 10;
 
 thread_local! {
     /// Kept, because it takes longer to create than to use.
@@ -42,6 +44,15 @@ impl Compression {
         self.skips = if stored.is_some() { 0 } else { SKIPPED_MAX.min(2 * self.skips + 1) };
         stored
     }
+}
+
+/// Compresses megabytes at once, unless samples show that it does not pay.
+pub(crate) fn compress_large(bytes: &[u8]) -> Option<Vec<u8>> {
+    let pays =
+        |piece: &[u8]| Compression::default().compress(&piece[..piece.len().min(SAMPLE_BYTES)]);
+    let is_promising = bytes.len() <= 16 * SAMPLE_BYTES
+        || bytes.chunks(16 * SAMPLE_BYTES).any(|it| pays(it).is_some());
+    is_promising.then(|| Compression::default().compress(bytes))?
 }
 
 /// Fails if the result would be larger than `bytes_max`.

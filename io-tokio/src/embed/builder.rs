@@ -9,6 +9,7 @@ use tracing::warn;
 use super::launch::{Launch, Reserved};
 use super::reserved_port::ReservedPort;
 use super::{Error, Server, temporary};
+use crate::backup::BackupSettings;
 use crate::cli::{self, Called, Outcome, Settings};
 use crate::member::Opening;
 
@@ -25,8 +26,9 @@ pub(super) const PEER_URLS: [&str; 2] = ["listen-peer-urls", "initial-advertise-
 /// | [`Server::builder`] | a temporary folder, and loopback ports that the kernel chooses |
 /// | [`from_flags`](Self::from_flags), [`from_file`](Self::from_file) | those of the program |
 ///
-/// The environment is not read. Flags about the log and about profiles have no effect, because
-/// they concern the whole process: a member's log lines are events of the `tracing` crate.
+/// The environment is not read, except for the `AWS_` variables of a backup to S3. Flags about the
+/// log and about profiles have no effect, because they concern the whole process: a member's log
+/// lines are events of the `tracing` crate.
 #[derive(Clone, Debug, Default)]
 #[must_use]
 pub struct Builder {
@@ -42,7 +44,7 @@ enum Base {
     Temporary,
     CommandLine(Vec<String>),
     /// The settings of the `quorate` program.
-    Process(Box<Settings>),
+    Process(Box<Settings>, Option<BackupSettings>),
 }
 
 impl Builder {
@@ -57,8 +59,8 @@ impl Builder {
         Self::from_flags([format!("--config-file={}", path.as_ref().display())])
     }
 
-    pub(crate) fn for_process(settings: Settings) -> Self {
-        Self { base: Base::Process(Box::new(settings)), ..Self::default() }
+    pub(crate) fn for_process(settings: Settings, backup: Option<BackupSettings>) -> Self {
+        Self { base: Base::Process(Box::new(settings), backup), ..Self::default() }
     }
 
     /// Sets any flag of the `quorate` program, such as `flag("quota-backend-bytes", 1 << 20)`.
@@ -119,7 +121,10 @@ impl Builder {
         let mut reserved = Reserved::default();
         let has_new_urls = !self.names_peers();
         let words = match self.base.clone() {
-            Base::Process(settings) => return Ok(Launch::new(*settings)),
+            Base::Process(settings, backup) => {
+                let opening = Opening { backup, ..Opening::default() };
+                return Ok(Launch { opening, ..Launch::new(*settings) });
+            }
             Base::CommandLine(words) => words,
             Base::Temporary => {
                 self = self.reserve(&mut reserved)?;
@@ -129,8 +134,10 @@ impl Builder {
         if has_new_urls {
             self = self.with_new_token();
         }
+        let (settings, backup) = self.parse(words)?;
         Ok(Launch {
             opening: Opening {
+                backup,
                 lock_timeout: Some(LOCK_TIMEOUT),
                 segment_bytes: reserved.folder.as_ref().map(|_| temporary::SEGMENT_BYTES),
                 ..Opening::default()
@@ -138,7 +145,7 @@ impl Builder {
             has_new_urls,
             _reserved: Arc::new(reserved),
             // A profile is taken with a signal.
-            ..Launch::new(Settings { has_profiles: false, ..self.parse(words)? })
+            ..Launch::new(Settings { has_profiles: false, ..settings })
         })
     }
 
@@ -158,7 +165,7 @@ impl Builder {
         Ok(self)
     }
 
-    fn parse(&self, mut words: Vec<String>) -> Result<Settings, Error> {
+    fn parse(&self, mut words: Vec<String>) -> Result<(Settings, Option<BackupSettings>), Error> {
         let wrong = |text: &str| Error::Settings(text.to_owned());
         words.extend(self.flags.iter().map(|(name, value)| format!("--{name}={value}")));
         if let Some(path) = &self.data_dir {
@@ -175,6 +182,7 @@ impl Builder {
         for warning in warnings {
             warn!("{warning}");
         }
-        cli::understand(&flags, Called::Quorate).map_err(|error| wrong(&error.text))
+        let settings = cli::understand(&flags, Called::Quorate).map_err(|it| wrong(&it.text))?;
+        Ok((settings, cli::backup(&flags).map_err(|it| wrong(&it.text))?))
     }
 }

@@ -39,6 +39,7 @@ pub(crate) fn member_status(view: &View, metrics: &Metrics) -> Value {
         "syncs": sync.count(),
         "syncSeconds": sync.sum().as_secs_f64(),
         "slowApplies": metrics.work.slow_applies.get(),
+        "backup": metrics.backup.json(),
     })
 }
 

@@ -20,6 +20,7 @@
 // Deprecated aliases.
 pub use crate::renamed::in_metrics::*;
 
+mod backup;
 mod clients;
 mod count;
 mod disk;
@@ -75,6 +76,7 @@ pub struct Metrics {
     /// The log and the store.
     pub disk: Disk,
     pub(crate) compression_ratio: Gauge<f64, AtomicU64>,
+    pub(crate) backup: backup::Backup,
     /// Durations of requests.
     pub work: Work,
     /// Leader changes that this member has seen.
@@ -159,6 +161,7 @@ impl Metrics {
                 "Disk space of the store's records, over their size",
                 Gauge::default(),
             ),
+            backup: backup::Backup::new(on),
             work,
             leader_changes: on.count(
                 "etcd_server_leader_changes_seen_total",

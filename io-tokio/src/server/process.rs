@@ -13,7 +13,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{error, info, warn};
 
 use super::{End, Ended, descriptors, other_signals};
-use crate::cli::{self, Called, CliError, Outcome, Settings};
+use crate::cli::{self, Called, CliError, Outcome};
 use crate::embed::{Builder, Error};
 use crate::{logging, version};
 
@@ -27,12 +27,12 @@ pub fn main() -> ExitCode {
     let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
     let outcome = cli::parse(&words.collect::<Vec<_>>(), variables);
     let run = |flags: &cli::Flags, warnings| {
-        let settings = cli::understand(flags, called)?;
+        let (settings, backup) = (cli::understand(flags, called)?, cli::backup(flags)?);
         logging::start(&settings).map_err(|error| CliError {
             code: 1,
             text: format!("cannot open --log-outputs: {error}; name files that can be written"),
         })?;
-        let code = run(settings, warnings);
+        let code = run(Builder::for_process(settings, backup), warnings);
         logging::flush();
         Ok(code)
     };
@@ -58,14 +58,14 @@ fn print(text: &str) -> ExitCode {
     }
 }
 
-fn run(settings: Settings, warnings: Vec<String>) -> ExitCode {
+fn run(builder: Builder, warnings: Vec<String>) -> ExitCode {
     for warning in warnings {
         warn!("{warning}");
     }
     raise_descriptors();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start the main runtime: {error}"));
-    match runtime.and_then(|runtime| runtime.block_on(serve(settings))) {
+    match runtime.and_then(|runtime| runtime.block_on(serve(builder))) {
         Ok(End::Signal(number)) => end_by(number),
         Ok(End::Member(Ended::Removed)) => {
             let error = "the member has been permanently removed from the cluster";
@@ -85,12 +85,12 @@ fn run(settings: Settings, warnings: Vec<String>) -> ExitCode {
 }
 
 /// Runs a member until it stops, or until a signal asks for that.
-async fn serve(settings: Settings) -> Result<End, String> {
+async fn serve(builder: Builder) -> Result<End, String> {
     let signals = other_signals::install().and_then(|()| Signals::new());
     let mut signals = signals.map_err(|error| format!("cannot handle signals: {error}"))?;
     // Dropping it shuts the member down.
     let serving = pin!(async {
-        let server = Builder::for_process(settings).start().await?;
+        let server = builder.start().await?;
         notify_ready();
         Ok(server.stopped().await)
     });

@@ -251,7 +251,8 @@ impl Dialer {
         B::Error: Into<StdError>,
     {
         let host = HeaderValue::from_str(&url.authority()).map_err(|error| error.to_string())?;
-        request.headers_mut().insert(header::HOST, host);
+        // A signature may cover the caller's own spelling.
+        request.headers_mut().entry(header::HOST).or_insert(host);
         let wire = self.wire(url, b"http/1.1").await.map_err(|error| error.to_string())?;
         let told = |error: hyper::Error| innermost(&error);
         let (mut sender, connection) =

@@ -16,6 +16,7 @@
 //! | `quorate dev` | `dev`: a throw-away cluster for tests | |
 //! | `quorate ctl` | [`ctl`]: the client | `etcdctl` |
 //! | `quorate utl` | [`utl`]: work on the files of a stopped member | `etcdutl` |
+//! | `quorate backup` | `backup`: reads the continuous backup | |
 //! | `quorate bench` | `bench`: the load generator | etcd's `benchmark` |
 //! | `quorate gateway` | `tcp_gateway`: forwards connections | `etcd gateway` |
 //! | `quorate grpc-proxy` | `proxy`: forwards calls | `etcd grpc-proxy` |
@@ -26,6 +27,7 @@
 // Deprecated aliases.
 pub use crate::renamed::in_root::*;
 
+mod backup;
 #[doc(hidden)]
 pub mod bench;
 mod command_line;
@@ -61,6 +63,9 @@ pub fn main() -> Option<ExitCode> {
     }
     if text.first().is_some_and(|word| word == "dev") {
         return Some(dev::main(&words));
+    }
+    if text.first().is_some_and(|word| word == "backup") {
+        return Some(backup::main(&words));
     }
     if tcp_gateway::is_called(&text) {
         return Some(tcp_gateway::main(&text));

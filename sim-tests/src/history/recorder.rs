@@ -11,6 +11,7 @@ use quorate_io_sim::world::observe::{self, CallId, Observation, Observer, Violat
 use quorate_proto::etcdserverpb as pb;
 
 use crate::model::Judged;
+use crate::model::auth::Auth;
 
 use super::{Call, History, Logged, Operation, Outcome, Reply, Traffic, Truth, Watched};
 
@@ -23,6 +24,8 @@ pub struct Recorder {
     /// The newest committed entry seen.
     committed: u64,
     entry_check: Judged,
+    /// Users and roles after each entry that changed them.
+    auths: Vec<(u64, Auth)>,
     watched: Vec<Watched>,
 }
 
@@ -68,6 +71,17 @@ impl Recorder {
         Self { entry_check, ..Self::default() }
     }
 
+    /// The calls that were committed so far.
+    pub(crate) fn log(&self) -> &[Logged] {
+        &self.log
+    }
+
+    /// Users and roles after an entry.
+    pub(crate) fn auth_at(&self, index: u64) -> Auth {
+        let known = self.auths.iter().rfind(|(at, _)| *at <= index);
+        known.map_or_else(Auth::default, |(_, auth)| auth.clone())
+    }
+
     /// Returns the recorded history.
     pub fn into_history(self) -> History {
         History {
@@ -91,6 +105,11 @@ impl Recorder {
         let Ok(mut request) = pb::InternalRaftRequest::decode(entry.data.clone()) else { return };
         if self.entry_check.take_entry(entry, &mut request).is_err() {
             return;
+        }
+        let auth = self.entry_check.auth();
+        let is_same = |it: &Auth| (it.revision, it.is_enabled) == (auth.revision, auth.is_enabled);
+        if self.auths.last().is_none_or(|(_, last)| !is_same(last)) {
+            self.auths.push((self.committed, auth.clone()));
         }
         let id = request.header.as_ref().map_or(request.id, |header| header.id);
         let operation = self.proposed.get(&id).map(|call| call.0);

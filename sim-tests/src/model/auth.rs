@@ -78,6 +78,14 @@ impl Auth {
         })
     }
 
+    /// Whether a store has these users and roles.
+    pub(crate) fn is_in(&self, store: &Rows) -> bool {
+        let mut due = self.clone();
+        // A store has them in this order, and the model in that of their grants.
+        due.roles.values_mut().for_each(|held| held.sort_by(|a, b| a.key.cmp(&b.key)));
+        Self::load(store, self.rules).is_ok_and(|it| Self { rules: self.rules, ..it } == due)
+    }
+
     /// The state after a request; `None` if the request does not concern auth.
     pub fn change(&self, request: &InternalRaftRequest) -> Option<Result<Self, Refusal>> {
         if request.put.is_some() || request.txn.is_some() {

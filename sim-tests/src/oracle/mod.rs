@@ -3,8 +3,8 @@
 //! ```text
 //!   world --Observation--> Oracles --+-- raft, durability, agreement, membership, lease, auth,
 //!                                    |   reconfig, version, compaction, bounds, progress,
-//!                                    |   liveness, history: at once
-//!                                    +-- Recorder --at the end--> linear, watch, locks
+//!                                    |   liveness, history, retention: at once
+//!                                    +-- Recorder --at the end--> linear, watch, locks, restore
 //! ```
 //!
 //! An oracle is an [`Observer`]: it receives every event and returns a [`Violation`] with a
@@ -17,6 +17,7 @@
 
 use quorate_core::tight_limits::TightLimits;
 use quorate_core::time::{Duration, Time};
+use quorate_io_sim::world::bucket::BucketObservation;
 use quorate_io_sim::world::observe::{Observation, Observer, Stop, Verdict, Violation};
 
 use crate::history::{History, Recorder};
@@ -24,6 +25,7 @@ use crate::model::Settings;
 
 pub mod agreement;
 pub mod auth;
+mod backup;
 pub mod bounds;
 pub mod compaction;
 pub mod durability;
@@ -70,6 +72,7 @@ pub struct Oracles {
     versions: version::Versions,
     progress: progress::Progress,
     locks: locks::Locks,
+    backup: backup::Backup,
     recorder: Recorder,
     settings: Settings,
 }
@@ -124,6 +127,7 @@ impl Observer for Oracles {
         self.versions.observe(at, seen)?;
         self.progress.observe(at, seen)?;
         self.locks.observe(at, seen)?;
+        self.backup.observe(at, seen)?;
         if matches!(seen, Observation::Finished { .. }) {
             let history = std::mem::take(&mut self.recorder).into_history();
             check_history(&history, self.settings)?;
@@ -131,6 +135,10 @@ impl Observer for Oracles {
             return self.agreement.check_hashes(&history, self.settings);
         }
         Ok(())
+    }
+
+    fn observe_bucket(&mut self, at: Time, seen: &BucketObservation) -> Result<(), Violation> {
+        self.backup.check(at, seen, &self.recorder, self.settings)
     }
 }
 

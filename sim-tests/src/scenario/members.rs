@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use crate::oracle::Oracles;
 use crate::oracle::liveness::Pace;
+use quorate_core::backup::Change;
 use quorate_core::config::AutoCompaction;
 use quorate_core::error::StorageFault;
 use quorate_core::history::ReadError;
 use quorate_core::mvcc::{Chunks, Step, check_key_metadata};
 use quorate_core::storage::{LogContents, SnapshotMetadata, StateRead};
 use quorate_core::time::{Duration, Time};
-use quorate_core::{Config, Replica, State, View, txn};
+use quorate_core::{Config, Replica, State, StateInput, View, txn};
 use quorate_io_sim::world::member_config::new_config;
 use quorate_io_sim::world::plan::Fault;
 use quorate_io_sim::world::{Build, Plan};
@@ -51,6 +52,20 @@ impl Build for Members {
         now: Time,
     ) -> Result<Replica, StorageFault> {
         Replica::open(config, stored, log, now)
+    }
+
+    fn handle_showing(
+        &self,
+        state: &mut State,
+        (now, time_ms): (Time, u64),
+        input: StateInput,
+        changes: &mut Vec<Change>,
+    ) {
+        state.handle_showing(now, input, time_ms, changes);
+    }
+
+    fn leads_timeline(&self, state: &State) -> Option<u64> {
+        state.leads_timeline()
     }
 
     fn conf_state(&self, replica: &Replica) -> ConfState {

@@ -26,7 +26,7 @@ const ALIKE_MAX: usize = 3;
 const CENTRAL: usize = 300;
 
 /// Oracles that check a run at its end. The others end it with their objection.
-const CHECK_AT_THE_END: [&str; 3] = ["linear", "watch", "locks"];
+const CHECK_AT_THE_END: [&str; 4] = ["linear", "watch", "locks", "restore"];
 
 /// Maximum number of characters of a request and of its result in a line of text.
 const LINE_CHARS_MAX: usize = 90;

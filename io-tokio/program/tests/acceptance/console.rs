@@ -4,6 +4,7 @@
 //! QUORATE_ACCEPT_PICTURES=1   save screenshots to docs/pictures
 //! ```
 
+mod backup;
 mod key_tree;
 
 use std::net::SocketAddr;

@@ -14,6 +14,7 @@ mod auth;
 mod auth_matrix;
 mod auth_table;
 mod authority_header;
+mod backup;
 mod bench;
 mod bit_rot;
 mod compat;

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -27,6 +28,8 @@ const (
 type cluster struct {
 	supervisor *supervisor
 	members    []*member
+	// Further flags of all members.
+	flags []string
 	// Connected to all members, as API servers are.
 	client *clientv3.Client
 }
@@ -51,8 +54,10 @@ func connect(urls ...string) (*clientv3.Client, error) {
 	})
 }
 
-func startCluster(ctx context.Context, s *supervisor, program string) (*cluster, error) {
-	c := &cluster{supervisor: s}
+func startCluster(
+	ctx context.Context, s *supervisor, program string, flags ...string,
+) (*cluster, error) {
+	c := &cluster{supervisor: s, flags: flags}
 	for _, name := range []string{"a", "b", "c"} {
 		m := &member{
 			name:    name,
@@ -71,17 +76,21 @@ func startCluster(ctx context.Context, s *supervisor, program string) (*cluster,
 	if c.client, err = connect(c.urls()...); err != nil {
 		return nil, err
 	}
+	return c, c.startAll(ctx)
+}
+
+func (c *cluster) startAll(ctx context.Context) error {
 	for _, m := range c.members {
 		if err := c.start(m, "new"); err != nil {
-			return nil, err
+			return err
 		}
 	}
 	for _, m := range c.members {
 		if err := c.waitUntilReady(ctx, m); err != nil {
-			return nil, err
+			return err
 		}
 	}
-	return c, nil
+	return nil
 }
 
 func (c *cluster) urls() []string {
@@ -92,22 +101,26 @@ func (c *cluster) urls() []string {
 	return urls
 }
 
-func (c *cluster) start(m *member, state string) error {
+func (c *cluster) peers() string {
 	var peers []string
 	for _, peer := range c.members {
 		peers = append(peers, peer.name+"="+peer.peerURL)
 	}
+	return strings.Join(peers, ",")
+}
+
+func (c *cluster) start(m *member, state string) error {
 	var err error
-	m.process, err = c.supervisor.start("member-"+m.name, m.program,
+	m.process, err = c.supervisor.start("member-"+m.name, m.program, append(slices.Clone(c.flags),
 		"--name="+m.name,
 		"--data-dir="+m.folder,
 		"--listen-client-urls="+m.url,
 		"--advertise-client-urls="+m.url,
 		"--listen-peer-urls="+m.peerURL,
 		"--initial-advertise-peer-urls="+m.peerURL,
-		"--initial-cluster="+strings.Join(peers, ","),
+		"--initial-cluster="+c.peers(),
 		"--initial-cluster-state="+state,
-	)
+	)...)
 	return err
 }
 

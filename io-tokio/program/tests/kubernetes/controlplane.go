@@ -36,6 +36,17 @@ type controlPlane struct {
 func startControlPlane(
 	ctx context.Context, s *supervisor, programs string, stores []string,
 ) (*controlPlane, error) {
+	k, err := startControllers(ctx, s, programs, stores)
+	if err != nil {
+		return nil, err
+	}
+	return k, k.startNodes(ctx)
+}
+
+// startControllers starts the API server and the controller manager.
+func startControllers(
+	ctx context.Context, s *supervisor, programs string, stores []string,
+) (*controlPlane, error) {
 	port := freePort()
 	k := &controlPlane{supervisor: s, programs: programs}
 	k.url = fmt.Sprintf("https://127.0.0.1:%d", port)
@@ -51,7 +62,8 @@ func startControlPlane(
 	if err := k.startServer(ctx, port, stores); err != nil {
 		return nil, err
 	}
-	return k, k.startClients(ctx)
+	return k, k.start("kube-controller-manager", "--kubeconfig="+k.path("kubeconfig"),
+		"--secure-port=0", "--kube-api-qps=100", "--kube-api-burst=200")
 }
 
 func (k *controlPlane) path(name string) string {
@@ -117,13 +129,8 @@ func (k *controlPlane) startServer(ctx context.Context, port int, stores []strin
 	})
 }
 
-func (k *controlPlane) startClients(ctx context.Context) error {
+func (k *controlPlane) startNodes(ctx context.Context) error {
 	kubeconfig := k.path("kubeconfig")
-	err := k.start("kube-controller-manager", "--kubeconfig="+kubeconfig, "--secure-port=0",
-		"--kube-api-qps=100", "--kube-api-burst=200")
-	if err != nil {
-		return err
-	}
 	if err := k.start("kube-scheduler", "--kubeconfig="+kubeconfig, "--secure-port=0"); err != nil {
 		return err
 	}

@@ -5,6 +5,8 @@
 // figures side by side. Real etcd is a server, too. SERVER,OTHER replaces the members by those of the
 // other server while Kubernetes works, and back. Default: target/release/quorate, then
 // target/debug/quorate. The programs of the control plane must be in this program's folder.
+//
+// kubernetes-test --backup SERVER tests the continuous backup instead.
 package main
 
 import (
@@ -50,9 +52,13 @@ func test(servers []string) error {
 	if err != nil {
 		return err
 	}
+	if len(servers) == 2 && servers[0] == "--backup" {
+		_, err := runOn(ctx, servers[1], filepath.Dir(self), true)
+		return err
+	}
 	var runs []*figures
 	for _, server := range servers {
-		found, err := runOn(ctx, server, filepath.Dir(self))
+		found, err := runOn(ctx, server, filepath.Dir(self), false)
 		if err != nil {
 			return err
 		}

@@ -35,7 +35,7 @@ type run struct {
 }
 
 // runOn returns the figures of a run that passed.
-func runOn(ctx context.Context, server, programs string) (*figures, error) {
+func runOn(ctx context.Context, server, programs string, isBackup bool) (*figures, error) {
 	begun := time.Now()
 	folder, err := os.MkdirTemp("", "kubernetes-test-")
 	if err != nil {
@@ -48,7 +48,11 @@ func runOn(ctx context.Context, server, programs string) (*figures, error) {
 		r.servers = []string{other, first}
 		server = first
 	}
-	err = r.pass(server, programs, found)
+	if isBackup {
+		err = r.passWithBackup(server, programs)
+	} else {
+		err = r.pass(server, programs, found)
+	}
 	if cause := context.Cause(ctx); cause != nil {
 		err = cause
 	}

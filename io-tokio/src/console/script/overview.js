@@ -3,8 +3,10 @@
 /** @typedef {"term" | "committed" | "applied" | "revision" | "compacted" | "keys" | "dbSize"
  *   | "dbSizeInUse" | "leases" | "watchers" | "watchersBehind" | "streams" | "writes" | "reads"
  *   | "events" | "syncs" | "syncSeconds" | "slowApplies"} Figure */
-/** @typedef {Record<Figure, number>
- *   & {role: string, version: string, leader: ?string, isDiskLow: boolean}} MemberStatus */
+/** @typedef {{lagSeconds: number, oldestRevision: number, newestRevision: number, gaps: number}}
+ *   Backup */
+/** @typedef {Record<Figure, number> & {role: string, version: string, leader: ?string,
+ *   isDiskLow: boolean, backup?: ?Backup}} MemberStatus */
 /** @typedef {{id: string, name: string, clientURLs: string[], vitals?: MemberStatus,
  *   etcd?: {role: string, version: string}, trouble?: string}} Member */
 /** @typedef {{cluster: string, member: string, members: Member[], seconds: number,
@@ -12,6 +14,7 @@
 /** @typedef {{writes: number, reads: number, events: number, sync?: number}} Rates */
 
 const SAMPLES_MAX = 120;
+const BACKUP_LAG_SECONDS_MAX = 5;
 
 /** The last response; none before the login. @type {ClusterStatus | undefined} */
 let cluster;
@@ -106,6 +109,22 @@ function drawTiles(members) {
     tile("Leases", number(own("leases")), "active"),
     tile("Watches", number(sum("watchers")),
       `${number(sum("watchersBehind"))} lagging${withoutEtcd}`));
+  const backups = members.flatMap((member) => member.vitals?.backup ?? []);
+  if (backups.length) {
+    const lag = Math.max(...backups.map((backup) => backup.lagSeconds));
+    const value = lag < BACKUP_LAG_SECONDS_MAX ? "current" : `${number(Math.round(lag))} s late`;
+    const written = leader?.vitals?.backup;
+    const isBad = lag >= BACKUP_LAG_SECONDS_MAX || !written;
+    $("tiles").append(tile("Backup", written ? value : "none", spanText(written), isBad));
+  }
+}
+
+/** @param {Backup | null | undefined} backup The leader's. */
+function spanText(backup) {
+  if (!backup) return "no leader writes it";
+  if (!backup.newestRevision) return "waits for a base";
+  const gaps = backup.gaps ? `, ${number(backup.gaps)} earlier gaps` : "";
+  return `revisions ${number(backup.oldestRevision)} to ${number(backup.newestRevision)}${gaps}`;
 }
 
 /** @param {"writes" | "reads" | "events"} name */

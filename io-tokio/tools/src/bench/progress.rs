@@ -1,14 +1,13 @@
 //! A progress line on the terminal.
 
-use std::io::{IsTerminal as _, Write as _};
+use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};
 
 use super::bench_run::BenchRun;
+use crate::command_line::progress::{CLEAR, write};
 
 /// Refresh interval.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// Moves to the beginning of the line and clears it.
-const CLEAR: &str = "\r\x1b[2K";
 
 /// Shows progress until it is dropped; does nothing without a terminal.
 pub(super) async fn show(bench_run: &BenchRun) {
@@ -35,11 +34,6 @@ fn line(bench_run: &BenchRun, taken: u64, rate: f64) -> String {
         (None, None) => format!("  {seconds} s"),
     };
     format!("{taken}{progress}  {rate:.0}/s")
-}
-
-fn write(text: &str) {
-    // A closed terminal cannot be reported anywhere.
-    let _ = std::io::stderr().write_all(text.as_bytes());
 }
 
 /// Clears the line when it is dropped.

@@ -20,6 +20,7 @@ pub(crate) mod flags;
 pub(crate) mod format;
 pub(crate) mod help;
 pub(crate) mod part_file;
+pub(crate) mod progress;
 pub(crate) mod quote;
 pub(crate) mod signals;
 
@@ -43,6 +44,12 @@ pub(crate) fn serve(level: LogLevel, run: impl Future<Output = Result<(), Failur
         .and_then(|runtime| runtime.block_on(run));
     logging::flush();
     ended.map_or_else(|failure| failure.end(), |()| ExitCode::SUCCESS)
+}
+
+/// Starts the runtime of a command.
+pub(crate) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|error| Failure::new(format!("cannot start: {error}")))
 }
 
 /// Why a command failed.

@@ -9,14 +9,17 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 
 use super::{auth, check, election, endpoint, get, lease, lock, member, migrate, mirror};
-use super::{delete, put, role, top, txn, user, watch};
+use super::{delete, past, put, role, top, txn, user, watch};
 use crate::command_line::connection_args::ConnectionArgs;
 use crate::command_line::flags::duration;
 use crate::command_line::help::Group;
 
 /// The groups of commands in the help text.
 pub(super) const GROUPS: &[Group] = &[
-    ("Key-value commands", &["compaction", "del", "get", "lease", "put", "txn", "watch"]),
+    (
+        "Key-value commands",
+        &["compaction", "del", "diff", "get", "history", "lease", "put", "txn", "undo", "watch"],
+    ),
     (
         "Cluster maintenance commands",
         &[
@@ -56,7 +59,7 @@ pub(super) struct Arguments {
 
 /// Global flags; each can also be set in the environment.
 #[derive(Args, Clone, Debug)]
-pub(super) struct Globals {
+pub(crate) struct Globals {
     #[command(flatten)]
     pub(super) reach: ConnectionArgs,
     /// print all settings to standard error
@@ -90,6 +93,13 @@ pub(super) enum Command {
     Compaction(put::Compaction),
     /// Prints changes of keys as they happen
     Watch(watch::Arguments),
+    /// Lists the changes of keys since the last compaction
+    History(past::SelectionArgs),
+    /// Shows how keys differ between two revisions
+    Diff(past::Diff),
+    /// Puts keys back as they were at a revision
+    #[command(long_about = past::UNDO_ABOUT)]
+    Undo(past::Undo),
     /// Grants, revokes, lists and renews leases
     #[command(subcommand_required = false)]
     Lease {
@@ -136,6 +146,8 @@ pub(super) enum Command {
         command: Option<auth::Arguments>,
     },
     /// Adds, deletes and changes users
+    // In etcdctl no other command begins with this letter.
+    #[command(alias = "u")]
     User {
         #[command(subcommand)]
         command: Option<user::Arguments>,
@@ -165,6 +177,7 @@ pub(super) enum Command {
     /// Shows a cluster live: members, lag, rates, slow requests, watches, leases
     Top(top::Arguments),
     /// Help about any command
+    #[command(alias = "h")]
     Help(Help),
 }
 

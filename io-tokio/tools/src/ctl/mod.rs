@@ -7,6 +7,7 @@
 //! {"header":{"cluster_id":...},"kvs":[{"key":"Z3JlZXRpbmc=",...}],"count":1}
 //! $ quorate ctl watch greeting -- sh -c 'echo it changed'
 //! $ quorate ctl top                          live view of members, lag and rates
+//! $ quorate ctl undo greeting --to-rev 7     puts the value of revision 7 back
 //! $ quorate ctl migrate                      from etcd to Quorate, member by member
 //! ```
 //!
@@ -47,6 +48,7 @@ mod metrics;
 mod migrate;
 mod mirror;
 mod number;
+pub(crate) mod past;
 mod print;
 mod put;
 mod role;
@@ -65,8 +67,9 @@ use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
 use quorate_io_tokio::client::{self, connector};
 use quorate_io_tokio::version;
 
+pub(crate) use cli::Globals;
 use cli::{Arguments, Command};
-use session::Session;
+pub(crate) use session::Session;
 
 use crate::command_line::help::Reply;
 use crate::command_line::{self, Failure, signals};
@@ -89,8 +92,8 @@ pub fn called(program: &str, words: &[OsString]) -> Option<Vec<OsString>> {
 /// etcdctl does not have.
 pub(crate) fn declared(name: &'static str) -> clap::Command {
     let hide = |command: clap::Command| command.hide(name == ETCDCTL);
-    let root = Arguments::command().name(name);
-    let root = root.mut_subcommand("top", hide).mut_subcommand("migrate", hide);
+    let own = ["diff", "history", "migrate", "top", "undo"].into_iter();
+    let root = own.fold(Arguments::command().name(name), |root, it| root.mut_subcommand(it, hide));
     command_line::flags::as_go(root)
 }
 
@@ -139,8 +142,7 @@ fn run(root: &clap::Command, matches: &ArgMatches, words: &[OsString]) -> Result
     if is_group {
         return here();
     }
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| Failure::new(format!("cannot start: {error}")))?;
+    let runtime = command_line::runtime()?;
     let session = Session::new(root, matches, words)?;
     runtime.block_on(work(command, &session)).map(|()| Reply::default())
 }
@@ -171,6 +173,9 @@ async fn work(command: Command, session: &Session) -> Result<(), Failure> {
         Command::Role { command: Some(words) } => role::run(words, session).await,
         Command::Check { command: Some(words) } => check::run(words, session).await,
         Command::Downgrade { command: Some(words) } => member::downgrade(words, session).await,
+        Command::History(words) => past::history(words, session).await,
+        Command::Diff(words) => past::diff(words, session).await,
+        Command::Undo(words) => past::undo_to_revision(words, session).await,
         Command::Top(words) => top::top(words, session).await,
         Command::Migrate(asked) => migrate::migrate(asked, session).await,
         // `run` has answered these commands, and groups without a subcommand.

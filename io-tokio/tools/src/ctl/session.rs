@@ -16,10 +16,10 @@ use crate::command_line::format::Format;
 use crate::command_line::{Failure, environment};
 
 /// The global flags, and what a command needs to know about how they were set.
-pub(super) struct Session {
+pub(crate) struct Session {
     pub(super) globals: Globals,
     /// Whether `--command-timeout` was set explicitly.
-    pub(super) is_timeout_given: bool,
+    pub(crate) is_timeout_given: bool,
     /// Whether the last word is `--`, without anything after it.
     pub(super) ends_in_separator: bool,
     /// A flag for a file that was given an empty value.
@@ -30,7 +30,7 @@ pub(super) struct Session {
 
 impl Session {
     /// Merges the flags with the environment, and prints warnings about it to standard error.
-    pub(super) fn new(
+    pub(crate) fn new(
         root: &clap::Command,
         matches: &ArgMatches,
         words: &[OsString],
@@ -58,7 +58,7 @@ impl Session {
     }
 
     /// Connects to the servers in `--endpoints`.
-    pub(super) async fn client(&self) -> Result<Client, Failure> {
+    pub(crate) async fn client(&self) -> Result<Client, Failure> {
         let endpoints = self.endpoints().await?;
         self.check()?;
         self.client_at(&endpoints).await
@@ -89,7 +89,7 @@ impl Session {
     }
 
     /// Connects and makes one call.
-    pub(super) async fn ask<R>(
+    pub(crate) async fn ask<R>(
         &self,
         within: Option<Duration>,
         repeat: Repeat,
@@ -99,7 +99,7 @@ impl Session {
     }
 
     /// The time limit of short commands.
-    pub(super) fn within(&self) -> Option<Duration> {
+    pub(crate) fn within(&self) -> Option<Duration> {
         Some(self.globals.command_timeout)
     }
 

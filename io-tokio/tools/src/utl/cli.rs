@@ -150,6 +150,22 @@ pub(super) struct Restore {
     /// Snapshot file.
     #[arg(value_name = "filename")]
     pub(super) file: PathBuf,
+    #[command(flatten)]
+    pub(super) destination: Destination,
+    /// Do not verify the checksum; copied database files have none.
+    #[arg(long)]
+    pub(super) skip_hash_check: bool,
+    /// Number to add to the newest revision.
+    #[arg(long, default_value_t = 0)]
+    pub(super) bump_revision: u64,
+    /// Mark all older revisions as compacted; required with --bump-revision.
+    #[arg(long)]
+    pub(super) mark_compacted: bool,
+}
+
+/// The member that a restore creates.
+#[derive(Args, Debug)]
+pub(crate) struct Destination {
     /// New data directory; named after the member if not given.
     #[arg(long, default_value = "")]
     pub(super) data_dir: String,
@@ -168,16 +184,7 @@ pub(super) struct Restore {
     /// Name of this member.
     #[arg(long, default_value = "default")]
     pub(super) name: String,
-    /// Do not verify the checksum; copied database files have none.
-    #[arg(long)]
-    pub(super) skip_hash_check: bool,
     /// Accepted and ignored: no file is mapped into memory.
     #[arg(long, default_value_t = 10 << 30)]
     pub(super) initial_memory_map_size: u64,
-    /// Number to add to the newest revision.
-    #[arg(long, default_value_t = 0)]
-    pub(super) bump_revision: u64,
-    /// Mark all older revisions as compacted; required with --bump-revision.
-    #[arg(long)]
-    pub(super) mark_compacted: bool,
 }

@@ -38,6 +38,10 @@ use quorate_core::error::StorageFault;
 use quorate_io_tokio::cli::Called;
 use quorate_io_tokio::version;
 
+pub(crate) use cli::Destination;
+pub(crate) use restore::{NewMember, raise};
+pub(crate) use save::save_rows;
+
 use cli::{Arguments, Command, Snapshot};
 
 use crate::command_line::format::Format;

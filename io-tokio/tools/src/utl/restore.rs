@@ -34,7 +34,7 @@ use quorate_io_tokio::disk::recovery::{self, InitialData};
 use quorate_io_tokio::disk::{DataDir, MemberIdentity};
 use quorate_proto::raftpb::ConfState;
 
-use super::cli::Restore;
+use super::cli::{Destination, Restore};
 use super::{Failure, source};
 
 /// Restores a snapshot.
@@ -46,8 +46,7 @@ pub(super) fn restore(
     if (flags.bump_revision > 0) != flags.mark_compacted {
         return Err(Failure::words("--mark-compacted required if --revision-bump > 0"));
     }
-    let cluster = check_cluster(flags)?;
-    let (data_dir, wal_dir) = places(flags, called)?;
+    let member = NewMember::check(&flags.destination, called)?;
     let file = source::open(&flags.file, timeout)?;
     check_hash(&file, flags.skip_hash_check)?;
     let about = |failure: Failure| Failure {
@@ -55,32 +54,74 @@ pub(super) fn restore(
         ..failure
     };
     source::check_known(&file).map_err(about)?;
-    let metadata = metadata_of(&cluster.peers);
-    let writes = amend(&file, &cluster.peers, &metadata, flags.bump_revision)?;
-    let rows: Arc<dyn StateRead> = Arc::new(Overlay::new(Arc::new(file), writes));
-    let config = Config { member: cluster.member, cluster: cluster.cluster, ..Config::default() };
-    source::check_rows(&config, &rows)?;
-
-    let dir = DataDir::open_with_wal(&data_dir, &wal_dir)?;
-    let identity = MemberIdentity { member: cluster.member, cluster: cluster.cluster };
-    let vote = cluster.peers.first().map_or(0, |peer| peer.id.get());
-    let hard_state = HardState { term: metadata.term, vote, commit: metadata.index };
-    let entries = Vec::new();
-    let data = InitialData { identity, rows, metadata, entries, hard_state };
-    // The directory was empty, and another attempt needs it so.
-    recovery::begin(&dir, data).inspect_err(|_| _ = std::fs::remove_dir_all(dir.member()))?;
-    eprintln!(
-        "restored snapshot {} to {}: added member {} to cluster {}",
-        flags.file.display(),
-        data_dir.display(),
-        cluster.member,
-        cluster.cluster
-    );
+    let raised = match flags.bump_revision {
+        0 => Vec::new(),
+        bump => raise(newest_revision(&file)?, bump)?,
+    };
+    let rows = member.rows(Arc::new(Overlay::new(Arc::new(file), raised)))?;
+    let Bootstrap { member: id, cluster, .. } = member.cluster;
+    source::check_rows(&Config { member: id, cluster, ..Config::default() }, &rows)?;
+    eprintln!("restored snapshot {} to {}", flags.file.display(), member.create(rows)?);
     Ok(String::new())
 }
 
+/// The member of a new cluster that a restore creates.
+pub(crate) struct NewMember {
+    cluster: Bootstrap,
+    data_dir: PathBuf,
+    wal_dir: PathBuf,
+}
+
+impl NewMember {
+    /// Validates the flags; writes nothing.
+    pub(crate) fn check(flags: &Destination, called: Called) -> Result<Self, Failure> {
+        let cluster = check_cluster(flags)?;
+        let (data_dir, wal_dir) = places(flags, called)?;
+        Ok(Self { cluster, data_dir, wal_dir })
+    }
+
+    /// Whether its cluster has other members.
+    pub(crate) fn has_peers(&self) -> bool {
+        self.cluster.peers.len() > 1
+    }
+
+    /// Its rows: those of a snapshot, with the new cluster's members and position.
+    pub(crate) fn rows(&self, old: Arc<dyn StateRead>) -> Result<Arc<dyn StateRead>, Failure> {
+        let mut writes = Vec::new();
+        for table in [Table::Members, Table::MembersRemoved] {
+            let gone = source::keys(&*old, table)?.into_iter();
+            writes.extend(gone.map(|key| Write { table, key, value: None }));
+        }
+        writes.extend(self.cluster.peers.iter().map(|peer| {
+            let record = MemberRecord {
+                id: peer.id.get(),
+                peer_urls: peer.peer_urls.clone(),
+                name: peer.name.clone(),
+                ..MemberRecord::default()
+            };
+            record.row()
+        }));
+        writes.extend(encode_metadata(&metadata_of(&self.cluster.peers)));
+        Ok(Arc::new(Overlay::new(old, writes)))
+    }
+
+    /// Writes its directory with [these rows](Self::rows). Returns where and who it is, in words.
+    pub(crate) fn create(&self, rows: Arc<dyn StateRead>) -> Result<String, Failure> {
+        let Bootstrap { member, cluster, ref peers, .. } = self.cluster;
+        let dir = DataDir::open_with_wal(&self.data_dir, &self.wal_dir)?;
+        let (identity, metadata) = (MemberIdentity { member, cluster }, metadata_of(peers));
+        let vote = peers.first().map_or(0, |peer| peer.id.get());
+        let hard_state = HardState { term: metadata.term, vote, commit: metadata.index };
+        let entries = Vec::new();
+        let data = InitialData { identity, rows, metadata, entries, hard_state };
+        // The directory was empty, and another attempt needs it so.
+        recovery::begin(&dir, data).inspect_err(|_| _ = std::fs::remove_dir_all(dir.member()))?;
+        Ok(format!("{}: added member {member} to cluster {cluster}", self.data_dir.display()))
+    }
+}
+
 /// Validates the flags as a server does that starts a new cluster.
-fn check_cluster(flags: &Restore) -> Result<Bootstrap, Failure> {
+fn check_cluster(flags: &Destination) -> Result<Bootstrap, Failure> {
     let words = [
         format!("--name={}", flags.name),
         format!("--initial-cluster={}", flags.initial_cluster),
@@ -96,7 +137,7 @@ fn check_cluster(flags: &Restore) -> Result<Bootstrap, Failure> {
 }
 
 /// Returns the directories of data and log, which must not hold anything yet.
-fn places(flags: &Restore, called: Called) -> Result<(PathBuf, PathBuf), Failure> {
+fn places(flags: &Destination, called: Called) -> Result<(PathBuf, PathBuf), Failure> {
     let data_dir = match flags.data_dir.as_str() {
         "" => PathBuf::from(called.data_dir(&flags.name)),
         given => PathBuf::from(given),
@@ -137,38 +178,14 @@ fn metadata_of(peers: &[Peer]) -> SnapshotMetadata {
     }
 }
 
-/// The rows that differ from the snapshot.
-fn amend(
-    file: &BoltFile,
-    peers: &[Peer],
-    metadata: &SnapshotMetadata,
-    bump: u64,
-) -> Result<Vec<Write>, Failure> {
-    let mut writes = Vec::new();
-    for table in [Table::Members, Table::MembersRemoved] {
-        let gone = source::keys(file, table)?.into_iter();
-        writes.extend(gone.map(|key| Write { table, key, value: None }));
-    }
-    writes.extend(peers.iter().map(|peer| {
-        let record = MemberRecord {
-            id: peer.id.get(),
-            peer_urls: peer.peer_urls.clone(),
-            name: peer.name.clone(),
-            ..MemberRecord::default()
-        };
-        record.row()
-    }));
-    writes.extend(encode_metadata(metadata));
-    if bump > 0 {
-        let newest = newest_revision(file)?;
-        let bumped = i64::try_from(bump).ok().and_then(|bump| newest.checked_add(bump));
-        let main = bumped
-            .ok_or_else(|| Failure::words("--bump-revision is too large; set a smaller number"))?;
-        let row = RowKey { at: RevisionKey::first_of(main), is_tombstone: false };
-        writes.push(Write { table: Table::Key, key: row.encode(), value: Some(Bytes::new()) });
-        writes.push(meta::encode_revision(meta::SCHEDULED_COMPACT, main));
-    }
-    Ok(writes)
+/// The rows that raise a store's revision from `newest`, and mark all older ones as compacted.
+pub(crate) fn raise(newest: i64, bump: u64) -> Result<Vec<Write>, Failure> {
+    let raised = i64::try_from(bump).ok().and_then(|bump| newest.checked_add(bump));
+    let main = raised
+        .ok_or_else(|| Failure::words("--bump-revision is too large; set a smaller number"))?;
+    let row = RowKey { at: RevisionKey::first_of(main), is_tombstone: false };
+    let record = Write { table: Table::Key, key: row.encode(), value: Some(Bytes::new()) };
+    Ok(vec![record, meta::encode_revision(meta::SCHEDULED_COMPACT, main)])
 }
 
 fn newest_revision(file: &BoltFile) -> Result<i64, StorageFault> {

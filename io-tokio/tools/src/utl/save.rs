@@ -5,11 +5,12 @@
 //! so the snapshot has everything that the member acknowledged; its data stays as it is.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::Config;
 use quorate_core::schema::stored_metadata;
-use quorate_core::storage::LogRead as _;
+use quorate_core::storage::{LogRead as _, StateRead};
 use quorate_io_tokio::bolt::BoltSnapshot;
 use quorate_io_tokio::bootstrap::replay::replay;
 use quorate_io_tokio::disk::{MemberIdentity, wal};
@@ -30,12 +31,17 @@ pub(super) fn save(
     let (MemberIdentity { member, cluster }, log, _) = wal::read(dir.wal(), &stored)?;
     let config = Config { member, cluster, ..Config::default() };
     let replayed = replay(&config, (&stored, rows), &log.load(&stored)?).map_err(Failure::new)?;
-    let mut file = PartFile::create(path).map_err(Failure::new)?;
-    for piece in BoltSnapshot::measure(&replayed.rows)?.with_checksum() {
-        file.write(&piece?).map_err(Failure::new)?;
-    }
-    file.complete().map_err(Failure::new)?;
+    save_rows(path, &replayed.rows)?;
     let ((index, term), revision) = (replayed.last, replayed.view.kv.revision());
     eprintln!("saved member {member} at term {term}, entry {index}, revision {revision}");
     Ok(format!("Snapshot saved at {}\n", path.display()))
+}
+
+/// Writes a snapshot file with these rows.
+pub(crate) fn save_rows(path: &Path, rows: &Arc<dyn StateRead>) -> Result<(), Failure> {
+    let mut file = PartFile::create(path).map_err(Failure::new)?;
+    for piece in BoltSnapshot::measure(rows)?.with_checksum() {
+        file.write(&piece?).map_err(Failure::new)?;
+    }
+    file.complete().map_err(Failure::new)
 }

@@ -32,9 +32,12 @@ fn arguments_are_parsed_as_by_etcdutl() {
         let Command::Snapshot { command: Snapshot::Restore(flags) } = words.command else {
             panic!("{text}");
         };
-        assert_eq!((flags.name.as_str(), flags.data_dir.as_str()), ("a", "d"));
+        assert_eq!(
+            (flags.destination.name.as_str(), flags.destination.data_dir.as_str()),
+            ("a", "d")
+        );
         assert!(flags.skip_hash_check && !flags.mark_compacted);
-        assert_eq!(flags.initial_cluster, "default=http://localhost:2380");
+        assert_eq!(flags.destination.initial_cluster, "default=http://localhost:2380");
     }
     assert_eq!(words("version --timeout=1m30s").unwrap().timeout, Duration::from_secs(90));
     for text in ["", "defrag", "hashkv", "migrate --data-dir d", "hashkv --nope f", "nope"] {

@@ -35,6 +35,9 @@ impl Row {
 
 /// Flags that etcd does not have, that end the program, or that ask other servers.
 pub(super) const NOT_COMPARED: &[&str] = &[
+    "backup-key-file",
+    "backup-retention",
+    "backup-url",
     "client-cert-allowed-cn",
     "config-file",
     "console",

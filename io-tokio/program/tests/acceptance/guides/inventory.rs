@@ -130,11 +130,15 @@ fn flags_of_the_comparison_exist() {
 }
 
 /// Help whose flags the text mentions without a command.
-const HELP: [&str; 14] = [
+const HELP: [&str; 18] = [
     "--help",
+    "backup restore --help",
+    "backup undo --help",
+    "backup verify --help",
     "bench options",
     "bench range --help",
     "ctl check perf --help",
+    "ctl diff --help",
     "ctl make-mirror --help",
     "ctl member add --help",
     "ctl migrate --help",

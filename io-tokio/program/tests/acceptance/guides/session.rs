@@ -36,8 +36,12 @@ const BEGIN: &str = "=== command ";
 /// Printed after each command, with its exit code.
 const END: &str = "=== exit code ";
 /// Commands that a reader repeats while the cluster is not ready for them.
-const REPEATED: [&str; 3] =
-    ["quorate ctl endpoint health", "quorate ctl member ", "quorate ctl migrate"];
+const REPEATED: [&str; 4] = [
+    "quorate backup verify",
+    "quorate ctl endpoint health",
+    "quorate ctl member ",
+    "quorate ctl migrate",
+];
 /// The beginning of each session. Descriptor 3 tells it when to go on.
 const PREAMBLE: &str = "\
 exec 3<&0 </dev/null

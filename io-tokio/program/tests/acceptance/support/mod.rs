@@ -28,6 +28,7 @@ pub(crate) mod pki;
 pub(crate) mod python;
 pub(crate) mod reference_etcd;
 pub(crate) mod round;
+pub(crate) mod s3;
 pub(crate) mod secured;
 pub(crate) mod terminal;
 pub(crate) mod wal;

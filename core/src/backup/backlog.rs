@@ -1,0 +1,213 @@
+//! The segments that the bucket does not have yet: uploaded oldest first, one at a time.
+//!
+//! ```text
+//!   cut --> in memory --uploaded--> gone
+//!               '--late--> on the disk --uploaded--> gone
+//!                               '--no room--> all are dropped: a gap
+//! ```
+//!
+//! A member uploads its backlog whether it leads or not, also after a restart. Once there is a gap,
+//! only the newest segment is kept until the bucket is back: the others would have no base.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::string::ToString;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use super::bucket::{Fault, Object};
+use super::change::Body;
+use super::job::Work;
+use super::machine::Event;
+use super::name::Name;
+use crate::time::{Duration, Time};
+
+/// Time after which a segment that is not uploaded goes to the disk.
+const LATE: Duration = Duration::from_secs(1);
+/// Time between uploads that fail.
+const RETRY: Duration = Duration::from_millis(500);
+/// In full segments: the memory above which segments go to the disk at once, the memory above which
+/// they are dropped, and the most disk space.
+const MEMORY_AIM: u64 = 4;
+const MEMORY_MAX: u64 = 16;
+const DISK_MAX: u64 = 1_024;
+/// The most segments on the disk: those of two days.
+const SAVED_MAX: usize = 200_000;
+
+/// A segment in memory.
+struct Held {
+    name: Name,
+    body: Arc<Body>,
+    bytes: u64,
+    /// When its first change was applied, and when it was cut.
+    since: Time,
+    cut_at: Time,
+}
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Backlog {
+    segment_bytes: u64,
+    held: VecDeque<Held>,
+    /// Segments on the disk, with their sizes and the times of their first changes.
+    saved: BTreeMap<Name, (u64, Time)>,
+    saved_bytes: u64,
+    discards: Vec<Name>,
+    has_searched: bool,
+    is_disk_busy: bool,
+    is_uploading: bool,
+    /// After an upload has failed: the time of the next one.
+    retry_at: Option<Time>,
+    has_given_up: bool,
+    /// The newest segment that was dropped since the machine last looked.
+    pub(super) dropped: Option<Name>,
+    pub(super) events: Vec<Event>,
+}
+
+impl Backlog {
+    pub(super) fn new(segment_bytes: u64) -> Self {
+        Self { segment_bytes, ..Self::default() }
+    }
+
+    pub(super) fn push(&mut self, now: Time, since: Time, name: Name, body: Body, bytes: u64) {
+        let is_full = self.held_bytes() > MEMORY_MAX * self.segment_bytes;
+        self.held.push_back(Held { name, body: Arc::new(body), bytes, since, cut_at: now });
+        if is_full || self.has_given_up {
+            self.give_up("changes come faster than bucket and disk take them");
+        }
+    }
+
+    /// Drops all segments but the newest one in memory, whose upload tells when the bucket is back.
+    pub(super) fn give_up(&mut self, why: &str) {
+        let older = self.held.len().saturating_sub(1);
+        let saved = core::mem::take(&mut self.saved);
+        let held = self.held.drain(..older).map(|it| it.name);
+        let Some(newest) = saved.keys().copied().chain(held).max_by_key(Name::index) else {
+            return;
+        };
+        self.saved_bytes = 0;
+        self.discards.extend(saved.into_keys());
+        self.drop_until(newest, why);
+        self.has_given_up = true;
+    }
+
+    fn drop_until(&mut self, name: Name, why: &str) {
+        self.dropped = self.dropped.into_iter().chain([name]).max_by_key(Name::index);
+        if !self.has_given_up {
+            self.events.push(Event::Gap { why: why.to_string() });
+        }
+    }
+
+    /// Whether the last upload failed.
+    pub(super) fn is_failing(&self) -> bool {
+        self.retry_at.is_some()
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.held_bytes() + self.saved_bytes
+    }
+
+    /// When the oldest change that waits was applied.
+    pub(super) fn since(&self) -> Option<Time> {
+        let saved = self.saved.values().next().map(|(_, since)| *since);
+        saved.into_iter().chain(self.held.front().map(|it| it.since)).min()
+    }
+
+    fn held_bytes(&self) -> u64 {
+        self.held.iter().map(|it| it.bytes).sum()
+    }
+
+    pub(super) fn poll_upload(&mut self, now: Time) -> Option<Work> {
+        if self.is_uploading || !self.has_searched || self.retry_at.is_some_and(|at| now < at) {
+            return None;
+        }
+        let saved = self.saved.keys().next().map(|name| Work::Upload(*name, None));
+        let held = || self.held.front().map(|it| Work::Upload(it.name, Some(Arc::clone(&it.body))));
+        let work = saved.or_else(held);
+        self.is_uploading = work.is_some();
+        work
+    }
+
+    /// `is_urgent`: the process is about to end.
+    pub(super) fn poll_disk(&mut self, now: Time, is_urgent: bool) -> Option<Work> {
+        if self.is_disk_busy {
+            return None;
+        }
+        let work = if !self.has_searched {
+            Work::FindBacklog
+        } else if !self.discards.is_empty() {
+            Work::Discard(core::mem::take(&mut self.discards))
+        } else {
+            let is_urgent = is_urgent || self.held_bytes() > MEMORY_AIM * self.segment_bytes;
+            let is_due = |it: &&Held| !self.has_given_up && (is_urgent || it.cut_at + LATE <= now);
+            let oldest = self.held.front().filter(is_due)?;
+            Work::Save(oldest.name, Arc::clone(&oldest.body))
+        };
+        self.is_disk_busy = true;
+        Some(work)
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Time> {
+        let may_save = !self.is_disk_busy && !self.has_given_up;
+        let save = self.held.front().filter(|_| may_save).map(|it| it.cut_at + LATE);
+        let may_upload = self.has_searched && !self.is_uploading && self.since().is_some();
+        save.into_iter().chain(self.retry_at.filter(|_| may_upload)).min()
+    }
+
+    pub(super) fn on_uploaded(&mut self, now: Time, name: Name, result: &Result<u64, Fault>) {
+        self.is_uploading = false;
+        match result {
+            Ok(_) => {
+                self.has_given_up = false;
+                self.events.extend(self.retry_at.take().map(|_| Event::Resumed));
+            }
+            // It was uploaded from the disk, and may have been dropped meanwhile.
+            Err(fault @ Fault::Damaged(..)) => self.drop_until(name, &fault.to_string()),
+            Err(fault) => {
+                if self.retry_at.replace(now + RETRY).is_none() {
+                    self.events
+                        .push(Event::Failed { what: "upload changes", fault: fault.clone() });
+                }
+                return;
+            }
+        }
+        self.held.retain(|it| it.name != name);
+        if let Some((bytes, _)) = self.saved.remove(&name) {
+            self.saved_bytes -= bytes;
+            self.discards.push(name);
+        }
+    }
+
+    pub(super) fn on_found(&mut self, now: Time, found: Result<Vec<Object>, Fault>) {
+        (self.is_disk_busy, self.has_searched) = (false, true);
+        match found {
+            Ok(objects) => objects.iter().for_each(|it| self.note_saved(it.name, it.bytes, now)),
+            Err(fault) => self.events.push(Event::Failed { what: "read the backlog", fault }),
+        }
+    }
+
+    pub(super) fn on_saved(&mut self, name: Name, result: Result<u64, Fault>) {
+        self.is_disk_busy = false;
+        match (result, self.held.pop_front_if(|it| it.name == name)) {
+            (Ok(bytes), Some(held)) => self.note_saved(name, bytes, held.since),
+            // It was uploaded or dropped meanwhile.
+            (_, None) => self.discards.push(name),
+            (Err(fault), Some(_)) => {
+                self.drop_until(name, &fault.to_string());
+                self.has_given_up = true;
+                self.give_up("");
+            }
+        }
+        if self.saved_bytes > DISK_MAX * self.segment_bytes || self.saved.len() > SAVED_MAX {
+            self.give_up("the backlog has reached its largest size");
+        }
+    }
+
+    pub(super) fn on_discarded(&mut self) {
+        self.is_disk_busy = false;
+    }
+
+    fn note_saved(&mut self, name: Name, bytes: u64, since: Time) {
+        let replaced = self.saved.insert(name, (bytes, since));
+        self.saved_bytes = self.saved_bytes + bytes - replaced.map_or(0, |(bytes, _)| bytes);
+    }
+}

@@ -1,0 +1,76 @@
+//! Divides a snapshot of the store into the parts of a base.
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::ops::ControlFlow;
+
+use bytes::Bytes;
+
+use super::change::{Body, Row};
+use super::name::{Kind, Name, Point, Timeline};
+use crate::error::StorageFault;
+use crate::storage::{StateRead, Table};
+
+/// A base that is being written. A copy makes the same next part, so a part can be sent again.
+#[derive(Clone)]
+pub(super) struct BaseWriter {
+    snapshot: Arc<dyn StateRead>,
+    timeline: Timeline,
+    pub(super) point: Point,
+    attempt: u32,
+    follows_gap: bool,
+    number: u32,
+    /// The tables that are left, the next one last.
+    tables: Vec<Table>,
+    /// The next key of that table.
+    from: Vec<u8>,
+    /// The space that its parts take so far.
+    pub(super) stored_bytes: u64,
+}
+
+impl BaseWriter {
+    pub(super) fn new(
+        snapshot: Arc<dyn StateRead>,
+        timeline: Timeline,
+        point: Point,
+        attempt: u32,
+        follows_gap: bool,
+    ) -> Self {
+        // Records come last, so that a restore knows all else before it streams them.
+        let others = Table::OF_ETCD.into_iter().rev().filter(|table| *table != Table::Key);
+        let tables = [Table::Key].into_iter().chain(others).collect();
+        let (number, from, stored_bytes) = (0, Vec::new(), 0);
+        Self { snapshot, timeline, point, attempt, follows_gap, number, tables, from, stored_bytes }
+    }
+
+    pub(super) fn is_finished(&self) -> bool {
+        self.tables.is_empty()
+    }
+
+    /// Reads the next part, which ends with the row that reaches `bytes_aim`.
+    pub(super) fn next_part(&mut self, bytes_aim: u64) -> Result<(Name, Body), StorageFault> {
+        let (mut rows, mut bytes, mut next) = (Vec::new(), 0, None);
+        while let Some(&table) = self.tables.last() {
+            self.snapshot.scan(table, &self.from, &[], &mut |key, value| {
+                if bytes >= bytes_aim {
+                    next = Some(key.to_vec());
+                    return ControlFlow::Break(());
+                }
+                let (key, value) = (Bytes::copy_from_slice(key), Some(value.clone()));
+                let row = Row { table: table as u32, key, value };
+                bytes += row.bytes();
+                rows.push(row);
+                ControlFlow::Continue(())
+            })?;
+            self.from = next.clone().unwrap_or_default();
+            if next.is_some() {
+                break;
+            }
+            self.tables.pop();
+        }
+        let Self { timeline, point: last, attempt, follows_gap, number, .. } = *self;
+        let kind = Kind::Part { attempt, follows_gap, number, is_last: self.is_finished() };
+        self.number += 1;
+        Ok((Name { timeline, last, kind }, Body { rows, changes: Vec::new() }))
+    }
+}

@@ -1,0 +1,241 @@
+//! Finds the spans of a timeline in a list of its objects.
+//!
+//! Segments of one leader join by their names. Where a new leader's first segment overlaps those
+//! of the last one, it is read, to see whether it has the position at which they end.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use super::bucket::{BucketRead, Fault, Object};
+use super::change::Body;
+use super::name::{Kind, Name, Point, Position};
+use super::restore::Route;
+
+/// A base with all its parts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Base {
+    /// The entry after which it was taken.
+    pub point: Point,
+    /// Its parts, in order.
+    pub parts: Vec<Object>,
+}
+
+/// Entries without a gap, each of which can be restored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Span {
+    /// Oldest first, and at least one.
+    pub bases: Vec<Base>,
+    /// The segments after the first base, in order.
+    pub segments: Vec<Object>,
+}
+
+/// The state that a user asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Target {
+    /// The last one.
+    Newest,
+    /// The last one with this revision.
+    Revision(i64),
+    /// The one at this time, in milliseconds since 1970.
+    Time(u64),
+}
+
+/// The content of one timeline.
+#[derive(Clone, Debug, Default)]
+pub struct Catalog {
+    /// Its spans, the newest last.
+    pub spans: Vec<Span>,
+    /// All its objects, by index.
+    pub objects: Vec<Object>,
+    /// Parts that bases lack although their last part is there, and segments that were read and
+    /// are damaged.
+    pub faults: Vec<Fault>,
+}
+
+impl Target {
+    /// Whether the target is at this point or after it.
+    pub const fn admits(self, point: Point) -> bool {
+        match self {
+            Self::Newest => true,
+            Self::Revision(revision) => point.revision <= revision,
+            Self::Time(time_ms) => point.time_ms <= time_ms,
+        }
+    }
+}
+
+impl Span {
+    /// The oldest point that can be restored.
+    pub fn first(&self) -> Point {
+        self.bases[0].point
+    }
+
+    /// The newest one.
+    pub fn last(&self) -> Point {
+        self.end().name.last
+    }
+
+    fn end(&self) -> &Object {
+        self.segments.last().unwrap_or(&self.bases[0].parts[0])
+    }
+
+    /// Whether the gap before it is one that the cluster has recorded.
+    pub fn follows_gap(&self) -> bool {
+        matches!(self.bases[0].parts[0].name.kind, Kind::Part { follows_gap: true, .. })
+    }
+
+    /// The objects that lead from one of its bases to the target.
+    pub fn route(&self, base: &Base, target: Target) -> Route {
+        let later = self.segments.iter().filter(|it| it.name.index() > base.point.position.index);
+        let mut segments = Vec::new();
+        for segment in later {
+            segments.push(*segment);
+            if !target.admits(segment.name.last) {
+                break;
+            }
+        }
+        Route { base: base.clone(), segments, target }
+    }
+}
+
+impl Catalog {
+    /// Finds the spans among the objects of one timeline.
+    pub fn load(bucket: &dyn BucketRead, mut objects: Vec<Object>) -> Result<Self, Fault> {
+        objects.sort_unstable();
+        let mut faults = Vec::new();
+        let bases = complete_bases(&objects, &mut faults);
+        let mut walk = Walk { bucket, objects: &objects, starts: BTreeMap::new(), faults };
+        for object in &objects {
+            if let Some(after) = object.name.after() {
+                walk.starts.entry(after).or_default().push(*object);
+            }
+        }
+        let mut spans: Vec<Span> = Vec::new();
+        let mut ends: BTreeMap<Position, usize> = BTreeMap::new();
+        for base in bases {
+            let (mut at, mut segments) = (base.point.position, Vec::new());
+            while !ends.contains_key(&at)
+                && let Some(next) = walk.next(at)?
+            {
+                at = next.name.last.position;
+                segments.push(next);
+            }
+            if let Some(&span) = ends.get(&at) {
+                spans[span].bases.push(base);
+                continue;
+            }
+            let reached = segments.iter().map(|it| it.name.last).chain([base.point]);
+            ends.extend(reached.map(|point| (point.position, spans.len())));
+            spans.push(Span { bases: alloc::vec![base], segments });
+        }
+        let ends_later = |a: usize, b: usize| match votes(spans[b].end(), spans[a].end()) {
+            2.. => b,
+            _ => a,
+        };
+        if let Some(newest) = (0..spans.len()).reduce(ends_later) {
+            spans[newest..].rotate_left(1);
+        }
+        let faults = walk.faults;
+        Ok(Self { spans, objects, faults })
+    }
+
+    /// The span in which an object ends at this position.
+    pub(super) fn span_of(&self, position: Position) -> Option<&Span> {
+        let has_it = |span: &&Span| {
+            span.first().position == position
+                || span.segments.iter().any(|it| it.name.last.position == position)
+        };
+        self.spans.iter().find(has_it)
+    }
+
+    /// The first object that is newer than all spans: something before it is missing.
+    pub fn stranded(&self) -> Option<&Object> {
+        let Some(end) = self.spans.last().map(Span::end) else { return self.objects.first() };
+        // The parts of a base that is being written say nothing.
+        let is_newer = |it: &&Object| {
+            let is_whole = !matches!(it.name.kind, Kind::Part { is_last: false, .. });
+            is_whole && it.name.index() > end.name.index() && votes(it, end) >= 2
+        };
+        self.objects.iter().find(is_newer)
+    }
+
+    /// The objects that a restore reads. `None` if no span has the target, or if the newest state
+    /// is asked for and is [stranded](Self::stranded).
+    pub fn route(&self, target: Target) -> Option<Route> {
+        let is_complete = self.stranded().is_none();
+        self.spans.iter().rev().enumerate().find_map(|(age, span)| {
+            // An idle cluster writes nothing, so its last state also holds for later times.
+            let is_open = age == 0 && is_complete;
+            let is_reached = match target {
+                Target::Newest => is_open,
+                Target::Revision(revision) => revision <= span.last().revision,
+                Target::Time(time_ms) => is_open || time_ms <= span.last().time_ms,
+            };
+            let base = span.bases.iter().rfind(|base| is_reached && target.admits(base.point))?;
+            Some(span.route(base, target))
+        })
+    }
+}
+
+/// Counts the signs that `a` is newer than `b`. Each can mislead by itself: a recovery sets the
+/// index back, a member's clock may be wrong, and a backlog is stored late.
+fn votes(a: &Object, b: &Object) -> u8 {
+    u8::from(a.name.index() > b.name.index())
+        + u8::from(a.name.last.time_ms >= b.name.last.time_ms)
+        + u8::from(a.stored_ms >= b.stored_ms)
+}
+
+/// The bases that have all their parts, by index.
+fn complete_bases(objects: &[Object], faults: &mut Vec<Fault>) -> Vec<Base> {
+    let mut bases = Vec::new();
+    for (end, object) in objects.iter().enumerate() {
+        let Kind::Part { attempt, follows_gap, number, is_last: true } = object.name.kind else {
+            continue;
+        };
+        let part = |number| {
+            let kind = Kind::Part { attempt, follows_gap, number, is_last: false };
+            let name = Name { kind, ..object.name };
+            let found = objects[..end].binary_search_by_key(&name, |it| it.name);
+            found.map(|at| objects[at]).map_err(|_| Fault::Damaged(name, "it is missing".into()))
+        };
+        match (0..number).map(part).chain([Ok(*object)]).collect() {
+            Ok(parts) => bases.push(Base { point: object.name.last, parts }),
+            Err(fault) => faults.push(fault),
+        }
+    }
+    bases
+}
+
+/// Follows segments from one position to the next.
+struct Walk<'a> {
+    bucket: &'a dyn BucketRead,
+    objects: &'a [Object],
+    starts: BTreeMap<Position, Vec<Object>>,
+    faults: Vec<Fault>,
+}
+
+impl Walk<'_> {
+    /// The segment with the entry after `at`. Of several, the earliest has the best times: members
+    /// that catch up apply entries late.
+    fn next(&mut self, at: Position) -> Result<Option<Object>, Fault> {
+        if let Some(exact) = self.starts.get(&at) {
+            return Ok(exact.iter().min_by_key(|it| it.name.last.time_ms).copied());
+        }
+        let later = self.objects.partition_point(|it| it.name.index() <= at.index);
+        let overlaps = |it: &&Object| it.name.after().is_some_and(|after| after.index < at.index);
+        let mut overlapping: Vec<&Object> = self.objects[later..].iter().filter(overlaps).collect();
+        overlapping.sort_by_key(|it| it.name.last.time_ms);
+        for object in overlapping {
+            let name = &object.name;
+            match self.bucket.get_one(name).and_then(|bytes| Body::parse(name, bytes)) {
+                Ok(body) if body.changes.iter().any(|change| change.after() == at) => {
+                    return Ok(Some(*object));
+                }
+                Ok(_) => {}
+                Err(fault) if self.faults.contains(&fault) => {}
+                Err(fault @ Fault::Damaged(..)) => self.faults.push(fault),
+                Err(fault) => return Err(fault),
+            }
+        }
+        Ok(None)
+    }
+}

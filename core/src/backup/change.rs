@@ -1,0 +1,133 @@
+//! The content of objects, as protocol buffers.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use prost::Message;
+
+use super::bucket::Fault;
+use super::name::{Name, Point, Position};
+use crate::schema::RowKey;
+use crate::storage::{Table, Write};
+
+/// The largest body. Only a single entry that deletes millions of keys comes near it.
+pub const BODY_BYTES_MAX: usize = 1 << 30;
+
+/// An object: a segment has only changes, a part of a base only rows.
+#[derive(Clone, PartialEq, Message)]
+pub struct Body {
+    /// Consecutive entries.
+    #[prost(message, repeated, tag = "1")]
+    pub changes: Vec<Change>,
+    /// Rows of a base: those of all other tables come before the records of keys.
+    #[prost(message, repeated, tag = "2")]
+    pub rows: Vec<Row>,
+}
+
+/// The effect of one entry.
+#[derive(Clone, PartialEq, Message)]
+pub struct Change {
+    /// The entry's index.
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    /// The digest of the position before it.
+    #[prost(fixed64, tag = "2")]
+    pub digest_before: u64,
+    /// The digest of the position after it.
+    #[prost(fixed64, tag = "3")]
+    pub digest: u64,
+    /// The revision after it.
+    #[prost(int64, tag = "4")]
+    pub revision: i64,
+    /// When it was applied, in milliseconds since 1970.
+    #[prost(uint64, tag = "5")]
+    pub time_ms: u64,
+    /// The user who asked for it; empty without authentication, and for the cluster's own entries.
+    #[prost(string, tag = "6")]
+    pub user: String,
+    /// The rows that it wrote.
+    #[prost(message, repeated, tag = "7")]
+    pub rows: Vec<Row>,
+}
+
+/// A row of the store, or its removal.
+#[derive(Clone, PartialEq, Message)]
+pub struct Row {
+    /// The number of its [`Table`].
+    #[prost(uint32, tag = "1")]
+    pub table: u32,
+    /// Its key.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: Bytes,
+    /// Its value; `None` removes it.
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub value: Option<Bytes>,
+}
+
+impl Row {
+    pub(crate) fn of(write: &Write) -> Self {
+        Self { table: write.table as u32, key: write.key.clone(), value: write.value.clone() }
+    }
+
+    /// Its place in the history and its bytes, if it is a record of a key.
+    pub fn record(&self) -> Option<(RowKey, &Bytes)> {
+        let value = self.value.as_ref().filter(|_| self.table == Table::Key as u32)?;
+        Some((RowKey::parse(&self.key).ok()?, value))
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        (size_of::<Self>() + self.key.len() + self.value.as_ref().map_or(0, Bytes::len)) as u64
+    }
+
+    fn is_valid(&self) -> bool {
+        match Table::from_number(self.table) {
+            Some(Table::Key) => self.record().is_some(),
+            Some(Table::KeyMetadata) | None => false,
+            Some(_) => true,
+        }
+    }
+}
+
+impl Change {
+    /// The position before it.
+    pub const fn after(&self) -> Position {
+        Position { index: self.index.wrapping_sub(1), digest: self.digest_before }
+    }
+
+    /// The point after it.
+    pub const fn point(&self) -> Point {
+        let position = Position { index: self.index, digest: self.digest };
+        Point { position, revision: self.revision, time_ms: self.time_ms }
+    }
+
+    /// The memory that it takes.
+    pub fn bytes(&self) -> u64 {
+        (size_of::<Self>() + self.user.len()) as u64 + self.rows.iter().map(Row::bytes).sum::<u64>()
+    }
+}
+
+impl Body {
+    /// Reads an object, and checks that it has what its name says.
+    pub fn parse(name: &Name, bytes: Bytes) -> Result<Self, Fault> {
+        let damaged = |why| Fault::Damaged(*name, why);
+        let body = Self::decode(bytes).map_err(|it| damaged(format!("it is malformed: {it}")))?;
+        let of_changes = body.changes.iter().flat_map(|change| &change.rows);
+        if !body.rows.iter().chain(of_changes).all(Row::is_valid) {
+            return Err(damaged("it has a row that this release does not know".into()));
+        }
+        let is_as_named = match name.after() {
+            None => body.changes.is_empty(),
+            Some(after) => {
+                let follows = |before, change: &Change| {
+                    (change.after() == before).then_some(change.point().position)
+                };
+                body.rows.is_empty()
+                    && body.changes.iter().try_fold(after, follows).is_some()
+                    && body.changes.last().map(Change::point) == Some(name.last)
+            }
+        };
+        is_as_named.then_some(body).ok_or_else(|| damaged("it is not what its name says".into()))
+    }
+}

@@ -1,0 +1,43 @@
+//! Continuous backup: the objects in a bucket, the machine that writes them, and their readers.
+//!
+//! ```text
+//!   State --changes--> Backup --jobs--> bucket --> Catalog --> Route --> Restore
+//!                         '--late segments--> backlog on the member's disk
+//!
+//!   entries   ....|-----|------|----|-------|        |-----|----
+//!                 base  segments    base        gap  base
+//!                 '---------- span ---------'        '--- span
+//! ```
+//!
+//! A *segment* has the rows that a run of entries wrote; a *base* has all rows after one entry. A
+//! *span* is a base and the segments that follow it without a gap: each of its entries can be
+//! restored. A *timeline* has the objects of one history of a cluster.
+//!
+//! Invariants:
+//! - An object never changes. Its name says which entries it has, so writers need no lock: all
+//!   members apply the same entries, and a reader skips those that it has seen.
+//! - Objects are joined only where index and digest agree. Entries that a cluster lost, for example
+//!   when it was recovered from one member, never mix with those that took their places.
+//! - The state never waits for the backup. A change that finds no room leaves a gap.
+//!
+//! Compression and encryption belong to the shell's [`Bucket`]. `docs/backups.md` has the format.
+
+mod backlog;
+mod base;
+mod bucket;
+mod catalog;
+mod chain;
+mod change;
+mod job;
+mod machine;
+mod name;
+mod restore;
+mod retention;
+
+pub use bucket::{Bodies, Bucket, BucketRead, Fault, Object};
+pub use catalog::{Base, Catalog, Span, Target};
+pub use change::{BODY_BYTES_MAX, Body, Change, Row};
+pub use job::{Done, Job, Worker};
+pub use machine::{Backup, Event, Input, Output, SEGMENT_BYTES, Settings, Status};
+pub use name::{Kind, Name, Point, Position, Timeline};
+pub use restore::{History, Restore, Route, raised_revision};

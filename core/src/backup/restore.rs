@@ -1,0 +1,159 @@
+//! Computes the rows of a past state from a base and segments.
+//!
+//! ```text
+//!   first pass    the base's small tables, all segments   --> leases, users, members, ...
+//!   second pass   the base's records, all segments        --> records, in order, object by object
+//! ```
+//!
+//! So the values of keys never are in memory all at once.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::bucket::{BucketRead, Fault, Object};
+use super::catalog::{Base, Target};
+use super::change::{Body, Change, Row};
+use super::name::{Name, Point};
+use crate::schema::{RowKey, meta, record};
+use crate::storage::{Rows, Table, Write};
+
+/// More revisions than a cluster makes in a day: a million each second.
+const REVISIONS_PER_DAY: i64 = 86_400 * 1_000_000;
+const DAY_MS: u64 = 86_400_000;
+
+/// The objects that lead to a target.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Route {
+    /// The base to begin with.
+    pub base: Base,
+    /// The segments after it. The last one may go beyond the target.
+    pub segments: Vec<Object>,
+    pub(super) target: Target,
+}
+
+/// The past versions of keys that a restore keeps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum History {
+    /// All that the cluster had.
+    Kept,
+    /// The caller marks them as compacted, so those that segments have replaced are left out.
+    /// Otherwise the restored store could be twice as large as the cluster's ever was.
+    Compacted,
+}
+
+/// A past state.
+#[derive(Debug)]
+pub struct Restore {
+    /// Its last entry.
+    pub point: Point,
+    /// All rows but the records of keys.
+    pub rows: Rows,
+    /// The objects with its records, and for each the last entry that earlier ones have.
+    sources: Vec<(Name, u64)>,
+    /// With [`History::Compacted`], the last record of each key that segments have changed.
+    newest: BTreeMap<Bytes, RowKey>,
+}
+
+impl Route {
+    /// Visits each change after the base up to the target once, with the name of its segment.
+    /// Returns the last point.
+    pub fn changes(
+        &self,
+        bucket: &dyn BucketRead,
+        visit: &mut dyn FnMut(&Name, &Change),
+    ) -> Result<Point, Fault> {
+        let names: Vec<Name> = self.segments.iter().map(|it| it.name).collect();
+        let mut point = self.base.point;
+        for (name, bytes) in names.iter().zip(bucket.get(names.clone())) {
+            for change in &Body::parse(name, bytes?)?.changes {
+                if change.index <= point.position.index {
+                    continue;
+                }
+                if change.after() != point.position {
+                    return Err(Fault::Damaged(*name, "it belongs to another history".into()));
+                }
+                if !self.target.admits(change.point()) {
+                    return Ok(point);
+                }
+                visit(name, change);
+                // The next leader's clock may be behind.
+                point = Point { time_ms: point.time_ms.max(change.time_ms), ..change.point() };
+            }
+        }
+        Ok(point)
+    }
+
+    /// Makes the first pass.
+    pub fn restore(&self, bucket: &dyn BucketRead, history: History) -> Result<Restore, Fault> {
+        let parts: Vec<Name> = self.base.parts.iter().map(|it| it.name).collect();
+        let mut rows = Rows::default();
+        for name in &parts {
+            let body = Body::parse(name, bucket.get_one(name)?)?;
+            body.rows.iter().for_each(|row| keep(&mut rows, row));
+            if body.rows.last().is_some_and(|row| row.record().is_some()) {
+                break;
+            }
+        }
+        let mut sources: Vec<_> = parts.into_iter().map(|name| (name, 0)).collect();
+        let mut newest = BTreeMap::new();
+        let point = self.changes(bucket, &mut |name, change| {
+            if sources.last().is_none_or(|(last, _)| last != name) {
+                sources.push((*name, change.after().index));
+            }
+            change.rows.iter().for_each(|row| keep(&mut rows, row));
+            let records = change.rows.iter().filter_map(Row::record);
+            for (place, value) in records.filter(|_| history == History::Compacted) {
+                let key = record::load_key(value).unwrap_or_default();
+                newest.insert(Bytes::copy_from_slice(key), place);
+            }
+        })?;
+        let applied = (Table::Meta, Bytes::from_static(meta::CONSISTENT_INDEX.as_bytes()));
+        rows.0.insert(applied, meta::encode_number(point.position.index));
+        Ok(Restore { point, rows, sources, newest })
+    }
+}
+
+/// Applies a row that is no record. It is copied, or it would keep its whole object in memory.
+fn keep(rows: &mut Rows, row: &Row) {
+    if let Some(table) = Table::from_number(row.table).filter(|table| *table != Table::Key) {
+        let key = Bytes::copy_from_slice(&row.key);
+        rows.write(&[Write {
+            table,
+            key,
+            value: row.value.as_deref().map(Bytes::copy_from_slice),
+        }]);
+    }
+}
+
+impl Restore {
+    /// The objects that the second pass reads, in order.
+    pub fn sources(&self) -> Vec<Name> {
+        self.sources.iter().map(|(name, _)| *name).collect()
+    }
+
+    /// The keys and values of the records that the source of this number contributes.
+    pub fn records(&self, source: usize, bytes: Bytes) -> Result<Vec<(Bytes, Bytes)>, Fault> {
+        let (name, after) = &self.sources[source];
+        let Body { changes, rows } = Body::parse(name, bytes)?;
+        let is_due = |it: &Change| *after < it.index && it.index <= self.point.position.index;
+        let rows =
+            rows.into_iter().chain(changes.into_iter().filter(is_due).flat_map(|it| it.rows));
+        let needed = rows.filter(|row| row.record().is_some_and(|it| self.is_needed(it)));
+        Ok(needed.filter_map(|row| Some((row.key, row.value?))).collect())
+    }
+
+    fn is_needed(&self, (place, value): (RowKey, &Bytes)) -> bool {
+        let newest = record::load_key(value).ok().and_then(|key| self.newest.get(key));
+        newest.is_none_or(|newest| *newest == place && !place.is_tombstone)
+    }
+}
+
+/// A revision beyond all that a cluster can have served until `now_ms`, if its backup ends at
+/// `newest`. It changes once a day, so members that are restored one after the other agree.
+pub fn raised_revision(newest: Point, now_ms: u64) -> i64 {
+    // One day for the part of a day, and one for clocks that differ.
+    let days = now_ms.saturating_sub(newest.time_ms) / DAY_MS + 2;
+    newest.revision.saturating_add(days.cast_signed().saturating_mul(REVISIONS_PER_DAY))
+}

@@ -1,0 +1,225 @@
+//! Runs each member's backup machine against a bucket that is slow, fails, is away for a while, or
+//! stores without saying so.
+//!
+//! ```text
+//!   job begins --delay--> it takes effect, even if its member is dead by now --delay--> answer
+//! ```
+//!
+//! The backup has no effect on the cluster, so it runs beside every plan, and draws its faults and
+//! sizes from the plan's seed. They end with the plan's faults; wrong clocks stay.
+
+use std::ops::Range;
+
+use quorate_core::Machine as _;
+use quorate_core::backup::{
+    Backup, Change, Done, Event as Logged, Input, Job, Output, Settings, Worker,
+};
+use quorate_core::time::{Duration, Time};
+
+use super::bucket::{Access, Answer, BucketObservation, Objects};
+use super::driver::{Event, MILLISECOND, Phase, SECOND, World};
+use super::node::Build;
+use super::observe::Observer;
+use super::plan::Plan;
+use super::queue::Class;
+use super::rng::{Purpose, Rng, per_mille};
+
+/// The time of day at the start of a run.
+const EPOCH_MS: u64 = 1_800_000_000_000;
+const HOUR_MS: i64 = 3_600_000;
+/// The bucket counts as one more disk.
+const PLACE: u64 = 1 << 32;
+
+/// A scheduled step.
+pub(super) enum BackupEvent {
+    Timer,
+    Run(Job),
+    Done(Done),
+}
+
+/// The machine of a member that runs.
+pub(super) struct RunningBackup {
+    machine: Backup,
+    leads: Option<u64>,
+    /// The time of the earliest timer under way.
+    armed: Option<u64>,
+}
+
+/// The bucket, and the faults of this run.
+pub(super) struct Backups {
+    objects: Objects,
+    rng: Rng,
+    settings: Settings,
+    /// The error of each machine's time of day.
+    skews_ms: Vec<i64>,
+    outages: Vec<Range<u64>>,
+    /// Chances for each job: to fail, to lose its answer, to take seconds.
+    chances: [u32; 3],
+}
+
+impl Backups {
+    pub(super) fn new(plan: &Plan) -> Self {
+        let mut rng = Rng::new(plan.seed, Purpose::Disk, PLACE);
+        let settings = Settings {
+            key: 0,
+            retention: Duration::from_secs(*rng.pick(&[4, 12, 7_200])),
+            segment_bytes: *rng.pick(&[1 << 10, 8 << 10, 256 << 10]),
+            seed: 0,
+        };
+        let skew = |_| match rng.below(20) {
+            0 => *rng.pick(&[-HOUR_MS, HOUR_MS]),
+            _ => rng.below(6_000).cast_signed() - 3_000,
+        };
+        let skews_ms = (0..plan.machines()).map(skew).collect();
+        let count = rng.below(3);
+        let outage = |_| {
+            let from = rng.below(plan.healing());
+            from..from + rng.below(20 * SECOND)
+        };
+        let outages = (0..count).map(outage).collect();
+        let chances = [(); 3].map(|()| per_mille(*rng.pick(&[0, 0, 10, 200])));
+        Self { objects: Objects::default(), rng, settings, skews_ms, outages, chances }
+    }
+
+    fn answer(&mut self, now: u64) -> Answer {
+        let [fails, loses, _] = self.chances;
+        if self.outages.iter().any(|it| it.contains(&now)) || self.rng.hits(fails) {
+            return Answer::Failure;
+        }
+        if self.rng.hits(loses) { Answer::Lost } else { Answer::Honest }
+    }
+}
+
+impl<B: Build, O: Observer> World<B, O> {
+    /// The time of day on a machine.
+    pub(super) fn time_of_day_ms(&self, node: usize) -> u64 {
+        (EPOCH_MS + self.now() / MILLISECOND).saturating_add_signed(self.backups.skews_ms[node])
+    }
+
+    /// After a turn of the state: passes its changes and its role on.
+    pub(super) fn show_to_backup(&mut self, node: usize, changes: Vec<Change>) {
+        let member = &mut self.nodes[node];
+        let Some(machines) = &member.machines else { return };
+        let leads = self.build.leads_timeline(&machines.state);
+        if changes.is_empty() && leads == member.backup.as_ref().and_then(|it| it.leads) {
+            return;
+        }
+        let running = member.backup.get_or_insert_with(|| {
+            if self.backups.rng.below(8) == 0 {
+                member.backlog.damage_last();
+            }
+            let settings = Settings { seed: self.backups.rng.bits(), ..self.backups.settings };
+            RunningBackup { machine: Backup::new(settings), leads, armed: None }
+        });
+        running.leads = leads;
+        self.give_backup(node, Some(Input::Applied { changes, leads }));
+    }
+
+    pub(super) fn step_backup(&mut self, node: usize, boot: u64, event: BackupEvent) {
+        let is_alive = self.nodes[node].boot == boot;
+        match event {
+            BackupEvent::Run(job) if is_alive || job.worker() != Worker::Backlog => {
+                let done = Box::new(BackupEvent::Done(self.run_job(node, job)));
+                let at = self.now() + self.draw_delay();
+                self.queue.push(at, Class::Disk, Event::Backup(node, boot, done));
+            }
+            BackupEvent::Done(done) if is_alive => {
+                if self.nodes[node].backlog.len() > 0 && self.nodes[node].space.is_low() {
+                    self.give_backup(node, Some(Input::NoSpace));
+                }
+                self.give_backup(node, Some(Input::Done(done)));
+            }
+            BackupEvent::Timer if is_alive => self.give_backup(node, None),
+            _ => {}
+        }
+    }
+
+    fn draw_delay(&mut self) -> u64 {
+        let Backups { rng, chances: [_, _, is_slow], .. } = &mut self.backups;
+        let is_slow = self.phase == Phase::Faults && rng.hits(*is_slow);
+        MILLISECOND + rng.below(if is_slow { 3 * SECOND } else { 10 * MILLISECOND })
+    }
+
+    fn run_job(&mut self, node: usize, job: Job) -> Done {
+        let (now, worker) = (self.now(), job.worker());
+        let is_faulty = self.phase == Phase::Faults && worker != Worker::Backlog;
+        let answer = if is_faulty { self.backups.answer(now) } else { Answer::Honest };
+        match answer {
+            Answer::Honest => {}
+            Answer::Failure => self.count_fired("bucket-failed"),
+            Answer::Lost => self.count_fired("bucket-answer-lost"),
+        }
+        let is_full = worker == Worker::Backlog && self.nodes[node].space.is_low();
+        let on_disk = if is_full { Answer::Failure } else { Answer::Honest };
+        let (objects, now_ms) = (&self.backups.objects, EPOCH_MS + now / MILLISECOND);
+        let before = job.deletes_from_bucket().then(|| objects.clone());
+        let backlog = Access { objects: &self.nodes[node].backlog, now_ms, answer: on_disk };
+        let bucket = Access { objects, now_ms, answer };
+        let done = job.run(&bucket, &backlog, self.time_of_day_ms(node));
+        if let Some(before) = before {
+            let (after, retention) = (objects.clone(), self.backups.settings.retention);
+            self.tell_bucket(&BucketObservation::Deleted { before, after, retention });
+        }
+        done
+    }
+
+    /// Gives the machine an input, or else the time, and executes its outputs.
+    fn give_backup(&mut self, node: usize, input: Option<Input>) {
+        let (now, boot) = (self.now(), self.nodes[node].boot);
+        let Some(mut running) = self.nodes[node].backup.take() else { return };
+        let local = self.nodes[node].clock.local(now);
+        match input {
+            Some(input) => running.machine.handle(local, input),
+            None => running.machine.handle_timeout(local),
+        }
+        while let Some(output) = running.machine.poll_output() {
+            match (output, self.nodes[node].view.clone()) {
+                (Output::Job(job), _) => {
+                    let (at, run) = (now + self.draw_delay(), Box::new(BackupEvent::Run(job)));
+                    self.queue.push(at, Class::Disk, Event::Backup(node, boot, run));
+                }
+                (Output::TakeSnapshot, Some(view)) => {
+                    running.machine.handle(local, Input::Snapshot(view));
+                }
+                (Output::Event(Logged::Gap { .. }), _) => self.count_fired("backup-gap"),
+                _ => {}
+            }
+        }
+        running.armed = running.armed.filter(|at| *at > now);
+        if let Some(wake) = running.machine.poll_timeout() {
+            let at = self.nodes[node].clock.world(wake.at).max(now + 1);
+            if running.armed.is_none_or(|armed| at < armed) {
+                running.armed = Some(at);
+                let timer = Event::Backup(node, boot, Box::new(BackupEvent::Timer));
+                self.queue.push(at, Class::Machine, timer);
+            }
+        }
+        self.nodes[node].backup = Some(running);
+    }
+
+    /// Checks that a member has nothing left to back up.
+    pub(super) fn check_backed_up(&self, node: usize) -> Result<(), String> {
+        let member = &self.nodes[node];
+        let status = |it: &RunningBackup| it.machine.status(member.clock.local(self.now()));
+        match member.backup.as_ref().map(status).and_then(|status| status.lag) {
+            Some(lag) => Err(format!("the backup of member {} lags by {lag:?}", member.id())),
+            None => Ok(()),
+        }
+    }
+
+    /// Shows the bucket at the end of a run, if a member writes backups.
+    pub(super) fn tell_final_bucket(&mut self, applied: u64) {
+        let leads = |it: &RunningBackup| it.leads.is_some();
+        let leader = self.leader().and_then(|node| self.nodes[node].backup.as_ref());
+        if leader.is_some_and(leads) {
+            let objects = self.backups.objects.clone();
+            self.tell_bucket(&BucketObservation::Final { objects, applied });
+        }
+    }
+
+    fn tell_bucket(&mut self, seen: &BucketObservation) {
+        if self.violation.is_none() {
+            self.violation = self.observer.observe_bucket(Time(self.now()), seen).err();
+        }
+    }
+}

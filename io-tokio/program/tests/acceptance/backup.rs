@@ -1,0 +1,260 @@
+//! The continuous backup, with real members, folders and an S3 server.
+
+mod damage;
+mod failures;
+mod past;
+mod settings;
+
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::support::api::Api;
+use crate::support::ctl::Ctl;
+use crate::support::offline::{Tool, text};
+use crate::support::s3::KEYS;
+use crate::support::{Cluster, Member, Options, program, require_quorate, wait_for, wire};
+
+/// Time in which a busy machine gets a change into the bucket.
+const WITHIN: Duration = Duration::from_secs(60);
+
+/// Runs `quorate` with the keys of the S3 server. Returns its output, or all that it has printed if
+/// it fails.
+fn quorate(words: &[&str]) -> Result<String, String> {
+    quorate_with(&KEYS, words)
+}
+
+fn quorate_with(variables: &[(&str, &str)], words: &[&str]) -> Result<String, String> {
+    let mut command = Command::new(program());
+    command.env_clear().envs(variables.iter().copied()).args(words).stdin(Stdio::null());
+    let output = command.output().unwrap();
+    let [out, error] = [output.stdout, output.stderr].map(|it| String::from_utf8(it).unwrap());
+    assert!(!error.contains("panicked"), "{words:?}: {error}");
+    if output.status.success() { Ok(out) } else { Err(out + &error) }
+}
+
+/// A backup, as the commands name it.
+struct Backup {
+    url: String,
+    /// Flags for all commands.
+    flags: Vec<String>,
+}
+
+impl Backup {
+    fn in_folder(folder: &Path) -> Self {
+        Self { url: format!("file://{}", folder.display()), flags: Vec::new() }
+    }
+
+    fn run(&self, command: &str, more: &[&str]) -> Result<String, String> {
+        let flags = self.flags.iter().map(String::as_str);
+        let words = ["backup", command, &self.url].into_iter().chain(flags);
+        quorate(&words.chain(more.iter().copied()).collect::<Vec<_>>())
+    }
+
+    /// Starts a cluster that writes it, and waits for its first base.
+    fn start(&self, size: usize, more: &[&str]) -> Cluster {
+        require_quorate();
+        let mut flags = vec![format!("--backup-url={}", self.url)];
+        flags.extend(self.flags.iter().cloned().chain(more.iter().map(ToString::to_string)));
+        let mut cluster = Cluster::prepare(size, &Options { flags });
+        for member in &mut cluster.members {
+            member.env.extend(KEYS.map(|(name, value)| (name.into(), value.into())));
+            member.spawn();
+        }
+        cluster.members.iter_mut().for_each(Member::wait_until_ready);
+        let has_base = |member: &Member| member.log().contains("the backup has a new base");
+        wait_for(WITHIN, "a base", || cluster.members.iter().any(has_base));
+        cluster
+    }
+
+    /// The first and the last revision of each span of the newest timeline.
+    fn spans(&self) -> Vec<(i64, i64)> {
+        let status = self.run("status", &["-w", "json"]).unwrap_or_else(|_| "null".into());
+        let status: Value = serde_json::from_str(&status).unwrap();
+        let newest = status["timelines"].as_array().and_then(|all| all.last());
+        let revision = |point: &Value| point["revision"].as_i64().unwrap();
+        let spans = newest.into_iter().flat_map(|it| it["spans"].as_array().unwrap());
+        spans.map(|span| (revision(&span["first"]), revision(&span["last"]))).collect()
+    }
+
+    fn wait_until_it_has(&self, revision: i64) {
+        let has_it = || self.spans().last().is_some_and(|(_, last)| *last >= revision);
+        wait_for(WITHIN, "the backup to catch up", has_it);
+    }
+
+    /// Puts a key, and waits until the backup has it.
+    fn put(&self, member: &Member, key: &str, value: &str) -> i64 {
+        let revision = Api::new(member.client).put(key, value.into()).unwrap();
+        self.wait_until_it_has(revision);
+        revision
+    }
+
+    /// Restores all members of a new cluster by the same command, and starts them.
+    fn restore(&self, size: usize, more: &[&str]) -> Result<Cluster, String> {
+        let flags = ["--heartbeat-interval=50", "--election-timeout=500"].map(String::from).into();
+        let mut cluster = Cluster::prepare(size, &Options { flags });
+        for member in &cluster.members {
+            let names = ["name", "data-dir", "initial-cluster", "initial-cluster-token"];
+            let names = names.into_iter().chain(["initial-advertise-peer-urls"]);
+            let flags: Vec<_> =
+                names.map(|it| format!("--{it}={}", member.flag(it).unwrap())).collect();
+            let words: Vec<&str> =
+                flags.iter().map(String::as_str).chain(more.iter().copied()).collect();
+            self.run("restore", &words).inspect_err(|_| {
+                assert!(!member.data_dir.join("member").exists(), "a failure leaves no data");
+            })?;
+        }
+        cluster.members.iter_mut().for_each(Member::spawn);
+        cluster.members.iter_mut().for_each(Member::wait_until_ready);
+        Ok(cluster)
+    }
+
+    /// The keys and values of a restored state, as `a=1 b=2`.
+    fn restored(&self, more: &[&str]) -> Result<String, String> {
+        self.restore(1, more).map(|cluster| contents(&cluster))
+    }
+}
+
+fn contents(cluster: &Cluster) -> String {
+    let all = Api::new(cluster.members[0].client).range_all(false).unwrap().kvs;
+    let pairs =
+        all.iter().map(|kv| format!("{}={}", kv.key.escape_ascii(), kv.value.escape_ascii()));
+    pairs.collect::<Vec<_>>().join(" ")
+}
+
+fn metric(member: &Member, name: &str) -> f64 {
+    let (_, page) = wire::get(member.client, "/metrics");
+    let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+    value.unwrap().parse().unwrap()
+}
+
+#[test]
+fn restore_raises_revisions_and_begins_a_timeline() {
+    let folder = tempfile::tempdir().unwrap();
+    let backup = Backup::in_folder(folder.path());
+    let mut old = backup.start(1, &[]);
+    let ctl = Ctl::find(&old);
+    for command in ["put gone 0", "put a 1", "put a 2", "del gone"] {
+        ctl.run(&command.split(' ').collect::<Vec<_>>());
+    }
+    // A member that stops does not wait for the next cut.
+    let last = Api::new(old.members[0].client).put("b", b"3".into()).unwrap();
+    old.members[0].signal(rustix::process::Signal::TERM);
+    old.members[0].wait_for_exit(WITHIN);
+    old.members[0].start();
+    backup.wait_until_it_has(last);
+    assert_eq!(backup.spans(), [(1, last)]);
+    drop(old);
+
+    let mut new = backup.restore(3, &[]).unwrap();
+    assert_eq!(contents(&new), "a=2 b=3");
+    let api = Api::new(new.members[0].client);
+    assert!(api.get_at("a", last).unwrap_err().message().contains("compacted"));
+    for member in &mut new.members {
+        member.kill();
+        member.replace_flag("backup-url", &backup.url);
+        member.spawn();
+    }
+    new.members.iter_mut().for_each(Member::wait_until_ready);
+    assert!(backup.put(&new.members[0], "c", "4") > last + 86_400 * 1_000_000);
+    assert_eq!(backup.run("status", &[]).unwrap().matches("timeline ").count(), 2);
+    assert_eq!(backup.restored(&[]).unwrap(), "a=2 b=3 c=4");
+    assert_eq!(backup.restored(&["--rev=3"]).unwrap(), "a=1 gone=0");
+}
+
+#[test]
+fn etcd_starts_from_a_snapshot_of_the_backup() {
+    let folder = tempfile::tempdir().unwrap();
+    let backup = Backup::in_folder(&folder.path().join("backup"));
+    let old = backup.start(1, &[]);
+    backup.put(&old.members[0], "a", "1");
+    let time = backup.run("history", &["a"]).unwrap().split("  ").nth(1).unwrap().to_owned();
+    backup.put(&old.members[0], "a", "2");
+    let file = folder.path().join("snapshot.db");
+    backup.run("restore", &["--at", &time, "--snapshot", text(&file)]).unwrap();
+    let mut etcd = Cluster::prepare(1, &Options::default());
+    Tool::etcdutl().restore(&file, &etcd.members[0], &etcd.members, &[]);
+    etcd.members[0].program = crate::support::reference_etcd::find();
+    etcd.members[0].start();
+    assert_eq!(contents(&etcd), "a=1");
+    assert!(Api::new(etcd.members[0].client).put("b", Vec::new()).unwrap() > 1_000_000);
+}
+
+#[test]
+fn cluster_that_began_empty_does_not_hide_the_lost_one() {
+    let folder = tempfile::tempdir().unwrap();
+    let backup = Backup::in_folder(folder.path());
+    let lost = backup.start(1, &[]);
+    backup.put(&lost.members[0], "a", "1");
+    drop(lost);
+    let _empty = backup.start(1, &[]);
+    let refusal = backup.restored(&[]).unwrap_err();
+    let mut offers = refusal.lines().filter(|line| line.contains("ends at revision 2"));
+    let timeline = offers.next().expect(&refusal).split_whitespace().nth(1).unwrap();
+    assert_eq!(backup.restored(&["--timeline", timeline]).unwrap(), "a=1");
+}
+
+#[test]
+fn entries_that_a_cluster_has_lost_are_not_mixed_in() {
+    let folder = tempfile::tempdir().unwrap();
+    let backup = Backup::in_folder(folder.path());
+    let mut cluster = backup.start(1, &[]);
+    let (copy, member) = (cluster.dir().join("copy"), &mut cluster.members[0]);
+    backup.put(member, "kept", "1");
+    member.kill();
+    assert!(
+        Command::new("cp").arg("-a").arg(&member.data_dir).arg(&copy).status().unwrap().success()
+    );
+    member.start();
+    for key in ["lost1", "lost2", "lost3"] {
+        backup.put(member, key, "2");
+    }
+    member.kill();
+    std::fs::remove_dir_all(&member.data_dir).unwrap();
+    std::fs::rename(copy, &member.data_dir).unwrap();
+    member.start();
+    let revision = Api::new(member.client).put("new", b"3".into()).unwrap();
+    wait_for(WITHIN, "the new branch", || backup.spans().last().is_some_and(|it| it.1 == revision));
+    assert_eq!(backup.restored(&[]).unwrap(), "kept=1 new=3");
+}
+
+#[test]
+fn large_changes_bring_a_new_base_and_old_objects_expire() {
+    let folder = tempfile::tempdir().unwrap();
+    let backup = Backup::in_folder(folder.path());
+    let cluster = backup.start(1, &["--backup-retention=4s"]);
+    let (member, api) = (&cluster.members[0], Api::new(cluster.members[0].client));
+    for _ in 0..40 {
+        let mut noise = vec![0; 1 << 20];
+        rand::fill(&mut noise[..]);
+        api.compact(api.put("large", noise).unwrap()).unwrap();
+    }
+    wait_for(WITHIN, "the first base to expire", || {
+        backup.put(member, "large", "small");
+        backup.spans()[0].0 > 1
+    });
+    assert_eq!(backup.restored(&[]).unwrap(), "large=small");
+    assert!(backup.restored(&["--rev=2"]).unwrap_err().contains("the oldest state after it"));
+    let objects = || backup.run("status", &[]).unwrap().lines().next().unwrap().to_owned();
+    // The last deletion comes one survey later.
+    std::thread::sleep(Duration::from_secs(3));
+    let before = objects();
+    std::thread::sleep(Duration::from_secs(2));
+    assert_eq!(objects(), before, "an idle cluster writes nothing");
+}
+
+/// Backups of the first format must open in every later release.
+#[test]
+fn first_format_is_restored() {
+    require_quorate();
+    let folder =
+        crate::support::round::workspace().join("io-tokio/program/tests/acceptance/backup");
+    let mut backup = Backup::in_folder(&folder.join("format-1"));
+    backup.flags.push(format!("--backup-key-file={}", folder.join("format-1.key").display()));
+    backup.run("verify", &[]).unwrap();
+    assert_eq!(backup.restored(&["--rev=3", "--bump-revision=9"]).unwrap(), "a=1 b=2");
+    let newest = backup.restored(&["--bump-revision=9"]).unwrap();
+    assert_eq!(newest, format!("b={}", "long ".repeat(40)));
+}

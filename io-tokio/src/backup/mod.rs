@@ -1,0 +1,41 @@
+//! Continuous backup: the shell around [`quorate_core::backup`].
+//!
+//! ```text
+//!   state's thread             backup's thread          three workers
+//!   Tapped --changes--> queue --> Backup --jobs--> ObjectBucket --envelope--> S3, or a folder
+//! ```
+//!
+//! Invariants:
+//! - The state's thread never waits for the bucket or the backlog's disk.
+//! - No address but the bucket's is contacted, unless the URL asks for the machine's role.
+//! - Every write to a folder asks the disk budget.
+
+mod bucket;
+mod envelope;
+mod http;
+mod location;
+mod service;
+mod tap;
+
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+pub use bucket::{Listing, ObjectBucket};
+pub use envelope::{Key, open, seal};
+pub use location::Location;
+pub(crate) use service::{Running, Service};
+pub(crate) use tap::Tapped;
+
+/// The values of `--backup-url` and the flags beside it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct BackupSettings {
+    pub(crate) location: Location,
+    pub(crate) key_file: Option<PathBuf>,
+    pub(crate) retention: Duration,
+}
+
+/// The time of day, in milliseconds since 1970.
+pub fn now_ms() -> u64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,73 @@
+//! Metrics of the continuous backup.
+
+use std::sync::atomic::AtomicU64;
+
+use prometheus_client::metrics::gauge::Gauge;
+use quorate_core::backup::Status;
+use serde_json::{Value, json};
+
+use super::{Count, RegistryBuilder, whole};
+
+/// Metrics of the continuous backup. Those of the span are 0 except on the leader.
+#[derive(Debug)]
+pub(crate) struct Backup {
+    enabled: Gauge,
+    lag: Gauge<f64, AtomicU64>,
+    backlog: Gauge,
+    oldest_time: Gauge,
+    oldest_revision: Gauge,
+    newest_revision: Gauge,
+    gaps: Gauge,
+    pub(crate) failures: Count,
+}
+
+impl Backup {
+    pub(super) fn new(on: &mut RegistryBuilder) -> Self {
+        Self {
+            enabled: on
+                .gauge("quorate_backup_enabled", "1 if this member has --backup-url, else 0"),
+            lag: on.put(
+                "quorate_backup_lag_seconds",
+                "Age of the oldest change that this member has yet to make restorable",
+                Gauge::default(),
+            ),
+            backlog: on.gauge("quorate_backup_backlog_bytes", "Changes that wait for the bucket"),
+            oldest_time: on.gauge(
+                "quorate_backup_oldest_timestamp_seconds",
+                "Time from which on each state can be restored, in seconds since 1970",
+            ),
+            oldest_revision: on
+                .gauge("quorate_backup_oldest_revision", "The revision at that time"),
+            newest_revision: on.gauge(
+                "quorate_backup_newest_revision",
+                "The newest revision that can be restored",
+            ),
+            gaps: on.gauge("quorate_backup_gaps", "Gaps between the spans that can be restored"),
+            failures: on
+                .count("quorate_backup_failures_total", "Times that the backup began to fail"),
+        }
+    }
+
+    pub(crate) fn set(&self, status: Status) {
+        let (oldest, newest) = status.span.unwrap_or_default();
+        self.enabled.set(1);
+        self.lag.set(status.lag.unwrap_or_default().as_secs_f64());
+        self.backlog.set(whole(status.backlog_bytes));
+        self.oldest_time.set(whole(oldest.time_ms / 1_000));
+        self.oldest_revision.set(oldest.revision);
+        self.newest_revision.set(newest.revision);
+        self.gaps.set(whole(status.gaps as u64));
+    }
+
+    /// The same for the console; `None` without a backup.
+    pub(crate) fn json(&self) -> Option<Value> {
+        (self.enabled.get() == 1).then(|| {
+            json!({
+                "lagSeconds": self.lag.get(),
+                "oldestRevision": self.oldest_revision.get(),
+                "newestRevision": self.newest_revision.get(),
+                "gaps": self.gaps.get(),
+            })
+        })
+    }
+}

@@ -1,0 +1,134 @@
+//! `quorate backup`: reads what members with `--backup-url` have written. It needs only the bucket.
+//!
+//! ```text
+//! $ quorate backup status  URL                       the spans that can be restored
+//! $ quorate backup restore URL --at '10m ago' --data-dir new
+//! $ quorate backup verify  URL --live
+//! $ quorate backup history URL /config --prefix      who changed what, and when
+//! $ quorate backup undo    URL /config --prefix --at 09:41
+//! ```
+//!
+//! Invariants
+//! - It never writes to the bucket.
+//! - It gives the state that was asked for, or an error; never an older one in its place.
+
+mod archive;
+mod past;
+mod restore;
+mod rows;
+mod status;
+mod time;
+mod verify;
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{ArgMatches, Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use quorate_core::backup::{Fault, Target};
+
+use crate::command_line::{Failure, flags};
+use crate::ctl::{self, Session};
+
+/// The command line.
+#[derive(Debug, Parser)]
+#[command(
+    name = "quorate backup",
+    about = "Restores, checks and searches the backup that members write to --backup-url.",
+    subcommand_required = true,
+    arg_required_else_help = true
+)]
+struct Arguments {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Shows the spans of revisions and time that can be restored, and their gaps.
+    Status(status::Arguments),
+    /// Restores a state to a new data directory, or to a snapshot file.
+    Restore(restore::Arguments),
+    /// Reads every object, and checks that none is missing.
+    Verify(verify::Arguments),
+    /// Lists the changes of keys, with their times and users.
+    History(past::History),
+    /// Puts keys of the running cluster back to a state in the backup.
+    Undo(past::Undo),
+}
+
+/// The operand and flags that name a backup.
+#[derive(Args, Debug)]
+struct Source {
+    /// The members' --backup-url: file:///DIRECTORY or s3://BUCKET/PREFIX.
+    url: String,
+    /// The members' key, if the backup is encrypted.
+    #[arg(long, value_name = "FILE")]
+    backup_key_file: Option<PathBuf>,
+    /// The timeline to read, as `status` names it; needed only if several could be meant.
+    #[arg(long, value_name = "ID")]
+    timeline: Option<String>,
+}
+
+/// The flags that name a state.
+#[derive(Args, Debug)]
+struct When {
+    /// The state of this revision.
+    #[arg(long, visible_alias = "to-rev", value_name = "N", conflicts_with = "at")]
+    rev: Option<i64>,
+    /// The state at this time: 2026-03-01T09:41:00Z, '2026-03-01 09:41', 09:41 or '10m ago'.
+    #[arg(long, value_name = "TIME")]
+    at: Option<String>,
+}
+
+impl When {
+    fn target(&self) -> Result<Target, Failure> {
+        Ok(match (self.rev, &self.at) {
+            (Some(revision), _) => Target::Revision(revision),
+            (None, Some(text)) => Target::Time(time::parse(text)?),
+            (None, None) => Target::Newest,
+        })
+    }
+}
+
+impl From<Fault> for Failure {
+    fn from(fault: Fault) -> Self {
+        Self::new(fault.to_string())
+    }
+}
+
+/// The declaration, for completions and manual pages.
+pub(crate) fn declared() -> clap::Command {
+    flags::as_go(Arguments::command())
+}
+
+/// Runs the tool. The first word is its name.
+pub(crate) fn main(words: &[OsString]) -> ExitCode {
+    quorate_io_tokio::logging::capture_store_errors();
+    let words = [&["quorate backup".into()], &words[1..]].concat();
+    let parsed = declared().try_get_matches_from(&words);
+    let parsed = parsed.and_then(|it| Ok((Arguments::from_arg_matches(&it)?.command, it)));
+    let (command, matches) = match parsed {
+        Ok(parsed) => parsed,
+        Err(error) => return flags::tell_usage(&error),
+    };
+    let cluster = Cluster(matches.subcommand().map_or(&matches, |(_, below)| below));
+    let done = match command {
+        Command::Status(words) => status::status(&words),
+        Command::Restore(words) => restore::restore(&words),
+        Command::Verify(words) => verify::verify(&words, &cluster),
+        Command::History(words) => past::history(&words),
+        Command::Undo(words) => past::undo(&words, &cluster),
+    };
+    done.map_or_else(|failure| failure.end(), |()| ExitCode::SUCCESS)
+}
+
+/// The running cluster, as the flags and variables of `quorate ctl` name it.
+struct Cluster<'a>(&'a ArgMatches);
+
+impl Cluster<'_> {
+    fn run<T>(&self, work: impl AsyncFnOnce(&Session) -> Result<T, Failure>) -> Result<T, Failure> {
+        let session = Session::new(&ctl::declared("quorate ctl"), self.0, &[])?;
+        crate::command_line::runtime()?.block_on(work(&session))
+    }
+}

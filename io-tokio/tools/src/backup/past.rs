@@ -1,0 +1,120 @@
+//! `history` and `undo`, as in `quorate ctl`, but also beyond compactions.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use clap::Args;
+use quorate_core::backup::{self, Body, BucketRead as _, Route, Row, Target};
+use quorate_core::schema::{RowKey, record};
+use quorate_core::storage::{StateRead as _, Table};
+use quorate_proto::mvccpb::KeyValue;
+
+use super::archive::{Archive, show};
+use super::{Cluster, Source, When, time};
+use crate::command_line::Failure;
+use crate::ctl::Globals;
+use crate::ctl::past::{self, Keys, Selection, SelectionArgs, UndoFlags, Version};
+
+/// Operands and flags of `history`.
+#[derive(Args, Debug)]
+pub(super) struct History {
+    #[command(flatten)]
+    source: Source,
+    #[command(flatten)]
+    keys: SelectionArgs,
+    /// Output format: simple or json.
+    #[arg(short, long, default_value = "simple")]
+    write_out: String,
+}
+
+/// Operands and flags of `undo`.
+#[derive(Args, Debug)]
+pub(super) struct Undo {
+    #[command(flatten)]
+    source: Source,
+    #[command(flatten)]
+    keys: SelectionArgs,
+    #[command(flatten)]
+    when: When,
+    #[command(flatten)]
+    flags: UndoFlags,
+    #[command(flatten, next_help_heading = "The running cluster")]
+    cluster: Globals,
+}
+
+/// Reads a record, if its key is selected.
+fn selected(selection: &Selection, place: RowKey, value: &Bytes) -> Option<KeyValue> {
+    record::load_key(value).ok().filter(|key| !key.is_empty() && selection.has(key))?;
+    record::load(value).ok().map(|kv| KeyValue { mod_revision: place.at.main, ..kv })
+}
+
+pub(super) fn history(words: &History) -> Result<(), Failure> {
+    let (selection, is_json) = (words.keys.selection()?, past::is_json(&words.write_out)?);
+    let archive = Archive::open(&words.source)?;
+    let catalog = archive.catalog(archive.choose(Target::Newest)?, &[])?;
+    let mut shown = 0;
+    for span in &catalog.spans {
+        let first = span.first();
+        eprintln!("times and users are known from {} to {}", show(first), show(span.last()));
+        let mut printed = Ok(());
+        let mut print = |row: &Row, origin: Option<(u64, &str)>| {
+            let Some((place, value)) = row.record() else { return };
+            // The base after a gap has some of the versions before it again.
+            let is_new = origin.is_some() || place.at.main > shown;
+            if let Some(kv) =
+                selected(&selection, place, value).filter(|_| is_new && printed.is_ok())
+            {
+                let mut version = Version::of(kv, place.is_tombstone);
+                version.origin = origin.map(|(ms, user)| (time::show(ms), user.to_owned()));
+                printed = version.print(is_json);
+            }
+        };
+        let route = span.route(&span.bases[0], Target::Newest);
+        visit_base(&archive, &route, &mut |row| print(row, None))?;
+        route.changes(&archive.bucket, &mut |_, change| {
+            change.rows.iter().for_each(|row| print(row, Some((change.time_ms, &change.user))));
+        })?;
+        printed?;
+        shown = span.last().revision;
+    }
+    match super::status::problems(&catalog).first() {
+        Some(problem) => Err(Failure::new(format!("the history is incomplete: {problem}"))),
+        None => Ok(()),
+    }
+}
+
+fn visit_base(
+    archive: &Archive,
+    route: &Route,
+    visit: &mut dyn FnMut(&Row),
+) -> Result<(), Failure> {
+    let names: Vec<_> = route.base.parts.iter().map(|it| it.name).collect();
+    for (name, body) in names.iter().zip(archive.bucket.get(names.clone())) {
+        Body::parse(name, body?)?.rows.iter().for_each(&mut *visit);
+    }
+    Ok(())
+}
+
+pub(super) fn undo(words: &Undo, cluster: &Cluster<'_>) -> Result<(), Failure> {
+    let (selection, target) = (words.keys.selection()?, words.when.target()?);
+    if target == Target::Newest {
+        return Err(Failure::words("set --to-rev or --at; `history` shows revisions and times"));
+    }
+    let old = Archive::open(&words.source)?.with_rows(target, backup::History::Kept, |rows| {
+        let mut old = Keys::new();
+        rows.scan(Table::Key, &[], &[], &mut |row, value| {
+            let Ok(place) = RowKey::parse(row) else { return ControlFlow::Continue(()) };
+            match selected(&selection, place, value) {
+                Some(kv) if place.is_tombstone => drop(old.remove(&kv.key)),
+                Some(kv) => past::insert(&mut old, &kv),
+                None => {}
+            }
+            ControlFlow::Continue(())
+        })?;
+        eprintln!("going back to {} of timeline {}", show(rows.point()), rows.timeline);
+        Ok(old)
+    })?;
+    cluster.run(async |session| {
+        past::undo(&session.client().await?, session, &selection, &old, &words.flags).await
+    })
+}

@@ -1,0 +1,139 @@
+//! `history`, `diff` and `undo`: the past of keys, as far as the cluster has not compacted it.
+//!
+//! They use only ranges, watches and transactions, so they work with etcd too. `quorate backup`
+//! has the same commands for an older past.
+
+mod selection;
+mod undo;
+mod version;
+
+use std::time::Duration;
+
+use clap::Args;
+use quorate_proto::etcdserverpb::WatchCreateRequest;
+use quorate_proto::mvccpb::event::EventType;
+
+pub(crate) use selection::{Keys, Selection, SelectionArgs, insert};
+pub(crate) use undo::{UndoFlags, undo};
+pub(crate) use version::{Version, is_json};
+
+use super::Session;
+use super::changes::{Asking, Changes};
+use crate::command_line::{Failure, print};
+use selection::{COMPACTED, differences};
+
+/// Interval at which a watch is asked whether it has sent everything.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
+
+pub(super) const UNDO_ABOUT: &str = "\
+Puts keys back as they were at a revision, while the cluster serves.
+
+Without --do, it only prints its plan. The old values are written as new revisions, each only if
+its key has not changed meanwhile. If it is interrupted, run the same command again.";
+
+/// Operands and flags of `diff`.
+#[derive(Args, Debug)]
+pub(super) struct Diff {
+    #[command(flatten)]
+    keys: SelectionArgs,
+    /// the earlier revision
+    #[arg(long, default_value_t = 0)]
+    from_rev: i64,
+    /// the later revision; 0 for the newest
+    #[arg(long, default_value_t = 0)]
+    to_rev: i64,
+}
+
+/// Operands and flags of `undo`.
+#[derive(Args, Debug)]
+pub(super) struct Undo {
+    #[command(flatten)]
+    keys: SelectionArgs,
+    /// the revision to go back to; `history` shows them
+    #[arg(long, default_value_t = 0)]
+    to_rev: i64,
+    #[command(flatten)]
+    flags: UndoFlags,
+}
+
+fn required(flag: &str, revision: i64) -> Result<i64, Failure> {
+    let missing = || Failure::words(format!("set --{flag} to a revision; `history` shows them"));
+    (revision > 0).then_some(revision).ok_or_else(missing)
+}
+
+/// Runs `undo`.
+pub(super) async fn undo_to_revision(words: Undo, session: &Session) -> Result<(), Failure> {
+    let (selection, revision) = (words.keys.selection()?, required("to-rev", words.to_rev)?);
+    let client = session.client().await?;
+    let (old, _) = selection.read(&client, session, revision).await?;
+    undo(&client, session, &selection, &old, &words.flags).await
+}
+
+/// Runs `diff`.
+pub(super) async fn diff(words: Diff, session: &Session) -> Result<(), Failure> {
+    let (selection, from) = (words.keys.selection()?, required("from-rev", words.from_rev)?);
+    let is_json = is_json(&session.globals.write_out)?;
+    let client = session.client().await?;
+    let (old, _) = selection.read(&client, session, from).await?;
+    let (new, _) = selection.read(&client, session, words.to_rev).await?;
+    for (old, new) in differences(&old, &new) {
+        print(version::difference(old, new, is_json).as_bytes())?;
+    }
+    Ok(())
+}
+
+/// Runs `history`.
+pub(super) async fn history(keys: SelectionArgs, session: &Session) -> Result<(), Failure> {
+    let (selection, is_json) = (keys.selection()?, is_json(&session.globals.write_out)?);
+    let client = session.client().await?;
+    let newest = selection.revision(&client, session).await?;
+    let (key, range_end) = selection.range();
+    let mut create = WatchCreateRequest { key, range_end, start_revision: 1, ..Default::default() };
+    let asking = Asking::default();
+    let mut changes = Changes::new(&client, create.clone(), asking.clone());
+    let mut has_begun = false;
+    loop {
+        let ask = async {
+            loop {
+                tokio::time::sleep(PROGRESS_INTERVAL).await;
+                asking.progress().await;
+            }
+        };
+        let answer = tokio::select! {
+            biased;
+            answer = changes.next() => answer?,
+            never = ask => never,
+        };
+        if answer.compact_revision != 0 && !has_begun {
+            create.start_revision = answer.compact_revision;
+            eprintln!("versions that ended before revision {} {COMPACTED}", create.start_revision);
+            let (kept, _) = selection.read(&client, session, create.start_revision).await?;
+            let mut kept: Vec<_> = kept.into_values().collect();
+            kept.sort_by_key(|kv| kv.mod_revision);
+            for kv in kept.into_iter().take_while(|kv| kv.mod_revision < create.start_revision) {
+                Version::of(kv, false).print(is_json)?;
+            }
+            changes = Changes::new(&client, create.clone(), asking.clone());
+            has_begun = true;
+            continue;
+        }
+        if answer.canceled {
+            let why =
+                if answer.compact_revision == 0 { &answer.cancel_reason } else { "compacted" };
+            return Err(Failure::new(format!("the history ends early: {why}")));
+        }
+        let progress = answer.header.filter(|_| answer.events.is_empty()).map(|it| it.revision);
+        let mut reached = progress.unwrap_or(0);
+        for event in answer.events {
+            let is_deletion = event.r#type() == EventType::Delete;
+            let kv = event.kv.unwrap_or_default();
+            (reached, has_begun) = (kv.mod_revision, true);
+            if reached <= newest && selection.has(&kv.key) {
+                Version::of(kv, is_deletion).print(is_json)?;
+            }
+        }
+        if reached >= newest {
+            return Ok(());
+        }
+    }
+}

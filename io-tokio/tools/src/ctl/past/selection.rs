@@ -1,0 +1,217 @@
+//! The keys that a command about the past concerns.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+
+use bytes::Bytes;
+use clap::Args;
+use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
+use quorate_proto::mvccpb::KeyValue;
+
+use crate::command_line::Failure;
+use crate::ctl::Session;
+use crate::ctl::client::{Client, Connection, Repeat};
+use crate::ctl::get::{bytes, range};
+
+/// Keys per request.
+const PAGE_KEYS: i64 = 500;
+/// The prefix of Kubernetes' keys, unless its API server has another `--etcd-prefix`.
+const REGISTRY: &str = "/registry/";
+pub(super) const COMPACTED: &str = "are compacted; `quorate backup` can read them from a backup";
+
+/// Keys at one revision.
+pub(crate) type Keys = BTreeMap<Bytes, KeyValue>;
+
+/// The operand and flags that select keys.
+#[derive(Args, Debug)]
+pub(crate) struct SelectionArgs {
+    /// all keys with this prefix
+    #[arg(long)]
+    prefix: bool,
+    /// in the key, * stands for any text without a slash
+    #[arg(long)]
+    pattern: bool,
+    /// this namespace of Kubernetes and all its objects; the key is the prefix, /registry/ if none
+    #[arg(long, default_value = "")]
+    namespace: String,
+    #[arg(value_name = "key")]
+    words: Vec<OsString>,
+}
+
+/// A set of keys.
+#[derive(Debug)]
+pub(crate) struct Selection {
+    /// All keys begin with it.
+    start: Bytes,
+    rest: Rest,
+}
+
+#[derive(Debug)]
+enum Rest {
+    Pattern { pattern: Bytes, is_prefix: bool },
+    Namespace(String),
+}
+
+impl SelectionArgs {
+    pub(crate) fn selection(&self) -> Result<Selection, Failure> {
+        let key = match (self.words.as_slice(), self.namespace.is_empty()) {
+            ([key], _) => bytes(key),
+            ([], false) => REGISTRY.into(),
+            _ => return Err(Failure::words("name one key, or --namespace")),
+        };
+        if !self.namespace.is_empty() {
+            let start = [key.strip_suffix(b"/").unwrap_or(&key), b"/"].concat().into();
+            return Ok(Selection { start, rest: Rest::Namespace(self.namespace.clone()) });
+        }
+        let star = key.iter().position(|byte| self.pattern && *byte == b'*').unwrap_or(key.len());
+        let rest = Rest::Pattern { pattern: key.slice(star..), is_prefix: self.prefix };
+        Ok(Selection { start: key.slice(..star), rest })
+    }
+}
+
+impl Selection {
+    pub(crate) fn has(&self, key: &[u8]) -> bool {
+        key.strip_prefix(&self.start[..]).is_some_and(|rest| match &self.rest {
+            Rest::Pattern { pattern, is_prefix } => matches(pattern, rest, *is_prefix),
+            Rest::Namespace(name) => namespace_of(rest) == Some(name.as_bytes()),
+        })
+    }
+
+    /// A range of keys that includes them all.
+    pub(super) fn range(&self) -> (Bytes, Bytes) {
+        let is_one =
+            matches!(&self.rest, Rest::Pattern { pattern, is_prefix: false } if pattern.is_empty());
+        range(self.start.clone(), None, !is_one, false).expect("a prefix has no other end")
+    }
+
+    /// The cluster's newest revision.
+    pub(super) async fn revision(
+        &self,
+        client: &Client,
+        session: &Session,
+    ) -> Result<i64, Failure> {
+        let (key, range_end) = self.range();
+        let request = RangeRequest { key, range_end, count_only: true, ..Default::default() };
+        Ok(ask(client, session, &request).await?.header.map_or(0, |header| header.revision))
+    }
+
+    /// Reads the keys at a revision, or at the newest for 0. Also returns that revision.
+    pub(super) async fn read(
+        &self,
+        client: &Client,
+        session: &Session,
+        revision: i64,
+    ) -> Result<(Keys, i64), Failure> {
+        let (key, range_end) = self.range();
+        let mut request =
+            RangeRequest { key, range_end, revision, limit: PAGE_KEYS, ..Default::default() };
+        let mut keys = Keys::new();
+        loop {
+            let page = ask(client, session, &request).await?;
+            if request.revision <= 0 {
+                request.revision = page.header.map_or(0, |header| header.revision);
+            }
+            let next = page.kvs.last().filter(|_| page.more).map(|kv| [&kv.key[..], &[0]].concat());
+            page.kvs.iter().filter(|kv| self.has(&kv.key)).for_each(|kv| insert(&mut keys, kv));
+            let Some(next) = next else { return Ok((keys, request.revision)) };
+            request.key = next.into();
+        }
+    }
+}
+
+/// Adds a key. It is copied, or it would keep all that was read with it in memory.
+pub(crate) fn insert(keys: &mut Keys, kv: &KeyValue) {
+    let [key, value] = [&kv.key, &kv.value].map(|bytes| Bytes::copy_from_slice(bytes));
+    keys.insert(key.clone(), KeyValue { key, value, ..*kv });
+}
+
+async fn ask(
+    client: &Client,
+    session: &Session,
+    request: &RangeRequest,
+) -> Result<RangeResponse, Failure> {
+    let range = async |line: Connection| line.kv().range(request.clone()).await;
+    client.call(session.within(), Repeat::IfLost, range).await.map_err(|error| {
+        match error.is("etcdserver: mvcc: required revision has been compacted") {
+            true => Failure::new(format!("the keys of revision {} {COMPACTED}", request.revision)),
+            false => error.into(),
+        }
+    })
+}
+
+/// The keys whose value or lease differs, in order, as they are in `old` and in `new`.
+pub(super) fn differences<'a>(
+    old: &'a Keys,
+    new: &'a Keys,
+) -> impl Iterator<Item = (Option<&'a KeyValue>, Option<&'a KeyValue>)> {
+    let mut keys: Vec<&Bytes> = old.keys().chain(new.keys()).collect();
+    keys.sort();
+    keys.dedup();
+    let content = |kv: Option<&'a KeyValue>| kv.map(|kv| (&kv.value, kv.lease));
+    let pairs = keys.into_iter().map(|key| (old.get(key), new.get(key)));
+    pairs.filter(move |(old, new)| content(*old) != content(*new))
+}
+
+fn matches(pattern: &[u8], key: &[u8], is_prefix: bool) -> bool {
+    // The lengths of the key's beginnings that the pattern so far can stand for.
+    let mut ends = vec![false; key.len() + 1];
+    ends[0] = true;
+    for wanted in pattern {
+        if *wanted == b'*' {
+            (0..key.len()).for_each(|at| ends[at + 1] |= ends[at] && key[at] != b'/');
+        } else {
+            (0..key.len()).rev().for_each(|at| ends[at + 1] = ends[at] && key[at] == *wanted);
+            ends[0] = false;
+        }
+    }
+    if is_prefix { ends.contains(&true) } else { ends[key.len()] }
+}
+
+/// The namespace in a key of Kubernetes, without its prefix. Types of a group, whose name has a
+/// dot, and those of services take two names.
+fn namespace_of(key: &[u8]) -> Option<&[u8]> {
+    let names: Vec<&[u8]> = key.split(|byte| *byte == b'/').collect();
+    let has_two = names[0].contains(&b'.') || names[0] == b"services";
+    match names[..] {
+        [b"namespaces", name] => Some(name),
+        [_, _, name, _] if has_two => Some(name),
+        [_, name, _] if !has_two => Some(name),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn star_stays_between_slashes() {
+        for (pattern, key, is_whole, is_prefix) in [
+            ("", "", true, true),
+            ("", "a", false, true),
+            ("*/shop/", "pods/shop/", true, true),
+            ("*/shop/", "pods/shop/web", false, true),
+            ("*/shop/", "a/b/shop/web", false, false),
+            ("*b*b", "abbab", true, true),
+            ("*.json", "a.json.old", false, true),
+        ] {
+            let found = [false, true].map(|it| matches(pattern.as_bytes(), key.as_bytes(), it));
+            assert_eq!(found, [is_whole, is_prefix], "{pattern} {key}");
+        }
+    }
+
+    #[test]
+    fn objects_of_the_whole_cluster_have_no_namespace() {
+        for (key, namespace) in [
+            ("namespaces/shop", Some("shop")),
+            ("pods/shop/web", Some("shop")),
+            ("services/specs/shop/web", Some("shop")),
+            ("cert-manager.io/certificates/shop/web", Some("shop")),
+            ("cert-manager.io/clusterissuers/shop", None),
+            ("minions/shop", None),
+            ("", None),
+        ] {
+            assert_eq!(namespace_of(key.as_bytes()), namespace.map(str::as_bytes), "{key}");
+        }
+    }
+}

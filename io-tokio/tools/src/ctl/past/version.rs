@@ -1,0 +1,70 @@
+//! Prints versions of keys and their differences, one line or one JSON object for each.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use quorate_proto::mvccpb::KeyValue;
+use serde_json::{Value, json};
+
+use crate::command_line::format::Format;
+use crate::command_line::quote::quote;
+use crate::command_line::{Failure, print};
+
+/// One change of a key.
+pub(crate) struct Version {
+    kv: KeyValue,
+    is_deletion: bool,
+    /// Its time and its user, which only a backup knows.
+    pub(crate) origin: Option<(String, String)>,
+}
+
+/// Reads `--write-out`, of which these commands have two values.
+pub(crate) fn is_json(word: &str) -> Result<bool, Failure> {
+    match Format::parse(word)? {
+        Format::Simple => Ok(false),
+        Format::Json => Ok(true),
+        other => Err(other.unsupported()),
+    }
+}
+
+impl Version {
+    pub(crate) const fn of(kv: KeyValue, is_deletion: bool) -> Self {
+        Self { kv, is_deletion, origin: None }
+    }
+
+    pub(crate) fn print(&self, is_json: bool) -> Result<(), Failure> {
+        let (kv, action) = (&self.kv, if self.is_deletion { "delete" } else { "put" });
+        if is_json {
+            let mut line = json!({ "action": action, "kv": as_json(kv) });
+            if let Some((time, user)) = &self.origin {
+                (line["time"], line["user"]) = (json!(time), json!(user));
+            }
+            return print(format!("{line}\n").as_bytes());
+        }
+        let origin = match &self.origin {
+            Some((time, user)) if user.is_empty() => format!("  {time}"),
+            Some((time, user)) => format!("  {time}  by {}", quote(user.as_bytes())),
+            None => String::new(),
+        };
+        let what = if self.is_deletion { quote(&kv.key) } else { as_text(kv) };
+        print(format!("revision {}{origin}  {action} {what}\n", kv.mod_revision).as_bytes())
+    }
+}
+
+/// The lines for a key that differs.
+pub(super) fn difference(old: Option<&KeyValue>, new: Option<&KeyValue>, is_json: bool) -> String {
+    let line = |sign, kv: Option<&KeyValue>| kv.map(|kv| format!("{sign} {}\n", as_text(kv)));
+    match is_json {
+        true => format!("{}\n", json!({ "from": old.map(as_json), "to": new.map(as_json) })),
+        false => [line('-', old), line('+', new)].into_iter().flatten().collect(),
+    }
+}
+
+fn as_text(kv: &KeyValue) -> String {
+    let lease = if kv.lease == 0 { String::new() } else { format!(" lease {:016x}", kv.lease) };
+    format!("{} {}{lease}", quote(&kv.key), quote(&kv.value))
+}
+
+fn as_json(kv: &KeyValue) -> Value {
+    let (key, value) = (STANDARD.encode(&kv.key), STANDARD.encode(&kv.value));
+    json!({ "key": key, "value": value, "mod_revision": kv.mod_revision, "lease": kv.lease })
+}

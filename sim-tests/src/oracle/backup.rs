@@ -1,0 +1,202 @@
+//! Checks the cluster's backup.
+//!
+//! - `restore`: a restore at a revision that the bucket covers equals the model: keys, history,
+//!   leases and users. At the end of a run, the newest one has all entries.
+//! - `retention`: no deletion takes a state away that the cluster has had within the retention
+//!   time, by the simulator's clock.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_core::backup::{Bucket as _, BucketRead as _, Catalog, History, Point, Span, Target};
+use quorate_core::mvcc::Mvcc;
+use quorate_core::rng::sample;
+use quorate_core::storage::{Rows, Table};
+use quorate_core::time::Time;
+use quorate_io_sim::world::bucket::{BucketObservation, Objects};
+use quorate_io_sim::world::observe::{Observation, Observer, Violation};
+
+use super::wrong;
+use crate::history::Recorder;
+use crate::model::{Model, Settings};
+
+/// Restores in a run, besides the newest state: from the final bucket, and from earlier ones.
+const FINAL_SAMPLES: u64 = 4;
+const EARLIER_BUCKETS_MAX: usize = 3;
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Backup {
+    /// When the entries up to an index were first committed.
+    committed_at: BTreeMap<u64, Time>,
+    /// The bucket before the first deletions.
+    earlier: Vec<Objects>,
+}
+
+/// The result of a restore.
+struct Restored {
+    point: Point,
+    history: History,
+    rows: Rows,
+}
+
+impl Observer for Backup {
+    fn observe(&mut self, at: Time, seen: &Observation) -> Result<(), Violation> {
+        if let Observation::Committed { entries, .. } = seen
+            && let Some(last) = entries.last().map(|entry| entry.index.get())
+            && self.committed_at.last_key_value().is_none_or(|(index, _)| *index < last)
+        {
+            self.committed_at.insert(last, at);
+        }
+        Ok(())
+    }
+}
+
+impl Backup {
+    pub(super) fn check(
+        &mut self,
+        at: Time,
+        seen: &BucketObservation,
+        truth: &Recorder,
+        settings: Settings,
+    ) -> Result<(), Violation> {
+        match seen {
+            BucketObservation::Deleted { before, after, retention } => {
+                if self.earlier.len() < EARLIER_BUCKETS_MAX {
+                    self.earlier.push(before.clone());
+                }
+                let old = self.committed_at.iter().rfind(|(_, then)| **then < at - *retention);
+                let promised = old.map_or(0, |(index, _)| *index);
+                check_kept(before, after, promised).map_err(|what| wrong("retention", what))
+            }
+            BucketObservation::Final { objects, applied } => self
+                .restore_samples(objects, *applied)
+                .and_then(|restored| compare_all(restored, truth, settings))
+                .map_err(|what| wrong("restore", what)),
+            _ => Ok(()),
+        }
+    }
+
+    fn restore_samples(&self, last: &Objects, applied: u64) -> Result<Vec<Restored>, String> {
+        let is_complete = |it: &&Catalog| it.spans.last().is_some_and(|it| end(it) >= applied);
+        let timelines = catalogs(last)?;
+        let complete = timelines.iter().find(is_complete);
+        let complete = complete.ok_or(format!("the newest state lacks entry {applied}"))?;
+        let mut restored = vec![restore(last, complete, Target::Newest, History::Kept)?];
+        let earlier = self.earlier.iter().map(|objects| (objects, 1));
+        for (objects, count) in earlier.chain([(last, FINAL_SAMPLES)]) {
+            let timelines = catalogs(objects)?;
+            let spans = timelines.iter().flat_map(|it| it.spans.iter().map(move |span| (it, span)));
+            let spans: Vec<_> = spans.collect();
+            for _ in (0..count).filter(|_| !spans.is_empty()) {
+                let draw = |purpose| sample(applied, purpose, 0, restored.len() as u64);
+                let (catalog, span) = spans[draw(0) as usize % spans.len()];
+                let (first, last) = (span.first().revision, span.last().revision);
+                let revision = first + (draw(1) % (last.abs_diff(first) + 1)).cast_signed();
+                let history = if draw(2) % 3 == 0 { History::Compacted } else { History::Kept };
+                restored.push(restore(objects, catalog, Target::Revision(revision), history)?);
+            }
+        }
+        Ok(restored)
+    }
+}
+
+fn end(span: &Span) -> u64 {
+    span.last().position.index
+}
+
+/// One for each timeline: members of older releases may not know how the cluster began.
+fn catalogs(objects: &Objects) -> Result<Vec<Catalog>, String> {
+    let bucket = objects.reader();
+    let all = bucket.list(None).map_err(|fault| fault.to_string())?;
+    let timelines: BTreeSet<_> = all.iter().map(|it| it.name.timeline).collect();
+    let load = |timeline| Catalog::load(&bucket, bucket.list(Some(timeline))?);
+    timelines.into_iter().map(load).collect::<Result<_, _>>().map_err(|fault| fault.to_string())
+}
+
+/// Checks that the entries from `promised` on that could be restored still can be.
+fn check_kept(before: &Objects, after: &Objects, promised: u64) -> Result<(), String> {
+    let ranges = |objects| -> Result<Vec<(u64, u64)>, String> {
+        let spans = catalogs(objects)?.into_iter().flat_map(|catalog| catalog.spans);
+        Ok(spans.map(|span| (span.first().position.index, end(&span))).collect())
+    };
+    let kept = ranges(after)?;
+    for (first, last) in ranges(before)? {
+        let first = first.max(promised);
+        if first <= last && !kept.iter().any(|kept| kept.0 <= first && last <= kept.1) {
+            return Err(format!(
+                "entries {first} to {last} must stay restorable, but only {kept:?} are left"
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn restore(
+    objects: &Objects,
+    catalog: &Catalog,
+    target: Target,
+    history: History,
+) -> Result<Restored, String> {
+    let bucket = objects.reader();
+    let failed = |fault| format!("the restore of {target:?} fails: {fault}");
+    let route = catalog.route(target).ok_or(format!("{target:?} cannot be restored"))?;
+    let restore = route.restore(&bucket, history).map_err(failed)?;
+    let (mut rows, mut last) = (restore.rows.clone(), Bytes::new());
+    for (source, bytes) in bucket.get(restore.sources()).enumerate() {
+        for (key, value) in bytes.and_then(|it| restore.records(source, it)).map_err(failed)? {
+            if std::mem::replace(&mut last, key.clone()) >= key {
+                return Err(format!("the restore of {target:?} has records out of order"));
+            }
+            rows.0.insert((Table::Key, key), value);
+        }
+    }
+    let point = restore.point;
+    match target {
+        Target::Revision(revision) if revision != point.revision => {
+            Err(format!("the restore of {target:?} has revision {}", point.revision))
+        }
+        _ => Ok(Restored { point, history, rows }),
+    }
+}
+
+fn compare_all(mut all: Vec<Restored>, truth: &Recorder, settings: Settings) -> Result<(), String> {
+    all.sort_by_key(|it| it.point.position.index);
+    let (mut model, mut log) = (Model::new(settings), truth.log().iter().peekable());
+    for restored in all {
+        let Point { position, revision, .. } = restored.point;
+        while let Some(entry) = log.next_if(|entry| entry.index <= position.index) {
+            drop(model.apply(&entry.call));
+        }
+        let has_users = truth.auth_at(position.index).is_in(&restored.rows);
+        if let Some(what) = difference(restored, &model).or((!has_users).then_some("users")) {
+            return Err(format!(
+                "the restore of revision {revision} (entry {}) has other {what} than the model",
+                position.index
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Names the first thing in which a restored state differs from the model.
+fn difference(restored: Restored, model: &Model) -> Option<&'static str> {
+    let Restored { point, history, rows } = restored;
+    let Ok(found) = Model::load(model.settings(), &rows) else { return Some("rows") };
+    let all = Bytes::from_static(&[0]);
+    let leases = |it: &Model| it.lease_ids().map(|id| (id, it.granted(id))).collect::<Vec<_>>();
+    if point.revision != model.revision() || found.compacted() != model.compacted() {
+        return Some("revisions");
+    }
+    if found.live(&all, &all, i64::MAX) != model.live(&all, &all, i64::MAX) {
+        return Some("keys");
+    }
+    if leases(&found) != leases(model) {
+        return Some("leases");
+    }
+    let due =
+        model.hash(model.compacted(), model.revision()).filter(|_| history == History::Kept)?;
+    let hash = Mvcc::open(Arc::new(rows)).ok().and_then(|kv| kv.view().hash(0).ok());
+    (hash.map(|it| it.hash) != Some(due)).then_some("past versions")
+}
