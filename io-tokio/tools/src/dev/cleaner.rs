@@ -2,8 +2,7 @@
 //!
 //! ```text
 //!   cleaner -> dev   the path of the folder that it has created, and a zero byte
-//!   dev -> cleaner   the process ID of the command, and a newline
-//!   end of the pipe  the cleaner kills the command, removes the folder, and ends
+//!   end of the pipe  the cleaner removes the folder, and ends
 //! ```
 
 use std::ffi::OsString;
@@ -14,7 +13,6 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use quorate_io_tokio::embed::temporary;
-use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 /// The running cleaner. Dropping it waits until it has cleaned up.
 pub(super) struct Cleaner {
@@ -37,14 +35,6 @@ impl Cleaner {
         cleaner.folder = OsString::from_vec(path).into();
         Ok(cleaner)
     }
-
-    /// Names the process that must not outlive this one.
-    pub(super) fn watch(&mut self, process: Option<u32>) {
-        if let (Some(pipe), Some(process)) = (&mut self.child.stdin, process) {
-            // If somebody has killed the cleaner, the tests can still run.
-            let _ = writeln!(pipe, "{process}");
-        }
-    }
 }
 
 impl Drop for Cleaner {
@@ -60,12 +50,6 @@ pub(super) fn run() -> io::Result<()> {
     let mut output = io::stdout();
     output.write_all(&[folder.path().as_os_str().as_bytes(), &[0]].concat())?;
     output.flush()?;
-    // Unlike its ID, a descriptor of a process never comes to mean another one.
-    let open = |id: String| pidfd_open(Pid::from_raw(id.parse().ok()?)?, PidfdFlags::empty()).ok();
-    let command = io::stdin().lines().map_while(Result::ok).filter_map(open).last();
-    if let Some(command) = command {
-        // Usually it has ended.
-        let _ = pidfd_send_signal(command, Signal::KILL);
-    }
+    io::copy(&mut io::stdin(), &mut io::sink())?;
     folder.close()
 }

@@ -12,18 +12,18 @@ mod cleaner;
 
 use std::ffi::OsString;
 use std::io::{self, ErrorKind, IsTerminal as _};
-use std::os::unix::process::{ExitStatusExt as _, parent_id};
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _, parent_id};
 use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
 use clap::{CommandFactory as _, Parser};
 use quorate_io_tokio::embed::{Cluster, Server};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{self, SignalKind};
 use tokio::time::{sleep, timeout};
 
-use crate::command_line::{Failure, flags, print};
+use crate::command_line::{Failure, flags, print, runtime};
 use cleaner::Cleaner;
 
 /// Interval at which the parent is looked for. The kernel's signal for its death would also come
@@ -53,6 +53,9 @@ struct Arguments {
     /// be the cleaner of another `quorate dev`
     #[arg(long, hide = true)]
     cleaner: bool,
+    /// become the command, which ends with the `quorate dev` of this process ID
+    #[arg(long, hide = true)]
+    child_of: Option<u32>,
     /// command to run, with the endpoints in ETCDCTL_ENDPOINTS
     #[arg(last = true)]
     command: Vec<OsString>,
@@ -69,8 +72,10 @@ pub(crate) fn main(words: &[OsString]) -> ExitCode {
         Ok(arguments) => arguments,
         Err(error) => return flags::tell_usage(&error),
     };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let ended = runtime.map_err(cannot("start")).and_then(|it| it.block_on(run(&arguments)));
+    if let (Some(parent), [program, words @ ..]) = (arguments.child_of, &arguments.command[..]) {
+        return become_command(parent, program, words).end();
+    }
+    let ended = runtime().and_then(|it| it.block_on(run(&arguments)));
     ended.map_or_else(|failure| failure.end(), ExitCode::from)
 }
 
@@ -80,7 +85,7 @@ async fn run(arguments: &Arguments) -> Result<u8, Failure> {
     if arguments.cleaner {
         return cleaner::run().map(|()| 0).map_err(|error| Failure::new(error.to_string()));
     }
-    let mut cleaner = Cleaner::start().map_err(cannot("start"))?;
+    let cleaner = Cleaner::start().map_err(cannot("start"))?;
     let builder = Server::builder().data_dir(&cleaner.folder).console();
     let cluster = tokio::select! {
         biased;
@@ -90,18 +95,17 @@ async fn run(arguments: &Arguments) -> Result<u8, Failure> {
         }
     };
     let announcement = announcement(&cluster, arguments.json);
-    let Some((program, words)) = arguments.command.split_first() else {
+    if arguments.command.is_empty() {
         print(announcement.as_bytes())?;
         return tokio::select! {
             biased;
             _ = signals.next() => Ok(0),
             failure = failure(&cluster) => Err(failure),
         };
-    };
+    }
     // Standard output belongs to the command.
     eprint!("{announcement}");
-    let mut child = spawn(program, words, &cluster)?;
-    cleaner.watch(child.id());
+    let mut child = spawn(&arguments.command, &cluster).map_err(cannot("start the command"))?;
     tokio::select! {
         biased;
         status = wait(&mut child, &mut signals) => {
@@ -127,17 +131,30 @@ async fn failure(cluster: &Cluster) -> Failure {
 }
 
 /// Starts the command. It finds this program as `quorate`, even if that is not installed.
-fn spawn(program: &OsString, words: &[OsString], cluster: &Cluster) -> Result<Child, Failure> {
-    let mut command = Command::new(program);
-    command.args(words).env("ETCDCTL_ENDPOINTS", cluster.endpoints().join(","));
-    let own = std::env::current_exe().ok().and_then(|path| Some(path.parent()?.to_owned()));
-    let extended = |path| std::env::join_paths(std::env::split_paths(&path).chain(own)).ok();
+fn spawn(words: &[OsString], cluster: &Cluster) -> io::Result<Child> {
+    let own = std::env::current_exe()?;
+    let mut command = Command::new(&own);
+    command.args(["dev", &format!("--child-of={}", std::process::id()), "--"]).args(words);
+    command.env("ETCDCTL_ENDPOINTS", cluster.endpoints().join(","));
+    let folder = own.parent().map(ToOwned::to_owned);
+    let extended = |path| std::env::join_paths(std::env::split_paths(&path).chain(folder)).ok();
     command.envs(std::env::var_os("PATH").and_then(extended).map(|path| ("PATH", path)));
-    command.spawn().map_err(|error| Failure {
+    command.spawn()
+}
+
+/// Replaces this process by the command. The kernel is told to kill it with its parent before it
+/// runs, so there is no moment at which it could be left behind.
+fn become_command(parent: u32, program: &OsString, words: &[OsString]) -> Failure {
+    let error = match set_parent_process_death_signal(Some(Signal::KILL)) {
+        Ok(()) if parent_id() != parent => return Failure::told(),
+        Ok(()) => std::process::Command::new(program).args(words).exec(),
+        Err(error) => error.into(),
+    };
+    Failure {
         // As a shell does.
         code: if error.kind() == ErrorKind::NotFound { 127 } else { 126 },
         text: format!("cannot run {}: {error}", program.display()),
-    })
+    }
 }
 
 /// Waits for the command, and passes a signal on to it. The cluster runs until it has ended.
