@@ -97,9 +97,9 @@ impl Backlog {
         }
     }
 
-    /// Whether the last upload failed.
+    /// Whether the last upload failed, and another will tell when the bucket is back.
     pub(super) fn is_failing(&self) -> bool {
-        self.retry_at.is_some()
+        self.retry_at.is_some() && self.since().is_some()
     }
 
     pub(super) fn bytes(&self) -> u64 {

@@ -291,7 +291,7 @@ impl Backup {
                 if let UpkeepOutcome::Survey(Ok(survey)) = &outcome {
                     match survey.latest_ms.saturating_sub(self.latest_ms) {
                         0 => {}
-                        ..SKEW_MS_MAX => self.latest_ms = survey.latest_ms + 1,
+                        1..SKEW_MS_MAX => self.latest_ms = survey.latest_ms + 1,
                         ms => chain.events.push(Event::ClockBehind(Duration::from_millis(ms))),
                     }
                 }

@@ -33,6 +33,8 @@ mod machine;
 mod name;
 mod restore;
 mod retention;
+#[cfg(test)]
+mod tests;
 
 pub use bucket::{Bodies, Bucket, BucketRead, Fault, Object};
 pub use catalog::{Base, Catalog, Span, Target};

@@ -93,6 +93,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the backup of {{ $labels.instance }} lacks the changes of the last {{ $value | humanizeDuration }}"
+      - alert: QuorateBackupNotWritten
+        expr: max by (job) (quorate_backup_enabled) == 1 unless max by (job) (quorate_backup_newest_revision) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "members of {{ $labels.job }} have --backup-url, but no leader keeps the backup current"
       - alert: QuorateClockOff
         expr: quorate_peer_clock_drift_seconds > 1
         for: 2m

@@ -33,7 +33,7 @@ const STATUS_INTERVAL: Duration = Duration::from_millis(500);
 const STOP_MAX: Duration = Duration::from_millis(300);
 /// Names and niceness of the workers, in the order of `Worker`.
 const WORKERS: [(&str, i32); 3] =
-    [("backup-uploads", 0), ("backup-backlog", 0), ("backup-upkeep", 10)];
+    [("backup-uploads", 5), ("backup-backlog", 0), ("backup-upkeep", 10)];
 
 /// A message to the backup's thread.
 pub(super) enum Message {

@@ -12,7 +12,7 @@ const SAVED_PART: usize = 8;
 /// Maximum number of blocks that are not tried after one that did not compress.
 const SKIPPED_MAX: u32 = 15;
 /// Size of a sample, of which there is one in 16 times as many bytes.
-const SAMPLE_BYTES: usize = 64 << 10;
+const SAMPLE_BYTES: usize = 32 << 10;
 
 thread_local! {
     /// Kept, because it takes longer to create than to use.
@@ -46,13 +46,15 @@ impl Compression {
     }
 }
 
-/// Compresses megabytes at once, unless samples show that it does not pay.
+/// Compresses an object of a backup. A large one must have a sample that loses a third: for less,
+/// the processor time is not well spent.
 pub(crate) fn compress_large(bytes: &[u8]) -> Option<Vec<u8>> {
-    let pays =
-        |piece: &[u8]| Compression::default().compress(&piece[..piece.len().min(SAMPLE_BYTES)]);
-    let is_promising = bytes.len() <= 16 * SAMPLE_BYTES
-        || bytes.chunks(16 * SAMPLE_BYTES).any(|it| pays(it).is_some());
-    is_promising.then(|| Compression::default().compress(bytes))?
+    let pays = |piece: &[u8]| {
+        let sample = &piece[..piece.len().min(SAMPLE_BYTES)];
+        Compression::default().compress(sample).is_some_and(|it| it.len() < sample.len() * 2 / 3)
+    };
+    let mut pieces = bytes.chunks(16 * SAMPLE_BYTES);
+    (pieces.len() <= 1 || pieces.any(pays)).then(|| Compression::default().compress(bytes))?
 }
 
 /// Fails if the result would be larger than `bytes_max`.

@@ -200,3 +200,41 @@ fn difference(restored: Restored, model: &Model) -> Option<&'static str> {
     let hash = Mvcc::open(Arc::new(rows)).ok().and_then(|kv| kv.view().hash(0).ok());
     (hash.map(|it| it.hash) != Some(due)).then_some("past versions")
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::backup::{Kind, Name, Position, Timeline};
+    use quorate_proto::etcdserverpb::LeaseGrantRequest;
+
+    use super::*;
+    use crate::history::Call;
+
+    /// Empty bases at these entries.
+    fn bases(indexes: &[u64]) -> Objects {
+        let objects = Objects::default();
+        for &index in indexes {
+            let last = Point { position: Position { index, digest: 0 }, revision: 1, time_ms: 0 };
+            let kind = Kind::Part { attempt: 0, follows_gap: true, number: 0, is_last: true };
+            let name = Name { timeline: Timeline::default(), last, kind };
+            objects.reader().put(&name, &[]).unwrap();
+        }
+        objects
+    }
+
+    #[test]
+    fn deletion_of_a_promised_state_is_found() {
+        assert_eq!(check_kept(&bases(&[3, 7]), &bases(&[7]), 4), Ok(()));
+        let what = "entries 3 to 3 must stay restorable, but only [(7, 7)] are left";
+        assert_eq!(check_kept(&bases(&[3, 7]), &bases(&[7]), 3), Err(what.into()));
+    }
+
+    #[test]
+    fn restore_without_the_last_entry_or_a_lease_is_found() {
+        let restore = |applied| Backup::default().restore_samples(&bases(&[7]), applied);
+        assert_eq!(restore(8).err().as_deref(), Some("the newest state lacks entry 8"));
+        let mut model = Model::default();
+        assert_eq!(difference(restore(7).unwrap().remove(0), &model), None);
+        model.apply(&Call::LeaseGrant(LeaseGrantRequest { id: 1, ttl: 5 })).unwrap();
+        assert_eq!(difference(restore(7).unwrap().remove(0), &model), Some("leases"));
+    }
+}

@@ -454,6 +454,26 @@ fn recording_stops_and_gives_its_space_to_the_member() {
 }
 
 #[test]
+fn backlog_of_a_backup_gives_its_space_to_the_member() {
+    let mut cluster = Cluster::prepare(1, &Options::default());
+    let bucket = cluster.dir().join("bucket");
+    std::fs::write(&bucket, "a file is in the way").expect("a temporary folder");
+    let member = &mut cluster.members[0];
+    let _disk = mount_small_disk(member);
+    member.replace_flag("backup-url", &format!("file://{}", bucket.display()));
+    member.start();
+    let backlog = member.data_dir.join("member/backup-backlog");
+    put_mebibytes(&Api::new(member.client), 0..12);
+    wait_for(SOON, "a backlog", || backlog.exists() && used(&backlog).0 >= 12 * MIB);
+    let ballast = Ballast::leaving(&member.data_dir, 60 * MIB);
+    wait_for(SOON, "the backlog's space", || ballast.room() > 68 * MIB);
+    wait_for_line(member, "the backup has a gap");
+    // No write follows that could tell that the bucket is back.
+    std::fs::remove_file(&bucket).expect("our own file");
+    wait_for_line(member, "the backup has a new base");
+}
+
+#[test]
 fn rotated_logs_stop_growing_before_the_disk_is_low() {
     let mut cluster = Cluster::prepare(1, &Options::default());
     let member = &mut cluster.members[0];

@@ -1,6 +1,6 @@
 //! A backup as the commands see it: its timelines, and the way to a state in one of them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_core::backup::{
@@ -40,7 +40,14 @@ impl Archive {
         if let Location::Folder(folder) = &location {
             std::fs::read_dir(folder).map_err(|it| Failure::new(format!("{location}: {it}")))?;
         }
-        let listing = bucket.survey(None)?;
+        let mut listing = bucket.survey(None)?;
+        if let Location::Folder(_) = &location {
+            // A folder is listed in any order: of two objects that came meanwhile, the first may be
+            // missing. A second list has all that are as old.
+            let newest = listing.objects.iter().map(|it| it.stored_ms).max();
+            listing = bucket.survey(None)?;
+            listing.objects.retain(|it| Some(it.stored_ms) <= newest);
+        }
         let points = listing.objects.iter().map(|it| it.name.last);
         let Some(highest) = points.max_by_key(|point| (point.revision, point.time_ms)) else {
             let found = listing.foreign.first().map(|path| format!(", only paths like {path:?}"));
@@ -61,6 +68,14 @@ impl Archive {
             }
         }
         Ok(Self { bucket: Shown(bucket), timelines, highest, foreign: listing.foreign })
+    }
+
+    /// Forgets the objects of a timeline that are gone since it was listed.
+    pub(super) fn forget_expired(&mut self, timeline: Timeline) -> Result<(), Failure> {
+        let left = self.bucket.0.survey(Some(timeline))?.objects.into_iter().map(|it| it.name);
+        let left: BTreeSet<Name> = left.collect();
+        self.timelines.entry(timeline).or_default().retain(|it| left.contains(&it.name));
+        Ok(())
     }
 
     /// The timelines, the one that ends last at the end.

@@ -36,10 +36,15 @@ pub(super) struct Arguments {
 }
 
 pub(super) fn verify(words: &Arguments, cluster: &Cluster<'_>) -> Result<(), Failure> {
-    let archive = Archive::open(&words.source)?;
+    let mut archive = Archive::open(&words.source)?;
     let mut count = 0;
     for timeline in archive.in_order() {
-        let catalog = archive.catalog(timeline, &find_damage(&archive, timeline)?)?;
+        let mut damage = find_damage(&archive, timeline)?;
+        // Retention goes on while the objects are read.
+        archive.forget_expired(timeline)?;
+        damage
+            .retain(|fault| archive.timelines[&timeline].iter().any(|it| fault.is_about(&it.name)));
+        let catalog = archive.catalog(timeline, &damage)?;
         let objects = catalog.objects.len();
         print(
             format!("timeline {timeline}: {objects} objects\n{}", describe(&catalog)).as_bytes(),

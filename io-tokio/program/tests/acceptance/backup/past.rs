@@ -63,12 +63,15 @@ fn undo_keeps_later_changes_and_ended_leases_apart() {
         assert_eq!(contents(cluster), "b=9 new=9");
         run_all(cluster, &["put c mine"]);
         let done = ctl(cluster, "undo  --prefix --to-rev 6 --until-rev 11 --do").unwrap_err();
-        assert!(done.contains("conflict \"c\": it has changed in revision 12"), "{done}");
+        assert!(done.contains("conflict \"c\": it has changed after revision 11"), "{done}");
         assert_eq!(contents(cluster), "a=1 b=2 c=mine d=4");
         assert_eq!(format!("{:x}", api.get_at("d", 0).unwrap().kvs[0].lease), lives);
         let again = "undo  --prefix --to-rev 6 --only-deleted --ended-leases --do";
         assert_eq!(ctl(cluster, again).unwrap(), "restore  \"e\"\nput back: 1, conflicts: 0\n");
         assert_eq!(ctl(cluster, again).unwrap(), "put back: 0, conflicts: 0\n");
+        run_all(cluster, &["del c"]);
+        let late = ctl(cluster, "undo c --to-rev 6 --until-rev 12 --do").unwrap_err();
+        assert!(late.contains("conflict \"c\""), "{late}");
     });
 }
 

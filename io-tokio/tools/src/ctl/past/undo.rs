@@ -6,7 +6,8 @@
 //! - The plan is the difference between the old and the present keys. So the command keeps no
 //!   state: run again, it does what is left.
 
-use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use clap::Args;
@@ -59,6 +60,8 @@ struct Step {
 /// The steps, and the keys that are left as they are.
 #[derive(Default)]
 struct Plan {
+    /// Keys that were deleted after `--until-rev`.
+    deleted_since: BTreeSet<Bytes>,
     steps: Vec<Step>,
     conflicts: usize,
     without_lease: usize,
@@ -75,16 +78,22 @@ pub(crate) async fn undo(
     let (present, revision) = selection.read(client, session, 0).await?;
     let mut is_alive = BTreeMap::from([(0, true)]);
     let mut plan = Plan::default();
+    if (1..revision).contains(&flags.until_rev) {
+        let (then, _) = selection.read(client, session, flags.until_rev).await.map_err(|it| {
+            Failure::new(format!("cannot use --until-rev: {}; make a new plan without it", it.text))
+        })?;
+        plan.deleted_since = then.into_keys().filter(|key| !present.contains_key(key)).collect();
+    }
     for (old, present) in differences(old, &present) {
         let id = old.map_or(0, |kv| kv.lease);
-        if !is_alive.contains_key(&id) {
+        if let Entry::Vacant(unknown) = is_alive.entry(id) {
             let request = LeaseTimeToLiveRequest { id, keys: false };
             let ask = async |line: Connection| line.lease().lease_time_to_live(request).await;
-            is_alive.insert(id, client.call(session.within(), Repeat::IfLost, ask).await?.ttl >= 0);
+            unknown.insert(client.call(session.within(), Repeat::IfLost, ask).await?.ttl >= 0);
         }
         plan.add(old, present, is_alive[&id], flags)?;
     }
-    let Plan { steps, mut conflicts, without_lease } = plan;
+    let Plan { steps, mut conflicts, without_lease, .. } = plan;
     let mut written = steps.len();
     if flags.is_done {
         let refused = carry_out(client, session, &steps).await?;
@@ -124,9 +133,13 @@ impl Plan {
         if is_back || flags.only_deleted && present.is_some() {
             return Ok(());
         }
-        if flags.until_rev > 0 && seen > flags.until_rev {
+        if flags.until_rev > 0 && seen > flags.until_rev || self.deleted_since.contains(&key) {
             self.conflicts += 1;
-            return tell("conflict", &key, &format!(": it has changed in revision {seen}"));
+            return tell(
+                "conflict",
+                &key,
+                &format!(": it has changed after revision {}", flags.until_rev),
+            );
         }
         if !has_lease && !flags.ended_leases {
             self.without_lease += 1;
