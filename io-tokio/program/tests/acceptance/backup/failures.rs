@@ -12,6 +12,7 @@ use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::{authpb, etcdserverpb as pb};
+use rand::seq::SliceRandom as _;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
@@ -152,14 +153,20 @@ fn restores_equal_the_cluster(backup: &Backup, set_away: &dyn Fn(bool)) {
     wait_for(WITHIN, "all backlogs to be uploaded", || backup.spans() == [(1, last)]);
     backup.run("verify", &["--live", "--endpoints", &cluster.endpoints()]).unwrap();
     drop(cluster);
-    let count = if is_quick() { 6 } else { 200 };
+    let count = if is_quick() { samples.len().min(8) } else { 200 };
     println!("{writes} calls, {last} revisions; {count} of {} samples are restored", samples.len());
-    for _ in 0..count {
-        let sample = samples.swap_remove(rand::random_range(0..samples.len()));
+    let check = |sample: &Sample| {
         let revision = format!("--rev={}", sample.revision);
         let restored = backup.restore(1, &[&revision, "--keep-revisions"]).unwrap();
-        assert_eq!(Caller::of(&restored).sample(), sample);
-    }
+        assert_eq!(Caller::of(&restored).sample(), *sample);
+    };
+    samples.shuffle(&mut rand::rng());
+    // A start mostly waits for its election.
+    std::thread::scope(|scope| {
+        for share in samples[..count].chunks(count.div_ceil(4)) {
+            scope.spawn(|| share.iter().for_each(check));
+        }
+    });
 }
 
 #[test]
