@@ -14,11 +14,12 @@ use serde_json::Value;
 use crate::support::api::Api;
 use crate::support::ctl::Ctl;
 use crate::support::offline::{Tool, text};
-use crate::support::s3::KEYS;
+use crate::support::s3::{KEYS, S3};
 use crate::support::{Cluster, Member, Options, program, require_quorate, wait_for, wire};
 
-/// Time in which a busy machine gets a change into the bucket.
-const WITHIN: Duration = Duration::from_secs(60);
+/// Time in which a busy machine gets a change into the bucket. A new S3 server takes no write for
+/// its first 15 seconds.
+const WITHIN: Duration = Duration::from_secs(120);
 
 /// Runs `quorate` with the keys of the S3 server. Returns its output, or all that it has printed if
 /// it fails.
@@ -146,6 +147,12 @@ fn restore_raises_revisions_and_begins_a_timeline() {
     old.members[0].start();
     backup.wait_until_it_has(last);
     assert_eq!(backup.spans(), [(1, last)]);
+    let objects = || backup.run("status", &[]).unwrap().lines().next().unwrap().to_owned();
+    wait_for(WITHIN, "an idle cluster to write nothing", || {
+        let before = objects();
+        std::thread::sleep(Duration::from_secs(2));
+        objects() == before
+    });
     drop(old);
 
     let mut new = backup.restore(3, &[]).unwrap();
@@ -221,9 +228,18 @@ fn entries_that_a_cluster_has_lost_are_not_mixed_in() {
 }
 
 #[test]
-fn large_changes_bring_a_new_base_and_old_objects_expire() {
+fn old_objects_expire_in_a_folder() {
     let folder = tempfile::tempdir().unwrap();
-    let backup = Backup::in_folder(folder.path());
+    new_base_replaces_old_objects(&Backup::in_folder(folder.path()));
+}
+
+#[test]
+fn old_objects_expire_on_s3() {
+    let s3 = S3::start();
+    new_base_replaces_old_objects(&Backup { url: s3.url("backups"), flags: Vec::new() });
+}
+
+fn new_base_replaces_old_objects(backup: &Backup) {
     let cluster = backup.start(1, &["--backup-retention=4s"]);
     let (member, api) = (&cluster.members[0], Api::new(cluster.members[0].client));
     for _ in 0..40 {
@@ -233,16 +249,10 @@ fn large_changes_bring_a_new_base_and_old_objects_expire() {
     }
     wait_for(WITHIN, "the first base to expire", || {
         backup.put(member, "large", "small");
-        backup.spans()[0].0 > 1
+        backup.spans().first().is_some_and(|(first, _)| *first > 1)
     });
     assert_eq!(backup.restored(&[]).unwrap(), "large=small");
     assert!(backup.restored(&["--rev=2"]).unwrap_err().contains("the oldest state after it"));
-    let objects = || backup.run("status", &[]).unwrap().lines().next().unwrap().to_owned();
-    // The last deletion comes one survey later.
-    std::thread::sleep(Duration::from_secs(3));
-    let before = objects();
-    std::thread::sleep(Duration::from_secs(2));
-    assert_eq!(objects(), before, "an idle cluster writes nothing");
 }
 
 /// Backups of the first format must open in every later release.

@@ -192,7 +192,7 @@ pub(super) fn missing_after(catalog: &Catalog, span: Option<&Span>) -> Option<St
     let next = &catalog.objects.iter().find(|it| it.name.index() > end)?.name;
     let until = next.after().map_or(next.index(), |after| after.index);
     match span {
-        None => Some(format!("there is no complete base for {next}")),
+        None => Some(format!("no complete base, lost or not written yet, leads to {next}")),
         Some(_) if until > end => Some(format!(
             "the segments of entries {} to {until} are missing, before {next}",
             end + 1

@@ -60,6 +60,20 @@ fn commands_say_what_is_wrong() {
     }
 }
 
+#[test]
+fn clock_that_is_behind_the_backup_raises_no_revisions() {
+    let folder = tempfile::tempdir().unwrap();
+    let backup = Backup::in_folder(folder.path());
+    backup.put(&backup.start(1, &[]).members[0], "a", "1");
+    let timeline = std::fs::read_dir(&folder).unwrap().next().unwrap().unwrap().path();
+    let zeros = "0".repeat(16);
+    let from_2100 = format!("000000000099-{zeros}-9-4102444800000-98-{zeros}.segment");
+    std::fs::write(timeline.join(from_2100), "").unwrap();
+    assert!(backup.run("status", &[]).unwrap().contains("check the clocks"));
+    assert!(backup.restored(&["--rev=2"]).unwrap_err().contains("correct this machine's clock"));
+    assert_eq!(backup.restored(&["--rev=2", "--bump-revision=9"]).unwrap(), "a=1");
+}
+
 /// Plays a metadata service and an empty bucket on loopback. Returns its URL and the requests.
 fn mock_cloud() -> (String, mpsc::Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
