@@ -181,11 +181,16 @@ impl Ballast {
     }
 
     fn leaving(folder: &Path, free: u64) -> Self {
-        let path = folder.join("ballast");
-        let file = std::fs::File::create(&path).expect("a file");
-        let bytes = free_bytes(folder) - free;
-        fallocate(&file, FallocateFlags::empty(), 0, bytes).expect("room for it");
-        Self(path)
+        let this = Self(folder.join("ballast"));
+        std::fs::File::create(&this.0).expect("a file");
+        this.grow_until(free);
+        this
+    }
+
+    fn grow_until(&self, free: u64) {
+        let file = std::fs::File::options().write(true).open(&self.0).expect("a file");
+        let end = file.metadata().expect("an open file").len();
+        fallocate(&file, FallocateFlags::empty(), end, self.room() - free).expect("room for it");
     }
 
     fn room(&self) -> u64 {
@@ -218,7 +223,11 @@ fn one_full_disk_is_tolerated_and_two_refuse_writes() {
 
     let full = leader_of(&cluster);
     let others = [(full + 1) % 3, (full + 2) % 3];
-    let ballast = Ballast::put(&folders[full]);
+    // Filling takes time, and the member must not measure while the disk passes its limit.
+    let ballast = Ballast::leaving(&folders[full], 130 * MIB);
+    cluster.members[full].signal(Signal::STOP);
+    ballast.grow_until(60 * MIB);
+    cluster.members[full].signal(Signal::CONT);
     let is_out = || told(full).errors.iter().any(|error| error.contains("disk is nearly full: no"));
     wait_for(SOON, "another leader", is_out);
     assert_ne!(leader_of(&cluster), full);
