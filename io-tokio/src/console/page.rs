@@ -16,7 +16,7 @@ use tonic::body::Body;
 const FRAME: &str = include_str!("page.html");
 const STYLE: &str = include_str!("page.css");
 /// The files share one scope. The last one starts the page.
-const SCRIPT: &str = concat!(
+const SOURCE: &str = concat!(
     "\"use strict\";\n(() => {\n",
     include_str!("script/dom.js"),
     include_str!("script/api.js"),
@@ -33,8 +33,16 @@ const SCRIPT: &str = concat!(
 const STYLE_PLACE: &str = "/* style */";
 const SCRIPT_PLACE: &str = "/* script */";
 
+/// The source without the comments that fill a line, most of which are for the type checker.
+static SCRIPT: LazyLock<String> = LazyLock::new(|| {
+    let is_comment = |line: &str| {
+        line.starts_with("/**") && line.find("*/").is_some_and(|at| at + 2 == line.len())
+    };
+    SOURCE.split_inclusive('\n').filter(|line| !is_comment(line.trim())).collect()
+});
+
 static PAGE: LazyLock<Bytes> = LazyLock::new(|| {
-    FRAME.replace(STYLE_PLACE, STYLE).replace(SCRIPT_PLACE, SCRIPT).into_bytes().into()
+    FRAME.replace(STYLE_PLACE, STYLE).replace(SCRIPT_PLACE, &SCRIPT).into_bytes().into()
 });
 
 /// The page loads nothing from elsewhere, runs only its own script, known by its hash, and lets
@@ -45,7 +53,7 @@ static POLICY: LazyLock<HeaderValue> = LazyLock::new(|| {
         "default-src 'none'; script-src 'sha256-{}'; style-src 'sha256-{}'; connect-src 'self'; \
          img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
          require-trusted-types-for 'script'; trusted-types 'none'",
-        hash(SCRIPT),
+        hash(&SCRIPT),
         hash(STYLE)
     );
     HeaderValue::try_from(policy).expect("hashes in base64 are a header's value")
@@ -84,7 +92,7 @@ mod tests {
         let page = std::str::from_utf8(&PAGE).unwrap();
         assert!(page.len() < BYTES_MAX, "{} bytes", page.len());
         assert!(page.contains(&format!("<style>{STYLE}</style>")));
-        assert!(page.contains(&format!("<script>{SCRIPT}</script>")));
+        assert!(page.contains(&format!("<script>{}</script>", *SCRIPT)));
         assert_eq!((page.matches("<script").count(), page.matches("<style").count()), (1, 1));
     }
 
