@@ -43,7 +43,7 @@ struct Held {
     cut_at: Time,
 }
 
-/// See the module.
+/// The segments that wait for the bucket, in memory and on the disk.
 #[derive(Default)]
 pub(super) struct Backlog {
     segment_bytes: u64,

@@ -23,7 +23,7 @@ pub struct Base {
 /// Entries without a gap, each of which can be restored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Span {
-    /// Oldest first, and at least one.
+    /// Its bases, oldest first; there is at least one.
     pub bases: Vec<Base>,
     /// The segments after the first base, in order.
     pub segments: Vec<Object>,

@@ -45,7 +45,7 @@ pub(super) enum Step {
     TakeSnapshot,
 }
 
-/// See the module.
+/// One leadership's knowledge of its timeline.
 pub(super) struct Chain {
     settings: Settings,
     pub(super) timeline: Timeline,
@@ -95,7 +95,7 @@ impl Chain {
         }
     }
 
-    /// Since when changes are not known to be restorable although they may be uploaded.
+    /// Returns the time from which changes may lack a base; `None` while they have one.
     pub(super) fn uncovered_since(&self) -> Option<Time> {
         (self.coverage != Coverage::Whole).then_some(self.whole_at)
     }

@@ -14,7 +14,7 @@ use super::change::Body;
 use super::name::{Name, Point, Position, Timeline};
 use super::retention;
 
-/// Each has at most one job, and must not wait for the others.
+/// A worker has at most one job, and must not wait for the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Worker {
     /// Uploads segments.

@@ -115,7 +115,7 @@ pub struct Status {
     pub gaps: usize,
 }
 
-/// See the module.
+/// The machine that writes a member's backup.
 pub struct Backup {
     settings: Settings,
     now: Time,
@@ -129,7 +129,7 @@ pub struct Backup {
     /// The latest time in a change or in the bucket.
     latest_ms: u64,
     backlog: Backlog,
-    /// Present while this member leads.
+    /// The chain exists while this member leads.
     chain: Option<Chain>,
     /// Counts leaderships and bases.
     leaderships: u64,

@@ -75,7 +75,7 @@ fn named(record: &[u8]) -> Option<(Name, &[u8])> {
     Some((Name::parse(str::from_utf8(path).ok()?)?, &body[1..]))
 }
 
-/// Like any name, it must survive the way through its text.
+/// Returns the name that fits a segment, and checks that its text parses to it again.
 fn name_of(segment: &Body) -> Option<Name> {
     let kind = NameKind::Segment { after: segment.changes.first()?.after() };
     let name = Name { timeline: Timeline::default(), last: segment.changes.last()?.point(), kind };

@@ -39,7 +39,7 @@ pub enum Location {
     S3(S3),
 }
 
-/// See [`Location`].
+/// The parts of an `s3://` URL.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct S3 {
     bucket: String,

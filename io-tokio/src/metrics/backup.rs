@@ -59,7 +59,7 @@ impl Backup {
         self.gaps.set(whole(status.gaps as u64));
     }
 
-    /// The same for the console; `None` without a backup.
+    /// Returns lag, span and gaps for the console; `None` without a backup.
     pub(crate) fn json(&self) -> Option<Value> {
         (self.enabled.get() == 1).then(|| {
             json!({

@@ -25,7 +25,7 @@ use crate::model::{Model, Settings};
 const FINAL_SAMPLES: u64 = 4;
 const EARLIER_BUCKETS_MAX: usize = 3;
 
-/// See the module.
+/// The oracles `restore` and `retention`.
 #[derive(Default)]
 pub(super) struct Backup {
     /// When the entries up to an index were first committed.
@@ -106,7 +106,7 @@ fn end(span: &Span) -> u64 {
     span.last().position.index
 }
 
-/// One for each timeline: members of older releases may not know how the cluster began.
+/// Loads a catalog for each timeline: older releases may not know how the cluster began.
 fn catalogs(objects: &Objects) -> Result<Vec<Catalog>, String> {
     let bucket = objects.reader();
     let all = bucket.list(None).map_err(|fault| fault.to_string())?;

@@ -22,7 +22,7 @@ pub(super) fn parse(text: &str) -> Result<u64, Failure> {
     Ok(ms)
 }
 
-/// Also returns whether the text has a zone.
+/// Reads a time, and returns whether the text has a zone.
 fn read<Z: TimeZone>(text: &str, now: &DateTime<Z>) -> Result<(DateTime<Z>, bool), &'static str> {
     let text = text.trim();
     if let Some(age) = text.to_lowercase().strip_suffix("ago") {

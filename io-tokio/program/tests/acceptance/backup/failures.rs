@@ -125,7 +125,7 @@ fn disturb(cluster: &mut Cluster, set_away: &dyn Fn(bool)) {
     kill_leader(cluster, calm);
     sleep(outage.saturating_sub(since.elapsed()));
     let lag = cluster.members.iter().map(|it| metric(it, "quorate_backup_lag_seconds"));
-    assert!(lag.fold(0.0, f64::max) > 1.0, "the alert would fire");
+    assert!(lag.fold(0.0, f64::max) > 1.0, "the metric shows the outage");
     set_away(false);
     kill_leader(cluster, calm);
 }
