@@ -2,7 +2,7 @@
 
 use super::{Backup, contents, quorate};
 use crate::support::api::Api;
-use crate::support::{Cluster, reference_etcd, require_quorate};
+use crate::support::{Cluster, Options, find_client, reference_etcd, require_quorate};
 
 /// Runs `quorate ctl` with these words.
 fn ctl(cluster: &Cluster, words: &str) -> Result<String, String> {
@@ -44,6 +44,20 @@ fn history_and_diff_show_what_is_not_compacted() {
         // The abbreviations that were unique before these commands.
         run_all(cluster, &["u list", "h"]);
     });
+}
+
+/// Debian's etcd 3.4 reports progress before it has sent older events.
+#[test]
+fn history_waits_for_an_old_etcd() {
+    require_quorate();
+    let mut cluster = Cluster::prepare(1, &Options::default());
+    cluster.members[0].program = find_client("etcd");
+    cluster.members[0].start();
+    run_all(&cluster, &["put a 1", "put a 2", "put other 0"]);
+    for pause in 0..12 {
+        std::thread::sleep(std::time::Duration::from_millis(9 * pause));
+        assert_eq!(ctl(&cluster, "history a").unwrap().lines().count(), 2);
+    }
 }
 
 #[test]

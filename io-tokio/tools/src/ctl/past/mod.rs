@@ -24,6 +24,9 @@ use selection::{COMPACTED, differences};
 
 /// Interval at which a watch is asked whether it has sent everything.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
+/// Answers in a row, without an event between them, after which that is believed. Old releases of
+/// etcd answer before they have sent the past, which they do every 100 ms.
+const QUIET_ANSWERS: u32 = 8;
 
 pub(super) const UNDO_ABOUT: &str = "\
 Puts keys back as they were at a revision, while the cluster serves.
@@ -91,7 +94,7 @@ pub(super) async fn history(keys: SelectionArgs, session: &Session) -> Result<()
     let mut create = WatchCreateRequest { key, range_end, start_revision: 1, ..Default::default() };
     let asking = Asking::default();
     let mut changes = Changes::new(&client, create.clone(), asking.clone());
-    let mut has_begun = false;
+    let (mut has_begun, mut quiet) = (false, 0);
     loop {
         let ask = async {
             loop {
@@ -122,7 +125,8 @@ pub(super) async fn history(keys: SelectionArgs, session: &Session) -> Result<()
                 if answer.compact_revision == 0 { &answer.cancel_reason } else { "compacted" };
             return Err(Failure::new(format!("the history ends early: {why}")));
         }
-        let progress = answer.header.filter(|_| answer.events.is_empty()).map(|it| it.revision);
+        quiet = if answer.events.is_empty() { quiet + 1 } else { 0 };
+        let progress = answer.header.filter(|_| quiet >= QUIET_ANSWERS).map(|it| it.revision);
         let mut reached = progress.unwrap_or(0);
         for event in answer.events {
             let is_deletion = event.r#type() == EventType::Delete;
