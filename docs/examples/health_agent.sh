@@ -8,6 +8,7 @@
 # dies, or a network separates it, the key is gone within TTL seconds: no news is bad news.
 # CHECK must end by itself in less than TTL; a check that hangs counts as a failed one, because
 # the lease ends meanwhile. health_monitor.py is the other side.
+# `quorate register` does this without a script: see docs/discovery.md.
 set -eu
 export ETCDCTL_API=3
 name=$1 ttl=$2

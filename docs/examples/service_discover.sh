@@ -8,6 +8,7 @@
 # and watches from the one behind it: no instance can come or go in between unseen. etcdctl
 # resumes the watch by itself when it must change to another of $ETCDCTL_ENDPOINTS.
 # Names and addresses may not contain line breaks. service_register.sh is the other side.
+# `quorate discover` answers the same in DNS: see docs/discovery.md.
 set -eu
 export ETCDCTL_API=3
 prefix=services/$1/

@@ -9,6 +9,7 @@
 # background: nothing can outlive this script and go on claiming that the service is there.
 # If the lease was lost meanwhile (the servers were away for too long), it registers anew.
 # Run it beside the service and end it with the service. service_discover.sh is the other side.
+# `quorate register` does this with health checks: see docs/discovery.md.
 set -eu
 export ETCDCTL_API=3
 service=$1 name=$2 address=$3 ttl=${4:-6}

@@ -32,10 +32,10 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::{debug, info, warn};
 
-use crate::backup::{self, BackupSettings, Tapped};
+use crate::backup::{self, Tapped};
 use crate::bootstrap::lost::Others;
 use crate::bootstrap::{self, Bootstrap, Network, force_new_cluster};
-use crate::cli::Settings;
+use crate::cli::{Additions, Settings};
 use crate::clock::Clock;
 use crate::disk::compression::Compression;
 use crate::disk::other_history::OtherHistory;
@@ -65,8 +65,7 @@ pub(crate) struct Opening {
     pub(crate) segment_bytes: Option<u64>,
     /// See [`Replica::stand_first`].
     pub(crate) stands_first: bool,
-    /// The continuous backup, if there is one.
-    pub(crate) backup: Option<BackupSettings>,
+    pub(crate) additions: Additions,
     /// Ends the waits for the data directory and for other members.
     pub(crate) stop: watch::Sender<Option<Stop>>,
 }
@@ -110,7 +109,8 @@ pub(crate) fn open_at(
     let faults = faults::parse(std::env::var(faults::FAULT_LOG_ENV).ok().as_deref())?;
     let log_settings = wal::Settings { faults, ..opening.log_settings() };
     let dir = lock(settings, opening).map_err(fault)?;
-    let backup = opening.backup.as_ref().map(|it| backup::Service::open(it, dir.member()));
+    let backup =
+        opening.additions.backup.as_ref().map(|it| backup::Service::open(it, dir.member()));
     let backup = backup.transpose()?;
     let (runtime, dialer) = (network.threads.next(), network.dialer);
     let is_restart = dir.is_initialised();

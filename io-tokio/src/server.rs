@@ -26,7 +26,7 @@ use quorate_core::view::Facts;
 use rustix::process::{Resource, getrlimit};
 use tracing::{info, warn};
 
-use crate::cli::{self, Address, Settings};
+use crate::cli::{self, Additions, Address, Settings};
 use crate::console::{Console, MemberPoll};
 use crate::driver::CoreHandle;
 use crate::embed::Stopped;
@@ -153,7 +153,10 @@ impl Server<'_> {
             number.set(signal.await);
             Stop::Orderly
         };
-        match self.run_until(member, ports, process::notify_ready, stop).await {
+        match self
+            .run_until(member, ports, &Additions::default(), process::notify_ready, stop)
+            .await
+        {
             Ok(None) => End::Signal(number.get()),
             Ok(Some(ended)) => End::Member(ended),
             Err(reason) => End::Member(Ended::Fatal(reason.to_owned())),
@@ -166,6 +169,7 @@ impl Server<'_> {
         &self,
         member: Member<E>,
         ports: Ports,
+        additions: &Additions,
         on_ready: impl FnOnce(),
         requested: impl Future<Output = Stop>,
     ) -> Result<Option<E>, &'static str> {
@@ -173,6 +177,9 @@ impl Server<'_> {
         let Member { core, peers, inbound, mut ended, stop } = member;
         self.io_threads.on_each(|| core.clone().run_batching());
         let (end, how) = {
+            let context = self.context(&core, &peers);
+            let services =
+                Services::with_learner_watches(context, additions.learner_serves_watches);
             let serving = async {
                 tokio::join!(
                     follow_members(&core, &peers),
@@ -181,7 +188,7 @@ impl Server<'_> {
                     peers.compare_with_etcd(&core),
                     self.tokens.follow_files(),
                     memory::watch(self.settings.memory_limit, &core),
-                    self.serve(&core, &peers, inbound, ports, &connections, on_ready),
+                    self.serve(&core, services, inbound, ports, &connections, on_ready),
                 );
             };
             tokio::select! {
@@ -208,13 +215,12 @@ impl Server<'_> {
     async fn serve(
         &self,
         core: &CoreHandle,
-        peers: &Arc<Peers>,
+        services: Services,
         inbound: Inbound,
         ports: Ports,
         connections: &Connections,
         on_ready: impl FnOnce(),
     ) {
-        let services = Services::new(self.context(core, peers));
         let peer = Arc::new(Port {
             etcd: Some(inbound.etcd(core.clone())),
             grpc: Some(PeerPort::new(inbound)),

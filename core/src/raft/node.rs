@@ -382,6 +382,11 @@ impl Node {
         raft.election_elapsed = (raft.election_elapsed + 1).min(raft.election_timeout());
     }
 
+    /// Has a follower know no leader, until it hears from one.
+    pub(crate) fn forget_leader(&mut self) {
+        self.node.raft.leader_id = 0;
+    }
+
     /// Stands for election without waiting for a timeout, once for each term and applied index.
     pub(crate) fn campaign_now(&mut self) {
         let raft = &self.node.raft;

@@ -102,6 +102,11 @@ impl Replica {
             self.leadership.absence = None;
             return;
         }
+        // A voter forgets a silent leader when it campaigns. A learner never would, and its
+        // watchers would wait for changes that cannot come.
+        if !self.node.is_voter(self.leadership.own) {
+            self.node.forget_leader();
+        }
         let new = LeaderOutage { since: self.now, noted_at: None };
         let LeaderOutage { since, noted_at } = *self.leadership.absence.get_or_insert(new);
         let is_due = match noted_at {

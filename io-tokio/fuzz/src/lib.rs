@@ -5,6 +5,7 @@
 //!        |                      gateway   paths, bodies and answers of the JSON gateway
 //!        |                      frames    HTTP/2 frames, through the filters of the transport
 //!        |                      backup    names and objects of a bucket, through a restore
+//!        |                      dns       registered keys and DNS packets, through the answers
 //!        v                      peer      messages, snapshots and questions of a faulty member
 //!   corpus/  --replayed by tests/corpus.rs, without libFuzzer--^
 //! ```
@@ -15,6 +16,7 @@
 pub mod backup;
 pub mod client;
 pub mod corpus;
+pub mod dns;
 pub mod frames;
 pub mod gateway;
 pub mod member;

@@ -22,6 +22,7 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
         "client" => {
             vec![keys(), history(), streams(), leases(), members(), procedures(), faults()]
         }
+        "dns" => crate::dns::seeds(),
         "frames" => crate::frames::seeds(),
         "gateway" => exchanges(),
         "peer" => vec![follower(), leader(), snapshots(), questions(), disks()],

@@ -5,7 +5,7 @@ extern crate quorate_test_harness;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use quorate_fuzz::{backup, client, corpus, frames, gateway, peer, seeds};
+use quorate_fuzz::{backup, client, corpus, dns, frames, gateway, peer, seeds};
 
 static PANICS: AtomicUsize = AtomicUsize::new(0);
 
@@ -58,6 +58,11 @@ fn objects_in_a_bucket() {
     replay("backup", backup::run);
 }
 
+#[test]
+fn dns_packets_and_registered_keys() {
+    replay("dns", dns::run);
+}
+
 /// Runs one input: the file in `QUORATE_FUZZ_INPUT`, with the target in `QUORATE_FUZZ_TARGET`.
 #[test]
 fn one_input() {
@@ -67,6 +72,7 @@ fn one_input() {
     let input = std::fs::read(file).expect("the file can be read");
     match std::env::var("QUORATE_FUZZ_TARGET").as_deref() {
         Ok("backup") => backup::run(&input),
+        Ok("dns") => dns::run(&input),
         Ok("frames") => frames::run(&input),
         Ok("gateway") => gateway::run(&input),
         Ok("peer") => peer::run(&input),

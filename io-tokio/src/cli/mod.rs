@@ -36,7 +36,6 @@ mod units;
 mod url;
 mod yaml;
 
-pub(crate) use backup::backup;
 pub use discovery::{Discovery, SrvNames};
 pub use features::Feature;
 pub use parse::{CliError, Outcome, help, parse};
@@ -45,6 +44,21 @@ pub use settings::{LogFormat, LogLevel, LogOutput, Settings, understand};
 pub use table::{Flag, Flags, Section};
 pub use units::{parse_duration, show_bytes, show_duration};
 pub use url::{Address, Url, UrlError, parse_members, parse_urls};
+
+/// Settings that [`Settings`] lacks: a new field would break the programs that construct it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Additions {
+    /// The continuous backup, if there is one.
+    pub(crate) backup: Option<crate::backup::BackupSettings>,
+    pub(crate) learner_serves_watches: bool,
+}
+
+impl Additions {
+    pub(crate) fn of(flags: &Flags) -> Result<Self, CliError> {
+        let learner_serves_watches = flags.learner_serves_watches;
+        Ok(Self { backup: backup::backup(flags)?, learner_serves_watches })
+    }
+}
 
 /// The name the program was called by; it decides the default data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -278,6 +278,9 @@ Commands:
   ctl         Command-line client for etcd and Quorate, like etcdctl
   utl         Tool for snapshots and data directories, like etcdutl
   backup      Restores, checks and searches a continuous backup
+  register    Registers an instance of a service while its checks pass
+  discover    DNS and HTTP server for registered services
+  render      Keeps a file equal to a template over keys and services
   bench       Load generator for etcd and Quorate
   gateway     TCP gateway to the members of a cluster
   grpc-proxy  gRPC proxy to the members of a cluster

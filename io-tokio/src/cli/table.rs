@@ -281,6 +281,8 @@ flags! {
             "Refuse membership changes that could cost the cluster its quorum.";
         "max-learners" => max_learners: i64 = "1",
             "Maximum number of learners in the cluster.";
+        "learner-serves-watches" => learner_serves_watches: bool = "false",
+            "While this member is a learner, serve watches and logins too, as a read replica.";
         "force-new-cluster" => force_new_cluster: bool = "false",
             "Recover from a lost quorum: remove all other members and continue alone.";
         "auto-compaction-mode" => auto_compaction_mode: String = "periodic",

@@ -336,7 +336,7 @@ impl Client {
     }
 
     /// Describes an error. For a timeout, that is why no endpoint could be reached.
-    pub(crate) fn reason(&self, call_error: &CallError) -> String {
+    pub fn reason(&self, call_error: &CallError) -> String {
         match (call_error, &*self.unreachable.load()) {
             (CallError::Late, Some(why)) => String::clone(why),
             _ => call_error.to_string(),

@@ -1,4 +1,4 @@
-//! The web console: members, keys and their history, leases, alarms.
+//! The web console: members, keys and their history, services, leases, alarms.
 //!
 //! ```text
 //! GET  /console/          the page, with its script and style in one file

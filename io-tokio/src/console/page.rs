@@ -24,6 +24,7 @@ const SOURCE: &str = concat!(
     include_str!("script/overview.js"),
     include_str!("script/key_detail.js"),
     include_str!("script/key_tree.js"),
+    include_str!("script/services.js"),
     include_str!("script/leases.js"),
     include_str!("script/watches.js"),
     include_str!("script/main.js"),
@@ -33,12 +34,14 @@ const SOURCE: &str = concat!(
 const STYLE_PLACE: &str = "/* style */";
 const SCRIPT_PLACE: &str = "/* script */";
 
-/// The source without the comments that fill a line, most of which are for the type checker.
+/// The source without indentation, and without the comments that fill a line. No string in it may
+/// span lines.
 static SCRIPT: LazyLock<String> = LazyLock::new(|| {
     let is_comment = |line: &str| {
-        line.starts_with("/**") && line.find("*/").is_some_and(|at| at + 2 == line.len())
+        let is_whole = line.find("*/").is_some_and(|at| at + 2 == line.trim_end().len());
+        line.starts_with("//") || (line.starts_with("/**") && is_whole)
     };
-    SOURCE.split_inclusive('\n').filter(|line| !is_comment(line.trim())).collect()
+    SOURCE.split_inclusive('\n').map(str::trim_start).filter(|line| !is_comment(line)).collect()
 });
 
 static PAGE: LazyLock<Bytes> = LazyLock::new(|| {

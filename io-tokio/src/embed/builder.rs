@@ -9,8 +9,7 @@ use tracing::warn;
 use super::launch::{Launch, Reserved};
 use super::reserved_port::ReservedPort;
 use super::{Error, Server, temporary};
-use crate::backup::BackupSettings;
-use crate::cli::{self, Called, Outcome, Settings};
+use crate::cli::{self, Additions, Called, Outcome, Settings};
 use crate::member::Opening;
 
 /// Time in which a member that is stopping frees its data directory.
@@ -44,7 +43,7 @@ enum Base {
     Temporary,
     CommandLine(Vec<String>),
     /// The settings of the `quorate` program.
-    Process(Box<Settings>, Option<BackupSettings>),
+    Process(Box<(Settings, Additions)>),
 }
 
 impl Builder {
@@ -59,8 +58,8 @@ impl Builder {
         Self::from_flags([format!("--config-file={}", path.as_ref().display())])
     }
 
-    pub(crate) fn for_process(settings: Settings, backup: Option<BackupSettings>) -> Self {
-        Self { base: Base::Process(Box::new(settings), backup), ..Self::default() }
+    pub(crate) fn for_process(settings: Settings, additions: Additions) -> Self {
+        Self { base: Base::Process(Box::new((settings, additions))), ..Self::default() }
     }
 
     /// Sets any flag of the `quorate` program, such as `flag("quota-backend-bytes", 1 << 20)`.
@@ -121,9 +120,10 @@ impl Builder {
         let mut reserved = Reserved::default();
         let has_new_urls = !self.names_peers();
         let words = match self.base.clone() {
-            Base::Process(settings, backup) => {
-                let opening = Opening { backup, ..Opening::default() };
-                return Ok(Launch { opening, ..Launch::new(*settings) });
+            Base::Process(all) => {
+                let (settings, additions) = *all;
+                let opening = Opening { additions, ..Opening::default() };
+                return Ok(Launch { opening, ..Launch::new(settings) });
             }
             Base::CommandLine(words) => words,
             Base::Temporary => {
@@ -134,10 +134,10 @@ impl Builder {
         if has_new_urls {
             self = self.with_new_token();
         }
-        let (settings, backup) = self.parse(words)?;
+        let (settings, additions) = self.parse(words)?;
         Ok(Launch {
             opening: Opening {
-                backup,
+                additions,
                 lock_timeout: Some(LOCK_TIMEOUT),
                 segment_bytes: reserved.folder.as_ref().map(|_| temporary::SEGMENT_BYTES),
                 ..Opening::default()
@@ -165,7 +165,7 @@ impl Builder {
         Ok(self)
     }
 
-    fn parse(&self, mut words: Vec<String>) -> Result<(Settings, Option<BackupSettings>), Error> {
+    fn parse(&self, mut words: Vec<String>) -> Result<(Settings, Additions), Error> {
         let wrong = |text: &str| Error::Settings(text.to_owned());
         words.extend(self.flags.iter().map(|(name, value)| format!("--{name}={value}")));
         if let Some(path) = &self.data_dir {
@@ -183,6 +183,6 @@ impl Builder {
             warn!("{warning}");
         }
         let settings = cli::understand(&flags, Called::Quorate).map_err(|it| wrong(&it.text))?;
-        Ok((settings, cli::backup(&flags).map_err(|it| wrong(&it.text))?))
+        Ok((settings, Additions::of(&flags).map_err(|it| wrong(&it.text))?))
     }
 }

@@ -110,7 +110,8 @@ impl Launch {
             status.client_port = ports.client_addresses().first().map_or(0, |it| it.port());
         });
         let on_ready = || status.send_modify(|status| status.is_serving = true);
-        let serving = server.run_until(member, ports, on_ready, self.opening.stop_requested());
+        let (additions, stop) = (&self.opening.additions, self.opening.stop_requested());
+        let serving = server.run_until(member, ports, additions, on_ready, stop);
         Ok(match runtime.block_on(serving) {
             Ok(ended) => ended.unwrap_or(Stopped::Requested),
             Err(reason) => Stopped::Failed(reason.to_owned()),

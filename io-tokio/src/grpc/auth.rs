@@ -62,7 +62,12 @@ impl Auth for ServiceContext {
     ) -> Result<Response<pb::AuthenticateResponse>, Status> {
         let pb::AuthenticateRequest { name, password } = request.into_inner();
         for _ in 0..COMPARISONS_MAX {
-            let auth_store = self.view(false).await?.facts.auth.auth_store.clone();
+            let view = match self.core.look(super::preconditions::is_learner) {
+                // It lags, and must not accept a password that has been changed.
+                true => self.core.read().await.map_err(status),
+                false => self.view(false).await,
+            };
+            let auth_store = view?.facts.auth.auth_store.clone();
             let hash = auth_store.password_hash(&name).map_err(status)?;
             if !self.passwords.is_right(&name, password.clone(), hash).await? {
                 return Err(status(Refusal::AuthFailed));

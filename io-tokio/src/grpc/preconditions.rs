@@ -18,12 +18,17 @@ static CLIENT_API_VERSION: HeaderName = HeaderName::from_static("client-api-vers
 static HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 
 /// Remembers that the cluster version is decided; that never changes back.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Preconditions {
     is_capable: AtomicBool,
+    learner_serves_watches: bool,
 }
 
 impl Preconditions {
+    pub(super) fn new(learner_serves_watches: bool) -> Self {
+        Self { is_capable: AtomicBool::new(false), learner_serves_watches }
+    }
+
     /// Whether a call may proceed. Counts it by its client's API version.
     pub(super) fn check<B>(
         &self,
@@ -51,7 +56,9 @@ impl Preconditions {
         if facts.is_fenced && !is_served_when_fenced(request.uri().path()) {
             return Err(Refusal::Corrupt);
         }
-        if is_learner(facts) && !is_served_by_learners(request.uri().path()) {
+        let path = request.uri().path();
+        let is_opened = self.learner_serves_watches && is_needed_by_watchers(path);
+        if is_learner(facts) && !is_served_by_learners(path) && !is_opened {
             return Err(Refusal::NotSupportedForLearner);
         }
         let version = headers.get(&CLIENT_API_VERSION).map(http::HeaderValue::as_bytes);
@@ -87,6 +94,16 @@ fn is_served_by_learners(path: &str) -> bool {
         "/etcdserverpb.Maintenance/Status"
             | "/etcdserverpb.Maintenance/Snapshot"
             | "/etcdserverpb.KV/Range"
+    )
+}
+
+/// Watchers log in, and `quorate discover` asks whether a deleted key's lease has ended.
+fn is_needed_by_watchers(path: &str) -> bool {
+    matches!(
+        path,
+        "/etcdserverpb.Watch/Watch"
+            | "/etcdserverpb.Auth/Authenticate"
+            | "/etcdserverpb.Lease/LeaseTimeToLive"
     )
 }
 

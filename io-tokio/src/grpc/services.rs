@@ -68,6 +68,11 @@ type Answering = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>>
 impl Services {
     /// Creates the services over one context.
     pub fn new(context: ServiceContext) -> Self {
+        Self::with_learner_watches(context, false)
+    }
+
+    /// Like `new`, and says whether a learner serves watches.
+    pub(crate) fn with_learner_watches(context: ServiceContext, are_served: bool) -> Self {
         let shared = Arc::new(context.clone());
         macro_rules! server {
             ($server:ident) => {
@@ -87,7 +92,7 @@ impl Services {
             lock: server!(LockServer),
             election: server!(ElectionServer),
             health: server!(HealthServer),
-            preconditions: Preconditions::default(),
+            preconditions: Preconditions::new(are_served),
             context,
         }))
     }

@@ -27,12 +27,12 @@ pub fn main() -> ExitCode {
     let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
     let outcome = cli::parse(&words.collect::<Vec<_>>(), variables);
     let run = |flags: &cli::Flags, warnings| {
-        let (settings, backup) = (cli::understand(flags, called)?, cli::backup(flags)?);
+        let (settings, additions) = (cli::understand(flags, called)?, cli::Additions::of(flags)?);
         logging::start(&settings).map_err(|error| CliError {
             code: 1,
             text: format!("cannot open --log-outputs: {error}; name files that can be written"),
         })?;
-        let code = run(Builder::for_process(settings, backup), warnings);
+        let code = run(Builder::for_process(settings, additions), warnings);
         logging::flush();
         Ok(code)
     };

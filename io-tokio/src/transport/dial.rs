@@ -240,6 +240,12 @@ impl Dialer {
         Ok(Response::from_parts(head, body))
     }
 
+    /// Asks for a page, and returns only its status.
+    pub async fn status(&self, url: &Url, path: &str) -> Result<http::StatusCode, String> {
+        let request = Request::get(path).body(Full::<Bytes>::default());
+        Ok(self.request(url, request.map_err(|error| error.to_string())?).await?.status())
+    }
+
     /// Sends a request over HTTP/1.1, on a connection that closes with the answer's body.
     pub(crate) async fn request<B>(
         &self,

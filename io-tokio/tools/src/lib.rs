@@ -17,6 +17,7 @@
 //! | `quorate ctl` | [`ctl`]: the client | `etcdctl` |
 //! | `quorate utl` | [`utl`]: work on the files of a stopped member | `etcdutl` |
 //! | `quorate backup` | `backup`: reads the continuous backup | |
+//! | `quorate register`, `discover`, `render` | `registry`: the service registry | |
 //! | `quorate bench` | `bench`: the load generator | etcd's `benchmark` |
 //! | `quorate gateway` | `tcp_gateway`: forwards connections | `etcd gateway` |
 //! | `quorate grpc-proxy` | `proxy`: forwards calls | `etcd grpc-proxy` |
@@ -35,6 +36,8 @@ pub mod ctl;
 mod dev;
 #[doc(hidden)]
 pub mod proxy;
+#[doc(hidden)]
+pub mod registry;
 #[doc(hidden)]
 pub mod renamed;
 #[doc(hidden)]
@@ -66,6 +69,9 @@ pub fn main() -> Option<ExitCode> {
     }
     if text.first().is_some_and(|word| word == "backup") {
         return Some(backup::main(&words));
+    }
+    if let Some(code) = registry::main(&words) {
+        return Some(code);
     }
     if tcp_gateway::is_called(&text) {
         return Some(tcp_gateway::main(&text));

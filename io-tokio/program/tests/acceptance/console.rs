@@ -6,6 +6,7 @@
 
 mod backup;
 mod key_tree;
+mod services;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

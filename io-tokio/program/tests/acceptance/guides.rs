@@ -64,6 +64,17 @@ pages! {
             .stand_in("apt-get")
             .stand_in("systemctl")
     }
+    discovery "docs/discovery.md" {
+        find_client("dig");
+        find_client("curl");
+        let port = |of| format!("echo {of} | cut -d: -f2");
+        Setup::default()
+            .program("haproxy", find_client("haproxy"))
+            .given(include_str!("guides/given/member.md"))
+            .given("```console\n$ export STATE_DIRECTORY=$PWD\n```\n")
+            .placeholder("8080 --bind", &format!("{}; echo --bind", port("127.0.0.1:8080")))
+            .placeholder("-p 8600", &format!("echo -p; {}", port("127.0.0.1:8600")))
+    }
     embedding "docs/embedding.md" { Setup::default() }
     examples "docs/examples/README.md" {
         find_client("etcdctl");

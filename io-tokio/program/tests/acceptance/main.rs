@@ -64,6 +64,7 @@ mod python;
 mod random_faults;
 mod range_stream;
 mod recording;
+mod registry;
 mod released;
 mod restart;
 mod rust_client;

@@ -221,6 +221,30 @@ fn the_manifest_fits_the_program() {
     assert!(!read("container/Containerfile").contains("ENV ETCD_"));
 }
 
+/// The tools accept the arguments in the units and the manifest of the service registry.
+#[test]
+fn examples_of_the_registry_fit_the_program() {
+    let manifest = read("kubernetes/discovery.yaml").replace("$(POD_IP)", "192.0.2.7");
+    let words = |list: &str| {
+        let lines = list.lines().map(str::trim).filter(|line| !line.starts_with('#'));
+        lines.map_while(|line| line.strip_prefix("- ")).collect::<Vec<_>>().join(" ")
+    };
+    let mut lines: Vec<String> = manifest.split("args:\n").skip(1).map(words).collect();
+    for (tool, unit) in [("discover", ""), ("register", "@"), ("render", "@")] {
+        let unit = read(&format!("systemd/quorate-{tool}{unit}.service"));
+        let example = unit.lines().find_map(|line| line.strip_prefix("#   ARGUMENTS="));
+        lines.push(format!("{tool} {}", example.unwrap()));
+    }
+    assert_eq!(lines.len(), 5);
+    for line in lines {
+        // This variable conflicts with the flag, which is found after all arguments are parsed.
+        let script = format!("ETCDCTL_DEBUG=true exec \"$0\" {line} --debug");
+        let mut command = Command::new("sh");
+        let said = command.args(["-c", &script, env!("CARGO_BIN_EXE_quorate")]).output().unwrap();
+        assert!(String::from_utf8_lossy(&said.stderr).contains("is shadowed"), "{line}: {said:?}");
+    }
+}
+
 /// Runs a thousandth of the workload for profile-guided optimization.
 #[test]
 fn pgo_workload_runs() {
@@ -258,6 +282,9 @@ fn debian_package_has_programs_manual_and_monitoring_files() {
             "usr/bin/quorate-sim",
             "usr/lib/quorate/etcdctl -> ../../bin/quorate",
             "usr/lib/quorate/etcdutl -> ../../bin/quorate",
+            "usr/lib/systemd/system/quorate-discover.service",
+            "usr/lib/systemd/system/quorate-register@.service",
+            "usr/lib/systemd/system/quorate-render@.service",
             "usr/lib/systemd/system/quorate.service",
             "usr/share/bash-completion/completions/quorate",
             "usr/share/doc/quorate/changelog.gz",

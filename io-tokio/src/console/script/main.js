@@ -1,7 +1,7 @@
 // The login, the choice of a view, and the polling loop.
 
 const POLL_INTERVAL_MS = 2000;
-const VIEWS = ["overview", "keys", "leases", "watches"];
+const VIEWS = ["overview", "keys", "services", "leases", "watches"];
 
 /** Before the first response from the server, only the login is shown. */
 function currentView() {
@@ -18,6 +18,7 @@ function showView() {
     link.ariaCurrent = link.getAttribute("href") === `#${view}` ? "page" : null;
   }
   if (view === "keys" && !listing) findKeys();
+  if (view === "services") refreshServices();
   if (view === "leases") refreshLeases();
   draw();
 }
@@ -43,9 +44,9 @@ function showLogin(reason) {
   closeKey();
   clearKeys();
   stopFollowing();
-  for (const node of all("tbody, #events, #tiles, #charts, #alarms, #where, #lease-count")) {
-    node.replaceChildren();
-  }
+  serviceRead?.abort();
+  const shown = "tbody, #events, #tiles, #charts, #alarms, #where, #lease-count, #service-count";
+  for (const node of all(shown)) node.replaceChildren();
   $("unreachable").hidden = true;
   $("login-wrong").textContent = reason;
   showView();
@@ -77,6 +78,7 @@ async function poll() {
 async function tick() {
   if (!document.hidden && $("login").hidden) {
     await poll();
+    if (currentView() === "services") await refreshServices();
     if (currentView() === "leases") await refreshLeases();
   }
   setTimeout(tick, POLL_INTERVAL_MS);

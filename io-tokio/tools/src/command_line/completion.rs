@@ -1,8 +1,8 @@
 //! Shell completions and manual pages, generated from the declarations of commands.
 //!
-//! `etcdctl` and `etcdutl` have their own scripts; `quorate` has one for its commands `dev`, `ctl`,
-//! `utl`, `backup` and `bench`. The generator for fish goes two commands deep: the flags of
-//! `quorate utl snapshot restore` are completed only for `etcdutl snapshot restore`.
+//! `etcdctl` and `etcdutl` have their own scripts; `quorate` has one for its tools. The generator
+//! for fish goes two commands deep: the flags of `quorate utl snapshot restore` are completed only
+//! for `etcdutl snapshot restore`.
 
 use std::ffi::OsString;
 use std::fs;
@@ -13,7 +13,7 @@ use clap_complete::{Generator as _, Shell};
 
 use super::Failure;
 use super::quote::quote;
-use crate::{backup, bench, ctl, dev, utl};
+use crate::{backup, bench, ctl, dev, registry, utl};
 
 /// Returns the completion script of a shell, or writes manual pages to a directory.
 pub(crate) fn complete(root: &Command, words: &[OsString]) -> Result<String, Failure> {
@@ -61,6 +61,7 @@ fn program(root: &Command) -> Command {
         .subcommand(tool(ctl::declared("ctl"), "ctl", "Command-line client, like etcdctl"))
         .subcommand(tool(utl::declared("utl"), "utl", "Tool for data files, like etcdutl"))
         .subcommand(backup::declared().name("backup"))
+        .subcommands(registry::declared())
         .subcommand(tool(bench::declared("bench"), "bench", "Load generator"))
 }
 

@@ -12,6 +12,7 @@
 //! See spf13/cobra v1.10.2, spf13/pflag v1.0.10, olekukonko/tablewriter v1.1.4, and the
 //! formats of Go's `strconv` and `encoding/json`
 
+pub(crate) mod child;
 pub(crate) mod completion;
 pub(crate) mod connection_args;
 pub(crate) mod domain;
@@ -19,6 +20,7 @@ pub(crate) mod environment;
 pub(crate) mod flags;
 pub(crate) mod format;
 pub(crate) mod help;
+pub(crate) mod page;
 pub(crate) mod part_file;
 pub(crate) mod progress;
 pub(crate) mod quote;

@@ -13,12 +13,25 @@ use super::{delete, past, put, role, top, txn, user, watch};
 use crate::command_line::connection_args::ConnectionArgs;
 use crate::command_line::flags::duration;
 use crate::command_line::help::Group;
+use crate::registry::services;
 
 /// The groups of commands in the help text.
 pub(super) const GROUPS: &[Group] = &[
     (
         "Key-value commands",
-        &["compaction", "del", "diff", "get", "history", "lease", "put", "txn", "undo", "watch"],
+        &[
+            "compaction",
+            "del",
+            "diff",
+            "get",
+            "history",
+            "lease",
+            "put",
+            "services",
+            "txn",
+            "undo",
+            "watch",
+        ],
     ),
     (
         "Cluster maintenance commands",
@@ -76,6 +89,15 @@ pub(crate) struct Globals {
     pub(super) command_timeout: Duration,
 }
 
+/// The global flags for other tools, whose help leaves out those about output.
+#[derive(Args, Debug)]
+#[command(next_help_heading = "The cluster, as for `quorate ctl`; also from ETCDCTL_ variables")]
+#[command(mut_arg("write_out", |it| it.hide(true)), mut_arg("hex", |it| it.hide(true)))]
+pub(crate) struct ClusterArgs {
+    #[command(flatten)]
+    globals: Globals,
+}
+
 /// The commands.
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
@@ -100,6 +122,8 @@ pub(super) enum Command {
     /// Puts keys back as they were at a revision
     #[command(long_about = past::UNDO_ABOUT)]
     Undo(past::Undo),
+    /// Lists the instances of registered services
+    Services(services::Arguments),
     /// Grants, revokes, lists and renews leases
     #[command(subcommand_required = false)]
     Lease {
@@ -130,6 +154,8 @@ pub(super) enum Command {
         command: Option<member::Arguments>,
     },
     /// Saves a snapshot of a member
+    // In etcdctl no other command begins with this letter.
+    #[command(alias = "s")]
     Snapshot {
         #[command(subcommand)]
         command: Option<endpoint::Snapshot>,

@@ -222,7 +222,7 @@ pub(super) fn range(
 }
 
 /// The range of all keys with a prefix.
-pub(super) fn prefix_range(prefix: Bytes) -> (Bytes, Bytes) {
+pub(crate) fn prefix_range(prefix: Bytes) -> (Bytes, Bytes) {
     let all = Bytes::from_static(b"\0");
     if prefix.is_empty() {
         return (all.clone(), all);

@@ -144,7 +144,7 @@ async fn keep_alive(words: &[OsString], once: bool, session: &Session) -> Result
 }
 
 /// Renews a lease once.
-pub(super) async fn renew(
+pub(crate) async fn renew(
     line: &Connection,
     id: i64,
 ) -> Result<Response<LeaseKeepAliveResponse>, Status> {

@@ -67,12 +67,15 @@ use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
 use quorate_io_tokio::client::{self, connector};
 use quorate_io_tokio::version;
 
-pub(crate) use cli::Globals;
 use cli::{Arguments, Command};
+pub(crate) use cli::{ClusterArgs, Globals};
+pub(crate) use get::prefix_range;
+pub(crate) use lease::renew;
 pub(crate) use session::Session;
 
 use crate::command_line::help::Reply;
 use crate::command_line::{self, Failure, signals};
+use crate::registry::services;
 
 /// The name of etcd's own tool.
 const ETCDCTL: &str = "etcdctl";
@@ -92,7 +95,7 @@ pub fn called(program: &str, words: &[OsString]) -> Option<Vec<OsString>> {
 /// etcdctl does not have.
 pub(crate) fn declared(name: &'static str) -> clap::Command {
     let hide = |command: clap::Command| command.hide(name == ETCDCTL);
-    let own = ["diff", "history", "migrate", "top", "undo"].into_iter();
+    let own = ["diff", "history", "migrate", "services", "top", "undo"].into_iter();
     let root = own.fold(Arguments::command().name(name), |root, it| root.mut_subcommand(it, hide));
     command_line::flags::as_go(root)
 }
@@ -176,6 +179,7 @@ async fn work(command: Command, session: &Session) -> Result<(), Failure> {
         Command::History(words) => past::history(words, session).await,
         Command::Diff(words) => past::diff(words, session).await,
         Command::Undo(words) => past::undo_to_revision(words, session).await,
+        Command::Services(words) => services::services(words, session).await,
         Command::Top(words) => top::top(words, session).await,
         Command::Migrate(asked) => migrate::migrate(asked, session).await,
         // `run` has answered these commands, and groups without a subcommand.

@@ -64,6 +64,13 @@ impl Session {
         self.client_at(&endpoints).await
     }
 
+    /// A client of these servers that connects and logs in later.
+    pub(crate) async fn unconnected(&self) -> Result<Client, Failure> {
+        let (endpoints, reach) = (self.endpoints().await?, &self.globals.reach);
+        self.check()?;
+        Ok(Client::new(reach.connector()?, &endpoints, reach.identity()?, reach.limits())?)
+    }
+
     /// The endpoints that the flags name.
     pub(super) async fn endpoints(&self) -> Result<Vec<String>, Failure> {
         self.globals.reach.endpoints().await
@@ -103,9 +110,13 @@ impl Session {
         Some(self.globals.command_timeout)
     }
 
+    pub(crate) fn format(&self) -> Result<Format, Failure> {
+        Format::parse(&self.globals.write_out)
+    }
+
     /// The printer for the output format.
     pub(super) fn printer(&self) -> Result<Printer, Failure> {
-        let format = Format::parse(&self.globals.write_out)?;
+        let format = self.format()?;
         Ok(Printer { format, style: KeyStyle { is_hex: self.globals.hex, is_value_only: false } })
     }
 }

@@ -11,18 +11,19 @@
 mod cleaner;
 
 use std::ffi::OsString;
-use std::io::{self, ErrorKind, IsTerminal as _};
-use std::os::unix::process::{CommandExt as _, ExitStatusExt as _, parent_id};
+use std::io::{self, IsTerminal as _};
+use std::os::unix::process::parent_id;
 use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
 use clap::{CommandFactory as _, Parser};
 use quorate_io_tokio::embed::{Cluster, Server};
-use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
-use tokio::process::{Child, Command};
+use rustix::process::{Signal, kill_process};
+use tokio::process::Child;
 use tokio::signal::unix::{self, SignalKind};
 use tokio::time::{sleep, timeout};
 
+use crate::command_line::child::{self, become_command, code_of_signal, exit_code};
 use crate::command_line::{Failure, flags, print, runtime};
 use cleaner::Cleaner;
 
@@ -53,7 +54,7 @@ struct Arguments {
     /// be the cleaner of another `quorate dev`
     #[arg(long, hide = true)]
     cleaner: bool,
-    /// become the command, which ends with the `quorate dev` of this process ID
+    /// become the command, which ends with the tool of this process ID
     #[arg(long, hide = true)]
     child_of: Option<u32>,
     /// command to run, with the endpoints in ETCDCTL_ENDPOINTS
@@ -109,9 +110,7 @@ async fn run(arguments: &Arguments) -> Result<u8, Failure> {
     tokio::select! {
         biased;
         status = wait(&mut child, &mut signals) => {
-            let status = status.map_err(cannot("wait for the command"))?;
-            let code = status.code().and_then(|code| u8::try_from(code).ok());
-            Ok(code.or(status.signal().map(code_of_signal)).unwrap_or(1))
+            status.map(exit_code).map_err(cannot("wait for the command"))
         }
         failure = failure(&cluster) => Err(failure),
     }
@@ -133,28 +132,12 @@ async fn failure(cluster: &Cluster) -> Failure {
 /// Starts the command. It finds this program as `quorate`, even if that is not installed.
 fn spawn(words: &[OsString], cluster: &Cluster) -> io::Result<Child> {
     let own = std::env::current_exe()?;
-    let mut command = Command::new(&own);
-    command.args(["dev", &format!("--child-of={}", std::process::id()), "--"]).args(words);
+    let mut command = child::command(words)?;
     command.env("ETCDCTL_ENDPOINTS", cluster.endpoints().join(","));
     let folder = own.parent().map(ToOwned::to_owned);
     let extended = |path| std::env::join_paths(std::env::split_paths(&path).chain(folder)).ok();
     command.envs(std::env::var_os("PATH").and_then(extended).map(|path| ("PATH", path)));
     command.spawn()
-}
-
-/// Replaces this process by the command. The kernel is told to kill it with its parent before it
-/// runs, so there is no moment at which it could be left behind.
-fn become_command(parent: u32, program: &OsString, words: &[OsString]) -> Failure {
-    let error = match set_parent_process_death_signal(Some(Signal::KILL)) {
-        Ok(()) if parent_id() != parent => return Failure::told(),
-        Ok(()) => std::process::Command::new(program).args(words).exec(),
-        Err(error) => error.into(),
-    };
-    Failure {
-        // As a shell does.
-        code: if error.kind() == ErrorKind::NotFound { 127 } else { 126 },
-        text: format!("cannot run {}: {error}", program.display()),
-    }
 }
 
 /// Waits for the command, and passes a signal on to it. The cluster runs until it has ended.
@@ -169,17 +152,13 @@ async fn wait(child: &mut Child, signals: &mut Signals) -> io::Result<ExitStatus
             },
         }
     };
-    if let Some(pid) = child.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
+    if let Some(pid) = child::pid(child) {
         kill_process(pid, signal)?;
     }
     if timeout(GRACE, child.wait()).await.is_err() {
         child.kill().await?;
     }
     child.wait().await
-}
-
-fn code_of_signal(number: i32) -> u8 {
-    u8::try_from(128 + number).unwrap_or(1)
 }
 
 fn cannot(what: &str) -> impl FnOnce(io::Error) -> Failure {

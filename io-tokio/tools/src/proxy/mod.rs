@@ -38,7 +38,7 @@ use quorate_io_tokio::metrics::Traffic;
 use quorate_io_tokio::server::raise_descriptors;
 use quorate_io_tokio::tls::{Keyring, Source, common_name_in};
 use quorate_io_tokio::transport::bind::bind;
-use quorate_io_tokio::transport::listen::{Connections, Http2, NoGrpc, Port};
+use quorate_io_tokio::transport::listen::{Connections, Http2, Port};
 use quorate_io_tokio::transport::{ConnectionKind, ConnectionPolicy, DialTimeouts, IoThreads};
 use tracing::{info, warn};
 
@@ -242,16 +242,7 @@ async fn run(start: &Start) -> Result<(), Failure> {
         let keyring = keyring.filter(|_| url.is_secure);
         let policy = ConnectionPolicy::new(ConnectionKind::Client, !url.is_secure, keyring);
         let bound = listen(&url)?.with_policy(policy);
-        let port = Port {
-            grpc: None::<NoGrpc>,
-            gateway: None,
-            etcd: None,
-            console: None,
-            access: None,
-            pages: Some(pages()),
-            http2,
-            traffic,
-        };
+        let port = command_line::page::port(pages(), http2, traffic);
         connections.accept(bound, Arc::new(port), &threads).await;
         Ok(())
     };

@@ -14,7 +14,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::Full;
 use hyper::body::Incoming;
@@ -25,12 +24,12 @@ use serde_json::json;
 
 use super::forward::Counts;
 use super::members::Members;
+use crate::command_line::page::{JSON, TEXT, page};
 
 /// Timeout for a member's answer.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 /// Largest metrics page of a member.
 const PAGE_BYTES_MAX: usize = 16 << 20;
-const TEXT: &str = "text/plain; version=0.0.4";
 
 /// The pages of a proxy.
 pub(super) struct Pages {
@@ -93,13 +92,6 @@ impl Pages {
         let is_well = reason.is_empty();
         let text = json!({ "health": is_well.to_string(), "reason": reason }).to_string();
         let status = if is_well { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-        page(status, "application/json", text)
+        page(status, JSON, text)
     }
-}
-
-fn page(status: StatusCode, kind: &'static str, text: impl Into<Bytes>) -> Response<Full<Bytes>> {
-    let mut page = Response::new(Full::new(text.into()));
-    *page.status_mut() = status;
-    page.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
-    page
 }

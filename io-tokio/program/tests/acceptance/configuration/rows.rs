@@ -44,6 +44,7 @@ pub(super) const NOT_COMPARED: &[&str] = &[
     "data-dir",
     "discovery-srv",
     "help",
+    "learner-serves-watches",
     "memory-limit-bytes",
     "record",
     "record-hash-values",

@@ -37,6 +37,7 @@ var steps = map[string]func(context.Context, *clientv3.Client){
 	"a_lost_session":              aLostSession,
 	"transactional_memory":        transactionalMemory,
 	"a_leasing_cache":             aLeasingCache,
+	"named_endpoints":             namedEndpoints,
 	"a_mirror":                    aMirror,
 	"a_namespace":                 aNamespace,
 	"ordered_reads":               orderedReads,

@@ -130,7 +130,7 @@ fn flags_of_the_comparison_exist() {
 }
 
 /// Help whose flags the text mentions without a command.
-const HELP: [&str; 18] = [
+const HELP: [&str; 21] = [
     "--help",
     "backup restore --help",
     "backup undo --help",
@@ -145,8 +145,11 @@ const HELP: [&str; 18] = [
     "ctl options",
     "ctl top --help",
     "dev --help",
+    "discover --help",
     "gateway start --help",
     "grpc-proxy start --help",
+    "register --help",
+    "render --help",
     "utl recover --help",
     "utl snapshot restore --help",
 ];

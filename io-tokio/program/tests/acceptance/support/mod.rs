@@ -103,7 +103,9 @@ pub(crate) fn find_optional_client(name: &str) -> PathBuf {
 
 fn find_program(name: &str) -> Option<PathBuf> {
     let dirs = env::var_os("PATH").unwrap_or_default();
-    env::split_paths(&dirs).map(|dir| dir.join(name)).find(|path| path.is_file())
+    // Debian has servers there, but only on root's path.
+    let dirs = env::split_paths(&dirs).chain(["/usr/sbin".into()]);
+    dirs.map(|dir| dir.join(name)).find(|path| path.is_file())
 }
 
 /// The number in an environment variable, if it is set.

@@ -95,6 +95,7 @@ pub(crate) fn go_client() -> &'static PathBuf {
     find_optional_client("go");
     CLIENT.get_or_init(|| {
         let program = target().join("accept-go/round");
+        super::go::run(Command::new("go").args(["vet", "."]).current_dir(script("go")));
         let mut command = Command::new("go");
         command.args(["build", "-mod=readonly", "-o"]).arg(&program).arg(".");
         let status = command.current_dir(script("go")).stdin(Stdio::null()).status();

@@ -13,7 +13,7 @@ use clap::Args;
 use quorate_proto::etcdserverpb::WatchCreateRequest;
 use quorate_proto::mvccpb::event::EventType;
 
-pub(crate) use selection::{Keys, Selection, SelectionArgs, insert};
+pub(crate) use selection::{Keys, Selection, SelectionArgs, copied, insert, read_pages};
 pub(crate) use undo::{UndoFlags, undo};
 pub(crate) use version::{Version, is_json};
 

@@ -102,27 +102,46 @@ impl Selection {
         session: &Session,
         revision: i64,
     ) -> Result<(Keys, i64), Failure> {
-        let (key, range_end) = self.range();
-        let mut request =
-            RangeRequest { key, range_end, revision, limit: PAGE_KEYS, ..Default::default() };
-        let mut keys = Keys::new();
-        loop {
-            let page = ask(client, session, &request).await?;
-            if request.revision <= 0 {
-                request.revision = page.header.map_or(0, |header| header.revision);
-            }
-            let next = page.kvs.last().filter(|_| page.more).map(|kv| [&kv.key[..], &[0]].concat());
-            page.kvs.iter().filter(|kv| self.has(&kv.key)).for_each(|kv| insert(&mut keys, kv));
-            let Some(next) = next else { return Ok((keys, request.revision)) };
-            request.key = next.into();
-        }
+        let (mut keys, has) = (Keys::new(), |key: &[u8]| self.has(key));
+        let ask = async |request: &RangeRequest| ask(client, session, request).await;
+        let revision = read_pages(self.range(), revision, &mut keys, has, ask).await?;
+        Ok((keys, revision))
     }
 }
 
-/// Adds a key. It is copied, or it would keep all that was read with it in memory.
-pub(crate) fn insert(keys: &mut Keys, kv: &KeyValue) {
+/// Adds the wanted keys of a range at a revision, or at the newest for 0. Returns that revision.
+pub(crate) async fn read_pages<E>(
+    range: (Bytes, Bytes),
+    revision: i64,
+    keys: &mut Keys,
+    is_wanted: impl Fn(&[u8]) -> bool,
+    ask: impl AsyncFn(&RangeRequest) -> Result<RangeResponse, E>,
+) -> Result<i64, E> {
+    let (key, range_end) = range;
+    let mut request =
+        RangeRequest { key, range_end, revision, limit: PAGE_KEYS, ..Default::default() };
+    loop {
+        let page = ask(&request).await?;
+        if request.revision <= 0 {
+            request.revision = page.header.map_or(0, |header| header.revision);
+        }
+        let next = page.kvs.last().filter(|_| page.more).map(|kv| [&kv.key[..], &[0]].concat());
+        page.kvs.iter().filter(|kv| is_wanted(&kv.key)).for_each(|kv| insert(keys, kv));
+        let Some(next) = next else { return Ok(request.revision) };
+        request.key = next.into();
+    }
+}
+
+/// Copies a key, which would otherwise keep all that was read with it in memory.
+pub(crate) fn copied(kv: &KeyValue) -> KeyValue {
     let [key, value] = [&kv.key, &kv.value].map(|bytes| Bytes::copy_from_slice(bytes));
-    keys.insert(key.clone(), KeyValue { key, value, ..*kv });
+    KeyValue { key, value, ..*kv }
+}
+
+/// Adds a copy of a key.
+pub(crate) fn insert(keys: &mut Keys, kv: &KeyValue) {
+    let kv = copied(kv);
+    keys.insert(kv.key.clone(), kv);
 }
 
 async fn ask(

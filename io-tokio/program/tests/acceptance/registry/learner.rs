@@ -1,0 +1,43 @@
+//! A learner as a read replica.
+
+use domain::base::iana::Rtype;
+
+use super::{Tools, WEB, WITHIN, expect_log};
+use crate::support::{Cluster, assert_eventually, require_quorate};
+
+#[test]
+fn learner_serves_watches_and_logins_only_with_the_flag() {
+    require_quorate();
+    let mut cluster = Cluster::start(1);
+    let (mut learner, mut voter) = (cluster.prepare_joiner(1), Tools::new(&cluster));
+    voter.run(&format!("ctl member add m1 --learner --peer-urls {}", learner.peer_url()));
+    learner.join(&cluster.members);
+    learner.start();
+    let mut replica = Tools::at(&learner.url());
+    voter.put("web/a", r#"{"host":"192.0.2.1"}"#);
+    expect_log(&replica.discover("").process, "rpc not supported for learner");
+
+    learner.kill();
+    learner.replace_flag("learner-serves-watches", "true");
+    learner.start();
+    voter.run("ctl user add root:old");
+    voter.run("ctl auth enable");
+    let mut change = voter.start("ctl user passwd root --interactive=false --user root:old", &[]);
+    change.enter("new");
+    assert!(change.wait().success());
+    assert!(!replica.output("ctl get a --consistency s --user root:old", &[]).status.success());
+    for tools in [&mut voter, &mut replica] {
+        tools.env.push(("ETCDCTL_USER".into(), "root:new".into()));
+    }
+    let (discover, watch) = (replica.discover(""), replica.start("ctl watch k --rev 1", &[]));
+    assert_eventually(WITHIN, &1, || discover.metric("connected"));
+    voter.put("web/b", r#"{"host":"192.0.2.2"}"#);
+    voter.run("ctl put k v");
+    discover.expect(WEB, Rtype::A, &["192.0.2.1", "192.0.2.2"]);
+    assert_eq!(watch.next_lines(3), ["PUT", "k", "v"]);
+    for line in ["ctl put k w", "ctl get k", "ctl lease grant 5"] {
+        assert!(replica.fail(line, &[]).contains("rpc not supported for learner"), "{line}");
+    }
+    cluster.members[0].kill();
+    assert_eventually(WITHIN, &0, || discover.metric("connected"));
+}

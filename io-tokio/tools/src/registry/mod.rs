@@ -1,0 +1,64 @@
+//! The service registry: three ordinary clients, which work with etcd too.
+//!
+//! ```text
+//!   register --SkyDNS's format--> cluster --reader--> state --> discover: DNS and HTTP
+//!   other programs, their formats --^                    '----> render: a file
+//! ```
+//!
+//! `state`, `dns`, and the machines of `register` decide; they do no I/O and read no clock.
+
+mod discover;
+mod dns;
+mod link;
+mod reader;
+mod register;
+mod render;
+pub(crate) mod services;
+mod shell;
+mod state;
+mod state_file;
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+
+use clap::{ArgMatches, CommandFactory as _, FromArgMatches};
+use quorate_io_tokio::cli::LogLevel;
+
+use crate::command_line::{self, Failure, flags};
+use crate::ctl::{self, Session};
+
+pub use dns::fixed_server;
+
+/// The declarations of the commands.
+pub(crate) fn declared() -> [clap::Command; 3] {
+    [register::Arguments::command(), discover::Arguments::command(), render::Arguments::command()]
+        .map(flags::as_go)
+}
+
+/// Runs the command that the first word names, if it is one of these.
+pub(crate) fn main(words: &[OsString]) -> Option<ExitCode> {
+    let name = words.first()?.to_str()?;
+    if !["register", "discover", "render"].contains(&name) {
+        return None;
+    }
+    let command = declared().into_iter().find(|command| command.get_name() == name)?;
+    let matches = match command.bin_name(format!("quorate {name}")).try_get_matches_from(words) {
+        Ok(matches) => matches,
+        Err(error) => return Some(flags::tell_usage(&error)),
+    };
+    Some(command_line::serve(LogLevel::Info, async {
+        let session = Session::new(&ctl::declared("quorate ctl"), &matches, &[])?;
+        match name {
+            "register" => register::run(parse(&matches)?, &session).await,
+            "discover" => discover::run(parse(&matches)?, &session).await,
+            _ => render::run(parse(&matches)?, &session).await,
+        }
+    }))
+}
+
+fn parse<T: FromArgMatches>(matches: &ArgMatches) -> Result<T, Failure> {
+    T::from_arg_matches(matches).map_err(|error| Failure::new(error.to_string()))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,127 @@
+//! The file in which a reader keeps its last state: a line that names the format, a CRC-32C, and
+//! the state in protobuf. A file that cannot be read or written is logged; the reader goes on.
+
+use std::io::{self, ErrorKind, Write as _};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use std::{env, fs};
+
+use prost::Message as _;
+use tokio::task::{JoinHandle, spawn_blocking};
+use tracing::{info, warn};
+
+use super::reader::{Reader, ReaderArgs, Shared};
+use super::state::Saved;
+use crate::command_line::Failure;
+
+const FORMAT: &[u8] = b"quorate services 1\n";
+/// Shortest interval between two saves, and what each key adds to it.
+const INTERVAL_MIN: Duration = Duration::from_millis(200);
+const INTERVAL_PER_INSTANCE: Duration = Duration::from_micros(50);
+
+pub(super) struct StateFile {
+    path: PathBuf,
+    /// The registry's version that the last save began with.
+    version: u64,
+    began: Instant,
+    saving: Option<JoinHandle<io::Result<()>>>,
+    has_failed: bool,
+}
+
+impl StateFile {
+    /// Chooses the file. Without the flag, each cluster and `purpose` has its own.
+    pub(super) fn new(flags: &ReaderArgs, reader: &Reader, purpose: &str) -> Result<Self, Failure> {
+        let usual = || {
+            let endpoints: Vec<_> = reader.link.client.endpoints().collect();
+            let sources: Vec<_> = flags.sources.source.iter().map(|it| &it.prefix[..]).collect();
+            let identity = [endpoints.join(","), sources.join(","), purpose.into()].join("\n");
+            Some(folder()?.join(format!("services-{:08x}", crc32c::crc32c(identity.as_bytes()))))
+        };
+        let path = flags.state_file.clone().or_else(usual);
+        let path = path.ok_or_else(|| Failure::new("there is no home folder; set --state-file"))?;
+        let is_foreign = fs::metadata(&path).is_ok_and(|it| !it.is_file())
+            || fs::read(&path).is_ok_and(|it| !it.starts_with(&FORMAT[..it.len().min(16)]));
+        if is_foreign {
+            let path = path.display();
+            return Err(Failure::new(format!("{path} is no state file; set another --state-file")));
+        }
+        Ok(Self { path, version: 0, began: Instant::now(), saving: None, has_failed: false })
+    }
+
+    pub(super) fn load(&self) -> Option<Saved> {
+        let path = self.path.display();
+        match fs::read(&self.path).and_then(|bytes| decode(&bytes)) {
+            Ok(saved) => {
+                info!(%path, "loaded the last known services");
+                return Some(saved);
+            }
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(error) => warn!(%path, %error, "cannot load the last known services"),
+        }
+        None
+    }
+
+    /// Begins to save on another thread, if there is a change and the last save is long enough ago.
+    pub(super) fn save_if_due(&mut self, shared: &Shared) {
+        if let Some(done) = self.saving.take_if(|saving| saving.is_finished()) {
+            self.finish(futures_util::FutureExt::now_or_never(done).and_then(Result::ok));
+        }
+        let instances = u32::try_from(shared.read().counts.instances).unwrap_or(u32::MAX);
+        if self.began.elapsed() >= INTERVAL_MIN + INTERVAL_PER_INSTANCE * instances {
+            self.begin(shared);
+        }
+    }
+
+    pub(super) async fn close(mut self, shared: &Shared) {
+        for _ in 0..2 {
+            self.begin(shared);
+            if let Some(saving) = self.saving.take() {
+                self.finish(saving.await.ok());
+            }
+        }
+    }
+
+    fn begin(&mut self, shared: &Shared) {
+        let registry = shared.read();
+        if self.saving.is_none() && registry.version != self.version {
+            let (path, saved) = (self.path.clone(), registry.save());
+            (self.version, self.began) = (registry.version, Instant::now());
+            self.saving = Some(spawn_blocking(move || write(&path, &saved)));
+        }
+    }
+
+    fn finish(&mut self, outcome: Option<io::Result<()>>) {
+        let error = outcome.and_then(Result::err);
+        if let Some(error) = &error {
+            self.version = 0;
+            if !self.has_failed {
+                let path = self.path.display();
+                warn!(%path, %error, "cannot save the services; a restart needs the cluster");
+            }
+        }
+        self.has_failed = error.is_some();
+    }
+}
+
+/// systemd's folder for the state of a service, or else the user's.
+fn folder() -> Option<PathBuf> {
+    let named = |name| env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
+    let users = || named("XDG_STATE_HOME").or_else(|| Some(env::home_dir()?.join(".local/state")));
+    named("STATE_DIRECTORY").or_else(|| Some(users()?.join("quorate")))
+}
+
+fn decode(bytes: &[u8]) -> io::Result<Saved> {
+    let parts = bytes.strip_prefix(FORMAT).and_then(<[u8]>::split_first_chunk);
+    let whole = parts.filter(|(sum, body)| crc32c::crc32c(body).to_le_bytes() == **sum);
+    Ok(Saved::decode(whole.ok_or_else(|| io::Error::other("the file is damaged"))?.1)?)
+}
+
+fn write(path: &Path, saved: &Saved) -> io::Result<()> {
+    let folder = std::path::absolute(path)?.with_file_name("");
+    fs::create_dir_all(&folder)?;
+    let body = saved.encode_to_vec();
+    let mut file = tempfile::NamedTempFile::with_prefix_in(".services", folder)?;
+    file.write_all(&[FORMAT, &crc32c::crc32c(&body).to_le_bytes(), &body].concat())?;
+    file.as_file().sync_all()?;
+    file.persist(path).map(drop).map_err(|error| error.error)
+}
