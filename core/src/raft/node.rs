@@ -63,6 +63,8 @@ pub(crate) struct Node {
     handed_out: BTreeMap<LogIndex, Entry>,
     /// Term and applied index of the last campaign without a timeout.
     campaigned_at: Option<(u64, u64)>,
+    /// The leader that this member last forgot.
+    forgotten_leader: Option<MemberId>,
     recovery: Recovery,
     /// Followers that got a snapshot and have not caught up yet, and the last entry that each has.
     receivers: BTreeMap<u64, u64>,
@@ -137,6 +139,7 @@ impl Node {
             emitted: stored.index,
             handed_out: BTreeMap::new(),
             campaigned_at: None,
+            forgotten_leader: None,
             recovery: Recovery::new(config),
             receivers: BTreeMap::new(),
             acknowledged: (0, 0),
@@ -384,6 +387,7 @@ impl Node {
 
     /// Has a follower know no leader, until it hears from one.
     pub(crate) fn forget_leader(&mut self) {
+        self.forgotten_leader = self.role().leader.or(self.forgotten_leader);
         self.node.raft.leader_id = 0;
     }
 

@@ -48,11 +48,11 @@ impl Node {
     }
 
     /// Returns the members that should be heard from without a leader, by id: for a voter the other
-    /// voters, for a learner only the leader it follows.
+    /// voters, for a learner only the leader it followed last.
     pub(crate) fn expected_senders(&self) -> Vec<MemberId> {
         let own = MemberId(self.node.raft.id);
         if !self.is_voter(own) {
-            return self.role().leader.into_iter().collect();
+            return self.role().leader.or(self.forgotten_leader).into_iter().collect();
         }
         let all = self.node.raft.prs().iter().map(|(&id, _)| MemberId(id));
         let mut senders: Vec<_> = all.filter(|&id| id != own && self.is_voter(id)).collect();

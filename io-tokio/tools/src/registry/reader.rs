@@ -28,7 +28,8 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, Streaming};
+use tonic::metadata::MetadataValue;
+use tonic::{Request, Status, Streaming};
 use tracing::{info, warn};
 
 use super::link::{Link, is_mistake};
@@ -210,10 +211,13 @@ impl Reader {
         let (mut keys, mut revision) = (Keys::new(), self.listed);
         let ask = async |request: &RangeRequest| {
             let range = async |serializable| {
-                let request = RangeRequest { serializable, ..request.clone() };
-                self.link
-                    .call(async |line: Connection| line.kv().range(request.clone()).await)
-                    .await
+                let call = async |line: Connection| {
+                    let mut call = Request::new(RangeRequest { serializable, ..request.clone() });
+                    // A learner that is cut off would take the copy back in time.
+                    call.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
+                    line.kv().range(call).await
+                };
+                self.link.call(call).await
             };
             match range(false).await {
                 Err(error) if error.is(LEARNER) => range(true).await,

@@ -15,7 +15,7 @@ use super::state::Saved;
 use crate::command_line::Failure;
 
 const FORMAT: &[u8] = b"quorate services 1\n";
-/// Shortest interval between two saves, and what each key adds to it.
+/// Shortest interval between two saves, and what each instance adds to it.
 const INTERVAL_MIN: Duration = Duration::from_millis(200);
 const INTERVAL_PER_INSTANCE: Duration = Duration::from_micros(50);
 
@@ -40,8 +40,9 @@ impl StateFile {
         let path = flags.state_file.clone().or_else(usual);
         let path = path.ok_or_else(|| Failure::new("there is no home folder; set --state-file"))?;
         let is_foreign = fs::metadata(&path).is_ok_and(|it| !it.is_file())
-            || fs::read(&path).is_ok_and(|it| !it.starts_with(&FORMAT[..it.len().min(16)]));
-        if is_foreign {
+            || fs::read(&path)
+                .is_ok_and(|it| !it.starts_with(&FORMAT[..it.len().min(FORMAT.len())]));
+        if is_foreign && flags.state_file.is_some() {
             let path = path.display();
             return Err(Failure::new(format!("{path} is no state file; set another --state-file")));
         }

@@ -40,4 +40,5 @@ fn learner_serves_watches_and_logins_only_with_the_flag() {
     }
     cluster.members[0].kill();
     assert_eventually(WITHIN, &0, || discover.metric("connected"));
+    assert!(!replica.output("ctl services", &[]).status.success());
 }
