@@ -31,6 +31,7 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     ("docs/kubernetes.md", "# kubeadm-external.yaml", "kubeadm needs a node"),
     ("docs/bench.md", "cargo build --release", "takes minutes to hours"),
     ("docs/bench.md", "target/release/compare strain", "takes minutes"),
+    ("docs/bench.md", "target/release/discovery", "takes minutes"),
     ("docs/bench.md", "cargo bench", "takes minutes"),
 ];
 
