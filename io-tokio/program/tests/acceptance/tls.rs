@@ -90,24 +90,29 @@ fn large_responses_and_snapshots_pass_through_tls() {
     let options = Options { flags: [&pki.flags()[..], &few].concat() };
     let mut cluster = Cluster::start_with(3, &options);
     let ctl = pki.ctl(&cluster);
-    cluster.members[2].kill();
     let ctl = ctl.at([cluster.members[0].url(), cluster.members[1].url()].join(","));
-    let value = |number: usize| char::from(b'a' + number as u8).to_string().repeat(200_000);
-    for number in 0..24 {
-        let put = ctl.run_with_input(&["put", &format!("k{number:02}")], &value(number));
-        assert_eq!(put, "OK\n");
-    }
-    cluster.members[2].start();
     let late = ctl.at(cluster.members[2].url());
-    let all: String = (0..24).map(|number| value(number) + "\n").collect();
     let asked = ["get", "k", "--prefix", "--print-value-only"];
-    wait_for(NOTICED_WITHIN, "the whole state", || {
-        let read = late.output(&[&asked[..], &["--consistency=s"]].concat());
-        read.stdout == all.as_bytes()
-    });
-    assert!(ctl.run(&asked) == all);
     let sent = |member: &support::Member| member.log().contains("sent database snapshot");
-    assert!(cluster.members[..2].iter().any(sent));
+    // A log is cut only after the store has synced. Until then entries bring the member up to date.
+    let needed_snapshot = (0..10).any(|round| {
+        cluster.members[2].kill();
+        let value = |number: u8| char::from(b'A' + number + round).to_string().repeat(200_000);
+        for number in 0..24 {
+            let put = ctl.run_with_input(&["put", &format!("k{number:02}")], &value(number));
+            assert_eq!(put, "OK\n");
+        }
+        std::thread::sleep(Duration::from_millis(200) * u32::from(round));
+        cluster.members[2].start();
+        let all: String = (0..24).map(|number| value(number) + "\n").collect();
+        wait_for(NOTICED_WITHIN, "the whole state", || {
+            let read = late.output(&[&asked[..], &["--consistency=s"]].concat());
+            read.stdout == all.as_bytes()
+        });
+        assert!(ctl.run(&asked) == all);
+        cluster.members[..2].iter().any(sent)
+    });
+    assert!(needed_snapshot);
 }
 
 #[test]
