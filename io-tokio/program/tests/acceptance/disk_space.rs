@@ -310,8 +310,11 @@ fn defragmentation_removes_its_files_when_its_space_vanishes() {
     // On a busy machine, a run may be over before the member is stopped.
     let refused = (0..5).find_map(|key| {
         wait_for_one_copy(member, 36);
-        // Too little garbage for a run that nobody asks for.
-        api.compact(api.put(&format!("key {key}"), vec![1]).expect("a put")).expect("a compaction");
+        // Too little garbage for a run that nobody asks for. After the ballast of the last round,
+        // writes may be refused for a moment.
+        wait_for(SOON, "a put and a compaction", || {
+            api.put(&format!("key {key}"), vec![1]).is_ok_and(|at| api.compact(at).is_ok())
+        });
         let before = used(&store).0;
         let call = std::thread::spawn(move || Api::new(client).defragment());
         while used(&store).0 < before + 4 * MIB && !call.is_finished() {
