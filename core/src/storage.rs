@@ -82,6 +82,19 @@ impl LogContents {
     pub fn has_data(&self) -> bool {
         self.entries.last().map_or(self.metadata.term, |last| last.term) > Term(1)
     }
+
+    /// These contents, or none if a power failure cut the log's very first write short. The hard
+    /// state comes last in it, and without that the first entries would never count as committed.
+    /// Nobody has heard of them, so the member can begin again.
+    #[must_use]
+    pub fn without_torn_beginning(self) -> Self {
+        // A log that lacks its hard state reports the term of its entries.
+        let HardState { term, vote, commit } = self.hard_state;
+        let is_torn = term <= Term(1)
+            && (vote, commit, self.metadata.index) == (0, LogIndex(0), LogIndex(0))
+            && !self.has_data();
+        if is_torn { Self::default() } else { self }
+    }
 }
 
 /// The log as it was found. Read once, when a replica is opened.

@@ -324,7 +324,7 @@ fn open_disk(
 /// for the first time.
 fn load_log(identity: MemberIdentity, found: &Recovered) -> Result<LogContents, StorageFault> {
     let MemberIdentity { member, cluster } = identity;
-    let log = found.log.load(&found.stored)?;
+    let log = found.log.load(&found.stored)?.without_torn_beginning();
     if is_blank(&log) {
         info!("local-member-id" = %member, "cluster-id" = %cluster, "starting local member");
     } else {

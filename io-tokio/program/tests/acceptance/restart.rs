@@ -169,3 +169,26 @@ fn leader_transfers_leadership_before_it_stops() {
     assert!(handed_over <= Duration::from_millis(500), "handed over after {handed_over:?}");
     assert!(gone <= Duration::from_millis(1_500), "gone after {gone:?}");
 }
+
+/// The first write has an entry for each member, and then the hard state.
+#[test]
+fn cluster_forms_after_its_first_write_was_torn() {
+    crate::support::require_quorate();
+    for (size, kept) in [(1, 1), (2, 1), (2, 2)] {
+        let mut cluster = Cluster::start(size);
+        cluster.members.iter_mut().for_each(|member| member.kill());
+        for member in &mut cluster.members {
+            let path = &crate::support::wal::segments(&member.data_dir)[0];
+            let log = std::fs::read(path).unwrap();
+            let mut entries = crate::support::wal::frames(&log);
+            entries.retain(|frame| log[frame.clone()].windows(8).any(|it| it == b"peerURLs"));
+            std::fs::write(path, &log[..entries[kept - 1].end]).unwrap();
+            std::fs::remove_dir_all(member.data_dir.join("member/store")).unwrap();
+            for note in ["synced", "in-use"] {
+                std::fs::remove_file(path.with_file_name(note)).unwrap();
+            }
+            member.spawn();
+        }
+        cluster.members.iter_mut().for_each(|member| member.wait_until_ready());
+    }
+}
