@@ -51,6 +51,7 @@ impl State {
         match input {
             StateInput::Committed { entries } if !self.is_halted => {
                 self.advance(now);
+                self.hub.note_served(self.now);
                 self.handle_committed(entries, Some(Shown { changes, time_ms }));
             }
             other => self.handle(now, other),
