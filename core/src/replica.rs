@@ -236,16 +236,21 @@ impl Replica {
         }
     }
 
-    fn handle_peer(&mut self, from: MemberId, mut message: raftpb::Message) {
-        if message.r#type() == MessageType::MsgProp && self.runs_etcd(from) {
-            // etcd's followers do not say for which term a proposal is, and never repeat it.
-            message.term = self.node.role().term.get();
-        }
+    fn handle_peer(&mut self, from: MemberId, message: raftpb::Message) {
         if self.handle_lost_data_message(from, &message) {
             return;
         }
         if self.node.has_member(from) {
             self.heard.insert(from, self.now);
+        }
+        self.step_message(from, message);
+    }
+
+    /// Gives raft a message, which may have waited since its sender was heard.
+    fn step_message(&mut self, from: MemberId, mut message: raftpb::Message) {
+        if message.r#type() == MessageType::MsgProp && self.runs_etcd(from) {
+            // etcd's followers do not say for which term a proposal is, and never repeat it.
+            message.term = self.node.role().term.get();
         }
         if message.r#type() == MessageType::MsgProp && self.node.is_handing_over() {
             return self.forwarded.push(from, message);

@@ -57,7 +57,7 @@ impl Replica {
             return;
         }
         for (from, message) in self.forwarded.take() {
-            self.handle_peer(from, message);
+            self.step_message(from, message);
         }
         if self.proposals.is_empty() {
             return;
