@@ -31,7 +31,7 @@ jobs:
       - name: Run
         run: |
           set -o pipefail
-          target/ci/quorate-sim run --start "$START" --shard ${{ matrix.shard }}/8 \
+          target/ci/quorate-sim run --repeat-every 10 --start "$START" --shard ${{ matrix.shard }}/8 \
             --minutes "$MINUTES" --jobs 2 | tee run.txt
       - name: Tell
         if: always()

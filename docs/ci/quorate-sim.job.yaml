@@ -26,7 +26,7 @@ spec:
           image: quorate-sim:latest
           command: [sh, -c]
           args:
-            - exec quorate-sim run --start 0 --seeds 100000 --shard "$JOB_COMPLETION_INDEX/16" --jobs 1
+            - exec quorate-sim run --start 0 --seeds 100000 --shard "$JOB_COMPLETION_INDEX/16" --jobs 1 --repeat-every 10
           resources:
             requests: { cpu: "1", memory: 256Mi }
             limits: { memory: 1Gi }

@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use quorate_io_sim::world::observe::{Verdict, Violation};
 use quorate_io_sim::world::run::Divergence;
 use quorate_io_sim::world::trace::Line;
-use quorate_io_sim::world::{Plan, Report, Wanted, find_divergence, run};
+use quorate_io_sim::world::{Plan, Report, Schedule, Wanted};
 
 use crate::scenario::{Members, Subject};
 use crate::timeline::{EventLog, Summary, reword};
@@ -18,6 +18,10 @@ thread_local! {
 pub fn remember_panics() {
     std::panic::set_hook(Box::new(|info| {
         let place = info.location().map(ToString::to_string).unwrap_or_default();
+        // Nobody would catch and report a panic of the generator.
+        if place.contains("/world/plan") {
+            eprintln!("{info}");
+        }
         PANIC.with(|panic| *panic.borrow_mut() = place);
     }));
 }
@@ -103,20 +107,30 @@ impl Failure {
 /// # Panics
 /// If the text is not a schedule, or if the plan fails.
 pub fn replay(text: &str) {
-    let plan = Plan::read(text).unwrap_or_else(|error| panic!("cannot read the schedule: {error}"));
-    if let (_, Some(failure)) = check::<Members>(&plan, false, 0) {
+    let read = Schedule::read(text);
+    let schedule = read.unwrap_or_else(|error| panic!("cannot read the schedule: {error}"));
+    if let (_, Some(failure)) = check_schedule::<Members>(&schedule, false, 0) {
         panic!("seed {}: {}", failure.seed, failure.text);
     }
 }
 
-/// Runs a plan once, or twice to compare the traces. Keeps the last `lines` lines of the trace.
+/// Like [`check_schedule`], with the setup of the plan's seed.
 pub fn check<S: Subject>(
     plan: &Plan,
     once: bool,
     lines: usize,
 ) -> (Report<S::Judges>, Option<Failure>) {
-    let wanted = Wanted { lines, ..Wanted::default() };
-    let first = run(plan.clone(), S::build(), S::judges(plan), wanted);
+    check_schedule::<S>(&plan.clone().into(), once, lines)
+}
+
+/// Runs a schedule once, or twice to compare the traces. Keeps the last `lines` lines of the trace.
+pub fn check_schedule<S: Subject>(
+    schedule: &Schedule,
+    once: bool,
+    lines: usize,
+) -> (Report<S::Judges>, Option<Failure>) {
+    let (plan, wanted) = (&schedule.plan, Wanted { lines, ..Wanted::default() });
+    let first = schedule.clone().run(S::build(), S::judges(plan), wanted);
     if let Some(violation) = &first.violation {
         let failure = describe(plan.seed, violation, first.ended_at);
         return (first, Some(failure));
@@ -125,9 +139,9 @@ pub fn check<S: Subject>(
         return (first, None);
     }
     // Oracles only observe: a run with the same trace would get the same verdicts.
-    let second = run(plan.clone(), S::build(), (), Wanted::default());
+    let second = schedule.clone().run(S::build(), (), Wanted::default());
     let failure = first.recording.divergence(&second.recording).map(|steps| {
-        let divergence = find_divergence(plan, steps, || (S::build(), ()));
+        let divergence = schedule.find_divergence(steps, || (S::build(), ()));
         let text = describe_divergence(&divergence);
         Failure { seed: plan.seed, found: Found::Difference, oracle: "", text }
     });
@@ -156,11 +170,16 @@ impl Account {
     }
 }
 
-/// Runs a plan once and records its events.
+/// Like [`observe_schedule`], with the setup of the plan's seed.
 pub fn observe<S: Subject>(plan: &Plan, lines: usize) -> Account {
-    let wanted = Wanted { lines, ..Wanted::default() };
-    let observer = (EventLog::new(&plan.shape), S::judges(plan));
-    let report = run(plan.clone(), S::build(), observer, wanted);
+    observe_schedule::<S>(&plan.clone().into(), lines)
+}
+
+/// Runs a schedule once and records its events.
+pub fn observe_schedule<S: Subject>(schedule: &Schedule, lines: usize) -> Account {
+    let (plan, wanted) = (&schedule.plan, Wanted { lines, ..Wanted::default() });
+    let observer = (EventLog::of(schedule), S::judges(plan));
+    let report = schedule.clone().run(S::build(), observer, wanted);
     let ended_at = report.ended_at;
     let failure = report.violation.map(|violation| describe(plan.seed, &violation, ended_at));
     Account { lines: report.recording.lines, ended_at, events: report.observer.0, failure }

@@ -23,6 +23,7 @@
 //!
 //! - `model`: etcd's semantics, in the simplest code that expresses them;
 //! - `history`: calls and watch events as clients saw them, simulated or from a real cluster;
+//! - `mutation`: changes schedules that reach rare moments;
 //! - `oracle`: checks of a run or a history;
 //! - `recorded`: checks the recording of a real member;
 //! - `second`: runs the same plans on madsim, in builds with `--cfg madsim`;
@@ -35,6 +36,8 @@ pub mod failure;
 pub mod history;
 #[doc(hidden)]
 pub mod model;
+#[doc(hidden)]
+pub mod mutation;
 #[doc(hidden)]
 pub mod oracle;
 #[doc(hidden)]

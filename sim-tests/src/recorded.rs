@@ -17,6 +17,8 @@ use std::collections::{BTreeSet, VecDeque};
 use quorate_core::ApplyRules;
 use quorate_core::error::{Refusal, StorageFault};
 use quorate_core::ids::MemberId;
+use quorate_core::membership::MemberRecord;
+use quorate_core::storage::Table;
 use quorate_core::time::Time;
 use quorate_io_sim::world::observe::{Observation, Observer as _, Violation};
 use quorate_io_sim::world::recording::{Listener, Start};
@@ -25,6 +27,7 @@ use crate::failure::{Failure, describe};
 use crate::history::{Call, History, Operation, Outcome, Recorder, Traffic, Truth};
 use crate::model::{Judged, Model, Settings};
 use crate::oracle::{linear, watch, wrong};
+use crate::timeline::Names;
 
 /// Number of the last observations that are kept for a picture.
 const DRAWN_MAX: usize = 30_000;
@@ -74,6 +77,7 @@ pub struct Checker {
     /// Number of entries in the present history.
     entries: u64,
     began: Time,
+    names: Names,
     verdict: Verdict,
 }
 
@@ -81,6 +85,11 @@ impl Checker {
     /// Checks histories of up to this many observations.
     pub fn new(observations_max: usize, wants_picture: bool) -> Self {
         Self { observations_max, wants_picture, ..Self::default() }
+    }
+
+    /// The names of the members, as the stores and the configurations at the starts have them.
+    pub const fn names(&self) -> &Names {
+        &self.names
     }
 
     /// Checks the last history, and returns the result.
@@ -103,6 +112,13 @@ impl Checker {
 
 impl Listener for Checker {
     fn begin(&mut self, start: &Start<'_>) {
+        let Start { config, store, .. } = start;
+        let rows = store.0.iter().filter(|((table, _), _)| *table == Table::Members);
+        let stored =
+            rows.filter_map(|(_, row)| MemberRecord::load(row).ok()).map(|it| (it.id, it.name));
+        let first = config.bootstrap.iter().map(|peer| (peer.id.0, peer.name.clone()));
+        let own = (config.member.0, config.name.clone());
+        self.names.extend(first.chain(stored).chain([own]).filter(|(_, name)| !name.is_empty()));
         self.end_history();
         if self.verdict.failure.is_some() {
             return;

@@ -14,9 +14,11 @@
 mod dumps;
 mod events;
 mod faults;
+mod labels;
 mod read;
 mod recorded;
 mod requests;
+mod setup;
 mod subjects;
 mod summary;
 
@@ -27,6 +29,7 @@ use serde::Serialize;
 pub(crate) use dumps::reword;
 pub use events::EventLog;
 pub use faults::random_faults;
+pub use labels::Names;
 pub use summary::Summary;
 
 use crate::failure::Account;
@@ -48,6 +51,8 @@ const ARROWS_MAX: usize = 30_000;
 #[derive(Debug, Default, Serialize)]
 struct Picture {
     title: String,
+    /// The calendar time from which times count, in milliseconds since 1970, for a recording.
+    unix_ms: Option<u64>,
     begin: u64,
     end: u64,
     healed: Option<u64>,

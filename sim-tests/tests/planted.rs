@@ -34,8 +34,9 @@ fn page_lists_the_current_bugs() {
 
 #[test]
 fn bugs_have_plain_names_and_known_oracles() {
-    let oracles = "agreement auth bounds compaction durability halt history lease linear liveness \
-                   locks membership panic progress raft restore retention version watch";
+    let oracles = "admin agreement auth bounds compaction durability etcd halt history lease \
+                   linear liveness locks membership panic progress raft restore retention version \
+                   watch";
     for Bug { name, oracle, .. } in BUGS {
         assert!(name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-'), "{name}");
         assert!(oracles.split(' ').any(|known| known == *oracle), "{name}: {oracle}");

@@ -3,6 +3,7 @@
 #[macro_use]
 extern crate quorate_test_harness;
 
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -60,10 +61,16 @@ fn page(name: &str) -> (PathBuf, PathBuf) {
     (folder, page)
 }
 
+/// Notes how many things are drawn at first, and after each of two buttons.
+const PRESS_BUTTONS: &str = "<script>document.body.dataset.counts = [null, 'whole', 'routine'].map(\
+    (id) => { if (id) $(id).click(); draw(); return document.body.dataset.drawn; })</script>";
+
 #[test]
 fn the_picture_of_a_run_opens_in_a_browser() {
     let browser = browser();
     let (folder, page) = page("timeline");
+    let mut file = std::fs::File::options().append(true).open(&page).expect("the page");
+    file.write_all(PRESS_BUTTONS.as_bytes()).expect("the script is added");
     let seen = visit(&browser, &folder, &page, &[]);
     assert_eq!(between(&seen, "<h1 id=\"title\">", "<"), "seed 3");
     let objection = between(&seen, "<span id=\"objection\">", "</span>");
@@ -71,8 +78,11 @@ fn the_picture_of_a_run_opens_in_a_browser() {
         objection,
         "Correctness, linear: &lt;b&gt;wrong&lt;/b&gt; &lt;/script&gt; &amp; more"
     );
-    let drawn: usize = between(&seen, "data-drawn=\"", "\"").parse().expect("a number of things");
-    assert!(drawn > 200, "only {drawn} things were drawn");
+    let counts = between(&seen, "data-counts=\"", "\"").split(',');
+    let counts: Vec<usize> = counts.map(|it| it.parse().expect("a number of things")).collect();
+    let [at_failure, whole, with_heartbeats] = counts[..] else { panic!("{counts:?}") };
+    assert!(whole > 200, "only {whole} things were drawn");
+    assert!(0 < at_failure && at_failure < whole && whole < with_heartbeats, "{counts:?}");
     let story = between(&seen, "<ol id=\"story\">", "</ol>");
     assert!((3..=9).contains(&story.matches("<li ").count()), "{story}");
     let found = between(&seen, "<span id=\"found\">", " of ");

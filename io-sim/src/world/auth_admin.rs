@@ -45,9 +45,11 @@ pub(super) fn user_name(number: u64) -> String {
 }
 
 impl AuthChange {
-    fn request(self, call: u64) -> pb::InternalRaftRequest {
+    pub(super) fn request(self, call: u64) -> pb::InternalRaftRequest {
         let mut request = pb::InternalRaftRequest::default();
-        let hashed_password = format!("{call:04}");
+        // Base64 comes in groups of four characters.
+        let width = call.to_string().len().next_multiple_of(4);
+        let hashed_password = format!("{call:0width$}");
         match self {
             Self::Enable {} => request.auth_enable = Some(pb::AuthEnableRequest {}.into()),
             Self::Disable {} => request.auth_disable = Some(pb::AuthDisableRequest {}.into()),
@@ -269,4 +271,18 @@ fn is_about_auth(refusal: Refusal) -> bool {
             | Refusal::PermissionNotGranted
             | Refusal::InvalidAuthMgmt
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn passwords_are_base64_in_runs_of_any_length() {
+        for call in [1, 9_999, 10_000, 123_456_789] {
+            let request = AuthChange::ChangePassword { user: 1 }.request(call);
+            let hash = request.auth_user_change_password.unwrap().hashed_password;
+            assert!(hash.len().is_multiple_of(4) && hash.parse() == Ok(call), "{hash}");
+        }
+    }
 }

@@ -5,8 +5,8 @@
 //!   job begins --delay--> it takes effect, even if its member is dead by now --delay--> answer
 //! ```
 //!
-//! The backup has no effect on the cluster, so it runs beside every plan, and draws its faults and
-//! sizes from the plan's seed. They end with the plan's faults; wrong clocks stay.
+//! The backup has no effect on the cluster, so it can run beside any plan. Its faults end with
+//! those of the plan; wrong clocks stay.
 
 use std::ops::Range;
 
@@ -20,7 +20,7 @@ use super::bucket::{Access, Answer, BucketObservation, Objects};
 use super::driver::{Event, MILLISECOND, Phase, SECOND, World};
 use super::node::Build;
 use super::observe::Observer;
-use super::plan::Plan;
+use super::plan::{Plan, Setup};
 use super::queue::Class;
 use super::rng::{Purpose, Rng, per_mille};
 
@@ -49,7 +49,8 @@ pub(super) struct RunningBackup {
 pub(super) struct Backups {
     objects: Objects,
     rng: Rng,
-    settings: Settings,
+    /// `None` in a run without a backup.
+    settings: Option<Settings>,
     /// The error of each machine's time of day.
     skews_ms: Vec<i64>,
     outages: Vec<Range<u64>>,
@@ -57,28 +58,69 @@ pub(super) struct Backups {
     chances: [u32; 3],
 }
 
-impl Backups {
-    pub(super) fn new(plan: &Plan) -> Self {
-        let mut rng = Rng::new(plan.seed, Purpose::Disk, PLACE);
-        let settings = Settings {
-            key: 0,
-            retention: Duration::from_secs(*rng.pick(&[4, 12, 7_200])),
-            segment_bytes: *rng.pick(&[1 << 10, 8 << 10, 256 << 10]),
-            seed: 0,
-        };
-        let skew = |_| match rng.below(20) {
+/// The backup of a plan's seed, and the random numbers that are left for its run.
+pub(super) fn draw(plan: &Plan) -> (Vec<Setup>, Rng) {
+    let mut rng = Rng::new(plan.seed, Purpose::Disk, PLACE);
+    let retention = *rng.pick(&[4, 12, 7_200]);
+    let segment_bytes = *rng.pick(&[1 << 10, 8 << 10, 256 << 10]);
+    let mut setup = vec![Setup::Backup { retention, segment_bytes }];
+    for node in 0..plan.machines() as u64 {
+        let error = match rng.below(20) {
             0 => *rng.pick(&[-HOUR_MS, HOUR_MS]),
             _ => rng.below(6_000).cast_signed() - 3_000,
         };
-        let skews_ms = (0..plan.machines()).map(skew).collect();
-        let count = rng.below(3);
-        let outage = |_| {
-            let from = rng.below(plan.healing());
-            from..from + rng.below(20 * SECOND)
-        };
-        let outages = (0..count).map(outage).collect();
-        let chances = [(); 3].map(|()| per_mille(*rng.pick(&[0, 0, 10, 200])));
-        Self { objects: Objects::default(), rng, settings, skews_ms, outages, chances }
+        let (error_ms, behind) = (error.unsigned_abs(), u64::from(error < 0));
+        setup.push(Setup::TimeOfDay { node, error_ms, behind });
+    }
+    for _ in 0..rng.below(3) {
+        let from = rng.below(plan.healing());
+        setup.push(Setup::BucketOutage { from, rest: rng.below(20 * SECOND) });
+    }
+    let [fail, lose, slow] = [(); 3].map(|()| per_mille(*rng.pick(&[0, 0, 10, 200])).into());
+    setup.extend((fail + lose + slow > 0).then_some(Setup::BucketFaults { fail, lose, slow }));
+    (setup, rng)
+}
+
+/// Whether only the backup depends on this.
+pub(super) fn is_part(setup: &Setup) -> bool {
+    matches!(
+        setup,
+        Setup::Backup { .. }
+            | Setup::BucketFaults { .. }
+            | Setup::BucketOutage { .. }
+            | Setup::TimeOfDay { .. }
+    )
+}
+
+impl Backups {
+    pub(super) fn new(plan: &Plan, setup: &[Setup]) -> Self {
+        let (objects, rng, skews_ms) = (Objects::default(), draw(plan).1, vec![0; plan.machines()]);
+        let mut this =
+            Self { objects, rng, settings: None, skews_ms, outages: Vec::new(), chances: [0; 3] };
+        for setup in setup {
+            match *setup {
+                Setup::Backup { retention, segment_bytes } => {
+                    let retention = Duration::from_secs(retention);
+                    this.settings = Some(Settings { key: 0, retention, segment_bytes, seed: 0 });
+                }
+                Setup::BucketFaults { fail, lose, slow } => {
+                    this.chances = [fail, lose, slow].map(|chance| chance as u32);
+                }
+                Setup::BucketOutage { from, rest } => {
+                    this.outages.push(from..from.saturating_add(rest));
+                }
+                Setup::TimeOfDay { node, error_ms, behind } if node < plan.machines() as u64 => {
+                    let error = error_ms.min(EPOCH_MS).cast_signed();
+                    this.skews_ms[node as usize] = if behind == 1 { -error } else { error };
+                }
+                _ => {}
+            }
+        }
+        this
+    }
+
+    pub(super) fn is_on(&self) -> bool {
+        self.settings.is_some()
     }
 
     fn answer(&mut self, now: u64) -> Answer {
@@ -100,6 +142,7 @@ impl<B: Build, O: Observer> World<B, O> {
     pub(super) fn show_to_backup(&mut self, node: usize, changes: Vec<Change>) {
         let member = &mut self.nodes[node];
         let Some(machines) = &member.machines else { return };
+        let Some(settings) = self.backups.settings else { return };
         let leads = self.build.leads_timeline(&machines.state);
         if changes.is_empty() && leads == member.backup.as_ref().and_then(|it| it.leads) {
             return;
@@ -108,7 +151,7 @@ impl<B: Build, O: Observer> World<B, O> {
             if self.backups.rng.below(8) == 0 {
                 member.backlog.damage_last();
             }
-            let settings = Settings { seed: self.backups.rng.bits(), ..self.backups.settings };
+            let settings = Settings { seed: self.backups.rng.bits(), ..settings };
             RunningBackup { machine: Backup::new(settings), leads, armed: None }
         });
         running.leads = leads;
@@ -156,8 +199,8 @@ impl<B: Build, O: Observer> World<B, O> {
         let backlog = Access { objects: &self.nodes[node].backlog, now_ms, answer: on_disk };
         let bucket = Access { objects, now_ms, answer };
         let done = job.run(&bucket, &backlog, self.time_of_day_ms(node));
-        if let Some(before) = before {
-            let (after, retention) = (objects.clone(), self.backups.settings.retention);
+        if let (Some(before), Some(Settings { retention, .. })) = (before, self.backups.settings) {
+            let after = objects.clone();
             self.tell_bucket(&BucketObservation::Deleted { before, after, retention });
         }
         done

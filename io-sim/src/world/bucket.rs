@@ -107,6 +107,8 @@ impl Bucket for Access<'_> {
 
     fn put(&self, name: &Name, body: &[u8]) -> Result<u64, Fault> {
         self.begin()?;
+        // A real bucket has only the text of a name.
+        let name = &Name::parse(&name.to_string()).expect("a name can be read");
         let object = Object { name: *name, bytes: body.len() as u64, stored_ms: self.now_ms };
         self.objects.0.borrow_mut().insert(*name, (object, Some(Bytes::copy_from_slice(body))));
         self.end().map(|()| object.bytes)

@@ -20,24 +20,27 @@ pub(crate) mod worker;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_core::auth::AuthInfo;
+use prost::Message as _;
+use quorate_core::auth::{AuthInfo, Credential, Identified};
 use quorate_core::error::Refusal;
 use quorate_core::history::ReadError;
 use quorate_core::ids::{StreamId, Token};
+use quorate_core::txn::check_encoded_txn;
 use quorate_core::{Request, Response, StateInput, View};
 use quorate_proto::etcdserverpb as pb;
 
+pub(super) use self::locker::draw_locks;
 use super::auth_admin::{AuthAdmin, check_read, user_name};
-use super::beside_etcd::is_from_etcd;
+use super::beside_etcd::Etcd;
 use super::describe::Describe;
 use super::driver::{Event, MILLISECOND, SECOND, World};
 use super::network::{Fate, Place};
 use super::node::Build;
 use super::observe::{
-    CallId, ClientId, Observation, Observer, Operation, Outcome, ShownCredential, Stop,
+    CallId, ClientId, Observation, Observer, Operation, Outcome, ShownCredential,
 };
 use super::operator::Operator;
-use super::plan::{FaultProfile, Shape};
+use super::plan::{Plan, Setup, Shape};
 use super::queue::Class;
 use super::rng::{Purpose, Rng};
 use locker::Locker;
@@ -138,10 +141,13 @@ pub(super) struct Clients {
     pub(super) final_writes: BTreeMap<u64, i64>,
     /// Leases that may outlive the run.
     pub(super) long_leases: BTreeSet<i64>,
+    /// Members that a client has named in a request about alarms.
+    pub(super) alarmed: BTreeSet<u64>,
 }
 
 impl Clients {
-    pub(super) fn new(seed: u64, shape: &Shape, fault_profile: &FaultProfile) -> Self {
+    pub(super) fn new(plan: &Plan, setup: &[Setup]) -> Self {
+        let (seed, shape, fault_profile) = (plan.seed, &plan.shape, &plan.fault_profile);
         let (workers, watchers) = (shape.workers as usize, shape.watchers as usize);
         let lease_clients = shape.keepers as usize;
         let total = workers + watchers + lease_clients + 1;
@@ -157,9 +163,9 @@ impl Clients {
         let lease_clients = rng[total - 1 - lease_clients..total - 1]
             .iter_mut()
             .enumerate()
-            .map(|(n, rng)| LeaseClient::new(rng, n, shape).with_locker(Locker::new(seed, n)))
+            .map(|(n, rng)| LeaseClient::new(rng, n, shape).with_locker(Locker::new(setup, n)))
             .collect();
-        let new_worker = |n| Worker::new(n, shape).beside_etcd(is_from_etcd(seed));
+        let new_worker = |n| Worker::new(n, shape).beside_etcd(Etcd::new(setup).takes_part());
         Self {
             workers: (0..workers).map(new_worker).collect(),
             watchers,
@@ -176,6 +182,7 @@ impl Clients {
             answered: 0,
             final_writes: BTreeMap::new(),
             long_leases: BTreeSet::new(),
+            alarmed: BTreeSet::new(),
         }
     }
 
@@ -252,6 +259,9 @@ impl<B: Build, O: Observer> World<B, O> {
             && grant.ttl > self.plan.shape.lease_ttl as i64
         {
             self.clients.long_leases.insert(grant.id);
+        }
+        if let Operation::Request(Request::Alarm(alarm)) = &operation {
+            self.clients.alarmed.insert(alarm.member_id);
         }
         let open = OpenCall { client, node, purpose, read, compacts, shown };
         self.clients.calls.insert(call, open);
@@ -353,6 +363,12 @@ impl<B: Build, O: Observer> World<B, O> {
             return self.refuse_connection(node, client, &message);
         }
         let is_fenced = self.nodes[node].view.as_ref().is_some_and(|view| view.facts.is_fenced);
+        if let ToMember::Call(call, Operation::Request(Request::Txn(txn))) = &message
+            && let ops_max = self.nodes[node].config.txn_ops_max
+            && let Err(refusal) = check_encoded_txn(&txn.encode_to_vec(), ops_max)
+        {
+            return self.answer(node, *call, Outcome::Refused(refusal));
+        }
         match message {
             // The production shell also checks this before the call.
             ToMember::Call(call, _) if is_fenced => {
@@ -379,23 +395,26 @@ impl<B: Build, O: Observer> World<B, O> {
                 self.give_state(node, StateInput::StreamOpened { stream, frame_bytes_max });
             }
             ToMember::Watch(stream, message) => {
-                let who = Ok(self.watchers_name(client));
+                let who = self.identify_watcher(client, node);
                 self.give_state(node, StateInput::StreamMessage { stream, who, message });
             }
             ToMember::Close(stream) => self.give_state(node, StateInput::StreamClosed { stream }),
         }
     }
 
-    /// The client's user, with an auth revision in the far future, so that no auth change
-    /// invalidates it.
-    fn watchers_name(&self, client: usize) -> AuthInfo {
-        let watcher = self.clients.watcher_of(client).map(|n| &self.clients.watchers[n]);
-        match self.plan.shape.users {
-            0 => AuthInfo::default(),
-            _ => {
-                let user = user_name(watcher.map_or(0, |watcher| watcher.user)).into();
-                AuthInfo { user, revision: u64::MAX }
-            }
+    /// The user of a stream, whose client shows a certificate.
+    fn identify_watcher(&self, client: usize, node: usize) -> Result<AuthInfo, Refusal> {
+        let name =
+            user_name(self.clients.watcher_of(client).map_or(0, |n| self.clients.watchers[n].user));
+        let Some(view) = &self.nodes[node].view else {
+            // Production takes no stream before its first view; this one is checked after that.
+            return Ok(AuthInfo { user: name.into(), revision: u64::MAX });
+        };
+        let now = self.nodes[node].clock.local(self.now());
+        match view.facts.auth.identify(Credential::CommonName(&name), view.facts.applied, now)? {
+            // A stream keeps its name while authentication is off.
+            Identified::As { who, .. } => Ok(AuthInfo { user: name.into(), ..who }),
+            Identified::NotYet(_) => Err(Refusal::TimeoutWaitAppliedIndex),
         }
     }
 
@@ -443,7 +462,7 @@ impl<B: Build, O: Observer> World<B, O> {
             Ok(outcome) => outcome,
             Err(ReadError::Refused(refusal)) => Outcome::Refused(refusal),
             Err(ReadError::Fault(fault)) => {
-                return self.crash(node, u64::MAX, Stop::Halt(fault.what));
+                return self.halt(node, fault.what);
             }
         };
         self.answer(node, call, outcome);
@@ -541,8 +560,8 @@ impl<B: Build, O: Observer> World<B, O> {
             ToClient::Frame { stream, .. } if !is_here => self.break_stream(stream),
             ToClient::Frame { stream, frame } => {
                 let is_open = self.clients.streams.get(&stream).is_some_and(|s| !s.is_broken);
-                if is_open && let Some(watcher) = self.clients.watcher_of(client) {
-                    self.take_frame(client, watcher, stream, frame);
+                if is_open {
+                    self.take_frame(client, stream, frame);
                 }
             }
             ToClient::Broken(stream) => self.stream_broke(client, stream),

@@ -173,7 +173,11 @@ impl<B: Build, O: Observer> World<B, O> {
         let Some(message) = message.message else { return };
         match StateInput::from_peer(from, message) {
             Ok(input) => self.give_state(at, input),
-            Err(message) => self.give_replica(at, ReplicaInput::Peer { from, message }),
+            Err(mut message) => {
+                if self.speak_as_etcd(at, &mut message) {
+                    self.give_replica(at, ReplicaInput::Peer { from, message });
+                }
+            }
         }
     }
 

@@ -5,15 +5,16 @@ use std::sync::Arc;
 
 use quorate_core::config::Peer;
 use quorate_core::error::StorageFault;
-use quorate_core::ids::{MemberId, StreamId};
+use quorate_core::ids::{LogIndex, MemberId, StreamId};
 use quorate_core::time::Time;
 use quorate_core::{Machine, ReplicaInput, StateInput};
+use quorate_proto::raftpb::MessageType;
 
-use super::backups::{BackupEvent, Backups};
-use super::beside_etcd::known_at_start;
-use super::client::{Clients, ToClient, ToMember};
-use super::delivery::MessageInFlight;
+use super::backups::Backups;
+use super::beside_etcd::Etcd;
+use super::client::Clients;
 use super::describe::Describe;
+pub(super) use super::event::{Ending, Event, Phase};
 use super::last_requests::LastRequest;
 use super::liveness_checks::CompactionGrace;
 use super::losses::Loss;
@@ -22,8 +23,12 @@ use super::membership::MemberList;
 use super::network::{Network, Place};
 use super::node::{Build, Node, Part};
 use super::observe::{CallId, Observation, Observer, Stop, Verdict, Violation};
-use super::plan::Plan;
+use super::plan::{Plan, Schedule, Setup};
 use super::queue::{Class, Queue};
+use super::recorded::Replay;
+use super::releases::rules_known;
+use super::rng::{Purpose, Rng};
+use super::shell_observation::ShellObservation;
 use super::table::Content;
 use super::trace::{Line, Trace, Wanted};
 
@@ -33,107 +38,14 @@ pub(super) const SECOND: u64 = 1_000 * MILLISECOND;
 const TURN_INPUTS_MAX: usize = 32;
 /// Maximum number of peers' messages in a member's inbox; more are lost.
 const INBOX_MAX: usize = 8_192;
-/// A scheduled event.
-pub(super) enum Event {
-    /// The next fault of the plan.
-    Strike(usize),
-    /// The next call of the plan.
-    Planned(usize),
-    /// A pause, a disk fault or similar ends.
-    Ends(usize, u64, Ending),
-    /// A member is started.
-    Start(usize),
-    /// The log's sync is complete.
-    LogDone(usize, u64),
-    /// The store executed a group of batches.
-    StoreDone(usize, u64),
-    /// The store's sync is complete.
-    StoreSynced(usize, u64),
-    /// A message between members arrives.
-    Arrive(MessageInFlight),
-    /// A complete snapshot arrives.
-    ArriveSnapshot(Box<(MessageInFlight, Content)>),
-    /// A member learns that messages are being lost, or how sending a snapshot ended.
-    Learn(usize, u64, ReplicaInput),
-    /// A client's message arrives at a member.
-    Up(usize, usize, u32, ToMember),
-    /// A member's message arrives at a client.
-    Down(usize, usize, u32, ToClient),
-    /// A state machine's turn.
-    Turn(usize, u64, Part),
-    /// A state machine's timer.
-    Timer(usize, u64, Part),
-    /// The shell returns credit for watch frames.
-    Credit(usize, u64, bool),
-    /// A client acts on its own.
-    Wake(usize),
-    /// The plan's next membership change.
-    MemberChange(usize),
-    /// The plan's next auth change.
-    AuthChange(usize),
-    /// A member learns that it was removed.
-    Removed(usize, u64),
-    /// A member learns that no other runs etcd any more.
-    EtcdGone(usize),
-    /// A turn of the machine that decides who a member is, or that checks its history.
-    Identify(usize),
-    /// A member is stopped for that long, to get an old copy of its directory.
-    StopForCopy(usize, u64),
-    /// A step of a member's backup.
-    Backup(usize, u64, Box<BackupEvent>),
-    /// The machines' and the operator's regular work.
-    Upkeep,
-    /// A client gives up a call.
-    GiveUp(u64),
-    /// Faults end within the quorum.
-    Heal,
-    /// Check whether everything due has happened.
-    Look,
-}
-
-/// The end of a lasting fault.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ending {
-    /// A pause, and for how long the clock stood still.
-    Pause(u64),
-    /// Slowness of a disk.
-    SlowDisk,
-    /// A hung disk: the member is killed, and restarts after this time.
-    HungDisk(u64),
-    /// Nearly full disk.
-    FullDisk,
-    /// Lack of memory.
-    LowMemory,
-}
-
-/// The phase of the run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Phase {
-    /// Faults strike.
-    Faults,
-    /// Faults are over; a leader must exist by this time.
-    Electing(u64),
-    /// All clients must be served by this time.
-    Serving(u64),
-    /// All members must be equal, and watchers up to date, by this time.
-    Settling(u64),
-    /// All clients are idle; every lease must end by this time.
-    Resting(u64),
-    /// The run is over.
-    Done,
-}
-
-impl Phase {
-    /// Whether clients have nothing left to do.
-    pub(super) fn is_last_wait(self) -> bool {
-        matches!(self, Self::Resting(_) | Self::Done)
-    }
-}
 
 /// The simulator: members, network and clients, driven by one event queue.
 pub struct World<B: Build, O> {
     pub(super) build: B,
     pub(super) plan: Plan,
+    pub(super) setup: Vec<Setup>,
+    /// Decides about aimed faults.
+    pub(super) aim_rng: Rng,
     pub(super) observer: O,
     pub(super) queue: Queue<Event>,
     /// State machines whose turn is now.
@@ -142,6 +54,7 @@ pub struct World<B: Build, O> {
     pub(super) network: Network,
     pub(super) clients: Clients,
     pub(super) backups: Backups,
+    pub(super) etcd: Etcd,
     pub(super) trace: Trace,
     pub(super) phase: Phase,
     pub(super) compaction_grace: CompactionGrace,
@@ -151,6 +64,8 @@ pub struct World<B: Build, O> {
     pub(super) lost: u64,
     /// The last member that lost its disk or rows.
     pub(super) loss: Option<Loss>,
+    /// The run of each machine in which a digest was altered; empty if none was.
+    pub(super) altered_in: Vec<u64>,
     /// What the operator requested after the faults.
     pub(super) last_requests: Vec<LastRequest>,
     pub(super) violation: Option<Violation>,
@@ -164,9 +79,14 @@ pub struct World<B: Build, O> {
 impl<B: Build, O: Observer> World<B, O> {
     /// A simulation at time 0, with all members about to start.
     pub fn new(plan: Plan, build: B, observer: O, wanted: Wanted) -> Self {
+        Self::of(plan.into(), build, observer, wanted)
+    }
+
+    pub(super) fn of(schedule: Schedule, build: B, observer: O, wanted: Wanted) -> Self {
+        let Schedule { plan, setup } = schedule;
         let shape = plan.shape;
         let machines = plan.machines();
-        let clients = Clients::new(plan.seed, &shape, &plan.fault_profile);
+        let clients = Clients::new(&plan, &setup);
         let network = Network::new(plan.seed, machines, clients.count(), plan.fault_profile);
         let nodes: Vec<_> = (0..machines).map(|n| new_node(&plan, n)).collect();
         let member_list = MemberList::of((1..=shape.nodes).map(MemberId));
@@ -178,7 +98,9 @@ impl<B: Build, O: Observer> World<B, O> {
             nodes,
             network,
             clients,
-            backups: Backups::new(&plan),
+            backups: Backups::new(&plan, &setup),
+            etcd: Etcd::new(&setup),
+            altered_in: Vec::new(),
             trace: Trace::new(wanted),
             phase: Phase::Faults,
             compaction_grace: CompactionGrace::default(),
@@ -190,6 +112,8 @@ impl<B: Build, O: Observer> World<B, O> {
             fired: BTreeMap::new(),
             events: 0,
             current: 0,
+            aim_rng: Rng::new(plan.seed, Purpose::Fault, u64::MAX),
+            setup,
             plan,
         };
         world.schedule_all();
@@ -218,7 +142,12 @@ impl<B: Build, O: Observer> World<B, O> {
         for client in self.clients.restless() {
             self.queue.push(SECOND, Class::Client, Event::Wake(client));
         }
-        self.schedule_end_of_etcd();
+        for setup in &self.setup {
+            if let Setup::AlterDigest { node, at } = *setup {
+                self.queue.push(at, Class::Fault, Event::AlterDigest(node as usize));
+            }
+        }
+        self.schedule_etcd();
         self.queue.push(self.plan.healing(), Class::Fault, Event::Heal);
     }
 
@@ -286,7 +215,9 @@ impl<B: Build, O: Observer> World<B, O> {
             }
             Event::Identify(node) => self.turn_identity(node),
             Event::StopForCopy(node, rest) => self.stop_for_copy(node, rest),
-            Event::EtcdGone(node) => self.learn_end_of_etcd(node),
+            Event::EtcdNews(node) => self.learn_of_etcd(node),
+            Event::Etcd => self.turn_etcd(),
+            Event::AlterDigest(node) => self.alter_digest(node),
             Event::Backup(node, boot, event) => self.step_backup(node, boot, *event),
             Event::Upkeep => self.keep_up(),
             Event::GiveUp(call) => self.give_up(call),
@@ -313,6 +244,14 @@ impl<B: Build, O: Observer> World<B, O> {
             && let Err(violation) = self.observer.observe(Time(self.queue.now()), seen)
         {
             self.violation = Some(violation);
+        }
+        self.aim_at(seen);
+    }
+
+    /// Passes an event of a member's shell to the observer.
+    pub(super) fn tell_shell(&mut self, seen: &ShellObservation<'_>) {
+        if self.violation.is_none() {
+            self.violation = self.observer.observe_shell(Time(self.now()), seen).err();
         }
     }
 
@@ -392,9 +331,7 @@ impl<B: Build, O: Observer> World<B, O> {
             let Some(input) = self.nodes[node].replica_inbox.pop_front() else { break };
             self.trace.take(&input);
             self.note(Some(node), || input.describe());
-            if let ReplicaInput::Changed { index, .. } = input {
-                self.nodes[node].note_conf_state(index);
-            }
+            self.note_replica_input(node, local, &input);
             let Some(machines) = &mut self.nodes[node].machines else { return };
             machines.replica.handle(local, input);
         }
@@ -418,6 +355,49 @@ impl<B: Build, O: Observer> World<B, O> {
         self.trace.end();
     }
 
+    fn note_replica_input(&mut self, node: usize, clock: Time, input: &ReplicaInput) {
+        match input {
+            ReplicaInput::Changed { index, .. } => self.nodes[node].note_conf_state(*index),
+            ReplicaInput::Peer { from, message } => {
+                let accepts = message.r#type() == MessageType::MsgAppResp && !message.reject;
+                let acknowledged = LogIndex(if accepts { message.index } else { 0 });
+                let (member, from) = (self.nodes[node].id(), *from);
+                self.tell_shell(&ShellObservation::Heard { member, from, clock, acknowledged });
+            }
+            _ => {}
+        }
+    }
+
+    fn note_state_input(&mut self, node: usize, clock: Time, input: &StateInput) {
+        let member = self.nodes[node].id();
+        match input {
+            StateInput::Request { token, request, .. } => {
+                self.nodes[node].proposals.note(CallId(token.get()), request.clone());
+            }
+            StateInput::Role(role) => {
+                self.tell_shell(&ShellObservation::LeaderKnown { member, leader: role.leader });
+            }
+            StateInput::Followers(followers) => {
+                self.tell_shell(&ShellObservation::FollowersKnown { member, followers });
+            }
+            StateInput::EtcdMembers { members } => {
+                let has_etcd_members = !members.is_empty();
+                self.tell_shell(&ShellObservation::EtcdKnown { member, has_etcd_members });
+            }
+            _ => {}
+        }
+        self.replay(node, |replay| replay.handle(clock, input));
+    }
+
+    /// Does something with the replay of a member's recording, if it has one.
+    fn replay(&mut self, node: usize, work: impl FnOnce(&mut Replay<B>) -> Result<(), String>) {
+        let machines = self.nodes[node].machines.as_mut();
+        if let Some(Err(what)) = machines.and_then(|it| it.replay.as_mut()).map(work) {
+            let what = format!("the recording of member {}: {what}", self.nodes[node].id());
+            self.object(Verdict::Correctness, "recording", what);
+        }
+    }
+
     fn turn_state(&mut self, node: usize) {
         let now = self.queue.now();
         let local = self.nodes[node].clock.local(now);
@@ -427,22 +407,24 @@ impl<B: Build, O: Observer> World<B, O> {
             let Some(input) = self.nodes[node].state_inbox.pop_front() else { break };
             self.trace.take(&input);
             self.note(Some(node), || input.describe());
-            let member = &mut self.nodes[node];
-            if let StateInput::Request { token, request, .. } = &input {
-                member.proposals.note(CallId(token.get()), request.clone());
+            self.note_state_input(node, local, &input);
+            let Some(machines) = &mut self.nodes[node].machines else { return };
+            match self.backups.is_on() {
+                true => self.build.handle_showing(&mut machines.state, times, input, &mut changes),
+                false => machines.state.handle(local, input),
             }
-            let Some(machines) = &mut member.machines else { return };
-            self.build.handle_showing(&mut machines.state, times, input, &mut changes);
         }
         if let Some(machines) = &mut self.nodes[node].machines
             && machines.state.poll_timeout().is_some_and(|wake| wake.at <= local)
         {
             self.trace.take(&u8::MAX);
             machines.state.handle_timeout(local);
+            machines.replay.iter_mut().for_each(|replay| replay.handle_timeout(local));
         }
         while let Some(machines) = &mut self.nodes[node].machines
             && let Some(output) = machines.state.poll_output()
         {
+            machines.replay.iter_mut().for_each(|replay| replay.note(&output));
             self.trace.take(&output);
             self.note(Some(node), || output.describe());
             if !self.survives(node) {
@@ -450,6 +432,7 @@ impl<B: Build, O: Observer> World<B, O> {
             }
             self.execute_state(node, output);
         }
+        self.replay(node, Replay::compare);
         self.show_to_backup(node, changes);
         self.trace.end();
     }
@@ -507,8 +490,10 @@ impl<B: Build, O: Observer> World<B, O> {
             self.reset_links(node);
         }
         let now = self.queue.now();
-        self.nodes[node].config.etcd_members = known_at_start(self.plan.seed, node, now);
-        let opened = self.nodes[node].open(&self.build, now);
+        self.nodes[node].config.etcd_members = self.etcd_known(node);
+        let Node { config, boot, .. } = &mut self.nodes[node];
+        config.rules_known = rules_known(&self.setup, config, *boot);
+        let opened = self.nodes[node].open(&self.build, &self.setup, now);
         let (member, boot) = (self.nodes[node].id(), self.nodes[node].boot);
         self.note(Some(node), || format!("= start as {member}"));
         self.note_clock(node);
@@ -517,6 +502,8 @@ impl<B: Build, O: Observer> World<B, O> {
                 self.nodes[node].note_conf_state(stored.index);
                 self.begin_checks(node, &log, known);
                 self.tell(&Observation::Started { member, boot, log, stored });
+                let has_etcd_members = !self.nodes[node].config.etcd_members.is_empty();
+                self.tell_shell(&ShellObservation::EtcdKnown { member, has_etcd_members });
                 self.tell_conf_state(node);
                 self.wake_both(node);
             }

@@ -140,7 +140,7 @@ impl<B: Build, O: Observer> World<B, O> {
         true
     }
 
-    fn cut(&mut self, from: u64, to: u64, both: bool, rest: u64) -> bool {
+    pub(super) fn cut(&mut self, from: u64, to: u64, both: bool, rest: u64) -> bool {
         let until = self.now().saturating_add(rest);
         let nodes = self.nodes.len();
         let has = |set: u64, node: usize| set >> node & 1 == 1;

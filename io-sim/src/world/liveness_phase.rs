@@ -30,12 +30,12 @@ use super::upkeep::{records_until, superfluous};
 const LOOK_EVERY: u64 = 100 * MILLISECOND;
 
 impl<B: Build, O: Observer> World<B, O> {
-    fn is_inside(&self, node: usize) -> bool {
+    pub(super) fn is_inside(&self, node: usize) -> bool {
         self.lost >> node & 1 == 0
     }
 
     /// Current members whose machines are not lost.
-    fn inside(&self) -> impl Iterator<Item = usize> {
+    pub(super) fn inside(&self) -> impl Iterator<Item = usize> {
         let is_due = |&node: &usize| {
             let id = self.nodes[node].id();
             self.is_inside(node) && self.nodes[node].is_member() && self.member_list.contains(id)
@@ -189,6 +189,11 @@ impl<B: Build, O: Observer> World<B, O> {
     fn check_at_rest(&mut self) -> Result<(), String> {
         self.check_equal()?;
         self.check_compacted()?;
+        self.etcd.check_served()?;
+        let mut lockers = self.clients.lease_clients.iter().filter_map(|it| it.locker.as_ref());
+        if lockers.any(|locker| locker.is_waiting()) {
+            return Err("a client waits in a queue, although all leases have ended".into());
+        }
         self.inside().try_for_each(|node| self.check_backed_up(node))
     }
 

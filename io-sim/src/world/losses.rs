@@ -4,6 +4,7 @@
 //!   replace-disk   stop -> empty log, empty store -> start (other ways: `mistakes`)
 //!   lose-rows      crash -> rows gone, newest of `meta` there -> start: must notice
 //!   damage         a read finds a damaged row -> the member serves nothing until it is repaired
+//!   alter-digest   crash -> another digest -> start: the majority must notice, and repair it
 //!                                                                  |
 //!   until it has again what it had, no other member loses anything <'
 //! ```
@@ -16,15 +17,20 @@
 use quorate_core::StateInput;
 use quorate_core::error::StorageFault;
 use quorate_core::ids::{LogIndex, MemberId};
+use quorate_core::storage::{StateRead as _, Table, Write};
 use quorate_proto::etcdserverpb as pb;
 
-use super::driver::{MILLISECOND, World};
+use super::driver::{MILLISECOND, Phase, World};
 use super::node::Build;
 use super::observe::{Observation, Observer, Stop};
 use super::plan::{Fault, Replacement};
+use super::shell_observation::ShellObservation;
 
 /// Text of the fault that a member is told of.
 pub(super) const DAMAGE: &str = "a damaged row, for a test";
+
+/// Repairs in one run, after which a member halts.
+const REPAIRS_MAX: u32 = 3;
 
 /// A member that lacks something it had.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,7 +114,7 @@ impl<B: Build, O: Observer> World<B, O> {
 
     /// A running member is told of a damaged row. It repairs itself a few times in each run.
     fn find_damage(&mut self, node: usize) -> bool {
-        if !self.may_lose(node) || !self.nodes[node].is_up() || self.nodes[node].damages >= 3 {
+        if !self.may_lose(node) || !self.nodes[node].is_up() {
             return false;
         }
         self.nodes[node].damages += 1;
@@ -118,6 +124,36 @@ impl<B: Build, O: Observer> World<B, O> {
         let fault = StorageFault::damage(DAMAGE);
         self.give_state(node, StateInput::Damaged { fault });
         true
+    }
+
+    /// Whether a damaged member has used up its repairs, or knows no other voter to ask.
+    pub(super) fn is_beyond_repair(&self, node: usize) -> bool {
+        let member = &self.nodes[node];
+        let is_alone = |members: &[pb::Member]| {
+            members.iter().all(|it| it.is_learner || it.id == member.id().get())
+        };
+        member.damages > REPAIRS_MAX
+            || is_alone(&member.known)
+            || is_alone(&self.member_list.members)
+    }
+
+    /// Restarts a member with another digest. It may pass that on in a snapshot, so from now on
+    /// only all members together know which state is right.
+    pub(super) fn alter_digest(&mut self, node: usize) {
+        if self.phase != Phase::Faults || node >= self.nodes.len() || !self.may_lose(node) {
+            return;
+        }
+        self.crash(node, 100 * MILLISECOND, Stop::Crash);
+        let (table, key) = (Table::Meta, bytes::Bytes::from_static(b"quorate.digest"));
+        let store = &mut self.nodes[node].store;
+        let Ok(Some(digest)) = store.durable().get(table, &key) else { return };
+        let value = Some(digest.iter().map(|byte| !byte).collect());
+        store.alter(Write { table, key, value });
+        // With its checksum the member would notice the change at its start.
+        store.alter(Write { table, key: "quorate.checksum".into(), value: None });
+        self.altered_in = self.nodes.iter().map(|node| node.boot).collect();
+        self.count_fired("digest-altered");
+        self.tell_shell(&ShellObservation::DigestAltered { member: self.nodes[node].id() });
     }
 
     /// Whether the quorum survives without this member, and no other member lacks data.

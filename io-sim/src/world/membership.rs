@@ -17,12 +17,13 @@ use quorate_core::View;
 use quorate_core::ids::{LogIndex, MemberId};
 use quorate_proto::etcdserverpb as pb;
 
-use super::driver::{Event, World};
+use super::driver::{Event, Phase, World};
 use super::network::Place;
 use super::node::Build;
 use super::observe::{Observation, Observer, Stop};
 use super::operator::{Wanted, machine_at};
 use super::queue::Class;
+use super::shell_observation::ShellObservation;
 
 /// Maximum number of unconfirmed changes; with more, no machine may be lost.
 const UNCONFIRMED_MAX: usize = 6;
@@ -105,6 +106,10 @@ impl<B: Build, O: Observer> World<B, O> {
                 self.expect_newcomers();
             }
         }
+        // A member that was restored by mistake serves no client.
+        if self.nodes[node].restored_at.is_none() {
+            self.tell_shell(&ShellObservation::Published(&view));
+        }
         self.nodes[node].view = Some(view);
     }
 
@@ -158,6 +163,7 @@ impl<B: Build, O: Observer> World<B, O> {
         });
         let is_settled = self.all_know_members(lost);
         unconfirmed.len() <= UNCONFIRMED_MAX
+            && self.altered_in.is_empty()
             && groups.into_iter().all(|voters| works(&voters))
             && (is_settled || self.member_list.before.iter().all(works))
     }
@@ -198,26 +204,34 @@ impl<B: Build, O: Observer> World<B, O> {
         is_removed
     }
 
-    /// Members keep connections to all others even when idle, so a removed member learns of its
-    /// removal from any member it reaches.
+    /// Members keep connections to all in their address book, even when idle. So a removed member
+    /// learns of its removal from any of those.
     pub(super) fn dial_around(&mut self) {
-        let now = self.queue.now();
         let count = self.nodes.len();
         for (from, at) in (0..count).flat_map(|from| (0..count).map(move |at| (from, at))) {
-            let (a, b) = (Place::Member(from), Place::Member(at));
-            let is_cut = self.network.is_cut(now, a, b) || self.network.is_cut(now, b, a);
-            if from != at && self.nodes[from].is_up() && self.nodes[at].is_up() && !is_cut {
+            if self.nodes[at].is_up() && self.dials(from, at) {
                 self.turns_away(at, from);
+            }
+        }
+        // If all members that it knows are gone, only its operator can stop it.
+        for node in 0..count {
+            if self.phase != Phase::Faults
+                && self.is_inside(node)
+                && self.nodes[node].is_up()
+                && self.member_list.removed.contains(&self.nodes[node].id())
+                && !self.inside().any(|other| self.dials(node, other))
+            {
+                self.retire(node);
             }
         }
     }
 
-    /// Starts machines whose new member is in the list that some member shows. Stops a member that
-    /// was removed before it received any entry.
+    /// Starts machines whose new member is in the list that some member shows. Gives up a member
+    /// that was removed before it could start.
     pub(super) fn start_newcomers(&mut self) {
         let Some(view) = self.ask_around() else { return };
         for node in 0..self.nodes.len() {
-            let is_late = self.nodes[node].applied.0 == LogIndex(0);
+            let is_late = !self.nodes[node].is_up() && self.nodes[node].applied.0 == LogIndex(0);
             if is_late && view.facts.removed.contains(&self.nodes[node].id()) {
                 self.retire(node);
             }

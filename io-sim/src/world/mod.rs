@@ -25,6 +25,7 @@
 // Deprecated aliases.
 pub use crate::renamed::in_world::*;
 
+mod aim;
 mod auth_admin;
 mod backups;
 mod beside_etcd;
@@ -39,6 +40,7 @@ mod describe;
 pub mod disk;
 #[doc(hidden)]
 pub mod driver;
+mod event;
 mod faults;
 mod last_requests;
 pub(crate) mod liveness_checks;
@@ -60,21 +62,24 @@ pub mod plan;
 pub(crate) mod proposals;
 #[doc(hidden)]
 pub mod queue;
+mod recorded;
 #[doc(hidden)]
 pub mod recording;
 mod releases;
 #[doc(hidden)]
 pub mod rng;
 pub mod run;
+pub mod shell_observation;
 mod start;
 #[doc(hidden)]
 pub mod table;
 pub mod toy;
 pub mod trace;
 mod upkeep;
+mod wrong_requests;
 
 pub use node::Build;
-pub use plan::{Plan, Shape};
+pub use plan::{Plan, Schedule, Shape};
 pub use run::{Report, find_divergence, run};
 pub use trace::Wanted;
 #[doc(hidden)]

@@ -36,8 +36,9 @@ use super::clock::Clock;
 use super::disk::space::Space;
 use super::disk::{Log, Pace, Store};
 use super::mistakes::OldCopy;
+use super::plan::Setup;
 use super::proposals::Proposals;
-use super::releases;
+use super::recorded::Replay;
 use super::rng::Rng;
 use super::start::Identity;
 use super::table::Content;
@@ -88,6 +89,10 @@ pub trait Build {
         None
     }
 
+    /// Lets the replica stand for the first election at once.
+    #[doc(hidden)]
+    fn stand_first(&self, _replica: &mut Self::Replica) {}
+
     /// Whom raft counts.
     fn conf_state(&self, replica: &Self::Replica) -> ConfState;
 
@@ -127,6 +132,7 @@ pub(super) struct Turn {
 pub(super) struct Machines<B: Build> {
     pub(super) replica: B::Replica,
     pub(super) state: B::State,
+    pub(super) replay: Option<Replay<B>>,
 }
 
 /// Why and how long a member will be down.
@@ -351,9 +357,9 @@ impl<B: Build> Node<B> {
 
     /// Whether log and store hold nothing.
     pub(super) fn is_blank(&mut self) -> bool {
-        self.log.last() == LogIndex(0)
-            && self.store.durable().rows() == 0
-            && self.log.load(&SnapshotMetadata::default()) == Ok(LogContents::default())
+        let is_empty = |log: LogContents| log.without_torn_beginning() == LogContents::default();
+        self.store.durable().rows() == 0
+            && self.log.load(&SnapshotMetadata::default()).is_ok_and(is_empty)
     }
 
     /// The history of a store that was restored, as its state finds it.
@@ -384,11 +390,11 @@ impl<B: Build> Node<B> {
     pub(super) fn open(
         &mut self,
         build: &B,
+        setup: &[Setup],
         now: u64,
     ) -> Result<(LogContents, SnapshotMetadata), StorageFault> {
         let local = self.clock.local(now);
         self.config.boot = (self.config.boot + 1).max(now / 1_000_000);
-        self.config.rules_known = releases::rules_known(&self.config, self.boot);
         let begins_beside_etcd = !self.config.etcd_members.is_empty();
         self.config.log_is_from_etcd = *self.log_is_from_etcd.get_or_insert(begins_beside_etcd);
         self.config.has_served = !self.identity.is_first_log;
@@ -407,8 +413,14 @@ impl<B: Build> Node<B> {
         }
         let stored = build.snapshot_metadata(&state);
         self.config.newcomers_need_snapshot = is_adopted(&self.store.snapshot())?;
-        let replica = build.open_replica(&self.config, stored.clone(), log.clone(), local)?;
-        self.machines = Some(Machines { replica, state });
+        let mut replica = build.open_replica(&self.config, stored.clone(), log.clone(), local)?;
+        if self.boot == 0 && setup.contains(&Setup::StandsFirst { node: self.id().get() - 1 }) {
+            build.stand_first(&mut replica);
+        }
+        let replay = || Replay::open(build, &self.config, self.store.snapshot(), local);
+        let replay = setup.contains(&Setup::Recorded {}).then(replay).transpose();
+        self.machines =
+            Some(Machines { replica, state, replay: replay.map_err(StorageFault::new)? });
         self.stored = stored.index;
         Ok((log, stored))
     }
@@ -416,7 +428,7 @@ impl<B: Build> Node<B> {
     fn open_disk(&mut self, build: &B, now: Time) -> Result<(B::State, LogContents), StorageFault> {
         let state = build.open_state(&self.config, Arc::new(self.store.snapshot()), now)?;
         let log = self.log.load(&build.snapshot_metadata(&state)).map_err(StorageFault::new)?;
-        Ok((state, log))
+        Ok((state, log.without_torn_beginning()))
     }
 
     /// A store from which rows are missing is set aside, as production does: another is filled from

@@ -38,6 +38,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::{self, ConfState, MessageType};
 
 use super::bucket::BucketObservation;
+use super::shell_observation::ShellObservation;
 
 /// A client, numbered from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -493,6 +494,11 @@ pub trait Observer {
     fn observe_bucket(&mut self, _at: Time, _seen: &BucketObservation) -> Result<(), Violation> {
         Ok(())
     }
+
+    /// An event in the shell of a member.
+    fn observe_shell(&mut self, _at: Time, _seen: &ShellObservation<'_>) -> Result<(), Violation> {
+        Ok(())
+    }
 }
 
 /// Ignores all events.
@@ -512,5 +518,10 @@ impl<A: Observer, B: Observer> Observer for (A, B) {
     fn observe_bucket(&mut self, at: Time, seen: &BucketObservation) -> Result<(), Violation> {
         self.0.observe_bucket(at, seen)?;
         self.1.observe_bucket(at, seen)
+    }
+
+    fn observe_shell(&mut self, at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
+        self.0.observe_shell(at, seen)?;
+        self.1.observe_shell(at, seen)
     }
 }

@@ -23,8 +23,9 @@ use super::driver::{Event, MILLISECOND, Phase, World};
 use super::membership::MemberList;
 use super::node::Build;
 use super::observe::{Observer, Operation, Outcome};
-use super::plan::MemberChange;
+use super::plan::{MemberChange, Setup};
 use super::queue::Class;
+use super::wrong_requests;
 
 /// Maximum number of attempts for a change.
 const TRIES_MAX: u32 = 8;
@@ -139,7 +140,7 @@ impl Operator {
 }
 
 /// Whether the change may still take effect after this outcome.
-fn is_unconfirmed(outcome: &Outcome) -> bool {
+pub(super) fn is_unconfirmed(outcome: &Outcome) -> bool {
     match outcome {
         Outcome::Unknown => true,
         Outcome::Refused(refusal) => matches!(
@@ -168,7 +169,8 @@ impl<B: Build, O: Observer> World<B, O> {
 
     /// Reads the member list, and requests the next change.
     pub(super) fn wake_operator(&mut self) {
-        if self.phase != Phase::Faults || self.plan.member_changes.is_empty() {
+        let errs = self.setup.contains(&Setup::WrongRequests {});
+        if self.phase != Phase::Faults || self.plan.member_changes.is_empty() && !errs {
             return;
         }
         let client = self.clients.operator_number();
@@ -186,7 +188,20 @@ impl<B: Build, O: Observer> World<B, O> {
         {
             self.clients.operator.wanted_change = self.resolve(member_change, &view);
         }
+        if errs && self.clients.operator.wanted_change.is_none() {
+            return self.ask_wrongly(client, &view);
+        }
         self.ask_for_change(client);
+    }
+
+    fn ask_wrongly(&mut self, client: usize, view: &View) {
+        let call = self.next_call();
+        let Some(request) = wrong_requests::draw(view, call, &mut self.clients.rng[client]) else {
+            return;
+        };
+        self.clients.operator.is_waiting = true;
+        let node = self.clients.operator.node;
+        self.call(client, node, CallPurpose::MemberChange, Operation::Request(request));
     }
 
     /// Ends a change that the list shows, or that failed too often.

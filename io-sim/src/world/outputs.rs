@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
+use prost::Message as _;
+use quorate_core::error::Refusal;
 use quorate_core::ids::{RequestId, Term};
 use quorate_core::output::{Batch, Note, Persist};
 use quorate_core::peer::Message;
 use quorate_core::start::HistoryInput;
 use quorate_core::storage::{EntryKind, SnapshotMetadata};
-use quorate_core::{ReplicaInput, ReplicaOutput, StateInput, StateOutput};
+use quorate_core::{ReplicaInput, ReplicaOutput, Response, StateInput, StateOutput};
 use quorate_proto::peer::PeerMessage;
 use quorate_proto::raftpb::{self, MessageType};
 
@@ -20,6 +22,7 @@ use super::node::Build;
 use super::observe::{CallId, Observation, Observer, Outcome, Sent, Stop, Verdict};
 use super::queue::Class;
 use super::releases::date_report;
+use super::shell_observation::ShellObservation;
 
 impl<B: Build, O: Observer> World<B, O> {
     pub(super) fn execute_replica(&mut self, node: usize, output: ReplicaOutput) {
@@ -27,6 +30,7 @@ impl<B: Build, O: Observer> World<B, O> {
         match output {
             ReplicaOutput::Send { to, message } => {
                 self.tell_sent(node, to, &message);
+                self.check_for_etcd(node, &message);
                 self.send(node, to, PeerMessage { message: Some(Message::Raft(message)) });
             }
             ReplicaOutput::Persist(persist) => self.persist(node, persist),
@@ -53,6 +57,12 @@ impl<B: Build, O: Observer> World<B, O> {
                 self.give_state(node, StateInput::Role(role));
             }
             ReplicaOutput::Followers(followers) => {
+                let clock = self.nodes[node].clock.local(self.now());
+                self.tell_shell(&ShellObservation::FollowersFound {
+                    member,
+                    clock,
+                    followers: &followers,
+                });
                 self.give_state(node, StateInput::Followers(followers));
             }
             ReplicaOutput::TakeSnapshot => self.give_state(node, StateInput::TakeSnapshot),
@@ -82,12 +92,12 @@ impl<B: Build, O: Observer> World<B, O> {
 
     /// A member halts because of its storage. This is correct only if the simulator injected a
     /// fault.
-    fn halt(&mut self, node: usize, what: String) {
+    pub(super) fn halt(&mut self, node: usize, what: String) {
         let member = self.nodes[node].id();
         match self.nodes[node].failing {
             Some(rest) => self.crash(node, rest, Stop::Halt(what)),
-            // No other member has its data, so its operator starts it again: the disk is fine.
-            None if self.nodes[node].damages > 0 && what.starts_with(DAMAGE) => {
+            // Its operator starts it again: the disk is fine.
+            None if what.starts_with(DAMAGE) && self.is_beyond_repair(node) => {
                 self.crash(node, 100 * MILLISECOND, Stop::Halt(what));
             }
             None => {
@@ -170,17 +180,7 @@ impl<B: Build, O: Observer> World<B, O> {
         let member = self.nodes[node].id();
         match output {
             StateOutput::Respond { token, result } => {
-                let call = CallId(token.get());
-                self.nodes[node].proposals.forget(call);
-                if result.is_ok() {
-                    self.tell(&Observation::Acknowledged { member, call });
-                    self.tell_compacted(node, call);
-                }
-                let outcome = match Outcome::of(result) {
-                    Ok(outcome) => outcome,
-                    Err(fault) => return self.crash(node, u64::MAX, Stop::Halt(fault.what)),
-                };
-                self.answer(node, call, outcome);
+                self.respond(node, CallId(token.get()), result)
             }
             StateOutput::ReadReady { token, result } => {
                 let call = CallId(token.get());
@@ -195,6 +195,7 @@ impl<B: Build, O: Observer> World<B, O> {
             StateOutput::Publish(view) => self.publish(node, view),
             StateOutput::Propose { id, data, kind, in_term, may_forward } => {
                 self.tell_proposed(node, id, in_term, kind, &data);
+                self.tell_change(node, kind, &data);
                 let input = ReplicaInput::Propose { id, data, kind, in_term, may_forward };
                 self.give_proposal(node, id, in_term, input);
             }
@@ -215,6 +216,7 @@ impl<B: Build, O: Observer> World<B, O> {
                 self.give_replica(node, ReplicaInput::Barrier { context });
             }
             StateOutput::Applied { index, digest } => {
+                let digest = if self.etcd.has_joined { 0 } else { digest };
                 self.nodes[node].applied = (index, digest);
                 self.tell(&Observation::Applied { member, index, digest });
                 self.give_replica(node, ReplicaInput::Applied { index });
@@ -229,11 +231,35 @@ impl<B: Build, O: Observer> World<B, O> {
             }
             StateOutput::Send { to, mut message } => {
                 self.tell_change_request(node, &message);
-                date_report(&self.nodes[node].config, self.nodes[node].boot, &mut message);
+                let member = &self.nodes[node];
+                date_report(&self.setup, &member.config, member.boot, &mut message);
                 self.send(node, to, message);
             }
             StateOutput::Note(note) => self.tell(&Observation::Noted { member, note }),
             StateOutput::Halt(fault) => self.halt(node, fault.what),
+        }
+    }
+
+    fn respond(&mut self, node: usize, call: CallId, result: Result<Response, Refusal>) {
+        self.nodes[node].proposals.forget(call);
+        if result.is_ok() {
+            self.tell(&Observation::Acknowledged { member: self.nodes[node].id(), call });
+            self.tell_compacted(node, call);
+        }
+        match Outcome::of(result) {
+            Ok(outcome) => self.answer(node, call, outcome),
+            Err(fault) => self.halt(node, fault.what),
+        }
+    }
+
+    fn tell_change(&mut self, node: usize, kind: EntryKind, data: &bytes::Bytes) {
+        if kind == EntryKind::ConfChange
+            && let Ok(change) = &raftpb::ConfChange::decode(data.clone())
+        {
+            self.tell_shell(&ShellObservation::ChangeAllowed {
+                member: self.nodes[node].id(),
+                change,
+            });
         }
     }
 

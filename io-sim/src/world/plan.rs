@@ -18,11 +18,13 @@ use super::plain_text::{worded_enum, worded_struct};
 mod calls;
 mod generate;
 mod mistakes;
+mod schedule;
 mod text;
 mod varied;
 
 pub use calls::ClientCall;
 pub use mistakes::Replacement;
+pub use schedule::{Schedule, Setup};
 pub use text::{PlanError, schedule_key};
 
 worded_struct! {
@@ -478,7 +480,7 @@ pub struct TimedCall {
     pub client_call: ClientCall,
 }
 
-/// Everything that determines a run: seed, cluster size, faults and calls.
+/// Seed, cluster size, faults and calls of a run. A [`Schedule`] adds its setup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
     /// Seed of all random numbers drawn during the run.
@@ -509,6 +511,15 @@ impl Plan {
     /// Number of machines, spares included.
     pub(crate) fn machines(&self) -> usize {
         (self.shape.nodes + self.shape.spares) as usize
+    }
+
+    /// Number of machines that may have become members by this time. Faults choose among them.
+    fn machines_at(&self, at: u64) -> u64 {
+        let earlier = self.member_changes.iter().take_while(|it| it.at <= at);
+        let adds = |it: &&TimedMemberChange| {
+            matches!(it.member_change, MemberChange::Add { .. } | MemberChange::Replace { .. })
+        };
+        self.shape.nodes + self.shape.spares.min(earlier.filter(adds).count() as u64)
     }
 }
 

@@ -12,7 +12,7 @@ use super::driver::World;
 use super::network::Counts;
 use super::node::Build;
 use super::observe::{Observer, Verdict, Violation};
-use super::plan::Plan;
+use super::plan::{Plan, Schedule};
 use super::trace::{Recording, Wanted};
 
 /// The result of a run.
@@ -36,19 +36,9 @@ pub struct Report<O> {
     pub observer: O,
 }
 
-/// Runs a plan once. If a member panics, the run ends with a violation.
+/// Runs a plan once, with the setup of its seed. See [`Schedule::run`].
 pub fn run<B: Build, O: Observer>(plan: Plan, build: B, observer: O, wanted: Wanted) -> Report<O> {
-    let mut world = World::new(plan, build, observer, wanted);
-    let ended = catch_unwind(AssertUnwindSafe(|| world.run()));
-    let violation = match ended {
-        Ok(result) => result.err(),
-        Err(panic) => Some(Violation {
-            verdict: Verdict::Crash,
-            oracle: "panic",
-            what: format!("member {}: {}", world.current(), message_of(panic.as_ref())),
-        }),
-    };
-    world.into_report(violation)
+    Schedule::from(plan).run(build, observer, wanted)
 }
 
 /// The message of a panic.
@@ -88,20 +78,49 @@ pub struct Divergence {
 pub fn find_divergence<B: Build, O: Observer>(
     plan: &Plan,
     steps: Range<u64>,
-    mut make: impl FnMut() -> (B, O),
+    make: impl FnMut() -> (B, O),
 ) -> Divergence {
-    let wanted = Wanted { lines: 0, steps: steps.clone() };
-    let mut again = || {
-        let (build, observer) = make();
-        run(plan.clone(), build, observer, wanted.clone()).recording
-    };
-    let (first, second) = (again(), again());
-    let versions = match first.first_difference(&second) {
-        Some((a, b)) => [a, b].map(|step| {
-            let lines = step.map(|step| step.lines.as_slice()).unwrap_or_default();
-            lines.iter().map(|line| format!("{} {:?} {}", line.at, line.node, line.text)).collect()
-        }),
-        None => [Vec::new(), Vec::new()],
-    };
-    Divergence { steps, versions }
+    Schedule::from(plan.clone()).find_divergence(steps, make)
+}
+
+impl Schedule {
+    /// Runs it once. If a member panics, the run ends with a violation.
+    pub fn run<B: Build, O: Observer>(self, build: B, observer: O, wanted: Wanted) -> Report<O> {
+        let mut world = World::of(self, build, observer, wanted);
+        let ended = catch_unwind(AssertUnwindSafe(|| world.run()));
+        let violation = match ended {
+            Ok(result) => result.err(),
+            Err(panic) => Some(Violation {
+                verdict: Verdict::Crash,
+                oracle: "panic",
+                what: format!("member {}: {}", world.current(), message_of(panic.as_ref())),
+            }),
+        };
+        world.into_report(violation)
+    }
+
+    /// Runs it twice more to find the first step that differs.
+    pub fn find_divergence<B: Build, O: Observer>(
+        &self,
+        steps: Range<u64>,
+        mut make: impl FnMut() -> (B, O),
+    ) -> Divergence {
+        let wanted = Wanted { lines: 0, steps: steps.clone() };
+        let mut again = || {
+            let (build, observer) = make();
+            self.clone().run(build, observer, wanted.clone()).recording
+        };
+        let (first, second) = (again(), again());
+        let versions = match first.first_difference(&second) {
+            Some((a, b)) => [a, b].map(|step| {
+                let lines = step.map(|step| step.lines.as_slice()).unwrap_or_default();
+                lines
+                    .iter()
+                    .map(|line| format!("{} {:?} {}", line.at, line.node, line.text))
+                    .collect()
+            }),
+            None => [Vec::new(), Vec::new()],
+        };
+        Divergence { steps, versions }
+    }
 }

@@ -168,6 +168,10 @@ impl<B: Build, O: Observer> World<B, O> {
             // its removal, and its operator starts it on an empty disk again.
             outcome => {
                 if matches!(outcome, Err(StartRefusal::Contradiction(_))) {
+                    if !member.has_lost_disk {
+                        let what = format!("member {id} refuses its first start: {outcome:?}");
+                        return self.object(Verdict::Crash, "start", what);
+                    }
                     member.identity.flags.is_new = false;
                     self.count_fired("start-refused");
                 }

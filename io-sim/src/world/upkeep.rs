@@ -1,5 +1,6 @@
 //! Regular work around a cluster: machines report the size of their stores, and an operator clears
-//! alarms, compares hashes of the history, and revokes leases that would outlive the run.
+//! alarms that no member clears, compares hashes of the history, and revokes leases that would
+//! outlive the run.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -54,9 +55,22 @@ impl<B: Build, O: Observer> World<B, O> {
         let view = self.leader().and_then(|leader| self.nodes[leader].view.as_ref());
         let raised = view.map(|view| view.facts.alarms.clone()).unwrap_or_default();
         for &pb::AlarmMember { member_id, alarm } in raised.iter() {
+            if alarm == pb::AlarmType::Corrupt as i32 && self.is_cleared_by_member(member_id) {
+                continue;
+            }
             let action = AlarmAction::Deactivate.into();
             self.order(Request::Alarm(pb::AlarmRequest { action, member_id, alarm }));
         }
+    }
+
+    /// Whether a member has to clear its own alarm CORRUPT: no client has raised it, and the member
+    /// has not restarted, which makes it forget its repair.
+    fn is_cleared_by_member(&self, member: u64) -> bool {
+        let has_restarted = |node: usize| {
+            self.altered_in.get(node).is_some_and(|boot| *boot != self.nodes[node].boot)
+        };
+        !self.clients.alarmed.contains(&member)
+            && !self.machine_of(MemberId(member)).is_some_and(has_restarted)
     }
 
     /// Takes the hash of the history that all running members have, as `HashKV` does.

@@ -1,18 +1,48 @@
-//! The plan a command works on: drawn from a seed, or read from a schedule file.
+//! The schedule a command works on: drawn from a seed, or read from a file.
 
 use std::io;
 use std::path::PathBuf;
 
 use clap::Args;
-use quorate_io_sim::world::Plan;
-use quorate_sim_tests::scenario::Subject;
+use quorate_io_sim::world::{Plan, Schedule, Shape};
+use quorate_sim_tests::scenario::{Subject, shape};
 
-use super::explore::plan;
+/// The flags that change what a seed means.
+#[derive(Debug, Default, Args)]
+pub(super) struct Sizes {
+    /// Length of the fault phase, in simulated seconds; if not given, each seed chooses 10 to 150.
+    #[arg(long)]
+    seconds: Option<u64>,
+    /// Number of members, 1 to 9; if not given, each seed chooses 1 to 7.
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=9))]
+    nodes: Option<u64>,
+    /// Run without faults; by default three members for 60 seconds.
+    #[arg(long)]
+    calm: bool,
+}
 
-/// Default of `--seconds`.
-pub(super) const SECONDS: u64 = 60;
-/// Default of `--nodes`.
-pub(super) const NODES: u64 = 3;
+impl Sizes {
+    /// The schedule of a seed.
+    pub(super) fn draw<S: Subject>(&self, seed: u64) -> Schedule {
+        let (nodes, seconds) = (Shape::R3.nodes, Shape::R3.seconds);
+        let usual = shape(self.nodes.unwrap_or(nodes), self.seconds.unwrap_or(seconds));
+        let drawn = match self.calm {
+            true => Schedule::new(Plan::calm(seed, usual), Vec::new()),
+            false => Schedule::draw(seed, self.nodes, self.seconds),
+        };
+        Schedule::new(S::fit(drawn.plan), drawn.setup)
+    }
+
+    /// These flags as they were given, each after a space.
+    pub(super) fn flags(&self) -> String {
+        let flag = |name, value: Option<u64>| value.map(|value| format!(" --{name} {value}"));
+        let calm = self.calm.then(|| " --calm".to_owned());
+        [flag("seconds", self.seconds), flag("nodes", self.nodes), calm]
+            .into_iter()
+            .flatten()
+            .collect()
+    }
+}
 
 #[derive(Debug, Args)]
 pub(super) struct Chosen {
@@ -22,29 +52,17 @@ pub(super) struct Chosen {
     /// Schedule file to run instead of a seed.
     #[arg(long, conflicts_with = "seed")]
     schedule: Option<PathBuf>,
-    /// Length of the fault phase, in simulated seconds.
-    #[arg(long, default_value_t = SECONDS)]
-    seconds: u64,
-    /// Number of members, 1 to 9.
-    #[arg(long, default_value_t = NODES, value_parser = clap::value_parser!(u64).range(1..=9))]
-    nodes: u64,
-    /// Run without faults.
-    #[arg(long)]
-    calm: bool,
+    #[command(flatten)]
+    sizes: Sizes,
 }
 
 impl Chosen {
-    /// Draws the plan from the seed, or reads the schedule file.
-    pub(super) fn load<S: Subject>(&self) -> Result<Plan, io::Error> {
-        match (&self.schedule, self.seed) {
-            (Some(path), _) => {
-                let text = std::fs::read_to_string(path)?;
-                let named = |error| format!("{}: {error}", path.display());
-                Plan::read(&text).map_err(|error| io::Error::other(named(error)))
-            }
-            (None, seed) => {
-                Ok(plan::<S>(seed.unwrap_or_default(), self.nodes, self.seconds, self.calm))
-            }
-        }
+    /// Draws the schedule from the seed, or reads its file.
+    pub(super) fn load<S: Subject>(&self) -> Result<Schedule, io::Error> {
+        let Some(path) = &self.schedule else {
+            return Ok(self.sizes.draw::<S>(self.seed.unwrap_or_default()));
+        };
+        let named = |error| io::Error::other(format!("{}: {error}", path.display()));
+        Schedule::read(&std::fs::read_to_string(path)?).map_err(named)
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
+use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,15 +11,16 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use quorate_core::probes::{PROBES, hits};
-use quorate_io_sim::world::{Plan, Report};
+use quorate_io_sim::world::{Report, Schedule};
 
-use super::chosen::{NODES, SECONDS};
+use super::chosen::Sizes;
 use super::each_minute::EachMinute;
-use super::failures::Failures;
+use super::failures::{Failures, Group};
 use super::reports::{Case, Result as Outcome};
 use super::{invocation, say};
-use quorate_sim_tests::failure::{Failure, Found, check, observe};
-use quorate_sim_tests::scenario::{Subject, shape};
+use quorate_sim_tests::failure::{Failure, Found, check_schedule, observe_schedule};
+use quorate_sim_tests::mutation::{Probed, Rarities, mutate};
+use quorate_sim_tests::scenario::Subject;
 
 /// Examples below the flags of `run --help`.
 const EXAMPLES: &str = "\
@@ -45,12 +47,8 @@ pub(super) struct RunArgs {
     /// First seed.
     #[arg(long, default_value_t = 0)]
     start: u64,
-    /// Length of the fault phase, in simulated seconds.
-    #[arg(long, default_value_t = SECONDS)]
-    seconds: u64,
-    /// Number of members, 1 to 9.
-    #[arg(long, default_value_t = NODES, value_parser = clap::value_parser!(u64).range(1..=9))]
-    nodes: u64,
+    #[command(flatten)]
+    sizes: Sizes,
     /// Part of the seeds to run, as I/N: `0/4` to `3/4` split them over four machines.
     #[arg(long, default_value = "0/1", value_parser = parse_shard)]
     shard: (u64, u64),
@@ -60,9 +58,12 @@ pub(super) struct RunArgs {
     /// Run each seed once; by default each runs twice and the traces must be equal.
     #[arg(long)]
     once: bool,
-    /// Run without faults, to measure the speed of the simulator.
-    #[arg(long)]
-    calm: bool,
+    /// Run only every Nth seed twice; CI finds more with 10.
+    #[arg(long, value_name = "N", default_value = "1", conflicts_with = "once")]
+    repeat_every: NonZeroU64,
+    /// After each seed that reaches a rare probe, run this many schedules with more faults there.
+    #[arg(long, value_name = "N", default_value_t = 0, conflicts_with = "calm")]
+    mutations: u64,
     /// Do not stop at a failure, and print one line for each distinct one.
     #[arg(long)]
     keep_going: bool,
@@ -78,16 +79,16 @@ pub(super) struct RunArgs {
 }
 
 impl RunArgs {
-    /// The command that runs one of these seeds again.
-    fn command(&self, name: &str, seed: u64) -> String {
-        let mut command = format!("{} {name} {seed}", invocation::program());
-        if self.seconds != SECONDS {
-            command += &format!(" --seconds {}", self.seconds);
-        }
-        if self.nodes != NODES {
-            command += &format!(" --nodes {}", self.nodes);
-        }
-        command + if self.calm { " --calm" } else { "" }
+    /// The schedule of a failure, and the command that replays it. A mutation gets a file for that.
+    fn keep<S: Subject>(&self, group: &Group) -> Result<(Schedule, String), std::io::Error> {
+        let (program, seed) = (invocation::program(), group.first.seed);
+        let Some(mutation) = group.mutation.clone() else {
+            let command = format!("{program} replay {seed}{}", self.sizes.flags());
+            return Ok((self.sizes.draw::<S>(seed), command));
+        };
+        let file = format!("mutated_{}.schedule", group.first.name());
+        std::fs::write(&file, mutation.write())?;
+        Ok((mutation, format!("{program} replay --schedule {file}")))
     }
 }
 
@@ -103,6 +104,8 @@ pub(super) fn parse_shard(text: &str) -> Result<(u64, u64), String> {
 #[derive(Debug, Default)]
 struct Sum {
     seeds: u64,
+    mutations: u64,
+    rarities: Rarities,
     simulated_ns: u64,
     answered: u64,
     events: u64,
@@ -112,8 +115,7 @@ struct Sum {
 }
 
 impl Sum {
-    /// Returns whether the seed has a failure that is not known.
-    fn add<O>(&mut self, report: &Report<O>, runs: u64, failure: Option<Failure>) -> bool {
+    fn add<O>(&mut self, report: &Report<O>, runs: u64) {
         self.seeds += 1;
         self.simulated_ns += runs * report.ended_at;
         self.answered += runs * report.answered;
@@ -133,7 +135,6 @@ impl Sum {
             *all += times;
             *seeds += u64::from(times > 0);
         }
-        failure.is_some_and(|failure| self.failures.add(failure))
     }
 
     fn say(&self, cpu: Duration) {
@@ -142,6 +143,9 @@ impl Sum {
         let per_cpu_hour = u128::from(self.simulated_ns) / 1_000 / cpu_us;
         let per_cpu_second = |n: u64| u128::from(n) * 1_000_000 / cpu_us;
         say(&format!("seeds                         {}", self.seeds));
+        if self.mutations > 0 {
+            say(&format!("mutations                     {}", self.mutations));
+        }
         say(&format!("simulated hours               {}", parts(self.simulated_ns, HOUR)));
         say(&format!("simulated years               {}", parts(self.simulated_ns, 8_766 * HOUR)));
         say(&format!("simulated hours per CPU hour  {per_cpu_hour}"));
@@ -221,7 +225,7 @@ pub(super) fn run<S: Subject>(args: &RunArgs) -> Result<Found, std::io::Error> {
     };
     let sum = sum.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
     sum.say(cpu);
-    let outcome = sum.outcome::<S>(args, began.elapsed());
+    let outcome = sum.outcome::<S>(args, began.elapsed())?;
     for (path, text) in [(&args.junit, outcome.junit()), (&args.json, outcome.json())] {
         if let Some(path) = path {
             std::fs::write(path, text)?;
@@ -234,31 +238,29 @@ pub(super) fn run<S: Subject>(args: &RunArgs) -> Result<Found, std::io::Error> {
 impl Sum {
     /// The result for people and other programs. Runs the first seed of each failure once more to
     /// record what led to it.
-    fn outcome<S: Subject>(&self, args: &RunArgs, wall: Duration) -> Outcome<'_> {
+    fn outcome<S: Subject>(&self, args: &RunArgs, wall: Duration) -> std::io::Result<Outcome<'_>> {
         let cases = self.failures.in_order().into_iter().map(|(signature, group)| {
             let Failure { seed, found, text, .. } = &group.first;
+            let (schedule, command) = args.keep::<S>(group)?;
             let summary = match found {
                 Found::Difference => String::new(),
                 _ => {
-                    let plan = plan::<S>(*seed, args.nodes, args.seconds, args.calm);
-                    observe::<S>(&plan, 0)
-                        .summary(&plan)
-                        .map_or_else(String::new, |it| it.to_string())
+                    let summary = observe_schedule::<S>(&schedule, 0).summary(&schedule.plan);
+                    summary.map_or_else(String::new, |it| it.to_string())
                 }
             };
-            let command = args.command("replay", *seed);
             let (seed, seeds, is_known) = (*seed, group.seeds, group.is_known);
             let exit_code = *found as u8;
-            Case { signature, seed, seeds, is_known, exit_code, text, summary, command }
+            Ok(Case { signature, seed, seeds, is_known, exit_code, text, summary, command })
         });
-        Outcome {
+        Ok(Outcome {
             seeds: self.seeds,
             first_seed: args.start,
             wall_seconds: wall.as_secs(),
             simulated_seconds: self.simulated_ns / 1_000_000_000,
             exit_code: self.failures.found() as u8,
-            cases: cases.collect(),
-        }
+            cases: cases.collect::<std::io::Result<_>>()?,
+        })
     }
 }
 
@@ -274,9 +276,13 @@ fn say_failures(args: &RunArgs, outcome: &Outcome<'_>) {
         }
     }
     let new = outcome.cases.iter().find(|case| !case.is_known);
-    if let Some(Case { seed, .. }) = new {
-        say(&format!("see what happened: {}", args.command("show", *seed)));
-        say(&format!("make it small:     {}", args.command("shrink", *seed)));
+    if new.is_none() {
+        let other = if outcome.cases.is_empty() { "" } else { " else" };
+        say(&format!("nothing{other} failed in {} seeds", outcome.seeds));
+    }
+    if let Some(Case { command, .. }) = new {
+        say(&format!("see what happened: {}", command.replacen(" replay ", " show ", 1)));
+        say(&format!("make it small:     {}", command.replacen(" replay ", " shrink ", 1)));
     }
 }
 
@@ -286,17 +292,26 @@ fn progress_line(sum: &Sum, total: Option<u64>) -> String {
     format!("{}{total} seeds, {failures} distinct failures", sum.seeds)
 }
 
-/// Draws the plan of a seed.
-pub(super) fn plan<S: Subject>(seed: u64, nodes: u64, seconds: u64, calm: bool) -> Plan {
-    let shape = shape(nodes, seconds);
-    S::fit(if calm { Plan::calm(seed, shape) } else { Plan::draw(seed, shape) })
-}
-
+/// Runs a seed and its mutations. Returns whether one has a failure that is not known.
 fn explore<S: Subject>(args: &RunArgs, seed: u64, sum: &Mutex<Sum>) -> bool {
-    let plan = plan::<S>(seed, args.nodes, args.seconds, args.calm);
-    let (report, failure) = check::<S>(&plan, args.once, 0);
-    let runs = if args.once || report.violation.is_some() { 1 } else { 2 };
-    lock(sum).add(&report, runs, failure)
+    // Each shard repeats the same share of its seeds.
+    let once = args.once || seed / args.shard.1 % args.repeat_every != 0;
+    let schedule = args.sizes.draw::<S>(seed);
+    let (report, failure) = check_schedule::<Probed<S>>(&schedule, once, 0);
+    lock(sum).add(&report, if once || report.violation.is_some() { 1 } else { 2 });
+    if let Some(failure) = failure {
+        return lock(sum).failures.add(failure, None);
+    }
+    let Some(moment) = lock(sum).rarities.add(&report.observer.0) else { return false };
+    for number in 0..args.mutations {
+        let mutation = mutate(&schedule, moment, number);
+        let (_, failure) = check_schedule::<Probed<S>>(&mutation, true, 0);
+        lock(sum).mutations += 1;
+        if let Some(failure) = failure {
+            return lock(sum).failures.add(failure, Some(mutation));
+        }
+    }
+    false
 }
 
 fn lock<T>(shared: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
+use quorate_io_sim::world::Schedule;
 use quorate_sim_tests::failure::{Failure, Found};
 
 /// Seeds that fail in the same way.
@@ -11,6 +12,8 @@ use quorate_sim_tests::failure::{Failure, Found};
 pub(super) struct Group {
     /// The failure of the lowest seed.
     pub(super) first: Failure,
+    /// The mutation of that seed that failed, if the seed itself did not.
+    pub(super) mutation: Option<Schedule>,
     /// Number of seeds.
     pub(super) seeds: u64,
     /// Whether the file of known failures lists it.
@@ -36,17 +39,18 @@ impl Failures {
     }
 
     /// Adds a failure. Returns whether it is a new one, not a known one.
-    pub(super) fn add(&mut self, failure: Failure) -> bool {
+    pub(super) fn add(&mut self, failure: Failure, mutation: Option<Schedule>) -> bool {
         let signature = failure.signature();
         let is_known = self.known.iter().any(|line| signature.starts_with(line.as_str()));
         match self.groups.get_mut(&signature) {
             None => {
-                self.groups.insert(signature, Group { first: failure, seeds: 1, is_known });
+                self.groups
+                    .insert(signature, Group { first: failure, mutation, seeds: 1, is_known });
             }
             Some(group) => {
                 group.seeds += 1;
                 if failure.seed < group.first.seed {
-                    group.first = failure;
+                    (group.first, group.mutation) = (failure, mutation);
                 }
             }
         }
@@ -86,10 +90,12 @@ mod tests {
         std::fs::remove_file(&path).unwrap();
         let leaders =
             |term| format!("Correctness, raft, at 1.5s: term {term} has two leaders: 1 and 2");
-        assert!(!failures.add(failure(7, &leaders(3))));
-        assert!(!failures.add(failure(5, &leaders(4))));
+        assert!(!failures.add(failure(7, &leaders(3)), None));
+        assert!(!failures.add(failure(5, &leaders(4)), None));
         assert_eq!(failures.found(), Found::Nothing);
-        assert!(failures.add(failure(9, "Correctness, raft, at 2.5s: member 1 writes nothing")));
+        assert!(
+            failures.add(failure(9, "Correctness, raft, at 2.5s: member 1 writes nothing"), None)
+        );
         assert_eq!(failures.found(), Found::Wrong);
         let groups = failures.in_order();
         let seen = groups.iter().map(|(_, group)| (group.first.seed, group.seeds, group.is_known));

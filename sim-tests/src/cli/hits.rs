@@ -7,13 +7,13 @@ use std::sync::{Mutex, PoisonError};
 
 use clap::Args;
 use quorate_core::planted::{choose, count_all, number, take_counts};
-use quorate_sim_tests::failure::{Failure, Found, check};
+use quorate_sim_tests::failure::{Failure, Found, check_schedule};
 use quorate_sim_tests::planted::{BUGS, Bug, SEEDS_MAX, StrikeList};
 use quorate_sim_tests::scenario::Subject;
 
-use super::chosen::{NODES, SECONDS};
+use super::chosen::Sizes;
 use super::each_minute::EachMinute;
-use super::explore::{parse_shard, plan};
+use super::explore::parse_shard;
 use super::{say, say_error};
 
 #[derive(Debug, Args)]
@@ -52,7 +52,7 @@ pub(super) fn list_hits<S: Subject>(args: &HitsArgs) -> Result<Found, io::Error>
     count_all();
     let each_minute = EachMinute::start();
     for (done, &seed) in seeds.iter().enumerate() {
-        let (_, failure) = check::<S>(&plan::<S>(seed, NODES, SECONDS, false), true, 0);
+        let failure = run::<S>(seed);
         let counts = take_counts();
         let hits: Vec<(&str, u64)> = BUGS
             .iter()
@@ -89,7 +89,7 @@ pub(super) fn search<S: Subject>(args: &SearchArgs) -> Result<Found, io::Error> 
                         if state.1.is_some() { None } else { state.0.next() }
                     };
                     let Some((done, &seed)) = next else { break };
-                    let (_, failure) = check::<S>(&plan::<S>(seed, NODES, SECONDS, false), true, 0);
+                    let failure = run::<S>(seed);
                     let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
                     each_minute.say(|| format!("{}: {done} of {} seeds", args.bug, seeds.len()));
                     // Another thread may have found one, and still run a lower seed.
@@ -106,4 +106,8 @@ pub(super) fn search<S: Subject>(args: &SearchArgs) -> Result<Found, io::Error> 
     let Some(failure) = first else { return Ok(Found::Nothing) };
     say(&format!("seed {}: {}", failure.seed, failure.text));
     Ok(failure.found)
+}
+
+fn run<S: Subject>(seed: u64) -> Option<Failure> {
+    check_schedule::<S>(&Sizes::default().draw::<S>(seed), true, 0).1
 }

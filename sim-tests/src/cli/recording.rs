@@ -3,6 +3,7 @@
 use std::io;
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
@@ -11,6 +12,7 @@ use quorate_core::recording::{Applied, Unreadable};
 use quorate_io_sim::world::recording::{Difference, End, Origin, Recording, SegmentReport};
 use quorate_sim_tests::failure::Found;
 use quorate_sim_tests::recorded::{Checker, Verdict};
+use quorate_sim_tests::timeline::Names;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -45,12 +47,16 @@ impl RecordingArgs {
         drop(std::panic::take_hook());
         let stretches = Recording::open(folder)?.split(self.jobs);
         let is_different = AtomicBool::new(false);
+        let names = OnceLock::new();
         let replay = |stretch: &Recording, is_last: bool| -> io::Result<Verdict> {
             let mut checker = Checker::new(self.checked_events, is_last && page.is_some());
             stretch.replay(lines, &mut checker, &mut |segment| {
                 is_different.fetch_or(!is_equal(&segment), Ordering::Relaxed);
                 say(&describe(&segment).join("\n"));
             })?;
+            if is_last {
+                names.get_or_init(|| checker.names().clone());
+            }
             Ok(checker.finish())
         };
         let verdict = thread::scope(|scope| {
@@ -67,17 +73,18 @@ impl RecordingArgs {
         let found = if is_different.into_inner() { Found::Difference } else { Found::Nothing };
         let excerpt = &verdict.excerpt;
         let title = format!("member {}, from {}", excerpt.member, time(excerpt.unix_ms));
-        say_verdict(&verdict, &title);
+        let names = names.into_inner().unwrap_or_default();
+        say_verdict(&verdict, &title, &names);
         if let Some(page) = page {
-            std::fs::write(page, verdict.draw(title))?;
+            std::fs::write(page, verdict.draw_with(title, &names))?;
             say(&format!("open {} in a browser", page.display()));
         }
         Ok(verdict.failure.map_or(found, |failure| failure.found))
     }
 }
 
-fn say_verdict(verdict: &Verdict, title: &str) {
-    if let (Some(failure), Some(summary)) = (&verdict.failure, verdict.summary()) {
+fn say_verdict(verdict: &Verdict, title: &str, names: &Names) {
+    if let (Some(failure), Some(summary)) = (&verdict.failure, verdict.summary_with(names)) {
         return say(&format!("{title}: {}\n{summary}", failure.text));
     }
     let advice = if verdict.is_cut { "; --checked-events lets them check more" } else { "" };

@@ -4,13 +4,13 @@ use std::io;
 use std::path::PathBuf;
 
 use clap::Args;
-use quorate_io_sim::world::Plan;
+use quorate_io_sim::world::Schedule;
 use quorate_io_sim::world::plan::schedule_key;
 
 use super::chosen::Chosen;
 use super::recording::RecordingArgs;
 use super::{columns, say};
-use quorate_sim_tests::failure::{Found, check, observe};
+use quorate_sim_tests::failure::{Found, check_schedule, observe_schedule};
 use quorate_sim_tests::scenario::Subject;
 
 #[derive(Debug, Args)]
@@ -40,12 +40,13 @@ pub(super) fn replay<S: Subject>(args: &ReplayArgs) -> Result<Found, io::Error> 
     if args.recording.is_given() {
         return args.recording.run(lines, None);
     }
-    let plan = args.chosen.load::<S>()?;
+    let schedule = args.chosen.load::<S>()?;
+    let plan = &schedule.plan;
     if let Some(path) = &args.write {
-        std::fs::write(path, plan.write())?;
+        std::fs::write(path, schedule.write())?;
     }
-    say(&swarm(&plan));
-    let (report, failure) = check::<S>(&plan, args.once, lines);
+    say(&swarm(&schedule));
+    let (report, failure) = check_schedule::<S>(&schedule, args.once, lines);
     for line in columns::draw(&report.recording.lines, plan.shape.nodes as usize) {
         say(&line);
     }
@@ -54,17 +55,20 @@ pub(super) fn replay<S: Subject>(args: &ReplayArgs) -> Result<Found, io::Error> 
     match failure {
         Some(failure) => {
             say(&format!("seed {}: {}", plan.seed, failure.text));
-            if let Some(summary) = observe::<S>(&plan, 0).summary(&plan) {
+            if let Some(summary) = observe_schedule::<S>(&schedule, 0).summary(plan) {
                 say(&summary.to_string());
             }
             Ok(failure.found)
         }
-        None => Ok(Found::Nothing),
+        None => {
+            say(&format!("seed {}: nothing failed", plan.seed));
+            Ok(Found::Nothing)
+        }
     }
 }
 
-/// Summary of a plan's faults.
-fn swarm(plan: &Plan) -> String {
+/// Summary of a schedule's sizes and faults.
+fn swarm(Schedule { plan, setup, .. }: &Schedule) -> String {
     let mut faults = std::collections::BTreeMap::<_, u64>::new();
     for timed_fault in &plan.faults {
         *faults.entry(timed_fault.fault.word()).or_default() += 1;
@@ -75,5 +79,11 @@ fn swarm(plan: &Plan) -> String {
         fault_profile.map(|(name, value)| format!("{} {value}", schedule_key(name))).collect();
     let (seed, quorum) = (plan.seed, plan.quorum);
     let (faults, fault_profile) = (faults.join(", "), fault_profile.join(", "));
-    format!("seed {seed}, quorum {quorum:#b}\nfault profile: {fault_profile}\nfaults: {faults}")
+    let mut setup: Vec<_> = setup.iter().map(|setup| setup.word()).collect();
+    setup.dedup();
+    let (nodes, seconds, setup) = (plan.shape.nodes, plan.shape.seconds, setup.join(", "));
+    format!(
+        "seed {seed}, quorum {quorum:#b}\n{nodes} members for {seconds} s, setup: {setup}\n\
+         fault profile: {fault_profile}\nfaults: {faults}"
+    )
 }

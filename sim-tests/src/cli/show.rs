@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use quorate_sim_tests::failure::{Found, observe};
+use quorate_sim_tests::failure::{Found, observe_schedule};
 use quorate_sim_tests::scenario::Subject;
 use quorate_sim_tests::timeline::draw;
 
@@ -30,8 +30,8 @@ pub(super) fn show<S: Subject>(args: &ShowArgs) -> Result<Found, io::Error> {
         let page = args.write.as_deref().unwrap_or(Path::new("recording.html"));
         return args.recording.run(0, Some(page));
     }
-    let plan = args.chosen.load::<S>()?;
-    let account = observe::<S>(&plan, usize::MAX);
+    let schedule = args.chosen.load::<S>()?;
+    let (account, plan) = (observe_schedule::<S>(&schedule, usize::MAX), schedule.plan);
     let path = args.write.clone();
     let path = path.unwrap_or_else(|| PathBuf::from(format!("seed_{}.html", plan.seed)));
     std::fs::write(&path, draw(&plan, &account))?;

@@ -6,10 +6,10 @@ use std::time::Instant;
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
-use quorate_io_sim::world::Plan;
-use quorate_sim_tests::failure::{Failure, Found, check, observe};
+use quorate_io_sim::world::Schedule;
+use quorate_sim_tests::failure::{Failure, Found, check_schedule, observe_schedule};
 use quorate_sim_tests::scenario::Subject;
-use quorate_sim_tests::shrink::shrink as shrink_plan;
+use quorate_sim_tests::shrink::shrink_schedule;
 
 use super::chosen::Chosen;
 use super::each_minute::EachMinute;
@@ -33,10 +33,9 @@ pub(super) struct ShrinkArgs {
 
 /// Shrinks the plan, saves the schedule and prints a test. Returns the original kind of failure.
 pub(super) fn shrink<S: Subject>(args: &ShrinkArgs) -> Result<Found, io::Error> {
-    let plan = args.chosen.load::<S>()?;
-    let once = |plan: &Plan| check::<S>(plan, true, 0).1;
-    let Some(first) = once(&plan).or_else(|| check::<S>(&plan, false, 0).1) else {
-        say(&format!("seed {} does not fail: nothing to shrink", plan.seed));
+    let schedule = args.chosen.load::<S>()?;
+    let Some(first) = check_schedule::<S>(&schedule, false, 0).1 else {
+        say(&format!("seed {} does not fail: nothing to shrink", schedule.plan.seed));
         return Ok(Found::Nothing);
     };
     let differs = first.found == Found::Difference;
@@ -44,35 +43,36 @@ pub(super) fn shrink<S: Subject>(args: &ShrinkArgs) -> Result<Found, io::Error> 
     let began = Instant::now();
     let each_minute = EachMinute::start();
     let mut last = first.clone();
-    let mut fails = |smaller: &Plan| {
+    let mut fails = |smaller: &Schedule| {
         bar.inc(1);
         if bar.is_hidden() {
             each_minute
                 .say(|| format!("{} of {} runs: {}", bar.position(), args.runs, bar.message()));
         }
-        let (report, failure) = check::<S>(smaller, !differs, 0);
+        let (report, failure) = check_schedule::<S>(smaller, !differs, 0);
         let failure = failure.filter(|failure| failure.resembles(&first))?;
         bar.set_message(sizes(smaller));
         last = failure;
         Some(report.ended_at)
     };
-    let shrunk = shrink_plan(plan.clone(), args.runs, &mut fails);
+    let shrunk = shrink_schedule(schedule.clone(), args.runs, &mut fails);
     bar.finish_and_clear();
-    let Some(shrunk) = shrunk else {
+    let Some((shrunk, setup)) = shrunk else {
         say_error(
             "the failure did not recur; `replay` runs the plan twice and compares the traces",
         );
         return Ok(first.found);
     };
+    let small = Schedule::new(shrunk.plan, setup);
     let seconds = began.elapsed().as_secs();
-    say(&format!("before  {}", sizes(&plan)));
-    say(&format!("after   {}", sizes(&shrunk.plan)));
+    say(&format!("before  {}", sizes(&schedule)));
+    say(&format!("after   {}", sizes(&small)));
     say(&format!("runs    {}, {seconds} s", shrunk.runs));
     say(&format!("seed {}: {}", first.seed, last.text));
-    if let Some(summary) = observe::<S>(&shrunk.plan, 0).summary(&shrunk.plan) {
+    if let Some(summary) = observe_schedule::<S>(&small, 0).summary(&small.plan) {
         say(&summary.to_string());
     }
-    let path = keep(args, &shrunk.plan, &Failure { seed: first.seed, ..last.clone() })?;
+    let path = keep(args, &small, &Failure { seed: first.seed, ..last.clone() })?;
     if shrunk.is_cut_short {
         let runs = args.runs;
         say(&format!(
@@ -86,7 +86,7 @@ pub(super) fn shrink<S: Subject>(args: &ShrinkArgs) -> Result<Found, io::Error> 
 }
 
 /// Saves the schedule and prints the test. Returns the schedule's path, quoted for the shell.
-fn keep(args: &ShrinkArgs, plan: &Plan, failure: &Failure) -> Result<String, io::Error> {
+fn keep(args: &ShrinkArgs, schedule: &Schedule, failure: &Failure) -> Result<String, io::Error> {
     // A planted bug is not in the source, so there is nothing to fix and to keep a test for.
     let is_regression = planted::enabled().is_none();
     let default = if is_regression { "sim-tests/regressions" } else { "" };
@@ -95,34 +95,35 @@ fn keep(args: &ShrinkArgs, plan: &Plan, failure: &Failure) -> Result<String, io:
     let name = args.name.clone().unwrap_or_else(|| failure.name());
     let path = folder.join(format!("{name}.schedule"));
     let objection = failure.text.lines().next().unwrap_or_default();
-    std::fs::write(&path, format!("# {objection}\n{}", plan.write()))?;
+    std::fs::write(&path, format!("# {objection}\n{}", schedule.write()))?;
     let path = invocation::quote(&path.to_string_lossy());
     say(&format!("schedule saved to {path}"));
     say(&format!("see what happened: {} show --schedule {path}", invocation::program()));
     if is_regression {
-        say(&format!("\n{}", test_of(plan, failure)));
+        say(&format!("\n{}", test_of(schedule, failure)));
     }
     Ok(path)
 }
 
 /// A test that fails until the bug is fixed.
-fn test_of(plan: &Plan, failure: &Failure) -> String {
-    let text = plan.write();
+fn test_of(schedule: &Schedule, failure: &Failure) -> String {
+    let text = schedule.write();
     let name = failure.name();
     format!("#[test]\nfn {name}() {{\n    quorate_sim_tests::failure::replay(r\"{text}\");\n}}")
 }
 
-/// The size of a plan, in one line.
-fn sizes(plan: &Plan) -> String {
+/// The size of a schedule, in one line.
+fn sizes(Schedule { plan, setup, .. }: &Schedule) -> String {
     let random_fault = plan.fault_profile.fields().filter(|(_, value)| *value > 0).count();
     format!(
         "{} faults, {} calls, {} membership changes, {} auth changes, {} s, \
-         {random_fault} fault profile settings",
+         {random_fault} fault profile settings, {} lines of setup",
         plan.faults.len(),
         plan.client_calls.len(),
         plan.member_changes.len(),
         plan.auth_changes.len(),
         plan.shape.seconds,
+        setup.len(),
     )
 }
 

@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 
 use prost::Message;
 use quorate_core::ApplyRules;
+use quorate_core::error::Refusal;
 use quorate_core::ids::{MemberId, RequestId, StreamId};
 use quorate_core::storage::{Entry, EntryKind};
 use quorate_core::time::Time;
 use quorate_io_sim::world::observe::{self, CallId, Observation, Observer, Violation};
+use quorate_io_sim::world::shell_observation::ShellObservation;
 use quorate_proto::etcdserverpb as pb;
 
-use crate::model::Judged;
 use crate::model::auth::Auth;
+use crate::model::{Judged, puts_into_open_deletion};
 
 use super::{Call, History, Logged, Operation, Outcome, Reply, Traffic, Truth, Watched};
 
@@ -27,6 +29,7 @@ pub struct Recorder {
     /// Users and roles after each entry that changed them.
     auths: Vec<(u64, Auth)>,
     watched: Vec<Watched>,
+    has_met_etcd: bool,
 }
 
 impl Observer for Recorder {
@@ -46,6 +49,13 @@ impl Observer for Recorder {
                 if let Some(operation) = self.operations.get_mut(call) {
                     operation.returned = Some(at.0);
                     operation.outcome = from_observed(outcome);
+                    // The model allows what members refuse for etcd's sake.
+                    if self.has_met_etcd
+                        && operation.outcome == Outcome::Refused(Refusal::DuplicateKey)
+                        && matches!(&operation.call, Call::Txn(txn) if puts_into_open_deletion(txn))
+                    {
+                        operation.outcome = Outcome::Unknown;
+                    }
                 }
             }
             Observation::Proposed { id: RequestId(id), call: Some(call), .. } => {
@@ -61,6 +71,12 @@ impl Observer for Recorder {
             Observation::StreamEnded { stream, .. } => self.traffic(at, *stream, Traffic::Ended),
             _ => {}
         }
+        Ok(())
+    }
+
+    fn observe_shell(&mut self, _at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
+        self.has_met_etcd |=
+            matches!(seen, ShellObservation::EtcdKnown { has_etcd_members: true, .. });
         Ok(())
     }
 }

@@ -28,6 +28,11 @@ impl Alarms {
         self.0.iter().any(|(raised, _)| *raised == kind as i32)
     }
 
+    /// The raised alarms, as answers have them.
+    pub(crate) fn list(&self) -> Vec<pb::AlarmMember> {
+        self.0.iter().map(|&(alarm, member_id)| pb::AlarmMember { member_id, alarm }).collect()
+    }
+
     /// Returns the refusal that a raised alarm demands for a request.
     pub fn check(&self, request: &InternalRaftRequest) -> Result<(), Refusal> {
         let InternalRaftRequest { put, delete_range, txn, compaction, .. } = request;

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_core::ApplyRules;
+use quorate_core::auth::{AuthInfo, AuthStore};
 use quorate_core::error::{Refusal, StorageFault};
 use quorate_core::schema::meta;
 use quorate_core::storage::{Rows, StateRead as _, Table};
@@ -84,6 +85,32 @@ impl Auth {
         // A store has them in this order, and the model in that of their grants.
         due.roles.values_mut().for_each(|held| held.sort_by(|a, b| a.key.cmp(&b.key)));
         Self::load(store, self.rules).is_ok_and(|it| Self { rules: self.rules, ..it } == due)
+    }
+
+    /// Whether a member's answers about users, roles and the status fit this state.
+    pub(crate) fn is_shown_by(&self, store: &AuthStore) -> bool {
+        let status = store.status();
+        let has_roles = |(user, held): (&String, &BTreeSet<String>)| {
+            let who = AuthInfo { user: user.as_str().into(), revision: self.revision };
+            let sees_all = !self.is_enabled || held.contains(ROOT);
+            let sees_role =
+                |it| store.check_role_seen(&who, it).is_ok() == (sees_all || held.contains(it));
+            let sees_user =
+                |it| store.check_user_seen(&who, it).is_ok() == (sees_all || it == user);
+            store.roles_of(user).is_ok_and(|roles| roles.iter().eq(held))
+                && self.roles.keys().map(String::as_str).all(sees_role)
+                && self.users.keys().map(String::as_str).all(sees_user)
+        };
+        let has_permissions = |(role, held): (&String, &Vec<Permission>)| {
+            let mut due = held.clone();
+            due.sort_by(|a, b| a.key.cmp(&b.key));
+            role == ROOT || store.permissions_of(role) == Ok(due)
+        };
+        (status.enabled, status.auth_revision) == (self.is_enabled, self.revision)
+            && store.user_names().iter().eq(self.users.keys())
+            && store.role_names().iter().eq(self.roles.keys())
+            && self.users.iter().all(has_roles)
+            && self.roles.iter().all(has_permissions)
     }
 
     /// The state after a request; `None` if the request does not concern auth.

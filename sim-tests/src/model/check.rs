@@ -124,3 +124,32 @@ fn touched(branch: &[pb::RequestOp]) -> Result<Touched, Bytes> {
     }
     Ok(all)
 }
+
+/// Whether a transaction may put a key that it also deletes by a range without an end.
+pub(crate) fn puts_into_open_deletion(txn: &pb::TxnRequest) -> bool {
+    use pb::request_op::Request as Op;
+    /// All operations of both branches and all levels.
+    fn flat(op: &pb::RequestOp) -> Vec<&Op> {
+        match &op.request {
+            Some(Op::RequestTxn(txn)) => {
+                txn.success.iter().chain(&txn.failure).flat_map(flat).collect()
+            }
+            other => other.iter().collect(),
+        }
+    }
+    let meet = |a: &Op, b: &Op| {
+        matches!((a, b), (Op::RequestDeleteRange(all), Op::RequestPut(put))
+            if *all.range_end == [0] && all.key <= put.key)
+    };
+    [&txn.success, &txn.failure].into_iter().any(|branch| {
+        let ops: Vec<_> = branch.iter().map(flat).collect();
+        let mut pairs = (0..ops.len()).flat_map(|a| (0..ops.len()).map(move |b| (a, b)));
+        let is_inside = |op: &pb::RequestOp| {
+            matches!(&op.request, Some(Op::RequestTxn(txn)) if puts_into_open_deletion(txn))
+        };
+        let is_met = |(a, b): (usize, usize)| {
+            a != b && ops[a].iter().any(|a| ops[b].iter().any(|b| meet(a, b)))
+        };
+        pairs.any(is_met) || branch.iter().any(is_inside)
+    })
+}

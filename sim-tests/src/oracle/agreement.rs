@@ -16,6 +16,7 @@ use quorate_core::mvcc::KvHash;
 use quorate_core::output::Note;
 use quorate_core::time::Time;
 use quorate_io_sim::world::observe::{Observation, Observer, Violation};
+use quorate_io_sim::world::shell_observation::ShellObservation;
 
 use super::wrong;
 use crate::history::{History, Truth};
@@ -37,6 +38,10 @@ pub struct Agreement {
     applied: BTreeMap<MemberId, u64>,
     /// Members whose stored data was lost, until they are repaired.
     damaged: BTreeSet<MemberId>,
+    /// The member whose digest the simulator has changed.
+    altered: Option<MemberId>,
+    /// Whether another member has got a snapshot since, which may have that digest.
+    may_have_spread: bool,
 }
 
 impl Observer for Agreement {
@@ -47,6 +52,9 @@ impl Observer for Agreement {
             }
             Observation::Applied { member, index, digest } => {
                 return self.check(*member, index.0, *digest).map_err(|what| wrong(NAME, what));
+            }
+            Observation::Installed { member, .. } => {
+                self.may_have_spread |= self.altered.is_some_and(|altered| altered != *member);
             }
             Observation::Hashed { member, hash } => {
                 return self.check_hash(*member, *hash).map_err(|what| wrong(NAME, what));
@@ -67,7 +75,9 @@ impl Observer for Agreement {
                 self.damaged.remove(member);
             }
             Observation::Noted { member, note: Note::Fenced { why } }
-                if !self.damaged.contains(member) && !why.starts_with(DAMAGE) =>
+                if !self.damaged.contains(member)
+                    && !self.may_differ(*member)
+                    && !why.starts_with(DAMAGE) =>
             {
                 let what = format!("member {member} finds its undamaged state corrupt: {why}");
                 return Err(wrong(NAME, what));
@@ -76,9 +86,20 @@ impl Observer for Agreement {
         }
         Ok(())
     }
+
+    fn observe_shell(&mut self, _at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
+        if let ShellObservation::DigestAltered { member } = seen {
+            self.altered = Some(*member);
+        }
+        Ok(())
+    }
 }
 
 impl Agreement {
+    fn may_differ(&self, member: MemberId) -> bool {
+        self.may_have_spread || self.altered == Some(member)
+    }
+
     /// Compares the last hashes after the last compactions with those that etcd would have.
     pub(super) fn check_hashes(
         &self,
@@ -121,7 +142,7 @@ impl Agreement {
             return Err(format!("member {member} applied entry {index} after {before}"));
         }
         // Members of a cluster that etcd began know no digest before a leader's first entry.
-        if digest == 0 {
+        if digest == 0 || self.may_differ(member) {
             return Ok(());
         }
         let (first, other) = *self.digests.entry(index).or_insert((digest, member));

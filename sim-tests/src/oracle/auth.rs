@@ -17,6 +17,7 @@
 //! - A token that nobody uses ends in time, and not before.
 //! - A lease's keys, and changes of watched keys, are only told to a user who may read them.
 //! - A user keeps the password until an entry changes it.
+//! - Members show the users, roles and permissions of their entry, to those who may see them.
 
 use std::collections::BTreeMap;
 
@@ -30,6 +31,7 @@ use quorate_core::{ApplyRules, Request, Response};
 use quorate_io_sim::world::observe::{
     CallId, Observation, Observer, Operation, Outcome, ShownCredential, Violation,
 };
+use quorate_io_sim::world::shell_observation::ShellObservation;
 use quorate_proto::etcdserverpb::{InternalRaftRequest, RangeRequest};
 
 use super::liveness::Pace;
@@ -76,6 +78,8 @@ pub struct Rights {
     tokens: BTreeMap<String, Token>,
     /// Entry from which on each member knows tokens.
     knows_from: BTreeMap<MemberId, u64>,
+    /// Auth revision and switch with which a view of each member was compared last.
+    shown: BTreeMap<MemberId, (u64, bool)>,
     token_times: TokenTimes,
     passwords: Passwords,
     watches: Watches,
@@ -105,11 +109,13 @@ impl Observer for Rights {
                 Ok(())
             }
             Observation::Started { member, stored, .. } => {
+                self.shown.remove(member);
                 self.knows_from.insert(*member, stored.index.0);
                 self.token_times.forget(*member, stored.index.0);
                 Ok(())
             }
             Observation::Installed { member, metadata } => {
+                self.shown.remove(member);
                 self.knows_from.insert(*member, metadata.index.0);
                 self.token_times.forget(*member, metadata.index.0);
                 Ok(())
@@ -144,6 +150,20 @@ impl Observer for Rights {
             _ => Ok(()),
         };
         checked.map_err(|what| wrong(NAME, what))
+    }
+
+    fn observe_shell(&mut self, _at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
+        let ShellObservation::Published(view) = seen else { return Ok(()) };
+        let (member, index) = (view.facts.member, view.facts.applied);
+        let due = at((&self.first, &self.rights), index.0);
+        let state = (due.revision, due.is_enabled);
+        if view.facts.is_fenced
+            || self.shown.insert(member, state) == Some(state)
+            || due.is_shown_by(&view.facts.auth.auth_store)
+        {
+            return Ok(());
+        }
+        Err(wrong(NAME, format!("at entry {index} member {member} shows other users than {due:?}")))
     }
 }
 
@@ -349,6 +369,15 @@ fn is_about_auth(refusal: Refusal) -> bool {
             | Refusal::PermissionDenied
             | Refusal::AuthOldRevision
             | Refusal::InvalidAuthToken
+            | Refusal::RootUserNotExist
+            | Refusal::RootRoleNotExist
+            | Refusal::UserAlreadyExist
+            | Refusal::RoleAlreadyExist
+            | Refusal::RoleNotFound
+            | Refusal::RoleNotGranted
+            | Refusal::RoleEmpty
+            | Refusal::PermissionNotGranted
+            | Refusal::InvalidAuthMgmt
     )
 }
 

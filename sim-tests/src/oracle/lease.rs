@@ -10,8 +10,8 @@
 //!                                                     entries that it proposed later
 //! ```
 //!
-//! - *No early end*: an acknowledged renewal counts from the time of its call. Answers of members
-//!   whose clock stood still shortly before do not count: such members cannot know the time.
+//! - *No early end*: an acknowledged renewal counts from the time of its call. An answer does not
+//!   count if the clock of its member, or of a leader, stood still shortly before.
 //! - *Time to find a new leader*: until it is renewed, a lease lasts an election timeout longer
 //!   than it had left at the election.
 //! - *No endless lease*: checked whenever an entry is committed that the leader proposed after the
@@ -36,6 +36,7 @@ use quorate_core::{ApplyRules, Request, Response, Role};
 use quorate_io_sim::world::observe::{
     CallId, Observation, Observer, Operation, Outcome, Violation,
 };
+use quorate_io_sim::world::shell_observation::ShellObservation;
 use quorate_proto::etcdserverpb as pb;
 
 use super::liveness::Pace;
@@ -127,8 +128,11 @@ pub struct Lease {
     applied: BTreeMap<MemberId, LogIndex>,
     /// Proposals that were made before this entry was applied need not name a grant.
     unnamed_until: LogIndex,
-    frozen: BTreeSet<MemberId>,
-    thawed: Option<Time>,
+    /// Members whose clock stands still, and whether they led when it stopped.
+    frozen: BTreeMap<MemberId, bool>,
+    /// When each member's clock last began to run again, and that of any leader.
+    thawed: BTreeMap<MemberId, Time>,
+    leader_thawed: Time,
     /// The last time at which an alarm forbade to revoke leases.
     halted: Option<Time>,
     next_look: Time,
@@ -140,9 +144,13 @@ impl Lease {
         Self { pace, ..Self::default() }
     }
 
-    /// The last time at which some clock stood still.
-    fn still_at(&self, now: Time) -> Time {
-        if self.frozen.is_empty() { self.thawed.unwrap_or(Time::ZERO) } else { now }
+    /// The last time at which the clock of a leader, or of the member that answered, stood still.
+    fn still_at(&self, now: Time, answered: Option<MemberId>) -> Time {
+        if self.frozen.iter().any(|(member, has_led)| *has_led || Some(*member) == answered) {
+            return now;
+        }
+        let own = answered.and_then(|member| self.thawed.get(&member));
+        own.copied().unwrap_or(Time::ZERO).max(self.leader_thawed)
     }
 
     fn note_role(&mut self, at: Time, member: MemberId, role: Role) {
@@ -174,8 +182,11 @@ impl Lease {
 
     /// Notes the end of a pause. A leader extends all leases by the lost time.
     fn note_resumed(&mut self, at: Time, member: MemberId) {
-        if self.frozen.remove(&member) {
-            self.thawed = Some(at);
+        if let Some(has_led) = self.frozen.remove(&member) {
+            self.thawed.insert(member, at);
+            if has_led {
+                self.leader_thawed = at;
+            }
         }
         if let Some(leadership) =
             self.leadership.as_mut().filter(|leadership| leadership.member == member)
@@ -252,7 +263,8 @@ impl Lease {
         let granted = current.ttl.as_secs();
         let is_same = life.is_some_and(|(number, _)| number == current.number);
         // A confused member may also speak of an earlier lease with this ID.
-        let is_confused = self.still_at(*at) + CONFUSION > *at && self.still_at(*at) > Time::ZERO;
+        let still = self.still_at(*at, Some(asked.of.0));
+        let is_confused = still + CONFUSION > *at && still > Time::ZERO;
         if !is_same || is_confused {
             return Ok(());
         }
@@ -347,7 +359,7 @@ impl Lease {
         let (Some(since), false) = (since, self.is_being_renewed(asked.lease)) else {
             return Ok(());
         };
-        let last = life.renewed.max(since).max(self.still_at(at));
+        let last = life.renewed.max(since).max(self.still_at(at, Some(asked.of.0)));
         let whole = self.pace.longest(life.ttl + self.pace.election_timeout);
         let most = self.pace.longest((last + whole).since(asked.at));
         if left <= most {
@@ -495,7 +507,7 @@ impl Lease {
                 Some((checked, left)) => (checked, left),
                 None => (life.renewed, life.ttl),
             };
-            let last = last.max(since).max(self.still_at(at));
+            let last = last.max(since).max(self.still_at(at, None));
             let ends = last + self.pace.longest(ttl + self.pace.election_timeout);
             // An end that an alarm refused is proposed again only after a while.
             let due = (ends + work).max(self.halted.map_or(Time::ZERO, |at| at + WORK));
@@ -511,12 +523,18 @@ impl Lease {
 }
 
 impl Observer for Lease {
+    fn observe_shell(&mut self, _at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
+        // A leader may believe in a member of etcd whatever the rules are.
+        if matches!(seen, ShellObservation::EtcdKnown { has_etcd_members: true, .. }) {
+            self.unnamed_until = LogIndex(u64::MAX);
+        }
+        Ok(())
+    }
+
     fn observe(&mut self, at: Time, seen: &Observation) -> Result<(), Violation> {
         let checked = match seen {
             Observation::BeganAsEtcd => {
                 self.entry_check = Judged::with_rules(ApplyRules::Etcd);
-                // A leader may believe in a member of etcd whatever the rules are.
-                self.unnamed_until = LogIndex(u64::MAX);
                 Ok(())
             }
             Observation::Called { call, member, operation, .. } => {
@@ -535,7 +553,7 @@ impl Observer for Lease {
             }
             Observation::Paused { member, is_frozen } => {
                 if *is_frozen {
-                    self.frozen.insert(*member);
+                    *self.frozen.entry(*member).or_default() |= self.led_by(*member).is_some();
                 }
                 Ok(())
             }

@@ -1,8 +1,18 @@
-//! Whoever is told that it holds a lock does: at the revision in the answer, its key exists, and no
-//! other client entered the queue earlier.
+//! Locks and elections.
+//!
+//! - Whoever is told that it holds a lock does: at the revision in the answer, its key exists, and
+//!   no other client entered the queue earlier.
+//! - The same holds for each leader that a client is told of, with its value. An observer is told
+//!   of no leader and value twice, and never of an earlier one.
+//! - A client that has left a queue, or has failed in it, leaves no key behind.
 
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
 use quorate_core::time::Time;
-use quorate_io_sim::world::observe::{Observation, Observer, Violation};
+use quorate_io_sim::world::observe::{CallId, Observation, Observer, Violation};
+use quorate_io_sim::world::shell_observation::{Leader, ShellObservation};
+use quorate_proto::mvccpb::KeyValue;
 
 use super::wrong;
 use crate::history::{History, Truth};
@@ -10,43 +20,99 @@ use crate::model::{Model, Settings};
 
 const NAME: &str = "locks";
 
-/// Checks that a client that acquires a lock is first in its queue.
+/// Checks what clients of locks and elections are told, and what they leave behind.
 #[derive(Debug, Default)]
 pub struct Locks {
     /// Key and revision of each lock that a client got.
-    held: Vec<(bytes::Bytes, i64)>,
+    held: Vec<(Bytes, i64)>,
+    leaders: Vec<Leader>,
+    /// The revisions of the key and of the value that each observer reported last.
+    observed: BTreeMap<CallId, (i64, i64)>,
+    /// Keys that must be gone, and the newest committed entry at that time.
+    left: Vec<(u64, Bytes)>,
+    committed: u64,
 }
 
 impl Observer for Locks {
     fn observe(&mut self, _at: Time, seen: &Observation) -> Result<(), Violation> {
-        if let Observation::Locked { key, revision, .. } = seen {
-            self.held.push((key.clone(), *revision));
+        match seen {
+            Observation::Locked { key, revision, .. } => self.held.push((key.clone(), *revision)),
+            Observation::Committed { entries, .. } => {
+                self.committed = self.committed.max(entries.last().map_or(0, |last| last.index.0));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn observe_shell(&mut self, _at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
+        match *seen {
+            ShellObservation::Left { key, .. } => self.left.push((self.committed, key.clone())),
+            ShellObservation::Led(leader) => {
+                self.leaders.push(leader.clone());
+                let told = (leader.created, leader.revisions[0]);
+                let before = leader.observer.and_then(|call| self.observed.insert(call, told));
+                if before >= Some(told) {
+                    let what =
+                        format!("an observer reports revision {} again, or too late", told.1);
+                    return Err(wrong(NAME, what));
+                }
+            }
+            _ => {}
         }
         Ok(())
     }
 }
 
 impl Locks {
-    /// Checks all locks against the history.
+    /// Checks all locks and elections against the history.
     pub(super) fn check(&self, history: &History, settings: Settings) -> Result<(), Violation> {
         let Truth::Log(log) = &history.truth else { return Ok(()) };
-        if self.held.is_empty() {
+        if self.held.is_empty() && self.leaders.is_empty() && self.left.is_empty() {
             return Ok(());
         }
-        let mut model = Model::new(settings);
-        log.iter().for_each(|entry| drop(model.apply(&entry.call)));
-        self.held.iter().try_for_each(|(key, revision)| {
-            check_held(&model, key, *revision).map_err(|what| wrong(NAME, what))
-        })
+        let (mut model, mut log) = (Model::new(settings), log.iter().peekable());
+        for (index, key) in &self.left {
+            while let Some(entry) = log.next_if(|entry| entry.index <= *index) {
+                drop(model.apply(&entry.call));
+            }
+            if !model.live(key, b"", model.revision()).is_empty() {
+                let key = key.escape_ascii();
+                let what =
+                    format!("{key} is still in its queue at entry {index}, without a client");
+                return Err(wrong(NAME, what));
+            }
+        }
+        log.for_each(|entry| drop(model.apply(&entry.call)));
+        let held = self.held.iter().map(|(key, revision)| check_held(&model, key, *revision));
+        let led = self.leaders.iter().map(|leader| check_leader(&model, leader));
+        held.chain(led).collect::<Result<(), _>>().map_err(|what| wrong(NAME, what))
     }
 }
 
-fn check_held(model: &Model, key: &bytes::Bytes, revision: i64) -> Result<(), String> {
-    let slash = key.iter().rposition(|byte| *byte == b'/').unwrap_or(0);
+/// The first in the queue that a key belongs to.
+fn first(model: &Model, key: &Bytes, revision: i64) -> Option<KeyValue> {
+    let slash = key.iter().rposition(|byte| *byte == b'/')?;
     let (start, end) = (key.slice(..=slash), [&key[..slash], b"0"].concat());
     let queue = model.live(&start, &end, revision);
-    let first = queue.iter().min_by_key(|kv| kv.create_revision);
-    if first.is_some_and(|first| first.key == key) {
+    queue.iter().min_by_key(|kv| kv.create_revision).map(|kv| KeyValue::clone(kv))
+}
+
+fn check_leader(model: &Model, leader: &Leader) -> Result<(), String> {
+    let Leader { key, created, value, revisions, .. } = leader;
+    let is_it = |kv: KeyValue| {
+        (&kv.key, kv.create_revision) == (key, *created) && value.iter().all(|it| *it == kv.value)
+    };
+    if revisions.iter().any(|revision| first(model, key, *revision).is_some_and(is_it)) {
+        return Ok(());
+    }
+    let (revision, due) = (revisions[1], first(model, key, revisions[1]));
+    Err(format!("the leader at revision {revision} is {key:?} with {value:?}, should be {due:?}"))
+}
+
+fn check_held(model: &Model, key: &Bytes, revision: i64) -> Result<(), String> {
+    let first = first(model, key, revision);
+    if first.as_ref().is_some_and(|first| first.key == key) {
         return Ok(());
     }
     let holder = first.map_or("nobody".into(), |first| first.key.escape_ascii().to_string());
@@ -75,5 +141,21 @@ mod tests {
         assert_eq!(check_held(&model, &key("lock/a"), 4), Ok(()));
         let what = "lock/a is told that it holds the lock at revision 3, but lock/b does";
         assert_eq!(check_held(&model, &key("lock/a"), 3), Err(what.to_owned()));
+        let mut leader = Leader::default();
+        (leader.key, leader.created, leader.revisions) = (key("lock/a"), 3, [4, 4]);
+        assert_eq!(check_leader(&model, &leader), Ok(()));
+        leader.value = Some(key("other"));
+        assert!(check_leader(&model, &leader).is_err());
+    }
+
+    #[test]
+    fn key_without_a_client_is_found() {
+        let key = Bytes::from_static(b"lock/a");
+        let call = Call::Put(pb::PutRequest { key: key.clone(), ..<_>::default() });
+        let truth = Truth::Log(vec![crate::history::Logged { index: 5, operation: None, call }]);
+        let history = History { operations: Vec::new(), watched: Vec::new(), truth };
+        let left_at = |index| Locks { left: vec![(index, key.clone())], ..Locks::default() };
+        assert!(left_at(4).check(&history, Settings::default()).is_ok());
+        assert!(left_at(5).check(&history, Settings::default()).is_err());
     }
 }

@@ -4,17 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
 use quorate_core::storage::{Entry, EntryKind};
+use quorate_proto::etcdserverpb::Member;
+use quorate_proto::membershippb::ClusterMemberAttrSetRequest;
 use quorate_proto::raftpb::{ConfChange, ConfChangeType as Kind, ConfState};
 
-/// A member, as the log defines it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Member {
-    is_learner: bool,
-    peer_urls: Vec<String>,
-}
-
 /// Current and removed members.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct MemberList {
     members: BTreeMap<u64, Member>,
     removed: BTreeSet<u64>,
@@ -25,6 +20,8 @@ pub(super) struct MemberList {
 struct Context {
     #[serde(rename = "peerURLs", default)]
     peer_urls: Option<Vec<String>>,
+    #[serde(default)]
+    name: String,
     #[serde(rename = "isPromote", default)]
     is_promote: bool,
 }
@@ -33,8 +30,9 @@ impl MemberList {
     /// The members of a `ConfState`.
     pub(super) fn of(conf_state: &ConfState) -> Self {
         let all = |ids: &[u64], is_learner| {
-            let member = Member { is_learner, peer_urls: Vec::new() };
-            ids.iter().map(|id| (*id, member.clone())).collect::<Vec<_>>()
+            ids.iter()
+                .map(|&id| (id, Member { id, is_learner, ..Member::default() }))
+                .collect::<Vec<_>>()
         };
         let members = [all(&conf_state.voters, false), all(&conf_state.learners, true)].concat();
         Self { members: members.into_iter().collect(), removed: BTreeSet::new() }
@@ -46,7 +44,7 @@ impl MemberList {
         let context: Context = serde_json::from_slice(&change.context).unwrap_or_default();
         let peer_urls = context.peer_urls.unwrap_or_default();
         let others = self.members.iter().filter(|(other, _)| **other != id);
-        let is_taken = others.flat_map(|(_, it)| &it.peer_urls).any(|url| peer_urls.contains(url));
+        let is_taken = others.flat_map(|(_, it)| &it.peer_ur_ls).any(|url| peer_urls.contains(url));
         match (change.r#type(), self.members.get_mut(&id)) {
             (Kind::ConfChangeAddNode, Some(known)) if context.is_promote => {
                 std::mem::take(&mut known.is_learner)
@@ -55,7 +53,16 @@ impl MemberList {
                 if !is_taken && !context.is_promote && !self.removed.contains(&id) =>
             {
                 let is_learner = kind == Kind::ConfChangeAddLearnerNode;
-                self.members.insert(id, Member { is_learner, peer_urls });
+                self.members.insert(
+                    id,
+                    Member {
+                        id,
+                        name: context.name,
+                        peer_ur_ls: peer_urls,
+                        is_learner,
+                        ..Member::default()
+                    },
+                );
                 true
             }
             (Kind::ConfChangeRemoveNode, Some(_)) => {
@@ -63,11 +70,29 @@ impl MemberList {
                 self.removed.insert(id)
             }
             (Kind::ConfChangeUpdateNode, Some(known)) if !is_taken => {
-                known.peer_urls = peer_urls;
+                known.peer_ur_ls = peer_urls;
                 true
             }
             _ => false,
         }
+    }
+
+    /// Sets a member's name and client URLs.
+    pub(super) fn publish(&mut self, set: ClusterMemberAttrSetRequest) {
+        if let Some(member) = self.members.get_mut(&set.member_id) {
+            let attributes = set.member_attributes.unwrap_or_default();
+            (member.name, member.client_ur_ls) = (attributes.name, attributes.client_urls);
+        }
+    }
+
+    /// The members, as answers have them.
+    pub(super) fn shown(&self) -> Vec<Member> {
+        self.members.values().cloned().collect()
+    }
+
+    /// The IDs of removed members.
+    pub(super) const fn removed(&self) -> &BTreeSet<u64> {
+        &self.removed
     }
 
     /// Each member, and whether it is a learner.

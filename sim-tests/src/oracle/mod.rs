@@ -3,7 +3,7 @@
 //! ```text
 //!   world --Observation--> Oracles --+-- raft, durability, agreement, membership, lease, auth,
 //!                                    |   reconfig, version, compaction, bounds, progress,
-//!                                    |   liveness, history, retention: at once
+//!                                    |   liveness, history, retention, admin, etcd: at once
 //!                                    +-- Recorder --at the end--> linear, watch, locks, restore
 //! ```
 //!
@@ -19,16 +19,20 @@ use quorate_core::tight_limits::TightLimits;
 use quorate_core::time::{Duration, Time};
 use quorate_io_sim::world::bucket::BucketObservation;
 use quorate_io_sim::world::observe::{Observation, Observer, Stop, Verdict, Violation};
+use quorate_io_sim::world::shell_observation::ShellObservation;
 
 use crate::history::{History, Recorder};
 use crate::model::Settings;
 
+mod admin;
 pub mod agreement;
 pub mod auth;
 mod backup;
 pub mod bounds;
+mod cluster;
 pub mod compaction;
 pub mod durability;
+mod etcd_member;
 mod history;
 pub mod lease;
 pub mod linear;
@@ -73,6 +77,8 @@ pub struct Oracles {
     progress: progress::Progress,
     locks: locks::Locks,
     backup: backup::Backup,
+    admin: admin::Admin,
+    etcd_member: etcd_member::EtcdMember,
     recorder: Recorder,
     settings: Settings,
 }
@@ -103,6 +109,7 @@ impl Oracles {
             lease: lease::Lease::new(pace),
             liveness: liveness::Liveness::new(pace),
             rights: auth::Rights::new(pace),
+            admin: admin::Admin::new(pace.election_timeout),
             settings: Settings { lease_ttl_min, ..Settings::default() },
             ..Self::default()
         }
@@ -128,6 +135,8 @@ impl Observer for Oracles {
         self.progress.observe(at, seen)?;
         self.locks.observe(at, seen)?;
         self.backup.observe(at, seen)?;
+        self.admin.observe(at, seen)?;
+        self.etcd_member.observe(at, seen)?;
         if matches!(seen, Observation::Finished { .. }) {
             let history = std::mem::take(&mut self.recorder).into_history();
             check_history(&history, self.settings)?;
@@ -135,6 +144,16 @@ impl Observer for Oracles {
             return self.agreement.check_hashes(&history, self.settings);
         }
         Ok(())
+    }
+
+    fn observe_shell(&mut self, at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
+        self.recorder.observe_shell(at, seen)?;
+        self.agreement.observe_shell(at, seen)?;
+        self.lease.observe_shell(at, seen)?;
+        self.rights.observe_shell(at, seen)?;
+        self.locks.observe_shell(at, seen)?;
+        self.admin.observe_shell(at, seen)?;
+        self.etcd_member.observe_shell(at, seen)
     }
 
     fn observe_bucket(&mut self, at: Time, seen: &BucketObservation) -> Result<(), Violation> {

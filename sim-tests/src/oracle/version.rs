@@ -8,17 +8,14 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::Message;
 use quorate_core::ids::MemberId;
-use quorate_core::storage::{Entry, EntryKind};
 use quorate_core::time::Time;
 use quorate_io_sim::world::observe::{Observation, Observer, Violation};
 use quorate_proto::etcdserverpb::InternalRaftRequest;
 
+use super::cluster::{Clusters, Version, parse_version as parse};
 use super::wrong;
 
 const NAME: &str = "version";
-
-/// Major and minor version.
-type Version = (u32, u32);
 
 /// The cluster's version, and the target of a downgrade that is enabled.
 type Decided = (Option<Version>, Option<Version>);
@@ -26,9 +23,7 @@ type Decided = (Option<Version>, Option<Version>);
 /// Checks that the cluster version falls only by a downgrade.
 #[derive(Debug, Default)]
 pub struct Versions {
-    committed: u64,
-    /// What holds from an entry on.
-    decided: BTreeMap<u64, Decided>,
+    clusters: Clusters,
     applied: BTreeMap<MemberId, u64>,
 }
 
@@ -41,9 +36,7 @@ impl Observer for Versions {
             Observation::Applied { member, index, .. } => {
                 self.applied.insert(*member, index.0);
             }
-            Observation::Committed { entries, .. } => {
-                entries.iter().for_each(|entry| self.commit(entry));
-            }
+            Observation::Committed { entries, .. } => self.clusters.commit(entries),
             Observation::Proposed { member, data, call: None, .. } => {
                 return self.check(*member, data).map_err(|what| wrong(NAME, what));
             }
@@ -53,30 +46,7 @@ impl Observer for Versions {
     }
 }
 
-fn parse(version: &str) -> Option<Version> {
-    let mut numbers = version.split('.').map(str::parse);
-    Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
-}
-
 impl Versions {
-    fn commit(&mut self, entry: &Entry) {
-        if entry.index.0 <= self.committed {
-            return;
-        }
-        self.committed = entry.index.0;
-        if entry.kind != EntryKind::Normal || entry.data.is_empty() {
-            return;
-        }
-        let Ok(request) = InternalRaftRequest::decode(entry.data.clone()) else { return };
-        let (version, downgrade) = self.decided.values().next_back().copied().unwrap_or_default();
-        if let Some(set) = &request.cluster_version_set {
-            self.decided.insert(self.committed, (parse(&set.ver), downgrade));
-        } else if let Some(set) = &request.downgrade_info_set {
-            let downgrade = parse(&set.ver).filter(|_| set.enabled);
-            self.decided.insert(self.committed, (version, downgrade));
-        }
-    }
-
     /// Checks a proposed version by what its member knew, or may have known already.
     fn check(&self, member: MemberId, data: &Bytes) -> Result<(), String> {
         let request = InternalRaftRequest::decode(data.clone()).unwrap_or_default();
@@ -84,15 +54,14 @@ impl Versions {
             return Ok(());
         };
         let applied = self.applied.get(&member).copied().unwrap_or(0);
-        let Some((_, known)) = self.decided.range(..=applied).next_back() else { return Ok(()) };
-        let later = self.decided.range(applied + 1..).map(|(_, decided)| decided);
-        if std::iter::once(known).chain(later).any(|decided| is_right(*decided, next)) {
+        if self.clusters.since(applied).any(|it| is_right((it.version, it.downgrade), next)) {
             return Ok(());
         }
+        let known = self.clusters.at(applied).1;
         Err(format!(
             "member {member} proposes version {next:?} for the cluster, which has {:?} and is to \
              have {:?}",
-            known.0, known.1
+            known.version, known.downgrade
         ))
     }
 }

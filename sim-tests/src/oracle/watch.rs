@@ -175,8 +175,10 @@ impl Stream {
         };
         let reason = self.reason_against(&request);
         if response.canceled {
-            let is_justified =
-                reason.is_some() || self.holds_id(request.watch_id) || is_denied(response);
+            let is_justified = reason.is_some()
+                || self.holds_id(request.watch_id)
+                || is_denied(response)
+                || is_overtaken(response);
             return is_justified
                 .then_some(())
                 .ok_or_else(|| format!("refused for no reason: {}", response.cancel_reason));
@@ -365,6 +367,12 @@ impl Watch {
 /// Whether the watch ends because its user may not read its keys; see [`auth`](super::auth).
 pub(super) fn is_denied(response: &pb::WatchResponse) -> bool {
     response.canceled && response.cancel_reason.ends_with("permission denied")
+}
+
+/// Whether an auth change came between the shell's look at the caller and the state's check.
+fn is_overtaken(response: &pb::WatchResponse) -> bool {
+    let reasons = ["revision of auth store is old", "user name is empty"];
+    reasons.iter().any(|reason| response.cancel_reason.ends_with(reason))
 }
 
 /// The last event of each key.

@@ -68,6 +68,10 @@ impl Build for Members {
         state.leads_timeline()
     }
 
+    fn stand_first(&self, replica: &mut Replica) {
+        replica.stand_first();
+    }
+
     fn conf_state(&self, replica: &Replica) -> ConfState {
         replica.conf_state()
     }

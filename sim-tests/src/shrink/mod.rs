@@ -1,9 +1,9 @@
 //! Shrinks a failing plan: fewer faults, calls and members, as long as it fails in the same way.
 //!
 //! ```text
-//!   tail --> fault profile --> sizes --> kinds --> halves --> lists (ddmin) --> numbers --.
-//!     ^                                                           |                       |
-//!     '---------------- until a round changes nothing ------------+-----------------------'
+//!   tail --> setup, fault profile --> sizes --> kinds --> halves --> lists (ddmin) --> numbers --.
+//!     ^                                                                  |                       |
+//!     '---------------- until a round changes nothing -------------------+-----------------------'
 //! ```
 //!
 //! A smaller plan is accepted only if it fails with the same verdict and oracle; otherwise it is a
@@ -17,9 +17,9 @@ mod halves;
 mod lists;
 mod numbers;
 
-use quorate_io_sim::world::Plan;
-use quorate_io_sim::world::plan::{FaultProfile, Shape};
+use quorate_io_sim::world::plan::{FaultProfile, Setup, Shape};
 use quorate_io_sim::world::rng::{Purpose, Rng};
+use quorate_io_sim::world::{Plan, Schedule};
 
 const SECOND: u64 = 1_000_000_000;
 
@@ -39,10 +39,11 @@ pub type Fails<'a> = dyn FnMut(&Plan) -> Option<u64> + 'a;
 /// State of the shrinker.
 struct Shrinking<'a> {
     plan: Plan,
+    setup: Vec<Setup>,
     ended_at: u64,
     runs: u64,
     runs_max: u64,
-    fails: &'a mut Fails<'a>,
+    fails: &'a mut dyn FnMut(&Schedule) -> Option<u64>,
     rng: Rng,
 }
 
@@ -59,12 +60,25 @@ pub struct Shrunk {
 
 /// Shrinks `plan` with at most `runs_max` runs. Returns `None` if it does not fail at all.
 pub fn shrink<'a>(plan: Plan, runs_max: u64, fails: &'a mut Fails<'a>) -> Option<Shrunk> {
-    let ended_at = fails(&plan)?;
+    let schedule = Schedule::new(plan, Vec::new());
+    shrink_schedule(schedule, runs_max, &mut |it| fails(&it.plan)).map(|(shrunk, _)| shrunk)
+}
+
+/// Like [`shrink`], and also returns the part of the setup that the failure needs.
+pub fn shrink_schedule(
+    schedule: Schedule,
+    runs_max: u64,
+    fails: &mut dyn FnMut(&Schedule) -> Option<u64>,
+) -> Option<(Shrunk, Vec<Setup>)> {
+    let ended_at = fails(&schedule)?;
+    let Schedule { plan, setup, .. } = schedule;
     let rng = Rng::new(plan.seed, Purpose::Choice, u64::MAX);
-    let mut shrinking = Shrinking { plan, ended_at, runs: 1, runs_max, fails, rng };
+    let mut shrinking = Shrinking { plan, setup, ended_at, runs: 1, runs_max, fails, rng };
     loop {
-        let before = shrinking.plan.clone();
+        let before = (shrinking.plan.clone(), shrinking.setup.len());
+        let is_same = |it: &Shrinking<'_>| it.plan == before.0 && it.setup.len() == before.1;
         shrinking.cut_tail();
+        shrinking.reduce_setup();
         shrinking.reduce_fault_profile();
         shrinking.reduce_sizes();
         shrinking.drop_families();
@@ -72,13 +86,15 @@ pub fn shrink<'a>(plan: Plan, runs_max: u64, fails: &'a mut Fails<'a>) -> Option
         shrinking.simplify_calls(RARE);
         shrinking.thin_out();
         // Numbers take many runs: only those of items that stay are worth it.
-        if shrinking.plan == before {
+        if is_same(&shrinking) {
+            shrinking.simplify_composed();
             shrinking.simplify_faults();
             shrinking.simplify_calls(usize::MAX);
         }
         let is_cut_short = shrinking.runs >= runs_max;
-        if shrinking.plan == before || is_cut_short {
-            return Some(Shrunk { plan: shrinking.plan, runs: shrinking.runs, is_cut_short });
+        if is_same(&shrinking) || is_cut_short {
+            let Shrinking { plan, setup, runs, .. } = shrinking;
+            return Some((Shrunk { plan, runs, is_cut_short }, setup));
         }
     }
 }
@@ -86,13 +102,26 @@ pub fn shrink<'a>(plan: Plan, runs_max: u64, fails: &'a mut Fails<'a>) -> Option
 impl Shrinking<'_> {
     /// Runs a smaller plan, and keeps it if it fails as well.
     fn accept(&mut self, smaller: Plan) -> bool {
-        if smaller == self.plan || self.runs >= self.runs_max {
+        smaller != self.plan && self.accept_schedule(Schedule::new(smaller, self.setup.clone()))
+    }
+
+    fn accept_schedule(&mut self, smaller: Schedule) -> bool {
+        if self.runs >= self.runs_max {
             return false;
         }
         self.runs += 1;
         let Some(ended_at) = (self.fails)(&smaller) else { return false };
-        (self.plan, self.ended_at) = (smaller, ended_at);
+        (self.plan, self.setup, self.ended_at) = (smaller.plan, smaller.setup, ended_at);
         true
+    }
+
+    /// Removes each part of the setup that the failure does not need.
+    fn reduce_setup(&mut self) {
+        for place in (0..self.setup.len()).rev() {
+            let mut setup = self.setup.clone();
+            setup.remove(place);
+            self.accept_schedule(Schedule::new(self.plan.clone(), setup));
+        }
     }
 
     /// Tries up to `tries` smaller plans. One that was tried before gets another seed.

@@ -9,6 +9,9 @@ use super::Shrinking;
 
 /// Smallest number that is an amount. Smaller ones are IDs of members, or options.
 const AMOUNT: u64 = 1_000;
+/// Widths and depths of small transactions, and how many of each are tried.
+const FORMS: [(u64, u64); 4] = [(1, 0), (2, 0), (2, 1), (4, 1)];
+const DICE: u64 = 64;
 
 impl Shrinking<'_> {
     /// Halves amounts in faults.
@@ -40,6 +43,28 @@ impl Shrinking<'_> {
             for place in 0..numbers_of(|line| client_call.write(line)).len() {
                 if !self.accept(self.with_client_call(item, place, u64::MAX)) {
                     while self.accept(self.with_client_call(item, place, 2)) {}
+                }
+            }
+        }
+    }
+
+    /// Replaces composed transactions by narrower and flatter ones. Their form follows from their
+    /// dice, so a smaller one with the same effect has to be searched for.
+    pub(super) fn simplify_composed(&mut self) {
+        for item in 0..self.plan.client_calls.len() {
+            let ClientCall::Compose { width, depth, .. } = self.plan.client_calls[item].client_call
+            else {
+                continue;
+            };
+            let is_smaller =
+                |it: &(u64, u64)| it.0 <= width && it.1 <= depth && *it != (width, depth);
+            let forms = FORMS.into_iter().filter(is_smaller);
+            for ((width, depth), dice) in forms.flat_map(|it| (0..DICE).map(move |dice| (it, dice)))
+            {
+                let mut plan = self.plan.clone();
+                plan.client_calls[item].client_call = ClientCall::Compose { dice, width, depth };
+                if self.accept(plan) || self.runs >= self.runs_max {
+                    break;
                 }
             }
         }

@@ -97,3 +97,26 @@ fn a_failure_that_needs_good_timing_becomes_small() {
     assert!(plan.client_calls.len() < 10, "{}", plan.client_calls.len());
     assert!(plan.faults.len() < 5, "{}", plan.faults.len());
 }
+
+#[test]
+fn setup_and_composed_transactions_shrink() {
+    let older = Setup::OlderRelease { node: 1, release: 0 };
+    let mut schedule = Schedule::from(drawn(1));
+    schedule.setup.extend([older, Setup::Locks {}]);
+    schedule.plan.client_calls[0].client_call =
+        ClientCall::Compose { dice: 47, width: 60, depth: 12 };
+    let is_it = |call: ClientCall| {
+        matches!(call, ClientCall::Compose { dice: 47, width: 60, .. })
+            || call == ClientCall::Compose { dice: 5, width: 2, depth: 0 }
+    };
+    let mut fails = |it: &Schedule| {
+        let has_call = it.plan.client_calls.iter().any(|call| is_it(call.client_call));
+        (has_call && it.setup.contains(&older)).then_some(SECOND)
+    };
+    let (Shrunk { plan, .. }, setup) = shrink_schedule(schedule, 10_000, &mut fails).unwrap();
+    let calls: Vec<_> = plan.client_calls.iter().map(|it| it.client_call).collect();
+    assert_eq!(
+        (setup, calls),
+        (vec![older], vec![ClientCall::Compose { dice: 5, width: 2, depth: 0 }])
+    );
+}

@@ -19,6 +19,7 @@ use quorate_proto::raftpb::ConfState;
 use serde::Serialize;
 
 use super::dumps::spaced;
+use super::labels::{Names, relabel};
 use super::requests::{auth_words, describe_subjects, entry_words, in_words};
 use super::subjects::{Keys, Subject};
 use crate::history::{Call, Detail, Reply};
@@ -80,6 +81,13 @@ impl Event {
         let (to, row, is_target) = (None, None, false);
         Self { at, to, row, kind, who, what, result, full, is_target, subjects, keys }
     }
+
+    /// Names members and leases as `etcdctl` does.
+    pub(super) fn relabel(&mut self, names: &Names) {
+        for text in [&mut self.who, &mut self.what, &mut self.result, &mut self.full] {
+            relabel(text, names);
+        }
+    }
 }
 
 /// An entry that a member writes to its log.
@@ -105,6 +113,8 @@ struct Disk {
 pub struct EventLog {
     pub(super) events: Vec<Event>,
     pub(super) written: Vec<Written>,
+    /// The setup of the run, in words.
+    pub(super) setup: Vec<String>,
     /// Clients that are workers, watchers or lease clients; then comes the operator.
     ordinary: u32,
     /// Number of entries with which every cluster begins: one for each member.
@@ -130,6 +140,11 @@ impl EventLog {
     pub fn new(shape: &Shape) -> Self {
         let ordinary = shape.workers + shape.watchers + shape.keepers;
         Self { ordinary: ordinary as u32, bootstrap: shape.nodes, ..Self::default() }
+    }
+
+    /// An empty log of a run of this schedule.
+    pub(crate) fn of(schedule: &quorate_io_sim::world::Schedule) -> Self {
+        Self { setup: super::setup::words(&schedule.setup), ..Self::new(&schedule.plan.shape) }
     }
 
     /// An empty log of the recording of one member.

@@ -13,6 +13,7 @@ use serde::Serialize;
 
 use super::events::{Event, EventLog, Kind, Written};
 use super::faults;
+use super::labels::{Names, relabel};
 use super::subjects::{Keys, Subject, named_in};
 use crate::failure::Failure;
 
@@ -40,7 +41,7 @@ pub struct Summary {
     events: Vec<Event>,
     /// Number of all events.
     events_all: usize,
-    /// Label and text: faults that strike all the time, the rule, and what was wrong.
+    /// Label and text: the setup, faults that strike all the time, the rule, and what was wrong.
     facts: Vec<(&'static str, String)>,
 }
 
@@ -64,6 +65,9 @@ impl Summary {
         let random_faults = plan.map(|plan| faults::random_faults(&plan.fault_profile));
         let random_faults = random_faults.unwrap_or_default();
         let mut facts = Vec::new();
+        if !log.setup.is_empty() {
+            facts.push(("Setup", log.setup.join(", ")));
+        }
         if !random_faults.is_empty() {
             facts.push(("All the time", random_faults.join(", ")));
         }
@@ -75,6 +79,12 @@ impl Summary {
         }
         facts.push(("Instead", came.to_owned()));
         Self { events: choose(events, &subjects, failure.oracle), events_all, facts }
+    }
+
+    /// Names members and leases as `etcdctl` does.
+    pub(super) fn relabel(&mut self, names: &Names) {
+        self.events.iter_mut().for_each(|event| event.relabel(names));
+        self.facts.iter_mut().for_each(|(_, text)| relabel(text, names));
     }
 
     /// The end of the event that the violation is about.
@@ -271,7 +281,12 @@ fn rule(oracle: &str) -> &'static str {
         "membership" => "at each entry, members count exactly the members that the log adds",
         "auth" => "a user gets exactly what the permissions at that entry allow",
         "progress" => "an idle watch that asked for progress notifications gets them",
-        "locks" => "a client is told that it holds a lock only while it does",
+        "locks" => {
+            "only the first in a queue holds a lock or leads, and a client that left is in none"
+        }
+        "admin" => "administrative calls are answered by the cluster's state, and keep its quorum",
+        "etcd" => "no entry and no message harms a member that runs etcd",
+        "recording" => "the recording of a member replays as the member ran",
         "version" => "the cluster's version falls only by a downgrade, which then holds",
         "compaction" => "a physical compaction is answered when its history is gone from the disk",
         "bounds" => "no queue and no message grows without bound",

@@ -60,7 +60,7 @@ impl Composer<'_> {
         match self.rng.below(8) {
             0 | 1 if depth > 0 => Request::RequestTxn(self.txn(depth - 1)),
             // etcd accepts a range without an end beside puts in it.
-            0 if self.known.may_delete_open_ranges && self.rng.below(30) == 0 => {
+            0 if self.rng.below(if self.known.is_beside_etcd { 3 } else { 30 }) == 0 => {
                 Request::RequestDeleteRange(delete(key, 1_000, self.rng.below(2) == 0))
             }
             0 => {

@@ -1,181 +1,345 @@
-//! Clients that take locks, as `Lock.Lock` does: with the procedure of `core`, and a lease that may
-//! end while they wait.
+//! Clients of locks and elections. They run the procedures of `core` as the production shell does:
+//! each step is a call or a real watch, and a client may leave at any time.
 //!
 //! ```text
-//!   wake --> begin, or the next step of the procedure --> a call --> its answer --> ...
-//!        --> is the key of the one before it still there? it is: ask again at the next wake
-//!        --> holds the lock: give it back, or let the lease end
+//!   wake --> lock, campaign, ask or observe --> step --> its answer --> step --> ... --> result
+//!        --> holds: give it back, proclaim, campaign again, or let the lease end
 //! ```
-//!
-//! A client that gets no answer forgets the lock. Its key stays until the lease ends.
+
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use quorate_core::concurrency::{Answer, Failure, Lock, Procedure, Step, unlock};
+use quorate_core::concurrency::{
+    self, Answer, Campaign, Failure, Lock, Observe, Procedure, Proclaim, Step,
+};
 use quorate_core::error::Refusal;
+use quorate_core::ids::StreamId;
+use quorate_core::{Request, Response};
 use quorate_proto::etcdserverpb as pb;
-use quorate_proto::mvccpb::{Event, KeyValue, event::EventType};
+use quorate_proto::etcdserverpb::request_op::Request as Op;
+use quorate_proto::etcdserverpb::watch_request::RequestUnion;
+use quorate_proto::v3electionpb::{
+    CampaignRequest, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest, ResignRequest,
+};
 use quorate_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
 
-use super::{CallPurpose, ClientId, Observation, Observer, Operation, Outcome, World};
+use super::{CallId, CallPurpose, ClientId, Observation, Observer, Operation, Outcome, World};
 use crate::world::node::Build;
+use crate::world::operator::is_unconfirmed;
+use crate::world::plan::Setup;
 use crate::world::rng::{Purpose, Rng, per_mille};
+use crate::world::shell_observation::{Leader, ShellObservation};
 
 /// Part of the runs with locks.
 const RUNS: u32 = per_mille(250);
-/// Number of locks. Their names come after all other keys.
-const LOCKS: u64 = 2;
+/// Names of the locks, and of the election. They come after all other keys.
+const LOCKS: [&str; 2] = ["lock0", "lock1"];
+const ELECTION: Bytes = Bytes::from_static(b"vote");
 
-type Next = Step<Result<LockResponse, Failure<Refusal>>>;
-
-/// What a client does about a lock.
-#[derive(Debug, Default)]
-enum Stage {
-    #[default]
-    Idle,
-    /// It waits for the answer to a call.
-    Asking(Lock<Refusal>),
-    /// It waits for the end of another client's key.
-    Waiting(Lock<Refusal>, Bytes),
-    /// It waits to hear whether that key is still there.
-    Looking(Lock<Refusal>, Bytes),
-    /// It holds the lock with this key.
-    Holding(Bytes),
-    /// It gives the lock back.
-    Leaving,
+/// The result of a procedure.
+enum Done {
+    Locked(LockResponse),
+    Leads(LeaderKey),
+    Left(Bytes),
+    Found(LeaderResponse),
 }
 
-/// A client that takes locks.
-#[derive(Debug, Default)]
+type Next = Step<Result<Done, Failure<Refusal>>>;
+type Begun = (Box<dyn FnMut(Answer<Refusal>) -> Next + Send>, Next);
+
+/// A procedure under way.
+struct Run {
+    handle: Box<dyn FnMut(Answer<Refusal>) -> Next + Send>,
+    /// The first call, if it observes.
+    observer: Option<CallId>,
+    /// The value that it proclaims.
+    value: Bytes,
+    /// The request under way.
+    request: Option<Request>,
+    /// Its key, from its entry into the queue until a deletion fails.
+    entered: Option<Bytes>,
+    /// The revision of the last answer.
+    revision: i64,
+    stream: Option<StreamId>,
+    is_resting: bool,
+    /// Whether the client has left, and the procedure does not know yet.
+    is_gone: bool,
+}
+
+/// A client of locks and elections.
+#[derive(Default)]
 pub(in crate::world) struct Locker {
-    stage: Stage,
+    run: Option<Run>,
+    lock: Option<Bytes>,
+    leader: Option<LeaderKey>,
+    /// The key with which it led last.
+    former: Option<LeaderKey>,
+    /// Keys that a request without an answer may still write.
+    doubtful: BTreeSet<Bytes>,
+}
+
+/// The locks of a seed, if it has any.
+pub(in crate::world) fn draw_locks(seed: u64) -> Option<Setup> {
+    Rng::new(seed, Purpose::Lock, 0).hits(RUNS).then_some(Setup::Locks {})
+}
+
+/// Gives all procedures one type.
+fn begun<T, P>(
+    (mut procedure, step): (P, Step<Result<T, Failure<Refusal>>>),
+    done: impl Fn(T) -> Done + Send + 'static,
+) -> Begun
+where
+    P: Procedure<Refusal, Yield = Result<T, Failure<Refusal>>> + Send + 'static,
+{
+    let step = step.map(|result| result.map(&done));
+    (Box::new(move |answer| procedure.handle(answer).map(|result| result.map(&done))), step)
+}
+
+fn proclaim(leader: LeaderKey, value: Bytes) -> Begun {
+    let request = ProclaimRequest { leader: Some(leader.clone()), value };
+    begun(Proclaim::begin(request), move |_| Done::Leads(leader.clone()))
+}
+
+fn observe() -> Begun {
+    let (mut observe, step) = Observe::begin(&LeaderRequest { name: ELECTION });
+    let found = |leader| Ok(Done::Found(leader));
+    (Box::new(move |answer| observe.handle(answer).map(found)), step.map(found))
 }
 
 impl Locker {
     /// The locker with this number, if there are locks in this run.
-    pub(super) fn new(seed: u64, number: usize) -> Option<Self> {
-        let has_locks = Rng::new(seed, Purpose::Lock, 0).hits(RUNS);
-        (has_locks && number.is_multiple_of(2)).then(Self::default)
+    pub(super) fn new(setup: &[Setup], number: usize) -> Option<Self> {
+        (setup.contains(&Setup::Locks {}) && number % 4 != 3).then(Self::default)
     }
 
-    /// The next call, if one is due.
-    fn go_on(&mut self, lease: i64, rng: &mut Rng) -> Option<Operation> {
-        let (stage, operation) = match std::mem::take(&mut self.stage) {
-            Stage::Idle if lease != 0 && rng.below(2) == 0 => {
-                let name = Bytes::from(format!("lock{}", rng.below(LOCKS)));
-                let (lock, step) = Lock::begin(LockRequest { name, lease });
-                return self.take_step(lock, step).0;
-            }
-            Stage::Waiting(lock, key) => {
-                let range = pb::RangeRequest { key: key.clone(), ..pb::RangeRequest::default() };
-                (Stage::Looking(lock, key), Some(Operation::Range(range)))
-            }
-            Stage::Holding(key) => match rng.below(4) {
-                // The lease will end it.
-                0 => (Stage::Idle, None),
-                1 => {
-                    let (_, step) = unlock::<Refusal>(UnlockRequest { key });
-                    let Step::Request(request) = step else { return None };
-                    (Stage::Leaving, Some(Operation::Request(request)))
-                }
-                _ => (Stage::Holding(key), None),
-            },
-            stage => (stage, None),
+    /// Whether it waits for another client's key to end.
+    pub(in crate::world) fn is_waiting(&self) -> bool {
+        self.run.as_ref().is_some_and(|run| run.observer.is_none() && run.stream.is_some())
+    }
+
+    /// The next procedure, if one is due, and whether it observes.
+    fn choose(&mut self, lease: i64, value: Bytes, rng: &mut Rng) -> Option<(Begun, bool)> {
+        let campaign = |value| {
+            let request = CampaignRequest { name: ELECTION, lease, value };
+            begun(Campaign::begin(request), |it| Done::Leads(it.leader.unwrap_or_default()))
         };
-        self.stage = stage;
-        operation
+        let next = match (self.lock.take(), self.leader.take(), rng.below(8)) {
+            // The lease will end it.
+            (Some(_), _, 0 | 1) | (_, Some(_), 0) => return None,
+            (Some(key), _, 2..5) => {
+                let unlock = concurrency::unlock(UnlockRequest { key: key.clone() });
+                begun(unlock, move |_| Done::Left(key.clone()))
+            }
+            (_, Some(leader), 1..4) => {
+                let key = leader.key.clone();
+                self.former = Some(leader.clone());
+                let resign = concurrency::resign(ResignRequest { leader: Some(leader) });
+                begun(resign, move |_| Done::Left(key.clone()))
+            }
+            (_, Some(leader), 4 | 5) => proclaim(leader, value),
+            (_, Some(_), 6) | (None, None, 3..6) => campaign(value),
+            (_, Some(_), _) => proclaim(self.former.clone()?, value),
+            (None, None, 0..3) => {
+                let name = Bytes::from_static(rng.pick(&LOCKS).as_bytes());
+                begun(Lock::begin(LockRequest { name, lease }), Done::Locked)
+            }
+            (None, None, 6) => {
+                begun(concurrency::leader(&LeaderRequest { name: ELECTION }), Done::Found)
+            }
+            (None, None, _) => return Some((observe(), true)),
+            (lock, None, _) => {
+                self.lock = lock;
+                return None;
+            }
+        };
+        Some((next, false))
     }
 
-    /// Executes a step. Returns the call to make, or the lock that it holds now.
-    fn take_step(
-        &mut self,
-        lock: Lock<Refusal>,
-        step: Next,
-    ) -> (Option<Operation>, Option<LockResponse>) {
-        match step {
-            Step::Request(request) => {
-                self.stage = Stage::Asking(lock);
-                (Some(Operation::Request(request)), None)
+    /// Notes the outcome of a call, and returns what its procedure learns.
+    fn learn(&mut self, outcome: Outcome) -> Option<Answer<Refusal>> {
+        let run = self.run.as_mut()?;
+        if let Some(Request::Txn(txn)) = run.request.take() {
+            let key = txn.compare.first().map(|compare| compare.key.clone()).unwrap_or_default();
+            let first = txn.success.first().and_then(|op| op.request.as_ref());
+            match (&outcome, first) {
+                // Only the entry has a second branch.
+                (Outcome::Response(_), _) if !txn.failure.is_empty() => run.entered = Some(key),
+                (Outcome::Response(_), _) => {}
+                (_, Some(Op::RequestDeleteRange(_))) => run.entered = None,
+                _ => self.doubtful.extend(is_unconfirmed(&outcome).then_some(key)),
             }
-            Step::Read(range) => {
-                self.stage = Stage::Asking(lock);
-                (Some(Operation::Range(range)), None)
-            }
-            Step::Watch(watch) => {
-                self.stage = Stage::Waiting(lock, watch.key);
-                (None, None)
-            }
-            Step::Yield(Ok(held)) => {
-                self.stage = Stage::Holding(held.key.clone());
-                (None, Some(held))
-            }
-            Step::Yield(Err(_)) | Step::Listen | Step::Rest(_) => (None, None),
         }
-    }
-
-    /// Handles the answer to its call.
-    fn learn(&mut self, outcome: Outcome) -> (Option<Operation>, Option<LockResponse>) {
-        let (mut lock, answer) = match std::mem::take(&mut self.stage) {
-            Stage::Asking(lock) => match answer(outcome) {
-                Some(answer) => (lock, answer),
-                None => return (None, None),
-            },
-            Stage::Looking(lock, key) => match outcome {
-                Outcome::Range(range) if range.kvs.is_empty() => (lock, Answer::Frame(ended(key))),
-                _ => {
-                    self.stage = Stage::Waiting(lock, key);
-                    return (None, None);
-                }
-            },
-            _ => return (None, None),
+        let header = match &outcome {
+            Outcome::Range(range) => range.header,
+            Outcome::Response(Response::Txn(txn)) => txn.header,
+            _ => None,
         };
-        let step = lock.handle(answer);
-        self.take_step(lock, step)
+        run.revision = header.map_or(run.revision, |header| header.revision);
+        Some(match outcome {
+            Outcome::Range(range) => Answer::Read(range),
+            Outcome::Response(response) => Answer::Response(response),
+            Outcome::Refused(refusal) if !is_unconfirmed(&outcome) => Answer::Refused(refusal),
+            Outcome::Refused(refusal) => Answer::Unavailable(refusal),
+            Outcome::Unknown => Answer::Unavailable(Refusal::Timeout),
+        })
     }
-}
-
-/// What the procedure learns from an outcome; `None` if the client learned nothing.
-fn answer(outcome: Outcome) -> Option<Answer<Refusal>> {
-    match outcome {
-        Outcome::Range(range) => Some(Answer::Read(range)),
-        Outcome::Response(response) => Some(Answer::Response(response)),
-        Outcome::Refused(refusal) => Some(Answer::Refused(refusal)),
-        Outcome::Unknown => None,
-    }
-}
-
-/// The frame of a watch on a key that was deleted.
-fn ended(key: Bytes) -> pb::WatchResponse {
-    let kv = Some(KeyValue { key, ..KeyValue::default() });
-    let event = Event { r#type: EventType::Delete.into(), kv, prev_kv: None };
-    pb::WatchResponse { events: vec![event], ..pb::WatchResponse::default() }
 }
 
 impl<B: Build, O: Observer> World<B, O> {
-    /// A lease client does what is due for its lock.
+    fn locker(&mut self, client: usize) -> Option<&mut Locker> {
+        let number = self.clients.lease_client_of(client)?;
+        self.clients.lease_clients[number].locker.as_mut()
+    }
+
+    /// A lease client does what is due for its lock or election.
     pub(super) fn go_on_locking(&mut self, client: usize, number: usize) {
-        let lease_client = &mut self.clients.lease_clients[number];
+        let (lease_client, rng) =
+            (&mut self.clients.lease_clients[number], &mut self.clients.rng[client]);
         let Some(locker) = &mut lease_client.locker else { return };
-        let operation = locker.go_on(lease_client.lease, &mut self.clients.rng[client]);
-        self.ask_for_lock(client, number, operation);
+        if let Some(run) = &mut locker.run {
+            let leaves = rng.below(6) == 0;
+            if std::mem::take(&mut run.is_resting) {
+                self.hand_in(client, Answer::Rested);
+            } else if leaves && run.stream.is_some() {
+                self.hand_in(client, Answer::ClientGone);
+            } else {
+                run.is_gone |= leaves;
+            }
+            return;
+        }
+        // A lease that the procedure grants lasts a minute: an operator has to end it.
+        let needs_lease = self.plan.shape.upkeep_ms > 0 && rng.below(16) == 0;
+        if lease_client.lease == 0 && !needs_lease {
+            return;
+        }
+        let lease = if needs_lease { 0 } else { lease_client.lease };
+        let call = CallId(self.clients.last_call + 1);
+        let value = Bytes::from(format!("v{}", call.0));
+        let Some(((handle, step), observes)) = locker.choose(lease, value.clone(), rng) else {
+            return;
+        };
+        let (observer, request, entered, stream) = (observes.then_some(call), None, None, None);
+        let (revision, is_resting, is_gone) = (0, false, false);
+        locker.run = Some(Run {
+            handle,
+            observer,
+            value,
+            request,
+            entered,
+            revision,
+            stream,
+            is_resting,
+            is_gone,
+        });
+        let leaves = rng.below(10) == 0;
+        self.take_step(client, step);
+        if let Some(run) = self.locker(client).and_then(|locker| locker.run.as_mut()) {
+            run.is_gone = leaves;
+        }
     }
 
     pub(super) fn lock_concluded(&mut self, client: usize, outcome: Outcome) {
-        let Some(number) = self.clients.lease_client_of(client) else { return };
-        let Some(locker) = &mut self.clients.lease_clients[number].locker else { return };
-        let (operation, held) = locker.learn(outcome);
-        if let Some(LockResponse { key, header }) = held {
-            let revision = header.map_or(0, |header| header.revision);
-            self.count_fired("locked");
-            self.tell(&Observation::Locked { client: ClientId(client as u32), key, revision });
+        if let Outcome::Response(Response::LeaseGrant(grant)) = &outcome {
+            self.clients.long_leases.insert(grant.id);
         }
-        self.ask_for_lock(client, number, operation);
+        if let Some(answer) = self.locker(client).and_then(|locker| locker.learn(outcome)) {
+            self.hand_in(client, answer);
+        }
     }
 
-    fn ask_for_lock(&mut self, client: usize, number: usize, operation: Option<Operation>) {
-        if let Some(operation) = operation {
-            let node = self.clients.lease_clients[number].node;
-            self.next_call();
-            self.call(client, node, CallPurpose::Lock, operation);
+    /// A frame arrives on a stream, or the stream ends.
+    pub(super) fn listen(&mut self, client: usize, on: StreamId, frame: Option<pb::WatchResponse>) {
+        let run = self.locker(client).and_then(|locker| locker.run.as_ref());
+        if run.is_some_and(|run| run.stream == Some(on)) {
+            self.hand_in(client, frame.map_or(Answer::WatchLost, Answer::Frame));
+        }
+    }
+
+    fn hand_in(&mut self, client: usize, answer: Answer<Refusal>) {
+        let Some(run) = self.locker(client).and_then(|locker| locker.run.as_mut()) else { return };
+        if run.observer.is_some() && answer == Answer::ClientGone {
+            return self.end_run(client);
+        }
+        let step = (run.handle)(answer);
+        self.take_step(client, step);
+    }
+
+    fn take_step(&mut self, client: usize, step: Next) {
+        let Some(number) = self.clients.lease_client_of(client) else { return };
+        let node = self.clients.lease_clients[number].node;
+        if !matches!(step, Step::Listen | Step::Yield(_)) {
+            self.close_watch(client);
+        }
+        let Some(run) = self.locker(client).and_then(|locker| locker.run.as_mut()) else { return };
+        let operation = match step {
+            Step::Yield(result) => return self.take_result(client, result.ok()),
+            _ if std::mem::take(&mut run.is_gone) => {
+                return self.hand_in(client, Answer::ClientGone);
+            }
+            Step::Request(request) => Operation::Request(run.request.insert(request).clone()),
+            Step::Read(range) => Operation::Range(range),
+            Step::Watch(create) => {
+                let stream = self.open_stream_at(client, node, RequestUnion::CreateRequest(create));
+                let run = self.locker(client).and_then(|locker| locker.run.as_mut());
+                return run.into_iter().for_each(|run| run.stream = Some(stream));
+            }
+            Step::Listen => return,
+            Step::Rest(_) => return run.is_resting = true,
+        };
+        self.next_call();
+        self.call(client, node, CallPurpose::Lock, operation);
+    }
+
+    fn close_watch(&mut self, client: usize) {
+        let run = self.locker(client).and_then(|locker| locker.run.as_mut());
+        if let Some(stream) = run.and_then(|run| run.stream.take()) {
+            self.leave(client, stream);
+        }
+    }
+
+    fn end_run(&mut self, client: usize) {
+        self.close_watch(client);
+        self.locker(client).into_iter().for_each(|locker| locker.run = None);
+    }
+
+    /// Reports what a client was told; `None` for a failure.
+    fn take_result(&mut self, client: usize, done: Option<Done>) {
+        let Some(Locker { run: Some(run), lock, leader, doubtful, .. }) = self.locker(client)
+        else {
+            return;
+        };
+        let (id, observer) = (ClientId(client as u32), run.observer);
+        match done.or(run.entered.take().map(Done::Left)) {
+            Some(Done::Locked(LockResponse { key, header })) => {
+                *lock = Some(key.clone());
+                let revision = header.map_or(0, |header| header.revision);
+                self.count_fired("locked");
+                self.tell(&Observation::Locked { client: id, key, revision });
+            }
+            Some(Done::Leads(own)) => {
+                let (key, created) = (own.key.clone(), own.rev);
+                let value = (!doubtful.contains(&key)).then(|| run.value.clone());
+                let told = Leader { key, created, value, revisions: [run.revision; 2], observer };
+                *leader = Some(own);
+                self.count_fired("elected");
+                self.tell_shell(&ShellObservation::Led(&told));
+            }
+            Some(Done::Found(LeaderResponse { header, kv })) => {
+                let (kv, header) = (kv.unwrap_or_default(), header.unwrap_or_default());
+                let first = if observer.is_some() { kv.mod_revision } else { header.revision };
+                let (created, revisions) = (kv.create_revision, [first, header.revision]);
+                let told =
+                    Leader { key: kv.key, created, value: Some(kv.value), revisions, observer };
+                self.tell_shell(&ShellObservation::Led(&told));
+            }
+            Some(Done::Left(key)) if !doubtful.contains(&key) => {
+                self.tell_shell(&ShellObservation::Left { client: id, key: &key });
+            }
+            Some(Done::Left(_)) | None => {}
+        }
+        match observer {
+            Some(_) => self.hand_in(client, Answer::Taken),
+            None => self.end_run(client),
         }
     }
 }

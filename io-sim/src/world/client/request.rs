@@ -42,8 +42,8 @@ pub(super) struct Known<'a> {
     pub(super) lease: i64,
     /// Longest TTL of a lease that ends by itself during the run.
     pub(super) ttl_max: i64,
-    /// Whether a transaction may delete a range without an end. Members beside etcd refuse some.
-    pub(super) may_delete_open_ranges: bool,
+    /// Whether a member may run etcd, which some deletions of ranges without an end would harm.
+    pub(super) is_beside_etcd: bool,
 }
 
 impl Known<'_> {

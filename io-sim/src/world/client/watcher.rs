@@ -302,20 +302,30 @@ impl<B: Build, O: Observer> World<B, O> {
     }
 
     fn open_stream(&mut self, client: usize, number: usize) {
+        let watcher = &mut self.clients.watchers[number];
+        let (node, request) = (watcher.node, watcher.begin());
+        self.clients.watchers[number].stream = Some(self.open_stream_at(client, node, request));
+    }
+
+    /// Opens a stream of a watcher or a lease client, and sends its first message.
+    pub(super) fn open_stream_at(
+        &mut self,
+        client: usize,
+        node: usize,
+        first: RequestUnion,
+    ) -> StreamId {
         self.clients.last_stream += 1;
         let stream = StreamId(self.clients.last_stream);
-        let watcher = &mut self.clients.watchers[number];
-        let (node, frame_bytes_max) = (watcher.node, watcher.frame_bytes_max);
-        watcher.stream = Some(stream);
-        let request = watcher.begin();
+        let watcher = self.clients.watcher_of(client).map(|n| &self.clients.watchers[n]);
+        let frame_bytes_max = watcher.map_or(super::FRAME_BYTES_MAX, |it| it.frame_bytes_max);
+        let user = watcher.map(|it| it.user).filter(|user| *user > 0).map(user_name);
         let open = Stream { client, node, up: None, down: None, is_broken: false };
         self.clients.streams.insert(stream, open);
-        let member = self.nodes[node].id();
-        let user = Some(self.clients.watchers[number].user).filter(|user| *user > 0).map(user_name);
-        let client_id = ClientId(client as u32);
+        let (member, client_id) = (self.nodes[node].id(), ClientId(client as u32));
         self.tell(&Observation::StreamOpened { client: client_id, stream, member, user });
         self.send_up_stream(stream, ToMember::Open(stream, frame_bytes_max));
-        self.send_on_stream(client, stream, request);
+        self.send_on_stream(client, stream, first);
+        stream
     }
 
     fn send_on_stream(&mut self, client: usize, stream: StreamId, request: RequestUnion) {
@@ -328,13 +338,16 @@ impl<B: Build, O: Observer> World<B, O> {
         self.send_up_stream(stream, ToMember::Watch(stream, message));
     }
 
-    pub(super) fn take_frame(
-        &mut self,
-        client: usize,
-        number: usize,
-        stream: StreamId,
-        frame: pb::WatchResponse,
-    ) {
+    pub(super) fn take_frame(&mut self, client: usize, stream: StreamId, frame: pb::WatchResponse) {
+        let Some(number) = self.clients.watcher_of(client) else {
+            let seen = Observation::Frame {
+                client: ClientId(client as u32),
+                stream,
+                frame: frame.clone(),
+            };
+            self.tell(&seen);
+            return self.listen(client, stream, Some(frame));
+        };
         let watcher = &mut self.clients.watchers[number];
         let is_over = watcher.learn(&frame);
         let id = frame.watch_id;
@@ -354,7 +367,9 @@ impl<B: Build, O: Observer> World<B, O> {
             return;
         }
         self.tell(&Observation::StreamEnded { client: ClientId(client as u32), stream });
-        let Some(number) = self.clients.watcher_of(client) else { return };
+        let Some(number) = self.clients.watcher_of(client) else {
+            return self.listen(client, stream, None);
+        };
         let next = self.next_node(self.clients.watchers[number].node);
         self.clients.watchers[number].end(next);
     }

@@ -38,8 +38,8 @@ pub(crate) struct Worker {
     is_logging_in: bool,
     /// Longest TTL of a lease that ends by itself during the run.
     ttl_max: i64,
-    /// Whether its transactions may delete a range without an end.
-    may_delete_open_ranges: bool,
+    /// Whether a member may run etcd.
+    is_beside_etcd: bool,
 }
 
 impl Worker {
@@ -62,13 +62,13 @@ impl Worker {
             token: None,
             is_logging_in: false,
             ttl_max: shape.lease_ttl as i64,
-            may_delete_open_ranges: true,
+            is_beside_etcd: false,
         }
     }
 
     /// The same worker of a cluster that may have a member that runs etcd.
     pub(crate) fn beside_etcd(self, is_beside_etcd: bool) -> Self {
-        Self { may_delete_open_ranges: !is_beside_etcd, ..self }
+        Self { is_beside_etcd, ..self }
     }
 
     /// Whether it has still to begin calls.
@@ -83,9 +83,9 @@ impl Worker {
         leases: &[i64],
         client_call: ClientCall,
     ) -> Option<Operation> {
-        let Self { revision, lease, ttl_max, may_delete_open_ranges, .. } = *self;
+        let Self { revision, lease, ttl_max, is_beside_etcd, .. } = *self;
         let keys = &self.keys;
-        let known = Known { call, revision, keys, leases, lease, ttl_max, may_delete_open_ranges };
+        let known = Known { call, revision, keys, leases, lease, ttl_max, is_beside_etcd };
         let operation = known.resolve(client_call)?;
         if let Operation::Request(Request::LeaseRevoke(revoke)) = &operation
             && revoke.id == self.lease
@@ -128,7 +128,7 @@ pub(crate) struct LeaseClient {
     /// Time until which it does not renew its lease.
     idle_until: u64,
     /// In some runs it takes locks.
-    pub(super) locker: Option<Locker>,
+    pub(in crate::world) locker: Option<Locker>,
 }
 
 impl LeaseClient {

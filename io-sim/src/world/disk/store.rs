@@ -148,6 +148,12 @@ impl Store {
         lost
     }
 
+    /// Changes a row of a member that is down.
+    pub(crate) fn alter(&mut self, row: Write) {
+        self.durable.apply(&[row]);
+        self.content = self.durable.clone();
+    }
+
     /// Whether rows are missing.
     pub fn lacks_rows(&self) -> bool {
         self.whole.is_some()

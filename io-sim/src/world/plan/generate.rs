@@ -23,13 +23,13 @@ impl Plan {
         let mut swarm = Rng::new(seed, Purpose::Swarm, 0);
         let mut later = Rng::new(seed, Purpose::Swarm, 1);
         let fault_profile = random_later_faults(random_fault_profile(&mut swarm), &mut later);
-        let families = Families::draw(&mut swarm, &mut later, &shape);
-        let quorum = draw_quorum(shape.nodes, &mut swarm);
-        let faults = with_bursts(seed, families.faults(seed, &shape));
         let client_calls = random_calls(seed, &shape);
-        let plan =
-            Self { seed, shape, fault_profile, quorum, faults, client_calls, ..Self::default() };
-        plan.with_member_changes()
+        let plan = Self { seed, shape, fault_profile, client_calls, ..Self::default() };
+        let plan = plan.with_member_changes();
+        let families = Families::draw(&mut swarm, &mut later, plan.machines());
+        let quorum = plan.quorum | draw_quorum(shape.nodes, &mut swarm);
+        let faults = with_bursts(seed, families.faults(&plan));
+        Self { quorum, faults, ..plan }
             .with_auth_changes()
             .with_tight_limits()
             .with_variety()
@@ -271,7 +271,7 @@ struct Families {
 }
 
 impl Families {
-    fn draw(rng: &mut Rng, later: &mut Rng, shape: &Shape) -> Self {
+    fn draw(rng: &mut Rng, later: &mut Rng, machines: usize) -> Self {
         let draw = |(place, word): (usize, &&str)| {
             if is_shortage(word) {
                 return 0;
@@ -291,22 +291,22 @@ impl Families {
                 "misroute",
                 "replace-disk",
             ];
-            let is_pointless = shape.nodes == 1 && needs_others.contains(word);
+            let is_pointless = machines == 1 && needs_others.contains(word);
             if is_pointless { 0 } else { mean }
         };
         Self { mean_ns: Fault::WORDS.iter().enumerate().map(draw).collect() }
     }
 
-    fn faults(&self, seed: u64, shape: &Shape) -> Vec<TimedFault> {
+    fn faults(&self, plan: &Plan) -> Vec<TimedFault> {
         let mut all = Vec::new();
         for (place, (&word, &mean)) in Fault::WORDS.iter().zip(&self.mean_ns).enumerate() {
             if mean == 0 {
                 continue;
             }
-            let mut rng = Rng::new(seed, Purpose::Fault, place as u64);
+            let mut rng = Rng::new(plan.seed, Purpose::Fault, place as u64);
             let mut at = rng.below(2 * mean);
-            while at < shape.seconds * SECOND {
-                draw_fault(word, at, shape.nodes, &mut rng, &mut all);
+            while at < plan.healing() {
+                draw_fault(word, at, plan.machines_at(at), &mut rng, &mut all);
                 at += 1 + rng.below(2 * mean);
             }
         }
@@ -384,6 +384,7 @@ fn draw_replaced_disk(at: u64, nodes: u64, rng: &mut Rng, all: &mut Vec<TimedFau
     let at = match rng.below(4) {
         0 | 1 => return add_fault(at, replace),
         2 => at,
+        _ if behind.is_empty() => at,
         // One of those behind led, and still believes that it leads, because its clock stood still.
         _ => {
             add_fault(at, Fault::MoveLeader { node: behind[0] });

@@ -23,7 +23,7 @@ impl std::fmt::Display for PlanError {
 
 impl std::error::Error for PlanError {}
 
-const TITLE: &str = "quorate-schedule 1";
+pub(super) const TITLE: &str = "quorate-schedule 1";
 
 /// Fields of the shape and the fault profile that have another key in the text: field, key. Older
 /// schedules use the field's name, so both are read.
@@ -81,7 +81,8 @@ impl Plan {
         text
     }
 
-    /// Parses a plan. Empty lines and lines that begin with `#` are ignored.
+    /// Parses a plan in format 1; [`Schedule::read`](super::Schedule::read) takes all formats.
+    /// Empty lines and lines that begin with `#` are ignored.
     pub fn read(text: &str) -> Result<Self, PlanError> {
         let mut plan = Self::default();
         let mut titled = false;
@@ -173,7 +174,7 @@ fn number(word: &str) -> Result<u64, String> {
     word.parse().map_err(|_| format!("not a number: {word}"))
 }
 
-fn numbers(words: &[&str]) -> Result<Vec<u64>, String> {
+pub(super) fn numbers(words: &[&str]) -> Result<Vec<u64>, String> {
     words.iter().map(|word| number(word)).collect()
 }
 

@@ -159,7 +159,7 @@ impl Varied {
     }
 
     fn add_shortages(&mut self) {
-        let Shape { seconds, nodes, .. } = self.plan.shape;
+        let seconds = self.plan.shape.seconds;
         for word in SHORTAGES {
             if !self.has(3) {
                 continue;
@@ -167,7 +167,7 @@ impl Varied {
             let mean = *self.rng.pick(&[5, 10, 25]) * SECOND;
             let mut at = self.rng.below(2 * mean);
             while at < seconds * SECOND {
-                let node = self.rng.below(nodes);
+                let node = self.rng.below(self.plan.machines_at(at));
                 let rest = self.rng.between(10, 8_000) * MILLISECOND;
                 let fault = match word {
                     "fill-disk" => Fault::FillDisk { node, rest },

@@ -199,18 +199,20 @@ fn a_promise_of_a_clock_that_stood_still_does_not_count() {
 
 #[test]
 fn only_a_clock_that_stood_still_excuses_the_ttl_of_an_earlier_lease() {
-    let said = |is_frozen| {
+    let said = |member, is_frozen| {
         let mut run = Run::new(0);
-        run.see(5_000, &Observation::Paused { member: OTHER, is_frozen });
+        run.see(5_000, &Observation::Paused { member, is_frozen });
         let request = Request::LeaseKeepAlive(pb::LeaseKeepAliveRequest { id: LEASE });
         let call = run.call_at(8_000, OTHER, request);
-        run.see(9_000, &Observation::Resumed { member: OTHER });
+        run.see(9_000, &Observation::Resumed { member });
         let answer = pb::LeaseKeepAliveResponse { header: None, id: LEASE, ttl: 5 };
         run.answer(9_001, call, Outcome::Response(Response::LeaseKeepAlive(answer)));
         run.said
     };
-    assert_eq!(said(true), None);
-    assert_eq!(said(false).as_deref(), Some("lease 7 of 10 s was renewed for 5 s"));
+    assert_eq!((said(OTHER, true), said(LEADER, true)), (None, None));
+    for (member, is_frozen) in [(OTHER, false), (MemberId(9), true)] {
+        assert_eq!(said(member, is_frozen).as_deref(), Some("lease 7 of 10 s was renewed for 5 s"));
+    }
 }
 
 #[test]

@@ -1,0 +1,110 @@
+//! The events of the simulator's queue, and the phases of a run.
+
+use quorate_core::ReplicaInput;
+
+use super::backups::BackupEvent;
+use super::client::{ToClient, ToMember};
+use super::delivery::MessageInFlight;
+use super::node::Part;
+use super::table::Content;
+
+/// A scheduled event.
+pub(super) enum Event {
+    /// The next fault of the plan.
+    Strike(usize),
+    /// The next call of the plan.
+    Planned(usize),
+    /// A pause, a disk fault or similar ends.
+    Ends(usize, u64, Ending),
+    /// A member is started.
+    Start(usize),
+    /// The log's sync is complete.
+    LogDone(usize, u64),
+    /// The store executed a group of batches.
+    StoreDone(usize, u64),
+    /// The store's sync is complete.
+    StoreSynced(usize, u64),
+    /// A message between members arrives.
+    Arrive(MessageInFlight),
+    /// A complete snapshot arrives.
+    ArriveSnapshot(Box<(MessageInFlight, Content)>),
+    /// A member learns that messages are being lost, or how sending a snapshot ended.
+    Learn(usize, u64, ReplicaInput),
+    /// A client's message arrives at a member.
+    Up(usize, usize, u32, ToMember),
+    /// A member's message arrives at a client.
+    Down(usize, usize, u32, ToClient),
+    /// A state machine's turn.
+    Turn(usize, u64, Part),
+    /// A state machine's timer.
+    Timer(usize, u64, Part),
+    /// The shell returns credit for watch frames.
+    Credit(usize, u64, bool),
+    /// A client acts on its own.
+    Wake(usize),
+    /// The plan's next membership change.
+    MemberChange(usize),
+    /// The plan's next auth change.
+    AuthChange(usize),
+    /// A member learns that it was removed.
+    Removed(usize, u64),
+    /// A member learns who runs etcd.
+    EtcdNews(usize),
+    /// A turn of the member that runs etcd.
+    Etcd,
+    /// The digest in a member's store is changed.
+    AlterDigest(usize),
+    /// A turn of the machine that decides who a member is, or that checks its history.
+    Identify(usize),
+    /// A member is stopped for that long, to get an old copy of its directory.
+    StopForCopy(usize, u64),
+    /// A step of a member's backup.
+    Backup(usize, u64, Box<BackupEvent>),
+    /// The machines' and the operator's regular work.
+    Upkeep,
+    /// A client gives up a call.
+    GiveUp(u64),
+    /// Faults end within the quorum.
+    Heal,
+    /// Check whether everything due has happened.
+    Look,
+}
+
+/// The end of a lasting fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Ending {
+    /// A pause, and for how long the clock stood still.
+    Pause(u64),
+    /// Slowness of a disk.
+    SlowDisk,
+    /// A hung disk: the member is killed, and restarts after this time.
+    HungDisk(u64),
+    /// Nearly full disk.
+    FullDisk,
+    /// Lack of memory.
+    LowMemory,
+}
+
+/// The phase of the run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// Faults strike.
+    Faults,
+    /// Faults are over; a leader must exist by this time.
+    Electing(u64),
+    /// All clients must be served by this time.
+    Serving(u64),
+    /// All members must be equal, and watchers up to date, by this time.
+    Settling(u64),
+    /// All clients are idle; every lease must end by this time.
+    Resting(u64),
+    /// The run is over.
+    Done,
+}
+
+impl Phase {
+    /// Whether clients have nothing left to do.
+    pub(super) fn is_last_wait(self) -> bool {
+        matches!(self, Self::Resting(_) | Self::Done)
+    }
+}

@@ -1,0 +1,98 @@
+//! What a member's shell sees besides [`Observation`](super::observe::Observation)s: views, what
+//! the two machines tell each other, and the results of locks and elections.
+
+use bytes::Bytes;
+use quorate_core::View;
+use quorate_core::ids::{LogIndex, MemberId};
+use quorate_core::input::Followers;
+use quorate_core::time::Time;
+use quorate_proto::raftpb::ConfChange;
+
+use super::observe::{CallId, ClientId};
+
+/// An event in a member's shell.
+#[non_exhaustive]
+pub enum ShellObservation<'a> {
+    /// A member published a view. Its shell answers `MemberList`, `Status` and the questions about
+    /// users and roles from that.
+    Published(&'a View),
+    /// A member's replica took a message.
+    Heard {
+        /// The member.
+        member: MemberId,
+        /// The sender.
+        from: MemberId,
+        /// The member's clock.
+        clock: Time,
+        /// The last entry that the message acknowledges, if any.
+        acknowledged: LogIndex,
+    },
+    /// A leader's replica found these followers.
+    FollowersFound {
+        /// The leader.
+        member: MemberId,
+        /// Its clock.
+        clock: Time,
+        /// The followers.
+        followers: &'a Followers,
+    },
+    /// A member's state learned of this leader.
+    LeaderKnown {
+        /// The member.
+        member: MemberId,
+        /// The leader, if there is one.
+        leader: Option<MemberId>,
+    },
+    /// A leader's state learned of these followers.
+    FollowersKnown {
+        /// The leader.
+        member: MemberId,
+        /// The followers.
+        followers: &'a Followers,
+    },
+    /// A leader has checked a membership change, and proposes it.
+    ChangeAllowed {
+        /// The leader.
+        member: MemberId,
+        /// The change.
+        change: &'a ConfChange,
+    },
+    /// A member's state learned whether any member runs etcd.
+    EtcdKnown {
+        /// The member.
+        member: MemberId,
+        /// Whether one does.
+        has_etcd_members: bool,
+    },
+    /// The digest in a member's store was changed, as if its data were wrong.
+    DigestAltered {
+        /// The member.
+        member: MemberId,
+    },
+    /// A client was told who leads an election.
+    Led(&'a Leader),
+    /// A client has left a queue, or was told that it failed in it. Each of its requests was
+    /// answered.
+    Left {
+        /// The client.
+        client: ClientId,
+        /// Its key in the queue.
+        key: &'a Bytes,
+    },
+}
+
+/// The leader of an election, as a client was told.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Leader {
+    /// Its key.
+    pub key: Bytes,
+    /// The revision that created the key.
+    pub created: i64,
+    /// Its value, unless a request without an answer may have changed that.
+    pub value: Option<Bytes>,
+    /// It led at one of these revisions. The first is that of its value, if the client knows it.
+    pub revisions: [i64; 2],
+    /// The first call of the observer that reported it, if one did.
+    pub observer: Option<CallId>,
+}

@@ -1,0 +1,55 @@
+//! The setup of a run, in words.
+
+use quorate_io_sim::world::plan::Setup;
+
+/// The moments of [`Setup::Aim`], by number.
+const MOMENTS: [&str; 7] = [
+    "are elected",
+    "write a snapshot",
+    "have installed a snapshot",
+    "write a membership change",
+    "have applied a membership change",
+    "have started",
+    "cut their log",
+];
+
+/// One phrase for each part.
+pub(super) fn words(setup: &[Setup]) -> Vec<String> {
+    setup.iter().map(phrase).collect()
+}
+
+fn phrase(setup: &Setup) -> String {
+    let seconds = |nanoseconds: u64| nanoseconds / 1_000_000_000;
+    match *setup {
+        Setup::OlderRelease { node, release } => {
+            let release = if release == 0 { "the first" } else { "an older" };
+            format!("member {} begins with {release} release", node.saturating_add(1))
+        }
+        Setup::OlderReports { .. } => "members report an older version now and then".into(),
+        Setup::FromEtcd { until } => format!("a member runs etcd until {} s", seconds(until)),
+        Setup::EtcdJoins { at, .. } => format!("a member of etcd joins at {} s", seconds(at)),
+        Setup::EtcdStandIn { node } => format!("member {} plays etcd", node.saturating_add(1)),
+        Setup::Locks {} => "clients take locks and campaign".into(),
+        Setup::WrongRequests {} => "the operator makes wrong requests".into(),
+        Setup::AlterDigest { node, at } => {
+            format!("member {} gets another digest at {} s", node.saturating_add(1), seconds(at))
+        }
+        Setup::Recorded {} => "members record their inputs".into(),
+        Setup::StandsFirst { node } => format!("member {} stands first", node.saturating_add(1)),
+        Setup::Backup { retention, .. } => format!("a backup keeps {retention} s"),
+        Setup::BucketFaults { .. } => "requests to the bucket go wrong".into(),
+        Setup::BucketOutage { from, rest } => {
+            format!("the bucket is away at {} s for {} s", seconds(from), seconds(rest))
+        }
+        Setup::TimeOfDay { node, error_ms, behind } => {
+            let way = if behind == 1 { "behind" } else { "ahead" };
+            format!("machine {} is {error_ms} ms {way}", node.saturating_add(1))
+        }
+        Setup::Aim { moment, way, .. } => {
+            let fault = ["lose power", "are cut off", "have a stalled store"][way.min(2) as usize];
+            let moment = MOMENTS.get(moment as usize).unwrap_or(&"do nothing");
+            format!("some members {fault} when they {moment}")
+        }
+        _ => setup.word().into(),
+    }
+}
