@@ -79,25 +79,31 @@ impl Etcd {
 }
 
 /// An entry without an effect that only etcd writes: the attributes of a member in the old API, or
-/// a read that is nested deeper than the protobuf library decodes.
-fn entry_of_etcd(id: RequestId, is_old: bool) -> Bytes {
+/// a read that the protobuf library refuses, because it is nested too deeply or has odd fields.
+fn entry_of_etcd(id: RequestId) -> Bytes {
     let field = |number, content: Vec<u8>| {
         let mut field = Vec::new();
         encode_field(number, &content, &mut field);
         field
     };
-    if is_old {
-        let mut entry = Vec::new();
-        encode_number(1, &id.get(), &mut entry);
-        let texts = ["PUT", &format!("/0/members/{ETCD}/attributes"), r#"{"name":"etcd"}"#];
-        entry.extend((2..).zip(texts).flat_map(|(number, text)| field(number, text.into())));
-        return entry.into();
-    }
-    let compare = pb::Compare { key: "k".into(), ..pb::Compare::default() }.encode_to_vec();
-    let nest = |inner| [field(1, compare.clone()), field(2, field(4, inner))].concat();
-    let txn = (0..60).fold(Vec::new(), |inner, _| nest(inner));
     let header = pb::RequestHeader { id: id.get(), ..pb::RequestHeader::default() };
-    [field(6, txn), field(100, header.encode_to_vec())].concat().into()
+    let read = match id.get() % 3 {
+        0 => {
+            let mut entry = Vec::new();
+            encode_number(1, &id.get(), &mut entry);
+            let texts = ["PUT", &format!("/0/members/{ETCD}/attributes"), r#"{"name":"etcd"}"#];
+            entry.extend((2..).zip(texts).flat_map(|(number, text)| field(number, text.into())));
+            return entry.into();
+        }
+        1 => {
+            let compare = pb::Compare { key: "k".into(), ..pb::Compare::default() }.encode_to_vec();
+            let nest = |inner| [field(1, compare.clone()), field(2, field(4, inner))].concat();
+            field(6, (0..60).fold(Vec::new(), |inner, _| nest(inner)))
+        }
+        // A role's name that is no UTF-8, and its field again as two numbers and as a group.
+        _ => field(1202, [&field(1, vec![0xff])[..], b"\x08\x01\x0dabcd\x0b\x0c"].concat()),
+    };
+    [read, field(100, header.encode_to_vec())].concat().into()
 }
 
 impl<B: Build, O: Observer> World<B, O> {
@@ -160,7 +166,7 @@ impl<B: Build, O: Observer> World<B, O> {
             }
             (_, _, Some(ApplyRules::Etcd)) if now < self.etcd.gone_at && is_faulty => {
                 let id = RequestId((ETCD.get() << 48) + now / SECOND);
-                let data = entry_of_etcd(id, id.get().is_multiple_of(2));
+                let data = entry_of_etcd(id);
                 let (kind, in_term) = (EntryKind::Normal, self.nodes[leader].role.term);
                 let propose = ReplicaInput::Propose { id, data, kind, in_term, may_forward: false };
                 self.give_replica(leader, propose);

@@ -189,12 +189,22 @@ impl<B: Build, O: Observer> World<B, O> {
     fn check_at_rest(&mut self) -> Result<(), String> {
         self.check_equal()?;
         self.check_compacted()?;
+        self.check_same_rows()?;
         self.etcd.check_served()?;
         let mut lockers = self.clients.lease_clients.iter().filter_map(|it| it.locker.as_ref());
         if lockers.any(|locker| locker.is_waiting()) {
             return Err("a client waits in a queue, although all leases have ended".into());
         }
         self.inside().try_for_each(|node| self.check_backed_up(node))
+    }
+
+    /// Checks that all members store the same rows. A digest covers what entries wrote, but not
+    /// what a start, a snapshot or a repair left.
+    fn check_same_rows(&self) -> Result<(), String> {
+        let views = self.inside().filter_map(|node| self.nodes[node].view.as_ref());
+        let hashes: Vec<_> = views.map(|view| view.kv.hash_stored().ok()).collect();
+        let is_equal = hashes.windows(2).all(|pair| pair[0] == pair[1]);
+        is_equal.then_some(()).ok_or_else(|| format!("members store different rows: {hashes:?}"))
     }
 
     fn check_leader(&self) -> Result<(), String> {

@@ -54,6 +54,12 @@ impl<B: Build, O: Observer> World<B, O> {
     fn clear_alarms(&mut self) {
         let view = self.leader().and_then(|leader| self.nodes[leader].view.as_ref());
         let raised = view.map(|view| view.facts.alarms.clone()).unwrap_or_default();
+        let revision = view.map_or(0, |view| view.kv.revision().get());
+        // As the manual says for a store that has reached its quota.
+        let has_quota = self.plan.shape.quota_bytes > 0;
+        if has_quota && raised.iter().any(|it| it.alarm == pb::AlarmType::Nospace as i32) {
+            self.order(Request::Compact(pb::CompactionRequest { revision, physical: false }));
+        }
         for &pb::AlarmMember { member_id, alarm } in raised.iter() {
             if alarm == pb::AlarmType::Corrupt as i32 && self.is_cleared_by_member(member_id) {
                 continue;

@@ -1,7 +1,7 @@
 //! Checks the cluster's backup.
 //!
-//! - `restore`: a restore at a revision that the bucket covers equals the model: keys, history,
-//!   leases and users. At the end of a run, the newest one has all entries.
+//! - `restore`: a restore at a revision or time that the bucket covers equals the model: keys,
+//!   history, leases and users. At the end of a run, the newest one has all entries.
 //! - `retention`: no deletion takes a state away that the cluster has had within the retention
 //!   time, by the simulator's clock.
 
@@ -94,8 +94,13 @@ impl Backup {
                 let (catalog, span) = spans[draw(0) as usize % spans.len()];
                 let (first, last) = (span.first().revision, span.last().revision);
                 let revision = first + (draw(1) % (last.abs_diff(first) + 1)).cast_signed();
+                let (from, until) = (span.first().time_ms, span.last().time_ms);
+                let target = match until.checked_sub(from).filter(|_| draw(3) % 2 == 0) {
+                    Some(length) => Target::Time(from + draw(1) % (length + 1)),
+                    None => Target::Revision(revision),
+                };
                 let history = if draw(2) % 3 == 0 { History::Compacted } else { History::Kept };
-                restored.push(restore(objects, catalog, Target::Revision(revision), history)?);
+                restored.push(restore(objects, catalog, target, history)?);
             }
         }
         Ok(restored)
@@ -156,6 +161,9 @@ fn restore(
     match target {
         Target::Revision(revision) if revision != point.revision => {
             Err(format!("the restore of {target:?} has revision {}", point.revision))
+        }
+        Target::Time(time_ms) if time_ms < point.time_ms => {
+            Err(format!("the restore of {target:?} has a state of time {}", point.time_ms))
         }
         _ => Ok(Restored { point, history, rows }),
     }

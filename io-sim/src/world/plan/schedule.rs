@@ -165,6 +165,8 @@ impl Schedule {
             },
         };
         let mut schedule = Self::from(Plan::draw(seed, Shape { nodes, seconds, ..shape }));
+        // A light load must reach the quota, too.
+        schedule.plan.shape.quota_bytes /= 32;
         if rng.below(3) > 0 {
             schedule.setup.retain(|setup| !backups::is_part(setup));
         }
