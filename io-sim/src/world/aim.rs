@@ -1,6 +1,7 @@
 //! Faults that strike a member at a moment of change. Faults at random times seldom do: such a
 //! moment lasts a millisecond.
 
+use quorate_core::output::Note;
 use quorate_core::storage::EntryKind;
 
 use super::disk::Medium;
@@ -10,8 +11,12 @@ use super::observe::{Observation, Observer};
 use super::plan::Setup;
 use super::rng::{Rng, per_mille};
 
+/// Moments that are frequent enough to be drawn for any seed.
 const MOMENTS: u64 = 7;
-const WAYS: u64 = 3;
+const WAYS: u64 = 4;
+/// A member loses power while it waits for its repair.
+pub(super) const AT_REPAIR: Setup =
+    Setup::Aim { moment: 7, chance: 1 << 31, way: 3, rest: 3 * SECOND };
 
 /// The aimed faults of a seed: half of all have none.
 pub(super) fn draw(rng: &mut Rng) -> Vec<Setup> {
@@ -39,6 +44,7 @@ fn moment_of(seen: &Observation) -> Option<(quorate_core::ids::MemberId, u64)> {
         Observation::ConfState { member, .. } => (*member, 4),
         Observation::Started { member, .. } => (*member, 5),
         Observation::Cut { member, .. } => (*member, 6),
+        Observation::Noted { member, note: Note::Fenced { .. } } => (*member, 7),
         _ => return None,
     })
 }
@@ -65,6 +71,11 @@ impl<B: Build, O: Observer> World<B, O> {
                     self.nodes[node].planned_crash = Some(PlannedCrash { outputs, rest });
                 }
                 1 => drop(self.cut(1 << node, !(1 << node), true, rest)),
+                3 => {
+                    self.cut(1 << node, !(1 << node), true, rest);
+                    let (outputs, rest) = (self.aim_rng.below(16), rest / 2);
+                    self.nodes[node].planned_crash = Some(PlannedCrash { outputs, rest });
+                }
                 _ => {
                     let until = self.now().saturating_add(rest).min(self.plan.healing());
                     self.nodes[node].pace.stall(Medium::Store, until);

@@ -1,5 +1,5 @@
-//! Runs each member's backup machine against a bucket that is slow, fails, is away for a while, or
-//! stores without saying so.
+//! Runs each member's backup machine against a bucket that is slow, fails, is away for a while,
+//! loses an object, or stores without saying so.
 //!
 //! ```text
 //!   job begins --delay--> it takes effect, even if its member is dead by now --delay--> answer
@@ -22,11 +22,14 @@ use super::node::Build;
 use super::observe::Observer;
 use super::plan::{Plan, Setup};
 use super::queue::Class;
+use super::recovery::Survivor;
 use super::rng::{Purpose, Rng, per_mille};
 
 /// The time of day at the start of a run.
 const EPOCH_MS: u64 = 1_800_000_000_000;
 const HOUR_MS: i64 = 3_600_000;
+/// Time after the last fault in which a leader has listed the bucket, also after a pause.
+const SEARCH_FOR_LOSS: u64 = 30 * SECOND;
 /// The bucket counts as one more disk.
 const PLACE: u64 = 1 << 32;
 
@@ -54,6 +57,12 @@ pub(super) struct Backups {
     /// The error of each machine's time of day.
     skews_ms: Vec<i64>,
     outages: Vec<Range<u64>>,
+    /// When the bucket loses an object, until it has.
+    loss_at: Option<u64>,
+    /// When a leader must have noticed that.
+    loss_found_by: u64,
+    /// The member that began a base last while there were faults, as it was then.
+    survivor: Option<Survivor>,
     /// Chances for each job: to fail, to lose its answer, to take seconds.
     chances: [u32; 3],
 }
@@ -88,6 +97,7 @@ pub(super) fn is_part(setup: &Setup) -> bool {
         Setup::Backup { .. }
             | Setup::BucketFaults { .. }
             | Setup::BucketOutage { .. }
+            | Setup::BucketLoss { .. }
             | Setup::TimeOfDay { .. }
     )
 }
@@ -95,8 +105,19 @@ pub(super) fn is_part(setup: &Setup) -> bool {
 impl Backups {
     pub(super) fn new(plan: &Plan, setup: &[Setup]) -> Self {
         let (objects, rng, skews_ms) = (Objects::default(), draw(plan).1, vec![0; plan.machines()]);
-        let mut this =
-            Self { objects, rng, settings: None, skews_ms, outages: Vec::new(), chances: [0; 3] };
+        let (settings, outages, chances) = (None, Vec::new(), [0; 3]);
+        let (loss_at, loss_found_by, survivor) = (None, 0, None);
+        let mut this = Self {
+            objects,
+            rng,
+            settings,
+            skews_ms,
+            outages,
+            loss_at,
+            loss_found_by,
+            survivor,
+            chances,
+        };
         for setup in setup {
             match *setup {
                 Setup::Backup { retention, segment_bytes } => {
@@ -109,6 +130,7 @@ impl Backups {
                 Setup::BucketOutage { from, rest } => {
                     this.outages.push(from..from.saturating_add(rest));
                 }
+                Setup::BucketLoss { at } => this.loss_at = Some(at),
                 Setup::TimeOfDay { node, error_ms, behind } if node < plan.machines() as u64 => {
                     let error = error_ms.min(EPOCH_MS).cast_signed();
                     this.skews_ms[node as usize] = if behind == 1 { -error } else { error };
@@ -192,6 +214,9 @@ impl<B: Build, O: Observer> World<B, O> {
             Answer::Failure => self.count_fired("bucket-failed"),
             Answer::Lost => self.count_fired("bucket-answer-lost"),
         }
+        if is_faulty && self.backups.loss_at.take_if(|at| *at <= now).is_some() {
+            self.lose_object();
+        }
         let is_full = worker == Worker::Backlog && self.nodes[node].space.is_low();
         let on_disk = if is_full { Answer::Failure } else { Answer::Honest };
         let (objects, now_ms) = (&self.backups.objects, EPOCH_MS + now / MILLISECOND);
@@ -204,6 +229,14 @@ impl<B: Build, O: Observer> World<B, O> {
             self.tell_bucket(&BucketObservation::Deleted { before, after, retention });
         }
         done
+    }
+
+    fn lose_object(&mut self) {
+        let Backups { objects, rng, loss_found_by, .. } = &mut self.backups;
+        if objects.lose(rng.below(4) as usize) {
+            *loss_found_by = self.plan.healing() + SEARCH_FOR_LOSS;
+            self.count_fired("bucket-lost-object");
+        }
     }
 
     /// Gives the machine an input, or else the time, and executes its outputs.
@@ -223,6 +256,11 @@ impl<B: Build, O: Observer> World<B, O> {
                 }
                 (Output::TakeSnapshot, Some(view)) => {
                     running.machine.handle(local, Input::Snapshot(view));
+                    if let Some(timeline) = running.leads.filter(|_| self.phase == Phase::Faults) {
+                        let member = &self.nodes[node];
+                        let (config, store) = (member.config.clone(), member.store.snapshot());
+                        self.backups.survivor = Some(Survivor { config, store, timeline });
+                    }
                 }
                 (Output::Event(Logged::Gap { .. }), _) => self.count_fired("backup-gap"),
                 _ => {}
@@ -242,6 +280,9 @@ impl<B: Build, O: Observer> World<B, O> {
 
     /// Checks that a member has nothing left to back up.
     pub(super) fn check_backed_up(&self, node: usize) -> Result<(), String> {
+        if self.now() < self.backups.loss_found_by {
+            return Err("the bucket has lost an object, which a leader may not know yet".into());
+        }
         let member = &self.nodes[node];
         let status = |it: &RunningBackup| it.machine.status(member.clock.local(self.now()));
         match member.backup.as_ref().map(status).and_then(|status| status.lag) {
@@ -250,13 +291,23 @@ impl<B: Build, O: Observer> World<B, O> {
         }
     }
 
-    /// Shows the bucket at the end of a run, if a member writes backups.
+    /// Shows the bucket at the end of a run, if a member writes backups, and after a recovery.
     pub(super) fn tell_final_bucket(&mut self, applied: u64) {
         let leads = |it: &RunningBackup| it.leads.is_some();
         let leader = self.leader().and_then(|node| self.nodes[node].backup.as_ref());
         if leader.is_some_and(leads) {
             let objects = self.backups.objects.clone();
             self.tell_bucket(&BucketObservation::Final { objects, applied });
+        }
+        // Later than the time of any clock in the run.
+        let time_ms = EPOCH_MS + self.now() / MILLISECOND + 2 * HOUR_MS.unsigned_abs();
+        let survivor = self.backups.survivor.take().zip(self.backups.settings);
+        let recover = |(survivor, settings): (Survivor, Settings)| {
+            survivor.recover(&self.build, settings, self.backups.objects.clone(), time_ms)
+        };
+        if let Some(recovered) = survivor.and_then(recover) {
+            self.count_fired("recovered-from-one");
+            self.tell_bucket(&recovered);
         }
     }
 

@@ -27,6 +27,15 @@ pub enum BucketObservation {
         /// The last entry that they have applied.
         applied: u64,
     },
+    /// After the run, an old store of one member has become the cluster, and has written a backup.
+    Recovered {
+        /// The bucket.
+        objects: Objects,
+        /// The last entry of that member.
+        applied: u64,
+        /// The time of day of that entry.
+        time_ms: u64,
+    },
 }
 
 /// Objects with their bodies, which copies share. A body is `None` if it is damaged.
@@ -45,6 +54,13 @@ impl Objects {
         if let Some(mut last) = self.0.borrow_mut().last_entry() {
             last.get_mut().1 = None;
         }
+    }
+
+    /// Removes the object at a place, counted from the newest. Returns false if there is none.
+    pub(super) fn lose(&self, place: usize) -> bool {
+        let mut objects = self.0.borrow_mut();
+        let name = objects.keys().nth_back(place).copied();
+        name.is_some_and(|name| objects.remove(&name).is_some())
     }
 
     pub(super) fn len(&self) -> usize {

@@ -14,15 +14,16 @@
 //!
 //! A sole member may refuse to start without its rows. Then its operator puts the old disk back.
 
-use quorate_core::StateInput;
 use quorate_core::error::StorageFault;
 use quorate_core::ids::{LogIndex, MemberId};
+use quorate_core::start::is_kept_when_replaced;
 use quorate_core::storage::{StateRead as _, Table, Write};
+use quorate_core::{StateInput, View};
 use quorate_proto::etcdserverpb as pb;
 
 use super::driver::{MILLISECOND, Phase, World};
 use super::node::Build;
-use super::observe::{Observation, Observer, Stop};
+use super::observe::{Observation, Observer, Stop, Verdict};
 use super::plan::{Fault, Replacement};
 use super::shell_observation::ShellObservation;
 
@@ -154,6 +155,18 @@ impl<B: Build, O: Observer> World<B, O> {
         self.altered_in = self.nodes.iter().map(|node| node.boot).collect();
         self.count_fired("digest-altered");
         self.tell_shell(&ShellObservation::DigestAltered { member: self.nodes[node].id() });
+    }
+
+    /// Checks that a member serves nothing from a store that says that it differs.
+    pub(super) fn check_fenced(&mut self, node: usize, view: &View) {
+        let member = &self.nodes[node];
+        if member.view.is_none()
+            && !view.facts.is_fenced
+            && is_kept_when_replaced(member.store.durable())
+        {
+            let what = format!("member {} starts to serve data that differs", member.id());
+            self.object(Verdict::Correctness, "agreement", what);
+        }
     }
 
     /// Whether the quorum survives without this member, and no other member lacks data.

@@ -87,6 +87,7 @@ impl MemberList {
 impl<B: Build, O: Observer> World<B, O> {
     /// Publishes a member's view, and updates the newest member list.
     pub(super) fn publish(&mut self, node: usize, view: View) {
+        self.check_fenced(node, &view);
         let facts = &view.facts;
         let before = self.nodes[node].view.as_ref();
         let is_new = before.is_none_or(|before| before.facts.members != facts.members);

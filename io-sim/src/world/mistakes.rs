@@ -11,7 +11,10 @@ use quorate_core::config::Peer;
 use quorate_core::ids::{ClusterId, LogIndex, MemberId, Term};
 use quorate_core::membership::MemberRecord;
 use quorate_core::schema::{OWN_META, encode_metadata, history_id};
-use quorate_core::storage::{HardState, LogContents, SnapshotMetadata, Table, Write};
+use quorate_core::storage::{
+    HardState, LogContents, SnapshotMetadata, StateRead as _, Table, Write,
+};
+use quorate_core::time::Time;
 use quorate_core::{ApplyRules, Config, Machine, StateInput, StateOutput};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::ConfState;
@@ -167,6 +170,18 @@ impl<B: Build, O: Observer> World<B, O> {
         self.count_fired("old-copy");
     }
 
+    /// Checks that an older release does not open a store with a newer layout.
+    fn check_layout_refused(&mut self, node: usize, older: &Config) {
+        let store = self.nodes[node].store.snapshot();
+        let layout = store.get(Table::Meta, b"quorate.layout").ok().flatten();
+        let is_newer =
+            layout.is_some_and(|it| it[..] > older.rules_known.number().to_be_bytes()[..]);
+        if is_newer && self.build.open_state(older, Arc::new(store), Time::ZERO).is_ok() {
+            let what = format!("member {} opens a layout that it does not know", older.member);
+            self.object(Verdict::Correctness, "version", what);
+        }
+    }
+
     /// The first release is started after the rules have changed. It sets the store aside, and
     /// fills another from the log by its own rules. Then the newest release is started again.
     pub(super) fn roll_back_late(&mut self, node: usize, rest: u64) -> bool {
@@ -181,9 +196,10 @@ impl<B: Build, O: Observer> World<B, O> {
         }
         self.crash(node, rest, Stop::Crash);
         let now = self.now();
+        let config = Config { rules_known: ApplyRules::First, ..self.nodes[node].config.clone() };
+        self.check_layout_refused(node, &config);
         let member = &mut self.nodes[node];
         let Ok(log) = member.log.load(&SnapshotMetadata::default()) else { return false };
-        let config = Config { rules_known: ApplyRules::First, ..member.config.clone() };
         let (now, empty) = (member.clock.local(now), Arc::new(Content::default()));
         let Ok(mut state) = self.build.open_state(&config, empty, now) else { return false };
         let entries = log.entries.into_iter().take_while(|entry| entry.index <= upto).collect();

@@ -65,6 +65,7 @@ pub mod queue;
 mod recorded;
 #[doc(hidden)]
 pub mod recording;
+mod recovery;
 mod releases;
 #[doc(hidden)]
 pub mod rng;

@@ -71,6 +71,24 @@ pub enum ShellObservation<'a> {
     },
     /// A client was told who leads an election.
     Led(&'a Leader),
+    /// A client gives up a leadership, which may be over already.
+    Resigning {
+        /// The call.
+        call: CallId,
+        /// The leadership's key.
+        key: &'a Bytes,
+        /// The revision that created the key.
+        created: i64,
+    },
+    /// A client in a queue waits for the end of another key.
+    Waiting {
+        /// Its own key.
+        key: &'a Bytes,
+        /// The other one.
+        before: &'a Bytes,
+        /// The first revision that its watch sees.
+        from: i64,
+    },
     /// A client has left a queue, or was told that it failed in it. Each of its requests was
     /// answered.
     Left {

@@ -11,11 +11,13 @@
 //! - A view has the members, names, URLs, alarms, version and downgrade of its entry.
 //! - A leader proposes only changes that are [safe](safety) by what it knows of its followers, and
 //!   it knows only what it has heard.
+//! - At each time, the cluster could have been recovered from any one of its members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::ids::MemberId;
 use quorate_core::input::Followers;
+use quorate_core::membership::force_new_cluster;
 use quorate_core::output::Note;
 use quorate_core::time::{Duration, Time};
 use quorate_core::{Request, View};
@@ -23,7 +25,8 @@ use quorate_io_sim::world::observe::{CallId, Observation, Observer, Operation, V
 use quorate_io_sim::world::shell_observation::ShellObservation;
 use quorate_proto::raftpb::ConfChange;
 
-use super::cluster::Clusters;
+use super::cluster::{Cluster, Clusters};
+use super::member_list::parse_change;
 use super::wrong;
 use answers::OpenCall;
 
@@ -65,6 +68,10 @@ impl Observer for Admin {
                 let applied = stored.index.0;
                 self.members.insert(*member, Running { applied, ..Running::default() });
                 self.widen_calls(*member);
+            }
+            Observation::Finished { .. } => {
+                let mut clusters = self.clusters.since(0);
+                return clusters.try_for_each(check_recovery).map_err(|what| wrong(NAME, what));
             }
             Observation::Stopped { member, .. } => drop(self.members.remove(member)),
             Observation::Noted { member, note: Note::DiskLow { is_low } } => {
@@ -125,6 +132,20 @@ impl Observer for Admin {
         };
         checked.map_err(|what| wrong(NAME, what))
     }
+}
+
+/// Checks that each member would be the only one, and a voter, after `--force-new-cluster`.
+fn check_recovery(cluster: &Cluster) -> Result<(), String> {
+    let members = cluster.members.shown();
+    members.iter().try_for_each(|own| {
+        let entries = force_new_cluster(MemberId(own.id), &members, Default::default());
+        let mut after = cluster.members.clone();
+        let changes = entries.iter().flatten().filter_map(parse_change);
+        changes.for_each(|change| _ = after.apply(&change));
+        let list: Vec<_> = after.list().collect();
+        let what = || format!("a new cluster from member {} has (ID, learner) {list:?}", own.id);
+        (list == [(own.id, false)]).then_some(()).ok_or_else(what)
+    })
 }
 
 impl Admin {

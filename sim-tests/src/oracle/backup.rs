@@ -1,7 +1,8 @@
 //! Checks the cluster's backup.
 //!
 //! - `restore`: a restore at a revision or time that the bucket covers equals the model: keys,
-//!   history, leases and users. At the end of a run, the newest one has all entries.
+//!   history, leases and users. At the end of a run, the newest one has all entries, also
+//!   after a recovery from one member.
 //! - `retention`: no deletion takes a state away that the cluster has had within the retention
 //!   time, by the simulator's clock.
 
@@ -9,7 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_core::backup::{Bucket as _, BucketRead as _, Catalog, History, Point, Span, Target};
+use quorate_core::backup::{
+    Bucket as _, BucketRead as _, Catalog, History, Point, Span, Target, raised_revision,
+};
 use quorate_core::mvcc::Mvcc;
 use quorate_core::rng::sample;
 use quorate_core::storage::{Rows, Table};
@@ -74,6 +77,9 @@ impl Backup {
                 .restore_samples(objects, *applied)
                 .and_then(|restored| compare_all(restored, truth, settings))
                 .map_err(|what| wrong("restore", what)),
+            BucketObservation::Recovered { objects, applied, time_ms } => {
+                check_recovered(objects, *applied, *time_ms).map_err(|what| wrong("restore", what))
+            }
             _ => Ok(()),
         }
     }
@@ -118,6 +124,17 @@ fn catalogs(objects: &Objects) -> Result<Vec<Catalog>, String> {
     let timelines: BTreeSet<_> = all.iter().map(|it| it.name.timeline).collect();
     let load = |timeline| Catalog::load(&bucket, bucket.list(Some(timeline))?);
     timelines.into_iter().map(load).collect::<Result<_, _>>().map_err(|fault| fault.to_string())
+}
+
+/// Checks that the newest state is that of the recovered member, not that of the history it left.
+fn check_recovered(objects: &Objects, applied: u64, time_ms: u64) -> Result<(), String> {
+    let newest = |catalog| restore(objects, catalog, Target::Newest, History::Kept);
+    let catalogs = catalogs(objects)?;
+    let points: Vec<_> = catalogs.iter().map(|it| newest(it).map(|it| it.point)).collect();
+    if points.iter().flatten().any(|it| (it.position.index, it.time_ms) == (applied, time_ms)) {
+        return Ok(());
+    }
+    Err(format!("a member has recovered at entry {applied}, but the newest states are {points:?}"))
 }
 
 /// Checks that the entries from `promised` on that could be restored still can be.
@@ -172,7 +189,12 @@ fn restore(
 fn compare_all(mut all: Vec<Restored>, truth: &Recorder, settings: Settings) -> Result<(), String> {
     all.sort_by_key(|it| it.point.position.index);
     let (mut model, mut log) = (Model::new(settings), truth.log().iter().peekable());
+    let newest = all.last().map(|it| it.point).unwrap_or_default();
     for restored in all {
+        // Had the backup ended here, clients would have seen the later revisions.
+        if raised_revision(restored.point, newest.time_ms) < newest.revision {
+            return Err(format!("revision {} is used again after a restore", newest.revision));
+        }
         let Point { position, revision, .. } = restored.point;
         while let Some(entry) = log.next_if(|entry| entry.index <= position.index) {
             drop(model.apply(&entry.call));

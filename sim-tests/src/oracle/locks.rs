@@ -5,6 +5,8 @@
 //! - The same holds for each leader that a client is told of, with its value. An observer is told
 //!   of no leader and value twice, and never of an earlier one.
 //! - A client that has left a queue, or has failed in it, leaves no key behind.
+//! - A client waits only for a key of its own queue whose end it will see.
+//! - A resignation ends no later leadership.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +17,7 @@ use quorate_io_sim::world::shell_observation::{Leader, ShellObservation};
 use quorate_proto::mvccpb::KeyValue;
 
 use super::wrong;
-use crate::history::{History, Truth};
+use crate::history::{History, Logged, Truth};
 use crate::model::{Model, Settings};
 
 const NAME: &str = "locks";
@@ -31,6 +33,10 @@ pub struct Locks {
     /// Keys that must be gone, and the newest committed entry at that time.
     left: Vec<(u64, Bytes)>,
     committed: u64,
+    /// Each client's key that waited, the key that it waited for, and where its watch began.
+    waits: Vec<(Bytes, Bytes, i64)>,
+    /// The key that each resignation names, and the revision that created it.
+    resignations: BTreeMap<u64, (Bytes, i64)>,
 }
 
 impl Observer for Locks {
@@ -48,6 +54,12 @@ impl Observer for Locks {
     fn observe_shell(&mut self, _at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
         match *seen {
             ShellObservation::Left { key, .. } => self.left.push((self.committed, key.clone())),
+            ShellObservation::Resigning { call, key, created } => {
+                self.resignations.insert(call.0, (key.clone(), created));
+            }
+            ShellObservation::Waiting { key, before, from } => {
+                self.waits.push((key.clone(), before.clone(), from));
+            }
             ShellObservation::Led(leader) => {
                 self.leaders.push(leader.clone());
                 let told = (leader.created, leader.revisions[0]);
@@ -74,7 +86,7 @@ impl Locks {
         let (mut model, mut log) = (Model::new(settings), log.iter().peekable());
         for (index, key) in &self.left {
             while let Some(entry) = log.next_if(|entry| entry.index <= *index) {
-                drop(model.apply(&entry.call));
+                self.apply(&mut model, entry)?;
             }
             if !model.live(key, b"", model.revision()).is_empty() {
                 let key = key.escape_ascii();
@@ -83,18 +95,42 @@ impl Locks {
                 return Err(wrong(NAME, what));
             }
         }
-        log.for_each(|entry| drop(model.apply(&entry.call)));
+        log.try_for_each(|entry| self.apply(&mut model, entry))?;
         let held = self.held.iter().map(|(key, revision)| check_held(&model, key, *revision));
         let led = self.leaders.iter().map(|leader| check_leader(&model, leader));
-        held.chain(led).collect::<Result<(), _>>().map_err(|what| wrong(NAME, what))
+        let waits =
+            self.waits.iter().map(|(key, before, from)| check_wait(&model, key, before, *from));
+        held.chain(led).chain(waits).collect::<Result<(), _>>().map_err(|what| wrong(NAME, what))
     }
+
+    /// Applies an entry. A resignation must leave a key alone that was created again.
+    fn apply(&self, model: &mut Model, entry: &Logged) -> Result<(), Violation> {
+        let resignation = entry.operation.and_then(|call| self.resignations.get(&call));
+        let is_led_anew = |model: &Model| {
+            resignation.is_some_and(|(key, created)| {
+                let live = model.live(key, b"", model.revision());
+                live.iter().any(|kv| kv.create_revision != *created)
+            })
+        };
+        let was_led_anew = is_led_anew(model);
+        drop(model.apply(&entry.call));
+        if was_led_anew && !is_led_anew(model) {
+            let what = format!("the resignation in entry {} ends a later leadership", entry.index);
+            return Err(wrong(NAME, what));
+        }
+        Ok(())
+    }
+}
+
+/// The name of the lock or election that a key belongs to.
+fn queue_of(key: &[u8]) -> Option<&[u8]> {
+    Some(&key[..key.iter().rposition(|byte| *byte == b'/')?])
 }
 
 /// The first in the queue that a key belongs to.
 fn first(model: &Model, key: &Bytes, revision: i64) -> Option<KeyValue> {
-    let slash = key.iter().rposition(|byte| *byte == b'/')?;
-    let (start, end) = (key.slice(..=slash), [&key[..slash], b"0"].concat());
-    let queue = model.live(&start, &end, revision);
+    let name = queue_of(key)?;
+    let queue = model.live(&key.slice(..=name.len()), &[name, b"0"].concat(), revision);
     queue.iter().min_by_key(|kv| kv.create_revision).map(|kv| KeyValue::clone(kv))
 }
 
@@ -108,6 +144,16 @@ fn check_leader(model: &Model, leader: &Leader) -> Result<(), String> {
     }
     let (revision, due) = (revisions[1], first(model, key, revisions[1]));
     Err(format!("the leader at revision {revision} is {key:?} with {value:?}, should be {due:?}"))
+}
+
+fn check_wait(model: &Model, key: &Bytes, before: &Bytes, from: i64) -> Result<(), String> {
+    if queue_of(key) != queue_of(before) {
+        return Err(format!("{key:?} waits for {before:?} of another queue"));
+    }
+    if model.live(before, b"", from - 1).is_empty() {
+        return Err(format!("{key:?} waits from revision {from} on for {before:?}, which is gone"));
+    }
+    Ok(())
 }
 
 fn check_held(model: &Model, key: &Bytes, revision: i64) -> Result<(), String> {
@@ -146,6 +192,26 @@ mod tests {
         assert_eq!(check_leader(&model, &leader), Ok(()));
         leader.value = Some(key("other"));
         assert!(check_leader(&model, &leader).is_err());
+    }
+
+    #[test]
+    fn wrong_waits_and_late_resignations_are_found() {
+        let key = |text: &'static str| Bytes::from_static(text.as_bytes());
+        let mut model = Model::default();
+        let put = pb::PutRequest { key: key("lock/a"), ..<_>::default() };
+        assert!(model.apply(&Call::Put(put)).is_ok());
+        let resign = |model: &mut Model, created| {
+            let delete = pb::DeleteRangeRequest { key: key("lock/a"), ..<_>::default() };
+            let entry = Logged { index: 9, operation: Some(7), call: Call::DeleteRange(delete) };
+            let resignations = [(7, (key("lock/a"), created))].into();
+            Locks { resignations, ..Locks::default() }.apply(model, &entry).is_ok()
+        };
+        assert_eq!([resign(&mut model.clone(), 1), resign(&mut model, 2)], [false, true]);
+        let waits = |own, from| check_wait(&model, &key(own), &key("lock/a"), from).is_ok();
+        assert_eq!(
+            [waits("lock/b", 3), waits("lock/b", 4), waits("lock1/b", 3)],
+            [true, false, false]
+        );
     }
 
     #[test]

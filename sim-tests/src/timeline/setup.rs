@@ -3,7 +3,7 @@
 use quorate_io_sim::world::plan::Setup;
 
 /// The moments of [`Setup::Aim`], by number.
-const MOMENTS: [&str; 7] = [
+const MOMENTS: [&str; 8] = [
     "are elected",
     "write a snapshot",
     "have installed a snapshot",
@@ -11,6 +11,7 @@ const MOMENTS: [&str; 7] = [
     "have applied a membership change",
     "have started",
     "cut their log",
+    "need a repair",
 ];
 
 /// One phrase for each part.
@@ -41,12 +42,18 @@ fn phrase(setup: &Setup) -> String {
         Setup::BucketOutage { from, rest } => {
             format!("the bucket is away at {} s for {} s", seconds(from), seconds(rest))
         }
+        Setup::BucketLoss { at } => format!("the bucket loses an object at {} s", seconds(at)),
         Setup::TimeOfDay { node, error_ms, behind } => {
             let way = if behind == 1 { "behind" } else { "ahead" };
             format!("machine {} is {error_ms} ms {way}", node.saturating_add(1))
         }
         Setup::Aim { moment, way, .. } => {
-            let fault = ["lose power", "are cut off", "have a stalled store"][way.min(2) as usize];
+            let fault = match way {
+                0 => "lose power",
+                1 => "are cut off",
+                3 => "are cut off and lose power",
+                _ => "have a stalled store",
+            };
             let moment = MOMENTS.get(moment as usize).unwrap_or(&"do nothing");
             format!("some members {fault} when they {moment}")
         }

@@ -24,6 +24,7 @@ use quorate_proto::v3electionpb::{
 use quorate_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
 
 use super::{CallId, CallPurpose, ClientId, Observation, Observer, Operation, Outcome, World};
+use crate::world::driver::Phase;
 use crate::world::node::Build;
 use crate::world::operator::is_unconfirmed;
 use crate::world::plan::Setup;
@@ -32,8 +33,9 @@ use crate::world::shell_observation::{Leader, ShellObservation};
 
 /// Part of the runs with locks.
 const RUNS: u32 = per_mille(250);
-/// Names of the locks, and of the election. They come after all other keys.
-const LOCKS: [&str; 2] = ["lock0", "lock1"];
+/// Names of the locks, and of the election. They come after all other keys, and one begins with
+/// another.
+const LOCKS: [&str; 2] = ["lock", "lock1"];
 const ELECTION: Bytes = Bytes::from_static(b"vote");
 
 /// The result of a procedure.
@@ -42,6 +44,7 @@ enum Done {
     Leads(LeaderKey),
     Left(Bytes),
     Found(LeaderResponse),
+    Nothing,
 }
 
 type Next = Step<Result<Done, Failure<Refusal>>>;
@@ -62,6 +65,10 @@ struct Run {
     revision: i64,
     stream: Option<StreamId>,
     is_resting: bool,
+    /// A watch that the shell is slow to open.
+    delayed: Option<pb::WatchCreateRequest>,
+    /// The key that its watch waits for, and the revision that it begins with; 0 is the next one.
+    awaited: (Bytes, i64),
     /// Whether the client has left, and the procedure does not know yet.
     is_gone: bool,
 }
@@ -74,6 +81,8 @@ pub(in crate::world) struct Locker {
     leader: Option<LeaderKey>,
     /// The key with which it led last.
     former: Option<LeaderKey>,
+    /// The leadership that the procedure just chosen gives up.
+    resigning: Option<LeaderKey>,
     /// Keys that a request without an answer may still write.
     doubtful: BTreeSet<Bytes>,
 }
@@ -117,6 +126,14 @@ impl Locker {
         self.run.as_ref().is_some_and(|run| run.observer.is_none() && run.stream.is_some())
     }
 
+    /// Gives up a leadership. Only the end of the present one leaves no key behind.
+    fn resign(&mut self, leader: LeaderKey, is_present: bool) -> Begun {
+        self.resigning = Some(leader.clone());
+        let key = leader.key.clone();
+        let done = move |_| if is_present { Done::Left(key.clone()) } else { Done::Nothing };
+        begun(concurrency::resign(ResignRequest { leader: Some(leader) }), done)
+    }
+
     /// The next procedure, if one is due, and whether it observes.
     fn choose(&mut self, lease: i64, value: Bytes, rng: &mut Rng) -> Option<(Begun, bool)> {
         let campaign = |value| {
@@ -131,11 +148,11 @@ impl Locker {
                 begun(unlock, move |_| Done::Left(key.clone()))
             }
             (_, Some(leader), 1..4) => {
-                let key = leader.key.clone();
                 self.former = Some(leader.clone());
-                let resign = concurrency::resign(ResignRequest { leader: Some(leader) });
-                begun(resign, move |_| Done::Left(key.clone()))
+                self.resign(leader, true)
             }
+            // As a client does that repeats a resignation without an answer.
+            (_, Some(_), 7) if rng.below(2) == 0 => self.resign(self.former.clone()?, false),
             (_, Some(leader), 4 | 5) => proclaim(leader, value),
             (_, Some(_), 6) | (None, None, 3..6) => campaign(value),
             (_, Some(_), _) => proclaim(self.former.clone()?, value),
@@ -200,6 +217,8 @@ impl<B: Build, O: Observer> World<B, O> {
             let leaves = rng.below(6) == 0;
             if std::mem::take(&mut run.is_resting) {
                 self.hand_in(client, Answer::Rested);
+            } else if let Some(create) = run.delayed.take() {
+                self.open_watch(client, number, create);
             } else if leaves && run.stream.is_some() {
                 self.hand_in(client, Answer::ClientGone);
             } else {
@@ -229,9 +248,14 @@ impl<B: Build, O: Observer> World<B, O> {
             revision,
             stream,
             is_resting,
+            delayed: None,
+            awaited: Default::default(),
             is_gone,
         });
         let leaves = rng.below(10) == 0;
+        if let Some(LeaderKey { key, rev: created, .. }) = &locker.resigning.take() {
+            self.tell_shell(&ShellObservation::Resigning { call, key, created: *created });
+        }
         self.take_step(client, step);
         if let Some(run) = self.locker(client).and_then(|locker| locker.run.as_mut()) {
             run.is_gone = leaves;
@@ -250,9 +274,15 @@ impl<B: Build, O: Observer> World<B, O> {
     /// A frame arrives on a stream, or the stream ends.
     pub(super) fn listen(&mut self, client: usize, on: StreamId, frame: Option<pb::WatchResponse>) {
         let run = self.locker(client).and_then(|locker| locker.run.as_ref());
-        if run.is_some_and(|run| run.stream == Some(on)) {
-            self.hand_in(client, frame.map_or(Answer::WatchLost, Answer::Frame));
+        let Some(run) = run.filter(|run| run.stream == Some(on)) else { return };
+        let created =
+            frame.as_ref().filter(|it| it.created && !it.canceled).and_then(|it| it.header);
+        if let (Some(header), Some(key)) = (created, run.entered.clone()) {
+            let (before, from) = run.awaited.clone();
+            let from = if from == 0 { header.revision + 1 } else { from };
+            self.tell_shell(&ShellObservation::Waiting { key: &key, before: &before, from });
         }
+        self.hand_in(client, frame.map_or(Answer::WatchLost, Answer::Frame));
     }
 
     fn hand_in(&mut self, client: usize, answer: Answer<Refusal>) {
@@ -270,6 +300,7 @@ impl<B: Build, O: Observer> World<B, O> {
         if !matches!(step, Step::Listen | Step::Yield(_)) {
             self.close_watch(client);
         }
+        let is_slow = self.phase == Phase::Faults && self.clients.rng[client].below(3) == 0;
         let Some(run) = self.locker(client).and_then(|locker| locker.run.as_mut()) else { return };
         let operation = match step {
             Step::Yield(result) => return self.take_result(client, result.ok()),
@@ -278,16 +309,22 @@ impl<B: Build, O: Observer> World<B, O> {
             }
             Step::Request(request) => Operation::Request(run.request.insert(request).clone()),
             Step::Read(range) => Operation::Range(range),
-            Step::Watch(create) => {
-                let stream = self.open_stream_at(client, node, RequestUnion::CreateRequest(create));
-                let run = self.locker(client).and_then(|locker| locker.run.as_mut());
-                return run.into_iter().for_each(|run| run.stream = Some(stream));
-            }
+            Step::Watch(create) if is_slow => return run.delayed = Some(create),
+            Step::Watch(create) => return self.open_watch(client, number, create),
             Step::Listen => return,
             Step::Rest(_) => return run.is_resting = true,
         };
         self.next_call();
         self.call(client, node, CallPurpose::Lock, operation);
+    }
+
+    fn open_watch(&mut self, client: usize, number: usize, create: pb::WatchCreateRequest) {
+        let node = self.clients.lease_clients[number].node;
+        let awaited = (create.key.clone(), create.start_revision);
+        let stream = self.open_stream_at(client, node, RequestUnion::CreateRequest(create));
+        if let Some(run) = self.locker(client).and_then(|locker| locker.run.as_mut()) {
+            (run.stream, run.awaited) = (Some(stream), awaited);
+        }
     }
 
     fn close_watch(&mut self, client: usize) {
@@ -335,7 +372,7 @@ impl<B: Build, O: Observer> World<B, O> {
             Some(Done::Left(key)) if !doubtful.contains(&key) => {
                 self.tell_shell(&ShellObservation::Left { client: id, key: &key });
             }
-            Some(Done::Left(_)) | None => {}
+            Some(Done::Left(_) | Done::Nothing) | None => {}
         }
         match observer {
             Some(_) => self.hand_in(client, Answer::Taken),

@@ -91,6 +91,11 @@ worded_enum! {
             /// Duration.
             rest,
         }
+        /// The bucket loses one of its objects.
+        BucketLoss "bucket-loss" {
+            /// The earliest time.
+            at,
+        }
         /// A machine's time of day is wrong.
         TimeOfDay "time-of-day" {
             /// The machine.
@@ -103,11 +108,13 @@ worded_enum! {
         /// A fault strikes members at a moment of change.
         Aim "aim" {
             /// 0: it was elected, 1: it writes a snapshot, 2: it has installed one, 3: it writes a
-            /// membership change, 4: it has applied one, 5: it has started, 6: it cuts its log.
+            /// membership change, 4: it has applied one, 5: it has started, 6: it cuts its log,
+            /// 7: it needs a repair.
             moment,
             /// The probability at each such moment.
             chance,
-            /// 0: it loses power within its next outputs, 1: it is cut off, 2: its store stalls.
+            /// 0: it loses power within its next outputs, 1: it is cut off, 2: its store stalls,
+            /// 3: it is cut off, and then loses power.
             way,
             /// Longest duration.
             rest,
@@ -189,10 +196,14 @@ impl Schedule {
             1 | 2 if has_majority && plan.shape.nodes > 1 => {
                 // An operator has to clear the alarm of a member that restarts after its repair.
                 plan.shape.upkeep_ms = 2_000;
-                setup.push(Setup::AlterDigest { node, at });
+                setup.extend([Setup::AlterDigest { node, at }, aim::AT_REPAIR]);
             }
             _ => {}
         }
+        // A leader looks for lost objects four times in each retention time.
+        let looks_often =
+            setup.iter().any(|it| matches!(it, Setup::Backup { retention: ..60, .. }));
+        setup.extend((looks_often && rng.below(3) == 0).then_some(Setup::BucketLoss { at }));
         let others = [(3, Setup::WrongRequests {}), (12, Setup::Recorded {})];
         let others = others.into_iter().chain([(8, Setup::StandsFirst { node })]);
         setup.extend(others.filter(|(one_in, _)| rng.below(*one_in) == 0).map(|(_, it)| it));
