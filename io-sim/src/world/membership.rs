@@ -118,11 +118,11 @@ impl<B: Build, O: Observer> World<B, O> {
     /// the operator had stopped waiting and had planned the machine for another member.
     fn expect_newcomers(&mut self) {
         for member in &self.member_list.members {
-            let urls = member.peer_ur_ls.iter();
-            for (machine, url) in urls.filter_map(|url| Some((machine_at(url)?, url))) {
-                if let Some(node) = self.nodes.get_mut(machine) {
-                    node.expect(MemberId(member.id), url);
-                }
+            // Further URLs come from wrong requests, and have no process of this member.
+            if let Some(url) = member.peer_ur_ls.first()
+                && let Some(node) = machine_at(url).and_then(|machine| self.nodes.get_mut(machine))
+            {
+                node.expect(MemberId(member.id), url);
             }
         }
     }
@@ -240,7 +240,7 @@ impl<B: Build, O: Observer> World<B, O> {
             let Some(url) = &machine.awaits else { continue };
             // An old list may show the member that the machine ran before it lost its disk.
             let is_new = |it: &&pb::Member| !machine.has_been(MemberId(it.id));
-            let at_url = |it: &&pb::Member| it.peer_ur_ls.contains(url);
+            let at_url = |it: &&pb::Member| it.peer_ur_ls.first() == Some(url);
             let listed = view.facts.members.iter().filter(is_new).find(at_url);
             if let Some(member) = listed
                 && self.lost >> node & 1 == 0

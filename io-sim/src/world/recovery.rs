@@ -5,12 +5,15 @@
 
 use std::sync::Arc;
 
+use prost::Message as _;
 use quorate_core::backup::{Backup, Change, Input, Output, Settings};
 use quorate_core::ids::Term;
 use quorate_core::membership::force_new_cluster;
 use quorate_core::storage::Entry;
 use quorate_core::time::Time;
 use quorate_core::{Config, Machine as _, StateInput, StateOutput, View};
+use quorate_proto::etcdserverpb::InternalRaftRequest;
+use quorate_proto::membershippb::{Attributes, ClusterMemberAttrSetRequest};
 
 use super::bucket::{Access, Answer, BucketObservation, Objects};
 use super::node::Build;
@@ -68,12 +71,22 @@ impl Survivor {
         let (last, mut changes) = (build.snapshot_metadata(&state), Vec::new());
         let members = &self.store_all::<B>(&mut state)?.facts.members;
         let mut entries = force_new_cluster(self.config.member, members, (last.index, last.term))?;
-        // Its first entry as leader.
+        // Its first entry as leader, and a write that the history it leaves does not have.
         let (index, term) = (entries.last()?.index.next(), Term(last.term.get() + 1));
         entries.push(Entry { index, term, ..Entry::default() });
+        let data = self.new_name().encode_to_vec().into();
+        entries.push(Entry { index: index.next(), term, data, ..Entry::default() });
         let input = StateInput::Committed { entries };
         build.handle_showing(&mut state, (Time::ZERO, time_ms), input, &mut changes);
         Some((self.store_all::<B>(&mut state)?, changes))
+    }
+
+    fn new_name(&self) -> InternalRaftRequest {
+        let member_attributes =
+            Some(Attributes { name: "survivor".into(), client_urls: Vec::new() });
+        let set =
+            ClusterMemberAttrSetRequest { member_id: self.config.member.get(), member_attributes };
+        InternalRaftRequest { cluster_member_attr_set: Some(set.into()), ..<_>::default() }
     }
 
     /// Stores what the state writes, and returns its last view.

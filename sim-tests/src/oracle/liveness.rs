@@ -75,6 +75,8 @@ pub struct Liveness {
     roles: BTreeMap<MemberId, Role>,
     /// Applied index of each member, and its digest if it reported one at that index.
     applied: BTreeMap<MemberId, (u64, Option<u64>)>,
+    /// The entry of the newest member list.
+    listed: u64,
     healed: Option<Healed>,
     /// Calls after the cluster had to work again. `given_up` counts unanswered calls to members of
     /// the quorum; `served` contains the clients that any member answered.
@@ -123,6 +125,13 @@ impl Liveness {
             }
             Observation::Installed { member, metadata } => {
                 self.applied.insert(*member, (metadata.index.0, None));
+            }
+            // A member may be removed before its first start.
+            Observation::Members { index, list, .. } if index.0 >= self.listed => {
+                self.listed = index.0;
+                if let Some(healed) = &mut self.healed {
+                    healed.quorum.retain(|member| list.iter().any(|(id, _)| id == member));
+                }
             }
             Observation::Healed { quorum } => {
                 let deadline = at + self.pace.election_timeout * 10;

@@ -172,8 +172,8 @@ impl Schedule {
             },
         };
         let mut schedule = Self::from(Plan::draw(seed, Shape { nodes, seconds, ..shape }));
-        // A light load must reach the quota, too.
-        schedule.plan.shape.quota_bytes /= 32;
+        // A light load must reach the quota, too. The keys that it keeps must still fit.
+        schedule.plan.shape.quota_bytes /= 8;
         if rng.below(3) > 0 {
             schedule.setup.retain(|setup| !backups::is_part(setup));
         }
