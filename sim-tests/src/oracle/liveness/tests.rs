@@ -71,6 +71,20 @@ fn a_cluster_that_works_again_is_accepted() {
 }
 
 #[test]
+fn member_that_is_removed_before_its_start_is_not_due() {
+    let lists = |index, ids: &[MemberId]| {
+        let list = ids.iter().map(|id| (*id, false)).collect();
+        Observation::Members { member: A, index: LogIndex(index), list }
+    };
+    let after = |later| {
+        let leads = follows(A, Some(A));
+        said(vec![(0, lists(5, &[A, B])), (1, healed()), (2, later), (3, leads), (12, called(1))])
+    };
+    assert_eq!(after(lists(6, &[A])), "fine");
+    assert_ne!(after(lists(4, &[A])), "fine", "an old list says nothing");
+}
+
+#[test]
 fn no_common_leader_in_time_is_found() {
     assert_eq!(
         said(
