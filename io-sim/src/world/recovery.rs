@@ -22,7 +22,7 @@ use super::table::Content;
 /// Timers of the backup in which it must have a base again.
 const TIMERS_MAX: usize = 20;
 
-/// What is left of a member.
+/// The store and configuration of the one member that is left.
 pub(super) struct Survivor {
     pub(super) config: Config,
     pub(super) store: Content,

@@ -1,5 +1,5 @@
-//! What a member's shell sees besides [`Observation`](super::observe::Observation)s: views, what
-//! the two machines tell each other, and the results of locks and elections.
+//! Events in a member's shell besides [`Observation`](super::observe::Observation)s: views,
+//! messages between the two machines, and the results of locks and elections.
 
 use bytes::Bytes;
 use quorate_core::View;

@@ -35,7 +35,7 @@ mod safety;
 
 const NAME: &str = "admin";
 
-/// What a running member has done and heard.
+/// The progress of a running member, and the messages that it has heard.
 #[derive(Debug, Default)]
 struct Running {
     applied: u64,

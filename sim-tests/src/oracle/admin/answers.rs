@@ -26,7 +26,7 @@ pub(super) struct OpenCall {
     pub(super) since: u64,
     /// The leaders that its member has known.
     pub(super) leaders: BTreeSet<Option<MemberId>>,
-    /// What leaders have known of their followers.
+    /// The followers, as leaders have known them.
     pub(super) followers: Vec<Followers>,
     /// Whether its member was low on disk space, and so may have got no entries.
     pub(super) may_be_paused: bool,
