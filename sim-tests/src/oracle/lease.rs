@@ -13,15 +13,16 @@
 //! - *No early end*: an acknowledged renewal counts from the time of its call. An answer does not
 //!   count if the clock of its member, or of a leader, stood still shortly before.
 //! - *Time to find a new leader*: until it is renewed, a lease lasts an election timeout longer
-//!   than it had left at the election.
+//!   than it had left at the election. Only for that long may the deposed leader still renew it.
 //! - *No endless lease*: checked whenever an entry is committed that the leader proposed after the
 //!   lease was due, and at the end of a run, when no client has renewed a lease for a while.
 //!   After a checkpoint, a new leader may only grant what was left then.
 //! - *IDs that are used again*: a late expiry or checkpoint spares the next lease with its ID,
 //!   except under rules without grant indexes.
-//! - *Only the leader*: an expiry enters the log in the term of the leader that proposed it.
+//! - *Only the leader*: an expiry or checkpoint enters the log in the term of the leader that
+//!   proposed it.
 //! - *Time to live*: at most the granted TTL plus the extension, at least what the last
-//!   acknowledged renewal promises, at most what the last possible renewal allows.
+//!   acknowledged renewal promises, at most what the last possible renewal or checkpoint allows.
 //!
 //! [`linear`](super::linear) checks which leases and keys exist, and that a lease and its keys end
 //! in one revision.
@@ -64,8 +65,8 @@ struct Life {
     promised: Option<Time>,
     /// The last time at which a client may have renewed it.
     renewed: Time,
-    /// Time of its newest checkpoint, and what was left then; `None` if it was renewed since.
-    left: Option<(Time, Duration)>,
+    /// Its newest checkpoint; `None` if it was renewed since.
+    checkpoint: Option<Checkpoint>,
     /// The least that a checkpoint ever said was left.
     left_min: Duration,
     /// Time at which its expiry was proposed, if it expired.
@@ -75,6 +76,15 @@ struct Life {
     /// Whether an entry for that earlier lease has shortened it, as the rules allowed.
     is_mistaken: bool,
     is_over: bool,
+}
+
+/// The time that a lease had left, as an entry says.
+#[derive(Clone, Copy, Debug)]
+struct Checkpoint {
+    term: Term,
+    proposed: Time,
+    committed: Time,
+    left: Duration,
 }
 
 /// A call about one lease.
@@ -246,7 +256,7 @@ impl Lease {
         }
         match outcome {
             Outcome::Response(Response::LeaseKeepAlive(answer)) if answer.ttl > 0 => {
-                self.check_renewal(&asked, answer.ttl)
+                self.check_renewal(&asked, answer)
             }
             Outcome::Response(Response::LeaseTimeToLive(answer)) => {
                 self.check_time_to_live(at, &asked, answer)
@@ -255,8 +265,12 @@ impl Lease {
         }
     }
 
-    fn check_renewal(&mut self, asked: &LeaseCall, ttl: i64) -> Result<(), String> {
-        let (lease, LeaseCall { at, life, .. }) = (asked.lease, asked);
+    fn check_renewal(
+        &mut self,
+        asked: &LeaseCall,
+        answer: &pb::LeaseKeepAliveResponse,
+    ) -> Result<(), String> {
+        let (lease, ttl, LeaseCall { at, life, .. }) = (asked.lease, answer.ttl, asked);
         let Some(current) = self.lives.get(&lease) else {
             return Err(format!("lease {lease} was renewed, but was never granted"));
         };
@@ -270,6 +284,18 @@ impl Lease {
         }
         if u64::try_from(ttl) != Ok(granted) {
             return Err(format!("lease {lease} of {granted} s was renewed for {ttl} s"));
+        }
+        let answered_in = answer.header.as_ref().map(|header| Term(header.raft_term));
+        if let (Some(led), Some(newest)) = (asked.of.1, self.leadership)
+            && answered_in == Some(led)
+            && led < newest.term
+            && newest.elected + self.pace.longest(self.pace.election_timeout) < *at
+        {
+            let late = at.since(newest.elected).as_millis();
+            return Err(format!(
+                "lease {lease} was renewed by the leader of term {led}, {late} ms after the next \
+                 election"
+            ));
         }
         self.promise(lease, *at)
     }
@@ -296,77 +322,18 @@ impl Lease {
         Err(format!("lease {lease} of {ttl} s ended {lived} ms after its last renewal's call"))
     }
 
-    fn check_time_to_live(
-        &self,
-        at: Time,
-        asked: &LeaseCall,
-        answer: &pb::LeaseTimeToLiveResponse,
-    ) -> Result<(), String> {
-        let (lease, ttl, granted) = (asked.lease, answer.ttl, answer.granted_ttl);
-        if answer.id != lease {
-            return Err(format!("asked about lease {lease}, answered about {}", answer.id));
-        }
-        if granted == 0 {
-            let is_right = ttl == -1 && answer.keys.is_empty();
-            return is_right
-                .then_some(())
-                .ok_or_else(|| format!("lease {lease} is gone, yet has {ttl} s or keys"));
-        }
-        let Some(life) = self.lives.get(&lease) else {
-            return Err(format!("lease {lease} has {ttl} s left, but was never granted"));
-        };
-        let left = Duration::from_secs(u64::try_from(ttl).unwrap_or(0));
-        let most = life.ttl + self.pace.election_timeout;
-        let is_same = asked.life.is_some_and(|(number, _)| number == life.number);
-        if is_same && left > most {
-            return Err(format!("lease {lease} of {granted} s has {ttl} s left"));
-        }
-        if is_same && !life.is_over {
-            self.check_least(at, asked, life, left)?;
-            self.check_most(at, asked, life, left)?;
-        }
-        Ok(())
-    }
-
-    /// At least the rest of the last acknowledged renewal before the call must be left.
-    fn check_least(
-        &self,
-        at: Time,
-        asked: &LeaseCall,
-        life: &Life,
-        left: Duration,
-    ) -> Result<(), String> {
-        let Some((_, Some(promised))) = asked.life.filter(|_| !life.is_mistaken) else {
-            return Ok(());
-        };
-        let due = (promised + self.pace.shortest(life.ttl)).since(at);
-        if self.pace.shortest(due) < left + Duration::from_secs(1) {
-            return Ok(());
-        }
-        let (lease, left, due) = (asked.lease, left.as_secs(), due.as_millis());
-        Err(format!("lease {lease} has {left} s left, renewed for {due} ms"))
-    }
-
-    /// At most the rest of the last possible renewal may be left.
-    fn check_most(
-        &self,
-        at: Time,
-        asked: &LeaseCall,
-        life: &Life,
-        left: Duration,
-    ) -> Result<(), String> {
-        let since = self.leadership.and_then(|leadership| leadership.since);
-        let (Some(since), false) = (since, self.is_being_renewed(asked.lease)) else {
-            return Ok(());
-        };
-        let last = life.renewed.max(since).max(self.still_at(at, Some(asked.of.0)));
-        let whole = self.pace.longest(life.ttl + self.pace.election_timeout);
-        let most = self.pace.longest((last + whole).since(asked.at));
-        if left <= most {
-            return Ok(());
-        }
-        let (lease, left, most) = (asked.lease, left.as_secs(), most.as_millis());
-        Err(format!("lease {lease} has {left} s left, {most} ms after the last possible renewal"))
+    /// A time, and the most that the leader gave a lease from then on, without its extension.
+    /// `None` if no leader counts the leases' time.
+    fn most_left(&self, life: &Life) -> Option<(Time, Duration)> {
+        let Leadership { term, since, .. } = self.leadership?;
+        let since = since?;
+        // A checkpoint does not move the leader's deadline if it was meant for an earlier lease, or
+        // was on its way when the leader woke from a pause. A renewal would have cleared it.
+        let binds = |it: &Checkpoint| it.term < term || it.proposed >= since;
+        let checkpoint = life.checkpoint.filter(|it| !life.is_mistaken && binds(it));
+        let (last, left) =
+            checkpoint.map_or((life.renewed, life.ttl), |it| (it.committed, it.left));
+        Some((last.max(since), left))
     }
 
     fn is_being_renewed(&self, lease: i64) -> bool {
@@ -397,13 +364,18 @@ impl Lease {
             self.begin(at, grant, entry.index);
         }
         for point in request.lease_checkpoint.iter().flat_map(|it| &it.checkpoints) {
+            self.check_leader(entry.term, id)
+                .map_err(|how| format!("lease {} got a checkpoint {how}", point.id))?;
             let left = u64::try_from(point.remaining_ttl).ok().filter(|left| *left > 0);
             if left.is_some() {
                 self.note_mistaken(point.id, id);
             }
             if let Some(life) = self.lives.get_mut(&point.id) {
-                life.left = left.map(|left| (at, Duration::from_secs(left)));
-                life.left_min = life.left.map_or(life.left_min, |(_, it)| it.min(life.left_min));
+                let proposed = self.proposals.get(&id).map_or(Time::ZERO, |it| it.at);
+                let (term, left) = (entry.term, left.map(Duration::from_secs));
+                life.checkpoint =
+                    left.map(|left| Checkpoint { term, proposed, committed: at, left });
+                life.left_min = left.map_or(life.left_min, |left| left.min(life.left_min));
             }
         }
         if let Some(revoke) = request.lease_revoke.as_ref().filter(|_| is_permitted) {
@@ -438,7 +410,7 @@ impl Lease {
             number: self.numbers,
             promised: None,
             renewed,
-            left: None,
+            checkpoint: None,
             left_min: Duration::from_secs(ttl),
             ended: None,
             granted_again: last.map(|_| index),
@@ -453,17 +425,22 @@ impl Lease {
             return Ok(());
         };
         life.is_over = true;
-        let Some(Proposal { at, role, .. }) = self.proposals.get(&id) else { return Ok(()) };
-        life.ended = Some(*at);
-        if !role.is_leader || role.term != term {
-            let led = if role.is_leader { "led" } else { "did not lead" };
-            let then = role.term;
-            return Err(format!(
-                "lease {lease} expired in term {term} by a member that {led} in term {then}"
-            ));
+        let Some(&Proposal { at, .. }) = self.proposals.get(&id) else { return Ok(()) };
+        life.ended = Some(at);
+        self.check_leader(term, id).map_err(|how| format!("lease {lease} expired {how}"))?;
+        self.check_end(lease, at)?;
+        self.check_extension(lease, term, at)
+    }
+
+    /// Checks that proposal `id`, which entered the log in `term`, is that of this term's leader.
+    fn check_leader(&self, term: Term, id: u64) -> Result<(), String> {
+        match self.proposals.get(&id).map(|proposal| proposal.role) {
+            Some(role) if !role.is_leader || role.term != term => {
+                let led = if role.is_leader { "led" } else { "did not lead" };
+                Err(format!("in term {term} by a member that {led} in term {}", role.term))
+            }
+            _ => Ok(()),
         }
-        self.check_end(lease, *at)?;
-        self.check_extension(lease, term, *at)
     }
 
     /// Checks a lease whose expiry the leader of `term` proposed at `ended`.
@@ -497,17 +474,9 @@ impl Lease {
 
     /// Checks that every lease alive at `at` has been renewed recently enough.
     fn check_living(&self, at: Time, work: Duration) -> Result<(), String> {
-        let Some(since) = self.leadership.and_then(|leadership| leadership.since) else {
-            return Ok(());
-        };
         for (&lease, life) in self.lives.iter().filter(|(_, life)| !life.is_over) {
-            // A checkpoint of an earlier lease does not move the present leader's deadline.
-            let (last, ttl) = match life.left.filter(|_| !life.is_mistaken) {
-                // A renewal would have cleared the checkpoint first.
-                Some((checked, left)) => (checked, left),
-                None => (life.renewed, life.ttl),
-            };
-            let last = last.max(since).max(self.still_at(at, None));
+            let Some((last, ttl)) = self.most_left(life) else { return Ok(()) };
+            let last = last.max(self.still_at(at, None));
             let ends = last + self.pace.longest(ttl + self.pace.election_timeout);
             // An end that an alarm refused is proposed again only after a while.
             let due = (ends + work).max(self.halted.map_or(Time::ZERO, |at| at + WORK));
@@ -588,3 +557,4 @@ impl Observer for Lease {
 
 #[cfg(test)]
 mod tests;
+mod time_to_live;

@@ -10,7 +10,8 @@
 //!   show, are equal to this list at their entry;
 //! - an answered change was made, and the answer shows the resulting members; a change that was
 //!   finally refused is never made; none is made twice;
-//! - a member stops as removed only if it was removed;
+//! - a member stops as removed only if it was removed, and another member knows so: otherwise the
+//!   others may need its vote to find out;
 //! - a member that uses a new configuration from an entry on knows after every crash that the entry
 //!   is committed: a removed member may not exist any more to tell it.
 //!
@@ -51,6 +52,8 @@ pub struct Membership {
     /// The newest snapshot that each member received since its start. The member may have committed
     /// the same entries before.
     received: BTreeMap<MemberId, u64>,
+    /// For each member, over all its restarts: the newest entry that its state has had.
+    reached: BTreeMap<MemberId, u64>,
     asked: BTreeMap<CallId, Request>,
     /// The change of each call, from the time at which it is proposed or forwarded.
     requests: BTreeMap<CallId, RequestId>,
@@ -62,6 +65,13 @@ pub struct Membership {
 
 impl Observer for Membership {
     fn observe(&mut self, _at: Time, seen: &Observation) -> Result<(), Violation> {
+        if let Observation::Applied { member, index, .. }
+        | Observation::Installed { member, metadata: SnapshotMetadata { index, .. } }
+        | Observation::Started { member, stored: SnapshotMetadata { index, .. }, .. } = seen
+        {
+            let reached = self.reached.entry(*member).or_default();
+            *reached = index.0.max(*reached);
+        }
         let checked = match seen {
             Observation::Committed { member, entries } => {
                 self.handed.extend(entries.last().map(|entry| (*member, entry.index.0)));
@@ -269,10 +279,15 @@ impl Membership {
     }
 
     fn check_stop(&self, member: MemberId) -> Result<(), String> {
-        let is_right = self.at(u64::MAX).has_removed(member.0);
-        is_right
-            .then_some(())
-            .ok_or_else(|| format!("member {member} stops as removed, but was not removed"))
+        let is_removed_at = |index| self.at(index).has_removed(member.0);
+        if !is_removed_at(u64::MAX) {
+            return Err(format!("member {member} stops as removed, but was not removed"));
+        }
+        let mut others = self.reached.iter().filter(|(other, _)| **other != member);
+        if !others.any(|(_, index)| is_removed_at(*index)) {
+            return Err(format!("member {member} stops before another one knows of its removal"));
+        }
+        Ok(())
     }
 }
 

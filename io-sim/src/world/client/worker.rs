@@ -12,8 +12,9 @@ use super::{
     CallPurpose, Class, Event, MILLISECOND, Observer, Operation, Outcome, Rng, Shape, World,
 };
 use crate::world::auth_admin::user_name;
+use crate::world::driver::Phase;
 use crate::world::node::Build;
-use crate::world::plan::ClientCall;
+use crate::world::plan::{ClientCall, Setup};
 
 /// Maximum number of retries of a refused call.
 pub(crate) const TRIES_MAX: u32 = 3;
@@ -357,8 +358,9 @@ impl<B: Build, O: Observer> World<B, O> {
     pub(super) fn lease_concluded(&mut self, client: usize, outcome: &Outcome) {
         let Some(number) = self.clients.lease_client_of(client) else { return };
         let next = self.next_node(self.clients.lease_clients[number].node);
+        let moves_on = self.phase == Phase::Faults && self.setup.contains(&Setup::RoundRobin {});
         let lease_client = &mut self.clients.lease_clients[number];
-        if !lease_client.learn(outcome) {
+        if !lease_client.learn(outcome) || moves_on {
             lease_client.node = next;
         }
     }

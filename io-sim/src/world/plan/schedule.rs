@@ -68,6 +68,8 @@ worded_enum! {
             /// The member.
             node,
         }
+        /// Lease clients call the members in turn, as etcd's Go client does, not one until it fails.
+        RoundRobin "round-robin" {}
         /// Members write a continuous backup.
         Backup "backup" {
             /// Its retention, in seconds.
@@ -204,8 +206,13 @@ impl Schedule {
         let looks_often =
             setup.iter().any(|it| matches!(it, Setup::Backup { retention: ..60, .. }));
         setup.extend((looks_often && rng.below(3) == 0).then_some(Setup::BucketLoss { at }));
-        let others = [(3, Setup::WrongRequests {}), (12, Setup::Recorded {})];
-        let others = others.into_iter().chain([(8, Setup::StandsFirst { node })]);
+        let others = [
+            (3, Setup::WrongRequests {}),
+            (12, Setup::Recorded {}),
+            (8, Setup::StandsFirst { node }),
+            (2, Setup::RoundRobin {}),
+        ]
+        .into_iter();
         setup.extend(others.filter(|(one_in, _)| rng.below(*one_in) == 0).map(|(_, it)| it));
     }
 

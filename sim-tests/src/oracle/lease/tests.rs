@@ -321,21 +321,63 @@ fn revoke_without_permission_does_not_end_a_lease() {
     assert_eq!(run.finish(5_000), "fine");
 }
 
+fn checkpoint_of_3_s(entry: &mut pb::InternalRaftRequest) {
+    let checkpoints = vec![pb::LeaseCheckpoint { id: LEASE, remaining_ttl: 3 }];
+    entry.lease_checkpoint = Some(pb::LeaseCheckpointRequest { checkpoints }.into());
+}
+
 #[test]
 fn a_new_leader_grants_what_a_checkpoint_left() {
-    let said = |ms| {
+    let said = |shown, ms| {
         let mut run = Run::new(0);
-        let checkpoints = vec![pb::LeaseCheckpoint { id: LEASE, remaining_ttl: 3 }];
-        let request = pb::LeaseCheckpointRequest { checkpoints };
-        run.commit(6_000, RequestId(110), None, |it| it.lease_checkpoint = Some(request.into()));
+        run.commit(6_000, RequestId(110), None, checkpoint_of_3_s);
         run.lead(6_500, OTHER, 3);
         let index = LogIndex(run.entries);
         run.see(7_000, &Observation::Applied { member: OTHER, index, digest: 0 });
+        run.look(7_500, shown);
         run.finish(ms)
     };
-    assert_eq!(said(12_900), "fine");
-    let expected = "lease 7 of 3 s lives 7000 ms after the last possible renewal";
-    assert_eq!(said(14_000), expected);
+    assert_eq!(said(3, 12_900), "fine");
+    assert_eq!(said(3, 14_000), "lease 7 of 3 s lives 7000 ms after the last possible renewal");
+    assert_eq!(said(9, 8_000), "lease 7 has 9 s left, 3500 ms after the last possible renewal");
+}
+
+#[test]
+fn a_checkpoint_from_before_a_pause_does_not_bind_the_leader() {
+    let said = |resumed| {
+        let mut run = Run::new(0);
+        run.see(resumed, &Observation::Resumed { member: LEADER });
+        run.commit(6_000, RequestId(110), None, checkpoint_of_3_s);
+        run.look(7_500, 9);
+        run.finish(8_000)
+    };
+    assert_eq!(said(6_002), "fine");
+    assert_eq!(said(5_900), "lease 7 has 9 s left, 2505 ms after the last possible renewal");
+}
+
+#[test]
+fn a_deposed_leader_may_renew_only_while_the_extension_covers_it() {
+    let said = |ms, raft_term| {
+        let mut run = Run::new(0);
+        run.lead(3_000, OTHER, 3);
+        let call = run.call(ms, Request::LeaseKeepAlive(pb::LeaseKeepAliveRequest { id: LEASE }));
+        let header = Some(pb::ResponseHeader { raft_term, ..Default::default() });
+        let answer = pb::LeaseKeepAliveResponse { header, id: LEASE, ttl: 10 };
+        run.answer(5_000, call, Outcome::Response(Response::LeaseKeepAlive(answer)));
+        run.finish(6_000)
+    };
+    assert_eq!([said(3_900, 2), said(4_500, 3)], ["fine", "fine"]);
+    let expected = "lease 7 was renewed by the leader of term 2, 1500 ms after the next election";
+    assert_eq!(said(4_500, 2), expected);
+}
+
+#[test]
+fn a_checkpoint_of_a_deposed_leader_is_found() {
+    let mut run = Run::new(0);
+    run.lead(6_000, OTHER, 3);
+    run.commit_in(3, 6_500, RequestId(110), None, checkpoint_of_3_s);
+    let expected = "lease 7 got a checkpoint in term 3 by a member that led in term 2";
+    assert_eq!(run.finish(7_000), expected);
 }
 
 #[test]

@@ -62,6 +62,10 @@ fn added(ids: &[(u64, bool)]) -> Outcome {
     Outcome::Response(Response::MemberAdd(pb::MemberAddResponse { members, ..Default::default() }))
 }
 
+fn applied(member: u64, index: u64) -> Observation {
+    Observation::Applied { member: MemberId(member), index: LogIndex(index), digest: 0 }
+}
+
 /// The oracle's verdict on these events after the log.
 fn said(seen: &[Observation]) -> String {
     let mut oracle = Membership::default();
@@ -80,6 +84,7 @@ fn membership_that_follows_the_log_is_accepted() {
         members(3, &[(1, false), (2, false), (3, true)]),
         conf_state(4, &[1, 2, 3], &[]),
         conf_state(9, &[2, 3], &[]),
+        applied(2, 9),
         stop,
     ];
     assert_eq!(said(&seen), "");
@@ -171,6 +176,13 @@ fn a_change_that_is_made_twice_is_found() {
 fn stopping_without_being_removed_is_found() {
     let stop = Observation::Stopped { member: MemberId(2), why: Stop::Removed };
     assert_eq!(said(&[stop]), "member 2 stops as removed, but was not removed");
+}
+
+#[test]
+fn stopping_before_another_member_knows_is_found() {
+    let stop = Observation::Stopped { member: MemberId(1), why: Stop::Removed };
+    let expected = "member 1 stops before another one knows of its removal";
+    assert_eq!(said(&[applied(1, 9), applied(2, 4), stop]), expected);
 }
 
 #[test]

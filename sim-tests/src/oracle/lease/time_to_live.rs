@@ -1,0 +1,81 @@
+//! Checks the time that a member says is left of a lease.
+
+use quorate_core::time::{Duration, Time};
+use quorate_proto::etcdserverpb as pb;
+
+use super::{Lease, LeaseCall, Life};
+
+impl Lease {
+    pub(super) fn check_time_to_live(
+        &self,
+        at: Time,
+        asked: &LeaseCall,
+        answer: &pb::LeaseTimeToLiveResponse,
+    ) -> Result<(), String> {
+        let (lease, ttl, granted) = (asked.lease, answer.ttl, answer.granted_ttl);
+        if answer.id != lease {
+            return Err(format!("asked about lease {lease}, answered about {}", answer.id));
+        }
+        if granted == 0 {
+            let is_right = ttl == -1 && answer.keys.is_empty();
+            return is_right
+                .then_some(())
+                .ok_or_else(|| format!("lease {lease} is gone, yet has {ttl} s or keys"));
+        }
+        let Some(life) = self.lives.get(&lease) else {
+            return Err(format!("lease {lease} has {ttl} s left, but was never granted"));
+        };
+        let left = Duration::from_secs(u64::try_from(ttl).unwrap_or(0));
+        let most = life.ttl + self.pace.election_timeout;
+        let is_same = asked.life.is_some_and(|(number, _)| number == life.number);
+        if is_same && left > most {
+            return Err(format!("lease {lease} of {granted} s has {ttl} s left"));
+        }
+        if is_same && !life.is_over {
+            self.check_least(at, asked, life, left)?;
+            self.check_most(at, asked, life, left)?;
+        }
+        Ok(())
+    }
+
+    /// At least the rest of the last acknowledged renewal before the call must be left.
+    fn check_least(
+        &self,
+        at: Time,
+        asked: &LeaseCall,
+        life: &Life,
+        left: Duration,
+    ) -> Result<(), String> {
+        let Some((_, Some(promised))) = asked.life.filter(|_| !life.is_mistaken) else {
+            return Ok(());
+        };
+        let due = (promised + self.pace.shortest(life.ttl)).since(at);
+        if self.pace.shortest(due) < left + Duration::from_secs(1) {
+            return Ok(());
+        }
+        let (lease, left, due) = (asked.lease, left.as_secs(), due.as_millis());
+        Err(format!("lease {lease} has {left} s left, renewed for {due} ms"))
+    }
+
+    /// At most the rest of the last possible renewal, or of a checkpoint, may be left.
+    fn check_most(
+        &self,
+        at: Time,
+        asked: &LeaseCall,
+        life: &Life,
+        left: Duration,
+    ) -> Result<(), String> {
+        let (Some((last, ttl)), false) = (self.most_left(life), self.is_being_renewed(asked.lease))
+        else {
+            return Ok(());
+        };
+        let last = last.max(self.still_at(at, Some(asked.of.0)));
+        let whole = self.pace.longest(ttl + self.pace.election_timeout);
+        let most = self.pace.longest((last + whole).since(asked.at));
+        if left <= most {
+            return Ok(());
+        }
+        let (lease, left, most) = (asked.lease, left.as_secs(), most.as_millis());
+        Err(format!("lease {lease} has {left} s left, {most} ms after the last possible renewal"))
+    }
+}
