@@ -78,6 +78,16 @@ struct Life {
     is_over: bool,
 }
 
+impl Life {
+    /// A time, and the most that was left then. Only a checkpoint that `counts` shortens it.
+    fn most_left(&self, counts: impl Fn(&Checkpoint) -> bool) -> (Time, Duration) {
+        // A renewal would have cleared the checkpoint first. One of an earlier lease does not move
+        // the present leader's deadline.
+        let checkpoint = self.checkpoint.filter(|it| !self.is_mistaken && counts(it));
+        checkpoint.map_or((self.renewed, self.ttl), |it| (it.committed, it.left))
+    }
+}
+
 /// The time that a lease had left, as an entry says.
 #[derive(Clone, Copy, Debug)]
 struct Checkpoint {
@@ -322,20 +332,6 @@ impl Lease {
         Err(format!("lease {lease} of {ttl} s ended {lived} ms after its last renewal's call"))
     }
 
-    /// A time, and the most that the leader gave a lease from then on, without its extension.
-    /// `None` if no leader counts the leases' time.
-    fn most_left(&self, life: &Life) -> Option<(Time, Duration)> {
-        let Leadership { term, since, .. } = self.leadership?;
-        let since = since?;
-        // A checkpoint does not move the leader's deadline if it was meant for an earlier lease, or
-        // was on its way when the leader woke from a pause. A renewal would have cleared it.
-        let binds = |it: &Checkpoint| it.term < term || it.proposed >= since;
-        let checkpoint = life.checkpoint.filter(|it| !life.is_mistaken && binds(it));
-        let (last, left) =
-            checkpoint.map_or((life.renewed, life.ttl), |it| (it.committed, it.left));
-        Some((last.max(since), left))
-    }
-
     fn is_being_renewed(&self, lease: i64) -> bool {
         self.asked.values().any(|asked| asked.renews && asked.lease == lease)
     }
@@ -474,9 +470,12 @@ impl Lease {
 
     /// Checks that every lease alive at `at` has been renewed recently enough.
     fn check_living(&self, at: Time, work: Duration) -> Result<(), String> {
+        let Some(since) = self.leadership.and_then(|leadership| leadership.since) else {
+            return Ok(());
+        };
         for (&lease, life) in self.lives.iter().filter(|(_, life)| !life.is_over) {
-            let Some((last, ttl)) = self.most_left(life) else { return Ok(()) };
-            let last = last.max(self.still_at(at, None));
+            let (last, ttl) = life.most_left(|_| true);
+            let last = last.max(since).max(self.still_at(at, None));
             let ends = last + self.pace.longest(ttl + self.pace.election_timeout);
             // An end that an alarm refused is proposed again only after a while.
             let due = (ends + work).max(self.halted.map_or(Time::ZERO, |at| at + WORK));

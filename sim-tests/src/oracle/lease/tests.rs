@@ -343,16 +343,18 @@ fn a_new_leader_grants_what_a_checkpoint_left() {
 }
 
 #[test]
-fn a_checkpoint_from_before_a_pause_does_not_bind_the_leader() {
-    let said = |resumed| {
+fn a_checkpoint_from_before_a_pause_limits_the_life_but_not_the_time_shown() {
+    let said = |resumed, ms| {
         let mut run = Run::new(0);
         run.see(resumed, &Observation::Resumed { member: LEADER });
         run.commit(6_000, RequestId(110), None, checkpoint_of_3_s);
         run.look(7_500, 9);
-        run.finish(8_000)
+        run.finish(ms)
     };
-    assert_eq!(said(6_002), "fine");
-    assert_eq!(said(5_900), "lease 7 has 9 s left, 2505 ms after the last possible renewal");
+    assert_eq!(said(6_002, 8_000), "fine");
+    let expected = "lease 7 of 3 s lives 6995 ms after the last possible renewal";
+    assert_eq!(said(6_002, 13_000), expected);
+    assert_eq!(said(5_900, 8_000), "lease 7 has 9 s left, 2505 ms after the last possible renewal");
 }
 
 #[test]

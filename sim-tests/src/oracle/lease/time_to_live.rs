@@ -3,7 +3,7 @@
 use quorate_core::time::{Duration, Time};
 use quorate_proto::etcdserverpb as pb;
 
-use super::{Lease, LeaseCall, Life};
+use super::{Leadership, Lease, LeaseCall, Life};
 
 impl Lease {
     pub(super) fn check_time_to_live(
@@ -65,11 +65,11 @@ impl Lease {
         life: &Life,
         left: Duration,
     ) -> Result<(), String> {
-        let (Some((last, ttl)), false) = (self.most_left(life), self.is_being_renewed(asked.lease))
-        else {
-            return Ok(());
-        };
-        let last = last.max(self.still_at(at, Some(asked.of.0)));
+        let leadership = self.leadership.filter(|_| !self.is_being_renewed(asked.lease));
+        let Some(Leadership { term, since: Some(since), .. }) = leadership else { return Ok(()) };
+        // A leader that wakes from a pause counts anew, without checkpoints that are on their way.
+        let (last, ttl) = life.most_left(|it| it.term < term || it.proposed >= since);
+        let last = last.max(since).max(self.still_at(at, Some(asked.of.0)));
         let whole = self.pace.longest(ttl + self.pace.election_timeout);
         let most = self.pace.longest((last + whole).since(asked.at));
         if left <= most {
