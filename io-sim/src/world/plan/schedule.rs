@@ -68,7 +68,7 @@ worded_enum! {
             /// The member.
             node,
         }
-        /// Lease clients call the members in turn, as etcd's Go client does, not one until it fails.
+        /// Lease clients call the members in turn, as etcd's Go client does.
         RoundRobin "round-robin" {}
         /// Members write a continuous backup.
         Backup "backup" {
