@@ -113,7 +113,10 @@ impl Durability {
             return Err(format!("member {member} had {had} on disk, found {has}"));
         }
         let end = found.entries.last().map_or(found.metadata.index.0, |entry| entry.index.0);
-        let is_overwritten = found.entries.last().is_some_and(|entry| kept.is_writing(entry));
+        let is_overwritten = match found.entries.last() {
+            Some(entry) => kept.is_writing(entry),
+            None => kept.is_writing_conflicting(&found.metadata),
+        };
         if end < log.last() && !is_overwritten {
             let had = log.last();
             return Err(format!("member {member} had entries up to {had} on disk, found {end}"));

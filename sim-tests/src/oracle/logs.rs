@@ -127,6 +127,14 @@ impl Log {
         self.pending.iter().any(|batch| batch.entries.contains(&place(entry)))
     }
 
+    /// Whether this snapshot is being written, and the durable log has another entry at its index.
+    /// The entries after that one were never committed.
+    pub(super) fn is_writing_conflicting(&self, snapshot: &SnapshotMetadata) -> bool {
+        let mut written = self.pending.iter().filter_map(|batch| batch.snapshot.as_ref());
+        written.any(|it| (it.index, it.term) == (snapshot.index, snapshot.term))
+            && !self.durable.has(snapshot.index.0, snapshot.term.0)
+    }
+
     fn persisted(&mut self, number: u64) {
         while let Some(batch) = self.pending.pop_front_if(|batch| batch.number <= number) {
             self.hard_state = batch.hard_state.unwrap_or(self.hard_state);

@@ -99,6 +99,31 @@ fn older_entries_may_replace_newer_ones_if_they_were_on_their_way() {
 }
 
 #[test]
+fn snapshot_on_its_way_may_shorten_only_a_conflicting_log() {
+    let restart = |term, is_written: bool| {
+        let stored =
+            SnapshotMetadata { index: LogIndex(1), term: Term(term), ..Default::default() };
+        let (member, snapshot) = (A, is_written.then(|| stored.clone()));
+        let log =
+            LogContents { metadata: stored.clone(), hard_state: state(3, 1), entries: vec![] };
+        right_then(vec![
+            Observation::Persisting {
+                member,
+                number: 3,
+                hard_state: None,
+                entries: vec![],
+                snapshot,
+            },
+            Observation::Started { member, boot: 0, log, stored },
+        ])
+    };
+    let short = "member 1 had entries up to 2 on disk, found 1";
+    assert_eq!(restart(3, true), "fine");
+    assert_eq!(restart(2, true), short);
+    assert_eq!(restart(3, false), short);
+}
+
+#[test]
 fn lost_entries_are_found() {
     assert_eq!(
         right_then(vec![started(state(2, 3), vec![entry(1, 2)], 0)]),
