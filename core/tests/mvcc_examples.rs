@@ -289,6 +289,34 @@ fn a_tombstone_survives_compaction_at_its_own_revision_only() {
     assert_eq!(kv_store.rows(), ["3.0", "4.0", "5.0", "6.0", "8.0"]);
 }
 
+/// A transaction can change a key twice, and a watch from the compacted revision needs both.
+#[test]
+fn compaction_keeps_all_changes_at_its_revision_and_their_hash() {
+    for (changes, rows) in
+        [(".p", &["3.0t", "3.1"][..]), ("p.", &["3.0", "3.1t"]), (".p.", &["3.0t", "3.1", "3.2t"])]
+    {
+        let mut kv_store = KvStore::new();
+        kv_store.put("a", "1");
+        kv_store.mutate(|writer| {
+            for change in changes.chars() {
+                if change == 'p' {
+                    writer.put(&bytes("a"), &bytes("2"), LeaseId(0));
+                } else {
+                    writer.delete_range(&KeyRange::From(bytes("a")));
+                }
+            }
+        });
+        kv_store.compact(3);
+        let before = hash(&kv_store, 0).unwrap();
+        kv_store.reopen();
+        assert_eq!(kv_store.rows(), rows);
+        assert_eq!(hash(&kv_store, 0), Ok(before), "{changes}");
+        // etcd keeps only the last change, and hashes no tombstone.
+        let empty = hash(&KvStore::new(), 0).unwrap();
+        assert_eq!(before.0 == empty.0, changes.ends_with('.'), "{changes}");
+    }
+}
+
 #[test]
 fn a_compaction_goes_on_after_a_restart() {
     let mut kv_store = KvStore::new();

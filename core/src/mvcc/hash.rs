@@ -2,7 +2,7 @@
 //!
 //! CRC-32C over the table's name and then every record up to a revision, key and value. Records at
 //! or below the compacted revision count only if reads still need them, so that the progress of
-//! compaction does not matter; a tombstone exactly there never counts.
+//! compaction does not matter; a tombstone exactly there never counts, nor does a put that it ends.
 
 use core::ops::ControlFlow;
 
@@ -140,7 +140,7 @@ impl HashWalk {
         if row.at.main <= compacted && !self.is_needed(row, stored)? && self.needs_any()? {
             return Ok(());
         }
-        if row.at.main == compacted && row.is_tombstone {
+        if row.at.main == compacted && (row.is_tombstone || self.is_replaced(row, stored)?) {
             return Ok(());
         }
         self.digest.update(&row.at.to_array());
@@ -149,6 +149,12 @@ impl HashWalk {
         }
         self.digest.update(stored);
         Ok(())
+    }
+
+    /// Whether the record's key changed again in the same revision. etcd's compaction removes it.
+    fn is_replaced(&self, row: RowKey, stored: &Bytes) -> Result<bool, StorageFault> {
+        let last = self.view.index.as_of(record::load_key(stored)?, row.at.main);
+        Ok(last.is_some_and(|version| version.at != row.at))
     }
 
     fn is_needed(&mut self, row: RowKey, stored: &Bytes) -> Result<bool, StorageFault> {

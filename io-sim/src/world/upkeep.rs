@@ -155,12 +155,10 @@ pub(super) fn records_until(content: &Content, revision: i64) -> Vec<(RowKey, By
     records
 }
 
-/// The first of the records up to a revision that no read from there on needs: of each key the
-/// newest is needed, unless that deletes the key at an earlier revision.
+/// The first of the records up to a revision that no read or watch from there on needs. Watches
+/// need all of that revision; reads need the newest of each key, unless that deletes it.
 pub fn superfluous(revision: i64, records: &[(RowKey, Bytes)]) -> Option<&(RowKey, Bytes)> {
     let newest: BTreeMap<&Bytes, RowKey> = records.iter().map(|(row, key)| (key, *row)).collect();
-    records.iter().find(|(row, key)| {
-        let is_deleted = row.is_tombstone && row.at.main < revision;
-        newest[key] != *row || is_deleted
-    })
+    let mut older = records.iter().filter(|(row, _)| row.at.main < revision);
+    older.find(|(row, key)| newest[key] != *row || row.is_tombstone)
 }

@@ -6,8 +6,8 @@
 //! ```
 //!
 //! The answer promises that the member's store holds only what reads from the compacted revision on
-//! need, even after a crash: of each key the newest record up to there, unless that deletes the key
-//! at an earlier revision.
+//! need, even after a crash: the records of that revision, and of each other key the newest record
+//! before it, unless that deletes the key.
 //!
 //! Automatic compaction may only reach a revision that existed before its period began. A put whose
 //! client called later created a newer one.
@@ -132,6 +132,7 @@ mod tests {
     #[test]
     fn records_that_reads_need_may_remain() {
         assert_eq!(said(&[("a", 4, false), ("b", 5, true), ("c", 5, false)]), None);
+        assert_eq!(said(&[("a", 5, false), ("a", 5, true)]), None);
     }
 
     #[test]

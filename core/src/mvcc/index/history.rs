@@ -123,14 +123,16 @@ impl History {
     }
 
     /// The part that a compaction to `compacted` keeps. Reads at that revision need the newest
-    /// version as of then. A tombstone is only needed if it is exactly at `compacted`: watches that
-    /// start there must see it.
+    /// version as of then. Watches that start there need all changes exactly at `compacted`,
+    /// tombstones too.
     pub(super) fn remains(&self, compacted: i64) -> Retained {
         let Some(decisive) = self.as_of(compacted) else { return Retained::All };
         if !decisive.is_live() && decisive.at.main == compacted {
             crate::probe!("compaction at the revision of a deletion");
         }
-        let keep = if decisive.is_live() || decisive.at.main == compacted {
+        let keep = if decisive.at.main == compacted {
+            RevisionKey::first_of(compacted)
+        } else if decisive.is_live() {
             decisive.at
         } else if decisive.at == self.newest.at {
             return Retained::None;
