@@ -394,6 +394,21 @@ fn a_leader_that_runs_etcd_is_never_asked_for_a_snapshot() {
     assert!(has_asked(&net));
 }
 
+#[test]
+fn pending_snapshot_request_is_not_sent_to_a_new_etcd_leader() {
+    for kind in [raftpb::MessageType::MsgApp, raftpb::MessageType::MsgHeartbeat] {
+        let (mut net, leader, ours, of_etcd) = beside_etcd(false);
+        net.handle(ours, ReplicaInput::WantSnapshot);
+        let term = net.member(ours).role.term.get() + 1;
+        let (r#type, from, to) = (kind as i32, of_etcd, ours);
+        let message = Box::new(raftpb::Message { r#type, from, to, term, ..Default::default() });
+        net.handle(ours, ReplicaInput::Peer { from: MemberId(from), message });
+        net.persist(ours, 1);
+        let sent = net.letters.iter().map(|it| (it.to, it.message.request_snapshot != 0));
+        assert_eq!(sent.collect::<Vec<_>>(), [(leader, true), (of_etcd, false)], "{kind:?}");
+    }
+}
+
 /// The log does not say by which rules its first entries were applied. That it is etcd's is known
 /// even if the store lost what says so.
 #[test]

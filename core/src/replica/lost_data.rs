@@ -62,6 +62,11 @@ impl Replica {
             self.handle_request(from, message);
             return true;
         }
+        // The crate would answer a new leader with the request that was meant for the last one.
+        let leads = matches!(message.r#type(), MessageType::MsgApp | MessageType::MsgHeartbeat);
+        if leads && self.runs_etcd(from) {
+            self.node.forget_snapshot_request();
+        }
         self.node.note_served(from, message);
         if self.node.note_old_copy(from, message) {
             let how = Misbehaviour::MissingEntries;
