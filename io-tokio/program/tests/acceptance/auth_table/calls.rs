@@ -7,7 +7,7 @@ use quorate_proto::etcdserverpb::{self as pb, alarm_request::AlarmAction, reques
 use quorate_proto::{v3electionpb as election, v3lockpb as lock};
 use tonic::Status;
 
-use crate::support::reference_etcd::level_spaces;
+use crate::support::reference_etcd::{level_spaces, level_version};
 
 use super::{CallResult, Side};
 
@@ -303,7 +303,7 @@ impl Side {
                 let path = "/etcdserverpb.Maintenance/Status";
                 let told = self.unary::<pb::StatusResponse>(who, path, &pb::StatusRequest {})?;
                 let errors: Vec<_> = told.errors.iter().map(|error| level_spaces(error)).collect();
-                Ok(format!("{} {errors:?}", told.version))
+                Ok(format!("{} {errors:?}", level_version(&told.version)))
             }
             ["defrag"] => {
                 let request = pb::DefragmentRequest {};

@@ -11,7 +11,7 @@ use quorate_proto::mvccpb::{Event, KeyValue};
 
 use super::call::{Answer, Call, Method, Reply};
 use super::streams::{Received, WatchName, at};
-use crate::support::reference_etcd::level_spaces;
+use crate::support::reference_etcd::{level_spaces, level_version};
 
 /// Answers for which etcd itself has no order or no fixed value, and the reason. Everything else is
 /// compared unchanged.
@@ -27,6 +27,7 @@ pub(crate) const LEVELLED: &[(&str, &str)] = &[
     ("the same of a stream that is told very much", "whoever falls behind is told from history"),
     ("hashes left by compactions before a restart", "there again if replay compacts once more"),
     ("spaces in the words of an alarm", "Go's protobuf doubles them in some of its builds"),
+    ("patch number of the version", "etcd may be a later patch release"),
     ("sizes of the store, addresses of members", "not the same file, not the same port"),
 ];
 
@@ -80,6 +81,7 @@ fn level_status(reply: &mut pb::StatusResponse) {
     reply.raft_index = reply.raft_index.min(1);
     reply.db_size = reply.db_size.min(1);
     reply.db_size_in_use = reply.db_size_in_use.min(1);
+    reply.version = level_version(&reply.version).to_owned();
     for error in &mut reply.errors {
         *error = level_spaces(error);
     }

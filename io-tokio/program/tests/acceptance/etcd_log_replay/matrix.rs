@@ -14,7 +14,7 @@ use tonic::client::Grpc;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-use crate::support::{Cluster, api};
+use crate::support::{Cluster, api, reference_etcd};
 
 /// etcd's flags: deep transactions are allowed, and no entry leaves the log.
 pub(super) const FLAGS: [&str; 3] =
@@ -58,11 +58,16 @@ fn or_absent(choices: Choices) -> Choices {
     [vec![Vec::new()], choices].concat()
 }
 
-/// Fields that etcd ignores and keeps: all known numbers with a wrong wire type, a number that
-/// Quorate uses, and deeply nested groups.
+/// Fields that etcd 3.7 ignores and keeps: unknown ones, and known numbers with a wrong wire type.
 fn ignored() -> Vec<u8> {
-    let mut all = number(10_000, 1);
+    let mut all = unknown();
     (1..=13).for_each(|number| encoding::fixed32::encode(number, &1, &mut all));
+    all
+}
+
+/// Fields that no etcd knows: a number that Quorate uses, and deeply nested groups.
+fn unknown() -> Vec<u8> {
+    let mut all = number(10_000, 1);
     for kind in [WireType::StartGroup, WireType::EndGroup] {
         (0..120).for_each(|_| encode_key(15, kind, &mut all));
     }
@@ -262,7 +267,10 @@ impl Client {
 
 /// Sends the first member two writes whose entries the protobuf library refuses.
 pub(crate) fn write_unusually(cluster: &Cluster) {
-    let calls = vec![("KV/Put", [field(1, "a"), ignored()].concat()), ("KV/Txn", nested(200))];
+    // etcd 3.6 refuses a wrong wire type, so its log never has one.
+    let takes_wrong_types = reference_etcd::is_new_enough(&cluster.members[0].program);
+    let extra = if takes_wrong_types { ignored() } else { unknown() };
+    let calls = vec![("KV/Put", [field(1, "a"), extra].concat()), ("KV/Txn", nested(200))];
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.expect("a runtime").block_on(async {
         let client = Client { channel: api::channel(cluster.members[0].client), token: None };

@@ -23,7 +23,8 @@ pub(crate) fn find() -> PathBuf {
     found.unwrap_or_else(|| missing("no etcd 3.7 or later: .ci/clients builds it"))
 }
 
-fn is_new_enough(program: &Path) -> bool {
+/// Whether this program is etcd 3.7 or later.
+pub(crate) fn is_new_enough(program: &Path) -> bool {
     let Ok(output) = Command::new(program).arg("--version").output() else { return false };
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let version = text.lines().find_map(|line| line.strip_prefix("etcd Version: "));
@@ -49,6 +50,11 @@ pub(crate) fn start_both(etcd: &Path, flags: &[String]) -> [Cluster; 2] {
 /// the build.
 pub(crate) fn level_spaces(text: &str) -> String {
     text.replace("  ", " ")
+}
+
+/// Removes the patch number of a version: the reference etcd may be a later patch release.
+pub(crate) fn level_version(version: &str) -> &str {
+    version.trim_end_matches(|it: char| it.is_ascii_digit())
 }
 
 /// Kills both servers as in a power failure, and starts them again.
