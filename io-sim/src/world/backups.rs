@@ -30,6 +30,8 @@ const EPOCH_MS: u64 = 1_800_000_000_000;
 const HOUR_MS: i64 = 3_600_000;
 /// Time after the last fault in which a leader has listed the bucket, also after a pause.
 const SEARCH_FOR_LOSS: u64 = 30 * SECOND;
+/// The most that a job and its answer are each delayed beyond a millisecond, without a fault.
+const DELAY_MAX: u64 = 10 * MILLISECOND;
 /// The bucket counts as one more disk.
 const PLACE: u64 = 1 << 32;
 
@@ -63,6 +65,8 @@ pub(super) struct Backups {
     loss_found_by: u64,
     /// The member that began a base last while there were faults, as it was then.
     survivor: Option<Survivor>,
+    /// The size of the largest store of which a base was begun.
+    base_bytes_max: u64,
     /// Chances for each job: to fail, to lose its answer, to take seconds.
     chances: [u32; 3],
 }
@@ -116,6 +120,7 @@ impl Backups {
             loss_at,
             loss_found_by,
             survivor,
+            base_bytes_max: 0,
             chances,
         };
         for setup in setup {
@@ -143,6 +148,12 @@ impl Backups {
 
     pub(super) fn is_on(&self) -> bool {
         self.settings.is_some()
+    }
+
+    /// The longest that a base takes without faults. With tiny parts this can be minutes.
+    pub(super) fn base_time_max(&self) -> u64 {
+        let parts = self.settings.map_or(0, |it| self.base_bytes_max / it.segment_bytes.max(1));
+        parts * 2 * (MILLISECOND + DELAY_MAX)
     }
 
     fn answer(&mut self, now: u64) -> Answer {
@@ -202,7 +213,7 @@ impl<B: Build, O: Observer> World<B, O> {
     fn draw_delay(&mut self) -> u64 {
         let Backups { rng, chances: [_, _, is_slow], .. } = &mut self.backups;
         let is_slow = self.phase == Phase::Faults && rng.hits(*is_slow);
-        MILLISECOND + rng.below(if is_slow { 3 * SECOND } else { 10 * MILLISECOND })
+        MILLISECOND + rng.below(if is_slow { 3 * SECOND } else { DELAY_MAX })
     }
 
     fn run_job(&mut self, node: usize, job: Job) -> Done {
@@ -256,6 +267,8 @@ impl<B: Build, O: Observer> World<B, O> {
                 }
                 (Output::TakeSnapshot, Some(view)) => {
                     running.machine.handle(local, Input::Snapshot(view));
+                    let bytes = self.nodes[node].store.snapshot().bytes();
+                    self.backups.base_bytes_max = self.backups.base_bytes_max.max(bytes);
                     if let Some(timeline) = running.leads.filter(|_| self.phase == Phase::Faults) {
                         let member = &self.nodes[node];
                         let (config, store) = (member.config.clone(), member.store.snapshot());

@@ -172,6 +172,7 @@ impl<B: Build, O: Observer> World<B, O> {
                 Err(_) => {}
             },
             Phase::Resting(until) if now < until && self.has_leases() => {}
+            Phase::Resting(until) if self.awaits_backup(until + liveness_checks::TIMEOUT) => {}
             // The last leases end now: wait until all members have applied that.
             Phase::Resting(until) => match self.check_at_rest() {
                 Ok(()) => self.conclude_all(),
@@ -184,6 +185,12 @@ impl<B: Build, O: Observer> World<B, O> {
             Phase::Faults | Phase::Done => return,
         }
         self.queue.push(now + LOOK_EVERY, Class::Fault, Event::Look);
+    }
+
+    /// Whether a backup lags, and may: until `due`, and then for the time of one base.
+    fn awaits_backup(&self, due: u64) -> bool {
+        self.now() < due + self.backups.base_time_max()
+            && self.inside().any(|node| self.check_backed_up(node).is_err())
     }
 
     fn check_at_rest(&mut self) -> Result<(), String> {

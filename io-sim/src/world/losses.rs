@@ -118,7 +118,6 @@ impl<B: Build, O: Observer> World<B, O> {
         if !self.may_lose(node) || !self.nodes[node].is_up() {
             return false;
         }
-        self.nodes[node].damages += 1;
         let upto = self.nodes[node].applied.0;
         self.nodes[node].applied = (LogIndex(0), 0);
         self.loss = Some(Loss { node, upto, is_log_lost: false });
@@ -133,7 +132,7 @@ impl<B: Build, O: Observer> World<B, O> {
         let is_alone = |members: &[pb::Member]| {
             members.iter().all(|it| it.is_learner || it.id == member.id().get())
         };
-        member.damages > REPAIRS_MAX
+        member.repairs >= REPAIRS_MAX
             || is_alone(&member.known)
             || is_alone(&self.member_list.members)
     }

@@ -210,8 +210,8 @@ pub(super) struct Node<B: Build> {
     pub(super) space: Space,
     /// Bytes of the store's files, including what a rewrite would free.
     pub(super) files_bytes: u64,
-    /// Damaged rows that were found in this run.
-    pub(super) damages: u32,
+    /// Repairs that the member has completed since its start.
+    pub(super) repairs: u32,
     /// The entry as of which the replica has its group, and whether that is news.
     conf_state_index: (LogIndex, bool),
 }
@@ -261,7 +261,7 @@ impl<B: Build> Node<B> {
             backlog: Objects::default(),
             space: Space::default(),
             files_bytes: 0,
-            damages: 0,
+            repairs: 0,
             conf_state_index: (LogIndex(0), false),
         }
     }
@@ -471,7 +471,7 @@ impl<B: Build> Node<B> {
         self.proposals = Proposals::default();
         self.credit = [Vec::new(), Vec::new()];
         self.conf_state_index = (LogIndex(0), false);
-        self.damages = 0;
+        self.repairs = 0;
         let installed = self.log.crash(self.pace.rng());
         self.store.crash(self.pace.rng(), installed);
     }

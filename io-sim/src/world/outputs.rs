@@ -235,7 +235,10 @@ impl<B: Build, O: Observer> World<B, O> {
                 date_report(&self.setup, &member.config, member.boot, &mut message);
                 self.send(node, to, message);
             }
-            StateOutput::Note(note) => self.tell(&Observation::Noted { member, note }),
+            StateOutput::Note(note) => {
+                self.nodes[node].repairs += u32::from(note == Note::Repaired);
+                self.tell(&Observation::Noted { member, note });
+            }
             StateOutput::Halt(fault) => self.halt(node, fault.what),
         }
     }

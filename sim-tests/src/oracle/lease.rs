@@ -153,7 +153,7 @@ pub struct Lease {
     /// When each member's clock last began to run again, and that of any leader.
     thawed: BTreeMap<MemberId, Time>,
     leader_thawed: Time,
-    /// The last time at which an alarm forbade to revoke leases.
+    /// The last time at which revokes were held up: by an alarm, or behind one that was slow.
     halted: Option<Time>,
     next_look: Time,
 }
@@ -375,6 +375,10 @@ impl Lease {
             }
         }
         if let Some(revoke) = request.lease_revoke.as_ref().filter(|_| is_permitted) {
+            // The leader limits its revokes in flight, so a stalled log leaves a backlog.
+            if self.proposals.get(&id).is_some_and(|it| at.since(it.at) > WORK_AT_REST) {
+                self.halted = Some(at);
+            }
             self.note_mistaken(revoke.id, id);
             self.check_revoke(entry.term, revoke.id, id)?;
         }
@@ -477,7 +481,7 @@ impl Lease {
             let (last, ttl) = life.most_left(|_| true);
             let last = last.max(since).max(self.still_at(at, None));
             let ends = last + self.pace.longest(ttl + self.pace.election_timeout);
-            // An end that an alarm refused is proposed again only after a while.
+            // An end that was held up is proposed only after a while.
             let due = (ends + work).max(self.halted.map_or(Time::ZERO, |at| at + WORK));
             if due < at && !self.is_being_renewed(lease) {
                 let (ttl, over) = (ttl.as_secs(), at.since(last).as_millis());

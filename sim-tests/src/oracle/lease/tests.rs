@@ -216,6 +216,21 @@ fn only_a_clock_that_stood_still_excuses_the_ttl_of_an_earlier_lease() {
 }
 
 #[test]
+fn slow_revoke_gives_other_leases_a_limited_time() {
+    let is_fine = |proposed, finished| {
+        let mut run = Run::new(0);
+        let (member, id, term, data) = (LEADER, RequestId(300), Term(2), Bytes::new());
+        run.see(proposed, &Observation::Proposed { member, id, term, call: None, data });
+        let revoke = pb::LeaseRevokeRequest { id: LEASE + 1 };
+        run.commit(21_000, id, None, |entry| entry.lease_revoke = Some(revoke.into()));
+        run.finish(finished) == "fine"
+    };
+    assert!(is_fine(11_000, 30_000));
+    assert!(!is_fine(11_000, 32_000));
+    assert!(!is_fine(20_000, 30_000));
+}
+
+#[test]
 fn lease_that_never_expires_is_found() {
     let run = Run::new(0);
     assert_eq!(run.finish(13_000), "fine");
