@@ -240,3 +240,14 @@ pub trait StateRead: Send + Sync {
 
 /// Identifies several records, as a cache key.
 pub type RecordsKey = [i64; 7];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn leading_number_is_the_padded_start_of_a_key() {
+        assert_eq!(leading_number(b"a"), 0x6100_0000_0000_0000);
+        assert_eq!(leading_number(b"abcdefghi"), 0x6162_6364_6566_6768);
+    }
+}

@@ -253,3 +253,15 @@ fn a_view_that_is_kept_keeps_its_history() {
         drain(&mut chunks, &view).unwrap().into_iter().flat_map(|chunk| chunk.kvs).collect();
     assert_eq!(kvs, expected.kvs);
 }
+
+#[test]
+fn records_are_cached_as_soon_as_they_are_stored() {
+    let mut kv_store = KvStore::new();
+    put_all(&mut kv_store, [1; 600]);
+    for is_stored in [false, true] {
+        let view = kv_store.mvcc.view();
+        drain(&mut Chunks::begin_encoded(&view, &all(), 1 << 20).unwrap(), &view).unwrap();
+        assert_eq!(kv_store.memory.counts().0 > 0, is_stored);
+        kv_store.store(usize::MAX);
+    }
+}

@@ -95,6 +95,18 @@ fn hash_before_the_first_revision_is_the_empty_hash() {
 }
 
 #[test]
+fn hash_of_stored_rows_depends_on_their_values() {
+    let [one, same, other] = ["1", "1", "2"].map(|value| {
+        let mut kv_store = KvStore::new();
+        kv_store.put("a", value);
+        kv_store.store(usize::MAX);
+        kv_store.mvcc.view().hash_stored().unwrap()
+    });
+    assert_eq!(one, same);
+    assert_ne!(one, other);
+}
+
+#[test]
 fn an_interrupted_compaction_leaves_no_hash() {
     let mut kv_store = KvStore::new();
     for main in 2..12 {

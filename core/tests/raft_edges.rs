@@ -395,6 +395,14 @@ fn a_leader_that_runs_etcd_is_never_asked_for_a_snapshot() {
 }
 
 #[test]
+fn leader_that_wants_a_snapshot_hands_over() {
+    let (mut net, leader, ..) = beside_etcd(false);
+    net.handle(leader, ReplicaInput::WantSnapshot);
+    net.settle();
+    assert!(!net.member(leader).role.is_leader);
+}
+
+#[test]
 fn pending_snapshot_request_is_not_sent_to_a_new_etcd_leader() {
     for kind in [raftpb::MessageType::MsgApp, raftpb::MessageType::MsgHeartbeat] {
         let (mut net, leader, ours, of_etcd) = beside_etcd(false);

@@ -211,3 +211,22 @@ impl Backlog {
         self.saved_bytes = self.saved_bytes + bytes - replaced.map_or(0, |(bytes, _)| bytes);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backup::name::{Kind, Position};
+
+    #[test]
+    fn segment_that_is_saved_again_counts_once() {
+        let name = |index| {
+            let kind = Kind::Segment { after: Position { index, digest: 0 } };
+            Name { timeline: Default::default(), last: Default::default(), kind }
+        };
+        let mut backlog = Backlog::new(1_000);
+        for (index, bytes, total) in [(1, 10, 10), (2, 20, 30), (1, 15, 35)] {
+            backlog.note_saved(name(index), bytes, Time::ZERO);
+            assert_eq!(backlog.saved_bytes, total);
+        }
+    }
+}

@@ -260,3 +260,24 @@ impl Chain {
         self.survey_at = now + SURVEY_INTERVAL_MAX.min(self.settings.retention / 4);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn base_is_due_after_a_gap_or_when_segments_outweigh_the_last() {
+        let settings = Settings { key: 0, retention: PAUSE, segment_bytes: 100, seed: 0 };
+        for (coverage, base_bytes, segments_weight, is_due) in [
+            (Coverage::Whole, 0, 800, false),
+            (Coverage::Whole, 0, 801, true),
+            (Coverage::Whole, 900, 801, false),
+            (Coverage::Unknown, 0, 801, false),
+            (Coverage::Broken, 0, 0, true),
+        ] {
+            let new = Chain::new(settings, Timeline::default(), 0, Time::ZERO);
+            let chain = Chain { coverage, base_bytes, segments_weight, ..new };
+            assert_eq!(chain.is_base_due(), is_due, "{coverage:?} {base_bytes} {segments_weight}");
+        }
+    }
+}

@@ -156,3 +156,50 @@ impl OwnSpan {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backup::bucket::{Bodies, BucketRead};
+    use crate::storage::{Rows, Table, Write};
+
+    /// A bucket in which every object takes ten bytes.
+    struct Sink;
+
+    impl BucketRead for Sink {
+        fn get(&self, _: Vec<Name>) -> Bodies {
+            unreachable!("a base only writes")
+        }
+    }
+
+    impl Bucket for Sink {
+        fn list(&self, _: Option<Timeline>) -> Result<Vec<Object>, Fault> {
+            unreachable!("a base only writes")
+        }
+
+        fn put(&self, _: &Name, _: &[u8]) -> Result<u64, Fault> {
+            Ok(10)
+        }
+
+        fn delete(&self, _: &[Name]) -> Result<(), Fault> {
+            unreachable!("a base only writes")
+        }
+    }
+
+    #[test]
+    fn base_ends_with_its_last_row_and_counts_the_stored_bytes() {
+        let row = |key: &'static str| Write {
+            table: Table::Key,
+            key: key.into(),
+            value: Some("v".into()),
+        };
+        let mut rows = Rows::default();
+        rows.write(&["a", "b"].map(row));
+        let mut writer =
+            BaseWriter::new(Arc::new(rows), Timeline::default(), Point::default(), 0, false);
+        for expected in [(10, false), (20, true)] {
+            writer = put_part(&Sink, writer, 1).unwrap();
+            assert_eq!((writer.stored_bytes, writer.is_finished()), expected);
+        }
+    }
+}

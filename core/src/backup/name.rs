@@ -150,3 +150,25 @@ impl fmt::Display for Name {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timeline_round_trips_with_and_without_a_key() {
+        for timeline in [0, 0xab].map(|key| Timeline { id: 0xc1, key }) {
+            assert_eq!(Timeline::parse(&timeline.to_string()), Some(timeline));
+        }
+    }
+
+    #[test]
+    fn position_depends_on_every_bit_of_the_digest() {
+        let position = |digest| {
+            let mut progress = Progress { digest, ..Progress::default() };
+            progress.metadata.term.0 = 2;
+            Position::of(&progress)
+        };
+        (0..64).for_each(|bit| assert_ne!(position(1 << bit), position(0), "bit {bit}"));
+    }
+}

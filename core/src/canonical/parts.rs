@@ -328,3 +328,26 @@ impl Fields<'_> {
         self
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_proto::etcdserverpb as pb;
+
+    #[test]
+    fn requests_with_other_content_are_encoded_differently() {
+        let encode = |request: Request| {
+            let mut out = Vec::new();
+            request.encode(&mut out);
+            out
+        };
+        let revoke = |id| encode(Request::LeaseRevoke(pb::LeaseRevokeRequest { id }));
+        let add = |id, is_learner| {
+            let request = pb::MemberAddRequest { is_learner, ..Default::default() };
+            encode(Request::MemberAdd(MemberAddition { id: MemberId(id), request }))
+        };
+        assert_ne!(revoke(1), revoke(2));
+        assert_ne!(add(1, false), add(2, false));
+        assert_ne!(add(1, false), add(1, true));
+    }
+}

@@ -247,3 +247,24 @@ fn parse_entered(txn: pb::TxnResponse) -> Option<(QueuePosition, Option<KeyValue
     let is_first = oldest.create_revision == rev;
     Some((QueuePosition { rev, entered: txn.header, is_first }, mine))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_proto::mvccpb::KeyValue;
+
+    #[test]
+    fn only_its_own_key_of_its_own_revision_keeps_a_contender_queued() {
+        for (key, create_revision, is_owner) in
+            [("a/7", 5, true), ("a/8", 5, false), ("a/7", 6, false)]
+        {
+            let (mut contender, _) =
+                Contender::<()>::begin(Purpose::Lock, &"a".into(), Bytes::new(), 7);
+            contender.queue_position =
+                Some(QueuePosition { rev: 5, entered: None, is_first: false });
+            let kvs = [KeyValue { key: key.into(), create_revision, ..Default::default() }].into();
+            let step = contender.handle_seen(pb::RangeResponse { kvs, ..Default::default() });
+            assert_eq!(matches!(step, Step::Yield(Ok(_))), is_owner, "{key} of {create_revision}");
+        }
+    }
+}

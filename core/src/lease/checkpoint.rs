@@ -171,3 +171,19 @@ impl Lessor {
         Some(encode_row(id, lease))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn checkpoint_is_due_after_the_chosen_interval() {
+        let second = Duration::from_secs(1);
+        let mut lessor = Lessor::open([], 1, second).unwrap().checkpointing(10 * second);
+        lessor.promote(Time::ZERO, Duration::ZERO);
+        lessor.grant(LeaseId(7), 60, Time::ZERO).unwrap();
+        assert_eq!(lessor.checkpoints_due(Time::ZERO + 9 * second, 9), []);
+        let due = lessor.checkpoints_due(Time::ZERO + 10 * second, 9);
+        assert_eq!(due, [LeaseCheckpoint { id: 7, remaining_ttl: 50 }]);
+    }
+}

@@ -121,3 +121,21 @@ impl Blank {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn candidate_with_more_than_the_initial_entries_gets_no_vote() {
+        let blank =
+            Blank { boot: 1, term: 1, vote: 0, last_index: 3, has_met_data: false, lost_in: None };
+        let check = |log_term, index| {
+            let r#type = Kind::MsgVote as i32;
+            blank.check(&raftpb::Message { r#type, from: 2, log_term, index, ..Default::default() })
+        };
+        assert_eq!(check(1, 3), (Handling::Usual, false));
+        assert_eq!(check(1, 4), (Handling::Ignore, true));
+        assert_eq!(check(2, 3), (Handling::Ignore, true));
+    }
+}

@@ -94,3 +94,18 @@ impl Outline {
 fn number(refusal: Refusal) -> u64 {
     1 << 63 | refusal as u64
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_form_changes_with_each_output() {
+        let mut outline = Outline::default();
+        for _ in 0..3 {
+            let before = outline.get();
+            outline.add(&StateOutput::WantSnapshot);
+            assert_ne!(outline.get(), before);
+        }
+    }
+}

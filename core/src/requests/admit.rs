@@ -188,4 +188,15 @@ mod tests {
         assert_eq!(check_space(&put, &alarms, false), Ok(()));
         assert_eq!(check_space(&free, &alarms, true), Ok(()));
     }
+
+    #[test]
+    fn entry_may_be_exactly_as_large_as_the_limit() {
+        let size = |request_bytes_max| {
+            let config = Config { request_bytes_max, ..Config::default() };
+            let entry = encode(RequestId(1), &AuthInfo::default(), Default::default(), &config);
+            entry.map(|data| data.len() as u64)
+        };
+        let bytes = size(u64::MAX).unwrap();
+        assert_eq!((size(bytes), size(bytes - 1)), (Ok(bytes), Err(Refusal::RequestTooLarge)));
+    }
 }

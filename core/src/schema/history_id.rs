@@ -59,3 +59,17 @@ impl HistoryId {
         Write { table: Table::Meta, key, value: Some(value.into()) }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::Rows;
+
+    #[test]
+    fn history_id_round_trips() {
+        let (mut rows, id) = (Rows::default(), HistoryId { first_revision: 5, first_entry: 8 });
+        assert_eq!(HistoryId::load(&rows), Ok(HistoryId::default()));
+        rows.write(&[id.row()]);
+        assert_eq!(HistoryId::load(&rows), Ok(id));
+    }
+}

@@ -269,6 +269,8 @@ fn member_yields_only_to_a_quorum_of_another_history() {
     assert_eq!(stops(&meet(&mut own(), &[(2, other.clone()), (3, other)])), Some(true));
     let initial = answer(OURS, &[1, 2, 3], &[], history(5, 0));
     assert_eq!(stops(&meet(&mut own(), &[(2, initial.clone()), (3, initial)])), None);
+    let half = [2, 3].map(|id| (id, answer(OURS, &[1, 2, 3, 4], &[2, 3], history(5, 8))));
+    assert_eq!(stops(&meet(&mut running(&[1, 2, 3, 4], history(1, 7), 9), &half)), None);
 }
 
 #[test]

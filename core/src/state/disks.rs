@@ -197,3 +197,21 @@ impl State {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_concern_alone_sets_the_timer() {
+        assert!(Disks::default().poll_timeout(false).is_none());
+        assert!(Disks::default().poll_timeout(true).is_some());
+        for disks in [
+            Disks { is_low: true, ..Disks::default() },
+            Disks { low: [MemberId(2)].into(), ..Disks::default() },
+            Disks { is_short: true, ..Disks::default() },
+        ] {
+            assert!(disks.poll_timeout(false).is_some(), "{disks:?}");
+        }
+    }
+}

@@ -233,3 +233,19 @@ impl State {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::Rows;
+
+    #[test]
+    fn new_term_forgets_differing_digests() {
+        let voters = [1, 2].map(MemberId);
+        let mut integrity = Integrity::load(&Rows::default(), DigestHistory::default()).unwrap();
+        integrity.comparison.hear(voters[1], (LogIndex(5), 7), Some(8));
+        assert_eq!(integrity.comparison.check(Time::ZERO, &voters), Verdict::Split);
+        integrity.on_leader();
+        assert_eq!(integrity.comparison.check(Time::ZERO, &voters), Verdict::Open);
+    }
+}

@@ -81,3 +81,15 @@ impl Recent {
         (events, reached, records)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_proto::mvccpb::KeyValue;
+
+    #[test]
+    fn event_counts_its_key_and_value() {
+        let kv = KeyValue { key: "key".into(), value: "value".into(), ..Default::default() };
+        assert_eq!(event_bytes(&Event { kv: Some(kv), ..Default::default() }), 8);
+    }
+}

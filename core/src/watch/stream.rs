@@ -218,3 +218,17 @@ impl Stream {
         turn
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_proto::etcdserverpb::WatchCreateRequest;
+
+    #[test]
+    fn queued_request_counts_its_keys_and_filters() {
+        let (key, range_end, filters) = ("abc".into(), "abd".into(), [0; 5].into());
+        let create = WatchCreateRequest { key, range_end, filters, ..Default::default() };
+        let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        assert_eq!(Message::Request(request, "".into()).bytes(), size_of::<Message>() + 26);
+    }
+}

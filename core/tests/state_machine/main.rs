@@ -4,6 +4,7 @@ mod deposed_leader;
 mod etcd_members;
 mod full_disks;
 mod lease_keys;
+mod maintenance;
 mod reused_lease_ids;
 
 use std::sync::Arc;

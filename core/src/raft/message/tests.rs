@@ -178,4 +178,6 @@ fn consecutive_appends_are_merged() {
     assert_eq!(order_messages(sent, 100), [joined, apart]);
     let sent = vec![append(6, vec![entry(7, 4)], 4), append(7, vec![entry(8, 4)], 5)];
     assert_eq!(order_messages(sent.clone(), 1), sent, "too large for one");
+    let sent = vec![append(6, vec![entry(7, 4)], 4), append(6, vec![], 5), append(9, vec![], 6)];
+    assert_eq!(order_messages(sent, 100), [append(6, vec![entry(7, 4)], 5), append(9, vec![], 6)]);
 }
