@@ -190,20 +190,16 @@ impl Model {
         assert_eq!(found, scanned);
     }
 
-    /// The last change of every key at the compacted revision survives its compaction.
+    /// Every change at the compacted revision survives its compaction.
     fn ask_edge(&self, view: &KvView) {
         let Ok(edge) = usize::try_from(self.compacted) else { return };
-        let mut last = BTreeMap::new();
-        for event in &self.changes[edge] {
-            last.insert(key_of(event), event);
-        }
         let at = Revision(self.compacted);
         let (records_max, bytes_max) = (usize::MAX, usize::MAX);
         let span = Span { from: at, until: at, records_max, bytes_max };
-        let mut told = BTreeMap::new();
+        let mut told = Vec::new();
         let any = KeyRange::From(Bytes::new());
-        view.changes(span, &any, &mut |_, event| drop(told.insert(key_of(&event), event))).unwrap();
-        assert_eq!(told.values().collect::<Vec<_>>(), last.into_values().collect::<Vec<_>>());
+        view.changes(span, &any, &mut |_, event| told.push(event)).unwrap();
+        assert_eq!(told, self.changes[edge]);
     }
 }
 
@@ -259,7 +255,7 @@ fn run(seed: u64, steps: usize) {
         let expected: Vec<_> = model.states[revision as usize].values().cloned().collect();
         assert_eq!(all(&end, revision), expected);
     }
-    // Once everything is compacted, each key has one record left.
+    // Once everything is compacted, the last revision is left, and one record of each other key.
     if end.revision() > end.compacted() {
         kv_store.compact(model.revision());
     }
@@ -267,10 +263,9 @@ fn run(seed: u64, steps: usize) {
         kv_store.slice(5);
     }
     let last = &model.changes[model.revision() as usize];
-    let tombstones =
-        last.iter().filter(|event| !model.states.last().unwrap().contains_key(&key_of(event)));
-    let tombstones: std::collections::BTreeSet<_> = tombstones.map(key_of).collect();
-    assert_eq!(kv_store.rows().len(), model.states.last().unwrap().len() + tombstones.len());
+    let kvs = model.states.last().unwrap().values();
+    let older = kvs.filter(|kv| kv.mod_revision < model.revision()).count();
+    assert_eq!(kv_store.rows().len(), last.len() + older);
 }
 
 #[test]
