@@ -321,7 +321,7 @@ fn compaction_keeps_all_changes_at_its_revision_and_hashes_the_last() {
         kv_store.compact(3);
         kv_store.reopen();
         assert_eq!(kv_store.rows(), rows);
-        // etcd keeps only the last change, and hashes no tombstone.
+        // Only the last change counts, and only if it is a put.
         let [found, empty] = [&kv_store, &KvStore::new()].map(|it| hash(it, 0).unwrap().0);
         assert_eq!(found == empty, changes.ends_with('.'), "{changes}");
     }

@@ -2,7 +2,8 @@
 //!
 //! CRC-32C over the table's name and then every record up to a revision, key and value. Records at
 //! or below the compacted revision count only if reads still need them, so that the progress of
-//! compaction does not matter; a tombstone exactly there never counts, nor does a put that it ends.
+//! compaction does not matter. Exactly at that revision, only a key's last change can count, and
+//! only if it is a put.
 
 use core::ops::ControlFlow;
 
@@ -151,7 +152,7 @@ impl HashWalk {
         Ok(())
     }
 
-    /// Whether the record's key changed again in the same revision. etcd's compaction removes it.
+    /// Whether the record's key changed again in the same revision.
     fn is_replaced(&self, row: RowKey, stored: &Bytes) -> Result<bool, StorageFault> {
         let last = self.view.index.as_of(record::load_key(stored)?, row.at.main);
         Ok(last.is_some_and(|version| version.at != row.at))

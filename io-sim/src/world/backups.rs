@@ -30,7 +30,7 @@ const EPOCH_MS: u64 = 1_800_000_000_000;
 const HOUR_MS: i64 = 3_600_000;
 /// Time after the last fault in which a leader has listed the bucket, also after a pause.
 const SEARCH_FOR_LOSS: u64 = 30 * SECOND;
-/// The most that a job and its answer are each delayed beyond a millisecond, without a fault.
+/// Without a fault, a job and its answer each take a millisecond plus at most this.
 const DELAY_MAX: u64 = 10 * MILLISECOND;
 /// The bucket counts as one more disk.
 const PLACE: u64 = 1 << 32;

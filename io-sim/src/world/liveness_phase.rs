@@ -187,7 +187,7 @@ impl<B: Build, O: Observer> World<B, O> {
         self.queue.push(now + LOOK_EVERY, Class::Fault, Event::Look);
     }
 
-    /// Whether a backup lags, and may: until `due`, and then for the time of one base.
+    /// Whether a lagging backup still has time: until `due`, plus the time to write one base.
     fn awaits_backup(&self, due: u64) -> bool {
         self.now() < due + self.backups.base_time_max()
             && self.inside().any(|node| self.check_backed_up(node).is_err())
