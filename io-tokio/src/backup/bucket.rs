@@ -1,19 +1,13 @@
 //! The core's [`Bucket`], on S3 or a folder.
 
-use std::fs::DirBuilder;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::sync::{Arc, mpsc};
 
 use bytes::Bytes;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use object_store::path::Path;
-use object_store::{Error, ObjectStore, ObjectStoreExt as _};
 use quorate_core::backup::{Bodies, Bucket, BucketRead, Fault, Name, Object, Timeline};
-use quorate_core::disk_budget::Work;
 
-use super::envelope::{self, Key, OBJECT_BYTES_MAX};
+use super::envelope::{self, Key};
 use super::location::Location;
-use crate::disk::budget::Claim;
+use super::store::Store;
 
 /// Threads that read and open objects ahead of their consumer.
 const READERS: usize = 4;
@@ -22,22 +16,11 @@ const LISTED_MAX: usize = 2_000_000;
 /// The most foreign names that a list keeps.
 const FOREIGN_MAX: usize = 100;
 
-/// Errors of S3 whose cause is a setting, and what to do about them.
-const ADVICE: [(&str, &str); 6] = [
-    ("NoSuchBucket", "the bucket does not exist; create it, or correct the URL"),
-    ("RequestTimeTooSkewed", "this machine's clock differs from the bucket's; correct it"),
-    ("SignatureDoesNotMatch", "the bucket refuses AWS_SECRET_ACCESS_KEY; correct it"),
-    ("InvalidAccessKeyId", "the bucket does not know AWS_ACCESS_KEY_ID; correct it"),
-    ("AccessDenied", "access is denied; allow these credentials to put, get, list and delete"),
-    ("AuthorizationHeaderMalformed", "the bucket is in another region; add ?region= to the URL"),
-];
-
 /// The objects at a location. Its calls block, and must not be made by an asynchronous task.
 #[derive(Clone, Debug)]
 pub struct ObjectBucket {
     location: Location,
-    store: Arc<dyn ObjectStore>,
-    prefix: Path,
+    store: Store,
     key: Option<Arc<Key>>,
 }
 
@@ -53,9 +36,12 @@ pub struct Listing {
 impl ObjectBucket {
     /// Checks the settings, and makes no connection.
     pub fn open(location: Location, key: Option<Arc<Key>>) -> Result<Self, String> {
-        let opened = location.open();
-        let (store, prefix) = opened.map_err(|why| format!("cannot use {location}: {why}"))?;
-        Ok(Self { location, store, prefix, key })
+        Ok(Self { store: Store::open(location.clone())?, location, key })
+    }
+
+    /// The same for a tool: its calls wait while the bucket throttles them.
+    pub fn open_waiting(location: Location, key: Option<Arc<Key>>) -> Result<Self, String> {
+        Ok(Self { store: Store::open_waiting(location.clone())?, location, key })
     }
 
     /// The ID of its key; 0 for none.
@@ -65,21 +51,15 @@ impl ObjectBucket {
 
     /// Lists a timeline, or all, with foreign objects.
     pub fn survey(&self, timeline: Option<Timeline>) -> Result<Listing, Fault> {
-        let folder = timeline.map_or(self.prefix.clone(), |it| self.path(&it.to_string()));
-        let note = async |mut listing: Listing, found: object_store::ObjectMeta| {
-            let path = found.location.as_ref().strip_prefix(self.prefix.as_ref());
-            let path = path.unwrap_or_default().trim_start_matches('/');
-            let stored_ms = found.last_modified.timestamp_millis().try_into().unwrap_or(0);
-            match Name::parse(path) {
-                Some(name) => listing.objects.push(Object { name, bytes: found.size, stored_ms }),
-                None if listing.foreign.len() < FOREIGN_MAX => listing.foreign.push(path.into()),
-                None => {}
-            }
-            Ok(listing)
+        let mut listing = Listing::default();
+        let mut note = |path: &str, bytes, stored_ms| match Name::parse(path) {
+            Some(_) if listing.objects.len() >= LISTED_MAX => {}
+            Some(name) => listing.objects.push(Object { name, bytes, stored_ms }),
+            None if listing.foreign.len() < FOREIGN_MAX => listing.foreign.push(path.into()),
+            None => {}
         };
-        let listing = self.wait(async {
-            self.store.list(Some(&folder)).take(LISTED_MAX).try_fold(Listing::default(), note).await
-        })?;
+        let folder = timeline.map(|it| it.to_string());
+        self.store.list(folder.as_deref(), &mut note).map_err(Fault::Unavailable)?;
         if listing.objects.len() + listing.foreign.len() >= LISTED_MAX {
             let why = format!("it has over {LISTED_MAX} objects; delete the oldest");
             return Err(self.unavailable(&why));
@@ -87,32 +67,13 @@ impl ObjectBucket {
         Ok(listing)
     }
 
-    fn path(&self, below: &str) -> Path {
-        below.split('/').fold(self.prefix.clone(), Path::join)
-    }
-
     fn unavailable(&self, why: &str) -> Fault {
-        let advice = ADVICE.iter().find(|(code, _)| why.contains(code));
-        Fault::Unavailable(format!("{}: {}", self.location, advice.map_or(why, |it| it.1)))
-    }
-
-    fn wait<T>(&self, call: impl Future<Output = Result<T, Error>>) -> Result<T, Fault> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| self.unavailable(&error.to_string()))?;
-        runtime.block_on(call).map_err(|error| self.unavailable(&error.to_string()))
+        Fault::Unavailable(format!("{}: {why}", self.location))
     }
 
     fn read(&self, name: &Name) -> Result<Bytes, Fault> {
         let text = name.to_string();
-        let object = self.wait(async {
-            match self.store.get(&self.path(&text)).await {
-                Err(Error::NotFound { .. }) => Ok(Err("it is missing")),
-                Ok(found) if found.meta.size > OBJECT_BYTES_MAX as u64 => {
-                    Ok(Err("it is too large"))
-                }
-                found => found?.bytes().await.map(Ok),
-            }
-        })?;
+        let object = self.store.get(&text).map_err(Fault::Unavailable)?;
         let body = object.map_err(String::from);
         let body = body.and_then(|object| envelope::open(&text, object, self.key.as_deref()));
         body.map_err(|why| Fault::Damaged(*name, why))
@@ -149,28 +110,10 @@ impl Bucket for ObjectBucket {
         let text = name.to_string();
         let object = envelope::seal(&text, body, self.key.as_deref());
         let bytes = object.len() as u64;
-        let _claim = match &self.location {
-            Location::Folder(folder) => {
-                // The objects have the users' secrets.
-                let created = DirBuilder::new().recursive(true).mode(0o700).create(folder);
-                created.map_err(|error| self.unavailable(&error.to_string()))?;
-                let claim = Claim::begin(Work::Diagnostics, folder, bytes);
-                Some(claim.map_err(|refusal| self.unavailable(&refusal.to_string()))?)
-            }
-            Location::S3(_) => None,
-        };
-        self.wait(self.store.put(&self.path(&text), object.into())).map(|_| bytes)
+        self.store.put(&text, object).map(|()| bytes).map_err(Fault::Unavailable)
     }
 
     fn delete(&self, names: &[Name]) -> Result<(), Fault> {
-        let paths: Vec<_> = names.iter().map(|name| Ok(self.path(&name.to_string()))).collect();
-        let unless_gone = async |deleted| match deleted {
-            Ok(_) | Err(Error::NotFound { .. }) => Ok(()),
-            Err(error) => Err(error),
-        };
-        self.wait(async {
-            let deleted = self.store.delete_stream(stream::iter(paths).boxed());
-            deleted.then(unless_gone).try_collect().await
-        })
+        self.store.delete(names.iter().map(Name::to_string).collect()).map_err(Fault::Unavailable)
     }
 }

@@ -15,6 +15,7 @@ mod envelope;
 mod http;
 mod location;
 mod service;
+mod store;
 mod tap;
 
 use std::path::PathBuf;
