@@ -21,7 +21,7 @@ use crate::schema::history_id::HistoryId;
 
 /// A shared, immutable view.
 #[derive(Clone)]
-pub struct View(Arc<ViewData>, HistoryId);
+pub struct View(Arc<ViewData>, HistoryId, u64);
 
 /// The content of a [`View`].
 pub struct ViewData {
@@ -100,11 +100,17 @@ impl Facts {
 impl View {
     /// Creates a view of `kv` and `facts`.
     pub fn new(kv: KvView, facts: impl Into<Arc<Facts>>) -> Self {
-        Self(Arc::new(ViewData { kv, facts: facts.into() }), HistoryId::default())
+        Self(Arc::new(ViewData { kv, facts: facts.into() }), HistoryId::default(), 0)
     }
 
-    pub(crate) fn with_history(self, history: HistoryId) -> Self {
-        Self(self.0, history)
+    pub(crate) fn with_history(self, history: HistoryId, timeline: u64) -> Self {
+        Self(self.0, history, timeline)
+    }
+
+    /// The ID of the timeline to which the cluster's backup belongs.
+    #[doc(hidden)]
+    pub const fn timeline(&self) -> u64 {
+        self.2
     }
 
     /// How the cluster began, as far as the member knows.

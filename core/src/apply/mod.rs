@@ -26,6 +26,7 @@ mod decode;
 mod dispatch;
 mod history_id;
 mod named_grants;
+mod timeline;
 mod unknown_fields;
 
 use alloc::collections::BTreeSet;
@@ -60,6 +61,7 @@ use crate::raft::confchange::parse_change;
 use crate::schema::checksum::Checksums;
 use crate::schema::history_id::HistoryId;
 use crate::schema::key_metadata::KeyMetadata;
+use crate::schema::origin::Origin;
 use crate::schema::{self, Progress, fenced_row, layout};
 use crate::storage::{Entry, EntryKind, LogContents, SnapshotMetadata, StateRead, Table, Write};
 use crate::tight_limits::TightLimit;
@@ -88,6 +90,7 @@ pub(crate) struct ReplicatedState {
     is_adopted: bool,
     /// How the cluster began, as far as this store knows.
     pub(crate) history: HistoryId,
+    pub(crate) lineage: timeline::Lineage,
 }
 
 /// The result of one entry.
@@ -155,7 +158,9 @@ impl ReplicatedState {
             checksums,
             is_adopted,
             history: HistoryId::default(),
+            lineage: timeline::Lineage::default(),
         };
+        this.lineage.origin = Origin::load(snapshot.as_ref())?;
         this.load_history(snapshot.as_ref())?;
         Ok(this)
     }
@@ -209,6 +214,7 @@ impl ReplicatedState {
         };
         self.progress.digest = self.digest_after(entry, &outcome.writes);
         self.note_history(entry, term_before, awaits_first_entry);
+        self.note_term(entry, term_before);
         Ok(Some(outcome))
     }
 
@@ -284,7 +290,12 @@ impl ReplicatedState {
         let id = request.header.as_ref().map_or(request.id, |header| header.id);
         let id = RequestId(id);
         let user = request.header.as_ref().map_or_else(String::new, |it| it.username.clone());
-        let outcome = self.dispatch(now, request, entry.index, reads_for(id))?;
+        let origin = Origin::of_request(&request);
+        let mut outcome = self.dispatch(now, request, entry.index, reads_for(id))?;
+        if let Some(origin) = origin {
+            self.begin_timeline(entry, origin);
+            outcome.result = Some(Ok(Response::Auth(pb::AuthenticateResponse::default())));
+        }
         Ok(Outcome { id: Some(id), user, ..outcome })
     }
 

@@ -16,9 +16,9 @@ use alloc::vec::Vec;
 
 use super::bucket::{Fault, Object};
 use super::change::Body;
+use super::interface::Event;
 use super::job::Work;
-use super::machine::Event;
-use super::name::Name;
+use super::name::{Name, Timeline};
 use crate::time::{Duration, Time};
 
 /// Time after which a segment that is not uploaded goes to the disk.
@@ -54,7 +54,7 @@ pub(super) struct Backlog {
     discards: Vec<Name>,
     has_searched: bool,
     is_disk_busy: bool,
-    is_uploading: bool,
+    pub(super) is_uploading: bool,
     /// After an upload has failed: the time of the next one.
     retry_at: Option<Time>,
     has_given_up: bool,
@@ -88,6 +88,21 @@ impl Backlog {
         self.discards.extend(saved.into_keys());
         self.drop_until(newest, why);
         self.has_given_up = true;
+    }
+
+    /// Drops the segments of a timeline that a copy of the cluster writes.
+    pub(super) fn leave(&mut self, timeline: Timeline) {
+        self.held.retain(|it| it.name.timeline != timeline);
+        let left = self.saved.extract_if(.., |name, _| name.timeline == timeline);
+        for (name, (bytes, _)) in left {
+            self.saved_bytes -= bytes;
+            self.discards.push(name);
+        }
+    }
+
+    /// Whether the end of the process would lose nothing.
+    pub(super) fn is_saved(&self) -> bool {
+        (self.held.is_empty() || self.has_given_up) && !self.is_disk_busy
     }
 
     fn drop_until(&mut self, name: Name, why: &str) {
@@ -146,10 +161,11 @@ impl Backlog {
         Some(work)
     }
 
-    pub(super) fn poll_timeout(&self) -> Option<Time> {
+    pub(super) fn poll_timeout(&self, may_upload: bool) -> Option<Time> {
         let may_save = !self.is_disk_busy && !self.has_given_up;
         let save = self.held.front().filter(|_| may_save).map(|it| it.cut_at + LATE);
-        let may_upload = self.has_searched && !self.is_uploading && self.since().is_some();
+        let may_upload =
+            may_upload && self.has_searched && !self.is_uploading && self.since().is_some();
         save.into_iter().chain(self.retry_at.filter(|_| may_upload)).min()
     }
 

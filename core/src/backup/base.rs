@@ -47,6 +47,16 @@ impl BaseWriter {
         self.tables.is_empty()
     }
 
+    fn name(&self, number: u32, is_last: bool) -> Name {
+        let Self { timeline, point: last, attempt, follows_gap, .. } = *self;
+        Name { timeline, last, kind: Kind::Part { attempt, follows_gap, number, is_last } }
+    }
+
+    /// The names of all parts, once it is finished.
+    pub(super) fn names(&self) -> Vec<Name> {
+        (0..self.number).map(|number| self.name(number, number + 1 == self.number)).collect()
+    }
+
     /// Reads the next part, which ends with the row that reaches `bytes_aim`.
     pub(super) fn next_part(&mut self, bytes_aim: u64) -> Result<(Name, Body), StorageFault> {
         let (mut rows, mut bytes, mut next) = (Vec::new(), 0, None);
@@ -68,9 +78,8 @@ impl BaseWriter {
             }
             self.tables.pop();
         }
-        let Self { timeline, point: last, attempt, follows_gap, number, .. } = *self;
-        let kind = Kind::Part { attempt, follows_gap, number, is_last: self.is_finished() };
+        let name = self.name(self.number, self.is_finished());
         self.number += 1;
-        Ok((Name { timeline, last, kind }, Body { rows, changes: Vec::new() }))
+        Ok((name, Body { rows, changes: Vec::new() }))
     }
 }

@@ -1,12 +1,14 @@
 //! Access to the objects of a backup. Calls block: only [jobs](super::Job) and tools make them.
 
 use alloc::boxed::Box;
-use alloc::string::String;
+use alloc::collections::BTreeSet;
+use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 use core::fmt;
 
 use bytes::Bytes;
 
+use super::heartbeat::{HEARTBEATS, HeartbeatName};
 use super::name::{Name, Timeline};
 
 /// An object in a list.
@@ -18,6 +20,30 @@ pub struct Object {
     pub bytes: u64,
     /// When it was stored, by the bucket's clock, in milliseconds since 1970.
     pub stored_ms: u64,
+}
+
+/// The part of a bucket that is listed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Folder {
+    /// Everything.
+    All,
+    /// The objects and heartbeats of a timeline.
+    Timeline(Timeline),
+    /// Only its heartbeats.
+    Heartbeats(Timeline),
+}
+
+/// An item of a list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Listed<'a> {
+    /// A segment, or a part of a base.
+    Object(Object),
+    /// A heartbeat, and when it was last stored, by the bucket's clock.
+    Heartbeat(HeartbeatName, u64),
+    /// A path that no member writes.
+    Foreign(&'a str),
 }
 
 /// The reason why a call failed.
@@ -43,7 +69,7 @@ pub trait BucketRead {
     }
 }
 
-/// Full access.
+/// Full access. The provided methods are those of a bucket that keeps no heartbeats.
 pub trait Bucket: BucketRead {
     /// Lists the objects of a timeline, or of all, in any order.
     fn list(&self, timeline: Option<Timeline>) -> Result<Vec<Object>, Fault>;
@@ -53,12 +79,85 @@ pub trait Bucket: BucketRead {
 
     /// Deletes objects. Those that are gone already are no fault.
     fn delete(&self, names: &[Name]) -> Result<(), Fault>;
+
+    /// Lists a folder item by item, in any order.
+    fn visit(&self, folder: Folder, visit: &mut dyn FnMut(Listed<'_>)) -> Result<(), Fault> {
+        let objects = self.list(folder.timeline())?.into_iter().map(Listed::Object);
+        objects.filter(|it| folder.has(it)).for_each(visit);
+        Ok(())
+    }
+
+    /// Lists the timelines that have a folder.
+    fn timelines(&self) -> Result<Vec<Timeline>, Fault> {
+        let all: BTreeSet<Timeline> = self.list(None)?.iter().map(|it| it.name.timeline).collect();
+        Ok(all.into_iter().collect())
+    }
+
+    /// Reads a heartbeat. `None` if it is missing, is damaged, or has another key.
+    fn get_heartbeat(&self, _name: &HeartbeatName) -> Result<Option<Bytes>, Fault> {
+        Ok(None)
+    }
+
+    /// Stores or replaces a heartbeat, whole or not at all.
+    fn put_heartbeat(&self, _name: &HeartbeatName, _body: &[u8]) -> Result<(), Fault> {
+        Err(Fault::Unavailable("the bucket keeps no heartbeats".into()))
+    }
+
+    /// Deletes heartbeats.
+    fn delete_heartbeats(&self, _names: &[HeartbeatName]) -> Result<(), Fault> {
+        Ok(())
+    }
+}
+
+impl Folder {
+    /// Its timeline, if it has only one.
+    pub const fn timeline(self) -> Option<Timeline> {
+        match self {
+            Self::All => None,
+            Self::Timeline(timeline) | Self::Heartbeats(timeline) => Some(timeline),
+        }
+    }
+
+    /// Its path below the backup's URL, unless it is everything.
+    pub fn path(self) -> Option<String> {
+        match self {
+            Self::Heartbeats(timeline) => Some(alloc::format!("{timeline}/{HEARTBEATS}")),
+            _ => self.timeline().map(|it| it.to_string()),
+        }
+    }
+
+    /// Whether an item is in it.
+    pub fn has(self, listed: &Listed<'_>) -> bool {
+        match (self, listed) {
+            (Self::All, _) => true,
+            (Self::Timeline(timeline), Listed::Object(it)) => it.name.timeline == timeline,
+            (_, Listed::Heartbeat(name, _)) => self.timeline() == Some(name.timeline),
+            _ => false,
+        }
+    }
+}
+
+impl<'a> Listed<'a> {
+    /// Reads a path below the backup's URL.
+    pub fn parse(path: &'a str, bytes: u64, stored_ms: u64) -> Self {
+        let object = Name::parse(path).map(|name| Self::Object(Object { name, bytes, stored_ms }));
+        let heartbeat = || HeartbeatName::parse(path).map(|name| Self::Heartbeat(name, stored_ms));
+        object.or_else(heartbeat).unwrap_or(Self::Foreign(path))
+    }
 }
 
 impl Fault {
+    /// The object that it calls damaged.
+    pub const fn object(&self) -> Option<&Name> {
+        match self {
+            Self::Damaged(name, _) => Some(name),
+            Self::Unavailable(_) => None,
+        }
+    }
+
     /// Whether it says that this object is damaged.
     pub fn is_about(&self, object: &Name) -> bool {
-        matches!(self, Self::Damaged(name, _) if name == object)
+        self.object() == Some(object)
     }
 }
 

@@ -3,13 +3,14 @@
 //! Segments of one leader join by their names. Where a new leader's first segment overlaps those
 //! of the last one, it is read, to see whether it has the position at which they end.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use super::bucket::{BucketRead, Fault, Object};
 use super::change::Body;
+use super::merge;
 use super::name::{Kind, Name, Point, Position};
-use super::restore::Route;
+use super::restore::{Goal, Route};
 
 /// A base with all its parts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,15 +86,20 @@ impl Span {
 
     /// The objects that lead from one of its bases to the target.
     pub fn route(&self, base: &Base, target: Target) -> Route {
-        let later = self.segments.iter().filter(|it| it.name.index() > base.point.position.index);
+        self.route_to(base, Goal { target, from: 0, until: u64::MAX })
+    }
+
+    pub(super) fn route_to(&self, base: &Base, goal: Goal) -> Route {
+        let index = base.point.position.index;
+        let later = self.segments.iter().filter(|it| it.name.index() > index && index < goal.until);
         let mut segments = Vec::new();
         for segment in later {
             segments.push(*segment);
-            if !target.admits(segment.name.last) {
+            if !goal.admits(segment.name.last) || segment.name.index() >= goal.until {
                 break;
             }
         }
-        Route { base: base.clone(), segments, target }
+        Route { base: base.clone(), segments, goal }
     }
 }
 
@@ -103,12 +109,9 @@ impl Catalog {
         objects.sort_unstable();
         let mut faults = Vec::new();
         let bases = complete_bases(&objects, &mut faults);
-        let mut walk = Walk { bucket, objects: &objects, starts: BTreeMap::new(), faults };
-        for object in &objects {
-            if let Some(after) = object.name.after() {
-                walk.starts.entry(after).or_default().push(*object);
-            }
-        }
+        let mut starts: Vec<&Object> = objects.iter().collect();
+        starts.sort_by_key(|it| it.name.after());
+        let mut walk = Walk { bucket, objects: &objects, starts, faults };
         let mut spans: Vec<Span> = Vec::new();
         let mut ends: BTreeMap<Position, usize> = BTreeMap::new();
         for base in bases {
@@ -138,13 +141,51 @@ impl Catalog {
         Ok(Self { spans, objects, faults })
     }
 
-    /// The span in which an object ends at this position.
-    pub(super) fn span_of(&self, position: Position) -> Option<&Span> {
-        let has_it = |span: &&Span| {
-            span.first().position == position
-                || span.segments.iter().any(|it| it.name.last.position == position)
-        };
-        self.spans.iter().find(has_it)
+    /// Like [`load`](Self::load), with spans that use no damaged object, and merged segments
+    /// instead of their parts.
+    pub fn load_without(
+        bucket: &dyn BucketRead,
+        mut objects: Vec<Object>,
+        damage: &[Fault],
+    ) -> Result<Self, Fault> {
+        objects.sort_unstable();
+        let damaged: BTreeSet<&Name> = damage.iter().filter_map(Fault::object).collect();
+        let mut usable = objects.clone();
+        usable.retain(|it| !damaged.contains(&it.name));
+        let replaced = merge::replaced(&usable).into_iter().flat_map(|it| it.parts);
+        let replaced: BTreeSet<Name> = replaced.collect();
+        usable.retain(|it| !replaced.contains(&it.name));
+        let Self { spans, mut faults, .. } = Self::load(bucket, usable)?;
+        faults.retain(|it| it.object().is_none_or(|name| !damaged.contains(name)));
+        faults.extend_from_slice(damage);
+        // Damaged objects still prove that the cluster came further than the spans.
+        Ok(Self { spans, objects, faults })
+    }
+
+    /// The spans after which objects are missing although the cluster has not recorded a gap.
+    pub fn before_losses(&self) -> impl Iterator<Item = &Span> {
+        self.spans.windows(2).filter(|it| !it[1].follows_gap()).map(|it| &it[0])
+    }
+
+    /// The span that has the entry at which an object ends. Merges hide its position, so unless a
+    /// name has that, the segment with the entry is read.
+    pub(super) fn span_of(
+        &self,
+        bucket: &dyn BucketRead,
+        position: Position,
+    ) -> Result<Option<&Span>, Fault> {
+        for span in self.spans.iter().rev() {
+            let within = span.segments.iter().find(|it| it.name.index() >= position.index);
+            let has_it = match within.filter(|_| span.first().position.index < position.index) {
+                None => span.first().position == position,
+                Some(it) if it.name.index() == position.index => it.name.last.position == position,
+                Some(it) => Body::read(bucket, &it.name)?.has(position),
+            };
+            if has_it {
+                return Ok(Some(span));
+            }
+        }
+        Ok(None)
     }
 
     /// The first object that is newer than all spans: something before it is missing.
@@ -209,24 +250,23 @@ fn complete_bases(objects: &[Object], faults: &mut Vec<Fault>) -> Vec<Base> {
 struct Walk<'a> {
     bucket: &'a dyn BucketRead,
     objects: &'a [Object],
-    starts: BTreeMap<Position, Vec<Object>>,
+    /// The objects, by the position before their first entry, and then by their last.
+    starts: Vec<&'a Object>,
     faults: Vec<Fault>,
 }
 
 impl Walk<'_> {
-    /// The segment with the entry after `at`. Of several, the earliest has the best times: members
-    /// that catch up apply entries late.
+    /// The segment with the entry after `at`. Of several, the shortest has the best times: it is
+    /// that of the leader which committed the entry.
     fn next(&mut self, at: Position) -> Result<Option<Object>, Fault> {
-        if let Some(exact) = self.starts.get(&at) {
-            return Ok(exact.iter().min_by_key(|it| it.name.last.time_ms).copied());
+        let exact = self.starts.get(self.starts.partition_point(|it| it.name.after() < Some(at)));
+        if let Some(exact) = exact.filter(|it| it.name.after() == Some(at)) {
+            return Ok(Some(**exact));
         }
         let later = self.objects.partition_point(|it| it.name.index() <= at.index);
         let overlaps = |it: &&Object| it.name.after().is_some_and(|after| after.index < at.index);
-        let mut overlapping: Vec<&Object> = self.objects[later..].iter().filter(overlaps).collect();
-        overlapping.sort_by_key(|it| it.name.last.time_ms);
-        for object in overlapping {
-            let name = &object.name;
-            match self.bucket.get_one(name).and_then(|bytes| Body::parse(name, bytes)) {
+        for object in self.objects[later..].iter().filter(overlaps) {
+            match Body::read(self.bucket, &object.name) {
                 Ok(body) if body.changes.iter().any(|change| change.after() == at) => {
                     return Ok(Some(*object));
                 }

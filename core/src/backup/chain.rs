@@ -1,19 +1,24 @@
-//! A leader's care for its timeline: a base must lead to its segments, and old objects must go.
+//! A leader's care for its timeline: a sound base must lead to its segments.
 //!
 //! ```text
-//!   elected --> Unknown --survey--> Whole --segments outweigh the base--> new base
+//!   elected --> Unknown --survey--> Whole --weight, age, damage or command--> new base
 //!                   '-----survey--> Broken <--gap, or a later survey--'
 //!                                      '--new base--> Whole
 //! ```
+//!
+//! Between bases it runs surveys and their tasks. Those go on while uploads fail, because a bucket
+//! that is full takes no upload before something is deleted.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::base::BaseWriter;
 use super::bucket::Fault;
-use super::job::{Survey, Upkeep, UpkeepOutcome};
-use super::machine::{Event, Settings};
+use super::interface::{Event, Settings};
+use super::job::{Upkeep, UpkeepOutcome};
 use super::name::{Name, Point, Timeline};
+use super::survey::{self, Findings};
+use super::tasks::{Task, Tasks};
 use crate::storage::StateRead;
 use crate::time::{Duration, Time};
 
@@ -22,8 +27,8 @@ const RETRY: Duration = Duration::from_millis(500);
 const PAUSE: Duration = Duration::from_secs(10);
 /// Failures in a row after which a base is given up: its snapshot keeps old files on the disk.
 const FAILURES_MAX: u32 = 5;
-/// The longest time between surveys.
-const SURVEY_INTERVAL_MAX: Duration = Duration::from_secs(3_600);
+/// A clock that is further behind the last entry in the bucket is reported.
+const SKEW_MAX: Duration = Duration::from_secs(60);
 /// A base weighs at least so many full segments, or a small store would be copied all the time.
 const BASE_SEGMENTS_MIN: u64 = 8;
 /// A segment weighs this fraction (1/256) of a full one besides its size: it costs a request.
@@ -63,8 +68,14 @@ pub(super) struct Chain {
     base_bytes: u64,
     /// The weight of the segments since that base.
     segments_weight: u64,
+    /// When the newest base was stored, in milliseconds since 1970; 0 until a survey has seen one.
+    pub(super) base_stored_ms: u64,
+    /// Whether a base is due for its age, for damage, or by command.
+    pub(super) is_base_wanted: bool,
+    /// Whether a base was given up since the last survey, which may free the space for it.
+    has_base_failed: bool,
     writer: Option<BaseWriter>,
-    expired: Vec<Name>,
+    pub(super) tasks: Tasks,
     survey_at: Time,
     /// Nothing begins before this time.
     pause_until: Time,
@@ -86,8 +97,11 @@ impl Chain {
             spans: 0,
             base_bytes: 0,
             segments_weight: 0,
+            base_stored_ms: 0,
+            is_base_wanted: false,
+            has_base_failed: false,
             writer: None,
-            expired: Vec::new(),
+            tasks: Tasks::default(),
             survey_at: now,
             pause_until: now,
             failures: 0,
@@ -125,46 +139,53 @@ impl Chain {
 
     fn is_base_due(&self) -> bool {
         let base_bytes = self.base_bytes.max(BASE_SEGMENTS_MIN * self.settings.segment_bytes);
-        self.is_broken() || self.coverage == Coverage::Whole && self.segments_weight > base_bytes
+        let is_due = self.is_base_wanted || self.segments_weight > base_bytes;
+        self.is_broken() || self.coverage == Coverage::Whole && is_due
     }
 
     fn surveyed(&self) -> Option<Point> {
         self.uploaded.filter(|it| it.position.index >= self.sound_from)
     }
 
-    /// When [`poll`](Self::poll) has something to do.
-    pub(super) fn poll_timeout(&self) -> Option<Time> {
-        let has_work = self.writer.is_some() || self.is_base_due() || !self.expired.is_empty();
-        let survey_at = self.surveyed().map(|_| self.survey_at.max(self.pause_until));
-        has_work.then_some(self.pause_until).or(survey_at)
+    /// When the next survey is due. The first one waits for an upload, unless that fails.
+    fn survey_at(&self, is_failing: bool) -> Option<Time> {
+        match (self.coverage, self.surveyed()) {
+            (Coverage::Unknown, Some(_)) => Some(Time::ZERO),
+            (Coverage::Unknown, None) if !is_failing => None,
+            _ => Some(self.survey_at),
+        }
     }
 
-    /// `is_failing`: uploads fail, so only a base that has begun goes on, until it is given up.
+    /// When [`poll`](Self::poll) has something to do.
+    pub(super) fn poll_timeout(&self, is_failing: bool) -> Option<Time> {
+        let has_work =
+            self.writer.is_some() || self.is_base_due() && !is_failing || !self.tasks.is_empty();
+        let at = has_work.then_some(Time::ZERO).or(self.survey_at(is_failing))?;
+        Some(at.max(self.pause_until))
+    }
+
+    /// `is_failing`: uploads fail, so no base begins.
     pub(super) fn poll(&mut self, now: Time, is_failing: bool) -> Option<Step> {
-        self.poll_timeout().filter(|at| *at <= now)?;
+        self.poll_timeout(is_failing).filter(|at| *at <= now)?;
         if let Some(writer) = self.writer.clone() {
-            return Some(Step::Work(Upkeep::Part {
-                writer,
-                bytes_aim: self.settings.segment_bytes,
-            }));
+            let bytes_aim = self.settings.segment_bytes;
+            return Some(Step::Work(Upkeep::Part { writer, bytes_aim }));
         }
-        if is_failing {
-            self.pause_until = now + RETRY;
-            return None;
-        }
-        if !self.expired.is_empty() && self.coverage == Coverage::Whole {
-            return Some(Step::Work(Upkeep::Delete(core::mem::take(&mut self.expired))));
-        }
-        // A cluster that writes one base after the other must still delete old ones.
-        let is_survey_due = !self.is_broken() && self.survey_at <= now;
-        if let Some(uploaded) = self.surveyed().filter(|_| is_survey_due) {
-            let retention_ms = self.settings.retention.as_millis().try_into().unwrap_or(u64::MAX);
-            let (timeline, uploaded) = (self.timeline, uploaded.position);
-            return Some(Step::Work(Upkeep::Survey { timeline, uploaded, retention_ms }));
+        // Any other base waits: a cluster that writes one after the other must delete old ones.
+        let is_base_urgent = self.is_broken() && !is_failing && !self.has_base_failed;
+        if !is_base_urgent {
+            if let Some(task) = self.tasks.poll() {
+                return Some(Step::Work(Upkeep::Task(task)));
+            }
+            if self.survey_at(is_failing).is_some_and(|at| at <= now) {
+                let uploaded = self.surveyed().map(|it| it.position);
+                let survey = self.tasks.survey(now, self.settings, self.timeline, uploaded);
+                return Some(Step::Work(Upkeep::Survey(survey.into())));
+            }
         }
         // If the snapshot is of no use, another one is asked for then.
         self.pause_until = now + RETRY;
-        self.is_base_due().then_some(Step::TakeSnapshot)
+        Some(Step::TakeSnapshot)
     }
 
     /// Begins a base at `point`, if one is due and can be there. Returns whether it does.
@@ -179,31 +200,41 @@ impl Chain {
         }
         let follows_gap = self.coverage == Coverage::Broken;
         self.writer = Some(BaseWriter::new(snapshot, self.timeline, point, attempt, follows_gap));
-        self.pause_until = now;
+        (self.pause_until, self.is_base_wanted) = (now, false);
         true
     }
 
-    pub(super) fn on_done(&mut self, now: Time, outcome: UpkeepOutcome) {
+    pub(super) fn on_done(&mut self, now: Time, outcome: UpkeepOutcome, is_failing: bool) {
         match outcome {
-            UpkeepOutcome::Part(Ok(writer)) => self.on_part(writer),
+            UpkeepOutcome::Part(Ok(writer)) => self.on_part(now, writer),
             UpkeepOutcome::Part(Err(fault)) => {
                 if self.has_failed_too_often(now, "write a base", fault) {
-                    self.writer = None;
+                    (self.writer, self.has_base_failed, self.is_base_wanted) = (None, true, true);
                 }
             }
-            UpkeepOutcome::Survey(Ok(survey)) => self.on_survey(now, survey),
+            UpkeepOutcome::Survey(Ok(findings)) => self.on_survey(now, findings),
+            UpkeepOutcome::Survey(Err(fault)) if fault.object().is_some() => {
+                self.tasks.note_damage([fault].into());
+            }
+            // Uploads have reported it, and a base must not wait when they succeed again.
+            UpkeepOutcome::Survey(Err(_)) if is_failing => {
+                self.survey_at = now + survey::interval(&self.settings);
+                self.pause_until = now + RETRY;
+            }
             UpkeepOutcome::Survey(Err(fault)) => {
                 if self.has_failed_too_often(now, "list the bucket", fault) {
-                    self.plan_survey(now);
+                    self.survey_at = now + survey::interval(&self.settings);
                     // Credentials that may only write still give a complete backup.
                     if self.coverage == Coverage::Unknown {
                         self.coverage = Coverage::Broken;
                     }
                 }
             }
-            UpkeepOutcome::Deleted(Ok(())) => {}
-            UpkeepOutcome::Deleted(Err(fault)) => {
-                self.events.push(Event::Failed { what: "delete expired objects", fault });
+            UpkeepOutcome::Task(task, done) => {
+                if self.tasks.on_done(now, &self.settings, &task, done) {
+                    // The next survey finds out what the damage has cost.
+                    self.survey_at = self.survey_at.min(now + RETRY);
+                }
             }
         }
     }
@@ -216,7 +247,7 @@ impl Chain {
         is_too_often
     }
 
-    fn on_part(&mut self, writer: BaseWriter) {
+    fn on_part(&mut self, now: Time, writer: BaseWriter) {
         self.failures = 0;
         let BaseWriter { point, stored_bytes, .. } = writer;
         // After another gap, this base no longer leads to the newest segments.
@@ -228,36 +259,43 @@ impl Chain {
             (self.coverage, self.sound_from) = (Coverage::Whole, point.position.index);
             (self.base_bytes, self.segments_weight) = (stored_bytes, 0);
             self.events.push(Event::BaseWritten { revision: point.revision, bytes: stored_bytes });
+            self.tasks.read_back(writer.names());
+            self.survey_at = self.survey_at.min(now + PAUSE);
         }
         self.writer = (is_useful && !writer.is_finished()).then_some(writer);
     }
 
-    fn on_survey(&mut self, now: Time, survey: Survey) {
-        self.failures = 0;
-        self.plan_survey(now);
-        (self.spans, self.expired) = (survey.spans, survey.expired);
-        match survey.own {
+    fn on_survey(&mut self, now: Time, mut findings: Findings) {
+        (self.failures, self.has_base_failed) = (0, false);
+        let interval = survey::interval(&self.settings);
+        let is_behind = findings.is_partial && findings.tasks.iter().any(Task::reduces);
+        self.survey_at = now + if is_behind { interval.min(PAUSE) } else { interval };
+        self.spans = if findings.is_partial { 1 } else { findings.spans };
+        self.tasks.on_survey(now, &mut findings);
+        let ahead = Duration::from_millis(findings.ahead_ms);
+        self.events.extend((ahead > SKEW_MAX).then_some(Event::ClockBehind(ahead)));
+        match findings.own {
             // A gap has come meanwhile.
             _ if self.is_broken() => {}
-            Some(own) => {
+            None => {}
+            Some(Some(own)) => {
                 (self.coverage, self.first) = (Coverage::Whole, Some(own.first));
                 (self.base_bytes, self.segments_weight) =
                     (own.base_bytes, self.weight(own.segments));
+                self.base_stored_ms = own.base_stored_ms;
+                self.is_base_wanted |= own.needs_base;
             }
-            None => {
+            Some(None) => {
                 let why = "no base in the bucket leads to the newest changes".into();
-                self.events.extend((survey.spans > 0).then_some(Event::Gap { why }));
                 let was_whole = self.coverage == Coverage::Whole;
+                let is_gap = was_whole || findings.spans > 0 && !findings.is_partial;
+                self.events.extend(is_gap.then_some(Event::Gap { why }));
                 self.on_gap(now, self.uploaded.map_or(0, |it| it.position.index));
                 if was_whole {
                     self.coverage = Coverage::Lost;
                 }
             }
         }
-    }
-
-    fn plan_survey(&mut self, now: Time) {
-        self.survey_at = now + SURVEY_INTERVAL_MAX.min(self.settings.retention / 4);
     }
 }
 

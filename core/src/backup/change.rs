@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use prost::Message;
 
-use super::bucket::Fault;
+use super::bucket::{BucketRead, Fault};
 use super::name::{Name, Point, Position};
 use crate::schema::RowKey;
 use crate::storage::{Table, Write};
@@ -109,6 +109,19 @@ impl Change {
 }
 
 impl Body {
+    /// Gets an object, and [parses](Self::parse) it.
+    pub(super) fn read(bucket: &dyn BucketRead, name: &Name) -> Result<Self, Fault> {
+        Self::parse(name, bucket.get_one(name)?)
+    }
+
+    /// Whether one of its changes begins or ends at this position.
+    pub(super) fn has(&self, position: Position) -> bool {
+        let first = self.changes.first().map(Change::after);
+        let number = first.and_then(|first| position.index.checked_sub(first.index + 1));
+        let change = number.and_then(|number| self.changes.get(usize::try_from(number).ok()?));
+        first == Some(position) || change.is_some_and(|it| it.point().position == position)
+    }
+
     /// Reads an object, and checks that it has what its name says.
     pub fn parse(name: &Name, bytes: Bytes) -> Result<Self, Fault> {
         let damaged = |why| Fault::Damaged(*name, why);

@@ -2,6 +2,7 @@
 //!
 //! The shell chooses only where and when a job runs, so the simulator runs the same steps.
 
+use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -9,19 +10,21 @@ use prost::Message as _;
 
 use super::base::BaseWriter;
 use super::bucket::{Bucket, Fault, Object};
-use super::catalog::Catalog;
 use super::change::Body;
-use super::name::{Name, Point, Position, Timeline};
-use super::retention;
+use super::heartbeat::{Heartbeat, HeartbeatName};
+use super::name::Name;
+use super::periods::{Check, Writers};
+use super::survey::{Findings, Survey};
+use super::tasks::Task;
 
 /// A worker has at most one job, and must not wait for the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Worker {
-    /// Uploads segments.
+    /// Uploads segments and heartbeats.
     Uploads,
     /// Writes to the member's disk.
     Backlog,
-    /// Writes bases, lists and deletes; it may have a low priority.
+    /// Writes bases, lists, checks, merges and deletes; it may have a low priority.
     Upkeep,
 }
 
@@ -34,6 +37,8 @@ pub struct Done(pub(super) Outcome);
 pub(super) enum Work {
     /// Uploads a segment from memory, or else from the backlog.
     Upload(Name, Option<Arc<Body>>),
+    Heartbeat(Box<Heartbeat>),
+    Check(Check),
     FindBacklog,
     Save(Name, Arc<Body>),
     Discard(Vec<Name>),
@@ -43,12 +48,15 @@ pub(super) enum Work {
 
 pub(super) enum Upkeep {
     Part { writer: BaseWriter, bytes_aim: u64 },
-    Survey { timeline: Timeline, uploaded: Position, retention_ms: u64 },
-    Delete(Vec<Name>),
+    Survey(Box<Survey>),
+    Task(Task),
 }
 
 pub(super) enum Outcome {
     Uploaded(Name, Result<u64, Fault>),
+    Heartbeat(HeartbeatName, Result<(), Fault>),
+    /// The result for the writer of this heartbeat.
+    Checked(HeartbeatName, Result<Writers, Fault>),
     Found(Result<Vec<Object>, Fault>),
     Saved(Name, Result<u64, Fault>),
     Discarded,
@@ -57,33 +65,15 @@ pub(super) enum Outcome {
 
 pub(super) enum UpkeepOutcome {
     Part(Result<BaseWriter, Fault>),
-    Survey(Result<Survey, Fault>),
-    Deleted(Result<(), Fault>),
-}
-
-/// A leader's findings in the bucket.
-pub(super) struct Survey {
-    /// The span that leads to the leader's last upload, if there is one.
-    pub(super) own: Option<OwnSpan>,
-    pub(super) spans: usize,
-    /// The latest time in any name.
-    pub(super) latest_ms: u64,
-    pub(super) expired: Vec<Name>,
-}
-
-pub(super) struct OwnSpan {
-    pub(super) first: Point,
-    /// The space that its newest base takes.
-    pub(super) base_bytes: u64,
-    /// The number of segments since, and the space that they take.
-    pub(super) segments: (u64, u64),
+    Survey(Result<Findings, Fault>),
+    Task(Task, Result<Vec<Fault>, Fault>),
 }
 
 impl Job {
     /// The worker that must run it.
     pub const fn worker(&self) -> Worker {
         match self.0 {
-            Work::Upload(..) => Worker::Uploads,
+            Work::Upload(..) | Work::Heartbeat(_) | Work::Check(_) => Worker::Uploads,
             Work::FindBacklog | Work::Save(..) | Work::Discard(_) => Worker::Backlog,
             Work::Upkeep(..) => Worker::Upkeep,
         }
@@ -91,7 +81,7 @@ impl Job {
 
     /// Whether it deletes objects from the bucket.
     pub const fn deletes_from_bucket(&self) -> bool {
-        matches!(self.0, Work::Upkeep(_, Upkeep::Delete(_)))
+        matches!(&self.0, Work::Upkeep(_, Upkeep::Task(task)) if task.deletes())
     }
 
     /// Does the work. `now_ms` is the time by the member's clock, in milliseconds since 1970.
@@ -102,6 +92,8 @@ impl Job {
                 let bytes = body.map_or_else(|| backlog.get_one(&name), in_memory);
                 Outcome::Uploaded(name, bytes.and_then(|bytes| bucket.put(&name, &bytes)))
             }
+            Work::Heartbeat(it) => Outcome::Heartbeat(it.name, it.write(bucket)),
+            Work::Check(check) => Outcome::Checked(check.own, check.run(bucket)),
             Work::FindBacklog => Outcome::Found(backlog.list(None)),
             Work::Save(name, body) => {
                 Outcome::Saved(name, backlog.put(&name, &body.encode_to_vec()))
@@ -122,18 +114,11 @@ impl Upkeep {
             Self::Part { writer, bytes_aim } => {
                 UpkeepOutcome::Part(put_part(bucket, writer, bytes_aim))
             }
-            Self::Survey { timeline, uploaded, retention_ms } => {
-                let listed = bucket.list(Some(timeline));
-                let catalog = listed.and_then(|objects| Catalog::load(bucket, objects));
-                UpkeepOutcome::Survey(catalog.map(|catalog| Survey {
-                    own: OwnSpan::find(&catalog, uploaded),
-                    spans: catalog.spans.len(),
-                    latest_ms:
-                        catalog.objects.iter().fold(0, |ms, it| it.name.last.time_ms.max(ms)),
-                    expired: retention::expired(&catalog, now_ms, retention_ms),
-                }))
+            Self::Survey(survey) => UpkeepOutcome::Survey(survey.run(bucket, now_ms)),
+            Self::Task(task) => {
+                let done = task.run(bucket);
+                UpkeepOutcome::Task(task, done)
             }
-            Self::Delete(names) => UpkeepOutcome::Deleted(bucket.delete(&names)),
         }
     }
 }
@@ -144,23 +129,11 @@ fn put_part(bucket: &dyn Bucket, mut writer: BaseWriter, bytes: u64) -> Result<B
     Ok(writer)
 }
 
-impl OwnSpan {
-    fn find(catalog: &Catalog, uploaded: Position) -> Option<Self> {
-        let span = catalog.span_of(uploaded)?;
-        let base = span.bases.last()?;
-        let since = span.segments.iter().filter(|it| it.name.index() > base.point.position.index);
-        Some(Self {
-            first: span.first(),
-            base_bytes: base.parts.iter().map(|it| it.bytes).sum(),
-            segments: since.fold((0, 0), |(count, bytes), it| (count + 1, bytes + it.bytes)),
-        })
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::backup::bucket::{Bodies, BucketRead};
+    use crate::backup::name::{Point, Timeline};
     use crate::storage::{Rows, Table, Write};
 
     /// A bucket in which every object takes ten bytes.

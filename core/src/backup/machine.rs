@@ -4,23 +4,25 @@
 //! first segment overlaps the last one that the old leader has uploaded, or has on its disk.
 
 use alloc::collections::VecDeque;
-use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::backlog::Backlog;
 use super::bucket::Fault;
 use super::chain::{Chain, Step};
 use super::change::{BODY_BYTES_MAX, Body, Change};
-use super::job::{Done, Job, Outcome, UpkeepOutcome, Work};
+use super::heartbeat::{HeartbeatName, NAMED_MAX};
+use super::interface::{Event, Health, Input, Leadership, Notice, Output, Settings, Status};
+use super::job::{Job, Outcome, Work};
 use super::name::{Kind, Name, Point, Position, Timeline};
+use super::periods::{HEARTBEAT_INTERVAL, Periods};
+use super::survey::millis;
 use crate::machine::Machine;
 use crate::rng::mix;
 use crate::schema::Progress;
+use crate::schema::origin::{Cause, Origin};
 use crate::time::{Duration, Time, Wake};
 use crate::view::View;
 
-/// The size at which a server cuts a segment, or a part of a base.
-pub const SEGMENT_BYTES: u64 = 4 << 20;
 /// Time from a change to the cut of its segment. The rest of a second is for the upload.
 const CUT_AFTER: Duration = Duration::from_millis(750);
 /// A follower keeps the changes of this time, but no more than so many full segments.
@@ -28,92 +30,11 @@ const KEPT_MS: u64 = 10_000;
 const KEPT_SEGMENTS: u64 = 8;
 /// Entries by which the store may lag when a base begins: only their revisions and times are known.
 const POINTS_MAX: usize = 1 << 15;
-/// A clock that is behind known times by less than this is corrected, so that times keep the order
-/// of entries.
-const SKEW_MS_MAX: u64 = 60_000;
-
-/// The settings of a member's backup.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Settings {
-    /// See [`Timeline::key`].
-    pub key: u32,
-    /// The time for which each state can be restored.
-    pub retention: Duration,
-    /// The size of a full segment. All other sizes are multiples of it.
-    pub segment_bytes: u64,
-    /// Differs between members and their runs.
-    pub seed: u64,
-}
-
-/// An event for the machine.
-pub enum Input {
-    /// News of the state. Changes that did not fit into a queue may be left out.
-    Applied {
-        /// From [`State::handle_showing`](crate::State::handle_showing).
-        changes: Vec<Change>,
-        /// From [`State::leads_timeline`](crate::State::leads_timeline), after these changes.
-        leads: Option<u64>,
-    },
-    /// The answer to [`Output::TakeSnapshot`], after the changes that it has.
-    Snapshot(View),
-    /// A job has ended.
-    Done(Done),
-    /// The member needs the space that the backlog takes.
-    NoSpace,
-    /// The process ends in a moment: all changes must go to the bucket or the disk now.
-    Stop,
-}
-
-/// An action for the shell.
-pub enum Output {
-    /// Run this; answered by [`Input::Done`].
-    Job(Job),
-    /// Provide the newest view.
-    TakeSnapshot,
-    /// For the log file.
-    Event(Event),
-}
-
-/// Something that operators should know.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Event {
-    /// Work has failed, and will be tried again.
-    Failed {
-        /// The work, as a verb.
-        what: &'static str,
-        /// The reason.
-        fault: Fault,
-    },
-    /// Uploads succeed again.
-    Resumed,
-    /// Some changes cannot be restored; a new base follows.
-    Gap {
-        /// The reason.
-        why: String,
-    },
-    /// A base is complete.
-    BaseWritten {
-        /// Its revision.
-        revision: i64,
-        /// The space that it takes.
-        bytes: u64,
-    },
-    /// The bucket has times that are so far ahead of this member's clock.
-    ClockBehind(Duration),
-}
-
-/// The state of a member's backup, for metrics.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Status {
-    /// The age of the oldest change that this member must still make restorable.
-    pub lag: Option<Duration>,
-    /// The size of the segments that wait.
-    pub backlog_bytes: u64,
-    /// As leader: the oldest and the newest point of the present span.
-    pub span: Option<(Point, Point)>,
-    /// As leader: the number of gaps between the spans of its timeline.
-    pub gaps: usize,
-}
+/// The time of day has jumped if it is off by more than this, and a tenth of the time that passed.
+const JUMP_MS: u64 = 1_000;
+/// The longest time between two steps of a leader's machine, and from a change to its step. After a
+/// longer pause, another member may have led.
+const PAUSE_MS_MAX: u64 = HEARTBEAT_INTERVAL.as_secs() * 1_000 + 2_000;
 
 /// The machine that writes a member's backup.
 pub struct Backup {
@@ -126,16 +47,29 @@ pub struct Backup {
     recent_since: Time,
     /// The points after the last changes, oldest first.
     points: VecDeque<Point>,
-    /// The latest time in a change or in the bucket.
-    latest_ms: u64,
+    /// The time of day, and when it was that.
+    time_of_day: Option<(Time, u64)>,
     backlog: Backlog,
-    /// The chain exists while this member leads.
+    /// These exist while this member leads; the periods only if it knows the time of day.
+    leadership: Option<Leadership>,
     chain: Option<Chain>,
-    /// Counts leaderships and bases.
+    periods: Option<Periods>,
+    /// Counts leaderships, bases and periods.
     leaderships: u64,
     bases: u64,
+    period_number: u32,
     is_upkeep_busy: bool,
-    is_stopping: bool,
+    is_heartbeat_busy: bool,
+    stop: Option<Stop>,
+}
+
+/// How far an orderly stop has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stop {
+    Uploading,
+    LastHeartbeat,
+    /// All is written, or the bucket has failed.
+    Done,
 }
 
 impl Backup {
@@ -148,13 +82,85 @@ impl Backup {
             recent_bytes: 0,
             recent_since: Time::ZERO,
             points: VecDeque::new(),
-            latest_ms: 0,
+            time_of_day: None,
             backlog: Backlog::new(settings.segment_bytes),
+            leadership: None,
             chain: None,
+            periods: None,
             leaderships: 0,
             bases: 0,
+            period_number: 0,
             is_upkeep_busy: false,
-            is_stopping: false,
+            is_heartbeat_busy: false,
+            stop: None,
+        }
+    }
+
+    /// Tells the time of day at `now`, in milliseconds since 1970. A shell does so before each
+    /// other call.
+    pub fn set_time_of_day(&mut self, now: Time, now_ms: u64) {
+        self.now = self.now.max(now);
+        let is_steady = self.time_of_day.replace((now, now_ms)).is_none_or(|(then, then_ms)| {
+            let passed = millis(now.since(then));
+            passed <= PAUSE_MS_MAX && (then_ms + passed).abs_diff(now_ms) <= JUMP_MS + passed / 10
+        });
+        if let (false, Some(periods), Some(at)) = (is_steady, &mut self.periods, self.points.back())
+        {
+            self.period_number += 1;
+            periods.begin(self.now, self.period_number, Point { time_ms: now_ms, ..*at });
+            self.cut(u64::MAX);
+        }
+    }
+
+    /// Takes the changes from [`State::handle_showing`](crate::State::handle_showing), and the
+    /// leadership after them. Changes that did not fit into a queue may be left out. A shell passes
+    /// all that it has before a timeout, since a heartbeat says that there were no others.
+    pub fn handle_news(&mut self, now: Time, changes: Vec<Change>, leads: Option<Leadership>) {
+        self.step(now, |this| {
+            changes.into_iter().for_each(|change| this.handle_change(change));
+            this.handle_role(leads);
+        });
+    }
+
+    /// Makes a base due. Returns false if this member does not write the backup.
+    pub fn ask_for_base(&mut self) -> bool {
+        self.chain.as_mut().map(|chain| chain.is_base_wanted = true).is_some()
+    }
+
+    /// Takes out a finding. A shell does so whenever it takes the outputs.
+    pub fn poll_notice(&mut self) -> Option<Notice> {
+        if let Some(notice) = self.chain.as_mut().and_then(|it| it.tasks.notices.pop()) {
+            return Some(notice);
+        }
+        let (periods, (_, now_ms)) = self.periods.as_mut().zip(self.time_of_day)?;
+        periods.notices.pop().or_else(|| {
+            let Leadership { timeline, term, .. } = periods.leadership;
+            let revision = self.points.back()?.revision;
+            let random = mix(self.settings.seed ^ mix(timeline ^ term));
+            let origin = Origin::branch(Cause::Copy, timeline, revision, now_ms, random);
+            periods.poll_branch(self.now).then_some(Notice::Branch(Origin { term, ..origin }))
+        })
+    }
+
+    /// Whether the process may end after [`Input::Stop`]. What still [lags](Status::lag) then is
+    /// not in the bucket.
+    pub fn has_stopped(&self) -> bool {
+        self.stop == Some(Stop::Done) && self.backlog.is_saved()
+    }
+
+    /// The health at `now`.
+    pub fn health(&self, now: Time) -> Health {
+        let Some(Chain { tasks, base_stored_ms, .. }) = &self.chain else {
+            return Health::default();
+        };
+        let periods = self.periods.as_ref();
+        Health {
+            faults: tasks.damage.len().max(tasks.losses),
+            objects: tasks.objects,
+            base_stored_ms: *base_stored_ms,
+            bases: tasks.bases,
+            heartbeat_age: periods.map(|it| now.since(it.written_at)).unwrap_or_default(),
+            is_predecessor_missing: periods.is_some_and(|it| it.is_predecessor_missing(now)),
         }
     }
 
@@ -182,9 +188,7 @@ impl Backup {
             (self.recent, self.recent_bytes) = Default::default();
             self.on_gap(change.after().index, "changes came faster than the backup took them");
         }
-        if self.latest_ms.saturating_sub(change.time_ms) < SKEW_MS_MAX {
-            change.time_ms = change.time_ms.max(self.latest_ms);
-        }
+        change.time_ms = self.time_in_period(change.time_ms);
         if self.recent.is_empty() {
             self.recent_since = self.now;
         }
@@ -192,7 +196,7 @@ impl Backup {
             self.points.pop_front();
         }
         self.points.push_back(change.point());
-        self.latest_ms = change.time_ms;
+        let latest_ms = change.time_ms;
         self.recent_bytes += change.bytes();
         self.recent.push_back(change);
         if self.chain.is_some() {
@@ -203,10 +207,23 @@ impl Backup {
         }
         while self.recent.len() > 1
             && (self.recent_bytes > KEPT_SEGMENTS * self.settings.segment_bytes
-                || self.recent[0].time_ms.abs_diff(self.latest_ms) > KEPT_MS)
+                || self.recent[0].time_ms.abs_diff(latest_ms) > KEPT_MS)
         {
             self.recent_bytes -= self.recent.pop_front().map_or(0, |it| it.bytes());
         }
+    }
+
+    /// Corrects the time of a change by which the clock has jumped, also forth and back unseen. The
+    /// times of one period are in order.
+    fn time_in_period(&self, time_ms: u64) -> u64 {
+        let Some((_, now_ms)) = self.time_of_day else { return time_ms };
+        let is_near = (now_ms.saturating_sub(PAUSE_MS_MAX)..=now_ms).contains(&time_ms);
+        let earliest = self.periods.as_ref().map_or(0, |periods| {
+            let before =
+                self.points.back().filter(|it| it.position > periods.present.last.position);
+            before.map_or(0, |it| it.time_ms).max(periods.present.last.time_ms)
+        });
+        if is_near { time_ms } else { now_ms }.max(earliest)
     }
 
     fn on_gap(&mut self, index: u64, why: &str) {
@@ -216,17 +233,32 @@ impl Backup {
         }
     }
 
-    fn handle_role(&mut self, leads: Option<u64>) {
-        let timeline = leads.map(|id| Timeline { id, key: self.settings.key });
-        if timeline == self.chain.as_ref().map(|chain| chain.timeline) {
+    fn handle_role(&mut self, leads: Option<Leadership>) {
+        if leads == self.leadership {
             return;
         }
         self.cut(u64::MAX);
+        let left = self.periods.take().filter(Periods::is_shared).map(|it| it.present.name);
+        if let Some(left) = left.filter(|left| leads.is_some_and(|it| it.term == left.term)) {
+            self.backlog.leave(left.timeline);
+        }
+        (self.leadership, self.chain) = (None, None);
         self.leaderships += 1;
-        let begin = |(timeline, last): (Timeline, &Point)| {
-            Chain::new(self.settings, timeline, last.position.index, self.now)
-        };
-        self.chain = timeline.zip(self.points.back()).map(begin);
+        let Some((leads, last)) = leads.zip(self.points.back().copied()) else { return };
+        let timeline = Timeline { id: leads.timeline, key: self.settings.key };
+        self.leadership = Some(leads);
+        self.chain = Some(Chain::new(self.settings, timeline, last.position.index, self.now));
+        if let Some((_, now_ms)) = self.time_of_day.filter(|_| leads.term > 0) {
+            let own = self.points.iter().rev().take_while(|it| it.position.index >= leads.since);
+            let is_near = |it: &&Point| it.time_ms.abs_diff(now_ms) <= JUMP_MS;
+            let first = own.take_while(is_near).last().copied();
+            let first = first.unwrap_or(Point { time_ms: now_ms, ..last });
+            self.period_number += 1;
+            let (term, writer) = (leads.term, mix(self.settings.seed) as u32);
+            let name =
+                HeartbeatName { timeline, term, writer, number: self.period_number, index: 0 };
+            self.periods = Some(Periods::new(self.now, leads, name, first));
+        }
         self.recent_since = self.now;
         self.cut(u64::MAX);
     }
@@ -261,47 +293,119 @@ impl Backup {
         let position = Position::of(&progress);
         let point = self.points.iter().copied().rfind(|point| point.position == position);
         let (Some(chain), Some(point)) = (&mut self.chain, point) else { return };
-        // A base after a gap must be later than all before the gap, whose clock may be ahead.
-        let is_corrected = self.latest_ms.saturating_sub(point.time_ms) < SKEW_MS_MAX;
-        let time_ms = if is_corrected { point.time_ms.max(self.latest_ms) } else { point.time_ms };
         self.bases += 1;
         let attempt = mix(self.settings.seed ^ mix(self.bases)) as u32;
-        let base = (Point { time_ms, ..point }, attempt);
-        if !view.facts.is_fenced && chain.begin_base(self.now, snapshot, base) {
+        if !view.facts.is_fenced && chain.begin_base(self.now, snapshot, (point, attempt)) {
             // A segment that ends at the base is joined to it by names alone.
             self.cut(position.index);
         }
     }
 
     fn handle_done(&mut self, outcome: Outcome) {
+        let now = self.now;
         match outcome {
             Outcome::Uploaded(name, result) => {
-                self.backlog.on_uploaded(self.now, name, &result);
+                self.backlog.on_uploaded(now, name, &result);
+                self.on_write_ended(matches!(result, Err(Fault::Unavailable(_))));
                 if let (Some(chain), Ok(bytes)) = (&mut self.chain, result) {
                     chain.on_uploaded(&name, bytes);
                 }
             }
-            Outcome::Found(found) => self.backlog.on_found(self.now, found),
+            Outcome::Heartbeat(name, done) => {
+                self.on_write_ended(done.is_err());
+                if let Some(periods) = self.periods_of(name) {
+                    periods.on_written(now, name, done);
+                }
+            }
+            Outcome::Checked(name, found) => {
+                if let Some(periods) = self.periods_of(name) {
+                    periods.on_checked(now, found);
+                }
+            }
+            Outcome::Found(found) => self.backlog.on_found(now, found),
             Outcome::Saved(name, result) => self.backlog.on_saved(name, result),
             Outcome::Discarded => self.backlog.on_discarded(),
             Outcome::Upkeep(leadership, outcome) => {
                 self.is_upkeep_busy = false;
-                let chain = self.chain.as_mut().filter(|_| leadership == self.leaderships);
-                let Some(chain) = chain else { return };
-                if let UpkeepOutcome::Survey(Ok(survey)) = &outcome {
-                    match survey.latest_ms.saturating_sub(self.latest_ms) {
-                        0 => {}
-                        1..SKEW_MS_MAX => self.latest_ms = survey.latest_ms + 1,
-                        ms => chain.events.push(Event::ClockBehind(Duration::from_millis(ms))),
-                    }
+                if let Some(chain) = self.chain.as_mut().filter(|_| leadership == self.leaderships)
+                {
+                    chain.on_done(now, outcome, self.backlog.is_failing());
                 }
-                chain.on_done(self.now, outcome);
             }
         }
     }
 
+    /// Ends a job of the heartbeats. Returns the periods if they are still those of its leadership.
+    fn periods_of(&mut self, name: HeartbeatName) -> Option<&mut Periods> {
+        self.is_heartbeat_busy = false;
+        let key = |name: &HeartbeatName| (name.timeline, name.term);
+        self.periods.as_mut().filter(|it| key(&it.present.name) == key(&name))
+    }
+
+    /// A member that stops does not wait for a bucket that fails.
+    fn on_write_ended(&mut self, has_failed: bool) {
+        if self.stop.is_some_and(|stop| has_failed || stop == Stop::LastHeartbeat) {
+            self.stop = Some(Stop::Done);
+        }
+    }
+
+    /// Does `work`, and what must follow any input.
+    fn step(&mut self, now: Time, work: impl FnOnce(&mut Self)) {
+        self.now = self.now.max(now);
+        let since = self.backlog.since().unwrap_or(self.now);
+        work(self);
+        if self.stop.is_some() || self.uncut_since().is_some_and(|it| it + CUT_AFTER <= self.now) {
+            self.cut(u64::MAX);
+        }
+        if let (Some(dropped), Some(chain)) = (self.backlog.dropped.take(), &mut self.chain) {
+            chain.on_gap(since, dropped.index());
+        }
+        let has_uploaded = self.backlog.since().is_none() && !self.is_uploader_busy();
+        let is_shared = self.periods.as_ref().is_some_and(Periods::is_shared);
+        if self.stop == Some(Stop::Uploading) && (has_uploaded || is_shared) {
+            let periods = self.periods.as_mut().filter(|it| it.may_write());
+            let last = periods.map(|periods| periods.hurry(self.now));
+            self.stop = Some(last.map_or(Stop::Done, |()| Stop::LastHeartbeat));
+        }
+    }
+
+    fn is_uploader_busy(&self) -> bool {
+        self.is_heartbeat_busy || self.backlog.is_uploading
+    }
+
+    /// Whether the timeline is known to be this cluster's alone.
+    fn may_write(&self) -> bool {
+        self.periods.as_ref().is_none_or(Periods::may_write)
+    }
+
+    fn poll_uploader(&mut self) -> Option<Work> {
+        if self.is_uploader_busy() {
+            return None;
+        }
+        let is_idle = self.uncut_since().is_none() && self.backlog.since().is_none();
+        if let (Some(periods), Some(chain)) = (&mut self.periods, &self.chain) {
+            let now = self.points.back().zip(self.time_of_day).filter(|_| is_idle);
+            let now = now.map(|(last, (_, time_ms))| Point { time_ms, ..*last });
+            let uploaded = chain.uploaded.filter(|it| it.position > periods.present.last.position);
+            now.or(uploaded).into_iter().for_each(|point| periods.extend(point));
+            let damaged = chain.tasks.damage.iter().rev().filter_map(Fault::object);
+            if let Some(work) =
+                periods.poll(self.now, || damaged.take(NAMED_MAX).copied().collect())
+            {
+                self.is_heartbeat_busy = true;
+                return Some(work);
+            }
+        }
+        if self.may_write() { self.backlog.poll_upload(self.now) } else { None }
+    }
+
+    fn may_begin_upkeep(&self) -> bool {
+        !self.is_upkeep_busy && self.stop.is_none() && self.may_write()
+    }
+
     fn poll_upkeep(&mut self) -> Option<Output> {
-        let chain = self.chain.as_mut().filter(|_| !self.is_upkeep_busy && !self.is_stopping)?;
+        let may_begin = self.may_begin_upkeep();
+        let chain = self.chain.as_mut().filter(|_| may_begin)?;
         Some(match chain.poll(self.now, self.backlog.is_failing())? {
             Step::TakeSnapshot => Output::TakeSnapshot,
             Step::Work(upkeep) => {
@@ -310,6 +414,13 @@ impl Backup {
             }
         })
     }
+
+    fn poll_event(&mut self) -> Option<Event> {
+        let of_chain = self.chain.iter_mut().flat_map(|it| [&mut it.events, &mut it.tasks.events]);
+        let of_periods = self.periods.iter_mut().map(|it| &mut it.events);
+        let mut queues = of_periods.chain([&mut self.backlog.events]).chain(of_chain);
+        queues.find(|events| !events.is_empty()).map(|events| events.remove(0))
+    }
 }
 
 impl Machine for Backup {
@@ -317,48 +428,45 @@ impl Machine for Backup {
     type Output = Output;
 
     fn handle(&mut self, now: Time, input: Input) {
-        self.now = self.now.max(now);
-        let since = self.backlog.since().unwrap_or(self.now);
         match input {
             Input::Applied { changes, leads } => {
-                changes.into_iter().for_each(|change| self.handle_change(change));
-                self.handle_role(leads);
+                let leads = leads.map(|timeline| Leadership { timeline, ..Leadership::default() });
+                self.handle_news(now, changes, leads);
             }
-            Input::Snapshot(view) => self.handle_snapshot(&view),
-            Input::Done(done) => self.handle_done(done.0),
-            Input::NoSpace => self.backlog.give_up("the member needs the space on its disk"),
-            Input::Stop => self.is_stopping = true,
-        }
-        if self.is_stopping || self.uncut_since().is_some_and(|it| it + CUT_AFTER <= self.now) {
-            self.cut(u64::MAX);
-        }
-        if let (Some(dropped), Some(chain)) = (self.backlog.dropped.take(), &mut self.chain) {
-            chain.on_gap(since, dropped.index());
+            Input::Snapshot(view) => self.step(now, |this| this.handle_snapshot(&view)),
+            Input::Done(done) => self.step(now, |this| this.handle_done(done.0)),
+            Input::NoSpace => self.step(now, |this| {
+                this.backlog.give_up("the member needs the space on its disk");
+            }),
+            Input::Stop => self.step(now, |this| _ = this.stop.get_or_insert(Stop::Uploading)),
         }
     }
 
     fn handle_timeout(&mut self, now: Time) {
-        let leads = self.chain.as_ref().map(|chain| chain.timeline.id);
-        self.handle(now, Input::Applied { changes: Vec::new(), leads });
+        self.step(now, |_| {});
     }
 
     fn poll_output(&mut self) -> Option<Output> {
-        let mut queues =
-            [Some(&mut self.backlog.events), self.chain.as_mut().map(|it| &mut it.events)];
-        if let Some(events) = queues.iter_mut().flatten().find(|events| !events.is_empty()) {
-            return Some(Output::Event(events.remove(0)));
+        if let Some(event) = self.poll_event() {
+            return Some(Output::Event(event));
         }
-        let work = self.backlog.poll_upload(self.now);
-        let work = work.or_else(|| self.backlog.poll_disk(self.now, self.is_stopping));
+        let work = self.poll_uploader();
+        let work = work.or_else(|| self.backlog.poll_disk(self.now, self.stop.is_some()));
         work.map(|work| Output::Job(Job(work))).or_else(|| self.poll_upkeep())
     }
 
     fn poll_timeout(&self) -> Option<Wake> {
-        let chain = self.chain.as_ref().filter(|_| !self.is_upkeep_busy && !self.is_stopping);
+        let chain = self.chain.as_ref().filter(|_| self.may_begin_upkeep());
+        let heartbeat = |periods: &Periods| match self.is_uploader_busy() {
+            // A request that hangs must not look like a pause.
+            true => self.now + HEARTBEAT_INTERVAL,
+            false => periods.poll_timeout(),
+        };
         let wakes = [
             (self.uncut_since().map(|since| since + CUT_AFTER), "cut"),
-            (self.backlog.poll_timeout(), "backlog"),
-            (chain.and_then(Chain::poll_timeout), "upkeep"),
+            (self.backlog.poll_timeout(self.may_write() && !self.is_heartbeat_busy), "backlog"),
+            (self.periods.as_ref().map(heartbeat), "heartbeat"),
+            (chain.and_then(|it| it.poll_timeout(self.backlog.is_failing())), "upkeep"),
         ];
         wakes.into_iter().filter_map(|(at, timer)| Some(Wake { at: at?, timer })).min()
     }

@@ -1,7 +1,7 @@
 //! Continuous backup: the objects in a bucket, the machine that writes them, and their readers.
 //!
 //! ```text
-//!   State --changes--> Backup --jobs--> bucket --> Catalog --> Route --> Restore
+//!   State --changes--> Backup --jobs--> bucket --> Inventory --> Catalog --> Route --> Restore
 //!                         '--late segments--> backlog on the member's disk
 //!
 //!   entries   ....|-----|------|----|-------|        |-----|----
@@ -11,7 +11,8 @@
 //!
 //! A *segment* has the rows that a run of entries wrote; a *base* has all rows after one entry. A
 //! *span* is a base and the segments that follow it without a gap: each of its entries can be
-//! restored. A *timeline* has the objects of one history of a cluster.
+//! restored. A *timeline* has the objects of one history of a cluster, and its leaders'
+//! *heartbeats*, which say where it branched from and for which times it is true.
 //!
 //! Invariants:
 //! - An object never changes. Its name says which entries it has, so writers need no lock: all
@@ -28,18 +29,34 @@ mod bucket;
 mod catalog;
 mod chain;
 mod change;
+mod contents;
+mod heartbeat;
+mod interface;
+mod inventory;
 mod job;
 mod machine;
+mod merge;
 mod name;
+mod periods;
 mod restore;
 mod retention;
+mod survey;
+mod tasks;
 #[cfg(test)]
 mod tests;
 
-pub use bucket::{Bodies, Bucket, BucketRead, Fault, Object};
+pub use bucket::{Bodies, Bucket, BucketRead, Fault, Folder, Listed, Object};
 pub use catalog::{Base, Catalog, Span, Target};
 pub use change::{BODY_BYTES_MAX, Body, Change, Row};
+pub use contents::{Contents, Found, HEARTBEAT_GRACE_MS, NotFound, Wanted};
+pub use heartbeat::{Heartbeat, HeartbeatName};
+pub use interface::{
+    Event, Health, Input, Leadership, Notice, Output, SEGMENT_BYTES, Settings, Status,
+};
+pub use inventory::{Inventory, Unclear};
 pub use job::{Done, Job, Worker};
-pub use machine::{Backup, Event, Input, Output, SEGMENT_BYTES, Settings, Status};
+pub use machine::Backup;
 pub use name::{Kind, Name, Point, Position, Timeline};
 pub use restore::{History, Restore, Route, raised_revision};
+
+pub use crate::schema::origin::{Cause, Origin};

@@ -10,7 +10,7 @@ use crate::schema::Progress;
 /// One history of a cluster, under one key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Timeline {
-    /// Follows from the cluster's ID and from how the cluster began.
+    /// Follows from the cluster's ID and from how the cluster began, or is drawn at a branch.
     pub id: u64,
     /// Identifies the key of its objects; 0 if they are not encrypted.
     pub key: u32,
@@ -123,7 +123,7 @@ impl Name {
     }
 }
 
-fn hex(text: &str) -> Option<u64> {
+pub(super) fn hex(text: &str) -> Option<u64> {
     u64::from_str_radix(text, 16).ok()
 }
 

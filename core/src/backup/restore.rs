@@ -19,9 +19,10 @@ use super::name::{Name, Point};
 use crate::schema::{RowKey, meta, record};
 use crate::storage::{Rows, Table, Write};
 
-/// More revisions than a cluster makes in a day: a million each second.
-const REVISIONS_PER_DAY: i64 = 86_400 * 1_000_000;
-const DAY_MS: u64 = 86_400_000;
+/// More revisions than a cluster makes in a millisecond, and in a day.
+pub(super) const REVISIONS_PER_MS: i64 = 1_000;
+const REVISIONS_PER_DAY: i64 = REVISIONS_PER_MS * DAY_MS.cast_signed();
+pub(super) const DAY_MS: u64 = 86_400_000;
 
 /// The objects that lead to a target.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +31,26 @@ pub struct Route {
     pub base: Base,
     /// The segments after it. The last one may go beyond the target.
     pub segments: Vec<Object>,
+    pub(super) goal: Goal,
+}
+
+/// The last entry that a target admits, if that is between two indexes; else the nearer of those.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Goal {
     pub(super) target: Target,
+    pub(super) from: u64,
+    pub(super) until: u64,
+}
+
+impl Goal {
+    pub(super) const fn entry(index: u64) -> Self {
+        Self { target: Target::Newest, from: index, until: index }
+    }
+
+    pub(super) const fn admits(self, point: Point) -> bool {
+        let index = point.position.index;
+        index <= self.from || index <= self.until && self.target.admits(point)
+    }
 }
 
 /// The past versions of keys that a restore keeps.
@@ -74,12 +94,11 @@ impl Route {
                 if change.after() != point.position {
                     return Err(Fault::Damaged(*name, "it belongs to another history".into()));
                 }
-                if !self.target.admits(change.point()) {
+                if !self.goal.admits(change.point()) {
                     return Ok(point);
                 }
                 visit(name, change);
-                // The next leader's clock may be behind.
-                point = Point { time_ms: point.time_ms.max(change.time_ms), ..change.point() };
+                point = change.point();
             }
         }
         Ok(point)
@@ -90,7 +109,7 @@ impl Route {
         let parts: Vec<Name> = self.base.parts.iter().map(|it| it.name).collect();
         let mut rows = Rows::default();
         for name in &parts {
-            let body = Body::parse(name, bucket.get_one(name)?)?;
+            let body = Body::read(bucket, name)?;
             body.rows.iter().for_each(|row| keep(&mut rows, row));
             if body.rows.last().is_some_and(|row| row.record().is_some()) {
                 break;

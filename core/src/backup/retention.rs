@@ -9,26 +9,44 @@
 //!
 //! Invariants:
 //! - One wrong clock deletes nothing early: the member's and the bucket's must both call it old.
+//! - Nothing is deleted before the bases that replace it were read back.
 //! - Segments are kept by their index, also duplicates. So two leaders that see different lists
 //!   cannot each delete the copy that the other relies on.
 
 use alloc::vec::Vec;
 
-use super::bucket::Object;
+use super::bucket::{Bucket, Fault, Object};
 use super::catalog::{Base, Catalog};
-use super::name::Name;
+use super::change::Body;
+use super::heartbeat::HeartbeatName;
+use super::name::{Kind, Name};
 
-/// Returns the objects to delete, bases first: segments without a base are merely unused.
-pub(super) fn expired(catalog: &Catalog, now_ms: u64, retention_ms: u64) -> Vec<Name> {
-    let bucket_ms = catalog.objects.iter().map(|it| it.stored_ms).max().unwrap_or(0);
-    let cutoff = now_ms.min(bucket_ms).saturating_sub(retention_ms);
+/// Objects to delete.
+#[derive(Default)]
+pub(super) struct Expired {
+    /// The parts of the oldest bases that stay.
+    replacements: Vec<Name>,
+    /// Bases come first: segments without a base are merely unused.
+    names: Vec<Name>,
+    heartbeats: Vec<HeartbeatName>,
+}
+
+/// The time before which objects are old.
+pub(super) fn cutoff_ms(now_ms: u64, bucket_ms: u64, retention_ms: u64) -> u64 {
+    now_ms.min(bucket_ms).saturating_sub(retention_ms)
+}
+
+/// Finds what has expired. The heartbeats are in order, with the times when they were stored.
+pub(super) fn expired(
+    catalog: &Catalog,
+    heartbeats: &[(HeartbeatName, u64)],
+    cutoff: u64,
+) -> Option<Expired> {
     let is_old = |it: &Object| it.stored_ms.max(it.name.last.time_ms) < cutoff;
     let is_old_base = |base: &&Base| base.parts.iter().all(is_old);
     let old_bases = catalog.spans.iter().flat_map(|span| &span.bases).filter(is_old_base);
-    let Some(newest_old) = old_bases.map(|base| base.point.time_ms).max() else {
-        return Vec::new();
-    };
-    let mut kept_from = u64::MAX;
+    let newest_old = old_bases.map(|base| base.point.time_ms).max()?;
+    let (mut kept_from, mut replacements) = (u64::MAX, Vec::new());
     for span in &catalog.spans {
         let has_ended = span.last().time_ms < newest_old
             && span.bases.iter().all(|base| is_old_base(&base) && base.point.time_ms < newest_old)
@@ -36,10 +54,42 @@ pub(super) fn expired(catalog: &Catalog, now_ms: u64, retention_ms: u64) -> Vec<
         if !has_ended {
             let base = span.bases.iter().take_while(is_old_base).last().unwrap_or(&span.bases[0]);
             kept_from = kept_from.min(base.point.position.index);
+            replacements.extend(base.parts.iter().map(|it| it.name));
         }
     }
     let unneeded = catalog.objects.iter().filter(|it| is_old(it) && it.name.index() < kept_from);
     let mut names: Vec<Name> = unneeded.map(|it| it.name).rev().collect();
     names.sort_by_key(|name| name.after().is_some());
-    names
+    // A period ends before the next one begins. The newest heartbeat stays, with the origin.
+    let periods: Vec<_> = heartbeats.iter().filter(|(name, _)| !name.is_probe()).collect();
+    let ended = periods.windows(2).filter(|it| it[1].0.index < kept_from).map(|it| it[0]);
+    let unneeded = ended.chain(heartbeats.iter().filter(|(name, _)| name.is_probe()));
+    let heartbeats: Vec<_> = unneeded.filter(|it| it.1 < cutoff).map(|it| it.0).collect();
+    let is_any = !names.is_empty() || !heartbeats.is_empty();
+    is_any.then_some(Expired { replacements, names, heartbeats })
+}
+
+/// Finds the parts that were stored before `cutoff` for a base that was given up. They may be what
+/// fills the bucket.
+pub(super) fn abandoned(catalog: &Catalog, cutoff: u64) -> Option<Expired> {
+    let attempt = |it: &Object| match it.name.kind {
+        Kind::Part { attempt, .. } => Some((it.name.last, attempt)),
+        Kind::Segment { .. } => None,
+    };
+    let is_left = |it: &Object| {
+        matches!(it.name.kind, Kind::Part { is_last: false, .. }) && it.stored_ms < cutoff
+    };
+    let bases = catalog.objects.chunk_by(|a, b| attempt(a) == attempt(b));
+    let parts = bases.filter(|parts| parts.iter().all(is_left)).flatten();
+    let names: Vec<Name> = parts.map(|it| it.name).collect();
+    (!names.is_empty()).then(|| Expired { names, ..Expired::default() })
+}
+
+impl Expired {
+    /// Deletes them, unless a base that replaces them is damaged.
+    pub(super) fn delete(&self, bucket: &dyn Bucket) -> Result<(), Fault> {
+        self.replacements.iter().try_for_each(|name| Body::read(bucket, name).map(drop))?;
+        bucket.delete(&self.names)?;
+        bucket.delete_heartbeats(&self.heartbeats)
+    }
 }

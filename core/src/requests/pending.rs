@@ -225,6 +225,11 @@ impl Pending {
         self.waiting.get(&id).is_some_and(|p| matches!(p.waiter, Waiter::Client(_)))
     }
 
+    /// Whether `id` revokes a lease because it has expired.
+    pub(crate) fn is_expiry(&self, id: RequestId) -> bool {
+        self.waiting.get(&id).is_some_and(|p| matches!(p.waiter, Waiter::Expiry(_)))
+    }
+
     /// Returns the number of pending proposals.
     pub(crate) fn len(&self) -> usize {
         self.waiting.len()

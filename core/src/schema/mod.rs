@@ -45,6 +45,7 @@ pub mod key_metadata;
 pub mod layout;
 pub(crate) mod lenient;
 pub mod meta;
+pub mod origin;
 mod progress;
 pub mod record;
 pub mod revision;
@@ -53,6 +54,6 @@ pub(crate) use progress::{DIGEST, Progress, fenced_row};
 pub use progress::{adopted_row, encode_metadata, is_adopted, stored_metadata};
 pub use revision::{RevisionKey, RowKey};
 
-/// Rows of `meta` that etcd does not have, besides [`history_id::NAME`].
+/// Rows of `meta` that etcd does not have, besides [`history_id::NAME`] and [`origin::NAME`].
 pub const OWN_META: [&str; 5] =
     [progress::ADOPTED, checksum::NAME, progress::DIGEST, meta::FENCED, layout::NAME];

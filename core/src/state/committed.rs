@@ -51,6 +51,10 @@ impl State {
             match self.replicated.apply(self.now, entry, &reads_for) {
                 Ok(Some(mut outcome)) => {
                     if let Some(shown) = &mut shown {
+                        // The entry names root only to have the permission.
+                        if outcome.id.is_some_and(|id| self.pending.is_expiry(id)) {
+                            outcome.user.clear();
+                        }
                         shown.push(after, &self.replicated, &mut outcome);
                     }
                     self.handle_outcome(entry, outcome);

@@ -138,7 +138,7 @@ impl State {
     /// Returns the newest published view again.
     pub(super) fn newest_view(&self) -> View {
         View::new(self.replicated.kv.view(), Arc::clone(&self.published_facts))
-            .with_history(self.history())
+            .with_history(self.history(), self.replicated.timeline(self.config.cluster))
     }
 
     /// Copies rarely changing facts out of the replicated state, so that views can share them.

@@ -4,10 +4,9 @@ use alloc::vec::Vec;
 
 use super::State;
 use crate::apply::{Outcome, ReplicatedState};
-use crate::backup::{Change, Position, Row};
+use crate::backup::{Change, Leadership, Position, Row};
 use crate::input::StateInput;
 use crate::machine::Machine as _;
-use crate::rng::mix;
 use crate::time::Time;
 
 /// Collects changes, all with one time.
@@ -58,15 +57,25 @@ impl State {
         }
     }
 
-    /// The ID of the timeline whose backup this member writes: it leads, has applied all entries of
-    /// earlier leaders, and knows how the cluster began.
+    /// The ID of the timeline in [`leadership`](Self::leadership).
     #[doc(hidden)]
     pub fn leads_timeline(&self) -> Option<u64> {
-        let is_current = self.replicated.progress.metadata.term == self.role.term;
+        self.leadership().map(|it| it.timeline)
+    }
+
+    /// Says that this member writes the backup: it leads, has applied all entries of earlier
+    /// leaders, and knows how the cluster began.
+    #[doc(hidden)]
+    pub fn leadership(&self) -> Option<Leadership> {
+        let state = &self.replicated;
+        let is_current = state.progress.metadata.term == self.role.term;
         let is_sound = self.facts.is_published && !self.integrity.is_fenced();
-        let history = self.history();
-        let parts = [self.config.cluster.get(), history.first_revision, history.first_entry];
-        let id = parts.into_iter().fold(0, |id, part| mix(id ^ part));
-        (self.role.is_leader && is_current && is_sound).then_some(id)
+        (self.role.is_leader && is_current && is_sound).then(|| Leadership {
+            timeline: state.timeline(self.config.cluster),
+            origin: state.origin(),
+            term: self.role.term.get(),
+            term_before: state.lineage.term_before.get(),
+            since: state.lineage.since.get(),
+        })
     }
 }

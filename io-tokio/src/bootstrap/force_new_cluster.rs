@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! log     ... committed | uncommitted entries | new entries
-//!                         kept, now committed   each removes another member
+//!                         kept, now committed   each removes another member; the last one
+//!                                               begins a timeline of the backup
 //! ```
 //!
 //! The lost quorum may have acknowledged entries that the survivor does not know to be committed.
@@ -13,6 +14,7 @@
 use std::sync::Arc;
 
 use quorate_core::Config;
+use quorate_core::backup::{Cause, Origin};
 use quorate_core::error::StorageFault;
 use quorate_core::ids::{LogIndex, MemberId, Term};
 use quorate_core::membership::force_new_cluster;
@@ -21,6 +23,7 @@ use quorate_core::storage::{Entry, HardState, LogContents, SnapshotMetadata, Sta
 use quorate_proto::etcdserverpb as pb;
 
 use super::replay::{Replayed, replay};
+use crate::backup::now_ms;
 use crate::disk::LogWrite;
 
 /// The changes that `--force-new-cluster` will make.
@@ -52,18 +55,24 @@ pub fn plan(
     let Replayed { last: (index, last_term), view, .. } = replay(config, (stored, snapshot), log)?;
     let members: &[pb::Member] = &view.facts.members;
     let term = last_term.max(log.hard_state.term);
-    let entries = force_new_cluster(config.member, members, (index, term)).ok_or_else(|| {
+    let own = members.iter().find(|one| one.id == config.member.get());
+    let entries = force_new_cluster(config.member, members, (index, term));
+    let (own, mut entries) = own.zip(entries).ok_or_else(|| {
         let member = config.member;
         format!(
             "the log of member {member} does not list it as a member: it was removed, or never \
              joined its cluster; use a member that `member list` showed last"
         )
     })?;
+    let revision = view.kv.revision().get();
+    let origin =
+        Origin::branch(Cause::Recovery, view.timeline(), revision, now_ms(), rand::random());
+    entries.push(origin.entry(own, (entries.last().map_or(index, |it| it.index), term)));
     Ok(Plan {
         last: index,
         last_term,
         kept: index.get().saturating_sub(log.hard_state.commit.max(stored.index).get()),
-        revision: view.kv.revision().get(),
+        revision,
         removed: members.iter().filter(|one| one.id != config.member.get()).cloned().collect(),
         hard_state: new_hard_state(log.hard_state, index, term, entries.len() as u64),
         entries,

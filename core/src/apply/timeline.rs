@@ -1,0 +1,58 @@
+//! Follows the backup's timeline through the applied entries.
+
+use super::ReplicatedState;
+use crate::ids::{ClusterId, LogIndex, Term};
+use crate::rng::mix;
+use crate::schema::origin::{Cause, Origin};
+use crate::storage::Entry;
+
+/// The timeline's origin, and the last change of leaders in it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Lineage {
+    pub(super) origin: Origin,
+    /// The term before that of the last entry; 0 if this run has not seen it end.
+    pub(crate) term_before: Term,
+    /// The first entry of both this term and this timeline.
+    pub(crate) since: LogIndex,
+}
+
+impl ReplicatedState {
+    /// The ID of the present timeline.
+    pub(crate) fn timeline(&self, cluster: ClusterId) -> u64 {
+        let parts = [cluster.get(), self.history.first_revision, self.history.first_entry];
+        match self.lineage.origin.id {
+            0 => parts.into_iter().fold(0, |id, part| mix(id ^ part)),
+            id => id,
+        }
+    }
+
+    /// Its origin. Without a stored one, the first revision tells how the cluster began.
+    pub(crate) fn origin(&self) -> Origin {
+        let cause = match self.history.first_revision {
+            _ if self.lineage.origin != Origin::default() => return self.lineage.origin,
+            0 => Cause::Unknown,
+            1 => Cause::EmptyStart,
+            _ => Cause::Snapshot,
+        };
+        let first_revision = self.history.first_revision.cast_signed();
+        Origin { cause: cause as i32, first_revision, ..Origin::default() }
+    }
+
+    /// Notes an entry that follows one of term `before`.
+    pub(super) fn note_term(&mut self, entry: &Entry, before: Term) {
+        if entry.term > before {
+            (self.lineage.term_before, self.lineage.since) = (before, entry.index);
+        }
+    }
+
+    /// Begins a timeline, unless the member that wanted it no longer led: the writer that it has
+    /// found was then only its successor.
+    pub(super) fn begin_timeline(&mut self, entry: &Entry, origin: Origin) {
+        if origin.term == entry.term.get() {
+            (self.lineage.origin, self.lineage.since) = (origin, entry.index);
+            let row = origin.row();
+            self.rows_due.retain(|due| due.key != row.key);
+            self.rows_due.push(row);
+        }
+    }
+}

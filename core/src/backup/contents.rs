@@ -1,0 +1,286 @@
+//! Finds the state that a user asks for in one timeline, or the reason why it cannot be known.
+//!
+//! A time is looked up in the [periods](super::heartbeat) that contain it:
+//!
+//! | Periods | Result |
+//! |---|---|
+//! | one, or several that agree | its last entry up to that time |
+//! | several that differ: a clock was set back | the states to choose from |
+//! | none, but one has ended a moment before | its last entry, and the distance |
+//! | none: uploads had stopped, or a clock skipped the time | the known states around it |
+//!
+//! Earlier releases wrote no heartbeats. Their periods are guessed from the names of objects.
+
+use alloc::vec::Vec;
+
+use super::bucket::{BucketRead, Fault, Object};
+use super::catalog::{Catalog, Span, Target};
+use super::change::Body;
+use super::heartbeat::{self, Heartbeat, HeartbeatName};
+use super::name::Point;
+use super::periods::HEARTBEAT_INTERVAL;
+use super::restore::{Goal, Route};
+use crate::schema::origin::Origin;
+
+/// The time after a heartbeat in which the next one was not yet overdue, in milliseconds.
+pub const HEARTBEAT_GRACE_MS: u64 = HEARTBEAT_INTERVAL.as_secs() * 1_000 + 2_000;
+
+/// The state that a user asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Wanted {
+    /// The last one.
+    Newest,
+    /// The last one with this revision.
+    Revision(i64),
+    /// The one at this time, in milliseconds since 1970.
+    Time(u64),
+    /// The one after the entry with this index.
+    Entry(u64),
+}
+
+/// A state that can be restored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Found {
+    /// The objects that lead to it.
+    pub route: Route,
+    /// If no heartbeat covers the wanted time: the time until which the backup is known to be true.
+    /// Changes between the two may be missing.
+    pub known_until_ms: Option<u64>,
+}
+
+/// The reason why a state is not returned.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum NotFound {
+    /// No span has it.
+    Uncovered,
+    /// The cluster has reached this point, but the spans end before it.
+    Behind(Point),
+    /// No leader vouches for the time. The backup is true until the first point's time, and again
+    /// from the second one's.
+    Unknown(Point, Option<Point>),
+    /// The time has occurred several times, with these states.
+    Ambiguous(Vec<Point>),
+    /// Two copies of the cluster have written the states after this point.
+    Mixed(Point),
+    /// An object that was needed to find it could not be read.
+    Fault(Fault),
+}
+
+/// The objects and heartbeats of one timeline.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Contents {
+    /// Its objects, by index.
+    pub objects: Vec<Object>,
+    /// The heartbeats that could be read, in order.
+    pub heartbeats: Vec<Heartbeat>,
+    /// All heartbeats, in order, with the times when they were stored.
+    pub(super) listed: Vec<(HeartbeatName, u64)>,
+}
+
+/// A time in which the changes' times are in order.
+#[derive(Clone, Copy)]
+struct Period {
+    first: Point,
+    last: Point,
+    /// The last entry before the next period.
+    until: u64,
+    /// The time after its end for which its last state is given, with a warning.
+    grace_ms: u64,
+}
+
+impl From<Fault> for NotFound {
+    fn from(fault: Fault) -> Self {
+        Self::Fault(fault)
+    }
+}
+
+impl Wanted {
+    /// Whether the wanted state is at this point or after it.
+    pub const fn admits(self, point: Point) -> bool {
+        match self {
+            Self::Newest => true,
+            Self::Revision(revision) => point.revision <= revision,
+            Self::Time(time_ms) => point.time_ms <= time_ms,
+            Self::Entry(index) => point.position.index <= index,
+        }
+    }
+}
+
+impl Contents {
+    /// Where the timeline began. `None` without heartbeats, or without their key.
+    pub fn origin(&self) -> Option<Origin> {
+        self.heartbeats.last().map(|it| it.origin)
+    }
+
+    /// Whether its leaders write heartbeats, as those of earlier releases do not.
+    pub fn has_heartbeats(&self) -> bool {
+        !self.listed.is_empty()
+    }
+
+    /// The point of its oldest object.
+    pub fn first(&self) -> Point {
+        let first = self.objects.first().map(|it| it.name.last);
+        first.or(self.heartbeats.first().map(|it| it.first)).unwrap_or_default()
+    }
+
+    /// The last state that the cluster is known to have had, with the last time at which it had it.
+    pub fn last(&self) -> Point {
+        let object = self.objects.last().map(|it| it.name.last).unwrap_or_default();
+        let heartbeat = self.heartbeats.last().map(|it| it.last);
+        heartbeat.filter(|it| it.position.index >= object.position.index).unwrap_or(object)
+    }
+
+    /// The point after which two copies of the cluster have written to it, if they have.
+    pub fn mixed_from(&self) -> Option<Point> {
+        heartbeat::mixed_from(&self.heartbeats)
+    }
+
+    /// The point that the cluster has reached, if the spans of its catalog lack a revision of it.
+    pub fn ahead_of(&self, catalog: &Catalog) -> Option<Point> {
+        let reached = self.heartbeats.last()?.last;
+        (reached.revision > catalog.spans.last()?.last().revision).then_some(reached)
+    }
+
+    /// Finds a state in the catalog of these objects.
+    pub fn find(
+        &self,
+        bucket: &dyn BucketRead,
+        catalog: &Catalog,
+        wanted: Wanted,
+    ) -> Result<Found, NotFound> {
+        let (route, known_until_ms) = match wanted {
+            Wanted::Newest => (catalog.route(Target::Newest), None),
+            Wanted::Revision(revision) => (catalog.route(Target::Revision(revision)), None),
+            Wanted::Entry(index) => {
+                (catalog.spans.iter().rev().find_map(|span| route_to_entry(span, index)), None)
+            }
+            Wanted::Time(time_ms) => self.find_time(bucket, catalog, time_ms)?,
+        };
+        let route = route.ok_or(NotFound::Uncovered)?;
+        let is_after = |from: &Point| match wanted {
+            Wanted::Revision(revision) => revision > from.revision,
+            _ => route.goal.until > from.position.index,
+        };
+        match (self.mixed_from().filter(is_after), self.ahead_of(catalog)) {
+            (Some(from), _) => Err(NotFound::Mixed(from)),
+            (None, Some(reached)) if wanted == Wanted::Newest => Err(NotFound::Behind(reached)),
+            _ => Ok(Found { route, known_until_ms }),
+        }
+    }
+
+    fn find_time(
+        &self,
+        bucket: &dyn BucketRead,
+        catalog: &Catalog,
+        time_ms: u64,
+    ) -> Result<(Option<Route>, Option<u64>), NotFound> {
+        let periods = self.periods(catalog);
+        let begun = || periods.iter().filter(|it| it.first.time_ms <= time_ms);
+        let mut meant: Vec<&Period> = begun().filter(|it| time_ms <= it.last.time_ms).collect();
+        let mut known_until_ms = None;
+        if meant.is_empty() {
+            let before = begun().max_by_key(|it| it.last.time_ms).ok_or(NotFound::Uncovered)?;
+            if time_ms - before.last.time_ms > before.grace_ms {
+                let after = periods.iter().map(|it| it.first).find(|it| it.time_ms > time_ms);
+                return Err(NotFound::Unknown(before.last, after));
+            }
+            (meant, known_until_ms) = ([before].into(), Some(before.last.time_ms));
+        }
+        let mut states = Vec::new();
+        for period in meant {
+            states.push(period.state_at(bucket, catalog, time_ms)?.ok_or(NotFound::Uncovered)?);
+        }
+        states.dedup_by_key(|(_, point)| point.revision);
+        match states[..] {
+            [(span, point)] => Ok((route_to_entry(span, point.position.index), known_until_ms)),
+            _ => Err(NotFound::Ambiguous(states.iter().map(|(_, point)| *point).collect())),
+        }
+    }
+
+    fn periods(&self, catalog: &Catalog) -> Vec<Period> {
+        let begin = self.listed.first().map_or(u64::MAX, |(name, _)| name.index);
+        let mut periods: Vec<Period> = Vec::new();
+        for span in &catalog.spans {
+            let points = ends(span, 0).take_while(|it| it.position.index < begin);
+            let points: Vec<Point> = points.collect();
+            periods.extend(points.chunk_by(|a, b| a.time_ms <= b.time_ms).map(|run| {
+                let (first, last) = (run[0], run[run.len() - 1]);
+                Period { first, last, until: last.position.index, grace_ms: 0 }
+            }));
+        }
+        // An idle cluster of such a release writes nothing, so its last state may hold for long.
+        if let Some(period) = periods.last_mut().filter(|_| catalog.stranded().is_none()) {
+            let next = self.heartbeats.first().map(|it| it.first.time_ms);
+            let end = if self.has_heartbeats() { next.unwrap_or(0) } else { u64::MAX };
+            (period.until, period.grace_ms) = (begin, end.saturating_sub(period.last.time_ms));
+        }
+        for Heartbeat { name, first, last, .. } in &self.heartbeats {
+            let next = self.listed.get(self.listed.partition_point(|(it, _)| it <= name));
+            let until = next.map_or(u64::MAX, |(next, _)| next.index.saturating_sub(1));
+            let mut period =
+                Period { first: *first, last: *last, until, grace_ms: HEARTBEAT_GRACE_MS };
+            catalog.spans.iter().for_each(|span| period.extend(span));
+            periods.push(period);
+        }
+        periods
+    }
+}
+
+/// The points of a span that names show, after entry `after`.
+fn ends(span: &Span, after: u64) -> impl Iterator<Item = Point> {
+    let later = &span.segments[span.segments.partition_point(|it| it.name.index() <= after)..];
+    let first = Some(span.first()).filter(|it| it.position.index > after);
+    first.into_iter().chain(later.iter().map(|it| it.name.last))
+}
+
+fn route_to_entry(span: &Span, index: u64) -> Option<Route> {
+    let base = span.bases.iter().rfind(|base| base.point.position.index <= index)?;
+    (index <= span.last().position.index).then(|| span.route_to(base, Goal::entry(index)))
+}
+
+impl Period {
+    /// Adds the segments that came after the last heartbeat, as long as their times follow closely.
+    fn extend(&mut self, span: &Span) {
+        if span.first().position.index > self.last.position.index {
+            return;
+        }
+        for point in ends(span, self.last.position.index) {
+            let is_close = point.time_ms.wrapping_sub(self.last.time_ms) <= HEARTBEAT_GRACE_MS;
+            if point.position.index > self.until || !is_close {
+                return;
+            }
+            self.last = point;
+        }
+    }
+
+    /// The last entry up to this time, and its span. `None` if objects are missing there.
+    fn state_at<'a>(
+        &self,
+        bucket: &dyn BucketRead,
+        catalog: &'a Catalog,
+        time_ms: u64,
+    ) -> Result<Option<(&'a Span, Point)>, Fault> {
+        let (from, last) = (self.first.position.index, self.last.position.index);
+        let until = if time_ms > self.last.time_ms { self.until.max(last) } else { last };
+        let goal = Goal { target: Target::Time(time_ms), from, until };
+        let Some(span) = catalog.spans.iter().rfind(|span| goal.admits(span.first())) else {
+            return Ok(None);
+        };
+        let passed = span.segments.iter().take_while(|it| goal.admits(it.name.last)).count();
+        let mut point = span.segments[..passed].last().map_or(span.first(), |it| it.name.last);
+        let Some(next) = span.segments.get(passed).filter(|_| point.position.index < until) else {
+            let is_reached = point.position.index >= last
+                || point.position.index >= from && point.time_ms == time_ms;
+            return Ok(is_reached.then_some((span, point)));
+        };
+        let (before, body) = (point.position.index, Body::read(bucket, &next.name)?);
+        let later =
+            body.changes.iter().map(|it| it.point()).filter(|it| it.position.index > before);
+        point = later.take_while(|it| goal.admits(*it)).last().unwrap_or(point);
+        Ok(Some((span, point)))
+    }
+}

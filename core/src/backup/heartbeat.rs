@@ -1,0 +1,144 @@
+//! A heartbeat says for which times the backup is true, and whose it is.
+//!
+//! ```text
+//!   time   ---|==== leader a ====|--|==== leader b ====|-- jump --|==== leader b ====|--->
+//!             first           last
+//! ```
+//!
+//! Each leader writes one, and replaces it every few seconds. It covers a *period*: a time in which
+//! one member led, and its clock neither jumped nor paused. So the times of the period's changes
+//! are in order, and the cluster was idle between them. Nothing is known between periods.
+//!
+//! Invariant: in one history, a term has one writer, and its periods end before the first entry of
+//! the next term. Heartbeats that break this come from copies of a cluster.
+
+use alloc::string::{String, ToString as _};
+use alloc::vec::Vec;
+use core::fmt;
+
+use prost::Message;
+
+use super::bucket::{Bucket, Fault};
+use super::name::{Name, Point, Position, Timeline, hex};
+use crate::schema::origin::Origin;
+
+/// The folder of a timeline's heartbeats. Lists have it before the objects.
+pub(super) const HEARTBEATS: &str = "0-heartbeats";
+/// The most heartbeats that a list keeps.
+pub(super) const HEARTBEATS_MAX: usize = 1 << 16;
+/// The most damaged objects that a heartbeat names.
+pub(super) const NAMED_MAX: usize = 16;
+
+/// The name of a heartbeat. Those of one history are ordered as their periods.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct HeartbeatName {
+    /// Its folder.
+    pub timeline: Timeline,
+    /// The leader's term.
+    pub term: u64,
+    /// Tells the leader's process from others.
+    pub writer: u32,
+    /// Counts the periods of that process from 1. A heartbeat with 0 only tries the bucket.
+    pub number: u32,
+    /// The entry with which the period begins.
+    pub index: u64,
+}
+
+/// A period, and what its leader knows of the timeline.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Heartbeat {
+    /// Its name.
+    pub name: HeartbeatName,
+    /// The state of the cluster when the period began, with that time.
+    pub first: Point,
+    /// Its state at the latest time for which the leader vouches, with that time.
+    pub last: Point,
+    /// The beginning of the timeline.
+    pub origin: Origin,
+    /// Objects that the leader has found damaged.
+    pub damaged: Vec<Name>,
+}
+
+/// The body of a heartbeat. A point is its index, digest, revision and time.
+#[derive(Clone, PartialEq, Message)]
+struct Stored {
+    #[prost(fixed64, repeated, tag = "1")]
+    first: Vec<u64>,
+    #[prost(fixed64, repeated, tag = "2")]
+    last: Vec<u64>,
+    #[prost(message, optional, tag = "3")]
+    origin: Option<Origin>,
+    #[prost(string, repeated, tag = "4")]
+    damaged: Vec<String>,
+}
+
+impl HeartbeatName {
+    /// Reads a path below the backup's URL. `None` if no member writes such a name.
+    pub fn parse(path: &str) -> Option<Self> {
+        let (timeline, file) = path.split_once('/')?;
+        let words: Vec<&str> = file.split_once('/')?.1.split(['-', '.']).collect();
+        let [term, writer, number, index, _] = words[..] else { return None };
+        let name = Self {
+            timeline: Timeline::parse(timeline)?,
+            term: term.parse().ok()?,
+            writer: hex(writer)?.try_into().ok()?,
+            number: number.parse().ok()?,
+            index: index.parse().ok()?,
+        };
+        (name.to_string() == path).then_some(name)
+    }
+
+    pub(super) const fn is_probe(&self) -> bool {
+        self.number == 0
+    }
+}
+
+impl fmt::Display for HeartbeatName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { timeline, term, writer, number, index } = self;
+        write!(f, "{timeline}/{HEARTBEATS}/{term:06}-{writer:08x}-{number}-{index}.heartbeat")
+    }
+}
+
+impl Heartbeat {
+    pub(super) fn write(&self, bucket: &dyn Bucket) -> Result<(), Fault> {
+        let numbers = |Point { position, revision, time_ms }| {
+            [position.index, position.digest, revision.cast_unsigned(), time_ms].into()
+        };
+        let stored = Stored {
+            first: numbers(self.first),
+            last: numbers(self.last),
+            origin: Some(self.origin),
+            damaged: self.damaged.iter().map(Name::to_string).collect(),
+        };
+        bucket.put_heartbeat(&self.name, &stored.encode_to_vec())
+    }
+
+    /// `None` if it cannot be used.
+    pub(super) fn read(bucket: &dyn Bucket, name: HeartbeatName) -> Result<Option<Self>, Fault> {
+        let point = |numbers: Vec<u64>| {
+            let [index, digest, revision, time_ms] = numbers.try_into().ok()?;
+            let (position, revision) = (Position { index, digest }, revision.cast_signed());
+            Some(Point { position, revision, time_ms })
+        };
+        Ok(bucket.get_heartbeat(&name)?.and_then(|bytes| {
+            let Stored { first, last, origin, damaged } = Stored::decode(bytes).ok()?;
+            let damaged = damaged.iter().take(NAMED_MAX).filter_map(|it| Name::parse(it)).collect();
+            Some(Self { name, first: point(first)?, last: point(last)?, origin: origin?, damaged })
+        }))
+    }
+}
+
+/// The first point from which two copies of a cluster have written. The heartbeats are in order.
+pub(super) fn mixed_from(heartbeats: &[Heartbeat]) -> Option<Point> {
+    let conflict = |(earlier, later): (&Heartbeat, &Heartbeat)| {
+        let is_conflict = match earlier.name.term == later.name.term {
+            true => earlier.name.writer != later.name.writer,
+            false => earlier.last.position.index >= later.first.position.index,
+        };
+        is_conflict.then_some(later.first)
+    };
+    heartbeats.iter().zip(heartbeats.iter().skip(1)).filter_map(conflict).min()
+}

@@ -1,0 +1,268 @@
+//! The timelines of a bucket, and the choice among them.
+//!
+//! ```text
+//!   a ------------|                      one line of succession: a command takes c,
+//!            '---- b -------|            or the one that has the wanted time or revision
+//!                       '---- c ----->
+//!
+//!   a ----------------------------->     b is a copy, since a has gone on: a command asks
+//!            '---- b -------------->
+//! ```
+//!
+//! Invariant: a timeline succeeds another only if it names that as its parent, and the parent has
+//! written nothing since. The members' clocks and the bucket's must both say so.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::bucket::{Bucket, Fault, Folder, Listed};
+use super::contents::{Contents, Wanted};
+use super::heartbeat::{HEARTBEATS_MAX, Heartbeat};
+use super::name::{Point, Timeline};
+use super::restore::{DAY_MS, REVISIONS_PER_MS, raised_revision};
+use crate::schema::origin::{Cause, Origin};
+
+/// The most objects in a list: those of three months, if an earlier release has merged none.
+const OBJECTS_MAX: usize = 10_000_000;
+/// The most foreign paths that a list keeps.
+const FOREIGN_MAX: usize = 100;
+/// A time before all restores: the beginning of 2026.
+const EPOCH_MS: u64 = 1_767_225_600_000;
+
+/// Everything in a bucket.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Inventory {
+    /// Its timelines. One whose leader has written only a heartbeat has no objects.
+    pub timelines: BTreeMap<Timeline, Contents>,
+    /// The first paths that no member writes.
+    pub foreign: Vec<String>,
+}
+
+/// The reason why no timeline is chosen.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Unclear {
+    /// The bucket has none.
+    Empty,
+    /// These could be meant.
+    Several(Vec<Timeline>),
+    /// The timeline with this ID is meant, and is not in the bucket.
+    Absent(u64),
+}
+
+/// One history: a timeline under all its keys, the one that has come furthest last.
+struct Branch<'a>(Vec<(Timeline, &'a Contents)>);
+
+impl Inventory {
+    /// Lists a bucket, and reads its heartbeats.
+    pub fn load(bucket: &dyn Bucket) -> Result<Self, Fault> {
+        let mut this = Self::list(bucket)?;
+        for contents in this.timelines.values_mut() {
+            let read = contents.listed.iter().map(|(name, _)| Heartbeat::read(bucket, *name));
+            contents.heartbeats = read.filter_map(Result::transpose).collect::<Result<_, _>>()?;
+        }
+        // A heartbeat that was replaced after the list vouches for objects that this lacks.
+        let is_ahead = |it: &Contents| {
+            Some(it.last().position.index) > it.objects.last().map(|it| it.name.index())
+        };
+        if this.timelines.values().any(is_ahead) {
+            this.list_again(bucket)?;
+        }
+        Ok(this)
+    }
+
+    /// Replaces the lists of objects by newer ones.
+    pub fn list_again(&mut self, bucket: &dyn Bucket) -> Result<(), Fault> {
+        self.timelines.values_mut().for_each(|contents| contents.objects = Vec::new());
+        for (timeline, contents) in Self::list(bucket)?.timelines {
+            self.timelines.entry(timeline).or_default().objects = contents.objects;
+        }
+        Ok(())
+    }
+
+    fn list(bucket: &dyn Bucket) -> Result<Self, Fault> {
+        let (mut this, mut objects, mut heartbeats) = (Self::default(), 0, 0);
+        bucket.visit(Folder::All, &mut |listed| match listed {
+            _ if objects > OBJECTS_MAX || heartbeats > HEARTBEATS_MAX => {}
+            Listed::Object(object) => {
+                objects += 1;
+                this.timelines.entry(object.name.timeline).or_default().objects.push(object);
+            }
+            Listed::Heartbeat(name, stored_ms) if !name.is_probe() => {
+                heartbeats += 1;
+                this.timelines.entry(name.timeline).or_default().listed.push((name, stored_ms));
+            }
+            Listed::Foreign(path) if this.foreign.len() < FOREIGN_MAX => {
+                this.foreign.push(path.into());
+            }
+            _ => {}
+        })?;
+        if objects > OBJECTS_MAX || heartbeats > HEARTBEATS_MAX {
+            return Err(Fault::Unavailable(format!(
+                "the backup has over {OBJECTS_MAX} objects or {HEARTBEATS_MAX} heartbeats; remove \
+                 the folders of old timelines"
+            )));
+        }
+        for contents in this.timelines.values_mut() {
+            contents.objects.sort_unstable();
+            contents.listed.sort_unstable();
+        }
+        Ok(this)
+    }
+
+    /// The histories, by the time when they began.
+    fn branches(&self) -> Vec<Branch<'_>> {
+        let all: Vec<_> = self.timelines.iter().map(|(timeline, it)| (*timeline, it)).collect();
+        let mut branches: Vec<_> =
+            all.chunk_by(|a, b| a.0.id == b.0.id).map(|it| Branch(it.to_vec())).collect();
+        for branch in &mut branches {
+            branch.0.sort_by_key(|(_, it)| (it.last().position.index, it.last().time_ms));
+        }
+        branches.sort_by_key(Branch::began_ms);
+        branches
+    }
+
+    /// The timelines, the one that began last at the end.
+    pub fn in_order(&self) -> Vec<Timeline> {
+        self.branches().iter().flat_map(|branch| branch.0.iter().map(|it| it.0)).collect()
+    }
+
+    /// The timeline that is meant if no cluster can be asked.
+    pub fn choose(&self, wanted: Wanted) -> Result<Timeline, Unclear> {
+        let line = self.branches();
+        if !line.windows(2).all(|it| it[1].succeeds(&it[0])) {
+            return Err(Unclear::Several(self.in_order()));
+        }
+        let mut within: Vec<&Branch<'_>> = line.iter().filter(|it| it.has(wanted)).collect();
+        // A recovery uses the revisions again that it has lost, but none before those.
+        if let (Wanted::Revision(revision), [_, next, ..]) = (wanted, &within[..])
+            && revision <= next.origin().parent_revision
+        {
+            within.truncate(1);
+        }
+        let begun = || line.iter().rfind(|it| it.has_begun(wanted)).or(line.first());
+        match within[..] {
+            [] => begun().map(|it| it.timeline(wanted)).ok_or(Unclear::Empty),
+            [only] => Ok(only.timeline(wanted)),
+            _ => Err(Unclear::Several(within.iter().map(|it| it.timeline(wanted)).collect())),
+        }
+    }
+
+    /// The timeline that is meant for a running cluster: its own, or an ancestor for a state from
+    /// before that began.
+    pub fn choose_for(&self, live: u64, wanted: Wanted) -> Result<Timeline, Unclear> {
+        let (mut branches, mut id) = (self.branches(), live);
+        loop {
+            let at = branches.iter().position(|it| it.0[0].0.id == id);
+            let branch = branches.remove(at.ok_or(Unclear::Absent(id))?);
+            id = branch.origin().parent;
+            if id == 0 || branch.has_begun(wanted) {
+                return Ok(branch.timeline(wanted));
+            }
+            // A clock that was wrong at the branch makes a time fit both.
+            if branch.has(wanted) {
+                return Err(Unclear::Several(self.in_order()));
+            }
+        }
+    }
+
+    /// The point with the highest revision in any timeline.
+    pub fn highest(&self) -> Point {
+        let points = self.timelines.values().flat_map(|it| {
+            it.objects.iter().map(|it| it.name.last).chain(it.heartbeats.last().map(|it| it.last))
+        });
+        points.max_by_key(|it| (it.revision, it.position.index)).unwrap_or_default()
+    }
+
+    /// A revision beyond all that any cluster can have served until `now_ms`, also one that was
+    /// restored from here and has written no backup: the result grows faster than its revisions.
+    ///
+    /// `is_shared`: the members of one cluster must get the same result one after the other. It
+    /// then changes only once a day, and is not beyond such a cluster of the same day.
+    pub fn raised_revision(&self, now_ms: u64, is_shared: bool) -> i64 {
+        let highest = self.highest();
+        let rest_of_day = now_ms.saturating_sub(highest.time_ms) % DAY_MS;
+        let at_ms = if is_shared { now_ms - rest_of_day } else { now_ms };
+        let origins = self.timelines.values().filter_map(Contents::origin);
+        let restores = origins.filter(|it| it.cause() == Cause::Restore);
+        let starts = restores.map(|it| (it.first_revision, it.time_ms)).chain([(0, EPOCH_MS)]);
+        let reach = |(revision, since_ms): (i64, u64)| {
+            let ms = at_ms.saturating_sub(since_ms).saturating_add(2 * DAY_MS);
+            revision.saturating_add(REVISIONS_PER_MS.saturating_mul(ms.cast_signed()))
+        };
+        starts.map(reach).fold(raised_revision(highest, now_ms), i64::max)
+    }
+
+    /// The origin of a cluster that is restored now from this point of a timeline.
+    pub fn origin_of_restore(
+        &self,
+        parent: Timeline,
+        point: Point,
+        first_revision: i64,
+        now_ms: u64,
+    ) -> Origin {
+        let branch = self.branches().into_iter().find(|it| it.0[0].0.id == parent.id);
+        Origin {
+            id: 0,
+            first_revision,
+            parent_end_ms: branch.map_or(0, |it| it.last().time_ms),
+            ..Origin::branch(Cause::Restore, parent.id, point.revision, now_ms, 0)
+        }
+    }
+}
+
+fn has(contents: &Contents, wanted: Wanted) -> bool {
+    let last = contents.last();
+    wanted.admits(contents.first())
+        && match wanted {
+            Wanted::Newest => false,
+            Wanted::Revision(revision) => revision <= last.revision,
+            Wanted::Time(time_ms) => time_ms <= last.time_ms,
+            Wanted::Entry(index) => index <= last.position.index,
+        }
+}
+
+impl Branch<'_> {
+    fn origin(&self) -> Origin {
+        self.0.iter().find_map(|(_, it)| it.origin()).unwrap_or_default()
+    }
+
+    fn last(&self) -> Point {
+        self.0.last().map(|(_, it)| it.last()).unwrap_or_default()
+    }
+
+    fn began_ms(&self) -> u64 {
+        let first = || self.0.iter().map(|(_, it)| it.first().time_ms).min().unwrap_or(0);
+        Some(self.origin().time_ms).filter(|ms| *ms > 0).unwrap_or_else(first)
+    }
+
+    fn has(&self, wanted: Wanted) -> bool {
+        self.0.iter().any(|(_, it)| has(it, wanted))
+    }
+
+    /// Whether the wanted state is not older than its beginning, whose objects may have expired.
+    fn has_begun(&self, wanted: Wanted) -> bool {
+        let (revision, time_ms) = (self.origin().first_revision, self.began_ms());
+        wanted.admits(Point { revision, time_ms, ..Point::default() })
+    }
+
+    /// Its timeline under the key that it had at the wanted state.
+    fn timeline(&self, wanted: Wanted) -> Timeline {
+        let begun = || self.0.iter().rfind(|(_, it)| wanted.admits(it.first()));
+        self.0.iter().rfind(|(_, it)| has(it, wanted)).or_else(begun).unwrap_or(&self.0[0]).0
+    }
+
+    fn succeeds(&self, parent: &Self) -> bool {
+        let origin = self.origin();
+        let stored = |branch: &Self| -> Vec<u64> {
+            branch.0.iter().flat_map(|(_, it)| &it.listed).map(|(_, ms)| *ms).collect()
+        };
+        let own = self.0.iter().flat_map(|(_, it)| &it.objects).map(|it| it.stored_ms);
+        origin.parent == parent.0[0].0.id
+            && parent.last().time_ms <= origin.parent_end_ms
+            && stored(parent).into_iter().max() <= own.chain(stored(self)).min()
+    }
+}

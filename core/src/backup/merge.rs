@@ -1,0 +1,128 @@
+//! Merges runs of small segments, so that a long retention needs few objects.
+//!
+//! ```text
+//!   one survey      |--|--|--|--|--|     are read, and written again as     |--------------|
+//!   the next one    reads that back, and deletes the segments that it has
+//! ```
+//!
+//! A merged segment is an ordinary one with all changes of its parts, so each revision stays.
+//!
+//! Invariant: a segment is deleted only for a longer one that was read and has both its ends. So
+//! two leaders that see different lists cannot each delete the copy that the other relies on.
+
+use alloc::vec::Vec;
+
+use prost::Message as _;
+
+use super::bucket::{Bucket, Fault, Object};
+use super::catalog::Span;
+use super::change::Body;
+use super::name::{Kind, Name, Point, Position};
+
+/// Bytes of a full segment for each part that a merged one may have: 1,024 parts in a server.
+const BYTES_PER_PART: u64 = 4_096;
+/// The most bytes of changes in a merged segment, in full segments.
+const MERGED_SEGMENTS: u64 = 2;
+/// A segment that takes this fraction (1/8) of a full one stays as it is.
+const LARGE_PART: u64 = 8;
+
+/// Consecutive segments of a span.
+pub(super) struct Run {
+    /// The end of the segment before them.
+    after: Position,
+    pub(super) parts: Vec<Name>,
+    bytes_max: u64,
+}
+
+/// A merged segment whose parts are still there.
+pub(super) struct Replaced {
+    merged: Name,
+    /// In order.
+    pub(super) parts: Vec<Name>,
+}
+
+/// Finds the runs of a span after entry `from` that will not grow any more.
+pub(super) fn runs(span: &Span, from: u64, segment_bytes: u64) -> Vec<Run> {
+    let parts_max = (segment_bytes / BYTES_PER_PART).max(4) as usize;
+    let bytes_max = MERGED_SEGMENTS * segment_bytes;
+    let (mut runs, mut parts, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let (mut after, mut before) = (span.first().position, span.first());
+    let mut bases = span.bases.iter().map(|base| base.point.position.index).peekable();
+    for segment in &span.segments {
+        let last = segment.name.last;
+        let has_base = bases.peek().is_some_and(|base| *base <= last.position.index);
+        while bases.next_if(|base| *base <= last.position.index).is_some() {}
+        // Names must go on showing where a base joins, and where a clock was set back.
+        let stays = has_base
+            || last.time_ms < before.time_ms
+            || last.position.index <= from
+            || segment.bytes >= segment_bytes / LARGE_PART;
+        if !stays {
+            parts.push(segment.name);
+            bytes += segment.bytes;
+        }
+        if stays || parts.len() >= parts_max || bytes >= bytes_max {
+            let run = Run { after, parts: core::mem::take(&mut parts), bytes_max };
+            runs.extend((run.parts.len() > 1).then_some(run));
+            (after, bytes) = (last.position, 0);
+        }
+        before = last;
+    }
+    runs
+}
+
+impl Run {
+    /// Writes merged segments for it: several if its changes are too large for one.
+    pub(super) fn merge(&self, bucket: &dyn Bucket) -> Result<(), Fault> {
+        let (mut body, mut count) = (Vec::new(), 0);
+        let (mut after, mut last) =
+            (self.after, Point { position: self.after, ..Point::default() });
+        for (number, name) in self.parts.iter().enumerate() {
+            let mut part = Body::read(bucket, name)?;
+            if !part.has(last.position) {
+                return Err(Fault::Damaged(*name, "it belongs to another history".into()));
+            }
+            part.changes.retain(|change| change.index > last.position.index);
+            // Encoded bodies add up to the body with all their changes.
+            part.encode(&mut body).expect("a vector grows");
+            (last, count) = (name.last, count + 1);
+            if body.len() as u64 >= self.bytes_max || number + 1 == self.parts.len() {
+                if count > 1 {
+                    bucket.put(&Name { last, kind: Kind::Segment { after }, ..*name }, &body)?;
+                }
+                body.clear();
+                (after, count) = (last.position, 0);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Finds merged segments whose parts are among these sorted objects. A merged segment ends as its
+/// last part does, and is longer.
+pub(super) fn replaced(objects: &[Object]) -> Vec<Replaced> {
+    let same_end = objects.chunk_by(|a, b| a.name.last == b.name.last);
+    let has_two = |all: &&[Object]| all.get(1).is_some_and(|it| it.name.after().is_some());
+    let find_parts = |merged: Name| {
+        let from = merged.after().map_or(0, |after| after.index);
+        let later = objects[objects.partition_point(|it| it.name.index() <= from)..].iter();
+        let within = later.map(|it| it.name).take_while(|it| it.index() <= merged.index());
+        let is_part = |it: &Name| *it != merged && it.after().is_some_and(|it| it.index >= from);
+        Replaced { merged, parts: within.filter(is_part).collect() }
+    };
+    same_end.filter(has_two).map(|all| find_parts(all[0].name)).collect()
+}
+
+impl Replaced {
+    /// Reads the merged segment back, and deletes the parts that it has.
+    pub(super) fn delete_parts(&self, bucket: &dyn Bucket) -> Result<(), Fault> {
+        let body = Body::read(bucket, &self.merged)?;
+        let is_in_it =
+            |it: &&Name| it.after().is_some_and(|it| body.has(it)) && body.has(it.last.position);
+        // While the last part is there, the next survey finds what a failure has left.
+        let (last, others): (Vec<Name>, Vec<Name>) =
+            self.parts.iter().filter(is_in_it).partition(|it| it.last == self.merged.last);
+        bucket.delete(&others)?;
+        bucket.delete(&last)
+    }
+}

@@ -1,0 +1,238 @@
+//! A leader's heartbeats, and its search for other writers of its timeline.
+//!
+//! ```text
+//!   elected --> Unchecked --no other writer--> Writing --another writer--> Shared
+//!                   '--------------------------another writer-------------^   '--> new timeline
+//! ```
+//!
+//! A copy of a member's directory has the original's timeline. So a leader uploads nothing before
+//! it has read the heartbeats there, unless the bucket takes writes but cannot be listed.
+
+use alloc::vec::Vec;
+
+use super::bucket::{Bucket, Fault, Folder, Listed};
+use super::heartbeat::{Heartbeat, HeartbeatName};
+use super::interface::{Event, Leadership, Notice};
+use super::job::Work;
+use super::name::{Name, Point, Timeline};
+use crate::time::{Duration, Time};
+
+/// The time between heartbeats.
+pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
+/// The time between searches for other writers.
+const CHECK_INTERVAL: Duration = Duration::from_secs(15);
+/// The time after a failure, and between requests for a new timeline.
+const RETRY: Duration = Duration::from_millis(500);
+/// Searches that fail although the bucket has taken a write, before uploads begin without one.
+const CHECKS_MAX: u32 = 4;
+/// The time for which the metrics show that the predecessor's objects were missing.
+const MISSING_SHOWN: Duration = Duration::from_secs(3_600);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Standing {
+    Unchecked {
+        /// After a search has failed, a write tells whether the bucket is away.
+        is_probe_due: bool,
+        /// Searches that have failed since such a write succeeded, if one has.
+        failures: Option<u32>,
+    },
+    Writing,
+    Shared,
+}
+
+/// What a leader has found among the heartbeats.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Writers {
+    AsExpected,
+    /// A copy of the cluster has written, or a successor.
+    Other,
+    /// The last leader has not written here; the timeline may exist under another key.
+    PredecessorMissing {
+        other: Option<Timeline>,
+    },
+}
+
+/// A search for other writers.
+#[derive(Clone, Copy)]
+pub(super) struct Check {
+    pub(super) own: HeartbeatName,
+    /// The first entry of this leadership.
+    since: u64,
+    /// The term of the leader that should have written before, in the first search.
+    predecessor: Option<u64>,
+}
+
+/// The periods of one leadership.
+pub(super) struct Periods {
+    pub(super) leadership: Leadership,
+    pub(super) present: Heartbeat,
+    standing: Standing,
+    heartbeat_at: Time,
+    check_at: Time,
+    /// When the bucket last took a heartbeat, or the leadership began.
+    pub(super) written_at: Time,
+    missing_until: Time,
+    is_failing: bool,
+    pub(super) events: Vec<Event>,
+    pub(super) notices: Vec<Notice>,
+}
+
+impl Periods {
+    pub(super) fn new(now: Time, leadership: Leadership, name: HeartbeatName, at: Point) -> Self {
+        let (name, origin) =
+            (HeartbeatName { index: at.position.index, ..name }, leadership.origin);
+        Self {
+            leadership,
+            present: Heartbeat { name, first: at, last: at, origin, damaged: Vec::new() },
+            standing: Standing::Unchecked { is_probe_due: false, failures: None },
+            heartbeat_at: now,
+            check_at: now,
+            written_at: now,
+            missing_until: Time::ZERO,
+            is_failing: false,
+            events: Vec::new(),
+            notices: Vec::new(),
+        }
+    }
+
+    /// Begins the next period.
+    pub(super) fn begin(&mut self, now: Time, number: u32, at: Point) {
+        let present = &mut self.present;
+        (present.name.number, present.name.index) = (number, at.position.index);
+        (present.first, present.last, self.heartbeat_at) = (at, at, now);
+    }
+
+    /// Notes that the bucket has all changes up to this point and its time.
+    pub(super) fn extend(&mut self, to: Point) {
+        let last = &mut self.present.last;
+        if to.position.index >= last.position.index {
+            *last = Point { time_ms: to.time_ms.max(last.time_ms), ..to };
+        }
+    }
+
+    /// Makes a heartbeat due at once.
+    pub(super) fn hurry(&mut self, now: Time) {
+        self.heartbeat_at = now;
+    }
+
+    /// Whether segments and bases may go to the bucket.
+    pub(super) fn may_write(&self) -> bool {
+        self.standing == Standing::Writing
+    }
+
+    pub(super) fn is_shared(&self) -> bool {
+        self.standing == Standing::Shared
+    }
+
+    pub(super) fn is_predecessor_missing(&self, now: Time) -> bool {
+        now < self.missing_until
+    }
+
+    pub(super) fn poll_timeout(&self) -> Time {
+        if self.may_write() { self.check_at.min(self.heartbeat_at) } else { self.check_at }
+    }
+
+    /// Whether it is time to ask for a new timeline, once more.
+    pub(super) fn poll_branch(&mut self, now: Time) -> bool {
+        let is_due = self.is_shared() && self.check_at <= now;
+        if is_due {
+            self.check_at = now + 4 * RETRY;
+        }
+        is_due
+    }
+
+    /// `damaged` returns the objects that a heartbeat names.
+    pub(super) fn poll(&self, now: Time, damaged: impl FnOnce() -> Vec<Name>) -> Option<Work> {
+        let Leadership { origin, term_before, since, .. } = self.leadership;
+        let check = |predecessor| Work::Check(Check { own: self.present.name, since, predecessor });
+        match self.standing {
+            _ if now < self.poll_timeout() => None,
+            Standing::Shared => None,
+            Standing::Unchecked { is_probe_due: true, .. } => {
+                let name = HeartbeatName { number: 0, ..self.present.name };
+                Some(Work::Heartbeat(
+                    Heartbeat { name, damaged: Vec::new(), ..self.present }.into(),
+                ))
+            }
+            // The first term has no leader, and the term of a branch has none of this timeline.
+            Standing::Unchecked { .. } => {
+                Some(check(Some(term_before).filter(|it| *it > origin.term.max(1))))
+            }
+            Standing::Writing if self.heartbeat_at <= now => {
+                Some(Work::Heartbeat(Heartbeat { damaged: damaged(), ..self.present }.into()))
+            }
+            Standing::Writing => Some(check(None)),
+        }
+    }
+
+    pub(super) fn on_written(&mut self, now: Time, name: HeartbeatName, done: Result<(), Fault>) {
+        let rest = if done.is_ok() { HEARTBEAT_INTERVAL } else { RETRY };
+        if let Standing::Unchecked { is_probe_due, failures } = &mut self.standing {
+            (*is_probe_due, *failures) = (false, done.is_ok().then(|| failures.unwrap_or(0)));
+            self.check_at = if done.is_ok() { now } else { now + RETRY };
+        } else if name == self.present.name {
+            self.heartbeat_at = now + rest;
+        }
+        match (done, core::mem::replace(&mut self.is_failing, false)) {
+            (Ok(()), was_failing) => {
+                self.written_at = now;
+                self.events.extend(was_failing.then_some(Event::Resumed));
+            }
+            (Err(fault), was_failing) => {
+                self.is_failing = true;
+                let failed = Event::Failed { what: "write its heartbeat", fault };
+                self.events.extend((!was_failing).then_some(failed));
+            }
+        }
+    }
+
+    pub(super) fn on_checked(&mut self, now: Time, found: Result<Writers, Fault>) {
+        self.check_at = now + CHECK_INTERVAL;
+        self.standing = match (found, self.standing) {
+            (Ok(Writers::Other), _) => {
+                self.check_at = now;
+                Standing::Shared
+            }
+            (Ok(Writers::PredecessorMissing { other }), _) => {
+                self.missing_until = now + MISSING_SHOWN;
+                self.notices.push(Notice::PredecessorMissing { other });
+                Standing::Writing
+            }
+            (Err(_), Standing::Unchecked { failures, .. }) if failures < Some(CHECKS_MAX) => {
+                self.check_at = now;
+                Standing::Unchecked { is_probe_due: true, failures: failures.map(|it| it + 1) }
+            }
+            _ => Standing::Writing,
+        };
+    }
+}
+
+impl Check {
+    pub(super) fn run(self, bucket: &dyn Bucket) -> Result<Writers, Fault> {
+        let Self { own, since, predecessor } = self;
+        let (mut newest, mut is_ahead) = (None, false);
+        bucket.visit(Folder::Heartbeats(own.timeline), &mut |listed| {
+            if let Listed::Heartbeat(name, _) = listed
+                && !name.is_probe()
+                && (name.term, name.writer) != (own.term, own.writer)
+            {
+                is_ahead |= name.term >= own.term || name.index >= since;
+                newest = newest.max(Some(name));
+            }
+        })?;
+        let read = newest.map(|name| Heartbeat::read(bucket, name)).transpose()?.flatten();
+        if is_ahead || read.is_some_and(|it| it.last.position.index >= since) {
+            return Ok(Writers::Other);
+        }
+        if predecessor.is_none_or(|term| newest.is_some_and(|it| it.term >= term)) {
+            return Ok(Writers::AsExpected);
+        }
+        // Credentials may be limited to one folder.
+        let timelines = bucket.timelines().unwrap_or_default();
+        let has_other_key = |it: &&Timeline| it.id == own.timeline.id && **it != own.timeline;
+        let other = timelines.iter().find(has_other_key).copied();
+        // Earlier releases write objects, but no heartbeats.
+        let is_older = newest.is_none() && other.is_none() && timelines.contains(&own.timeline);
+        Ok(if is_older { Writers::AsExpected } else { Writers::PredecessorMissing { other } })
+    }
+}

@@ -1,0 +1,217 @@
+//! Lists a leader's timeline, and plans the [tasks](super::tasks) that it needs.
+//!
+//! Invariant: the memory is bounded. Of a timeline with too many objects, such as one that an
+//! earlier release has not merged, a survey sees the oldest and the newest. Later ones see more as
+//! those are merged or expire.
+
+use alloc::vec::Vec;
+
+use super::bucket::{Bucket, Fault, Folder, Listed, Object};
+use super::catalog::{Catalog, Span};
+use super::heartbeat::{HEARTBEATS_MAX, HeartbeatName};
+use super::interface::Settings;
+use super::name::{Name, Point, Position, Timeline};
+use super::tasks::{Share, Task};
+use super::{merge, retention};
+use crate::time::Duration;
+
+/// The objects of one kind that are kept at each end of a list that is three times as long.
+const WINDOW: usize = 8_192;
+/// The longest time between surveys, between two readings of an object, and between bases.
+const SURVEY_INTERVAL_MAX: Duration = Duration::from_secs(600);
+const DAY: Duration = Duration::from_secs(86_400);
+/// What a survey has read of each share, if nothing requires more: in full segments, and objects.
+const CHECKED_SEGMENTS: u64 = 8;
+const CHECKED_MAX: usize = 2_048;
+
+/// The time between surveys.
+pub(super) fn interval(settings: &Settings) -> Duration {
+    SURVEY_INTERVAL_MAX.min(settings.retention / 4)
+}
+
+/// The time in which all objects that the newest state needs are read again.
+pub(super) fn round(settings: &Settings) -> Duration {
+    DAY.min(settings.retention / 4)
+}
+
+pub(super) fn millis(duration: Duration) -> u64 {
+    duration.as_millis().try_into().unwrap_or(u64::MAX)
+}
+
+/// What a leader knows before a survey.
+pub(super) struct Survey {
+    pub(super) settings: Settings,
+    pub(super) timeline: Timeline,
+    /// The end of its last upload, if a base should lead there.
+    pub(super) uploaded: Option<Position>,
+    pub(super) damage: Vec<Fault>,
+    /// The bucket's clock has reached this time.
+    pub(super) bucket_ms: u64,
+    pub(super) may_expire: bool,
+    pub(super) merged_until: u64,
+    /// For each [`Share`] that is due: the last object that was read, if any.
+    pub(super) checked_until: [Option<Option<Name>>; 2],
+}
+
+/// A leader's findings in the bucket.
+pub(super) struct Findings {
+    /// If it had uploaded: the span that leads there, if there is one.
+    pub(super) own: Option<Option<OwnSpan>>,
+    pub(super) spans: usize,
+    pub(super) objects: usize,
+    /// Whether the middle of the list was left out.
+    pub(super) is_partial: bool,
+    /// The damaged objects that are still there, and the parts that bases lack.
+    pub(super) damage: Vec<Fault>,
+    /// Gaps that no leader has recorded.
+    pub(super) losses: usize,
+    /// The time of the last entry before the leader's clock, if that is behind it.
+    pub(super) ahead_ms: u64,
+    pub(super) bucket_ms: u64,
+    pub(super) tasks: Vec<Task>,
+}
+
+pub(super) struct OwnSpan {
+    pub(super) first: Point,
+    /// The space that its newest base takes, and when that was stored.
+    pub(super) base_bytes: u64,
+    pub(super) base_stored_ms: u64,
+    /// The number of segments since, and the space that they take.
+    pub(super) segments: (u64, u64),
+    /// Whether that base has reached its age, or a newer one is damaged.
+    pub(super) needs_base: bool,
+}
+
+/// The oldest and the newest of the objects that it is given.
+#[derive(Default)]
+struct Window {
+    objects: Vec<Object>,
+    is_partial: bool,
+}
+
+impl Window {
+    fn push(&mut self, object: Object) {
+        if self.objects.len() == 3 * WINDOW {
+            self.is_partial = true;
+            self.trim();
+        }
+        self.objects.push(object);
+    }
+
+    fn trim(&mut self) {
+        if self.is_partial {
+            self.objects.sort_unstable();
+            self.objects.drain(WINDOW..self.objects.len() - WINDOW);
+        }
+    }
+}
+
+impl Survey {
+    pub(super) fn run(self, bucket: &dyn Bucket, now_ms: u64) -> Result<Findings, Fault> {
+        let (mut segments, mut parts) = (Window::default(), Window::default());
+        let (mut heartbeats, mut count, mut bucket_ms) = (Vec::new(), 0, self.bucket_ms);
+        bucket.visit(Folder::Timeline(self.timeline), &mut |listed| match listed {
+            Listed::Object(object) => {
+                (count, bucket_ms) = (count + 1, bucket_ms.max(object.stored_ms));
+                if object.name.after().is_some() { &mut segments } else { &mut parts }.push(object);
+            }
+            Listed::Heartbeat(name, stored_ms) if heartbeats.len() < HEARTBEATS_MAX => {
+                bucket_ms = bucket_ms.max(stored_ms);
+                heartbeats.push((name, stored_ms));
+            }
+            _ => {}
+        })?;
+        heartbeats.sort_unstable();
+        [&mut segments, &mut parts].into_iter().for_each(Window::trim);
+        let is_partial = segments.is_partial || parts.is_partial;
+        let mut objects = segments.objects;
+        objects.append(&mut parts.objects);
+        objects.sort_unstable();
+        let is_listed = |name: &Name| objects.binary_search_by_key(name, |it| it.name).is_ok();
+        let damage = self.damage.iter().filter(|it| it.object().is_some_and(is_listed));
+        let damage: Vec<Fault> = damage.cloned().collect();
+        let catalog = Catalog::load_without(bucket, objects, &damage)?;
+        let own = self.uploaded.map(|it| catalog.span_of(bucket, it)).transpose()?;
+        let mut tasks = self.deletions(&catalog, &heartbeats, now_ms, bucket_ms);
+        tasks.extend(self.checks(&catalog, own.flatten()));
+        let runs = |span| merge::runs(span, self.merged_until, self.settings.segment_bytes);
+        tasks.extend(catalog.spans.iter().flat_map(runs).map(Task::Merge));
+        let last_ms = catalog.objects.last().map_or(0, |it| it.name.last.time_ms);
+        Ok(Findings {
+            own: own.map(|span| self.describe(span?, &catalog, bucket_ms)),
+            spans: catalog.spans.len(),
+            objects: count,
+            is_partial,
+            losses: if is_partial { 0 } else { catalog.before_losses().count() },
+            damage: if parts.is_partial { damage } else { catalog.faults },
+            ahead_ms: last_ms.saturating_sub(now_ms),
+            bucket_ms,
+            tasks,
+        })
+    }
+
+    fn deletions(
+        &self,
+        catalog: &Catalog,
+        heartbeats: &[(HeartbeatName, u64)],
+        now_ms: u64,
+        bucket_ms: u64,
+    ) -> Vec<Task> {
+        let cutoff = |age| retention::cutoff_ms(now_ms, bucket_ms, millis(age));
+        let expired = [
+            retention::abandoned(catalog, cutoff(SURVEY_INTERVAL_MAX.min(self.settings.retention))),
+            retention::expired(catalog, heartbeats, cutoff(self.settings.retention)),
+        ];
+        let expired = expired.into_iter().flatten().filter(|_| self.may_expire);
+        let mut sound = catalog.objects.clone();
+        sound.retain(|it| !catalog.faults.iter().any(|fault| fault.is_about(&it.name)));
+        // Parts go first, since their merged segment may expire.
+        let replaced = merge::replaced(&sound).into_iter().map(Task::DeleteParts);
+        replaced.chain(expired.map(Task::Expire)).collect()
+    }
+
+    /// The next objects to read of each share.
+    fn checks(&self, catalog: &Catalog, own: Option<&Span>) -> Vec<Task> {
+        let newest = own.or(catalog.spans.last()).and_then(|span| span.bases.last());
+        let Some(newest) = newest.map(|base| base.parts[0].name) else { return Vec::new() };
+        let mut used: Vec<&Object> = catalog.spans.iter().flat_map(|it| &it.segments).collect();
+        used.extend(catalog.spans.iter().flat_map(|it| &it.bases).flat_map(|it| &it.parts));
+        used.sort_unstable();
+        let (older, current) = used.split_at(used.partition_point(|it| it.name < newest));
+        let least = CHECKED_SEGMENTS * self.settings.segment_bytes;
+        let surveys = millis(round(&self.settings)) / millis(interval(&self.settings)).max(1);
+        let needed = current.iter().map(|it| it.bytes).sum::<u64>() / surveys.max(1);
+        let shares = [(Share::Current, current, least.max(needed)), (Share::Older, older, least)];
+        let next = |(share, objects, mut bytes): (Share, &[&Object], u64)| {
+            let until = self.checked_until[share as usize]?;
+            let left = &objects[objects.partition_point(|it| Some(it.name) <= until)..];
+            let fits = |it: &&&Object| {
+                let rest = bytes.saturating_sub(it.bytes);
+                core::mem::replace(&mut bytes, rest) > 0
+            };
+            let names = left.iter().take(CHECKED_MAX).take_while(fits).map(|it| it.name);
+            let names: Vec<Name> = names.collect();
+            let is_last = names.len() == left.len();
+            Some(Task::Check { names, share, is_last })
+        };
+        shares.into_iter().filter_map(next).collect()
+    }
+
+    fn describe(&self, span: &Span, catalog: &Catalog, bucket_ms: u64) -> Option<OwnSpan> {
+        let base = span.bases.last()?;
+        let (index, base_stored_ms) = (base.point.position.index, base.parts.last()?.stored_ms);
+        let since = span.segments.iter().filter(|it| it.name.index() > index);
+        let segments = since.fold((0, 0), |(count, bytes), it| (count + 1, bytes + it.bytes));
+        let age_max = millis(DAY.min(self.settings.retention));
+        let is_aged = segments.0 > 0 && bucket_ms.saturating_sub(base_stored_ms) >= age_max;
+        let is_newer_base = |name: &Name| name.after().is_none() && name.index() > index;
+        let is_replaced = catalog.faults.iter().filter_map(Fault::object).any(is_newer_base);
+        Some(OwnSpan {
+            first: span.first(),
+            base_bytes: base.parts.iter().map(|it| it.bytes).sum(),
+            base_stored_ms,
+            segments,
+            needs_base: is_aged || is_replaced,
+        })
+    }
+}

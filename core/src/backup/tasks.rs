@@ -1,0 +1,219 @@
+//! The work that a [survey](super::survey) has planned, and what a leader remembers of it.
+//!
+//! Each task is safe by itself, whenever it runs. One that finds damage ends the plan, since the
+//! others may rely on the damaged object.
+
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::mem::discriminant;
+
+use super::bucket::{Bucket, Fault};
+use super::change::Body;
+use super::interface::{Event, Notice, Settings};
+use super::merge::{Replaced, Run};
+use super::name::{Name, Position, Timeline};
+use super::retention::Expired;
+use super::survey::{self, Findings, Survey};
+use crate::time::Time;
+
+/// The most damaged objects that are remembered.
+const DAMAGE_MAX: usize = 1_024;
+
+/// The objects that are read again in rounds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Share {
+    /// The newest base and the segments since.
+    Current,
+    Older,
+}
+
+pub(super) enum Task {
+    /// Reads a new base.
+    ReadBack(Vec<Name>),
+    /// Reads the next objects of a share, or its last.
+    Check {
+        names: Vec<Name>,
+        share: Share,
+        is_last: bool,
+    },
+    Expire(Expired),
+    Merge(Run),
+    DeleteParts(Replaced),
+}
+
+impl Task {
+    pub(super) const fn deletes(&self) -> bool {
+        matches!(self, Self::Expire(_) | Self::DeleteParts(_))
+    }
+
+    /// Whether it leads to fewer objects.
+    pub(super) const fn reduces(&self) -> bool {
+        self.deletes() || matches!(self, Self::Merge(_))
+    }
+
+    /// Returns the damage that it has found, or why the bucket could not be used.
+    pub(super) fn run(&self, bucket: &dyn Bucket) -> Result<Vec<Fault>, Fault> {
+        let damage = |done: Result<(), Fault>| match done {
+            Err(fault) if fault.object().is_some() => Some(Ok(fault)),
+            other => other.err().map(Err),
+        };
+        let done = match self {
+            Self::ReadBack(names) | Self::Check { names, .. } => {
+                let read = |name| Body::read(bucket, name).map(drop);
+                return names.iter().map(read).filter_map(damage).collect();
+            }
+            Self::Expire(expired) => expired.delete(bucket),
+            Self::Merge(run) => run.merge(bucket),
+            Self::DeleteParts(replaced) => replaced.delete_parts(bucket),
+        };
+        damage(done).into_iter().collect()
+    }
+
+    const fn verb(&self) -> &'static str {
+        match self {
+            Self::ReadBack(_) | Self::Check { .. } => "read objects back",
+            Self::Expire(_) => "delete expired objects",
+            Self::Merge(_) => "merge segments",
+            Self::DeleteParts(_) => "delete merged segments",
+        }
+    }
+}
+
+/// The progress of reading a share.
+#[derive(Clone, Copy, Default)]
+struct Round {
+    until: Option<Name>,
+    /// When the next one may begin.
+    next_at: Time,
+}
+
+/// The tasks of one leadership.
+#[derive(Default)]
+pub(super) struct Tasks {
+    planned: VecDeque<Task>,
+    pub(super) damage: Vec<Fault>,
+    pub(super) losses: usize,
+    pub(super) objects: usize,
+    /// Bases that were read back and are sound.
+    pub(super) bases: u64,
+    merged_until: u64,
+    rounds: [Round; 2],
+    /// A time of the bucket's clock, and when it had passed. A full bucket shows no newer one.
+    bucket_clock: Option<(u64, Time)>,
+    /// A bucket that refuses deletions is asked less and less often: each time a base is read.
+    expire_at: Time,
+    expire_failures: u32,
+    pub(super) events: Vec<Event>,
+    pub(super) notices: Vec<Notice>,
+}
+
+impl Tasks {
+    pub(super) fn is_empty(&self) -> bool {
+        self.planned.is_empty()
+    }
+
+    pub(super) fn poll(&mut self) -> Option<Task> {
+        self.planned.pop_front()
+    }
+
+    pub(super) fn read_back(&mut self, base: Vec<Name>) {
+        self.planned.push_front(Task::ReadBack(base));
+    }
+
+    fn bucket_ms(&self, now: Time) -> u64 {
+        self.bucket_clock.map_or(0, |(ms, at)| ms.saturating_add(survey::millis(now.since(at))))
+    }
+
+    pub(super) fn survey(
+        &self,
+        now: Time,
+        settings: Settings,
+        timeline: Timeline,
+        uploaded: Option<Position>,
+    ) -> Survey {
+        let due = |it: Round| (it.until.is_some() || it.next_at <= now).then_some(it.until);
+        Survey {
+            settings,
+            timeline,
+            uploaded,
+            damage: self.damage.clone(),
+            bucket_ms: self.bucket_ms(now),
+            may_expire: self.expire_at <= now,
+            merged_until: self.merged_until,
+            checked_until: self.rounds.map(due),
+        }
+    }
+
+    pub(super) fn on_survey(&mut self, now: Time, findings: &mut Findings) {
+        if findings.bucket_ms > self.bucket_ms(now) {
+            self.bucket_clock = Some((findings.bucket_ms, now));
+        }
+        (self.losses, self.objects) = (findings.losses, findings.objects);
+        self.planned.extend(findings.tasks.drain(..));
+        self.damage.retain(|known| findings.damage.iter().any(|it| it.object() == known.object()));
+        self.note_damage(core::mem::take(&mut findings.damage));
+    }
+
+    /// Returns whether the task has found damage.
+    pub(super) fn on_done(
+        &mut self,
+        now: Time,
+        settings: &Settings,
+        task: &Task,
+        done: Result<Vec<Fault>, Fault>,
+    ) -> bool {
+        let damage = match done {
+            Ok(damage) => damage,
+            Err(fault) => {
+                self.on_failed(now, settings, task, fault);
+                return false;
+            }
+        };
+        match task {
+            Task::ReadBack(_) => self.bases += u64::from(damage.is_empty()),
+            Task::Check { names, share, is_last } => {
+                let round = &mut self.rounds[*share as usize];
+                if round.until.is_none() {
+                    round.next_at = now + survey::round(settings);
+                }
+                round.until = names.last().copied().filter(|_| !is_last);
+            }
+            Task::Expire(_) => self.expire_failures = 0,
+            Task::Merge(run) if damage.is_empty() => {
+                self.merged_until = run.parts.last().map_or(0, Name::index);
+            }
+            Task::Merge(_) | Task::DeleteParts(_) => {}
+        }
+        let is_damaged = !damage.is_empty();
+        if is_damaged {
+            self.planned.clear();
+            self.note_damage(damage);
+        }
+        is_damaged
+    }
+
+    fn on_failed(&mut self, now: Time, settings: &Settings, task: &Task, fault: Fault) {
+        self.events.push(Event::Failed { what: task.verb(), fault });
+        // Merges only add to a bucket from which nothing can be deleted.
+        let is_futile = |it: &Task| {
+            discriminant(it) == discriminant(task) || task.deletes() && matches!(it, Task::Merge(_))
+        };
+        self.planned.retain(|it| !is_futile(it));
+        if let Task::Expire(_) = task {
+            let rest = survey::interval(settings) * ((1 << self.expire_failures.min(8)) - 1);
+            self.expire_at = now + rest.min(survey::round(settings));
+            self.expire_failures += 1;
+        }
+    }
+
+    pub(super) fn note_damage(&mut self, found: Vec<Fault>) {
+        for fault in found {
+            if !self.damage.iter().any(|it| it.object() == fault.object()) {
+                // The newest damage matters most.
+                self.damage.drain(..(self.damage.len() + 1).saturating_sub(DAMAGE_MAX));
+                self.notices.push(Notice::Damaged(fault.clone()));
+                self.damage.push(fault);
+            }
+        }
+    }
+}
