@@ -4,6 +4,7 @@ mod raft_net;
 
 use bytes::Bytes;
 use prost::Message as _;
+use quorate_core::config::Peer;
 use quorate_core::ids::{LogIndex, MemberId, Term};
 use quorate_core::input::ReplicaInput;
 use quorate_core::limits;
@@ -11,7 +12,7 @@ use quorate_core::output::{Note, ReplicaOutput};
 use quorate_core::storage::{Entry, EntryKind, HardState, LogContents, SnapshotMetadata};
 use quorate_core::time::{Duration, Time};
 use quorate_core::{Config, Machine, Replica};
-use quorate_proto::raftpb::{self, ConfChange, ConfChangeType, ConfState};
+use quorate_proto::raftpb::{self, ConfChange, ConfChangeType, ConfState, MessageType};
 use raft_net::{Net, TICK};
 
 fn alone() -> Net {
@@ -457,4 +458,77 @@ fn member_that_stands_first_leads_within_a_tick_of_its_quorum() {
         _ => None,
     });
     assert_eq!(roles.collect::<Vec<_>>(), [(2, 2)]);
+}
+
+/// Persists all batches, and applies the committed entries before `slow`.
+fn run_up_to(replica: &mut Replica, slow: LogIndex) {
+    while let Some(output) = replica.poll_output() {
+        match output {
+            ReplicaOutput::Persist(batch) => {
+                replica.handle(Time(0), ReplicaInput::Persisted { number: batch.number });
+            }
+            ReplicaOutput::Committed { entries } => {
+                for index in entries.iter().map(|entry| entry.index).filter(|it| *it < slow) {
+                    replica.handle(Time(0), ReplicaInput::Changed { index, is_accepted: true });
+                    replica.handle(Time(0), ReplicaInput::Applied { index });
+                }
+            }
+            ReplicaOutput::Halt(fault) => panic!("{fault}"),
+            _ => {}
+        }
+    }
+}
+
+/// The members of a follower whose state reports a change of member 4 only after a newer snapshot
+/// with these members has arrived.
+fn members_after_late_change(
+    kind: ConfChangeType,
+    members: &ConfState,
+    is_same_turn: bool,
+) -> ConfState {
+    let peer = |id| Peer { id: MemberId(id), name: format!("m{id}"), peer_urls: Vec::new() };
+    let bootstrap = [1, 2, 3].map(peer).into();
+    let config = Config { member: MemberId(2), bootstrap, ..Config::default() };
+    let opened = Replica::open(&config, Default::default(), LogContents::default(), Time(0));
+    let (mut replica, index) = (opened.expect("a new member"), LogIndex(4));
+    let from_leader = |kind: MessageType, message| {
+        let message = raftpb::Message { r#type: kind as i32, from: 1, to: 2, term: 2, ..message };
+        ReplicaInput::Peer { from: MemberId(1), message: Box::new(message) }
+    };
+    run_up_to(&mut replica, index);
+
+    let change = ConfChange { r#type: kind as i32, node_id: 4, ..ConfChange::default() };
+    let (r#type, data) = (raftpb::EntryType::EntryConfChange as i32, change.encode_to_vec().into());
+    let entries = vec![raftpb::Entry { term: 2, index: 4, r#type, data }];
+    let append =
+        raftpb::Message { index: 3, log_term: 1, commit: 4, entries, ..Default::default() };
+    replica.handle(Time(0), from_leader(MessageType::MsgApp, append));
+    run_up_to(&mut replica, index);
+
+    let conf_state = Some(members.clone());
+    let metadata = Some(raftpb::SnapshotMetadata { conf_state, index: 100, term: 2 });
+    let snapshot = Some(raftpb::Snapshot { metadata, ..Default::default() }.into());
+    let announcement = raftpb::Message { snapshot, ..Default::default() };
+    replica.handle(Time(0), from_leader(MessageType::MsgSnap, announcement));
+    if !is_same_turn {
+        run_up_to(&mut replica, index);
+    }
+    replica.handle(Time(0), ReplicaInput::Changed { index, is_accepted: true });
+    run_up_to(&mut replica, index);
+    replica.conf_state()
+}
+
+#[test]
+fn late_membership_change_keeps_the_members_of_a_newer_snapshot() {
+    for (kind, voters) in [
+        (ConfChangeType::ConfChangeAddNode, vec![1, 2, 3]),
+        (ConfChangeType::ConfChangeAddLearnerNode, vec![1, 2, 3, 4]),
+        (ConfChangeType::ConfChangeRemoveNode, vec![1, 2, 3, 4]),
+    ] {
+        let members = ConfState { voters, ..ConfState::default() };
+        for is_same_turn in [false, true] {
+            let found = members_after_late_change(kind, &members, is_same_turn);
+            assert_eq!(found, members, "{kind:?}, in the same turn: {is_same_turn}");
+        }
+    }
 }

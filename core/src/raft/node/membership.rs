@@ -123,6 +123,10 @@ impl Node {
     pub(crate) fn handle_changed(&mut self, index: LogIndex, is_accepted: bool) -> Effect {
         // A snapshot that was installed meanwhile contains the resulting membership.
         let Some(entry) = self.handed_out.remove(&index) else { return Effect::default() };
+        // So does one that is not taken out yet: the crate has its members from its arrival on.
+        if self.node.snap().is_some() {
+            return Effect::default();
+        }
         let change = is_accepted.then(|| confchange::parse_change(&entry)).flatten();
         let effect = change.map_or_else(Effect::default, |change| self.apply_change(&change));
         self.history.note(index, self.conf_state());

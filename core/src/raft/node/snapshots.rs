@@ -87,6 +87,10 @@ impl Node {
 
     /// Cuts the log behind the durable point. Returns its new start, if that moved.
     pub(crate) fn cut(&mut self, stored: LogIndex, config: &CutRule) -> Option<SnapshotMetadata> {
+        // A snapshot that has arrived replaces the log, and has made changes of members go unnoted.
+        if self.node.snap().is_some() {
+            return None;
+        }
         let wanted =
             self.node.store().cut_point(stored.get(), config.entries_kept, config.bytes_max);
         let (wanted, window) = (self.needed_after(wanted, config), self.node.store());
