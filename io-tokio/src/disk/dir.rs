@@ -10,7 +10,7 @@ use rustix::io::Errno;
 
 use super::etcd_members::EtcdMembersFile;
 use super::first_log::FirstLog;
-use super::{create_folder, fault, sync_folder, sync_parent, wal};
+use super::{create_folder, fault, sync_folder, sync_parent, unfinished, wal};
 
 /// How long to wait for another process before saying so.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -48,6 +48,35 @@ impl DataDir {
         wal: &Path,
         gives_up: GivesUp<'_>,
     ) -> Result<Self, StorageFault> {
+        unfinished::refuse(path, wal)?;
+        let this = Self::create_and_lock(path, wal, gives_up)?;
+        // A tool may have had the lock, and died.
+        unfinished::refuse(path, wal)?;
+        unfinished::forget(wal).map(|()| this)
+    }
+
+    /// Opens a directory for the tool that fills it.
+    pub(super) fn open_unfinished(path: &Path, wal: &Path) -> Result<Self, StorageFault> {
+        Self::create_and_lock(path, wal, &|_| true)
+    }
+
+    /// Removes the folder `member/`, if it exists, unless a process uses it.
+    pub(super) fn remove_member(member: &Path) -> Result<(), StorageFault> {
+        if !member.exists() {
+            return Ok(());
+        }
+        let path = member.join("lock");
+        // It is closed at once: NFS cannot remove a folder with an open file.
+        drop(File::open(&path).ok().map(|file| lock(file, &path, &|_| true)).transpose()?);
+        std::fs::remove_dir_all(member).map_err(|e| fault("cannot remove", member, &e))?;
+        sync_parent(member)
+    }
+
+    fn create_and_lock(
+        path: &Path,
+        wal: &Path,
+        gives_up: GivesUp<'_>,
+    ) -> Result<Self, StorageFault> {
         refuse_etcds(path)?;
         refuse_second_log(path, wal)?;
         create_folder(path)?;
@@ -74,6 +103,7 @@ impl DataDir {
     /// Opens the directory of a stopped member. Waits up to `timeout` while another process uses
     /// it, or for ever if that is zero. Creates only the lock, and works without write access.
     pub fn open_stopped(path: &Path, wal: &Path, timeout: Duration) -> Result<Self, StorageFault> {
+        unfinished::refuse(path, wal)?;
         refuse_etcds(path)?;
         refuse_second_log(path, wal)?;
         let member = path.join("member");

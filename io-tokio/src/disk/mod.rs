@@ -1,6 +1,7 @@
 //! The Raft log and the key-value store on disk.
 //!
 //! ```text
+//! <data-dir>/quorate-unfinished          while a tool writes the directory    -> unfinished.rs
 //! <data-dir>/member/lock                 locked while a process uses the directory
 //! <data-dir>/member/wal/                 the Raft log, in etcd's format       -> wal/
 //! <data-dir>/member/store/<n>/           the replicated state                 -> store/
@@ -46,6 +47,8 @@ pub mod recovery;
 mod removal;
 pub mod snapshot;
 pub mod store;
+#[doc(hidden)]
+pub mod unfinished;
 pub mod wal;
 
 use std::fs::File;

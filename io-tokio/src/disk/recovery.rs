@@ -30,7 +30,7 @@ use quorate_core::storage::{
 
 use super::store::Store;
 use super::wal::{self, FoundLog, LogWriter};
-use super::{DataDir, LogWrite, MemberIdentity, StateWrite, fault, sync_folder};
+use super::{DataDir, LogWrite, MemberIdentity, StateWrite};
 
 /// The content of a data directory.
 pub struct Recovered {
@@ -88,20 +88,16 @@ pub struct InitialData {
 }
 
 /// Initialises the directory with these rows, and a log that begins after them. Members that are
-/// further behind need a snapshot, as after the installation of one.
+/// further behind need a snapshot, as after the installation of one. It takes several steps, which
+/// the tools guard with a marker.
 pub fn begin(dir: &DataDir, beginning: InitialData) -> Result<(), StorageFault> {
     let InitialData { identity, rows, metadata, entries, hard_state } = beginning;
     Store::create(&dir.store(), rows)?;
-    let draft = wal::create_draft(dir.wal())?;
-    wal::create(&draft, identity, &wal::Settings::default())?;
-    let log = wal::open(&draft, &SnapshotMetadata::default(), wal::Settings::default());
+    wal::create(dir.wal(), identity, &wal::Settings::default())?;
+    let log = wal::open(dir.wal(), &SnapshotMetadata::default(), wal::Settings::default());
     let (_, _, mut log) = log?;
     let (snapshot, hard_state) = (Some(metadata), Some(hard_state));
-    log.append(&[Persist { snapshot, entries, hard_state, number: 0 }])?;
-    drop(log);
-    // The rename makes the new log appear atomically.
-    std::fs::rename(&draft, dir.wal()).map_err(|e| fault("cannot rename", &draft, &e))?;
-    sync_folder(dir.wal().parent().unwrap_or(dir.wal()))
+    log.append(&[Persist { snapshot, entries, hard_state, number: 0 }]).map(drop)
 }
 
 /// Returns the owner of the directory. Reads only the beginning of the log.

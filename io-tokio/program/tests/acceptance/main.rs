@@ -40,6 +40,7 @@ mod guides;
 mod harness;
 mod http;
 mod hung_disk;
+mod interrupted_tools;
 mod kill;
 mod leases;
 mod limits;

@@ -46,9 +46,8 @@ use std::sync::Arc;
 
 use quorate_core::error::StorageFault;
 
-pub(super) use name::exists;
+pub(super) use name::{exists, remove};
 pub use read::{FoundLog, beginning, open, read, read_identity};
-pub(super) use write::create_draft;
 pub use write::{LogWriter, create};
 
 use super::faults::{LogFaults, NoFaults};

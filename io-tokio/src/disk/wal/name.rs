@@ -7,7 +7,8 @@ use std::path::Path;
 use quorate_core::error::StorageFault;
 use quorate_core::ids::LogIndex;
 
-use crate::disk::fault;
+use super::synced::Synced;
+use crate::disk::{fault, remove_if_present};
 
 /// Follows the name of a segment until it is complete.
 pub(super) const DRAFT_SUFFIX: &str = ".tmp";
@@ -40,6 +41,20 @@ impl fmt::Display for Name {
 /// Whether `folder` holds a log. If it cannot be listed, it may: opening it then reports why.
 pub(in crate::disk) fn exists(folder: &Path) -> bool {
     list(folder).map_or_else(|_| folder.try_exists().unwrap_or(true), |names| !names.is_empty())
+}
+
+/// Removes the segments in `folder`, complete or not, if it exists. Other files stay.
+pub(in crate::disk) fn remove(folder: &Path) -> Result<(), StorageFault> {
+    if !folder.exists() {
+        return Ok(());
+    }
+    for entry in std::fs::read_dir(folder).map_err(|e| fault("cannot list", folder, &e))? {
+        let file = entry.map_err(|e| fault("cannot list", folder, &e))?.file_name();
+        if Name::parse(file.to_string_lossy().trim_end_matches(DRAFT_SUFFIX)).is_some() {
+            remove_if_present(&folder.join(file))?;
+        }
+    }
+    Synced::remove(folder)
 }
 
 /// Lists the segments in `folder`, oldest first. Fails if one is missing in between.

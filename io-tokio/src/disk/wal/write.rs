@@ -99,14 +99,6 @@ pub fn create(
     make_segment(folder, name, &begin, settings.segment_bytes).map(drop)
 }
 
-/// Creates an empty folder beside `folder`, in which a log can be filled before it is renamed.
-pub(in crate::disk) fn create_draft(folder: &Path) -> Result<PathBuf, StorageFault> {
-    // A name that is taken belongs to somebody else.
-    let mut drafts = (0..u32::MAX).map(|number| folder.with_extension(format!("draft{number}")));
-    let draft = drafts.find(|draft| draft.symlink_metadata().is_err()).unwrap_or_default();
-    create_folder(&draft).map(|()| draft)
-}
-
 impl LogWriter {
     pub(super) fn resume(
         folder: &Path,

@@ -1,9 +1,11 @@
 //! A file that appears complete or not at all: until then, its name ends in `.part`.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File, OpenOptions, Permissions, TryLockError};
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
+
+use quorate_io_tokio::disk::sync_folder;
 
 /// The unfinished file of a snapshot, removed when dropped. Errors have etcdctl's words.
 pub(crate) struct PartFile {
@@ -19,10 +21,16 @@ impl PartFile {
         part.push(".part");
         let part = PathBuf::from(part);
         let mut options = OpenOptions::new();
-        let opened = options.write(true).create(true).truncate(true).mode(0o600).open(&part);
-        let file = opened.map_err(|error| {
-            format!("could not open {0} (open {0}: {1})", part.display(), plain(&error))
-        })?;
+        let failed = |why| format!("could not open {0} (open {0}: {why})", part.display());
+        let opened = options.write(true).create(true).truncate(false).mode(0o600).open(&part);
+        let file = opened.map_err(|error| failed(plain(&error)))?;
+        // Two commands would mix their bytes, and the first would publish them.
+        if matches!(file.try_lock(), Err(TryLockError::WouldBlock)) || !is_at(&file, &part) {
+            return Err(failed("another command is writing it".into()));
+        }
+        // The file may be left from an earlier attempt. Not every file system has modes.
+        let _ = file.set_permissions(Permissions::from_mode(0o600));
+        file.set_len(0).map_err(|error| failed(plain(&error)))?;
         Ok(Self { path: path.to_owned(), part, file })
     }
 
@@ -38,15 +46,25 @@ impl PartFile {
         synced.map_err(|error| format!("could not fsync snapshot: {}", plain(&error)))?;
         fs::rename(&self.part, &self.path).map_err(|error| {
             format!("could not rename {} to {} ({error})", self.part.display(), self.path.display())
-        })
+        })?;
+        // A folder that may be written but not read cannot be synced.
+        let _ = self.path.parent().map(sync_folder);
+        Ok(())
     }
 }
 
 impl Drop for PartFile {
     fn drop(&mut self) {
         // A complete file has another name by now.
-        let _ = fs::remove_file(&self.part);
+        if is_at(&self.file, &self.part) {
+            let _ = fs::remove_file(&self.part);
+        }
     }
+}
+
+fn is_at(file: &File, path: &Path) -> bool {
+    let inode = |found: io::Result<fs::Metadata>| found.map(|it| it.ino()).ok();
+    inode(file.metadata()) == inode(fs::metadata(path))
 }
 
 fn plain(error: &io::Error) -> String {

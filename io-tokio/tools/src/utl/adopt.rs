@@ -17,7 +17,7 @@
 
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,8 +27,8 @@ use quorate_core::schema::{adopted_row, stored_metadata};
 use quorate_core::storage::{LogContents, LogRead as _, SnapshotMetadata, StateRead};
 use quorate_core::{Config, check_known};
 use quorate_io_tokio::disk::overlay::Overlay;
-use quorate_io_tokio::disk::recovery::{self, InitialData};
-use quorate_io_tokio::disk::{DataDir, MemberIdentity, fault, sync_folder, wal};
+use quorate_io_tokio::disk::recovery::InitialData;
+use quorate_io_tokio::disk::{MemberIdentity, fault, sync_folder, unfinished, wal};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use super::{Failure, source};
@@ -49,6 +49,11 @@ pub(super) fn adopt(
         text: format!("cannot adopt {}: {}", etcd_dir.display(), failure.text),
         ..failure
     };
+    if data_dir.is_none() && is_exchanged(etcd_dir) {
+        keep_original(etcd_dir).map_err(|fault| about(fault.into()))?;
+        eprintln!("completed the interrupted adoption of {}", etcd_dir.display());
+        return Ok(String::new());
+    }
     let found = read(&etcd_dir.join("member"), wal_dir, timeout).map_err(about)?;
     let access = Access::of(etcd_dir, data_dir).map_err(about)?;
     let told = format!(
@@ -59,19 +64,12 @@ pub(super) fn adopt(
         found.entries.len()
     );
     match data_dir {
-        Some(data_dir) if data_dir.join("member").exists() => {
+        Some(data_dir) if data_dir.join("member").exists() && !unfinished::is_in(data_dir) => {
             let text =
                 format!("{} holds a member already; set another --data-dir", data_dir.display());
             return Err(about(Failure::new(text)));
         }
-        Some(data_dir) => {
-            let member = data_dir.join("member");
-            let is_new = !data_dir.exists();
-            let next = format!("remove {} and run adopt again", member.display());
-            let written = DataDir::open(data_dir).and_then(|dir| recovery::begin(&dir, found));
-            let given = written.and_then(|()| access.give(if is_new { data_dir } else { &member }));
-            given.map_err(|fault| about(not_written(&fault, &next)))?;
-        }
+        Some(data_dir) => write(data_dir, found, &access).map_err(about)?,
         None => in_place(etcd_dir, found, &access).map_err(about)?,
     }
     eprintln!("{told}");
@@ -136,10 +134,23 @@ fn check_snapshots(folder: &Path, metadata: &SnapshotMetadata) -> Result<(), Fai
     Ok(())
 }
 
-/// Describes a failed write. Advice in the fault is cut off, because it is for running members.
-fn not_written(fault: &StorageFault, next: &str) -> Failure {
-    let cause = fault.what.split("; ").next().unwrap_or_default();
-    Failure::new(format!("{cause}; etcd's data is unchanged: {next}"))
+/// Writes the new data directory.
+fn write(data_dir: &Path, found: InitialData, access: &Access) -> Result<(), Failure> {
+    let create = || {
+        // At once: the next attempt takes the owner from the folder that it finds.
+        if !data_dir.exists() {
+            let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(data_dir);
+            created.map_err(|e| fault("cannot create", data_dir, &e))?;
+            access.give(data_dir)?;
+        }
+        let log = data_dir.join("member").join("wal");
+        unfinished::create(data_dir, &log, found, |member| access.give(member))
+    };
+    create().map_err(|fault| {
+        // Advice in the fault is for running members.
+        let cause = fault.what.split("; ").next().unwrap_or_default();
+        Failure::new(format!("{cause}; etcd's data is unchanged: solve this and run adopt again"))
+    })
 }
 
 fn in_place(etcd_dir: &Path, found: InitialData, access: &Access) -> Result<(), Failure> {
@@ -151,22 +162,24 @@ fn in_place(etcd_dir: &Path, found: InitialData, access: &Access) -> Result<(), 
     if draft.exists() {
         fs::remove_dir_all(&draft).map_err(|e| fault("cannot remove", &draft, &e))?;
     }
-    let failed = |fault: StorageFault| {
-        // On a full disk, etcd could not start again beside the draft. The next run tries again.
-        let _ = fs::remove_dir_all(&draft);
-        not_written(&fault, "solve this and run adopt again")
-    };
-    let dir = DataDir::open(&draft).map_err(failed)?;
-    recovery::begin(&dir, found).map_err(failed)?;
-    let made = dir.member();
-    access.give(made).map_err(failed)?;
-    let swap = || -> std::io::Result<()> {
-        renameat_with(CWD, made, CWD, &member, RenameFlags::EXCHANGE)?;
-        fs::rename(made, &kept)?;
-        fs::remove_dir(&draft)
-    };
-    swap().map_err(|e| fault("cannot replace", &member, &e))?;
-    Ok(sync_folder(etcd_dir)?)
+    // On a full disk, etcd could not start again beside the draft.
+    write(&draft, found, access).inspect_err(|_| _ = fs::remove_dir_all(&draft))?;
+    let exchanged = renameat_with(CWD, draft.join("member"), CWD, &member, RenameFlags::EXCHANGE);
+    exchanged.map_err(|e| fault("cannot replace", &member, &e.into()))?;
+    Ok(keep_original(etcd_dir)?)
+}
+
+/// Whether an adoption in place was interrupted right after the exchange.
+fn is_exchanged(etcd_dir: &Path) -> bool {
+    etcd_dir.join("member/store").exists() && etcd_dir.join(DRAFT).join("member/snap").exists()
+}
+
+/// Moves etcd's data out of the draft, where the exchange has put it.
+fn keep_original(etcd_dir: &Path) -> Result<(), StorageFault> {
+    let (draft, kept) = (etcd_dir.join(DRAFT), etcd_dir.join(KEPT));
+    let moved = fs::rename(draft.join("member"), &kept).and_then(|()| fs::remove_dir(&draft));
+    moved.map_err(|e| fault("cannot create", &kept, &e))?;
+    sync_folder(etcd_dir)
 }
 
 /// Owner and modes of the new files.

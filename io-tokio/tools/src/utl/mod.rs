@@ -14,6 +14,7 @@
 //!
 //! Invariants
 //! - All input is validated before anything is written: a refusal leaves nothing behind.
+//! - An interrupted command leaves nothing that a server starts from, and can be run again.
 //! - Input files are never changed. A data directory is locked while it is in use.
 //! - Exit codes are etcdutl's: 1 for failures, 4 for an output format that a command does not
 //!   support, 128 for contradicting flags.

@@ -30,8 +30,8 @@ use quorate_io_tokio::bolt::BoltFile;
 use quorate_io_tokio::bootstrap::{self, Bootstrap};
 use quorate_io_tokio::cli::{self, Called, Outcome};
 use quorate_io_tokio::disk::overlay::Overlay;
-use quorate_io_tokio::disk::recovery::{self, InitialData};
-use quorate_io_tokio::disk::{DataDir, MemberIdentity};
+use quorate_io_tokio::disk::recovery::InitialData;
+use quorate_io_tokio::disk::{MemberIdentity, unfinished};
 use quorate_proto::raftpb::ConfState;
 
 use super::cli::{Destination, Restore};
@@ -108,14 +108,12 @@ impl NewMember {
     /// Writes its directory with [these rows](Self::rows). Returns where and who it is, in words.
     pub(crate) fn create(&self, rows: Arc<dyn StateRead>) -> Result<String, Failure> {
         let Bootstrap { member, cluster, ref peers, .. } = self.cluster;
-        let dir = DataDir::open_with_wal(&self.data_dir, &self.wal_dir)?;
         let (identity, metadata) = (MemberIdentity { member, cluster }, metadata_of(peers));
         let vote = peers.first().map_or(0, |peer| peer.id.get());
         let hard_state = HardState { term: metadata.term, vote, commit: metadata.index };
         let entries = Vec::new();
         let data = InitialData { identity, rows, metadata, entries, hard_state };
-        // The directory was empty, and another attempt needs it so.
-        recovery::begin(&dir, data).inspect_err(|_| _ = std::fs::remove_dir_all(dir.member()))?;
+        unfinished::create(&self.data_dir, &self.wal_dir, data, |_| Ok(()))?;
         Ok(format!("{}: added member {member} to cluster {cluster}", self.data_dir.display()))
     }
 }
@@ -142,9 +140,7 @@ fn places(flags: &Destination, called: Called) -> Result<(PathBuf, PathBuf), Fai
         "" => PathBuf::from(called.data_dir(&flags.name)),
         given => PathBuf::from(given),
     };
-    let is_empty =
-        |path: &Path| std::fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none());
-    if data_dir.exists() && !is_empty(&data_dir) {
+    if !is_vacant(&data_dir) {
         return Err(Failure::new(format!(
             "data-dir \"{}\" not empty or could not be read",
             data_dir.display()
@@ -154,10 +150,19 @@ fn places(flags: &Destination, called: Called) -> Result<(PathBuf, PathBuf), Fai
         "" => data_dir.join("member").join("wal"),
         given => PathBuf::from(given),
     };
-    if wal_dir.exists() {
+    // What is below an unfinished `member/` is removed with it.
+    if !wal_dir.starts_with(data_dir.join("member")) && !is_vacant(&wal_dir) {
         return Err(Failure::new(format!("wal-dir \"{}\" exists", wal_dir.display())));
     }
     Ok((data_dir, wal_dir))
+}
+
+/// Whether a folder is missing, empty like a new volume, or has the remains of an earlier attempt.
+fn is_vacant(folder: &Path) -> bool {
+    let is_empty = |mut entries: std::fs::ReadDir| {
+        entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found"))
+    };
+    !folder.exists() || unfinished::is_in(folder) || std::fs::read_dir(folder).is_ok_and(is_empty)
 }
 
 fn check_hash(file: &BoltFile, is_skipped: bool) -> Result<(), Failure> {
