@@ -224,8 +224,11 @@ fn record(etcd: &Etcd) -> History {
 
 #[test]
 fn model_accepts_history_of_a_real_etcd() {
-    if Command::new("etcd").arg("--version").output().is_err() {
-        quorate_test_harness::missing("etcd not found");
+    for program in ["etcd", "etcdctl"] {
+        let help = || Command::new(program).arg("--help").output().ok();
+        if quorate_test_harness::look_for(help).is_none() {
+            quorate_test_harness::missing(format!("{program} not found"));
+        }
     }
     let history = record(&Etcd::start());
     let mut text = Vec::new();

@@ -18,7 +18,8 @@ fn browser() -> PathBuf {
     let names = ["chromium", "chromium-browser", "google-chrome"];
     let folders: Vec<_> = std::env::split_paths(&path).collect();
     let all = names.iter().flat_map(|name| folders.iter().map(move |folder| folder.join(name)));
-    let found = all.into_iter().find(|program| program.is_file());
+    let found =
+        quorate_test_harness::look_for(|| all.into_iter().find(|program| program.is_file()));
     found.unwrap_or_else(|| quorate_test_harness::missing("no Chromium: install Debian's chromium"))
 }
 

@@ -18,6 +18,8 @@
 mod capture;
 
 use std::fmt::Display;
+use std::fs::File;
+use std::io::Write as _;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 use std::{env, panic, thread};
@@ -61,6 +63,29 @@ pub fn missing(reason: impl Display) -> ! {
     let is_required = env::var_os("QUORATE_REQUIRE_CLIENTS").is_some_and(|value| value == "1");
     assert!(!is_required, "{reason}, and QUORATE_REQUIRE_CLIENTS=1");
     ignore(reason)
+}
+
+/// Looks for a program that a machine may lack. Every such search goes through here, so that CI,
+/// which has all programs, can also try the tests without them:
+///
+/// - `QUORATE_NOTE_PROGRAM_USERS=FILE` appends the name of the test to that file.
+/// - With `QUORATE_HIDE_PROGRAMS=1` nothing is found.
+///
+/// # Panics
+/// On any thread but the test's own, where a missing program could not end the test as ignored.
+#[track_caller]
+pub fn look_for<T>(search: impl FnOnce() -> Option<T>) -> Option<T> {
+    let thread = thread::current();
+    let mut tests = inventory::iter::<Test>.into_iter().map(Test::name);
+    let test = tests.find(|name| thread.name() == Some(name));
+    let test = test.expect("a test must look for its programs before it starts other threads");
+    if let Some(path) = env::var_os("QUORATE_NOTE_PROGRAM_USERS") {
+        let file = File::options().create(true).append(true).open(path);
+        let noted = file.and_then(|mut file| file.write_all(format!("{test}\n").as_bytes()));
+        noted.expect("QUORATE_NOTE_PROGRAM_USERS names a file that can be written");
+    }
+    let is_hidden = env::var_os("QUORATE_HIDE_PROGRAMS").is_some_and(|value| value == "1");
+    if is_hidden { None } else { search() }
 }
 
 #[derive(Parser)]

@@ -56,11 +56,14 @@ fn check_replayed(data_dir: &Path, tokens: &[(&str, String)]) {
 }
 
 /// Runs a load, which returns valid tokens, on a new etcd, and checks its log.
-fn check_load(flags: &[&str], load: impl FnOnce(&Cluster) -> Vec<(&'static str, String)>) {
-    let etcd = reference_etcd::find();
+fn check_load(
+    etcd: &Path,
+    flags: &[&str],
+    load: impl FnOnce(&Cluster) -> Vec<(&'static str, String)>,
+) {
     let flags = flags.iter().chain(&["--bcrypt-cost=4"]).map(|flag| (*flag).to_owned());
     let mut cluster = Cluster::prepare(1, &Options { flags: flags.collect() });
-    cluster.members[0].program = etcd;
+    cluster.members[0].program = etcd.into();
     cluster.members[0].spawn();
     cluster.members[0].wait_until_ready();
     let tokens = load(&cluster);
@@ -72,7 +75,8 @@ fn check_load(flags: &[&str], load: impl FnOnce(&Cluster) -> Vec<(&'static str, 
 
 #[test]
 fn replaying_etcds_log_gives_etcds_rows() {
-    let run = |seed: u64| check_load(&[], |cluster| load::run(cluster, seed));
+    let etcd = &reference_etcd::find();
+    let run = |seed: u64| check_load(etcd, &[], |cluster| load::run(cluster, seed));
     std::thread::scope(|scope| {
         (1..=SEEDS).for_each(|seed| drop(scope.spawn(move || run(seed))));
     });
@@ -80,7 +84,7 @@ fn replaying_etcds_log_gives_etcds_rows() {
 
 #[test]
 fn every_request_with_every_option_gives_the_rows_of_etcd() {
-    check_load(&matrix::FLAGS, |cluster| {
+    check_load(&reference_etcd::find(), &matrix::FLAGS, |cluster| {
         matrix::run(cluster);
         Vec::new()
     });

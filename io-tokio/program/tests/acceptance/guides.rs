@@ -51,11 +51,13 @@ pages! {
             .placeholder("FOLLOWER-ID", FOLLOWER_ID)
     }
     console "docs/console.md" {
+        find_client("curl");
         Setup::default()
             .given(include_str!("guides/given/defaults.md"))
             .checked_by(include_str!("guides/given/console_after.md"))
     }
     debian "docs/debian.md" {
+        find_client("curl");
         find_client("dpkg-deb");
         Setup::default()
             .given(&settings())
@@ -81,11 +83,13 @@ pages! {
         Setup::default().given(include_str!("guides/given/member.md"))
     }
     failures "docs/failures.md" {
+        find_client("curl");
         let revision = "quorate ctl endpoint status -w fields | sed -n 's/^\"Revision\" : //p'";
         service().placeholder("REVISION", revision)
     }
     gateway "docs/gateway.md" { three_members() }
     install "docs/install.md" {
+        find_client("curl");
         find_client("dpkg-deb");
         Setup::default().given(include_str!("guides/given/defaults.md")).stand_in("cargo")
     }

@@ -10,6 +10,7 @@ const NEEDS_ETCDCTL: &str = "etcdctl::one::keys_are_deleted";
 /// Returns the exit code, and the output without the padding of its columns.
 fn run_tests(arguments: &[&str], require_clients: &str) -> (Option<i32>, String) {
     let mut command = Command::new(std::env::current_exe().unwrap());
+    command.env("QUORATE_HIDE_PROGRAMS", "1").env_remove("QUORATE_NOTE_PROGRAM_USERS");
     command.args(arguments).arg("--color=never");
     command.env("PATH", "/nonexistent").env("QUORATE_REQUIRE_CLIENTS", require_clients);
     let output = command.output().unwrap();
@@ -34,6 +35,13 @@ fn test_with_missing_program_fails_if_clients_are_required() {
     assert!(failures.contains("etcdctl not found, and QUORATE_REQUIRE_CLIENTS=1"), "{text}");
     assert!(failures.contains("test result: FAILED. 0 passed; 1 failed; 0 ignored;"), "{text}");
     assert_eq!(code, Some(101));
+}
+
+#[test]
+fn tests_with_several_threads_are_ignored_without_etcd() {
+    let (code, text) = run_tests(&["etcd_log_replay::"], "0");
+    assert!(text.contains("test result: ok. 0 passed; 0 failed; 2 ignored;"), "{text}");
+    assert_eq!(code, Some(0));
 }
 
 #[test]

@@ -62,7 +62,8 @@ fn acknowledged_writes_survive_leader_kills() {
 #[test]
 fn history_checks_accept_a_real_etcd() {
     let built = target().join("reference-etcd/etcd");
-    let etcd = if built.is_file() { built } else { find_client("etcd") };
+    let etcd = quorate_test_harness::look_for(|| built.is_file().then_some(built));
+    let etcd = etcd.unwrap_or_else(|| find_client("etcd"));
     let mut cluster = Cluster::prepare(3, &Options::default());
     for member in &mut cluster.members {
         member.program.clone_from(&etcd);

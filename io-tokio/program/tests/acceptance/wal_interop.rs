@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_core::ids::{LogIndex, Term};
 use quorate_core::storage::{Entry, EntryKind, LogRead as _, SnapshotMetadata};
 use quorate_io_tokio::disk::wal;
-use quorate_test_harness::missing;
+use quorate_test_harness::{look_for, missing};
 use rustix::process::Signal;
 
 use crate::support::load::Load;
@@ -17,7 +17,9 @@ use crate::support::{Cluster, Options};
 fn read_with_etcd(folder: &Path) -> Vec<String> {
     let source = crate::support::round::workspace().join("io-tokio/program/tests/wal_interop");
     let mut programs = ["go", "/usr/local/go/bin/go"].into_iter();
-    let Some(go) = programs.find(|go| Command::new(go).arg("version").output().is_ok()) else {
+    let Some(go) =
+        look_for(|| programs.find(|go| Command::new(go).arg("version").output().is_ok()))
+    else {
         missing("go not found");
     };
     let read = Command::new(go).current_dir(source).args(["run", "."]).arg(folder).output();

@@ -9,7 +9,7 @@ use quorate_core::storage::{Entry, EntryKind, HardState, SnapshotMetadata};
 use quorate_io_tokio::disk::wal::{self, LogWriter, Settings};
 use quorate_io_tokio::disk::{LogWrite, MemberIdentity};
 use quorate_proto::raftpb::ConfState;
-use quorate_test_harness::ignore;
+use quorate_test_harness::{ignore, look_for};
 
 const ME: MemberIdentity = MemberIdentity { member: MemberId(0xabc), cluster: ClusterId(0xdef) };
 
@@ -41,10 +41,9 @@ fn line(entry: &Entry) -> String {
 /// The contents of `folder` as etcd's code reads them.
 fn read_with_etcd(folder: &Path, index: u64, term: u64) -> Vec<String> {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/wal_interop");
-    let go = ["go", "/usr/local/go/bin/go"]
-        .into_iter()
-        .find(|go| Command::new(go).arg("version").output().is_ok())
-        .unwrap_or_else(|| ignore("go not found"));
+    let mut programs = ["go", "/usr/local/go/bin/go"].into_iter();
+    let go = look_for(|| programs.find(|go| Command::new(go).arg("version").output().is_ok()));
+    let go = go.unwrap_or_else(|| ignore("go not found"));
     let output = Command::new(go)
         .current_dir(source)
         .args(["run", "."])

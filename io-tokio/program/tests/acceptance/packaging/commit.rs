@@ -43,7 +43,7 @@ fn write_sources(root: &Path) {
 
 /// Runs git without the user's settings, and without the repository of a hook that runs this test.
 fn git(folder: &Path, line: &str) -> String {
-    let mut git = Command::new("git");
+    let mut git = Command::new(crate::support::find_client("git"));
     git.env_clear().env("PATH", std::env::var_os("PATH").unwrap()).current_dir(folder);
     git.args(["-c", "user.name=test", "-c", "user.email=test@quorate.invalid"]);
     run(git.args(line.split(' '))).trim_end().to_owned()

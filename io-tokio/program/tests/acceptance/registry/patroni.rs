@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use domain::base::iana::Rtype;
-use quorate_test_harness::missing;
+use quorate_test_harness::{look_for, missing};
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 use serde_json::json;
 
@@ -85,7 +85,8 @@ impl Drop for Node {
 fn name_of_the_primary_follows_a_failover() {
     require_long_run();
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
-    let programs = versions.map(|it| it.path().join("bin")).find(|it| it.join("initdb").is_file());
+    let mut folders = versions.map(|it| it.path().join("bin"));
+    let programs = look_for(|| folders.find(|it| it.join("initdb").is_file()));
     let programs = programs.unwrap_or_else(|| missing("no PostgreSQL: .ci/clients installs it"));
     let cluster = Cluster::start(1);
     let tools = Tools::new(&cluster);

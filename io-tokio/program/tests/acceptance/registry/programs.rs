@@ -5,7 +5,6 @@ use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
 
 use domain::base::iana::Rtype;
-use quorate_test_harness::missing;
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -15,7 +14,7 @@ use crate::support::following::Following;
 use crate::support::go::run;
 use crate::support::round::{assert_steps, go_client, target, workspace};
 use crate::support::wire::get;
-use crate::support::{Cluster, assert_eventually, find_client, free_addr, wait_for};
+use crate::support::{Cluster, assert_eventually, find_at, find_client, free_addr, wait_for};
 
 /// The output of `dig` or `kdig`, with single spaces.
 pub(super) fn ask(program: &str, server: SocketAddr, words: &str) -> String {
@@ -204,10 +203,7 @@ fn endpoints_of_etcds_go_client_appear() {
 /// `coredns.txt` has keys, and questions with both answers where they differ.
 #[test]
 fn same_keys_give_the_records_of_coredns() {
-    let coredns = target().join("coredns/coredns");
-    if !coredns.is_file() {
-        missing("no CoreDNS: .ci/clients builds it");
-    }
+    let coredns = find_at(target().join("coredns/coredns"), "no CoreDNS: .ci/clients builds it");
     let cluster = Cluster::start(1);
     let (tools, address) = (Tools::new(&cluster), free_addr());
     let lines =

@@ -13,7 +13,7 @@ use std::{env, fs};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use quorate_test_harness::missing;
+use quorate_test_harness::{look_for, missing};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
@@ -45,7 +45,7 @@ impl Browser {
     /// Starts a browser.
     pub(crate) fn start() -> Self {
         let named = env::var_os("QUORATE_ACCEPT_CHROMIUM").map(PathBuf::from);
-        let program = named.or_else(|| PROGRAMS.into_iter().find_map(find_program));
+        let program = look_for(|| named.or_else(|| PROGRAMS.into_iter().find_map(find_program)));
         let Some(program) = program else {
             missing("no Chromium: install Debian's chromium, or name one");
         };

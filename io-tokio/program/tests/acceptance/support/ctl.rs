@@ -4,7 +4,6 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 
-use quorate_test_harness::missing;
 use serde_json::Value;
 
 use super::following::Following;
@@ -14,11 +13,7 @@ use super::{Cluster, find_client};
 pub(crate) fn find_newest() -> PathBuf {
     let named = std::env::var_os("QUORATE_COMPAT_ETCDCTL").map(PathBuf::from);
     let built = super::round::workspace().join("target/reference-etcd/etcdctl");
-    let program = named.unwrap_or(built);
-    if !program.is_file() {
-        missing("no etcdctl 3.7: .ci/clients builds it");
-    }
-    program
+    super::find_at(named.unwrap_or(built), "no etcdctl 3.7: .ci/clients builds it")
 }
 
 /// etcdctl with the endpoints of one cluster.

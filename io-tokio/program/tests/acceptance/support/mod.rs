@@ -45,7 +45,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
-use quorate_test_harness::{ignore, missing};
+use quorate_test_harness::{ignore, look_for, missing};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
@@ -105,7 +105,12 @@ fn find_program(name: &str) -> Option<PathBuf> {
     let dirs = env::var_os("PATH").unwrap_or_default();
     // Debian has servers there, but only on root's path.
     let dirs = env::split_paths(&dirs).chain(["/usr/sbin".into()]);
-    dirs.map(|dir| dir.join(name)).find(|path| path.is_file())
+    look_for(|| dirs.map(|dir| dir.join(name)).find(|path| path.is_file()))
+}
+
+/// Like `find_client`, for a program at this path.
+pub(crate) fn find_at(program: PathBuf, reason: &str) -> PathBuf {
+    look_for(|| program.is_file().then_some(program)).unwrap_or_else(|| missing(reason))
 }
 
 /// The number in an environment variable, if it is set.

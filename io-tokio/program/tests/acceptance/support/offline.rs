@@ -13,7 +13,6 @@ use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::mvccpb::KeyValue;
-use quorate_test_harness::missing;
 use tonic::transport::Channel;
 
 use super::Member;
@@ -39,10 +38,8 @@ impl Tool {
     pub(crate) fn etcdutl() -> Self {
         let named = env::var_os("QUORATE_COMPAT_ETCDUTL").map(PathBuf::from);
         let built = super::round::workspace().join("target/reference-etcd/etcdutl");
-        let program = named.unwrap_or(built);
-        if !program.is_file() {
-            missing("no etcdutl 3.7: .ci/clients builds it");
-        }
+        let program =
+            super::find_at(named.unwrap_or(built), "no etcdutl 3.7: .ci/clients builds it");
         Self { program, first: &[] }
     }
 

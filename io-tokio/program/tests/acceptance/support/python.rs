@@ -12,7 +12,7 @@ use std::env;
 use std::path::PathBuf;
 use std::process::Command;
 
-use quorate_test_harness::missing;
+use quorate_test_harness::{look_for, missing};
 
 use super::round;
 
@@ -28,6 +28,6 @@ pub(crate) fn find(client: &str) -> PathBuf {
         let output = Command::new(python).args(["-c", &format!("import {client}")]).output();
         output.is_ok_and(|output| output.status.success())
     };
-    let python = named.into_iter().chain([found, "python3".into()]).find(has_client);
+    let python = look_for(|| named.into_iter().chain([found, "python3".into()]).find(has_client));
     python.unwrap_or_else(|| missing(format!("a python with {client} not found")))
 }

@@ -4,7 +4,7 @@ use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use quorate_test_harness::missing;
+use quorate_test_harness::{look_for, missing};
 
 use crate::support::{Cluster, Options};
 
@@ -13,13 +13,12 @@ const OLDEST: (u32, u32) = (3, 7);
 
 /// Path of the reference etcd.
 pub(crate) fn find() -> PathBuf {
-    if let Some(named) = env::var_os("QUORATE_COMPAT_ETCD") {
-        return named.into();
-    }
+    let named = env::var_os("QUORATE_COMPAT_ETCD").map(PathBuf::from);
     let dirs = env::var_os("PATH").unwrap_or_default();
     let on_path = env::split_paths(&dirs).map(|dir| dir.join("etcd"));
     let built = super::round::workspace().join("target/reference-etcd/etcd");
-    let found = on_path.chain([built]).find(|path| path.is_file() && is_new_enough(path));
+    let search = || on_path.chain([built]).find(|path| path.is_file() && is_new_enough(path));
+    let found = look_for(|| named.or_else(search));
     found.unwrap_or_else(|| missing("no etcd 3.7 or later: .ci/clients builds it"))
 }
 

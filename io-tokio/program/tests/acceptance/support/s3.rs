@@ -7,7 +7,6 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use quorate_test_harness::missing;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
@@ -27,10 +26,7 @@ pub(crate) struct S3 {
 
 fn program() -> PathBuf {
     let built = super::round::workspace().join("target/seaweedfs/bin/weed");
-    if !built.is_file() {
-        missing("no SeaweedFS: .ci/clients installs it with micromamba");
-    }
-    built
+    super::find_at(built, "no SeaweedFS: .ci/clients installs it with micromamba")
 }
 
 impl S3 {
