@@ -164,6 +164,9 @@ impl Content {
         let word = match value {
             value if value.is_null() => return Ok(()),
             Value::List(values) if values.is_empty() => return Ok(()),
+            value if flag.is_own_duration() => nanoseconds(value)
+                .or_else(|| word(flag, value))
+                .ok_or_else(|| format!("{place} must be a duration such as 7d"))?,
             value if flag.is_duration() => nanoseconds(value)
                 .ok_or_else(|| format!("{place} must be a whole number of nanoseconds"))?,
             value => word(flag, value)

@@ -42,7 +42,7 @@ pub use parse::{CliError, Outcome, help, parse};
 pub use security::secure_clients;
 pub use settings::{LogFormat, LogLevel, LogOutput, Settings, understand};
 pub use table::{Flag, Flags, Section};
-pub use units::{parse_duration, show_bytes, show_duration};
+pub use units::{parse_duration, parse_duration_with_days, show_bytes, show_duration};
 pub use url::{Address, Url, UrlError, parse_members, parse_urls};
 
 /// Settings that [`Settings`] lacks: a new field would break the programs that construct it.

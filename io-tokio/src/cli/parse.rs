@@ -113,6 +113,11 @@ impl Named {
         }
     }
 
+    /// Whether it is a duration that etcd lacks, which need not be as awkward to write as etcd's.
+    pub(super) fn is_own_duration(self) -> bool {
+        self.is_duration() && self.name().starts_with("backup-")
+    }
+
     pub(super) fn is_number(self) -> bool {
         match self {
             Self::Own(flag) => flag.is_number,
@@ -131,6 +136,11 @@ impl Named {
 impl ParsedFlags {
     fn set(&mut self, flag: Named, word: &str) -> Result<(), &'static str> {
         match flag {
+            Named::Own(own) if flag.is_own_duration() => {
+                let duration = super::parse_duration_with_days(word);
+                let duration = duration.ok_or("a duration such as 1h30m or 7d")?;
+                self.flags.set(own, &super::show_duration(duration))?;
+            }
             Named::Own(flag) => self.flags.set(flag, word)?,
             Named::Accepted(flag) => {
                 flag.check(word)?;

@@ -249,6 +249,21 @@ fn a_file_needs_no_advertised_urls_and_an_empty_cluster_is_none() {
 }
 
 #[test]
+fn retention_of_the_backup_may_be_in_days() {
+    let retention = |word: String| match parse(&[word], []) {
+        Ok(Outcome::Run { flags, .. }) => Some(flags.backup_retention.as_secs() / 3_600),
+        _ => None,
+    };
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for (word, hours) in [("7d", Some(168)), ("1.5d1h", Some(37)), ("48h", Some(48)), ("d", None)] {
+        assert_eq!(retention(format!("--backup-retention={word}")), hours);
+        std::fs::write(&file, format!("backup-retention: {word}\n")).unwrap();
+        assert_eq!(retention(format!("--config-file={}", file.path().display())), hours);
+    }
+    assert_eq!(retention("--corrupt-check-time=7d".into()), None);
+}
+
+#[test]
 fn durations_are_read_as_go_writes_them() {
     for (word, nanos) in [
         ("0", Some(0)),

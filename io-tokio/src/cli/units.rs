@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Nanoseconds in each unit; longer names come before their prefixes.
-const UNITS: [(&str, u64); 8] = [
+const UNITS: [(&str, u64); 9] = [
     ("ns", 1),
     ("us", 1_000),
     ("\u{b5}s", 1_000),
@@ -12,6 +12,7 @@ const UNITS: [(&str, u64); 8] = [
     ("s", 1_000_000_000),
     ("m", 60_000_000_000),
     ("h", 3_600_000_000_000),
+    ("d", 86_400_000_000_000),
 ];
 
 /// Parses a whole number: `16`, `0x10`, `0o20`, `020`, `0b10000` and `1_6` are the same.
@@ -35,6 +36,12 @@ pub(super) fn parse_whole(word: &str) -> Option<i128> {
 
 /// Parses `100ms`, `1h30m`, `1.5s` or `0`; negative durations are refused.
 pub fn parse_duration(word: &str) -> Option<Duration> {
+    parse_duration_with_days(word).filter(|_| !word.contains('d'))
+}
+
+/// Also parses `7d` or `1d12h`, which Go refuses.
+#[doc(hidden)]
+pub fn parse_duration_with_days(word: &str) -> Option<Duration> {
     let mut rest = word.strip_prefix('+').unwrap_or(word);
     if rest == "0" {
         return Some(Duration::ZERO);

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, Command, Parser};
-use quorate_io_tokio::cli::parse_duration;
+use quorate_io_tokio::cli::parse_duration_with_days;
 
 use super::quote::quote;
 
@@ -110,9 +110,9 @@ pub(crate) fn kind(arg: &Arg) -> &'static str {
     }
 }
 
-/// Parses a duration such as `1m30s`.
+/// Parses a duration such as `1m30s` or `7d`.
 pub(crate) fn duration(word: &str) -> Result<Duration, String> {
-    parse_duration(word).ok_or_else(|| {
+    parse_duration_with_days(word).ok_or_else(|| {
         let is_number = |c: char| c.is_ascii_digit() || c == '.';
         let after = word.trim_start_matches(is_number);
         let unit = &after[..after.find(is_number).unwrap_or(after.len())];
