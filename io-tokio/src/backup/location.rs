@@ -1,4 +1,4 @@
-//! The URL of a backup, and the store that it names.
+//! The URL of a backup.
 //!
 //! ```text
 //!   file:///var/backups/quorate
@@ -7,28 +7,15 @@
 
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::time::Duration;
 
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Setting};
-use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{ObjectStore, RetryConfig};
 
-use super::http::Connector;
+use super::http::Variables;
 use crate::secrets::hide_in_url;
 
 const FORMS: &str = "write file:///DIRECTORY or s3://BUCKET/PREFIX";
-/// The variables with which a cloud tells a program how to get its role.
-const ROLE_VARIABLES: [(&str, Setting); 7] = [
-    ("AWS_WEB_IDENTITY_TOKEN_FILE", Setting::WebIdentityTokenFile),
-    ("AWS_ROLE_ARN", Setting::RoleArn),
-    ("AWS_ENDPOINT_URL_STS", Setting::StsEndpoint),
-    ("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", Setting::ContainerCredentialsRelativeUri),
-    ("AWS_CONTAINER_CREDENTIALS_FULL_URI", Setting::ContainerCredentialsFullUri),
-    ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", Setting::ContainerAuthorizationTokenFile),
-    ("AWS_EC2_METADATA_SERVICE_ENDPOINT", Setting::MetadataEndpoint),
-];
+const OPTIONS: &str = "its options are endpoint=URL, region=NAME, credentials=machine, \
+    addressing=virtual, sse=AES256, sse=aws:kms, sse=aws:kms:dsse and sse-kms-key-id=ID";
 
 /// The place of a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,11 +30,16 @@ pub enum Location {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct S3 {
     bucket: String,
-    prefix: Path,
+    pub(super) prefix: Path,
     endpoint: Option<String>,
     region: Option<String>,
     /// Whether credentials come from the cloud's metadata service.
-    uses_machine_role: bool,
+    pub(super) uses_machine_role: bool,
+    /// Whether the bucket's name is a part of the host, not of the path.
+    is_virtual_host: bool,
+    /// The kind of server-side encryption, and its key.
+    pub(super) sse: Option<String>,
+    pub(super) sse_key: Option<String>,
 }
 
 impl Location {
@@ -60,21 +52,6 @@ impl Location {
             "file" => Err(wrong("the path must be absolute, as in file:///var/backups/quorate")),
             "s3" => S3::parse(rest).map(Self::S3).map_err(|why| wrong(&why)),
             _ => Err(wrong(FORMS)),
-        }
-    }
-
-    /// Returns the store, and the backup's folder in it. Makes no connection.
-    pub(super) fn open(&self) -> Result<(Arc<dyn ObjectStore>, Path), String> {
-        match self {
-            Self::Folder(folder) => {
-                let prefix = Path::from_absolute_path(folder).map_err(|it| it.to_string())?;
-                Ok((Arc::new(LocalFileSystem::new().with_fsync(true)), prefix))
-            }
-            Self::S3(s3) => {
-                let variable = |name: &str| std::env::var(name).ok().filter(|it| !it.is_empty());
-                let store = s3.builder(&variable)?.build().map_err(|it| it.to_string())?;
-                Ok((Arc::new(store), s3.prefix.clone()))
-            }
         }
     }
 }
@@ -94,61 +71,42 @@ impl S3 {
                 Some(("endpoint", url)) => this.endpoint = Some(url.into()),
                 Some(("region", region)) => this.region = Some(region.into()),
                 Some(("credentials", "machine")) => this.uses_machine_role = true,
-                _ => {
-                    return Err(
-                        "its options are endpoint=URL, region=NAME and credentials=machine".into(),
-                    );
+                Some(("addressing", style @ ("virtual" | "path"))) => {
+                    this.is_virtual_host = style == "virtual";
                 }
+                Some(("sse", kind @ ("AES256" | "aws:kms" | "aws:kms:dsse"))) => {
+                    this.sse = Some(kind.into());
+                }
+                Some(("sse-kms-key-id", id)) => this.sse_key = Some(id.into()),
+                _ => return Err(OPTIONS.into()),
             }
+        }
+        if this.sse_key.is_some() && this.sse.get_or_insert("aws:kms".into()) == "AES256" {
+            return Err("sse-kms-key-id needs sse=aws:kms".into());
         }
         Ok(this)
     }
 
-    /// Without keys, the library would ask the metadata service by itself.
-    fn builder(
-        &self,
-        variable: &dyn Fn(&str) -> Option<String>,
-    ) -> Result<AmazonS3Builder, String> {
+    /// Returns the bucket's URL, without a slash at its end, and its region.
+    pub(super) fn address(&self, variable: Variables<'_>) -> Result<(String, String), String> {
         let first = |names: [&str; 2]| names.into_iter().find_map(variable);
-        let mut settings = Vec::new();
-        if self.uses_machine_role {
-            settings.extend(ROLE_VARIABLES.map(|(name, setting)| (setting, variable(name))));
-        } else {
-            let keys = variable("AWS_ACCESS_KEY_ID").zip(variable("AWS_SECRET_ACCESS_KEY"));
-            let (id, secret) = keys.ok_or(
-                "it has no credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or add \
-                 ?credentials=machine to the URL to use this machine's role in the cloud",
-            )?;
-            settings.push((Setting::AccessKeyId, Some(id)));
-            settings.push((Setting::SecretAccessKey, Some(secret)));
-            settings.push((Setting::Token, variable("AWS_SESSION_TOKEN")));
-        }
-        let endpoint = self.endpoint.clone().or(first(["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]));
-        if endpoint.as_deref().is_some_and(|it| !Connector::accepts(it)) {
-            return Err("its endpoint must be http://HOST:PORT or https://HOST:PORT".into());
-        }
-        settings.push((Setting::Endpoint, endpoint));
         let region = self.region.clone().or(first(["AWS_REGION", "AWS_DEFAULT_REGION"]));
-        settings.push((Setting::Region, region));
-        // The backup's machine does the waiting.
-        let retry = RetryConfig {
-            max_retries: 2,
-            retry_timeout: Duration::from_secs(10),
-            ..RetryConfig::default()
-        };
-        let mut builder = AmazonS3Builder::new()
-            .with_bucket_name(&self.bucket)
-            .with_http_connector(Connector::trusting(variable("AWS_CA_BUNDLE"))?)
-            .with_retry(retry);
-        let given = settings.into_iter().filter_map(|(setting, value)| Some((setting, value?)));
-        for (setting, value) in given {
-            // The library panics at values that no header can carry.
-            if value.trim().contains(char::is_control) {
-                return Err(format!("its setting {} has a control character", setting.as_ref()));
-            }
-            builder = builder.with_config(setting, value.trim());
+        let region = region.unwrap_or_else(|| "us-east-1".into());
+        let endpoint = self.endpoint.clone().or(first(["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]));
+        let endpoint = endpoint.unwrap_or_else(|| format!("https://s3.{region}.amazonaws.com"));
+        // Signatures cover the spelling of this parser, which leaves out a usual port.
+        let mut url = url::Url::parse(&endpoint)
+            .ok()
+            .filter(|it| ["http", "https"].contains(&it.scheme()) && !it.authority().contains('@'))
+            .ok_or("its endpoint must be http://HOST:PORT or https://HOST:PORT")?;
+        if self.is_virtual_host {
+            let host = url.domain().map(|domain| format!("{}.{domain}", self.bucket));
+            let named = host.and_then(|host| url.set_host(Some(&host)).ok());
+            named.ok_or("addressing=virtual needs an endpoint with a name, not an IP address")?;
+        } else {
+            url.set_path(&format!("{}/{}", url.path().trim_end_matches('/'), self.bucket));
         }
-        Ok(builder)
+        Ok((url[..url::Position::AfterPath].trim_end_matches('/').into(), region))
     }
 }
 
@@ -175,6 +133,8 @@ mod tests {
             ("s3://localhost:9000/b", "?endpoint=URL"),
             ("s3://id:hunter2@b/p", "s3://id:xxxxx@b/p"),
             ("s3://b/p?credentials=yes", "credentials=machine"),
+            ("s3://b/p?sse=yes", "sse=AES256"),
+            ("s3://b/p?sse=AES256&sse-kms-key-id=k", "needs sse=aws:kms"),
         ] {
             let error = Location::parse(url).unwrap_err();
             assert!(error.contains(advice) && !error.contains("hunter2"), "{url}: {error}");
@@ -185,16 +145,19 @@ mod tests {
     }
 
     #[test]
-    fn no_client_exists_without_keys_or_the_wanted_role() {
-        let with = |url, names: &[&str]| {
-            let variable = |name: &str| names.contains(&name).then(|| "x".to_owned());
-            S3::parse(url).unwrap().builder(&variable).map(drop)
-        };
-        for names in [&[][..], &["AWS_ACCESS_KEY_ID"], &["AWS_ROLE_ARN", "AWS_SECRET_ACCESS_KEY"]] {
-            assert!(with("b", names).unwrap_err().contains("?credentials=machine"));
+    fn bucket_is_named_in_the_path_or_in_the_host() {
+        let address = |url| S3::parse(url).unwrap().address(&|_| None).map(|it| it.0);
+        for (url, expected) in [
+            ("b/p", "https://s3.us-east-1.amazonaws.com/b"),
+            ("b?addressing=virtual&region=r", "https://b.s3.r.amazonaws.com"),
+            ("b?endpoint=https://S3.test:443/base/", "https://s3.test/base/b"),
+            ("b?endpoint=http://s3.test:9000&addressing=virtual", "http://b.s3.test:9000"),
+        ] {
+            assert_eq!(address(url).unwrap(), expected);
         }
-        assert_eq!(with("b", &["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"]), Ok(()));
-        assert_eq!(with("b?credentials=machine", &[]), Ok(()));
-        assert!(with("b?credentials=machine&endpoint=h:1", &[]).unwrap_err().contains("http://"));
+        for url in ["b?endpoint=h:1", "b?endpoint=http://h:99999", "b?endpoint=http://u:p@h"] {
+            assert!(address(url).unwrap_err().contains("http://"));
+        }
+        assert!(address("b?endpoint=http://[::1]&addressing=virtual").is_err());
     }
 }

@@ -1,129 +1,125 @@
 //! Objects on S3 or in a folder, by their paths below the backup's URL.
 
-use std::fs::DirBuilder;
-use std::os::unix::fs::DirBuilderExt as _;
+mod credentials;
+mod folder;
+mod page;
+mod s3;
+
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use object_store::path::Path;
-use object_store::{Error, ObjectStore, ObjectStoreExt as _};
-use quorate_core::disk_budget::Work;
+use quorate_core::backup::Timeline;
 
-use super::envelope::OBJECT_BYTES_MAX;
 use super::location::Location;
-use crate::disk::budget::Claim;
+use folder::Folder;
+use s3::Client;
 
-/// Errors of S3 whose cause is a setting, and what to do about them.
-const ADVICE: [(&str, &str); 6] = [
-    ("NoSuchBucket", "the bucket does not exist; create it, or correct the URL"),
-    ("RequestTimeTooSkewed", "this machine's clock differs from the bucket's; correct it"),
-    ("SignatureDoesNotMatch", "the bucket refuses AWS_SECRET_ACCESS_KEY; correct it"),
-    ("InvalidAccessKeyId", "the bucket does not know AWS_ACCESS_KEY_ID; correct it"),
-    ("AccessDenied", "access is denied; allow these credentials to put, get, list and delete"),
-    ("AuthorizationHeaderMalformed", "the bucket is in another region; add ?region= to the URL"),
-];
+/// The most folders that are listed. Foreign ones get half of that.
+const FOLDERS_MAX: usize = 20_000;
+const MISSING: &str = "it is missing";
+const TOO_LARGE: &str = "it is too large";
+
+/// Gets the path, the size in bytes and the time of an object, in milliseconds since 1970.
+type Visit<'a> = &'a mut dyn FnMut(&str, u64, u64);
 
 /// The objects at a location. Its calls block, and must not be made by an asynchronous task.
 /// An error names the location, and says what to do.
 #[derive(Clone, Debug)]
 pub(super) struct Store {
     location: Location,
-    store: Arc<dyn ObjectStore>,
-    prefix: Path,
+    backend: Backend,
+}
+
+#[derive(Clone, Debug)]
+enum Backend {
+    Folder(Folder),
+    S3(Arc<Client>),
 }
 
 impl Store {
     /// For a member, whose machine does the waiting. Makes no connection.
     pub(super) fn open(location: Location) -> Result<Self, String> {
-        let opened = location.open();
-        let (store, prefix) = opened.map_err(|why| format!("cannot use {location}: {why}"))?;
-        Ok(Self { location, store, prefix })
+        Self::new(location, false)
     }
 
-    /// For a tool. Makes no connection.
+    /// For a tool, which waits while the bucket throttles it. Makes no connection.
     pub(super) fn open_waiting(location: Location) -> Result<Self, String> {
-        Self::open(location)
+        Self::new(location, true)
     }
 
-    /// Calls `visit` with path, size and time of each object in `folder`, or of all, in any order.
-    pub(super) fn list(
-        &self,
-        folder: Option<&str>,
-        visit: &mut dyn FnMut(&str, u64, u64),
-    ) -> Result<(), String> {
-        let folder = folder.map_or(self.prefix.clone(), |it| self.path(it));
-        self.wait(async {
-            let mut objects = self.store.list(Some(&folder));
-            while let Some(found) = objects.try_next().await? {
-                let path = found.location.as_ref().strip_prefix(self.prefix.as_ref());
-                let path = path.unwrap_or_default().trim_start_matches('/');
-                let stored_ms = found.last_modified.timestamp_millis().try_into().unwrap_or(0);
-                visit(path, found.size, stored_ms);
+    fn new(location: Location, is_waiting: bool) -> Result<Self, String> {
+        let variable = |name: &str| {
+            let value = std::env::var(name).ok()?;
+            Some(value.trim().to_owned()).filter(|it| !it.is_empty())
+        };
+        let backend = match &location {
+            Location::Folder(path) => Backend::Folder(Folder(path.clone())),
+            Location::S3(s3) => {
+                let client = Client::new(s3, is_waiting, &variable);
+                Backend::S3(client.map_err(|why| format!("cannot use {location}: {why}"))?.into())
             }
-            Ok(())
+        };
+        Ok(Self { location, backend })
+    }
+
+    /// Visits each object in `folder`, or all, in any order. Foreign ones may be among them.
+    pub(super) fn list(&self, folder: Option<&str>, visit: Visit<'_>) -> Result<(), String> {
+        self.locate(match &self.backend {
+            Backend::Folder(root) => root.list(folder, visit),
+            Backend::S3(client) => client.list(folder, visit),
         })
     }
 
-    /// The names of the folders directly below the URL.
+    /// The names of the folders directly below the URL, sorted.
     pub(super) fn folders(&self) -> Result<Vec<String>, String> {
-        let found = self.wait(self.store.list_with_delimiter(Some(&self.prefix)))?;
-        Ok(found.common_prefixes.iter().filter_map(|it| it.filename().map(String::from)).collect())
+        let mut names = BTreeSet::new();
+        let mut note = |name: &str| {
+            let limit = if is_timeline(name) { FOLDERS_MAX } else { FOLDERS_MAX / 2 };
+            if names.len() < limit {
+                names.insert(name.to_owned());
+            }
+        };
+        self.locate(match &self.backend {
+            Backend::Folder(root) => root.folders(&mut note),
+            Backend::S3(client) => client.folders(&mut note),
+        })?;
+        self.locate(match names.len() {
+            FOLDERS_MAX.. => Err("it has too many timelines; remove the oldest".into()),
+            _ => Ok(names.into_iter().collect()),
+        })
     }
 
     /// The inner error says why there is no such object.
     pub(super) fn get(&self, path: &str) -> Result<Result<Bytes, &'static str>, String> {
-        self.wait(async {
-            match self.store.get(&self.path(path)).await {
-                Err(Error::NotFound { .. }) => Ok(Err("it is missing")),
-                Ok(found) if found.meta.size > OBJECT_BYTES_MAX as u64 => {
-                    Ok(Err("it is too large"))
-                }
-                found => found?.bytes().await.map(Ok),
-            }
+        self.locate(match &self.backend {
+            Backend::Folder(root) => root.get(path),
+            Backend::S3(client) => client.get(path),
         })
     }
 
     /// Writes an object whole or not at all. It may replace another.
     pub(super) fn put(&self, path: &str, object: Vec<u8>) -> Result<(), String> {
-        let _claim = match &self.location {
-            Location::Folder(folder) => {
-                // The objects have the users' secrets.
-                let created = DirBuilder::new().recursive(true).mode(0o700).create(folder);
-                created.map_err(|error| self.unavailable(&error.to_string()))?;
-                let claim = Claim::begin(Work::Diagnostics, folder, object.len() as u64);
-                Some(claim.map_err(|refusal| self.unavailable(&refusal.to_string()))?)
-            }
-            Location::S3(_) => None,
-        };
-        self.wait(self.store.put(&self.path(path), object.into())).map(drop)
-    }
-
-    /// A missing object counts as deleted.
-    pub(super) fn delete(&self, paths: Vec<String>) -> Result<(), String> {
-        let paths: Vec<_> = paths.into_iter().map(|path| Ok(self.path(&path))).collect();
-        let unless_gone = async |deleted| match deleted {
-            Ok(_) | Err(Error::NotFound { .. }) => Ok(()),
-            Err(error) => Err(error),
-        };
-        self.wait(async {
-            let deleted = self.store.delete_stream(stream::iter(paths).boxed());
-            deleted.then(unless_gone).try_collect().await
+        self.locate(match &self.backend {
+            Backend::Folder(root) => root.put(path, &object),
+            Backend::S3(client) => client.put(path, object),
         })
     }
 
-    fn path(&self, below: &str) -> Path {
-        below.split('/').fold(self.prefix.clone(), Path::join)
+    /// Deletes in any order. A missing object counts as deleted.
+    pub(super) fn delete(&self, paths: Vec<String>) -> Result<(), String> {
+        self.locate(match &self.backend {
+            Backend::Folder(root) => root.delete(&paths),
+            Backend::S3(client) => client.delete(paths),
+        })
     }
 
-    fn unavailable(&self, why: &str) -> String {
-        let advice = ADVICE.iter().find(|(code, _)| why.contains(code));
-        format!("{}: {}", self.location, advice.map_or(why, |it| it.1))
+    fn locate<T>(&self, outcome: Result<T, String>) -> Result<T, String> {
+        outcome.map_err(|why| format!("{}: {why}", self.location))
     }
+}
 
-    fn wait<T>(&self, call: impl Future<Output = Result<T, Error>>) -> Result<T, String> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| self.unavailable(&error.to_string()))?;
-        runtime.block_on(call).map_err(|error| self.unavailable(&error.to_string()))
-    }
+/// Whether members write folders with such a name.
+fn is_timeline(name: &str) -> bool {
+    Timeline::parse(name).is_some_and(|timeline| timeline.to_string() == name)
 }

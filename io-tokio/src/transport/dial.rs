@@ -287,7 +287,7 @@ impl Dialer {
     }
 
     /// Opens a connection for this protocol, without starting the protocol.
-    async fn wire(&self, url: &Url, protocol: &[u8]) -> Result<BoxedIo, DialError> {
+    pub(crate) async fn wire(&self, url: &Url, protocol: &[u8]) -> Result<BoxedIo, DialError> {
         let DialTimeouts { connect, handshake, .. } = self.timeout;
         let late = |_| {
             let why = "the host is down, or a firewall drops packets";

@@ -1,7 +1,9 @@
 //! The continuous backup, with real members, folders and an S3 server.
 
+mod buckets;
 mod damage;
 mod failures;
+mod mock_s3;
 mod past;
 mod settings;
 

@@ -35,7 +35,8 @@ impl Archive {
     pub(super) fn open(source: &Source) -> Result<Self, Failure> {
         let location = Location::parse(&source.url).map_err(Failure::words)?;
         let key = source.backup_key_file.as_deref().map(Key::read).transpose();
-        let bucket = ObjectBucket::open(location.clone(), key.map_err(Failure::new)?.map(Arc::new));
+        let bucket =
+            ObjectBucket::open_waiting(location.clone(), key.map_err(Failure::new)?.map(Arc::new));
         let bucket = bucket.map_err(Failure::new)?;
         if let Location::Folder(folder) = &location {
             std::fs::read_dir(folder).map_err(|it| Failure::new(format!("{location}: {it}")))?;

@@ -22,7 +22,8 @@ fn member_refuses_wrong_settings() {
         let options = Options { flags: flags.split(' ').map(String::from).collect() };
         let mut cluster = Cluster::prepare(1, &options);
         let member = &mut cluster.members[0];
-        member.env.push(("AWS_ACCESS_KEY_ID".into(), String::new()));
+        let sources = ["AWS_ACCESS_KEY_ID", "AWS_SHARED_CREDENTIALS_FILE", "HOME"];
+        member.env.extend(sources.map(|name| (name.into(), String::new())));
         member.spawn();
         assert!(!member.wait_for_exit(READY_WITHIN).success());
         assert!(member.log().contains(advice), "{flags}: {}", member.log());

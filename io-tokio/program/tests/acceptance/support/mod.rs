@@ -394,6 +394,8 @@ impl Member {
             true => command.envs(self.flags.iter().map(|flag| variable(flag))),
             false => command.args(&self.flags),
         };
+        // A proxy of this machine cannot reach the buckets of the tests.
+        command.env("no_proxy", "*");
         command.envs(self.env.iter().cloned()).stdin(Stdio::null());
         command.stdout(log.try_clone().expect("a second handle")).stderr(log);
         let child = command.spawn();
