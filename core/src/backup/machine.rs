@@ -117,8 +117,14 @@ impl Backup {
     /// all that it has before a timeout, since a heartbeat says that there were no others.
     pub fn handle_news(&mut self, now: Time, changes: Vec<Change>, leads: Option<Leadership>) {
         self.step(now, |this| {
+            // These changes may be the next leader's, whose clock alone may give them times.
+            if leads != this.leadership {
+                this.end_leadership(leads);
+            }
             changes.into_iter().for_each(|change| this.handle_change(change));
-            this.handle_role(leads);
+            if let Some(leads) = leads.filter(|_| this.leadership.is_none()) {
+                this.begin_leadership(leads);
+            }
         });
     }
 
@@ -233,18 +239,18 @@ impl Backup {
         }
     }
 
-    fn handle_role(&mut self, leads: Option<Leadership>) {
-        if leads == self.leadership {
-            return;
-        }
+    fn end_leadership(&mut self, next: Option<Leadership>) {
         self.cut(u64::MAX);
         let left = self.periods.take().filter(Periods::is_shared).map(|it| it.present.name);
-        if let Some(left) = left.filter(|left| leads.is_some_and(|it| it.term == left.term)) {
+        if let Some(left) = left.filter(|left| next.is_some_and(|it| it.term == left.term)) {
             self.backlog.leave(left.timeline);
         }
         (self.leadership, self.chain) = (None, None);
         self.leaderships += 1;
-        let Some((leads, last)) = leads.zip(self.points.back().copied()) else { return };
+    }
+
+    fn begin_leadership(&mut self, leads: Leadership) {
+        let Some(last) = self.points.back().copied() else { return };
         let timeline = Timeline { id: leads.timeline, key: self.settings.key };
         self.leadership = Some(leads);
         self.chain = Some(Chain::new(self.settings, timeline, last.position.index, self.now));
@@ -263,28 +269,24 @@ impl Backup {
         self.cut(u64::MAX);
     }
 
-    /// As leader: makes segments of the recent changes up to entry `until`.
+    /// As leader: makes a segment of the recent changes up to entry `until`.
+    ///
+    /// Those from before the leadership are one segment, whatever their size. It then ends after
+    /// all segments of the last leader, so readers prefer those, which have that leader's times.
     fn cut(&mut self, until: u64) {
         let Some(timeline) = self.chain.as_ref().map(|chain| chain.timeline) else { return };
-        loop {
-            let (mut changes, mut bytes) = (Vec::new(), 0);
-            while bytes < self.settings.segment_bytes
-                && let Some(change) = self.recent.pop_front_if(|it| it.index <= until)
-            {
-                bytes += change.bytes();
-                changes.push(change);
-            }
-            let (Some(first), Some(last)) = (changes.first(), changes.last()) else { return };
-            let kind = Kind::Segment { after: first.after() };
-            let name = Name { timeline, last: last.point(), kind };
-            self.recent_bytes -= bytes;
-            if bytes > BODY_BYTES_MAX as u64 {
-                self.on_gap(name.index(), "a single change is too large for a segment");
-                continue;
-            }
-            let body = Body { changes, rows: Vec::new() };
-            self.backlog.push(self.now, self.recent_since, name, body, bytes);
+        let count = self.recent.partition_point(|it| it.index <= until);
+        let changes: Vec<Change> = self.recent.drain(..count).collect();
+        let (Some(first), Some(last)) = (changes.first(), changes.last()) else { return };
+        let kind = Kind::Segment { after: first.after() };
+        let name = Name { timeline, last: last.point(), kind };
+        let bytes = changes.iter().map(Change::bytes).sum();
+        self.recent_bytes -= bytes;
+        if bytes > BODY_BYTES_MAX as u64 {
+            return self.on_gap(name.index(), "a single change is too large for a segment");
         }
+        let body = Body { changes, rows: Vec::new() };
+        self.backlog.push(self.now, self.recent_since, name, body, bytes);
     }
 
     fn handle_snapshot(&mut self, view: &View) {
