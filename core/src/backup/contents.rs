@@ -218,12 +218,15 @@ impl Contents {
             let end = if self.has_heartbeats() { next.unwrap_or(0) } else { u64::MAX };
             (period.until, period.grace_ms) = (begin, end.saturating_sub(period.last.time_ms));
         }
-        for Heartbeat { name, first, last, .. } in &self.heartbeats {
+        for (number, Heartbeat { name, first, last, .. }) in self.heartbeats.iter().enumerate() {
             let next = self.listed.get(self.listed.partition_point(|(it, _)| it <= name));
             let until = next.map_or(u64::MAX, |(next, _)| next.index.saturating_sub(1));
             let mut period =
                 Period { first: *first, last: *last, until, grace_ms: HEARTBEAT_GRACE_MS };
-            catalog.spans.iter().for_each(|span| period.extend(span));
+            // A leader in between that wrote no heartbeat has given changes its own times.
+            if self.heartbeats.get(number + 1).is_none_or(|next| next.term_before == name.term) {
+                catalog.spans.iter().for_each(|span| period.extend(span));
+            }
             periods.push(period);
         }
         periods

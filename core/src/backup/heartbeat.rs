@@ -59,6 +59,8 @@ pub struct Heartbeat {
     pub origin: Origin,
     /// Objects that the leader has found damaged.
     pub damaged: Vec<Name>,
+    /// The term of the period before, whose heartbeat may never have reached the bucket.
+    pub(super) term_before: u64,
 }
 
 /// The body of a heartbeat. A point is its index, digest, revision and time.
@@ -72,6 +74,8 @@ struct Stored {
     origin: Option<Origin>,
     #[prost(string, repeated, tag = "4")]
     damaged: Vec<String>,
+    #[prost(uint64, tag = "5")]
+    term_before: u64,
 }
 
 impl HeartbeatName {
@@ -112,6 +116,7 @@ impl Heartbeat {
             last: numbers(self.last),
             origin: Some(self.origin),
             damaged: self.damaged.iter().map(Name::to_string).collect(),
+            term_before: self.term_before,
         };
         bucket.put_heartbeat(&self.name, &stored.encode_to_vec())
     }
@@ -124,9 +129,11 @@ impl Heartbeat {
             Some(Point { position, revision, time_ms })
         };
         Ok(bucket.get_heartbeat(&name)?.and_then(|bytes| {
-            let Stored { first, last, origin, damaged } = Stored::decode(bytes).ok()?;
+            let Stored { first, last, origin, damaged, term_before } =
+                Stored::decode(bytes).ok()?;
             let damaged = damaged.iter().take(NAMED_MAX).filter_map(|it| Name::parse(it)).collect();
-            Some(Self { name, first: point(first)?, last: point(last)?, origin: origin?, damaged })
+            let (first, last) = (point(first)?, point(last)?);
+            Some(Self { name, first, last, origin: origin?, damaged, term_before })
         }))
     }
 }

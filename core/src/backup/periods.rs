@@ -79,11 +79,11 @@ pub(super) struct Periods {
 
 impl Periods {
     pub(super) fn new(now: Time, leadership: Leadership, name: HeartbeatName, at: Point) -> Self {
-        let (name, origin) =
-            (HeartbeatName { index: at.position.index, ..name }, leadership.origin);
+        let name = HeartbeatName { index: at.position.index, ..name };
+        let (Leadership { origin, term_before, .. }, damaged) = (leadership, Vec::new());
         Self {
             leadership,
-            present: Heartbeat { name, first: at, last: at, origin, damaged: Vec::new() },
+            present: Heartbeat { name, first: at, last: at, origin, damaged, term_before },
             standing: Standing::Unchecked { is_probe_due: false, failures: None },
             heartbeat_at: now,
             check_at: now,
@@ -99,6 +99,7 @@ impl Periods {
     pub(super) fn begin(&mut self, now: Time, number: u32, at: Point) {
         let present = &mut self.present;
         (present.name.number, present.name.index) = (number, at.position.index);
+        present.term_before = present.name.term;
         (present.first, present.last, self.heartbeat_at) = (at, at, now);
     }
 
