@@ -256,16 +256,25 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// The segment with the entry after `at`. Of several, the shortest has the best times: it is
-    /// that of the leader which committed the entry.
+    /// The shortest segment that begins at this position.
+    fn starting_at(&self, at: Position) -> Option<Object> {
+        let first = self.starts.get(self.starts.partition_point(|it| it.name.after() < Some(at)));
+        first.filter(|it| it.name.after() == Some(at)).map(|it| **it)
+    }
+
+    /// The segment with the entry after `at`. Of several, the one that ends first has the best
+    /// times: it leads to those of the leader which committed the next entries.
     fn next(&mut self, at: Position) -> Result<Option<Object>, Fault> {
-        let exact = self.starts.get(self.starts.partition_point(|it| it.name.after() < Some(at)));
-        if let Some(exact) = exact.filter(|it| it.name.after() == Some(at)) {
-            return Ok(Some(**exact));
-        }
+        let exact = self.starting_at(at);
         let later = self.objects.partition_point(|it| it.name.index() <= at.index);
-        let overlaps = |it: &&Object| it.name.after().is_some_and(|after| after.index < at.index);
-        for object in self.objects[later..].iter().filter(overlaps) {
+        let end = exact.map_or(u64::MAX, |it| it.name.index());
+        for object in self.objects[later..].iter().take_while(|it| it.name.index() < end) {
+            let overlaps = object.name.after().is_some_and(|after| after.index < at.index);
+            // Without a successor, it is a part of the exact one, which is merged.
+            if !overlaps || exact.is_some() && self.starting_at(object.name.last.position).is_none()
+            {
+                continue;
+            }
             match Body::read(self.bucket, &object.name) {
                 Ok(body) if body.changes.iter().any(|change| change.after() == at) => {
                     return Ok(Some(*object));
@@ -276,6 +285,6 @@ impl Walk<'_> {
                 Err(fault) => return Err(fault),
             }
         }
-        Ok(None)
+        Ok(exact)
     }
 }
