@@ -65,6 +65,8 @@ pub(super) struct Chain {
     /// The oldest point of the present span, and the number of spans.
     pub(super) first: Option<Point>,
     pub(super) spans: usize,
+    /// The last base that this member has written.
+    base: Option<Point>,
     base_bytes: u64,
     /// The weight of the segments since that base.
     segments_weight: u64,
@@ -95,6 +97,7 @@ impl Chain {
             uploaded: None,
             first: None,
             spans: 0,
+            base: None,
             base_bytes: 0,
             segments_weight: 0,
             base_stored_ms: 0,
@@ -143,8 +146,9 @@ impl Chain {
         self.is_broken() || self.coverage == Coverage::Whole && is_due
     }
 
+    /// The newest point that a survey must find. A base may be ahead of the uploads.
     fn surveyed(&self) -> Option<Point> {
-        self.uploaded.filter(|it| it.position.index >= self.sound_from)
+        self.uploaded.max(self.base).filter(|it| it.position.index >= self.sound_from)
     }
 
     /// When the next survey is due. The first one waits for an upload, unless that fails.
@@ -257,7 +261,7 @@ impl Chain {
                 (self.first, self.spans) = (Some(point), self.spans + 1);
             }
             (self.coverage, self.sound_from) = (Coverage::Whole, point.position.index);
-            (self.base_bytes, self.segments_weight) = (stored_bytes, 0);
+            (self.base, self.base_bytes, self.segments_weight) = (Some(point), stored_bytes, 0);
             self.events.push(Event::BaseWritten { revision: point.revision, bytes: stored_bytes });
             self.tasks.read_back(writer.names());
             self.survey_at = self.survey_at.min(now + PAUSE);
