@@ -58,6 +58,8 @@ pub(super) struct Check {
     pub(super) own: HeartbeatName,
     /// The first entry of this leadership.
     since: u64,
+    /// The revision with which the present period began.
+    revision: i64,
     /// The term of the leader that should have written before, in the first search.
     predecessor: Option<u64>,
 }
@@ -145,7 +147,8 @@ impl Periods {
     /// `damaged` returns the objects that a heartbeat names.
     pub(super) fn poll(&self, now: Time, damaged: impl FnOnce() -> Vec<Name>) -> Option<Work> {
         let Leadership { origin, term_before, since, .. } = self.leadership;
-        let check = |predecessor| Work::Check(Check { own: self.present.name, since, predecessor });
+        let (own, revision) = (self.present.name, self.present.first.revision);
+        let check = |predecessor| Work::Check(Check { own, since, revision, predecessor });
         match self.standing {
             _ if now < self.poll_timeout() => None,
             Standing::Shared => None,
@@ -210,7 +213,7 @@ impl Periods {
 
 impl Check {
     pub(super) fn run(self, bucket: &dyn Bucket) -> Result<Writers, Fault> {
-        let Self { own, since, predecessor } = self;
+        let Self { own, since, revision, predecessor } = self;
         let (mut newest, mut is_ahead) = (None, false);
         bucket.visit(Folder::Heartbeats(own.timeline), &mut |listed| {
             if let Listed::Heartbeat(name, _) = listed
@@ -222,7 +225,8 @@ impl Check {
             }
         })?;
         let read = newest.map(|name| Heartbeat::read(bucket, name)).transpose()?.flatten();
-        if is_ahead || read.is_some_and(|it| it.last.position.index >= since) {
+        let is_further = |last: Point| last.position.index >= since || last.revision > revision;
+        if is_ahead || read.is_some_and(|it| is_further(it.last)) {
             return Ok(Writers::Other);
         }
         if predecessor.is_none_or(|term| newest.is_some_and(|it| it.term >= term)) {
