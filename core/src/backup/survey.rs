@@ -42,7 +42,7 @@ pub(super) fn millis(duration: Duration) -> u64 {
 pub(super) struct Survey {
     pub(super) settings: Settings,
     pub(super) timeline: Timeline,
-    /// The end of its last upload, if a base should lead there.
+    /// The end of its last upload or base, if a base should lead there.
     pub(super) uploaded: Option<Position>,
     pub(super) damage: Vec<Fault>,
     /// The bucket's clock has reached this time.
@@ -135,7 +135,11 @@ impl Survey {
         let mut tasks = self.deletions(&catalog, &heartbeats, now_ms, bucket_ms);
         tasks.extend(self.checks(&catalog, own.flatten()));
         let runs = |span| merge::runs(span, self.merged_until, self.settings.segment_bytes);
-        tasks.extend(catalog.spans.iter().flat_map(runs).map(Task::Merge));
+        // Merged segments of a history that a recovery has left would look like the newest objects.
+        let present = own.flatten();
+        let is_earlier = |it: &&Span| present.is_some_and(|own| it.last() < own.first());
+        let spans = catalog.spans.iter().filter(is_earlier).chain(present);
+        tasks.extend(spans.flat_map(runs).map(Task::Merge));
         let last_ms = catalog.objects.last().map_or(0, |it| it.name.last.time_ms);
         Ok(Findings {
             own: own.map(|span| self.describe(span?, &catalog, bucket_ms)),
