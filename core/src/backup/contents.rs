@@ -88,6 +88,8 @@ struct Period {
     last: Point,
     /// The last entry before the next period.
     until: u64,
+    /// The first entry of a later leader. A segment with it has that leader's times.
+    next_term: u64,
     /// The time after its end for which its last state is given, with a warning.
     grace_ms: u64,
 }
@@ -209,7 +211,7 @@ impl Contents {
             let points: Vec<Point> = points.collect();
             periods.extend(points.chunk_by(|a, b| a.time_ms <= b.time_ms).map(|run| {
                 let (first, last) = (run[0], run[run.len() - 1]);
-                Period { first, last, until: last.position.index, grace_ms: 0 }
+                Period { first, last, until: last.position.index, next_term: u64::MAX, grace_ms: 0 }
             }));
         }
         // An idle cluster of such a release writes nothing, so its last state may hold for long.
@@ -221,8 +223,15 @@ impl Contents {
         for (number, Heartbeat { name, first, last, .. }) in self.heartbeats.iter().enumerate() {
             let next = self.listed.get(self.listed.partition_point(|(it, _)| it <= name));
             let until = next.map_or(u64::MAX, |(next, _)| next.index.saturating_sub(1));
-            let mut period =
-                Period { first: *first, last: *last, until, grace_ms: HEARTBEAT_GRACE_MS };
+            let next = self.listed.get(self.listed.partition_point(|(it, _)| it.term <= name.term));
+            let next_term = next.map_or(u64::MAX, |(next, _)| next.index);
+            let mut period = Period {
+                first: *first,
+                last: *last,
+                until,
+                next_term,
+                grace_ms: HEARTBEAT_GRACE_MS,
+            };
             // A leader in between that wrote no heartbeat has given changes its own times.
             if self.heartbeats.get(number + 1).is_none_or(|next| next.term_before == name.term) {
                 catalog.spans.iter().for_each(|span| period.extend(span));
@@ -260,7 +269,8 @@ impl Period {
         }
     }
 
-    /// The last entry up to this time, and its span. `None` if objects are missing there.
+    /// The last entry up to this time, and its span. `None` if objects are missing there, or if
+    /// only a later leader has uploaded them.
     fn state_at<'a>(
         &self,
         bucket: &dyn BucketRead,
@@ -280,6 +290,9 @@ impl Period {
                 || point.position.index >= from && point.time_ms == time_ms;
             return Ok(is_reached.then_some((span, point)));
         };
+        if next.name.index() >= self.next_term && point.position.index.max(from) < last {
+            return Ok(None);
+        }
         let (before, body) = (point.position.index, Body::read(bucket, &next.name)?);
         let later =
             body.changes.iter().map(|it| it.point()).filter(|it| it.position.index > before);

@@ -41,8 +41,9 @@ pub(super) struct Replaced {
     pub(super) parts: Vec<Name>,
 }
 
-/// Finds the runs of a span after entry `from` that will not grow any more.
-pub(super) fn runs(span: &Span, from: u64, segment_bytes: u64) -> Vec<Run> {
+/// Finds the runs of a span after entry `from` that will not grow any more. `terms` has the
+/// entries at which leaders began, in order.
+pub(super) fn runs(span: &Span, from: u64, terms: &[u64], segment_bytes: u64) -> Vec<Run> {
     let parts_max = (segment_bytes / BYTES_PER_PART).max(4) as usize;
     let bytes_max = MERGED_SEGMENTS * segment_bytes;
     let (mut runs, mut parts, mut bytes) = (Vec::new(), Vec::new(), 0);
@@ -50,6 +51,12 @@ pub(super) fn runs(span: &Span, from: u64, segment_bytes: u64) -> Vec<Run> {
     let mut bases = span.bases.iter().map(|base| base.point.position.index).peekable();
     for segment in &span.segments {
         let last = segment.name.last;
+        // A leader's first segment has earlier changes with its own times. Readers find it by name.
+        let term = terms.get(terms.partition_point(|it| *it <= before.position.index));
+        if term.is_some_and(|it| *it <= last.position.index) {
+            runs.push(Run { after, parts: core::mem::take(&mut parts), bytes_max });
+            (after, bytes) = (before.position, 0);
+        }
         let has_base = bases.peek().is_some_and(|base| *base <= last.position.index);
         while bases.next_if(|base| *base <= last.position.index).is_some() {}
         // Names must go on showing where a base joins, and where a clock was set back.
@@ -62,12 +69,12 @@ pub(super) fn runs(span: &Span, from: u64, segment_bytes: u64) -> Vec<Run> {
             bytes += segment.bytes;
         }
         if stays || parts.len() >= parts_max || bytes >= bytes_max {
-            let run = Run { after, parts: core::mem::take(&mut parts), bytes_max };
-            runs.extend((run.parts.len() > 1).then_some(run));
+            runs.push(Run { after, parts: core::mem::take(&mut parts), bytes_max });
             (after, bytes) = (last.position, 0);
         }
         before = last;
     }
+    runs.retain(|run| run.parts.len() > 1);
     runs
 }
 

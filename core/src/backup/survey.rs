@@ -134,7 +134,11 @@ impl Survey {
         let own = self.uploaded.map(|it| catalog.span_of(bucket, it)).transpose()?;
         let mut tasks = self.deletions(&catalog, &heartbeats, now_ms, bucket_ms);
         tasks.extend(self.checks(&catalog, own.flatten()));
-        let runs = |span| merge::runs(span, self.merged_until, self.settings.segment_bytes);
+        let periods = heartbeats.iter().map(|(name, _)| name).filter(|it| !it.is_probe());
+        let mut terms: Vec<_> = periods.map(|it| (it.term, it.index)).collect();
+        terms.dedup_by_key(|(term, _)| *term);
+        let terms: Vec<u64> = terms.into_iter().map(|(_, index)| index).collect();
+        let runs = |span| merge::runs(span, self.merged_until, &terms, self.settings.segment_bytes);
         // Merged segments of a history that a recovery has left would look like the newest objects.
         let present = own.flatten();
         let is_earlier = |it: &&Span| present.is_some_and(|own| it.last() < own.first());
