@@ -218,7 +218,7 @@ impl Chain {
             }
             UpkeepOutcome::Survey(Ok(findings)) => self.on_survey(now, findings),
             UpkeepOutcome::Survey(Err(fault)) if fault.object().is_some() => {
-                self.tasks.note_damage([fault].into());
+                self.tasks.unreadable.push(fault);
             }
             // Uploads have reported it, and a base must not wait when they succeed again.
             UpkeepOutcome::Survey(Err(_)) if is_failing => {

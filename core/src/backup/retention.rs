@@ -26,7 +26,6 @@ use super::name::{Kind, Name};
 pub(super) struct Expired {
     /// The parts of the oldest bases that stay.
     replacements: Vec<Name>,
-    /// Bases come first: segments without a base are merely unused.
     names: Vec<Name>,
     heartbeats: Vec<HeartbeatName>,
 }
@@ -58,8 +57,7 @@ pub(super) fn expired(
         }
     }
     let unneeded = catalog.objects.iter().filter(|it| is_old(it) && it.name.index() < kept_from);
-    let mut names: Vec<Name> = unneeded.map(|it| it.name).rev().collect();
-    names.sort_by_key(|name| name.after().is_some());
+    let names: Vec<Name> = unneeded.map(|it| it.name).rev().collect();
     // A period ends before the next one begins. The newest heartbeat stays, with the origin.
     let periods: Vec<_> = heartbeats.iter().filter(|(name, _)| !name.is_probe()).collect();
     let ended = periods.windows(2).filter(|it| it[1].0.index < kept_from).map(|it| it[0]);
@@ -86,10 +84,19 @@ pub(super) fn abandoned(catalog: &Catalog, cutoff: u64) -> Option<Expired> {
 }
 
 impl Expired {
+    /// The last entry of its objects.
+    pub(super) fn until(&self) -> u64 {
+        self.names.iter().map(Name::index).max().unwrap_or(0)
+    }
+
     /// Deletes them, unless a base that replaces them is damaged.
     pub(super) fn delete(&self, bucket: &dyn Bucket) -> Result<(), Fault> {
         self.replacements.iter().try_for_each(|name| Body::read(bucket, name).map(drop))?;
-        bucket.delete(&self.names)?;
+        // If the rest fails, it is unused. A base that lacks another part would look damaged.
+        let is_last = |it: &&Name| matches!(it.kind, Kind::Part { is_last: true, .. });
+        let (last_parts, others): (Vec<Name>, Vec<Name>) = self.names.iter().partition(is_last);
+        bucket.delete(&last_parts)?;
+        bucket.delete(&others)?;
         bucket.delete_heartbeats(&self.heartbeats)
     }
 }

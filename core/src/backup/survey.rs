@@ -11,6 +11,7 @@ use super::catalog::{Catalog, Span};
 use super::heartbeat::{HEARTBEATS_MAX, HeartbeatName};
 use super::interface::Settings;
 use super::name::{Name, Point, Position, Timeline};
+use super::retention::Expired;
 use super::tasks::{Share, Task};
 use super::{merge, retention};
 use crate::time::Duration;
@@ -132,18 +133,7 @@ impl Survey {
         let damage: Vec<Fault> = damage.cloned().collect();
         let catalog = Catalog::load_without(bucket, objects, &damage)?;
         let own = self.uploaded.map(|it| catalog.span_of(bucket, it)).transpose()?;
-        let mut tasks = self.deletions(&catalog, &heartbeats, now_ms, bucket_ms);
-        tasks.extend(self.checks(&catalog, own.flatten()));
-        let periods = heartbeats.iter().map(|(name, _)| name).filter(|it| !it.is_probe());
-        let mut terms: Vec<_> = periods.map(|it| (it.term, it.index)).collect();
-        terms.dedup_by_key(|(term, _)| *term);
-        let terms: Vec<u64> = terms.into_iter().map(|(_, index)| index).collect();
-        let runs = |span| merge::runs(span, self.merged_until, &terms, self.settings.segment_bytes);
-        // Merged segments of a history that a recovery has left would look like the newest objects.
-        let present = own.flatten();
-        let is_earlier = |it: &&Span| present.is_some_and(|own| it.last() < own.first());
-        let spans = catalog.spans.iter().filter(is_earlier).chain(present);
-        tasks.extend(spans.flat_map(runs).map(Task::Merge));
+        let tasks = self.plan(&catalog, own.flatten(), &heartbeats, [now_ms, bucket_ms]);
         let last_ms = catalog.objects.last().map_or(0, |it| it.name.last.time_ms);
         Ok(Findings {
             own: own.map(|span| self.describe(span?, &catalog, bucket_ms)),
@@ -158,32 +148,45 @@ impl Survey {
         })
     }
 
-    fn deletions(
+    fn plan(
         &self,
         catalog: &Catalog,
+        own: Option<&Span>,
         heartbeats: &[(HeartbeatName, u64)],
-        now_ms: u64,
-        bucket_ms: u64,
+        [now_ms, bucket_ms]: [u64; 2],
     ) -> Vec<Task> {
+        let Settings { retention, segment_bytes, .. } = self.settings;
         let cutoff = |age| retention::cutoff_ms(now_ms, bucket_ms, millis(age));
-        let expired = [
-            retention::abandoned(catalog, cutoff(SURVEY_INTERVAL_MAX.min(self.settings.retention))),
-            retention::expired(catalog, heartbeats, cutoff(self.settings.retention)),
-        ];
-        let expired = expired.into_iter().flatten().filter(|_| self.may_expire);
+        let abandoned = retention::abandoned(catalog, cutoff(SURVEY_INTERVAL_MAX.min(retention)));
+        let expired = retention::expired(catalog, heartbeats, cutoff(retention));
+        let [abandoned, expired] = [abandoned, expired].map(|it| it.filter(|_| self.may_expire));
+        let gone_until = expired.as_ref().map_or(0, Expired::until);
         let mut sound = catalog.objects.clone();
         sound.retain(|it| !catalog.faults.iter().any(|fault| fault.is_about(&it.name)));
         // Parts go first, since their merged segment may expire.
-        let replaced = merge::replaced(&sound).into_iter().map(Task::DeleteParts);
-        replaced.chain(expired.map(Task::Expire)).collect()
+        let mut tasks: Vec<_> =
+            merge::replaced(&sound).into_iter().map(Task::DeleteParts).collect();
+        tasks.extend(abandoned.into_iter().chain(expired).map(Task::Expire));
+        tasks.extend(self.checks(catalog, own, gone_until));
+        let periods = heartbeats.iter().map(|(name, _)| name).filter(|it| !it.is_probe());
+        let mut terms: Vec<_> = periods.map(|it| (it.term, it.index)).collect();
+        terms.dedup_by_key(|(term, _)| *term);
+        let terms: Vec<u64> = terms.into_iter().map(|(_, index)| index).collect();
+        let runs = |it| merge::runs(it, self.merged_until.max(gone_until), &terms, segment_bytes);
+        // Merged segments of a history that a recovery has left would look like the newest objects.
+        let is_earlier = |it: &&Span| own.is_some_and(|own| it.last() < own.first());
+        let spans = catalog.spans.iter().filter(is_earlier).chain(own);
+        tasks.extend(spans.flat_map(runs).map(Task::Merge));
+        tasks
     }
 
-    /// The next objects to read of each share.
-    fn checks(&self, catalog: &Catalog, own: Option<&Span>) -> Vec<Task> {
+    /// The next objects to read of each share, after entry `from`.
+    fn checks(&self, catalog: &Catalog, own: Option<&Span>, from: u64) -> Vec<Task> {
         let newest = own.or(catalog.spans.last()).and_then(|span| span.bases.last());
         let Some(newest) = newest.map(|base| base.parts[0].name) else { return Vec::new() };
         let mut used: Vec<&Object> = catalog.spans.iter().flat_map(|it| &it.segments).collect();
         used.extend(catalog.spans.iter().flat_map(|it| &it.bases).flat_map(|it| &it.parts));
+        used.retain(|it| it.name.index() > from);
         used.sort_unstable();
         let (older, current) = used.split_at(used.partition_point(|it| it.name < newest));
         let least = CHECKED_SEGMENTS * self.settings.segment_bytes;

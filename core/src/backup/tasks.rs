@@ -92,6 +92,9 @@ struct Round {
 pub(super) struct Tasks {
     planned: VecDeque<Task>,
     pub(super) damage: Vec<Fault>,
+    /// Objects that could not be read since the last survey. Another leader may have deleted them,
+    /// so they count as damage only if the next survey lists them.
+    pub(super) unreadable: Vec<Fault>,
     pub(super) losses: usize,
     pub(super) objects: usize,
     /// Bases that were read back and are sound.
@@ -136,7 +139,7 @@ impl Tasks {
             settings,
             timeline,
             uploaded,
-            damage: self.damage.clone(),
+            damage: [&self.damage[..], &self.unreadable].concat(),
             bucket_ms: self.bucket_ms(now),
             may_expire: self.expire_at <= now,
             merged_until: self.merged_until,
@@ -151,6 +154,7 @@ impl Tasks {
         (self.losses, self.objects) = (findings.losses, findings.objects);
         self.planned.extend(findings.tasks.drain(..));
         self.damage.retain(|known| findings.damage.iter().any(|it| it.object() == known.object()));
+        self.unreadable.clear();
         self.note_damage(core::mem::take(&mut findings.damage));
     }
 
@@ -187,7 +191,7 @@ impl Tasks {
         let is_damaged = !damage.is_empty();
         if is_damaged {
             self.planned.clear();
-            self.note_damage(damage);
+            self.unreadable.extend(damage);
         }
         is_damaged
     }
@@ -206,7 +210,7 @@ impl Tasks {
         }
     }
 
-    pub(super) fn note_damage(&mut self, found: Vec<Fault>) {
+    fn note_damage(&mut self, found: Vec<Fault>) {
         for fault in found {
             if !self.damage.iter().any(|it| it.object() == fault.object()) {
                 // The newest damage matters most.
