@@ -1,35 +1,40 @@
 //! Runs each member's backup machine against a bucket that is slow, fails, is away for a while,
-//! loses an object, or stores without saying so.
+//! is full, loses or damages an object, or stores without saying so.
 //!
 //! ```text
 //!   job begins --delay--> it takes effect, even if its member is dead by now --delay--> answer
 //! ```
 //!
-//! The backup has no effect on the cluster, so it can run beside any plan. Its faults end with
-//! those of the plan; wrong clocks stay.
+//! The backup changes no key, so it can run beside any plan. Its faults end with those of the plan;
+//! a quota ends later, and wrong clocks stay.
 
 use std::ops::Range;
 
 use quorate_core::Machine as _;
 use quorate_core::backup::{
-    Backup, Change, Done, Event as Logged, Input, Job, Output, Settings, Worker,
+    Backup, Cause, Change, Done, Event as Logged, Input, Job, Leadership, Notice, Output, Settings,
+    Worker,
 };
 use quorate_core::time::{Duration, Time};
 
 use super::bucket::{Access, Answer, BucketObservation, Objects};
 use super::driver::{Event, MILLISECOND, Phase, SECOND, World};
+use super::forks::Forks;
 use super::node::Build;
-use super::observe::Observer;
+use super::observe::{Observer, Verdict};
 use super::plan::{Plan, Setup};
 use super::queue::Class;
-use super::recovery::Survivor;
 use super::rng::{Purpose, Rng, per_mille};
+use super::single::{Directory, branch_request};
+use super::times::{Stretch, Times};
 
 /// The time of day at the start of a run.
 const EPOCH_MS: u64 = 1_800_000_000_000;
 const HOUR_MS: i64 = 3_600_000;
 /// Time after the last fault in which a leader has listed the bucket, also after a pause.
 const SEARCH_FOR_LOSS: u64 = 30 * SECOND;
+/// Time in which a leader deletes what has expired, with a retention of seconds.
+const EXPIRY_MS: u64 = 12_000;
 /// Without a fault, a job and its answer each take a millisecond plus at most this.
 const DELAY_MAX: u64 = 10 * MILLISECOND;
 /// The bucket counts as one more disk.
@@ -45,9 +50,14 @@ pub(super) enum BackupEvent {
 /// The machine of a member that runs.
 pub(super) struct RunningBackup {
     machine: Backup,
-    leads: Option<u64>,
+    leads: Option<Leadership>,
+    /// When that last changed.
+    leads_since: u64,
+    /// The last entry that it was shown.
+    applied: u64,
     /// The time of the earliest timer under way.
     armed: Option<u64>,
+    times: Times,
 }
 
 /// The bucket, and the faults of this run.
@@ -58,13 +68,18 @@ pub(super) struct Backups {
     settings: Option<Settings>,
     /// The error of each machine's time of day.
     skews_ms: Vec<i64>,
+    /// The machine, time and distance of each jump.
+    jumps_ms: Vec<(usize, u64, i64)>,
+    stretches: Vec<Stretch>,
     outages: Vec<Range<u64>>,
-    /// When the bucket loses an object, until it has.
-    loss_at: Option<u64>,
-    /// When a leader must have noticed that.
-    loss_found_by: u64,
-    /// The member that began a base last while there were faults, as it was then.
-    survivor: Option<Survivor>,
+    /// The losses and damage that are still to come.
+    harms: Vec<Setup>,
+    /// When a leader must have noticed those that have come; 0 if none has.
+    harm_found_by: u64,
+    /// The time in which the bucket has a quota, until that is over.
+    quota: Option<Range<u64>>,
+    /// The directory and timeline of the member that began a base last while there were faults.
+    survivor: Option<(Directory, u64)>,
     /// The size of the largest store of which a base was begun.
     base_bytes_max: u64,
     /// Chances for each job: to fail, to lose its answer, to take seconds.
@@ -94,6 +109,32 @@ pub(super) fn draw(plan: &Plan) -> (Vec<Setup>, Rng) {
     (setup, rng)
 }
 
+/// Adds what only a schedule of format 2 can say to a run with a backup.
+pub(super) fn add_rarities(plan: &Plan, setup: &mut Vec<Setup>) {
+    let Some(Setup::Backup { retention, .. }) = setup.iter().find(|it| is_part(it)) else { return };
+    // A leader reads and deletes objects four times in each retention time.
+    let looks_often = *retention < 60;
+    let mut rng = Rng::new(plan.seed, Purpose::Disk, PLACE + 1);
+    let end = plan.healing().max(1);
+    for _ in 0..*rng.pick(&[0, 0, 1, 3]) * u64::from(looks_often) {
+        setup.push(Setup::BucketDamage { at: rng.below(end), is_part: rng.below(2) });
+    }
+    if looks_often && rng.below(3) == 0 {
+        setup.push(Setup::BucketQuota { from: rng.below(end) });
+    }
+    for _ in 0..*rng.pick(&[0, 1, 2]) {
+        let (at, seconds, is_back) = (rng.below(end), *rng.pick(&[2, 8, 20, 600]), rng.below(2));
+        // Each machine is corrected at its own time, so one of them leads then.
+        let jump = |node| Setup::TimeJump { node, at: at + node * SECOND, seconds, is_back };
+        setup.extend((0..plan.shape.nodes).map(jump));
+    }
+    for _ in 0..*rng.pick(&[0, 1, 2, 4]) {
+        let (way, behind) = (*rng.pick(&[0, 1, 2, 2]), *rng.pick(&[0, 0, 1, 3]));
+        let (is_beside, has_backup) = (*rng.pick(&[0, 0, 1]), *rng.pick(&[0, 1, 1, 1]));
+        setup.push(Setup::Fork { way, behind, is_beside, has_backup });
+    }
+}
+
 /// Whether only the backup depends on this.
 pub(super) fn is_part(setup: &Setup) -> bool {
     matches!(
@@ -108,20 +149,20 @@ pub(super) fn is_part(setup: &Setup) -> bool {
 
 impl Backups {
     pub(super) fn new(plan: &Plan, setup: &[Setup]) -> Self {
-        let (objects, rng, skews_ms) = (Objects::default(), draw(plan).1, vec![0; plan.machines()]);
-        let (settings, outages, chances) = (None, Vec::new(), [0; 3]);
-        let (loss_at, loss_found_by, survivor) = (None, 0, None);
         let mut this = Self {
-            objects,
-            rng,
-            settings,
-            skews_ms,
-            outages,
-            loss_at,
-            loss_found_by,
-            survivor,
+            objects: Objects::default(),
+            rng: draw(plan).1,
+            settings: None,
+            skews_ms: vec![0; plan.machines()],
+            jumps_ms: Vec::new(),
+            stretches: Vec::new(),
+            outages: Vec::new(),
+            harms: Vec::new(),
+            harm_found_by: 0,
+            quota: None,
+            survivor: None,
             base_bytes_max: 0,
-            chances,
+            chances: [0; 3],
         };
         for setup in setup {
             match *setup {
@@ -135,7 +176,15 @@ impl Backups {
                 Setup::BucketOutage { from, rest } => {
                     this.outages.push(from..from.saturating_add(rest));
                 }
-                Setup::BucketLoss { at } => this.loss_at = Some(at),
+                Setup::BucketLoss { .. } | Setup::BucketDamage { .. } => this.harms.push(*setup),
+                Setup::BucketQuota { from } => {
+                    this.quota = Some(from..plan.healing() + SEARCH_FOR_LOSS);
+                }
+                Setup::TimeJump { node, at, seconds, is_back } => {
+                    // A smaller jump cannot be told from a clock's drift.
+                    let ms = seconds.clamp(2, 600).cast_signed() * 1_000;
+                    this.jumps_ms.push((node as usize, at, if is_back == 1 { -ms } else { ms }));
+                }
                 Setup::TimeOfDay { node, error_ms, behind } if node < plan.machines() as u64 => {
                     let error = error_ms.min(EPOCH_MS).cast_signed();
                     this.skews_ms[node as usize] = if behind == 1 { -error } else { error };
@@ -168,45 +217,64 @@ impl Backups {
 impl<B: Build, O: Observer> World<B, O> {
     /// The time of day on a machine.
     pub(super) fn time_of_day_ms(&self, node: usize) -> u64 {
-        (EPOCH_MS + self.now() / MILLISECOND).saturating_add_signed(self.backups.skews_ms[node])
+        let Backups { jumps_ms, skews_ms, .. } = &self.backups;
+        let jumps = jumps_ms.iter().filter(|(of, at, _)| *of == node && *at <= self.now());
+        let error = skews_ms[node] + jumps.map(|(_, _, ms)| ms).sum::<i64>();
+        (EPOCH_MS + self.now() / MILLISECOND).saturating_add_signed(error)
     }
 
     /// After a turn of the state: passes its changes and its role on.
     pub(super) fn show_to_backup(&mut self, node: usize, changes: Vec<Change>) {
-        let member = &mut self.nodes[node];
+        let (now, member) = (self.queue.now(), &mut self.nodes[node]);
         let Some(machines) = &member.machines else { return };
         let Some(settings) = self.backups.settings else { return };
-        let leads = self.build.leads_timeline(&machines.state);
+        let leads = self.build.leadership(&machines.state);
         if changes.is_empty() && leads == member.backup.as_ref().and_then(|it| it.leads) {
             return;
         }
         let running = member.backup.get_or_insert_with(|| {
             if self.backups.rng.below(8) == 0 {
-                member.backlog.damage_last();
+                member.backlog.damage(0, |_| true);
             }
-            let settings = Settings { seed: self.backups.rng.bits(), ..settings };
-            RunningBackup { machine: Backup::new(settings), leads, armed: None }
+            let machine = Backup::new(Settings { seed: self.backups.rng.bits(), ..settings });
+            let times = Times::default();
+            RunningBackup { machine, leads: None, leads_since: 0, applied: 0, armed: None, times }
         });
-        running.leads = leads;
-        self.give_backup(node, Some(Input::Applied { changes, leads }));
+        if std::mem::replace(&mut running.leads, leads) != leads {
+            running.leads_since = now;
+        }
+        if leads.is_some_and(|it| it.origin.cause() == Cause::Copy) {
+            let what = format!("member {} has left its timeline without a copy", member.id());
+            return self.object(Verdict::Correctness, "restore", what);
+        }
+        self.give_backup(node, |running, local| {
+            running.applied = changes.last().map_or(running.applied, |it| it.index);
+            running.machine.handle_news(local, changes, leads);
+        });
     }
 
     pub(super) fn step_backup(&mut self, node: usize, boot: u64, event: BackupEvent) {
         let is_alive = self.nodes[node].boot == boot;
+        let resumes_at = self.nodes[node].paused_until.min(self.plan.healing());
+        let handle = |input| |it: &mut RunningBackup, local| it.machine.handle(local, input);
         match event {
             BackupEvent::Run(job) if is_alive || job.worker() != Worker::Backlog => {
                 let done = Box::new(BackupEvent::Done(self.run_job(node, job)));
                 let at = self.now() + self.draw_delay();
                 self.queue.push(at, Class::Disk, Event::Backup(node, boot, done));
             }
-            BackupEvent::Done(done) if is_alive => {
-                if self.nodes[node].backlog.len() > 0 && self.nodes[node].space.is_low() {
-                    self.give_backup(node, Some(Input::NoSpace));
-                }
-                self.give_backup(node, Some(Input::Done(done)));
+            _ if !is_alive => {}
+            _ if self.now() <= resumes_at => {
+                let event = Event::Backup(node, boot, event.into());
+                self.queue.push(resumes_at + 1, Class::Machine, event);
             }
-            BackupEvent::Timer if is_alive => self.give_backup(node, None),
-            _ => {}
+            BackupEvent::Done(done) => {
+                if self.nodes[node].backlog.len() > 0 && self.nodes[node].space.is_low() {
+                    self.give_backup(node, handle(Input::NoSpace));
+                }
+                self.give_backup(node, handle(Input::Done(done)));
+            }
+            _ => self.give_backup(node, |it, local| it.machine.handle_timeout(local)),
         }
     }
 
@@ -225,9 +293,10 @@ impl<B: Build, O: Observer> World<B, O> {
             Answer::Failure => self.count_fired("bucket-failed"),
             Answer::Lost => self.count_fired("bucket-answer-lost"),
         }
-        if is_faulty && self.backups.loss_at.take_if(|at| *at <= now).is_some() {
-            self.lose_object();
+        if is_faulty {
+            self.harm_object();
         }
+        self.follow_quota();
         let is_full = worker == Worker::Backlog && self.nodes[node].space.is_low();
         let on_disk = if is_full { Answer::Failure } else { Answer::Honest };
         let (objects, now_ms) = (&self.backups.objects, EPOCH_MS + now / MILLISECOND);
@@ -237,45 +306,92 @@ impl<B: Build, O: Observer> World<B, O> {
         let done = job.run(&bucket, &backlog, self.time_of_day_ms(node));
         if let (Some(before), Some(Settings { retention, .. })) = (before, self.backups.settings) {
             let after = objects.clone();
+            if before.is_full() && !after.is_full() {
+                self.count_fired("bucket-freed");
+            }
             self.tell_bucket(&BucketObservation::Deleted { before, after, retention });
         }
         done
     }
 
-    fn lose_object(&mut self) {
-        let Backups { objects, rng, loss_found_by, .. } = &mut self.backups;
-        if objects.lose(rng.below(4) as usize) {
-            *loss_found_by = self.plan.healing() + SEARCH_FOR_LOSS;
-            self.count_fired("bucket-lost-object");
+    /// Loses or damages an object, if that is due.
+    fn harm_object(&mut self) {
+        let now = self.now();
+        let Backups { objects, rng, harms, harm_found_by, .. } = &mut self.backups;
+        let is_due = |it: &mut Setup| match *it {
+            Setup::BucketLoss { at } | Setup::BucketDamage { at, .. } => at <= now,
+            _ => false,
+        };
+        let Some(harm) = harms.extract_if(.., is_due).next() else { return };
+        let (is_done, word) = match harm {
+            Setup::BucketDamage { is_part: 1, .. } => {
+                let place = rng.below(2) as usize;
+                (objects.damage(place, |name| name.after().is_none()), "bucket-damaged-base")
+            }
+            Setup::BucketDamage { .. } => {
+                let place = rng.below(8) as usize;
+                (objects.damage(place, |name| name.after().is_some()), "bucket-damaged-segment")
+            }
+            _ => (objects.lose(rng.below(4) as usize), "bucket-lost-object"),
+        };
+        if is_done {
+            *harm_found_by = self.plan.healing() + SEARCH_FOR_LOSS;
+            self.count_fired(word);
         }
     }
 
-    /// Gives the machine an input, or else the time, and executes its outputs.
-    fn give_backup(&mut self, node: usize, input: Option<Input>) {
+    /// Begins or ends the quota, if that is due.
+    fn follow_quota(&mut self) {
+        let (now, Some(quota)) = (self.now(), &self.backups.quota) else { return };
+        self.backups.objects.set_quota(quota.contains(&now));
+        if now < quota.end {
+            return;
+        }
+        self.backups.quota = None;
+        self.count_fired("bucket-quota");
+        let (Some(node), Some(settings)) = (self.leader(), self.backups.settings) else { return };
+        let Some(RunningBackup { leads: Some(leads), leads_since, .. }) = &self.nodes[node].backup
+        else {
+            return;
+        };
+        // A new leader knows how old the newest object of a full bucket is only from then on.
+        let since = self.plan.healing().max(*leads_since);
+        let age_ms = settings.retention.as_millis() as u64 + EXPIRY_MS;
+        if (now - since) / MILLISECOND >= age_ms {
+            let by_leader = self.time_of_day_ms(node).saturating_sub(age_ms);
+            let cutoff_ms = by_leader.min(EPOCH_MS + since / MILLISECOND);
+            let (objects, timeline) = (self.backups.objects.clone(), leads.timeline);
+            self.tell_bucket(&BucketObservation::Full { objects, timeline, cutoff_ms });
+        }
+    }
+
+    /// Tells the machine the time, calls it, and executes its outputs.
+    fn give_backup(&mut self, node: usize, call: impl FnOnce(&mut RunningBackup, Time)) {
         let (now, boot) = (self.now(), self.nodes[node].boot);
         let Some(mut running) = self.nodes[node].backup.take() else { return };
-        let local = self.nodes[node].clock.local(now);
-        match input {
-            Some(input) => running.machine.handle(local, input),
-            None => running.machine.handle_timeout(local),
-        }
+        let times @ (local, now_ms) =
+            (self.nodes[node].clock.local(now), self.time_of_day_ms(node));
+        running.machine.set_time_of_day(local, now_ms);
+        let is_healthy = running.times.is_healthy(&running.machine, times);
+        let before = running.applied;
+        call(&mut running, local);
+        let leads = running.leads.map(|it| (it, is_healthy && running.leads_since < now));
+        running.times.note(&mut self.backups.stretches, times, [before, running.applied], leads);
         while let Some(output) = running.machine.poll_output() {
-            match (output, self.nodes[node].view.clone()) {
-                (Output::Job(job), _) => {
-                    let (at, run) = (now + self.draw_delay(), Box::new(BackupEvent::Run(job)));
-                    self.queue.push(at, Class::Disk, Event::Backup(node, boot, run));
+            self.execute_backup(node, &mut running, local, output);
+        }
+        while let Some(notice) = running.machine.poll_notice() {
+            match (notice, &self.nodes[node].view) {
+                (Notice::Damaged(fault), _) if self.backups.harm_found_by == 0 => {
+                    let what = format!("the bucket has harmed no object, but {fault}");
+                    self.object(Verdict::Correctness, "retention", what);
                 }
-                (Output::TakeSnapshot, Some(view)) => {
-                    running.machine.handle(local, Input::Snapshot(view));
-                    let bytes = self.nodes[node].store.snapshot().bytes();
-                    self.backups.base_bytes_max = self.backups.base_bytes_max.max(bytes);
-                    if let Some(timeline) = running.leads.filter(|_| self.phase == Phase::Faults) {
-                        let member = &self.nodes[node];
-                        let (config, store) = (member.config.clone(), member.store.snapshot());
-                        self.backups.survivor = Some(Survivor { config, store, timeline });
-                    }
+                (Notice::Damaged(_), _) => self.count_fired("backup-found-damage"),
+                (Notice::Branch(origin), Some(view)) => {
+                    let request = branch_request(&origin, view, self.nodes[node].id());
+                    request.into_iter().for_each(|it| self.give_state(node, it));
+                    self.count_fired("backup-found-successor");
                 }
-                (Output::Event(Logged::Gap { .. }), _) => self.count_fired("backup-gap"),
                 _ => {}
             }
         }
@@ -291,10 +407,36 @@ impl<B: Build, O: Observer> World<B, O> {
         self.nodes[node].backup = Some(running);
     }
 
+    fn execute_backup(&mut self, node: usize, it: &mut RunningBackup, local: Time, output: Output) {
+        match (output, self.nodes[node].view.clone()) {
+            (Output::Job(job), _) => {
+                let (at, run) = (self.now() + self.draw_delay(), BackupEvent::Run(job).into());
+                self.queue.push(at, Class::Disk, Event::Backup(node, self.nodes[node].boot, run));
+            }
+            (Output::TakeSnapshot, Some(view)) => {
+                it.machine.handle(local, Input::Snapshot(view));
+                let directory = self.directory_of(node);
+                let bytes = directory.store.bytes();
+                self.backups.base_bytes_max = self.backups.base_bytes_max.max(bytes);
+                if let Some(leads) = it.leads.filter(|_| self.phase == Phase::Faults) {
+                    self.backups.survivor = Some((directory, leads.timeline));
+                }
+            }
+            (Output::Event(Logged::Gap { .. }), _) => self.count_fired("backup-gap"),
+            _ => {}
+        }
+    }
+
+    fn directory_of(&self, node: usize) -> Directory {
+        let member = &self.nodes[node];
+        Directory { config: member.config.clone(), store: member.store.snapshot() }
+    }
+
     /// Checks that a member has nothing left to back up.
     pub(super) fn check_backed_up(&self, node: usize) -> Result<(), String> {
-        if self.now() < self.backups.loss_found_by {
-            return Err("the bucket has lost an object, which a leader may not know yet".into());
+        let quota_end = self.backups.quota.as_ref().map_or(0, |it| it.end + SECOND);
+        if self.now() < self.backups.harm_found_by.max(quota_end) {
+            return Err("the bucket has a fault that a leader may not have met yet".into());
         }
         let member = &self.nodes[node];
         let status = |it: &RunningBackup| it.machine.status(member.clock.local(self.now()));
@@ -304,24 +446,35 @@ impl<B: Build, O: Observer> World<B, O> {
         }
     }
 
-    /// Shows the bucket at the end of a run, if a member writes backups, and after a recovery.
+    /// Shows the bucket at the end of a run, if a member writes backups, and after its forks.
     pub(super) fn tell_final_bucket(&mut self, applied: u64) {
-        let leads = |it: &RunningBackup| it.leads.is_some();
-        let leader = self.leader().and_then(|node| self.nodes[node].backup.as_ref());
-        if leader.is_some_and(leads) {
-            let objects = self.backups.objects.clone();
-            self.tell_bucket(&BucketObservation::Final { objects, applied });
-        }
+        let Some(settings) = self.backups.settings else { return };
+        let objects = self.backups.objects.clone();
+        objects.set_quota(false);
         // Later than the time of any clock in the run.
-        let time_ms = EPOCH_MS + self.now() / MILLISECOND + 2 * HOUR_MS.unsigned_abs();
-        let survivor = self.backups.survivor.take().zip(self.backups.settings);
-        let recover = |(survivor, settings): (Survivor, Settings)| {
-            survivor.recover(&self.build, settings, self.backups.objects.clone(), time_ms)
-        };
-        if let Some(recovered) = survivor.and_then(recover) {
-            self.count_fired("recovered-from-one");
-            self.tell_bucket(&recovered);
+        let jumps_ms: u64 = self.backups.jumps_ms.iter().map(|it| it.2.unsigned_abs()).sum();
+        let now_ms = EPOCH_MS + self.now() / MILLISECOND + 2 * HOUR_MS.unsigned_abs() + jumps_ms;
+        let mut forks = Forks::new(&self.build, settings, objects.clone(), now_ms);
+        let mut seen = Vec::new();
+        if let Some((directory, timeline)) = self.backups.survivor.take() {
+            seen.extend(forks.recover_as_released(directory, timeline));
         }
+        if let Some(node) = self.leader()
+            && let Some(leads) = self.nodes[node].backup.as_ref().and_then(|it| it.leads)
+        {
+            let stretches = std::mem::take(&mut self.backups.stretches);
+            let (timeline, is_harmed) = (leads.timeline, self.backups.harm_found_by > 0);
+            let last = BucketObservation::Final { objects: objects.clone(), applied };
+            seen.insert(0, last);
+            seen.push(BucketObservation::Times { objects, timeline, stretches, is_harmed });
+            seen.extend(forks.run(self.directory_of(node), applied, &self.setup));
+        }
+        let has_jumped = self.backups.jumps_ms.iter().any(|(_, at, _)| *at <= self.now());
+        let Forks { fired, failure, .. } = forks;
+        let fired = fired.into_iter().chain(has_jumped.then_some("time-jump"));
+        fired.for_each(|word| self.count_fired(word));
+        seen.iter().for_each(|seen| self.tell_bucket(seen));
+        failure.into_iter().for_each(|what| self.object(Verdict::Correctness, "restore", what));
     }
 
     fn tell_bucket(&mut self, seen: &BucketObservation) {

@@ -4,8 +4,13 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_core::backup::{Bodies, Bucket, BucketRead, Fault, Name, Object, Timeline};
+use quorate_core::backup::{
+    Bodies, Bucket, BucketRead, Fault, Folder, HeartbeatName, Listed, Name, Object, Timeline,
+};
 use quorate_core::time::Duration;
+
+use super::restores::Cluster;
+use super::times::Stretch;
 
 /// An event of the bucket.
 #[derive(Clone, Debug)]
@@ -27,7 +32,8 @@ pub enum BucketObservation {
         /// The last entry that they have applied.
         applied: u64,
     },
-    /// After the run, an old store of one member has become the cluster, and has written a backup.
+    /// After the run, an old store of one member has become the cluster, and has written a backup,
+    /// as an earlier release does: without a new timeline.
     Recovered {
         /// The bucket.
         objects: Objects,
@@ -36,11 +42,59 @@ pub enum BucketObservation {
         /// The time of day of that entry.
         time_ms: u64,
     },
+    /// Follows [`Final`](Self::Final), with what the leaders' clocks have shown.
+    #[doc(hidden)]
+    #[non_exhaustive]
+    Times {
+        /// The bucket.
+        objects: Objects,
+        /// The ID of the cluster's timeline.
+        timeline: u64,
+        /// The times of all leaders.
+        stretches: Vec<Stretch>,
+        /// Whether the bucket has lost or damaged an object.
+        is_harmed: bool,
+    },
+    /// The bucket is about to get more space. Its leader has had time to free some.
+    #[non_exhaustive]
+    Full {
+        /// The bucket.
+        objects: Objects,
+        /// The ID of the leader's timeline.
+        timeline: u64,
+        /// What is older than this time of day has expired by both clocks.
+        cutoff_ms: u64,
+    },
+    /// After the run, more clusters have begun with the data of others.
+    #[doc(hidden)]
+    #[non_exhaustive]
+    Forked {
+        /// The bucket.
+        objects: Objects,
+        /// The cluster of the run, and the others as they began.
+        clusters: Vec<Cluster>,
+    },
 }
 
-/// Objects with their bodies, which copies share. A body is `None` if it is damaged.
+/// Objects and heartbeats with their bodies, which copies share.
 #[derive(Clone, Debug, Default)]
-pub struct Objects(RefCell<BTreeMap<Name, (Object, Option<Bytes>)>>);
+pub struct Objects(RefCell<Stored>);
+
+#[derive(Clone, Debug, Default)]
+struct Stored {
+    /// A body is `None` if it is damaged.
+    objects: BTreeMap<Name, (Object, Option<Bytes>)>,
+    /// With the times when they were stored.
+    heartbeats: BTreeMap<HeartbeatName, (u64, Bytes)>,
+    /// Nothing is taken while the objects have this size.
+    quota: Option<u64>,
+}
+
+impl Stored {
+    fn bytes(&self) -> u64 {
+        self.objects.values().map(|(object, _)| object.bytes).sum()
+    }
+}
 
 impl Objects {
     /// Reads them without faults.
@@ -49,22 +103,34 @@ impl Objects {
         Access { objects: self, now_ms: 0, answer: Answer::Honest }
     }
 
-    /// Damages the newest object, as a loss of power may.
-    pub(super) fn damage_last(&self) {
-        if let Some(mut last) = self.0.borrow_mut().last_entry() {
-            last.get_mut().1 = None;
-        }
+    /// Damages the object at a place among those that fit, counted from the newest. Returns false
+    /// if there is none.
+    pub(super) fn damage(&self, place: usize, fits: impl Fn(&Name) -> bool) -> bool {
+        let objects = &mut self.0.borrow_mut().objects;
+        let found = objects.iter_mut().filter(|(name, _)| fits(name)).nth_back(place);
+        found.is_some_and(|(_, (_, body))| body.take().is_some())
     }
 
     /// Removes the object at a place, counted from the newest. Returns false if there is none.
     pub(super) fn lose(&self, place: usize) -> bool {
-        let mut objects = self.0.borrow_mut();
+        let objects = &mut self.0.borrow_mut().objects;
         let name = objects.keys().nth_back(place).copied();
         name.is_some_and(|name| objects.remove(&name).is_some())
     }
 
+    /// Limits the size to the present one, or ends the limit.
+    pub(super) fn set_quota(&self, has_quota: bool) {
+        let mut stored = self.0.borrow_mut();
+        stored.quota = has_quota.then(|| stored.quota.unwrap_or_else(|| stored.bytes()));
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        let stored = self.0.borrow();
+        stored.quota.is_some_and(|quota| stored.bytes() >= quota)
+    }
+
     pub(super) fn len(&self) -> usize {
-        self.0.borrow().len()
+        self.0.borrow().objects.len()
     }
 }
 
@@ -89,9 +155,16 @@ pub(super) struct Access<'a> {
 impl Access<'_> {
     fn begin(&self) -> Result<(), Fault> {
         match self.answer {
-            Answer::Failure => Err(Fault::Unavailable("it is away or full".into())),
+            Answer::Failure => Err(Fault::Unavailable("it is away".into())),
             Answer::Honest | Answer::Lost => Ok(()),
         }
+    }
+
+    fn begin_write(&self) -> Result<(), Fault> {
+        if self.objects.is_full() {
+            return Err(Fault::Unavailable("it is full".into()));
+        }
+        self.begin()
     }
 
     fn end(&self) -> Result<(), Fault> {
@@ -106,7 +179,8 @@ impl BucketRead for Access<'_> {
     fn get(&self, names: Vec<Name>) -> Bodies {
         let get = |name: Name| {
             self.begin()?;
-            let body = self.objects.0.borrow().get(&name).and_then(|(_, body)| body.clone());
+            let body =
+                self.objects.0.borrow().objects.get(&name).and_then(|(_, body)| body.clone());
             body.ok_or_else(|| Fault::Damaged(name, "it is missing or cut off".into()))
         };
         Box::new(names.into_iter().map(get).collect::<Vec<_>>().into_iter())
@@ -116,25 +190,54 @@ impl BucketRead for Access<'_> {
 impl Bucket for Access<'_> {
     fn list(&self, timeline: Option<Timeline>) -> Result<Vec<Object>, Fault> {
         self.begin()?;
-        let objects = self.objects.0.borrow();
+        let objects = &self.objects.0.borrow().objects;
         let all = objects.values().rev().map(|(object, _)| *object);
         Ok(all.filter(|it| timeline.is_none_or(|wanted| it.name.timeline == wanted)).collect())
     }
 
     fn put(&self, name: &Name, body: &[u8]) -> Result<u64, Fault> {
-        self.begin()?;
+        self.begin_write()?;
         // A real bucket has only the text of a name.
         let name = &Name::parse(&name.to_string()).expect("a name can be read");
         let object = Object { name: *name, bytes: body.len() as u64, stored_ms: self.now_ms };
-        self.objects.0.borrow_mut().insert(*name, (object, Some(Bytes::copy_from_slice(body))));
+        let body = Some(Bytes::copy_from_slice(body));
+        self.objects.0.borrow_mut().objects.insert(*name, (object, body));
         self.end().map(|()| object.bytes)
     }
 
     fn delete(&self, names: &[Name]) -> Result<(), Fault> {
         self.begin()?;
         for name in names.iter().step_by(if self.answer == Answer::Lost { 2 } else { 1 }) {
-            self.objects.0.borrow_mut().remove(name);
+            self.objects.0.borrow_mut().objects.remove(name);
         }
+        self.end()
+    }
+
+    fn visit(&self, folder: Folder, visit: &mut dyn FnMut(Listed<'_>)) -> Result<(), Fault> {
+        self.begin()?;
+        let Stored { objects, heartbeats, .. } = &*self.objects.0.borrow();
+        let objects = objects.values().map(|(object, _)| Listed::Object(*object));
+        let heartbeats = heartbeats.iter().map(|(name, (ms, _))| Listed::Heartbeat(*name, *ms));
+        heartbeats.chain(objects).rev().filter(|it| folder.has(it)).for_each(visit);
+        Ok(())
+    }
+
+    fn get_heartbeat(&self, name: &HeartbeatName) -> Result<Option<Bytes>, Fault> {
+        self.begin()?;
+        Ok(self.objects.0.borrow().heartbeats.get(name).map(|(_, body)| body.clone()))
+    }
+
+    fn put_heartbeat(&self, name: &HeartbeatName, body: &[u8]) -> Result<(), Fault> {
+        self.begin_write()?;
+        let name = HeartbeatName::parse(&name.to_string()).expect("a name can be read");
+        let stored = (self.now_ms, Bytes::copy_from_slice(body));
+        self.objects.0.borrow_mut().heartbeats.insert(name, stored);
+        self.end()
+    }
+
+    fn delete_heartbeats(&self, names: &[HeartbeatName]) -> Result<(), Fault> {
+        self.begin()?;
+        self.objects.0.borrow_mut().heartbeats.retain(|name, _| !names.contains(name));
         self.end()
     }
 }

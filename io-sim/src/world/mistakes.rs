@@ -10,7 +10,7 @@ use std::sync::Arc;
 use quorate_core::config::Peer;
 use quorate_core::ids::{ClusterId, LogIndex, MemberId, Term};
 use quorate_core::membership::MemberRecord;
-use quorate_core::schema::{OWN_META, encode_metadata, history_id};
+use quorate_core::schema::{OWN_META, encode_metadata, history_id, origin};
 use quorate_core::storage::{
     HardState, LogContents, SnapshotMetadata, StateRead as _, Table, Write,
 };
@@ -42,6 +42,26 @@ pub(super) struct OldCopy {
     members: Vec<pb::Member>,
     /// The member's term when it was stopped; `None` while it still runs.
     stopped_in: Option<Term>,
+}
+
+/// Replaces the members and the position of a store, as a restore does.
+pub(super) fn give_to_new_cluster(store: &mut Content, peers: Vec<Peer>) -> SnapshotMetadata {
+    let voters = peers.iter().map(|peer| peer.id.get()).collect();
+    let metadata = SnapshotMetadata {
+        index: LogIndex(peers.len() as u64),
+        term: Term(1),
+        conf_state: ConfState { voters, ..ConfState::default() },
+    };
+    let own = OWN_META.into_iter().chain([history_id::NAME, origin::NAME]);
+    let own = own.map(|name| Write { table: Table::Meta, key: name.into(), value: None });
+    let members = [Table::Members, Table::MembersRemoved].map(|table| store.rows_of(table));
+    let members = members.into_iter().flatten().map(|row| Write { value: None, ..row });
+    let record = |Peer { id, name, peer_urls }| {
+        MemberRecord { id: id.get(), name, peer_urls, ..MemberRecord::default() }.row()
+    };
+    let new = peers.into_iter().map(record).chain(encode_metadata(&metadata));
+    store.apply(&own.chain(members).chain(new).collect::<Vec<_>>());
+    metadata
 }
 
 impl<B: Build, O: Observer> World<B, O> {
@@ -84,21 +104,7 @@ impl<B: Build, O: Observer> World<B, O> {
     /// Gives a member that has an empty disk these rows, as `utl snapshot restore` does.
     pub(super) fn restore(&mut self, node: usize, mut store: Content) {
         let peers = new_config(&self.plan, 0).bootstrap;
-        let voters = peers.iter().map(|peer| peer.id.get()).collect();
-        let metadata = SnapshotMetadata {
-            index: LogIndex(peers.len() as u64),
-            term: Term(1),
-            conf_state: ConfState { voters, ..ConfState::default() },
-        };
-        let own = OWN_META.into_iter().chain([history_id::NAME]);
-        let own = own.map(|name| Write { table: Table::Meta, key: name.into(), value: None });
-        let members = [Table::Members, Table::MembersRemoved].map(|table| store.rows_of(table));
-        let members = members.into_iter().flatten().map(|row| Write { value: None, ..row });
-        let record = |Peer { id, name, peer_urls }| {
-            MemberRecord { id: id.get(), name, peer_urls, ..MemberRecord::default() }.row()
-        };
-        let new = peers.into_iter().map(record).chain(encode_metadata(&metadata));
-        store.apply(&own.chain(members).chain(new).collect::<Vec<_>>());
+        let metadata = give_to_new_cluster(&mut store, peers);
         let hard_state = HardState { term: Term(1), vote: 1, commit: metadata.index };
         let log = LogContents { metadata, hard_state, entries: Vec::new() };
         self.nodes[node].restored_at = Some(store.revision());

@@ -42,6 +42,7 @@ pub mod disk;
 pub mod driver;
 mod event;
 mod faults;
+mod forks;
 mod last_requests;
 pub(crate) mod liveness_checks;
 mod liveness_phase;
@@ -65,15 +66,19 @@ pub mod queue;
 mod recorded;
 #[doc(hidden)]
 pub mod recording;
-mod recovery;
 mod releases;
+#[doc(hidden)]
+pub mod restores;
 #[doc(hidden)]
 pub mod rng;
 pub mod run;
 pub mod shell_observation;
+mod single;
 mod start;
 #[doc(hidden)]
 pub mod table;
+#[doc(hidden)]
+pub mod times;
 pub mod toy;
 pub mod trace;
 mod upkeep;

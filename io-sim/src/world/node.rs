@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use quorate_core::backup::Change;
+use quorate_core::backup::{Change, Leadership};
 use quorate_core::config::Peer;
 use quorate_core::error::StorageFault;
 use quorate_core::history::ReadError;
@@ -83,9 +83,15 @@ pub trait Build {
         state.handle(now, input);
     }
 
-    /// The timeline whose backup the state's member writes; never one for a state without backups.
+    /// The timeline of [`leadership`](Self::leadership).
     #[doc(hidden)]
-    fn leads_timeline(&self, _state: &Self::State) -> Option<u64> {
+    fn leads_timeline(&self, state: &Self::State) -> Option<u64> {
+        self.leadership(state).map(|it| it.timeline)
+    }
+
+    /// The state's right to write the backup; never one for a state without backups.
+    #[doc(hidden)]
+    fn leadership(&self, _state: &Self::State) -> Option<Leadership> {
         None
     }
 

@@ -23,6 +23,7 @@ use super::observe::{CallId, Observation, Observer, Outcome, Sent, Stop, Verdict
 use super::queue::Class;
 use super::releases::date_report;
 use super::shell_observation::ShellObservation;
+use super::single::OWN_TOKEN;
 
 impl<B: Build, O: Observer> World<B, O> {
     pub(super) fn execute_replica(&mut self, node: usize, output: ReplicaOutput) {
@@ -179,6 +180,9 @@ impl<B: Build, O: Observer> World<B, O> {
     pub(super) fn execute_state(&mut self, node: usize, output: StateOutput) {
         let member = self.nodes[node].id();
         match output {
+            StateOutput::Respond { token: OWN_TOKEN, .. } => {
+                self.nodes[node].proposals.forget(CallId(OWN_TOKEN.get()));
+            }
             StateOutput::Respond { token, result } => {
                 self.respond(node, CallId(token.get()), result)
             }

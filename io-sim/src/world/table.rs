@@ -25,7 +25,7 @@ type Row = Arc<(Bytes, Bytes)>;
 type Chunk = Arc<Vec<Row>>;
 
 /// All tables. A snapshot is a clone.
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Content {
     tables: [Arc<Vec<Chunk>>; Table::ALL.len()],
     bytes: u64,

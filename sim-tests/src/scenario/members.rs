@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::oracle::Oracles;
 use crate::oracle::liveness::Pace;
-use quorate_core::backup::Change;
+use quorate_core::backup::{Change, Leadership};
 use quorate_core::config::AutoCompaction;
 use quorate_core::error::StorageFault;
 use quorate_core::history::ReadError;
@@ -64,8 +64,8 @@ impl Build for Members {
         state.handle_showing(now, input, time_ms, changes);
     }
 
-    fn leads_timeline(&self, state: &State) -> Option<u64> {
-        state.leads_timeline()
+    fn leadership(&self, state: &State) -> Option<Leadership> {
+        state.leadership()
     }
 
     fn stand_first(&self, replica: &mut Replica) {

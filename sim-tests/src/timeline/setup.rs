@@ -44,6 +44,16 @@ fn phrase(setup: &Setup) -> String {
             format!("the bucket is away at {} s for {} s", seconds(from), seconds(rest))
         }
         Setup::BucketLoss { at } => format!("the bucket loses an object at {} s", seconds(at)),
+        Setup::BucketDamage { at, .. } => {
+            format!("the bucket damages an object at {} s", seconds(at))
+        }
+        Setup::BucketQuota { from } => format!("the bucket is full at {} s", seconds(from)),
+        Setup::TimeJump { node, at, .. } => {
+            format!("the time of machine {} jumps at {} s", node.saturating_add(1), seconds(at))
+        }
+        Setup::Fork { way: 0, .. } => "afterwards, one member goes on alone".into(),
+        Setup::Fork { way: 1, .. } => "afterwards, a copy of a member starts".into(),
+        Setup::Fork { .. } => "afterwards, the backup is restored".into(),
         Setup::TimeOfDay { node, error_ms, behind } => {
             let way = if behind == 1 { "behind" } else { "ahead" };
             format!("machine {} is {error_ms} ms {way}", node.saturating_add(1))

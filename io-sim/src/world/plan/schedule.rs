@@ -121,6 +121,40 @@ worded_enum! {
             /// Longest duration.
             rest,
         }
+        /// The bucket damages one of its objects.
+        BucketDamage "bucket-damage" {
+            /// The earliest time.
+            at,
+            /// 1: a part of a base.
+            is_part,
+        }
+        /// The bucket takes no more than it has, until half a minute after the last fault.
+        BucketQuota "bucket-quota" {
+            /// The beginning.
+            from,
+        }
+        /// A machine's time of day jumps.
+        TimeJump "time-jump" {
+            /// The machine.
+            node,
+            /// The time.
+            at,
+            /// The distance, in seconds.
+            seconds,
+            /// 1: it is set back.
+            is_back,
+        }
+        /// After the run, one more cluster begins with the data of the last one.
+        Fork "fork" {
+            /// 0: with `--force-new-cluster`, 1: as a plain copy of its directory, 2: by a restore.
+            way,
+            /// The number of the last one's states that it lacks.
+            behind,
+            /// 1: the last one goes on beside it, and stays the one that later forks begin with.
+            is_beside,
+            /// 1: it writes a backup to the same bucket.
+            has_backup,
+        }
     }
 }
 
@@ -181,6 +215,7 @@ impl Schedule {
         }
         schedule.setup.extend(aim::draw(&mut rng));
         schedule.add_rarities(&mut rng);
+        backups::add_rarities(&schedule.plan, &mut schedule.setup);
         schedule
     }
 

@@ -1,4 +1,8 @@
-//! The machine's timing and bounds. The simulator checks what it writes.
+//! The machine's timing and bounds. The modules check what it writes to a bucket in memory.
+
+mod choice;
+mod cluster;
+mod upkeep;
 
 use alloc::vec::Vec;
 

@@ -1,31 +1,35 @@
-//! Checks the cluster's backup.
+//! Checks the cluster's backup, by the functions that commands use.
 //!
-//! - `restore`: a restore at a revision or time that the bucket covers equals the model: keys,
-//!   history, leases and users. At the end of a run, the newest one has all entries, also
-//!   after a recovery from one member.
+//! - `restore`: a restore of a revision that the bucket covers equals the model: keys, history,
+//!   leases and users. At the end of a run, the newest one has all entries, whatever was damaged.
+//!   [`times`] checks the state that a time means, and [`forks`] the choice among clusters.
 //! - `retention`: no deletion takes a state away that the cluster has had within the retention
-//!   time, by the simulator's clock.
+//!   time, by the simulator's clock. A full bucket keeps no base that has expired.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod forks;
+mod times;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::backup::{
-    Bucket as _, BucketRead as _, Catalog, History, Point, Span, Target, raised_revision,
+    Base, BucketRead as _, Catalog, Contents, History, Inventory, Point, Span, Target, Timeline,
+    Wanted, raised_revision,
 };
 use quorate_core::mvcc::Mvcc;
 use quorate_core::rng::sample;
-use quorate_core::storage::{Rows, Table};
 use quorate_core::time::Time;
 use quorate_io_sim::world::bucket::{BucketObservation, Objects};
 use quorate_io_sim::world::observe::{Observation, Observer, Violation};
+use quorate_io_sim::world::restores::{Restored, restore};
 
 use super::wrong;
 use crate::history::Recorder;
 use crate::model::{Model, Settings};
 
 /// Restores in a run, besides the newest state: from the final bucket, and from earlier ones.
-const FINAL_SAMPLES: u64 = 4;
+const FINAL_SAMPLES: u64 = 3;
 const EARLIER_BUCKETS_MAX: usize = 3;
 
 /// The oracles `restore` and `retention`.
@@ -37,11 +41,11 @@ pub(super) struct Backup {
     earlier: Vec<Objects>,
 }
 
-/// The result of a restore.
-struct Restored {
-    point: Point,
-    history: History,
-    rows: Rows,
+/// A timeline, with the spans that remain without its damaged objects.
+struct Loaded {
+    timeline: Timeline,
+    contents: Contents,
+    catalog: Catalog,
 }
 
 impl Observer for Backup {
@@ -80,36 +84,70 @@ impl Backup {
             BucketObservation::Recovered { objects, applied, time_ms } => {
                 check_recovered(objects, *applied, *time_ms).map_err(|what| wrong("restore", what))
             }
+            BucketObservation::Times { objects, timeline, stretches, is_harmed, .. } => {
+                times::check(objects, *timeline, stretches, *is_harmed)
+                    .and_then(|restored| compare_all(restored, truth, settings))
+                    .map_err(|what| wrong("restore", what))
+            }
+            BucketObservation::Full { objects, timeline, cutoff_ms, .. } => {
+                check_freed(objects, *timeline, *cutoff_ms).map_err(|what| wrong("retention", what))
+            }
+            BucketObservation::Forked { objects, clusters, .. } => {
+                forks::check(objects, clusters).map_err(|what| wrong("restore", what))
+            }
             _ => Ok(()),
         }
     }
 
     fn restore_samples(&self, last: &Objects, applied: u64) -> Result<Vec<Restored>, String> {
-        let is_complete = |it: &&Catalog| it.spans.last().is_some_and(|it| end(it) >= applied);
-        let timelines = catalogs(last)?;
+        let is_complete =
+            |it: &&Loaded| it.catalog.spans.last().is_some_and(|it| end(it) >= applied);
+        let timelines = load(last)?;
         let complete = timelines.iter().find(is_complete);
         let complete = complete.ok_or(format!("the newest state lacks entry {applied}"))?;
-        let mut restored = vec![restore(last, complete, Target::Newest, History::Kept)?];
+        let mut restored = vec![complete.restore(last, Wanted::Newest, History::Kept)?];
+        if restored[0].point.position.index < applied {
+            return Err(format!("the newest state is {:?}, not {applied}", restored[0].point));
+        }
         let earlier = self.earlier.iter().map(|objects| (objects, 1));
         for (objects, count) in earlier.chain([(last, FINAL_SAMPLES)]) {
-            let timelines = catalogs(objects)?;
-            let spans = timelines.iter().flat_map(|it| it.spans.iter().map(move |span| (it, span)));
-            let spans: Vec<_> = spans.collect();
+            let timelines = load(objects)?;
+            let spans = |it| Loaded::spans(it).map(move |span| (it, span));
+            let spans: Vec<_> = timelines.iter().flat_map(spans).collect();
             for _ in (0..count).filter(|_| !spans.is_empty()) {
                 let draw = |purpose| sample(applied, purpose, 0, restored.len() as u64);
-                let (catalog, span) = spans[draw(0) as usize % spans.len()];
+                let (loaded, span) = spans[draw(0) as usize % spans.len()];
                 let (first, last) = (span.first().revision, span.last().revision);
                 let revision = first + (draw(1) % (last.abs_diff(first) + 1)).cast_signed();
-                let (from, until) = (span.first().time_ms, span.last().time_ms);
-                let target = match until.checked_sub(from).filter(|_| draw(3) % 2 == 0) {
-                    Some(length) => Target::Time(from + draw(1) % (length + 1)),
-                    None => Target::Revision(revision),
-                };
                 let history = if draw(2) % 3 == 0 { History::Compacted } else { History::Kept };
-                restored.push(restore(objects, catalog, target, history)?);
+                restored.push(loaded.restore(objects, Wanted::Revision(revision), history)?);
             }
         }
         Ok(restored)
+    }
+}
+
+impl Loaded {
+    fn spans(&self) -> impl Iterator<Item = &Span> {
+        self.catalog.spans.iter()
+    }
+
+    /// Restores a state that must be there.
+    fn restore(
+        &self,
+        from: &Objects,
+        wanted: Wanted,
+        history: History,
+    ) -> Result<Restored, String> {
+        let restored = restore(&from.reader(), &self.contents, wanted, history);
+        let restored =
+            restored.map_err(|why| format!("the restore of {wanted:?} fails: {why:?}"))?;
+        match wanted {
+            Wanted::Revision(revision) if revision != restored.point.revision => {
+                Err(format!("the restore of {wanted:?} has revision {}", restored.point.revision))
+            }
+            _ => Ok(restored),
+        }
     }
 }
 
@@ -117,30 +155,53 @@ fn end(span: &Span) -> u64 {
     span.last().position.index
 }
 
-/// Loads a catalog for each timeline: older releases may not know how the cluster began.
-fn catalogs(objects: &Objects) -> Result<Vec<Catalog>, String> {
+/// Loads each timeline: older releases may not know how the cluster began.
+fn load(objects: &Objects) -> Result<Vec<Loaded>, String> {
     let bucket = objects.reader();
-    let all = bucket.list(None).map_err(|fault| fault.to_string())?;
-    let timelines: BTreeSet<_> = all.iter().map(|it| it.name.timeline).collect();
-    let load = |timeline| Catalog::load(&bucket, bucket.list(Some(timeline))?);
-    timelines.into_iter().map(load).collect::<Result<_, _>>().map_err(|fault| fault.to_string())
+    let load = |(timeline, contents): (Timeline, Contents)| {
+        let damage = contents.objects.iter().filter_map(|it| bucket.get_one(&it.name).err());
+        let damage: Vec<_> = damage.collect();
+        let catalog = Catalog::load_without(&bucket, contents.objects.clone(), &damage)?;
+        Ok(Loaded { timeline, contents, catalog })
+    };
+    let all = Inventory::load(&bucket).and_then(|it| it.timelines.into_iter().map(load).collect());
+    all.map_err(|fault| fault.to_string())
 }
 
 /// Checks that the newest state is that of the recovered member, not that of the history it left.
 fn check_recovered(objects: &Objects, applied: u64, time_ms: u64) -> Result<(), String> {
-    let newest = |catalog| restore(objects, catalog, Target::Newest, History::Kept);
-    let catalogs = catalogs(objects)?;
-    let points: Vec<_> = catalogs.iter().map(|it| newest(it).map(|it| it.point)).collect();
+    let bucket = objects.reader();
+    let newest =
+        |it: &Loaded| it.catalog.route(Target::Newest)?.changes(&bucket, &mut |_, _| {}).ok();
+    let points: Vec<_> = load(objects)?.iter().map(newest).collect();
     if points.iter().flatten().any(|it| (it.position.index, it.time_ms) == (applied, time_ms)) {
         return Ok(());
     }
     Err(format!("a member has recovered at entry {applied}, but the newest states are {points:?}"))
 }
 
+/// Checks that no span has a base that the next one has replaced since before the cutoff.
+fn check_freed(objects: &Objects, timeline: u64, cutoff_ms: u64) -> Result<(), String> {
+    let is_old = |base: &Base| {
+        base.parts.iter().all(|it| it.stored_ms.max(it.name.last.time_ms) < cutoff_ms)
+    };
+    let timelines = load(objects)?;
+    let oldest = timelines.iter().find(|it| it.timeline.id == timeline);
+    let first_index = |span: &&Span| span.first().position.index;
+    match oldest.and_then(|it| it.spans().min_by_key(first_index)).map(|span| &span.bases[..]) {
+        Some([first, next, ..])
+            if is_old(first) && is_old(next) && first.point.position < next.point.position =>
+        {
+            Err(format!("the full bucket keeps the expired base {}", first.parts[0].name))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Checks that the entries from `promised` on that could be restored still can be.
 fn check_kept(before: &Objects, after: &Objects, promised: u64) -> Result<(), String> {
     let ranges = |objects| -> Result<Vec<(u64, u64)>, String> {
-        let spans = catalogs(objects)?.into_iter().flat_map(|catalog| catalog.spans);
+        let spans = load(objects)?.into_iter().flat_map(|it| it.catalog.spans);
         Ok(spans.map(|span| (span.first().position.index, end(&span))).collect())
     };
     let kept = ranges(after)?;
@@ -153,37 +214,6 @@ fn check_kept(before: &Objects, after: &Objects, promised: u64) -> Result<(), St
         }
     }
     Ok(())
-}
-
-fn restore(
-    objects: &Objects,
-    catalog: &Catalog,
-    target: Target,
-    history: History,
-) -> Result<Restored, String> {
-    let bucket = objects.reader();
-    let failed = |fault| format!("the restore of {target:?} fails: {fault}");
-    let route = catalog.route(target).ok_or(format!("{target:?} cannot be restored"))?;
-    let restore = route.restore(&bucket, history).map_err(failed)?;
-    let (mut rows, mut last) = (restore.rows.clone(), Bytes::new());
-    for (source, bytes) in bucket.get(restore.sources()).enumerate() {
-        for (key, value) in bytes.and_then(|it| restore.records(source, it)).map_err(failed)? {
-            if std::mem::replace(&mut last, key.clone()) >= key {
-                return Err(format!("the restore of {target:?} has records out of order"));
-            }
-            rows.0.insert((Table::Key, key), value);
-        }
-    }
-    let point = restore.point;
-    match target {
-        Target::Revision(revision) if revision != point.revision => {
-            Err(format!("the restore of {target:?} has revision {}", point.revision))
-        }
-        Target::Time(time_ms) if time_ms < point.time_ms => {
-            Err(format!("the restore of {target:?} has a state of time {}", point.time_ms))
-        }
-        _ => Ok(Restored { point, history, rows }),
-    }
 }
 
 fn compare_all(mut all: Vec<Restored>, truth: &Recorder, settings: Settings) -> Result<(), String> {
@@ -212,7 +242,7 @@ fn compare_all(mut all: Vec<Restored>, truth: &Recorder, settings: Settings) -> 
 
 /// Names the first thing in which a restored state differs from the model.
 fn difference(restored: Restored, model: &Model) -> Option<&'static str> {
-    let Restored { point, history, rows } = restored;
+    let Restored { point, history, rows, .. } = restored;
     let Ok(found) = Model::load(model.settings(), &rows) else { return Some("rows") };
     let all = Bytes::from_static(&[0]);
     let leases = |it: &Model| it.lease_ids().map(|id| (id, it.granted(id))).collect::<Vec<_>>();
@@ -233,14 +263,14 @@ fn difference(restored: Restored, model: &Model) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::backup::{Kind, Name, Position, Timeline};
+    use quorate_core::backup::{Bucket as _, Kind, Name, Position};
     use quorate_proto::etcdserverpb::LeaseGrantRequest;
 
     use super::*;
     use crate::history::Call;
 
     /// Empty bases at these entries.
-    fn bases(indexes: &[u64]) -> Objects {
+    pub(super) fn bases(indexes: &[u64]) -> Objects {
         let objects = Objects::default();
         for &index in indexes {
             let last = Point { position: Position { index, digest: 0 }, revision: 1, time_ms: 0 };
@@ -256,6 +286,16 @@ mod tests {
         assert_eq!(check_kept(&bases(&[3, 7]), &bases(&[7]), 4), Ok(()));
         let what = "entries 3 to 3 must stay restorable, but only [(7, 7)] are left";
         assert_eq!(check_kept(&bases(&[3, 7]), &bases(&[7]), 3), Err(what.into()));
+    }
+
+    #[test]
+    fn expired_base_in_a_full_bucket_is_found() {
+        let objects = bases(&[3, 4]);
+        let last = Point { position: Position { index: 4, digest: 0 }, revision: 1, time_ms: 0 };
+        let kind = Kind::Segment { after: Position { index: 3, digest: 0 } };
+        objects.reader().put(&Name { timeline: Timeline::default(), last, kind }, &[]).unwrap();
+        assert_eq!(check_freed(&objects, 0, 0), Ok(()));
+        assert!(check_freed(&objects, 0, 1).unwrap_err().contains("/000000000003-"));
     }
 
     #[test]

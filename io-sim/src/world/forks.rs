@@ -1,0 +1,192 @@
+//! After the run, its history forks: by recoveries, copies and restores, which share its bucket.
+//!
+//! ```text
+//!   the run ----|-------|                      each fork begins with the data of the last cluster
+//!                  '------ recovery ------|    that did not begin beside another one
+//!                             |       '------ restore ----->
+//!                             '------ a copy beside it ---->
+//! ```
+//!
+//! Writes are lost that way, so it happens outside the run, whose oracles would object.
+
+use bytes::Bytes;
+use quorate_core::backup::{Backup, History, Inventory, Settings, Timeline, Wanted};
+use quorate_core::config::Peer;
+use quorate_core::rng::sample;
+use quorate_core::schema::{RevisionKey, RowKey, meta};
+use quorate_core::storage::{Table, Write};
+use quorate_core::time::Duration;
+
+use super::bucket::{BucketObservation, Objects};
+use super::mistakes::give_to_new_cluster;
+use super::node::Build;
+use super::plan::Setup;
+use super::restores::{Cluster, restore};
+use super::single::{Directory, Single};
+use super::table::Content;
+
+const TICK_MS: u64 = 500;
+/// Clusters write so often after each fork, two seconds apart. Then they are idle until each has
+/// searched for other writers, and has vouched for its last state.
+const WRITES: u64 = 3;
+const IDLE_MS: u64 = 16_000;
+/// The time from the end of a cluster to its replacement.
+const OUTAGE_MS: u64 = 10_000;
+
+/// The clusters after the run.
+pub(super) struct Forks<'a, B: Build> {
+    build: &'a B,
+    settings: Settings,
+    objects: Objects,
+    now_ms: u64,
+    /// Each with its member, which stays when it has stopped.
+    clusters: Vec<(Cluster, Single<'a, B>)>,
+    /// The words of the forks that were made.
+    pub(super) fired: Vec<&'static str>,
+    /// Why a fork that must succeed has failed.
+    pub(super) failure: Option<String>,
+}
+
+impl<'a, B: Build> Forks<'a, B> {
+    pub(super) fn new(build: &'a B, settings: Settings, objects: Objects, now_ms: u64) -> Self {
+        // Nothing expires, so each state of these clusters must stay.
+        let settings = Settings { retention: Duration::from_secs(86_400), ..settings };
+        let (clusters, fired) = (Vec::new(), Vec::new());
+        Self { build, settings, objects, now_ms, clusters, fired, failure: None }
+    }
+
+    fn open(&self, directory: Directory, has_backup: bool) -> Option<Single<'a, B>> {
+        let settings = Settings { seed: sample(self.now_ms, 0, 0, 0), ..self.settings };
+        Single::open(self.build, directory, has_backup.then(|| Backup::new(settings)), self.now_ms)
+    }
+
+    /// Recovers from an old directory as an earlier release does, in a copy of the bucket.
+    pub(super) fn recover_as_released(
+        &mut self,
+        directory: Directory,
+        timeline: u64,
+    ) -> Option<BucketObservation> {
+        let (mut single, objects) = (self.open(directory, true)?, self.objects.clone());
+        single.released_timeline = Some(timeline);
+        let before = single.last;
+        // Without other members to remove, it has no entries that its old history lacks.
+        single.recover(0).filter(|()| single.last != before)?;
+        single.lead();
+        (0..4).for_each(|_| single.pass(&objects, TICK_MS));
+        self.fired.push("recovered-from-one");
+        let (applied, time_ms) = (single.last.0.get(), self.now_ms);
+        Some(BucketObservation::Recovered { objects, applied, time_ms })
+    }
+
+    /// Restarts the run's last leader, which has applied this entry, and makes the setup's forks.
+    pub(super) fn run(
+        &mut self,
+        directory: Directory,
+        applied: u64,
+        setup: &[Setup],
+    ) -> Option<BucketObservation> {
+        setup.iter().find(|it| matches!(it, Setup::Fork { .. }))?;
+        let first = self.open(directory, true).filter(|it| it.last.0.get() >= applied)?;
+        self.begin(Cluster { has_backup: true, ..Cluster::default() }, first);
+        let mut last = 0;
+        for setup in setup {
+            let Setup::Fork { way, behind, is_beside, has_backup } = *setup else { continue };
+            if is_beside != 1 {
+                self.clusters[last].0.stopped_ms = Some(self.now_ms);
+                self.pass(OUTAGE_MS);
+            }
+            if let Err(what) = self.fork(last, way, behind as usize, has_backup == 1) {
+                self.failure = Some(what);
+                return None;
+            }
+            last = if is_beside == 1 { last } else { self.clusters.len() - 1 };
+        }
+        let clusters = self.clusters.drain(..).map(|(cluster, _)| cluster).collect();
+        Some(BucketObservation::Forked { objects: self.objects.clone(), clusters })
+    }
+
+    fn fork(&mut self, of: usize, way: u64, behind: usize, has_backup: bool) -> Result<(), String> {
+        let (is_copy, is_restored) = (way == 1, way > 1);
+        // A restore takes the last cluster that has written a backup.
+        let mut ancestors = std::iter::successors(Some(of), |it| self.clusters[*it].0.parent);
+        let of = ancestors.find(|it| !is_restored || self.clusters[*it].0.has_backup).unwrap_or(0);
+        let (parent, Single { directory, .. }) = &self.clusters[of];
+        // The first state has a revision of the cluster before.
+        let at = parent.states.len().saturating_sub(behind.saturating_add(1)).max(1);
+        let (_, revision, store) = parent.states[at].clone();
+        let mut directory = Directory { store, config: directory.config.clone() };
+        if is_restored {
+            let wanted = if behind == 0 { Wanted::Newest } else { Wanted::Revision(revision) };
+            match self.restore(&directory, parent.timeline, wanted) {
+                Ok(store) => directory.store = store,
+                // The operator takes the directory instead.
+                Err(_) if self.clusters.iter().any(|(it, _)| it.is_copy) => {
+                    return self.fork(of, 0, behind, has_backup);
+                }
+                Err(what) => return Err(format!("{wanted:?} of cluster {of} fails: {what}")),
+            }
+        }
+        let mut single = self.open(directory, has_backup).ok_or("a fork does not start")?;
+        if way == 0 {
+            single.recover(sample(self.now_ms, 1, 0, 0)).ok_or("a leader cannot be recovered")?;
+        }
+        self.fired.push(["fork-recovery", "fork-copy", "fork-restore"][way.min(2) as usize]);
+        let parent = Some(of);
+        self.begin(Cluster { parent, is_restored, is_copy, has_backup, ..<_>::default() }, single);
+        Ok(())
+    }
+
+    /// Does what `quorate backup restore --timeline` does, for the member of this directory.
+    fn restore(&self, old: &Directory, id: u64, wanted: Wanted) -> Result<Content, String> {
+        let (bucket, timeline) = (self.objects.reader(), Timeline { id, key: 0 });
+        let inventory = Inventory::load(&bucket).map_err(|fault| fault.to_string())?;
+        let contents = inventory.timelines.get(&timeline).ok_or("its timeline is missing")?;
+        let restored = restore(&bucket, contents, wanted, History::Compacted);
+        let restored = restored.map_err(|why| format!("{why:?}"))?;
+        let mut store = Content::copied(&restored.rows).map_err(|fault| fault.what)?;
+        let (id, name) = (old.config.member, old.config.name.clone());
+        give_to_new_cluster(
+            &mut store,
+            vec![Peer { id, name, peer_urls: vec!["http://a".into()] }],
+        );
+        let raised = inventory.raised_revision(self.now_ms, false);
+        let key = RowKey { at: RevisionKey::first_of(raised), is_tombstone: false }.encode();
+        store.apply(&[
+            Write { table: Table::Key, key, value: Some(Bytes::new()) },
+            meta::encode_revision(meta::SCHEDULED_COMPACT, raised),
+            inventory.origin_of_restore(timeline, restored.point, raised, self.now_ms).row(),
+        ]);
+        Ok(store)
+    }
+
+    /// Lets a new cluster lead, and all that run write.
+    fn begin(&mut self, cluster: Cluster, mut single: Single<'a, B>) {
+        single.lead();
+        self.clusters.push((cluster, single));
+        for round in 0..=WRITES {
+            for (number, (cluster, single)) in self.clusters.iter_mut().enumerate() {
+                if cluster.stopped_ms.is_some() {
+                    continue;
+                }
+                if round > 0 {
+                    single.put(format!("{number} at {}", self.now_ms));
+                }
+                let revision = single.view.as_ref().map_or(0, |view| view.kv.revision().get());
+                cluster.states.push((self.now_ms, revision, single.directory.store.clone()));
+            }
+            self.pass(2_000);
+        }
+        self.pass(IDLE_MS);
+    }
+
+    fn pass(&mut self, ms: u64) {
+        for _ in 0..ms / TICK_MS {
+            self.now_ms += TICK_MS;
+            for (cluster, single) in self.clusters.iter_mut().filter(|it| it.0.stopped_ms.is_none())
+            {
+                single.pass(&self.objects, TICK_MS);
+                cluster.timeline = single.view.as_ref().map_or(0, |view| view.timeline());
+            }
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! A command returns the state of the cluster that was meant, or refuses; and a restored cluster
+//! uses no revision again.
+//!
+//! A command that asks a running cluster means that one, or its parent for an earlier state. Any
+//! other must refuse once two clusters have written side by side. It must not refuse if each has
+//! succeeded the one before.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_core::backup::{History, Inventory, Wanted};
+use quorate_core::mvcc::Mvcc;
+use quorate_core::storage::StateRead;
+use quorate_core::txn::read_range;
+use quorate_io_sim::world::bucket::Objects;
+use quorate_io_sim::world::restores::{Cluster, restore};
+use quorate_io_sim::world::table::Content;
+use quorate_proto::etcdserverpb::RangeRequest;
+use quorate_proto::mvccpb::KeyValue;
+
+/// A command, and what it may do.
+struct Question<'a> {
+    /// The timeline of the cluster that it asks.
+    live: Option<u64>,
+    wanted: Wanted,
+    /// `None` if it must refuse.
+    meant: Option<&'a Content>,
+    may_refuse: bool,
+}
+
+pub(super) fn check(objects: &Objects, clusters: &[Cluster]) -> Result<(), String> {
+    check_revisions(clusters)?;
+    let bucket = objects.reader();
+    let inventory = Inventory::load(&bucket).map_err(|fault| fault.to_string())?;
+    let mut questions = questions_to_clusters(clusters);
+    questions.extend(questions_to_bucket(clusters, inventory.timelines.len()));
+    for Question { live, wanted, meant, may_refuse } in questions {
+        let chosen = live.map_or(inventory.choose(wanted), |it| inventory.choose_for(it, wanted));
+        let result = chosen.map_err(|why| format!("{why:?}")).and_then(|timeline| {
+            let restored = restore(&bucket, &inventory.timelines[&timeline], wanted, History::Kept);
+            restored.map_err(|why| format!("{why:?}"))
+        });
+        let what = match (result, meant) {
+            (Err(why), Some(_)) if !may_refuse => format!("is refused: {why}"),
+            (Err(_), _) => continue,
+            (Ok(found), None) => format!("must be refused, but gives {:?}", found.point),
+            (Ok(found), Some(meant)) if keys(found.rows.clone())? == keys(meant.clone())? => {
+                continue;
+            }
+            (Ok(_), Some(_)) => "gives the keys of another cluster or moment".into(),
+        };
+        return Err(format!("{wanted:?} for the cluster of timeline {live:x?} {what}"));
+    }
+    Ok(())
+}
+
+fn keys(store: impl StateRead + 'static) -> Result<Vec<KeyValue>, String> {
+    let all = Bytes::from_static(&[0]);
+    let request = RangeRequest { key: all.clone(), range_end: all, ..RangeRequest::default() };
+    let kv = Mvcc::open(Arc::new(store)).map_err(|fault| fault.what)?;
+    read_range(&kv.view(), &request).map(|it| it.kvs).map_err(|why| format!("{why:?}"))
+}
+
+fn check_revisions(clusters: &[Cluster]) -> Result<(), String> {
+    for (number, cluster) in clusters.iter().enumerate().filter(|(_, it)| it.is_restored) {
+        let (_, first, _) = cluster.states[0];
+        let earlier = clusters[..number].iter().flat_map(|it| &it.states);
+        if let Some(used) = earlier.map(|(_, revision, _)| *revision).find(|it| *it >= first) {
+            return Err(format!("a restore goes on from revision {first}, but {used} was used"));
+        }
+    }
+    Ok(())
+}
+
+/// A time and a revision of one state of a cluster, with that state.
+fn within(cluster: &Cluster, state: usize) -> [(Wanted, Option<&Content>); 2] {
+    let (since_ms, revision, store) = &cluster.states[state];
+    [Wanted::Time(since_ms + 1_000), Wanted::Revision(*revision)].map(|it| (it, Some(store)))
+}
+
+fn newest(cluster: &Cluster) -> Option<&Content> {
+    cluster.states.last().map(|(_, _, store)| store)
+}
+
+fn questions_to_clusters(clusters: &[Cluster]) -> Vec<Question<'_>> {
+    // A copy and its original write to one timeline until they notice each other.
+    let may_refuse = clusters.iter().any(|it| it.is_copy && it.has_backup);
+    let mut questions = Vec::new();
+    for cluster in clusters.iter().filter(|it| it.has_backup) {
+        let live = Some(cluster.timeline);
+        let parent = cluster.parent.map(|it| &clusters[it]).filter(|it| it.has_backup);
+        let earlier = parent.into_iter().flat_map(|it| within(it, 1));
+        let ask = |(wanted, meant)| Question { live, wanted, meant, may_refuse };
+        questions.extend(within(cluster, 2).into_iter().chain(earlier).map(ask));
+        match cluster.stopped_ms {
+            None => questions
+                .push(Question { may_refuse: false, ..ask((Wanted::Newest, newest(cluster))) }),
+            Some(ms) if !may_refuse => questions.push(ask((Wanted::Time(ms + 8_000), None))),
+            Some(_) => {}
+        }
+    }
+    questions
+}
+
+fn questions_to_bucket(clusters: &[Cluster], timelines: usize) -> Vec<Question<'_>> {
+    let writers: Vec<_> = clusters.iter().enumerate().filter(|(_, it)| it.has_backup).collect();
+    let pairs = || writers.iter().zip(&writers[1..]);
+    let is_in_turn =
+        pairs().all(|((_, a), (_, b))| a.stopped_ms.is_some_and(|it| it < b.states[0].0));
+    let is_line = pairs().all(|((number, _), (_, next))| next.parent == Some(*number));
+    // Older releases may have written another timeline in the run.
+    let known: BTreeSet<u64> = writers.iter().map(|(_, it)| it.timeline).collect();
+    let may_refuse = !is_line || known.len() < timelines;
+    let last = (Wanted::Newest, writers.last().and_then(|(_, it)| newest(it)));
+    let wanted = writers.iter().flat_map(|(_, it)| within(it, 2)).chain([last]);
+    let ask = |(wanted, meant): (Wanted, Option<_>)| {
+        let has_it = |it: &&(usize, &Cluster)| {
+            let states = it.1.states.windows(2).filter(|it| it[0].1 < it[1].1);
+            states.into_iter().any(|it| wanted == Wanted::Revision(it[1].1))
+        };
+        let is_clear = is_in_turn && writers.iter().filter(has_it).count() < 2;
+        Question { live: None, wanted, meant: meant.filter(|_| is_clear), may_refuse }
+    };
+    wanted.map(ask).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::bases;
+    use super::*;
+
+    fn cluster(parent: Option<usize>, revision: i64) -> Cluster {
+        let mut cluster = Cluster::default();
+        (cluster.parent, cluster.has_backup) = (parent, true);
+        cluster.states = vec![(0, revision, Content::default()); 3];
+        cluster
+    }
+
+    #[test]
+    fn choice_between_two_running_clusters_and_a_repeated_revision_are_found() {
+        let (objects, mut clusters) = (bases(&[7]), vec![cluster(None, 1)]);
+        assert_eq!(check(&objects, &clusters), Ok(()));
+        clusters.push(cluster(Some(0), 1));
+        assert!(check(&objects, &clusters).unwrap_err().contains("must be refused"));
+        clusters[1].is_restored = true;
+        let what = "a restore goes on from revision 1, but 1 was used";
+        assert_eq!(check(&objects, &clusters), Err(what.into()));
+    }
+}

@@ -1,0 +1,161 @@
+//! A time means the state that a leader had when its clock showed that time.
+//!
+//! | Result | Is right if |
+//! |---|---|
+//! | a state | a leader had it then, and no healthy leader had another |
+//! | a state with a warning | it has all that a leader had at the named time, a moment before |
+//! | several states | the time has occurred several times |
+//! | a refusal | no leader was healthy then, or the state of one is not in the bucket |
+
+use std::ops::RangeInclusive;
+
+use quorate_core::backup::{HEARTBEAT_GRACE_MS, History, Inventory, NotFound, Point, Wanted};
+use quorate_core::rng::sample;
+use quorate_io_sim::world::bucket::Objects;
+use quorate_io_sim::world::restores::Restored;
+use quorate_io_sim::world::times::Stretch;
+
+use super::{Loaded, end, load};
+
+/// The times that are looked up in a run, and those of them whose rows are compared.
+const SAMPLES: u64 = 24;
+const RESTORED_MAX: usize = 1;
+/// A leader that stays healthy for so long after a time has vouched for it.
+const VOUCHED_AFTER_MS: u64 = 10_000;
+
+/// A moment at which a leader's clock showed the time.
+#[derive(Debug)]
+struct Moment {
+    entries: RangeInclusive<u64>,
+    /// The revision after the last of them, if a span has them and shows when they were replaced.
+    revision: Option<i64>,
+    is_healthy: bool,
+}
+
+/// The state that was found, and the warning with it.
+type Answer = Result<(Point, Option<u64>), NotFound>;
+
+/// Looks times up in the final bucket, and returns some of the states.
+pub(super) fn check(
+    objects: &Objects,
+    id: u64,
+    stretches: &[Stretch],
+    is_harmed: bool,
+) -> Result<Vec<Restored>, String> {
+    let (bucket, timelines) = (objects.reader(), load(objects)?);
+    let inventory = Inventory::load(&bucket).map_err(|fault| fault.to_string())?;
+    let stretches: Vec<&Stretch> = stretches.iter().filter(|it| it.timeline == id).collect();
+    let mut restored = Vec::new();
+    for number in (0..SAMPLES).filter(|_| !stretches.is_empty()) {
+        let draw = |purpose, bound: usize| sample(id, purpose, 0, number) as usize % bound;
+        let steps = &stretches[draw(0, stretches.len())].applied;
+        // Mistakes are likely at the ends of a stretch.
+        let near = [0, steps.len() - 1, draw(1, steps.len()), draw(1, steps.len())][draw(2, 4)];
+        let distance = [1, 1_000, 7_000][draw(3, 3)];
+        let time_ms = steps[near].0 + draw(4, 2 * distance + 1) as u64 - distance as u64;
+        let wanted = Wanted::Time(time_ms);
+        let chosen = inventory.choose_for(id, wanted);
+        let loaded = timelines.iter().find(|it| it.timeline.id == id && chosen == Ok(it.timeline));
+        let loaded = loaded.ok_or_else(|| format!("the cluster's timeline is not {chosen:?}"))?;
+        let answer = loaded.find(objects, wanted);
+        let moments = moments(objects, loaded, &stretches, time_ms, is_harmed);
+        if !is_right(&answer, &moments, &stretches, time_ms) {
+            return Err(format!("time {time_ms} gives {answer:?}, but leaders had {moments:?}"));
+        }
+        if answer.is_ok() && restored.len() < RESTORED_MAX {
+            restored.push(loaded.restore(objects, wanted, History::Kept)?);
+        }
+    }
+    Ok(restored)
+}
+
+impl Loaded {
+    fn find(&self, objects: &Objects, wanted: Wanted) -> Answer {
+        let bucket = objects.reader();
+        let found = self.contents.find(&bucket, &self.catalog, wanted)?;
+        Ok((found.route.changes(&bucket, &mut |_, _| {})?, found.known_until_ms))
+    }
+}
+
+fn moments(
+    objects: &Objects,
+    loaded: &Loaded,
+    stretches: &[&Stretch],
+    time_ms: u64,
+    is_harmed: bool,
+) -> Vec<Moment> {
+    let newest = loaded.spans().map(end).max().unwrap_or(0);
+    let moment = |(number, stretch): (usize, &&Stretch)| {
+        let entries = stretch.applied_at(time_ms)?;
+        let (first, next) = (*entries.start(), newest.min(entries.end() + 1));
+        let is_covered =
+            loaded.spans().any(|it| it.first().position.index <= first && next <= end(it));
+        // After a loss, the span may have only the next leader's copy, which has other times.
+        let is_taken_over = |later: &&Stretch| later.applied[0].1 < next;
+        let is_covered =
+            is_covered && !(is_harmed && stretches[number + 1..].iter().any(is_taken_over));
+        let found = is_covered.then(|| loaded.find(objects, Wanted::Entry(*entries.end())));
+        let revision = found.and_then(Result::ok).map(|(point, _)| point.revision);
+        let is_healthy = |it: &RangeInclusive<u64>| {
+            it.contains(&time_ms) && it.contains(&(time_ms + VOUCHED_AFTER_MS))
+        };
+        Some(Moment { entries, revision, is_healthy: stretch.healthy.iter().any(is_healthy) })
+    };
+    stretches.iter().enumerate().filter_map(moment).collect()
+}
+
+fn is_right(answer: &Answer, moments: &[Moment], stretches: &[&Stretch], time_ms: u64) -> bool {
+    let mut due = moments.iter().filter(|it| it.is_healthy && it.revision.is_some());
+    match answer {
+        Ok((point, None)) => {
+            let had_it = |it: &Moment| it.entries.contains(&point.position.index);
+            moments.iter().any(had_it)
+                && due.all(|it| had_it(it) || it.revision == Some(point.revision))
+        }
+        Ok((point, Some(until))) => {
+            let mut then = stretches.iter().filter_map(|it| it.applied_at(*until));
+            let mut steps = stretches.iter().flat_map(|it| &it.applied);
+            due.next().is_none()
+                && time_ms.wrapping_sub(*until) <= HEARTBEAT_GRACE_MS
+                && steps.any(|(ms, index)| *ms <= time_ms && *index >= point.position.index)
+                && then.any(|entries| *entries.start() <= point.position.index)
+        }
+        Err(NotFound::Ambiguous(_)) => moments.len() > 1,
+        Err(NotFound::Unknown(..)) => due.next().is_none(),
+        Err(NotFound::Uncovered) => {
+            due.next().is_none() || moments.iter().any(|it| it.revision.is_none())
+        }
+        Err(_) => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::backup::Position;
+
+    use super::*;
+
+    #[test]
+    fn older_state_hidden_ambiguity_and_needless_refusal_are_found() {
+        let moment = |index| Moment {
+            entries: index..=index,
+            revision: Some(index.cast_signed()),
+            is_healthy: true,
+        };
+        let point = Point { position: Position { index: 5, digest: 0 }, revision: 5, time_ms: 0 };
+        let (found, several) = (Ok((point, None)), Err(NotFound::Ambiguous(Vec::new())));
+        for (answer, entries, expected) in [
+            (&found, &[5][..], true),
+            (&found, &[6], false),
+            (&found, &[], false),
+            (&found, &[5, 6], false),
+            (&several, &[5, 6], true),
+            (&several, &[5], false),
+            (&Err(NotFound::Uncovered), &[], true),
+            (&Err(NotFound::Uncovered), &[5], false),
+        ] {
+            let moments: Vec<_> = entries.iter().copied().map(moment).collect();
+            assert_eq!(is_right(answer, &moments, &[], 0), expected, "{answer:?} {entries:?}");
+        }
+    }
+}
