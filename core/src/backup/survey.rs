@@ -133,7 +133,7 @@ impl Survey {
         let damage: Vec<Fault> = damage.cloned().collect();
         let catalog = Catalog::load_without(bucket, objects, &damage)?;
         let own = self.uploaded.map(|it| catalog.span_of(bucket, it)).transpose()?;
-        let tasks = self.plan(&catalog, own.flatten(), &heartbeats, [now_ms, bucket_ms]);
+        let tasks = self.plan(&catalog, own.flatten(), &heartbeats, now_ms, bucket_ms);
         let last_ms = catalog.objects.last().map_or(0, |it| it.name.last.time_ms);
         Ok(Findings {
             own: own.map(|span| self.describe(span?, &catalog, bucket_ms)),
@@ -153,7 +153,8 @@ impl Survey {
         catalog: &Catalog,
         own: Option<&Span>,
         heartbeats: &[(HeartbeatName, u64)],
-        [now_ms, bucket_ms]: [u64; 2],
+        now_ms: u64,
+        bucket_ms: u64,
     ) -> Vec<Task> {
         let Settings { retention, segment_bytes, .. } = self.settings;
         let cutoff = |age| retention::cutoff_ms(now_ms, bucket_ms, millis(age));

@@ -369,14 +369,14 @@ impl<B: Build, O: Observer> World<B, O> {
     fn give_backup(&mut self, node: usize, call: impl FnOnce(&mut RunningBackup, Time)) {
         let (now, boot) = (self.now(), self.nodes[node].boot);
         let Some(mut running) = self.nodes[node].backup.take() else { return };
-        let times @ (local, now_ms) =
-            (self.nodes[node].clock.local(now), self.time_of_day_ms(node));
+        let (local, now_ms) = (self.nodes[node].clock.local(now), self.time_of_day_ms(node));
         running.machine.set_time_of_day(local, now_ms);
-        let is_healthy = running.times.is_healthy(&running.machine, times);
+        let is_healthy = running.times.is_healthy(&running.machine, local, now_ms);
         let before = running.applied;
         call(&mut running, local);
         let leads = running.leads.map(|it| (it, is_healthy && running.leads_since < now));
-        running.times.note(&mut self.backups.stretches, times, [before, running.applied], leads);
+        let entries = [before, running.applied];
+        running.times.note(&mut self.backups.stretches, local, now_ms, entries, leads);
         while let Some(output) = running.machine.poll_output() {
             self.execute_backup(node, &mut running, local, output);
         }

@@ -45,7 +45,7 @@ pub(super) struct Times {
 
 impl Times {
     /// Whether all was well since the last step.
-    pub(super) fn is_healthy(&self, machine: &Backup, (now, now_ms): (Time, u64)) -> bool {
+    pub(super) fn is_healthy(&self, machine: &Backup, now: Time, now_ms: u64) -> bool {
         let passed_ms = now.since(self.last.0).as_millis() as u64;
         self.stretch.is_some()
             && (self.last.1 + passed_ms).abs_diff(now_ms) < 500
@@ -57,11 +57,12 @@ impl Times {
     pub(super) fn note(
         &mut self,
         stretches: &mut Vec<Stretch>,
-        times @ (_, now_ms): (Time, u64),
+        now: Time,
+        now_ms: u64,
         entries: [u64; 2],
         leads: Option<(Leadership, bool)>,
     ) {
-        let (_, last_ms) = std::mem::replace(&mut self.last, times);
+        let (_, last_ms) = std::mem::replace(&mut self.last, (now, now_ms));
         let is_skip = self.stretch.is_some() && now_ms > last_ms + STEP_MS_MAX;
         if now_ms < last_ms || is_skip {
             (self.stretch, self.followed) = (None, Vec::new());

@@ -3,7 +3,9 @@
 use alloc::vec::Vec;
 
 use super::cluster::{Leader, Memory, START_MS, settings, timeline};
-use crate::backup::{Cause, NotFound, Notice, Origin, Settings, Unclear, Wanted};
+use crate::backup::{Cause, Input, NotFound, Notice, Origin, Settings, Unclear, Wanted};
+use crate::machine::Machine as _;
+use crate::time::Time;
 
 const HOUR: Settings = settings(3_600);
 
@@ -147,4 +149,46 @@ fn times_are_the_leaders_although_its_successor_uploads_the_same_changes() {
     follower.leads.since = follower.index + 1;
     bucket.run(&mut [&mut follower], 2, true);
     assert_eq!([1_500, 2_500].map(|ms| bucket.restore(at(ms))), [Ok((3, None)), Ok((5, None))]);
+    bucket.objects.borrow_mut().retain(|name, _| name.index() != 5);
+    assert_eq!(bucket.restore(Wanted::Revision(5)), Ok((5, None)));
+    assert_eq!(bucket.restore(at(2_500)), Err(NotFound::Uncovered));
+}
+
+#[test]
+fn span_follows_a_leader_whose_successor_has_a_segment_that_joins_exactly() {
+    let (bucket, first) = after_ten_writes();
+    // The second one takes over entries 9 and 10, and the third one all from 11 on.
+    let mut second = first.next(HOUR);
+    let mut third = second.next(HOUR);
+    (second.index, second.revision, third.leads.since) = (8, 8, 15);
+    (0..2).for_each(|_| second.apply(&bucket, None));
+    bucket.run(&mut [&mut second], 4, true);
+    (0..4).for_each(|_| third.apply(&bucket, None));
+    bucket.run(&mut [&mut third], 1, true);
+    assert_eq!(bucket.restore(at(21_500)), Ok((12, None)));
+}
+
+#[test]
+fn time_of_a_leader_that_has_written_no_heartbeat_has_a_warning() {
+    let (bucket, first) = after_ten_writes();
+    let mut second = first.next(HOUR);
+    bucket.quota.set(Some(0));
+    bucket.run(&mut [&mut second], 2, true);
+    let mut third = second.next(HOUR);
+    second.apply(&bucket, None);
+    bucket.quota.set(None);
+    bucket.run(&mut [&mut second], 1, false);
+    bucket.run(&mut [&mut third], 1, true);
+    assert_eq!(bucket.restore(at(20_500)), Ok((11, Some(START_MS + 18_750))));
+}
+
+#[test]
+fn orderly_stop_uploads_the_last_change_and_vouches_for_its_time() {
+    let (bucket, mut leader) = after_ten_writes();
+    leader.apply(&bucket, Some(leader.leads));
+    leader.machine.handle(Time::ZERO, Input::Stop);
+    assert!(!leader.machine.has_stopped());
+    bucket.run(&mut [&mut leader], 1, false);
+    assert!(leader.machine.has_stopped());
+    assert_eq!(bucket.restore(at(20_750)), Ok((11, None)));
 }

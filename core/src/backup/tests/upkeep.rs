@@ -51,9 +51,11 @@ fn older_bases_expire_once_the_newest_is_old() {
 #[test]
 fn damaged_base_is_reported_and_replaced_before_the_last_sound_one_expires() {
     let (bucket, mut leader) = with_three_bases(40);
-    damage_base(&bucket, 11);
     // Nothing can be written, so the sound base before it must stay.
     bucket.quota.set(Some(0));
+    // The next survey finds that it is old enough to replace that one.
+    bucket.run(&mut [&mut leader], 40, false);
+    damage_base(&bucket, 11);
     bucket.run(&mut [&mut leader], 120, false);
     assert_eq!(bucket.bases(), [6, 11]);
     let [Notice::Damaged(fault)] = &leader.notices[..] else { panic!("{:?}", leader.notices) };

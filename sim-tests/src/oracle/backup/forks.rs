@@ -116,8 +116,8 @@ fn questions_to_bucket(clusters: &[Cluster], timelines: usize) -> Vec<Question<'
     let wanted = writers.iter().flat_map(|(_, it)| within(it, 2)).chain([last]);
     let ask = |(wanted, meant): (Wanted, Option<_>)| {
         let has_it = |it: &&(usize, &Cluster)| {
-            let states = it.1.states.windows(2).filter(|it| it[0].1 < it[1].1);
-            states.into_iter().any(|it| wanted == Wanted::Revision(it[1].1))
+            let mut states = it.1.states.windows(2).filter(|it| it[0].1 < it[1].1);
+            states.any(|it| wanted == Wanted::Revision(it[1].1))
         };
         let is_clear = is_in_turn && writers.iter().filter(has_it).count() < 2;
         Question { live: None, wanted, meant: meant.filter(|_| is_clear), may_refuse }

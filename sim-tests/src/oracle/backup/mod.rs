@@ -4,7 +4,7 @@
 //!   leases and users. At the end of a run, the newest one has all entries, whatever was damaged.
 //!   [`times`] checks the state that a time means, and [`forks`] the choice among clusters.
 //! - `retention`: no deletion takes a state away that the cluster has had within the retention
-//!   time, by the simulator's clock. A full bucket keeps no base that has expired.
+//!   time, by the simulator's clock. A full bucket keeps nothing that has expired.
 
 mod forks;
 mod times;
@@ -14,8 +14,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::backup::{
-    Base, BucketRead as _, Catalog, Contents, History, Inventory, Point, Span, Target, Timeline,
-    Wanted, raised_revision,
+    Base, BucketRead as _, Catalog, Contents, History, Inventory, Object, Point, Span, Target,
+    Timeline, Wanted, raised_revision,
 };
 use quorate_core::mvcc::Mvcc;
 use quorate_core::rng::sample;
@@ -180,21 +180,27 @@ fn check_recovered(objects: &Objects, applied: u64, time_ms: u64) -> Result<(), 
     Err(format!("a member has recovered at entry {applied}, but the newest states are {points:?}"))
 }
 
-/// Checks that no span has a base that the next one has replaced since before the cutoff.
+/// Checks that the oldest object is not one that a base has replaced since before the cutoff.
 fn check_freed(objects: &Objects, timeline: u64, cutoff_ms: u64) -> Result<(), String> {
-    let is_old = |base: &Base| {
-        base.parts.iter().all(|it| it.stored_ms.max(it.name.last.time_ms) < cutoff_ms)
-    };
     let timelines = load(objects)?;
-    let oldest = timelines.iter().find(|it| it.timeline.id == timeline);
-    let first_index = |span: &&Span| span.first().position.index;
-    match oldest.and_then(|it| it.spans().min_by_key(first_index)).map(|span| &span.bases[..]) {
-        Some([first, next, ..])
-            if is_old(first) && is_old(next) && first.point.position < next.point.position =>
-        {
-            Err(format!("the full bucket keeps the expired base {}", first.parts[0].name))
-        }
-        _ => Ok(()),
+    let Some(loaded) = timelines.iter().find(|it| it.timeline.id == timeline) else {
+        return Ok(());
+    };
+    let Some(span) = loaded.spans().min_by_key(|it| it.first()) else { return Ok(()) };
+    let is_old = |it: &Object| it.stored_ms.max(it.name.last.time_ms) < cutoff_ms;
+    let is_old_base = |base: &&Base| base.parts.iter().all(is_old);
+    // A base after a gap replaces the span only if the clocks agree that it is later.
+    let follows = |base: &Base| {
+        let is_before = |it: &Object| is_old(it) && it.name.last.time_ms < base.point.time_ms;
+        let mut earlier = loaded.contents.objects.iter().filter(|it| it.name.index() <= end(span));
+        earlier.all(is_before)
+    };
+    let later = loaded.spans().flat_map(|it| &it.bases).filter(is_old_base).any(follows);
+    let kept = span.bases.iter().take_while(is_old_base).last().map(|it| it.point.position.index);
+    let kept = if later { Some(end(span)) } else { kept };
+    match loaded.contents.objects.first().filter(|it| is_old(it) && Some(it.name.index()) < kept) {
+        Some(oldest) => Err(format!("the full bucket keeps {}, which has expired", oldest.name)),
+        None => Ok(()),
     }
 }
 
