@@ -125,8 +125,8 @@ pub enum Notice {
         /// The timeline under another key, or under none, if the bucket has that.
         other: Option<Timeline>,
     },
-    /// A copy of the cluster has written to the timeline. The shell must pass
-    /// [the request](Origin::request) for this new one to the state; nothing is uploaded until then.
+    /// A copy of the cluster has written to the timeline. Nothing is uploaded until the shell has
+    /// passed [the request](Origin::request) for this new one to the state.
     Branch(Origin),
 }
 

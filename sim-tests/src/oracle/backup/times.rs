@@ -59,7 +59,7 @@ pub(super) fn check(
         let loaded = loaded.ok_or_else(|| format!("the cluster's timeline is not {chosen:?}"))?;
         let answer = loaded.find(objects, wanted);
         let moments = moments(objects, loaded, &stretches, time_ms, is_harmed);
-        if !is_right(&answer, &moments, &stretches, time_ms) {
+        if !is_right(&answer, &moments, &stretches, time_ms) || loaded.is_stale(&answer, time_ms) {
             return Err(format!("time {time_ms} gives {answer:?}, but leaders had {moments:?}"));
         }
         if answer.is_ok() && restored.len() < RESTORED_MAX {
@@ -70,6 +70,14 @@ pub(super) fn check(
 }
 
 impl Loaded {
+    /// Whether a time long after a heartbeat has only a warning. Objects from before the first
+    /// heartbeat cannot be told from those of an earlier release, which must have that.
+    fn is_stale(&self, answer: &Answer, time_ms: u64) -> bool {
+        let Ok((point, Some(until))) = answer else { return false };
+        let first = self.contents.heartbeats.first().map(|it| it.first.position);
+        first.is_some_and(|first| first <= point.position) && until + HEARTBEAT_GRACE_MS < time_ms
+    }
+
     fn find(&self, objects: &Objects, wanted: Wanted) -> Answer {
         let bucket = objects.reader();
         let found = self.contents.find(&bucket, &self.catalog, wanted)?;
@@ -116,7 +124,7 @@ fn is_right(answer: &Answer, moments: &[Moment], stretches: &[&Stretch], time_ms
             let mut then = stretches.iter().filter_map(|it| it.applied_at(*until));
             let mut steps = stretches.iter().flat_map(|it| &it.applied);
             due.next().is_none()
-                && time_ms.wrapping_sub(*until) <= HEARTBEAT_GRACE_MS
+                && *until < time_ms
                 && steps.any(|(ms, index)| *ms <= time_ms && *index >= point.position.index)
                 && then.any(|entries| *entries.start() <= point.position.index)
         }
