@@ -109,8 +109,8 @@ pub(crate) fn open_at(
     let faults = faults::parse(std::env::var(faults::FAULT_LOG_ENV).ok().as_deref())?;
     let log_settings = wal::Settings { faults, ..opening.log_settings() };
     let dir = lock(settings, opening).map_err(fault)?;
-    let backup =
-        opening.additions.backup.as_ref().map(|it| backup::Service::open(it, dir.member()));
+    let Additions { backup, backup_control: control, .. } = &opening.additions;
+    let backup = backup.as_ref().map(|it| backup::Service::open(it, control, dir.member()));
     let backup = backup.transpose()?;
     let (runtime, dialer) = (network.threads.next(), network.dialer);
     let is_restart = dir.is_initialised();

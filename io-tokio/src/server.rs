@@ -178,8 +178,7 @@ impl Server<'_> {
         self.io_threads.on_each(|| core.clone().run_batching());
         let (end, how) = {
             let context = self.context(&core, &peers);
-            let services =
-                Services::with_learner_watches(context, additions.learner_serves_watches);
+            let services = Services::with_additions(context, additions);
             let serving = async {
                 tokio::join!(
                     follow_members(&core, &peers),

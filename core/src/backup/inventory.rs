@@ -184,7 +184,10 @@ impl Inventory {
     /// then changes only once a day, and is not beyond such a cluster of the same day.
     pub fn raised_revision(&self, now_ms: u64, is_shared: bool) -> i64 {
         let highest = self.highest();
-        let rest_of_day = now_ms.saturating_sub(highest.time_ms) % DAY_MS;
+        // Not the time of a heartbeat, which moves on while an idle cluster runs.
+        let ends = self.timelines.values().filter_map(|it| it.objects.last());
+        let end_ms = ends.map(|it| it.name.last.time_ms).max().unwrap_or(0);
+        let rest_of_day = now_ms.saturating_sub(end_ms) % DAY_MS;
         let at_ms = if is_shared { now_ms - rest_of_day } else { now_ms };
         let origins = self.timelines.values().filter_map(Contents::origin);
         let restores = origins.filter(|it| it.cause() == Cause::Restore);

@@ -3,7 +3,9 @@
 use std::sync::{Arc, mpsc};
 
 use bytes::Bytes;
-use quorate_core::backup::{Bodies, Bucket, BucketRead, Fault, Name, Object, Timeline};
+use quorate_core::backup::{
+    Bodies, Bucket, BucketRead, Fault, Folder, HeartbeatName, Listed, Name, Object, Timeline,
+};
 
 use super::envelope::{self, Key};
 use super::location::Location;
@@ -11,7 +13,7 @@ use super::store::Store;
 
 /// Threads that read and open objects ahead of their consumer.
 const READERS: usize = 4;
-/// The most objects in a list: one a second for three weeks.
+/// The most objects in a [`Listing`].
 const LISTED_MAX: usize = 2_000_000;
 /// The most foreign names that a list keeps.
 const FOREIGN_MAX: usize = 100;
@@ -52,14 +54,13 @@ impl ObjectBucket {
     /// Lists a timeline, or all, with foreign objects.
     pub fn survey(&self, timeline: Option<Timeline>) -> Result<Listing, Fault> {
         let mut listing = Listing::default();
-        let mut note = |path: &str, bytes, stored_ms| match Name::parse(path) {
-            Some(_) if listing.objects.len() >= LISTED_MAX => {}
-            Some(name) => listing.objects.push(Object { name, bytes, stored_ms }),
-            None if listing.foreign.len() < FOREIGN_MAX => listing.foreign.push(path.into()),
-            None => {}
-        };
-        let folder = timeline.map(|it| it.to_string());
-        self.store.list(folder.as_deref(), &mut note).map_err(Fault::Unavailable)?;
+        self.visit(timeline.map_or(Folder::All, Folder::Timeline), &mut |listed| match listed {
+            Listed::Object(it) if listing.objects.len() < LISTED_MAX => listing.objects.push(it),
+            Listed::Foreign(path) if listing.foreign.len() < FOREIGN_MAX => {
+                listing.foreign.push(path.into());
+            }
+            _ => {}
+        })?;
         if listing.objects.len() + listing.foreign.len() >= LISTED_MAX {
             let why = format!("it has over {LISTED_MAX} objects; delete the oldest");
             return Err(self.unavailable(&why));
@@ -71,12 +72,22 @@ impl ObjectBucket {
         Fault::Unavailable(format!("{}: {why}", self.location))
     }
 
-    fn read(&self, name: &Name) -> Result<Bytes, Fault> {
-        let text = name.to_string();
-        let object = self.store.get(&text).map_err(Fault::Unavailable)?;
-        let body = object.map_err(String::from);
-        let body = body.and_then(|object| envelope::open(&text, object, self.key.as_deref()));
-        body.map_err(|why| Fault::Damaged(*name, why))
+    /// Returns the body at a path, or the reason why it cannot be trusted.
+    fn read(&self, path: &str) -> Result<Result<Bytes, String>, Fault> {
+        let object = self.store.get(path).map_err(Fault::Unavailable)?.map_err(String::from);
+        Ok(object.and_then(|object| envelope::open(path, object, self.key.as_deref())))
+    }
+
+    /// Returns the space that the object takes.
+    fn write(&self, path: &str, body: &[u8]) -> Result<u64, Fault> {
+        let object = envelope::seal(path, body, self.key.as_deref());
+        let bytes = object.len() as u64;
+        self.store.put(path, object).map(|()| bytes).map_err(Fault::Unavailable)
+    }
+
+    fn remove(&self, names: &[impl ToString]) -> Result<(), Fault> {
+        let paths = names.iter().map(ToString::to_string).collect();
+        self.store.delete(paths).map_err(Fault::Unavailable)
     }
 }
 
@@ -85,7 +96,7 @@ impl BucketRead for ObjectBucket {
         let start = |first: usize| {
             let own: Vec<Name> = names.iter().copied().skip(first).step_by(READERS).collect();
             let (bucket, (sender, bodies)) = (self.clone(), mpsc::sync_channel(1));
-            let read = move || own.iter().all(|name| sender.send(bucket.read(name)).is_ok());
+            let read = move || own.iter().all(|name| sender.send(bucket.get_one(name)).is_ok());
             // Without the thread, the channel is closed.
             drop(std::thread::Builder::new().name("backup-reader".into()).spawn(read));
             bodies
@@ -97,7 +108,7 @@ impl BucketRead for ObjectBucket {
     }
 
     fn get_one(&self, name: &Name) -> Result<Bytes, Fault> {
-        self.read(name)
+        self.read(&name.to_string())?.map_err(|why| Fault::Damaged(*name, why))
     }
 }
 
@@ -107,13 +118,32 @@ impl Bucket for ObjectBucket {
     }
 
     fn put(&self, name: &Name, body: &[u8]) -> Result<u64, Fault> {
-        let text = name.to_string();
-        let object = envelope::seal(&text, body, self.key.as_deref());
-        let bytes = object.len() as u64;
-        self.store.put(&text, object).map(|()| bytes).map_err(Fault::Unavailable)
+        self.write(&name.to_string(), body)
     }
 
     fn delete(&self, names: &[Name]) -> Result<(), Fault> {
-        self.store.delete(names.iter().map(Name::to_string).collect()).map_err(Fault::Unavailable)
+        self.remove(names)
+    }
+
+    fn visit(&self, folder: Folder, visit: &mut dyn FnMut(Listed<'_>)) -> Result<(), Fault> {
+        let mut parse = |path: &str, bytes, stored_ms| visit(Listed::parse(path, bytes, stored_ms));
+        self.store.list(folder.path().as_deref(), &mut parse).map_err(Fault::Unavailable)
+    }
+
+    fn timelines(&self) -> Result<Vec<Timeline>, Fault> {
+        let folders = self.store.folders().map_err(Fault::Unavailable)?;
+        Ok(folders.iter().filter_map(|name| Timeline::parse(name)).collect())
+    }
+
+    fn get_heartbeat(&self, name: &HeartbeatName) -> Result<Option<Bytes>, Fault> {
+        self.read(&name.to_string()).map(Result::ok)
+    }
+
+    fn put_heartbeat(&self, name: &HeartbeatName, body: &[u8]) -> Result<(), Fault> {
+        self.write(&name.to_string(), body).map(drop)
+    }
+
+    fn delete_heartbeats(&self, names: &[HeartbeatName]) -> Result<(), Fault> {
+        self.remove(names)
     }
 }

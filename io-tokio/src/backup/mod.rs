@@ -11,6 +11,7 @@
 //! - Every write to a folder asks the disk budget.
 
 mod bucket;
+mod control;
 mod envelope;
 mod http;
 mod location;
@@ -22,6 +23,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 pub use bucket::{Listing, ObjectBucket};
+pub(crate) use control::Control;
 pub use envelope::{Key, open, seal};
 pub use location::Location;
 pub(crate) use service::{Running, Service};

@@ -7,14 +7,18 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use quorate_core::Machine as _;
-use quorate_core::backup::{Backup, Done, Event, Input, Job, Output, SEGMENT_BYTES, Settings};
+use quorate_core::auth::AuthInfo;
+use quorate_core::backup::{
+    Backup, Done, Event, Input, Job, Notice, Origin, Output, SEGMENT_BYTES, Settings, Status,
+};
 use quorate_core::disk_budget::Work;
+use quorate_core::time::Time;
+use quorate_core::{Machine as _, Request};
 use tokio::runtime::Handle;
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
 use super::tap::Tap;
-use super::{BackupSettings, Key, Location, ObjectBucket, now_ms};
+use super::{BackupSettings, Control, Key, Location, ObjectBucket, now_ms};
 use crate::background;
 use crate::cli::show_duration;
 use crate::clock::Clock;
@@ -29,8 +33,9 @@ const BACKLOG: &str = "backup-backlog";
 const GATHER: Duration = Duration::from_millis(40);
 /// Interval of the metrics while changes wait.
 const STATUS_INTERVAL: Duration = Duration::from_millis(500);
-/// Time that the last upload has when the member stops.
-const STOP_MAX: Duration = Duration::from_millis(300);
+/// Time that the last uploads have when the member stops, and then its workers to end.
+const STOP_MAX: Duration = Duration::from_secs(5);
+const WORKERS_END_MAX: Duration = Duration::from_millis(300);
 /// Names and niceness of the workers, in the order of `Worker`.
 const WORKERS: [(&str, i32); 3] =
     [("backup-uploads", 5), ("backup-backlog", 0), ("backup-upkeep", 10)];
@@ -49,11 +54,12 @@ pub(crate) struct Service {
     backlog: ObjectBucket,
     folder: PathBuf,
     tap: Tap,
+    control: Control,
     sender: Sender<Message>,
     inbox: Receiver<Message>,
 }
 
-/// A backup that runs. Dropping it saves the last changes, and ends its threads.
+/// A backup that runs. Dropping it uploads or saves the last changes, and ends its threads.
 pub(crate) struct Running {
     sender: Sender<Message>,
     thread: Option<JoinHandle<()>>,
@@ -61,7 +67,11 @@ pub(crate) struct Running {
 
 impl Service {
     /// Checks the settings of the member whose folder this is. The bucket may be away.
-    pub(crate) fn open(settings: &BackupSettings, member: &Path) -> Result<Self, String> {
+    pub(crate) fn open(
+        settings: &BackupSettings,
+        control: &Control,
+        member: &Path,
+    ) -> Result<Self, String> {
         let key = settings.key_file.as_deref().map(Key::read).transpose()?.map(Arc::new);
         let bucket = ObjectBucket::open(settings.location.clone(), key.clone())?;
         let folder = member.canonicalize().map_err(|error| error.to_string())?.join(BACKLOG);
@@ -74,7 +84,8 @@ impl Service {
         let settings =
             Settings { key, retention, segment_bytes: SEGMENT_BYTES, seed: rand::random() };
         let (sender, inbox) = mpsc::channel();
-        Ok(Self { settings, bucket, backlog, folder, tap: Tap::new(sender.clone()), sender, inbox })
+        let (tap, control) = (Tap::new(sender.clone()), control.clone());
+        Ok(Self { settings, bucket, backlog, folder, tap, control, sender, inbox })
     }
 
     /// The queue for the state's changes.
@@ -103,8 +114,17 @@ impl Service {
         let (workers, threads) = workers.collect::<io::Result<(Vec<_>, Vec<_>)>>()?;
         let (machine, sender) = (Backup::new(self.settings), self.sender.clone());
         let (clock, logged) = (Clock::start(), LastLogged::default());
-        let driver =
-            Driver { machine, workers, core, metrics, runtime, clock, logged, service: self };
+        let driver = Driver {
+            machine,
+            workers,
+            core,
+            metrics,
+            runtime,
+            clock,
+            logged,
+            leads: false,
+            service: self,
+        };
         let thread = background::start("backup", 0, move || driver.run(&threads))?;
         Ok(Running { sender, thread: Some(thread) })
     }
@@ -126,17 +146,16 @@ struct Driver {
     runtime: Handle,
     clock: Clock,
     logged: LastLogged<&'static str>,
+    leads: bool,
 }
 
 impl Driver {
     fn run(mut self, workers: &[JoinHandle<()>]) {
         let (mut take_at, mut end_at) = (None::<Instant>, None::<Instant>);
-        loop {
-            self.execute_outputs();
-            let status = self.machine.status(self.clock.now());
-            self.metrics.backup.set(status);
-            if end_at.is_some_and(|at| status.backlog_bytes == 0 || at <= Instant::now()) {
-                break;
+        let status = loop {
+            let status = self.settle();
+            if end_at.is_some_and(|at| self.machine.has_stopped() || at <= Instant::now()) {
+                break status;
             }
             let own = [take_at, end_at].map(|at| Some(at? - Instant::now()));
             let timers = [
@@ -152,24 +171,57 @@ impl Driver {
                 }
                 Ok(Message::Stop) => {
                     end_at = Some(Instant::now() + STOP_MAX);
-                    self.handle(self.service.tap.take());
                     self.handle(Input::Stop);
                 }
-                Err(_) => self.machine.handle_timeout(self.clock.now()),
+                Err(_) => {
+                    take_at = None;
+                    let now = self.take_news();
+                    self.machine.handle_timeout(now);
+                }
             }
-            if take_at.take_if(|at| *at <= Instant::now()).is_some() {
-                self.handle(self.service.tap.take());
-            }
+        };
+        if let Some(lag) = status.lag {
+            warn!(
+                lag = show_duration(lag),
+                "the member stops although the backup lacks its last changes; start it again with \
+                 this data directory, or let another member lead"
+            );
         }
         // A worker that writes a base keeps the store open. One that hangs is left behind.
         drop(self);
-        while end_at > Some(Instant::now()) && !workers.iter().all(JoinHandle::is_finished) {
+        let end_at = Instant::now() + WORKERS_END_MAX;
+        while Instant::now() < end_at && !workers.iter().all(JoinHandle::is_finished) {
             std::thread::sleep(Duration::from_millis(1));
         }
     }
 
+    /// Executes all outputs, and publishes the status.
+    fn settle(&mut self) -> Status {
+        loop {
+            self.execute_outputs();
+            let now = self.clock.now();
+            let (status, health) = (self.machine.status(now), self.machine.health(now));
+            self.metrics.backup.set(status, health);
+            if !self.service.control.exchange(self.leads.then_some(health)) {
+                return status;
+            }
+            self.machine.ask_for_base();
+        }
+    }
+
+    /// Passes the time of day and the state's news on. Returns the time.
+    fn take_news(&mut self) -> Time {
+        // The clock is read last, so that no change is later.
+        let ((changes, leads), now) = (self.service.tap.take(), self.clock.now());
+        self.leads = leads.is_some();
+        self.machine.set_time_of_day(now, now_ms());
+        self.machine.handle_news(now, changes, leads);
+        now
+    }
+
     fn handle(&mut self, input: Input) {
-        self.machine.handle(self.clock.now(), input);
+        let now = self.take_news();
+        self.machine.handle(now, input);
     }
 
     fn check_space(&mut self) {
@@ -185,13 +237,52 @@ impl Driver {
                 Output::Job(job) => drop(self.workers[job.worker() as usize].send(job)),
                 Output::TakeSnapshot => {
                     if let Ok(view) = self.runtime.block_on(self.core.view()) {
-                        self.handle(self.service.tap.take());
                         self.handle(Input::Snapshot(view));
                     }
                 }
                 Output::Event(event) => self.log(event),
             }
         }
+        while let Some(notice) = self.machine.poll_notice() {
+            self.act_on(notice);
+        }
+    }
+
+    fn act_on(&mut self, notice: Notice) {
+        match notice {
+            Notice::Damaged(fault) if self.logged.is_due("damage") => error!(
+                error = %fault,
+                "the backup has a damaged object; a new base follows if the newest state needs it"
+            ),
+            Notice::PredecessorMissing { other: Some(other) } => warn!(
+                timeline = %other,
+                "the backup has this cluster's timeline under another key, or under none; give all \
+                 members the same --backup-key-file"
+            ),
+            Notice::PredecessorMissing { .. } => warn!(
+                "the backup lacks the objects of the last leader; unless it was just turned on, \
+                 give all members the same --backup-url, on storage that they share"
+            ),
+            Notice::Branch(origin) => self.begin_timeline(&origin),
+            _ => {}
+        }
+    }
+
+    fn begin_timeline(&mut self, origin: &Origin) {
+        if self.logged.is_due("branch") {
+            warn!(
+                timeline = format!("{:016x}", origin.parent),
+                "another leader has written to the backup's timeline; if this member still leads, \
+                 that is a copy of the cluster, and this one begins a timeline of its own"
+            );
+        }
+        let (facts, core) = (self.core.facts_and_history().0, self.core.clone());
+        let Some(own) = facts.members.iter().find(|it| it.id == facts.member.get()) else { return };
+        let mut request = origin.request(own);
+        let user = request.header.take().unwrap_or_default().username.into();
+        let (who, request) = (AuthInfo { user, revision: 0 }, Request::Auth(request.into()));
+        // The machine asks again if this fails.
+        self.runtime.spawn(async move { core.request(Ok(who), request).await });
     }
 
     fn log(&mut self, event: Event) {
@@ -210,10 +301,11 @@ impl Driver {
             Event::BaseWritten { revision, bytes } => {
                 info!(revision, bytes, "the backup has a new base");
             }
-            Event::ClockBehind(by) => warn!(
+            Event::ClockBehind(by) if self.logged.is_due("clock") => warn!(
                 by = show_duration(by),
                 "the backup has times ahead of this member's clock; correct the members' clocks"
             ),
+            Event::ClockBehind(_) => {}
         }
     }
 }

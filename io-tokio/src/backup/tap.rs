@@ -3,7 +3,7 @@
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use quorate_core::backup::{Change, Input, SEGMENT_BYTES};
+use quorate_core::backup::{Change, Leadership, SEGMENT_BYTES};
 use quorate_core::time::{Time, Wake};
 use quorate_core::{Machine, State, StateInput, StateOutput};
 
@@ -17,7 +17,7 @@ const QUEUE_BYTES_MAX: u64 = 16 * SEGMENT_BYTES;
 struct News {
     changes: Vec<Change>,
     bytes: u64,
-    leads: Option<u64>,
+    leads: Option<Leadership>,
     is_announced: bool,
 }
 
@@ -37,7 +37,7 @@ impl Tap {
         self.news.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn give(&self, changes: &mut Vec<Change>, leads: Option<u64>) {
+    fn give(&self, changes: &mut Vec<Change>, leads: Option<Leadership>) {
         let bytes: u64 = changes.iter().map(Change::bytes).sum();
         let mut news = self.news();
         if news.bytes > QUEUE_BYTES_MAX && bytes > 0 {
@@ -52,11 +52,11 @@ impl Tap {
     }
 
     /// Takes all news out.
-    pub(super) fn take(&self) -> Input {
+    pub(super) fn take(&self) -> (Vec<Change>, Option<Leadership>) {
         let mut news = self.news();
         let leads = news.leads;
         let taken = std::mem::replace(&mut *news, News { leads, ..News::default() });
-        Input::Applied { changes: taken.changes, leads }
+        (taken.changes, leads)
     }
 }
 
@@ -66,7 +66,7 @@ pub(crate) struct Tapped {
     tap: Option<Tap>,
     /// The changes of this turn.
     changes: Vec<Change>,
-    leads: Option<u64>,
+    leads: Option<Leadership>,
 }
 
 impl Tapped {
@@ -93,7 +93,7 @@ impl Machine for Tapped {
     fn poll_output(&mut self) -> Option<StateOutput> {
         let output = self.state.poll_output();
         if let (None, Some(tap)) = (&output, &self.tap) {
-            let before = std::mem::replace(&mut self.leads, self.state.leads_timeline());
+            let before = std::mem::replace(&mut self.leads, self.state.leadership());
             if !self.changes.is_empty() || self.leads != before {
                 tap.give(&mut self.changes, self.leads);
             }

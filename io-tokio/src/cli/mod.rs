@@ -50,13 +50,14 @@ pub use url::{Address, Url, UrlError, parse_members, parse_urls};
 pub(crate) struct Additions {
     /// The continuous backup, if there is one.
     pub(crate) backup: Option<crate::backup::BackupSettings>,
+    pub(crate) backup_control: crate::backup::Control,
     pub(crate) learner_serves_watches: bool,
 }
 
 impl Additions {
     pub(crate) fn of(flags: &Flags) -> Result<Self, CliError> {
         let learner_serves_watches = flags.learner_serves_watches;
-        Ok(Self { backup: backup::backup(flags)?, learner_serves_watches })
+        Ok(Self { backup: backup::backup(flags)?, learner_serves_watches, ..Self::default() })
     }
 }
 

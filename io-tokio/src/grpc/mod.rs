@@ -23,6 +23,7 @@
 pub use crate::renamed::in_grpc::*;
 
 mod auth;
+mod backup;
 mod cluster;
 mod concurrency;
 mod credentials;

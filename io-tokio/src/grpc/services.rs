@@ -21,6 +21,7 @@ use quorate_proto::etcdserverpb::cluster_server::{Cluster as _, ClusterServer};
 use quorate_proto::etcdserverpb::kv_server::{Kv as _, KvServer};
 use quorate_proto::etcdserverpb::lease_server::LeaseServer;
 use quorate_proto::etcdserverpb::maintenance_server::MaintenanceServer;
+use quorate_proto::etcdserverpb::quorate_backup_server::QuorateBackupServer;
 use quorate_proto::etcdserverpb::watch_server::WatchServer;
 use quorate_proto::health::health_server::HealthServer;
 use quorate_proto::v3electionpb::election_server::ElectionServer;
@@ -34,11 +35,13 @@ use tonic::{Code, Extensions, Status};
 use tower::service_fn;
 use tower_service::Service;
 
+use super::backup::BackupService;
 use super::decode::Undecoded;
 use super::partial_messages::{Arrival, Arriving};
 use super::preconditions::{Preconditions, leader_lost, requires_leader};
 use super::status::{message_status, status};
 use super::{Credentials, ServiceContext, reply_memory, unary};
+use crate::cli::Additions;
 use crate::metrics::{CallKind, Calls, METHODS};
 use crate::spans;
 
@@ -58,6 +61,7 @@ struct Inner {
     lock: LockServer<ServiceContext>,
     election: ElectionServer<ServiceContext>,
     health: HealthServer<ServiceContext>,
+    backup: QuorateBackupServer<BackupService>,
 }
 
 /// Largest response message.
@@ -68,11 +72,13 @@ type Answering = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>>
 impl Services {
     /// Creates the services over one context.
     pub fn new(context: ServiceContext) -> Self {
-        Self::with_learner_watches(context, false)
+        Self::with_additions(context, &Additions::default())
     }
 
-    /// Like `new`, and says whether a learner serves watches.
-    pub(crate) fn with_learner_watches(context: ServiceContext, are_served: bool) -> Self {
+    /// Like `new`, with the settings that the context lacks.
+    pub(crate) fn with_additions(context: ServiceContext, additions: &Additions) -> Self {
+        let control = additions.backup_control.clone();
+        let backup = QuorateBackupServer::new(BackupService { context: context.clone(), control });
         let shared = Arc::new(context.clone());
         macro_rules! server {
             ($server:ident) => {
@@ -92,7 +98,8 @@ impl Services {
             lock: server!(LockServer),
             election: server!(ElectionServer),
             health: server!(HealthServer),
-            preconditions: Preconditions::new(are_served),
+            backup: backup.max_decoding_message_size(context.limits.message_bytes_max),
+            preconditions: Preconditions::new(additions.learner_serves_watches),
             context,
         }))
     }
@@ -162,6 +169,7 @@ impl Inner {
             "etcdserverpb.Cluster" => self.cluster.clone().call(request),
             "etcdserverpb.Maintenance" => self.maintenance.clone().call(request),
             "etcdserverpb.Auth" => self.auth.clone().call(request),
+            "etcdserverpb.QuorateBackup" => self.backup.clone().call(request),
             "v3lockpb.Lock" => self.lock.clone().call(request),
             "v3electionpb.Election" => self.election.clone().call(request),
             "grpc.health.v1.Health" => self.health.clone().call(request),

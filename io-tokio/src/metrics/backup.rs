@@ -3,12 +3,12 @@
 use std::sync::atomic::AtomicU64;
 
 use prometheus_client::metrics::gauge::Gauge;
-use quorate_core::backup::Status;
+use quorate_core::backup::{Health, Status};
 use serde_json::{Value, json};
 
 use super::{Count, RegistryBuilder, whole};
 
-/// Metrics of the continuous backup. Those of the span are 0 except on the leader.
+/// Metrics of the continuous backup. Those of the timeline are 0 except on the leader.
 #[derive(Debug)]
 pub(crate) struct Backup {
     enabled: Gauge,
@@ -18,6 +18,11 @@ pub(crate) struct Backup {
     oldest_revision: Gauge,
     newest_revision: Gauge,
     gaps: Gauge,
+    faults: Gauge,
+    objects: Gauge,
+    base_time: Gauge,
+    heartbeat_age: Gauge,
+    predecessor_missing: Gauge,
     pub(crate) failures: Count,
 }
 
@@ -43,12 +48,26 @@ impl Backup {
                 "The newest revision that can be restored",
             ),
             gaps: on.gauge("quorate_backup_gaps", "Gaps between the spans that can be restored"),
+            faults: on.gauge("quorate_backup_faults", "Damaged or lost objects in the timeline"),
+            objects: on.gauge("quorate_backup_objects", "Objects in the timeline"),
+            base_time: on.gauge(
+                "quorate_backup_base_timestamp_seconds",
+                "Time at which the newest sound base was stored, in seconds since 1970",
+            ),
+            heartbeat_age: on.gauge(
+                "quorate_backup_heartbeat_age_seconds",
+                "Time since the bucket last took a heartbeat",
+            ),
+            predecessor_missing: on.gauge(
+                "quorate_backup_predecessor_missing",
+                "1 for an hour after this leader has not found the last leader's objects, else 0",
+            ),
             failures: on
                 .count("quorate_backup_failures_total", "Times that the backup began to fail"),
         }
     }
 
-    pub(crate) fn set(&self, status: Status) {
+    pub(crate) fn set(&self, status: Status, health: Health) {
         let (oldest, newest) = status.span.unwrap_or_default();
         self.enabled.set(1);
         self.lag.set(status.lag.unwrap_or_default().as_secs_f64());
@@ -57,6 +76,11 @@ impl Backup {
         self.oldest_revision.set(oldest.revision);
         self.newest_revision.set(newest.revision);
         self.gaps.set(whole(status.gaps as u64));
+        self.faults.set(whole(health.faults as u64));
+        self.objects.set(whole(health.objects as u64));
+        self.base_time.set(whole(health.base_stored_ms / 1_000));
+        self.heartbeat_age.set(whole(health.heartbeat_age.as_secs()));
+        self.predecessor_missing.set(health.is_predecessor_missing.into());
     }
 
     /// Returns lag, span and gaps for the console; `None` without a backup.

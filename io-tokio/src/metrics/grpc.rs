@@ -74,6 +74,7 @@ methods! {
     "v3lockpb.Lock": Lock Unary, Unlock Unary,;
     "v3electionpb.Election": Campaign Unary, Proclaim Unary, Leader Unary, Resign Unary,
         Observe ServerStream,;
+    "etcdserverpb.QuorateBackup": Status Unary, Base Unary,;
 }
 
 const CODES: [Code; 17] = [

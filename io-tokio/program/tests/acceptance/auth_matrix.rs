@@ -106,6 +106,8 @@ fn matrix_covers_every_call() {
     let pool = DescriptorPool::decode(quorate_proto::DESCRIPTORS).expect("our own messages");
     let services = pool.services().filter(|it| !it.full_name().starts_with(BETWEEN_MEMBERS));
     let offered: BTreeSet<String> = services
+        // etcd has no answer to compare with; `backup::` tests their permissions.
+        .filter(|it| !it.name().starts_with("Quorate"))
         .flat_map(|it| it.methods().collect::<Vec<_>>())
         .map(|it| format!("{}/{}", it.parent_service().full_name(), it.name()))
         .collect();

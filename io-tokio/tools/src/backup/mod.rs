@@ -6,13 +6,17 @@
 //! $ quorate backup verify  URL --live
 //! $ quorate backup history URL /config --prefix      who changed what, and when
 //! $ quorate backup undo    URL /config --prefix --at 09:41
+//! $ quorate backup base                              asks the leader for a new base
 //! ```
 //!
 //! Invariants
 //! - It never writes to the bucket.
-//! - It gives the state that was asked for, or an error; never an older one in its place.
+//! - It gives the state that was asked for, or an error; never an older one in its place, nor
+//!   that of another cluster.
 
 mod archive;
+mod cluster;
+mod explain;
 mod past;
 mod restore;
 mod rows;
@@ -24,11 +28,11 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{ArgMatches, Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-use quorate_core::backup::{Fault, Target};
+use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use quorate_core::backup::{Fault, Wanted};
 
+use self::cluster::Cluster;
 use crate::command_line::{Failure, flags};
-use crate::ctl::{self, Session};
 
 /// The command line.
 #[derive(Debug, Parser)]
@@ -55,6 +59,8 @@ enum Command {
     History(past::History),
     /// Puts keys of the running cluster back to a state in the backup.
     Undo(past::Undo),
+    /// Makes the leader of the running cluster write a new base now.
+    Base(cluster::Base),
 }
 
 /// The operand and flags that name a backup.
@@ -79,15 +85,16 @@ struct When {
     /// The state at this time: 2026-03-01T09:41:00Z, '2026-03-01 09:41', 09:41 or '10m ago'.
     #[arg(long, value_name = "TIME")]
     at: Option<String>,
+    /// The state after this entry of the log, as a restore names it for the other members.
+    #[arg(long, value_name = "N", conflicts_with_all = ["rev", "at"])]
+    entry: Option<u64>,
 }
 
 impl When {
-    fn target(&self) -> Result<Target, Failure> {
-        Ok(match (self.rev, &self.at) {
-            (Some(revision), _) => Target::Revision(revision),
-            (None, Some(text)) => Target::Time(time::parse(text)?),
-            (None, None) => Target::Newest,
-        })
+    fn wanted(&self) -> Result<Wanted, Failure> {
+        let at = self.at.as_deref().map(time::parse).transpose()?.map(Wanted::Time);
+        let exact = self.rev.map(Wanted::Revision).or(self.entry.map(Wanted::Entry));
+        Ok(exact.or(at).unwrap_or(Wanted::Newest))
     }
 }
 
@@ -112,23 +119,14 @@ pub(crate) fn main(words: &[OsString]) -> ExitCode {
         Ok(parsed) => parsed,
         Err(error) => return flags::tell_usage(&error),
     };
-    let cluster = Cluster(matches.subcommand().map_or(&matches, |(_, below)| below));
+    let cluster = || Cluster::new(matches.subcommand().map_or(&matches, |(_, below)| below));
     let done = match command {
         Command::Status(words) => status::status(&words),
         Command::Restore(words) => restore::restore(&words),
-        Command::Verify(words) => verify::verify(&words, &cluster),
+        Command::Verify(words) => verify::verify(&words, cluster),
         Command::History(words) => past::history(&words),
-        Command::Undo(words) => past::undo(&words, &cluster),
+        Command::Undo(words) => cluster().and_then(|it| past::undo(&words, &it)),
+        Command::Base(_) => cluster().and_then(|it| cluster::base(&it)),
     };
     done.map_or_else(|failure| failure.end(), |()| ExitCode::SUCCESS)
-}
-
-/// The running cluster, as the flags and variables of `quorate ctl` name it.
-struct Cluster<'a>(&'a ArgMatches);
-
-impl Cluster<'_> {
-    fn run<T>(&self, work: impl AsyncFnOnce(&Session) -> Result<T, Failure>) -> Result<T, Failure> {
-        let session = Session::new(&ctl::declared("quorate ctl"), self.0, &[])?;
-        crate::command_line::runtime()?.block_on(work(&session))
-    }
 }

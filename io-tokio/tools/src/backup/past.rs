@@ -4,12 +4,13 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use clap::Args;
-use quorate_core::backup::{self, Body, BucketRead as _, Route, Row, Target};
+use quorate_core::backup::{self, Body, BucketRead as _, Route, Row, Target, Wanted};
 use quorate_core::schema::{RowKey, record};
 use quorate_core::storage::{StateRead as _, Table};
 use quorate_proto::mvccpb::KeyValue;
 
-use super::archive::{Archive, show};
+use super::archive::Archive;
+use super::explain::{self, show};
 use super::{Cluster, Source, When, time};
 use crate::command_line::Failure;
 use crate::ctl::Globals;
@@ -51,7 +52,15 @@ fn selected(selection: &Selection, place: RowKey, value: &Bytes) -> Option<KeyVa
 pub(super) fn history(words: &History) -> Result<(), Failure> {
     let (selection, is_json) = (words.keys.selection()?, past::is_json(&words.write_out)?);
     let archive = Archive::open(&words.source)?;
-    let catalog = archive.catalog(archive.choose(Target::Newest)?, &[])?;
+    let timeline = archive.choose(Wanted::Newest, None)?;
+    let (catalog, contents) = (archive.catalog(timeline, &[])?, archive.contents(timeline)?);
+    if let Some(from) = contents.mixed_from() {
+        return Err(Failure::new(explain::mixed(from)));
+    }
+    if contents.origin().is_some_and(|origin| origin.parent != 0) {
+        let began = explain::origin(contents).unwrap_or_default();
+        eprintln!("timeline {timeline} {began}; --timeline shows the changes before");
+    }
     let mut shown = 0;
     for span in &catalog.spans {
         let first = span.first();
@@ -77,7 +86,7 @@ pub(super) fn history(words: &History) -> Result<(), Failure> {
         printed?;
         shown = span.last().revision;
     }
-    match super::status::problems(&catalog).first() {
+    match super::status::problems(contents, &catalog).first() {
         Some(problem) => Err(Failure::new(format!("the history is incomplete: {problem}"))),
         None => Ok(()),
     }
@@ -95,25 +104,40 @@ fn visit_base(
     Ok(())
 }
 
-pub(super) fn undo(words: &Undo, cluster: &Cluster<'_>) -> Result<(), Failure> {
-    let (selection, target) = (words.keys.selection()?, words.when.target()?);
-    if target == Target::Newest {
+pub(super) fn undo(words: &Undo, cluster: &Cluster) -> Result<(), Failure> {
+    let (selection, wanted) = (words.keys.selection()?, words.when.wanted()?);
+    if wanted == Wanted::Newest {
         return Err(Failure::words("set --to-rev or --at; `history` shows revisions and times"));
     }
-    let old = Archive::open(&words.source)?.with_rows(target, backup::History::Kept, |rows| {
-        let mut old = Keys::new();
-        rows.scan(Table::Key, &[], &[], &mut |row, value| {
-            let Ok(place) = RowKey::parse(row) else { return ControlFlow::Continue(()) };
-            match selected(&selection, place, value) {
-                Some(kv) if place.is_tombstone => drop(old.remove(&kv.key)),
-                Some(kv) => past::insert(&mut old, &kv),
-                None => {}
+    let (live, mut archive) = (cluster.live()?, Archive::open(&words.source)?);
+    let timeline = archive.choose(wanted, live.timeline)?;
+    let old =
+        archive.with_rows((timeline, wanted), backup::History::Kept, |archive, found, rows| {
+            // Unlike a restore, this can ask whether the cluster was idle after the backup's end.
+            let (contents, point) = (archive.contents(timeline)?, rows.point());
+            let is_behind = live.timeline.is_none_or(|id| id == timeline.id)
+                && contents.last().revision == point.revision
+                && live.revision > point.revision;
+            if let Some(why) = explain::known_until(contents, found, wanted).filter(|_| is_behind) {
+                return Err(Failure::new(format!(
+                    "{why}. The cluster is at revision {}, and the backup at {}: use --to-rev, or \
+                 `quorate ctl undo`",
+                    live.revision, point.revision
+                )));
             }
-            ControlFlow::Continue(())
+            let mut old = Keys::new();
+            rows.scan(Table::Key, &[], &[], &mut |row, value| {
+                let Ok(place) = RowKey::parse(row) else { return ControlFlow::Continue(()) };
+                match selected(&selection, place, value) {
+                    Some(kv) if place.is_tombstone => drop(old.remove(&kv.key)),
+                    Some(kv) => past::insert(&mut old, &kv),
+                    None => {}
+                }
+                ControlFlow::Continue(())
+            })?;
+            eprintln!("going back to {} of timeline {timeline}", show(point));
+            Ok(old)
         })?;
-        eprintln!("going back to {} of timeline {}", show(rows.point()), rows.timeline);
-        Ok(old)
-    })?;
     cluster.run(async |session| {
         past::undo(&session.client().await?, session, &selection, &old, &words.flags).await
     })

@@ -4,14 +4,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
-use quorate_core::backup::{History, Target, raised_revision};
+use quorate_core::backup::{History, Point, Route, Timeline, Wanted};
 use quorate_core::storage::StateRead;
 use quorate_io_tokio::backup::now_ms;
 use quorate_io_tokio::bolt::as_etcds;
-use quorate_io_tokio::cli::Called;
+use quorate_io_tokio::cli::{Called, show_bytes};
 use quorate_io_tokio::disk::overlay::Overlay;
 
-use super::archive::{Archive, show};
+use super::archive::Archive;
+use super::explain::{self, show};
 use super::{Source, When, time};
 use crate::command_line::{Failure, print};
 use crate::utl::{Destination, NewMember, raise, save_rows};
@@ -40,6 +41,9 @@ pub(super) struct Arguments {
     /// Keep revisions and history as they were. Clients that have seen later ones must restart.
     #[arg(long)]
     keep_revisions: bool,
+    /// Say what would be restored, and write nothing.
+    #[arg(long)]
+    dry_run: bool,
 }
 
 pub(super) fn restore(words: &Arguments) -> Result<(), Failure> {
@@ -50,50 +54,76 @@ pub(super) fn restore(words: &Arguments) -> Result<(), Failure> {
     }
     let member =
         words.snapshot.is_none().then(|| NewMember::check(&words.destination, Called::Quorate));
-    let (member, target) = (member.transpose()?, words.when.target()?);
-    let archive = Archive::open(&words.source)?;
+    let (member, wanted) = (member.transpose()?, words.when.wanted()?);
+    let mut archive = Archive::open(&words.source)?;
+    let timeline = archive.choose(wanted, None)?;
+    let has_peers = member.as_ref().is_some_and(NewMember::has_peers);
     let history = if words.keep_revisions { History::Kept } else { History::Compacted };
-    let text = archive.with_rows(target, history, |past| {
+    let text = archive.with_rows((timeline, wanted), history, |archive, found, past| {
         let point = past.point();
-        let bump = words.bump(&archive, point.revision)?;
+        let bump = words.bump(archive, point.revision, has_peers)?;
+        let first = point.revision.saturating_add_unsigned(bump);
         let rows: Arc<dyn StateRead> = past.clone();
-        let raised = if bump > 0 { raise(point.revision, bump)? } else { Vec::new() };
-        let rows = Arc::new(Overlay::new(Arc::new(as_etcds(&rows)?), raised));
-        let mut text = format!("restored {} of timeline {}", show(point), past.timeline);
-        if let Some(path) = &words.snapshot {
-            save_rows(path, &(rows as _))?;
-            text += &format!(" to {}\n", path.display());
-        } else if let Some(member) = &member {
-            text += &format!(" to {}\n", member.create(member.rows(rows)?)?);
+        let mut added = if bump > 0 { raise(point.revision, bump)? } else { Vec::new() };
+        added.push(archive.inventory.origin_of_restore(timeline, point, first, now_ms()).row());
+        let rows = Arc::new(Overlay::new(Arc::new(as_etcds(&rows)?), added));
+        let state = format!("{} of timeline {timeline}", show(point));
+        let mut text = match (&words.snapshot, &member) {
+            (Some(path), _) if !words.dry_run => {
+                save_rows(path, &(rows as _))?;
+                format!("restored {state} to {}\n", path.display())
+            }
+            (_, Some(member)) if !words.dry_run => {
+                format!("restored {state} to {}\n", member.create(member.rows(rows)?)?)
+            }
+            _ => format!("would restore {state}, {}\n", sources(&found.route)),
+        };
+        let contents = archive.contents(timeline)?;
+        text.extend(explain::origin(contents).map(|began| format!("that timeline {began}\n")));
+        if wanted == Wanted::Newest {
+            let last_ms = contents.last().time_ms;
+            let (until, age) = (time::show(last_ms), time::distance(last_ms, now_ms()));
+            text += &format!("the backup is known to be true until {until}, {age} ago\n");
         }
         if bump > 0 {
-            let first = point.revision.saturating_add_unsigned(bump);
             text += &format!("revisions go on from {first}; older ones count as compacted\n");
         }
-        if member.as_ref().is_some_and(NewMember::has_peers) {
-            let when = match target {
-                Target::Revision(revision) => format!("--rev {revision}"),
-                Target::Newest | Target::Time(_) => format!("--at {}", time::show(point.time_ms)),
-            };
-            let revisions = match bump {
-                0 => "--keep-revisions".to_owned(),
-                bump => format!("--bump-revision {bump}"),
-            };
-            let same = format!("--timeline {} {when} {revisions}", past.timeline);
-            text += &format!("the other members need the same state: {same}\n");
-        }
+        text.extend(has_peers.then(|| for_other_members(timeline, point, bump)));
         Ok(text)
     })?;
+    if has_peers && !words.keep_revisions && words.bump_revision == 0 {
+        eprintln!(
+            "warning: so that all members agree, restores of several members begin at one revision \
+             for a whole day. If a cluster that was restored from here today has served without \
+             this --backup-url, set a --bump-revision beyond its revisions"
+        );
+    }
     print(text.as_bytes())
+}
+
+/// Says what a restore reads.
+fn sources(route: &Route) -> String {
+    let objects = route.base.parts.iter().chain(&route.segments);
+    let (count, bytes) = (route.segments.len(), show_bytes(objects.map(|it| it.bytes).sum()));
+    format!("from the base at revision {} and {count} segments, {bytes}", route.base.point.revision)
+}
+
+fn for_other_members(timeline: Timeline, point: Point, bump: u64) -> String {
+    let revisions = match bump {
+        0 => "--keep-revisions".to_owned(),
+        bump => format!("--bump-revision {bump}"),
+    };
+    let same = format!("--timeline {timeline} --entry {} {revisions}", point.position.index);
+    format!("the other members need the same state: {same}\n")
 }
 
 impl Arguments {
     /// The number to add to this revision.
-    fn bump(&self, archive: &Archive, revision: i64) -> Result<u64, Failure> {
+    fn bump(&self, archive: &Archive, revision: i64, has_peers: bool) -> Result<u64, Failure> {
         if self.keep_revisions || self.bump_revision > 0 {
             return Ok(self.bump_revision);
         }
-        let (highest, now_ms) = (archive.highest, now_ms());
+        let (highest, now_ms) = (archive.inventory.highest(), now_ms());
         if highest.time_ms > now_ms + SKEW_MS_MAX {
             return Err(Failure::new(format!(
                 "the backup ends at {}, but here it is {}; correct this machine's clock, or set \
@@ -102,6 +132,6 @@ impl Arguments {
                 time::show(now_ms)
             )));
         }
-        Ok(raised_revision(highest, now_ms).abs_diff(revision))
+        Ok(archive.inventory.raised_revision(now_ms, has_peers).abs_diff(revision))
     }
 }

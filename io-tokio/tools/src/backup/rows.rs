@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use quorate_core::backup::{Bodies, BucketRead as _, Fault, Point, Restore, Timeline};
+use quorate_core::backup::{Bodies, BucketRead as _, Fault, Point, Restore};
 use quorate_core::error::StorageFault;
 use quorate_core::storage::{StateRead, Table};
 
@@ -14,7 +14,6 @@ use super::archive::Shown;
 /// one that goes back reads all objects again.
 pub(super) struct PastRows {
     bucket: Shown,
-    pub(super) timeline: Timeline,
     restore: Restore,
     cursor: Mutex<Cursor>,
 }
@@ -29,8 +28,8 @@ struct Cursor {
 }
 
 impl PastRows {
-    pub(super) fn new(bucket: Shown, timeline: Timeline, restore: Restore) -> Self {
-        Self { bucket, timeline, restore, cursor: Mutex::default() }
+    pub(super) fn new(bucket: Shown, restore: Restore) -> Self {
+        Self { bucket, restore, cursor: Mutex::default() }
     }
 
     pub(super) fn point(&self) -> Point {

@@ -2,22 +2,23 @@
 //!
 //! ```text
 //! timeline 5f0c61d2a94be377: 212 objects, 3.1 MB
+//!   it began empty
 //!   ███████████████████░░░░██████████████████████████
 //!   span  revision 1 (2026-03-01T09:00:00.112Z) to revision 4211 (2026-03-01T09:01:20.950Z)
 //!   gap   the cluster could not back up revisions 4212 to 4890
 //!   span  revision 4891 (2026-03-01T09:01:37.004Z) to revision 9000 (2026-03-01T09:03:20.611Z)
+//!   true until 2026-03-01T09:03:22.004Z, 1s ago
 //! the newest change in the backup is 2s old
 //! ```
 
-use std::time::Duration;
-
 use clap::Args;
-use quorate_core::backup::{Catalog, Fault, Point, Span};
+use quorate_core::backup::{Catalog, Contents, Fault, Point, Span, Wanted};
 use quorate_io_tokio::backup::now_ms;
 use quorate_io_tokio::cli::show_bytes;
 use serde_json::{Value, json};
 
-use super::archive::{Archive, missing_after, show};
+use super::archive::Archive;
+use super::explain::{self, missing_after, show};
 use super::{Source, time};
 use crate::command_line::{Failure, print};
 use crate::ctl::past::is_json;
@@ -40,7 +41,8 @@ pub(super) fn status(words: &Arguments) -> Result<(), Failure> {
     let timelines = archive.in_order();
     let (mut text, mut list) = (String::new(), Vec::new());
     for &timeline in &timelines {
-        let objects = &archive.timelines[&timeline];
+        let contents = archive.contents(timeline)?;
+        let objects = &contents.objects;
         let bytes: u64 = objects.iter().map(|it| it.bytes).sum();
         text += &format!("timeline {timeline}: {} objects, {}\n", objects.len(), show_bytes(bytes));
         if let Err(failure) = archive.check_key(timeline)
@@ -49,28 +51,39 @@ pub(super) fn status(words: &Arguments) -> Result<(), Failure> {
             text += &format!("  {}\n", failure.text);
             continue;
         }
-        let catalog = archive.catalog(timeline, &[])?;
-        text += &describe(&catalog);
+        let named = contents.heartbeats.last().into_iter().flat_map(|it| &it.damaged);
+        let damaged = |name| Fault::Damaged(name, "the leader has found it damaged".into());
+        let damage: Vec<_> = named.copied().filter(|it| archive.has(it)).map(damaged).collect();
+        let catalog = archive.catalog(timeline, &damage)?;
+        text += &describe(contents, &catalog);
+        let parent = contents.origin().map(|it| it.parent).filter(|id| *id != 0);
         let span = |it: &Span| json!({ "first": as_json(it.first()), "last": as_json(it.last()) });
         list.push(json!({
             "timeline": timeline.to_string(),
             "objects": objects.len(),
             "bytes": bytes,
             "spans": catalog.spans.iter().map(span).collect::<Vec<_>>(),
-            "problems": problems(&catalog),
+            "problems": problems(contents, &catalog),
+            "parent": parent.map(|id| format!("{id:016x}")),
+            "true_until": contents.has_heartbeats().then(|| time::show(contents.last().time_ms)),
         }));
     }
-    let times = archive.timelines.values().flatten().map(|it| it.name.last.time_ms);
-    let age = now_ms().cast_signed().saturating_sub_unsigned(times.max().unwrap_or(0)) / 1_000;
-    let shown = humantime::format_duration(Duration::from_secs(age.unsigned_abs()));
+    let ends = timelines.iter().filter_map(|it| archive.contents(*it).ok()?.objects.last());
+    let (newest_ms, now_ms) = (ends.map(|it| it.name.last.time_ms).max().unwrap_or(0), now_ms());
+    let age = now_ms.cast_signed().saturating_sub_unsigned(newest_ms) / 1_000;
+    let shown = time::distance(newest_ms, now_ms);
     text += &match age {
         0.. => format!("the newest change in the backup is {shown} old\n"),
         _ => format!(
             "the newest change is {shown} ahead of this machine's clock; check the clocks\n"
         ),
     };
-    text.extend(archive.foreign.iter().map(|path| format!("no part of the backup: {path:?}\n")));
-    let all = json!({ "timelines": list, "age_seconds": age, "foreign": archive.foreign });
+    if archive.choose(Wanted::Newest, None).is_err() {
+        text += "these timelines are not one line of succession, so commands need --timeline\n";
+    }
+    let foreign = &archive.inventory.foreign;
+    text.extend(foreign.iter().map(|path| format!("no part of the backup: {path:?}\n")));
+    let all = json!({ "timelines": list, "age_seconds": age, "foreign": foreign });
     print(if is_json { format!("{all}\n") } else { text }.as_bytes())
 }
 
@@ -78,9 +91,10 @@ fn as_json(point: Point) -> Value {
     json!({ "revision": point.revision, "time": time::show(point.time_ms) })
 }
 
-/// Draws and lists spans, gaps and problems.
-pub(super) fn describe(catalog: &Catalog) -> String {
-    let mut lines = Vec::from_iter(bar(&catalog.spans));
+/// Draws and lists a timeline's origin, spans, gaps and problems.
+pub(super) fn describe(contents: &Contents, catalog: &Catalog) -> String {
+    let mut lines = Vec::from_iter(explain::origin(contents).map(|began| format!("it {began}")));
+    lines.extend(bar(&catalog.spans));
     let mut before: Option<&Span> = None;
     for span in &catalog.spans {
         if let Some(before) = before.replace(span) {
@@ -90,7 +104,14 @@ pub(super) fn describe(catalog: &Catalog) -> String {
         }
         lines.push(format!("span  {} to {}", show(span.first()), show(span.last())));
     }
-    lines.extend(problems(catalog).into_iter().map(|problem| format!("fault {problem}")));
+    let (last_ms, now_ms) = (contents.last().time_ms, now_ms());
+    let (until, age) = (time::show(last_ms), time::distance(last_ms, now_ms));
+    lines.push(match contents.has_heartbeats() {
+        true if last_ms <= now_ms => format!("true until {until}, {age} ago"),
+        true => format!("true until {until}, {age} ahead of this machine's clock"),
+        false => "no heartbeats: an earlier release wrote it".into(),
+    });
+    lines.extend(problems(contents, catalog).into_iter().map(|problem| format!("fault {problem}")));
     lines.iter().map(|line| format!("  {line}\n")).collect()
 }
 
@@ -110,10 +131,12 @@ fn bar(spans: &[Span]) -> Option<String> {
     Some((0..BAR_WIDTH).map(sign).collect())
 }
 
-/// Objects that are damaged, or are missing although the cluster has not recorded a gap.
-pub(super) fn problems(catalog: &Catalog) -> Vec<String> {
-    let lost = catalog.spans.windows(2).filter(|it| !it[1].follows_gap()).map(|it| Some(&it[0]));
+/// Objects that are damaged, are missing although the cluster has not recorded a gap, or are mixed.
+pub(super) fn problems(contents: &Contents, catalog: &Catalog) -> Vec<String> {
     let stranded = catalog.stranded().map(|_| catalog.spans.last());
-    let missing = lost.chain(stranded).filter_map(|span| missing_after(catalog, span));
-    catalog.faults.iter().map(Fault::to_string).chain(missing).collect()
+    let lost = catalog.before_losses().map(Some).chain(stranded);
+    let missing = lost.filter_map(|span| missing_after(catalog, span));
+    let behind = contents.ahead_of(catalog).filter(|_| stranded.is_none()).map(explain::behind);
+    let others = behind.into_iter().chain(contents.mixed_from().map(explain::mixed));
+    catalog.faults.iter().map(Fault::to_string).chain(missing).chain(others).collect()
 }

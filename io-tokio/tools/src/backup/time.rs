@@ -59,6 +59,13 @@ pub(super) fn show(ms: u64) -> String {
     local(ms).to_rfc3339_opts(SecondsFormat::Millis, true)
 }
 
+/// Formats the distance of two times: in whole seconds, unless it is less than one.
+pub(super) fn distance(a_ms: u64, b_ms: u64) -> String {
+    let ms = a_ms.abs_diff(b_ms);
+    let rounded = if ms < 1_000 { ms } else { ms - ms % 1_000 };
+    humantime::format_duration(std::time::Duration::from_millis(rounded)).to_string()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

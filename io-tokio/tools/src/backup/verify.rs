@@ -5,23 +5,22 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use quorate_core::backup::{Body, BucketRead as _, Fault, History, Name, Target, Timeline};
+use quorate_core::backup::{Body, BucketRead as _, Fault, History, Name, Timeline, Wanted};
 use quorate_core::mvcc::Mvcc;
 use quorate_core::schema::meta;
 use quorate_core::storage::{StateRead, Table, Write};
 use quorate_io_tokio::client::{Connection, Repeat};
 use quorate_io_tokio::disk::overlay::Overlay;
-use quorate_proto::etcdserverpb::HashKvRequest;
+use quorate_proto::etcdserverpb::{HashKvRequest, HashKvResponse};
 
-use super::archive::Archive;
+use super::archive::{Archive, LOOK_INTERVAL};
 use super::status::{describe, problems};
 use super::{Cluster, Source};
 use crate::command_line::{Failure, print};
 use crate::ctl::Globals;
 
-/// Time in which the backup must reach the cluster's revision, and the interval of looking.
+/// Time in which the backup must reach the cluster's revision.
 const LAG_MAX: Duration = Duration::from_secs(5);
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Operands and flags of `verify`.
 #[derive(Args, Debug)]
@@ -35,30 +34,47 @@ pub(super) struct Arguments {
     cluster: Globals,
 }
 
-pub(super) fn verify(words: &Arguments, cluster: &Cluster<'_>) -> Result<(), Failure> {
-    let mut archive = Archive::open(&words.source)?;
-    let mut count = 0;
+/// A state of the running cluster.
+struct Hashed {
+    timeline: Option<u64>,
+    revision: i64,
+    answer: HashKvResponse,
+}
+
+pub(super) fn verify(
+    words: &Arguments,
+    cluster: impl FnOnce() -> Result<Cluster, Failure>,
+) -> Result<(), Failure> {
+    let live = words.live.then(|| hash(&cluster()?)).transpose()?;
+    let (since, mut opened) = (Instant::now(), Archive::open(&words.source));
+    while let Some(live) = live.as_ref().filter(|_| since.elapsed() < LAG_MAX)
+        && !opened.as_ref().is_ok_and(|archive| has_reached(archive, live))
+    {
+        std::thread::sleep(LOOK_INTERVAL);
+        opened = Archive::open(&words.source);
+    }
+    let (mut archive, mut count) = (opened?, 0);
     for timeline in archive.in_order() {
         let mut damage = find_damage(&archive, timeline)?;
-        // Retention goes on while the objects are read.
-        archive.forget_expired(timeline)?;
-        damage
-            .retain(|fault| archive.timelines[&timeline].iter().any(|it| fault.is_about(&it.name)));
-        let catalog = archive.catalog(timeline, &damage)?;
-        let objects = catalog.objects.len();
-        print(
-            format!("timeline {timeline}: {objects} objects\n{}", describe(&catalog)).as_bytes(),
-        )?;
-        count += problems(&catalog).len();
+        if !damage.is_empty() {
+            // Retention and merges go on while the objects are read.
+            archive.reload()?;
+            damage.retain(|fault| fault.object().is_some_and(|name| archive.has(name)));
+        }
+        let (catalog, contents) =
+            (archive.catalog(timeline, &damage)?, archive.contents(timeline)?);
+        let (objects, lines) = (catalog.objects.len(), describe(contents, &catalog));
+        print(format!("timeline {timeline}: {objects} objects\n{lines}").as_bytes())?;
+        count += problems(contents, &catalog).len();
     }
-    for path in &archive.foreign {
+    for path in &archive.inventory.foreign {
         print(format!("no part of the backup: {path:?}\n").as_bytes())?;
     }
     if count > 0 {
         return Err(Failure::new("the backup has faults; only the spans above can be restored"));
     }
-    if words.live {
-        print(compare(&words.source, cluster)?.as_bytes())?;
+    if let Some(live) = &live {
+        print(compare(&mut archive, live)?.as_bytes())?;
     }
     print(b"the backup is sound\n")
 }
@@ -71,7 +87,7 @@ fn find_damage(archive: &Archive, timeline: Timeline) -> Result<Vec<Fault>, Fail
             failure.text
         ))
     })?;
-    let names: Vec<Name> = archive.timelines[&timeline].iter().map(|it| it.name).collect();
+    let names: Vec<Name> = archive.contents(timeline)?.objects.iter().map(|it| it.name).collect();
     let mut damage = Vec::new();
     for (name, body) in names.iter().zip(archive.bucket.get(names.clone())) {
         match body.and_then(|body| Body::parse(name, body)) {
@@ -83,24 +99,32 @@ fn find_damage(archive: &Archive, timeline: Timeline) -> Result<Vec<Fault>, Fail
     Ok(damage)
 }
 
-fn compare(source: &Source, cluster: &Cluster<'_>) -> Result<String, Failure> {
-    let live = cluster.run(async |session| {
+fn hash(cluster: &Cluster) -> Result<Hashed, Failure> {
+    let timeline = cluster.live()?.timeline;
+    let answer = cluster.run(async |session| {
         let ask =
             async |line: Connection| line.maintenance().hash_kv(HashKvRequest::default()).await;
         // It reads the whole store.
         let within = session.within().filter(|_| session.is_timeout_given);
         session.ask(within, Repeat::IfLost, ask).await
     })?;
-    let revision = match live.hash_revision {
-        0 => live.header.map_or(0, |header| header.revision),
+    let revision = match answer.hash_revision {
+        0 => answer.header.map_or(0, |header| header.revision),
         known => known,
     };
-    let (since, mut archive) = (Instant::now(), Archive::open(source)?);
-    while archive.highest.revision < revision && since.elapsed() < LAG_MAX {
-        std::thread::sleep(LOOK_INTERVAL);
-        archive = Archive::open(source)?;
-    }
-    archive.with_rows(Target::Revision(revision), History::Kept, |past| {
+    Ok(Hashed { timeline, revision, answer })
+}
+
+fn has_reached(archive: &Archive, live: &Hashed) -> bool {
+    let catalog = archive.choose(Wanted::Newest, live.timeline);
+    let catalog = catalog.and_then(|timeline| archive.catalog(timeline, &[]));
+    catalog.is_ok_and(|it| it.spans.last().is_some_and(|it| it.last().revision >= live.revision))
+}
+
+fn compare(archive: &mut Archive, hashed: &Hashed) -> Result<String, Failure> {
+    let &Hashed { timeline, revision, answer: ref live } = hashed;
+    let state = (archive.choose(Wanted::Newest, timeline)?, Wanted::Revision(revision));
+    archive.with_rows(state, History::Kept, |_, _, past| {
         // The hash depends on the compaction, which may have moved within this revision.
         let compacted = (live.compact_revision >= 0)
             .then(|| meta::encode_revision(meta::SCHEDULED_COMPACT, live.compact_revision));
