@@ -81,6 +81,15 @@ mod tests {
     }
 
     #[test]
+    fn folders_are_visited() {
+        let page = b"<ListBucketResult><Prefix>p/</Prefix>\
+            <CommonPrefixes><Prefix>p/a/</Prefix></CommonPrefixes></ListBucketResult>";
+        let mut found = Vec::new();
+        assert_eq!(parse(page, &mut |key, _, _| found.push(key.to_owned())), Ok(None));
+        assert_eq!(found, ["p/a/"]);
+    }
+
+    #[test]
     fn incomplete_lists_are_refused() {
         let without_token = "<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>";
         for page in ["", "<html></html>", "<ListBucketResult>", without_token] {
