@@ -200,6 +200,9 @@ impl fmt::Display for Misbehaviour {
     }
 }
 
+/// Begins the text of a fault of the system. A field for it would break released programs.
+const OF_SYSTEM: &str = "error of the operating system: ";
+
 /// Storage failed, or its content is invalid. The member cannot go on from it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StorageFault {
@@ -226,5 +229,17 @@ impl StorageFault {
     /// Creates a fault for stored data that differs from what was written.
     pub fn damage(what: impl Into<String>) -> Self {
         Self { what: what.into(), is_damage: true }
+    }
+
+    /// Creates a fault for a read that the operating system failed, for lack of descriptors, memory
+    /// or permission, for example. It says nothing about the data, so it is no reason for a repair.
+    pub fn of_system(what: impl fmt::Display) -> Self {
+        Self::new(alloc::format!("{OF_SYSTEM}{what}"))
+    }
+
+    /// Whether it was created by [`of_system`](Self::of_system). Any other fault of a read means
+    /// that the stored data is unusable.
+    pub fn is_of_system(&self) -> bool {
+        self.what.starts_with(OF_SYSTEM)
     }
 }

@@ -20,7 +20,9 @@ use quorate_core::membership::MemberRecord;
 use quorate_core::memory_budget::MemoryBudget;
 use quorate_core::schema::layout::allows_segments;
 use quorate_core::schema::{is_adopted, stored_metadata};
-use quorate_core::start::{BlankLog, Opened, check_layout, check_rules_followed, revision_in};
+use quorate_core::start::{
+    BlankLog, Opened, check_layout, check_records, check_rules_followed, revision_in,
+};
 use quorate_core::storage::{LogContents, LogRead, SnapshotMetadata, StateRead, Table};
 use quorate_core::time::Time;
 use quorate_core::{Config, Replica, State, rows_awaiting_snapshot};
@@ -292,29 +294,33 @@ fn open_disk(
         let mut found = recovery::open(dir, Some(identity), &metadata_of, log_settings.clone())?;
         found.store.limit_memory(settings.memory_limit);
         check_layout(found.snapshot.as_ref(), config.rules_known)?;
+        let log = found.log.load(&found.stored)?;
+        // Nothing but the store is read from here on.
+        let place = |fault: StorageFault| {
+            found.store.place(StorageFault { is_damage: !fault.is_of_system(), ..fault })
+        };
+        if !settings.is_forced_alone {
+            check_records(found.snapshot.as_ref(), &log).map_err(place)?;
+        }
         let ahead = ReadAhead::new(Arc::clone(&found.snapshot));
-        let state = State::open(config, Arc::new(ahead), now);
-        // Nothing but the store is read for it.
-        let state =
-            state.map_err(|fault| found.store.place(StorageFault { is_damage: true, ..fault }))?;
-        Ok::<_, StorageFault>((found, state))
+        let state = State::open(config, Arc::new(ahead), now).map_err(place)?;
+        Ok::<_, StorageFault>((found, state, log))
     };
     let rows =
         |metadata: &SnapshotMetadata| rows_awaiting_snapshot(metadata, &initial_members(settings));
-    let (mut found, mut state) = match open() {
+    let (mut found, mut state, log) = match open() {
         Err(fault) if fault.is_damage && !settings.is_forced_alone => {
             recovery::replace_store(dir, fault, &rows).and_then(|()| open())
         }
         opened => opened,
     }?;
-    let log = found.log.load(&found.stored)?;
     if !settings.is_forced_alone
         && let Err(fault) = check_rules_followed(found.snapshot.as_ref(), &log, config.rules_known)
     {
         drop((found, state));
         // Where nobody can fill another store, nobody differs from this one.
         recovery::replace_store(dir, fault, &rows).ok();
-        (found, state) = open()?;
+        (found, state, _) = open()?;
     }
     let recorder = Recorder::start(settings.recording.as_ref(), (config, now), &found.snapshot);
     Ok((found, state, recorder))

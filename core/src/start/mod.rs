@@ -30,7 +30,9 @@ use alloc::vec::Vec;
 
 pub use first_start::{BlankLog, Decision, Flags, Start, StartInput, StartOutput, StartRefusal};
 pub use history_check::{HistoryCheck, HistoryInput, HistoryOutput, Opened};
-pub use store::{check_layout, check_rules_followed, is_kept_when_replaced, revision_in};
+pub use store::{
+    check_layout, check_records, check_rules_followed, is_kept_when_replaced, revision_in,
+};
 
 use crate::ids::{ClusterId, LogIndex, MemberId};
 use crate::membership::MemberRecord;

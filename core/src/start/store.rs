@@ -1,12 +1,14 @@
 //! Whether a store may be opened, and what becomes of it when a snapshot replaces it.
 
 use alloc::format;
+use core::ops::ControlFlow;
 
 use prost::Message as _;
 use quorate_proto::etcdserverpb::InternalRaftRequest;
 
 use crate::apply_rules::ApplyRules;
 use crate::error::StorageFault;
+use crate::ids::LogIndex;
 use crate::schema::{RowKey, layout, meta, stored_metadata};
 use crate::storage::{Entry, EntryKind, LogContents, StateRead, Table};
 
@@ -16,6 +18,15 @@ const RULES_ENTRY_BYTES_MAX: usize = 128;
 /// Refuses the store of a newer release. It is not damaged, so it must not be set aside.
 pub fn check_layout(store: &dyn StateRead, known: ApplyRules) -> Result<(), StorageFault> {
     layout::check(store, known, ApplyRules::First).map(drop)
+}
+
+/// Reads all records if the log can fill another store. Only a start repairs from the log, so it
+/// must find what a later read would. A log that is still whole is short, and so is this check.
+pub fn check_records(store: &dyn StateRead, log: &LogContents) -> Result<(), StorageFault> {
+    match log.metadata.index {
+        LogIndex(0) => store.scan(Table::Key, &[], &[], &mut |_, _| ControlFlow::Continue(())),
+        _ => Ok(()),
+    }
 }
 
 /// Checks that the store went over to newer rules where the log says so. An older release that was

@@ -14,6 +14,7 @@
 //! - A digest mismatch is stored: a fenced member that restarts is still fenced.
 //! - Repair is tried [`REPAIRS_MAX`] times in one run; a sole voter has no member to be repaired
 //!   from. Then the member halts.
+//! - An error of the operating system halts the member, which keeps its store.
 //!
 //! See etcd v3.7.1 `server/etcdserver/corrupt.go`, where an operator does all of it
 
@@ -109,13 +110,19 @@ impl State {
         if self.integrity.is_fenced() {
             return;
         }
+        if let CorruptionReason::Damaged(fault) = &corruption
+            && fault.is_of_system()
+        {
+            return self.halt(fault.clone());
+        }
         let others =
             self.replicated.members.voters().filter(|id| *id != self.config.member).count();
         if others == 0 || self.integrity.repairs >= REPAIRS_MAX {
             return self.halt(match corruption {
                 CorruptionReason::Damaged(fault) if others == 0 => StorageFault {
                     what: format!(
-                        "{}; no other member has its data: restore a snapshot",
+                        "{}; no other member has its data: start again, which repairs the store \
+                         if the log begins with the first entry; otherwise restore a snapshot",
                         fault.what
                     ),
                     ..fault

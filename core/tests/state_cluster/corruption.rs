@@ -107,6 +107,15 @@ fn sole_member_with_an_unreadable_store_halts() {
 }
 
 #[test]
+fn error_of_the_system_halts_a_member_and_replaces_nothing() {
+    let mut group = Group::new(3);
+    let fault = StorageFault::of_system("too many open files");
+    group.feed(MemberId(2), StateInput::Damaged { fault: fault.clone() });
+    let member = &group.members[&MemberId(2)];
+    assert_eq!((&member.halted, is_fenced(&member.notes)), (&Some(fault), false));
+}
+
+#[test]
 fn only_the_leaders_corrections_are_accepted() {
     let mut group = Group::new(3);
     group.put("k", "v");

@@ -137,7 +137,7 @@ pub trait StateWrite: Send {
     /// use them.
     fn release(&mut self) -> Result<(), StorageFault>;
 
-    /// Returns the first read failure since the content was last replaced, if any.
+    /// Returns the first damage that was found since the content was last replaced, if any.
     fn damage(&self) -> Option<StorageFault>;
 
     /// Returns the size of the store.
@@ -212,6 +212,15 @@ pub fn fault(what: &str, path: &Path, error: &io::Error) -> StorageFault {
         _ => "",
     };
     StorageFault::new(format!("{what} {}: {error}{advice}", path.display()))
+}
+
+/// Whether a read failed because of the system, and not because its file is missing, cut off or
+/// invalid.
+fn is_system_error(error: &io::Error) -> bool {
+    match error.kind() {
+        io::ErrorKind::NotFound => false,
+        kind => kind == io::ErrorKind::OutOfMemory || error.raw_os_error().is_some(),
+    }
 }
 
 /// Makes created and removed names in `folder` durable. An empty path means the current folder.

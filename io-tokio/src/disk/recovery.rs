@@ -8,6 +8,7 @@
 //! | a store ahead of the log (a snapshot was installed last) | the log starts over behind it |
 //! | a store behind the log's beginning | it lost data, and counts as damaged |
 //! | a damaged store | [`replace_store`], if the log or another member can fill a new one |
+//! | a store that the system fails to read | refused, and left as it is |
 //! | a damaged log | refused, with file and offset: no other place has this member's votes |
 //!
 //! The offline tools create directories with [`begin`].

@@ -1,6 +1,6 @@
 //! The scrub: reads the whole store slowly, to find damage before the data is needed.
 //!
-//! Disks change bytes silently. The scrub reports what it cannot read like any other read does
+//! Disks change bytes silently. The scrub reports damage like any other read does
 //! (`Generation::damage`). It finds lost rows by the checksum of all rows that each batch stores.
 //! Segments are always read from the disk. Blocks in fjall's cache are not: those are correct, and
 //! are checked after they were evicted, or at the next start.
@@ -59,6 +59,10 @@ impl Scrub {
             let read = read_all(snapshot.as_ref());
             match &read {
                 Ok(()) => debug!("the scrub found no damage in the store"),
+                Err(fault) if fault.is_of_system() => {
+                    warn!(error = fault.what, "the scrub cannot read the store");
+                    return Ok(());
+                }
                 Err(fault) => warn!(error = fault.what, "the scrub found damage in the store"),
             }
             read

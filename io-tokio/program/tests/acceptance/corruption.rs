@@ -168,6 +168,52 @@ fn young_store_is_rebuilt_from_log() {
     assert_repaired(member);
 }
 
+/// A start needs only the key metadata of these records.
+#[test]
+fn damaged_old_record_of_single_member_is_rebuilt_from_log() {
+    require_quorate();
+    let mut cluster = start(1, &[]);
+    let member = &mut cluster.members[0];
+    let api = Api::new(member.client);
+    fill_quickly(&api);
+    for first in (0..3_000).step_by(100) {
+        let pairs = (first..first + 100).map(|n| (format!("later {n}"), vec![1]));
+        api.put_all(pairs).expect("a transaction");
+    }
+    settle(member, &api);
+    member.kill();
+    damage(member, 0.3);
+    member.start();
+    assert!(member.log().contains("the store is damaged"));
+    assert_repaired(member);
+}
+
+#[test]
+fn store_that_the_system_fails_to_read_is_not_set_aside() {
+    require_quorate();
+    let mut cluster = start(1, &[]);
+    let member = &mut cluster.members[0];
+    let api = Api::new(member.client);
+    api.put("k", vec![1]).expect("a put");
+    api.defragment().expect("an answer");
+    member.kill();
+    let store = member.data_dir.join("member/store");
+    let segment = store.join("0000000000000001/records/0000000001.segment");
+    let content = fs::read(&segment).expect("a segment");
+    // Unlike a permission, a folder in its place also fails the reads of root.
+    fs::remove_file(&segment).expect("a segment");
+    fs::create_dir_all(segment.join("a name that makes the folder longer")).expect("a folder");
+    member.spawn();
+    assert!(!member.wait_for_exit(SOON).success());
+    let log = member.log();
+    assert!(log.contains("Is a directory") && !log.contains("damaged"), "{log}");
+    fs::remove_dir_all(&segment).expect("a folder");
+    fs::write(&segment, content).expect("a segment");
+    member.start();
+    assert_eq!(Api::new(member.client).get_at("k", 0).expect("a range").count, 1);
+    assert!(!store.join("damaged").exists());
+}
+
 #[test]
 fn single_member_with_unrepairable_store_refuses_to_start() {
     require_quorate();

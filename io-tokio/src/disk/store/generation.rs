@@ -8,7 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use bytes::Bytes;
 use fjall::compaction::filter::Factory;
 use fjall::{
-    AbstractTree as _, Database, Keyspace, KeyspaceCreateOptions, PersistMode, Readable, SeqNo,
+    AbstractTree as _, Database, Error, Keyspace, KeyspaceCreateOptions, LsmError, PersistMode,
+    Readable, SeqNo,
 };
 use quorate_core::error::StorageFault;
 use quorate_core::schema::{checksum, meta};
@@ -20,7 +21,7 @@ use super::record_cache::RecordCache;
 use super::segments::{SegmentFolder, SegmentWriter, Segments};
 use super::{checkpoint, journal_check, tree_check};
 use crate::background;
-use crate::disk::{fault, sync_folder, sync_tree};
+use crate::disk::{fault, is_system_error, sync_folder, sync_tree};
 use crate::logging::last_store_error;
 
 /// Maximum memory of fjall's block cache. Records have their own cache.
@@ -58,7 +59,7 @@ pub(in crate::disk) struct Generation {
     pub(super) database: Database,
     /// Whether nothing is written any more. Running defragmentations then stop.
     is_over: Arc<AtomicBool>,
-    /// The first failure to read.
+    /// The first damage that a read found.
     damage: OnceLock<StorageFault>,
     /// The end of the journals when the database was opened.
     reach: Option<Reach>,
@@ -95,13 +96,15 @@ impl Drop for Generation {
 }
 
 /// Runs `start` on a thread with a higher niceness, which the workers that it starts inherit.
-fn below_others<T: Send>(start: impl FnOnce() -> T + Send) -> T {
+fn below_others<T: Send>(start: impl FnOnce() -> fjall::Result<T> + Send) -> fjall::Result<T> {
     let body = || {
         background::give_way(WORKERS_NICENESS);
         start()
     };
-    let started = std::thread::scope(|scope| scope.spawn(body).join());
-    started.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    std::thread::scope(|scope| {
+        let started = std::thread::Builder::new().spawn_scoped(scope, body)?.join();
+        started.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
 }
 
 impl Generation {
@@ -310,18 +313,26 @@ impl Generation {
         self.folder.is_retired.store(true, Ordering::Release);
     }
 
-    /// Creates the fault for a failed read. Any such failure counts as damage, and the first one is
-    /// remembered.
-    pub(super) fn read_fault(&self, error: &fjall::Error) -> StorageFault {
-        self.note_damage(store_fault("cannot read from", self.path(), error))
+    /// Creates the fault for a failed read. Unless the system is its cause, it counts as damage.
+    pub(super) fn read_fault(&self, error: &Error) -> StorageFault {
+        let fault = store_fault("cannot read from", self.path(), error);
+        match error {
+            Error::Io(io) | Error::Storage(LsmError::Io(io)) if is_system_error(io) => {
+                StorageFault::of_system(fault)
+            }
+            _ => self.note_damage(fault),
+        }
     }
 
-    /// Likewise, for any fault of a read.
+    /// Likewise, for any fault of a read. The first damage is remembered.
     pub(super) fn note_damage(&self, fault: StorageFault) -> StorageFault {
+        if fault.is_of_system() {
+            return fault;
+        }
         self.damage.get_or_init(|| StorageFault { is_damage: true, ..fault }).clone()
     }
 
-    /// Returns the first failure to read, if any.
+    /// Returns the first damage that a read found, if any.
     pub(super) fn damage(&self) -> Option<&StorageFault> {
         self.damage.get()
     }
@@ -348,8 +359,7 @@ fn check(path: &Path) -> Result<Reach, StorageFault> {
 }
 
 /// Converts an error of fjall into a fault that says what to do.
-pub(in crate::disk) fn store_fault(what: &str, path: &Path, error: &fjall::Error) -> StorageFault {
-    use fjall::{Error, LsmError};
+pub(in crate::disk) fn store_fault(what: &str, path: &Path, error: &Error) -> StorageFault {
     let what = format!("{what} the store in");
     match error {
         Error::Io(io) | Error::Storage(LsmError::Io(io)) => fault(&what, path, io),

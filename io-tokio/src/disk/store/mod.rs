@@ -298,7 +298,7 @@ impl StateWrite for Store {
                 store.generation.check_key(&write.key)?;
             }
             store.is_synced = false;
-            store.size.count(&store.generation, &store.pending, &batch.writes);
+            store.size.count(&store.generation, &store.pending, &batch.writes)?;
             store.pending.add(batch.writes);
             Ok(true)
         })

@@ -74,9 +74,14 @@ impl StoredSize {
         self.records += weight(key, value);
     }
 
-    /// Updates the size for `writes`, before they are added to `pending`. Rows that cannot be read
-    /// count as empty: the generation notes the damage, and its whole content is replaced.
-    pub(super) fn count(&mut self, generation: &Generation, pending: &Pending, writes: &[Write]) {
+    /// Updates the size for `writes`, before they are added to `pending`. Damaged rows count as
+    /// empty: the generation notes the damage, and its whole content is replaced.
+    pub(super) fn count(
+        &mut self,
+        generation: &Generation,
+        pending: &Pending,
+        writes: &[Write],
+    ) -> Result<(), StorageFault> {
         // Sorted by key, so that neighbouring rows are read together.
         let mut rows: BTreeMap<(Table, &[u8]), u64> = BTreeMap::new();
         for write in writes {
@@ -94,7 +99,7 @@ impl StoredSize {
         for ((table, key), after) in rows {
             let before = match pending.get(table, key) {
                 Some(written) => written.map(|value| value.len()),
-                None => size_of(generation, table, key),
+                None => size_of(generation, table, key)?,
             };
             let before = match before {
                 None if table == Table::Key => size_in(writes, key),
@@ -107,25 +112,27 @@ impl StoredSize {
                 _ => self.other_tables = (self.other_tables + after).saturating_sub(before),
             }
         }
+        Ok(())
     }
 }
 
 /// Returns the size of a stored value. On damage, returns `None`, and the generation notes it.
-fn size_of(generation: &Generation, table: Table, key: &[u8]) -> Option<usize> {
+fn size_of(
+    generation: &Generation,
+    table: Table,
+    key: &[u8],
+) -> Result<Option<usize>, StorageFault> {
     // Held to the end, because a defragmentation may be moving the record.
     let segments = (table == Table::Key).then(|| generation.segments());
     if let Some(segments) = &segments {
         let size = segments.size_of(key);
         if size.is_some() || !segments.may_be_loose(key) {
-            return size;
+            return Ok(size);
         }
     }
-    match generation.table(table).size_of(key) {
-        Ok(size) => size.map(|size| size as usize),
-        Err(error) => {
-            generation.read_fault(&error);
-            None
-        }
+    match generation.table(table).size_of(key).map_err(|e| generation.read_fault(&e)) {
+        Err(fault) if fault.is_damage => Ok(None),
+        size => Ok(size?.map(|size| size as usize)),
     }
 }
 

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use quorate_core::error::StorageFault;
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::disk::fault;
+use crate::disk::{fault, is_system_error};
 
 /// Bytes read at once.
 const PIECE_BYTES: usize = 1 << 20;
@@ -26,7 +26,8 @@ const PIECE_BYTES: usize = 1 << 20;
 /// Fails if the version file of any tree does not match its checksum.
 pub(super) fn check_versions(database: &Path) -> Result<(), StorageFault> {
     for tree in trees(database).map_err(|e| fault("cannot list", database, &e))? {
-        if let Err(Damage { path, why }) = version_of(&tree) {
+        let version = version_of(&tree).map_err(|e| fault("cannot read", &tree, &e))?;
+        if let Err(Damage { path, why }) = version {
             return Err(StorageFault::damage(format!("{} is damaged: {why}", path.display())));
         }
     }
@@ -35,7 +36,7 @@ pub(super) fn check_versions(database: &Path) -> Result<(), StorageFault> {
 
 /// Reads all files of a database, and returns the first that does not match its checksum.
 pub(super) fn find_damaged(database: &Path) -> Option<PathBuf> {
-    trees(database).ok()?.iter().find_map(|tree| match version_of(tree) {
+    trees(database).ok()?.iter().find_map(|tree| match version_of(tree).ok()? {
         Ok(version) => {
             let tables = tables_of(&version).unwrap_or_default().into_iter();
             let mut tables = tables.map(|(id, sum)| (tree.join("tables").join(id), sum));
@@ -54,10 +55,7 @@ struct Damage {
 /// Whether a table's file does not match its checksum. A missing file is no damage: a compaction
 /// may have removed it meanwhile.
 fn is_damaged(path: &Path, expected: u128) -> bool {
-    match checksum(path) {
-        Ok(found) => found != expected,
-        Err(error) => error.kind() != io::ErrorKind::NotFound,
-    }
+    checksum(path).is_ok_and(|found| found != expected)
 }
 
 fn trees(database: &Path) -> io::Result<Vec<PathBuf>> {
@@ -66,25 +64,27 @@ fn trees(database: &Path) -> io::Result<Vec<PathBuf>> {
     paths.filter(|path| path.as_ref().map_or(true, |path| path.is_dir())).collect()
 }
 
-/// Returns the current version file of a tree, after verifying it.
-fn version_of(tree: &Path) -> Result<PathBuf, Damage> {
+/// Returns the current version file of a tree, after verifying it. Fails on errors of the system.
+fn version_of(tree: &Path) -> io::Result<Result<PathBuf, Damage>> {
     let current = tree.join("current");
-    let damage = |path: &Path, why: &str| Damage { path: path.to_path_buf(), why: why.to_owned() };
+    let damage = |path: &Path, why: &str| Ok(Err(Damage { path: path.into(), why: why.into() }));
     let bytes = match std::fs::read(&current) {
         Ok(bytes) => bytes,
         // A crash happened after the tree was created, but before its first version was written.
-        Err(error) if is_unborn(tree, &error) => return Ok(tree.join("v0")),
-        Err(error) => return Err(damage(&current, &error.to_string())),
+        Err(error) if is_unborn(tree, &error) => return Ok(Ok(tree.join("v0"))),
+        Err(error) if is_system_error(&error) => return Err(error),
+        Err(error) => return damage(&current, &error.to_string()),
     };
     let (Some(id), Some(sum), 25) = (bytes.first_chunk(), bytes.get(8..24), bytes.len()) else {
-        return Err(damage(&current, "its length is wrong"));
+        return damage(&current, "its length is wrong");
     };
     let version = tree.join(format!("v{}", u64::from_le_bytes(*id)));
     let expected = sum.iter().rev().fold(0, |sum, byte| sum << 8 | u128::from(*byte));
     match checksum(&version) {
-        Ok(found) if found == expected => Ok(version),
-        Ok(_) => Err(damage(&version, "its checksum differs from the one in `current`")),
-        Err(error) => Err(damage(&current, &format!("{}: {error}", version.display()))),
+        Ok(found) if found == expected => Ok(Ok(version)),
+        Ok(_) => damage(&version, "its checksum differs from the one in `current`"),
+        Err(error) if is_system_error(&error) => Err(error),
+        Err(error) => damage(&current, &format!("{}: {error}", version.display())),
     }
 }
 

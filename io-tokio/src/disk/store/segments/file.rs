@@ -14,7 +14,7 @@ use quorate_core::error::StorageFault;
 
 use super::index::Index;
 use crate::disk::compression::decompress;
-use crate::disk::{create_folder, fault};
+use crate::disk::{create_folder, fault, is_system_error};
 
 const FOLDER: &str = "records";
 const EXTENSION: &str = "segment";
@@ -109,7 +109,10 @@ impl SegmentFile {
             let is_whole = values.len() == bytes;
             is_whole.then_some(values).ok_or_else(|| io::Error::other("a block is too short"))
         };
-        read().map(Bytes::from).map_err(|error| self.damaged(place.start as u64, &error))
+        read().map(Bytes::from).map_err(|error| match is_system_error(&error) {
+            true => StorageFault::of_system(fault("cannot read", &self.path(), &error)),
+            false => self.damaged(place.start as u64, &error),
+        })
     }
 
     pub(super) fn damaged(&self, offset: u64, why: &dyn std::fmt::Display) -> StorageFault {

@@ -184,6 +184,35 @@ fn any_damage_of_a_segment_is_found_and_names_the_file() {
     }
 }
 
+/// Makes the system fail to open a file, whoever the user is, while `run` runs.
+fn while_unopenable<T>(file: &Path, run: impl FnOnce() -> T) -> T {
+    let content = std::fs::read(file).unwrap();
+    std::fs::remove_file(file).unwrap();
+    std::os::unix::fs::symlink(file, file).unwrap();
+    let outcome = run();
+    std::fs::remove_file(file).unwrap();
+    std::fs::write(file, content).unwrap();
+    outcome
+}
+
+#[test]
+fn error_of_the_system_is_no_damage() {
+    let root = memory_dir();
+    let mut store = Store::open(root.path()).unwrap();
+    commit(&mut store, [record(1, b"sound")]);
+    let (file, snapshot) = (files(&store).pop_first().unwrap(), store.snapshot());
+    let fault = while_unopenable(&file, || snapshot.get(Table::Key, &key(1))).unwrap_err();
+    assert!(!fault.is_damage && !fault.what.contains("damage"), "{fault:?}");
+    assert_eq!(store.damage(), None);
+    assert_eq!(snapshot.get(Table::Key, &key(1)), Ok(Some("sound".into())));
+
+    let current = store.generation.path().join("keyspaces/1/current");
+    drop((snapshot, store));
+    let fault = while_unopenable(&current, || Store::open(root.path()).map(drop)).unwrap_err();
+    assert!(!fault.is_damage && !fault.what.contains("damage"), "{fault:?}");
+    assert!(!Store::open(root.path()).unwrap().is_empty().unwrap());
+}
+
 #[test]
 fn what_an_interrupted_checkpoint_wrote_is_ignored_and_removed() {
     let root = memory_dir();
