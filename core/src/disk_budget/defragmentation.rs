@@ -53,6 +53,12 @@ pub struct DefragmentationSchedule {
     repeats: u32,
     /// Number of successive runs that failed.
     failures: u32,
+    /// Whether the present run began because the store is outdated.
+    is_converting: bool,
+    /// Number of such runs. If the store is still outdated after one, it lacked the space.
+    conversions: u32,
+    /// The earliest time of the next one. Runs that free space do not wait for it.
+    converts_from: Time,
     /// Size in use at the last look.
     in_use: u64,
 }
@@ -66,17 +72,18 @@ impl DefragmentationSchedule {
         let percent = |percent: u64| WASTE_BYTES_MIN.max(size.in_use / 100 * percent);
         // A store that replaced another one counts from 0.
         let removed = size.removed.checked_sub(self.removed).unwrap_or(size.removed);
-        let is_new = removed >= percent(NEW_PERCENT) || size.is_outdated;
+        let is_converting = size.is_outdated && self.converts_from <= now;
+        let is_new = removed >= percent(NEW_PERCENT) || is_converting;
         let is_repeat = !is_new && self.failures == 0;
         let more = if is_repeat { REPEAT_REST * (1 << self.repeats) } else { Duration::ZERO };
         let is_rested = self.rests_until.is_none_or(|until| until + more <= now);
-        let is_worth = is_quiet && waste >= percent(WASTE_PERCENT) || size.is_outdated;
+        let is_worth = is_quiet && waste >= percent(WASTE_PERCENT) || is_converting;
         if self.under_way.is_some() || !is_worth || !is_rested {
             return None;
         }
         self.repeats =
             if is_new { 0 } else { REPEATS_MAX.min(self.repeats + u32::from(is_repeat)) };
-        self.under_way = Some(size.removed);
+        (self.under_way, self.is_converting) = (Some(size.removed), is_converting);
         Some(if is_new { Scope::Incremental } else { Scope::Full })
     }
 
@@ -90,6 +97,10 @@ impl DefragmentationSchedule {
     pub fn on_end(&mut self, now: Time, is_complete: bool) {
         let Some(removed) = self.under_way.take() else { return };
         self.rests_until = Some(now);
+        if core::mem::take(&mut self.is_converting) {
+            self.converts_from = now + RETRY_REST * (1 << self.conversions);
+            self.conversions = RETRIES_MAX.min(self.conversions + 1);
+        }
         if is_complete {
             (self.removed, self.failures) = (removed, 0);
         } else {

@@ -136,6 +136,20 @@ fn older_format_is_converted_although_nothing_is_wasted() {
 }
 
 #[test]
+fn conversion_that_does_not_fit_pauses_but_delays_no_other_run() {
+    let mut schedule = DefragmentationSchedule::default();
+    let mut is_run = |seconds: u64, size: StoreSize| {
+        let scope = schedule.consider(at(seconds), StoreSize { is_outdated: true, ..size });
+        schedule.on_end(at(seconds), true);
+        scope.is_some()
+    };
+    let tidy = StoreSize { allocated: 10 * MIB, ..wasteful(0) };
+    let tried: Vec<u64> = (0..700).filter(|seconds| is_run(*seconds, tidy)).collect();
+    assert_eq!(tried, [0, 5, 15, 35, 75, 155, 315, 635]);
+    assert!(is_run(700, wasteful(10)));
+}
+
+#[test]
 fn refused_defragmentation_is_tried_again_after_growing_pauses() {
     let mut schedule = DefragmentationSchedule::default();
     let is_tried = |seconds: &u64| {

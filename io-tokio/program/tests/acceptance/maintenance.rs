@@ -4,6 +4,11 @@ use std::collections::BTreeSet;
 use std::process::Command;
 use std::time::Duration;
 
+use quorate_core::output::Batch;
+use quorate_core::schema::{RevisionKey, meta};
+use quorate_core::storage::{Table, Write};
+use quorate_io_tokio::disk::store::Store;
+use quorate_io_tokio::disk::{CompactionPriority, StateWrite as _};
 use quorate_proto::etcdserverpb::StatusResponse;
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_test_harness::ignore;
@@ -284,6 +289,44 @@ fn full_disk_loses_nothing_and_can_be_freed() {
         api.put("after", vec![1]).is_ok()
     });
     assert_eq!(newest(&api), noise(last, 256 << 10));
+}
+
+#[test]
+fn move_to_segments_begins_only_if_it_fits_and_garbage_goes_meanwhile() {
+    support::require_quorate();
+    let root = tempfile::tempdir().expect("a folder");
+    let _disk = SmallDisk::mount(root.path(), 256 << 20);
+    drop(Store::open(root.path()).expect("a store"));
+    let note = root.path().join("older-releases-cannot-read-this-store.incoming");
+    std::fs::remove_file(note).expect("the note of the format");
+    let mut store = Store::open(root.path()).expect("a store of layout 2");
+    let mut commit = |writes: Vec<Write>| {
+        store.write(Batch { writes, ..Batch::default() }).expect("a write");
+        store.sync().expect("a sync");
+    };
+    let record = |main: u64, is_put: bool| Write {
+        table: Table::Key,
+        key: RevisionKey { main: main.cast_signed(), sub: 0 }.to_array().to_vec().into(),
+        value: is_put.then(|| noise(main, 1 << 20).into()),
+    };
+    commit((0..40).map(|n| record(n, true)).collect());
+    let value = Some(meta::encode_number(3));
+    commit(vec![Write { table: Table::Meta, key: "quorate.layout".into(), value }]);
+    commit((40..48).map(|n| record(n, true)).collect());
+    commit((40..48).map(|n| record(n, false)).collect());
+
+    // On this disk, 80 MiB must stay free.
+    let disk = rustix::fs::statvfs(root.path()).expect("the free space");
+    let filler = root.path().join("filler");
+    let surplus = disk.f_bavail * disk.f_frsize - (105 << 20);
+    std::fs::write(&filler, vec![1; surplus as usize]).expect("a file");
+    store.defragment_automatically()(CompactionPriority::Incremental).ok();
+    assert!(store.is_outdated());
+    assert_eq!(used(&root.path().join("0000000000000001/records")), (0, 0));
+
+    std::fs::remove_file(filler).expect("a file");
+    store.defragment_automatically()(CompactionPriority::Incremental).expect("space");
+    assert!(!store.is_outdated());
 }
 
 /// Allocated bytes in a folder, without the journals, whose size is fixed.

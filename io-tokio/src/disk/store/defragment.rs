@@ -1,12 +1,15 @@
 //! Defragmentation: gives the space of removed rows back, a segment at a time.
 //!
-//! 1. Loose records move to segments.
+//! 1. Loose records move to segments, if there is space for a copy of all: fjall frees theirs only
+//!    in step 3. No copy is listed before the last is written, so a move that is given up leaves
+//!    nothing behind.
 //! 2. The segments that the core [chooses](plan_rewrites) are copied without their garbage.
 //! 3. fjall merges its tables, which are small once they have no records.
 //!
-//! Each step is atomic and durable, so a crash loses at most one step's work. The replaced files
-//! go before the next step, unless a reader still needs them.
+//! Each rewrite is atomic and durable, so a crash loses at most one of them. The replaced files
+//! go before the next one, unless a reader still needs them.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, PoisonError};
 use std::thread::sleep;
@@ -17,9 +20,9 @@ use fjall::Keyspace;
 use quorate_core::disk_budget::{NoSpace, STORE_SEGMENT_BYTES, Work, plan_rewrites};
 use quorate_core::error::StorageFault;
 use quorate_core::storage::{Table, Write};
-use tracing::info;
+use tracing::{info, warn};
 
-use super::segments::{PackedKey, Segment, SegmentFile};
+use super::segments::{Appended, PackedKey, Segment, SegmentFile};
 use super::{Change, Generation, store_fault};
 use crate::disk::budget::Claim;
 use crate::disk::removal::Doomed;
@@ -94,15 +97,25 @@ impl Defragmentation {
         let is_incremental = priority == CompactionPriority::Incremental;
         let records = self.generation.table(Table::Key);
         let has_loose = self.generation.segments().loose_from.is_some() || records.disk_space() > 0;
-        if self.uses_segments {
-            self.move_loose_records(pace)?;
-        }
+        // Garbage must go all the more if there is no space for the move.
+        let moved = self.move_loose_records(pace);
         let is_complete = !is_incremental && self.work == Work::RequestedDefragmentation;
         for first_keys in self.plan(is_complete) {
             self.rewrite(&first_keys, pace)?;
         }
-        let is_due = |table: &&Keyspace| !is_incremental || has_loose && *table == records;
-        self.generation.keyspaces().filter(is_due).try_for_each(|table| self.merge(table))
+        let is_due = |table: &&Keyspace| match *table == records {
+            true => moved.is_ok() && (has_loose || !is_incremental),
+            false => !is_incremental,
+        };
+        self.generation.keyspaces().filter(is_due).try_for_each(|table| self.merge(table))?;
+        match moved {
+            // A run that failed would delay the next collection of garbage.
+            Err(fault) if self.work == Work::AutomaticDefragmentation => {
+                warn!(error = fault.what, "cannot move the store's records to segments yet");
+                Ok(())
+            }
+            moved => moved,
+        }
     }
 
     /// Returns the first keys of the segments for each step.
@@ -156,47 +169,93 @@ impl Defragmentation {
     }
 
     fn move_loose_records(&self, pace: &mut Pace) -> Result<(), StorageFault> {
-        let (mut bytes, mut told_at) = (0, None::<Instant>);
-        while self.generation.can_move_loose_records() && !self.generation.is_over() {
-            if told_at.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
-                info!(moved = bytes, total = self.in_use, "moving the store's records to segments");
-                told_at = Some(Instant::now());
+        let generation = &*self.generation;
+        while self.uses_segments && generation.can_move_loose_records() && !generation.is_over() {
+            let mut copies = self.copy_loose_records(pace)?.into_iter();
+            while !generation.is_over() && self.list(copies.next())? {
+                generation.sync()?;
+                pace.rest();
             }
-            bytes += self.move_segment()?;
-            self.generation.sync()?;
-            pace.rest();
-        }
-        if told_at.is_some() && !self.generation.is_over() {
-            info!(moved = bytes, "moved the store's records to segments");
+            if !generation.can_move_loose_records() {
+                info!("moved the store's records to segments");
+            }
         }
         Ok(())
     }
 
-    /// Moves the first loose records, and returns their size. Checkpoints wait meanwhile, so that
-    /// these records stay as they are.
-    fn move_segment(&self) -> Result<u64, StorageFault> {
+    /// The most space that a copy of the loose records is expected to take. It is compressed at
+    /// least as well as fjall's files, except for blocks of which that saves less than an eighth.
+    fn loose_bytes(&self) -> u64 {
         let generation = &*self.generation;
-        let (mut claim, mut writer) = (self.claim(0)?, generation.segment_writer());
+        let moved: u64 = generation.segments().iter().map(|segment| segment.size().live).sum();
+        let files = generation.table(Table::Key).disk_space();
+        let stored = files + files / 7 + generation.database.write_buffer_size();
+        stored.min(self.in_use.saturating_sub(moved))
+    }
+
+    /// Copies the loose records up to the next segment. The files go unless they are listed.
+    fn copy_loose_records(&self, pace: &mut Pace) -> Result<Vec<Appended>, StorageFault> {
+        let generation = &*self.generation;
+        let (mut claim, mut writer) =
+            (self.claim(self.loose_bytes())?, generation.segment_writer());
+        let mut next = generation.segments().loose_from.clone();
+        let (mut copied, mut told_at) = (0, None::<Instant>);
+        while let Some(from) = next.take().filter(|_| !generation.is_over()) {
+            if told_at.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
+                info!(
+                    moved = copied,
+                    total = self.in_use,
+                    "moving the store's records to segments"
+                );
+                told_at = Some(Instant::now());
+            }
+            // Read in pieces, because an iterator keeps the files that fjall has replaced.
+            let rows = generation.table(Table::Key).range::<&[u8], _>(&from[..]..);
+            let Some(until) = generation.segments().gap_from(&from) else { break };
+            let piece_end = copied + STORE_SEGMENT_BYTES;
+            for row in rows {
+                let (key, value) = row.into_inner().map_err(|e| generation.read_fault(&e))?;
+                let fits = until.as_ref().is_none_or(|until| key[..] < until[..]);
+                let Some(packed) = PackedKey::of(&key).filter(|_| fits) else { break };
+                if copied >= piece_end {
+                    next = Some(packed.to_bytes());
+                    break;
+                }
+                claim.ask(value.len()).map_err(|refusal| self.refused(refusal))?;
+                writer.push(packed, &value)?;
+                pace.add(value.len());
+                copied += super::size::weight(key.len(), value.len());
+            }
+        }
+        writer.sync()
+    }
+
+    /// Replaces the first loose records by their copy, and returns whether it did. Without a copy,
+    /// only finds the first loose record.
+    fn list(&self, copy: Option<Appended>) -> Result<bool, StorageFault> {
+        let generation = &*self.generation;
         let mut change = Change::of(generation);
-        let Some(from) = change.segments.loose_from.clone() else { return Ok(0) };
-        let Some(until) = change.segments.gap_from(&from) else { return Ok(0) };
-        let (mut bytes, mut rest_from) = (0, None);
+        let Some(from) = change.segments.loose_from.clone() else { return Ok(false) };
+        let removal = |key| Write { table: Table::Key, key, value: None };
+        // What remains of these was removed while it was copied.
+        let mut copied: BTreeSet<PackedKey> = copy.iter().flat_map(Appended::keys).collect();
+        let (last, mut rest_from) = (copied.last().map(|key| key.to_bytes()), None);
         for row in generation.table(Table::Key).range::<&[u8], _>(&from[..]..) {
-            let (key, value) = row.into_inner().map_err(|e| generation.read_fault(&e))?;
-            let key = Bytes::copy_from_slice(&key);
-            let fits = bytes < STORE_SEGMENT_BYTES && until.as_ref().is_none_or(|it| key < it);
-            let Some(packed) = PackedKey::of(&key).filter(|_| fits) else {
+            let key = Bytes::copy_from_slice(&row.key().map_err(|e| generation.read_fault(&e))?);
+            if !PackedKey::of(&key).is_some_and(|packed| copied.remove(&packed)) {
                 rest_from = Some(key);
                 break;
-            };
-            claim.ask(value.len()).map_err(|refusal| self.refused(refusal))?;
-            writer.push(packed, &value)?;
-            bytes += super::size::weight(key.len(), value.len());
-            change.write(Write { table: Table::Key, key, value: None });
+            }
+            change.write(removal(key));
         }
-        change.append(writer.sync()?);
+        if rest_from.is_some() && rest_from < last {
+            // A loose record was written among the copied ones.
+            return Ok(false);
+        }
         change.segments.loose_from = rest_from;
-        change.commit().map(|()| bytes)
+        change.append(Vec::from_iter(copy));
+        copied.into_iter().for_each(|key| change.write(removal(key.to_bytes())));
+        change.commit().map(|()| last.is_some())
     }
 
     /// Makes fjall merge all files of a table.

@@ -27,6 +27,13 @@ pub(in crate::disk) struct Appended {
     pub(super) first_block: usize,
 }
 
+impl Appended {
+    /// The keys of all records in the segment.
+    pub(in crate::disk) fn keys(&self) -> impl Iterator<Item = PackedKey> {
+        (0..self.index.record_count()).map(|record| self.index.key(record))
+    }
+}
+
 /// Writes records with ascending keys, and begins another segment when one is full.
 pub(in crate::disk) struct SegmentWriter {
     folder: Arc<SegmentFolder>,

@@ -125,6 +125,21 @@ fn records_move_to_segments_once_older_releases_are_out() {
 }
 
 #[test]
+fn move_that_is_given_up_removes_its_files() {
+    let root = memory_dir();
+    let mut store = older_store(root.path());
+    commit(&mut store, (1..=3_000).map(|n| record(n, &[7; 10_000])).chain([layout(3)]));
+    // The second segment cannot be created.
+    let obstacle = store.generation.path().join("records/0000000002.segment");
+    std::fs::create_dir_all(&obstacle).unwrap();
+    store.defragment()(CompactionPriority::AtOnce).unwrap_err();
+    assert_eq!(files(&store), BTreeSet::from([obstacle]));
+    store.defragment()(CompactionPriority::AtOnce).unwrap();
+    assert!(!store.is_outdated());
+    assert_eq!(rows(&*store.snapshot(), Table::Key, b"", b"").len(), 3_000);
+}
+
+#[test]
 fn an_incremental_defragmentation_rewrites_only_segments_with_much_garbage() {
     let root = memory_dir();
     let mut store = Store::open(root.path()).unwrap();
