@@ -209,6 +209,16 @@ pub trait StateRead: Send + Sync {
         self.get(table, key)
     }
 
+    /// Like `get`, for a record of a list. A snapshot that has to read other records with it may
+    /// cache those that are upcoming.
+    fn get_listed(
+        &self,
+        key: &[u8],
+        _is_upcoming: &mut IsUpcoming<'_>,
+    ) -> Result<Option<Bytes>, StorageFault> {
+        self.get(Table::Key, key)
+    }
+
     /// Visits rows with keys in `from..until` (`until` empty: to the table's end) in key order
     /// until `visit` breaks.
     fn scan(
@@ -237,6 +247,10 @@ pub trait StateRead: Send + Sync {
         make()
     }
 }
+
+/// Whether a list will ask for a record, given as key and value, among so many next ones. That
+/// number is the same in all calls for one [`StateRead::get_listed`].
+pub type IsUpcoming<'a> = dyn FnMut(&[u8], &[u8], u64) -> bool + 'a;
 
 /// Identifies several records, as a cache key.
 pub type RecordsKey = [i64; 7];

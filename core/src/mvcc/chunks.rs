@@ -31,6 +31,7 @@ use quorate_proto::mvccpb::KeyValue;
 
 use super::encoded_keys;
 use super::index::{Live, Version};
+use super::listing::Listing;
 use super::range::{key_only, limit};
 use super::view::KvView;
 use crate::error::{Refusal, StorageFault};
@@ -252,10 +253,12 @@ impl<C: Chunk> Chunks<C> {
     /// Fills the chunk as far as one step may; returns `None` if there are no more keys.
     fn read(&mut self, view: &KvView) -> Option<Stop> {
         let keys = self.keys.clone();
+        let limit = Some(self.sent.saturating_add(self.keys_left));
+        let listing = Listing { view, keys: &keys, main: self.main, limit };
         let mut left = StepBudget { keys: CHUNK_STEP_KEYS_MAX, bytes: CHUNK_STEP_BYTES_MAX };
         let mut stop = None;
         let _ = view.index.visit_neighbours(&keys, self.main, &mut |live| {
-            stop = self.read_neighbours(view, &live, &mut left).err();
+            stop = self.read_neighbours(&listing, &live, &mut left).err();
             if stop.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
         stop
@@ -263,18 +266,18 @@ impl<C: Chunk> Chunks<C> {
 
     fn read_neighbours(
         &mut self,
-        view: &KvView,
+        listing: &Listing<'_>,
         live: &Live<'_>,
         left: &mut StepBudget,
     ) -> Result<(), Stop> {
-        if self.take_together(view, live, left)? {
+        if self.take_together(listing, live, left)? {
             return Ok(());
         }
         for (key, version) in live.iter() {
             if self.is_full() || left.is_nothing() {
                 return Err(Stop::at(key));
             }
-            let bytes = self.take(view, key, version).map_err(Stop::Fault)?;
+            let bytes = self.take(listing, key, version).map_err(Stop::Fault)?;
             left.take(1, bytes);
         }
         Ok(())
@@ -283,7 +286,7 @@ impl<C: Chunk> Chunks<C> {
     /// Adds all keys of a leaf at once, if their encoding can be cached and the chunk has room.
     fn take_together(
         &mut self,
-        view: &KvView,
+        listing: &Listing<'_>,
         live: &Live<'_>,
         left: &mut StepBudget,
     ) -> Result<bool, Stop> {
@@ -298,7 +301,7 @@ impl<C: Chunk> Chunks<C> {
             // The next step has room for all.
             return live.iter().next().map_or(Ok(false), |(key, _)| Err(Stop::at(key)));
         }
-        let Some(fields) = view.fields(live, &named).map_err(Stop::Fault)? else {
+        let Some(fields) = listing.fields(live, &named).map_err(Stop::Fault)? else {
             return Ok(false);
         };
         if let Some(all) = self.chunk.fields() {
@@ -312,14 +315,19 @@ impl<C: Chunk> Chunks<C> {
     }
 
     /// Adds one key and returns its bytes.
-    fn take(&mut self, view: &KvView, key: &[u8], version: Version) -> Result<usize, StorageFault> {
+    fn take(
+        &mut self,
+        listing: &Listing<'_>,
+        key: &[u8],
+        version: Version,
+    ) -> Result<usize, StorageFault> {
         let bytes = if self.keys_only {
             let kv = key_only(&(key, version));
             let bytes = kv.encoded_len();
             self.chunk.push(kv);
             bytes
         } else {
-            let record = view.record(&version)?;
+            let record = listing.record(key, &version)?;
             self.chunk.push_record(&record)?;
             record.len()
         };

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::index::{Live, RecordSpan};
-use super::view::KvView;
+use super::listing::Listing;
 use crate::error::StorageFault;
 use crate::limits::CACHED_BYTES_MAX;
 
@@ -22,17 +22,17 @@ pub(super) fn push(fields: &mut Vec<u8>, record: &[u8]) {
     fields.extend_from_slice(record);
 }
 
-impl KvView {
+impl Listing<'_> {
     /// The encoded key-values of a leaf; `None` if they are too large to cache.
     pub(super) fn fields(
         &self,
         live: &Live<'_>,
         named: &RecordSpan,
     ) -> Result<Option<Bytes>, StorageFault> {
-        self.records.cached(named, &mut || {
+        self.view.records.cached(named, &mut || {
             let mut fields = Vec::new();
-            for (_, version) in live.iter() {
-                let record = self.record(&version)?;
+            for (key, version) in live.iter() {
+                let record = self.record(key, &version)?;
                 // Assumes that all records are as large as this one.
                 if fields.len().max(record.len() * named.keys) > CACHED_BYTES_MAX {
                     return Ok(None);

@@ -48,6 +48,7 @@ mod history_reads;
 #[doc(hidden)]
 pub mod index;
 mod key_metadata;
+pub(crate) mod listing;
 pub(crate) mod range;
 mod records;
 mod revision_list;

@@ -13,6 +13,7 @@ use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_proto::mvccpb::KeyValue;
 
 use super::index::Version;
+use super::listing::Listing;
 use super::view::KvView;
 use crate::error::{Refusal, StorageFault};
 use crate::history::{KeyRange, ReadError};
@@ -61,14 +62,17 @@ impl KvView {
         hold: &mut Hold<'_>,
     ) -> Result<RangeResult, ReadError> {
         let main = self.resolve(request.revision)?;
+        let keys = KeyRange::parse(&request.key, &request.range_end);
         if request.count_only {
-            let keys = KeyRange::parse(&request.key, &request.range_end);
             return Ok(RangeResult { count: self.count(&keys, main), ..RangeResult::default() });
         }
+        let listing = Listing { view: self, keys: &keys, main, limit: limit(request) };
         if let Some((SortTarget::Value, is_descending)) = sorting(request) {
             let order = |a: &KeyValue, b: &KeyValue| directed(a.value.cmp(&b.value), is_descending);
             let mut kept = Kept::new(request, Some(&order), hold);
-            let count = self.find(request, main, &mut kept, &|(_, version)| self.load(&version))?;
+            let listing = Listing { limit: enough(request), ..listing };
+            let load = |(key, version): Found<'_>| listing.load(key, &version);
+            let count = self.find(request, main, &mut kept, &load)?;
             let (mut kvs, more) = kept.finish();
             if request.keys_only {
                 kvs.iter_mut().for_each(|kv| kv.value = Bytes::new());
@@ -89,13 +93,17 @@ impl KvView {
         if request.keys_only {
             return Ok(RangeResult { kvs: found.iter().map(key_only).collect(), count, more });
         }
-        let read = found.iter().map(|(_, version)| {
-            let kv = self.load(version)?;
+        let load = |(key, version): &Found<'_>| {
+            let kv = listing.load(key, version)?;
             bytes += kv.bytes();
             hold(bytes)?;
             Ok(kv)
-        });
-        Ok(RangeResult { kvs: read.collect::<Result<_, ReadError>>()?, count, more })
+        };
+        let kvs = match by {
+            None => found.iter().map(load).collect(),
+            Some(_) => load_by_revision(&found, load),
+        };
+        Ok(RangeResult { kvs: kvs?, count, more })
     }
 
     /// Answers a range request within a budget; returns `None` if that does not suffice.
@@ -169,6 +177,19 @@ impl KvView {
             None => Ok(self.count(&keys, main)),
         }
     }
+}
+
+/// Reads records in the order in which they are stored, and returns them in that of `found`.
+fn load_by_revision(
+    found: &[Found<'_>],
+    mut load: impl FnMut(&Found<'_>) -> Result<KeyValue, ReadError>,
+) -> Result<Vec<KeyValue>, ReadError> {
+    let mut places: Vec<usize> = (0..found.len()).collect();
+    places.sort_unstable_by_key(|place| found[*place].1.at);
+    let read = places.into_iter().map(|place| Ok((place, load(&found[place])?)));
+    let mut read = read.collect::<Result<Vec<_>, ReadError>>()?;
+    read.sort_unstable_by_key(|(place, _)| *place);
+    Ok(read.into_iter().map(|(_, kv)| kv).collect())
 }
 
 /// Keys kept beyond twice the limit before the surplus is dropped.

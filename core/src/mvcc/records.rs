@@ -10,7 +10,7 @@ use super::index::RecordSpan;
 use super::revision_list::{HasRevision, RevisionList};
 use crate::error::StorageFault;
 use crate::schema::{RevisionKey, RowKey};
-use crate::storage::{StateRead, Table};
+use crate::storage::{IsUpcoming, StateRead, Table};
 
 /// Records by revision. Clones share everything.
 #[derive(Clone)]
@@ -70,6 +70,15 @@ impl Records {
     /// Like `get`, for a record that is hardly read again.
     pub(super) fn get_once(&self, at: RevisionKey) -> Result<Bytes, StorageFault> {
         self.find(at, |key| self.snapshot.get_once(Table::Key, key))
+    }
+
+    /// Like `get`, for a record of a list.
+    pub(super) fn get_listed(
+        &self,
+        at: RevisionKey,
+        is_upcoming: &mut IsUpcoming<'_>,
+    ) -> Result<Bytes, StorageFault> {
+        self.find(at, |key| self.snapshot.get_listed(key, is_upcoming))
     }
 
     fn find(

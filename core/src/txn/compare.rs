@@ -12,6 +12,7 @@ use quorate_proto::mvccpb::KeyValue;
 use crate::error::StorageFault;
 use crate::history::KeyRange;
 use crate::mvcc::KvView;
+use crate::mvcc::listing::Listing;
 
 /// Returns which branch each transaction takes: the outermost first, then nested ones in order.
 pub(super) fn choose(view: &KvView, txn: &pb::TxnRequest) -> Result<Vec<bool>, StorageFault> {
@@ -53,10 +54,10 @@ pub(crate) fn holds(view: &KvView, compare: &pb::Compare) -> Result<bool, Storag
     let needs_record = matches!(target, Some(CompareTarget::Value | CompareTarget::Lease));
     let (mut is_any, mut fault) = (false, None);
     let keys = KeyRange::parse(&compare.key, &compare.range_end);
-    let flow = view.visit(&keys, &mut |_, version| {
+    let flow = view.visit(&keys, &mut |key, version| {
         is_any = true;
         let kv = match needs_record {
-            true => view.load(&version),
+            true => Listing::of(view, &keys).load(key, &version),
             false => Ok(KeyValue {
                 create_revision: version.created,
                 mod_revision: version.at.main,

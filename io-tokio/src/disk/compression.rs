@@ -19,6 +19,12 @@ thread_local! {
     static DECOMPRESSOR: RefCell<Decompressor<'static>> = RefCell::default();
 }
 
+#[cfg(test)]
+thread_local! {
+    /// Number of blocks that this thread has decompressed.
+    pub(super) static DECOMPRESSIONS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+}
+
 /// Compresses blocks, and tries less and less often while that does not pay.
 #[derive(Default)]
 pub(crate) struct Compression {
@@ -59,5 +65,7 @@ pub(crate) fn compress_large(bytes: &[u8]) -> Option<Vec<u8>> {
 
 /// Fails if the result would be larger than `bytes_max`.
 pub(super) fn decompress(stored: &[u8], bytes_max: usize) -> io::Result<Vec<u8>> {
+    #[cfg(test)]
+    DECOMPRESSIONS.set(DECOMPRESSIONS.get() + 1);
     DECOMPRESSOR.with_borrow_mut(|it| it.decompress(stored, bytes_max))
 }

@@ -22,7 +22,7 @@ use std::thread::{self, Builder, Scope, ScopedJoinHandle};
 
 use bytes::{Bytes, BytesMut};
 use quorate_core::error::StorageFault;
-use quorate_core::storage::{RecordsKey, StateRead, Table, leading_number};
+use quorate_core::storage::{IsUpcoming, RecordsKey, StateRead, Table, leading_number};
 
 /// Maximum number of reader threads.
 const READERS_MAX: usize = 4;
@@ -54,6 +54,14 @@ impl ReadAhead {
 impl StateRead for ReadAhead {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StorageFault> {
         self.snapshot.get(table, key)
+    }
+
+    fn get_listed(
+        &self,
+        key: &[u8],
+        is_upcoming: &mut IsUpcoming<'_>,
+    ) -> Result<Option<Bytes>, StorageFault> {
+        self.snapshot.get_listed(key, is_upcoming)
     }
 
     fn scan(

@@ -101,6 +101,11 @@ impl Index {
         }
     }
 
+    /// The key that comes about `count` existing keys after `key`, if there are so many. O(log n).
+    pub(super) fn key_after(&self, key: &[u8], mut count: u64) -> Option<&[u8]> {
+        self.root.skip(Some(key), &mut count)
+    }
+
     /// Visits the keys of `range` that exist as of `main`, in order, until `visit` breaks.
     pub fn visit<'a>(
         &'a self,

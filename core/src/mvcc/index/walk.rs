@@ -96,6 +96,29 @@ impl Node {
         }
     }
 
+    /// Skips keys from `from` on, and subtracts them from `count`. Returns the key at which that is
+    /// used up. In the first and the last leaf, deleted keys count too.
+    pub(super) fn skip(&self, from: Option<&[u8]>, count: &mut u64) -> Option<&[u8]> {
+        let (start, end) = self.span(Bounds { from, until: None });
+        match self {
+            Self::Leaf(leaf) if *count < (end - start) as u64 => {
+                Some(leaf.keys.get(start + *count as usize))
+            }
+            Self::Leaf(_) => {
+                *count -= (end - start) as u64;
+                None
+            }
+            Self::Branch(branch) => (start..=end).find_map(|place| {
+                let (child, from) = (&branch.children[place], from.filter(|_| place == start));
+                if from.is_some() || *count < child.summary.live {
+                    return child.node.skip(from, count);
+                }
+                *count -= child.summary.live;
+                None
+            }),
+        }
+    }
+
     pub(super) fn visit<'a>(
         &'a self,
         bounds: Bounds<'_>,

@@ -7,8 +7,8 @@
 use std::hash::Hash;
 
 use bytes::Bytes;
-use quick_cache::Weighter;
 use quick_cache::sync::{Cache, DefaultLifecycle};
+use quick_cache::{OptionsBuilder, Weighter};
 use quorate_core::memory_budget::MemoryBudget;
 use quorate_core::schema::RevisionKey;
 use quorate_core::storage::RecordsKey;
@@ -20,6 +20,9 @@ const KEY_BYTES: usize = RevisionKey::LEN;
 const RECORD_BYTES_MAX: usize = 16 << 10;
 /// Memory for an entry besides its value: its key twice, links, counters, and allocator overhead.
 const OVERHEAD_BYTES: usize = 112;
+/// The share of the records' cache for those that were used again. The rest is a queue, in which
+/// prefetched records must last until their list reaches them.
+const HOT_SHARE: f64 = 0.3;
 
 type Key = [u8; KEY_BYTES];
 
@@ -52,8 +55,19 @@ impl<K> Weighter<K, Bytes> for Weight {
 impl RecordCache {
     pub(super) fn new() -> Self {
         let most = MemoryBudget::new(None, u64::MAX);
+        let options = OptionsBuilder::new()
+            .estimated_items_capacity((most.records / 640) as usize)
+            .weight_capacity(most.records)
+            .hot_allocation(HOT_SHARE)
+            .build();
+        let options = options.expect("both capacities are set");
         Self {
-            records: cached(most.records, 640),
+            records: Cache::with_options(
+                options,
+                Weight,
+                FxBuildHasher,
+                DefaultLifecycle::default(),
+            ),
             together: cached(most.ranges, 16 << 10),
             blocks: cached(most.blocks, 256 << 10),
         }
@@ -95,15 +109,39 @@ impl RecordCache {
         key: &[u8],
         read: impl FnOnce() -> Result<Option<Bytes>, E>,
     ) -> Result<Option<Bytes>, E> {
-        let Ok(key) = Key::try_from(key) else { return read() };
-        if let Some(record) = self.records.get(&key) {
-            return Ok(Some(record));
-        }
-        let found = read()?;
-        if let Some(record) = found.as_ref().filter(|record| record.len() < RECORD_BYTES_MAX) {
+        let cached = Key::try_from(key).ok().and_then(|key| self.records.get(&key));
+        cached.map_or_else(|| self.keep_found(key, read()), |record| Ok(Some(record)))
+    }
+
+    /// Like [`record`](Self::record), but does not count as another use: a long list would displace
+    /// the records that are used often, and those that it has prefetched.
+    pub(super) fn listed_record<E>(
+        &self,
+        key: &[u8],
+        read: impl FnOnce() -> Result<Option<Bytes>, E>,
+    ) -> Result<Option<Bytes>, E> {
+        let cached = Key::try_from(key).ok().and_then(|key| self.records.peek(&key));
+        cached.map_or_else(|| self.keep_found(key, read()), |record| Ok(Some(record)))
+    }
+
+    fn keep_found<E>(
+        &self,
+        key: &[u8],
+        read: Result<Option<Bytes>, E>,
+    ) -> Result<Option<Bytes>, E> {
+        read.inspect(|found| found.iter().for_each(|record| self.keep(key, record)))
+    }
+
+    /// Caches a record, if that is worth it.
+    pub(super) fn keep(&self, key: &[u8], record: &Bytes) {
+        if let Some(key) = Key::try_from(key).ok().filter(|_| record.len() < RECORD_BYTES_MAX) {
             self.records.insert(key, record.clone());
         }
-        Ok(found)
+    }
+
+    /// How many records of that size a list may be ahead: half of the cache.
+    pub(super) fn prefetched_max(&self, record_bytes: usize) -> u64 {
+        self.records.capacity() / 2 / (record_bytes + OVERHEAD_BYTES) as u64
     }
 
     /// Returns the value computed from the records of that name: from the cache, or from `make`.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use fjall::{Readable, Snapshot};
 use quorate_core::error::StorageFault;
-use quorate_core::storage::{RecordsKey, StateRead, Table};
+use quorate_core::storage::{IsUpcoming, RecordsKey, StateRead, Table};
 
 use super::Generation;
 use super::generation::KEY_BYTES_MAX;
@@ -72,9 +72,14 @@ impl StoreSnapshot {
         failure
     }
 
-    fn get_stored(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StorageFault> {
+    fn get_stored(
+        &self,
+        table: Table,
+        key: &[u8],
+        is_upcoming: Option<&mut IsUpcoming<'_>>,
+    ) -> Result<Option<Bytes>, StorageFault> {
         if table == Table::Key {
-            let record = self.segments.get(key, &self.generation.record_cache);
+            let record = self.segments.get(key, &self.generation.record_cache, is_upcoming);
             let record = record.map_err(|fault| self.generation.note_damage(fault))?;
             if record.is_some() || !self.segments.may_be_loose(key) {
                 return Ok(record);
@@ -95,7 +100,7 @@ impl StateRead for StoreSnapshot {
         if let Some(written) = self.pending.get(table, key) {
             return Ok(written);
         }
-        let read = || self.get_stored(table, key);
+        let read = || self.get_stored(table, key, None);
         if table == Table::Key { self.generation.record_cache.record(key, read) } else { read() }
     }
 
@@ -103,7 +108,19 @@ impl StateRead for StoreSnapshot {
         if let Some(written) = self.pending.get(table, key) {
             return Ok(written);
         }
-        self.generation.record_cache.record_once(key, || self.get_stored(table, key))
+        self.generation.record_cache.record_once(key, || self.get_stored(table, key, None))
+    }
+
+    fn get_listed(
+        &self,
+        key: &[u8],
+        is_upcoming: &mut IsUpcoming<'_>,
+    ) -> Result<Option<Bytes>, StorageFault> {
+        if let Some(written) = self.pending.get(Table::Key, key) {
+            return Ok(written);
+        }
+        let read = || self.get_stored(Table::Key, key, Some(is_upcoming));
+        self.generation.record_cache.listed_record(key, read)
     }
 
     fn scan(

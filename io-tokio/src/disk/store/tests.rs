@@ -1,5 +1,6 @@
 //! Tests of the store with a real fjall database.
 
+mod lists;
 mod segments;
 
 use std::ops::ControlFlow;

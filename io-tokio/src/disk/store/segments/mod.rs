@@ -29,6 +29,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_core::disk_budget::SegmentSize;
 use quorate_core::error::StorageFault;
+use quorate_core::storage::IsUpcoming;
 use rpds::RedBlackTreeMapSync;
 
 pub(super) use file::{SegmentFile, SegmentFolder};
@@ -92,20 +93,57 @@ impl Segment {
         records.map(|record| self.index.key(record).to_bytes()).collect()
     }
 
+    /// Where a record is among the values of its block.
+    fn place(&self, block: usize, record: usize) -> Range<usize> {
+        let start = self.index.values(self.index.records_of(block)).start;
+        let place = self.index.values(record..record + 1);
+        place.start - start..place.end - start
+    }
+
     /// Takes a record from the values of its block. It is copied, so that it does not keep the
     /// others in memory.
     fn value(&self, values: &Bytes, block: usize, record: usize) -> Bytes {
-        let start = self.index.values(self.index.records_of(block)).start;
-        let place = self.index.values(record..record + 1);
+        let place = self.place(block, record);
         match place.len() == values.len() {
             true => values.clone(),
-            false => Bytes::copy_from_slice(&values[place.start - start..place.end - start]),
+            false => Bytes::copy_from_slice(&values[place]),
         }
     }
 
-    fn get(&self, record: usize, cache: &RecordCache) -> Result<Bytes, StorageFault> {
+    /// Caches those of a record's neighbours that its list will ask for soon.
+    fn prefetch(
+        &self,
+        values: &Bytes,
+        record: usize,
+        cache: &RecordCache,
+        is_upcoming: &mut IsUpcoming<'_>,
+    ) {
         let block = self.index.block_of(record);
-        let read = || self.file.read(&self.index, block);
+        let (records, own) = (self.index.records_of(block), self.place(block, record).len());
+        let room = cache.prefetched_max(own.max(values.len() / records.len()));
+        for other in records.filter(|other| *other != record && self.is_live(*other)) {
+            self.index.key(other).with_bytes(|key| {
+                if is_upcoming(key, &values[self.place(block, other)], room) {
+                    cache.keep(key, &self.value(values, block, other));
+                }
+            });
+        }
+    }
+
+    fn get(
+        &self,
+        record: usize,
+        cache: &RecordCache,
+        is_upcoming: Option<&mut IsUpcoming<'_>>,
+    ) -> Result<Bytes, StorageFault> {
+        let block = self.index.block_of(record);
+        let read = || {
+            let values = self.file.read(&self.index, block)?;
+            if let Some(is_upcoming) = is_upcoming {
+                self.prefetch(&values, record, cache, is_upcoming);
+            }
+            Ok::<_, StorageFault>(values)
+        };
         let values = match self.index.records_of(block).len() {
             1 => read()?,
             _ => cache.block((self.file.number, block), read)?,
@@ -209,8 +247,11 @@ impl Segments {
         &self,
         key: &[u8],
         cache: &RecordCache,
+        is_upcoming: Option<&mut IsUpcoming<'_>>,
     ) -> Result<Option<Bytes>, StorageFault> {
-        self.find(key).map(|(_, segment, record)| segment.get(record, cache)).transpose()
+        self.find(key)
+            .map(|(_, segment, record)| segment.get(record, cache, is_upcoming))
+            .transpose()
     }
 
     /// Visits the live records in `from..until` (`until` empty: to the end).
