@@ -99,6 +99,24 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "members of {{ $labels.job }} have --backup-url, but no leader keeps the backup current"
+      - alert: QuorateBackupSilent
+        expr: quorate_backup_heartbeat_age_seconds > 30
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "the bucket has taken no heartbeat of {{ $labels.instance }} for {{ $value | humanizeDuration }}"
+      - alert: QuorateBackupDamaged
+        expr: quorate_backup_faults > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "the backup of {{ $labels.job }} has damaged or lost objects"
+      - alert: QuorateBackupPredecessorMissing
+        expr: quorate_backup_predecessor_missing == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has not found the last leader's backup: members may have different folders or keys"
       - alert: QuorateClockOff
         expr: quorate_peer_clock_drift_seconds > 1
         for: 2m

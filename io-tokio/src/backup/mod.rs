@@ -7,7 +7,7 @@
 //!
 //! Invariants:
 //! - The state's thread never waits for the bucket or the backlog's disk.
-//! - No address but the bucket's is contacted, unless the URL asks for the machine's role.
+//! - Only the bucket or its proxy is contacted, unless the URL asks for the machine's role.
 //! - Every write to a folder asks the disk budget.
 
 mod bucket;
