@@ -6,6 +6,9 @@ mod failures;
 mod mock_s3;
 mod past;
 mod settings;
+mod timelines;
+mod times;
+mod upkeep;
 
 use std::path::Path;
 use std::process::{Command, Stdio};

@@ -10,8 +10,8 @@
 //! | `methods.txt` | gRPC methods, and the answer to an empty message | `pages.rs` |
 //! | `pages.txt` | HTTP requests, and the status of the answer | `pages.rs` |
 //!
-//! `0701b81.tar.gz` is its data, `398ebc1.tar.gz` is data with layout 2, and `etcd.tar.gz` is data
-//! of etcd 3.7 for `quorate utl adopt`.
+//! `0701b81.tar.gz` is its data, `398ebc1.tar.gz` is data with layout 2, `307bf42e.tar.gz` is data
+//! with layout 3 and its backup, and `etcd.tar.gz` is data of etcd 3.7 for `quorate utl adopt`.
 //!
 //! ```text
 //! QUORATE_ACCEPT_SERVER=path   test this server. Simulators are expected beside it: quorate-sim
@@ -114,6 +114,51 @@ fn data_of_both_layouts_moves_to_segments_and_stays_whole_although_killed() {
             assert_whole(member);
         }
     }
+}
+
+#[test]
+fn released_backup_is_restored_and_goes_on_without_a_gap() {
+    require_quorate();
+    let mut cluster = prepare_from("307bf42e.tar.gz");
+    let [url, key] =
+        ["backup", "backup.key"].map(|it| cluster.dir().join(it).display().to_string());
+    let url = format!("file://{url}");
+    let backup = |words: &[&str]| {
+        let mut command = Command::new(program());
+        let output = command.arg("backup").args(words).args([&url, "--backup-key-file", &key]);
+        let output = output.output().expect("a tool");
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8([output.stdout, output.stderr].concat()).expect("text")
+    };
+    let assert_whole = |member: &Member| {
+        assert_eq!(ctl(member, "root:pw", "endpoint hashkv"), ", 70970046, 52");
+        assert!(ctl(member, "root:pw", "get big/005 --rev 44").contains("round 1 of key 5;"));
+        assert!(ctl(member, "root:pw", "lease timetolive 1234 --keys").ends_with("([leased])"));
+        assert_eq!(ctl(member, "alice:pa", "get k1"), "k1\nv41");
+    };
+    let mut restored = Cluster::prepare(1, &Options::default());
+    let data_dir = format!("--data-dir={}", restored.members[0].data_dir.display());
+    let said = backup(&["restore", &data_dir, "--keep-revisions"]);
+    assert!(said.contains("restored revision 52 "), "{said}");
+    restored.members[0].start();
+    assert_whole(&restored.members[0]);
+
+    let member = &mut cluster.members[0];
+    member.replace_flag("backup-url", &url);
+    member.replace_flag("backup-key-file", &key);
+    member.start();
+    assert_whole(member);
+    assert_eq!(ctl(member, "root:pw", "put upgraded 1"), "OK");
+    wait_for(Duration::from_secs(120), "the change", || {
+        backup(&["status"]).contains("revision 53")
+    });
+    let status = backup(&["verify"]);
+    let count = |word| status.matches(word).count();
+    assert_eq!(
+        [count("timeline "), count("span  revision 1 "), count("gap")],
+        [1, 1, 0],
+        "{status}"
+    );
 }
 
 /// The first start of a newer release may be interrupted at any moment.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::Backup;
 
 /// The objects of the only timeline, in order.
-fn objects(folder: &Path, ending: &str) -> Vec<PathBuf> {
+pub(super) fn objects(folder: &Path, ending: &str) -> Vec<PathBuf> {
     let timeline = fs::read_dir(folder).unwrap().next().unwrap().unwrap().path();
     let all = fs::read_dir(timeline).unwrap().map(|entry| entry.unwrap().path());
     let mut found: Vec<_> =

@@ -5,7 +5,7 @@ use crate::support::api::Api;
 use crate::support::{Cluster, Options, find_client, reference_etcd, require_quorate};
 
 /// Runs `quorate ctl` with these words.
-fn ctl(cluster: &Cluster, words: &str) -> Result<String, String> {
+pub(super) fn ctl(cluster: &Cluster, words: &str) -> Result<String, String> {
     let endpoints = cluster.endpoints();
     quorate(
         &["ctl", "--endpoints", &endpoints].into_iter().chain(words.split(' ')).collect::<Vec<_>>(),

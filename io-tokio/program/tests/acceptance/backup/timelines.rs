@@ -1,0 +1,148 @@
+//! Several clusters write to one URL, and commands take the one that is meant, or ask.
+
+use std::path::Path;
+use std::process::Command;
+
+use rustix::process::Signal;
+
+use super::{Backup, WITHIN, contents, metric, quorate};
+use crate::support::api::Api;
+use crate::support::offline::text;
+use crate::support::{Cluster, Member, Options, wait_for};
+
+fn put(member: &Member, key: &str, value: &str) -> i64 {
+    Api::new(member.client).put(key, value.into()).unwrap()
+}
+
+/// Waits until the backup has this cluster's state in its own timeline.
+fn wait_until_verified(backup: &Backup, cluster: &Cluster) {
+    let words = ["--live", "--endpoints", &cluster.endpoints()];
+    wait_for(WITHIN, "the cluster's own timeline", || backup.run("verify", &words).is_ok());
+}
+
+/// The states of the timelines that a restore offers.
+fn offered(backup: &Backup) -> Vec<String> {
+    let question = backup.restored(&[]).unwrap_err();
+    assert!(backup.run("history", &["who"]).unwrap_err().contains("choose one"));
+    let offers = question.lines().filter_map(|line| line.strip_prefix("  --timeline "));
+    let restore = |offer: &str| backup.restored(&["--timeline", offer.split(' ').next().unwrap()]);
+    let mut states: Vec<String> = offers.map(|offer| restore(offer).unwrap()).collect();
+    states.sort();
+    states
+}
+
+fn copy(from: &Path, to: &Path) {
+    assert!(Command::new("cp").arg("-a").arg(from).arg(to).status().unwrap().success());
+}
+
+#[test]
+fn staging_copy_is_not_taken_for_production() {
+    let folder = tempfile::tempdir().unwrap();
+    let backup = Backup::in_folder(folder.path());
+    let production = backup.start(1, &[]);
+    backup.put(&production.members[0], "who", "production");
+    let mut staging = backup.restore(1, &["--keep-revisions"]).unwrap();
+    staging.members[0].kill();
+    staging.members[0].replace_flag("backup-url", &backup.url);
+    staging.members[0].start();
+    let revision = put(&production.members[0], "order", "1").to_string();
+    wait_until_verified(&backup, &production);
+    put(&staging.members[0], "who", "staging");
+    wait_until_verified(&backup, &staging);
+    assert_eq!(offered(&backup), ["order=1 who=production", "who=staging"]);
+
+    put(&production.members[0], "order", "wrong");
+    let undo = ["", "--prefix", "--rev", &revision, "--do", "--endpoints", &production.endpoints()];
+    backup.run("undo", &undo).unwrap();
+    assert_eq!(contents(&production), "order=1 who=production");
+}
+
+#[test]
+fn each_copy_of_a_directory_writes_a_timeline_of_its_own() {
+    for how in ["--force-new-cluster", "recover", "unchanged"] {
+        let folder = tempfile::tempdir().unwrap();
+        let backup = Backup::in_folder(folder.path());
+        let mut original = backup.start(1, &[]);
+        backup.put(&original.members[0], "who", "original");
+        let mut flags = vec![format!("--backup-url={}", backup.url)];
+        flags.extend(how.starts_with("--").then(|| how.to_owned()));
+        let mut clone = Cluster::prepare(1, &Options { flags });
+        original.members[0].kill();
+        copy(&original.members[0].data_dir, &clone.members[0].data_dir);
+        if how == "recover" {
+            quorate(&["utl", "recover", text(&clone.members[0].data_dir)]).unwrap();
+        }
+        original.members[0].start();
+        backup.put(&original.members[0], "order", "1");
+        clone.members[0].start();
+        put(&clone.members[0], "who", "clone");
+        wait_until_verified(&backup, &clone);
+        put(&original.members[0], "order", "2");
+        wait_until_verified(&backup, &original);
+        assert_eq!(offered(&backup), ["order=2 who=original", "who=clone"], "{how}");
+    }
+}
+
+#[test]
+fn recovered_member_succeeds_its_lost_cluster() {
+    let folder = tempfile::tempdir().unwrap();
+    let backup = Backup::in_folder(folder.path());
+    let mut cluster = backup.start(1, &[]);
+    backup.put(&cluster.members[0], "a", "1");
+    backup.put(&cluster.members[0], "a", "2");
+    cluster.members[0].kill();
+    quorate(&["utl", "recover", text(&cluster.members[0].data_dir)]).unwrap();
+    cluster.members[0].start();
+    put(&cluster.members[0], "b", "3");
+    wait_until_verified(&backup, &cluster);
+    assert!(backup.run("status", &[]).unwrap().contains("it was recovered from one member of"));
+    assert_eq!(backup.restored(&[]).unwrap(), "a=2 b=3");
+    assert_eq!(backup.restored(&["--rev=2"]).unwrap(), "a=1");
+    // The state is older than the cluster's own timeline.
+    backup.run("undo", &["a", "--rev=2", "--do", "--endpoints", &cluster.endpoints()]).unwrap();
+    assert_eq!(contents(&cluster), "a=1 b=3");
+}
+
+#[test]
+fn revisions_never_repeat_although_restored_clusters_write_no_backup() {
+    let folder = tempfile::tempdir().unwrap();
+    let backup = Backup::in_folder(folder.path());
+    let mut served = {
+        let lost = backup.start(1, &[]);
+        backup.put(&lost.members[0], "a", "1");
+        backup.put(&lost.members[0], "a", "2")
+    };
+    for moment in ["--rev=3", "--rev=2", "--rev=3"] {
+        let cluster = backup.restore(1, &[moment]).unwrap();
+        assert!(put(&cluster.members[0], "b", "") - 1 > served, "{moment}");
+        served = put(&cluster.members[0], "b", "");
+    }
+    let nowhere = folder.path().join("nowhere");
+    let plan = backup.run("restore", &["--dry-run", "--rev=2", "--data-dir", text(&nowhere)]);
+    assert!(plan.unwrap().starts_with("would restore revision 2 ") && !nowhere.exists());
+}
+
+#[test]
+fn leader_warns_if_its_predecessor_had_another_folder_or_key() {
+    let dir = tempfile::tempdir().unwrap();
+    let key = dir.path().join("key");
+    std::fs::write(&key, [7; 32]).unwrap();
+    let elsewhere = Backup::in_folder(&dir.path().join("elsewhere")).url;
+    let backup = Backup::in_folder(&dir.path().join("backup"));
+    let mut cluster = backup.start(1, &[]);
+    let member = &mut cluster.members[0];
+    for (flag, value, warning) in [
+        ("backup-retention", "7d", None),
+        ("backup-key-file", text(&key), Some("the same --backup-key-file")),
+        ("backup-url", &elsewhere, Some("on storage that they share")),
+    ] {
+        member.signal(Signal::TERM);
+        member.wait_for_exit(WITHIN);
+        member.replace_flag(flag, value);
+        member.start();
+        wait_for(WITHIN, "a span", || metric(member, "quorate_backup_newest_revision") > 0.0);
+        let is_missing = metric(member, "quorate_backup_predecessor_missing") > 0.0;
+        assert_eq!(is_missing, warning.is_some(), "{flag}");
+        wait_for(WITHIN, "the warning", || warning.is_none_or(|it| member.log().contains(it)));
+    }
+}

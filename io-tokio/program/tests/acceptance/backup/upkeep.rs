@@ -1,0 +1,106 @@
+//! The leader keeps its backup restorable: it merges, reads back, heals, and frees a full bucket.
+
+use std::fs;
+
+use super::damage::objects;
+use super::mock_s3::MockS3;
+use super::{Backup, WITHIN, metric, quorate};
+use crate::support::api::Api;
+use crate::support::{Cluster, wait_for};
+
+fn ask_for_base(cluster: &Cluster, more: &[&str]) -> Result<String, String> {
+    quorate(&[&["backup", "base", "--endpoints", &cluster.endpoints()], more].concat())
+}
+
+/// A new leader surveys its timeline at once.
+fn restart(cluster: &mut Cluster) {
+    cluster.members[0].kill();
+    cluster.members[0].start();
+}
+
+#[test]
+fn damaged_base_is_found_shown_and_replaced() {
+    let folder = tempfile::tempdir().unwrap();
+    let backup = Backup::in_folder(folder.path());
+    let mut cluster = backup.start(1, &[]);
+    backup.put(&cluster.members[0], "a", "1");
+    let base = objects(folder.path(), "base").pop().unwrap();
+    fs::write(&base, "cut").unwrap();
+    restart(&mut cluster);
+    wait_for(WITHIN, "a sound base", || backup.run("restore", &["--dry-run"]).is_ok());
+    assert_eq!(backup.restored(&[]).unwrap(), "a=1");
+    assert_eq!(metric(&cluster.members[0], "quorate_backup_faults"), 1.0);
+    let name = base.file_name().unwrap().to_str().unwrap();
+    assert!(cluster.members[0].log().contains(name));
+    wait_for(WITHIN, "status to name it", || backup.run("status", &[]).unwrap().contains(name));
+}
+
+#[test]
+fn merged_segments_keep_every_revision() {
+    let folder = tempfile::tempdir().unwrap();
+    let backup = Backup::in_folder(folder.path());
+    let mut cluster = backup.start(1, &[]);
+    let values = ["1", "2", "3", "4", "5"];
+    let revisions = values.map(|value| backup.put(&cluster.members[0], "a", value));
+    let parts = objects(folder.path(), "segment");
+    ask_for_base(&cluster, &[]).unwrap();
+    let count = || objects(folder.path(), "segment").len();
+    wait_for(WITHIN, "a merged segment", || count() > parts.len());
+    restart(&mut cluster);
+    let is_gone = |revision: i64| {
+        let name = format!("-{revision}-");
+        parts.iter().any(|it| it.to_str().unwrap().contains(&name) && !it.exists())
+    };
+    wait_for(WITHIN, "its parts to go", || is_gone(revisions[0]) && is_gone(revisions[1]));
+    for (revision, value) in revisions.into_iter().zip(values) {
+        assert_eq!(backup.restored(&[&format!("--rev={revision}")]).unwrap(), format!("a={value}"));
+    }
+}
+
+#[test]
+fn expired_objects_are_deleted_while_uploads_fail() {
+    let s3 = MockS3::start();
+    let backup = Backup { url: s3.url(""), flags: Vec::new() };
+    let mut cluster = backup.start(1, &[]);
+    backup.put(&cluster.members[0], "a", "1");
+    backup.put(&cluster.members[0], "a", "2");
+    ask_for_base(&cluster, &[]).unwrap();
+    let mut is_full = true;
+    s3.refuse(move |head| {
+        is_full &= !(head.starts_with("DELETE") && head.contains(".base"));
+        (is_full && head.starts_with("PUT")).then_some((400, "QuotaExceeded"))
+    });
+    cluster.members[0].replace_flag("backup-retention", "4s");
+    restart(&mut cluster);
+    backup.put(&cluster.members[0], "a", "3");
+    assert_eq!(backup.restored(&[]).unwrap(), "a=3");
+}
+
+#[test]
+fn only_root_asks_for_a_base_and_is_not_blamed_for_an_expiry() {
+    let folder = tempfile::tempdir().unwrap();
+    let backup = Backup::in_folder(folder.path());
+    let cluster = backup.start(1, &["--bcrypt-cost=4"]);
+    let ctl = |words: &str| super::past::ctl(&cluster, words).unwrap();
+    let lease = Api::new(cluster.members[0].client).grant(600).unwrap();
+    for words in ["user add root:pw", "user grant-role root root", "user add ann:pw", "auth enable"]
+    {
+        ctl(words);
+    }
+    assert!(ask_for_base(&cluster, &["--user=ann:pw"]).unwrap_err().contains("permission denied"));
+    ask_for_base(&cluster, &["--user=root:pw"]).unwrap();
+    assert_eq!(objects(folder.path(), "base").len(), 2);
+
+    ctl(&format!("put revoked 1 --lease {lease:x} --user root:pw"));
+    ctl(&format!("lease revoke {lease:x} --user root:pw"));
+    wait_for(WITHIN, "a key with a short lease", || {
+        let lease = ctl("lease grant 2 --user root:pw").split(' ').nth(1).unwrap().to_owned();
+        super::past::ctl(&cluster, &format!("put expired 1 --lease {lease} --user root:pw")).is_ok()
+    });
+    let deletion = |key| {
+        let history = backup.run("history", &[key]).unwrap();
+        history.lines().find(|line| line.contains("delete")).map(|line| line.contains("root"))
+    };
+    wait_for(WITHIN, "the expiry", || deletion("expired").is_some());
+    assert_eq!([deletion("revoked"), deletion("expired")], [Some(true), Some(false)]);
+}
