@@ -58,6 +58,8 @@ pub(super) struct Check {
     pub(super) own: HeartbeatName,
     /// The first entry of this leadership.
     since: u64,
+    /// The revision with which the present period began.
+    revision: i64,
     /// The term of the leader that should have written before, in the first search.
     predecessor: Option<u64>,
 }
@@ -79,11 +81,11 @@ pub(super) struct Periods {
 
 impl Periods {
     pub(super) fn new(now: Time, leadership: Leadership, name: HeartbeatName, at: Point) -> Self {
-        let (name, origin) =
-            (HeartbeatName { index: at.position.index, ..name }, leadership.origin);
+        let name = HeartbeatName { index: at.position.index, ..name };
+        let (Leadership { origin, term_before, .. }, damaged) = (leadership, Vec::new());
         Self {
             leadership,
-            present: Heartbeat { name, first: at, last: at, origin, damaged: Vec::new() },
+            present: Heartbeat { name, first: at, last: at, origin, damaged, term_before },
             standing: Standing::Unchecked { is_probe_due: false, failures: None },
             heartbeat_at: now,
             check_at: now,
@@ -99,6 +101,7 @@ impl Periods {
     pub(super) fn begin(&mut self, now: Time, number: u32, at: Point) {
         let present = &mut self.present;
         (present.name.number, present.name.index) = (number, at.position.index);
+        present.term_before = present.name.term;
         (present.first, present.last, self.heartbeat_at) = (at, at, now);
     }
 
@@ -144,7 +147,8 @@ impl Periods {
     /// `damaged` returns the objects that a heartbeat names.
     pub(super) fn poll(&self, now: Time, damaged: impl FnOnce() -> Vec<Name>) -> Option<Work> {
         let Leadership { origin, term_before, since, .. } = self.leadership;
-        let check = |predecessor| Work::Check(Check { own: self.present.name, since, predecessor });
+        let (own, revision) = (self.present.name, self.present.first.revision);
+        let check = |predecessor| Work::Check(Check { own, since, revision, predecessor });
         match self.standing {
             _ if now < self.poll_timeout() => None,
             Standing::Shared => None,
@@ -209,7 +213,7 @@ impl Periods {
 
 impl Check {
     pub(super) fn run(self, bucket: &dyn Bucket) -> Result<Writers, Fault> {
-        let Self { own, since, predecessor } = self;
+        let Self { own, since, revision, predecessor } = self;
         let (mut newest, mut is_ahead) = (None, false);
         bucket.visit(Folder::Heartbeats(own.timeline), &mut |listed| {
             if let Listed::Heartbeat(name, _) = listed
@@ -221,7 +225,8 @@ impl Check {
             }
         })?;
         let read = newest.map(|name| Heartbeat::read(bucket, name)).transpose()?.flatten();
-        if is_ahead || read.is_some_and(|it| it.last.position.index >= since) {
+        let is_further = |last: Point| last.position.index >= since || last.revision > revision;
+        if is_ahead || read.is_some_and(|it| is_further(it.last)) {
             return Ok(Writers::Other);
         }
         if predecessor.is_none_or(|term| newest.is_some_and(|it| it.term >= term)) {
