@@ -123,6 +123,12 @@ impl Contents {
         !self.listed.is_empty()
     }
 
+    /// The heartbeats that are damaged; all, if the timeline has another key.
+    pub fn unreadable(&self) -> impl Iterator<Item = HeartbeatName> {
+        let names = self.listed.iter().map(|(name, _)| *name);
+        names.filter(|name| self.heartbeats.binary_search_by_key(name, |it| it.name).is_err())
+    }
+
     /// The point of its oldest object.
     pub fn first(&self) -> Point {
         let first = self.objects.first().map(|it| it.name.last);
@@ -222,7 +228,10 @@ impl Contents {
         }
         for (number, Heartbeat { name, first, last, .. }) in self.heartbeats.iter().enumerate() {
             let next = self.listed.get(self.listed.partition_point(|(it, _)| it <= name));
-            let until = next.map_or(u64::MAX, |(next, _)| next.index.saturating_sub(1));
+            // After a jump of its clock, a leader goes on from the last entry of this period.
+            let is_later = |next: &HeartbeatName| u64::from(next.term > name.term);
+            let until =
+                next.map_or(u64::MAX, |(next, _)| next.index.saturating_sub(is_later(next)));
             let next = self.listed.get(self.listed.partition_point(|(it, _)| it.term <= name.term));
             let next_term = next.map_or(u64::MAX, |(next, _)| next.index);
             let mut period = Period {

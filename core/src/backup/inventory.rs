@@ -68,17 +68,21 @@ impl Inventory {
         let is_ahead = |it: &Contents| {
             Some(it.last().position.index) > it.objects.last().map(|it| it.name.index())
         };
-        if this.timelines.values().any(is_ahead) {
+        if this.timelines.values().any(|it| is_ahead(it) || it.unreadable().next().is_some()) {
             this.list_again(bucket)?;
         }
         Ok(this)
     }
 
-    /// Replaces the lists of objects by newer ones.
+    /// Replaces the lists of objects by newer ones, and forgets heartbeats that expired unread.
     pub fn list_again(&mut self, bucket: &dyn Bucket) -> Result<(), Fault> {
         self.timelines.values_mut().for_each(|contents| contents.objects = Vec::new());
-        for (timeline, contents) in Self::list(bucket)?.timelines {
-            self.timelines.entry(timeline).or_default().objects = contents.objects;
+        for (timeline, Contents { objects, listed, .. }) in Self::list(bucket)?.timelines {
+            let contents = self.timelines.entry(timeline).or_default();
+            let is_gone = |name: &_| listed.binary_search_by_key(name, |it| it.0).is_err();
+            let gone: Vec<_> = contents.unreadable().filter(is_gone).collect();
+            contents.listed.retain(|(name, _)| gone.binary_search(name).is_err());
+            contents.objects = objects;
         }
         Ok(())
     }
@@ -197,6 +201,14 @@ impl Inventory {
             revision.saturating_add(REVISIONS_PER_MS.saturating_mul(ms.cast_signed()))
         };
         starts.map(reach).fold(raised_revision(highest, now_ms), i64::max)
+    }
+
+    /// The first revision of a cluster that is restored to this point. Members that were given
+    /// different states get different ones, and so refuse to form a cluster.
+    pub fn first_revision(&self, point: Point, now_ms: u64, has_peers: bool) -> i64 {
+        // Far less than the two days that the raised revision has to spare.
+        let of_state = if has_peers { point.position.digest % 1_000_000_000 } else { 0 };
+        self.raised_revision(now_ms, has_peers).saturating_sub_unsigned(of_state)
     }
 
     /// The origin of a cluster that is restored now from this point of a timeline.

@@ -224,11 +224,14 @@ impl Backup {
     fn time_in_period(&self, time_ms: u64) -> u64 {
         let Some((_, now_ms)) = self.time_of_day else { return time_ms };
         let is_near = (now_ms.saturating_sub(PAUSE_MS_MAX)..=now_ms).contains(&time_ms);
-        let earliest = self.periods.as_ref().map_or(0, |periods| {
-            let before =
-                self.points.back().filter(|it| it.position > periods.present.last.position);
-            before.map_or(0, |it| it.time_ms).max(periods.present.last.time_ms)
-        });
+        let before = self.points.back().copied().unwrap_or_default();
+        let earliest = match self.periods.as_ref().map(|it| it.present.last) {
+            Some(last) if before.position > last.position => before.time_ms.max(last.time_ms),
+            Some(last) => last.time_ms,
+            // A period may begin with the change before.
+            None if before.time_ms <= now_ms => before.time_ms,
+            None => 0,
+        };
         if is_near { time_ms } else { now_ms }.max(earliest)
     }
 

@@ -143,7 +143,7 @@ impl Archive {
                         (Err(_), Some(fault)) => fault,
                         (done, _) => {
                             let early = explain::known_until(contents, &found, wanted);
-                            let warnings = catalog.faults.iter().map(Fault::to_string);
+                            let warnings = explain::damage(contents, &catalog);
                             let warnings = warnings.chain(early.filter(|_| done.is_ok()));
                             warnings.for_each(|it| eprintln!("warning: {it}"));
                             return done;

@@ -36,6 +36,8 @@ pub(super) struct Live {
     /// `None` for etcd and earlier releases, which do not say it.
     pub(super) timeline: Option<u64>,
     pub(super) revision: i64,
+    /// The last entry that it has applied.
+    pub(super) index: u64,
 }
 
 impl Cluster {
@@ -55,12 +57,13 @@ impl Cluster {
         self.run(async |session| {
             let client = session.client().await?;
             let call = async |line: Connection| line.maintenance().status(StatusRequest {}).await;
-            let header = client.call(session.within(), Repeat::IfLost, call).await?.header;
+            let member = client.call(session.within(), Repeat::IfLost, call).await?;
             let timeline = match status(&client, session).await {
                 Err(CallError::Refused(it)) if it.code() == Code::Unimplemented => None,
                 answer => Some(answer?.timeline),
             };
-            Ok(Live { timeline, revision: header.unwrap_or_default().revision })
+            let revision = member.header.unwrap_or_default().revision;
+            Ok(Live { timeline, revision, index: member.raft_applied_index })
         })
     }
 }

@@ -69,6 +69,14 @@ pub(super) fn missing_after(catalog: &Catalog, span: Option<&Span>) -> Option<St
     }
 }
 
+/// Names the damaged objects and heartbeats.
+pub(super) fn damage(contents: &Contents, catalog: &Catalog) -> impl Iterator<Item = String> {
+    let heartbeats = contents.unreadable().map(|name| {
+        format!("{name} is damaged: its times are unknown, and its last objects may be missing")
+    });
+    catalog.faults.iter().map(Fault::to_string).chain(heartbeats)
+}
+
 pub(super) fn behind(reached: Point) -> String {
     format!("the cluster has reached {}, but its last objects are missing", show(reached))
 }

@@ -109,6 +109,13 @@ pub(super) fn undo(words: &Undo, cluster: &Cluster) -> Result<(), Failure> {
     if wanted == Wanted::Newest {
         return Err(Failure::words("set --to-rev or --at; `history` shows revisions and times"));
     }
+    let is_relative = words.when.at.as_deref().is_some_and(time::is_relative);
+    if is_relative && words.flags.until_rev > 0 {
+        return Err(Failure::words(
+            "--until-rev carries out a plan, but this --at has moved on since; replace it by the \
+             --to-rev that the plan named",
+        ));
+    }
     let (live, mut archive) = (cluster.live()?, Archive::open(&words.source)?);
     let timeline = archive.choose(wanted, live.timeline)?;
     let old =
@@ -136,6 +143,9 @@ pub(super) fn undo(words: &Undo, cluster: &Cluster) -> Result<(), Failure> {
                 ControlFlow::Continue(())
             })?;
             eprintln!("going back to {} of timeline {timeline}", show(point));
+            if is_relative && !words.flags.is_done {
+                eprintln!("to keep this plan, replace --at by --to-rev {}", point.revision);
+            }
             Ok(old)
         })?;
     cluster.run(async |session| {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use clap::Args;
 use quorate_core::backup::{History, Point, Route, Timeline, Wanted};
-use quorate_core::storage::StateRead;
+use quorate_core::storage::{StateRead, Table, Write};
 use quorate_io_tokio::backup::now_ms;
 use quorate_io_tokio::bolt::as_etcds;
 use quorate_io_tokio::cli::{Called, show_bytes};
@@ -15,7 +15,7 @@ use super::archive::Archive;
 use super::explain::{self, show};
 use super::{Source, When, time};
 use crate::command_line::{Failure, print};
-use crate::utl::{Destination, NewMember, raise, save_rows};
+use crate::utl::{Destination, NewMember, keys, raise, save_rows};
 
 /// Clocks that differ by more are not trusted to tell how long the backup has ended.
 const SKEW_MS_MAX: u64 = 3_600_000;
@@ -61,10 +61,13 @@ pub(super) fn restore(words: &Arguments) -> Result<(), Failure> {
     let history = if words.keep_revisions { History::Kept } else { History::Compacted };
     let text = archive.with_rows((timeline, wanted), history, |archive, found, past| {
         let point = past.point();
-        let bump = words.bump(archive, point.revision, has_peers)?;
+        let bump = words.bump(archive, point, has_peers)?;
         let first = point.revision.saturating_add_unsigned(bump);
         let rows: Arc<dyn StateRead> = past.clone();
         let mut added = if bump > 0 { raise(point.revision, bump)? } else { Vec::new() };
+        // Alarms are those of the old members. The new ones raise their own if the cause remains.
+        let alarms = keys(&*rows, Table::Alarm)?.into_iter();
+        added.extend(alarms.map(|key| Write { table: Table::Alarm, key, value: None }));
         added.push(archive.inventory.origin_of_restore(timeline, point, first, now_ms()).row());
         let rows = Arc::new(Overlay::new(Arc::new(as_etcds(&rows)?), added));
         let state = format!("{} of timeline {timeline}", show(point));
@@ -81,9 +84,8 @@ pub(super) fn restore(words: &Arguments) -> Result<(), Failure> {
         let contents = archive.contents(timeline)?;
         text.extend(explain::origin(contents).map(|began| format!("that timeline {began}\n")));
         if wanted == Wanted::Newest {
-            let last_ms = contents.last().time_ms;
-            let (until, age) = (time::show(last_ms), time::distance(last_ms, now_ms()));
-            text += &format!("the backup is known to be true until {until}, {age} ago\n");
+            let until = time::show_with_age(contents.last().time_ms);
+            text += &format!("the backup is known to be true until {until}\n");
         }
         if bump > 0 {
             text += &format!("revisions go on from {first}; older ones count as compacted\n");
@@ -118,8 +120,8 @@ fn for_other_members(timeline: Timeline, point: Point, bump: u64) -> String {
 }
 
 impl Arguments {
-    /// The number to add to this revision.
-    fn bump(&self, archive: &Archive, revision: i64, has_peers: bool) -> Result<u64, Failure> {
+    /// The number to add to the revision of this point.
+    fn bump(&self, archive: &Archive, point: Point, has_peers: bool) -> Result<u64, Failure> {
         if self.keep_revisions || self.bump_revision > 0 {
             return Ok(self.bump_revision);
         }
@@ -132,6 +134,6 @@ impl Arguments {
                 time::show(now_ms)
             )));
         }
-        Ok(archive.inventory.raised_revision(now_ms, has_peers).abs_diff(revision))
+        Ok(archive.inventory.first_revision(point, now_ms, has_peers).abs_diff(point.revision))
     }
 }

@@ -104,11 +104,8 @@ pub(super) fn describe(contents: &Contents, catalog: &Catalog) -> String {
         }
         lines.push(format!("span  {} to {}", show(span.first()), show(span.last())));
     }
-    let (last_ms, now_ms) = (contents.last().time_ms, now_ms());
-    let (until, age) = (time::show(last_ms), time::distance(last_ms, now_ms));
     lines.push(match contents.has_heartbeats() {
-        true if last_ms <= now_ms => format!("true until {until}, {age} ago"),
-        true => format!("true until {until}, {age} ahead of this machine's clock"),
+        true => format!("true until {}", time::show_with_age(contents.last().time_ms)),
         false => "no heartbeats: an earlier release wrote it".into(),
     });
     lines.extend(problems(contents, catalog).into_iter().map(|problem| format!("fault {problem}")));
@@ -138,5 +135,5 @@ pub(super) fn problems(contents: &Contents, catalog: &Catalog) -> Vec<String> {
     let missing = lost.filter_map(|span| missing_after(catalog, span));
     let behind = contents.ahead_of(catalog).filter(|_| stranded.is_none()).map(explain::behind);
     let others = behind.into_iter().chain(contents.mixed_from().map(explain::mixed));
-    catalog.faults.iter().map(Fault::to_string).chain(missing).chain(others).collect()
+    explain::damage(contents, catalog).chain(missing).chain(others).collect()
 }

@@ -59,6 +59,18 @@ pub(super) fn show(ms: u64) -> String {
     local(ms).to_rfc3339_opts(SecondsFormat::Millis, true)
 }
 
+/// Formats a time, and how long ago it was.
+pub(super) fn show_with_age(ms: u64) -> String {
+    let now_ms = now_ms();
+    let side = if ms <= now_ms { "ago" } else { "ahead of this machine's clock" };
+    format!("{}, {} {side}", show(ms), distance(ms, now_ms))
+}
+
+/// Whether a text means another time whenever it is read.
+pub(super) fn is_relative(text: &str) -> bool {
+    text.trim().to_lowercase().ends_with("ago")
+}
+
 /// Formats the distance of two times: in whole seconds, unless it is less than one.
 pub(super) fn distance(a_ms: u64, b_ms: u64) -> String {
     let ms = a_ms.abs_diff(b_ms);

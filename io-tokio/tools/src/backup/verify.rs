@@ -14,6 +14,7 @@ use quorate_io_tokio::disk::overlay::Overlay;
 use quorate_proto::etcdserverpb::{HashKvRequest, HashKvResponse};
 
 use super::archive::{Archive, LOOK_INTERVAL};
+use super::cluster::Live;
 use super::status::{describe, problems};
 use super::{Cluster, Source};
 use crate::command_line::{Failure, print};
@@ -37,6 +38,7 @@ pub(super) struct Arguments {
 /// A state of the running cluster.
 struct Hashed {
     timeline: Option<u64>,
+    index: u64,
     revision: i64,
     answer: HashKvResponse,
 }
@@ -54,7 +56,12 @@ pub(super) fn verify(
         opened = Archive::open(&words.source);
     }
     let (mut archive, mut count) = (opened?, 0);
-    for timeline in archive.in_order() {
+    // Other timelines may have other keys, and say nothing about this cluster.
+    let timelines = match live.as_ref().and_then(|live| live.timeline) {
+        None => archive.in_order(),
+        own => vec![archive.choose(Wanted::Newest, own)?],
+    };
+    for timeline in timelines {
         let mut damage = find_damage(&archive, timeline)?;
         if !damage.is_empty() {
             // Retention and merges go on while the objects are read.
@@ -75,6 +82,13 @@ pub(super) fn verify(
     }
     if let Some(live) = &live {
         print(compare(&mut archive, live)?.as_bytes())?;
+        if !has_reached(&archive, live) {
+            return Err(Failure::new(format!(
+                "the cluster has applied entry {}, which the backup lacks; its leader has no \
+                 --backup-url, or its log says why uploads fail",
+                live.index
+            )));
+        }
     }
     print(b"the backup is sound\n")
 }
@@ -100,7 +114,7 @@ fn find_damage(archive: &Archive, timeline: Timeline) -> Result<Vec<Fault>, Fail
 }
 
 fn hash(cluster: &Cluster) -> Result<Hashed, Failure> {
-    let timeline = cluster.live()?.timeline;
+    let Live { timeline, index, .. } = cluster.live()?;
     let answer = cluster.run(async |session| {
         let ask =
             async |line: Connection| line.maintenance().hash_kv(HashKvRequest::default()).await;
@@ -112,17 +126,19 @@ fn hash(cluster: &Cluster) -> Result<Hashed, Failure> {
         0 => answer.header.map_or(0, |header| header.revision),
         known => known,
     };
-    Ok(Hashed { timeline, revision, answer })
+    Ok(Hashed { timeline, index, revision, answer })
 }
 
+/// Users and leases change without a revision, so the cluster's own timeline must have its entry.
 fn has_reached(archive: &Archive, live: &Hashed) -> bool {
-    let catalog = archive.choose(Wanted::Newest, live.timeline);
-    let catalog = catalog.and_then(|timeline| archive.catalog(timeline, &[]));
-    catalog.is_ok_and(|it| it.spans.last().is_some_and(|it| it.last().revision >= live.revision))
+    let Ok(timeline) = archive.choose(Wanted::Newest, live.timeline) else { return false };
+    let index = if live.timeline == Some(timeline.id) { live.index } else { 0 };
+    let last = archive.catalog(timeline, &[]).ok().and_then(|it| Some(it.spans.last()?.last()));
+    last.is_some_and(|it| it.revision >= live.revision && it.position.index >= index)
 }
 
 fn compare(archive: &mut Archive, hashed: &Hashed) -> Result<String, Failure> {
-    let &Hashed { timeline, revision, answer: ref live } = hashed;
+    let &Hashed { timeline, revision, answer: ref live, .. } = hashed;
     let state = (archive.choose(Wanted::Newest, timeline)?, Wanted::Revision(revision));
     archive.with_rows(state, History::Kept, |_, _, past| {
         // The hash depends on the compaction, which may have moved within this revision.

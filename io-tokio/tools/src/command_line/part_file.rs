@@ -17,6 +17,10 @@ pub(crate) struct PartFile {
 impl PartFile {
     /// Creates the unfinished file, which only its owner can read.
     pub(crate) fn create(path: &Path) -> Result<Self, String> {
+        // The complete file would take the place of a pipe or a device.
+        if fs::metadata(path).is_ok_and(|it| !it.is_file() && !it.is_dir()) {
+            return Err(format!("{} is no regular file; name one", path.display()));
+        }
         let mut part = path.as_os_str().to_owned();
         part.push(".part");
         let part = PathBuf::from(part);

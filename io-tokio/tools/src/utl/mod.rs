@@ -42,6 +42,7 @@ use quorate_io_tokio::version;
 pub(crate) use cli::Destination;
 pub(crate) use restore::{NewMember, raise};
 pub(crate) use save::save_rows;
+pub(crate) use source::keys;
 
 use cli::{Arguments, Command, Snapshot};
 

@@ -39,7 +39,9 @@ pub(super) fn save(
 
 /// Writes a snapshot file with these rows.
 pub(crate) fn save_rows(path: &Path, rows: &Arc<dyn StateRead>) -> Result<(), Failure> {
-    let mut file = PartFile::create(path).map_err(Failure::new)?;
+    // A link stays, and its target is replaced.
+    let target = path.is_symlink().then(|| path.canonicalize().ok()).flatten();
+    let mut file = PartFile::create(target.as_deref().unwrap_or(path)).map_err(Failure::new)?;
     for piece in BoltSnapshot::measure(rows)?.with_checksum() {
         file.write(&piece?).map_err(Failure::new)?;
     }

@@ -81,7 +81,7 @@ pub(super) fn check_rows(
 }
 
 /// Returns all keys of a table.
-pub(super) fn keys(rows: &dyn StateRead, table: Table) -> Result<Vec<Bytes>, StorageFault> {
+pub(crate) fn keys(rows: &dyn StateRead, table: Table) -> Result<Vec<Bytes>, StorageFault> {
     let mut keys = Vec::new();
     rows.scan(table, &[], &[], &mut |key, _| {
         keys.push(Bytes::copy_from_slice(key));

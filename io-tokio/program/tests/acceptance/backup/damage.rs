@@ -60,6 +60,12 @@ fn each_damage_is_named(flags: &[String]) {
     fs::write(last.with_file_name("notes.txt"), "").unwrap();
     assert!(backup.run("verify", &[]).unwrap().contains("no part of the backup"));
     assert_eq!(backup.restored(&[]).unwrap(), "a=1 b=2 c=3");
+    let heartbeats = fs::read_dir(last.with_file_name("0-heartbeats")).unwrap();
+    let heartbeat = heartbeats
+        .map(|it| it.unwrap().path())
+        .find(|it| it.extension() == Some("heartbeat".as_ref()));
+    fs::write(heartbeat.unwrap(), "cut").unwrap();
+    assert!(backup.run("verify", &[]).unwrap_err().contains(".heartbeat is damaged"));
     for (object, missing) in [(middle, "are missing, before"), (base, "no complete base")] {
         fs::remove_file(object).unwrap();
         for refusal in [backup.restored(&[]), backup.run("verify", &[])] {

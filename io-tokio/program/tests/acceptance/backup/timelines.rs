@@ -146,3 +146,65 @@ fn leader_warns_if_its_predecessor_had_another_folder_or_key() {
         wait_for(WITHIN, "the warning", || warning.is_none_or(|it| member.log().contains(it)));
     }
 }
+
+#[test]
+fn members_that_got_different_states_begin_at_different_revisions() {
+    let folder = tempfile::tempdir().unwrap();
+    let backup = Backup::in_folder(folder.path());
+    let lost = backup.start(1, &[]);
+    backup.put(&lost.members[0], "a", "1");
+    backup.put(&lost.members[0], "a", "2");
+    let first_revision = |moment| {
+        let peers = "--initial-cluster=default=http://localhost:2380,b=http://localhost:2382";
+        let plan = backup.run("restore", &["--dry-run", peers, moment]).unwrap();
+        plan.lines().find(|line| line.starts_with("revisions go on from")).unwrap().to_owned()
+    };
+    assert_eq!(first_revision("--rev=2"), first_revision("--rev=2"));
+    assert_ne!(first_revision("--rev=2"), first_revision("--rev=3"));
+}
+
+#[test]
+fn live_check_follows_a_new_key_and_fails_once_the_backup_is_off() {
+    let dir = tempfile::tempdir().unwrap();
+    let key = dir.path().join("key");
+    std::fs::write(&key, [7; 32]).unwrap();
+    let mut backup = Backup::in_folder(&dir.path().join("backup"));
+    let mut cluster = backup.start(1, &[]);
+    backup.put(&cluster.members[0], "a", "1");
+    backup.flags.push(format!("--backup-key-file={}", text(&key)));
+    for (url, key) in [(backup.url.as_str(), text(&key)), ("", "")] {
+        let member = &mut cluster.members[0];
+        member.kill();
+        member.replace_flag("backup-url", url);
+        member.replace_flag("backup-key-file", key);
+        member.start();
+        if !url.is_empty() {
+            wait_until_verified(&backup, &cluster);
+        }
+    }
+    let refusal = backup.run("verify", &["--live", "--endpoints", &cluster.endpoints()]);
+    assert!(refusal.unwrap_err().contains("which the backup lacks"));
+}
+
+#[test]
+fn restore_drops_old_alarms_and_replaces_no_link_or_pipe() {
+    let dir = tempfile::tempdir().unwrap();
+    let backup = Backup::in_folder(&dir.path().join("backup"));
+    let full = backup.start(1, &["--quota-backend-bytes=500000"]);
+    backup.put(&full.members[0], "a", "1");
+    Api::new(full.members[0].client).put("large", vec![0; 1 << 20]).unwrap_err();
+    let alarms = |cluster| super::past::ctl(cluster, "alarm list").unwrap();
+    wait_for(WITHIN, "the alarm", || alarms(&full).contains("NOSPACE"));
+    wait_until_verified(&backup, &full);
+    let restored = backup.restore(1, &[]).unwrap();
+    assert_eq!(alarms(&restored), "");
+
+    let [file, link, pipe] = ["file", "link", "pipe"].map(|name| dir.path().join(name));
+    std::fs::write(&file, "").unwrap();
+    std::os::unix::fs::symlink(&file, &link).unwrap();
+    backup.run("restore", &["--snapshot", text(&link)]).unwrap();
+    assert!(link.is_symlink() && file.metadata().unwrap().len() > 0);
+    assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+    let refusal = backup.run("restore", &["--snapshot", text(&pipe)]).unwrap_err();
+    assert!(refusal.contains("no regular file"), "{refusal}");
+}

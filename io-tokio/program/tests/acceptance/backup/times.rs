@@ -65,6 +65,8 @@ fn idle_cluster_is_told_from_a_stopped_backup() {
         assert!(refusal.contains("s earlier") && refusal.contains("use --rev 2"), "{refusal}");
     }
     assert_eq!(contents(&cluster), "color=good");
+    let moved = backup.run("undo", &["color", "--at=1s ago", "--until-rev=3", "--do"]);
+    assert!(moved.unwrap_err().contains("replace it by the --to-rev"));
 }
 
 #[test]

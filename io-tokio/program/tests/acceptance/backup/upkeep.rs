@@ -51,7 +51,7 @@ fn merged_segments_keep_every_revision() {
         let name = format!("-{revision}-");
         parts.iter().any(|it| it.to_str().unwrap().contains(&name) && !it.exists())
     };
-    wait_for(WITHIN, "its parts to go", || is_gone(revisions[0]) && is_gone(revisions[1]));
+    wait_for(WITHIN, "its parts to go", || is_gone(revisions[1]) && is_gone(revisions[2]));
     for (revision, value) in revisions.into_iter().zip(values) {
         assert_eq!(backup.restored(&[&format!("--rev={revision}")]).unwrap(), format!("a={value}"));
     }

@@ -37,10 +37,10 @@ const LEASE_ENDED: &str = "etcdserver: requested lease not found";
 pub(crate) struct UndoFlags {
     /// carry the plan out
     #[arg(long = "do", value_name = "DO")]
-    is_done: bool,
+    pub(crate) is_done: bool,
     /// leave keys that changed after this revision, and report them as conflicts
     #[arg(long, default_value_t = 0)]
-    until_rev: i64,
+    pub(crate) until_rev: i64,
     /// put only deleted keys back; leave those that were changed or created
     #[arg(long)]
     only_deleted: bool,
@@ -80,7 +80,9 @@ pub(crate) async fn undo(
     let mut plan = Plan::default();
     if (1..revision).contains(&flags.until_rev) {
         let (then, _) = selection.read(client, session, flags.until_rev).await.map_err(|it| {
-            Failure::new(format!("cannot use --until-rev: {}; make a new plan without it", it.text))
+            // Advice for the state to go back to does not help here.
+            let why = it.text.split("; ").next().unwrap_or_default();
+            Failure::new(format!("cannot use --until-rev: {why}; make a new plan without it"))
         })?;
         plan.deleted_since = then.into_keys().filter(|key| !present.contains_key(key)).collect();
     }
