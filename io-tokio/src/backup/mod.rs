@@ -7,10 +7,11 @@
 //!
 //! Invariants:
 //! - The state's thread never waits for the bucket or the backlog's disk.
-//! - No address but the bucket's is contacted, unless the URL asks for the machine's role.
+//! - Only the bucket or its proxy is contacted, unless the URL asks for the machine's role.
 //! - Every write to a folder asks the disk budget.
 
 mod bucket;
+mod control;
 mod envelope;
 mod http;
 mod location;
@@ -22,6 +23,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 pub use bucket::{Listing, ObjectBucket};
+pub(crate) use control::Control;
 pub use envelope::{Key, open, seal};
 pub use location::Location;
 pub(crate) use service::{Running, Service};

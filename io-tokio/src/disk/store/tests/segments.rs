@@ -125,6 +125,21 @@ fn records_move_to_segments_once_older_releases_are_out() {
 }
 
 #[test]
+fn move_that_is_given_up_removes_its_files() {
+    let root = memory_dir();
+    let mut store = older_store(root.path());
+    commit(&mut store, (1..=3_000).map(|n| record(n, &[7; 10_000])).chain([layout(3)]));
+    // The second segment cannot be created.
+    let obstacle = store.generation.path().join("records/0000000002.segment");
+    std::fs::create_dir_all(&obstacle).unwrap();
+    store.defragment()(CompactionPriority::AtOnce).unwrap_err();
+    assert_eq!(files(&store), BTreeSet::from([obstacle]));
+    store.defragment()(CompactionPriority::AtOnce).unwrap();
+    assert!(!store.is_outdated());
+    assert_eq!(rows(&*store.snapshot(), Table::Key, b"", b"").len(), 3_000);
+}
+
+#[test]
 fn an_incremental_defragmentation_rewrites_only_segments_with_much_garbage() {
     let root = memory_dir();
     let mut store = Store::open(root.path()).unwrap();
@@ -182,6 +197,35 @@ fn any_damage_of_a_segment_is_found_and_names_the_file() {
         let fault = Store::open(root.path()).and_then(read).unwrap_err();
         assert!(fault.is_damage && fault.what.contains(file.to_str().unwrap()), "{fault:?}");
     }
+}
+
+/// Makes the system fail to open a file, whoever the user is, while `run` runs.
+fn while_unopenable<T>(file: &Path, run: impl FnOnce() -> T) -> T {
+    let content = std::fs::read(file).unwrap();
+    std::fs::remove_file(file).unwrap();
+    std::os::unix::fs::symlink(file, file).unwrap();
+    let outcome = run();
+    std::fs::remove_file(file).unwrap();
+    std::fs::write(file, content).unwrap();
+    outcome
+}
+
+#[test]
+fn error_of_the_system_is_no_damage() {
+    let root = memory_dir();
+    let mut store = Store::open(root.path()).unwrap();
+    commit(&mut store, [record(1, b"sound")]);
+    let (file, snapshot) = (files(&store).pop_first().unwrap(), store.snapshot());
+    let fault = while_unopenable(&file, || snapshot.get(Table::Key, &key(1))).unwrap_err();
+    assert!(!fault.is_damage && !fault.what.contains("damage"), "{fault:?}");
+    assert_eq!(store.damage(), None);
+    assert_eq!(snapshot.get(Table::Key, &key(1)), Ok(Some("sound".into())));
+
+    let current = store.generation.path().join("keyspaces/1/current");
+    drop((snapshot, store));
+    let fault = while_unopenable(&current, || Store::open(root.path()).map(drop)).unwrap_err();
+    assert!(!fault.is_damage && !fault.what.contains("damage"), "{fault:?}");
+    assert!(!Store::open(root.path()).unwrap().is_empty().unwrap());
 }
 
 #[test]
