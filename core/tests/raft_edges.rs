@@ -507,7 +507,7 @@ fn members_after_late_change(
 
     let conf_state = Some(members.clone());
     let metadata = Some(raftpb::SnapshotMetadata { conf_state, index: 100, term: 2 });
-    let snapshot = Some(raftpb::Snapshot { metadata, ..Default::default() }.into());
+    let snapshot = Some(raftpb::Snapshot { metadata, ..Default::default() });
     let announcement = raftpb::Message { snapshot, ..Default::default() };
     replica.handle(Time(0), from_leader(MessageType::MsgSnap, announcement));
     if !is_same_turn {

@@ -120,7 +120,7 @@ impl<'a, B: Build> Single<'a, B> {
     /// Writes a value.
     pub(super) fn put(&mut self, value: String) {
         let put = PutRequest { key: "fork".into(), value: value.into(), ..<_>::default() };
-        self.apply(InternalRaftRequest { put: Some(put.into()), ..<_>::default() });
+        self.apply(InternalRaftRequest { put: Some(put), ..<_>::default() });
     }
 
     fn apply(&mut self, request: InternalRaftRequest) {
