@@ -6,7 +6,7 @@
 //! |---|---|
 //! | one, or several that agree | its last entry up to that time |
 //! | several that differ: a clock was set back | the states to choose from |
-//! | none, but one has ended a moment before | its last entry, and the distance |
+//! | none, but one has just ended, with the next one's first revision | that, and the distance |
 //! | none: uploads had stopped, or a clock skipped the time | the known states around it |
 //!
 //! Earlier releases wrote no heartbeats. Their periods are guessed from the names of objects.
@@ -192,8 +192,13 @@ impl Contents {
         let mut known_until_ms = None;
         if meant.is_empty() {
             let before = begun().max_by_key(|it| it.last.time_ms).ok_or(NotFound::Uncovered)?;
-            if time_ms - before.last.time_ms > before.grace_ms {
+            // Revisions between this period and the next known state have no time to trust.
+            let next = periods.iter().map(|it| it.first).filter(|it| *it > before.last).min();
+            let next = next.or(Some(self.last()).filter(|it| it.revision > before.last.revision));
+            let has_changed = next.is_some_and(|it| it.revision > before.last.revision);
+            if has_changed || time_ms - before.last.time_ms > before.grace_ms {
                 let after = periods.iter().map(|it| it.first).find(|it| it.time_ms > time_ms);
+                let after = after.or(next.filter(|_| has_changed));
                 return Err(NotFound::Unknown(before.last, after));
             }
             (meant, known_until_ms) = ([before].into(), Some(before.last.time_ms));

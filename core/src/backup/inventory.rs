@@ -276,7 +276,9 @@ impl Branch<'_> {
             branch.0.iter().flat_map(|(_, it)| &it.listed).map(|(_, ms)| *ms).collect()
         };
         let own = self.0.iter().flat_map(|(_, it)| &it.objects).map(|it| it.stored_ms);
-        origin.parent == parent.0[0].0.id
+        // Nobody has said which of two copies is the cluster.
+        origin.cause() != Cause::Copy
+            && origin.parent == parent.0[0].0.id
             && parent.last().time_ms <= origin.parent_end_ms
             && stored(parent).into_iter().max() <= own.chain(stored(self)).min()
     }

@@ -16,7 +16,7 @@ use super::bucket::{BucketRead, Fault, Object};
 use super::catalog::{Base, Target};
 use super::change::{Body, Change, Row};
 use super::name::{Name, Point};
-use crate::schema::{RowKey, meta, record};
+use crate::schema::{DIGEST, RowKey, meta, record};
 use crate::storage::{Rows, Table, Write};
 
 /// More revisions than a cluster makes in a millisecond, and in a day.
@@ -147,6 +147,13 @@ fn keep(rows: &mut Rows, row: &Row) {
 }
 
 impl Restore {
+    /// The row with which a restored member's digest begins. Members that were given different
+    /// states then notice that when they compare digests.
+    pub fn digest_row(&self) -> Write {
+        let value = Some(meta::encode_number(self.point.position.digest));
+        Write { table: Table::Meta, key: Bytes::from_static(DIGEST.as_bytes()), value }
+    }
+
     /// The objects that the second pass reads, in order.
     pub fn sources(&self) -> Vec<Name> {
         self.sources.iter().map(|(name, _)| *name).collect()

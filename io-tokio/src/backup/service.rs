@@ -260,8 +260,9 @@ impl Driver {
                  members the same --backup-key-file"
             ),
             Notice::PredecessorMissing { .. } => warn!(
-                "the backup lacks the objects of the last leader; unless it was just turned on, \
-                 give all members the same --backup-url, on storage that they share"
+                "the backup lacks the objects of the last leader; unless it was just turned on or \
+                 the bucket was away, give all members the same --backup-url, \
+                 on storage that they share"
             ),
             Notice::Branch(origin) => self.begin_timeline(&origin),
             _ => {}

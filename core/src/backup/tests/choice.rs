@@ -89,6 +89,7 @@ fn copy_of_an_old_directory_asks_for_a_timeline_and_uploads_nothing() {
         copy.apply(&bucket, Some(copy.leads));
         bucket.run(&mut [&mut copy], 1, false);
         assert_eq!(bucket.bases().len(), 2);
+        assert!(matches!(bucket.inventory().choose(Wanted::Newest), Err(Unclear::Several(_))));
     }
 }
 
@@ -169,7 +170,7 @@ fn span_follows_a_leader_whose_successor_has_a_segment_that_joins_exactly() {
 }
 
 #[test]
-fn time_of_a_leader_that_has_written_no_heartbeat_has_a_warning() {
+fn time_of_a_leader_that_has_written_no_heartbeat_is_refused() {
     let (bucket, first) = after_ten_writes();
     let mut second = first.next(HOUR);
     bucket.quota.set(Some(0));
@@ -179,7 +180,9 @@ fn time_of_a_leader_that_has_written_no_heartbeat_has_a_warning() {
     bucket.quota.set(None);
     bucket.run(&mut [&mut second], 1, false);
     bucket.run(&mut [&mut third], 1, true);
-    assert_eq!(bucket.restore(at(20_500)), Ok((11, Some(START_MS + 18_750))));
+    let Err(NotFound::Unknown(before, Some(after))) = bucket.restore(at(20_500)) else { panic!() };
+    assert_eq!((before.revision, before.time_ms), (10, START_MS + 18_750));
+    assert!(after.revision > 12);
 }
 
 #[test]

@@ -101,20 +101,22 @@ impl Backup {
     fn restore(&self, size: usize, more: &[&str]) -> Result<Cluster, String> {
         let flags = ["--heartbeat-interval=50", "--election-timeout=500"].map(String::from).into();
         let mut cluster = Cluster::prepare(size, &Options { flags });
-        for member in &cluster.members {
-            let names = ["name", "data-dir", "initial-cluster", "initial-cluster-token"];
-            let names = names.into_iter().chain(["initial-advertise-peer-urls"]);
-            let flags: Vec<_> =
-                names.map(|it| format!("--{it}={}", member.flag(it).unwrap())).collect();
-            let words: Vec<&str> =
-                flags.iter().map(String::as_str).chain(more.iter().copied()).collect();
-            self.run("restore", &words).inspect_err(|_| {
-                assert!(!member.data_dir.join("member").exists(), "a failure leaves no data");
-            })?;
-        }
+        cluster.members.iter().try_for_each(|member| self.restore_member(member, more))?;
         cluster.members.iter_mut().for_each(Member::spawn);
         cluster.members.iter_mut().for_each(Member::wait_until_ready);
         Ok(cluster)
+    }
+
+    fn restore_member(&self, member: &Member, more: &[&str]) -> Result<(), String> {
+        let names = ["name", "data-dir", "initial-cluster", "initial-cluster-token"];
+        let names = names.into_iter().chain(["initial-advertise-peer-urls"]);
+        let flags: Vec<_> =
+            names.map(|it| format!("--{it}={}", member.flag(it).unwrap())).collect();
+        let words: Vec<&str> =
+            flags.iter().map(String::as_str).chain(more.iter().copied()).collect();
+        self.run("restore", &words).map(drop).inspect_err(|_| {
+            assert!(!member.data_dir.join("member").exists(), "a failure leaves no data");
+        })
     }
 
     /// The keys and values of a restored state, as `a=1 b=2`.
@@ -229,7 +231,11 @@ fn entries_that_a_cluster_has_lost_are_not_mixed_in() {
     member.start();
     let revision = Api::new(member.client).put("new", b"3".into()).unwrap();
     wait_for(WITHIN, "the new branch", || backup.spans().last().is_some_and(|it| it.1 == revision));
-    assert_eq!(backup.restored(&[]).unwrap(), "kept=1 new=3");
+    // Only the operator knows whether the copy has replaced the cluster.
+    let question = backup.restored(&[]).unwrap_err();
+    let offer = question.lines().find(|line| line.contains("found a copy")).expect(&question);
+    let timeline = offer.split_whitespace().nth(1).unwrap();
+    assert_eq!(backup.restored(&["--timeline", timeline]).unwrap(), "kept=1 new=3");
 }
 
 #[test]

@@ -28,6 +28,19 @@ pub(super) fn origin(contents: &Contents) -> Option<String> {
     Some(format!("{how} {parent:016x} at revision {revision}, on {}", time::show(at)))
 }
 
+/// The warning for a timeline whose recovery has lost revisions that its parent has.
+pub(super) fn left_behind(archive: &Archive, contents: &Contents) -> Option<String> {
+    let origin = contents.origin().filter(|it| it.cause() == Cause::Recovery)?;
+    let parents = archive.inventory.timelines.iter().filter(|(it, _)| it.id == origin.parent);
+    let (parent, last) = parents.map(|(name, it)| (name, it.last())).max_by_key(|it| it.1)?;
+    (last.revision > origin.parent_revision).then(|| {
+        format!(
+            "warning: the recovery has lost writes; --timeline {parent} has them, up to {}\n",
+            show(last)
+        )
+    })
+}
+
 /// Lists timelines as flags to choose from.
 fn choices(archive: &Archive, timelines: &[Timeline]) -> String {
     let line = |timeline: &Timeline| {
@@ -128,6 +141,8 @@ pub(super) fn not_found(
                  stopped, or a clock jumped"
             ));
             lines.extend([offer("the state before", *until), offer("the state after", *from)]);
+            let is_between = from.revision > until.revision + 1;
+            lines.extend(is_between.then(|| "`history` shows the revisions between them".into()));
         }
         NotFound::Ambiguous(points) => {
             lines.push("that time came more than once, because a clock was set back".into());

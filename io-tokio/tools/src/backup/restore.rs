@@ -77,12 +77,14 @@ pub(super) fn restore(words: &Arguments) -> Result<(), Failure> {
                 format!("restored {state} to {}\n", path.display())
             }
             (_, Some(member)) if !words.dry_run => {
-                format!("restored {state} to {}\n", member.create(member.rows(rows)?)?)
+                let rows = Overlay::new(member.rows(rows)?, [past.restore.digest_row()]);
+                format!("restored {state} to {}\n", member.create(Arc::new(rows))?)
             }
             _ => format!("would restore {state}, {}\n", sources(&found.route)),
         };
         let contents = archive.contents(timeline)?;
         text.extend(explain::origin(contents).map(|began| format!("that timeline {began}\n")));
+        text.extend(explain::left_behind(archive, contents));
         if wanted == Wanted::Newest {
             let until = time::show_with_age(contents.last().time_ms);
             text += &format!("the backup is known to be true until {until}\n");

@@ -14,7 +14,7 @@ use super::archive::Shown;
 /// one that goes back reads all objects again.
 pub(super) struct PastRows {
     bucket: Shown,
-    restore: Restore,
+    pub(super) restore: Restore,
     cursor: Mutex<Cursor>,
 }
 

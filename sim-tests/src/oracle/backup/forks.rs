@@ -111,7 +111,8 @@ fn questions_to_bucket(clusters: &[Cluster], timelines: usize) -> Vec<Question<'
     let is_line = pairs().all(|((number, _), (_, next))| next.parent == Some(*number));
     // Older releases may have written another timeline in the run.
     let known: BTreeSet<u64> = writers.iter().map(|(_, it)| it.timeline).collect();
-    let may_refuse = !is_line || known.len() < timelines;
+    let has_copy = writers.iter().any(|(_, it)| it.is_copy);
+    let may_refuse = !is_line || has_copy || known.len() < timelines;
     let last = (Wanted::Newest, writers.last().and_then(|(_, it)| newest(it)));
     let wanted = writers.iter().flat_map(|(_, it)| within(it, 2)).chain([last]);
     let ask = |(wanted, meant): (Wanted, Option<_>)| {

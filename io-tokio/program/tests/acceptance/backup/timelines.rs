@@ -90,11 +90,18 @@ fn recovered_member_succeeds_its_lost_cluster() {
     let mut cluster = backup.start(1, &[]);
     backup.put(&cluster.members[0], "a", "1");
     backup.put(&cluster.members[0], "a", "2");
-    cluster.members[0].kill();
-    quorate(&["utl", "recover", text(&cluster.members[0].data_dir)]).unwrap();
-    cluster.members[0].start();
-    put(&cluster.members[0], "b", "3");
+    let (survivor, member) = (cluster.dir().join("survivor"), &mut cluster.members[0]);
+    member.kill();
+    copy(&member.data_dir, &survivor);
+    member.start();
+    backup.put(member, "lost", "0");
+    member.kill();
+    quorate(&["utl", "recover", text(&survivor)]).unwrap();
+    member.replace_flag("data-dir", text(&survivor));
+    member.start();
+    put(member, "b", "3");
     wait_until_verified(&backup, &cluster);
+    assert!(backup.run("restore", &["--dry-run"]).unwrap().contains("has lost writes"));
     assert!(backup.run("status", &[]).unwrap().contains("it was recovered from one member of"));
     assert_eq!(backup.restored(&[]).unwrap(), "a=2 b=3");
     assert_eq!(backup.restored(&["--rev=2"]).unwrap(), "a=1");
@@ -161,6 +168,26 @@ fn members_that_got_different_states_begin_at_different_revisions() {
     };
     assert_eq!(first_revision("--rev=2"), first_revision("--rev=2"));
     assert_ne!(first_revision("--rev=2"), first_revision("--rev=3"));
+}
+
+#[test]
+fn member_that_got_another_state_of_one_revision_takes_that_of_the_majority() {
+    let folder = tempfile::tempdir().unwrap();
+    let backup = Backup::in_folder(folder.path());
+    let lost = backup.start(1, &[]);
+    backup.put(&lost.members[0], "a", "1");
+    let mut cluster = Cluster::prepare(3, &Options::default());
+    backup.restore_member(&cluster.members[0], &["--keep-revisions"]).unwrap();
+    super::past::ctl(&lost, "role add later").unwrap();
+    wait_until_verified(&backup, &lost);
+    for member in &mut cluster.members[1..] {
+        backup.restore_member(member, &["--keep-revisions"]).unwrap();
+        member.spawn();
+    }
+    cluster.members[1..].iter_mut().for_each(Member::wait_until_ready);
+    cluster.members[0].spawn();
+    let roles = || quorate(&["ctl", "role", "list", "--endpoints", &cluster.members[0].url()]);
+    wait_for(WITHIN, "the repair", || roles().is_ok_and(|it| it == "later\n"));
 }
 
 #[test]
