@@ -1,4 +1,4 @@
-//! What a shell gives the [machine](super::Backup), and gets from it.
+//! The inputs and outputs of the [machine](super::Backup).
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -130,7 +130,7 @@ pub enum Notice {
     Branch(Origin),
 }
 
-/// What the leader knows of its timeline, for metrics; all zero on other members.
+/// The leader's knowledge of its timeline, for metrics; all zero on other members.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Health {

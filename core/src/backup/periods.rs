@@ -40,7 +40,7 @@ enum Standing {
     Shared,
 }
 
-/// What a leader has found among the heartbeats.
+/// The result of a search for other writers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Writers {
     AsExpected,

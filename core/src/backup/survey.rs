@@ -21,7 +21,7 @@ const WINDOW: usize = 8_192;
 /// The longest time between surveys, between two readings of an object, and between bases.
 const SURVEY_INTERVAL_MAX: Duration = Duration::from_secs(600);
 const DAY: Duration = Duration::from_secs(86_400);
-/// What a survey has read of each share, if nothing requires more: in full segments, and objects.
+/// A survey has so many full segments of each share read, or more if needed; and the most objects.
 const CHECKED_SEGMENTS: u64 = 8;
 const CHECKED_MAX: usize = 2_048;
 
@@ -39,7 +39,7 @@ pub(super) fn millis(duration: Duration) -> u64 {
     duration.as_millis().try_into().unwrap_or(u64::MAX)
 }
 
-/// What a leader knows before a survey.
+/// A leader's knowledge before a survey.
 pub(super) struct Survey {
     pub(super) settings: Settings,
     pub(super) timeline: Timeline,
@@ -66,7 +66,7 @@ pub(super) struct Findings {
     pub(super) damage: Vec<Fault>,
     /// Gaps that no leader has recorded.
     pub(super) losses: usize,
-    /// The time of the last entry before the leader's clock, if that is behind it.
+    /// The distance by which the last entry's time is ahead of the leader's clock.
     pub(super) ahead_ms: u64,
     pub(super) bucket_ms: u64,
     pub(super) tasks: Vec<Task>,

@@ -62,7 +62,7 @@ pub enum BucketObservation {
         objects: Objects,
         /// The ID of the leader's timeline.
         timeline: u64,
-        /// What is older than this time of day has expired by both clocks.
+        /// Objects before this time of day have expired by both clocks.
         cutoff_ms: u64,
     },
     /// After the run, more clusters have begun with the data of others.

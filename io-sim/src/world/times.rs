@@ -32,7 +32,7 @@ impl Stretch {
     }
 }
 
-/// What one run of a member remembers for its stretches.
+/// The memory of one run of a member, for its stretches.
 #[derive(Default)]
 pub(super) struct Times {
     /// Both clocks at the last step.

@@ -41,7 +41,7 @@ impl ObjectBucket {
         Ok(Self { store: Store::open(location.clone())?, location, key })
     }
 
-    /// The same for a tool: its calls wait while the bucket throttles them.
+    /// Like `open`, for a tool: its calls wait while the bucket throttles them.
     pub fn open_waiting(location: Location, key: Option<Arc<Key>>) -> Result<Self, String> {
         Ok(Self { store: Store::open_waiting(location.clone())?, location, key })
     }

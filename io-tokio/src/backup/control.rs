@@ -1,4 +1,4 @@
-//! What the gRPC service and the backup's thread tell each other.
+//! The state that the gRPC service and the backup's thread share.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

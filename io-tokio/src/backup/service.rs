@@ -261,8 +261,8 @@ impl Driver {
             ),
             Notice::PredecessorMissing { .. } => warn!(
                 "the backup lacks the objects of the last leader; unless it was just turned on or \
-                 the bucket was away, give all members the same --backup-url, \
-                 on storage that they share"
+                 the bucket was away, give all members the same --backup-url, on storage that \
+                 they share"
             ),
             Notice::Branch(origin) => self.begin_timeline(&origin),
             _ => {}
