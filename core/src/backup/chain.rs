@@ -125,9 +125,10 @@ impl Chain {
         }
     }
 
-    pub(super) fn on_uploaded(&mut self, name: &Name, bytes: u64) {
+    pub(super) fn on_uploaded(&mut self, now: Time, name: &Name, bytes: u64) {
         if name.timeline == self.timeline {
             self.uploaded = Some(name.last);
+            self.tasks.on_uploaded(now, &self.settings, *name, bytes);
             self.segments_weight += self.weight((1, bytes));
         }
     }
@@ -164,7 +165,8 @@ impl Chain {
     pub(super) fn poll_timeout(&self, is_failing: bool) -> Option<Time> {
         let has_work =
             self.writer.is_some() || self.is_base_due() && !is_failing || !self.tasks.is_empty();
-        let at = has_work.then_some(Time::ZERO).or(self.survey_at(is_failing))?;
+        let planned = self.survey_at(is_failing).into_iter().chain(self.tasks.sample_at()).min();
+        let at = has_work.then_some(Time::ZERO).or(planned)?;
         Some(at.max(self.pause_until))
     }
 
@@ -178,7 +180,7 @@ impl Chain {
         // Any other base waits: a cluster that writes one after the other must delete old ones.
         let is_base_urgent = self.is_broken() && !is_failing && !self.has_base_failed;
         if !is_base_urgent {
-            if let Some(task) = self.tasks.poll() {
+            if let Some(task) = self.tasks.poll().or_else(|| self.tasks.poll_sample(now)) {
                 return Some(Step::Work(Upkeep::Task(task)));
             }
             if self.survey_at(is_failing).is_some_and(|at| at <= now) {

@@ -271,9 +271,6 @@ fn route_to_entry(span: &Span, index: u64) -> Option<Route> {
 impl Period {
     /// Adds the segments that came after the last heartbeat, as long as their times follow closely.
     fn extend(&mut self, span: &Span) {
-        if span.first().position.index > self.last.position.index {
-            return;
-        }
         for point in ends(span, self.last.position.index) {
             let is_close = point.time_ms.wrapping_sub(self.last.time_ms) <= HEARTBEAT_GRACE_MS;
             if point.position.index > self.until || !is_close {

@@ -313,7 +313,7 @@ impl Backup {
                 self.backlog.on_uploaded(now, name, &result);
                 self.on_write_ended(matches!(result, Err(Fault::Unavailable(_))));
                 if let (Some(chain), Ok(bytes)) = (&mut self.chain, result) {
-                    chain.on_uploaded(&name, bytes);
+                    chain.on_uploaded(now, &name, bytes);
                 }
             }
             Outcome::Heartbeat(name, done) => {

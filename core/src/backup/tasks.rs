@@ -14,10 +14,14 @@ use super::merge::{Replaced, Run};
 use super::name::{Name, Position, Timeline};
 use super::retention::Expired;
 use super::survey::{self, Findings, Survey};
-use crate::time::Time;
+use crate::time::{Duration, Time};
 
 /// The most damaged objects that are remembered.
 const DAMAGE_MAX: usize = 1_024;
+/// The time between samples, by which a leader notices an emptied bucket long before its survey.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(15);
+/// A sample takes at most this fraction (1/64) of a full segment.
+const SAMPLE_PART: u64 = 64;
 
 /// The objects that are read again in rounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +32,8 @@ pub(super) enum Share {
 }
 
 pub(super) enum Task {
+    /// Reads a recent upload.
+    Sample(Name),
     /// Reads a new base.
     ReadBack(Vec<Name>),
     /// Reads the next objects of a share, or its last.
@@ -62,6 +68,11 @@ impl Task {
                 let read = |name| Body::read(bucket, name).map(drop);
                 return names.iter().map(read).filter_map(damage).collect();
             }
+            // Uploads report a bucket that is away, and credentials need not allow reads.
+            Self::Sample(name) => {
+                let fault = Body::read(bucket, name).err();
+                return Ok(fault.into_iter().filter(|it| it.object().is_some()).collect());
+            }
             Self::Expire(expired) => expired.delete(bucket),
             Self::Merge(run) => run.merge(bucket),
             Self::DeleteParts(replaced) => replaced.delete_parts(bucket),
@@ -71,7 +82,7 @@ impl Task {
 
     const fn verb(&self) -> &'static str {
         match self {
-            Self::ReadBack(_) | Self::Check { .. } => "read objects back",
+            Self::Sample(_) | Self::ReadBack(_) | Self::Check { .. } => "read objects back",
             Self::Expire(_) => "delete expired objects",
             Self::Merge(_) => "merge segments",
             Self::DeleteParts(_) => "delete merged segments",
@@ -99,6 +110,8 @@ pub(super) struct Tasks {
     pub(super) objects: usize,
     /// Bases that were read back and are sound.
     pub(super) bases: u64,
+    /// The next sample, when it is due, and the newest upload, which is the one after it.
+    samples: Option<(Name, Time, Name)>,
     merged_until: u64,
     rounds: [Round; 2],
     /// A time of the bucket's clock, and when it had passed. A full bucket shows no newer one.
@@ -121,6 +134,23 @@ impl Tasks {
 
     pub(super) fn read_back(&mut self, base: Vec<Name>) {
         self.planned.push_front(Task::ReadBack(base));
+    }
+
+    pub(super) fn on_uploaded(&mut self, now: Time, settings: &Settings, name: Name, bytes: u64) {
+        let is_small = bytes <= settings.segment_bytes / SAMPLE_PART;
+        if is_small && survey::interval(settings) > SAMPLE_INTERVAL {
+            self.samples.get_or_insert((name, now + SAMPLE_INTERVAL, name)).2 = name;
+        }
+    }
+
+    pub(super) fn sample_at(&self) -> Option<Time> {
+        self.samples.map(|(_, at, _)| at)
+    }
+
+    pub(super) fn poll_sample(&mut self, now: Time) -> Option<Task> {
+        let (name, _, newest) = self.samples.filter(|(_, at, _)| *at <= now)?;
+        self.samples = Some((newest, now + SAMPLE_INTERVAL, newest));
+        Some(Task::Sample(name))
     }
 
     fn bucket_ms(&self, now: Time) -> u64 {
@@ -186,7 +216,8 @@ impl Tasks {
             Task::Merge(run) if damage.is_empty() => {
                 self.merged_until = run.parts.last().map_or(0, Name::index);
             }
-            Task::Merge(_) | Task::DeleteParts(_) => {}
+            Task::Sample(_) if !damage.is_empty() => self.samples = None,
+            Task::Sample(_) | Task::Merge(_) | Task::DeleteParts(_) => {}
         }
         let is_damaged = !damage.is_empty();
         if is_damaged {

@@ -105,3 +105,14 @@ fn four_hours_of_writes_take_at_most_ten_thousand_objects() {
 fn month_of_writes_takes_at_most_ten_thousand_objects() {
     write_for(31 * DAY);
 }
+
+#[test]
+fn emptied_bucket_gets_a_base_long_before_the_next_survey() {
+    for is_busy in [false, true] {
+        let (bucket, mut leader) = (Memory::default(), Leader::first(settings(48 * 3_600)));
+        bucket.run(&mut [&mut leader], 40, true);
+        bucket.objects.borrow_mut().clear();
+        bucket.run(&mut [&mut leader], 20, is_busy);
+        assert_eq!(bucket.bases().len(), 1, "{is_busy}");
+    }
+}

@@ -145,6 +145,7 @@ impl Archive {
                             let early = explain::known_until(contents, &found, wanted);
                             let warnings = explain::damage(contents, &catalog);
                             let warnings = warnings.chain(early.filter(|_| done.is_ok()));
+                            let warnings = warnings.chain(explain::clock_ahead(contents, wanted));
                             warnings.for_each(|it| eprintln!("warning: {it}"));
                             return done;
                         }

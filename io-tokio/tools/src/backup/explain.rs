@@ -3,6 +3,7 @@
 use quorate_core::backup::{
     Catalog, Cause, Contents, Fault, Found, NotFound, Point, Span, Timeline, Unclear, Wanted,
 };
+use quorate_io_tokio::backup::now_ms;
 
 use super::archive::Archive;
 use super::time;
@@ -111,6 +112,15 @@ pub(super) fn known_until(contents: &Contents, found: &Found, wanted: Wanted) ->
     Some(format!("the backup is known to be true until {until}, {distance} earlier; {why}"))
 }
 
+/// The warning for a time that the leader's clock means otherwise than this machine's.
+pub(super) fn clock_ahead(contents: &Contents, wanted: Wanted) -> Option<String> {
+    let (last_ms, now_ms) = (contents.last().time_ms, now_ms());
+    (matches!(wanted, Wanted::Time(_)) && last_ms > now_ms + 1_000).then(|| {
+        let distance = time::distance(last_ms, now_ms);
+        format!("--at is read by the leader's clock, which is {distance} or more ahead of this one")
+    })
+}
+
 /// Says why a state cannot be restored, and what can.
 pub(super) fn not_found(
     archive: &Archive,
@@ -140,9 +150,12 @@ pub(super) fn not_found(
                 "its last heartbeat came {distance} earlier: the cluster or its uploads had \
                  stopped, or a clock jumped"
             ));
-            lines.extend([offer("the state before", *until), offer("the state after", *from)]);
-            let is_between = from.revision > until.revision + 1;
-            lines.extend(is_between.then(|| "`history` shows the revisions between them".into()));
+            lines.extend([
+                offer("the last known state before", *until),
+                offer("the first one after", *from),
+            ]);
+            let between = "any revision up to that may be the one; `history` shows their changes";
+            lines.extend((from.revision > until.revision).then(|| between.into()));
         }
         NotFound::Ambiguous(points) => {
             lines.push("that time came more than once, because a clock was set back".into());

@@ -85,15 +85,15 @@ struct When {
     /// The state at this time: 2026-03-01T09:41:00Z, '2026-03-01 09:41', 09:41 or '10m ago'.
     #[arg(long, value_name = "TIME")]
     at: Option<String>,
-    /// The state after this entry of the log, as a restore names it for the other members.
-    #[arg(long, value_name = "N", conflicts_with_all = ["rev", "at"])]
+    /// The state after this entry, as a restore names it for other members; overrides --rev, --at.
+    #[arg(long, value_name = "N")]
     entry: Option<u64>,
 }
 
 impl When {
     fn wanted(&self) -> Result<Wanted, Failure> {
         let at = self.at.as_deref().map(time::parse).transpose()?.map(Wanted::Time);
-        let exact = self.rev.map(Wanted::Revision).or(self.entry.map(Wanted::Entry));
+        let exact = self.entry.map(Wanted::Entry).or(self.rev.map(Wanted::Revision));
         Ok(exact.or(at).unwrap_or(Wanted::Newest))
     }
 }

@@ -95,11 +95,11 @@ pub(super) fn verify(
 
 /// Reads all objects of a timeline.
 fn find_damage(archive: &Archive, timeline: Timeline) -> Result<Vec<Fault>, Failure> {
-    archive.check_key(timeline).map_err(|failure| {
-        Failure::new(format!(
-            "{}, or verify the timelines one by one with --timeline",
-            failure.text
-        ))
+    archive.check_key(timeline).map_err(|failure| match archive.in_order().len() {
+        1 => failure,
+        _ => Failure::new(
+            "not all timelines have this key; verify each with --timeline and the key it had",
+        ),
     })?;
     let names: Vec<Name> = archive.contents(timeline)?.objects.iter().map(|it| it.name).collect();
     let mut damage = Vec::new();

@@ -161,13 +161,18 @@ fn members_that_got_different_states_begin_at_different_revisions() {
     let lost = backup.start(1, &[]);
     backup.put(&lost.members[0], "a", "1");
     backup.put(&lost.members[0], "a", "2");
+    let peers = "--initial-cluster=default=http://localhost:2380,b=http://localhost:2382";
     let first_revision = |moment| {
-        let peers = "--initial-cluster=default=http://localhost:2380,b=http://localhost:2382";
         let plan = backup.run("restore", &["--dry-run", peers, moment]).unwrap();
         plan.lines().find(|line| line.starts_with("revisions go on from")).unwrap().to_owned()
     };
     assert_eq!(first_revision("--rev=2"), first_revision("--rev=2"));
     assert_ne!(first_revision("--rev=2"), first_revision("--rev=3"));
+    let words = ["--dry-run", peers, "--rev=2"];
+    let plan = backup.run("restore", &words).unwrap();
+    let flags = plan.split("need the same state:").nth(1).unwrap().split_whitespace();
+    let again = backup.run("restore", &words.into_iter().chain(flags).collect::<Vec<_>>());
+    assert_eq!(again.unwrap(), plan);
 }
 
 #[test]
