@@ -65,7 +65,7 @@ const ADVICE: [(&str, &str); 8] = [
 pub(super) struct Client {
     /// The bucket's URL, without a slash at its end.
     url: String,
-    /// What all keys begin with: nothing, or a path and a slash.
+    /// The beginning of all keys: nothing, or a path and a slash.
     prefix: String,
     region: String,
     encryption: Vec<(&'static str, String)>,

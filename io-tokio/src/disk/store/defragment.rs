@@ -237,7 +237,7 @@ impl Defragmentation {
         let mut change = Change::of(generation);
         let Some(from) = change.segments.loose_from.clone() else { return Ok(false) };
         let removal = |key| Write { table: Table::Key, key, value: None };
-        // What remains of these was removed while it was copied.
+        // The remaining ones were removed while they were copied.
         let mut copied: BTreeSet<PackedKey> = copy.iter().flat_map(Appended::keys).collect();
         let (last, mut rest_from) = (copied.last().map(|key| key.to_bytes()), None);
         for row in generation.table(Table::Key).range::<&[u8], _>(&from[..]..) {

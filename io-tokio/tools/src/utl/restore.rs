@@ -150,7 +150,7 @@ fn places(flags: &Destination, called: Called) -> Result<(PathBuf, PathBuf), Fai
         "" => data_dir.join("member").join("wal"),
         given => PathBuf::from(given),
     };
-    // What is below an unfinished `member/` is removed with it.
+    // Files below an unfinished `member/` are removed with it.
     if !wal_dir.starts_with(data_dir.join("member")) && !is_vacant(&wal_dir) {
         return Err(Failure::new(format!("wal-dir \"{}\" exists", wal_dir.display())));
     }
