@@ -1,5 +1,7 @@
 //! Runs registrations and a registry around a model of a cluster, with seeded faults.
 
+mod agents;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -8,7 +10,7 @@ use quorate_proto::mvccpb::KeyValue;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::register::registration::{Call, Outcome, Registration};
+use super::register::registration::Registration;
 use super::state::{Change, Lease, Name, Policy, Registry, WINDOW};
 
 const SEEDS: u64 = 100;
@@ -43,6 +45,12 @@ struct World {
     /// The changes on their way to the reader; `None` if it must list.
     watched: Option<Vec<Change>>,
     is_reader_cut: bool,
+}
+
+/// The value of a key, whose last part is the number of its host.
+fn value_of(key: &[u8]) -> Bytes {
+    let number = str::from_utf8(key).unwrap().rsplit('/').next().unwrap();
+    format!(r#"{{"host":"192.0.2.{number}"}}"#).into()
 }
 
 fn registry() -> Registry {
@@ -113,44 +121,6 @@ impl World {
         if let (Some(_), Some(watched)) = (self.store.keys.remove(key), &mut self.watched) {
             watched.push(Change::Delete(key.clone()));
         }
-    }
-
-    fn step_agent(&mut self, number: usize) {
-        let agent = &mut self.agents[number];
-        agent.registration.set_wanted(agent.is_healthy);
-        let Some((_, call)) = agent.registration.poll().filter(|it| it.0 <= self.now) else {
-            return;
-        };
-        let (key, arrives) = (agent.key.clone(), !agent.is_cut && !self.rng.random_bool(self.loss));
-        let outcome = arrives.then(|| self.execute(key, call));
-        let outcome =
-            outcome.filter(|_| !self.rng.random_bool(self.loss)).unwrap_or(Outcome::Failed);
-        self.agents[number].registration.handle(self.now, call, outcome);
-    }
-
-    fn execute(&mut self, key: Bytes, call: Call) -> Outcome {
-        let held = self.store.keys.get(&key).map(|kv| kv.lease);
-        match call {
-            Call::Grant => {
-                self.last_lease += 1;
-                self.store.leases.insert(self.last_lease, self.now + TTL);
-                return Outcome::Granted(self.last_lease);
-            }
-            Call::Renew(lease) | Call::Put(lease) if !self.store.leases.contains_key(&lease) => {
-                return Outcome::LeaseGone;
-            }
-            Call::Renew(lease) => drop(self.store.leases.insert(lease, self.now + TTL)),
-            Call::Read(lease) if held != Some(lease) => return Outcome::KeyDiffers,
-            Call::Put(lease) => {
-                let value = Bytes::from_static(br#"{"host":"192.0.2.1"}"#);
-                let kv = KeyValue { key: key.clone(), value, lease, ..KeyValue::default() };
-                self.watched.iter_mut().for_each(|watched| watched.push(Change::Put(kv.clone())));
-                self.store.keys.insert(key, kv);
-            }
-            Call::Delete(lease) if held == Some(lease) => self.delete(&key),
-            Call::Read(_) | Call::Delete(_) => {}
-        }
-        Outcome::Done
     }
 
     fn step_reader(&mut self) {
