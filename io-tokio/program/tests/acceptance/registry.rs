@@ -1,8 +1,11 @@
 //! The service registry: `register`, `discover`, `render` and `ctl services`, with real programs.
 
+mod datacenters;
 mod discover;
 mod learner;
+mod operator;
 mod patroni;
+mod preservation;
 mod programs;
 mod register;
 mod render;

@@ -13,7 +13,7 @@ use super::{delete, past, put, role, top, txn, user, watch};
 use crate::command_line::connection_args::ConnectionArgs;
 use crate::command_line::flags::duration;
 use crate::command_line::help::Group;
-use crate::registry::services;
+use crate::registry::{maintenance, services};
 
 /// The groups of commands in the help text.
 pub(super) const GROUPS: &[Group] = &[
@@ -26,6 +26,7 @@ pub(super) const GROUPS: &[Group] = &[
             "get",
             "history",
             "lease",
+            "maintenance",
             "put",
             "services",
             "txn",
@@ -124,6 +125,11 @@ pub(super) enum Command {
     Undo(past::Undo),
     /// Lists the instances of registered services
     Services(services::Arguments),
+    /// Takes instances of services out of service, and back
+    Maintenance {
+        #[command(subcommand)]
+        command: Option<maintenance::Arguments>,
+    },
     /// Grants, revokes, lists and renews leases
     #[command(subcommand_required = false)]
     Lease {

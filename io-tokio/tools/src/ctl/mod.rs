@@ -75,7 +75,7 @@ pub(crate) use session::Session;
 
 use crate::command_line::help::Reply;
 use crate::command_line::{self, Failure, signals};
-use crate::registry::services;
+use crate::registry::{maintenance, services};
 
 /// The name of etcd's own tool.
 const ETCDCTL: &str = "etcdctl";
@@ -95,7 +95,7 @@ pub fn called(program: &str, words: &[OsString]) -> Option<Vec<OsString>> {
 /// etcdctl does not have.
 pub(crate) fn declared(name: &'static str) -> clap::Command {
     let hide = |command: clap::Command| command.hide(name == ETCDCTL);
-    let own = ["diff", "history", "migrate", "services", "top", "undo"].into_iter();
+    let own = ["diff", "history", "maintenance", "migrate", "services", "top", "undo"].into_iter();
     let root = own.fold(Arguments::command().name(name), |root, it| root.mut_subcommand(it, hide));
     command_line::flags::as_go(root)
 }
@@ -180,6 +180,9 @@ async fn work(command: Command, session: &Session) -> Result<(), Failure> {
         Command::Diff(words) => past::diff(words, session).await,
         Command::Undo(words) => past::undo_to_revision(words, session).await,
         Command::Services(words) => services::services(words, session).await,
+        Command::Maintenance { command: Some(words) } => {
+            maintenance::maintenance(words, session).await
+        }
         Command::Top(words) => top::top(words, session).await,
         Command::Migrate(asked) => migrate::migrate(asked, session).await,
         // `run` has answered these commands, and groups without a subcommand.

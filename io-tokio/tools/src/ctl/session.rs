@@ -37,8 +37,35 @@ impl Session {
     ) -> Result<Self, Failure> {
         let given = environment::read(root, matches, std::env::vars_os())?;
         given.print_remarks();
+        Self::merge(root, matches, given.words, words)
+    }
+
+    /// Takes all settings from these variables. One that cannot be used is an error.
+    pub(crate) fn of_variables(
+        root: &clap::Command,
+        variables: Vec<(OsString, OsString)>,
+    ) -> Result<Self, Failure> {
+        let none = root.clone().try_get_matches_from(["ctl"]);
+        let none = none.map_err(|error| Failure::new(error.to_string()))?;
+        let given = environment::read(root, &none, variables.into_iter())?;
+        match given.remarks.first() {
+            Some((what, variable)) => {
+                // The value of a misspelt name may be a secret.
+                let name = variable.split('=').next().unwrap_or_default();
+                Err(Failure::new(format!("{what} {name}")))
+            }
+            None => Self::merge(root, &none, given.words, &[]),
+        }
+    }
+
+    fn merge(
+        root: &clap::Command,
+        matches: &ArgMatches,
+        given: Vec<OsString>,
+        words: &[OsString],
+    ) -> Result<Self, Failure> {
         let wrong = |error: clap::Error| Failure::new(error.to_string());
-        let all = merged(root, matches, given.words).map_err(wrong)?;
+        let all = merged(root, matches, given).map_err(wrong)?;
         let globals = Globals::from_arg_matches(&all).map_err(wrong)?;
         if globals.debug {
             shown(root, &all).iter().for_each(|setting| eprintln!("{setting}"));

@@ -1,6 +1,7 @@
 //! The connection of a command that outlives outages of its cluster.
 
 use std::cell::Cell;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_io_tokio::client::{CallError, Client, Connection, Repeat};
@@ -18,6 +19,8 @@ pub(super) struct Link {
     pub(super) client: Client,
     /// The time limit of a call.
     pub(super) within: Duration,
+    /// The name of its data centre, for messages.
+    pub(super) datacenter: Option<Arc<str>>,
     is_logged_in: Cell<bool>,
     /// When the present outage was last logged.
     logged: Cell<Option<Instant>>,
@@ -29,6 +32,7 @@ impl Link {
         Ok(Self {
             client: session.unconnected().await?.quiet(),
             within: session.within().unwrap_or(Duration::MAX),
+            datacenter: None,
             is_logged_in: Cell::new(false),
             logged: Cell::new(None),
         })
@@ -49,7 +53,8 @@ impl Link {
     /// Logs an outage, and leaves the endpoint.
     pub(super) async fn fail(&self, error: &CallError) {
         if self.logged.get().is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
-            warn!(error = self.client.reason(error), "cannot use the cluster; trying again");
+            let (datacenter, error) = (self.datacenter.as_deref(), self.client.reason(error));
+            warn!(datacenter, error, "cannot use the cluster; trying again");
             self.logged.set(Some(Instant::now()));
         }
         self.client.hang_up().await;
@@ -58,12 +63,13 @@ impl Link {
     /// Logs the end of an outage.
     pub(super) fn succeed(&self) {
         if self.logged.take().is_some() {
-            info!("the cluster answers again");
+            info!(datacenter = self.datacenter.as_deref(), "the cluster answers again");
         }
     }
 
     pub(super) fn failure(&self, error: &CallError) -> Failure {
-        Failure::new(self.client.reason(error))
+        let place = self.datacenter.as_ref().map(|name| format!("data centre {name}: "));
+        Failure::new(place.unwrap_or_default() + &self.client.reason(error))
     }
 }
 

@@ -2,14 +2,16 @@
 //!
 //! ```text
 //!   register --SkyDNS's format--> cluster --reader--> state --> discover: DNS and HTTP
-//!   other programs, their formats --^                    '----> render: a file
+//!   other programs, their formats --^                    '----> render: files
 //! ```
 //!
 //! `state`, `dns`, and the machines of `register` decide; they do no I/O and read no clock.
 
+mod datacenters;
 mod discover;
 mod dns;
 mod link;
+pub(crate) mod maintenance;
 mod reader;
 mod register;
 mod render;

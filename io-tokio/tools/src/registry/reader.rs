@@ -8,19 +8,16 @@
 //! when the same revision may mean other keys.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use clap::Args;
 use futures_util::future::join_all;
 use quorate_io_tokio::client::{CallError, Connection, plain};
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{
-    LeaseTimeToLiveRequest, RangeRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest,
-    WatchResponse,
+    LeaseTimeToLiveRequest, RangeRequest, RangeResponse, WatchCreateRequest, WatchProgressRequest,
+    WatchRequest, WatchResponse,
 };
 use quorate_proto::mvccpb::event::EventType;
 use quorate_proto::mvccpb::{Event, KeyValue};
@@ -29,14 +26,13 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataValue;
-use tonic::{Request, Status, Streaming};
+use tonic::{Code, Request, Status, Streaming};
 use tracing::{info, warn};
 
 use super::link::{Link, is_mistake};
-use super::state::{Change, Lease, Notice, Policy, Registry, Source, shortened};
+use super::state::{Change, Lease, Maintenance, Notice, Registry, Sight, Update, shortened};
 use super::state_file::StateFile;
 use crate::command_line::Failure;
-use crate::command_line::flags::duration;
 use crate::ctl::past::{Keys, copied, read_pages};
 use crate::ctl::prefix_range;
 
@@ -47,45 +43,15 @@ const UNANSWERED_MAX: u32 = 3;
 /// Pause after a failure: the first one, and the longest.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Time for which deletions wait for the state of leases.
+/// Time without a sign of the cluster, after which changes do not count as seen when they happened.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// Interval at which some leases are asked about.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval at which ranges that the user may not read are tried again.
+const DENIED_INTERVAL: Duration = Duration::from_secs(10);
+/// Time for which changes wait for the state of leases.
 const LEASES_WITHIN: Duration = Duration::from_millis(500);
 const LEARNER: &str = "etcdserver: rpc not supported for learner";
-
-/// The flag that says where services are registered.
-#[derive(Args, Debug)]
-pub(crate) struct SourceArgs {
-    /// keys to read as services, as FORMAT:PREFIX; may be repeated. Formats: skydns, grpc, go-zero,
-    /// kratos, patroni
-    #[arg(long, value_name = "FORMAT:PREFIX", default_value = "skydns:/skydns/")]
-    pub(super) source: Vec<Source>,
-}
-
-/// The flags of a reader that keeps running.
-#[derive(Args, Debug)]
-pub(super) struct ReaderArgs {
-    #[command(flatten)]
-    pub(super) sources: SourceArgs,
-    /// file for the last known services [default: in $STATE_DIRECTORY, or ~/.local/state/quorate]
-    #[arg(long, value_name = "FILE")]
-    pub(super) state_file: Option<PathBuf>,
-    /// longest time for which instances stay when many vanish at once; 0s turns that off
-    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = duration)]
-    preserve_for: Duration,
-    /// "many" is more than this share of the leased instances, within 15 s
-    #[arg(long, value_name = "PERCENT", default_value_t = 15)]
-    #[arg(value_parser = clap::value_parser!(u8).range(0..100))]
-    preserve_percent: u8,
-    /// "many" is at least so many instances
-    #[arg(long, value_name = "N", default_value_t = 3)]
-    preserve_min: usize,
-}
-
-impl ReaderArgs {
-    pub(super) fn policy(&self) -> Policy {
-        let (percent, count_min) = (self.preserve_percent, self.preserve_min);
-        Policy { percent, count_min, duration: self.preserve_for }
-    }
-}
 
 /// One key, or all with a prefix.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -95,9 +61,26 @@ pub(super) struct KeyRange {
 }
 
 impl KeyRange {
+    fn prefix(prefix: &str) -> Self {
+        Self { start: prefix.to_owned().into(), is_prefix: true }
+    }
+
+    /// The keys of services, and of their maintenance.
     pub(super) fn of_sources(registry: &Registry) -> BTreeSet<Self> {
-        let range = |it: &Source| Self { start: it.prefix.clone().into(), is_prefix: true };
-        registry.sources().iter().map(range).collect()
+        let prefixes = registry.sources().iter().map(|it| &it.prefix[..]);
+        prefixes.chain([Maintenance::PREFIX]).map(Self::prefix).collect()
+    }
+
+    /// The ranges that serve in its place if the user may not read it, and whether each is needed.
+    fn substitutes(&self, registry: &Registry) -> Option<Vec<(Self, bool)>> {
+        let source = registry.sources().iter().find(|it| *self == Self::prefix(&it.prefix));
+        let mut parts = Vec::new();
+        for (zone, prefix) in source.into_iter().flat_map(|source| source.zone_prefixes()) {
+            let top =
+                Self { start: prefix[..prefix.len() - 1].to_owned().into(), is_prefix: false };
+            parts.extend([(Self::prefix(&prefix), !zone.is_reverse()), (top, false)]);
+        }
+        (!parts.is_empty() || *self == Self::prefix(Maintenance::PREFIX)).then_some(parts)
     }
 
     fn has(&self, key: &[u8]) -> bool {
@@ -116,19 +99,15 @@ impl KeyRange {
 
 /// The registry, for the threads that answer from it.
 #[derive(Debug)]
-pub(super) struct Shared {
-    registry: RwLock<Registry>,
-    /// Whether changes of the cluster arrive.
-    pub(super) is_current: AtomicBool,
-}
+pub(super) struct Shared(RwLock<Registry>);
 
 impl Shared {
     pub(super) fn read(&self) -> RwLockReadGuard<'_, Registry> {
-        self.registry.read().expect("a panic of the reader ends the process")
+        self.0.read().expect("a panic of the reader ends the process")
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, Registry> {
-        self.registry.write().expect("a panic of the reader ends the process")
+        self.0.write().expect("a panic of the reader ends the process")
     }
 }
 
@@ -145,7 +124,17 @@ pub(super) struct Reader {
     pub(super) shared: Arc<Shared>,
     /// None of them covers another, so that no change arrives twice.
     ranges: BTreeSet<KeyRange>,
+    /// The ranges that the user may not read, and those that are read in their place.
+    denied: BTreeMap<KeyRange, Vec<KeyRange>>,
     watch: Option<Watch>,
+    /// What the next deletions mean, and the last sign of the cluster.
+    sight: Sight,
+    heard: Instant,
+    /// When leases and denied ranges were last asked about.
+    checked: Instant,
+    retried: Instant,
+    /// Whether the command goes on even if this cluster refuses its user.
+    is_remote: bool,
     /// The revision of the last list.
     listed: i64,
     file: Option<StateFile>,
@@ -157,17 +146,48 @@ pub(super) struct Reader {
 impl Reader {
     /// Creates a reader of no keys.
     pub(super) fn new(link: Link, registry: Registry) -> Self {
-        let is_current = AtomicBool::new(false);
+        let now = Instant::now();
         Self {
             link,
-            shared: Arc::new(Shared { registry: RwLock::new(registry), is_current }),
+            shared: Arc::new(Shared(RwLock::new(registry))),
             ranges: BTreeSet::new(),
+            denied: BTreeMap::new(),
             watch: None,
+            sight: Sight::Unseen,
+            heard: now,
+            checked: now,
+            retried: now,
+            is_remote: false,
             listed: 0,
             file: None,
             pause: PAUSE_MIN,
-            started: (Instant::now(), SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()),
+            started: (now, SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()),
         }
+    }
+
+    pub(super) fn named(mut self, datacenter: Option<Arc<str>>) -> Self {
+        self.shared.write().datacenter.clone_from(&datacenter);
+        self.link.datacenter = datacenter;
+        self
+    }
+
+    pub(super) fn remote(self) -> Self {
+        Self { is_remote: true, ..self }
+    }
+
+    pub(super) fn is_remote(&self) -> bool {
+        self.is_remote
+    }
+
+    /// Whether the last list had to do without this prefix.
+    pub(super) fn is_denied(&self, prefix: &str) -> bool {
+        self.denied.contains_key(&KeyRange::prefix(prefix))
+    }
+
+    /// Reads the keys of services from now on, and no others.
+    pub(super) fn read_services(&mut self) {
+        let ranges = KeyRange::of_sources(&self.shared.read());
+        self.set_ranges(&ranges);
     }
 
     /// Loads the last state from a file, and saves it there from now on.
@@ -207,36 +227,122 @@ impl Reader {
         Ok(())
     }
 
+    async fn range(&self, request: &RangeRequest) -> Result<RangeResponse, CallError> {
+        let range = async |serializable| {
+            let call = async |line: Connection| {
+                let mut call = Request::new(RangeRequest { serializable, ..request.clone() });
+                // A learner that is cut off would take the copy back in time.
+                call.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
+                line.kv().range(call).await
+            };
+            self.link.call(call).await
+        };
+        match range(false).await {
+            Err(error) if error.is(LEARNER) => range(true).await,
+            answer => answer,
+        }
+    }
+
     async fn read(&mut self, ranges: BTreeSet<KeyRange>) -> Result<(), CallError> {
         let (mut keys, mut revision) = (Keys::new(), self.listed);
-        let ask = async |request: &RangeRequest| {
-            let range = async |serializable| {
-                let call = async |line: Connection| {
-                    let mut call = Request::new(RangeRequest { serializable, ..request.clone() });
-                    // A learner that is cut off would take the copy back in time.
-                    call.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
-                    line.kv().range(call).await
-                };
-                self.link.call(call).await
-            };
-            match range(false).await {
-                Err(error) if error.is(LEARNER) => range(true).await,
-                answer => answer,
-            }
-        };
         for range in &ranges {
-            revision = read_pages(range.bounds(), revision, &mut keys, |_| true, &ask).await?;
+            let substitutes = self.read_permitted(range, &mut revision, &mut keys).await?;
+            self.note_permission(range, substitutes);
+        }
+        if revision == 0 {
+            return Ok(());
         }
         self.listed = revision;
+        self.note_silence();
         let was_read = |key: &[u8]| ranges.iter().any(|range| range.has(key));
-        let changes = self.shared.read().differences(was_read, keys);
-        self.apply(revision, changes).await;
+        let (update, has_services) = {
+            let registry = self.shared.read();
+            let sight = if revision < registry.revision { Sight::Unseen } else { self.sight };
+            let has_services = registry.sources().iter().all(|it| was_read(it.prefix.as_bytes()));
+            (
+                Update { revision, changes: registry.differences(was_read, keys), sight },
+                has_services,
+            )
+        };
+        self.apply(update).await;
+        if has_services {
+            self.sight = Sight::Seen;
+        }
+        self.heard = Instant::now();
         Ok(())
+    }
+
+    /// Reads a range. If the user may not, it reads the substitutes, and returns those.
+    async fn read_permitted(
+        &self,
+        range: &KeyRange,
+        revision: &mut i64,
+        keys: &mut Keys,
+    ) -> Result<Option<Vec<KeyRange>>, CallError> {
+        let mut read = async |range: &KeyRange| {
+            let ask = async |request: &RangeRequest| self.range(request).await;
+            *revision = read_pages(range.bounds(), *revision, keys, |_| true, ask).await?;
+            Ok(())
+        };
+        let substitutes = match read(range).await {
+            Err(error) if is_denial(&error) => {
+                range.substitutes(&self.shared.read()).ok_or(error)?
+            }
+            outcome => return outcome.map(|()| None),
+        };
+        let mut permitted = Vec::new();
+        for (part, is_needed) in substitutes {
+            match read(&part).await {
+                Err(error) if is_denial(&error) && !is_needed => {}
+                outcome => permitted.push(outcome.map(|()| part)?),
+            }
+        }
+        Ok(Some(permitted))
+    }
+
+    fn note_permission(&mut self, range: &KeyRange, substitutes: Option<Vec<KeyRange>>) {
+        if self.denied.get(range) == substitutes.as_ref() {
+            return;
+        }
+        let (datacenter, prefix) = (self.link.datacenter.as_deref(), range.start.escape_ascii());
+        match &substitutes {
+            None => info!(datacenter, %prefix, "the user may now read these keys"),
+            Some(_) if *range == KeyRange::prefix(Maintenance::PREFIX) => warn!(
+                datacenter, %prefix,
+                "the user may not read these keys, so maintenance has no effect here; grant them"
+            ),
+            Some(parts) => {
+                let parts: Vec<_> =
+                    parts.iter().map(|it| it.start.escape_ascii().to_string()).collect();
+                let instead = parts.join(" ");
+                info!(datacenter, %prefix, instead, "the user may read only a part of these keys");
+            }
+        }
+        self.denied.remove(range);
+        self.denied.extend(substitutes.map(|parts| (range.clone(), parts)));
+        self.watch = None;
+    }
+
+    /// Lists again if this process has stood still, since old changes may be waiting in the watch.
+    fn note_silence(&mut self) {
+        if self.sight == Sight::Seen && self.heard.elapsed() > SILENCE_MAX {
+            (self.sight, self.watch) = (Sight::Late, None);
+        }
+    }
+
+    /// Follows the cluster. It returns only if `step` fails.
+    pub(super) async fn follow(&mut self) -> Failure {
+        loop {
+            if let Err(failure) = self.step(None).await {
+                return failure;
+            }
+        }
     }
 
     /// Applies the next changes, or returns at the deadline. It connects first if it has to, and
     /// fails only for a mistake in flags or permissions before it has any keys.
     pub(super) async fn step(&mut self, deadline: Option<Instant>) -> Result<(), Failure> {
+        self.note_silence();
         let stepped = match self.watch.take() {
             Some(watch) => self.receive(watch, deadline).await,
             None => self.connect().await,
@@ -247,17 +353,43 @@ impl Reader {
         }
         match stepped {
             Err(error) => self.fail(&error).await,
-            Ok(()) => Ok(()),
+            Ok(()) => {
+                self.check().await;
+                Ok(())
+            }
+        }
+    }
+
+    /// Asks what no watch tells: how long leases live, and whether a permission was granted.
+    async fn check(&mut self) {
+        if self.checked.elapsed() < CHECK_INTERVAL || self.heard.elapsed() > 2 * PROGRESS_INTERVAL {
+            return;
+        }
+        self.checked = Instant::now();
+        let keys = self.shared.write().leases_to_check(self.now());
+        let leases = self.ask_leases(keys.iter().map(|(_, lease)| *lease).collect()).await;
+        self.change(|registry, now| {
+            keys.iter().for_each(|(key, lease)| registry.handle_check(now, key, leases[lease]));
+        });
+        if self.retried.elapsed() >= DENIED_INTERVAL {
+            self.retried = Instant::now();
+            for (key, range_end) in self.denied.keys().map(KeyRange::bounds) {
+                let request =
+                    RangeRequest { key, range_end, count_only: true, ..Default::default() };
+                if let Ok(Ok(_)) = timeout(LEASES_WITHIN, self.range(&request)).await {
+                    self.watch = None;
+                }
+            }
         }
     }
 
     /// Gives up the connection after a failed call, and pauses.
     pub(super) async fn fail(&mut self, error: &CallError) -> Result<(), Failure> {
-        if is_mistake(error) && self.shared.read().revision == 0 {
+        if is_mistake(error) && !self.is_remote && self.shared.read().revision == 0 {
             return Err(self.link.failure(error));
         }
-        self.watch = None;
-        self.shared.is_current.store(false, Ordering::Relaxed);
+        (self.watch, self.sight) = (None, Sight::Late);
+        self.shared.write().is_current = false;
         self.link.fail(error).await;
         // Readers that lost their member together do not list together.
         sleep(self.pause.mul_f64(rand::random_range(0.5..1.0))).await;
@@ -282,7 +414,10 @@ impl Reader {
                 WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
             WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
         };
-        let creates = tokio_stream::iter(self.ranges.iter().map(create).collect::<Vec<_>>());
+        let read =
+            |range| self.denied.get(range).map_or(std::slice::from_ref(range), Vec::as_slice);
+        let creates =
+            tokio_stream::iter(self.ranges.iter().flat_map(read).map(create).collect::<Vec<_>>());
         let (requests, later) = mpsc::channel(1);
         let start = async {
             let line = self.link.client.line_with_leader().await;
@@ -298,6 +433,10 @@ impl Reader {
         let until = until.map_or(watch.ask_at, |until| until.min(watch.ask_at));
         if let Ok(answer) = timeout_at(until, watch.answers.message()).await {
             let answer = answer.map_err(plain)?;
+            if self.heard.elapsed() > SILENCE_MAX {
+                // The next step lists.
+                return Ok(());
+            }
             self.handle(answer.ok_or_else(|| Status::unavailable("the watch ended"))?).await?;
             (watch.ask_at, watch.unanswered) = (Instant::now() + PROGRESS_INTERVAL, 0);
         } else if Instant::now() >= watch.ask_at {
@@ -321,12 +460,13 @@ impl Reader {
             return Err(Status::aborted(format!("the watch was cancelled: {reason}")).into());
         }
         self.link.succeed();
-        self.shared.is_current.store(true, Ordering::Relaxed);
-        self.pause = PAUSE_MIN;
-        let mut revision = 0;
+        self.shared.write().is_current = true;
+        (self.pause, self.heard) = (PAUSE_MIN, Instant::now());
+        // The watches of several ranges are not in step.
+        let mut revision = self.shared.read().revision;
         let change = |event: &Event| {
             let kv: &KeyValue = event.kv.as_ref().filter(|kv| kv.mod_revision > self.listed)?;
-            revision = kv.mod_revision;
+            revision = revision.max(kv.mod_revision);
             Some(match event.r#type() {
                 EventType::Put => Change::Put(copied(kv)),
                 EventType::Delete => Change::Delete(copied(kv).key),
@@ -334,47 +474,59 @@ impl Reader {
         };
         let changes: Vec<_> = answer.events.iter().filter_map(change).collect();
         if !changes.is_empty() {
-            self.apply(revision, changes).await;
+            self.apply(Update { revision, changes, sight: Sight::Seen }).await;
         }
         Ok(())
     }
 
-    async fn apply(&self, revision: i64, changes: Vec<Change>) {
-        let asked = self.shared.read().leases_to_ask(&changes);
+    async fn apply(&self, update: Update) {
+        let asked = self.shared.read().leases_to_ask(&update);
+        let leases = self.ask_leases(asked).await;
+        self.change(|registry, now| registry.apply(now, update, &leases));
+    }
+
+    async fn ask_leases(&self, ids: BTreeSet<i64>) -> BTreeMap<i64, Lease> {
+        let asked = self.now();
         let ask = async |id| {
             let request = LeaseTimeToLiveRequest { id, keys: false };
             let call = async |line: Connection| line.lease().lease_time_to_live(request).await;
             match timeout(LEASES_WITHIN, self.link.call(call)).await {
-                Ok(Ok(answer)) => (id, Lease::new(answer.ttl, answer.granted_ttl)),
-                _ => (id, Lease::Gone),
+                Ok(Ok(answer)) => (id, Lease::new(asked, answer.ttl)),
+                _ => (id, Lease::Unknown),
             }
         };
-        let leases: BTreeMap<_, _> =
-            join_all(asked.into_iter().map(ask)).await.into_iter().collect();
-        self.change(|registry, now| registry.apply(now, revision, changes, &leases));
+        join_all(ids.into_iter().map(ask)).await.into_iter().collect()
+    }
+
+    fn now(&self) -> Duration {
+        self.started.1 + self.started.0.elapsed()
     }
 
     fn change(&self, change: impl FnOnce(&mut Registry, Duration)) {
         let mut registry = self.shared.write();
-        change(&mut registry, self.started.1 + self.started.0.elapsed());
+        change(&mut registry, self.now());
         let notices = registry.poll_notices();
         drop(registry);
-        notices.into_iter().for_each(log);
+        notices.into_iter().for_each(|notice| log(self.link.datacenter.as_deref(), notice));
     }
 }
 
-fn log(notice: Notice) {
+fn is_denial(error: &CallError) -> bool {
+    matches!(error, CallError::Refused(status) if status.code() == Code::PermissionDenied)
+}
+
+fn log(datacenter: Option<&str>, notice: Notice) {
     match notice {
         Notice::BadValue { key, why } => {
-            warn!(
-                key = shortened(&String::from_utf8_lossy(&key)),
-                error = why,
-                "skipped a bad value"
-            );
+            let key = String::from_utf8_lossy(&key);
+            warn!(datacenter, key = shortened(&key), error = why, "skipped a bad value");
         }
-        Notice::PreservationBegan { missing, of } => {
-            warn!(missing, of, "self-preservation began: many instances vanished, and are kept");
+        Notice::PreservationBegan { service, missing } => warn!(
+            datacenter, %service, missing,
+            "self-preservation began: most instances of the service have expired, and are kept"
+        ),
+        Notice::PreservationEnded { service, dropped } => {
+            info!(datacenter, %service, dropped, "self-preservation ended");
         }
-        Notice::PreservationEnded { dropped } => info!(dropped, "self-preservation ended"),
     }
 }

@@ -1,21 +1,40 @@
-//! `quorate ctl services`: lists what is registered.
+//! `quorate ctl services`: lists what DNS serves, from the keys or from a running `discover`.
+
+use std::collections::BTreeMap;
 
 use clap::Args;
+use futures_util::future::join_all;
 use quorate_io_tokio::cli::LogLevel;
+use quorate_io_tokio::client::connector::{Connector, Secure};
 use quorate_io_tokio::logging;
+use quorate_io_tokio::transport::DialTimeouts;
+use serde_json::Value;
 
-use super::link::Link;
-use super::reader::{KeyRange, Reader, SourceArgs};
-use super::state::{Listed, Name, Policy, Registry, by_service};
+use super::datacenters::{DatacenterArgs, Registries};
+use super::reader::Reader;
+use super::state::{Name, Policy, by_service, list_all, list_served};
 use crate::command_line::format::{Format, Table};
 use crate::command_line::{Failure, print};
 use crate::ctl::Session;
+
+/// Longest list that is taken from `discover`.
+const PAGE_BYTES_MAX: usize = 256 << 20;
+
+/// Instances by service, as the page `/services` has them.
+type Services = BTreeMap<String, Vec<Value>>;
 
 /// Operand and flags.
 #[derive(Args, Debug)]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    sources: SourceArgs,
+    datacenters: DatacenterArgs,
+    /// --listen-http address of a running `quorate discover` to ask instead of the cluster. Only
+    /// it knows the preserved instances
+    #[arg(long, value_name = "URL", conflicts_with_all = ["source", "zone", "datacenter"])]
+    discover: Option<String>,
+    /// also list instances that DNS does not serve: in maintenance, or in another data centre
+    #[arg(long)]
+    all: bool,
     #[arg(value_name = "[name]")]
     name: Option<Name>,
 }
@@ -25,35 +44,104 @@ pub(crate) async fn services(words: Arguments, session: &Session) -> Result<(), 
     if ![Format::Simple, Format::Table, Format::Json].contains(&format) {
         return Err(format.unsupported());
     }
-    // The reader logs bad values.
-    logging::start_plain(LogLevel::Warn).map_err(|error| Failure::new(error.to_string()))?;
-    let registry = Registry::new(words.sources.source, Policy::default());
-    let ranges = KeyRange::of_sources(&registry);
-    let mut reader = Reader::new(Link::new(session).await?, registry);
-    reader.set_ranges(&ranges);
-    reader.list().await.map_err(|error| reader.link.failure(&error))?;
-    let services = by_service(reader.shared.read().list(&words.name.unwrap_or_default()));
-    let table = || Table {
-        header: vec!["service", "instance", "address", "priority", "weight", "labels"],
-        rows: services.values().flatten().map(row).collect(),
+    start_log()?;
+    let name = words.name.unwrap_or_default();
+    let [served, all] = match &words.discover {
+        Some(url) => {
+            let page = async |query| fetch(url, &format!("/services/{name}{query}"), session).await;
+            [page("").await?, page("?all").await?]
+        }
+        None => {
+            let mut readers = words.datacenters.readers(session, Policy::default()).await?;
+            list_each(&mut readers).await?;
+            let registries = Registries::of(&readers);
+            let registries = registries.read();
+            [list_served(&registries, &name), list_all(&registries, &name)].map(|instances| {
+                let services = by_service(instances).into_iter();
+                services
+                    .map(|(name, all)| (name, all.iter().map(|it| it.json()).collect()))
+                    .collect()
+            })
+        }
     };
+    let hidden = all.values().flatten().filter(|it| it["maintenance"].is_string()).count();
+    if hidden > 0 && !words.all {
+        eprintln!("In maintenance: {hidden}. --all lists those instances too.");
+    }
+    let services = if words.all { all } else { served };
     let text = match format {
         Format::Json => format!("{}\n", serde_json::json!(services)),
-        Format::Table => table().draw(),
-        _ => table().lines(),
+        Format::Table => table(&services).draw(),
+        _ => table(&services).lines(),
     };
     print(text.as_bytes())
 }
 
-fn row(listed: &Listed) -> Vec<String> {
-    let instance = &listed.instance;
-    let label = |(name, value)| format!("{name}={value}").escape_debug().to_string();
-    vec![
-        listed.service(),
-        instance.id().to_owned(),
-        listed.address.to_string(),
-        instance.priority.to_string(),
-        instance.weight.to_string(),
-        instance.labels.iter().map(label).collect::<Vec<_>>().join(" "),
-    ]
+/// Starts the log in which a reader names bad values.
+pub(super) fn start_log() -> Result<(), Failure> {
+    logging::start_plain(LogLevel::Warn).map_err(|error| Failure::new(error.to_string()))
+}
+
+/// Reads the services of each data centre once. It fails only if none answers.
+pub(super) async fn list_each(readers: &mut [Reader]) -> Result<(), Failure> {
+    let list = async |reader: &mut Reader| {
+        reader.read_services();
+        reader.list().await.err().map(|error| reader.link.failure(&error))
+    };
+    let mut failures: Vec<_> = join_all(readers.iter_mut().map(list)).await;
+    let last = if failures.iter().all(Option::is_some) { failures.pop().flatten() } else { None };
+    for failure in failures.into_iter().flatten() {
+        eprintln!("Warning: {}", failure.text);
+    }
+    last.map_or(Ok(()), Err)
+}
+
+async fn fetch(url: &str, path: &str, session: &Session) -> Result<Services, Failure> {
+    let within = session.within().unwrap_or_default();
+    let timeouts = DialTimeouts::of_client(within, within, within);
+    let connector = Connector::new(&Secure::default(), timeouts).map_err(Failure::new)?;
+    let page = tokio::time::timeout(within, connector.page(url, path, PAGE_BYTES_MAX)).await;
+    let page = page.unwrap_or_else(|_| Err(format!("no answer within {within:?}")));
+    let parse =
+        |page: String| serde_json::from_str(&page).map_err(|_| "no list of services".into());
+    page.and_then(parse).map_err(|why| {
+        Failure::new(format!(
+            "{url}: {why}; --discover takes the --listen-http of quorate discover"
+        ))
+    })
+}
+
+/// The last two columns are there only if an instance needs them.
+fn table(services: &Services) -> Table {
+    let mut header = vec!["service", "instance", "address", "priority", "weight", "labels"];
+    let instances = || services.values().flatten();
+    let has_datacenter = instances().any(|it| it["datacenter"].is_string());
+    let has_state = instances().any(|it| state(it) != "served");
+    header.extend(has_datacenter.then_some("datacenter"));
+    header.extend(has_state.then_some("state"));
+    let row = |it: &Value| {
+        let label = |(name, value)| format!("{name}={}", text(value)).escape_debug().to_string();
+        let labels: Vec<_> = it["labels"].as_object().into_iter().flatten().map(label).collect();
+        let mut row =
+            ["service", "id", "address", "priority", "weight"].map(|f| text(&it[f])).to_vec();
+        row.push(labels.join(" "));
+        row.extend(has_datacenter.then(|| text(&it["datacenter"])));
+        row.extend(has_state.then(|| state(it)));
+        row
+    };
+    Table { header, rows: instances().map(row).collect() }
+}
+
+fn state(instance: &Value) -> String {
+    match instance["maintenance"].as_str() {
+        Some("") => "maintenance".into(),
+        Some(reason) => format!("maintenance: {}", reason.escape_debug()),
+        None if instance["served"] == false => "standby".into(),
+        None if instance["preserved"] == true => "preserved".into(),
+        None => "served".into(),
+    }
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }

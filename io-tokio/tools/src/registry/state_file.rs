@@ -10,7 +10,8 @@ use prost::Message as _;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tracing::{info, warn};
 
-use super::reader::{Reader, ReaderArgs, Shared};
+use super::datacenters::ReaderArgs;
+use super::reader::{Reader, Shared};
 use super::state::Saved;
 use crate::command_line::Failure;
 
@@ -29,15 +30,20 @@ pub(super) struct StateFile {
 }
 
 impl StateFile {
-    /// Chooses the file. Without the flag, each cluster and `purpose` has its own.
+    /// Chooses the file. Without the flag, each cluster and `purpose` has its own. With it, a
+    /// remote data centre adds its name.
     pub(super) fn new(flags: &ReaderArgs, reader: &Reader, purpose: &str) -> Result<Self, Failure> {
         let usual = || {
             let endpoints: Vec<_> = reader.link.client.endpoints().collect();
-            let sources: Vec<_> = flags.sources.source.iter().map(|it| &it.prefix[..]).collect();
+            let sources = flags.datacenters.sources.source.iter();
+            let sources: Vec<_> = sources.map(|it| &it.prefix[..]).collect();
             let identity = [endpoints.join(","), sources.join(","), purpose.into()].join("\n");
             Some(folder()?.join(format!("services-{:08x}", crc32c::crc32c(identity.as_bytes()))))
         };
-        let path = flags.state_file.clone().or_else(usual);
+        let remote = reader.link.datacenter.as_deref().filter(|_| reader.is_remote());
+        let given =
+            flags.state_file.as_ref().map(|it| it.with_added_extension(remote.unwrap_or("")));
+        let path = given.or_else(usual);
         let path = path.ok_or_else(|| Failure::new("there is no home folder; set --state-file"))?;
         let is_foreign = fs::metadata(&path).is_ok_and(|it| !it.is_file())
             || fs::read(&path)

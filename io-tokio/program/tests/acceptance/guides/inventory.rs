@@ -20,6 +20,7 @@ const FOR_DEVELOPERS: [&str; 4] =
 const NOT_RUN: &[(&str, &str, &str)] = &[
     ("README.md", "$ cargo sim run", "builds for minutes; .ci/readme-sim runs it"),
     ("README.md", "$ cargo sim --planted", "builds for minutes; .ci/readme-sim runs it"),
+    ("docs/discovery.md", "quorate discover", "needs three clusters; registry:: runs two"),
     ("docs/embedding.md", "let server =", "an excerpt of the crate that .ci/embedding runs"),
     ("docs/install.md", "rustup component", "builds for minutes; packaging:: runs the load"),
     ("docs/install.md", "podman build", "needs podman, and an image from a registry"),

@@ -125,7 +125,7 @@ fn withdrawn_instances_leave_at_once_and_killed_ones_after_a_bounded_time() {
             discover.expect(WEB, Rtype::A, &["192.0.2.1", "192.0.2.2", "192.0.2.3"]);
             registers.iter().for_each(|register| register.signal(signal));
             if signal == Signal::KILL {
-                expect_log(&discover.process, "\"dropped\":3");
+                expect_log(&discover.process, "self-preservation ended");
             }
             discover.expect(WEB, Rtype::A, &["NXDOMAIN"]);
         }
@@ -225,8 +225,13 @@ fn floods_are_sent_to_tcp_which_idle_clients_cannot_block() {
 fn answer_comes_from_the_address_that_was_asked() {
     Net::build(1).within(0, || {
         let tools = Tools::at("127.0.0.1:1");
-        let discover = tools.start("discover --zone a --listen-dns 0.0.0.0:8600", &[]);
-        expect_log(&discover, "serving DNS");
-        assert_eq!(resolve(SocketAddr::from(([127, 0, 0, 9], 8600)), "b", Rtype::A), ["REFUSED"]);
+        for (port, addresses) in [(53, "0.0.0.0:53"), (54, "[::]:54"), (55, "[::]:55,0.0.0.0:55")] {
+            let discover = tools.start("discover --zone a --listen-dns", &[addresses]);
+            expect_log(&discover, addresses.rsplit(',').next().unwrap());
+            assert_eq!(
+                resolve(SocketAddr::from(([127, 0, 0, 9], port)), "b", Rtype::A),
+                ["REFUSED"]
+            );
+        }
     });
 }

@@ -71,8 +71,8 @@ fn dig_and_kdig_understand_the_answers() {
             ("example.org", "status: REFUSED"),
             ("+edns=1 web.example.test", "BADVERS"),
             ("+noedns +ignore big.example.test", "qr aa tc rd;"),
-            ("+noedns big.example.test", "ANSWER: 120"),
-            ("+bufsize=4096 +ignore big.example.test", "ANSWER: 120"),
+            ("+noedns big.example.test", "ANSWER: 100"),
+            ("+bufsize=4096 +ignore big.example.test", "ANSWER: 100"),
         ] {
             let said = ask(program, discover.dns, words);
             assert!(said.contains(expected) && !said.contains("malformed"), "{words}: {said}");

@@ -1,7 +1,7 @@
 //! `quorate discover`: serves the registry over DNS and HTTP, from memory.
 //!
 //! ```text
-//!   main thread: reader --> registry <-- dns-udp threads, dns-tcp thread, http thread
+//!   main thread: readers --> registries <-- dns-udp threads, dns-tcp thread, http thread
 //! ```
 
 mod pages;
@@ -12,17 +12,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Parser;
+use futures_util::future::{join_all, select_all};
 use quorate_io_tokio::server::raise_descriptors;
 
-use super::dns::Zones;
-use super::link::Link;
-use super::reader::{KeyRange, Reader, ReaderArgs};
-use super::state::{Name, Registry, Source};
+use super::datacenters::{ReaderArgs, Registries};
+use super::dns::{Rules, Zones};
+use super::reader::Reader;
 use super::state_file::StateFile;
 use crate::command_line::flags::duration;
 use crate::command_line::{Failure, signals};
 use crate::ctl::{ClusterArgs, Session};
 use sockets::Responder;
+
+const ZONE: &str =
+    "domain to answer for; may be repeated. Formats without domains appear in the first";
 
 /// The command line.
 #[derive(Debug, Parser)]
@@ -32,10 +35,8 @@ use sockets::Responder;
     after_help = "Example:\n  quorate discover --zone example.test --listen-dns 127.0.0.1:8600\n  \
                   dig @127.0.0.1 -p 8600 web.example.test SRV"
 )]
+#[command(mut_arg("zone", |it| it.required(true).help(ZONE)))]
 pub(super) struct Arguments {
-    /// domain to answer for; may be repeated. Formats without domains appear in the first
-    #[arg(long, required = true, value_delimiter = ',')]
-    zone: Vec<Name>,
     /// address for DNS over UDP and TCP; may be repeated
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:8600", value_parser = address)]
     #[arg(value_delimiter = ',')]
@@ -46,6 +47,14 @@ pub(super) struct Arguments {
     /// time for which resolvers may keep an answer, unless its value has a ttl
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = duration)]
     dns_ttl: Duration,
+    /// most records of one name and type in an answer; larger services get a changing selection.
+    /// BIND refuses more than 100. 0 for no limit
+    #[arg(long, value_name = "N", default_value_t = 100)]
+    dns_records_max: usize,
+    /// answer a service whose hosts are all names outside the zones with a CNAME, so that it has an
+    /// address. Its SRV records are then only at _NAME._tcp
+    #[arg(long)]
+    alias_outside_hosts: bool,
     /// UDP answers a second to one network, above which its clients are sent to TCP; 0 for no
     /// limit [default: 1000, and no limit on loopback]
     #[arg(long, value_name = "N")]
@@ -66,36 +75,33 @@ fn address(text: &str) -> Result<SocketAddr, String> {
 
 pub(super) async fn run(words: Arguments, session: &Session) -> Result<(), Failure> {
     let mut ended = signals::ended()?;
-    let domain = words.zone.iter().find(|zone| !zone.is_reverse()).cloned().unwrap_or_default();
-    let sources = words.reader.sources.source.iter();
-    let sources = sources.map(|it: &Source| it.clone().below(domain.clone())).collect();
-    let mut registry = Registry::new(sources, words.reader.policy());
-    if words.zone.iter().any(Name::is_reverse) {
-        registry = registry.with_pointers();
+    let datacenters = &words.reader.datacenters;
+    let mut readers = datacenters.readers(session, words.reader.policy()).await?;
+    for reader in &mut readers {
+        reader.keep_in(StateFile::new(&words.reader, reader, "")?);
+        reader.read_services();
     }
-    let ranges = KeyRange::of_sources(&registry);
-    let mut reader = Reader::new(Link::new(session).await?, registry);
-    reader.keep_in(StateFile::new(&words.reader, &reader, "")?);
-    reader.set_ranges(&ranges);
 
     let own = words.listen_dns.iter().map(SocketAddr::ip).filter(|ip| !ip.is_unspecified());
-    let ttl = u32::try_from(words.dns_ttl.as_secs()).unwrap_or(u32::MAX);
-    let zones = Zones::new(&words.zone, ttl, &own.collect::<Vec<IpAddr>>());
+    let rules = Rules {
+        ttl: u32::try_from(words.dns_ttl.as_secs()).unwrap_or(u32::MAX),
+        records_max: Some(words.dns_records_max).filter(|it| *it > 0).unwrap_or(usize::MAX),
+        aliases_outside_hosts: words.alias_outside_hosts,
+    };
+    let names: Vec<_> = readers.iter().filter_map(|it| it.link.datacenter.as_deref()).collect();
+    let own: Vec<IpAddr> = own.collect();
+    let zones = Zones::new(&datacenters.sources.zone, &names, &own, rules);
     let zones = zones.map_err(|why| Failure::new(format!("--zone: {why}")))?;
-    let responder = Arc::new(Responder::new(zones, reader.shared.clone(), words.rate_limit));
+    let responder = Arc::new(Responder::new(zones, Registries::of(&readers), words.rate_limit));
     let descriptors = raise_descriptors();
     let _threads = sockets::serve(&responder, &words.listen_dns)?;
-    let follow = async {
-        loop {
-            reader.step(None).await?;
-        }
-    };
+    let follow = async { select_all(readers.iter_mut().map(|it| Box::pin(it.follow()))).await.0 };
     let outcome = tokio::select! {
         biased;
         () = ended.wait() => Ok(()),
         failed = pages::serve(responder.clone(), words.listen_http, descriptors / 2) => failed,
-        failed = follow => failed,
+        failure = follow => Err(failure),
     };
-    reader.close().await;
+    join_all(readers.into_iter().map(Reader::close)).await;
     outcome
 }

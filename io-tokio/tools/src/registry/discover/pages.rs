@@ -6,6 +6,9 @@
 //! | `/prometheus`, `/prometheus/NAME` | the same as targets for Prometheus' `http_sd_configs` |
 //! | `/health` | 200 if it has services to answer with, even while the cluster is away |
 //! | `/metrics` | its own metrics |
+//!
+//! The lists have what DNS serves. `?all` adds the other instances, and `?datacenter=NAME` keeps
+//! to one data centre.
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
@@ -29,12 +32,25 @@ use tracing::info;
 use super::sockets::{CODES, Responder};
 use crate::command_line::Failure;
 use crate::command_line::page::{JSON, TEXT, page, port};
-use crate::registry::state::{Listed, Name, by_service};
+use crate::registry::state::{Listed, Name, Registry, by_service, list_all, list_served};
 
 /// Most bytes of lists that wait for their clients.
 const UNSENT_BYTES_MAX: u32 = 256 << 20;
 const STREAMS_MAX: u32 = 16;
 const INDEX: &str = "The pages are /services[/NAME], /prometheus[/NAME], /health and /metrics.\n";
+
+/// A gauge that each data centre has: its name, its meaning and its value.
+type Gauge = (&'static str, &'static str, fn(&Registry) -> u64);
+
+const GAUGES: [Gauge; 7] = [
+    ("connected", "1 while changes of the cluster arrive", |it| it.is_current.into()),
+    ("revision", "Revision of the services", |it| it.revision.unsigned_abs()),
+    ("instances", "Instances whose keys exist", |it| it.counts.instances as u64),
+    ("bad_values", "Keys whose values are skipped", |it| it.counts.bad_values as u64),
+    ("preserving", "1 during self-preservation", |it| (it.preserved_count() > 0).into()),
+    ("preserved_instances", "Instances kept without keys", |it| it.preserved_count() as u64),
+    ("maintenance_instances", "Instances in maintenance", |it| it.maintenance_count() as u64),
+];
 
 /// Serves the pages on a thread of their own, if there is an address. Returns only if it fails.
 pub(super) async fn serve(
@@ -79,11 +95,14 @@ impl HttpResponder for Pages {
             return page(StatusCode::METHOD_NOT_ALLOWED, TEXT, "Method Not Allowed\n");
         }
         let path = request.uri().path().trim_matches('/');
+        let query = request.uri().query().unwrap_or_default();
         match path.split_once('/').unwrap_or((path, "")) {
             ("health", "") => self.health(),
             ("metrics", "") => page(StatusCode::OK, TEXT, self.metrics()),
-            ("services", name) => self.list(name, |all| serde_json::to_vec(&by_service(all))),
-            ("prometheus", name) => self.list(name, |all| {
+            ("services", name) => {
+                self.list(name, query, |all| serde_json::to_vec(&by_service(all)))
+            }
+            ("prometheus", name) => self.list(name, query, |all| {
                 let mut writer = serde_json::Serializer::new(Vec::new());
                 writer.collect_seq(all.iter().map(target)).map(|()| writer.into_inner())
             }),
@@ -96,22 +115,13 @@ impl Pages {
     fn list(
         &self,
         name: &str,
+        query: &str,
         encode: fn(Vec<Listed>) -> serde_json::Result<Vec<u8>>,
     ) -> Response<Full<Bytes>> {
-        let name = match if name.is_empty() { Ok(Name::default()) } else { name.parse() } {
-            Ok(name) => name,
-            Err(why) => return page(StatusCode::BAD_REQUEST, TEXT, why + "\n"),
+        let instances = match self.instances(name, query) {
+            Ok(instances) => instances,
+            Err((status, why)) => return page(status, TEXT, why + "\n"),
         };
-        let registry = self.responder.shared.read();
-        if registry.revision == 0 {
-            return page(
-                StatusCode::SERVICE_UNAVAILABLE,
-                TEXT,
-                "The cluster has not answered yet.\n",
-            );
-        }
-        let instances = registry.list(&name);
-        drop(registry);
         let body = encode(instances).expect("all names are text");
         let bytes = u32::try_from(body.len()).unwrap_or(u32::MAX).min(UNSENT_BYTES_MAX);
         match self.unsent.clone().try_acquire_many_owned(bytes) {
@@ -120,23 +130,49 @@ impl Pages {
         }
     }
 
+    fn instances(&self, name: &str, query: &str) -> Result<Vec<Listed>, (StatusCode, String)> {
+        let wrong = |why| (StatusCode::BAD_REQUEST, why);
+        let name = if name.is_empty() { Name::default() } else { name.parse().map_err(wrong)? };
+        let value = |wanted: &str| {
+            let mut pairs = query.split('&').map(|it| it.split_once('=').unwrap_or((it, "")));
+            pairs.find(|(name, _)| *name == wanted).map(|(_, value)| value)
+        };
+        let registries = self.responder.registries.select(value("datacenter")).map_err(wrong)?;
+        let instances = match value("all") {
+            None | Some("false" | "0") => list_served(&registries, &name),
+            Some(_) => list_all(&registries, &name),
+        };
+        if instances.is_empty() && registries[0].revision == 0 {
+            return Err((
+                StatusCode::SERVICE_UNAVAILABLE,
+                "The cluster has not answered yet.".into(),
+            ));
+        }
+        Ok(instances)
+    }
+
     fn health(&self) -> Response<Full<Bytes>> {
-        let shared = &self.responder.shared;
-        let registry = shared.read();
-        let is_well = registry.revision > 0;
-        let text = json!({
-            "health": is_well.to_string(),
-            "connected": shared.is_current.load(Ordering::Relaxed),
-            "preserving": registry.is_preserving(),
-            "revision": registry.revision,
-        });
+        let registries = self.responder.registries.read();
+        let is_well = registries.iter().any(|it| it.revision > 0);
+        let state = |registry: &Registry| {
+            json!({
+                "connected": registry.is_current,
+                "preserving": registry.preserved_count() > 0,
+                "revision": registry.revision,
+            })
+        };
+        let mut text = state(&registries[0]);
+        text["health"] = is_well.to_string().into();
+        for registry in &registries {
+            registry.datacenter.as_deref().inspect(|it| text["datacenters"][it] = state(registry));
+        }
         let status = if is_well { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
         page(status, JSON, text.to_string())
     }
 
     fn metrics(&self) -> String {
-        let Responder { shared, answers, limited, .. } = &*self.responder;
-        let (registry, mut text) = (shared.read(), String::new());
+        let Responder { registries, answers, limited, .. } = &*self.responder;
+        let (registries, mut text) = (registries.read(), String::new());
         let mut add = |name: &str, help: &str, values: &[(String, u64)]| {
             let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
             let name = format!("quorate_discover_{name}");
@@ -144,22 +180,14 @@ impl Pages {
             let _ = writeln!(text, "# HELP {name} {help}.\n# TYPE {name} {kind}");
             text.extend(values.iter().map(|(labels, value)| format!("{name}{labels} {value}\n")));
         };
-        let is_current = shared.is_current.load(Ordering::Relaxed);
-        for (name, help, value) in [
-            ("connected", "1 while changes of the cluster arrive", is_current.into()),
-            ("revision", "Revision of the services", registry.revision.unsigned_abs()),
-            ("instances", "Instances whose keys exist", registry.counts.instances as u64),
-            ("bad_values", "Keys whose values are skipped", registry.counts.bad_values as u64),
-            ("preserving", "1 during self-preservation", registry.is_preserving().into()),
-            (
-                "preserved_instances",
-                "Instances kept without keys",
-                registry.preserved_count() as u64,
-            ),
-            ("dns_limited_total", "Queries above the rate limit", limited.load(Ordering::Relaxed)),
-        ] {
-            add(name, help, &[(String::new(), value)]);
+        for (name, help, value) in GAUGES {
+            let labels =
+                |it: &Registry| it.datacenter.as_ref().map(|it| format!("{{datacenter=\"{it}\"}}"));
+            let values = registries.iter().map(|it| (labels(it).unwrap_or_default(), value(it)));
+            add(name, help, &values.collect::<Vec<_>>());
         }
+        let limited = [(String::new(), limited.load(Ordering::Relaxed))];
+        add("dns_limited_total", "Queries above the rate limit", &limited);
         let answers = CODES.iter().zip(answers);
         let answers =
             answers.map(|(code, n)| (format!("{{code=\"{code}\"}}"), n.load(Ordering::Relaxed)));
@@ -174,6 +202,8 @@ fn target(listed: &Listed) -> Value {
         "__meta_quorate_service": listed.service(),
         "__meta_quorate_id": listed.instance.id(),
     });
+    listed.datacenter.as_deref().inspect(|it| labels["__meta_quorate_datacenter"] = (*it).into());
+    listed.is_served.inspect(|it| labels["__meta_quorate_served"] = it.to_string().into());
     for (name, value) in &listed.instance.labels {
         let name = name.replace(|it: char| !it.is_ascii_alphanumeric(), "_");
         labels[format!("__meta_quorate_label_{name}")] = value.as_str().into();

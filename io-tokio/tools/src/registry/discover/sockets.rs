@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::io::{self, IoSlice, IoSliceMut};
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::os::fd::AsRawFd as _;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 
 use domain::base::iana::OptRcode;
@@ -14,14 +14,15 @@ use nix::sys::socket::{
     sockopt,
 };
 use quorate_io_tokio::transport::IoThreads;
+use socket2::{Domain, Socket, Type};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
-use tracing::info;
+use tracing::{info, warn};
 
 use crate::command_line::Failure;
+use crate::registry::datacenters::Registries;
 use crate::registry::dns::{self, RateLimit, Transport, Zones};
-use crate::registry::reader::Shared;
 
 /// Most threads that answer on one UDP socket.
 const THREADS_MAX: usize = 4;
@@ -33,6 +34,8 @@ const QUERY_BYTES_MAX: usize = 4096;
 const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
 /// Most TCP connections to one address. Another one ends the oldest.
 const CONNECTIONS_MAX: usize = 256;
+/// Connections that wait to be accepted.
+const BACKLOG: i32 = 1024;
 /// Time for a query and its answer over TCP.
 const EXCHANGE_MAX: Duration = Duration::from_secs(10);
 /// Pause when the system has no descriptor left.
@@ -52,30 +55,38 @@ pub(super) const CODES: [OptRcode; 7] = [
 /// What the threads of a server share.
 pub(super) struct Responder {
     zones: Zones,
-    pub(super) shared: Arc<Shared>,
+    pub(super) registries: Registries,
     limit: RateLimit,
     limits_loopback: bool,
     started: Instant,
+    advised: Once,
     /// Answers for each of `CODES`.
     pub(super) answers: [AtomicU64; CODES.len()],
     pub(super) limited: AtomicU64,
 }
 
 impl Responder {
-    pub(super) fn new(zones: Zones, shared: Arc<Shared>, rate: Option<u32>) -> Self {
+    pub(super) fn new(zones: Zones, registries: Registries, rate: Option<u32>) -> Self {
         Self {
             zones,
-            shared,
+            registries,
             limit: RateLimit::new(rate.unwrap_or(RATE), rand::random()),
             limits_loopback: rate.is_some(),
             started: Instant::now(),
+            advised: Once::new(),
             answers: Default::default(),
             limited: AtomicU64::new(0),
         }
     }
 
     fn answer(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
-        let answer = dns::answer(&self.zones, &self.shared.read(), query, transport)?;
+        let answer = dns::answer(&self.zones, &self.registries.read(), query, transport)?;
+        if let Some(name) = &answer.without_address {
+            self.advised.call_once(|| {
+                warn!(%name, "a client asked for the address of a service whose hosts are names \
+                    outside the zones; register addresses, or set --alias-outside-hosts");
+            });
+        }
         if let Some(place) = CODES.iter().position(|code| *code == answer.code) {
             self.answers[place].fetch_add(1, Ordering::Relaxed);
         }
@@ -99,7 +110,9 @@ impl Responder {
 pub(super) fn serve(responder: &Arc<Responder>, all: &[SocketAddr]) -> Result<IoThreads, Failure> {
     let threads = IoThreads::start("dns-tcp", 1).map_err(|it| Failure::new(it.to_string()))?;
     for address in all {
-        let bound = serve_at(responder, *address, &threads).map_err(|error| {
+        // An IPv6 socket also takes IPv4, unless another address does.
+        let is_v6_only = all.iter().any(|it| it.is_ipv4() && it.port() == address.port());
+        let bound = serve_at(responder, *address, is_v6_only, &threads).map_err(|error| {
             Failure::new(format!("cannot listen on {address}: {error}; set another --listen-dns"))
         })?;
         info!(address = %bound, "serving DNS");
@@ -107,10 +120,27 @@ pub(super) fn serve(responder: &Arc<Responder>, all: &[SocketAddr]) -> Result<Io
     Ok(threads)
 }
 
-fn serve_at(responder: &Arc<Responder>, at: SocketAddr, tcp: &IoThreads) -> io::Result<SocketAddr> {
-    let listener = TcpListener::bind(at)?;
+fn bind(address: SocketAddr, kind: Type, is_v6_only: bool) -> io::Result<Socket> {
+    let socket = Socket::new(Domain::for_address(address), kind, None)?;
+    if address.is_ipv6() && is_v6_only {
+        socket.set_only_v6(true)?;
+    }
+    socket.set_reuse_address(kind == Type::STREAM)?;
+    socket.bind(&address.into())?;
+    Ok(socket)
+}
+
+fn serve_at(
+    responder: &Arc<Responder>,
+    at: SocketAddr,
+    is_v6_only: bool,
+    tcp: &IoThreads,
+) -> io::Result<SocketAddr> {
+    let listener = bind(at, Type::STREAM, is_v6_only)?;
+    listener.listen(BACKLOG)?;
+    let listener = TcpListener::from(listener);
     let address = listener.local_addr()?;
-    let socket = UdpSocket::bind(address)?;
+    let socket = UdpSocket::from(bind(address, Type::DGRAM, is_v6_only)?);
     setsockopt(&socket, sockopt::RcvBuf, &RECEIVE_BUFFER_BYTES)?;
     // An answer must come from the address that was asked, and a host may have several.
     match address {

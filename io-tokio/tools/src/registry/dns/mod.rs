@@ -1,18 +1,22 @@
-//! Answers DNS packets from a registry, as a pure function.
+//! Answers DNS packets from registries, as a pure function.
 //!
 //! ```text
-//!   packet --> question --> records.rs --> as many records as fit --> packet
+//!   packet --> question --> search.rs --> as many records as fit --> packet
 //! ```
 //!
 //! Invariants
 //! - A response gets no answer, and no answer is longer than its client and transport allow.
-//! - Work is bounded by the size of the answer, not by that of the registry.
+//! - Work is bounded, whatever the size of the registry.
+//! - A name that is an alias is one for every type of question.
 //! - Nothing is asked of another server.
 
 mod rate_limit;
 mod records;
+mod search;
+mod zones;
 
 use std::collections::BTreeMap;
+use std::ops::Deref;
 use std::time::Duration;
 
 use domain::base::iana::{Class, Opcode, OptRcode, Rtype};
@@ -22,10 +26,10 @@ use domain::base::{Message, MessageBuilder, StaticCompressor, ToName, Ttl};
 use quorate_proto::mvccpb::KeyValue;
 
 pub(crate) use rate_limit::RateLimit;
-pub(crate) use records::Zones;
 use records::{Found, RecordSet};
+pub(crate) use zones::{Rules, Zones};
 
-use super::state::{Change, Name, Policy, Registry, Source};
+use super::state::{Change, Name, Policy, Registry, Sight, Source, Update};
 
 /// Largest datagram for a client without EDNS.
 const PLAIN_BYTES_MAX: u16 = 512;
@@ -52,6 +56,8 @@ pub(crate) enum Transport {
 pub(crate) struct Answer {
     pub(crate) packet: Vec<u8>,
     pub(crate) code: OptRcode,
+    /// A service that has no address, because its hosts are outside the zones.
+    pub(crate) without_address: Option<Name>,
 }
 
 type Target = StaticCompressor<Vec<u8>>;
@@ -59,7 +65,7 @@ type Target = StaticCompressor<Vec<u8>>;
 /// Answers a packet, unless it is no query.
 pub(crate) fn answer(
     zones: &Zones,
-    registry: &Registry,
+    registries: &[impl Deref<Target = Registry>],
     packet: &[u8],
     transport: Transport,
 ) -> Option<Answer> {
@@ -82,7 +88,7 @@ pub(crate) fn answer(
         Some(_) if transport == Transport::Limited => Found { is_cut: true, ..Found::default() },
         Some(question) => {
             let name = Name::asked(question.qname().iter().rev().map(|it| it.as_slice()));
-            zones.find(registry, &name, question.qtype(), bytes_max, query.header().id())
+            search::find(zones, registries, &name, question.qtype(), bytes_max, query.header().id())
         }
     };
 
@@ -118,7 +124,8 @@ pub(crate) fn answer(
     header.set_aa([OptRcode::NOERROR, OptRcode::NXDOMAIN].contains(&found.code));
     header.set_tc((found.is_cut || !fits) && transport != Transport::Tcp);
     header.set_rcode(found.code.rcode());
-    Some(Answer { packet: builder.finish().into_target(), code: found.code })
+    let Found { code, without_address, .. } = found;
+    Some(Answer { packet: builder.finish().into_target(), code, without_address })
 }
 
 /// The OPT record of a query, if it has one. `None` if the query is malformed.
@@ -150,18 +157,23 @@ pub fn fixed_server(keys: Vec<KeyValue>) -> impl Fn(&[u8], Option<u16>) -> Optio
     let names = ["example.test", "in-addr.arpa"].map(|it| it.parse::<Name>().expect("a name"));
     let source = |name| format!("{name}:/{name}/").parse::<Source>().expect("a format");
     let sources = ["skydns", "grpc", "go-zero", "kratos", "patroni"].map(source);
-    let sources = sources.map(|source| source.below(names[0].clone())).into();
+    let sources = sources.map(|source| source.in_zones(&names)).into();
     let mut registry = Registry::new(sources, Policy::default()).with_pointers();
     let changes = keys.into_iter().map(Change::Put).collect();
-    registry.apply(Duration::ZERO, 1, changes, &BTreeMap::new());
-    let zones = Zones::new(&names, 5, &[[127, 0, 0, 1].into()]).expect("short names");
+    registry.apply(
+        Duration::ZERO,
+        Update { revision: 1, changes, sight: Sight::Seen },
+        &BTreeMap::new(),
+    );
+    let rules = Rules { ttl: 5, records_max: usize::MAX, aliases_outside_hosts: false };
+    let zones = Zones::new(&names, &[], &[[127, 0, 0, 1].into()], rules).expect("short names");
     move |packet, bytes_max| {
         let transport = match bytes_max {
             None => Transport::Tcp,
             Some(0) => Transport::Limited,
             Some(bytes_max) => Transport::Udp { bytes_max },
         };
-        answer(&zones, &registry, packet, transport).map(|answer| answer.packet)
+        answer(&zones, &[&registry], packet, transport).map(|answer| answer.packet)
     }
 }
 

@@ -19,9 +19,10 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::link::{Link, is_mistake};
-use super::reader::{Reader, ReaderArgs};
-use super::state::{Policy, Registry};
+use super::datacenters::ReaderArgs;
+use super::link::is_mistake;
+use super::reader::Reader;
+use super::state::Policy;
 use super::state_file::StateFile;
 use crate::command_line::flags::duration;
 use crate::command_line::{Failure, signals};
@@ -111,8 +112,7 @@ pub(super) async fn run(mut words: Arguments, session: &Session) -> Result<(), F
         return Err(Failure::new("the file would replace its template; name another"));
     }
     let policy = if words.once { Policy::default() } else { words.reader.policy() };
-    let registry = Registry::new(words.reader.sources.source.clone(), policy);
-    let mut reader = Reader::new(Link::new(session).await?, registry);
+    let mut reader = words.reader.datacenters.sources.reader(session, policy).await?;
     if words.once {
         let text = words.render(&mut reader).await.map_err(|fault| match fault {
             Fault::Cluster(error) => reader.link.failure(&error),

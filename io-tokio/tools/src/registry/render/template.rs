@@ -144,7 +144,7 @@ impl Context {
     fn instances(&self, name: &Name) -> Result<Vec<Listed>, Error> {
         let registry = self.shared.read();
         KeyRange::of_sources(&registry).into_iter().try_for_each(|range| self.require(range))?;
-        Ok(registry.list(name))
+        Ok(crate::registry::state::list_served(&[registry], name))
     }
 }
 

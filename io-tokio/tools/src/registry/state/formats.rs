@@ -16,6 +16,7 @@ use std::str::FromStr;
 
 use serde_json::Value;
 
+use super::name::TOO_LONG;
 use super::{Address, Instance, Name};
 
 /// Longest text of a TXT record.
@@ -45,7 +46,9 @@ pub(crate) struct Source {
     format: Format,
     /// It ends in a slash.
     pub(crate) prefix: String,
+    /// The name below which its services appear.
     domain: Name,
+    zones: Vec<Name>,
 }
 
 impl FromStr for Source {
@@ -60,14 +63,35 @@ impl FromStr for Source {
         let prefix = Some(prefix).filter(|it| !it.is_empty()).or(usual);
         let prefix = prefix.ok_or_else(|| format!("name a prefix, as in {name}:services/"))?;
         let prefix = format!("{}/", prefix.strip_suffix('/').unwrap_or(prefix));
-        Ok(Self { format, prefix, domain: Name::default() })
+        Ok(Self { format, prefix, domain: Name::default(), zones: Vec::new() })
     }
 }
 
 impl Source {
-    /// Puts the services of a format without domains below this name.
-    pub(crate) fn below(self, domain: Name) -> Self {
-        Self { domain, ..self }
+    /// Prepares it for these zones. Formats without domains appear in the first. SkyDNS's keys
+    /// appear in a zone if the prefix is that of the zone, as `/skydns/test/example/` is.
+    pub(crate) fn in_zones(self, zones: &[Name]) -> Self {
+        let domain = match self.format {
+            Format::SkyDns => {
+                let is_prefix = |zone: &&Name| self.prefix.ends_with(&format!("/{}", zone.path()));
+                zones.iter().filter(is_prefix).max_by_key(|zone| zone.path().len())
+            }
+            _ => zones.iter().find(|zone| !zone.is_reverse()),
+        };
+        Self { domain: domain.cloned().unwrap_or_default(), zones: zones.to_vec(), ..self }
+    }
+
+    /// The prefix of each zone's keys, if they are only a part of this source.
+    pub(crate) fn zone_prefixes(&self) -> impl Iterator<Item = (&Name, String)> {
+        let has_parts = self.format == Format::SkyDns && self.domain == Name::default();
+        let is_top = |zone| !self.zones.iter().any(|it| it != zone && Name::is_within(zone, it));
+        let zones = self.zones.iter().filter(move |zone| has_parts && is_top(zone));
+        zones.map(|zone| (zone, [&self.prefix, zone.path()].concat()))
+    }
+
+    /// Whether its programs usually end a registration by revoking the lease.
+    pub(super) fn has_revoked_leases(&self) -> bool {
+        self.format != Format::SkyDns
     }
 
     /// The instances of a key. `leader` returns the value of another key, which Patroni's need.
@@ -81,7 +105,7 @@ impl Source {
         let value = value.strip_prefix("\u{feff}".as_bytes()).unwrap_or(value);
         let (folder, id) = key.rsplit_once('/').unwrap_or_default();
         match self.format {
-            Format::SkyDns => skydns(&key[self.prefix.len()..], &Fields::parse(value)?),
+            Format::SkyDns => skydns(self.name(&key[self.prefix.len()..])?, &Fields::parse(value)?),
             Format::Grpc => grpc(self.service(folder)?.child(id)?, &Fields::parse(value)?),
             Format::GoZero => {
                 let address = String::from_utf8_lossy(value).parse()?;
@@ -102,6 +126,19 @@ impl Source {
         Some([scope, b"/members/"].concat())
     }
 
+    /// The name for a path in SkyDNS's format. A path that has the domain does not get it again.
+    fn name(&self, path: &str) -> Result<Name, String> {
+        let mut parts = path.split('/').filter(|part| !part.is_empty());
+        let name = parts.try_fold(Name::default(), |name, part| match part {
+            "*" => Err("wildcards are not supported".into()),
+            _ => name.child(part),
+        })?;
+        match name.is_within(&self.domain) {
+            true => Ok(name),
+            false => name.moved(&Name::default(), &self.domain).ok_or(TOO_LONG.into()),
+        }
+    }
+
     /// The service of the keys in a folder: its path below the prefix, or else its last part.
     fn service(&self, folder: &str) -> Result<Name, String> {
         let last = || folder.rsplit('/').next().unwrap_or_default();
@@ -111,12 +148,7 @@ impl Source {
     }
 }
 
-fn skydns(path: &str, fields: &Fields) -> Result<Vec<Instance>, String> {
-    let mut parts = path.split('/').filter(|part| !part.is_empty());
-    let name = parts.try_fold(Name::default(), |name, part| match part {
-        "*" => Err("wildcards are not supported".into()),
-        _ => name.child(part),
-    })?;
+fn skydns(name: Name, fields: &Fields) -> Result<Vec<Instance>, String> {
     let (host, text) = (fields.text("host")?, fields.text("text")?);
     let mut address: Option<Address> = (!host.is_empty()).then(|| host.parse()).transpose()?;
     if address.is_none() && text.is_empty() {
@@ -195,7 +227,8 @@ fn patroni(
         _ => return Ok(Vec::new()),
     };
     let usual = Instance::new(scope.child(role)?.child(id)?, Some(address));
-    Ok(vec![Instance { labels: fields.labels("tags"), is_primary: is_leader, ..usual }])
+    let labels = fields.labels("tags");
+    Ok(vec![Instance { labels, is_primary: is_leader, prefers_alias: true, ..usual }])
 }
 
 fn is_true(value: Option<&Value>) -> bool {

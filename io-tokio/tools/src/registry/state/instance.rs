@@ -1,6 +1,7 @@
 //! An instance of a service, whatever the format of its key.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde_json::{Value, json};
 
@@ -30,6 +31,8 @@ pub(crate) struct Instance {
     pub(crate) has_mx: bool,
     /// Whether it must not be in answers for a moment longer than its key exists.
     pub(crate) is_primary: bool,
+    /// Whether its clients ask for addresses only, although it has a port.
+    pub(crate) prefers_alias: bool,
 }
 
 impl Instance {
@@ -46,6 +49,7 @@ impl Instance {
             has_srv: true,
             has_mx: false,
             is_primary: false,
+            prefers_alias: false,
         }
     }
 
@@ -57,10 +61,15 @@ impl Instance {
 /// An instance with an address, as lists and templates show it.
 #[derive(Clone, Debug)]
 pub(crate) struct Listed {
-    pub(crate) instance: std::sync::Arc<Instance>,
+    pub(crate) instance: Arc<Instance>,
     pub(crate) address: Address,
     /// Whether its key is gone, and self-preservation keeps it.
     pub(crate) is_preserved: bool,
+    /// Whether DNS answers it for its service. Only a list that also has others says so.
+    pub(crate) is_served: Option<bool>,
+    /// The reason, if it is in maintenance.
+    pub(crate) maintenance: Option<String>,
+    pub(crate) datacenter: Option<Arc<str>>,
 }
 
 impl Listed {
@@ -69,7 +78,7 @@ impl Listed {
     }
 
     pub(crate) fn json(&self) -> Value {
-        json!({
+        let mut fields = json!({
             "service": self.service(),
             "id": self.instance.id(),
             "address": self.address.to_string(),
@@ -79,7 +88,11 @@ impl Listed {
             "weight": self.instance.weight,
             "labels": self.instance.labels,
             "preserved": self.is_preserved,
-        })
+        });
+        self.is_served.inspect(|it| fields["served"] = (*it).into());
+        self.maintenance.as_deref().inspect(|it| fields["maintenance"] = (*it).into());
+        self.datacenter.as_deref().inspect(|it| fields["datacenter"] = (*it).into());
+        fields
     }
 }
 

@@ -8,6 +8,8 @@ use std::str::FromStr;
 const LABEL_MAX: usize = 63;
 const NAME_MAX: usize = 254;
 
+pub(super) const TOO_LONG: &str = "the name is too long for DNS";
+
 /// A domain name. It is kept as a path in lower case, so that the names below it follow it in
 /// order: `web.example.test` is `test/example/web/`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,7 +45,7 @@ impl Name {
             return Err("a part of the name is empty".into());
         }
         if self.0.len() + label.len() >= NAME_MAX {
-            return Err("the name is too long for DNS".into());
+            return Err(TOO_LONG.into());
         }
         Ok(Self(format!("{}{label}/", self.0)))
     }
@@ -82,6 +84,18 @@ impl Name {
     pub(crate) fn parent(&self) -> Self {
         let first = self.labels().next().map_or(0, |label| label.len() + 1);
         Self(self.0[..self.0.len() - first].to_owned())
+    }
+
+    /// The name without so many labels at its front; the whole name if it has no more.
+    pub(crate) fn without_labels(&self, count: u8) -> Self {
+        let count = if usize::from(count) < self.labels().count() { count } else { 0 };
+        (0..count).fold(self.clone(), |name, _| name.parent())
+    }
+
+    /// The name that is below `to` as this one is below `from`, unless it would be too long.
+    pub(crate) fn moved(&self, from: &Self, to: &Self) -> Option<Self> {
+        let path = [&to.0, self.0.strip_prefix(&from.0)?].concat();
+        (path.len() <= NAME_MAX).then_some(Self(path))
     }
 
     /// Its labels from the top, each followed by a slash.

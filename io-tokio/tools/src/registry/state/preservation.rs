@@ -1,66 +1,116 @@
-//! Self-preservation: when many leased instances vanish at once, the network has probably failed
-//! and they have not. They then stay in the catalog for a bounded time.
+//! Self-preservation: a service whose leases have mostly expired is more likely cut off from the
+//! cluster than dead. Its lost instances then stay in the catalog for a bounded time.
 //!
 //! ```text
-//!            enough keys vanished within WINDOW
-//!   normal -------------------------------------> preserving: all that vanish stay in the catalog
-//!      ^                                              |
-//!      '---- the time is up, or too few have been missing for WINDOW
+//!   live --its lease expires--> missing <--most are missing, and none is new--> preserved
+//!                                  | WINDOW                                        | the time is up
+//!                                  '------------------> forgotten <----------------'
 //! ```
 //!
-//! Leases expire one after the other, so the first ones vanish before there are enough. The last
-//! instance of a service therefore stays for WINDOW if other leases are overdue.
+//! Leases expire one after the other, so the first instances are missing before most are. They
+//! return to the catalog with the one that tips the balance.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Address, Catalog, Entry, Name, Notice};
+use super::catalog::{Catalog, Slot};
+use super::{Address, Entry, Name, Notice};
 
-/// Time in which keys must vanish to count as vanishing at once.
+/// Time in which keys must vanish to count as vanishing together.
 pub(crate) const WINDOW: Duration = Duration::from_secs(15);
+/// Instances that arrive within this time were started together: none replaces another.
+const START_SPREAD: Duration = Duration::from_secs(5);
+/// Longest time by which the expiry of a lease is expected to follow the end of its holder.
+const EXPIRY_DELAY_MAX: Duration = Duration::from_secs(60);
+/// Interval at which all services are reviewed, whether or not they have changed.
+const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
+/// Most instances that a name's share of lost ones is taken from.
+const COUNTED_MAX: usize = 1 << 14;
 
 /// When instances are preserved, and for how long.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Policy {
-    /// More than this share of all leased keys must be missing.
+    /// A service must have lost more than this share of its instances.
     pub(crate) percent: u8,
-    /// At least so many must be.
+    /// At least so many keys must be missing, in all services together.
     pub(crate) count_min: usize,
     /// Zero turns it off.
     pub(crate) duration: Duration,
+}
+
+/// How a key has vanished.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Loss {
+    pub(super) since: Duration,
+    /// The time after which it is not preserved.
+    pub(super) until: Duration,
+    /// Whether its lease was seen to expire. Otherwise it only stands in for an empty answer.
+    pub(super) is_certain: bool,
+}
+
+/// The rule, applied to the instances below one name.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Verdict {
+    /// The last arrival of an instance that is in service, if there is one.
+    newest: Option<Duration>,
+    /// A new instance replaces those that are lost within this time.
+    new_for: Duration,
+    has_lost_most: bool,
+}
+
+impl Verdict {
+    /// Takes the instances in the catalog, and the arrival and loss of each missing one.
+    fn new<'a>(
+        policy: Policy,
+        slots: impl Iterator<Item = &'a Slot>,
+        missing: impl Iterator<Item = (Duration, Loss)>,
+    ) -> Self {
+        let live = slots.take(COUNTED_MAX).filter(|it| it.loss.is_none() && !it.is_in_maintenance);
+        let (live, newest) = live.fold((0, None), |(n, at), it| (n + 1, at.max(Some(it.arrived))));
+        let supposed = Self { newest, new_for: policy.duration, has_lost_most: true };
+        let lost = missing.take(COUNTED_MAX).filter(|it| supposed.keeps(it.0, it.1)).count();
+        Self { has_lost_most: lost * 100 > usize::from(policy.percent) * (lost + live), ..supposed }
+    }
+
+    pub(super) fn keeps(&self, arrived: Duration, loss: Loss) -> bool {
+        let Some(newest) = self.newest else { return true };
+        let is_replaced = newest >= loss.since
+            || (newest >= arrived + START_SPREAD
+                && newest.saturating_add(self.new_for) >= loss.since);
+        self.has_lost_most && loss.is_certain && !is_replaced
+    }
 }
 
 /// A key that has vanished.
 #[derive(Debug)]
 struct Missing {
     entry: Entry,
-    since: Duration,
+    loss: Loss,
     is_in_catalog: bool,
 }
 
-/// The time during which all missing keys are preserved.
-#[derive(Clone, Copy, Debug)]
-struct Episode {
-    until: Duration,
-    /// The last time at which enough keys were missing.
-    confirmed: Duration,
+/// The missing keys of one service.
+#[derive(Debug, Default)]
+struct Service {
+    missing: BTreeMap<Bytes, Missing>,
+    /// Whether the last review preserved any.
+    is_preserved: bool,
 }
 
-/// The keys that have vanished lately, and whether they are preserved.
+/// The keys that have vanished recently, and whether they are preserved.
 #[derive(Debug, Default)]
 pub(super) struct Preservation {
-    policy: Policy,
-    missing: BTreeMap<Bytes, Missing>,
-    /// The same keys by service and address.
-    places: BTreeSet<(Name, Option<Address>, Bytes)>,
-    episode: Option<Episode>,
-}
-
-fn place(key: Bytes, entry: &Entry) -> (Name, Option<Address>, Bytes) {
-    let first = entry.instances.first().expect("only keys with instances are preserved");
-    (first.name.parent(), first.address.clone(), key)
+    pub(super) policy: Policy,
+    services: BTreeMap<Name, Service>,
+    /// The same keys by address, with their services.
+    addresses: BTreeSet<(Option<Address>, Name, Bytes)>,
+    /// The arrival of the latest new instance at each address.
+    newcomers: BTreeMap<Address, Duration>,
+    /// Services that have changed since their last review.
+    changed: BTreeSet<Name>,
+    reviewed: Duration,
 }
 
 impl Preservation {
@@ -68,113 +118,149 @@ impl Preservation {
         Self { policy, ..Self::default() }
     }
 
-    /// Whether it could begin, with so many leased keys present.
-    pub(super) fn is_possible(&self, leased: usize) -> bool {
-        !self.policy.duration.is_zero() && leased + self.missing.len() >= self.policy.count_min
+    /// The missing keys.
+    pub(super) fn missing(&self) -> impl Iterator<Item = (&Bytes, &Entry, Loss)> {
+        let all = self.services.values().flat_map(|service| &service.missing);
+        all.map(|(key, missing)| (key, &missing.entry, missing.loss))
     }
 
-    /// The time at which it ends at the latest, while it lasts.
-    pub(super) fn until(&self) -> Option<Duration> {
-        self.episode.map(|episode| episode.until)
+    pub(super) fn preserved_count(&self) -> usize {
+        let all = self.services.values().flat_map(|service| service.missing.values());
+        all.filter(|it| it.is_in_catalog).map(|it| it.entry.instances.len()).sum()
     }
 
-    /// Continues what an earlier process began.
-    pub(super) fn resume(&mut self, now: Duration, until: Duration) {
-        let until = until.min(now.saturating_add(self.policy.duration));
-        self.episode = Some(Episode { until, confirmed: now });
+    /// The verdict for a name that has preserved services below it. `web` does not answer the lost
+    /// instances of `v1.web` while those of `v2.web` live.
+    pub(super) fn verdict_above(&self, name: &Name, catalog: &Catalog) -> Option<Verdict> {
+        if self.services.is_empty() {
+            return None;
+        }
+        let below = self.services.range(name.first_child()..).take_while(|it| it.0.is_within(name));
+        below.take(COUNTED_MAX).find(|(_, service)| service.is_preserved)?;
+        let slots = catalog.within(name).take(COUNTED_MAX).filter(|it| !it.is_in_maintenance);
+        let lost = slots.clone().filter_map(|slot| Some((slot.arrived, slot.loss?)));
+        Some(Verdict::new(self.policy, slots, lost))
     }
 
-    pub(super) fn has(&self, key: &[u8]) -> bool {
-        self.missing.contains_key(key)
+    /// Takes a key that has left the catalog. `loss` is `None` unless its lease may have expired.
+    pub(super) fn handle_departure(&mut self, key: Bytes, entry: Entry, loss: Option<Loss>) {
+        let Some((address, service)) = entry.place() else { return };
+        let newcomer = address.as_ref().and_then(|address| self.newcomers.get(address));
+        let is_taken = newcomer.is_some_and(|at| *at >= entry.arrived + START_SPREAD);
+        if let Some(loss) = loss.filter(|_| !is_taken) {
+            self.addresses.insert((address, service.clone(), key.clone()));
+            let missing = Missing { entry, loss, is_in_catalog: false };
+            self.services.entry(service.clone()).or_default().missing.insert(key, missing);
+        }
+        self.changed.insert(service);
     }
 
-    /// The keys that are gone, but in the catalog.
-    pub(super) fn preserved(&self) -> impl Iterator<Item = (&Bytes, &Entry)> {
-        let kept = self.missing.iter().filter(|(_, missing)| missing.is_in_catalog);
-        kept.map(|(key, missing)| (key, &missing.entry))
-    }
-
-    /// Takes a key that has vanished and has left the catalog.
-    pub(super) fn handle_loss(
+    /// Takes a new key before it enters the catalog. If it is a missing instance that returns,
+    /// perhaps under another key, the result is the time of its first arrival.
+    pub(super) fn handle_arrival(
         &mut self,
-        now: Duration,
-        key: Bytes,
-        entry: Entry,
-        is_needed: bool,
+        key: &Bytes,
+        entry: &Entry,
         catalog: &mut Catalog,
-    ) {
-        let is_in_catalog = is_needed || self.episode.is_some();
-        if is_in_catalog {
-            catalog.insert(&key, &entry.instances);
+    ) -> Option<Duration> {
+        let (address, service) = entry.place()?;
+        let first = (address.clone(), Name::default(), Bytes::new());
+        let same = self.addresses.range(first..).take_while(|it| it.0 == address);
+        let (own, others): (Vec<_>, Vec<_>) =
+            same.filter(|it| it.0.is_some()).cloned().partition(|it| it.1 == service);
+        let own = own.iter().map(|(.., key)| key).chain([key]);
+        let arrived = own.filter_map(|key| self.forget(&service, key, catalog)).min();
+        // One server may have several names, which return one after the other.
+        if let (None, Some(address)) = (arrived, address) {
+            for (_, service, key) in others {
+                self.forget(&service, &key, catalog);
+            }
+            self.newcomers.insert(address, entry.arrived);
         }
-        self.places.insert(place(key.clone(), &entry));
-        self.missing.insert(key, Missing { entry, since: now, is_in_catalog });
+        self.changed.insert(service);
+        arrived
     }
 
-    /// Takes a new key before it enters the catalog. It replaces itself, or else a missing key of
-    /// its service: many programs register under a new key each time, and deployments move them.
-    pub(super) fn handle_arrival(&mut self, key: &Bytes, entry: &Entry, catalog: &mut Catalog) {
-        if self.missing.is_empty() || self.forget(key, catalog) || !entry.is_preservable() {
-            return;
-        }
-        let (service, address, _) = place(Bytes::new(), entry);
-        let from = |address| self.places.range((service.clone(), address, Bytes::new())..).next();
-        let same = from(address.clone()).filter(|it| it.0 == service && it.1 == address);
-        if let Some((.., key)) = same.or_else(|| from(None).filter(|it| it.0 == service)) {
-            self.forget(&key.clone(), catalog);
-        }
+    /// Returns the arrival of the key, if it was missing.
+    fn forget(&mut self, service: &Name, key: &Bytes, catalog: &mut Catalog) -> Option<Duration> {
+        let Missing { entry, .. } = self.services.get_mut(service)?.missing.remove(key)?;
+        self.addresses.remove(&(entry.place()?.0, service.clone(), key.clone()));
+        self.changed.insert(service.clone());
+        catalog.remove(key, &entry);
+        Some(entry.arrived)
     }
 
-    /// Returns whether the key was missing.
-    fn forget(&mut self, key: &Bytes, catalog: &mut Catalog) -> bool {
-        let Some(missing) = self.missing.remove(key) else { return false };
-        self.places.remove(&place(key.clone(), &missing.entry));
-        catalog.remove(key, &missing.entry.instances);
-        true
+    pub(super) fn review_all_next(&mut self) {
+        self.changed.extend(self.services.keys().cloned());
     }
 
-    /// Begins or ends it, with so many leased keys present. Returns whether anything changed.
+    /// Decides anew for the services that have changed, and now and then for all. Returns whether
+    /// the catalog has changed.
     pub(super) fn review(
         &mut self,
         now: Duration,
-        leased: usize,
         catalog: &mut Catalog,
         notices: &mut Vec<Notice>,
     ) -> bool {
-        let before = self.missing.len();
-        if self.episode.is_none() {
-            self.forget_if(catalog, |missing| now >= missing.since + WINDOW);
+        if now.abs_diff(self.reviewed) >= REVIEW_INTERVAL {
+            self.reviewed = now;
+            self.review_all_next();
+            self.newcomers.retain(|_, at| now < *at + EXPIRY_DELAY_MAX);
         }
-        let (count, Policy { percent, count_min, duration }) = (self.missing.len(), self.policy);
-        let is_many =
-            count >= count_min.max(1) && count * 100 > usize::from(percent) * (leased + count);
-        match &mut self.episode {
-            None if is_many => {
-                self.episode =
-                    Some(Episode { until: now.saturating_add(duration), confirmed: now });
-                for (key, missing) in &mut self.missing {
-                    catalog.insert(key, &missing.entry.instances);
-                    missing.is_in_catalog = true;
-                }
-                notices.push(Notice::PreservationBegan { missing: count, of: leased + count });
-                return true;
-            }
-            Some(episode) if is_many && now < episode.until => episode.confirmed = now,
-            Some(episode) if count == 0 || now >= episode.until.min(episode.confirmed + WINDOW) => {
-                self.episode = None;
-                self.forget_if(catalog, |_| true);
-                notices.push(Notice::PreservationEnded { dropped: count });
-                return true;
-            }
-            _ => {}
+        let mut has_changed = false;
+        for name in std::mem::take(&mut self.changed) {
+            has_changed |= self.review_service(now, &name, catalog, notices);
         }
-        count != before
+        self.changed.clear();
+        has_changed
     }
 
-    fn forget_if(&mut self, catalog: &mut Catalog, is_due: impl Fn(&Missing) -> bool) {
-        let due = self.missing.iter().filter(|(_, missing)| is_due(missing));
-        for key in due.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
-            self.forget(&key, catalog);
+    fn review_service(
+        &mut self,
+        now: Duration,
+        name: &Name,
+        catalog: &mut Catalog,
+        notices: &mut Vec<Notice>,
+    ) -> bool {
+        let Some(service) = self.services.get_mut(name) else { return false };
+        let counts = |it: &Missing, catalog: &Catalog| {
+            now < it.loss.until && !catalog.maintenance().has(&it.entry.instances[0])
+        };
+        let counted = service.missing.values().filter(|it| counts(it, catalog));
+        let counted = counted.map(|it| (it.entry.arrived, it.loss));
+        let verdict = Verdict::new(self.policy, catalog.within(name), counted);
+        let is_enough = self.addresses.len() >= self.policy.count_min;
+        let (mut kept, mut dropped, mut has_changed, mut over) = (0, 0, false, Vec::new());
+        for (key, it) in &mut service.missing {
+            let is_kept =
+                is_enough && counts(it, catalog) && verdict.keeps(it.entry.arrived, it.loss);
+            match (it.is_in_catalog, is_kept) {
+                (false, true) => catalog.insert(key, &it.entry, Some(it.loss)),
+                (true, false) => {
+                    catalog.remove(key, &it.entry);
+                    dropped += 1;
+                }
+                _ => {}
+            }
+            has_changed |= std::mem::replace(&mut it.is_in_catalog, is_kept) != is_kept;
+            kept += usize::from(is_kept);
+            if !is_kept && now >= it.loss.until.min(it.loss.since + WINDOW) {
+                over.push(key.clone());
+            }
         }
+        if std::mem::replace(&mut service.is_preserved, kept > 0) != (kept > 0) {
+            let service = name.clone();
+            notices.push(match kept {
+                0 => Notice::PreservationEnded { service, dropped },
+                missing => Notice::PreservationBegan { service, missing },
+            });
+        }
+        for key in over {
+            self.forget(name, &key, catalog);
+        }
+        if self.services[name].missing.is_empty() {
+            self.services.remove(name);
+        }
+        has_changed
     }
 }

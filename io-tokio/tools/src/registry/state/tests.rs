@@ -1,21 +1,30 @@
-use super::preservation::WINDOW;
+mod preservation;
+
 use super::*;
 
-const POLICY: Policy = Policy { percent: 15, count_min: 3, duration: Duration::from_secs(300) };
+const POLICY: Policy = Policy { percent: 50, count_min: 1, duration: Duration::from_secs(300) };
 const SECOND: Duration = Duration::from_secs(1);
 
 /// A registry, with a clock and the leases of a cluster.
 struct Test {
     registry: Registry,
     now: Duration,
-    /// Leases that are not here have been renewed.
+    /// Leases that are not here live, and have `seconds_left`.
     leases: BTreeMap<i64, Lease>,
+    seconds_left: i64,
+    sight: Sight,
 }
 
 impl Test {
     fn new(source: &str) -> Self {
         let registry = Registry::new(vec![source.parse().unwrap()], POLICY);
-        Self { registry, now: 1000 * SECOND, leases: BTreeMap::new() }
+        Self {
+            registry,
+            now: 1000 * SECOND,
+            leases: BTreeMap::new(),
+            seconds_left: 0,
+            sight: Sight::Seen,
+        }
     }
 
     /// Instances `a/1` and up, each with the lease of its number.
@@ -26,9 +35,14 @@ impl Test {
     }
 
     fn apply(&mut self, changes: Vec<Change>) {
-        let state = |id| (id, self.leases.get(&id).copied().unwrap_or(Lease::Renewed));
-        let leases = self.registry.leases_to_ask(&changes).into_iter().map(state).collect();
-        self.registry.apply(self.now, 1, changes, &leases);
+        let update = Update { revision: 1, changes, sight: self.sight };
+        let asked = self.registry.leases_to_ask(&update);
+        let leases = asked.into_iter().map(|id| (id, self.lease(id))).collect();
+        self.registry.apply(self.now, update, &leases);
+    }
+
+    fn lease(&self, id: i64) -> Lease {
+        self.leases.get(&id).copied().unwrap_or(Lease::new(self.now, self.seconds_left))
     }
 
     fn put(&mut self, key: &str, value: &str, lease: i64) {
@@ -37,7 +51,7 @@ impl Test {
     }
 
     fn expire(&mut self, lease: i64) {
-        self.leases.insert(lease, Lease::Gone);
+        self.leases.entry(lease).or_insert(Lease::Ended);
         let keys = self.registry.keys.iter().filter(|(_, entry)| entry.lease == lease);
         self.apply(keys.map(|(key, _)| Change::Delete(key.clone())).collect());
     }
@@ -46,12 +60,21 @@ impl Test {
         for _ in 0..time.as_secs() {
             self.now += SECOND;
             self.registry.handle_time(self.now);
+            for (key, lease) in self.registry.leases_to_check(self.now) {
+                self.registry.handle_check(self.now, &key, self.lease(lease));
+            }
         }
+    }
+
+    fn restart(&mut self) {
+        let fresh = Registry::new(self.registry.sources.clone(), POLICY);
+        let saved = std::mem::replace(&mut self.registry, fresh).save();
+        self.registry.load(self.now, saved);
     }
 
     fn listed(&self) -> Vec<String> {
         let show = |it: &Listed| format!("{} {}", it.instance.name, it.address);
-        self.registry.list(&Name::default()).iter().map(show).collect()
+        list_served(&[&self.registry], &Name::default()).iter().map(show).collect()
     }
 
     fn count(&self) -> usize {
@@ -157,80 +180,72 @@ fn primary_needs_the_leader_key_and_is_never_preserved() {
     test.put("/service/db/members/a", &member("a", "replica"), 1);
     assert_eq!(primaries(&test), ["b.primary.db b.test:5432"]);
     [1, 3, 4, 2].into_iter().for_each(|lease| test.expire(lease));
-    assert!(test.registry.is_preserving());
+    assert_eq!(test.registry.preserved_count(), 3);
     assert_eq!((primaries(&test).len(), test.count()), (0, 3));
 }
 
 #[test]
-fn few_losses_take_effect_at_once() {
-    let mut test = Test::with_instances(40);
-    (1..=6).for_each(|lease| test.expire(lease));
-    assert_eq!(test.count(), 34, "15 % are not more than 15 %");
-    test.pass(WINDOW);
-    (7..=11).for_each(|lease| test.expire(lease));
-    assert_eq!((test.count(), test.registry.poll_notices()), (29, vec![]));
+fn maintenance_holds_for_an_address_or_a_host_under_any_key() {
+    let mut test = Test::with_instances(3);
+    test.put("s/b/1", "192.0.2.1:81", 4);
+    test.put("/quorate/maintenance/192.0.2.2:80", "new disk", 0);
+    test.put("/quorate/maintenance/192.0.2.1", "", 0);
+    test.put("/quorate/maintenance/no address", "", 0);
+    test.expire(2);
+    test.put("s/a/x", "192.0.2.2:80", 5);
+    test.restart();
+    assert_eq!(
+        (test.listed(), test.registry.counts.bad_values),
+        (vec!["3.a 192.0.2.3:80".into()], 1)
+    );
+    let all = list_all(&[&test.registry], &Name::default());
+    let reasons: Vec<_> = all.iter().map(|it| it.maintenance.as_deref()).collect();
+    assert_eq!(reasons, [Some(""), None, Some("new disk"), Some("")]);
+    test.apply(vec![Change::Delete("/quorate/maintenance/192.0.2.1".into())]);
+    assert_eq!(test.count(), 3);
 }
 
 #[test]
-fn many_losses_are_preserved_for_a_bounded_time() {
-    let mut test = Test::with_instances(10);
-    (1..=3).for_each(|lease| test.expire(lease));
-    test.pass(POLICY.duration - SECOND);
-    test.expire(4);
-    assert_eq!((test.count(), test.registry.preserved_count()), (10, 4));
-    test.pass(SECOND);
-    let notices = [
-        Notice::PreservationBegan { missing: 3, of: 10 },
-        Notice::PreservationEnded { dropped: 4 },
-    ];
-    assert_eq!((test.count(), test.registry.poll_notices()), (6, notices.into()));
-}
-
-#[test]
-fn restart_does_not_prolong_preservation() {
-    let mut test = Test::with_instances(10);
-    (1..=5).for_each(|lease| test.expire(lease));
-    for _ in 0..3 {
-        assert_eq!(test.count(), 10);
-        test.pass(POLICY.duration / 3);
-        let saved = test.registry.save();
-        test.registry = Test::new("go-zero:s").registry;
-        test.registry.load(test.now, saved);
+fn prefix_of_a_zone_gives_the_names_of_the_zone() {
+    for (source, key) in [
+        ("skydns:/skydns/", "/skydns/test/example/web/a"),
+        ("skydns:/skydns/test/example/", "/skydns/test/example/web/a"),
+        ("skydns:/test/example/", "/test/example/test/example/web/a"),
+    ] {
+        let source = source.parse::<Source>().unwrap().in_zones(&["example.test".parse().unwrap()]);
+        let mut test =
+            Test { registry: Registry::new(vec![source], POLICY), ..Test::new("skydns") };
+        test.put(key, r#"{"host":"b"}"#, 0);
+        assert_eq!(test.listed(), ["a.web.example.test b"], "{key}");
     }
-    assert_eq!(test.count(), 5);
 }
 
 #[test]
-fn new_keys_replace_preserved_ones_and_the_rest_follow() {
-    let mut test = Test::with_instances(10);
-    (1..=4).for_each(|lease| test.expire(lease));
-    test.put("s/a/x", "192.0.2.3:80", 11);
-    assert!(!test.listed().contains(&"3.a 192.0.2.3:80".into()));
-    test.put("s/a/y", "192.0.2.99:80", 12);
-    test.put("s/b/z", "192.0.2.4:80", 13);
-    assert_eq!((test.count(), test.registry.preserved_count()), (11, 2));
-    test.pass(WINDOW);
-    assert_eq!((test.count(), test.registry.is_preserving()), (9, false));
+fn data_centre_with_live_instances_answers_and_the_local_one_first() {
+    let mut all = [(); 3].map(|()| Test::with_instances(1));
+    all.iter_mut().for_each(|test| test.registry.is_current = true);
+    let chosen =
+        |all: &[Test; 3]| choose(&all.each_ref().map(|it| &it.registry), &"a".parse().unwrap());
+    all[0].registry.is_current = false;
+    assert_eq!(chosen(&all), 0, "local instances outlive their cluster");
+    all[0].expire(1);
+    assert_eq!((all[0].count(), chosen(&all)), (1, 1), "a live instance beats a preserved one");
+    all[1].registry.is_current = false;
+    assert_eq!(chosen(&all), 2);
+    all[2].put("/quorate/maintenance/192.0.2.1", "", 0);
+    assert_eq!(chosen(&all), 1, "an old copy beats nothing");
+    all[1].expire(1);
+    assert_eq!(chosen(&all), 0);
 }
 
 #[test]
-fn deleted_keys_whose_leases_live_are_not_preserved() {
-    let mut test = Test::with_instances(100);
-    test.apply(test.registry.differences(|_| true, BTreeMap::new()));
-    assert_eq!((test.count(), test.registry.is_preserving()), (0, false));
-}
-
-#[test]
-fn last_instance_stays_only_while_other_leases_are_overdue() {
-    for (others, count) in [(Lease::Renewed, 20), (Lease::Overdue, 21)] {
-        let mut test = Test::with_instances(20);
-        test.put("s/b/1", "192.0.2.1:81", 21);
-        test.leases.insert(5, others);
-        test.expire(21);
-        assert_eq!(test.count(), count);
-        test.pass(WINDOW);
-        assert_eq!(test.count(), 20);
-    }
+fn primary_of_another_data_centre_is_not_a_fallback() {
+    let (local, mut remote) = (Test::new("patroni"), Test::new("patroni"));
+    remote.put("/service/db/leader", "a", 1);
+    remote.put("/service/db/members/a", &member("a", "primary"), 1);
+    remote.put("/service/db/members/b", &member("b", "replica"), 2);
+    let chosen = |name: &str| choose(&[&local.registry, &remote.registry], &name.parse().unwrap());
+    assert_eq!((chosen("primary.db"), chosen("replica.db")), (0, 1));
 }
 
 #[test]

@@ -11,12 +11,12 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::register::registration::Registration;
-use super::state::{Change, Lease, Name, Policy, Registry, WINDOW};
+use super::state::{Change, Lease, Name, Policy, Registry, Sight, Update, WINDOW, list_served};
 
 const SEEDS: u64 = 100;
 const STEP: Duration = Duration::from_millis(100);
 const TTL: Duration = Duration::from_secs(6);
-const POLICY: Policy = Policy { percent: 15, count_min: 3, duration: Duration::from_secs(90) };
+const POLICY: Policy = Policy { percent: 50, count_min: 1, duration: Duration::from_secs(90) };
 
 /// Keys, and the times at which leases expire.
 #[derive(Clone, Default)]
@@ -45,6 +45,8 @@ struct World {
     /// The changes on their way to the reader; `None` if it must list.
     watched: Option<Vec<Change>>,
     is_reader_cut: bool,
+    /// What the deletions in its next list mean.
+    sight: Sight,
 }
 
 /// The value of a key, whose last part is the number of its host.
@@ -70,10 +72,12 @@ impl World {
             registry: registry(),
             watched: None,
             is_reader_cut: false,
+            sight: Sight::Unseen,
         };
         let count = world.rng.random_range(3..30);
+        let services = world.rng.random_range(1..=count);
         for number in 0..count {
-            let service = format!("s{}", world.rng.random_range(0..count));
+            let service = format!("s{}", world.rng.random_range(0..services));
             let (key, service) =
                 (format!("/skydns/{service}/{number}").into(), service.parse().unwrap());
             let registration = Registration::new(TTL);
@@ -125,7 +129,7 @@ impl World {
 
     fn step_reader(&mut self) {
         if self.is_reader_cut {
-            self.watched = None;
+            (self.watched, self.sight) = (None, Sight::Late);
             return self.registry.handle_time(self.now);
         }
         // A watch may deliver each revision alone.
@@ -135,12 +139,12 @@ impl World {
         };
         for changes in batches {
             let left = |id| self.store.leases.get(&id).map(|end| (*end - self.now).as_secs());
-            let state = |id| {
-                (id, Lease::new(left(id).map_or(-1, u64::cast_signed), TTL.as_secs().cast_signed()))
-            };
-            let leases = self.registry.leases_to_ask(&changes).into_iter().map(state).collect();
-            self.registry.apply(self.now, 1, changes, &leases);
+            let state = |id| (id, Lease::new(self.now, left(id).map_or(-1, u64::cast_signed)));
+            let update = Update { revision: 1, changes, sight: self.sight };
+            let leases = self.registry.leases_to_ask(&update).into_iter().map(state).collect();
+            self.registry.apply(self.now, update, &leases);
         }
+        self.sight = Sight::Seen;
         self.registry.handle_time(self.now);
         assert!(self.answered().is_superset(&self.stored()), "a key is missing in the answers");
     }
@@ -148,11 +152,13 @@ impl World {
     fn restart_reader(&mut self) {
         let saved = std::mem::replace(&mut self.registry, registry()).save();
         self.registry.load(self.now, saved);
-        self.watched = None;
+        (self.watched, self.sight) = (None, Sight::Unseen);
     }
 
     fn answered(&self) -> BTreeSet<Bytes> {
-        self.registry.catalog.within(&Name::default()).map(|(key, _)| key.clone()).collect()
+        let instances = list_served(&[&self.registry], &Name::default());
+        let key = |name: &Name| format!("/skydns/{}", name.path().trim_end_matches('/')).into();
+        instances.iter().map(|it| key(&it.instance.name)).collect()
     }
 
     fn stored(&self) -> BTreeSet<Bytes> {
@@ -183,7 +189,7 @@ impl World {
             15 => self.loss = self.rng.random_range(0.0..0.6),
             16 => *backup = self.store.clone(),
             17 => {
-                (self.store, self.watched) = (backup.clone(), None);
+                (self.store, self.watched, self.sight) = (backup.clone(), None, Sight::Late);
                 self.store.leases.values_mut().for_each(|end| *end = self.now + TTL);
             }
             _ => {}
@@ -209,16 +215,16 @@ fn healthy_instances_return_after_any_faults_and_others_leave() {
 }
 
 #[test]
-fn no_answer_is_empty_during_a_large_partition() {
+fn no_answer_is_empty_during_a_partition() {
     for seed in 0..SEEDS {
         let mut world = World::new(seed);
         let count = world.agents.len();
-        let cut = world.rng.random_range((count / 5 + 1).max(3)..=count);
+        let cut = world.rng.random_range(1..=count);
         world.agents[..cut].iter_mut().for_each(|agent| agent.is_cut = true);
         world.is_reader_cut = world.rng.random_bool(0.3);
         let check = |world: &mut World| {
             for Agent { service, .. } in &world.agents {
-                assert!(!world.registry.list(service).is_empty(), "seed {seed}: {service}");
+                assert!(world.registry.find(service).next().is_some(), "seed {seed}: {service}");
             }
         };
         world.run(TTL * 5, check);
@@ -228,7 +234,57 @@ fn no_answer_is_empty_during_a_large_partition() {
         world.heal();
         world.run(TTL / 2, check);
         assert_eq!(world.stored().len(), count, "seed {seed}");
-        assert!(!world.registry.is_preserving(), "seed {seed}");
+        assert_eq!(world.registry.preserved_count(), 0, "seed {seed}");
+    }
+}
+
+/// Instances die at any time, alone or with a whole host, and others withdraw or return.
+#[test]
+fn no_dead_instance_is_answered_while_enough_live() {
+    let mut deaths = 0;
+    for seed in 0..SEEDS {
+        let mut world = World::new(seed);
+        world.run(TTL * 30, |world| {
+            let number = world.rng.random_range(0..world.agents.len());
+            match world.rng.random_range(0..300) {
+                0..3 => world.agents[number].is_cut ^= true,
+                3 => world
+                    .agents
+                    .iter_mut()
+                    .skip(number % 3)
+                    .step_by(3)
+                    .for_each(|it| it.is_cut = true),
+                4 => world.agents[number].is_healthy ^= true,
+                5 => world.restart_reader(),
+                6 => world.heal(),
+                _ => {}
+            }
+            let (stored, answered) = (world.stored(), world.answered());
+            for dead in world.agents.iter().filter(|it| !stored.contains(&it.key)) {
+                let peers = world.agents.iter().filter(|it| it.service == dead.service);
+                if 2 * peers.clone().filter(|it| stored.contains(&it.key)).count() >= peers.count()
+                {
+                    assert!(!answered.contains(&dead.key), "seed {seed}: {:?}", dead.key);
+                    deaths += usize::from(dead.is_cut);
+                }
+            }
+        });
+    }
+    assert!(deaths > 1000, "the oracle had only {deaths} cases");
+}
+
+#[test]
+fn keys_that_vanish_while_the_reader_is_stopped_are_not_answered() {
+    for seed in 0..SEEDS {
+        let mut world = World::new(seed);
+        world.is_reader_cut = true;
+        for agent in &mut world.agents {
+            (agent.is_healthy, agent.is_cut) = (world.rng.random_bool(0.3), world.rng.random());
+        }
+        world.run(TTL * 2, |_| {});
+        world.is_reader_cut = false;
+        world.restart_reader();
+        world.run(TTL, |world| assert_eq!(world.answered(), world.stored(), "seed {seed}"));
     }
 }
 

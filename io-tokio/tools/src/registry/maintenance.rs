@@ -1,0 +1,160 @@
+//! `quorate ctl maintenance`: takes instances out of service, and back.
+//!
+//! The key names an address, not an instance's key. So it holds for every format, and when the
+//! instance restarts and registers under another key.
+
+use std::collections::BTreeSet;
+
+use clap::{Args, Subcommand};
+use quorate_io_tokio::client::Connection;
+use quorate_proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
+
+use super::datacenters::{Registries, SourceArgs};
+use super::reader::Reader;
+use super::services::{list_each, start_log};
+use super::state::{Address, Host, Listed, Maintenance, Name, Policy, list_all};
+use crate::command_line::{Failure, print};
+use crate::ctl::Session;
+
+/// The commands.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Arguments {
+    /// Takes instances out of DNS, lists and rendered files until `maintenance off`
+    On {
+        #[command(flatten)]
+        target: Target,
+        /// text that lists show
+        #[arg(long, default_value = "")]
+        reason: String,
+        /// accept an address at which no instance is registered now
+        #[arg(long)]
+        force: bool,
+    },
+    /// Puts instances back into service
+    Off(Target),
+    /// Lists the addresses that are in maintenance
+    List(SourceArgs),
+}
+
+/// The instances that a command is about.
+#[derive(Args, Debug)]
+pub(crate) struct Target {
+    #[command(flatten)]
+    sources: SourceArgs,
+    /// HOST:PORT, HOST for all its instances, or the full name of an instance
+    #[arg(value_name = "<address>")]
+    address: Address,
+}
+
+pub(crate) async fn maintenance(words: Arguments, session: &Session) -> Result<(), Failure> {
+    start_log()?;
+    let text = match words {
+        Arguments::On { target, reason, force } => {
+            Cluster::read(&target.sources, session)
+                .await?
+                .begin(target.address, reason, force)
+                .await?
+        }
+        Arguments::Off(target) => {
+            Cluster::read(&target.sources, session).await?.end(target.address).await?
+        }
+        Arguments::List(sources) => {
+            let all = Cluster::read(&sources, session).await?.maintenance.0;
+            all.iter()
+                .map(|(address, why)| format!("{address}, {}\n", why.escape_debug()))
+                .collect()
+        }
+    };
+    print(text.as_bytes())
+}
+
+/// The instances of a cluster, before the command changes anything.
+struct Cluster {
+    reader: Reader,
+    instances: Vec<Listed>,
+    maintenance: Maintenance,
+}
+
+impl Cluster {
+    async fn read(sources: &SourceArgs, session: &Session) -> Result<Self, Failure> {
+        let mut readers = [sources.reader(session, Policy::default()).await?];
+        list_each(&mut readers).await?;
+        let instances = list_all(&Registries::of(&readers).read(), &Name::default());
+        let [reader] = readers;
+        if reader.is_denied(Maintenance::PREFIX) {
+            let prefix = Maintenance::PREFIX;
+            return Err(Failure::new(format!("this user needs the permission for {prefix}")));
+        }
+        let maintenance = reader.shared.read().maintenance().clone();
+        Ok(Self { reader, instances, maintenance })
+    }
+
+    /// The instances that an entry for this address would take out of service.
+    fn at(&self, address: &Address) -> Vec<&Listed> {
+        let entry = Maintenance([(address.clone(), String::new())].into());
+        self.instances.iter().filter(|it| entry.find(&it.address).is_some()).collect()
+    }
+
+    /// The address of the instance with this name, unless the name is a host.
+    fn resolve(&self, given: Address) -> Address {
+        let is_known = !self.at(&given).is_empty() || self.maintenance.0.contains_key(&given);
+        let is_named =
+            |it: &&Listed| given == Address { host: Host::Name(it.instance.name.clone()), port: 0 };
+        let named = self.instances.iter().find(is_named).filter(|_| !is_known);
+        named.map_or_else(|| given.clone(), |it| it.address.clone())
+    }
+
+    async fn begin(&self, given: Address, reason: String, force: bool) -> Result<String, Failure> {
+        let address = self.resolve(given);
+        let instances = self.at(&address);
+        if instances.is_empty() && !force {
+            return Err(Failure::new(format!(
+                "no instance is registered at {address}; see `quorate ctl services`, or add --source \
+                 for another format of keys, or --force"
+            )));
+        }
+        let request =
+            PutRequest { key: key(&address).into(), value: reason.into(), ..Default::default() };
+        let put = async |line: Connection| line.kv().put(request.clone()).await;
+        self.reader.link.call(put).await?;
+        let mut emptied: BTreeSet<_> = instances.iter().map(|it| it.service()).collect();
+        let entry = Maintenance([(address.clone(), String::new())].into());
+        let others = self.instances.iter().filter(|it| entry.find(&it.address).is_none());
+        for other in others.filter(|it| it.maintenance.is_none()) {
+            emptied.remove(&other.service());
+        }
+        for service in emptied {
+            eprintln!("Warning: {service} has no other instance in this cluster.");
+        }
+        Ok(report(&address, "is in maintenance", instances))
+    }
+
+    async fn end(mut self, given: Address) -> Result<String, Failure> {
+        let address = self.resolve(given);
+        if self.maintenance.0.remove(&address).is_none() {
+            let same = self.maintenance.0.keys().find(|it| it.host == address.host);
+            let advice = same.map(|other| format!(", but {other} is")).unwrap_or_default();
+            return Err(Failure::new(format!("{address} is not in maintenance by itself{advice}")));
+        }
+        let request = DeleteRangeRequest { key: key(&address).into(), ..Default::default() };
+        let delete = async |line: Connection| line.kv().delete_range(request.clone()).await;
+        self.reader.link.call(delete).await?;
+        let mut instances = self.at(&address);
+        instances.retain(|it| {
+            let other = self.maintenance.find(&it.address);
+            other
+                .inspect(|(other, _)| eprintln!("Warning: {other} is still in maintenance."))
+                .is_none()
+        });
+        Ok(report(&address, "is back in service", instances))
+    }
+}
+
+fn key(address: &Address) -> String {
+    format!("{}{address}", Maintenance::PREFIX)
+}
+
+fn report(address: &Address, state: &str, instances: Vec<&Listed>) -> String {
+    let lines = instances.into_iter().map(|it| format!("  {}\n", it.instance.name));
+    format!("{address} {state}\n{}", lines.collect::<String>())
+}

@@ -1,0 +1,64 @@
+//! Chooses the data centre whose instances a name stands for.
+//!
+//! The registries are in the configured order, with the local one first. Live instances come
+//! before preserved ones, and the local ones before all others. Among the others, a copy that is
+//! current comes before one whose cluster is away, since its instances may be away too.
+
+use std::ops::Deref;
+
+use super::catalog::Slot;
+use super::{Listed, Name, Registry};
+
+/// The position of the registry that answers for a name; 0 if none has an instance.
+pub(crate) fn choose(all: &[impl Deref<Target = Registry>], name: &Name) -> usize {
+    let rank = |(position, registry): (usize, &Registry)| {
+        let is_remote = position > 0;
+        // A database in another data centre must not get the writes during a local failover.
+        let mut slots = registry.slots(name).filter(|it| !(is_remote && it.instance.is_primary));
+        let is_preserved = slots.next()?.loss.is_some() && slots.all(|it| it.loss.is_some());
+        Some((is_preserved, is_remote && !registry.is_current, position))
+    };
+    match all {
+        [_] => 0,
+        _ => all.iter().map(Deref::deref).enumerate().filter_map(rank).min().map_or(0, |it| it.2),
+    }
+}
+
+/// The instances with an address that DNS answers for a name. For the root they are those of each
+/// service's own name.
+pub(crate) fn list_served(all: &[impl Deref<Target = Registry>], name: &Name) -> Vec<Listed> {
+    if *name == Name::default() {
+        let served = list_all(all, name).into_iter().filter(|it| it.is_served == Some(true));
+        return served.map(|it| Listed { is_served: None, ..it }).collect();
+    }
+    let registry = &all[choose(all, name)];
+    registry.slots(name).filter_map(|slot| listed(registry, slot)).collect()
+}
+
+/// All instances at and below a name: also those in maintenance, and in other data centres.
+pub(crate) fn list_all(all: &[impl Deref<Target = Registry>], name: &Name) -> Vec<Listed> {
+    let (mut instances, mut chosen) = (Vec::new(), None::<(Name, usize)>);
+    for (position, registry) in all.iter().enumerate() {
+        for slot in registry.catalog.within(name) {
+            let Some(listed) = listed(registry, slot) else { continue };
+            let service = slot.instance.name.parent();
+            chosen.take_if(|(known, _)| *known != service);
+            let (_, at) = chosen.get_or_insert_with(|| (service.clone(), choose(all, &service)));
+            let is_served = Some(*at == position && !slot.is_in_maintenance);
+            instances.push(Listed { is_served, ..listed });
+        }
+    }
+    instances
+}
+
+fn listed(registry: &Registry, slot: &Slot) -> Option<Listed> {
+    let address = slot.instance.address.clone().filter(|_| !slot.instance.name.is_reverse())?;
+    Some(Listed {
+        instance: slot.instance.clone(),
+        is_preserved: slot.loss.is_some(),
+        is_served: None,
+        maintenance: registry.maintenance().find(&address).map(|(_, reason)| reason.clone()),
+        datacenter: registry.datacenter.clone(),
+        address,
+    })
+}
