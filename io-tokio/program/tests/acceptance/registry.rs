@@ -6,6 +6,7 @@ mod patroni;
 mod programs;
 mod register;
 mod render;
+mod resolvers;
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
