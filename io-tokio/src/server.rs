@@ -27,7 +27,7 @@ use rustix::process::{Resource, getrlimit};
 use tracing::{info, warn};
 
 use crate::cli::{self, Additions, Address, Settings};
-use crate::console::{Console, MemberPoll};
+use crate::console::{Console, MemberPoll, ServiceList};
 use crate::driver::CoreHandle;
 use crate::embed::Stopped;
 use crate::gateway::Gateway;
@@ -139,6 +139,13 @@ pub struct Server<'a> {
     pub io_threads: &'a IoThreads,
 }
 
+/// The handlers of requests that the ports share.
+struct Handlers {
+    services: Services,
+    inbound: Inbound,
+    console: Option<Console>,
+}
+
 impl Server<'_> {
     /// Serves until `signal` resolves or the member ends, then stops the member.
     pub async fn run(
@@ -179,6 +186,9 @@ impl Server<'_> {
         let (end, how) = {
             let context = self.context(&core, &peers);
             let services = Services::with_additions(context, additions);
+            let console =
+                self.settings.has_console.then(|| self.console(&core, &services, additions));
+            let handlers = Handlers { services, inbound, console };
             let serving = async {
                 tokio::join!(
                     follow_members(&core, &peers),
@@ -187,7 +197,7 @@ impl Server<'_> {
                     peers.compare_with_etcd(&core),
                     self.tokens.follow_files(),
                     memory::watch(self.settings.memory_limit, &core),
-                    self.serve(&core, services, inbound, ports, &connections, on_ready),
+                    self.serve(&core, handlers, ports, &connections, on_ready),
                 );
             };
             tokio::select! {
@@ -214,22 +224,20 @@ impl Server<'_> {
     async fn serve(
         &self,
         core: &CoreHandle,
-        services: Services,
-        inbound: Inbound,
+        handlers: Handlers,
         ports: Ports,
         connections: &Connections,
         on_ready: impl FnOnce(),
     ) {
+        let Handlers { services, inbound, console } = handlers;
         let peer = Arc::new(Port {
             etcd: Some(inbound.etcd(core.clone())),
             grpc: Some(PeerPort::new(inbound)),
             http2: Http2::with_streams(u32::MAX),
             ..self.bare_port(core, Surface::Peer)
         });
-        let metrics = Arc::new(Port {
-            console: self.settings.has_console.then(|| self.console(core, &services)),
-            ..self.bare_port::<NoGrpc>(core, Surface::Metrics)
-        });
+        let metrics =
+            Arc::new(Port { console, ..self.bare_port::<NoGrpc>(core, Surface::Metrics) });
         let http = Arc::new(self.http_port::<NoGrpc>(core, &services));
         let is_split = !ports.client_http.is_empty();
         let client = match is_split {
@@ -301,10 +309,12 @@ impl Server<'_> {
         Gateway::new(services.clone(), self.settings.message_bytes_max())
     }
 
-    fn console(&self, core: &CoreHandle, services: &Services) -> Console {
+    fn console(&self, core: &CoreHandle, services: &Services, additions: &Additions) -> Console {
         let rounds = MemberPoll::new(core.clone(), self.metrics.clone(), self.dialer.clone());
         let hosts = own_hosts(self.settings);
-        Console::new(services.clone(), self.gateway(services), hosts, rounds)
+        let url = additions.console_discover_url.clone();
+        let list = url.map(|url| ServiceList::new(url, self.dialer.clone()));
+        Console::with_service_list(services.clone(), self.gateway(services), hosts, rounds, list)
     }
 
     fn context(&self, core: &CoreHandle, peers: &Arc<Peers>) -> ServiceContext {

@@ -52,12 +52,35 @@ pub(crate) struct Additions {
     pub(crate) backup: Option<crate::backup::BackupSettings>,
     pub(crate) backup_control: crate::backup::Control,
     pub(crate) learner_serves_watches: bool,
+    /// The `quorate discover` whose list the console shows.
+    pub(crate) console_discover_url: Option<Url>,
 }
 
 impl Additions {
     pub(crate) fn of(flags: &Flags) -> Result<Self, CliError> {
-        let learner_serves_watches = flags.learner_serves_watches;
-        Ok(Self { backup: backup::backup(flags)?, learner_serves_watches, ..Self::default() })
+        Ok(Self {
+            backup: backup::backup(flags)?,
+            learner_serves_watches: flags.learner_serves_watches,
+            console_discover_url: parse_console_discover_url(flags)?,
+            ..Self::default()
+        })
+    }
+}
+
+fn parse_console_discover_url(flags: &Flags) -> Result<Option<Url>, CliError> {
+    if flags.console_discover_url.is_empty() {
+        return Ok(None);
+    }
+    if !flags.console {
+        return Err(CliError::settings("--console-discover-url needs --console; set that too"));
+    }
+    // `discover` has no TLS, and the dialer would present this member's peer certificate.
+    match Url::parse(&flags.console_discover_url) {
+        Ok(url) if !url.is_secure => Ok(Some(url)),
+        _ => Err(CliError::settings(
+            "invalid --console-discover-url; write http://HOST:PORT, with the address in \
+             --listen-http of quorate discover",
+        )),
     }
 }
 

@@ -216,6 +216,8 @@ flags! {
             "More URLs to listen on for metrics and health checks.";
         "console" => console: bool = "false",
             "Serve the read-only web console at /console/ on --listen-metrics-urls.";
+        "console-discover-url" => console_discover_url: String = "",
+            "URL of the --listen-http of quorate discover; the console shows what its DNS serves.";
         "quota-backend-bytes" => quota_backend_bytes: i64 = "0",
             "Size limit of the store in bytes; 0 for 2 GiB, negative for no limit.";
         "memory-limit-bytes" => memory_limit_bytes: u64 = "0",

@@ -379,6 +379,20 @@ fn flags_without_effect_warn_or_are_refused_with_advice() {
 }
 
 #[test]
+fn console_discover_url_needs_the_console_and_plain_http() {
+    let read = |console, url| {
+        let additions = Additions::of(&flags(&[console, "--console-discover-url", url]));
+        additions.map(|it| it.console_discover_url).map_err(|error| error.text)
+    };
+    assert_eq!(read("--console", ""), Ok(None));
+    assert_eq!(read("--console", "http://a:1/"), Ok(Some(Url::http("a", 1))));
+    assert!(read("--console=false", "http://a:1").unwrap_err().contains("needs --console"));
+    for url in ["a:1", "https://a:1", "http://a:1/services"] {
+        assert!(read("--console", url).unwrap_err().contains("write http://HOST:PORT"), "{url}");
+    }
+}
+
+#[test]
 fn invalid_settings_are_refused_with_advice() {
     let rotated = "--enable-log-rotation";
     for (words, why) in [

@@ -3,6 +3,7 @@
 //! ```text
 //! GET  /console/          the page, with its script and style in one file
 //! POST /console/vitals    the status of each member, which this one requests from their peer ports
+//! POST /console/services  the list of `quorate discover`; `null` without --console-discover-url
 //! POST /console/v3/...    the read calls of the JSON gateway, and the one for logging in
 //! ```
 //!
@@ -11,7 +12,7 @@
 //! Invariants
 //! - It cannot change anything: it passes on only a fixed list of calls.
 //! - With authentication on, every call but the login needs a token, and has the permissions of the
-//!   token's user.
+//!   token's user. The list of `quorate discover` ignores permissions, so it needs the role `root`.
 //! - Other sites' pages can neither read it nor send requests through it: a request must name an
 //!   allowed host and come from the console's own page. Only the console's own script runs in that
 //!   page, and it inserts text, never markup.
@@ -25,14 +26,17 @@ pub use crate::renamed::in_console::*;
 
 mod member_poll;
 mod page;
+mod service_list;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use http::header::{ALLOW, CONTENT_TYPE, HeaderValue, LOCATION, ORIGIN};
-use http::{Method, Request, Response, StatusCode};
+use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body_util::Full;
 use hyper::body::Incoming;
+use quorate_core::auth::AuthStore;
+use tonic::Status;
 use tonic::body::Body;
 
 use crate::gateway::{Gateway, refusal};
@@ -41,6 +45,7 @@ use crate::http::{Hosts, authority_of, host_of};
 use crate::transport::{CertifiedName, IsSecure};
 
 pub use member_poll::MemberPoll;
+pub(crate) use service_list::ServiceList;
 
 /// The root of its paths.
 pub(crate) const ROOT: &str = "/console";
@@ -62,6 +67,7 @@ struct Inner {
     gateway: Gateway,
     hosts: Hosts,
     member_poll: MemberPoll,
+    service_list: Option<ServiceList>,
 }
 
 /// The purpose of a request.
@@ -69,6 +75,7 @@ struct Inner {
 enum ConsoleRoute {
     Page,
     MemberStatus,
+    ServiceList,
     /// A call of the JSON gateway.
     Call(&'static str),
 }
@@ -81,7 +88,18 @@ impl Console {
         hosts: Hosts,
         member_poll: MemberPoll,
     ) -> Self {
-        Self(Arc::new(Inner { services, gateway, hosts, member_poll }))
+        Self::with_service_list(services, gateway, hosts, member_poll, None)
+    }
+
+    /// Like `new`, with the list of a `quorate discover`.
+    pub(crate) fn with_service_list(
+        services: Services,
+        gateway: Gateway,
+        hosts: Hosts,
+        member_poll: MemberPoll,
+        service_list: Option<ServiceList>,
+    ) -> Self {
+        Self(Arc::new(Inner { services, gateway, hosts, member_poll, service_list }))
     }
 
     /// Whether a path belongs to the console, even if it has no such page.
@@ -123,13 +141,32 @@ impl Console {
         match route {
             ConsoleRoute::Page => page::answer(),
             ConsoleRoute::MemberStatus => {
-                match self.0.services.check_somebody(request.headers()).await {
+                match self
+                    .0
+                    .services
+                    .check_token(request.headers(), AuthStore::check_somebody)
+                    .await
+                {
                     Ok(()) => json(self.0.member_poll.look().await),
                     Err(status) => refusal(&status),
                 }
             }
+            ConsoleRoute::ServiceList => match self.list_services(request.headers()).await {
+                Ok(list) => json(list),
+                Err(status) => refusal(&status),
+            },
             ConsoleRoute::Call(path) => self.pass_on(path, request).await,
         }
+    }
+
+    async fn list_services(&self, headers: &HeaderMap) -> Result<Bytes, Status> {
+        let Inner { services, service_list, .. } = &*self.0;
+        let Some(list) = service_list else {
+            services.check_token(headers, AuthStore::check_somebody).await?;
+            return Ok(Bytes::from_static(b"null"));
+        };
+        services.check_token(headers, AuthStore::check_root).await?;
+        list.get().await.map_err(Status::unavailable)
     }
 
     /// Passes a call to the gateway. The client certificate's name is removed: only the login
@@ -145,6 +182,7 @@ fn find(path: &str) -> Option<ConsoleRoute> {
     match path.strip_prefix(ROOT)? {
         "/" => Some(ConsoleRoute::Page),
         "/vitals" => Some(ConsoleRoute::MemberStatus),
+        "/services" => Some(ConsoleRoute::ServiceList),
         path => PASSED_ON.into_iter().find(|passed| *passed == path).map(ConsoleRoute::Call),
     }
 }

@@ -14,7 +14,7 @@ use http_body::Frame;
 use hyper::body::Incoming;
 use opentelemetry::Context as SpanContext;
 use prost::Message;
-use quorate_core::auth::AuthStore;
+use quorate_core::auth::{AuthInfo, AuthStore};
 use quorate_core::error::Refusal;
 use quorate_proto::etcdserverpb::auth_server::AuthServer;
 use quorate_proto::etcdserverpb::cluster_server::{Cluster as _, ClusterServer};
@@ -189,14 +189,18 @@ impl Services {
         self.0.context.core.look(|facts| facts.auth.auth_store.is_enabled())
     }
 
-    /// Checks that these headers identify a user, if authentication is enabled.
-    pub(crate) async fn check_somebody(&self, headers: &HeaderMap) -> Result<(), Status> {
+    /// Applies a check to the user whose token is in these headers.
+    pub(crate) async fn check_token(
+        &self,
+        headers: &HeaderMap,
+        check: fn(&AuthStore, &AuthInfo) -> Result<(), Refusal>,
+    ) -> Result<(), Status> {
         let mut request = tonic::Request::new(());
         if let Some(token) = headers.get(AUTHORIZATION) {
             let metadata = HeaderMap::from_iter([(AUTHORIZATION, token.clone())]);
             *request.metadata_mut() = MetadataMap::from_headers(metadata);
         }
-        self.0.context.check_call(&request, AuthStore::check_somebody).await.map(drop)
+        self.0.context.check_call(&request, check).await.map(drop)
     }
 
     /// Whether the caller may send large messages: if authentication is enabled, it must be a user.

@@ -551,6 +551,7 @@ fn calls_without_a_valid_token_are_refused() {
     let create = format!("{{\"create_request\":{everything}}}");
     for (path, body) in [
         ("vitals", "{}"),
+        ("services", "{}"),
         ("v3/kv/range", &everything),
         ("v3/lease/leases", "{}"),
         ("v3/lease/timetolive", "{\"ID\":\"1\"}"),

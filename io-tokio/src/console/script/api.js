@@ -13,6 +13,7 @@ class Refusal extends Error {
   constructor(status, message) {
     super(message);
     this.needsLogin = status === 401 || message === "etcdserver: user name is empty";
+    this.isDenied = status === 403;
   }
 }
 

@@ -45,7 +45,8 @@ function showLogin(reason) {
   clearKeys();
   stopFollowing();
   serviceRead?.abort();
-  const shown = "tbody, #events, #tiles, #charts, #alarms, #where, #lease-count, #service-count";
+  const shown = "tbody, #events, #tiles, #charts, #alarms, #where, #lease-count, "
+    + "#service-count, #service-note, #service-wrong";
   for (const node of all(shown)) node.replaceChildren();
   $("unreachable").hidden = true;
   $("login-wrong").textContent = reason;

@@ -41,6 +41,7 @@ pub(super) const NOT_COMPARED: &[&str] = &[
     "client-cert-allowed-cn",
     "config-file",
     "console",
+    "console-discover-url",
     "data-dir",
     "discovery-srv",
     "help",
