@@ -398,7 +398,7 @@ fn login_is_required_and_limits_keys_to_the_users_prefix() {
     set_up_users(server);
     browser.resize(560, 440);
     browser.open(&format!("http://{}/console/", consoles[0]));
-    browser.wait_for_text("#login", "Log in");
+    browser.wait_until("the login", "!document.querySelector('#login').hidden");
     let seen = "[...document.querySelectorAll('header, main')].filter((it) => !it.hidden)\
                 .map((it) => it.id)";
     assert_eq!(browser.eval(seen), json!(["login"]));
