@@ -139,8 +139,8 @@ pub struct Server<'a> {
     pub io_threads: &'a IoThreads,
 }
 
-/// The handlers of requests that the ports share.
-struct Handlers {
+/// The parts that answer clients, peers and browsers.
+struct Responders {
     services: Services,
     inbound: Inbound,
     console: Option<Console>,
@@ -188,7 +188,7 @@ impl Server<'_> {
             let services = Services::with_additions(context, additions);
             let console =
                 self.settings.has_console.then(|| self.console(&core, &services, additions));
-            let handlers = Handlers { services, inbound, console };
+            let responders = Responders { services, inbound, console };
             let serving = async {
                 tokio::join!(
                     follow_members(&core, &peers),
@@ -197,7 +197,7 @@ impl Server<'_> {
                     peers.compare_with_etcd(&core),
                     self.tokens.follow_files(),
                     memory::watch(self.settings.memory_limit, &core),
-                    self.serve(&core, handlers, ports, &connections, on_ready),
+                    self.serve(&core, responders, ports, &connections, on_ready),
                 );
             };
             tokio::select! {
@@ -224,12 +224,12 @@ impl Server<'_> {
     async fn serve(
         &self,
         core: &CoreHandle,
-        handlers: Handlers,
+        responders: Responders,
         ports: Ports,
         connections: &Connections,
         on_ready: impl FnOnce(),
     ) {
-        let Handlers { services, inbound, console } = handlers;
+        let Responders { services, inbound, console } = responders;
         let peer = Arc::new(Port {
             etcd: Some(inbound.etcd(core.clone())),
             grpc: Some(PeerPort::new(inbound)),

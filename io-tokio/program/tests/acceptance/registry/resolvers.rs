@@ -45,7 +45,8 @@ stub-zone:
     stub-addr: 127.0.0.1@8700
 "#;
 const DNSMASQ: &str = "conf-dir=/etc/dnsmasq.d\nlisten-address=127.0.0.1\nbind-interfaces\n\
-    no-resolv\nserver=127.0.0.1#8700\nbogus-priv\nstop-dns-rebind\nrebind-domain-ok=/example.org/\n";
+    no-resolv\nserver=127.0.0.1#8700\nbogus-priv\nstop-dns-rebind\n\
+    rebind-domain-ok=/example.org/\n";
 const BIND: &str = r#"
 include "/etc/bind/named.conf.options";
 include "/etc/bind/named.conf.local";
