@@ -9,6 +9,7 @@ mod preservation;
 mod programs;
 mod register;
 mod render;
+mod resolvers;
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
