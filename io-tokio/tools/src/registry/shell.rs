@@ -37,3 +37,14 @@ pub(super) async fn run(line: &str, file: Option<&Path>, within: Duration) -> Re
         Err(_) => Err(format!("no end within {within:?}")),
     }
 }
+
+/// Runs the line with `sh` and its output visible; the files become `$1`, `$2` and so on.
+pub(super) async fn run_on(line: &str, files: &[&Path], within: Duration) -> Result<(), String> {
+    let mut command = Command::new("/bin/sh");
+    command.args(["-c", line, "sh"]).args(files).stdin(Stdio::null()).process_group(0);
+    let mut running = Running(command.spawn().map_err(|error| format!("/bin/sh: {error}"))?);
+    let ended = tokio::time::timeout(within, running.0.wait()).await;
+    let status = ended.map_err(|_| format!("no end within {within:?}"))?;
+    let status = status.map_err(|error| error.to_string())?;
+    if status.success() { Ok(()) } else { Err(status.to_string()) }
+}

@@ -1,55 +1,59 @@
-//! `quorate render`: keeps a file equal to a template over keys and services.
+//! `quorate render`: keeps a set of files equal to templates over keys and services.
 //!
 //! ```text
-//!   a change --quiet--> list all at one revision --> template --> check --> rename --> reload
-//!                              ^--it names other keys---'
+//!   sources --> jinja --> templates <-- lookups <-- follow <-- cluster
+//!                             '--texts--> output: check, replace, reload --> file, journal
 //! ```
 //!
-//! Watches of several ranges are not in step with each other, so they only say when to list.
+//! Only `follow` and `lookups` know the cluster.
 
 mod file;
-mod template;
+mod follow;
+mod jinja;
+mod journal;
+mod lookups;
+mod output;
+mod sources;
+mod templates;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Parser;
-use quorate_io_tokio::client::CallError;
-use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::Instant;
-use tracing::warn;
 
-use super::link::{Link, is_mistake};
-use super::reader::{Reader, ReaderArgs};
-use super::state::{Policy, Registry};
-use super::state_file::StateFile;
+use super::reader::ReaderArgs;
 use crate::command_line::flags::duration;
-use crate::command_line::{Failure, signals};
+use crate::command_line::{Failure, print};
 use crate::ctl::{ClusterArgs, Session};
-use file::Output;
-use template::Rendered;
-
-/// Pause after an error, unless keys change earlier.
-const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+use output::{Output, OutputArgs};
+use templates::{Templates, parse_variable};
 
 /// The command line.
 #[derive(Debug, Parser)]
 #[command(
     name = "render",
-    about = "Writes a file from a template over keys and services, and again when they change.",
+    about = "Writes files from templates over keys and services, and again when they change.",
+    override_usage = "quorate render [OPTIONS] TEMPLATE FILE [TEMPLATE FILE]...",
     after_help = "Templates are Jinja's. Functions: key(KEY), keys(PREFIX), service(NAME), \
-                  services().\nFilters that quote: json, yaml, shell. SIGHUP reads the template \
-                  again.\n\nExample:\n  quorate render web.conf.j2 /etc/nginx/conf.d/web.conf \
-                  --reload 'nginx -s reload'"
+                  services(), env(NAME).\nFilters that quote: json, yaml, shell. SIGHUP reads the \
+                  templates again.\n\nExample:\n  quorate render web.conf.j2 \
+                  /etc/nginx/conf.d/web.conf --reload 'nginx -t && nginx -s reload'"
 )]
 pub(super) struct Arguments {
-    /// file of the template
-    template: PathBuf,
+    /// a template and the file to write; the files of several pairs change together
+    #[arg(required = true, value_name = "TEMPLATE FILE")]
+    paths: Vec<PathBuf>,
+    /// variable of the templates, whose value is text; may be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_variable)]
+    var: Vec<(String, String)>,
     #[command(flatten)]
-    output: Output,
-    /// write the file once, and exit with 1 on any error
+    output: OutputArgs,
+    /// write the files once, and exit with 1 on any error
     #[arg(long)]
     once: bool,
+    /// print the texts once; write no file and run no command. A single template needs no FILE
+    #[arg(long)]
+    dry_run: bool,
     /// time without changes to wait for
     #[arg(long, value_name = "DURATION", default_value = "500ms", value_parser = duration)]
     wait: Duration,
@@ -62,126 +66,53 @@ pub(super) struct Arguments {
     cluster: ClusterArgs,
 }
 
-/// Why the file was not brought up to date.
-enum Fault {
-    Cluster(CallError),
-    Other(String),
-}
-
 impl Arguments {
-    /// Reads the template, and returns its name and text.
-    fn template(&self) -> Result<(String, String), String> {
-        let name = self.template.display().to_string();
-        let text = std::fs::read_to_string(&self.template);
-        let text = text.map_err(|error| format!("cannot read {name}: {error}"))?;
-        // An editor's byte order mark is no part of the text.
-        let text = text.trim_start_matches('\u{feff}').to_owned();
-        template::check(&name, &text).map(|()| (name, text))
-    }
-
-    /// Renders the keys of the newest revision.
-    async fn render(&self, reader: &mut Reader) -> Result<String, Fault> {
-        let (name, source) = self.template().map_err(Fault::Other)?;
-        reader.list().await.map_err(Fault::Cluster)?;
-        loop {
-            match template::render(&name, &source, &reader.shared, reader.ranges()) {
-                Rendered::Needs(range) => match reader.add(range.clone()).await {
-                    Err(error) if is_mistake(&error) => {
-                        let key = range.start.escape_ascii();
-                        return Err(Fault::Other(format!("cannot read {key}: {error}")));
-                    }
-                    added => added.map_err(Fault::Cluster)?,
-                },
-                Rendered::Done(text, used) => {
-                    // A template that failed has not come to all its keys.
-                    if text.is_ok() {
-                        reader.set_ranges(&used);
-                    }
-                    return text.map_err(Fault::Other);
-                }
-            }
+    /// Returns the templates and their files, unless a file would destroy a template or another.
+    fn pairs(&self) -> Result<(Vec<PathBuf>, Vec<PathBuf>), String> {
+        let every_second = |first| self.paths.iter().skip(first).step_by(2).cloned().collect();
+        let (templates, files): (Vec<_>, Vec<_>) = (every_second(0), every_second(1));
+        if templates.len() != files.len() && !(self.dry_run && files.is_empty()) {
+            return Err("each template needs a file: TEMPLATE FILE [TEMPLATE FILE]...".into());
         }
+        let mut seen = Vec::new();
+        for file in &files {
+            let (name, path) = (file.display(), file::resolve(file));
+            let endings = ["j2", "jinja", "jinja2"];
+            let is_named_as_template =
+                endings.map(|it| Some(it.as_ref())).contains(&file.extension());
+            if templates.iter().any(|template| file::resolve(template) == path) {
+                return Err(format!("the file {name} would replace its template; name another"));
+            } else if is_named_as_template && files.len() > 1 {
+                return Err(format!("{name} looks like a template; give each file after its own"));
+            } else if seen.contains(&path) {
+                return Err(format!("two templates have the file {name}; give each its own"));
+            }
+            seen.push(path);
+        }
+        Ok((templates, files))
     }
 }
 
-pub(super) async fn run(mut words: Arguments, session: &Session) -> Result<(), Failure> {
-    words.template().map_err(Failure::new)?;
-    let output = std::path::absolute(&words.output.file).unwrap_or_default();
-    if output.canonicalize().ok() == words.template.canonicalize().ok() {
-        return Err(Failure::new("the file would replace its template; name another"));
+pub(super) async fn run(words: Arguments, session: &Session) -> Result<(), Failure> {
+    let (templates, files) = words.pairs().map_err(Failure::new)?;
+    let mut output = Output::new(&words.output, &files).map_err(Failure::new)?;
+    if !words.dry_run {
+        // The files must fit together again even if a template is wrong or the cluster is away.
+        output.recover().await.map_err(Failure::new)?;
     }
-    let policy = if words.once { Policy::default() } else { words.reader.policy() };
-    let registry = Registry::new(words.reader.sources.source.clone(), policy);
-    let mut reader = Reader::new(Link::new(session).await?, registry);
+    let templates = Templates::new(templates, &words.var).map_err(Failure::new)?;
+    if words.dry_run {
+        let texts = follow::render_once(&words, session, &templates).await?;
+        let titled = |(file, text): (&PathBuf, _)| format!("==> {} <==\n{text}", file.display());
+        let parts = match files.len() {
+            0 | 1 => texts,
+            _ => files.iter().zip(texts).map(titled).collect(),
+        };
+        return print(parts.join("\n").as_bytes());
+    }
     if words.once {
-        let text = words.render(&mut reader).await.map_err(|fault| match fault {
-            Fault::Cluster(error) => reader.link.failure(&error),
-            Fault::Other(why) => Failure::new(why),
-        })?;
-        return words.output.replace(text.as_bytes()).await.map_err(Failure::new);
+        let texts = follow::render_once(&words, session, &templates).await?;
+        return output.replace(&texts).await.map_err(Failure::new);
     }
-    reader.keep_in(StateFile::new(&words.reader, &reader, &output.to_string_lossy())?);
-    let outcome = follow(&mut words, &mut reader).await;
-    reader.close().await;
-    outcome
-}
-
-/// Keeps the file current until a signal. That never comes between a rename and its reload.
-async fn follow(words: &mut Arguments, reader: &mut Reader) -> Result<(), Failure> {
-    let mut ended = signals::ended()?;
-    let mut hangup = signal(SignalKind::hangup()).map_err(|it| Failure::new(it.to_string()))?;
-    let (mut due, mut logged) = (Some(Instant::now()), String::new());
-    loop {
-        let next = async {
-            wait(words, reader, due).await?;
-            match words.render(reader).await {
-                Err(Fault::Cluster(error)) => reader.fail(&error).await.map(|()| None),
-                Err(Fault::Other(why)) => Ok(Some(Err(why))),
-                Ok(text) => Ok(Some(Ok(text))),
-            }
-        };
-        let rendered = tokio::select! {
-            biased;
-            () = ended.wait() => return Ok(()),
-            _ = hangup.recv() => None,
-            rendered = next => rendered?,
-        };
-        let outcome = match rendered {
-            Some(Ok(text)) => words.output.replace(text.as_bytes()).await,
-            Some(Err(why)) => Err(why),
-            None => {
-                due = Some(Instant::now());
-                continue;
-            }
-        };
-        due = outcome.is_err().then(|| Instant::now() + RETRY_INTERVAL);
-        let error = outcome.err().unwrap_or_default();
-        if !error.is_empty() && error != logged {
-            warn!(error, "the file is not up to date; trying again");
-        }
-        logged = error;
-    }
-}
-
-/// Follows the keys until they have changed and are quiet, or until the time is due.
-async fn wait(
-    words: &Arguments,
-    reader: &mut Reader,
-    mut due: Option<Instant>,
-) -> Result<(), Failure> {
-    let mut first = None;
-    while due.is_none_or(|due| Instant::now() < due) {
-        if reader.ranges().is_empty() {
-            let Some(due) = due else { return std::future::pending().await };
-            tokio::time::sleep_until(due).await;
-            break;
-        }
-        let version = reader.shared.read().version;
-        reader.step(due).await?;
-        if reader.shared.read().version != version {
-            let now = Instant::now();
-            due = Some((now + words.wait).min(*first.get_or_insert(now) + words.wait_max));
-        }
-    }
-    Ok(())
+    follow::run(&words, session, &templates, &mut output).await
 }

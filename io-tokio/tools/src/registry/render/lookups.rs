@@ -1,26 +1,26 @@
-//! Renders a template from a registry, and finds out which keys it needs.
+//! The functions with which templates read the registry. They note which keys are needed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use minijinja::syntax::SyntaxConfig;
-use minijinja::value::{Serde, ValueKind};
-use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior, Value};
+use minijinja::value::Serde;
+use minijinja::{Environment, Error, ErrorKind, Value};
 use tracing::warn;
 
+use super::jinja::invalid;
+use super::templates::Templates;
 use crate::registry::reader::{KeyRange, Shared};
 use crate::registry::state::{Listed, Name, by_service, shortened};
 
-/// Most keys and prefixes that a template names. Each one is a watch.
+/// Most keys and prefixes that the templates name. Each one is a watch.
 const RANGES_MAX: usize = 1000;
 
 /// The result of one attempt.
 pub(super) enum Rendered {
     /// These keys must be read first.
     Needs(KeyRange),
-    /// The text or an error, and the keys that it depends on.
-    Done(Result<String, String>, BTreeSet<KeyRange>),
+    /// The texts or an error, and the keys that they depend on.
+    Done(Result<Vec<String>, String>, BTreeSet<KeyRange>),
 }
 
 /// What the functions of a template see and note.
@@ -38,37 +38,25 @@ struct Notes {
     absent: Option<String>,
 }
 
-/// Renders a template with the keys that are `read`. Errors name it and the line.
+/// Renders all templates with the keys that are `read`. Errors name the template and the line.
 pub(super) fn render(
-    name: &str,
-    source: &str,
+    templates: &Templates,
     shared: &Arc<Shared>,
     read: &BTreeSet<KeyRange>,
 ) -> Rendered {
     let context = Context { shared: shared.clone(), read: read.clone(), notes: Mutex::default() };
     let context = Arc::new(context);
-    let text = environment(&context).render_named_str(name, source, ());
+    let texts = templates.render(|environment| add_functions(environment, &context));
     let Notes { used, needed, absent } = std::mem::take(&mut *context.notes());
     let describe = |error: Error| match absent.filter(|_| error.kind() == ErrorKind::UndefinedError)
     {
         Some(key) => format!("{error}; the key {key:?} does not exist"),
         None => error.to_string(),
     };
-    needed.map_or_else(|| Rendered::Done(text.map_err(describe), used), Rendered::Needs)
+    needed.map_or_else(|| Rendered::Done(texts.map_err(describe), used), Rendered::Needs)
 }
 
-/// Finds errors of syntax.
-pub(super) fn check(name: &str, source: &str) -> Result<(), String> {
-    Environment::new().template_from_named_str(name, source).map(drop).map_err(|it| it.to_string())
-}
-
-fn environment(context: &Arc<Context>) -> Environment<'static> {
-    let mut environment = Environment::new();
-    let mut syntax = SyntaxConfig::builder();
-    let syntax = syntax.trim_blocks(true).lstrip_blocks(true).keep_trailing_newline(true).build();
-    environment.set_syntax(syntax.expect("the delimiters are the usual ones"));
-    environment.set_undefined_behavior(UndefinedBehavior::Strict);
-    environment.set_auto_escape_callback(|_| AutoEscape::None);
+fn add_functions(environment: &mut Environment<'_>, context: &Arc<Context>) {
     let [a, b, c, d] = [(); 4].map(|()| context.clone());
     environment.add_function("key", move |key: &str| a.key(key));
     environment.add_function("keys", move |prefix: &str| b.keys(prefix));
@@ -79,15 +67,6 @@ fn environment(context: &Arc<Context>) -> Environment<'static> {
     environment.add_function("services", move || {
         d.instances(&Name::default()).map(|instances| Value::from(Serde(by_service(instances))))
     });
-    for name in ["json", "tojson", "yaml"] {
-        environment.add_filter(name, json);
-    }
-    environment.add_filter("shell", shell);
-    environment.add_filter("fromjson", |text: &str| {
-        let parsed = serde_json::from_str::<serde_json::Value>(text);
-        parsed.map(|it| Value::from(Serde(it))).map_err(|it| invalid(format!("not JSON: {it}")))
-    });
-    environment
 }
 
 impl Context {
@@ -146,50 +125,4 @@ impl Context {
         KeyRange::of_sources(&registry).into_iter().try_for_each(|range| self.require(range))?;
         Ok(registry.list(name))
     }
-}
-
-fn invalid(why: impl Into<String>) -> Error {
-    Error::new(ErrorKind::InvalidOperation, why.into())
-}
-
-/// Refuses an undefined value, also within a list or a map.
-fn defined(value: &Value) -> Result<&Value, Error> {
-    if value.is_undefined() {
-        return Err(ErrorKind::UndefinedError.into());
-    }
-    if [ValueKind::Seq, ValueKind::Map].contains(&value.kind()) {
-        for item in value.try_iter()? {
-            defined(&if value.kind() == ValueKind::Map { value.get_item(&item)? } else { item })?;
-        }
-    }
-    Ok(value)
-}
-
-/// Writes JSON on one line, which is also YAML: what only YAML cannot have in a text is escaped.
-fn json(value: &Value) -> Result<String, Error> {
-    let plain = serde_json::to_string(defined(value)?).map_err(|it| invalid(it.to_string()))?;
-    let mut text = String::with_capacity(plain.len());
-    for character in plain.chars() {
-        match character {
-            '\u{7f}'..='\u{9f}'
-            | '\u{2028}'
-            | '\u{2029}'
-            | '\u{feff}'
-            | '\u{fffe}'
-            | '\u{ffff}' => {
-                write!(text, "\\u{:04x}", u32::from(character))?;
-            }
-            _ => text.push(character),
-        }
-    }
-    Ok(text)
-}
-
-/// Writes one word for a POSIX shell.
-fn shell(value: &Value) -> Result<String, Error> {
-    let text = defined(value)?.to_string();
-    if text.contains('\0') {
-        return Err(invalid("a shell cannot take a zero byte"));
-    }
-    Ok(format!("'{}'", text.replace('\'', r"'\''")))
 }
