@@ -117,6 +117,7 @@ pages! {
     bench "docs/bench.md" {
         Setup::default().given(include_str!("guides/given/member.md"))
     }
+    render "docs/render.md" { Setup::default().given(include_str!("guides/given/member.md")) }
     tls_cluster "docs/tls-cluster.md" {
         find_client("etcdctl");
         find_client("openssl");

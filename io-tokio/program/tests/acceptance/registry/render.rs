@@ -1,5 +1,9 @@
 //! `quorate render`.
 
+mod files;
+mod sets;
+mod templates;
+
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
 use std::process::Command;
@@ -15,6 +19,17 @@ use crate::support::{Cluster, assert_eventually, wait_for};
 
 fn expect_file(tools: &Tools, name: &str, text: &str) {
     assert_eventually(WITHIN, &text.to_owned(), || tools.read(name));
+}
+
+/// Tools for templates that name no key.
+fn without_cluster() -> Tools {
+    Tools::at("127.0.0.1:1")
+}
+
+/// The names in the tools' folder that `render` has left behind.
+fn hidden_files(tools: &Tools) -> Vec<String> {
+    let names = fs::read_dir(&tools.dir).unwrap().map(|it| it.unwrap().file_name());
+    names.map(|it| it.into_string().unwrap()).filter(|it| it.starts_with(".quorate")).collect()
 }
 
 #[test]
@@ -115,7 +130,7 @@ fn errors_pass_while_it_runs() {
 
 #[test]
 fn file_keeps_its_link_owner_and_mode() {
-    let tools = Tools::at("127.0.0.1:1");
+    let tools = without_cluster();
     let path = tools.dir.path().join("real");
     tools.write("real", "old");
     symlink("real", tools.dir.path().join("out")).unwrap();
