@@ -7,10 +7,14 @@ use std::sync::{Arc, RwLockReadGuard};
 use std::time::Duration;
 
 use clap::Args;
+use futures_util::StreamExt as _;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
 
 use super::link::Link;
 use super::reader::{Reader, Shared};
 use super::state::{Name, Policy, Registry, Source};
+use super::state_file::StateFile;
 use crate::command_line::flags::duration;
 use crate::command_line::{Failure, environment};
 use crate::ctl::{self, Session};
@@ -102,7 +106,20 @@ pub(super) struct ReaderArgs {
 }
 
 impl ReaderArgs {
-    pub(super) fn policy(&self) -> Policy {
+    /// A reader for each data centre, with its last known services. Each `purpose` has its own.
+    pub(super) async fn readers(
+        &self,
+        session: &Session,
+        purpose: &str,
+    ) -> Result<Vec<Reader>, Failure> {
+        let mut readers = self.datacenters.readers(session, self.policy()).await?;
+        for reader in &mut readers {
+            reader.keep_in(StateFile::new(self, reader, purpose)?);
+        }
+        Ok(readers)
+    }
+
+    fn policy(&self) -> Policy {
         let (percent, count_min) = (self.preserve_percent, self.preserve_min);
         Policy { percent, count_min, duration: self.preserve_for }
     }
@@ -121,6 +138,15 @@ impl Registries {
         self.0.iter().map(|shared| shared.read()).collect()
     }
 
+    pub(super) fn local(&self) -> RwLockReadGuard<'_, Registry> {
+        self.0[0].read()
+    }
+
+    /// A number that rises with every change in any data centre.
+    pub(super) fn version(&self) -> u64 {
+        self.0.iter().map(|shared| shared.read().version).sum()
+    }
+
     /// Reads all registries, or only that of the data centre with this name.
     pub(super) fn select(
         &self,
@@ -134,6 +160,31 @@ impl Registries {
             None if names.is_empty() => Err("data centres have no names; set --datacenter".into()),
             None => Err(format!("the data centres are {}", names.join(", "))),
         }
+    }
+}
+
+/// Reads the services of each data centre once, and returns the failures.
+pub(super) async fn list_each(readers: &mut [Reader]) -> Vec<Failure> {
+    let list = async |reader: &mut Reader| {
+        reader.read_services();
+        reader.list().await.err().map(|error| reader.link.failure(&error))
+    };
+    join_all(readers.iter_mut().map(list)).await.into_iter().flatten().collect()
+}
+
+/// Keeps the services of each data centre current. It returns only if a reader gives up.
+pub(super) async fn follow_each(readers: &mut [Reader]) -> Failure {
+    let follow = async |reader: &mut Reader| {
+        reader.read_services();
+        loop {
+            if let Err(failure) = reader.step(None).await {
+                return failure;
+            }
+        }
+    };
+    match readers.iter_mut().map(follow).collect::<FuturesUnordered<_>>().next().await {
+        Some(failure) => failure,
+        None => std::future::pending().await,
     }
 }
 

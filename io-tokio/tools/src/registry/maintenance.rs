@@ -9,9 +9,9 @@ use clap::{Args, Subcommand};
 use quorate_io_tokio::client::Connection;
 use quorate_proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
 
-use super::datacenters::{Registries, SourceArgs};
+use super::datacenters::{Registries, SourceArgs, list_each};
 use super::reader::Reader;
-use super::services::{list_each, start_log};
+use super::services::start_log;
 use super::state::{Address, Host, Listed, Maintenance, Name, Policy, list_all};
 use crate::command_line::{Failure, print};
 use crate::ctl::Session;
@@ -78,7 +78,7 @@ struct Cluster {
 impl Cluster {
     async fn read(sources: &SourceArgs, session: &Session) -> Result<Self, Failure> {
         let mut readers = [sources.reader(session, Policy::default()).await?];
-        list_each(&mut readers).await?;
+        list_each(&mut readers).await.pop().map_or(Ok(()), Err)?;
         let instances = list_all(&Registries::of(&readers).read(), &Name::default());
         let [reader] = readers;
         if reader.is_denied(Maintenance::PREFIX) {

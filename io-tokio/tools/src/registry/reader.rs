@@ -330,15 +330,6 @@ impl Reader {
         }
     }
 
-    /// Follows the cluster. It returns only if `step` fails.
-    pub(super) async fn follow(&mut self) -> Failure {
-        loop {
-            if let Err(failure) = self.step(None).await {
-                return failure;
-            }
-        }
-    }
-
     /// Applies the next changes, or returns at the deadline. It connects first if it has to, and
     /// fails only for a mistake in flags or permissions before it has any keys.
     pub(super) async fn step(&mut self, deadline: Option<Instant>) -> Result<(), Failure> {

@@ -3,15 +3,13 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use futures_util::future::join_all;
 use quorate_io_tokio::cli::LogLevel;
 use quorate_io_tokio::client::connector::{Connector, Secure};
 use quorate_io_tokio::logging;
 use quorate_io_tokio::transport::DialTimeouts;
 use serde_json::Value;
 
-use super::datacenters::{DatacenterArgs, Registries};
-use super::reader::Reader;
+use super::datacenters::{DatacenterArgs, Registries, list_each};
 use super::state::{Name, Policy, by_service, list_all, list_served};
 use crate::command_line::format::{Format, Table};
 use crate::command_line::{Failure, print};
@@ -53,7 +51,10 @@ pub(crate) async fn services(words: Arguments, session: &Session) -> Result<(), 
         }
         None => {
             let mut readers = words.datacenters.readers(session, Policy::default()).await?;
-            list_each(&mut readers).await?;
+            let mut failures = list_each(&mut readers).await;
+            let last = if failures.len() == readers.len() { failures.pop() } else { None };
+            failures.iter().for_each(|failure| eprintln!("Warning: {}", failure.text));
+            last.map_or(Ok(()), Err)?;
             let registries = Registries::of(&readers);
             let registries = registries.read();
             [list_served(&registries, &name), list_all(&registries, &name)].map(|instances| {
@@ -80,20 +81,6 @@ pub(crate) async fn services(words: Arguments, session: &Session) -> Result<(), 
 /// Starts the log in which a reader names bad values.
 pub(super) fn start_log() -> Result<(), Failure> {
     logging::start_plain(LogLevel::Warn).map_err(|error| Failure::new(error.to_string()))
-}
-
-/// Reads the services of each data centre once. It fails only if none answers.
-pub(super) async fn list_each(readers: &mut [Reader]) -> Result<(), Failure> {
-    let list = async |reader: &mut Reader| {
-        reader.read_services();
-        reader.list().await.err().map(|error| reader.link.failure(&error))
-    };
-    let mut failures: Vec<_> = join_all(readers.iter_mut().map(list)).await;
-    let last = if failures.iter().all(Option::is_some) { failures.pop().flatten() } else { None };
-    for failure in failures.into_iter().flatten() {
-        eprintln!("Warning: {}", failure.text);
-    }
-    last.map_or(Ok(()), Err)
 }
 
 async fn fetch(url: &str, path: &str, session: &Session) -> Result<Services, Failure> {

@@ -30,7 +30,7 @@ fn expect_connected(discover: &Discover, expected: [u64; 2]) {
 fn remote_instances_stand_in_for_the_local_ones_even_while_a_cluster_is_away() {
     let (mut east, mut west) = (Cluster::start(1), Cluster::start(1));
     let (near, _far) = tools(&east, &west);
-    let discover = near.discover(&format!("{FLAGS} --state-file state"));
+    let mut discover = near.discover(&format!("{FLAGS} --state-file state"));
     expect_connected(&discover, [1, 1]);
     for signal in [Signal::TERM, Signal::KILL, Signal::TERM] {
         let register = near.start(&format!("register {WEB} 192.0.2.1:80 --id a --ttl 3"), &[]);
@@ -44,7 +44,8 @@ fn remote_instances_stand_in_for_the_local_ones_even_while_a_cluster_is_away() {
         }
     }
     east.members[0].kill();
-    drop(discover);
+    discover.process.signal(Signal::TERM);
+    assert!(discover.process.wait().success());
     let discover = near.discover(&format!("{FLAGS} --state-file state"));
     assert_eq!(resolve(discover.dns, WEB, Rtype::A), ["192.0.2.2"]);
 }

@@ -12,13 +12,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Parser;
-use futures_util::future::{join_all, select_all};
+use futures_util::future::join_all;
 use quorate_io_tokio::server::raise_descriptors;
 
-use super::datacenters::{ReaderArgs, Registries};
+use super::datacenters::{ReaderArgs, Registries, follow_each};
 use super::dns::{Rules, Zones};
 use super::reader::Reader;
-use super::state_file::StateFile;
 use crate::command_line::flags::duration;
 use crate::command_line::{Failure, signals};
 use crate::ctl::{ClusterArgs, Session};
@@ -75,13 +74,7 @@ fn address(text: &str) -> Result<SocketAddr, String> {
 
 pub(super) async fn run(words: Arguments, session: &Session) -> Result<(), Failure> {
     let mut ended = signals::ended()?;
-    let datacenters = &words.reader.datacenters;
-    let mut readers = datacenters.readers(session, words.reader.policy()).await?;
-    for reader in &mut readers {
-        reader.keep_in(StateFile::new(&words.reader, reader, "")?);
-        reader.read_services();
-    }
-
+    let mut readers = words.reader.readers(session, "").await?;
     let own = words.listen_dns.iter().map(SocketAddr::ip).filter(|ip| !ip.is_unspecified());
     let rules = Rules {
         ttl: u32::try_from(words.dns_ttl.as_secs()).unwrap_or(u32::MAX),
@@ -90,17 +83,16 @@ pub(super) async fn run(words: Arguments, session: &Session) -> Result<(), Failu
     };
     let names: Vec<_> = readers.iter().filter_map(|it| it.link.datacenter.as_deref()).collect();
     let own: Vec<IpAddr> = own.collect();
-    let zones = Zones::new(&datacenters.sources.zone, &names, &own, rules);
+    let zones = Zones::new(&words.reader.datacenters.sources.zone, &names, &own, rules);
     let zones = zones.map_err(|why| Failure::new(format!("--zone: {why}")))?;
     let responder = Arc::new(Responder::new(zones, Registries::of(&readers), words.rate_limit));
     let descriptors = raise_descriptors();
     let _threads = sockets::serve(&responder, &words.listen_dns)?;
-    let follow = async { select_all(readers.iter_mut().map(|it| Box::pin(it.follow()))).await.0 };
     let outcome = tokio::select! {
         biased;
         () = ended.wait() => Ok(()),
         failed = pages::serve(responder.clone(), words.listen_http, descriptors / 2) => failed,
-        failure = follow => Err(failure),
+        failure = follow_each(&mut readers) => Err(failure),
     };
     join_all(readers.into_iter().map(Reader::close)).await;
     outcome
