@@ -1,5 +1,7 @@
 //! `quorate register`, and `quorate ctl services`.
 
+mod successors;
+
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -117,20 +119,6 @@ fn command_is_stopped_after_the_withdrawal_and_its_status_is_returned() {
     register.next_lines(1);
     register.signal(Signal::TERM);
     assert_eq!(register.wait().code(), Some(137));
-}
-
-#[test]
-fn successor_keeps_the_key_when_its_predecessor_withdraws() {
-    let cluster = Cluster::start(1);
-    let (tools, line) = (Tools::new(&cluster), format!("register {WEB} {ADDRESS} --ttl 600"));
-    let [mut old, _new] = [(); 2].map(|()| {
-        let register = tools.start(&line, &[]);
-        expect_log(&register, "registered");
-        register
-    });
-    old.signal(Signal::TERM);
-    old.wait();
-    assert!(tools.run("ctl services").contains(ADDRESS));
 }
 
 #[test]

@@ -6,14 +6,18 @@ use bytes::Bytes;
 use quorate_io_tokio::client::{CallError, Connection};
 use quorate_proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{
-    Compare, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+    Compare, DeleteRangeRequest, LeaseGrantRequest, LeaseTimeToLiveRequest, PutRequest,
+    RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
+use tokio_stream::StreamExt as _;
+use tonic::Streaming;
 use tracing::{info, warn};
 
-use super::registration::{Call, Outcome, ROUNDS_PER_TTL, Registration};
+use super::registration::{Call, Outcome, ROUNDS_PER_TTL, Registration, is_renewed};
 use crate::command_line::Failure;
 use crate::ctl::renew;
 use crate::registry::link::{Link, is_mistake};
@@ -30,6 +34,8 @@ pub(super) struct Holder {
     registration: Registration,
     started: Instant,
     has_registered: bool,
+    /// A watch of the key. Without one, a change is noticed only in the next round.
+    changes: Option<Streaming<WatchResponse>>,
 }
 
 impl Holder {
@@ -38,7 +44,7 @@ impl Holder {
         link.within = link.within.min((ttl / ROUNDS_PER_TTL).max(WITHIN_MIN));
         let (registration, started) = (Registration::new(ttl), Instant::now());
         let ttl = ttl.as_secs().cast_signed();
-        Self { link, key, value, ttl, registration, started, has_registered: false }
+        Self { link, key, value, ttl, registration, started, has_registered: false, changes: None }
     }
 
     /// Holds the key while it is wanted. Returns only for a mistake before the first registration.
@@ -48,7 +54,14 @@ impl Holder {
             let call = tokio::select! {
                 biased;
                 Ok(()) = wanted.changed() => continue,
-                Some(call) = self.next() => call,
+                Some(call) = next(&self.registration, self.started) => call,
+                Some(is_watching) = changed(&mut self.changes) => {
+                    match is_watching {
+                        true => self.registration.on_key_changed(),
+                        false => self.changes = None,
+                    }
+                    continue;
+                }
                 else => return Failure::told(),
             };
             match self.execute(call).await {
@@ -56,16 +69,30 @@ impl Holder {
                     let (key, why) = (self.key.escape_ascii(), self.link.client.reason(&error));
                     return Failure::new(format!("cannot register {key}: {why}"));
                 }
+                Ok(()) if self.changes.is_none() && matches!(call, Call::Read(_)) => {
+                    self.changes = self.watch().await;
+                }
                 _ => {}
             }
         }
+    }
+
+    /// Watches the key. The first response counts as a change, which covers the time before it.
+    async fn watch(&self) -> Option<Streaming<WatchResponse>> {
+        let create = WatchCreateRequest { key: self.key.clone(), ..Default::default() };
+        let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        let watch = async |line: Connection| {
+            let requests = tokio_stream::once(request.clone()).chain(tokio_stream::pending());
+            line.watch().watch(requests).await
+        };
+        self.link.call(watch).await.ok()
     }
 
     /// Deletes the key. If that takes too long, its lease does it.
     pub(super) async fn withdraw(&mut self, within: Option<Duration>) {
         self.registration.set_wanted(false);
         let withdraw = async {
-            while let Some(call) = self.next().await {
+            while let Some(call) = next(&self.registration, self.started).await {
                 if self.execute(call).await.is_err_and(|error| is_mistake(&error)) {
                     break;
                 }
@@ -76,29 +103,30 @@ impl Holder {
         }
     }
 
-    async fn next(&self) -> Option<Call> {
-        let (due, call) = self.registration.poll()?;
-        sleep_until(self.started + due).await;
-        Some(call)
-    }
-
     async fn execute(&mut self, call: Call) -> Result<(), CallError> {
         // This holds if a signal interrupts the call.
         self.registration.handle(self.started.elapsed(), call, Outcome::Failed);
         let outcome = match self.call(call).await {
             Err(error) if error.is("etcdserver: requested lease not found") => Outcome::LeaseGone,
             Err(error) => {
+                self.changes = None;
                 self.link.fail(&error).await;
                 return Err(error);
             }
             Ok(outcome) => outcome,
         };
+        let was_standby = self.registration.is_standby();
         self.registration.handle(self.started.elapsed(), call, outcome);
         let key = self.key.escape_ascii();
         match (call, outcome) {
             // These need no permission for the key, so they say nothing about an outage.
-            (Call::Grant | Call::Renew(_), _) | (_, Outcome::KeyDiffers) => return Ok(()),
-            (Call::Put(lease), Outcome::Done) => {
+            (Call::Grant | Call::Renew(_), _) => return Ok(()),
+            _ if self.registration.is_standby() && !was_standby => {
+                info!(%key, "another process holds the key; waiting until it ends");
+            }
+            // The user may still lack the permission to write.
+            (_, Outcome::KeyDiffers { .. }) if !self.registration.is_standby() => return Ok(()),
+            (Call::Put { lease, .. }, Outcome::Done) => {
                 let lease = format!("{lease:x}");
                 info!(%key, lease, again = self.has_registered, "registered");
                 self.has_registered = true;
@@ -122,34 +150,64 @@ impl Holder {
                 let left = link.call(async |line: Connection| renew(&line, lease).await).await?.ttl;
                 if left > 0 { Outcome::Done } else { Outcome::LeaseGone }
             }
-            Call::Read(lease) => {
-                let request = RangeRequest { key, ..Default::default() };
-                let read = async |line: Connection| line.kv().range(request.clone()).await;
-                let found = link.call(read).await?.kvs;
-                let is_own = found.iter().any(|kv| kv.lease == lease && kv.value == self.value);
-                if is_own { Outcome::Done } else { Outcome::KeyDiffers }
-            }
-            Call::Put(lease) => {
-                let request =
+            Call::Read(lease) => self.read(lease).await?,
+            Call::Put { lease, found } => {
+                let put =
                     PutRequest { key, value: self.value.clone(), lease, ..Default::default() };
-                link.call(async |line: Connection| line.kv().put(request.clone()).await).await?;
-                Outcome::Done
+                let is_written = self.change(found, Request::RequestPut(put)).await?;
+                if is_written { Outcome::Done } else { Outcome::Conflict }
             }
             Call::Delete(lease) => {
-                let delete = DeleteRangeRequest { key: key.clone(), ..Default::default() };
-                let request = TxnRequest {
-                    compare: vec![Compare {
-                        key,
-                        target: CompareTarget::Lease.into(),
-                        target_union: Some(TargetUnion::Lease(lease)),
-                        ..Default::default()
-                    }],
-                    success: vec![RequestOp { request: Some(Request::RequestDeleteRange(delete)) }],
-                    failure: Vec::new(),
-                };
-                link.call(async |line: Connection| line.kv().txn(request.clone()).await).await?;
+                let delete = DeleteRangeRequest { key, ..Default::default() };
+                self.change(lease, Request::RequestDeleteRange(delete)).await?;
                 Outcome::Done
             }
         })
     }
+
+    async fn read(&self, lease: i64) -> Result<Outcome, CallError> {
+        let request = RangeRequest { key: self.key.clone(), ..Default::default() };
+        let read = async |line: Connection| line.kv().range(request.clone()).await;
+        let kv = self.link.call(read).await?.kvs.pop().unwrap_or_default();
+        let found = kv.lease;
+        if found == lease && kv.value == self.value {
+            return Ok(Outcome::Done);
+        }
+        let request = LeaseTimeToLiveRequest { id: found, keys: false };
+        let ask = async |line: Connection| line.lease().lease_time_to_live(request).await;
+        let is_renewed = found != 0 && {
+            let answer = self.link.call(ask).await?;
+            is_renewed(answer.ttl, answer.granted_ttl)
+        };
+        Ok(Outcome::KeyDiffers { found, is_renewed })
+    }
+
+    /// Changes the key if it has this lease, and says whether it had. A missing key has lease 0.
+    async fn change(&self, lease: i64, change: Request) -> Result<bool, CallError> {
+        let request = TxnRequest {
+            compare: vec![Compare {
+                key: self.key.clone(),
+                target: CompareTarget::Lease.into(),
+                target_union: Some(TargetUnion::Lease(lease)),
+                ..Default::default()
+            }],
+            success: vec![RequestOp { request: Some(change) }],
+            failure: Vec::new(),
+        };
+        let txn = async |line: Connection| line.kv().txn(request.clone()).await;
+        Ok(self.link.call(txn).await?.succeeded)
+    }
+}
+
+/// Waits until the next call is due.
+async fn next(registration: &Registration, started: Instant) -> Option<Call> {
+    let (due, call) = registration.poll()?;
+    sleep_until(started + due).await;
+    Some(call)
+}
+
+/// Waits for a response of the watch, if there is one, and says whether the watch goes on.
+async fn changed(changes: &mut Option<Streaming<WatchResponse>>) -> Option<bool> {
+    let response = changes.as_mut()?.message().await;
+    Some(matches!(response, Ok(Some(response)) if !response.canceled))
 }

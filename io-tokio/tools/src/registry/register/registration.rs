@@ -1,12 +1,16 @@
 //! Decides whether an instance is healthy, and which call keeps its key right.
 //!
 //! ```text
-//!   healthy:    Grant --> Put --a third of the TTL--> Renew --> Read --> Put if it differs --> ...
+//!   healthy:    Grant --> Read --> Put if it differs --a third of the TTL--> Renew --> Read ...
 //!   unhealthy:  Delete, once
 //! ```
 //!
 //! Each round reads the key again, so it does not matter how the lease or the key was lost.
 //! A lease is never revoked: by the one that is left, readers tell a withdrawal from an outage.
+//!
+//! Two processes may want one key. The lease that a process finds at its first read is its
+//! predecessor's, and it takes the key from that one. It yields to any other lease while that is
+//! renewed. Each reads before it writes, so no two take each other for the predecessor.
 
 use std::time::Duration;
 
@@ -14,6 +18,12 @@ use std::time::Duration;
 pub(crate) const ROUNDS_PER_TTL: u32 = 3;
 /// Pause after a failed call.
 pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Whether the owner of a lease still renews it, by the whole seconds that are left of it. A
+/// predecessor returns before the lease of a dead successor expires, so the key never vanishes.
+pub(crate) fn is_renewed(left: i64, granted: i64) -> bool {
+    left >= 0 && (left + 1) * 2 > granted
+}
 
 /// Turns the results of checks into health. An instance starts unhealthy.
 #[derive(Debug)]
@@ -46,7 +56,11 @@ pub(crate) enum Call {
     Grant,
     Renew(i64),
     Read(i64),
-    Put(i64),
+    /// Writes the key only if it still has the lease that was `found`.
+    Put {
+        lease: i64,
+        found: i64,
+    },
     /// Deletes the key only if it has this lease: a successor may have taken it over.
     Delete(i64),
 }
@@ -57,8 +71,13 @@ pub(crate) enum Outcome {
     Granted(i64),
     /// It succeeded. After a read, the key has this instance's value and lease.
     Done,
-    /// The key is missing, or is another's.
-    KeyDiffers,
+    /// The key is missing or differs. `found` is its lease, or 0, which is never renewed.
+    KeyDiffers {
+        found: i64,
+        is_renewed: bool,
+    },
+    /// The key was not written, because it has changed since it was read.
+    Conflict,
     LeaseGone,
     /// It may or may not take effect.
     Failed,
@@ -73,13 +92,36 @@ pub(crate) struct Registration {
     next: Call,
     /// The lease with which the key may exist.
     written: Option<i64>,
+    /// The lease that the first read found, or 0.
+    predecessor: Option<i64>,
+    is_standby: bool,
+    /// The time of the last result.
+    handled: Duration,
     due: Duration,
 }
 
 impl Registration {
     pub(crate) fn new(ttl: Duration) -> Self {
-        let round = ttl / ROUNDS_PER_TTL;
-        Self { round, is_wanted: false, next: Call::Grant, written: None, due: Duration::ZERO }
+        Self {
+            round: ttl / ROUNDS_PER_TTL,
+            is_wanted: false,
+            next: Call::Grant,
+            written: None,
+            predecessor: None,
+            is_standby: false,
+            handled: Duration::ZERO,
+            due: Duration::ZERO,
+        }
+    }
+
+    /// Whether the last read found the key in the hands of a successor.
+    pub(crate) fn is_standby(&self) -> bool {
+        self.is_standby
+    }
+
+    /// Begins the next round early. The pause bounds the calls if another program keeps writing.
+    pub(crate) fn on_key_changed(&mut self) {
+        self.due = self.due.min(self.handled + RETRY_INTERVAL);
     }
 
     pub(crate) fn set_wanted(&mut self, is_wanted: bool) {
@@ -95,17 +137,26 @@ impl Registration {
     }
 
     pub(crate) fn handle(&mut self, now: Duration, call: Call, outcome: Outcome) {
-        if let Call::Put(lease) = call {
+        if let Call::Put { lease, .. } = call {
             self.written = Some(lease);
         }
         let (pause, next) = match (call, outcome) {
-            (Call::Grant, Outcome::Granted(lease)) => (Duration::ZERO, Call::Put(lease)),
+            (Call::Grant, Outcome::Granted(lease)) => (Duration::ZERO, Call::Read(lease)),
             (Call::Grant, _) => (RETRY_INTERVAL, Call::Grant),
             (_, Outcome::LeaseGone) => (Duration::ZERO, Call::Grant),
-            (Call::Renew(lease), Outcome::Done) => (Duration::ZERO, Call::Read(lease)),
-            (Call::Read(lease), Outcome::KeyDiffers) => (Duration::ZERO, Call::Put(lease)),
-            (Call::Read(lease) | Call::Put(lease), Outcome::Done) => {
-                self.written = Some(lease);
+            (Call::Renew(lease), Outcome::Done) | (Call::Put { lease, .. }, Outcome::Conflict) => {
+                (Duration::ZERO, Call::Read(lease))
+            }
+            (Call::Read(lease), Outcome::KeyDiffers { found, is_renewed }) => {
+                let predecessor = *self.predecessor.get_or_insert(found);
+                self.is_standby = is_renewed && found != lease && found != predecessor;
+                match self.is_standby {
+                    true => (self.round, Call::Renew(lease)),
+                    false => (Duration::ZERO, Call::Put { lease, found }),
+                }
+            }
+            (Call::Read(lease) | Call::Put { lease, .. }, Outcome::Done) => {
+                (self.written, self.is_standby) = (Some(lease), false);
                 (self.round, Call::Renew(lease))
             }
             (Call::Delete(lease), Outcome::Done) => {
@@ -114,11 +165,14 @@ impl Registration {
             }
             // The lease comes first: it may be about to expire.
             (
-                Call::Renew(lease) | Call::Read(lease) | Call::Put(lease) | Call::Delete(lease),
+                Call::Renew(lease)
+                | Call::Read(lease)
+                | Call::Put { lease, .. }
+                | Call::Delete(lease),
                 _,
             ) => (RETRY_INTERVAL, Call::Renew(lease)),
         };
-        (self.due, self.next) = (now + pause, next);
+        (self.handled, self.due, self.next) = (now, now + pause, next);
     }
 }
 

@@ -1,0 +1,63 @@
+//! Several `register` processes that want one key.
+
+use rustix::process::Signal;
+
+use super::ADDRESS;
+use crate::registry::{Tools, WEB, both, expect_log, key};
+use crate::support::Cluster;
+use crate::support::following::Following;
+
+/// Starts a process that is known by its weight, and waits until it has written the key.
+fn start(tools: &Tools, weight: u16, ttl: u32) -> Following {
+    let line = format!("register {WEB} {ADDRESS} --weight {weight} --ttl {ttl}");
+    let register = tools.start(&line, &[]);
+    expect_log(&register, "registered");
+    register
+}
+
+fn stop(mut register: Following) {
+    register.signal(Signal::TERM);
+    assert!(register.wait().success());
+}
+
+/// The weights that the key has had, with `-` for a deletion.
+fn history(tools: &Tools) -> String {
+    let end = key("web/end");
+    tools.run(&format!("ctl put {end} 1"));
+    let watch = tools.start("ctl watch --rev 1 --prefix /skydns/", &[]);
+    let events = std::iter::repeat_with(|| watch.next_lines(3)).take_while(|it| it[1] != end);
+    let weight = |value: &str| value.trim_end_matches('}').chars().last().unwrap_or('-');
+    events.map(|event| weight(&event[2])).collect()
+}
+
+#[test]
+fn successor_keeps_the_key_when_its_predecessor_withdraws() {
+    for cluster in both() {
+        let tools = Tools::new(&cluster);
+        let (old, _new) = (start(&tools, 1, 30), start(&tools, 2, 600));
+        expect_log(&old, "another process holds the key");
+        stop(old);
+        assert_eq!(history(&tools), "12");
+    }
+}
+
+#[test]
+fn predecessor_returns_before_its_next_round_when_the_successor_withdraws() {
+    let cluster = Cluster::start(1);
+    let tools = Tools::new(&cluster);
+    let (old, new) = (start(&tools, 1, 600), start(&tools, 2, 600));
+    stop(new);
+    expect_log(&old, "\"again\":true");
+    assert_eq!(history(&tools), "12-1");
+}
+
+#[test]
+fn predecessor_returns_before_the_lease_of_a_killed_successor_expires() {
+    let cluster = Cluster::start(1);
+    let tools = Tools::new(&cluster);
+    let (old, new) = (start(&tools, 1, 9), start(&tools, 2, 20));
+    expect_log(&old, "another process holds the key");
+    new.signal(Signal::KILL);
+    expect_log(&old, "\"again\":true");
+    assert_eq!(history(&tools), "121");
+}
