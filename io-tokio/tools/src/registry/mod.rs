@@ -39,7 +39,7 @@ pub(crate) fn declared() -> [clap::Command; 3] {
 pub(crate) fn main(words: &[OsString]) -> Option<ExitCode> {
     let name = words.first()?.to_str()?;
     if !["register", "discover", "render"].contains(&name) {
-        return None;
+        return register::supervisor::main(words);
     }
     let command = declared().into_iter().find(|command| command.get_name() == name)?;
     let matches = match command.bin_name(format!("quorate {name}")).try_get_matches_from(words) {

@@ -4,10 +4,15 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use rustix::process::{Signal, kill_process_group};
+use rustix::process::{Signal, WaitOptions, kill_process_group, wait};
 use tokio::process::{Child, Command};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::RwLock;
 
 use crate::command_line::child::pid;
+
+/// Running shells share this lock. The reaper needs it alone, so it takes no shell's status.
+static STATUSES: RwLock<()> = RwLock::const_new(());
 
 /// A shell that is killed with its children if it is dropped before its end.
 struct Running(Child);
@@ -29,11 +34,24 @@ pub(super) async fn run(line: &str, file: Option<&Path>, within: Duration) -> Re
         // A health check would print every second.
         command.stdout(Stdio::null()).stderr(Stdio::null());
     }
+    let _statuses = STATUSES.read().await;
     let mut running = Running(command.spawn().map_err(|error| format!("/bin/sh: {error}"))?);
     match tokio::time::timeout(within, running.0.wait()).await {
         Ok(Ok(status)) if status.success() => Ok(()),
         Ok(Ok(status)) => Err(status.to_string()),
         Ok(Err(error)) => Err(error.to_string()),
         Err(_) => Err(format!("no end within {within:?}")),
+    }
+}
+
+/// Reaps every child that ends, for ever. A container's first process and a subreaper inherit
+/// orphans, such as those of a shell that was killed.
+pub(super) async fn reap_orphans() {
+    let Ok(mut child_ended) = signal(SignalKind::child()) else { return };
+    loop {
+        let statuses = STATUSES.write().await;
+        while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
+        drop(statuses);
+        child_ended.recv().await;
     }
 }

@@ -1,5 +1,6 @@
 //! `quorate register`, and `quorate ctl services`.
 
+mod processes;
 mod successors;
 
 use rustix::process::Signal;

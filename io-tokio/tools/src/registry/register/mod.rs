@@ -3,12 +3,16 @@
 //! ```text
 //!   checks --> Health --wanted?--> Registration --calls--> cluster
 //!   a signal --> withdraw --> --drain --> stop the command --> its exit code
+//!   other signals --> Service --socket--> supervisor --> the command's processes
 //! ```
 
 mod check;
 mod holder;
+mod processes;
 pub(super) mod registration;
 mod service;
+mod signals;
+pub(super) mod supervisor;
 
 use std::ffi::OsString;
 use std::num::NonZero;
@@ -21,13 +25,14 @@ use futures_util::future::join_all;
 use quorate_io_tokio::transport::Dialer;
 use serde_json::json;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use super::link::Link;
+use super::shell;
 use super::state::{Address, Host, Name};
+use crate::command_line::Failure;
 use crate::command_line::flags::duration;
-use crate::command_line::{Failure, signals};
 use crate::ctl::{ClusterArgs, Session};
 use check::Check;
 use holder::Holder;
@@ -90,10 +95,10 @@ pub(super) struct Arguments {
     /// time for clients to notice the withdrawal, before the command is stopped
     #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = duration)]
     drain: Duration,
-    /// time that the command has after SIGTERM, before it is killed
+    /// time that the command's processes have to stop, before they are killed
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
     stop_timeout: Duration,
-    /// command that is the instance; its exit status is returned
+    /// command that is the instance; signals are passed on to it, and its exit status is returned
     #[arg(last = true)]
     command: Vec<OsString>,
     #[command(flatten)]
@@ -173,28 +178,25 @@ pub(super) async fn run(words: Arguments, session: &Session) -> Result<(), Failu
     let dialer = check::dialer(words.check_cacert.as_deref(), words.check_insecure);
     let dialer = dialer.map_err(Failure::new)?;
     let mut holder = Holder::new(Link::new(session).await?, key, value, words.ttl);
-    let mut ended = signals::ended()?;
-    let mut service = Service::start(&words.command)?;
+    let service = Service::start(&words.command).await;
+    let mut service =
+        service.map_err(|it| Failure::new(format!("cannot start the command: {it}")))?;
+    tokio::spawn(shell::reap_orphans());
 
     let (healthy, wanted) = watch::channel(false);
     let outcome = tokio::select! {
         biased;
-        () = ended.wait() => Ok(()),
-        () = service.wait() => Ok(()),
+        _ = service.next() => Ok(()),
         failure = holder.hold(wanted) => Err(failure),
         () = words.follow_health(&checks, &dialer, &healthy) => Ok(()),
     };
-    let withdraw = async {
-        holder.withdraw(session.within()).await;
-        // A command that has ended has nothing to drain.
-        let _ = tokio::time::timeout(words.drain, service.wait()).await;
-    };
-    tokio::select! {
+    let drain = tokio::select! {
         biased;
-        () = ended.wait() => {}
-        () = withdraw => {}
-    }
-    let code = service.stop(words.stop_timeout).await?;
+        () = service.stop_requested() => Duration::ZERO,
+        () = holder.withdraw(session.within()) => words.drain,
+    };
+    let _ = timeout(drain, service.drain()).await;
+    let code = service.stop(words.stop_timeout).await;
     outcome?;
     if code == 0 { Ok(()) } else { Err(Failure { code, ..Failure::told() }) }
 }

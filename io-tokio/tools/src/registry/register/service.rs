@@ -1,61 +1,181 @@
-//! The command that is the instance, if there is one.
+//! The command that is the instance, if there is one, and the signals that are meant for it.
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal as _};
+use std::io;
 use std::process::Stdio;
 use std::time::Duration;
 
-use rustix::process::{Signal, kill_process, kill_process_group};
-use tokio::process::Child;
-use tokio::signal::unix::{self, SignalKind};
+use rustix::process::{Signal, getpgrp, getpid, kill_process, set_child_subreaper};
+use rustix::termios::tcgetpgrp;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::process::{Child, Command};
+use tokio::time::timeout;
+use tracing::{info, warn};
 
-use crate::command_line::Failure;
-use crate::command_line::child::{self, pid};
+use super::signals::Signals;
+use super::{processes, supervisor};
+use crate::command_line::child::code_of_signal;
 
-/// The running command, and the signal that asks it to reload.
-pub(super) struct Service(Option<(Child, unix::Signal)>);
+/// The command, as its supervisor reports it.
+pub(super) struct Service {
+    signals: Signals,
+    supervisor: Option<Child>,
+    /// The connection to the supervisor, while the command has processes.
+    stream: Option<UnixStream>,
+    is_supervisor_killed: bool,
+    /// Whether SIGHUP ends `register`, as it would without a handler.
+    is_hangup_final: bool,
+    /// The signal with which the command is to be stopped.
+    stop_signal: Signal,
+    /// The exit code, once the command itself has ended.
+    code: Option<u8>,
+}
+
+/// What `register` must react to.
+#[derive(PartialEq, Eq)]
+pub(super) enum Event {
+    StopRequested,
+    /// The command itself has ended, or the last of its processes has.
+    Ended,
+}
 
 impl Service {
-    pub(super) fn start(words: &[OsString]) -> Result<Self, Failure> {
-        let start = || {
-            let hangup = unix::signal(SignalKind::hangup())?;
-            let mut command = child::command(words)?;
-            // In a group of its own, Ctrl-C does not reach it before the withdrawal. It would be
-            // stopped there for reading the terminal.
-            if io::stdin().is_terminal() {
-                command.stdin(Stdio::null());
-            }
-            io::Result::Ok((command.process_group(0).spawn()?, hangup))
-        };
-        let started = (!words.is_empty()).then(start).transpose();
-        started
-            .map(Self)
-            .map_err(|error| Failure::new(format!("cannot start the command: {error}")))
+    pub(super) async fn start(words: &[OsString]) -> io::Result<Self> {
+        let is_hangup_final = words.is_empty() && !processes::is_ignored(Signal::HUP);
+        let signals = Signals::catch();
+        set_child_subreaper(Some(getpid()))?;
+        let started = if words.is_empty() { None } else { Some(supervise(words).await?) };
+        let (supervisor, stream) = started.unzip();
+        Ok(Self {
+            signals,
+            supervisor,
+            stream,
+            is_supervisor_killed: false,
+            is_hangup_final,
+            stop_signal: Signal::TERM,
+            code: None,
+        })
     }
 
-    /// Waits for the end of the command, and passes SIGHUP on to it.
-    pub(super) async fn wait(&mut self) {
-        let Some((child, hangup)) = &mut self.0 else { return std::future::pending().await };
+    /// Passes signals on until the next event. It may be cancelled.
+    pub(super) async fn next(&mut self) -> Event {
         loop {
-            tokio::select! {
+            let report = async { Some(self.stream.as_mut()?.read_u8().await.ok()) };
+            let signal = tokio::select! {
                 biased;
-                _ = child.wait() => return,
-                // It may just have ended.
-                _ = hangup.recv() => drop(pid(child).map(|pid| kill_process(pid, Signal::HUP))),
+                Some(report) = report => {
+                    match (report, self.code) {
+                        (Some(code), None) => self.code = Some(code),
+                        _ => (self.stream, self.is_supervisor_killed) = (None, report.is_none()),
+                    }
+                    return Event::Ended;
+                }
+                signal = self.signals.next() => signal,
+            };
+            self.stop_signal = match signal {
+                Signal::TERM | Signal::INT => Signal::TERM,
+                Signal::HUP if self.is_hangup_final => Signal::TERM,
+                Signal::QUIT => Signal::QUIT,
+                _ => {
+                    self.send(signal);
+                    if signal == Signal::TSTP {
+                        // The shell shows its prompt only when this process has stopped.
+                        let _ = kill_process(getpid(), Signal::STOP);
+                    }
+                    continue;
+                }
+            };
+            return Event::StopRequested;
+        }
+    }
+
+    fn send(&self, signal: Signal) {
+        if let (Some(stream), Ok(number)) = (&self.stream, u8::try_from(signal.as_raw())) {
+            // The supervisor may just have ended. Signals are dropped while its buffer is full.
+            let _ = stream.try_write(&[number]);
+        }
+    }
+
+    /// Waits for a request to stop.
+    pub(super) async fn stop_requested(&mut self) {
+        while self.next().await != Event::StopRequested {}
+    }
+
+    /// Waits for a request to stop, or until no process of the command is left to serve clients.
+    pub(super) async fn drain(&mut self) {
+        while self.supervisor.is_none() || self.stream.is_some() {
+            if self.next().await == Event::StopRequested {
+                return;
             }
         }
     }
 
-    /// Stops the command with its children, and returns its exit code.
-    pub(super) async fn stop(self, within: Duration) -> Result<u8, Failure> {
-        let Some((mut child, _)) = self.0 else { return Ok(0) };
-        for (signal, within) in [(Signal::TERM, within), (Signal::KILL, Duration::ZERO)] {
-            if let Some(group) = pid(&child) {
-                let _ = kill_process_group(group, signal);
-                let _ = tokio::time::timeout(within, child.wait()).await;
-            }
+    /// Ends all processes of the command, and returns its exit code.
+    pub(super) async fn stop(mut self, within: Duration) -> u8 {
+        if timeout(within, self.ask_to_stop()).await.is_err() {
+            warn!("the command still runs after --stop-timeout; killing all its processes");
         }
-        let status = child.wait().await.map_err(|error| Failure::new(error.to_string()))?;
-        Ok(child::exit_code(status))
+        if let Some(stream) = &mut self.stream {
+            let _ = stream.shutdown().await;
+        }
+        while self.stream.is_some() {
+            self.next().await;
+        }
+        let Some(mut supervisor) = self.supervisor else { return 0 };
+        // It may have been reaped with the orphans.
+        let _ = supervisor.wait().await;
+        if self.is_supervisor_killed {
+            warn!("the command's supervisor was killed; killing all processes of the command");
+            processes::kill_all().await;
+        }
+        self.code.unwrap_or(code_of_signal(Signal::KILL.as_raw()))
+    }
+
+    async fn ask_to_stop(&mut self) {
+        if self.stream.is_some() {
+            info!("stopping the command's processes");
+        }
+        let (mut event, mut has_sent_term) = (Event::StopRequested, false);
+        while self.stream.is_some() {
+            // Many servers take a second SIGTERM as the order to drop their requests.
+            if event == Event::StopRequested || !has_sent_term {
+                let signal = if self.code.is_some() { Signal::TERM } else { self.stop_signal };
+                self.send(signal);
+                // A stopped process would not handle it.
+                self.send(Signal::CONT);
+                has_sent_term |= signal == Signal::TERM;
+            }
+            event = self.next().await;
+        }
+    }
+}
+
+/// Starts the supervisor, which starts the command once it is connected.
+async fn supervise(words: &[OsString]) -> io::Result<(Child, UnixStream)> {
+    // The standard streams belong to the command, and safe code cannot own another inherited file.
+    let socket = format!("quorate-{:x}", rand::random::<u64>());
+    let listener = UnixListener::bind(format!("\0{socket}"))?;
+    let mut command = Command::new(std::env::current_exe()?);
+    command.args([supervisor::NAME, &socket]).args(words);
+    // The command of a background job must not take the shell's input.
+    if tcgetpgrp(io::stdin()).is_ok_and(|foreground| foreground != getpgrp()) {
+        command.stdin(Stdio::null());
+    }
+    let mut process = command.spawn()?;
+    let id = process.id();
+    loop {
+        let (mut stream, _) = tokio::select! {
+            biased;
+            accepted = listener.accept() => accepted?,
+            status = process.wait() => {
+                return Err(io::Error::other(format!("its supervisor ended with {}", status?)));
+            }
+        };
+        // Any process on this host may connect.
+        if stream.peer_cred()?.pid().map(i32::cast_unsigned) == id {
+            stream.write_u8(0).await?;
+            return Ok((process, stream));
+        }
     }
 }

@@ -1,0 +1,242 @@
+//! `quorate register` in front of a server: signals, orphans, terminals and systemd's unit.
+
+use std::fs;
+use std::process::Command;
+
+use quorate_test_harness::ignore;
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::ADDRESS;
+use crate::registry::{Tools, WEB, WITHIN, expect_log};
+use crate::support::following::Following;
+use crate::support::{Cluster, assert_eventually, find_client, find_optional_client, wait_for};
+
+const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
+
+/// A server that notes each signal in `log`. A stop signal also notes the registered instances, and
+/// the server then ends once the file `finish` exists. It ends with its folder, too.
+const SERVER: &str = r#"
+for name in HUP USR1 USR2 WINCH ALRM TTIN 40; do trap "echo $name >>log" $name; done
+stop() {
+    echo "$1 with $("$QUORATE" ctl services | wc -l) instances" >>log
+    until [ -e finish ] || [ ! -e server ]; do sleep 0.05; done
+    echo finished >>log
+    exit 7
+}
+trap 'stop TERM' TERM
+trap 'stop QUIT' QUIT
+echo $$ >server.pid
+while [ -e server ]; do sleep 0.05 & wait; done
+"#;
+
+/// A member, and a folder with the script `server`.
+struct Host {
+    tools: Tools,
+    _cluster: Cluster,
+}
+
+impl Host {
+    fn new() -> Self {
+        let cluster = Cluster::start(1);
+        let mut tools = Tools::new(&cluster);
+        tools.env.push(("QUORATE".into(), QUORATE.into()));
+        tools.write("server", SERVER);
+        Self { tools, _cluster: cluster }
+    }
+
+    /// Registers a shell command that starts the server, and waits for both.
+    fn register(&self, flags: &str, script: &str) -> Following {
+        let line = format!("register {WEB} {ADDRESS} --ttl 600 {flags} -- sh -c \"$0\"");
+        let mut command = Command::new("sh");
+        command.args(["-c", &format!("echo $$ >register.pid; exec \"$QUORATE\" {line}"), script]);
+        let register = self.start(command);
+        self.pid("server");
+        self.tools.expect_addresses(&[ADDRESS]);
+        register
+    }
+
+    /// Starts another program in the folder.
+    fn start(&self, mut command: Command) -> Following {
+        command.current_dir(&self.tools.dir).envs(self.tools.env.clone());
+        Following::start(command)
+    }
+
+    /// Waits for the process ID in `NAME.pid`.
+    fn pid(&self, name: &str) -> Pid {
+        let read = || self.tools.read(&format!("{name}.pid"));
+        wait_for(WITHIN, name, || read().ends_with('\n'));
+        Pid::from_raw(read().trim().parse().unwrap()).unwrap()
+    }
+
+    /// Waits until this is the only new line of the log.
+    fn expect(&self, line: &str) {
+        assert_eventually(WITHIN, &format!("{line}\n"), || self.tools.read("log"));
+        self.tools.write("log", "");
+    }
+
+    /// Lets the stopping server end, and returns the exit code of `register`, which must wait.
+    fn finish(&self, mut register: Following) -> Option<i32> {
+        self.tools.write("finish", "");
+        let code = register.wait().code();
+        assert_eq!(self.tools.read("log"), "finished\n");
+        code
+    }
+}
+
+/// The state of a process, such as `Z (zombie)`; empty if there is no such process.
+fn state(process: Pid) -> String {
+    let text = fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
+    let value = text.lines().find_map(|line| line.strip_prefix("State:\t"));
+    value.unwrap_or_default().to_owned()
+}
+
+fn is_gone(process: Pid) -> bool {
+    state(process).is_empty()
+}
+
+#[test]
+fn signals_reach_the_server_and_spare_its_start_script() {
+    for script in ["exec sh server", "sh server; exit $?", "setsid sh server; exit $?"] {
+        let host = Host::new();
+        let register = host.register("", script);
+        for name in ["HUP", "USR1", "USR2", "WINCH", "ALRM", "TTIN", "40"] {
+            let line = format!("kill -{name} {}", host.pid("register"));
+            assert!(Command::new("sh").args(["-c", &line]).status().unwrap().success());
+            host.expect(name);
+        }
+        register.signal(Signal::QUIT);
+        host.expect("QUIT with 0 instances");
+        assert_eq!(host.finish(register), Some(7), "{script}");
+    }
+}
+
+#[test]
+fn server_gets_one_sigterm_and_is_awaited_however_it_was_started() {
+    for script in ["sh server; :", "setsid sh server; :", "(setsid sh server &); sleep 600"] {
+        let host = Host::new();
+        let register = host.register("", &format!("echo $$ >script.pid; {script}"));
+        register.signal(Signal::TERM);
+        host.expect("TERM with 0 instances");
+        wait_for(WITHIN, "the start script to end", || is_gone(host.pid("script")));
+        assert_eq!(host.finish(register), Some(143), "{script}");
+    }
+}
+
+#[test]
+fn processes_that_the_command_leaves_behind_are_stopped() {
+    let host = Host::new();
+    let mut register = host.register("", "(setsid sh server &); read -r code; exit $code");
+    register.enter("3");
+    host.expect("TERM with 0 instances");
+    assert_eq!(host.finish(register), Some(3));
+}
+
+#[test]
+fn daemon_is_killed_after_the_timeout_and_with_either_process_of_register() {
+    let script = "echo $PPID >supervisor.pid; (setsid sh server &); exec sleep 600";
+    for (signal, code) in
+        [(Some(Signal::TERM), Some(143)), (Some(Signal::KILL), None), (None, Some(137))]
+    {
+        let host = Host::new();
+        let mut register = host.register("--stop-timeout 100ms", script);
+        match signal {
+            Some(signal) => register.signal(signal),
+            None => kill_process(host.pid("supervisor"), Signal::KILL).unwrap(),
+        }
+        wait_for(WITHIN, "the daemon to end", || is_gone(host.pid("server")));
+        assert_eq!(register.wait().code(), code);
+    }
+}
+
+#[test]
+fn instance_without_a_command_is_withdrawn_on_sigquit_and_survives_sigusr1() {
+    let host = Host::new();
+    let mut register = host.tools.start(&format!("register {WEB} {ADDRESS} --ttl 600"), &[]);
+    expect_log(&register, "registered");
+    register.signal(Signal::USR1);
+    register.signal(Signal::QUIT);
+    assert!(register.wait().success());
+    assert_eq!(host.tools.run("ctl services"), "");
+}
+
+#[test]
+fn first_process_reaps_orphans_and_checks_keep_their_status() {
+    let unshare = || {
+        let mut command = Command::new(find_optional_client("unshare"));
+        command.args(["--pid", "--fork", "--kill-child"]);
+        command
+    };
+    if !unshare().arg("true").status().unwrap().success() {
+        ignore("no right to make a PID namespace");
+    }
+    let host = Host::new();
+    // The namespace has no `/proc` of its own, so this notes the IDs that the test sees.
+    host.tools.write("note", "read -r id rest </proc/self/stat; echo $id >>$1");
+    let script = "(sh note orphans &); sh server; exit $?";
+    let mut command = unshare();
+    command.args([
+        QUORATE,
+        "register",
+        WEB,
+        ADDRESS,
+        "--check-interval=1ms",
+        "--check-timeout=60s",
+    ]);
+    command.args(["--check=cmd:sh note orphans &", "--check=cmd:true", "--", "sh", "-c", script]);
+    let register = host.start(command);
+    wait_for(WITHIN, "many checks", || host.tools.read("orphans").lines().count() > 50);
+    for id in host.tools.read("orphans").lines() {
+        let orphan = Pid::from_raw(id.parse().unwrap()).unwrap();
+        wait_for(WITHIN, "an orphan to be reaped", || is_gone(orphan));
+    }
+    assert!(!register.error_output().contains("a check failed"), "{}", register.error_output());
+    host.pid("server");
+    // `unshare` itself ignores this signal.
+    register.signal(Signal::TERM);
+    host.expect("TERM with 0 instances");
+    assert_eq!(host.finish(register), Some(143));
+}
+
+#[test]
+fn command_reads_the_terminal_and_obeys_job_control() {
+    let host = Host::new();
+    let script = "read -r line; echo $line >>log; exec sh server";
+    let job = format!("\"$QUORATE\" register {WEB} {ADDRESS} --ttl 600 -- sh -c '{script}'");
+    host.tools.write("job", &format!("{job}\necho suspended >>log; read -r; read -r; fg"));
+    let mut command = Command::new(find_client("script"));
+    command.args(["-qefc", "exec bash -m job", "/dev/null"]);
+    let mut terminal = host.start(command);
+    terminal.enter("typed");
+    host.expect("typed");
+    let server = host.pid("server");
+    host.tools.expect_addresses(&[ADDRESS]);
+    let is_stopped = || state(server).starts_with('T');
+    terminal.enter("\x1a");
+    host.expect("suspended");
+    wait_for(WITHIN, "Ctrl-Z to stop the server", is_stopped);
+    terminal.enter("");
+    wait_for(WITHIN, "the server to continue", || !is_stopped());
+    terminal.enter("\x03");
+    host.expect("TERM with 0 instances");
+    assert_eq!(host.finish(terminal), Some(7));
+}
+
+#[test]
+fn command_serves_during_the_drain_under_the_systemd_unit() {
+    let unit = include_str!("../../../../../packaging/systemd/quorate-register@.service");
+    let host = Host::new();
+    let register = host.register("--drain 1h", "exec sh server");
+    // systemd signals the main process, by default all others too, and continues them.
+    register.signal(Signal::TERM);
+    if !unit.contains("\nKillMode=mixed\n") {
+        kill_process(host.pid("server"), Signal::TERM).unwrap();
+    }
+    register.signal(Signal::CONT);
+    host.tools.expect_addresses(&[]);
+    register.signal(Signal::HUP);
+    host.expect("HUP");
+    // A second request ends the drain.
+    register.signal(Signal::TERM);
+    host.expect("TERM with 0 instances");
+    assert_eq!(host.finish(register), Some(7));
+}

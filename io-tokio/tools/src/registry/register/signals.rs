@@ -1,0 +1,48 @@
+//! Catches every signal that may be meant for the command.
+
+use std::io::{self, IsTerminal as _};
+use std::task::Poll;
+
+use rustix::process::Signal;
+use rustix_libc_wrappers::process::SignalExt as _;
+use tokio::signal::unix::{self, SignalKind};
+
+/// The signals that cannot be caught, or that concern this process itself.
+const OWN: [Signal; 11] = [
+    Signal::KILL,
+    Signal::STOP,
+    Signal::CHILD,
+    Signal::PIPE,
+    Signal::ABORT,
+    Signal::BUS,
+    Signal::FPE,
+    Signal::ILL,
+    Signal::SEGV,
+    Signal::SYS,
+    Signal::TRAP,
+];
+
+/// The caught signals, which no longer end or stop this process.
+pub(super) struct Signals(Vec<(Signal, unix::Signal)>);
+
+impl Signals {
+    pub(super) fn catch() -> Self {
+        // A terminal sends these again and again to a background job that catches them.
+        let by_terminal = |it| [Signal::TTIN, Signal::TTOU].contains(&it);
+        let has_terminal = io::stderr().is_terminal();
+        let all = (1..=Signal::rt_max().as_raw()).filter_map(Signal::from_raw);
+        let wanted = all.filter(|it| !(OWN.contains(it) || has_terminal && by_terminal(*it)));
+        // An emulator may reserve a signal, which then keeps its default action.
+        let catch = |it: Signal| Some((it, unix::signal(SignalKind::from_raw(it.as_raw())).ok()?));
+        Self(wanted.filter_map(catch).collect())
+    }
+
+    pub(super) async fn next(&mut self) -> Signal {
+        std::future::poll_fn(|context| {
+            let mut caught = self.0.iter_mut();
+            let next = caught.find_map(|(it, of)| of.poll_recv(context).is_ready().then_some(*it));
+            next.map_or(Poll::Pending, Poll::Ready)
+        })
+        .await
+    }
+}
