@@ -114,6 +114,7 @@ pages! {
             .given_before("## Go back to etcd", include_str!("guides/given/write_to_quorate.md"))
             .checked_by(include_str!("guides/given/migration_after.md"))
     }
+    register "docs/register.md" { Setup::default().given(include_str!("guides/given/member.md")) }
     bench "docs/bench.md" {
         Setup::default().given(include_str!("guides/given/member.md"))
     }

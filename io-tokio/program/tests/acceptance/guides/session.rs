@@ -36,13 +36,14 @@ const BEGIN: &str = "=== command ";
 /// Printed after each command, with its exit code.
 const END: &str = "=== exit code ";
 /// Commands that a reader repeats while the cluster is not ready for them.
-const REPEATED: [&str; 6] = [
+const REPEATED: [&str; 7] = [
     "curl -s http://127.0.0.1:8000/",
     "dig ",
     "quorate backup verify",
     "quorate ctl endpoint health",
     "quorate ctl member ",
     "quorate ctl migrate",
+    "quorate ctl services",
 ];
 /// The beginning of each session. Descriptor 3 tells it when to go on.
 const PREAMBLE: &str = "\
