@@ -4,10 +4,15 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use rustix::process::{Signal, kill_process_group};
+use rustix::process::{Signal, WaitOptions, kill_process_group, wait};
 use tokio::process::{Child, Command};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::RwLock;
 
 use crate::command_line::child::pid;
+
+/// Running shells share this lock. The reaper needs it alone, so it takes no shell's status.
+static STATUSES: RwLock<()> = RwLock::const_new(());
 
 /// A shell that is killed with its children if it is dropped before its end.
 struct Running(Child);
@@ -21,14 +26,16 @@ impl Drop for Running {
     }
 }
 
-/// Runs the line with `sh`; a file becomes its `$1`. The line is the only text that `sh` parses.
-pub(super) async fn run(line: &str, file: Option<&Path>, within: Duration) -> Result<(), String> {
+/// Runs the line with `sh`; the files become `$1`, `$2` and so on. The line is the only text that
+/// `sh` parses.
+pub(super) async fn run(line: &str, files: &[&Path], within: Duration) -> Result<(), String> {
     let mut command = Command::new("/bin/sh");
-    command.args(["-c", line, "sh"]).args(file).stdin(Stdio::null()).process_group(0);
-    if file.is_none() {
+    command.args(["-c", line, "sh"]).args(files).stdin(Stdio::null()).process_group(0);
+    if files.is_empty() {
         // A health check would print every second.
         command.stdout(Stdio::null()).stderr(Stdio::null());
     }
+    let _statuses = STATUSES.read().await;
     let mut running = Running(command.spawn().map_err(|error| format!("/bin/sh: {error}"))?);
     match tokio::time::timeout(within, running.0.wait()).await {
         Ok(Ok(status)) if status.success() => Ok(()),
@@ -38,13 +45,14 @@ pub(super) async fn run(line: &str, file: Option<&Path>, within: Duration) -> Re
     }
 }
 
-/// Runs the line with `sh` and its output visible; the files become `$1`, `$2` and so on.
-pub(super) async fn run_on(line: &str, files: &[&Path], within: Duration) -> Result<(), String> {
-    let mut command = Command::new("/bin/sh");
-    command.args(["-c", line, "sh"]).args(files).stdin(Stdio::null()).process_group(0);
-    let mut running = Running(command.spawn().map_err(|error| format!("/bin/sh: {error}"))?);
-    let ended = tokio::time::timeout(within, running.0.wait()).await;
-    let status = ended.map_err(|_| format!("no end within {within:?}"))?;
-    let status = status.map_err(|error| error.to_string())?;
-    if status.success() { Ok(()) } else { Err(status.to_string()) }
+/// Reaps every child that ends, for ever. A container's first process and a subreaper inherit
+/// orphans, such as those of a shell that was killed.
+pub(super) async fn reap_orphans() {
+    let Ok(mut child_ended) = signal(SignalKind::child()) else { return };
+    loop {
+        let statuses = STATUSES.write().await;
+        while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
+        drop(statuses);
+        child_ended.recv().await;
+    }
 }

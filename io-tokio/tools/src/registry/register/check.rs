@@ -89,7 +89,7 @@ impl Check {
                         status => Err(format!("the status is {}", status.as_str_name())),
                     }
                 }
-                Self::Command(line) => shell::run(line, None, within).await,
+                Self::Command(line) => shell::run(line, &[], within).await,
             }
         };
         let late = |_| Err(format!("no answer within {within:?}"));

@@ -25,6 +25,7 @@ use crate::ctl::Session;
 use crate::registry::datacenters::{Registries, follow_each, list_each};
 use crate::registry::link::is_mistake;
 use crate::registry::reader::Reader;
+use crate::registry::shell;
 use crate::registry::state::Policy;
 
 /// Interval at which the copies of remote data centres are looked at for changes.
@@ -62,6 +63,7 @@ pub(super) async fn run(
     let mut readers = words.reader.readers(session, &output.name()).await?;
     let registries = Registries::of(&readers);
     let (reader, remotes) = readers.split_first_mut().expect("there is a local cluster");
+    tokio::spawn(shell::reap_orphans());
     // Otherwise the first files could lack the remote instances.
     list_remotes(remotes).await;
     let outcome = tokio::select! {

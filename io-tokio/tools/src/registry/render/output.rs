@@ -229,7 +229,7 @@ impl<'a> Output<'a> {
         let Some(line) = line else { return Ok(()) };
         let paths: Vec<_> = self.targets.iter().map(path).collect();
         let paths: Vec<&Path> = paths.iter().map(PathBuf::as_path).collect();
-        let ran = shell::run_on(line, &paths, self.flags.exec_timeout).await;
+        let ran = shell::run(line, &paths, self.flags.exec_timeout).await;
         ran.map_err(|why| format!("the command of {flag} failed: {why}"))
     }
 
