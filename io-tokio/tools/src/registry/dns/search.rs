@@ -262,7 +262,7 @@ impl<'a, R: Deref<Target = Registry>> Search<'a, R> {
     fn collect(&self, group: &Group, kind: Rtype) -> Lookup {
         let (mut records, mut targets, mut ttl) = (BTreeSet::new(), BTreeSet::new(), None::<u32>);
         let count_max = self.zones.rules.records_max.min(self.count_max + 1);
-        let is_address = [Rtype::A, Rtype::AAAA].contains(&kind);
+        let is_address = [Rtype::A, Rtype::AAAA].contains(&kind) && !group.name.is_reverse();
         let mut budget = INSTANCES_MAX;
         for instance in self.selection(group, kind).iter().filter(|_| kind != Rtype::NULL) {
             let host = host_name(instance).filter(|_| is_address);
@@ -290,7 +290,6 @@ impl<'a, R: Deref<Target = Registry>> Search<'a, R> {
             exists: group.exists,
             is_known: group.is_known,
             has_only_outside_hosts: is_address
-                && !group.name.is_reverse()
                 && addresses.peek().is_some()
                 && addresses.all(|it| self.is_outside(it)),
         }

@@ -198,9 +198,9 @@ fn hosts_with_names_give_their_addresses() {
     for (rules, name, kind, expected) in [
         (RULES, "web", Rtype::A, "NOERROR web 2 A 192.0.2.1, web 2 A 192.0.2.3"),
         (RULES, "far", Rtype::A, "NOERROR |SOA"),
-        (RULES, "far", Rtype::SRV, "NOERROR far 5 SRV 10 100 80 a.test."),
+        (RULES, "far", Rtype::SRV, "NOERROR far 5 SRV 10 100 80 a.test"),
         (aliasing, "far", Rtype::SRV, "NOERROR far 5 CNAME a.test."),
-        (aliasing, "_far._tcp", Rtype::SRV, "NOERROR _far._tcp 5 SRV 10 100 80 a.test."),
+        (aliasing, "_far._tcp", Rtype::SRV, "NOERROR _far._tcp 5 SRV 10 100 80 a.test"),
     ] {
         assert_eq!(ask(&[&registry], rules, name, kind, 0), expected, "{name} {kind}");
     }

@@ -76,7 +76,7 @@ impl Verdict {
 
     pub(super) fn keeps(&self, arrived: Duration, loss: Loss) -> bool {
         let Some(newest) = self.newest else { return true };
-        let is_replaced = newest >= loss.since
+        let is_replaced = newest > loss.since
             || (newest >= arrived + START_SPREAD
                 && newest.saturating_add(self.new_for) >= loss.since);
         self.has_lost_most && loss.is_certain && !is_replaced
