@@ -209,6 +209,10 @@ impl Manual<'_> {
                     None => format!("flag needs an argument: {long}"),
                 }
             }
+            (ErrorKind::MissingRequiredArgument, _) => {
+                let missing = error.get(ContextKind::InvalidArg).map(ToString::to_string);
+                format!("missing argument: {}", missing.unwrap_or_default())
+            }
             _ => unreadable(words, error),
         }
     }

@@ -20,7 +20,7 @@ use crate::command_line::{Failure, environment};
 use crate::ctl::{self, Session};
 
 /// The flags that say where services are registered.
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default)]
 pub(crate) struct SourceArgs {
     /// keys to read as services, as FORMAT:PREFIX; may be repeated. Formats: skydns, grpc, go-zero,
     /// kratos, patroni
@@ -93,7 +93,7 @@ pub(super) struct ReaderArgs {
     /// file for the last known services [default: in $STATE_DIRECTORY, or ~/.local/state/quorate]
     #[arg(long, value_name = "FILE")]
     pub(super) state_file: Option<PathBuf>,
-    /// longest time for which expired instances stay when a service has lost most; 0s turns that off
+    /// longest time for which expired instances stay if a service has lost most; 0s turns that off
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = duration)]
     preserve_for: Duration,
     /// "most" is more than this share of the service's instances, within 15 s
@@ -147,16 +147,21 @@ impl Registries {
         self.0.iter().map(|shared| shared.read().version).sum()
     }
 
-    /// Reads all registries, or only that of the data centre with this name.
+    /// Reads all registries, or only that of the data centre which is given or stands in the name.
+    /// Returns them with the plain name.
     pub(super) fn select(
         &self,
+        name: &Name,
         datacenter: Option<&str>,
-    ) -> Result<Vec<RwLockReadGuard<'_, Registry>>, String> {
+    ) -> Result<(Vec<RwLockReadGuard<'_, Registry>>, Name), String> {
         let mut all = self.read();
-        let Some(wanted) = datacenter else { return Ok(all) };
         let names: Vec<_> = all.iter().filter_map(|it| it.datacenter.clone()).collect();
+        let within = names.iter().find_map(|it| Some((&**it, name.without_datacenter(it)?)));
+        let Some((wanted, plain)) = datacenter.map(|it| (it, name.clone())).or(within) else {
+            return Ok((all, name.clone()));
+        };
         match names.iter().position(|name| name.eq_ignore_ascii_case(wanted)) {
-            Some(position) => Ok(vec![all.swap_remove(position)]),
+            Some(position) => Ok((vec![all.swap_remove(position)], plain)),
             None if names.is_empty() => Err("data centres have no names; set --datacenter".into()),
             None => Err(format!("the data centres are {}", names.join(", "))),
         }
@@ -237,6 +242,10 @@ impl Cluster {
         let places = [endpoints, environment::variable("discovery-srv")];
         if !variables.iter().any(|(name, value)| places.contains(name) && !value.is_empty()) {
             return Err(format!("the file does not set {}", places[0]));
+        }
+        let value = |flag| variables.iter().find(|it| it.0 == environment::variable(flag));
+        if value("user").is_some_and(|it| !it.1.contains(':')) && value("password").is_none() {
+            return Err("the user has no password; write ETCDCTL_USER=NAME:PASSWORD".into());
         }
         let variables = variables.into_iter().map(|(name, value)| (name.into(), value.into()));
         let variables: Vec<(OsString, OsString)> = variables.collect();

@@ -3,7 +3,7 @@
 //! The key names an address, not an instance's key. So it holds for every format, and when the
 //! instance restarts and registers under another key.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand};
 use quorate_io_tokio::client::Connection;
@@ -13,6 +13,7 @@ use super::datacenters::{Registries, SourceArgs, list_each};
 use super::reader::Reader;
 use super::services::start_log;
 use super::state::{Address, Host, Listed, Maintenance, Name, Policy, list_all};
+use crate::command_line::format::{Format, Table};
 use crate::command_line::{Failure, print};
 use crate::ctl::Session;
 
@@ -24,16 +25,16 @@ pub(crate) enum Arguments {
         #[command(flatten)]
         target: Target,
         /// text that lists show
-        #[arg(long, default_value = "")]
-        reason: String,
-        /// accept an address at which no instance is registered now
+        #[arg(long)]
+        reason: Option<String>,
+        /// accept any address, such as that of a preserved instance
         #[arg(long)]
         force: bool,
     },
     /// Puts instances back into service
     Off(Target),
     /// Lists the addresses that are in maintenance
-    List(SourceArgs),
+    List,
 }
 
 /// The instances that a command is about.
@@ -42,7 +43,7 @@ pub(crate) struct Target {
     #[command(flatten)]
     sources: SourceArgs,
     /// HOST:PORT, HOST for all its instances, or the full name of an instance
-    #[arg(value_name = "<address>")]
+    #[arg(value_name = "address")]
     address: Address,
 }
 
@@ -50,19 +51,27 @@ pub(crate) async fn maintenance(words: Arguments, session: &Session) -> Result<(
     start_log()?;
     let text = match words {
         Arguments::On { target, reason, force } => {
-            Cluster::read(&target.sources, session)
-                .await?
-                .begin(target.address, reason, force)
-                .await?
+            let cluster = Cluster::read(&target.sources, force, session).await?;
+            cluster.begin(target.address, reason, force).await?
         }
         Arguments::Off(target) => {
-            Cluster::read(&target.sources, session).await?.end(target.address).await?
+            Cluster::read(&target.sources, true, session).await?.end(target.address).await?
         }
-        Arguments::List(sources) => {
-            let all = Cluster::read(&sources, session).await?.maintenance.0;
-            all.iter()
-                .map(|(address, why)| format!("{address}, {}\n", why.escape_debug()))
-                .collect()
+        Arguments::List => {
+            let all = Cluster::list(&SourceArgs::default(), session).await?.maintenance.0;
+            let row = |(address, why): (&Address, &String)| {
+                vec![address.to_string(), why.escape_debug().to_string()]
+            };
+            let table =
+                Table { header: vec!["address", "reason"], rows: all.iter().map(row).collect() };
+            let reasons: BTreeMap<_, _> =
+                all.iter().map(|(at, why)| (at.to_string(), why)).collect();
+            match session.format()? {
+                Format::Simple => table.lines(),
+                Format::Table => table.draw(),
+                Format::Json => format!("{}\n", serde_json::json!(reasons)),
+                format => return Err(format.unsupported()),
+            }
         }
     };
     print(text.as_bytes())
@@ -76,7 +85,19 @@ struct Cluster {
 }
 
 impl Cluster {
-    async fn read(sources: &SourceArgs, session: &Session) -> Result<Self, Failure> {
+    /// Does without the instances if they cannot be read and `are_optional`.
+    async fn read(
+        sources: &SourceArgs,
+        are_optional: bool,
+        session: &Session,
+    ) -> Result<Self, Failure> {
+        match Self::list(sources, session).await {
+            Err(_) if are_optional => Self::list(&SourceArgs::default(), session).await,
+            outcome => outcome,
+        }
+    }
+
+    async fn list(sources: &SourceArgs, session: &Session) -> Result<Self, Failure> {
         let mut readers = [sources.reader(session, Policy::default()).await?];
         list_each(&mut readers).await.pop().map_or(Ok(()), Err)?;
         let instances = list_all(&Registries::of(&readers).read(), &Name::default());
@@ -104,15 +125,42 @@ impl Cluster {
         named.map_or_else(|| given.clone(), |it| it.address.clone())
     }
 
-    async fn begin(&self, given: Address, reason: String, force: bool) -> Result<String, Failure> {
+    /// Refuses an address that is probably not what was meant.
+    fn check(&self, address: &Address) -> Result<(), String> {
+        let instances = self.at(address);
+        if instances.is_empty() {
+            return Err(format!(
+                "no instance is registered at {address}; add --source for another format of keys, \
+                 or --force for a preserved or a future instance"
+            ));
+        }
+        let is_named = |host: &Name| instances.iter().any(|it| it.instance.name.is_within(host));
+        let hosts = self.instances.iter().filter(|it| it.address.port != 0);
+        match hosts
+            .map(|it| &it.address.host)
+            .find(|it| matches!(it, Host::Name(it) if is_named(it)))
+        {
+            Some(host) if address.port == 0 => Err(format!(
+                "instances are registered with the name {host}, which would lose its address; give \
+                 that name, or --force"
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    async fn begin(
+        &self,
+        given: Address,
+        reason: Option<String>,
+        force: bool,
+    ) -> Result<String, Failure> {
         let address = self.resolve(given);
         let instances = self.at(&address);
-        if instances.is_empty() && !force {
-            return Err(Failure::new(format!(
-                "no instance is registered at {address}; see `quorate ctl services`, or add --source \
-                 for another format of keys, or --force"
-            )));
+        if !force {
+            self.check(&address).map_err(Failure::new)?;
         }
+        let reason =
+            reason.or_else(|| self.maintenance.0.get(&address).cloned()).unwrap_or_default();
         let request =
             PutRequest { key: key(&address).into(), value: reason.into(), ..Default::default() };
         let put = async |line: Connection| line.kv().put(request.clone()).await;

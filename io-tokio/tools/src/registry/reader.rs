@@ -286,7 +286,7 @@ impl Reader {
         };
         let substitutes = match read(range).await {
             Err(error) if is_denial(&error) => {
-                range.substitutes(&self.shared.read()).ok_or(error)?
+                range.substitutes(&self.shared.read()).ok_or_else(|| self.explain(range, error))?
             }
             outcome => return outcome.map(|()| None),
         };
@@ -294,10 +294,26 @@ impl Reader {
         for (part, is_needed) in substitutes {
             match read(&part).await {
                 Err(error) if is_denial(&error) && !is_needed => {}
+                Err(error) if is_denial(&error) => return Err(self.explain(&part, error)),
                 outcome => permitted.push(outcome.map(|()| part)?),
             }
         }
         Ok(Some(permitted))
+    }
+
+    /// Adds to a denial which keys of services it concerns. Templates name their own keys.
+    fn explain(&self, range: &KeyRange, error: CallError) -> CallError {
+        let registry = self.shared.read();
+        if !registry.sources().iter().any(|it| KeyRange::prefix(&it.prefix).covers(range)) {
+            return error;
+        }
+        let prefix = range.start.escape_ascii();
+        let advice = "grant that prefix, or set --zone and --source to what the user may read";
+        Status::permission_denied(format!(
+            "{} for {prefix}; {advice}",
+            self.link.client.reason(&error)
+        ))
+        .into()
     }
 
     fn note_permission(&mut self, range: &KeyRange, substitutes: Option<Vec<KeyRange>>) {

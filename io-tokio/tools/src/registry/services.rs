@@ -7,6 +7,7 @@ use quorate_io_tokio::cli::LogLevel;
 use quorate_io_tokio::client::connector::{Connector, Secure};
 use quorate_io_tokio::logging;
 use quorate_io_tokio::transport::DialTimeouts;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::datacenters::{DatacenterArgs, Registries, list_each};
@@ -44,10 +45,12 @@ pub(crate) async fn services(words: Arguments, session: &Session) -> Result<(), 
     }
     start_log()?;
     let name = words.name.unwrap_or_default();
-    let [served, all] = match &words.discover {
+    let [served, all]: [Services; 2] = match &words.discover {
         Some(url) => {
             let page = async |query| fetch(url, &format!("/services/{name}{query}"), session).await;
-            [page("").await?, page("?all").await?]
+            let lists = [page("").await?, page("?all").await?];
+            warn_of_old_copies(&fetch(url, "/health", session).await?);
+            lists
         }
         None => {
             let mut readers = words.datacenters.readers(session, Policy::default()).await?;
@@ -56,7 +59,7 @@ pub(crate) async fn services(words: Arguments, session: &Session) -> Result<(), 
             failures.iter().for_each(|failure| eprintln!("Warning: {}", failure.text));
             last.map_or(Ok(()), Err)?;
             let registries = Registries::of(&readers);
-            let registries = registries.read();
+            let (registries, name) = registries.select(&name, None).map_err(Failure::new)?;
             [list_served(&registries, &name), list_all(&registries, &name)].map(|instances| {
                 let services = by_service(instances).into_iter();
                 services
@@ -83,7 +86,21 @@ pub(super) fn start_log() -> Result<(), Failure> {
     logging::start_plain(LogLevel::Warn).map_err(|error| Failure::new(error.to_string()))
 }
 
-async fn fetch(url: &str, path: &str, session: &Session) -> Result<Services, Failure> {
+fn warn_of_old_copies(health: &Value) {
+    let named = health["datacenters"].as_object().into_iter().flatten();
+    let named: Vec<_> = named.map(|(name, state)| (format!(" of {name}"), state)).collect();
+    let all = if named.is_empty() { vec![(String::new(), health)] } else { named };
+    for (name, state) in all.into_iter().filter(|(_, state)| state["connected"] == false) {
+        let effect = if state["revision"] == 0 { "are missing" } else { "may be out of date" };
+        eprintln!("Warning: discover cannot reach the cluster{name}, whose instances {effect}.");
+    }
+}
+
+async fn fetch<T: DeserializeOwned>(
+    url: &str,
+    path: &str,
+    session: &Session,
+) -> Result<T, Failure> {
     let within = session.within().unwrap_or_default();
     let timeouts = DialTimeouts::of_client(within, within, within);
     let connector = Connector::new(&Secure::default(), timeouts).map_err(Failure::new)?;

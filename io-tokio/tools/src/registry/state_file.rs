@@ -1,6 +1,7 @@
 //! The file in which a reader keeps its last state: a line that names the format, a CRC-32C, and
 //! the state in protobuf. A file that cannot be read or written is logged; the reader goes on.
 
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -10,7 +11,7 @@ use prost::Message as _;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tracing::{info, warn};
 
-use super::datacenters::ReaderArgs;
+use super::datacenters::{ReaderArgs, SourceArgs};
 use super::reader::{Reader, Shared};
 use super::state::Saved;
 use crate::command_line::Failure;
@@ -30,20 +31,12 @@ pub(super) struct StateFile {
 }
 
 impl StateFile {
-    /// Chooses the file. Without the flag, each cluster and `purpose` has its own. With it, a
-    /// remote data centre adds its name.
+    /// Chooses the file. A remote data centre adds its name to that of the flag.
     pub(super) fn new(flags: &ReaderArgs, reader: &Reader, purpose: &str) -> Result<Self, Failure> {
-        let usual = || {
-            let endpoints: Vec<_> = reader.link.client.endpoints().collect();
-            let sources = flags.datacenters.sources.source.iter();
-            let sources: Vec<_> = sources.map(|it| &it.prefix[..]).collect();
-            let identity = [endpoints.join(","), sources.join(","), purpose.into()].join("\n");
-            Some(folder()?.join(format!("services-{:08x}", crc32c::crc32c(identity.as_bytes()))))
-        };
         let remote = reader.link.datacenter.as_deref().filter(|_| reader.is_remote());
         let given =
             flags.state_file.as_ref().map(|it| it.with_added_extension(remote.unwrap_or("")));
-        let path = given.or_else(usual);
+        let path = given.or_else(|| usual_path(flags, reader, purpose));
         let path = path.ok_or_else(|| Failure::new("there is no home folder; set --state-file"))?;
         let is_foreign = fs::metadata(&path).is_ok_and(|it| !it.is_file())
             || fs::read(&path)
@@ -108,6 +101,26 @@ impl StateFile {
         }
         self.has_failed = error.is_some();
     }
+}
+
+/// The file of these endpoints, keys and `purpose`. Zones count, because a user may be able to read
+/// only those. A file under the name that earlier releases gave it is renamed.
+fn usual_path(flags: &ReaderArgs, reader: &Reader, purpose: &str) -> Option<PathBuf> {
+    let (folder, SourceArgs { source, zone }) = (folder()?, &flags.datacenters.sources);
+    let prefixes = source.iter().map(|it| &it.prefix[..]).collect::<Vec<_>>().join(",");
+    let named = |endpoints: Vec<&str>, zones: &str| {
+        let identity = format!("{}\n{prefixes}\n{purpose}{zones}", endpoints.join(","));
+        folder.join(format!("services-{:08x}", crc32c::crc32c(identity.as_bytes())))
+    };
+    let endpoints = || reader.link.client.endpoints();
+    let places = endpoints().filter_map(|it| it.trim_end_matches('/').rsplit("://").next());
+    let zones: BTreeSet<_> = zone.iter().map(|it| format!("\n{it}")).collect();
+    let path = named(BTreeSet::from_iter(places).into_iter().collect(), &String::from_iter(zones));
+    if !path.exists() {
+        // Usually there is none.
+        let _ = fs::rename(named(endpoints().collect(), ""), &path);
+    }
+    Some(path)
 }
 
 /// systemd's folder for the state of a service, or else the user's.

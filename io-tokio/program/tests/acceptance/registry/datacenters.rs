@@ -41,6 +41,9 @@ fn remote_instances_stand_in_for_the_local_ones_even_while_a_cluster_is_away() {
         if signal == Signal::KILL {
             west.members[0].kill();
             expect_connected(&discover, [1, 0]);
+            let said =
+                near.output(&format!("ctl services --discover {}", discover.http), &[]).stderr;
+            assert!(String::from_utf8_lossy(&said).contains("cannot reach the cluster of west"));
         }
     }
     east.members[0].kill();
@@ -68,6 +71,9 @@ fn lists_and_templates_know_the_data_centre() {
         page("/prometheus/db.example.test")[0]["labels"]["__meta_quorate_datacenter"],
         "west"
     );
+    assert_eq!(page("/services/web.west.dc.example.test")[WEB][0]["host"], "192.0.2.2");
+    far.put("single", r#"{"host":"192.0.2.5"}"#);
+    assert_eventually(WITHIN, &true, || page("/services")["example.test"][0]["id"] == "single");
     assert_eq!(page("/health")["datacenters"]["west"]["connected"], true);
     assert_eq!(get(discover.http, "/services?datacenter=north").0, 400);
 
@@ -100,10 +106,12 @@ fn mistakes_about_a_remote_cluster_are_named() {
         &format!("ETCDCTL_ENDPOINTS={}\nETCDCTL_PASWORD=secret\n", west.endpoints()),
     );
     near.write("empty", "");
+    near.write("user", "ETCDCTL_ENDPOINTS=127.0.0.1:1\nETCDCTL_USER=a");
     let start = format!("discover --zone a --listen-dns {} --datacenter east", free_addr());
     for (remote, why) in [
         ("west=@typo", "unrecognized environment variable ETCDCTL_PASWORD\n"),
         ("west=@empty", "does not set ETCDCTL_ENDPOINTS"),
+        ("west=@user", "has no password"),
         ("west=@none", "none: No such file"),
         ("East=@west.env", "two data centres have this name"),
     ] {

@@ -49,6 +49,22 @@ fn no_query_fails_without_members_or_after_a_restart_without_them() {
 }
 
 #[test]
+fn state_file_is_found_under_its_older_name_and_with_other_spellings() {
+    let mut cluster = Cluster::start(1);
+    let (mut tools, address) = (Tools::new(&cluster), cluster.members[0].client);
+    tools.put("web/a", &host(1));
+    let older = crc32c::crc32c(format!("{}\n/skydns/\n", cluster.endpoints()).as_bytes());
+    let mut discover = tools.discover(&format!("--state-file services-{older:08x}"));
+    discover.process.signal(Signal::TERM);
+    assert!(discover.process.wait().success());
+    cluster.members[0].kill();
+    for endpoints in [cluster.endpoints(), format!("{address},http://{address}/")] {
+        tools.env = vec![("ETCDCTL_ENDPOINTS".into(), endpoints)];
+        assert_eq!(resolve(tools.discover("").dns, WEB, Rtype::A), ["192.0.2.1"]);
+    }
+}
+
+#[test]
 fn damaged_state_file_is_not_believed() {
     let mut cluster = Cluster::start(1);
     let (tools, dns) = (Tools::new(&cluster), free_addr());

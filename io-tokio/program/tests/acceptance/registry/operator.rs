@@ -30,6 +30,12 @@ fn maintenance_takes_instances_out_of_service_and_back() {
     discover.expect("db.example.test", Rtype::A, &["NXDOMAIN"]);
     assert_eq!(tools.run("ctl maintenance list"), "192.0.2.1, \n192.0.2.2:80, disk\n");
     assert!(tools.fail("ctl maintenance off 192.0.2.1:80", &[]).contains("but 192.0.2.1 is"));
+    tools.run("ctl maintenance on 192.0.2.2:80");
+    assert!(tools.run("ctl maintenance list -w json").contains(r#""192.0.2.2:80":"disk""#));
+    tools.put("host", r#"{"host":"192.0.2.9"}"#);
+    tools.put("api/a", r#"{"host":"host.example.test","port":80}"#);
+    assert!(tools.fail("ctl maintenance on 192.0.2.9", &[]).contains("the name host.example.test"));
+    assert!(tools.fail("ctl maintenance on", &[]).contains("missing argument: <address>"));
     tools.run("ctl maintenance off 192.0.2.1");
     tools.run("ctl maintenance off 192.0.2.2:80");
     discover.expect(WEB, Rtype::A, &["192.0.2.1", "192.0.2.2"]);
@@ -61,9 +67,11 @@ fn reader_needs_only_its_zone_and_notices_a_new_permission() {
             expect_log(&discover.process, "maintenance has no effect here");
         }
         assert_eq!(reader.run("ctl services --zone example.test").lines().count(), 2);
-        let other = "discover --zone other.test --listen-dns 0 --state-file other";
-        assert!(reader.fail(other, &[]).contains("denied"));
-        root.run("ctl role grant-permission dns read /quorate/maintenance/ --prefix");
+        let other = "discover --zone other.test --listen-dns 0";
+        assert!(reader.fail(other, &[]).contains("denied for /skydns/test/other/"));
+        root.run("ctl role grant-permission dns readwrite /quorate/maintenance/ --prefix");
         servers.iter().for_each(|discover| discover.expect(WEB, Rtype::A, &["192.0.2.2"]));
+        reader.run("ctl maintenance off 192.0.2.1");
+        assert_eq!(reader.run("ctl maintenance list"), "");
     }
 }

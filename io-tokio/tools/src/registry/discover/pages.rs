@@ -137,12 +137,14 @@ impl Pages {
             let mut pairs = query.split('&').map(|it| it.split_once('=').unwrap_or((it, "")));
             pairs.find(|(name, _)| *name == wanted).map(|(_, value)| value)
         };
-        let registries = self.responder.registries.select(value("datacenter")).map_err(wrong)?;
+        let selected = self.responder.registries.select(&name, value("datacenter"));
+        let (registries, name) = selected.map_err(wrong)?;
         let instances = match value("all") {
             None | Some("false" | "0") => list_served(&registries, &name),
             Some(_) => list_all(&registries, &name),
         };
-        if instances.is_empty() && registries[0].revision == 0 {
+        // Prometheus would take a list without the local instances for their end.
+        if registries[0].revision == 0 && (instances.is_empty() || name == Name::default()) {
             return Err((
                 StatusCode::SERVICE_UNAVAILABLE,
                 "The cluster has not answered yet.".into(),

@@ -183,7 +183,7 @@ impl<'a, R: Deref<Target = Registry>> Search<'a, R> {
             false => (self.count_max * INSTANCES_PER_RECORD).max(DECIDING_MAX),
         };
         let registry: &'a Registry = &self.registries[position];
-        let mut stored = registry.find(&name);
+        let mut stored = registry.find(&name, named.is_none() && position > 0);
         let mut instances: Vec<_> = stored.by_ref().take(count).collect();
         let has_more = stored.next().is_some();
         drop(stored);
@@ -203,7 +203,7 @@ impl<'a, R: Deref<Target = Registry>> Search<'a, R> {
     fn locate(&self, group: &Group, server: Name) -> Name {
         let located = group.datacenter.and_then(|position| {
             let zone = self.zones.around(&server)?;
-            self.registries[position].find(&server).next()?;
+            self.registries[position].find(&server, false).next()?;
             server.moved(&zone.name, zone.datacenters.get(position)?)
         });
         located.unwrap_or(server)

@@ -128,10 +128,10 @@ impl Context {
         options.assert_all_used()?;
         let ranges = KeyRange::of_sources(&self.registries.local());
         ranges.into_iter().try_for_each(|range| self.require(range))?;
-        let registries = self.registries.select(datacenter).map_err(invalid)?;
-        match datacenter.filter(|_| registries[0].revision == 0) {
+        let (registries, name) = self.registries.select(name, datacenter).map_err(invalid)?;
+        match registries[0].datacenter.as_ref().filter(|_| registries[0].revision == 0) {
             Some(unread) => Err(invalid(format!("the cluster of {unread} has not answered"))),
-            None => Ok(list_served(&registries, name)),
+            None => Ok(list_served(&registries, &name)),
         }
     }
 }

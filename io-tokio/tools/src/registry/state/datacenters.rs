@@ -7,20 +7,44 @@
 use std::ops::Deref;
 
 use super::catalog::Slot;
-use super::{Listed, Name, Registry};
+use super::{Instance, Listed, Name, Registry};
 
 /// The position of the registry that answers for a name; 0 if none has an instance.
 pub(crate) fn choose(all: &[impl Deref<Target = Registry>], name: &Name) -> usize {
     let rank = |(position, registry): (usize, &Registry)| {
         let is_remote = position > 0;
-        // A database in another data centre must not get the writes during a local failover.
-        let mut slots = registry.slots(name).filter(|it| !(is_remote && it.instance.is_primary));
+        let mut slots = answered(registry, name, is_remote);
         let is_preserved = slots.next()?.loss.is_some() && slots.all(|it| it.loss.is_some());
         Some((is_preserved, is_remote && !registry.is_current, position))
     };
     match all {
         [_] => 0,
         _ => all.iter().map(Deref::deref).enumerate().filter_map(rank).min().map_or(0, |it| it.2),
+    }
+}
+
+/// The instances of a registry for a name. A database that only stands in for the local one must
+/// not get the writes during a local failover, so its primary is left out.
+fn answered<'a>(
+    registry: &'a Registry,
+    name: &Name,
+    is_fallback: bool,
+) -> impl Iterator<Item = &'a Slot> {
+    registry.slots(name).filter(move |slot| !(is_fallback && slot.instance.is_primary))
+}
+
+impl Registry {
+    /// The instances that are answered for a name. A fallback is a remote data centre that the
+    /// question did not name.
+    pub(crate) fn find(&self, name: &Name, is_fallback: bool) -> impl Iterator<Item = &Instance> {
+        answered(self, name, is_fallback).map(|slot| &*slot.instance)
+    }
+
+    /// The name by which clients ask for an instance: its service, unless that is a whole zone.
+    fn asked_name(&self, instance: &Instance) -> Name {
+        let service = instance.name.parent();
+        let is_zone = self.sources.iter().any(|source| source.zones.contains(&service));
+        if is_zone { instance.name.clone() } else { service }
     }
 }
 
@@ -31,8 +55,8 @@ pub(crate) fn list_served(all: &[impl Deref<Target = Registry>], name: &Name) ->
         let served = list_all(all, name).into_iter().filter(|it| it.is_served == Some(true));
         return served.map(|it| Listed { is_served: None, ..it }).collect();
     }
-    let registry = &all[choose(all, name)];
-    registry.slots(name).filter_map(|slot| listed(registry, slot)).collect()
+    let at = choose(all, name);
+    answered(&all[at], name, at > 0).filter_map(|slot| listed(&all[at], slot)).collect()
 }
 
 /// All instances at and below a name: also those in maintenance, and in other data centres.
@@ -41,7 +65,7 @@ pub(crate) fn list_all(all: &[impl Deref<Target = Registry>], name: &Name) -> Ve
     for (position, registry) in all.iter().enumerate() {
         for slot in registry.catalog.within(name) {
             let Some(listed) = listed(registry, slot) else { continue };
-            let service = slot.instance.name.parent();
+            let service = registry.asked_name(&slot.instance);
             chosen.take_if(|(known, _)| *known != service);
             let (_, at) = chosen.get_or_insert_with(|| (service.clone(), choose(all, &service)));
             let is_served = Some(*at == position && !slot.is_in_maintenance);

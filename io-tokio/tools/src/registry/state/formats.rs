@@ -48,7 +48,7 @@ pub(crate) struct Source {
     pub(crate) prefix: String,
     /// The name below which its services appear.
     domain: Name,
-    zones: Vec<Name>,
+    pub(super) zones: Vec<Name>,
 }
 
 impl FromStr for Source {

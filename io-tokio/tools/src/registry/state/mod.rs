@@ -157,11 +157,7 @@ impl Registry {
         self.keys.get(key).map(|entry| &entry.value)
     }
 
-    /// The instances that are answered for a name.
-    pub(crate) fn find(&self, name: &Name) -> impl Iterator<Item = &Instance> {
-        self.slots(name).map(|slot| &*slot.instance)
-    }
-
+    /// The instances in service that a name stands for.
     fn slots(&self, name: &Name) -> impl Iterator<Item = &Slot> {
         let verdict = self.preservation.verdict_above(name, &self.catalog);
         self.catalog.find(name).filter(move |slot| {
@@ -224,7 +220,12 @@ impl Registry {
                     if let Some(entry) = self.take(&key) {
                         let lease = leases.get(&entry.lease).copied().unwrap_or(usual);
                         let loss = self.loss(now, &entry, lease, update.sight);
-                        self.preservation.handle_departure(key.clone(), entry, loss);
+                        self.preservation.handle_departure(
+                            key.clone(),
+                            entry,
+                            loss,
+                            &mut self.catalog,
+                        );
                     }
                     key
                 }

@@ -92,6 +92,12 @@ impl Name {
         (0..count).fold(self.clone(), |name, _| name.parent())
     }
 
+    /// The name without `DATACENTER.dc`, if it has these labels.
+    pub(crate) fn without_datacenter(&self, datacenter: &str) -> Option<Self> {
+        let (zone, rest) = self.0.split_once(&format!("/dc/{datacenter}/"))?;
+        Some(Self(format!("{zone}/{rest}")))
+    }
+
     /// The name that is below `to` as this one is below `from`, unless it would be too long.
     pub(crate) fn moved(&self, from: &Self, to: &Self) -> Option<Self> {
         let path = [&to.0, self.0.strip_prefix(&from.0)?].concat();

@@ -2,9 +2,9 @@
 //! cluster than dead. Its lost instances then stay in the catalog for a bounded time.
 //!
 //! ```text
-//!   live --its lease expires--> missing <--most are missing, and none is new--> preserved
-//!                                  | WINDOW                                        | the time is up
-//!                                  '------------------> forgotten <----------------'
+//!   live --its lease expires--> missing <--most are missing--> preserved
+//!                                  | WINDOW, or replaced           | the time is up, or replaced
+//!                                  '--------> forgotten <----------'
 //! ```
 //!
 //! Leases expire one after the other, so the first instances are missing before most are. They
@@ -75,11 +75,14 @@ impl Verdict {
     }
 
     pub(super) fn keeps(&self, arrived: Duration, loss: Loss) -> bool {
-        let Some(newest) = self.newest else { return true };
-        let is_replaced = newest > loss.since
-            || (newest >= arrived + START_SPREAD
-                && newest.saturating_add(self.new_for) >= loss.since);
-        self.has_lost_most && loss.is_certain && !is_replaced
+        self.newest.is_none()
+            || (self.has_lost_most && loss.is_certain && !self.is_replaced(arrived, loss))
+    }
+
+    fn is_replaced(&self, arrived: Duration, loss: Loss) -> bool {
+        let was_new = |at: Duration| at.saturating_add(self.new_for) >= loss.since;
+        self.newest
+            .is_some_and(|at| at > loss.since || (at >= arrived + START_SPREAD && was_new(at)))
     }
 }
 
@@ -143,7 +146,13 @@ impl Preservation {
     }
 
     /// Takes a key that has left the catalog. `loss` is `None` unless its lease may have expired.
-    pub(super) fn handle_departure(&mut self, key: Bytes, entry: Entry, loss: Option<Loss>) {
+    pub(super) fn handle_departure(
+        &mut self,
+        key: Bytes,
+        entry: Entry,
+        loss: Option<Loss>,
+        catalog: &mut Catalog,
+    ) {
         let Some((address, service)) = entry.place() else { return };
         let newcomer = address.as_ref().and_then(|address| self.newcomers.get(address));
         let is_taken = newcomer.is_some_and(|at| *at >= entry.arrived + START_SPREAD);
@@ -151,6 +160,11 @@ impl Preservation {
             self.addresses.insert((address, service.clone(), key.clone()));
             let missing = Missing { entry, loss, is_in_catalog: false };
             self.services.entry(service.clone()).or_default().missing.insert(key, missing);
+        } else if let Some(known) = self.services.get(&service).filter(|it| !it.is_preserved) {
+            // An orderly end must not tip the balance, and bring back those that had left.
+            for key in known.missing.keys().cloned().collect::<Vec<_>>() {
+                self.forget(&service, &key, catalog);
+            }
         }
         self.changed.insert(service);
     }
@@ -244,7 +258,8 @@ impl Preservation {
             }
             has_changed |= std::mem::replace(&mut it.is_in_catalog, is_kept) != is_kept;
             kept += usize::from(is_kept);
-            if !is_kept && now >= it.loss.until.min(it.loss.since + WINDOW) {
+            let is_old = now >= it.loss.until.min(it.loss.since + WINDOW);
+            if !is_kept && (is_old || verdict.is_replaced(it.entry.arrived, it.loss)) {
                 over.push(key.clone());
             }
         }

@@ -71,7 +71,7 @@ impl Registry {
             let (since, until) = (since.min(now), until.min(latest));
             let loss = Loss { since, until, is_certain: lost.is_certain };
             let (entry, _) = self.parse(&lost.kv);
-            self.preservation.handle_departure(lost.kv.key, entry, Some(loss));
+            self.preservation.handle_departure(lost.kv.key, entry, Some(loss), &mut self.catalog);
         }
         self.handle_time(now);
     }

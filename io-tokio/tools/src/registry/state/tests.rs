@@ -246,6 +246,8 @@ fn primary_of_another_data_centre_is_not_a_fallback() {
     remote.put("/service/db/members/b", &member("b", "replica"), 2);
     let chosen = |name: &str| choose(&[&local.registry, &remote.registry], &name.parse().unwrap());
     assert_eq!((chosen("primary.db"), chosen("replica.db")), (0, 1));
+    let listed = list_served(&[&local.registry, &remote.registry], &"db".parse().unwrap());
+    assert_eq!(listed.iter().map(Listed::service).collect::<Vec<_>>(), ["replica.db"]);
 }
 
 #[test]

@@ -224,7 +224,10 @@ fn no_answer_is_empty_during_a_partition() {
         world.is_reader_cut = world.rng.random_bool(0.3);
         let check = |world: &mut World| {
             for Agent { service, .. } in &world.agents {
-                assert!(world.registry.find(service).next().is_some(), "seed {seed}: {service}");
+                assert!(
+                    world.registry.find(service, false).next().is_some(),
+                    "seed {seed}: {service}"
+                );
             }
         };
         world.run(TTL * 5, check);

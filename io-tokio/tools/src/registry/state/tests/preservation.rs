@@ -88,6 +88,18 @@ fn new_instance_replaces_the_lost_ones_before_or_after_their_end() {
 }
 
 #[test]
+fn instance_that_has_left_does_not_return_when_the_others_withdraw() {
+    for is_replaced in [true, false] {
+        let mut test = Test::with_instances(if is_replaced { 1 } else { 2 });
+        test.expire(1);
+        test.pass(SECOND);
+        test.put("s/a/2", "192.0.2.2:80", 2);
+        test.apply(vec![Change::Delete("s/a/2".into())]);
+        assert_eq!(test.count(), 0);
+    }
+}
+
+#[test]
 fn address_of_another_service_is_not_preserved() {
     for is_before in [true, false] {
         let mut test = Test::with_instances(1);
@@ -153,7 +165,7 @@ fn name_above_a_lost_service_prefers_the_live_ones_beside_it() {
         test.put(&format!("s/web/{version}/{n}"), &format!("192.0.2.{n}:80"), n);
     }
     let counts = |test: &Test| {
-        ["web", "v1.web"].map(|name| test.registry.find(&name.parse().unwrap()).count())
+        ["web", "v1.web"].map(|name| test.registry.find(&name.parse().unwrap(), false).count())
     };
     [1, 2].into_iter().for_each(|lease| test.expire(lease));
     assert_eq!(counts(&test), [2, 2]);
