@@ -167,6 +167,7 @@ fn wrong_words_are_refused_with_advice() {
         ("register web 192.0.2.7:80 --ttl 0", "whole seconds"),
         ("register web 192.0.2.7:80 --check true", "cmd:COMMAND"),
         ("register web 192.0.2.7:80 --label zone", "NAME=VALUE"),
+        ("register web 192.0.2.7:80 --stop-signal KILL", "one of HUP, INT"),
         ("discover --zone a --listen-dns :53", "write IP:PORT"),
         ("discover --zone a --source consul:/a", "one of skydns, grpc"),
         ("discover --zone a --listen-dns 0 --state-file notes", "notes is no state file"),

@@ -23,6 +23,7 @@ use bytes::Bytes;
 use clap::Parser;
 use futures_util::future::join_all;
 use quorate_io_tokio::transport::Dialer;
+use rustix::process::Signal;
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -98,6 +99,9 @@ pub(super) struct Arguments {
     /// time that the command's processes have to stop, before they are killed
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
     stop_timeout: Duration,
+    /// signal that stops the command, such as USR1 for HAProxy; it also asks this command to stop
+    #[arg(long, value_name = "SIGNAL", default_value = "TERM", value_parser = signals::parse_stop)]
+    stop_signal: Signal,
     /// command that is the instance; signals are passed on to it, and its exit status is returned
     #[arg(last = true)]
     command: Vec<OsString>,
@@ -178,7 +182,7 @@ pub(super) async fn run(words: Arguments, session: &Session) -> Result<(), Failu
     let dialer = check::dialer(words.check_cacert.as_deref(), words.check_insecure);
     let dialer = dialer.map_err(Failure::new)?;
     let mut holder = Holder::new(Link::new(session).await?, key, value, words.ttl);
-    let service = Service::start(&words.command).await;
+    let service = Service::start(&words.command, words.stop_signal).await;
     let mut service =
         service.map_err(|it| Failure::new(format!("cannot start the command: {it}")))?;
     tokio::spawn(shell::reap_orphans());

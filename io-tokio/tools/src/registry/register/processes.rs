@@ -4,16 +4,22 @@
 //! PID namespace, as after `unshare --pid`, where the same processes have other IDs.
 
 use std::fs;
-use std::path::Path;
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, WaitOptions, getpgid, kill_process, kill_process_group, wait};
+use rustix::process::{
+    Pid, Signal, WaitOptions, getpgid, kill_process, kill_process_group, test_kill_process, wait,
+};
 use tokio::time::{sleep, timeout};
 
 /// Time after which a process that survives SIGKILL is left behind. It may be another user's.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval at which SIGKILL is repeated, for processes that were forked meanwhile.
 const KILL_INTERVAL: Duration = Duration::from_millis(10);
+/// Interval at which processes that were asked to end are looked for.
+const END_INTERVAL: Duration = Duration::from_millis(50);
+const SHELLS: [&str; 7] = ["sh", "ash", "bash", "busybox", "dash", "ksh", "zsh"];
 
 /// The status of a process.
 struct Status {
@@ -45,6 +51,45 @@ impl Status {
     fn own() -> Option<Self> {
         Self::read(Path::new("/proc/self"))
     }
+
+    fn path(&self, name: &str) -> PathBuf {
+        format!("/proc/{}/{name}", self.ids[0]).into()
+    }
+
+    fn is_shell(&self) -> bool {
+        let program = fs::read_link(self.path("exe"));
+        program.is_ok_and(|program| SHELLS.iter().any(|name| program.ends_with(name)))
+    }
+
+    /// Whether it is bash with a trap on EXIT, which catches every fatal signal only to die of it.
+    fn has_exit_trap(&self) -> bool {
+        contains(self.handled, Signal::SEGV) && self.is_shell()
+    }
+
+    /// The identity of the pipe behind a file descriptor.
+    fn pipe(&self, descriptor: &str) -> Option<(u64, u64)> {
+        let file = fs::metadata(self.path(descriptor)).ok()?;
+        file.file_type().is_fifo().then(|| (file.dev(), file.ino()))
+    }
+
+    /// Whether its input is the output of one of these.
+    fn is_reader(&self, all: &[Self]) -> bool {
+        let outputs = all.iter().flat_map(|it| [it.pipe("fd/1"), it.pipe("fd/2")]);
+        self.pipe("fd/0").is_some_and(|input| outputs.flatten().any(|it| it == input))
+    }
+
+    /// Whether it can be left to stop its children. A shell puts off its traps while a child runs
+    /// in the foreground, so it must show that none does: dash by the call in which it waits, and
+    /// bash only by the signals that it makes a background job ignore.
+    fn is_in_charge(&self, all: &[Self]) -> bool {
+        let is_job =
+            |it: &Self| contains(it.ignored, Signal::INT) || contains(it.ignored, Signal::QUIT);
+        let mut children = all.iter().filter(|it| it.parent == self.ids[0]);
+        contains(self.handled, Signal::TERM)
+            && (!self.is_shell()
+                || fs::read_to_string(self.path("wchan")).is_ok_and(|it| it.contains("sigsuspend"))
+                || children.all(|it| is_job(it) || it.is_reader(all)))
+    }
 }
 
 fn contains(mask: u128, signal: Signal) -> bool {
@@ -56,27 +101,73 @@ pub(super) fn is_ignored(signal: Signal) -> bool {
     Status::own().is_some_and(|own| contains(own.ignored, signal))
 }
 
-/// Lists the descendants that match. It does not look below a match if `is_first_only`.
-fn descendants(is_first_only: bool, matches: impl Fn(&Status) -> bool) -> Vec<Pid> {
-    let Some(own) = Status::own() else { return Vec::new() };
-    let folders = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let folders = folders.filter(|it| it.file_name().as_encoded_bytes()[0].is_ascii_digit());
-    let mut others: Vec<_> = folders.filter_map(|it| Status::read(&it.path())).collect();
-    let (mut parents, mut found) = (vec![own.ids[0]], Vec::new());
-    while let Some(parent) = parents.pop() {
-        for child in others.extract_if(.., |it| it.parent == parent) {
-            let is_match = matches(&child);
-            let id = child.ids.get(own.ids.len() - 1).filter(|_| is_match);
-            found.extend(id.copied().and_then(Pid::from_raw));
-            parents.extend((!is_match || !is_first_only).then_some(child.ids[0]));
+/// The descendants of this process at one moment, each after its parent.
+#[derive(Default)]
+struct Tree {
+    all: Vec<Status>,
+    /// Which of the IDs of a process holds in this namespace.
+    level: usize,
+}
+
+impl Tree {
+    fn read() -> Self {
+        let Some(own) = Status::own() else { return Self::default() };
+        let folders = fs::read_dir("/proc").into_iter().flatten().flatten();
+        let folders = folders.filter(|it| it.file_name().as_encoded_bytes()[0].is_ascii_digit());
+        let mut others: Vec<_> = folders.filter_map(|it| Status::read(&it.path())).collect();
+        let (mut parents, mut all) = (vec![own.ids[0]], Vec::new());
+        while let Some(parent) = parents.pop() {
+            for child in others.extract_if(.., |it| it.parent == parent) {
+                parents.push(child.ids[0]);
+                all.push(child);
+            }
         }
+        Self { all, level: own.ids.len() - 1 }
     }
-    found
+
+    /// Lists those that match. It does not look below a process that `is_last`.
+    fn find(
+        &self,
+        matches: impl Fn(&Status) -> bool,
+        is_last: impl Fn(&Status) -> bool,
+    ) -> Vec<Pid> {
+        let (mut hidden, mut found) = (Vec::new(), Vec::new());
+        for process in &self.all {
+            let is_hidden = hidden.contains(&process.parent);
+            hidden.extend((is_hidden || is_last(process)).then_some(process.ids[0]));
+            let id = process.ids.get(self.level).filter(|_| !is_hidden && matches(process));
+            found.extend(id.copied().and_then(Pid::from_raw));
+        }
+        found
+    }
+}
+
+pub(super) fn descendants() -> Vec<Pid> {
+    Tree::read().find(|_| true, |_| false)
+}
+
+/// Sends SIGTERM to the descendants whose turn it is, and waits for their end. A server stops its
+/// workers by itself, and needs the reader of its log to the last, so those wait for a later call.
+pub(super) async fn terminate_next() {
+    let tree = Tree::read();
+    let is_reader = |it: &Status| it.is_reader(&tree.all);
+    let mut asked =
+        tree.find(|it| !is_reader(it), |it| is_reader(it) || it.is_in_charge(&tree.all));
+    if asked.is_empty() {
+        // A reader may have inherited its own pipe as an output.
+        asked = tree.find(|_| true, |_| false);
+    }
+    send(&asked, Signal::TERM);
+    while asked.iter().any(|it| test_kill_process(*it).is_ok()) {
+        sleep(END_INTERVAL).await;
+    }
+    // A reader gets time for the last lines.
+    sleep(END_INTERVAL).await;
 }
 
 /// Sends a signal to each descendant, once. Most of them are in `group`.
 pub(super) fn signal_all(group: Pid, signal: Signal) {
-    let all = descendants(false, |_| true).into_iter();
+    let all = descendants().into_iter();
     let (inside, outside): (Vec<_>, Vec<_>) = all.partition(|it| getpgid(Some(*it)) == Ok(group));
     // A signal to the group also reaches a process that was forked just now. The ID of an empty
     // group may have been reused.
@@ -89,7 +180,14 @@ pub(super) fn signal_all(group: Pid, signal: Signal) {
 /// Sends a signal to the command if it has a handler, or else to the topmost descendants that have
 /// one. A start script would die of it, and a server tells its workers by itself.
 pub(super) fn signal_server(command: Option<Pid>, signal: Signal) {
-    let handlers = descendants(true, |it| contains(it.handled, signal));
+    let tree = Tree::read();
+    let is_handler = |it: &Status| contains(it.handled, signal);
+    let is_server = |it: &Status| is_handler(it) && !it.has_exit_trap();
+    let mut handlers = tree.find(is_server, is_server);
+    if handlers.is_empty() {
+        // Such a script may have a trap on this signal as well.
+        handlers = tree.find(is_handler, is_handler);
+    }
     match command.filter(|it| handlers.is_empty() || handlers.contains(it)) {
         Some(command) => send(&[command], signal),
         None => send(&handlers, signal),
@@ -108,7 +206,7 @@ pub(super) async fn kill_all() {
     let kill = async {
         while let Ok(ended) = wait(WaitOptions::NOHANG) {
             if ended.is_none() {
-                send(&descendants(false, |_| true), Signal::KILL);
+                send(&descendants(), Signal::KILL);
                 sleep(KILL_INTERVAL).await;
             }
         }

@@ -10,7 +10,7 @@ use rustix::termios::tcgetpgrp;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::process::{Child, Command};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
 use super::signals::Signals;
@@ -26,6 +26,8 @@ pub(super) struct Service {
     is_supervisor_killed: bool,
     /// Whether SIGHUP ends `register`, as it would without a handler.
     is_hangup_final: bool,
+    /// The value of `--stop-signal`.
+    usual_stop_signal: Signal,
     /// The signal with which the command is to be stopped.
     stop_signal: Signal,
     /// The exit code, once the command itself has ended.
@@ -41,7 +43,7 @@ pub(super) enum Event {
 }
 
 impl Service {
-    pub(super) async fn start(words: &[OsString]) -> io::Result<Self> {
+    pub(super) async fn start(words: &[OsString], stop_signal: Signal) -> io::Result<Self> {
         let is_hangup_final = words.is_empty() && !processes::is_ignored(Signal::HUP);
         let signals = Signals::catch();
         set_child_subreaper(Some(getpid()))?;
@@ -53,7 +55,8 @@ impl Service {
             stream,
             is_supervisor_killed: false,
             is_hangup_final,
-            stop_signal: Signal::TERM,
+            usual_stop_signal: stop_signal,
+            stop_signal,
             code: None,
         })
     }
@@ -74,9 +77,12 @@ impl Service {
                 signal = self.signals.next() => signal,
             };
             self.stop_signal = match signal {
-                Signal::TERM | Signal::INT => Signal::TERM,
+                _ if signal == self.usual_stop_signal => signal,
+                Signal::TERM | Signal::INT => self.usual_stop_signal,
                 Signal::HUP if self.is_hangup_final => Signal::TERM,
                 Signal::QUIT => Signal::QUIT,
+                // The first process cannot be suspended, and would keep a frozen server registered.
+                Signal::TSTP if getpid().is_init() => continue,
                 _ => {
                     self.send(signal);
                     if signal == Signal::TSTP {
@@ -113,6 +119,7 @@ impl Service {
 
     /// Ends all processes of the command, and returns its exit code.
     pub(super) async fn stop(mut self, within: Duration) -> u8 {
+        let started = Instant::now();
         if timeout(within, self.ask_to_stop()).await.is_err() {
             warn!("the command still runs after --stop-timeout; killing all its processes");
         }
@@ -129,6 +136,13 @@ impl Service {
             warn!("the command's supervisor was killed; killing all processes of the command");
             processes::kill_all().await;
         }
+        // The kernel kills what outlives the first process, such as a helper of an entry script.
+        let stop_helpers = async {
+            while getpid().is_init() && !processes::descendants().is_empty() {
+                processes::terminate_next().await;
+            }
+        };
+        let _ = timeout(within.saturating_sub(started.elapsed()), stop_helpers).await;
         self.code.unwrap_or(code_of_signal(Signal::KILL.as_raw()))
     }
 

@@ -22,6 +22,23 @@ const OWN: [Signal; 11] = [
     Signal::TRAP,
 ];
 
+/// Parses the name or the number of a signal with which servers are stopped.
+pub(super) fn parse_stop(text: &str) -> Result<Signal, String> {
+    let known = [
+        ("HUP", Signal::HUP),
+        ("INT", Signal::INT),
+        ("QUIT", Signal::QUIT),
+        ("TERM", Signal::TERM),
+        ("USR1", Signal::USR1),
+        ("USR2", Signal::USR2),
+        ("WINCH", Signal::WINCH),
+    ];
+    let text = text.to_ascii_uppercase();
+    let text = text.strip_prefix("SIG").unwrap_or(&text);
+    let found = known.iter().find(|(name, it)| text == *name || text.parse() == Ok(it.as_raw()));
+    found.map(|it| it.1).ok_or_else(|| format!("write one of {}", known.map(|it| it.0).join(", ")))
+}
+
 /// The caught signals, which no longer end or stop this process.
 pub(super) struct Signals(Vec<(Signal, unix::Signal)>);
 

@@ -17,6 +17,7 @@
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::process::ExitStatusExt as _;
+use std::pin::pin;
 use std::process::{ExitCode, ExitStatus};
 
 use rustix::process::{Pid, Signal, WaitOptions, getpid, set_child_subreaper, setsid, wait};
@@ -25,7 +26,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::processes::{kill_all, signal_all, signal_server};
+use super::processes::{kill_all, signal_all, signal_server, terminate_next};
 use super::signals::Signals;
 use crate::command_line::{Failure, child, runtime};
 
@@ -54,6 +55,7 @@ async fn run(socket: &str, words: &[OsString]) -> io::Result<()> {
     register.read_u8().await?;
     let group = Pid::from_child(&child::command(words)?.process_group(0).as_std_mut().spawn()?);
     let mut command = Some(group);
+    let (mut is_stopping, mut termination) = (false, pin!(terminate_next()));
     while let Ok(ended) = wait(WaitOptions::NOHANG) {
         match ended {
             Some((process, status)) if Some(process) == command => {
@@ -65,10 +67,14 @@ async fn run(socket: &str, words: &[OsString]) -> io::Result<()> {
             Some(_) => {}
             None => tokio::select! {
                 biased;
+                // It comes first, so that SIGTERM is sent before the SIGCONT that follows it.
+                () = &mut termination, if is_stopping => termination.set(terminate_next()),
                 number = register.read_u8() => match number.map(i32::from).map(Signal::from_raw) {
-                    Ok(Some(it @ (Signal::TERM | Signal::TSTP | Signal::CONT))) => {
-                        signal_all(group, it);
+                    Ok(Some(Signal::TERM)) => {
+                        is_stopping = true;
+                        termination.set(terminate_next());
                     }
+                    Ok(Some(it @ (Signal::TSTP | Signal::CONT))) => signal_all(group, it),
                     Ok(Some(it)) => signal_server(command, it),
                     _ => break,
                 },

@@ -96,7 +96,8 @@ fn is_gone(process: Pid) -> bool {
 
 #[test]
 fn signals_reach_the_server_and_spare_its_start_script() {
-    for script in ["exec sh server", "sh server; exit $?", "setsid sh server; exit $?"] {
+    let cleans_up = "exec bash -c 'trap : EXIT; sh server; exit $?'";
+    for script in ["exec sh server", "sh server; exit $?", "setsid sh server; exit $?", cleans_up] {
         let host = Host::new();
         let register = host.register("", script);
         for name in ["HUP", "USR1", "USR2", "WINCH", "ALRM", "TTIN", "40"] {
@@ -119,6 +120,64 @@ fn server_gets_one_sigterm_and_is_awaited_however_it_was_started() {
         host.expect("TERM with 0 instances");
         wait_for(WITHIN, "the start script to end", || is_gone(host.pid("script")));
         assert_eq!(host.finish(register), Some(143), "{script}");
+    }
+}
+
+#[test]
+fn reader_of_the_log_outlives_the_server() {
+    for script in ["exec > >(cat >out); exec sh server", "sh server | cat >out"] {
+        let host = Host::new();
+        host.tools.write("server", &format!("trap \"echo last\" EXIT{SERVER}"));
+        let register = host.register("", &format!("exec bash -c '{script}'"));
+        register.signal(Signal::TERM);
+        host.expect("TERM with 0 instances");
+        host.finish(register);
+        assert_eq!(host.tools.read("out"), "last\n", "{script}");
+    }
+}
+
+#[test]
+fn start_script_with_a_trap_is_left_to_stop_its_server() {
+    for shell in ["sh", "bash"] {
+        let host = Host::new();
+        // The script sends another signal, so that a SIGTERM from `register` would show.
+        let script = "trap 'kill -HUP $!' TERM; sh server & wait; read -r line";
+        host.tools.write("start", script);
+        let mut register = host.register("", &format!("exec {shell} start"));
+        register.signal(Signal::TERM);
+        host.expect("HUP");
+        register.enter("");
+        host.expect("TERM with 0 instances");
+        assert_eq!(host.finish(register), Some(0), "{shell}");
+    }
+}
+
+#[test]
+fn no_process_waits_for_the_timeout() {
+    for script in [
+        "sleep 600 & sh server",
+        "sh server & sleep 600 | cat",
+        "trap : TERM; sh server; :",
+        "trap : TERM; sh server & sleep 600; wait",
+        "trap : EXIT; sleep 600 & sh server & wait",
+    ] {
+        let host = Host::new();
+        let register = host.register("--stop-timeout 1h", &format!("exec bash -c '{script}'"));
+        register.signal(Signal::TERM);
+        host.expect("TERM with 0 instances");
+        host.finish(register);
+    }
+}
+
+#[test]
+fn stop_signal_follows_the_withdrawal() {
+    for signal in [Signal::USR1, Signal::TERM] {
+        let host = Host::new();
+        host.tools.write("server", &SERVER.replace("QUIT", "USR1"));
+        let register = host.register("--stop-signal SIGUSR1", "sh server; exit $?");
+        register.signal(signal);
+        host.expect("USR1 with 0 instances");
+        assert_eq!(host.finish(register), Some(7));
     }
 }
 
@@ -159,8 +218,8 @@ fn instance_without_a_command_is_withdrawn_on_sigquit_and_survives_sigusr1() {
     assert_eq!(host.tools.run("ctl services"), "");
 }
 
-#[test]
-fn first_process_reaps_orphans_and_checks_keep_their_status() {
+/// Runs a program as the first process of a PID namespace.
+fn unshare() -> Command {
     let unshare = || {
         let mut command = Command::new(find_optional_client("unshare"));
         command.args(["--pid", "--fork", "--kill-child"]);
@@ -169,6 +228,35 @@ fn first_process_reaps_orphans_and_checks_keep_their_status() {
     if !unshare().arg("true").status().unwrap().success() {
         ignore("no right to make a PID namespace");
     }
+    unshare()
+}
+
+#[test]
+fn first_process_ignores_ctrl_z_and_stops_the_helpers_that_it_inherits() {
+    let (mut command, host) = (unshare(), Host::new());
+    let script = "trap 'echo suspended >>log' TSTP
+                  trap 'echo 40 >>log' 40; trap 'exit 3' TERM
+                  echo $$ >command.pid; while :; do sleep 0.05 & wait; done";
+    let entry = format!(
+        "read -r id rest </proc/self/stat; echo $id >register.pid
+         sh server & exec \"$QUORATE\" register {WEB} {ADDRESS} -- sh -c \"$0\""
+    );
+    command.args(["sh", "-c", &entry, script]);
+    let register = host.start(command);
+    host.pid("server");
+    host.pid("command");
+    for name in ["TSTP", "40"] {
+        let line = format!("kill -{name} {}", host.pid("register"));
+        assert!(Command::new("sh").args(["-c", &line]).status().unwrap().success());
+    }
+    host.expect("40");
+    kill_process(host.pid("register"), Signal::TERM).unwrap();
+    host.expect("TERM with 0 instances");
+    assert_eq!(host.finish(register), Some(3));
+}
+
+#[test]
+fn first_process_reaps_orphans_and_checks_keep_their_status() {
     let host = Host::new();
     // The namespace has no `/proc` of its own, so this notes the IDs that the test sees.
     host.tools.write("note", "read -r id rest </proc/self/stat; echo $id >>$1");
