@@ -1,5 +1,6 @@
 //! Runs a user's command line for a check or a reload.
 
+use std::io::{self, PipeWriter};
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
@@ -26,17 +27,42 @@ impl Drop for Running {
     }
 }
 
-/// Runs the line with `sh`; the files become `$1`, `$2` and so on. The line is the only text that
-/// `sh` parses.
+/// A process that kills a shell with its children when this process dies, even by SIGKILL. The
+/// kernel's signal at a parent's death would reach only the shell.
+struct Guard {
+    /// It is dropped first, so a daemon that the shell has started lives on.
+    _process: Child,
+    _pipe: PipeWriter,
+}
+
+impl Guard {
+    /// Has the shell tell its group before it runs anything. The pipe ends with this process.
+    fn start(shell: &mut Command) -> io::Result<Self> {
+        let (reader, writer) = io::pipe()?;
+        let tell = r#"echo $$ >&0; exec "$0" "$@" </dev/null"#;
+        shell.args(["-c", tell, "/bin/sh"]).stdin(writer.try_clone()?);
+        let mut guard = Command::new("/bin/sh");
+        guard.args(["-c", r#"read group && ! read end && kill -s KILL -- "-$group""#]);
+        guard.stdin(reader).stdout(Stdio::null()).stderr(Stdio::null());
+        Ok(Self { _process: guard.process_group(0).kill_on_drop(true).spawn()?, _pipe: writer })
+    }
+}
+
+/// Runs the line with `sh`; the files become `$1`, `$2` and so on. `sh` never parses their names.
 pub(super) async fn run(line: &str, files: &[&Path], within: Duration) -> Result<(), String> {
     let mut command = Command::new("/bin/sh");
-    command.args(["-c", line, "sh"]).args(files).stdin(Stdio::null()).process_group(0);
-    if files.is_empty() {
-        // A health check would print every second.
-        command.stdout(Stdio::null()).stderr(Stdio::null());
-    }
+    let failed = |error| format!("/bin/sh: {error}");
     let _statuses = STATUSES.read().await;
-    let mut running = Running(command.spawn().map_err(|error| format!("/bin/sh: {error}"))?);
+    let _guard = if files.is_empty() {
+        // A health check would print every second.
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        None
+    } else {
+        // A reload that lived on could overtake that of the next process.
+        Some(Guard::start(&mut command).map_err(failed)?)
+    };
+    command.args(["-c", line, "sh"]).args(files).process_group(0);
+    let mut running = Running(command.spawn().map_err(failed)?);
     match tokio::time::timeout(within, running.0.wait()).await {
         Ok(Ok(status)) if status.success() => Ok(()),
         Ok(Ok(status)) => Err(status.to_string()),

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{
     FileExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown,
 };
@@ -40,8 +41,6 @@ pub(super) struct Target {
     pub(super) mode: Option<u32>,
     pub(super) owner: Owner,
     pub(super) is_in_place: bool,
-    /// The beginning of the names of its temporary files. The next process finds them by it.
-    pub(super) prefix: String,
 }
 
 /// A complete text in a hidden file, which is removed unless it is installed.
@@ -61,6 +60,12 @@ pub(super) enum Age {
 impl Target {
     pub(super) fn error(&self, error: &io::Error) -> String {
         format!("cannot write {}: {error}", self.name.display())
+    }
+
+    /// The path of its journal, which is the same in any set of files.
+    pub(super) fn journal(&self) -> PathBuf {
+        let path = resolve(&self.name);
+        scratch_folder(&path).join(prefix(&path) + ".journal")
     }
 
     /// The content, if the file exists.
@@ -94,7 +99,7 @@ impl Target {
         let mut is_in_place = old.is_some() && (self.is_in_place || is_mount_point(&path))
             || is_file_writable && !is_writable(&path.with_file_name(""));
         let folder = if is_in_place { scratch_folder(&path) } else { path.with_file_name("") };
-        let temporary = folder.join(self.temporary_name(&path, age));
+        let temporary = folder.join(temporary_name(&path, age));
         // Nobody else may open it before it has its owner and mode.
         let mode = if old.is_some() || self.mode.is_some() { 0o600 } else { 0o666 };
         let mut file = create(&temporary, mode)?;
@@ -124,7 +129,7 @@ impl Target {
         for folder in [path.with_file_name(""), scratch_folder(&path)] {
             for age in [Age::Old, Age::New] {
                 // A version that stays makes `prepare` fail, which reports it.
-                let _ = fs::remove_file(folder.join(self.temporary_name(&path, age)));
+                let _ = fs::remove_file(folder.join(temporary_name(&path, age)));
             }
         }
     }
@@ -138,17 +143,22 @@ impl Target {
         }
         Ok(())
     }
+}
 
-    /// Some checks go by the ending, so a new version has the file's. An old one must not be found
-    /// by a program that reloads all files with that ending.
-    fn temporary_name(&self, path: &Path, age: Age) -> OsString {
-        let mut name = OsString::from(&self.prefix);
-        match age {
-            Age::Old => name.push(".old"),
-            Age::New => name.extend(["-new.".as_ref(), path.extension().unwrap_or("new".as_ref())]),
-        }
-        name
+/// The beginning of the names of a file's hidden files. The next process finds them by it.
+fn prefix(path: &Path) -> String {
+    format!(".quorate-{:08x}", crc32c::crc32c(path.as_os_str().as_bytes()))
+}
+
+/// Some checks go by the ending, so a new version has the file's. An old one must not be found by a
+/// program that reloads all files with that ending.
+fn temporary_name(path: &Path, age: Age) -> OsString {
+    let mut name = OsString::from(prefix(path));
+    match age {
+        Age::Old => name.push(".old"),
+        Age::New => name.extend(["-new.".as_ref(), path.extension().unwrap_or("new".as_ref())]),
     }
+    name
 }
 
 impl Version {
@@ -205,7 +215,7 @@ pub(super) fn resolve(path: &Path) -> PathBuf {
 }
 
 /// The file's folder, or a temporary one if that is read-only, as in many containers.
-pub(super) fn scratch_folder(path: &Path) -> PathBuf {
+fn scratch_folder(path: &Path) -> PathBuf {
     let own = path.with_file_name("");
     let folders = [own.clone(), std::env::temp_dir(), "/dev/shm".into()];
     folders.into_iter().find(|folder| is_writable(folder)).unwrap_or(own)

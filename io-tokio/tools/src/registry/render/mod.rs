@@ -74,15 +74,14 @@ impl Arguments {
         if templates.len() != files.len() && !(self.dry_run && files.is_empty()) {
             return Err("each template needs a file: TEMPLATE FILE [TEMPLATE FILE]...".into());
         }
+        let endings = ["j2", "jinja", "jinja2"].map(|it| Some(it.as_ref()));
+        let is_template = |path: &PathBuf| endings.contains(&path.extension());
         let mut seen = Vec::new();
-        for file in &files {
+        for (template, file) in templates.iter().zip(&files) {
             let (name, path) = (file.display(), file::resolve(file));
-            let endings = ["j2", "jinja", "jinja2"];
-            let is_named_as_template =
-                endings.map(|it| Some(it.as_ref())).contains(&file.extension());
             if templates.iter().any(|template| file::resolve(template) == path) {
                 return Err(format!("the file {name} would replace its template; name another"));
-            } else if is_named_as_template && files.len() > 1 {
+            } else if is_template(file) && (is_template(template) || files.len() > 1) {
                 return Err(format!("{name} looks like a template; give each file after its own"));
             } else if seen.contains(&path) {
                 return Err(format!("two templates have the file {name}; give each its own"));
@@ -100,7 +99,7 @@ pub(super) async fn run(words: Arguments, session: &Session) -> Result<(), Failu
         // The files must fit together again even if a template is wrong or the cluster is away.
         output.recover().await.map_err(Failure::new)?;
     }
-    let templates = Templates::new(templates, &words.var).map_err(Failure::new)?;
+    let templates = Templates::new(templates, &files, &words.var).map_err(Failure::new)?;
     if words.dry_run {
         let texts = follow::render_once(&words, session, &templates).await?;
         let titled = |(file, text): (&PathBuf, _)| format!("==> {} <==\n{text}", file.display());

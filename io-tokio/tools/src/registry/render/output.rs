@@ -9,10 +9,8 @@
 //! - After an error the files are the old ones. If none existed, the new ones stay, because the
 //!   program may need them to start.
 //! - Everything that takes space is written before the first file changes.
-//! - After a kill, the journal has the next process put the old files back, and reload.
+//! - After a kill, the journals have the next process put the old files back, and reload.
 
-use std::io;
-use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -20,8 +18,8 @@ use clap::Args;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use super::file::{Age, Owner, Target, Version, parse_mode, parse_owner, resolve, scratch_folder};
-use super::journal::{Entry, Journal};
+use super::file::{Age, Owner, Target, Version, parse_mode, parse_owner, resolve};
+use super::journal::{Entry, Journals};
 use crate::command_line::flags::duration;
 use crate::command_line::signals;
 use crate::registry::shell;
@@ -34,12 +32,13 @@ const RETRY_OVERLAP: Duration = Duration::from_millis(400);
 /// The flags for the files, and the commands around their replacement.
 #[derive(Args, Debug)]
 pub(super) struct OutputArgs {
-    /// shell command that must accept the new files, which are its "$1", "$2"..., before their use
+    /// shell command that must accept the new files, which are its "$1", "$2"...; may be repeated
     #[arg(long, value_name = "COMMAND")]
-    check: Option<String>,
-    /// shell command to run after each change; if it fails, the old files are put back
+    check: Vec<String>,
+    /// shell command to run after each change; may be repeated. If one fails, the old files are
+    /// put back
     #[arg(long, value_name = "COMMAND")]
-    reload: Option<String>,
+    reload: Vec<String>,
     /// time limit of each of these commands
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
     exec_timeout: Duration,
@@ -57,7 +56,6 @@ pub(super) struct OutputArgs {
 pub(super) struct Output<'a> {
     flags: &'a OutputArgs,
     targets: Vec<Target>,
-    journal: PathBuf,
     /// Whether the last reload failed, so that the program may not have loaded the files.
     has_reload_failed: bool,
     /// The time that the last check took.
@@ -66,6 +64,8 @@ pub(super) struct Output<'a> {
 
 /// A file that gets another text.
 struct Change<'a> {
+    /// Its position in the set.
+    at: usize,
     target: &'a Target,
     old: Option<Vec<u8>>,
     text: &'a str,
@@ -78,22 +78,18 @@ impl<'a> Output<'a> {
                 return Err(format!("give {flag} once for all files, or once for each"));
             }
         }
-        let first = files.first().map(|file| resolve(file)).unwrap_or_default();
-        let prefix = format!(".quorate-{:08x}", crc32c::crc32c(first.as_os_str().as_bytes()));
         let target = |(at, name): (usize, &PathBuf)| Target {
             name: name.clone(),
             mode: flags.mode.get(at).or(flags.mode.first()).copied(),
             owner: flags.owner.get(at).or(flags.owner.first()).copied().unwrap_or_default(),
             is_in_place: flags.in_place,
-            prefix: format!("{prefix}-{at}"),
         };
         let targets: Vec<_> = files.iter().enumerate().map(target).collect();
         for target in targets.iter().filter(|target| target.differs_from_flags()) {
             let file = target.name.display();
             warn!(%file, "the file keeps its mode and owner; the flags are for new files");
         }
-        let journal = scratch_folder(&first).join(prefix + ".journal");
-        Ok(Self { flags, targets, journal, has_reload_failed: false, check_time: Duration::ZERO })
+        Ok(Self { flags, targets, has_reload_failed: false, check_time: Duration::ZERO })
     }
 
     /// A name of the set, which stays the same when files are added behind the first.
@@ -117,42 +113,55 @@ impl<'a> Output<'a> {
 
     /// Undoes the change of a process that was killed.
     pub(super) async fn recover(&self) -> Result<(), String> {
-        if self.journal.exists() { self.lock().await.map(drop) } else { Ok(()) }
+        if !self.has_journal() {
+            return Ok(());
+        }
+        // Their owner may have been alive, and have finished.
+        let journals = self.lock().await?;
+        if journals.was_left() { Ok(()) } else { journals.remove() }
+    }
+
+    fn has_journal(&self) -> bool {
+        self.targets.iter().any(|target| target.journal().exists())
     }
 
     /// Gives the files these texts, if they have others.
     pub(super) async fn replace(&mut self, texts: &[String]) -> Result<(), String> {
-        if !self.has_reload_failed && !self.journal.exists() && self.changes(texts)?.is_empty() {
+        if !self.has_reload_failed && !self.has_journal() && self.changes(texts)?.is_empty() {
             return Ok(());
         }
-        let journal = self.lock().await?;
+        let journals = self.lock().await?;
         let mut attempt = Attempt {
             check_time: self.check_time,
             has_reload_failed: self.has_reload_failed,
-            is_journal_needed: journal.was_left,
+            is_journal_needed: journals.was_left(),
         };
-        let outcome = self.change(texts, &journal, &mut attempt).await;
+        let outcome = self.change(texts, &journals, &mut attempt).await;
         self.has_reload_failed = attempt.has_reload_failed;
         self.check_time = attempt.check_time;
         if outcome.is_err() && attempt.is_journal_needed {
             return outcome;
         }
-        outcome.and(journal.remove().map_err(|error| self.journal_error(&error)))
+        outcome.and(journals.remove())
     }
 
     async fn change(
         &self,
         texts: &[String],
-        journal: &Journal,
+        journals: &Journals,
         attempt: &mut Attempt,
     ) -> Result<(), String> {
         let (began, changes) = (Instant::now(), self.changes(texts)?);
         let new = self.check(&changes).await?;
         attempt.check_time = began.elapsed();
-        let entry = |it: &Change<'_>| Entry { path: identity(it.target), old: it.old.clone() };
-        let entries: Vec<_> = changes.iter().map(entry).collect();
-        let (is_first, mut old) = (self.is_first(&entries), self.prepare_old(&entries)?);
-        journal.save(entries).map_err(|error| self.journal_error(&error))?;
+        let prepare = |it: &Change<'_>| OldFile::prepare(&self.targets[it.at], it.old.as_deref());
+        let mut old = changes.iter().map(prepare).collect::<Result<Vec<_>, _>>()?;
+        let is_first = changes.iter().filter(|it| it.old.is_none()).count() == self.targets.len();
+        if !is_first {
+            journals.save(changes.iter().zip(&new).map(|(change, new)| {
+                (change.at, Entry::new(change.old.clone(), change.text, new.is_in_place))
+            }))?;
+        }
         // From here on, a signal lets the change finish.
         signals::ended().map_err(|failure| failure.text)?;
         let mut outcome =
@@ -166,7 +175,8 @@ impl<'a> Output<'a> {
                 info!(%file, in_place = is_in_place, "wrote the file");
                 Ok(())
             });
-        if outcome.is_ok() && (!changes.is_empty() || journal.was_left || self.has_reload_failed) {
+        if outcome.is_ok() && (!changes.is_empty() || journals.was_left() || self.has_reload_failed)
+        {
             outcome = self.reload().await;
             attempt.has_reload_failed = outcome.is_err();
             if is_first && outcome.is_err() {
@@ -180,16 +190,16 @@ impl<'a> Output<'a> {
             attempt.is_journal_needed = true;
             return Err(format!("{why}; an old file is not back: {error}"));
         }
-        journal.save(Vec::new()).map_err(|it| format!("{why}; {}", self.journal_error(&it)))?;
+        journals.clear().map_err(|error| format!("{why}; {error}"))?;
         Err(format!("{said}{why}"))
     }
 
     fn changes<'b>(&'b self, texts: &'b [String]) -> Result<Vec<Change<'b>>, String> {
         let mut changes = Vec::new();
-        for (target, text) in self.targets.iter().zip(texts) {
+        for (at, (target, text)) in self.targets.iter().zip(texts).enumerate() {
             let old = target.read().map_err(|error| target.error(&error))?;
             if old.as_deref() != Some(text.as_bytes()) {
-                changes.push(Change { target, old, text });
+                changes.push(Change { at, target, old, text });
             }
         }
         Ok(changes)
@@ -207,7 +217,7 @@ impl<'a> Output<'a> {
                 None => resolve(&target.name),
             };
         if !changes.is_empty() {
-            self.run("--check", self.flags.check.as_deref(), newest).await?;
+            self.run("--check", &self.flags.check, newest).await?;
         }
         Ok(versions)
     }
@@ -217,60 +227,49 @@ impl<'a> Output<'a> {
         if self.has_reload_failed && rest <= RETRY_OVERLAP * 2 {
             sleep(rest).await;
         }
-        self.run("--reload", self.flags.reload.as_deref(), |target| target.name.clone()).await
+        self.run("--reload", &self.flags.reload, |target| target.name.clone()).await
     }
 
     async fn run(
         &self,
         flag: &str,
-        line: Option<&str>,
+        lines: &[String],
         path: impl Fn(&Target) -> PathBuf,
     ) -> Result<(), String> {
-        let Some(line) = line else { return Ok(()) };
         let paths: Vec<_> = self.targets.iter().map(path).collect();
         let paths: Vec<&Path> = paths.iter().map(PathBuf::as_path).collect();
-        let ran = shell::run(line, &paths, self.flags.exec_timeout).await;
-        ran.map_err(|why| format!("the command of {flag} failed: {why}"))
+        for line in lines {
+            let ran = shell::run(line, &paths, self.flags.exec_timeout).await;
+            let which = if lines.len() > 1 { format!(" {line:?}") } else { String::new() };
+            ran.map_err(|why| format!("the command{which} of {flag} failed: {why}"))?;
+        }
+        Ok(())
     }
 
-    /// Takes the journal, and first undoes the change that it records.
-    async fn lock(&self) -> Result<Journal, String> {
-        let failed = |error| self.journal_error(&error);
-        // The other process may need this long for its two commands.
-        let within = self.flags.exec_timeout.saturating_mul(2).saturating_add(RETRY_INTERVAL);
-        let mut journal = Journal::lock(&self.journal, within).await.map_err(failed)?;
+    /// Takes the journals, and first undoes the change that they record.
+    async fn lock(&self) -> Result<Journals, String> {
+        // The other process may need this long for its commands.
+        let count = (self.flags.check.len() + self.flags.reload.len()).max(2) as u32;
+        let within = self.flags.exec_timeout.saturating_mul(count).saturating_add(RETRY_INTERVAL);
+        let paths: Vec<_> = self.targets.iter().map(Target::journal).collect();
+        let journals = Journals::lock(&paths, within).await?;
         self.targets.iter().for_each(Target::remove_versions);
-        let mut entries = journal.load().map_err(failed)?;
-        if !entries.is_empty() {
-            if self.is_first(&entries) {
-                entries.clear();
-            }
-            put_back(self.prepare_old(&entries)?)?;
-            journal.save(Vec::new()).map_err(failed)?;
-            warn!(put_back = entries.len(), "the last change was interrupted, and is repeated");
+        if !journals.was_left() {
+            return Ok(journals);
         }
-        Ok(journal)
-    }
-
-    /// Whether none of the files existed before this change.
-    fn is_first(&self, entries: &[Entry]) -> bool {
-        entries.iter().filter(|entry| entry.old.is_none()).count() == self.targets.len()
-    }
-
-    /// Writes the old versions of those entries that belong to this set.
-    fn prepare_old(&self, entries: &[Entry]) -> Result<Vec<OldFile<'_>>, String> {
-        let mut files = Vec::new();
-        for target in &self.targets {
-            if let Some(Entry { old, .. }) = entries.iter().find(|it| it.path == identity(target)) {
-                let version = old.as_ref().map(|old| target.prepare(old, Age::Old)).transpose();
-                files.push(OldFile { target, version: version.map_err(|it| target.error(&it))? });
+        let (entries, mut old) = (journals.load()?, Vec::new());
+        for (target, entry) in self.targets.iter().zip(&entries) {
+            let Some(entry) = entry else { continue };
+            let content = target.read().map_err(|error| target.error(&error))?;
+            if content.is_some_and(|content| entry.has_written(&content)) {
+                old.push(OldFile::prepare(target, entry.old.as_deref())?);
             }
         }
-        Ok(files)
-    }
-
-    fn journal_error(&self, error: &io::Error) -> String {
-        format!("cannot write the journal {}: {error}", self.journal.display())
+        if entries.iter().any(Option::is_some) {
+            warn!(put_back = old.len(), "the last change was interrupted, and is repeated");
+        }
+        put_back(old)?;
+        journals.clear().map(|()| journals)
     }
 }
 
@@ -288,6 +287,13 @@ struct OldFile<'a> {
     version: Option<Version>,
 }
 
+impl<'a> OldFile<'a> {
+    fn prepare(target: &'a Target, old: Option<&[u8]>) -> Result<Self, String> {
+        let version = old.map(|old| target.prepare(old, Age::Old)).transpose();
+        Ok(Self { target, version: version.map_err(|error| target.error(&error))? })
+    }
+}
+
 /// Puts all files back, also those after one that fails.
 fn put_back(files: Vec<OldFile<'_>>) -> Result<(), String> {
     let mut outcome = Ok(());
@@ -296,10 +302,6 @@ fn put_back(files: Vec<OldFile<'_>>) -> Result<(), String> {
         outcome = outcome.and(restored.map_err(|error| target.error(&error)));
     }
     outcome
-}
-
-fn identity(target: &Target) -> Vec<u8> {
-    resolve(&target.name).as_os_str().as_bytes().into()
 }
 
 /// The time from `ahead` of now until the clock shows a multiple of the retry interval.

@@ -6,19 +6,27 @@ use std::sync::Arc;
 
 use minijinja::{Environment, Error};
 
+use super::file::resolve;
 use super::jinja::{self, invalid};
 use super::sources::Sources;
 
 pub(super) struct Templates {
     paths: Vec<PathBuf>,
+    /// The files that are written, which must not be parts.
+    files: Vec<PathBuf>,
     variables: Vec<(String, String)>,
     pub(super) sources: Arc<Sources>,
 }
 
 impl Templates {
     /// Reads the templates, and finds errors of syntax.
-    pub(super) fn new(paths: Vec<PathBuf>, variables: &[(String, String)]) -> Result<Self, String> {
-        let this = Self { paths, variables: variables.into(), sources: Arc::default() };
+    pub(super) fn new(
+        paths: Vec<PathBuf>,
+        files: &[PathBuf],
+        variables: &[(String, String)],
+    ) -> Result<Self, String> {
+        let files = files.iter().map(|file| resolve(file)).collect();
+        let this = Self { paths, files, variables: variables.into(), sources: Arc::default() };
         this.paths.iter().try_for_each(|path| this.source(path).map(drop))?;
         Ok(this)
     }
@@ -36,8 +44,9 @@ impl Templates {
             for (name, value) in &self.variables {
                 environment.add_global(name.clone(), value);
             }
-            let (sources, folder) = (self.sources.clone(), folder_of(path));
-            environment.set_loader(move |name| include(&sources, &folder, name));
+            let (sources, files, folder) =
+                (self.sources.clone(), self.files.clone(), folder_of(path));
+            environment.set_loader(move |name| include(&sources, &files, &folder, name));
             environment.render_named_str(&path.to_string_lossy(), &source, ()).map_err(innermost)
         };
         self.paths.iter().map(render).collect()
@@ -75,12 +84,21 @@ fn folder_of(template: &Path) -> PathBuf {
 }
 
 /// Loads a part. Its name may come from a key, so it must not lead out of the folder.
-fn include(sources: &Sources, folder: &Path, name: &str) -> Result<Option<String>, Error> {
+fn include(
+    sources: &Sources,
+    files: &[PathBuf],
+    folder: &Path,
+    name: &str,
+) -> Result<Option<String>, Error> {
     let is_below = |part| matches!(part, Component::Normal(_) | Component::CurDir);
     if !Path::new(name).components().all(is_below) {
         return Err(invalid(format!("{name:?} is not below the template's folder; link it there")));
     }
-    sources.get(&folder.join(name)).map_err(invalid)
+    let path = folder.join(name);
+    if files.contains(&resolve(&path)) {
+        return Err(invalid(format!("a file would replace the part {name:?}; name another")));
+    }
+    sources.get(&path).map_err(invalid)
 }
 
 /// The error within an included template, which says more than the one of the `include`.

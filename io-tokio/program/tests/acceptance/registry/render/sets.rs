@@ -1,5 +1,6 @@
 //! Several files that change together, and changes that are interrupted.
 
+use std::fs;
 use std::os::unix::process::ExitStatusExt as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -90,6 +91,77 @@ fn change_that_was_killed_is_undone_and_repeated() {
         run(&mut tools.command(SET, &["--reload", "cat a b c >>loaded"]));
         assert_eq!((tools.read("loaded"), hidden_files(&tools)), ("a2b1c2".into(), vec![]));
     }
+}
+
+#[test]
+fn killed_change_is_found_from_any_of_its_files() {
+    for pairs in ["c.j2 c b.j2 b a.j2 a", "b.j2 b a.j2 a c.j2 c", "b.j2 d c.j2 c"] {
+        let tools = three_files();
+        tools.output(SET, &["--reload", "kill -9 $PPID"]);
+        tools.write("d", "b1");
+        let line = format!("render {pairs} --once --reload");
+        run(&mut tools.command(&line, &["cat c >>loaded"]));
+        assert_eq!(tools.read("loaded"), "c2", "{pairs}");
+        // Nothing is left that would undo the finished change.
+        tools.write("b.j2", "{% wrong %}");
+        tools.fail(SET, &[]);
+        assert_eq!(tools.read("c"), "c2", "{pairs}");
+    }
+}
+
+#[test]
+fn only_what_the_killed_change_wrote_is_put_back() {
+    for (flag, left, expected) in [
+        ("--once", "edited", "a1b1edited"),
+        ("--in-place", "edited", "a1b1edited"),
+        ("--in-place", "c2\nger", "a1b1longer"),
+        ("--in-place", "c2\n\n\n\n", "a1b1longer"),
+    ] {
+        let tools = three_files();
+        tools.write("c", "longer");
+        tools.output(SET, &[flag, "--reload", "kill -9 $PPID"]);
+        tools.write("c", left);
+        tools.write("b.j2", "{% wrong %}");
+        tools.fail(SET, &[]);
+        assert_eq!(texts(&tools), expected);
+    }
+}
+
+#[test]
+fn kill_between_the_removals_of_journals_puts_nothing_back() {
+    let tools = three_files();
+    tools.output(SET, &["--reload", "rm $(grep -l a1 .quorate*.journal); kill -9 $PPID"]);
+    tools.write("b.j2", "{% wrong %}");
+    tools.fail(SET, &[]);
+    assert_eq!(texts(&tools), "a2b1c2");
+}
+
+#[test]
+fn reload_dies_with_render_but_a_daemon_that_it_has_left_does_not() {
+    let tools = three_files();
+    run(std::process::Command::new("mkfifo").arg("pipe").current_dir(&tools.dir));
+    // Each `cat` lasts until the test closes the pipe.
+    let pipe = fs::File::options().read(true).write(true).open(tools.dir.path().join("pipe"));
+    let pipe = pipe.unwrap();
+    let start = "exec 3<pipe >/dev/null 2>&1; (cat <&3; printf alive >daemon) &";
+    let hang = "exec 3<pipe >/dev/null 2>&1; cat <&3 & echo $! >pid; kill -9 $PPID; wait";
+    tools.output(SET, &["--reload", start, "--reload", hang]);
+    let stat = format!("/proc/{}/stat", tools.read("pid").trim());
+    let has_ended = || fs::read_to_string(&stat).ok().is_none_or(|it| it.contains(") Z "));
+    wait_for(WITHIN, "the end of the reload's child", has_ended);
+    drop(pipe);
+    expect_file(&tools, "daemon", "alive");
+}
+
+#[test]
+fn repeated_commands_run_in_order_until_one_fails() {
+    let tools = three_files();
+    let said = tools.fail(SET, &["--check=false", "--check=touch log"]);
+    assert!(said.contains("\"false\" of --check failed"), "{said}");
+    let flags = ["check=printf 1,", "reload=printf 3", "check=printf 2", "reload=printf 4"];
+    let flags = flags.map(|it| format!("--{it} >>log"));
+    run(&mut tools.command(SET, &flags.each_ref().map(String::as_str)));
+    assert_eq!(tools.read("log"), "1,234");
 }
 
 #[test]

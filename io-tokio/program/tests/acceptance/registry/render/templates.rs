@@ -96,6 +96,13 @@ fn template_is_never_its_own_file() {
     std::os::unix::fs::symlink("t", tools.dir.path().join("link")).unwrap();
     assert!(tools.fail("render t link --once", &[]).contains("would replace its template"));
     assert!(tools.fail("render no out --once", &[]).contains("cannot read no"));
+    for (name, text) in [("a.j2", "{% include 'link' %}"), ("b.j2", "b")] {
+        tools.write(name, text);
+    }
+    assert!(tools.fail("render a.j2 b.j2 --once", &[]).contains("looks like a template"));
+    assert!(tools.fail("render a.j2 t --once", &[]).contains("would replace the part"));
+    assert_eq!([tools.read("t"), tools.read("b.j2")], ["{{ 1 }}", "b"]);
+    tools.run("render t made.j2 --once");
 }
 
 #[test]

@@ -4,6 +4,7 @@ use minijinja::value::{Kwargs, Rest, ValueKind, ValueOrKwargs};
 use minijinja::{Environment, Error, State, Value, filters};
 use minijinja_contrib::filters as contrib;
 
+use super::operators::is_ordered;
 use super::{add_filter, bind, check_defined, count_or, given, invalid, is_list, methods, text_or};
 
 pub(super) fn add(environment: &mut Environment<'_>) {
@@ -40,6 +41,16 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         add_filter(environment, name, [], |state, value, []| filters::escape(state, value));
     }
     add_filter(environment, "join", ["d", "attribute"], join);
+    for (name, filter) in
+        [("min", Value::from_function(filters::min)), ("max", Value::from_function(filters::max))]
+    {
+        let names = ["case_sensitive", "attribute"];
+        add_filter(environment, name, names, move |state, value, args| {
+            let keys: Vec<_> = attributes(state, value, &args[1])?.try_iter()?.collect();
+            keys.windows(2).try_for_each(|it| is_ordered(&it[0], name, &it[1]).map(drop))?;
+            filter.call(state, &[value.clone(), by_name(names, args)])
+        });
+    }
     add_with_other_arguments(environment);
     environment.add_test("sequence", |value: &Value| {
         is_list(value) || [ValueKind::String, ValueKind::Map].contains(&value.kind())
@@ -80,9 +91,18 @@ fn add_by_name<const N: usize>(
     filter: Value,
 ) {
     add_filter(environment, name, names, move |state, value, args| {
-        let named: Kwargs = names.into_iter().zip(args).filter(|it| !it.1.is_undefined()).collect();
-        filter.call(state, &[value.clone(), named.into()])
+        filter.call(state, &[value.clone(), by_name(names, args)])
     });
+}
+
+fn by_name<const N: usize>(names: [&'static str; N], args: [Value; N]) -> Value {
+    names.into_iter().zip(args).filter(|it| !it.1.is_undefined()).collect::<Kwargs>().into()
+}
+
+/// This attribute of each item, or the items if none is given.
+fn attributes(state: &mut State<'_, '_>, items: &Value, name: &Value) -> Result<Value, Error> {
+    let Some(name) = given(name) else { return Ok(items.clone()) };
+    state.apply_filter("map", &[items.clone(), by_name(["attribute"], [name.clone()])])
 }
 
 /// Removes what Python allows in a number: space around it, and `_` between digits.
@@ -139,13 +159,7 @@ fn join(
     value: &Value,
     [separator, attribute]: [Value; 2],
 ) -> Result<String, Error> {
-    let items = match given(&attribute) {
-        Some(_) => {
-            let named = Kwargs::from_iter([("attribute", attribute)]);
-            state.apply_filter("map", &[value.clone(), named.into()])?
-        }
-        None => value.clone(),
-    };
+    let items = attributes(state, value, &attribute)?;
     check_defined(state, &items)?;
     let texts: Vec<_> = items.try_iter()?.map(|item| item.to_string()).collect();
     Ok(texts.join(&text_or(&separator, "")))

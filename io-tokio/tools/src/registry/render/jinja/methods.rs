@@ -19,6 +19,9 @@ pub(super) fn call(
     method: &str,
     args: &[Value],
 ) -> Result<Value, Error> {
+    if method == "_mutable" {
+        return Mutable::copy(value);
+    }
     // An imported template is a map, and its macro may be named as a method of maps.
     let item = value.get_attr(method)?;
     if item.get_attr("caller").is_ok_and(|it| it.kind() == ValueKind::Bool) {
@@ -105,8 +108,12 @@ pub(super) struct Mutable {
 }
 
 impl Mutable {
+    /// Copies a list or a map. Other values cannot change, and are returned as they are.
     pub(super) fn copy(value: &Value) -> Result<Value, Error> {
         let is_map = value.kind() == ValueKind::Map;
+        if !is_map && (!is_list(value) || value.is_tuple()) {
+            return Ok(value.clone());
+        }
         let items = if is_map { pairs(value)? } else { without_keys(value)? };
         Ok(Value::from_object(Self { is_map, items: Mutex::new(items) }))
     }

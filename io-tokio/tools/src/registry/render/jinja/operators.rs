@@ -5,13 +5,15 @@
 //!   a < b         _order(a, '<', b)        minijinja finds any text greater than any number
 //!   '%d' % a      _format('%d', '%', a)    it has % only for numbers
 //!   [a]           _mutable([a])            its lists cannot change; only if the text tries that
+//!   a + b         _mutable(a + b)          its sums, products and slices of lists are views,
+//!   a[1:]         a[1:]._mutable()         which would change with their sources
 //! ```
 
 use std::ops::Range;
 
 use minijinja::machinery::{Span, Token, parse, tokenize};
 use minijinja::value::{Rest, Serde, ValueKind};
-use minijinja::{Environment, Error, ErrorKind, State, Value};
+use minijinja::{Environment, Error, ErrorKind, State, Value, filters};
 
 use super::methods::{CHANGING, Mutable};
 use super::{invalid, is_list, pairs, syntax};
@@ -20,6 +22,17 @@ const ORDERS: [&str; 4] = ["<", "<=", ">", ">="];
 
 pub(super) fn add(environment: &mut Environment<'_>) {
     environment.add_function("_mutable", Mutable::copy);
+    // These filters give views, too. `list` is the way to change any other list.
+    for (name, filter) in [
+        ("chain", Value::from_function(filters::chain)),
+        ("list", Value::from_function(filters::list)),
+        ("reverse", Value::from_function(filters::reverse)),
+        ("zip", Value::from_function(filters::zip)),
+    ] {
+        environment.add_filter(name, move |state: &mut State<'_, '_>, args: Rest<Value>| {
+            Mutable::copy(&filter.call(state, &args)?)
+        });
+    }
     environment.add_function("_order", |chain: Rest<Value>| {
         for step in chain.windows(3).step_by(2) {
             if !is_ordered(&step[0], &step[1].to_string(), &step[2])? {
@@ -42,7 +55,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     }
 }
 
-fn is_ordered(a: &Value, operator: &str, b: &Value) -> Result<bool, Error> {
+pub(super) fn is_ordered(a: &Value, operator: &str, b: &Value) -> Result<bool, Error> {
     let class = |it: &Value| match it.kind() {
         ValueKind::Bool => ValueKind::Number,
         ValueKind::Iterable => ValueKind::Seq,
@@ -69,7 +82,7 @@ pub(in super::super) fn rewrite(name: &str, source: &str) -> Result<String, Erro
     let has_changes = tokens.windows(2).any(|it| {
         matches!((&it[0].0, &it[1].0), (Token::Dot, Token::Ident(name)) if CHANGING.contains(name))
     });
-    let mut rewriter = Rewriter { source, tokens, has_changes, edits: Vec::new() };
+    let mut rewriter = Rewriter { source, tokens, has_changes, copy_start: 0, edits: Vec::new() };
     rewriter.walk(&tree)?;
     // The sort is stable, so an outer call begins before an inner one.
     rewriter.edits.sort_by_key(|(range, _)| (range.start, range.end));
@@ -86,6 +99,8 @@ struct Rewriter<'a> {
     tokens: Vec<(Token<'a>, Span)>,
     /// Whether the template calls a method that changes a list or a map.
     has_changes: bool,
+    /// The first token of the last sum or product that is copied.
+    copy_start: usize,
     edits: Vec<(Range<usize>, String)>,
 }
 
@@ -124,6 +139,16 @@ impl Rewriter<'_> {
             }
             "BinOp" if operator(fields) == "Rem" && is_on_text()? => {
                 self.call("_format", first..end, &["%"]);
+            }
+            // One copy serves all of `a + b + c`, and the parser limits the nesting of calls.
+            "BinOp" if ["Add", "Mul"].contains(&&*operator(fields)) && first != self.copy_start => {
+                self.copy_start = first;
+                self.call("_mutable", first..end, &[]);
+            }
+            // Only the end of its span is right.
+            "Slice" => {
+                let end = offset("end_offset")? as usize;
+                self.edits.push((end - 1..end, "]._mutable()".into()));
             }
             "List" | "Map" if self.has_changes && is_literal => {
                 self.call("_mutable", first..end, &[])

@@ -10,15 +10,14 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     let names = ["pattern", "replacement", "ignorecase", "multiline", "count"];
     add_filter(environment, "regex_replace", names, |_, value, args| {
         let [pattern, replacement, ignorecase, multiline, count] = args;
-        let regex = compile(&required(&pattern)?, &ignorecase, &multiline)?;
+        let (regex, text) = compile(&pattern, value, &ignorecase, &multiline)?;
         let replacement = translate(&regex, &text_or(&replacement, ""))?;
-        Ok(regex.replacen(&value.to_string(), count_or(&count, 0)?, replacement).into_owned())
+        Ok(regex.replacen(&text, count_or(&count, 0)?, replacement).into_owned())
     });
     let names = ["regex", "group", "second_group", "third_group", "ignorecase", "multiline"];
     add_filter(environment, "regex_search", names, |_, value, args| {
         let [pattern, groups @ .., ignorecase, multiline] = args;
-        let (regex, text) =
-            (compile(&required(&pattern)?, &ignorecase, &multiline)?, value.to_string());
+        let (regex, text) = compile(&pattern, value, &ignorecase, &multiline)?;
         let Some(found) = regex.captures(&text) else { return Ok(Value::from(())) };
         let groups = groups.iter().filter(|group| !group.is_undefined()).map(|group| {
             let mut text = String::new();
@@ -34,7 +33,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         "regex_findall",
         names,
         |_, value, [pattern, multiline, ignorecase]| {
-            let regex = compile(&required(&pattern)?, &ignorecase, &multiline)?;
+            let (regex, text) = compile(&pattern, value, &ignorecase, &multiline)?;
             let item = |found: Captures<'_>| {
                 let group = |at| Value::from(found.get(at).map_or("", |it| it.as_str()));
                 match found.len() {
@@ -42,7 +41,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
                     count => (1..count).map(group).collect(),
                 }
             };
-            Ok(regex.captures_iter(&value.to_string()).map(item).collect::<Value>())
+            Ok(regex.captures_iter(&text).map(item).collect::<Value>())
         },
     );
     add_filter(environment, "regex_escape", [], |_, value, []| {
@@ -53,19 +52,33 @@ pub(super) fn add(environment: &mut Environment<'_>) {
             check_defined(state, value)?;
             let names = ["pattern", "ignorecase", "multiline"];
             let [pattern, ignorecase, multiline] = bind(&args.into_values(), names)?;
-            let (regex, text) =
-                (compile(&required(&pattern)?, &ignorecase, &multiline)?, value.to_string());
+            let (regex, text) = compile(&pattern, value, &ignorecase, &multiline)?;
             Ok::<_, Error>(regex.find(&text).is_some_and(|it| !is_at_start || it.start() == 0))
         };
         environment.add_test(name, test);
     }
 }
 
-fn compile(pattern: &str, ignorecase: &Value, multiline: &Value) -> Result<Regex, Error> {
-    let mut builder = RegexBuilder::new(pattern);
+/// Returns the expression for this value, and the value's text.
+fn compile(
+    pattern: &Value,
+    value: &Value,
+    ignorecase: &Value,
+    multiline: &Value,
+) -> Result<(Regex, String), Error> {
+    let (mut source, text) = (required(pattern)?, value.to_string());
+    // Python's `$` also matches before a final newline. Without look-ahead, that can be said only
+    // if the text has no other: it is then the end of any line.
+    if text.strip_suffix('\n').is_some_and(|line| !line.contains('\n')) {
+        let parts = Regex::new(r"(?s)\\.|\[\^?\]?(?:\\.|\[:\w+:\]|[^\]])*\]|\$");
+        let widen = |it: &Captures<'_>| if &it[0] == "$" { "(?m:$)" } else { &it[0] }.to_owned();
+        source = parts.expect("the pattern is valid").replace_all(&source, widen).into();
+    }
+    let mut builder = RegexBuilder::new(&source);
     let built =
         builder.case_insensitive(ignorecase.is_true()).multi_line(multiline.is_true()).build();
-    built.map_err(|error| invalid(format!("cannot use the pattern {pattern:?}: {error}")))
+    let unusable = |error| invalid(format!("cannot use the pattern {pattern:?}: {error}"));
+    Ok((built.map_err(unusable)?, text))
 }
 
 /// Translates Python's replacement, with `\1` and `\g<name>`, into one with `${1}`.
