@@ -7,6 +7,8 @@
 //! A watch is never resumed. A new list is right after a compaction, and also after a restore,
 //! when the same revision may mean other keys.
 
+mod permissions;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::{Duration, SystemTime};
@@ -26,14 +28,14 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataValue;
-use tonic::{Code, Request, Status, Streaming};
+use tonic::{Request, Status, Streaming};
 use tracing::{info, warn};
 
 use super::link::{Link, is_mistake};
 use super::state::{Change, Lease, Maintenance, Notice, Registry, Sight, Update, shortened};
 use super::state_file::StateFile;
 use crate::command_line::Failure;
-use crate::ctl::past::{Keys, copied, read_pages};
+use crate::ctl::past::{Keys, copied};
 use crate::ctl::prefix_range;
 
 /// A quiet watch is asked for its progress at this interval.
@@ -47,10 +49,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// Interval at which some leases are asked about.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval at which ranges that the user may not read are tried again.
-const DENIED_INTERVAL: Duration = Duration::from_secs(10);
-/// Time for which changes wait for the state of leases.
-const LEASES_WITHIN: Duration = Duration::from_millis(500);
+/// Time for which changes wait for a question about leases or permissions.
+const QUESTION_WITHIN: Duration = Duration::from_millis(500);
 const LEARNER: &str = "etcdserver: rpc not supported for learner";
 
 /// One key, or all with a prefix.
@@ -69,18 +69,6 @@ impl KeyRange {
     pub(super) fn of_sources(registry: &Registry) -> BTreeSet<Self> {
         let prefixes = registry.sources().iter().map(|it| &it.prefix[..]);
         prefixes.chain([Maintenance::PREFIX]).map(Self::prefix).collect()
-    }
-
-    /// The ranges that serve in its place if the user may not read it, and whether each is needed.
-    fn substitutes(&self, registry: &Registry) -> Option<Vec<(Self, bool)>> {
-        let source = registry.sources().iter().find(|it| *self == Self::prefix(&it.prefix));
-        let mut parts = Vec::new();
-        for (zone, prefix) in source.into_iter().flat_map(|source| source.zone_prefixes()) {
-            let top =
-                Self { start: prefix[..prefix.len() - 1].to_owned().into(), is_prefix: false };
-            parts.extend([(Self::prefix(&prefix), !zone.is_reverse()), (top, false)]);
-        }
-        (!parts.is_empty() || *self == Self::prefix(Maintenance::PREFIX)).then_some(parts)
     }
 
     fn has(&self, key: &[u8]) -> bool {
@@ -179,11 +167,6 @@ impl Reader {
         self.is_remote
     }
 
-    /// Whether the last list had to do without this prefix.
-    pub(super) fn is_denied(&self, prefix: &str) -> bool {
-        self.denied.contains_key(&KeyRange::prefix(prefix))
-    }
-
     /// Reads the keys of services from now on, and no others.
     pub(super) fn read_services(&mut self) {
         let ranges = KeyRange::of_sources(&self.shared.read());
@@ -272,73 +255,6 @@ impl Reader {
         Ok(())
     }
 
-    /// Reads a range. If the user may not, it reads the substitutes, and returns those.
-    async fn read_permitted(
-        &self,
-        range: &KeyRange,
-        revision: &mut i64,
-        keys: &mut Keys,
-    ) -> Result<Option<Vec<KeyRange>>, CallError> {
-        let mut read = async |range: &KeyRange| {
-            let ask = async |request: &RangeRequest| self.range(request).await;
-            *revision = read_pages(range.bounds(), *revision, keys, |_| true, ask).await?;
-            Ok(())
-        };
-        let substitutes = match read(range).await {
-            Err(error) if is_denial(&error) => {
-                range.substitutes(&self.shared.read()).ok_or_else(|| self.explain(range, error))?
-            }
-            outcome => return outcome.map(|()| None),
-        };
-        let mut permitted = Vec::new();
-        for (part, is_needed) in substitutes {
-            match read(&part).await {
-                Err(error) if is_denial(&error) && !is_needed => {}
-                Err(error) if is_denial(&error) => return Err(self.explain(&part, error)),
-                outcome => permitted.push(outcome.map(|()| part)?),
-            }
-        }
-        Ok(Some(permitted))
-    }
-
-    /// Adds to a denial which keys of services it concerns. Templates name their own keys.
-    fn explain(&self, range: &KeyRange, error: CallError) -> CallError {
-        let registry = self.shared.read();
-        if !registry.sources().iter().any(|it| KeyRange::prefix(&it.prefix).covers(range)) {
-            return error;
-        }
-        let prefix = range.start.escape_ascii();
-        let advice = "grant that prefix, or set --zone and --source to what the user may read";
-        Status::permission_denied(format!(
-            "{} for {prefix}; {advice}",
-            self.link.client.reason(&error)
-        ))
-        .into()
-    }
-
-    fn note_permission(&mut self, range: &KeyRange, substitutes: Option<Vec<KeyRange>>) {
-        if self.denied.get(range) == substitutes.as_ref() {
-            return;
-        }
-        let (datacenter, prefix) = (self.link.datacenter.as_deref(), range.start.escape_ascii());
-        match &substitutes {
-            None => info!(datacenter, %prefix, "the user may now read these keys"),
-            Some(_) if *range == KeyRange::prefix(Maintenance::PREFIX) => warn!(
-                datacenter, %prefix,
-                "the user may not read these keys, so maintenance has no effect here; grant them"
-            ),
-            Some(parts) => {
-                let parts: Vec<_> =
-                    parts.iter().map(|it| it.start.escape_ascii().to_string()).collect();
-                let instead = parts.join(" ");
-                info!(datacenter, %prefix, instead, "the user may read only a part of these keys");
-            }
-        }
-        self.denied.remove(range);
-        self.denied.extend(substitutes.map(|parts| (range.clone(), parts)));
-        self.watch = None;
-    }
-
     /// Lists again if this process has stood still, since old changes may be waiting in the watch.
     fn note_silence(&mut self) {
         if self.sight == Sight::Seen && self.heard.elapsed() > SILENCE_MAX {
@@ -378,16 +294,7 @@ impl Reader {
         self.change(|registry, now| {
             keys.iter().for_each(|(key, lease)| registry.handle_check(now, key, leases[lease]));
         });
-        if self.retried.elapsed() >= DENIED_INTERVAL {
-            self.retried = Instant::now();
-            for (key, range_end) in self.denied.keys().map(KeyRange::bounds) {
-                let request =
-                    RangeRequest { key, range_end, count_only: true, ..Default::default() };
-                if let Ok(Ok(_)) = timeout(LEASES_WITHIN, self.range(&request)).await {
-                    self.watch = None;
-                }
-            }
-        }
+        self.retry_denied().await;
     }
 
     /// Gives up the connection after a failed call, and pauses.
@@ -497,7 +404,7 @@ impl Reader {
         let ask = async |id| {
             let request = LeaseTimeToLiveRequest { id, keys: false };
             let call = async |line: Connection| line.lease().lease_time_to_live(request).await;
-            match timeout(LEASES_WITHIN, self.link.call(call)).await {
+            match timeout(QUESTION_WITHIN, self.link.call(call)).await {
                 Ok(Ok(answer)) => (id, Lease::new(asked, answer.ttl)),
                 _ => (id, Lease::Unknown),
             }
@@ -516,10 +423,6 @@ impl Reader {
         drop(registry);
         notices.into_iter().for_each(|notice| log(self.link.datacenter.as_deref(), notice));
     }
-}
-
-fn is_denial(error: &CallError) -> bool {
-    matches!(error, CallError::Refused(status) if status.code() == Code::PermissionDenied)
 }
 
 fn log(datacenter: Option<&str>, notice: Notice) {
