@@ -20,6 +20,10 @@ const KILL_INTERVAL: Duration = Duration::from_millis(10);
 /// Interval at which processes that were asked to end are looked for.
 const END_INTERVAL: Duration = Duration::from_millis(50);
 const SHELLS: [&str; 7] = ["sh", "ash", "bash", "busybox", "dash", "ksh", "zsh"];
+/// Programs that kill their command two seconds after they get a signal.
+const USER_SWITCHES: [&str; 2] = ["su", "runuser"];
+/// Time in which a start script may end by itself, after the server that got a stop signal.
+const SCRIPT_GRACE: Duration = Duration::from_secs(1);
 
 /// The status of a process.
 struct Status {
@@ -30,6 +34,7 @@ struct Status {
     /// The signals that it catches, or blocks in order to read them.
     handled: u128,
     ignored: u128,
+    is_zombie: bool,
 }
 
 impl Status {
@@ -45,6 +50,7 @@ impl Status {
             parent: field("PPid:")?.parse().ok()?,
             handled: mask("SigCgt:") | mask("SigBlk:"),
             ignored: mask("SigIgn:"),
+            is_zombie: field("State:")?.starts_with('Z'),
         })
     }
 
@@ -57,13 +63,18 @@ impl Status {
     }
 
     fn is_shell(&self) -> bool {
-        let program = fs::read_link(self.path("exe"));
-        program.is_ok_and(|program| SHELLS.iter().any(|name| program.ends_with(name)))
+        self.is_one_of(&SHELLS)
     }
 
-    /// Whether it is bash with a trap on EXIT, which catches every fatal signal only to die of it.
-    fn has_exit_trap(&self) -> bool {
-        contains(self.handled, Signal::SEGV) && self.is_shell()
+    fn is_one_of(&self, names: &[&str]) -> bool {
+        let program = fs::read_link(self.path("exe"));
+        program.is_ok_and(|program| names.iter().any(|name| program.ends_with(name)))
+    }
+
+    /// Whether it is a shell that may catch a signal without a trap for it. Each catches SIGINT,
+    /// and bash with a trap on EXIT catches every fatal signal only to die of it.
+    fn catches_anyway(&self, signal: Signal) -> bool {
+        (signal == Signal::INT || contains(self.handled, Signal::SEGV)) && self.is_shell()
     }
 
     /// The identity of the pipe behind a file descriptor.
@@ -101,7 +112,8 @@ pub(super) fn is_ignored(signal: Signal) -> bool {
     Status::own().is_some_and(|own| contains(own.ignored, signal))
 }
 
-/// The descendants of this process at one moment, each after its parent.
+/// The descendants of this process at one moment, each after its parent. A program that only
+/// switches the user is left out, and ends with its command.
 #[derive(Default)]
 struct Tree {
     all: Vec<Status>,
@@ -117,9 +129,16 @@ impl Tree {
         let mut others: Vec<_> = folders.filter_map(|it| Status::read(&it.path())).collect();
         let (mut parents, mut all) = (vec![own.ids[0]], Vec::new());
         while let Some(parent) = parents.pop() {
-            for child in others.extract_if(.., |it| it.parent == parent) {
-                parents.push(child.ids[0]);
-                all.push(child);
+            let children: Vec<_> = others.extract_if(.., |it| it.parent == parent).collect();
+            for child in children {
+                let mut below = others.iter_mut().filter(|it| it.parent == child.ids[0]).peekable();
+                if below.peek().is_some() && child.is_one_of(&USER_SWITCHES) {
+                    below.for_each(|it| it.parent = parent);
+                    parents.push(parent);
+                } else {
+                    parents.push(child.ids[0]);
+                    all.push(child);
+                }
             }
         }
         Self { all, level: own.ids.len() - 1 }
@@ -179,19 +198,32 @@ pub(super) fn signal_all(group: Pid, signal: Signal) {
 
 /// Sends a signal to the command if it has a handler, or else to the topmost descendants that have
 /// one. A start script would die of it, and a server tells its workers by itself.
-pub(super) fn signal_server(command: Option<Pid>, signal: Signal) {
+pub(super) fn signal_server(command: Option<Pid>, signal: Signal) -> Vec<Pid> {
     let tree = Tree::read();
     let is_handler = |it: &Status| contains(it.handled, signal);
-    let is_server = |it: &Status| is_handler(it) && !it.has_exit_trap();
+    let is_server = |it: &Status| is_handler(it) && !it.catches_anyway(signal);
     let mut handlers = tree.find(is_server, is_server);
     if handlers.is_empty() {
         // Such a script may have a trap on this signal as well.
         handlers = tree.find(is_handler, is_handler);
     }
-    match command.filter(|it| handlers.is_empty() || handlers.contains(it)) {
-        Some(command) => send(&[command], signal),
-        None => send(&handlers, signal),
+    let command = command.filter(|it| handlers.is_empty() || handlers.contains(it));
+    let asked = command.map_or(handlers, |command| vec![command]);
+    send(&asked, signal);
+    asked
+}
+
+/// Takes one step towards the end of all descendants: the server's own stop signal, or SIGTERM.
+pub(super) async fn stop_next(command: Option<Pid>, signal: Signal) {
+    if signal == Signal::TERM {
+        return terminate_next().await;
     }
+    let asked = signal_server(command, signal);
+    // A server that was started beside the command is not reaped by it.
+    while Tree::read().find(|it| !it.is_zombie, |_| false).iter().any(|it| asked.contains(it)) {
+        sleep(END_INTERVAL).await;
+    }
+    sleep(SCRIPT_GRACE).await;
 }
 
 fn send(processes: &[Pid], signal: Signal) {

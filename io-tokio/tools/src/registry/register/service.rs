@@ -84,7 +84,7 @@ impl Service {
                 // The first process cannot be suspended, and would keep a frozen server registered.
                 Signal::TSTP if getpid().is_init() => continue,
                 _ => {
-                    self.send(signal);
+                    self.send(signal, 0);
                     if signal == Signal::TSTP {
                         // The shell shows its prompt only when this process has stopped.
                         let _ = kill_process(getpid(), Signal::STOP);
@@ -96,10 +96,10 @@ impl Service {
         }
     }
 
-    fn send(&self, signal: Signal) {
+    fn send(&self, signal: Signal, flags: u8) {
         if let (Some(stream), Ok(number)) = (&self.stream, u8::try_from(signal.as_raw())) {
             // The supervisor may just have ended. Signals are dropped while its buffer is full.
-            let _ = stream.try_write(&[number]);
+            let _ = stream.try_write(&[number | flags]);
         }
     }
 
@@ -150,15 +150,13 @@ impl Service {
         if self.stream.is_some() {
             info!("stopping the command's processes");
         }
-        let (mut event, mut has_sent_term) = (Event::StopRequested, false);
+        let mut event = Event::StopRequested;
         while self.stream.is_some() {
-            // Many servers take a second SIGTERM as the order to drop their requests.
-            if event == Event::StopRequested || !has_sent_term {
+            if event == Event::StopRequested {
                 let signal = if self.code.is_some() { Signal::TERM } else { self.stop_signal };
-                self.send(signal);
+                self.send(signal, supervisor::STOP);
                 // A stopped process would not handle it.
-                self.send(Signal::CONT);
-                has_sent_term |= signal == Signal::TERM;
+                self.send(Signal::CONT, 0);
             }
             event = self.next().await;
         }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   register -> supervisor   first byte      the command is to be started
-//!                            later bytes     the number of a signal for the command
+//!                            later bytes     the number of a signal for the command, plus STOP
 //!                            end of stream   all processes are to be killed
 //!   supervisor -> register   first byte      the command has ended with this exit code
 //!                            second byte     all processes have ended
@@ -26,12 +26,15 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::processes::{kill_all, signal_all, signal_server, terminate_next};
+use super::processes::{kill_all, signal_all, signal_server, stop_next};
 use super::signals::Signals;
 use crate::command_line::{Failure, child, runtime};
 
 /// The first word of its command line. The name of an abstract socket and the command follow.
 pub(super) const NAME: &str = "supervise-for-register";
+
+/// Added to the number of a signal that is to stop the command. SIGTERM then follows for the rest.
+pub(super) const STOP: u8 = 0x80;
 
 /// Runs the supervisor, if the first word names it.
 pub(in crate::registry) fn main(words: &[OsString]) -> Option<ExitCode> {
@@ -42,6 +45,11 @@ pub(in crate::registry) fn main(words: &[OsString]) -> Option<ExitCode> {
         let ended = runtime().and_then(|it| it.block_on(run(&socket, command)).map_err(failed));
         ended.map_or_else(|failure| failure.end(), |()| ExitCode::SUCCESS)
     })
+}
+
+/// The signal in a byte from `register`, and whether it is to stop the command.
+fn parse(byte: u8) -> (Option<Signal>, bool) {
+    (Signal::from_raw((byte & !STOP).into()), byte & STOP != 0)
 }
 
 async fn run(socket: &str, words: &[OsString]) -> io::Result<()> {
@@ -55,7 +63,8 @@ async fn run(socket: &str, words: &[OsString]) -> io::Result<()> {
     register.read_u8().await?;
     let group = Pid::from_child(&child::command(words)?.process_group(0).as_std_mut().spawn()?);
     let mut command = Some(group);
-    let (mut is_stopping, mut termination) = (false, pin!(terminate_next()));
+    // The signal of the present step, once the command is to stop.
+    let (mut stop, mut step) = (None, pin!(stop_next(command, Signal::TERM)));
     while let Ok(ended) = wait(WaitOptions::NOHANG) {
         match ended {
             Some((process, status)) if Some(process) == command => {
@@ -63,19 +72,27 @@ async fn run(socket: &str, words: &[OsString]) -> io::Result<()> {
                 let code = child::exit_code(ExitStatus::from_raw(status.as_raw()));
                 // The next read notices if `register` is gone.
                 let _ = register.write_u8(code).await;
+                // Many servers take a second SIGTERM as the order to drop their requests.
+                if stop.is_some_and(|signal| signal != Signal::TERM) {
+                    stop = Some(Signal::TERM);
+                    step.set(stop_next(command, Signal::TERM));
+                }
             }
             Some(_) => {}
             None => tokio::select! {
                 biased;
-                // It comes first, so that SIGTERM is sent before the SIGCONT that follows it.
-                () = &mut termination, if is_stopping => termination.set(terminate_next()),
-                number = register.read_u8() => match number.map(i32::from).map(Signal::from_raw) {
-                    Ok(Some(Signal::TERM)) => {
-                        is_stopping = true;
-                        termination.set(terminate_next());
+                // It comes first, so that its signal is sent before the SIGCONT that follows it.
+                () = &mut step, if stop.is_some() => {
+                    stop = Some(Signal::TERM);
+                    step.set(stop_next(command, Signal::TERM));
+                }
+                byte = register.read_u8() => match byte.map(parse) {
+                    Ok((Some(signal), true)) => {
+                        stop = Some(signal);
+                        step.set(stop_next(command, signal));
                     }
-                    Ok(Some(it @ (Signal::TSTP | Signal::CONT))) => signal_all(group, it),
-                    Ok(Some(it)) => signal_server(command, it),
+                    Ok((Some(it @ (Signal::TSTP | Signal::CONT)), _)) => signal_all(group, it),
+                    Ok((Some(it), _)) => drop(signal_server(command, it)),
                     _ => break,
                 },
                 _ = child_ended.recv() => {}

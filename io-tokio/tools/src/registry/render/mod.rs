@@ -74,7 +74,7 @@ impl Arguments {
         if templates.len() != files.len() && !(self.dry_run && files.is_empty()) {
             return Err("each template needs a file: TEMPLATE FILE [TEMPLATE FILE]...".into());
         }
-        let endings = ["j2", "jinja", "jinja2"].map(|it| Some(it.as_ref()));
+        let endings = ["j2", "jinja", "jinja2", "tmpl", "ctmpl"].map(|it| Some(it.as_ref()));
         let is_template = |path: &PathBuf| endings.contains(&path.extension());
         let mut seen = Vec::new();
         for (template, file) in templates.iter().zip(&files) {
@@ -83,6 +83,8 @@ impl Arguments {
                 return Err(format!("the file {name} would replace its template; name another"));
             } else if is_template(file) && (is_template(template) || files.len() > 1) {
                 return Err(format!("{name} looks like a template; give each file after its own"));
+            } else if is_template(file) && file.file_stem() == template.file_name() {
+                return Err(format!("{name} looks like the template; give it before its file"));
             } else if seen.contains(&path) {
                 return Err(format!("two templates have the file {name}; give each its own"));
             }

@@ -164,6 +164,7 @@ impl<'a> Output<'a> {
         }
         // From here on, a signal lets the change finish.
         signals::ended().map_err(|failure| failure.text)?;
+        let mut reloaded = 0;
         let mut outcome =
             changes.iter().zip(new).enumerate().try_for_each(|(at, (change, new))| {
                 let (file, is_in_place) = (change.target.name.display(), new.is_in_place);
@@ -177,7 +178,7 @@ impl<'a> Output<'a> {
             });
         if outcome.is_ok() && (!changes.is_empty() || journals.was_left() || self.has_reload_failed)
         {
-            outcome = self.reload().await;
+            outcome = self.reload(&mut reloaded).await;
             attempt.has_reload_failed = outcome.is_err();
             if is_first && outcome.is_err() {
                 old.clear();
@@ -186,9 +187,15 @@ impl<'a> Output<'a> {
         }
         let Err(why) = outcome else { return Ok(()) };
         let said = ["", "the old file is back; ", "the old files are back; "][old.len().min(2)];
+        // Programs that have loaded the new files must load the old ones again.
+        let again = &self.flags.reload[..if old.is_empty() { 0 } else { reloaded }];
         if let Err(error) = put_back(old) {
             attempt.is_journal_needed = true;
             return Err(format!("{why}; an old file is not back: {error}"));
+        }
+        if let Err(error) = self.run("--reload", again, |it| it.name.clone(), &mut 0).await {
+            attempt.is_journal_needed = true;
+            return Err(format!("{said}{why}; with the old ones, {error}"));
         }
         journals.clear().map_err(|error| format!("{why}; {error}"))?;
         Err(format!("{said}{why}"))
@@ -217,24 +224,26 @@ impl<'a> Output<'a> {
                 None => resolve(&target.name),
             };
         if !changes.is_empty() {
-            self.run("--check", &self.flags.check, newest).await?;
+            self.run("--check", &self.flags.check, newest, &mut 0).await?;
         }
         Ok(versions)
     }
 
-    async fn reload(&self) -> Result<(), String> {
+    async fn reload(&self, passed: &mut usize) -> Result<(), String> {
         let rest = until_common_retry(Duration::ZERO);
         if self.has_reload_failed && rest <= RETRY_OVERLAP * 2 {
             sleep(rest).await;
         }
-        self.run("--reload", &self.flags.reload, |target| target.name.clone()).await
+        self.run("--reload", &self.flags.reload, |target| target.name.clone(), passed).await
     }
 
+    /// Runs the lines until one fails, and counts those that pass.
     async fn run(
         &self,
         flag: &str,
         lines: &[String],
         path: impl Fn(&Target) -> PathBuf,
+        passed: &mut usize,
     ) -> Result<(), String> {
         let paths: Vec<_> = self.targets.iter().map(path).collect();
         let paths: Vec<&Path> = paths.iter().map(PathBuf::as_path).collect();
@@ -242,6 +251,7 @@ impl<'a> Output<'a> {
             let ran = shell::run(line, &paths, self.flags.exec_timeout).await;
             let which = if lines.len() > 1 { format!(" {line:?}") } else { String::new() };
             ran.map_err(|why| format!("the command{which} of {flag} failed: {why}"))?;
+            *passed += 1;
         }
         Ok(())
     }

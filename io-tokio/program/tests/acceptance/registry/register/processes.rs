@@ -182,6 +182,40 @@ fn stop_signal_follows_the_withdrawal() {
 }
 
 #[test]
+fn stop_signal_passes_wrappers_and_sigterm_follows_for_the_rest() {
+    let server = "import os, signal, sys, time
+def stop(*_):
+    print('stopped', file=open('log', 'a'), flush=True)
+    sys.exit(7)
+signal.signal(signal.SIGINT, stop)
+print(os.getpid(), file=open('server.pid', 'w'), flush=True)
+time.sleep(600)";
+    let python = find_client("python3");
+    for (script, code) in
+        [("\"$PYTHON\" s.py; exit $?", 7), ("\"$PYTHON\" s.py & exec sleep 600", 143)]
+    {
+        let mut host = Host::new();
+        host.tools.write("s.py", server);
+        host.tools.env.push(("PYTHON".into(), python.display().to_string()));
+        let register = host.register("--stop-signal INT --stop-timeout 1h", script);
+        register.signal(Signal::TERM);
+        host.expect("stopped");
+        assert_eq!({ register }.wait().code(), Some(code), "{script}");
+    }
+}
+
+#[test]
+fn program_that_switches_the_user_gets_no_signal() {
+    let host = Host::new();
+    // Like `su`, this shell would kill the server.
+    host.tools.write("wrapper", "trap 'kill -9 $!' TERM; sh server & wait $!");
+    let register = host.register("", "cp /bin/sh su; exec ./su wrapper");
+    register.signal(Signal::TERM);
+    host.expect("TERM with 0 instances");
+    assert_eq!(host.finish(register), Some(7));
+}
+
+#[test]
 fn processes_that_the_command_leaves_behind_are_stopped() {
     let host = Host::new();
     let mut register = host.register("", "(setsid sh server &); read -r code; exit $code");

@@ -165,6 +165,13 @@ fn repeated_commands_run_in_order_until_one_fails() {
 }
 
 #[test]
+fn reloads_that_passed_are_repeated_with_the_old_files() {
+    let tools = three_files();
+    tools.fail(SET, &["--reload=cat a b c >>loaded", "--reload=false"]);
+    assert_eq!((tools.read("loaded"), hidden_files(&tools)), ("a2b1c2a1b1c1".into(), vec![]));
+}
+
+#[test]
 fn missed_reload_is_made_up_for_by_the_next_process() {
     for (old, reload) in [(Some("old"), "kill -9 $PPID"), (None, "kill -9 $PPID"), (None, "false")]
     {

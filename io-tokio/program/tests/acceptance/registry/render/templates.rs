@@ -99,7 +99,9 @@ fn template_is_never_its_own_file() {
     for (name, text) in [("a.j2", "{% include 'link' %}"), ("b.j2", "b")] {
         tools.write(name, text);
     }
-    assert!(tools.fail("render a.j2 b.j2 --once", &[]).contains("looks like a template"));
+    for pair in ["a.j2 b.j2", "a.tmpl b.tmpl", "b b.j2"] {
+        assert!(tools.fail(&format!("render {pair} --once"), &[]).contains("looks like"), "{pair}");
+    }
     assert!(tools.fail("render a.j2 t --once", &[]).contains("would replace the part"));
     assert_eq!([tools.read("t"), tools.read("b.j2")], ["{{ 1 }}", "b"]);
     tools.run("render t made.j2 --once");
