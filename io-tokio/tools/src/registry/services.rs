@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::datacenters::{DatacenterArgs, Registries, list_each};
+use super::discover::UNREAD;
 use super::state::{Name, Policy, by_service, list_all, list_served};
 use crate::command_line::format::{Format, Table};
 use crate::command_line::{Failure, print};
@@ -108,6 +109,11 @@ async fn fetch<T: DeserializeOwned>(
     let page = page.unwrap_or_else(|_| Err(format!("no answer within {within:?}")));
     let parse =
         |page: String| serde_json::from_str(&page).map_err(|_| "no list of services".into());
+    if page.as_ref().is_ok_and(|page| page.starts_with(UNREAD)) {
+        return Err(Failure::new(format!(
+            "{url}: discover has not read its cluster yet; see its log"
+        )));
+    }
     page.and_then(parse).map_err(|why| {
         Failure::new(format!(
             "{url}: {why}; --discover takes the --listen-http of quorate discover"

@@ -93,6 +93,8 @@ fn lists_and_templates_know_the_data_centre() {
     near.run("ctl maintenance on 192.0.2.1");
     expect("192.0.2.4@west 192.0.2.4@west ");
     assert!(near.fail(&format!("render t once --once {FLAGS}"), &[]).contains("west"));
+    near.write("t", &hosts("service('db.example.test')"));
+    assert!(near.fail(&format!("render t once --once {FLAGS}"), &[]).contains("of west has not"));
     let output = near.output(&format!("ctl services --all {FLAGS} --command-timeout 1s"), &[]);
     assert!(output.status.success() && String::from_utf8_lossy(&output.stderr).contains("west"));
 }

@@ -67,7 +67,7 @@ fn state_file_is_found_under_its_older_name_and_with_other_spellings() {
 #[test]
 fn damaged_state_file_is_not_believed() {
     let mut cluster = Cluster::start(1);
-    let (tools, dns) = (Tools::new(&cluster), free_addr());
+    let (tools, dns, http) = (Tools::new(&cluster), free_addr(), free_addr());
     tools.put("web/a", &host(1));
     let mut discover = tools.discover("--state-file state");
     discover.process.signal(Signal::TERM);
@@ -78,11 +78,14 @@ fn damaged_state_file_is_not_believed() {
     let digit = bytes.windows(3).position(|it| it == b"192").unwrap();
     bytes[digit] = b'2';
     std::fs::write(path, bytes).unwrap();
-    let discover = tools
-        .start(&format!("discover --zone example.test --listen-dns {dns} --state-file state"), &[]);
+    let line = format!("discover --zone example.test --listen-dns {dns} --listen-http {http}");
+    let discover = tools.start(&line, &["--state-file=state"]);
     expect_log(&discover, "serving DNS");
     expect_log(&discover, "the file is damaged");
     assert_eq!(resolve(dns, WEB, Rtype::A), ["SERVFAIL"]);
+    expect_log(&discover, "serving HTTP");
+    let said = tools.fail(&format!("ctl services --discover {http}"), &[]);
+    assert!(said.contains("has not read its cluster"), "{said}");
 }
 
 /// Cuts six instances of five services off for ten TTLs. One `discover` is cut off with them.

@@ -21,6 +21,7 @@ use super::reader::Reader;
 use crate::command_line::flags::duration;
 use crate::command_line::{Failure, signals};
 use crate::ctl::{ClusterArgs, Session};
+pub(super) use pages::UNREAD;
 use sockets::Responder;
 
 const ZONE: &str =

@@ -37,6 +37,7 @@ use crate::registry::state::{Listed, Name, Registry, by_service, list_all, list_
 /// Most bytes of lists that wait for their clients.
 const UNSENT_BYTES_MAX: u32 = 256 << 20;
 const STREAMS_MAX: u32 = 16;
+pub(in crate::registry) const UNREAD: &str = "The cluster has not answered yet.";
 const INDEX: &str = "The pages are /services[/NAME], /prometheus[/NAME], /health and /metrics.\n";
 
 /// A gauge that each data centre has: its name, its meaning and its value.
@@ -102,6 +103,10 @@ impl HttpResponder for Pages {
             ("services", name) => {
                 self.list(name, query, |all| serde_json::to_vec(&by_service(all)))
             }
+            // Prometheus would take a list without the local instances for their end.
+            ("prometheus", "") if self.responder.registries.local().revision == 0 => {
+                page(StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{UNREAD}\n"))
+            }
             ("prometheus", name) => self.list(name, query, |all| {
                 let mut writer = serde_json::Serializer::new(Vec::new());
                 writer.collect_seq(all.iter().map(target)).map(|()| writer.into_inner())
@@ -143,12 +148,8 @@ impl Pages {
             None | Some("false" | "0") => list_served(&registries, &name),
             Some(_) => list_all(&registries, &name),
         };
-        // Prometheus would take a list without the local instances for their end.
-        if registries[0].revision == 0 && (instances.is_empty() || name == Name::default()) {
-            return Err((
-                StatusCode::SERVICE_UNAVAILABLE,
-                "The cluster has not answered yet.".into(),
-            ));
+        if registries[0].revision == 0 && instances.is_empty() {
+            return Err((StatusCode::SERVICE_UNAVAILABLE, UNREAD.into()));
         }
         Ok(instances)
     }

@@ -129,9 +129,12 @@ impl Context {
         let ranges = KeyRange::of_sources(&self.registries.local());
         ranges.into_iter().try_for_each(|range| self.require(range))?;
         let (registries, name) = self.registries.select(name, datacenter).map_err(invalid)?;
-        match registries[0].datacenter.as_ref().filter(|_| registries[0].revision == 0) {
+        let instances = list_served(&registries, &name);
+        // A file must not lose instances only because nobody could ask for them.
+        let unread = registries.iter().find(|it| it.revision == 0 && instances.is_empty());
+        match unread.and_then(|it| it.datacenter.as_ref()) {
             Some(unread) => Err(invalid(format!("the cluster of {unread} has not answered"))),
-            None => Ok(list_served(&registries, &name)),
+            None => Ok(instances),
         }
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   live --its lease expires--> missing <--most are missing--> preserved
-//!                                  | WINDOW, or replaced           | the time is up, or replaced
+//!                                  | WINDOW, or a withdrawal       | the time is up, or replaced
 //!                                  '--------> forgotten <----------'
 //! ```
 //!
@@ -109,6 +109,8 @@ pub(super) struct Preservation {
     services: BTreeMap<Name, Service>,
     /// The same keys by address, with their services.
     addresses: BTreeSet<(Option<Address>, Name, Bytes)>,
+    /// The service of each of these keys.
+    keys: BTreeMap<Bytes, Name>,
     /// The arrival of the latest new instance at each address.
     newcomers: BTreeMap<Address, Duration>,
     /// Services that have changed since their last review.
@@ -158,6 +160,7 @@ impl Preservation {
         let is_taken = newcomer.is_some_and(|at| *at >= entry.arrived + START_SPREAD);
         if let Some(loss) = loss.filter(|_| !is_taken) {
             self.addresses.insert((address, service.clone(), key.clone()));
+            self.keys.insert(key.clone(), service.clone());
             let missing = Missing { entry, loss, is_in_catalog: false };
             self.services.entry(service.clone()).or_default().missing.insert(key, missing);
         } else if let Some(known) = self.services.get(&service).filter(|it| !it.is_preserved) {
@@ -177,13 +180,15 @@ impl Preservation {
         entry: &Entry,
         catalog: &mut Catalog,
     ) -> Option<Duration> {
+        // The key may be back with another meaning, as a replica that is only starting.
+        let returned = self.keys.get(key).cloned().and_then(|it| self.forget(&it, key, catalog));
         let (address, service) = entry.place()?;
         let first = (address.clone(), Name::default(), Bytes::new());
         let same = self.addresses.range(first..).take_while(|it| it.0 == address);
         let (own, others): (Vec<_>, Vec<_>) =
             same.filter(|it| it.0.is_some()).cloned().partition(|it| it.1 == service);
-        let own = own.iter().map(|(.., key)| key).chain([key]);
-        let arrived = own.filter_map(|key| self.forget(&service, key, catalog)).min();
+        let own = own.iter().filter_map(|(.., key)| self.forget(&service, key, catalog));
+        let arrived = own.chain(returned).min();
         // One server may have several names, which return one after the other.
         if let (None, Some(address)) = (arrived, address) {
             for (_, service, key) in others {
@@ -199,6 +204,7 @@ impl Preservation {
     fn forget(&mut self, service: &Name, key: &Bytes, catalog: &mut Catalog) -> Option<Duration> {
         let Missing { entry, .. } = self.services.get_mut(service)?.missing.remove(key)?;
         self.addresses.remove(&(entry.place()?.0, service.clone(), key.clone()));
+        self.keys.remove(key);
         self.changed.insert(service.clone());
         catalog.remove(key, &entry);
         Some(entry.arrived)
@@ -243,7 +249,7 @@ impl Preservation {
         let counted = service.missing.values().filter(|it| counts(it, catalog));
         let counted = counted.map(|it| (it.entry.arrived, it.loss));
         let verdict = Verdict::new(self.policy, catalog.within(name), counted);
-        let is_enough = self.addresses.len() >= self.policy.count_min;
+        let is_enough = self.keys.len() >= self.policy.count_min;
         let (mut kept, mut dropped, mut has_changed, mut over) = (0, 0, false, Vec::new());
         for (key, it) in &mut service.missing {
             let is_kept =
@@ -258,8 +264,7 @@ impl Preservation {
             }
             has_changed |= std::mem::replace(&mut it.is_in_catalog, is_kept) != is_kept;
             kept += usize::from(is_kept);
-            let is_old = now >= it.loss.until.min(it.loss.since + WINDOW);
-            if !is_kept && (is_old || verdict.is_replaced(it.entry.arrived, it.loss)) {
+            if !is_kept && now >= it.loss.until.min(it.loss.since + WINDOW) {
                 over.push(key.clone());
             }
         }

@@ -100,6 +100,30 @@ fn instance_that_has_left_does_not_return_when_the_others_withdraw() {
 }
 
 #[test]
+fn new_instance_that_expires_with_the_others_replaces_none() {
+    let mut test = Test::with_instances(3);
+    test.pass(WINDOW);
+    test.put("s/a/4", "192.0.2.4:80", 4);
+    for lease in 1..=4 {
+        test.pass(SECOND);
+        test.expire(lease);
+    }
+    assert_eq!(test.count(), 4);
+}
+
+#[test]
+fn key_that_returns_without_an_instance_ends_its_preservation() {
+    for value in [member("a", "replica").replace("running", "starting"), "not JSON".into()] {
+        let mut test = Test::new("patroni");
+        test.put("/service/db/members/a", &member("a", "replica"), 1);
+        test.expire(1);
+        assert_eq!(test.count(), 1);
+        test.put("/service/db/members/a", &value, 2);
+        assert_eq!(test.count(), 0, "{value}");
+    }
+}
+
+#[test]
 fn address_of_another_service_is_not_preserved() {
     for is_before in [true, false] {
         let mut test = Test::with_instances(1);
