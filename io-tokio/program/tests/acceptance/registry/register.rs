@@ -14,6 +14,20 @@ const ADDRESS: &str = "192.0.2.7:8080";
 const QUICK: &str = "--check-interval 50ms --check-timeout 10s";
 
 #[test]
+fn withdrawal_is_repeated_during_the_drain() {
+    let mut cluster = Cluster::start(1);
+    let tools = Tools::new(&cluster);
+    let flags = "--ttl 600 --drain 1h --command-timeout 1s";
+    let register = tools.start(&format!("register {WEB} {ADDRESS} {flags}"), &[]);
+    tools.expect_addresses(&[ADDRESS]);
+    cluster.members[0].kill();
+    register.signal(Signal::TERM);
+    expect_log(&register, "could not withdraw");
+    cluster.members[0].start();
+    tools.expect_addresses(&[]);
+}
+
+#[test]
 fn instance_returns_after_any_loss() {
     for mut cluster in both() {
         let (tools, key) = (Tools::new(&cluster), key("web/192-0-2-7-8080"));

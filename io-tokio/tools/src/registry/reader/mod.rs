@@ -49,8 +49,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// Interval at which some leases are asked about.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Time for which changes wait for a question about leases or permissions.
-const QUESTION_WITHIN: Duration = Duration::from_millis(500);
+/// Time for which changes wait for a question about leases or permissions. Without an answer,
+/// the last instance of a service would be preserved although it has withdrawn.
+const QUESTION_WITHIN: Duration = Duration::from_secs(2);
 const LEARNER: &str = "etcdserver: rpc not supported for learner";
 
 /// One key, or all with a prefix.

@@ -12,10 +12,10 @@ use quorate_proto::etcdserverpb::{
     RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until};
 use tokio_stream::StreamExt as _;
 use tonic::Streaming;
-use tracing::{info, warn};
+use tracing::info;
 
 use super::registration::{Call, Outcome, ROUNDS_PER_TTL, Registration, is_renewed};
 use crate::command_line::Failure;
@@ -88,18 +88,13 @@ impl Holder {
         self.link.call(watch).await.ok()
     }
 
-    /// Deletes the key. If that takes too long, its lease does it.
-    pub(super) async fn withdraw(&mut self, within: Option<Duration>) {
+    /// Deletes the key. It may be cancelled, and called again.
+    pub(super) async fn withdraw(&mut self) {
         self.registration.set_wanted(false);
-        let withdraw = async {
-            while let Some(call) = next(&self.registration, self.started).await {
-                if self.execute(call).await.is_err_and(|error| is_mistake(&error)) {
-                    break;
-                }
+        while let Some(call) = next(&self.registration, self.started).await {
+            if self.execute(call).await.is_err_and(|error| is_mistake(&error)) {
+                break;
             }
-        };
-        if timeout(within.unwrap_or(Duration::MAX), withdraw).await.is_err() {
-            warn!("could not withdraw the instance; it vanishes when its lease expires");
         }
     }
 

@@ -197,10 +197,26 @@ pub(super) async fn run(words: Arguments, session: &Session) -> Result<(), Failu
     let drain = tokio::select! {
         biased;
         () = service.stop_requested() => Duration::ZERO,
-        () = holder.withdraw(session.within()) => words.drain,
+        withdrawn = timeout(session.within().unwrap_or(Duration::MAX), holder.withdraw()) => {
+            if withdrawn.is_err() {
+                warn!("could not withdraw the instance; trying again until the end");
+            }
+            words.drain
+        }
     };
-    let _ = timeout(drain, service.drain()).await;
-    let code = service.stop(words.stop_timeout).await;
+    let stop = async {
+        let _ = timeout(drain, service.drain()).await;
+        service.stop(words.stop_timeout).await
+    };
+    let retry = async {
+        holder.withdraw().await;
+        std::future::pending().await
+    };
+    let code = tokio::select! {
+        biased;
+        code = stop => code,
+        code = retry => code,
+    };
     outcome?;
     if code == 0 { Ok(()) } else { Err(Failure { code, ..Failure::told() }) }
 }

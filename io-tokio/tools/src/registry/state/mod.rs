@@ -317,9 +317,12 @@ impl Registry {
             let reason = shortened(&String::from_utf8_lossy(value)).to_owned();
             Some((Maintenance::address(key)?.ok()?, reason))
         };
-        let all = self.values(Maintenance::PREFIX.as_bytes()).filter_map(parse).collect();
-        self.catalog.set_maintenance(Maintenance(all));
-        self.preservation.review_all_next();
+        let all: BTreeMap<_, _> =
+            self.values(Maintenance::PREFIX.as_bytes()).filter_map(parse).collect();
+        if self.maintenance().0 != all {
+            self.catalog.set_maintenance(Maintenance(all));
+            self.preservation.handle_maintenance(&mut self.catalog);
+        }
     }
 }
 

@@ -21,7 +21,9 @@ use super::{Address, Entry, Name, Notice};
 /// Time in which keys must vanish to count as vanishing together.
 pub(crate) const WINDOW: Duration = Duration::from_secs(15);
 /// Instances that arrive within this time were started together: none replaces another.
-const START_SPREAD: Duration = Duration::from_secs(5);
+const START_SPREAD: Duration = Duration::from_secs(1);
+/// Names that arrive at one address within this time are those of one server.
+const NAMES_SPREAD: Duration = Duration::from_secs(5);
 /// Longest time by which the expiry of a lease is expected to follow the end of its holder.
 const EXPIRY_DELAY_MAX: Duration = Duration::from_secs(60);
 /// Interval at which all services are reviewed, whether or not they have changed.
@@ -157,19 +159,33 @@ impl Preservation {
     ) {
         let Some((address, service)) = entry.place() else { return };
         let newcomer = address.as_ref().and_then(|address| self.newcomers.get(address));
-        let is_taken = newcomer.is_some_and(|at| *at >= entry.arrived + START_SPREAD);
+        let is_taken = newcomer.is_some_and(|at| *at >= entry.arrived + NAMES_SPREAD);
         if let Some(loss) = loss.filter(|_| !is_taken) {
             self.addresses.insert((address, service.clone(), key.clone()));
             self.keys.insert(key.clone(), service.clone());
             let missing = Missing { entry, loss, is_in_catalog: false };
             self.services.entry(service.clone()).or_default().missing.insert(key, missing);
-        } else if let Some(known) = self.services.get(&service).filter(|it| !it.is_preserved) {
-            // An orderly end must not tip the balance, and bring back those that had left.
-            for key in known.missing.keys().cloned().collect::<Vec<_>>() {
-                self.forget(&service, &key, catalog);
-            }
+        } else {
+            self.settle(&service, catalog);
         }
         self.changed.insert(service);
+    }
+
+    /// Takes a change of the addresses that are in maintenance.
+    pub(super) fn handle_maintenance(&mut self, catalog: &mut Catalog) {
+        for service in self.services.keys().cloned().collect::<Vec<_>>() {
+            self.settle(&service, catalog);
+            self.changed.insert(service);
+        }
+    }
+
+    /// Forgets the missing keys of a service that is not preserved. An orderly end of its other
+    /// instances must not tip the balance, and bring them back.
+    fn settle(&mut self, service: &Name, catalog: &mut Catalog) {
+        let known = self.services.get(service).filter(|it| !it.is_preserved);
+        for key in known.into_iter().flat_map(|it| it.missing.keys()).cloned().collect::<Vec<_>>() {
+            self.forget(service, &key, catalog);
+        }
     }
 
     /// Takes a new key before it enters the catalog. If it is a missing instance that returns,
@@ -210,10 +226,6 @@ impl Preservation {
         Some(entry.arrived)
     }
 
-    pub(super) fn review_all_next(&mut self) {
-        self.changed.extend(self.services.keys().cloned());
-    }
-
     /// Decides anew for the services that have changed, and now and then for all. Returns whether
     /// the catalog has changed.
     pub(super) fn review(
@@ -224,7 +236,7 @@ impl Preservation {
     ) -> bool {
         if now.abs_diff(self.reviewed) >= REVIEW_INTERVAL {
             self.reviewed = now;
-            self.review_all_next();
+            self.changed.extend(self.services.keys().cloned());
             self.newcomers.retain(|_, at| now < *at + EXPIRY_DELAY_MAX);
         }
         let mut has_changed = false;

@@ -77,7 +77,7 @@ fn returning_instances_replace_themselves_until_half_are_back() {
 fn new_instance_replaces_the_lost_ones_before_or_after_their_end() {
     for is_before in [true, false] {
         let mut test = Test::with_instances(6);
-        test.pass(WINDOW);
+        test.pass(2 * SECOND);
         let arrive = |test: &mut Test| test.put("s/a/x", "192.0.2.99:80", 99);
         is_before.then(|| arrive(&mut test));
         test.pass(WINDOW);
@@ -97,6 +97,14 @@ fn instance_that_has_left_does_not_return_when_the_others_withdraw() {
         test.apply(vec![Change::Delete("s/a/2".into())]);
         assert_eq!(test.count(), 0);
     }
+}
+
+#[test]
+fn instance_that_has_left_does_not_return_when_the_others_go_into_maintenance() {
+    let mut test = Test::with_instances(3);
+    test.expire(1);
+    (2..=3).for_each(|n| test.put(&format!("/quorate/maintenance/192.0.2.{n}"), "", 0));
+    assert_eq!(test.count(), 0);
 }
 
 #[test]
