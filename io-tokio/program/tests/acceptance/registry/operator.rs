@@ -1,4 +1,4 @@
-//! What an operator steers: maintenance, and the permissions of readers.
+//! Maintenance of instances, and the permissions of readers.
 
 use domain::base::iana::Rtype;
 

@@ -116,7 +116,7 @@ pub(super) struct Reader {
     /// The ranges that the user may not read, and those that are read in their place.
     denied: BTreeMap<KeyRange, Vec<KeyRange>>,
     watch: Option<Watch>,
-    /// What the next deletions mean, and the last sign of the cluster.
+    /// The meaning of the next deletions, and the time of the last sign of the cluster.
     sight: Sight,
     heard: Instant,
     /// When leases and denied ranges were last asked about.

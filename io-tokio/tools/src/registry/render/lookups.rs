@@ -24,7 +24,7 @@ pub(super) enum Rendered {
     Done(Result<Vec<String>, String>, BTreeSet<KeyRange>),
 }
 
-/// What the functions of a template see and note.
+/// The registries that the functions of a template read, and their notes.
 struct Context {
     registries: Registries,
     read: BTreeSet<KeyRange>,

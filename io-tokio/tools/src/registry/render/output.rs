@@ -283,7 +283,7 @@ impl<'a> Output<'a> {
     }
 }
 
-/// What an attempt to change the files has found out, even if it failed.
+/// The findings of an attempt to change the files, which count even if it failed.
 struct Attempt {
     check_time: Duration,
     has_reload_failed: bool,

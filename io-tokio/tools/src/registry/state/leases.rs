@@ -23,7 +23,7 @@ const SCANNED_MAX: usize = 1000;
 /// A lease is asked about again when so little of its known time is left.
 const CHECK_AHEAD: Duration = Duration::from_secs(2);
 
-/// What the cluster says about a lease.
+/// The state of a lease, as the cluster reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Lease {
     /// It does not expire before this time.

@@ -109,7 +109,7 @@ struct Service {
 pub(super) struct Preservation {
     pub(super) policy: Policy,
     services: BTreeMap<Name, Service>,
-    /// The same keys by address, with their services.
+    /// An index of the missing keys by address, with their services.
     addresses: BTreeSet<(Option<Address>, Name, Bytes)>,
     /// The service of each of these keys.
     keys: BTreeMap<Bytes, Name>,

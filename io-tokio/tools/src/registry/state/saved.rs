@@ -1,4 +1,4 @@
-//! What a registry needs to go on in another process.
+//! The state with which a registry goes on in another process.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

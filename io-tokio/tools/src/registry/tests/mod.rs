@@ -45,7 +45,7 @@ struct World {
     /// The changes on their way to the reader; `None` if it must list.
     watched: Option<Vec<Change>>,
     is_reader_cut: bool,
-    /// What the deletions in its next list mean.
+    /// The meaning of the deletions in its next list.
     sight: Sight,
 }
 
