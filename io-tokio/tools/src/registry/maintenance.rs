@@ -85,7 +85,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Does without the instances if they cannot be read and `are_optional`.
+    /// Reads the instances and the maintenance. Optional instances are left out after an error.
     async fn read(
         sources: &SourceArgs,
         are_optional: bool,
@@ -112,8 +112,7 @@ impl Cluster {
 
     /// The instances that an entry for this address would take out of service.
     fn at(&self, address: &Address) -> Vec<&Listed> {
-        let entry = Maintenance([(address.clone(), String::new())].into());
-        self.instances.iter().filter(|it| entry.find(&it.address).is_some()).collect()
+        self.instances.iter().filter(|it| covers(address, it)).collect()
     }
 
     /// The address of the instance with this name, unless the name is a host.
@@ -166,8 +165,7 @@ impl Cluster {
         let put = async |line: Connection| line.kv().put(request.clone()).await;
         self.reader.link.call(put).await?;
         let mut emptied: BTreeSet<_> = instances.iter().map(|it| it.service()).collect();
-        let entry = Maintenance([(address.clone(), String::new())].into());
-        let others = self.instances.iter().filter(|it| entry.find(&it.address).is_none());
+        let others = self.instances.iter().filter(|it| !covers(&address, it));
         for other in others.filter(|it| it.maintenance.is_none()) {
             emptied.remove(&other.service());
         }
@@ -196,6 +194,11 @@ impl Cluster {
         });
         Ok(report(&address, "is back in service", instances))
     }
+}
+
+/// Whether an instance is at this address, or on this host if the address has no port.
+fn covers(address: &Address, instance: &Listed) -> bool {
+    address.host == instance.address.host && [0, instance.address.port].contains(&address.port)
 }
 
 fn key(address: &Address) -> String {

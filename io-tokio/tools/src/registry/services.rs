@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::datacenters::{DatacenterArgs, Registries, list_each};
 use super::discover::UNREAD;
-use super::state::{Name, Policy, by_service, list_all, list_served};
+use super::state::{Name, Policy, by_service, list_all, list_served, plain};
 use crate::command_line::format::{Format, Table};
 use crate::command_line::{Failure, print};
 use crate::ctl::Session;
@@ -130,12 +130,12 @@ fn table(services: &Services) -> Table {
     header.extend(has_datacenter.then_some("datacenter"));
     header.extend(has_state.then_some("state"));
     let row = |it: &Value| {
-        let label = |(name, value)| format!("{name}={}", text(value)).escape_debug().to_string();
+        let label = |(name, value)| format!("{name}={}", plain(value)).escape_debug().to_string();
         let labels: Vec<_> = it["labels"].as_object().into_iter().flatten().map(label).collect();
         let mut row =
-            ["service", "id", "address", "priority", "weight"].map(|f| text(&it[f])).to_vec();
+            ["service", "id", "address", "priority", "weight"].map(|f| plain(&it[f])).to_vec();
         row.push(labels.join(" "));
-        row.extend(has_datacenter.then(|| text(&it["datacenter"])));
+        row.extend(has_datacenter.then(|| plain(&it["datacenter"])));
         row.extend(has_state.then(|| state(it)));
         row
     };
@@ -150,8 +150,4 @@ fn state(instance: &Value) -> String {
         None if instance["preserved"] == true => "preserved".into(),
         None => "served".into(),
     }
-}
-
-fn text(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }

@@ -274,7 +274,7 @@ impl Fields {
 }
 
 /// A text without its quotes; anything else as JSON.
-fn plain(value: &Value) -> String {
+pub(crate) fn plain(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 

@@ -31,7 +31,7 @@ use quorate_proto::mvccpb::KeyValue;
 pub(crate) use catalog::Maintenance;
 use catalog::{Catalog, Slot};
 pub(crate) use datacenters::{choose, list_all, list_served};
-pub(crate) use formats::Source;
+pub(crate) use formats::{Source, plain};
 pub(crate) use instance::{Instance, Listed, by_service};
 pub(crate) use leases::{Lease, Sight};
 pub(crate) use name::{Address, Host, Name, shortened};
