@@ -7,7 +7,7 @@
 //! Invariants:
 //! - the bytes depend on values only, never on addresses, capacities or hash order;
 //! - snapshots and views are encoded as the index they were taken at: their content is covered by
-//!   the digests of [`StateOutput::Applied`](crate::StateOutput::Applied).
+//!   the digests of applied entries.
 //!
 //! Deliberately absent: decoding. This form is never stored.
 

@@ -1,12 +1,13 @@
 //! Quorate's pure core: all server behaviour, without I/O.
 //!
 //! ```
-//! use quorate_core::{Config, Machine, Replica, ReplicaOutput};
-//! use quorate_core::{config::Peer, ids::MemberId, storage::LogContents, time::Time};
+//! use quorate_core::member::{Config, Replica, ReplicaOutput};
+//! use quorate_core::{Machine, config::Peer, ids::MemberId, storage::LogContents, time::Time};
 //!
 //! let id = MemberId(1);
 //! let peer = Peer { id, name: "m1".into(), peer_urls: vec!["http://m1:2380".into()] };
-//! let config = Config { member: id, bootstrap: vec![peer], ..Config::default() };
+//! let mut config = Config::default();
+//! (config.member, config.bootstrap) = (id, vec![peer]);
 //! let mut replica = Replica::open(&config, Default::default(), LogContents::default(), Time(0))?;
 //!
 //! // The replica writes nothing itself: it asks its shell to persist the cluster's first entry.
@@ -15,10 +16,10 @@
 //! # Ok::<(), quorate_core::error::StorageFault>(())
 //! ```
 //!
-//! The core is two deterministic machines ([`Machine`]). A shell feeds them [inputs](input) and the
-//! time, and executes their [outputs](output). The production shell does so with sockets and disks,
-//! the simulator with a seeded faulty world. `examples/minimal_shell.rs` is a complete shell in one
-//! file. To run a member in your program, use the crate `quorate` instead.
+//! The core is two deterministic machines ([`Machine`]). A shell feeds them inputs and the
+//! time, and executes their outputs; [`member`] has all of these. The production shell does so with
+//! sockets and disks, the simulator with a seeded faulty world. `examples/minimal_shell.rs` is a
+//! complete shell in one file. To run a member in your program, use the crate `quorate` instead.
 //!
 //! ```text
 //!             clients                                  peers
@@ -35,13 +36,13 @@
 //!      store                                           log
 //! ```
 //!
-//! [`Replica`] handles entries as bytes and never touches the store; [`State`] applies them and
-//! never touches the log. So a slow disk or a slow apply never delays heartbeats, elections or
-//! stepping down.
+//! [`Replica`](member::Replica) handles entries as bytes and never touches the store;
+//! [`State`](member::State) applies them and never touches the log. So a slow disk or a slow apply
+//! never delays heartbeats, elections or stepping down.
 //!
 //! # Writing a shell
 //!
-//! [`Stage`](stage::Stage) names the stages of a request in order. Read [`input`] and [`output`]
+//! [`Stage`](stage::Stage) names the stages of a request in order. Read [`member`]
 //! next, then what your shell needs:
 //!
 //! | To | Use |
@@ -106,7 +107,6 @@ macro_rules! probe {
 pub use crate::renamed::in_root::*;
 
 pub mod address_book;
-pub mod apply_rules;
 pub mod auth;
 #[doc(hidden)]
 pub mod backup;
@@ -124,6 +124,7 @@ pub mod input;
 pub mod lease;
 pub mod limits;
 pub mod machine;
+pub mod member;
 #[doc(hidden)]
 pub mod membership;
 pub mod memory_budget;
@@ -137,6 +138,8 @@ pub mod planted;
 pub mod probes;
 #[doc(hidden)]
 pub mod recording;
+#[doc(hidden)]
+pub mod released;
 #[doc(hidden)]
 pub mod renamed;
 #[doc(hidden)]
@@ -164,12 +167,14 @@ mod upkeep;
 
 #[doc(hidden)]
 pub use apply::{can_refill, check_known, has_other_voters, rows_awaiting_snapshot};
-pub use apply_rules::ApplyRules;
-pub use config::Config;
-pub use input::{Memory, ReplicaInput, Request, Role, StateInput};
+pub use input::{Memory, Request, Role};
 pub use machine::Machine;
-pub use output::{ReplicaOutput, Response, StateOutput};
-pub use replica::Replica;
-pub use state::State;
+pub use output::Response;
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use released::{
+    ApplyRules, Config, Replica, ReplicaInput, ReplicaOutput, State, StateInput, StateOutput,
+    apply_rules,
+};
 pub use upkeep::announce::CLUSTER_VERSION;
 pub use view::View;

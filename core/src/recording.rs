@@ -1,5 +1,5 @@
-//! Recordings of a [`State`](crate::State): what entered it, in a form that can be stored and fed
-//! to another one.
+//! Recordings of a [`State`](crate::member::State): what entered it, in a form that can be stored
+//! and fed to another one.
 //!
 //! ```text
 //!   NAME.inputs      header, Beginning, events, events, ...    each a record with a checksum
@@ -19,26 +19,27 @@
 //! Deliberately absent: files. The shells write and read them.
 
 mod config;
-mod event;
+pub mod events;
 mod hashed;
 mod outline;
-mod request;
+pub(crate) mod request;
 
 #[cfg(test)]
 mod tests;
 
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::fmt;
 
 use bytes::Bytes;
-use prost::Message;
 use xxhash_rust::xxh3::xxh3_64;
 
 pub use config::ConfigRecord;
-pub use event::{Action, Applied, Drain, Event};
+pub use events::{Applied, Drain};
 pub use hashed::{Content, Substitutes, hash_values, reveals_values};
 pub use outline::Outline;
+
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::released::recording::{Action, Beginning, Event};
 
 /// The number of this format.
 pub const FORMAT: u32 = 2;
@@ -48,36 +49,6 @@ const MAGIC: [u8; 12] = *b"quorate rec\n";
 pub const HEADER_BYTES: usize = MAGIC.len() + 4;
 /// Size of what precedes a record's content: its length and its checksum.
 pub const RECORD_HEAD_BYTES: usize = 12;
-
-/// The first record of a file of inputs.
-#[derive(Clone, PartialEq, Message)]
-pub struct Beginning {
-    /// The member's configuration.
-    #[prost(message, required, tag = "1")]
-    pub config: ConfigRecord,
-    /// The time on the member's clock.
-    #[prost(uint64, tag = "2")]
-    pub now: u64,
-    /// That time on the calendar, in milliseconds since 1970.
-    #[prost(uint64, tag = "3")]
-    pub unix_ms: u64,
-    /// Why this file begins.
-    #[prost(enumeration = "Reason", tag = "4")]
-    pub reason: i32,
-    /// The release that wrote it.
-    #[prost(string, tag = "5")]
-    pub release: String,
-    /// Earlier inputs that still matter to a state that is opened here: only the last of its kind.
-    #[prost(message, repeated, tag = "6")]
-    pub context: Vec<Event>,
-    /// Id of the last proposal.
-    #[prost(uint64, tag = "7")]
-    pub last_proposal: u64,
-    /// Whether the other records of this segment's files went through [`hash_values`]. It has no
-    /// digests then.
-    #[prost(bool, tag = "8")]
-    pub has_hashed_values: bool,
-}
 
 /// Why a file of inputs begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]

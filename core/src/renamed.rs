@@ -138,6 +138,7 @@ pub mod in_counters {
 }
 
 /// Old names in `crate::view`.
+#[allow(deprecated)]
 pub mod in_view {
     renamed!(Picture, crate::view::ViewData, "renamed to `ViewData`");
 }

@@ -10,13 +10,13 @@
 //! - A received snapshot is complete before its message (`MsgSnap`) is handed in as `Peer`. It is
 //!   installed when a [`Persist`] names its metadata, and dropped if none does. `Installed` goes to
 //!   `State` before entries committed later.
-//! - Every such message sent is answered by `SnapshotSent`. A snapshot that was taken must be
-//!   kept until a newer one is taken, a `Cut` passes it, or all its messages are answered.
+//! - Every `SendSnapshot` is answered by `SnapshotSent`.
 //! - No input from `State` overtakes an earlier `Propose`.
 //! - `handle_timeout` is called when the named instant has come, even if inputs are waiting.
 //!
 //! See etcd v3.7.1 `server/etcdserver/raft.go`
 
+mod from_state;
 mod leadership;
 mod lost_data;
 mod proposals;
@@ -31,13 +31,12 @@ use quorate_proto::raftpb::{self, MessageType};
 use self::leadership::Leadership;
 use self::lost_data::Waiting;
 use self::proposals::{ForwardedProposals, Proposal};
-use crate::config::Config;
 use crate::error::StorageFault;
-use crate::ids::{BarrierId, LogIndex, MemberId};
-use crate::input::{Followers, ReplicaInput, Role};
-use crate::limits;
+use crate::ids::{LogIndex, MemberId};
+use crate::input::{Followers, Role};
 use crate::machine::Machine;
-use crate::output::{Note, Persist, ReplicaOutput};
+use crate::member::{Config, Note, Pinned, ReplicaInput, ReplicaOutput, ToState};
+use crate::output::Persist;
 use crate::raft::barrier::Barriers;
 use crate::raft::full_disks::Paused;
 use crate::raft::node::{CutRule, Node, Work};
@@ -77,11 +76,12 @@ pub struct Replica {
     announced_commit: LogIndex,
     leadership: Leadership,
     awaits_snapshot: bool,
+    pinned: Pinned,
     /// Whether `State` waits for a snapshot to replace it.
     wants_snapshot: bool,
     waiting: Waiting,
-    /// See [`stand_first`](Self::stand_first).
-    stands_first: bool,
+    /// See [`Config::stands_first`]; it ends with the first election.
+    pub(crate) stands_first: bool,
     /// The members that run etcd.
     etcd_members: Vec<MemberId>,
     /// End of the removal grace period. `is_removed` is set once `Removed` was emitted.
@@ -133,9 +133,10 @@ impl Replica {
             announced_commit: LogIndex(0),
             leadership: Leadership::new(config),
             awaits_snapshot: false,
+            pinned: Pinned::default(),
             wants_snapshot: false,
             waiting: Waiting::new(config),
-            stands_first: false,
+            stands_first: config.stands_first,
             etcd_members: config.etcd_members.clone(),
             removal_grace: None,
             is_removed: false,
@@ -153,27 +154,11 @@ impl Replica {
 
     fn route(&mut self, input: ReplicaInput) -> Result<(), StorageFault> {
         match input {
-            ReplicaInput::Propose { id, data, kind, in_term, may_forward } => {
-                self.proposals.push(Proposal { id, data, kind, in_term, may_forward });
-            }
-            ReplicaInput::Barrier { context } => self.handle_barrier(context),
+            ReplicaInput::FromState(message) => self.handle_state(message)?,
             ReplicaInput::Peer { from, message } => self.handle_peer(from, *message),
             ReplicaInput::Persisted { number } => self.handle_persisted(number)?,
-            ReplicaInput::Applied { index } => self.handle_applied(index)?,
-            ReplicaInput::Changed { index, is_accepted } => {
-                self.handle_changed(index, is_accepted);
-            }
-            ReplicaInput::Synced { metadata } => self.handle_synced(metadata.index)?,
-            ReplicaInput::SnapshotTaken { metadata } => {
-                self.awaits_snapshot = false;
-                self.node.offer_snapshot(&metadata)?;
-            }
             ReplicaInput::SnapshotSent { to, delivered } => {
                 self.node.handle_snapshot_sent(to, delivered);
-            }
-            ReplicaInput::WantSnapshot => {
-                self.wants_snapshot = true;
-                self.ask_snapshot();
             }
             ReplicaInput::Unreachable { to } => {
                 self.node.handle_unreachable(to);
@@ -187,38 +172,11 @@ impl Replica {
                 }
                 self.etcd_members = members;
             }
-            ReplicaInput::Published { members } => self.node.note_published(members),
-            ReplicaInput::PauseReplication { to, in_term } => {
-                let is_meant = self.role.is_leader && self.role.term == in_term;
-                for member in is_meant.then(|| self.paused.replace(to)).into_iter().flatten() {
-                    self.node.handle_snapshot_sent(member, false);
-                }
-            }
             ReplicaInput::TransferLeader { to, why } => {
                 self.hand_over(to, why);
             }
         }
         self.pointers().check_order()
-    }
-
-    fn handle_barrier(&mut self, barrier: BarrierId) {
-        let has_leader = self.node.role().leader.is_some();
-        if !has_leader || self.barriers.waiting() >= limits::PENDING_READS_MAX {
-            self.outputs.push_back(ReplicaOutput::BarrierLost { context: barrier });
-            return;
-        }
-        let context = self.barriers.ask(barrier);
-        self.node.ask_read(context);
-    }
-
-    fn handle_changed(&mut self, index: LogIndex, is_accepted: bool) {
-        let effect = self.node.handle_changed(index, is_accepted);
-        self.read_quorum.forget();
-        self.heard.retain(|member, _| self.node.has_member(*member));
-        self.announce_role(effect.gave_up);
-        if effect.is_removed {
-            crate::probe!("member applied its own removal");
-        }
     }
 
     /// Starts the removal grace period, once another member says that this one was removed. Its own
@@ -294,42 +252,7 @@ impl Replica {
         self.run_stall_watch();
         messages.into_iter().for_each(|message| self.send(message));
         while let Some(entries) = self.unsynced.take_settled() {
-            self.outputs.push_back(ReplicaOutput::Committed { entries });
-        }
-        Ok(())
-    }
-
-    fn handle_applied(&mut self, index: LogIndex) -> Result<(), StorageFault> {
-        let emitted = self.node.emitted();
-        let limit = emitted.min(self.node.persisted());
-        if index > limit && index <= emitted && self.unsynced.is_installing() {
-            // The snapshot being installed counts as applied once its batch is persisted.
-            return Ok(());
-        }
-        if index > limit {
-            return Err(StorageFault::new(format!("{index} applied, {limit} handed out")));
-        }
-        self.node.handle_applied(index);
-        self.backlog.apply(index);
-        Ok(())
-    }
-
-    fn handle_synced(&mut self, index: LogIndex) -> Result<(), StorageFault> {
-        if index <= self.stored {
-            return Ok(());
-        }
-        // Durable entries are applied, even if `Applied` arrives later.
-        self.handle_applied(index)?;
-        if self.node.applied() < index {
-            return Ok(());
-        }
-        self.stored = index;
-        if self.unsynced.is_installing() {
-            return Ok(());
-        }
-        if let Some(metadata) = self.node.cut(index, &self.cut_rule) {
-            self.snapshot = metadata.index;
-            self.outputs.push_back(ReplicaOutput::Cut { metadata });
+            self.tell_state(ToState::Committed { entries });
         }
         Ok(())
     }
@@ -375,7 +298,7 @@ impl Replica {
         let followers = self.node.followers(is_heard);
         if followers != self.followers {
             self.followers = followers.clone();
-            self.outputs.push_back(ReplicaOutput::Followers(followers));
+            self.tell_state(ToState::Followers(followers));
         }
     }
 
@@ -417,8 +340,11 @@ impl Replica {
         if message.r#type() == MessageType::MsgVote {
             self.node.note_votes_asked(message.term);
         }
-        let (to, message) = (MemberId(message.to), Box::new(message));
-        self.outputs.push_back(ReplicaOutput::Send { to, message });
+        let to = MemberId(message.to);
+        match self.pinned.output(to, Box::new(message)) {
+            Some(output) => self.outputs.push_back(output),
+            None => self.node.handle_snapshot_sent(to, false),
+        }
     }
 
     /// Refills the empty output queue. Returns whether it holds anything now.
@@ -440,7 +366,7 @@ impl Replica {
         self.announce_commit();
         if self.node.take_snapshot_request() && !self.awaits_snapshot {
             self.awaits_snapshot = true;
-            self.outputs.push_back(ReplicaOutput::TakeSnapshot);
+            self.tell_state(ToState::TakeSnapshot);
         }
         if let Err(fault) = self.pointers().check_order() {
             self.halt(fault);
@@ -465,13 +391,14 @@ impl Replica {
         self.outputs.extend(persist.map(ReplicaOutput::Persist));
         for (context, index) in work.reads {
             for context in self.barriers.take_reached(&context) {
-                self.outputs.push_back(ReplicaOutput::BarrierReached { context, index });
+                self.tell_state(ToState::BarrierReached { context, index });
             }
         }
         if !work.committed.is_empty() {
             self.backlog.push(&work.committed);
-            let free = self.unsynced.hold_committed(work.committed);
-            self.outputs.extend(free.map(|entries| ReplicaOutput::Committed { entries }));
+            if let Some(entries) = self.unsynced.hold_committed(work.committed) {
+                self.tell_state(ToState::Committed { entries });
+            }
         }
     }
 
@@ -509,12 +436,12 @@ impl Replica {
         self.paused.forget();
         self.read_quorum.forget();
         self.note_role(before, why);
-        self.outputs.push_back(ReplicaOutput::Role(role));
+        self.tell_state(ToState::Role(role));
         for context in self.barriers.take_lost() {
             if before.is_leader {
                 crate::probe!("leader deposed with a read waiting");
             }
-            self.outputs.push_back(ReplicaOutput::BarrierLost { context });
+            self.tell_state(ToState::BarrierLost { context });
         }
     }
 
@@ -522,7 +449,7 @@ impl Replica {
         let index = self.node.committed();
         if index > self.announced_commit {
             self.announced_commit = index;
-            self.outputs.push_back(ReplicaOutput::CommitIndex { index });
+            self.tell_state(ToState::CommitIndex { index });
         }
     }
 

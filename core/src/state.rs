@@ -20,7 +20,9 @@
 //!
 //! See etcd v3.7.1 `server/etcdserver/server.go`
 
+mod ambiguous_roles;
 mod authority;
+mod backup_feed;
 mod committed;
 mod disks;
 mod downgrade;
@@ -34,13 +36,14 @@ mod proposals;
 mod reads;
 mod repair;
 mod response_header;
-mod shown;
 mod single_member;
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use ambiguous_roles::AmbiguousRoles;
+use backup_feed::BackupFeed;
 use disks::Disks;
 use member_reports::Reports;
 use membership_changes::{Changes, Transfers};
@@ -51,13 +54,13 @@ use single_member::SingleMember;
 
 use crate::apply::ReplicatedState;
 use crate::auth::AuthInfo;
-use crate::config::Config;
 use crate::counters::Counters;
 use crate::error::{Refusal, StorageFault};
 use crate::ids::{LogIndex, MemberId, RequestId, Revision, Token};
-use crate::input::{Followers, Memory, Role, StateInput};
+use crate::input::{Followers, Memory, Role};
 use crate::machine::Machine;
-use crate::output::{Note, Response, StateOutput};
+use crate::member::{Config, Facts, Note, StateInput, StateOutput, ToReplica, ToState};
+use crate::output::Response;
 use crate::requests::leader_queries::LeaderQueries;
 use crate::requests::pending::Pending;
 use crate::requests::read_queue::ReadQueue;
@@ -68,7 +71,6 @@ use crate::time::{Time, Wake};
 use crate::upkeep::announce::Announcer;
 use crate::upkeep::autocompact::AutoCompactor;
 use crate::upkeep::compare::DigestHistory;
-use crate::view::Facts;
 use crate::watch::{self, Hub};
 
 /// A read that waits in the read queue.
@@ -143,6 +145,8 @@ pub struct State {
     db_size: (u64, u64),
     disks: Disks,
     outdated: Outdated,
+    ambiguous_roles: AmbiguousRoles,
+    pub(crate) backup_feed: Option<BackupFeed>,
     memory: Memory,
     /// Clients that wait until a compaction's removals are durable.
     physical: Vec<(Revision, Token)>,
@@ -220,6 +224,8 @@ impl State {
             db_size: (0, 0),
             disks: Disks::default(),
             outdated: Outdated::new(),
+            ambiguous_roles: AmbiguousRoles::default(),
+            backup_feed: config.has_backup.then(BackupFeed::default),
             memory: Memory::default(),
             physical: Vec::new(),
             compact_at: None,
@@ -265,6 +271,10 @@ impl State {
         self.outputs.push_back(StateOutput::Respond { token, result });
     }
 
+    fn tell_replica(&mut self, message: ToReplica) {
+        self.outputs.push_back(StateOutput::ToReplica(message));
+    }
+
     fn note(&mut self, note: Note) {
         self.outputs.push_back(StateOutput::Note(note));
     }
@@ -303,6 +313,22 @@ impl State {
         let is_needed = self.replicated.leases.is_primary() && !self.replicated.leases.is_empty();
         let at = self.now + self.config.election_timeout / 2;
         is_needed.then_some(Wake { at, timer: "lease presence" })
+    }
+
+    fn handle_replica(&mut self, message: ToState) {
+        match message {
+            ToState::Committed { entries } => self.handle_committed(entries),
+            ToState::CommitIndex { index } => self.committed = self.committed.max(index),
+            ToState::BarrierReached { context, index } => self.handle_reached(context, index),
+            ToState::BarrierLost { .. } => {}
+            ToState::ProposalDropped { id, in_term } => self.handle_dropped(id, in_term),
+            ToState::Role(role) => self.handle_role(role),
+            ToState::Followers(followers) => {
+                self.followers = followers;
+                self.announcer.on_facts();
+            }
+            ToState::TakeSnapshot => self.run_or_fence(Self::take_snapshot),
+        }
     }
 
     fn handle_role(&mut self, role: Role) {
@@ -363,7 +389,7 @@ impl State {
         self.committed = self.committed.max(index);
         self.note(Note::SnapshotApplied { index });
         let digest = self.replicated.progress.digest;
-        self.outputs.push_back(StateOutput::Applied { index, digest });
+        self.tell_replica(ToReplica::Applied { index, digest });
         if core::mem::take(&mut self.integrity.owes_snapshot) {
             self.take_snapshot()?;
         }
@@ -396,7 +422,7 @@ impl State {
     fn handle_synced(&mut self, number: u64) {
         while let Some(batch) = self.batches_in_flight.pop_front_if(|it| it.number <= number) {
             if let Some(metadata) = batch.sync {
-                self.outputs.push_back(StateOutput::Synced { metadata });
+                self.tell_replica(ToReplica::Synced { metadata });
             }
             if let Some(finished) = batch.finished {
                 self.release_physical(finished);
@@ -410,8 +436,8 @@ impl State {
             return Ok(());
         }
         let metadata = Progress::load(self.snapshot.as_ref())?.metadata;
-        let snapshot = Arc::clone(&self.snapshot);
-        self.outputs.push_back(StateOutput::SnapshotTaken { metadata, snapshot });
+        let snapshot = Arc::clone(&self.snapshot).into();
+        self.tell_replica(ToReplica::SnapshotTaken { metadata, snapshot });
         Ok(())
     }
 }
@@ -429,6 +455,7 @@ impl Machine for State {
             self.hub.note_served(self.now);
         }
         match input {
+            StateInput::FromReplica(message) => self.handle_replica(message),
             StateInput::Request { token, who, request } => {
                 self.handle_request(token, who, request);
             }
@@ -444,19 +471,7 @@ impl Machine for State {
                 self.hub.handle_ready(self.now, stream, frames);
             }
             StateInput::StreamClosed { stream } => self.hub.close(stream),
-            StateInput::Committed { entries } => self.handle_committed(entries, None),
-            StateInput::BarrierReached { context, index } => {
-                self.handle_reached(context, index);
-            }
-            StateInput::BarrierLost { .. } => {}
-            StateInput::ProposalDropped { id, in_term } => self.handle_dropped(id, in_term),
-            StateInput::Role(role) => self.handle_role(role),
-            StateInput::Followers(followers) => {
-                self.followers = followers;
-                self.announcer.on_facts();
-            }
             StateInput::EtcdMembers { members } => self.handle_etcd_members(members),
-            StateInput::CommitIndex { index } => self.committed = self.committed.max(index),
             StateInput::Stored { number, snapshot } => self.handle_stored(number, snapshot),
             StateInput::FilesRewritten { snapshot } => self.show(snapshot),
             StateInput::Synced { number } => self.handle_synced(number),
@@ -469,7 +484,6 @@ impl Machine for State {
             StateInput::Correction { from, correction } => {
                 self.handle_correction(from, &correction);
             }
-            StateInput::TakeSnapshot => self.run_or_fence(Self::take_snapshot),
             StateInput::Ask { from, ask } => self.handle_ask(from, ask),
             StateInput::Answer { answer, .. } => self.handle_answer(answer),
             StateInput::ChangeRequest { from, change_request } => {
@@ -508,6 +522,7 @@ impl Machine for State {
     fn poll_output(&mut self) -> Option<StateOutput> {
         if self.outputs.is_empty() && !self.is_halted {
             self.collect_outputs();
+            self.feed_backup();
         }
         self.outputs.pop_front()
     }

@@ -21,7 +21,7 @@ use quorate_proto::membershippb::{
 };
 use serde::Deserialize;
 
-use crate::apply_rules::ApplyRules;
+use crate::member::ApplyRules;
 use crate::schema::lenient::{self, take_field};
 
 /// Fields that hold a transaction, or parts of one.

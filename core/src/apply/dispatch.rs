@@ -9,16 +9,16 @@ use quorate_proto::membershippb::{ClusterVersionSetRequest, DowngradeInfoSetRequ
 use quorate_proto::mvccpb::event::EventType;
 
 use super::{Outcome, ReplicatedState};
-use crate::apply_rules::ApplyRules;
 use crate::auth::permission_check::{LeaseKeys, PermissionCheck};
 use crate::auth::{AuthInfo, Done};
 use crate::error::{Refusal, StorageFault};
 use crate::history::{Changes, KeyRange, ReadError};
 use crate::ids::{LeaseId, LogIndex, MemberId, Revision};
 use crate::lease::{Lessor, Revocation};
+use crate::member::{ApplyRules, Note};
 use crate::membership::MinorVersion;
 use crate::mvcc::Writer;
-use crate::output::{Note, Response};
+use crate::output::Response;
 use crate::storage::Write;
 use crate::time::Time;
 use crate::txn::{self, AnswerReads, Leases};

@@ -8,8 +8,8 @@ use alloc::vec::Vec;
 use quorate_proto::etcdserverpb::InternalRaftRequest;
 
 use super::ReplicatedState;
-use crate::apply_rules::ApplyRules;
 use crate::ids::{LeaseId, LogIndex};
+use crate::member::ApplyRules;
 use crate::schema::grant_indexes;
 
 impl ReplicatedState {

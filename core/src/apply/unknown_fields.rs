@@ -6,8 +6,8 @@ use quorate_proto::etcdserverpb::InternalRaftRequest;
 use quorate_proto::raftpb::{ConfChange, ConfChangeV2};
 
 use super::decode::decode_request;
-use crate::apply_rules::ApplyRules;
 use crate::auth;
+use crate::member::ApplyRules;
 use crate::membership::Change;
 use crate::storage::{Entry, EntryKind};
 

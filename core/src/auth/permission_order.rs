@@ -14,7 +14,7 @@ use core::ops::RangeInclusive;
 use quorate_proto::authpb::Permission;
 
 use super::AuthStore;
-use crate::apply_rules::ApplyRules;
+use crate::member::ApplyRules;
 
 /// Numbers of permissions, with the new one, at which etcd may shuffle.
 const SHUFFLED: RangeInclusive<usize> = 13..=49;
@@ -53,7 +53,8 @@ fn has_shared_key(held: &[Permission]) -> bool {
 impl AuthStore {
     /// The roles whose permissions may have another order on members of etcd or of an earlier
     /// release, so that a later grant may have another effect there.
-    pub fn ambiguous_roles(&self, rules: ApplyRules) -> impl Iterator<Item = &str> {
+    pub fn ambiguous_roles(&self, rules: impl Into<ApplyRules>) -> impl Iterator<Item = &str> {
+        let rules = rules.into();
         let roles = self.roles.iter().filter(move |(_, role)| {
             let held = &role.key_permission;
             rules == ApplyRules::Etcd && held.len() >= *SHUFFLED.start() && has_shared_key(held)

@@ -10,8 +10,8 @@ use quorate_proto::etcdserverpb as pb;
 
 use super::permission_check::{LeaseKeys, PermissionCheck, check_range, check_watch};
 use super::*;
-use crate::apply_rules::ApplyRules;
 use crate::ids::LeaseId;
+use crate::member::ApplyRules;
 use crate::rng::sample;
 use crate::storage::Rows;
 use crate::time::Duration;

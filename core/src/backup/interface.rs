@@ -32,9 +32,10 @@ pub enum Input {
     /// Like [`Backup::handle_news`](super::Backup::handle_news), for a shell that knows only the
     /// timeline and no time of day. The backup then has no heartbeats.
     Applied {
-        /// From [`State::handle_showing`](crate::State::handle_showing).
+        /// From [`State::handle_showing`](crate::member::State::handle_showing).
         changes: Vec<Change>,
-        /// From [`State::leads_timeline`](crate::State::leads_timeline), after these changes.
+        /// From [`State::leads_timeline`](crate::member::State::leads_timeline), after these
+        /// changes.
         leads: Option<u64>,
     },
     /// The answer to [`Output::TakeSnapshot`], after the changes that it has.
@@ -98,7 +99,7 @@ pub struct Status {
     pub gaps: usize,
 }
 
-/// A member's right to write a timeline, from [`State::leadership`](crate::State::leadership).
+/// A member's right to write a timeline, which its state reports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Leadership {

@@ -112,9 +112,9 @@ impl Backup {
         }
     }
 
-    /// Takes the changes from [`State::handle_showing`](crate::State::handle_showing), and the
-    /// leadership after them. Changes that did not fit into a queue may be left out. A shell passes
-    /// all that it has before a timeout, since a heartbeat says that there were no others.
+    /// Takes the changes from [`State::handle_showing`](crate::member::State::handle_showing), and
+    /// the leadership after them. Changes that did not fit into a queue may be left out. A shell
+    /// passes all that it has before a timeout, since a heartbeat says that there were no others.
     pub fn handle_news(&mut self, now: Time, changes: Vec<Change>, leads: Option<Leadership>) {
         self.step(now, |this| {
             // These changes may be the next leader's, whose clock alone may give them times.
@@ -293,14 +293,14 @@ impl Backup {
     }
 
     fn handle_snapshot(&mut self, view: &View) {
-        let snapshot = view.kv.snapshot();
+        let snapshot = view.kv().snapshot();
         let Ok(progress) = Progress::load(snapshot.as_ref()) else { return };
         let position = Position::of(&progress);
         let point = self.points.iter().copied().rfind(|point| point.position == position);
         let (Some(chain), Some(point)) = (&mut self.chain, point) else { return };
         self.bases += 1;
         let attempt = mix(self.settings.seed ^ mix(self.bases)) as u32;
-        if !view.facts.is_fenced && chain.begin_base(self.now, snapshot, (point, attempt)) {
+        if !view.facts().is_fenced && chain.begin_base(self.now, snapshot, (point, attempt)) {
             // A segment that ends at the base is joined to it by names alone.
             self.cut(position.index);
         }

@@ -11,7 +11,8 @@ use crate::ids::{
     BarrierId, LeaseId, LogIndex, MemberId, RequestId, Revision, StreamId, Term, Token, WatchId,
 };
 use crate::input::{Followers, MemberAddition, Request, Role};
-use crate::output::{Note, Persist, Response};
+use crate::member::Note;
+use crate::output::{Persist, Response};
 use crate::storage::{Entry, EntryKind, HardState, SnapshotMetadata, Write};
 use crate::time::Duration;
 use crate::view::View;
@@ -186,9 +187,9 @@ impl Canonical for Persist {
 
 impl Canonical for View {
     fn encode(&self, out: &mut Vec<u8>) {
-        self.facts.applied.encode(out);
-        self.facts.committed.encode(out);
-        self.facts.role.encode(out);
+        self.facts().applied.encode(out);
+        self.facts().committed.encode(out);
+        self.facts().role.encode(out);
     }
 }
 
@@ -294,6 +295,7 @@ impl Canonical for Note {
             Self::MemberOutdated { member, is_outdated } => {
                 tag(22, out).put(member).put(is_outdated)
             }
+            Self::AmbiguousRole { role } => tag(25, out).put(role.as_str()),
             Self::NoSnapshot { leader } => tag(24, out).put(leader),
             Self::RulesChanged { rules } => tag(23, out).put(&rules.number()),
         };

@@ -1,16 +1,32 @@
-//! Encodes the inputs and outputs of the state.
+//! Encodes the inputs and outputs of the state, and the messages to it.
 
 use alloc::vec::Vec;
 
 use super::Canonical;
 use super::parts::tag;
 use crate::error::Refusal;
+use crate::member::{StateInput, StateOutput, ToState};
 use crate::output::Batch;
-use crate::{StateInput, StateOutput};
+
+impl Canonical for ToState {
+    fn encode(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::Committed { entries } => tag(0, out).put_all(entries),
+            Self::CommitIndex { index } => tag(1, out).put(index),
+            Self::BarrierReached { context, index } => tag(2, out).put(context).put(index),
+            Self::BarrierLost { context } => tag(3, out).put(context),
+            Self::ProposalDropped { id, in_term } => tag(4, out).put(id).put(in_term),
+            Self::Role(role) => tag(5, out).put(role),
+            Self::Followers(followers) => tag(6, out).put(followers),
+            Self::TakeSnapshot => tag(7, out),
+        };
+    }
+}
 
 impl Canonical for StateInput {
     fn encode(&self, out: &mut Vec<u8>) {
         match self {
+            Self::FromReplica(message) => tag(2, out).put(message),
             Self::Request { token, who, request } => tag(0, out).put(token).put(who).put(request),
             Self::Read { token } => tag(1, out).put(token),
             Self::StreamOpened { stream, frame_bytes_max } => {
@@ -21,17 +37,10 @@ impl Canonical for StateInput {
             }
             Self::StreamReady { stream, frames } => tag(5, out).put(stream).put(frames),
             Self::StreamClosed { stream } => tag(6, out).put(stream),
-            Self::Committed { entries } => tag(7, out).put_all(entries),
-            Self::BarrierReached { context, index } => tag(8, out).put(context).put(index),
-            Self::BarrierLost { context } => tag(9, out).put(context),
-            Self::ProposalDropped { id, in_term } => tag(10, out).put(id).put(in_term),
-            Self::Role(role) => tag(11, out).put(role),
-            Self::CommitIndex { index } => tag(12, out).put(index),
             Self::Stored { number, snapshot: _ } => tag(13, out).put(number),
             Self::FilesRewritten { snapshot: _ } => tag(26, out),
             Self::Synced { number } => tag(14, out).put(number),
             Self::Installed { snapshot: _ } => tag(15, out),
-            Self::TakeSnapshot => tag(16, out),
             Self::Ask { from, ask } => tag(17, out).put(from).put_message(ask),
             Self::Answer { from, answer } => tag(18, out).put(from).put_message(answer),
             Self::DbSize { allocated, in_use, is_disk_low } => {
@@ -39,7 +48,6 @@ impl Canonical for StateInput {
             }
             Self::Memory(memory) => tag(28, out).put(&(*memory as u64)),
             Self::EtcdMembers { members } => tag(29, out).put_all(members),
-            Self::Followers(followers) => tag(20, out).put(followers),
             Self::ChangeRequest { from, change_request } => {
                 tag(21, out).put(from).put_message(change_request)
             }
@@ -59,22 +67,15 @@ impl Canonical for StateOutput {
             Self::ReadReady { token, result } => tag(1, out).put(token).put(result),
             Self::Stream { stream, frame } => tag(2, out).put(stream).put_message(frame),
             Self::Publish(view) => tag(3, out).put(view),
-            Self::Propose { id, data, kind, in_term, may_forward } => {
-                tag(4, out).put(id).put(data).put(kind).put(in_term).put(may_forward)
+            Self::ToReplica(message) => tag(4, out).put(message),
+            // The digests cover the rows.
+            Self::Backup { changes, leads } => {
+                tag(5, out).put(&changes.len()).put(&leads.is_some())
             }
-            Self::Barrier { context } => tag(5, out).put(context),
-            Self::Applied { index, digest } => tag(6, out).put(index).put(digest),
             Self::Store(batch) => tag(7, out).put(batch),
-            Self::SnapshotTaken { metadata, snapshot: _ } => tag(8, out).put(metadata),
-            Self::Synced { metadata } => tag(9, out).put(metadata),
             Self::Send { to, message } => tag(10, out).put(to).put(message),
             Self::Note(note) => tag(11, out).put(note),
             Self::Halt(fault) => tag(12, out).put(fault.what.as_str()),
-            Self::Changed { index, is_accepted } => tag(13, out).put(index).put(is_accepted),
-            Self::TransferLeader { to, why } => tag(14, out).put(to).put(*why),
-            Self::WantSnapshot => tag(15, out),
-            Self::PauseReplication { to, in_term } => tag(16, out).put_all(to).put(in_term),
-            Self::Published { members } => tag(17, out).put_all(members),
         };
     }
 }

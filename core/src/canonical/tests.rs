@@ -12,16 +12,18 @@ use quorate_proto::peer::{
 };
 
 use super::Canonical;
-use crate::apply_rules::ApplyRules;
 use crate::auth::AuthInfo;
 use crate::error::{Misbehaviour, Refusal, StorageFault};
 use crate::ids::{BarrierId, LogIndex, MemberId, RequestId, Revision, StreamId, Term, Token};
 use crate::input::{Followers, Memory};
-use crate::output::{Batch, Note, Persist};
+use crate::member::{
+    ApplyRules, Note, ReplicaInput, ReplicaOutput, StateInput, StateOutput, ToReplica, ToState,
+};
+use crate::output::{Batch, Persist};
 use crate::storage::EntryKind;
 use crate::storage::{Entry, Rows, SnapshotMetadata, StateRead, Table, Write};
 use crate::time::Duration;
-use crate::{ReplicaInput, ReplicaOutput, Request, Response, Role, StateInput, StateOutput};
+use crate::{Request, Response, Role};
 
 fn form(value: &impl Canonical) -> Vec<u8> {
     let mut out = Vec::new();
@@ -40,52 +42,20 @@ const TO: MemberId = MemberId(7);
 
 #[test]
 fn replica_inputs_differ() {
-    let metadata = SnapshotMetadata::default();
     let all = [
-        ReplicaInput::Propose {
-            id: RequestId(7),
-            data: Bytes::new(),
-            kind: EntryKind::Normal,
-            in_term: Term(0),
-            may_forward: true,
-        },
-        ReplicaInput::Propose {
-            id: RequestId(7),
-            data: Bytes::new(),
-            kind: EntryKind::Normal,
-            in_term: Term(1),
-            may_forward: false,
-        },
-        ReplicaInput::Propose {
-            id: RequestId(7),
-            data: Bytes::from_static(b"\0"),
-            kind: EntryKind::Normal,
-            in_term: Term(0),
-            may_forward: true,
-        },
-        ReplicaInput::Barrier { context: BarrierId(7) },
         ReplicaInput::Peer { from: TO, message: Box::default() },
+        ReplicaInput::FromState(ToReplica::WantSnapshot),
         ReplicaInput::Persisted { number: 7 },
-        ReplicaInput::Applied { index: INDEX },
-        ReplicaInput::Synced { metadata: metadata.clone() },
-        ReplicaInput::SnapshotTaken { metadata },
         ReplicaInput::SnapshotSent { to: TO, delivered: true },
         ReplicaInput::SnapshotSent { to: TO, delivered: false },
         ReplicaInput::Unreachable { to: TO },
         ReplicaInput::Removed,
         ReplicaInput::NeverServed,
-        ReplicaInput::Published { members: vec![TO] },
-        ReplicaInput::Published { members: vec![] },
         ReplicaInput::EtcdMembers { members: vec![TO] },
         ReplicaInput::EtcdMembers { members: vec![] },
         ReplicaInput::TransferLeader { to: None, why: "" },
         ReplicaInput::TransferLeader { to: Some(TO), why: "" },
         ReplicaInput::TransferLeader { to: Some(TO), why: "a" },
-        ReplicaInput::WantSnapshot,
-        ReplicaInput::PauseReplication { to: vec![TO], in_term: Term(1) },
-        ReplicaInput::PauseReplication { to: vec![], in_term: Term(1) },
-        ReplicaInput::Changed { index: INDEX, is_accepted: true },
-        ReplicaInput::Changed { index: INDEX, is_accepted: false },
     ];
     check_all_differ(&all.iter().map(form).collect::<Vec<_>>());
 }
@@ -97,58 +67,50 @@ fn replica_outputs_differ() {
         ReplicaOutput::Send { to: TO, message: Box::default() },
         ReplicaOutput::Persist(persist.clone()),
         ReplicaOutput::Persist(Persist { number: 8, ..persist }),
-        ReplicaOutput::Committed { entries: vec![Entry::default()] },
-        ReplicaOutput::Committed { entries: vec![Entry::default(); 2] },
-        ReplicaOutput::CommitIndex { index: INDEX },
-        ReplicaOutput::BarrierReached { context: BarrierId(7), index: INDEX },
-        ReplicaOutput::BarrierLost { context: BarrierId(7) },
-        ReplicaOutput::ProposalDropped { id: RequestId(7), in_term: Term(0) },
-        ReplicaOutput::ProposalDropped { id: RequestId(7), in_term: Term(1) },
-        ReplicaOutput::Role(Role::default()),
-        ReplicaOutput::TakeSnapshot,
+        ReplicaOutput::ToState(ToState::Committed { entries: vec![Entry::default()] }),
+        ReplicaOutput::ToState(ToState::Committed { entries: vec![Entry::default(); 2] }),
+        ReplicaOutput::ToState(ToState::CommitIndex { index: INDEX }),
+        ReplicaOutput::ToState(ToState::BarrierReached { context: BarrierId(7), index: INDEX }),
+        ReplicaOutput::ToState(ToState::BarrierLost { context: BarrierId(7) }),
+        ReplicaOutput::ToState(ToState::ProposalDropped { id: RequestId(7), in_term: Term(0) }),
+        ReplicaOutput::ToState(ToState::ProposalDropped { id: RequestId(7), in_term: Term(1) }),
+        ReplicaOutput::ToState(ToState::Role(Role::default())),
+        ReplicaOutput::ToState(ToState::TakeSnapshot),
         ReplicaOutput::Cut { metadata: SnapshotMetadata::default() },
         ReplicaOutput::Misbehaved { from: TO, how: Misbehaviour::Malformed },
         ReplicaOutput::Misbehaved { from: TO, how: Misbehaviour::Stranger },
         ReplicaOutput::Note(Note::Published),
         ReplicaOutput::Removed,
         ReplicaOutput::Halt(StorageFault::new("gone")),
-        ReplicaOutput::Followers(Followers { active: vec![TO], in_sync: vec![] }),
-        ReplicaOutput::Followers(Followers { active: vec![], in_sync: vec![TO] }),
+        ReplicaOutput::ToState(ToState::Followers(Followers { active: vec![TO], in_sync: vec![] })),
+        ReplicaOutput::ToState(ToState::Followers(Followers { active: vec![], in_sync: vec![TO] })),
     ];
     check_all_differ(&all.iter().map(form).collect::<Vec<_>>());
 }
 
 #[test]
 fn state_inputs_differ() {
-    let (token, stream, context) = (Token(7), StreamId(7), BarrierId(7));
+    let (token, stream) = (Token(7), StreamId(7));
     let snapshot: Arc<dyn StateRead> = Arc::new(Rows::default());
     let who = AuthInfo { user: "alice".into(), revision: 7 };
     let (put, txn) = (pb::PutRequest::default(), pb::TxnRequest::default());
     let all = [
         StateInput::Request { token, who: Ok(who.clone()), request: Request::Put(put) },
         StateInput::Request { token, who: Ok(who.clone()), request: Request::Txn(txn) },
+        StateInput::FromReplica(ToState::TakeSnapshot),
         StateInput::Read { token },
         StateInput::StreamOpened { stream, frame_bytes_max: 7 },
         StateInput::StreamMessage { stream, who: Ok(who), message: pb::WatchRequest::default() },
         StateInput::TokenUsed { token: "a.1".into() },
         StateInput::StreamReady { stream, frames: 7 },
         StateInput::StreamClosed { stream },
-        StateInput::Committed { entries: Vec::new() },
-        StateInput::BarrierReached { context, index: INDEX },
-        StateInput::BarrierLost { context },
-        StateInput::ProposalDropped { id: RequestId(7), in_term: Term(0) },
-        StateInput::ProposalDropped { id: RequestId(7), in_term: Term(1) },
-        StateInput::Role(Role::default()),
-        StateInput::CommitIndex { index: INDEX },
         StateInput::Stored { number: 7, snapshot: snapshot.clone() },
         StateInput::Synced { number: 7 },
         StateInput::Installed { snapshot: snapshot.clone() },
         StateInput::FilesRewritten { snapshot },
-        StateInput::TakeSnapshot,
         StateInput::Ask { from: TO, ask: Ask::default() },
         StateInput::Answer { from: TO, answer: Answer::default() },
         StateInput::DbSize { allocated: 7, in_use: 7, is_disk_low: false },
-        StateInput::Followers(Followers { active: vec![TO], in_sync: vec![] }),
         StateInput::ChangeRequest { from: TO, change_request: ChangeRequest::default() },
         StateInput::ChangeRefusal { from: TO, refusal: ChangeRefusal::default() },
         StateInput::Report { from: TO, report: Report::default() },
@@ -179,41 +141,44 @@ fn state_outputs_differ() {
         StateOutput::Respond { token, result: Err(Refusal::NoLeader) },
         StateOutput::ReadReady { token, result: Err(Refusal::NoLeader) },
         StateOutput::Stream { stream, frame: pb::WatchResponse::default() },
-        StateOutput::Propose {
+        StateOutput::ToReplica(ToReplica::Propose {
             id: RequestId(7),
             data: Bytes::new(),
             kind: EntryKind::Normal,
             in_term: Term(0),
             may_forward: true,
-        },
-        StateOutput::Propose {
+        }),
+        StateOutput::ToReplica(ToReplica::Propose {
             id: RequestId(7),
             data: Bytes::new(),
             kind: EntryKind::Normal,
             in_term: Term(1),
             may_forward: false,
-        },
-        StateOutput::Barrier { context: BarrierId(7) },
-        StateOutput::Applied { index: INDEX, digest: 7 },
-        StateOutput::Applied { index: INDEX, digest: 8 },
+        }),
+        StateOutput::ToReplica(ToReplica::Barrier { context: BarrierId(7) }),
+        StateOutput::ToReplica(ToReplica::Applied { index: INDEX, digest: 7 }),
+        StateOutput::ToReplica(ToReplica::Applied { index: INDEX, digest: 8 }),
         StateOutput::Store(Batch { writes: vec![kept], ..batch.clone() }),
         StateOutput::Store(batch),
-        StateOutput::SnapshotTaken { metadata: SnapshotMetadata::default(), snapshot },
-        StateOutput::Synced { metadata: SnapshotMetadata::default() },
+        StateOutput::ToReplica(ToReplica::SnapshotTaken {
+            metadata: SnapshotMetadata::default(),
+            snapshot: snapshot.into(),
+        }),
+        StateOutput::ToReplica(ToReplica::Synced { metadata: SnapshotMetadata::default() }),
         StateOutput::Send { to: TO, message: PeerMessage::default() },
         StateOutput::Note(Note::Published),
         StateOutput::Note(Note::CompactionFinished { revision: Revision(7) }),
         StateOutput::Halt(StorageFault::new("gone")),
-        StateOutput::Changed { index: INDEX, is_accepted: true },
-        StateOutput::Changed { index: INDEX, is_accepted: false },
-        StateOutput::TransferLeader { to: None, why: "" },
-        StateOutput::TransferLeader { to: Some(TO), why: "" },
-        StateOutput::TransferLeader { to: Some(TO), why: "a" },
-        StateOutput::WantSnapshot,
-        StateOutput::Published { members: vec![TO] },
-        StateOutput::Published { members: vec![] },
-        StateOutput::PauseReplication { to: vec![TO], in_term: Term(1) },
-        StateOutput::PauseReplication { to: vec![], in_term: Term(1) },
+        StateOutput::ToReplica(ToReplica::Changed { index: INDEX, is_accepted: true }),
+        StateOutput::ToReplica(ToReplica::Changed { index: INDEX, is_accepted: false }),
+        StateOutput::ToReplica(ToReplica::TransferLeader { to: None, why: "" }),
+        StateOutput::ToReplica(ToReplica::TransferLeader { to: Some(TO), why: "" }),
+        StateOutput::ToReplica(ToReplica::TransferLeader { to: Some(TO), why: "a" }),
+        StateOutput::ToReplica(ToReplica::WantSnapshot),
+        StateOutput::ToReplica(ToReplica::Published { members: vec![TO] }),
+        StateOutput::ToReplica(ToReplica::Published { members: vec![] }),
+        StateOutput::ToReplica(ToReplica::PauseReplication { to: vec![TO], in_term: Term(1) }),
+        StateOutput::ToReplica(ToReplica::PauseReplication { to: vec![], in_term: Term(1) }),
     ];
     check_all_differ(&all.iter().map(form).collect::<Vec<_>>());
 }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{MemberRecord, Members};
 use crate::error::Refusal;
 use crate::ids::{MemberId, RequestId};
+use crate::member::MemberKind;
 use crate::storage::Write;
 
 /// A change of one member.
@@ -76,7 +77,7 @@ impl Change {
     pub(crate) fn encode_checked(&self, id: RequestId) -> ConfChange {
         let mut change = self.encode(id);
         if let Self::Add(record) = self
-            && record.is_learner
+            && record.kind() == MemberKind::Learner
         {
             let context = Context { record: record.clone(), is_promote: false, is_checked: true };
             change.context = context.encode();
@@ -91,9 +92,9 @@ impl Change {
         };
         let (kind, node_id, context) = match self.clone() {
             Self::Add(record) => {
-                let kind = match record.is_learner {
-                    true => ConfChangeType::ConfChangeAddLearnerNode,
-                    false => ConfChangeType::ConfChangeAddNode,
+                let kind = match record.kind() {
+                    MemberKind::Voter => ConfChangeType::ConfChangeAddNode,
+                    MemberKind::Learner => ConfChangeType::ConfChangeAddLearnerNode,
                 };
                 (kind, record.id, context(record, false))
             }
@@ -142,7 +143,7 @@ impl Members {
                 }
                 self.check_urls(id, &record.peer_urls)
             }
-            Change::Promote(member) if known(*member)?.is_learner => Ok(()),
+            Change::Promote(member) if known(*member)?.kind() == MemberKind::Learner => Ok(()),
             Change::Promote(_) => Err(Refusal::MemberNotLearner),
             Change::Update(record) => {
                 known(MemberId(record.id))?;
@@ -158,9 +159,12 @@ impl Members {
         change: &Change,
         learners_max: usize,
     ) -> Result<(), Refusal> {
-        let learners = self.members.values().filter(|member| member.is_learner).count();
+        let learners =
+            self.members.values().filter(|member| member.kind() == MemberKind::Learner).count();
         match change {
-            Change::Add(record) if record.is_learner && learners >= learners_max => {
+            Change::Add(record)
+                if record.kind() == MemberKind::Learner && learners >= learners_max =>
+            {
                 Err(Refusal::TooManyLearners)
             }
             _ => Ok(()),
@@ -185,8 +189,10 @@ impl Members {
 /// Applies `change` to raft's configuration.
 pub(crate) fn apply_to_conf_state(state: &mut ConfState, change: &Change) {
     let (id, list) = match change {
-        Change::Add(record) if record.is_learner => (record.id, Some(&mut state.learners)),
-        Change::Add(record) => (record.id, Some(&mut state.voters)),
+        Change::Add(record) => match record.kind() {
+            MemberKind::Voter => (record.id, Some(&mut state.voters)),
+            MemberKind::Learner => (record.id, Some(&mut state.learners)),
+        },
         Change::Promote(member) => {
             state.learners.retain(|&learner| learner != member.get());
             (member.get(), Some(&mut state.voters))

@@ -15,6 +15,7 @@ use quorate_proto::etcdserverpb as pb;
 
 use super::Change;
 use crate::ids::{LogIndex, MemberId, RequestId, Term};
+use crate::member::MemberKind;
 use crate::storage::{Entry, EntryKind};
 
 /// Returns the entries that leave `member` as the only one of `members`, for a log that ends with
@@ -25,7 +26,7 @@ pub fn force_new_cluster(
     last: (LogIndex, Term),
 ) -> Option<Vec<Entry>> {
     let own = members.iter().find(|one| one.id == member.get())?;
-    let promoted = own.is_learner.then_some(Change::Promote(member));
+    let promoted = (!MemberKind::of(own).votes()).then_some(Change::Promote(member));
     let others = members.iter().filter(|one| one.id != member.get());
     let removed = others.map(|one| Change::Remove(MemberId(one.id)));
     let (index, term) = last;

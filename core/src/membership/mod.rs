@@ -209,7 +209,7 @@ impl Members {
 
     /// Returns all voters, in order.
     pub(crate) fn voters(&self) -> impl Iterator<Item = MemberId> {
-        self.members.iter().filter(|(_, member)| !member.is_learner).map(|(id, _)| *id)
+        self.members.iter().filter(|(_, member)| member.kind().votes()).map(|(id, _)| *id)
     }
 
     /// Whether the member is in the cluster.
@@ -219,7 +219,7 @@ impl Members {
 
     /// Whether the member is a voter.
     pub(crate) fn is_voter(&self, id: MemberId) -> bool {
-        self.members.get(&id).is_some_and(|member| !member.is_learner)
+        self.members.get(&id).is_some_and(|member| member.kind().votes())
     }
 
     /// Returns the ids of removed members.

@@ -57,7 +57,7 @@ impl Members {
         let started = self.count_voters(MemberRecord::is_started);
         let quorum = quorum_of(voters + 1);
         let is_second = started == 1 && voters == 1;
-        if !record.is_learner && started < quorum && !is_second {
+        if record.kind().votes() && started < quorum && !is_second {
             return Err(Refusal::MemberNotEnoughStarted);
         }
         if voters > 1 && self.count_active(on, |_| true) < quorum {
@@ -85,7 +85,7 @@ impl Members {
     }
 
     fn check_removal(&self, member: MemberId, on: &ReconfigConditions<'_>) -> Result<(), Refusal> {
-        let is_voter = self.members.get(&member).is_some_and(|known| !known.is_learner);
+        let is_voter = self.members.get(&member).is_some_and(|known| known.kind().votes());
         if !on.is_strict || !is_voter {
             return Ok(());
         }
@@ -105,7 +105,7 @@ impl Members {
     }
 
     fn count_voters(&self, is_wanted: impl Fn(&MemberRecord) -> bool) -> usize {
-        let voters = self.members.values().filter(|member| !member.is_learner);
+        let voters = self.members.values().filter(|member| member.kind().votes());
         voters.filter(|member| is_wanted(member)).count()
     }
 

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::member::MemberKind;
 use crate::storage::{Table, Write};
 
 /// One member.
@@ -37,6 +38,11 @@ impl MemberRecord {
     /// Returns the JSON form.
     pub fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("strings and numbers always have a JSON form")
+    }
+
+    /// Its kind.
+    pub const fn kind(&self) -> MemberKind {
+        MemberKind::of_flag(self.is_learner)
     }
 
     /// Whether it has started at least once, which gave it a name.

@@ -1,6 +1,6 @@
 //! Randomized election timeouts, derived from seed, member, boot, term and campaign alone.
 
-use crate::config::Config;
+use crate::member::Config;
 use crate::rng::{Domain, sample, sample_below};
 
 const ELECTION: u64 = Domain::Election as u64;

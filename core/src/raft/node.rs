@@ -34,11 +34,11 @@ use super::message::{
     import_entry, order_messages,
 };
 use super::opening::{crate_config, load_log};
-use crate::config::Config;
 use crate::error::{Misbehaviour, StorageFault};
 use crate::ids::{LogIndex, MemberId, Term};
 use crate::input::Role;
 use crate::limits;
+use crate::member::Config;
 use crate::storage::{Entry, EntryKind, HardState, LogContents, SnapshotMetadata};
 
 /// Read barriers a leader keeps for followers and itself.

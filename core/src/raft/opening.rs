@@ -4,10 +4,10 @@ use alloc::format;
 
 use ::raft::Config as RaftConfig;
 
-use crate::config::Config;
 use crate::error::StorageFault;
 use crate::ids::{LogIndex, MemberId};
 use crate::limits;
+use crate::member::Config;
 use crate::storage::{Entry, EntryKind, LogContents, SnapshotMetadata};
 use crate::tight_limits::TightLimit;
 

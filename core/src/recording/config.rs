@@ -6,9 +6,9 @@ use core::convert::identity;
 
 use prost::Message;
 
-use crate::apply_rules::ApplyRules;
-use crate::config::{AutoCompaction, Config, Peer};
+use crate::config::{AutoCompaction, Peer};
 use crate::ids::{ClusterId, MemberId};
+use crate::member::{ApplyRules, Config};
 use crate::tight_limits::TightLimits;
 use crate::time::Duration;
 
@@ -93,6 +93,9 @@ record! {
     rules_known: uint64 = "23", rules_number, rules;
     tight_limits: uint64 = "24", limits_number, TightLimits;
     log_is_from_etcd: bool = "25", bool::clone, identity;
+    stands_first: bool = "26", bool::clone, identity;
+    has_backup: bool = "27", bool::clone, identity;
+    learner_serves_watches: bool = "28", bool::clone, identity;
 }
 
 #[derive(Clone, PartialEq, prost::Oneof)]

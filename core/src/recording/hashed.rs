@@ -184,8 +184,9 @@ mod tests {
     use super::*;
     use crate::auth::AuthInfo;
     use crate::ids::Token;
-    use crate::input::{Request, StateInput};
-    use crate::recording::{Action, Event};
+    use crate::input::Request;
+    use crate::member::{StateInput, ToState};
+    use crate::recording::events::{Action, Event};
     use crate::storage::Entry;
 
     const SECRET: &[u8] = b"a value that nobody may read";
@@ -229,7 +230,8 @@ mod tests {
             entry(EntryKind::ConfChange, putting(&"a member".into())),
         ];
         let (put, txn) = (Request::Put(put(value)), Request::Txn(txn(value, 2)));
-        let inputs = [call(put), call(txn), StateInput::Committed { entries }];
+        let inputs =
+            [call(put), call(txn), StateInput::FromReplica(ToState::Committed { entries })];
         let event = |input| Event { after: 5, action: Action::of(input) };
         inputs.iter().flat_map(|input| event(input).encode_length_delimited_to_vec()).collect()
     }

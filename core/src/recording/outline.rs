@@ -6,7 +6,8 @@
 use quorate_proto::etcdserverpb::WatchResponse;
 
 use crate::error::Refusal;
-use crate::output::{Response, StateOutput};
+use crate::member::{Note, StateOutput, ToReplica};
+use crate::output::Response;
 use crate::rng::mix;
 
 /// The outline of all outputs so far.
@@ -20,7 +21,7 @@ impl Outline {
     }
 
     /// Adds an output.
-    pub fn add(&mut self, output: &StateOutput) {
+    pub fn push(&mut self, output: &StateOutput) {
         match output {
             StateOutput::Respond { token, result } => {
                 let outcome = match result {
@@ -32,7 +33,7 @@ impl Outline {
             }
             StateOutput::ReadReady { token, result } => {
                 let outcome = match result {
-                    Ok(view) => view.facts.applied.get(),
+                    Ok(view) => view.facts().applied.get(),
                     Err(refusal) => number(*refusal),
                 };
                 self.put(&[2, token.get(), outcome]);
@@ -42,34 +43,42 @@ impl Outline {
                 self.frame(frame);
             }
             StateOutput::Publish(view) => {
-                let facts = &view.facts;
+                let facts = view.facts();
                 let sizes = [facts.pending, facts.leases, facts.watchers, facts.watchers_behind];
                 self.put(&[4, facts.applied.get(), facts.committed.get(), facts.role.term.get()]);
                 self.put(&sizes.map(|size| size as u64));
             }
-            StateOutput::Propose { id, in_term, .. } => self.put(&[5, id.get(), in_term.get()]),
-            StateOutput::Changed { index, is_accepted } => {
-                self.put(&[6, index.get(), u64::from(*is_accepted)]);
-            }
-            StateOutput::Published { members } => self.put(&[7, members.len() as u64]),
-            StateOutput::PauseReplication { to, in_term } => {
-                self.put(&[8, to.len() as u64, in_term.get()]);
-            }
-            StateOutput::TransferLeader { to, .. } => self.put(&[9, to.map_or(0, |id| id.get())]),
-            StateOutput::WantSnapshot => self.put(&[10]),
-            StateOutput::Barrier { context } => self.put(&[11, context.get()]),
-            StateOutput::Applied { index, .. } => self.put(&[12, index.get()]),
             StateOutput::Store(batch) => {
                 self.put(&[13, batch.epoch, batch.number, batch.index.get()]);
                 let values = batch.writes.iter().filter_map(|write| write.value.as_ref());
                 let bytes: usize = values.map(|value| value.len()).sum();
                 self.put(&[u64::from(batch.sync), batch.writes.len() as u64, bytes as u64]);
             }
-            StateOutput::SnapshotTaken { metadata, .. } => self.put(&[14, metadata.index.get()]),
-            StateOutput::Synced { metadata } => self.put(&[15, metadata.index.get()]),
             StateOutput::Send { to, .. } => self.put(&[16, to.get()]),
+            StateOutput::ToReplica(message) => self.message(message),
+            // Earlier releases wrote this format without them.
+            StateOutput::Backup { .. } | StateOutput::Note(Note::AmbiguousRole { .. }) => {}
             StateOutput::Note(_) => self.put(&[17]),
             StateOutput::Halt(_) => self.put(&[18]),
+        }
+    }
+
+    fn message(&mut self, message: &ToReplica) {
+        match message {
+            ToReplica::Propose { id, in_term, .. } => self.put(&[5, id.get(), in_term.get()]),
+            ToReplica::Barrier { context } => self.put(&[11, context.get()]),
+            ToReplica::Applied { index, .. } => self.put(&[12, index.get()]),
+            ToReplica::Changed { index, is_accepted } => {
+                self.put(&[6, index.get(), u64::from(*is_accepted)]);
+            }
+            ToReplica::Synced { metadata } => self.put(&[15, metadata.index.get()]),
+            ToReplica::SnapshotTaken { metadata, .. } => self.put(&[14, metadata.index.get()]),
+            ToReplica::Published { members } => self.put(&[7, members.len() as u64]),
+            ToReplica::PauseReplication { to, in_term } => {
+                self.put(&[8, to.len() as u64, in_term.get()]);
+            }
+            ToReplica::WantSnapshot => self.put(&[10]),
+            ToReplica::TransferLeader { to, .. } => self.put(&[9, to.map_or(0, |id| id.get())]),
         }
     }
 
@@ -104,7 +113,7 @@ mod tests {
         let mut outline = Outline::default();
         for _ in 0..3 {
             let before = outline.get();
-            outline.add(&StateOutput::WantSnapshot);
+            outline.push(&StateOutput::ToReplica(ToReplica::WantSnapshot));
             assert_ne!(outline.get(), before);
         }
     }

@@ -4,17 +4,21 @@ use alloc::boxed::Box;
 use alloc::string::ToString;
 use alloc::sync::Arc;
 use alloc::vec;
+use alloc::vec::Vec;
 
+use prost::Message as _;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::peer::{Answer, Ask, ChangeRefusal, ChangeRequest, Correction, Report};
 
+use super::events::{Action, Event};
 use super::*;
 use crate::auth::AuthInfo;
 use crate::canonical::Canonical;
-use crate::config::{AutoCompaction, Config, Peer};
+use crate::config::{AutoCompaction, Peer};
 use crate::error::{Refusal, StorageFault};
 use crate::ids::{BarrierId, ClusterId, LogIndex, MemberId, RequestId, StreamId, Term, Token};
-use crate::input::{Followers, MemberAddition, Memory, Request, Role, StateInput};
+use crate::input::{Followers, MemberAddition, Memory, Request, Role};
+use crate::member::{Config, StateInput, ToState};
 use crate::storage::{Entry, EntryKind, Rows, StateRead};
 use crate::time::Duration;
 
@@ -102,18 +106,21 @@ fn other_inputs_round_trip() {
         StateInput::TokenUsed { token: "a.1".into() },
         StateInput::StreamReady { stream, frames: 7 },
         StateInput::StreamClosed { stream },
-        StateInput::Committed { entries: kinds.map(entry).into() },
-        StateInput::BarrierReached { context, index: LogIndex(8) },
-        StateInput::BarrierLost { context },
-        StateInput::ProposalDropped { id: RequestId(7), in_term: Term(1) },
-        StateInput::Role(role(None)),
-        StateInput::Role(role(Some(FROM))),
-        StateInput::Followers(Followers { active: members.clone(), in_sync: vec![FROM] }),
-        StateInput::CommitIndex { index: LogIndex(7) },
+        StateInput::FromReplica(ToState::Committed { entries: kinds.map(entry).into() }),
+        StateInput::FromReplica(ToState::BarrierReached { context, index: LogIndex(8) }),
+        StateInput::FromReplica(ToState::BarrierLost { context }),
+        StateInput::FromReplica(ToState::ProposalDropped { id: RequestId(7), in_term: Term(1) }),
+        StateInput::FromReplica(ToState::Role(role(None))),
+        StateInput::FromReplica(ToState::Role(role(Some(FROM)))),
+        StateInput::FromReplica(ToState::Followers(Followers {
+            active: members.clone(),
+            in_sync: vec![FROM],
+        })),
+        StateInput::FromReplica(ToState::CommitIndex { index: LogIndex(7) }),
         StateInput::Stored { number: 7, snapshot: Arc::clone(&snapshot) },
         StateInput::FilesRewritten { snapshot: Arc::clone(&snapshot) },
         StateInput::Synced { number: 7 },
-        StateInput::TakeSnapshot,
+        StateInput::FromReplica(ToState::TakeSnapshot),
         StateInput::Ask { from: FROM, ask: Ask { id: 7, ..Ask::default() } },
         StateInput::Answer { from: FROM, answer: Answer { id: 7, ..Answer::default() } },
         StateInput::ChangeRequest { from: FROM, change_request: ChangeRequest::default() },
@@ -143,6 +150,9 @@ fn configuration_round_trips() {
         boot: 9,
         auto_compaction: AutoCompaction::Periodic(Duration::from_secs(60)),
         has_served: true,
+        stands_first: true,
+        has_backup: true,
+        learner_serves_watches: true,
         etcd_members: vec![FROM],
         ..Config::default()
     };

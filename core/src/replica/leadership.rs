@@ -3,10 +3,9 @@
 use alloc::vec::Vec;
 
 use super::Replica;
-use crate::config::Config;
 use crate::ids::MemberId;
 use crate::input::Role;
-use crate::output::{Note, ReplicaOutput};
+use crate::member::{Config, Note, ReplicaOutput};
 use crate::time::{Duration, Time};
 
 /// Election timeouts after which a missing leader is noted: most elections take less. In this time,
@@ -36,12 +35,6 @@ impl Leadership {
 }
 
 impl Replica {
-    /// Makes this member stand for a new cluster's first election at once, and at each tick until
-    /// a quorum answers. That saves an election timeout. Choose one member, or votes may split.
-    pub fn stand_first(&mut self) {
-        self.stands_first = true;
-    }
-
     /// Hands leadership to `to`, or to the most up-to-date active voter. Returns whether it began.
     pub(super) fn hand_over(&mut self, to: Option<MemberId>, why: &'static str) -> bool {
         let before = self.node.transferee();

@@ -3,10 +3,9 @@
 use quorate_proto::raftpb::{self, MessageType};
 
 use super::Replica;
-use crate::config::Config;
 use crate::error::Misbehaviour;
 use crate::ids::MemberId;
-use crate::output::{Note, ReplicaOutput};
+use crate::member::{Config, Note, ReplicaOutput};
 use crate::raft::lost_data::Handling;
 use crate::raft::node::SnapshotRequestResult;
 use crate::time::{Duration, Time};

@@ -12,7 +12,7 @@ use quorate_proto::raftpb;
 use super::Replica;
 use crate::ids::{MemberId, RequestId, Term};
 use crate::limits::PENDING_BYTES_MAX;
-use crate::output::ReplicaOutput;
+use crate::member::{ReplicaOutput, ToState};
 use crate::storage::EntryKind;
 
 /// An entry that waits for the next drain.
@@ -72,7 +72,9 @@ impl Replica {
         if !wanted.is_empty() && !self.node.propose(wanted.iter().map(|p| p.data.clone())) {
             refused.extend(wanted);
         }
-        let drop = |p: Proposal| ReplicaOutput::ProposalDropped { id: p.id, in_term: p.in_term };
+        let drop = |p: Proposal| {
+            ReplicaOutput::ToState(ToState::ProposalDropped { id: p.id, in_term: p.in_term })
+        };
         self.outputs.extend(refused.into_iter().map(drop));
     }
 }

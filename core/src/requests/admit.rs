@@ -9,11 +9,11 @@ use quorate_proto::mvccpb::KeyValue;
 
 use crate::alarm::{Alarms, LEASE_COST, put_cost, txn_cost};
 use crate::auth::AuthInfo;
-use crate::config::Config;
 use crate::error::Refusal;
 use crate::ids::RequestId;
 use crate::input::{Memory, Request};
 use crate::limits::{ANSWER_KEYS_AT_ONCE_MAX, APPLY_GAP_MAX, NAME_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::member::Config;
 use crate::txn;
 
 /// The member's condition, which admission depends on.

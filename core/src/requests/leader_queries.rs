@@ -5,10 +5,10 @@ use alloc::vec::Vec;
 
 use quorate_proto::peer::{Ask, ask::Question};
 
-use crate::config::Config;
 use crate::error::Refusal;
 use crate::ids::Token;
 use crate::limits::PENDING_REQUESTS_MAX;
+use crate::member::Config;
 use crate::time::{Duration, Time, Wake};
 
 /// Time before an unanswered query is sent again.

@@ -15,10 +15,10 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use crate::config::Config;
 use crate::error::Refusal;
 use crate::ids::{LeaseId, REQUEST_SUFFIX_BITS, RequestId, Term, Token};
 use crate::limits::{PENDING_BYTES_MAX, PENDING_REQUESTS_MAX};
+use crate::member::Config;
 use crate::storage::EntryKind;
 use crate::tight_limits::TightLimit;
 use crate::time::{Duration, Time, Wake};

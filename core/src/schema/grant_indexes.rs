@@ -9,7 +9,7 @@
 //!
 //! Invariant: under other rules, and in snapshots in etcd's format, no row has an index.
 //!
-//! [`ApplyRules::GrantIndexes`]: crate::ApplyRules::GrantIndexes
+//! [`ApplyRules::GrantIndexes`]: crate::member::ApplyRules::GrantIndexes
 
 use alloc::vec::Vec;
 use core::ops::ControlFlow;

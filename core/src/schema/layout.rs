@@ -11,8 +11,8 @@ use alloc::format;
 use bytes::Bytes;
 
 use super::meta;
-use crate::apply_rules::ApplyRules;
 use crate::error::StorageFault;
+use crate::member::ApplyRules;
 use crate::storage::{StateRead, Table, Write};
 
 /// The newest layout of this release.

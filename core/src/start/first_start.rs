@@ -94,7 +94,8 @@ pub struct Decision {
     pub peers: Vec<Peer>,
     /// Whether its log begins with the entries that add these members. Else a leader fills it.
     pub is_founder: bool,
-    /// For [`Config::has_served`](crate::Config::has_served). If false, note that beside the log.
+    /// For [`Config::has_served`](crate::member::Config::has_served). If false, note that beside
+    /// the log.
     pub has_served: bool,
 }
 

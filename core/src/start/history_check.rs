@@ -23,12 +23,13 @@ use alloc::vec::Vec;
 
 use super::survey::Survey;
 use super::{Answer, Greeting, HistoryId, Question, is_published};
-use crate::config::{Config, Peer};
+use crate::config::Peer;
 use crate::ids::{ClusterId, LogIndex, MemberId};
 use crate::machine::Machine;
+use crate::member::{Config, Facts};
 use crate::storage::LogContents;
 use crate::time::{Duration, Time, Wake};
-use crate::view::{Facts, View};
+use crate::view::View;
 
 /// Time between two rounds of questions, while something is open.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -54,7 +55,7 @@ pub struct Opened {
 
 impl Opened {
     /// Describes a member that is opened with this log. `stored` is its state's history.
-    pub fn new(config: &Config, log: &LogContents, stored: HistoryId, peers: Vec<Peer>) -> Self {
+    pub fn of(config: &Config, log: &LogContents, stored: HistoryId, peers: Vec<Peer>) -> Self {
         let is_founder = *log == LogContents::default() && !config.bootstrap.is_empty();
         let last = match log.entries.last() {
             _ if is_founder => LogIndex(config.bootstrap.len() as u64),
@@ -78,13 +79,10 @@ impl Opened {
 /// Inputs of [`HistoryCheck`].
 #[derive(Clone)]
 pub enum HistoryInput {
-    /// The content of the member's newest view. Give it now and then, and before each answer.
-    Viewed {
-        /// Its facts.
-        facts: Arc<Facts>,
-        /// Its history.
-        history: HistoryId,
-    },
+    #[doc(hidden)]
+    #[deprecated(note = "use `HistoryCheck::observe`")]
+    #[allow(deprecated)]
+    Viewed { facts: Arc<crate::released::Facts>, history: HistoryId },
     /// A peer has connected.
     Greeted(Greeting),
     /// The outcome of a [`Question`].
@@ -94,7 +92,7 @@ pub enum HistoryInput {
         /// The answer, or why there is none.
         outcome: Result<Answer, String>,
     },
-    /// The replica has noted [`DataLost`](crate::output::Note::DataLost).
+    /// The replica has noted [`DataLost`](crate::member::Note::DataLost).
     DataLost {
         /// The leader that it has asked for a snapshot.
         leader: Option<MemberId>,
@@ -106,7 +104,7 @@ pub enum HistoryInput {
 pub enum HistoryOutput {
     /// To a peer.
     Ask(Question),
-    /// To the replica: [`NeverServed`](crate::ReplicaInput::NeverServed).
+    /// To the replica: [`NeverServed`](crate::member::ReplicaInput::NeverServed).
     NeverServed {
         /// Whether all peers agree, so that it may be noted beside the log.
         is_certain: bool,
@@ -162,6 +160,18 @@ impl HistoryCheck {
         }
     }
 
+    /// Takes the facts of the member's newest view. Call it now and then, and before each answer.
+    pub fn observe(&mut self, facts: Arc<Facts>) {
+        if self.is_stopped {
+            return;
+        }
+        self.facts = facts;
+        // A founder's first views are from before its first entry.
+        if !self.is_initial() || self.facts.history != HistoryId::default() {
+            self.own.history = self.facts.history;
+        }
+    }
+
     /// The history with which this member greets others.
     pub const fn history(&self) -> HistoryId {
         self.own.history
@@ -179,8 +189,8 @@ impl HistoryCheck {
     /// Whether a received snapshot may repair the state that `view` shows. Revisions never fall, so
     /// a later one with a lower revision lacks data that this member has. Then the member stops.
     pub fn admits_snapshot(&mut self, view: &View, index: LogIndex, revision: i64) -> bool {
-        let own = view.kv.revision().get();
-        let is_emptier = view.facts.is_fenced && index >= view.facts.applied && revision < own;
+        let own = view.kv().revision().get();
+        let is_emptier = view.facts().is_fenced && index >= view.facts().applied && revision < own;
         if is_emptier {
             self.stop(format!(
                 "this member's data differs from the leader's, which has less: revision \
@@ -225,9 +235,9 @@ impl HistoryCheck {
                 || self.is_just_restored() && (has_less || has_served))
     }
 
-    /// Whether this member gives way to a peer of another history. That must count on this member,
-    /// and be further: it has begun and this one has not; it has a member that this one has never
-    /// heard of; or a quorum of its voters follows it.
+    /// Whether this member gives way to a peer of another history. The peer must list this member,
+    /// and be ahead of it: it has begun and this one has not; it has a member that this one
+    /// has never heard of; or a quorum of its voters follows it.
     fn must_yield(&self, peer: MemberId, answer: &Answer) -> bool {
         if answer.find(self.own.member).or_else(|| answer.at_own_urls()).is_none() {
             return false;
@@ -236,7 +246,7 @@ impl HistoryCheck {
             let has_more = answer.history().first_revision > self.own.history.first_revision;
             return answer.has_begun() || has_more;
         }
-        let voters = answer.members.iter().filter(|member| !member.is_learner);
+        let voters = answer.members.iter().filter(|member| member.kind().votes());
         let follows = |voter: MemberId| {
             self.survey.answers().any(|(target, it)| {
                 target.member == voter && it.has_begun() && self.has_other_history(voter, it)
@@ -357,12 +367,9 @@ impl Machine for HistoryCheck {
     fn handle(&mut self, now: Time, input: HistoryInput) {
         match input {
             _ if self.is_stopped => {}
+            #[allow(deprecated)]
             HistoryInput::Viewed { facts, history } => {
-                self.facts = facts;
-                // A founder's first views are from before its first entry.
-                if !self.is_initial() || history != HistoryId::default() {
-                    self.own.history = history;
-                }
+                self.observe(Arc::new(Facts { history, ..Facts::from(&*facts) }));
             }
             HistoryInput::Greeted(greeting) if greeting.cluster != self.own.cluster => {}
             HistoryInput::Greeted(greeting) => self.survey.handle_greeting(greeting),

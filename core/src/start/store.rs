@@ -6,9 +6,9 @@ use core::ops::ControlFlow;
 use prost::Message as _;
 use quorate_proto::etcdserverpb::InternalRaftRequest;
 
-use crate::apply_rules::ApplyRules;
 use crate::error::StorageFault;
 use crate::ids::LogIndex;
+use crate::member::ApplyRules;
 use crate::schema::{RowKey, layout, meta, stored_metadata};
 use crate::storage::{Entry, EntryKind, LogContents, StateRead, Table};
 
@@ -16,8 +16,11 @@ use crate::storage::{Entry, EntryKind, LogContents, StateRead, Table};
 const RULES_ENTRY_BYTES_MAX: usize = 128;
 
 /// Refuses the store of a newer release. It is not damaged, so it must not be set aside.
-pub fn check_layout(store: &dyn StateRead, known: ApplyRules) -> Result<(), StorageFault> {
-    layout::check(store, known, ApplyRules::First).map(drop)
+pub fn check_layout(
+    store: &dyn StateRead,
+    known: impl Into<ApplyRules>,
+) -> Result<(), StorageFault> {
+    layout::check(store, known.into(), ApplyRules::First).map(drop)
 }
 
 /// Reads all records if the log can fill another store. Only a start repairs from the log, so it
@@ -35,8 +38,9 @@ pub fn check_records(store: &dyn StateRead, log: &LogContents) -> Result<(), Sto
 pub fn check_rules_followed(
     store: &dyn StateRead,
     log: &LogContents,
-    known: ApplyRules,
+    known: impl Into<ApplyRules>,
 ) -> Result<(), StorageFault> {
+    let known = known.into();
     let (rules, _) = layout::check(store, known, ApplyRules::First)?;
     if rules == known {
         return Ok(());

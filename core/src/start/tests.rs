@@ -8,8 +8,8 @@ use super::*;
 use crate::config::Peer;
 use crate::input::Role;
 use crate::machine::Machine;
+use crate::member::Facts;
 use crate::time::{Duration, Time};
-use crate::view::Facts;
 
 const OURS: ClusterId = ClusterId(0xc1);
 const OTHER: ClusterId = ClusterId(0xc2);
@@ -219,7 +219,7 @@ fn running(ids: &[u64], history: HistoryId, applied: u64) -> HistoryCheck {
         ..Facts::default()
     };
     let mut check = HistoryCheck::new(own, Time::ZERO);
-    check.handle(Time::ZERO, HistoryInput::Viewed { facts: Arc::new(facts), history });
+    check.observe(Arc::new(Facts { history, ..facts }));
     check
 }
 

@@ -4,22 +4,21 @@ use alloc::vec::Vec;
 
 use super::State;
 use super::repair::CorruptionReason;
-use super::shown::Shown;
 use crate::apply::Outcome;
 use crate::backup::Position;
 use crate::error::Refusal;
 use crate::ids::RequestId;
 use crate::limits::{ANSWER_BYTES_AT_ONCE_MAX, ANSWER_KEYS_AT_ONCE_MAX};
+use crate::member::{Note, ToReplica};
 use crate::mvcc::ReadBudget;
-use crate::output::{Note, Response, StateOutput};
+use crate::output::Response;
 use crate::requests::pending::Waiter;
 use crate::storage::Entry;
 use crate::tight_limits::TightLimit;
 use crate::txn::AnswerReads;
 
 impl State {
-    /// `shown` gets the change that each entry makes.
-    pub(super) fn handle_committed(&mut self, entries: Vec<Entry>, mut shown: Option<Shown<'_>>) {
+    pub(super) fn handle_committed(&mut self, entries: Vec<Entry>) {
         self.applied_batch.has_new_view = true;
         let budget = ReadBudget {
             keys: self.config.tight_limits.bound(TightLimit::CatchUp, ANSWER_KEYS_AT_ONCE_MAX),
@@ -50,12 +49,12 @@ impl State {
             };
             match self.replicated.apply(self.now, entry, &reads_for) {
                 Ok(Some(mut outcome)) => {
-                    if let Some(shown) = &mut shown {
+                    if let Some(feed) = &mut self.backup_feed {
                         // The entry names root only to have the permission.
                         if outcome.id.is_some_and(|id| self.pending.is_expiry(id)) {
                             outcome.user.clear();
                         }
-                        shown.push(after, &self.replicated, &mut outcome);
+                        feed.push(after, &self.replicated, &mut outcome);
                     }
                     self.handle_outcome(entry, outcome);
                 }
@@ -88,7 +87,7 @@ impl State {
         }
         if let Some(is_accepted) = outcome.is_change_accepted {
             let index = entry.index;
-            self.outputs.push_back(StateOutput::Changed { index, is_accepted });
+            self.tell_replica(ToReplica::Changed { index, is_accepted });
             self.membership_changes.on_settled();
         }
         let response = outcome.result.as_ref().and_then(|result| result.as_ref().ok());

@@ -27,7 +27,7 @@ use super::State;
 use crate::error::Refusal;
 use crate::ids::MemberId;
 use crate::input::{Followers, Request};
-use crate::output::{Note, StateOutput};
+use crate::member::{Note, ToReplica};
 use crate::requests::pending::Waiter;
 use crate::time::{Duration, Time, Wake};
 
@@ -137,7 +137,7 @@ impl State {
         if paused != self.disks.paused {
             self.disks.paused = paused.clone();
             let in_term = self.role.term;
-            self.outputs.push_back(StateOutput::PauseReplication { to: paused, in_term });
+            self.tell_replica(ToReplica::PauseReplication { to: paused, in_term });
         }
         if has_quorum && self.disks.is_low {
             self.give_way_to_room();
@@ -193,7 +193,7 @@ impl State {
         });
         if let Some(to) = heirs.next() {
             let why = "this member's disk is nearly full";
-            self.outputs.push_back(StateOutput::TransferLeader { to: Some(to), why });
+            self.tell_replica(ToReplica::TransferLeader { to: Some(to), why });
         }
     }
 }

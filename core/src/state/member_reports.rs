@@ -20,10 +20,9 @@ use quorate_proto::membershippb::ClusterVersionSetRequest;
 use quorate_proto::peer::{Digest, PeerMessage, Report, peer_message::Message};
 
 use super::State;
-use crate::apply_rules::ApplyRules;
 use crate::ids::MemberId;
+use crate::member::{ApplyRules, StateOutput};
 use crate::membership::MinorVersion;
-use crate::output::StateOutput;
 use crate::time::{Duration, Time, Wake};
 use crate::upkeep::announce::CLUSTER_VERSION;
 use crate::upkeep::version::{Versions, decide_rules};

@@ -27,8 +27,9 @@ use crate::error::Refusal;
 use crate::ids::{MemberId, RequestId, Term, Token};
 use crate::input::Request;
 use crate::limits::{CHANGES_WAITING_MAX, TRANSFERS_WAITING_MAX};
+use crate::member::{StateOutput, ToReplica};
 use crate::membership::{Change, MemberRecord, ReconfigConditions};
-use crate::output::{Response, StateOutput};
+use crate::output::Response;
 use crate::requests::pending::{Sending, Waiter};
 use crate::storage::EntryKind;
 use crate::time::{Time, Wake};
@@ -206,11 +207,11 @@ impl State {
         let has_heirs = self.config.is_reconfig_strict || self.followers.in_sync.len() > 1;
         if is_own_end && has_heirs {
             let why = "this member is being removed from the cluster";
-            self.outputs.push_back(StateOutput::TransferLeader { to: None, why });
+            self.tell_replica(ToReplica::TransferLeader { to: None, why });
             return;
         }
         self.membership_changes.proposed = Some(change_request.id);
-        self.outputs.push_back(StateOutput::Propose {
+        self.tell_replica(ToReplica::Propose {
             id: change_request.id,
             data: change.encode_checked(change_request.id).encode_to_vec().into(),
             kind: EntryKind::ConfChange,
@@ -239,7 +240,7 @@ impl State {
         self.transfers.push(Transfer { token, to, deadline });
         if to != self.config.member {
             let why = "a client asked for it";
-            self.outputs.push_back(StateOutput::TransferLeader { to: Some(to), why });
+            self.tell_replica(ToReplica::TransferLeader { to: Some(to), why });
         }
         self.settle_transfers();
         Ok(())

@@ -11,7 +11,7 @@ use alloc::collections::BTreeSet;
 
 use super::State;
 use crate::ids::MemberId;
-use crate::output::Note;
+use crate::member::Note;
 
 /// Members with a release that is too old, as reported to this leader.
 pub(super) type Outdated = BTreeSet<MemberId>;

@@ -10,11 +10,12 @@ use crate::counters::Counters;
 use crate::error::StorageFault;
 use crate::ids::Revision;
 use crate::limits::{COMPACT_KEYS_MAX, KEY_METADATA_ROWS_PER_BATCH};
+use crate::member::{Facts, Note, StateOutput, ToReplica};
 use crate::membership::MinorVersion;
-use crate::output::{Batch, Note, Response, StateOutput};
+use crate::output::{Batch, Response};
 use crate::tight_limits::TightLimit;
 use crate::time::Duration;
-use crate::view::{Facts, View};
+use crate::view::View;
 
 /// Pause between two slices of a compaction, so that other requests are served.
 const COMPACT_PAUSE: Duration = Duration::from_micros(2_500);
@@ -45,7 +46,7 @@ impl State {
         self.release_readers();
         if self.role.leader.is_some() {
             while let Some(context) = self.read_queue.poll_barrier(self.now) {
-                self.outputs.push_back(StateOutput::Barrier { context });
+                self.tell_replica(ToReplica::Barrier { context });
             }
         }
         self.send_questions();
@@ -93,7 +94,7 @@ impl State {
         if has_applied {
             self.applied_batch.has_new_view = true;
             self.reconsider_parked();
-            self.outputs.push_back(StateOutput::Applied { index, digest });
+            self.tell_replica(ToReplica::Applied { index, digest });
         }
     }
 
@@ -123,6 +124,8 @@ impl State {
             is_fenced: self.integrity.is_fenced(),
             is_single_member,
             memory: self.memory,
+            history: self.history(),
+            timeline: self.replicated.timeline(self.config.cluster),
             pending: self.pending.len(),
             leases: self.replicated.leases.len(),
             watchers: self.hub.watchers(),
@@ -137,8 +140,7 @@ impl State {
 
     /// Returns the newest published view again.
     pub(super) fn newest_view(&self) -> View {
-        View::new(self.replicated.kv.view(), Arc::clone(&self.published_facts))
-            .with_history(self.history(), self.replicated.timeline(self.config.cluster))
+        View::of(self.replicated.kv.view(), Arc::clone(&self.published_facts))
     }
 
     /// Copies rarely changing facts out of the replicated state, so that views can share them.
@@ -149,7 +151,8 @@ impl State {
         let published = members.published();
         if published != self.published_members {
             self.published_members.clone_from(&published);
-            self.outputs.push_back(StateOutput::Published { members: published });
+            let message = ToReplica::Published { members: published };
+            self.outputs.push_back(StateOutput::ToReplica(message));
         }
         self.facts = Facts {
             member: config.member,
@@ -162,8 +165,11 @@ impl State {
             downgrade: members.downgrade().map(shared),
             apply_rules: self.replicated.rules,
             is_published,
+            learner_serves_watches: config.learner_serves_watches,
             ..Facts::default()
         };
+        let notes = self.ambiguous_roles.check(&self.facts);
+        self.outputs.extend(notes.into_iter().map(StateOutput::Note));
         if is_published && !was_published {
             self.note(Note::Published);
         }

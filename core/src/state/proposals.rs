@@ -9,7 +9,8 @@ use crate::auth::AuthInfo;
 use crate::error::Refusal;
 use crate::ids::{LeaseId, RequestId, Term, Token};
 use crate::input::Request;
-use crate::output::{Response, StateOutput};
+use crate::member::{StateOutput, ToReplica};
+use crate::output::Response;
 use crate::requests::admit::{self, Conditions};
 use crate::requests::pending::{Sending, Waiter};
 use crate::schema::grant_indexes;
@@ -164,7 +165,8 @@ impl State {
                 continue;
             }
             let Sending { id, data, kind, may_forward } = sending;
-            let propose = StateOutput::Propose { id, data, kind, in_term, may_forward };
+            let propose =
+                StateOutput::ToReplica(ToReplica::Propose { id, data, kind, in_term, may_forward });
             self.outputs.push_back(propose);
         }
     }

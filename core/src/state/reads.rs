@@ -14,7 +14,8 @@ use crate::ids::{BarrierId, LeaseId, LogIndex, MemberId, Token};
 use crate::input::Request;
 use crate::lease::Renewal;
 use crate::limits::PENDING_REQUESTS_MAX;
-use crate::output::{Response, StateOutput};
+use crate::member::StateOutput;
+use crate::output::Response;
 use crate::time::Time;
 
 impl State {

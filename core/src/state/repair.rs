@@ -28,7 +28,7 @@ use quorate_proto::peer::{Correction, PeerMessage, Report, peer_message::Message
 use super::State;
 use crate::error::StorageFault;
 use crate::ids::{LogIndex, MemberId};
-use crate::output::{Note, StateOutput};
+use crate::member::{Note, StateOutput, ToReplica};
 use crate::requests::pending::Waiter;
 use crate::schema::{fenced_row, meta};
 use crate::storage::StateRead;
@@ -155,7 +155,7 @@ impl State {
         self.applied_batch.has_new_view = true;
         self.applied_batch.has_new_facts = true;
         self.integrity.next_at = self.now;
-        self.outputs.push_back(StateOutput::WantSnapshot);
+        self.tell_replica(ToReplica::WantSnapshot);
     }
 
     /// Lifts the fence, because a snapshot has replaced the whole state.

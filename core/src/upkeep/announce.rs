@@ -3,8 +3,8 @@
 use quorate_proto::etcdserverpb::InternalRaftRequest;
 use quorate_proto::membershippb::{Attributes, ClusterMemberAttrSetRequest};
 
-use crate::config::Config;
 use crate::ids::Term;
+use crate::member::Config;
 use crate::membership::Members;
 use crate::time::{Duration, Time, Wake};
 

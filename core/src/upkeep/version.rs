@@ -7,7 +7,7 @@
 //!
 //! See etcd v3.7.1 `server/etcdserver/version/monitor.go`
 
-use crate::apply_rules::ApplyRules;
+use crate::member::ApplyRules;
 use crate::membership::MinorVersion;
 
 /// The leader's knowledge.
@@ -105,6 +105,10 @@ mod tests {
         assert_eq!(decide("3.7", "3.7", "3.6").as_deref(), Some("3.6"));
         assert_eq!(decide("3.6", "3.7", "3.6"), None);
         assert_eq!(decide("3.6", "3.6", "3.6"), None);
-        assert_eq!(decide("3.7", "3.6", "3.6"), None, "as etcd: who is there already is too low");
+        assert_eq!(
+            decide("3.7", "3.6", "3.6"),
+            None,
+            "as etcd: no change if a member already runs the target version"
+        );
     }
 }

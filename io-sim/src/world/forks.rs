@@ -185,7 +185,7 @@ impl<'a, B: Build> Forks<'a, B> {
             for (cluster, single) in self.clusters.iter_mut().filter(|it| it.0.stopped_ms.is_none())
             {
                 single.pass(&self.objects, TICK_MS);
-                cluster.timeline = single.view.as_ref().map_or(0, |view| view.timeline());
+                cluster.timeline = single.view.as_ref().map_or(0, |view| view.facts().timeline);
             }
         }
     }

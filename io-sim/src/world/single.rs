@@ -92,7 +92,7 @@ impl<'a, B: Build> Single<'a, B> {
         let (view, id) = (self.view.clone()?, self.directory.config.member);
         self.commit(force_new_cluster(id, &view.facts.members, self.last)?);
         if self.released_timeline.is_none() {
-            let (parent, revision) = (view.timeline(), view.kv.revision().get());
+            let (parent, revision) = (view.facts().timeline, view.kv.revision().get());
             let origin = Origin::branch(Cause::Recovery, parent, revision, self.now_ms, random);
             self.commit(vec![origin.entry(member_in(&view, id)?, self.last)]);
         }

@@ -66,7 +66,7 @@ pub fn plan(
     })?;
     let revision = view.kv.revision().get();
     let origin =
-        Origin::branch(Cause::Recovery, view.timeline(), revision, now_ms(), rand::random());
+        Origin::branch(Cause::Recovery, view.facts().timeline, revision, now_ms(), rand::random());
     entries.push(origin.entry(own, (entries.last().map_or(index, |it| it.index), term)));
     Ok(Plan {
         last: index,

@@ -20,7 +20,7 @@ impl BackupService {
         let health = self.control.health();
         let age = health.unwrap_or_default().heartbeat_age;
         Response::new(QuorateBackupResponse {
-            timeline: view.timeline(),
+            timeline: view.facts().timeline,
             is_writer: health.is_some(),
             bases: health.unwrap_or_default().bases,
             failures: self.context.metrics.backup.failures.get(),

@@ -44,10 +44,11 @@ const FORBIDDEN: [&str; 8] = [
 ];
 
 /// Allowed dependencies of `core`.
-const CORE_DEPENDENCIES: [&str; 10] = [
+const CORE_DEPENDENCIES: [&str; 11] = [
     "base64",
     "bytes",
     "crc",
+    "once_cell",
     "prost",
     "quorate-proto",
     "raft",
@@ -58,7 +59,7 @@ const CORE_DEPENDENCIES: [&str; 10] = [
 ];
 
 const VOCABULARY: [&str; 17] = [
-    "apply_rules",
+    "member",
     "config",
     "renamed",
     "rng",

@@ -14,12 +14,13 @@ use crate::backup::{
     SEGMENT_BYTES, Settings, Timeline, Wanted,
 };
 use crate::machine::Machine as _;
+use crate::member::Facts;
 use crate::mvcc::Mvcc;
 use crate::rng::mix;
 use crate::schema::{DIGEST, meta};
 use crate::storage::{Rows, Table};
 use crate::time::{Duration, Time};
-use crate::view::{Facts, View};
+use crate::view::View;
 
 /// The time of day when a test begins.
 pub(super) const START_MS: u64 = 1_800_000_000_000;
@@ -220,7 +221,7 @@ impl Leader {
         ];
         let row = |(name, number)| ((Table::Meta, Bytes::from(name)), meta::encode_number(number));
         let rows = Rows(numbers.map(row).into());
-        View::new(Mvcc::open(Arc::new(rows)).unwrap().view(), Facts::default())
+        View::of(Mvcc::open(Arc::new(rows)).unwrap().view(), Facts::default())
     }
 
     fn work(&mut self, bucket: &Memory) {

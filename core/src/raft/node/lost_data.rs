@@ -13,9 +13,9 @@ use quorate_proto::etcdserverpb::InternalRaftRequest;
 use quorate_proto::raftpb::{self, MessageType as Kind};
 
 use super::Node;
-use crate::config::Config;
 use crate::error::Misbehaviour;
 use crate::ids::MemberId;
+use crate::member::Config;
 use crate::raft::lost_data::{Blank, Handling};
 use crate::raft::message::snapshot_index;
 

@@ -5,17 +5,17 @@ use alloc::vec::Vec;
 use super::State;
 use crate::apply::{Outcome, ReplicatedState};
 use crate::backup::{Change, Leadership, Position, Row};
-use crate::input::StateInput;
-use crate::machine::Machine as _;
-use crate::time::Time;
+use crate::member::StateOutput;
 
-/// Collects changes, all with one time.
-pub(super) struct Shown<'a> {
-    changes: &'a mut Vec<Change>,
-    time_ms: u64,
+/// News that the backup has not got yet.
+#[derive(Default)]
+pub(crate) struct BackupFeed {
+    pub(crate) changes: Vec<Change>,
+    /// The leadership that it knows of.
+    leads: Option<Leadership>,
 }
 
-impl Shown<'_> {
+impl BackupFeed {
     /// Adds the entry that has led from `before` to `state`.
     pub(super) fn push(
         &mut self,
@@ -29,7 +29,7 @@ impl Shown<'_> {
             digest_before: before.digest,
             digest,
             revision: state.kv.revision().get(),
-            time_ms: self.time_ms,
+            time_ms: 0,
             user: core::mem::take(&mut outcome.user),
             rows: outcome.writes.iter().map(Row::of).collect(),
         });
@@ -37,36 +37,20 @@ impl Shown<'_> {
 }
 
 impl State {
-    /// Like [`handle`](crate::Machine::handle), and adds the effect of each entry that it applies
-    /// to `changes`. `time_ms` is the time of day, in milliseconds since 1970.
-    #[doc(hidden)]
-    pub fn handle_showing(
-        &mut self,
-        now: Time,
-        input: StateInput,
-        time_ms: u64,
-        changes: &mut Vec<Change>,
-    ) {
-        match input {
-            StateInput::Committed { entries } if !self.is_halted => {
-                self.advance(now);
-                self.hub.note_served(self.now);
-                self.handle_committed(entries, Some(Shown { changes, time_ms }));
-            }
-            other => self.handle(now, other),
+    /// Emits the changes since the last drain, and a new leadership.
+    pub(super) fn feed_backup(&mut self) {
+        let leads = self.backup_feed.as_ref().and_then(|_| self.leadership());
+        if let Some(feed) = &mut self.backup_feed
+            && (core::mem::replace(&mut feed.leads, leads) != leads || !feed.changes.is_empty())
+        {
+            let changes = core::mem::take(&mut feed.changes);
+            self.outputs.push_back(StateOutput::Backup { changes, leads });
         }
-    }
-
-    /// The ID of the timeline in [`leadership`](Self::leadership).
-    #[doc(hidden)]
-    pub fn leads_timeline(&self) -> Option<u64> {
-        self.leadership().map(|it| it.timeline)
     }
 
     /// Says that this member writes the backup: it leads, has applied all entries of earlier
     /// leaders, and knows how the cluster began.
-    #[doc(hidden)]
-    pub fn leadership(&self) -> Option<Leadership> {
+    pub(crate) fn leadership(&self) -> Option<Leadership> {
         let state = &self.replicated;
         let is_current = state.progress.metadata.term == self.role.term;
         let is_sound = self.facts.is_published && !self.integrity.is_fenced();

@@ -10,12 +10,43 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::peer::PeerMessage;
 use quorate_proto::peer::peer_message::Message as Peer;
 
-use super::Unreadable;
 use super::request::{Call, RequestRecord, Who};
+use super::{ConfigRecord, Reason, Unreadable};
 use crate::error::StorageFault;
 use crate::ids::{BarrierId, LogIndex, MemberId, RequestId, StreamId, Term, Token};
-use crate::input::{Followers, Memory, Role, StateInput};
+use crate::input::{Followers, Memory, Role};
+use crate::member::{StateInput, ToState};
 use crate::storage::{Entry, EntryKind, StateRead};
+
+/// The first record of a file of inputs.
+#[derive(Clone, PartialEq, Message)]
+pub struct Beginning {
+    /// The member's configuration.
+    #[prost(message, required, tag = "1")]
+    pub config: ConfigRecord,
+    /// The time on the member's clock.
+    #[prost(uint64, tag = "2")]
+    pub now: u64,
+    /// That time on the calendar, in milliseconds since 1970.
+    #[prost(uint64, tag = "3")]
+    pub unix_ms: u64,
+    /// Why this file begins.
+    #[prost(enumeration = "Reason", tag = "4")]
+    pub reason: i32,
+    /// The release that wrote it.
+    #[prost(string, tag = "5")]
+    pub release: String,
+    /// Earlier inputs that still matter to a state that is opened here: only the last of its kind.
+    #[prost(message, repeated, tag = "6")]
+    pub context: Vec<Event>,
+    /// Id of the last proposal.
+    #[prost(uint64, tag = "7")]
+    pub last_proposal: u64,
+    /// Whether the other records of this segment's files went through
+    /// [`hash_values`](super::hash_values). It has no digests then.
+    #[prost(bool, tag = "8")]
+    pub has_hashed_values: bool,
+}
 
 /// Something that happened to a state.
 #[derive(Clone, PartialEq, Message)]
@@ -34,6 +65,7 @@ pub struct Event {
 
 /// The content of an [`Event`]. Most variants are inputs, and have their names.
 #[derive(Clone, PartialEq, Oneof)]
+#[non_exhaustive]
 pub enum Action {
     /// All outputs were taken.
     #[prost(message, tag = "2")]
@@ -268,6 +300,7 @@ impl Action {
     /// Encodes an input; `None` for `Installed`, with which a file begins.
     pub fn of(input: &StateInput) -> Option<Self> {
         Some(match input {
+            StateInput::FromReplica(message) => Self::of_replica(message),
             StateInput::Request { token, who, request } => {
                 let request = Some(RequestRecord::from(request));
                 Self::Request(Call { token: token.get(), who: who.into(), request })
@@ -285,24 +318,10 @@ impl Action {
                 Self::StreamReady(pair(stream.get(), *frames as u64))
             }
             StateInput::StreamClosed { stream } => Self::StreamClosed(stream.get()),
-            StateInput::Committed { entries } => Self::Committed(Entries {
-                entries: entries.iter().map(EntryRecord::from).collect(),
-            }),
-            StateInput::BarrierReached { context, index } => {
-                Self::BarrierReached(pair(context.get(), index.get()))
-            }
-            StateInput::BarrierLost { context } => Self::BarrierLost(context.get()),
-            StateInput::ProposalDropped { id, in_term } => {
-                Self::ProposalDropped(pair(id.get(), in_term.get()))
-            }
-            StateInput::Role(role) => Self::Role(role.into()),
-            StateInput::Followers(followers) => Self::Followers(followers.into()),
-            StateInput::CommitIndex { index } => Self::CommitIndex(index.get()),
             StateInput::Stored { number, snapshot: _ } => Self::Stored(*number),
             StateInput::FilesRewritten { snapshot: _ } => Self::FilesRewritten(()),
             StateInput::Synced { number } => Self::Synced(*number),
             StateInput::Installed { snapshot: _ } => return None,
-            StateInput::TakeSnapshot => Self::TakeSnapshot(()),
             StateInput::Ask { .. }
             | StateInput::Answer { .. }
             | StateInput::ChangeRequest { .. }
@@ -320,6 +339,25 @@ impl Action {
                 Self::EtcdMembers(Members { members: numbers(members) })
             }
         })
+    }
+
+    fn of_replica(message: &ToState) -> Self {
+        match message {
+            ToState::Committed { entries } => Self::Committed(Entries {
+                entries: entries.iter().map(EntryRecord::from).collect(),
+            }),
+            ToState::CommitIndex { index } => Self::CommitIndex(index.get()),
+            ToState::BarrierReached { context, index } => {
+                Self::BarrierReached(pair(context.get(), index.get()))
+            }
+            ToState::BarrierLost { context } => Self::BarrierLost(context.get()),
+            ToState::ProposalDropped { id, in_term } => {
+                Self::ProposalDropped(pair(id.get(), in_term.get()))
+            }
+            ToState::Role(role) => Self::Role(role.into()),
+            ToState::Followers(followers) => Self::Followers(followers.into()),
+            ToState::TakeSnapshot => Self::TakeSnapshot(()),
+        }
     }
 
     /// Sets all digests to 0, which means unknown. They would allow to guess values.
@@ -361,24 +399,38 @@ impl Action {
             Self::StreamClosed(stream) => StateInput::StreamClosed { stream: StreamId(stream) },
             Self::Committed(Entries { entries }) => {
                 let entries = entries.into_iter().map(Entry::try_from);
-                StateInput::Committed { entries: entries.collect::<Result<_, _>>()? }
+                StateInput::FromReplica(ToState::Committed {
+                    entries: entries.collect::<Result<_, _>>()?,
+                })
             }
             Self::BarrierReached(Pair { first, second }) => {
-                StateInput::BarrierReached { context: BarrierId(first), index: LogIndex(second) }
+                StateInput::FromReplica(ToState::BarrierReached {
+                    context: BarrierId(first),
+                    index: LogIndex(second),
+                })
             }
-            Self::BarrierLost(context) => StateInput::BarrierLost { context: BarrierId(context) },
+            Self::BarrierLost(context) => {
+                StateInput::FromReplica(ToState::BarrierLost { context: BarrierId(context) })
+            }
             Self::ProposalDropped(Pair { first, second }) => {
-                StateInput::ProposalDropped { id: RequestId(first), in_term: Term(second) }
+                StateInput::FromReplica(ToState::ProposalDropped {
+                    id: RequestId(first),
+                    in_term: Term(second),
+                })
             }
-            Self::Role(role) => StateInput::Role(role.into()),
-            Self::Followers(followers) => StateInput::Followers(followers.into()),
-            Self::CommitIndex(index) => StateInput::CommitIndex { index: LogIndex(index) },
+            Self::Role(role) => StateInput::FromReplica(ToState::Role(role.into())),
+            Self::Followers(followers) => {
+                StateInput::FromReplica(ToState::Followers(followers.into()))
+            }
+            Self::CommitIndex(index) => {
+                StateInput::FromReplica(ToState::CommitIndex { index: LogIndex(index) })
+            }
             Self::Stored(number) => StateInput::Stored { number, snapshot: Arc::clone(snapshot) },
             Self::FilesRewritten(()) => {
                 StateInput::FilesRewritten { snapshot: Arc::clone(snapshot) }
             }
             Self::Synced(number) => StateInput::Synced { number },
-            Self::TakeSnapshot(()) => StateInput::TakeSnapshot,
+            Self::TakeSnapshot(()) => StateInput::FromReplica(ToState::TakeSnapshot),
             Self::Peer(FromPeer { from, message }) => {
                 let message = message.message.ok_or(Unreadable::Unknown)?;
                 StateInput::from_peer(MemberId(from), message).map_err(|_| Unreadable::Unknown)?

@@ -18,6 +18,7 @@
 
 /// The rules, in the order of their releases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
 pub enum ApplyRules {
     /// Those of the first release.
     #[default]

@@ -1,0 +1,242 @@
+//! All inputs of a member: one enum for each machine.
+
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use quorate_proto::etcdserverpb as pb;
+use quorate_proto::peer::{Answer, Ask, ChangeRefusal, ChangeRequest, Correction, Report};
+use quorate_proto::raftpb;
+
+use super::{ToReplica, ToState};
+use crate::auth::AuthInfo;
+use crate::error::{Refusal, StorageFault};
+use crate::ids::{MemberId, StreamId, Token};
+use crate::input::{Memory, Request};
+use crate::peer::Message;
+use crate::storage::StateRead;
+
+super::inputs! {
+    /// Inputs of the [`Replica`](super::Replica).
+    #[derive(Clone, Debug)]
+    #[non_exhaustive]
+    pub enum ReplicaInput {
+        /// A message of the state.
+        FromState(ToReplica),
+        /// A peer's message.
+        Peer {
+            /// The sender, according to the transport.
+            from: MemberId,
+            /// Untrusted.
+            message: Box<raftpb::Message>,
+        },
+        /// The batch of that number, and all before it, are on disk.
+        Persisted {
+            /// The batch's number.
+            number: u64,
+        },
+        /// The transfer of a snapshot has ended.
+        SnapshotSent {
+            /// The receiver.
+            to: MemberId,
+            /// Whether the receiver has all of it.
+            delivered: bool,
+        },
+        /// Messages to that member are being lost.
+        Unreachable {
+            /// The member.
+            to: MemberId,
+        },
+        /// Another member, which has applied the removal, says that this one was removed. Until
+        /// then it keeps running, whatever its own log says.
+        Removed,
+        /// Other members know this one, and know that it has never served: it has lost nothing,
+        /// whatever [`Config::has_served`](super::Config::has_served) says.
+        NeverServed,
+        /// The members that run etcd: replaces
+        /// [`Config::etcd_members`](super::Config::etcd_members). Give it before their first
+        /// message.
+        EtcdMembers {
+            /// The members.
+            members: Vec<MemberId>,
+        },
+        /// Hand leadership over. Ignored by non-leaders.
+        TransferLeader {
+            /// The successor; `None` for the most up-to-date active voter.
+            to: Option<MemberId>,
+            /// The reason, for operators.
+            why: &'static str,
+        },
+    }
+}
+
+super::inputs! {
+    /// Inputs of [`State`](super::State).
+    #[derive(Clone)]
+    #[non_exhaustive]
+    pub enum StateInput {
+        /// A message of the replica.
+        FromReplica(ToState),
+        /// A client's call that changes something, or that only the leader can answer.
+        Request {
+            /// Comes back with the answer.
+            token: Token,
+            /// The authenticated user, or why there is none.
+            who: Result<AuthInfo, Refusal>,
+            /// Untrusted.
+            request: Request,
+        },
+        /// A client's linearizable read: answered with a [`View`](crate::View) once it is current.
+        Read {
+            /// Comes back with the view.
+            token: Token,
+        },
+        /// A client opened a watch stream.
+        StreamOpened {
+            /// A number never used before in this run.
+            stream: StreamId,
+            /// The fragment threshold: the largest frame the client accepts, in encoded bytes.
+            frame_bytes_max: usize,
+        },
+        /// A message on a watch stream.
+        StreamMessage {
+            /// The stream.
+            stream: StreamId,
+            /// The authenticated user, or why there is none.
+            who: Result<AuthInfo, Refusal>,
+            /// Untrusted.
+            message: pb::WatchRequest,
+        },
+        /// A request used this auth token: its lifetime starts anew.
+        TokenUsed {
+            /// Untrusted.
+            token: String,
+        },
+        /// The shell has sent frames and can take more.
+        StreamReady {
+            /// The stream.
+            stream: StreamId,
+            /// Frames sent since the last such input.
+            frames: usize,
+        },
+        /// The stream is gone.
+        StreamClosed {
+            /// The stream.
+            stream: StreamId,
+        },
+        /// The store has executed batches up to `number` and shows them in `snapshot`.
+        Stored {
+            /// Number of the last batch in the snapshot.
+            number: u64,
+            /// The store's current content.
+            snapshot: Arc<dyn StateRead>,
+        },
+        /// A compaction rewrote the store's files and kept all rows. Older snapshots hold disk
+        /// space.
+        FilesRewritten {
+            /// The store's content, as of the last `Stored`.
+            snapshot: Arc<dyn StateRead>,
+        },
+        /// Everything stored up to here will survive a crash.
+        Synced {
+            /// Number of the last durable batch.
+            number: u64,
+        },
+        /// The store's content was replaced by a leader's snapshot.
+        Installed {
+            /// The store's current content.
+            snapshot: Arc<dyn StateRead>,
+        },
+        /// Another member asks something that only the leader knows.
+        Ask {
+            /// The sender.
+            from: MemberId,
+            /// Untrusted.
+            ask: Ask,
+        },
+        /// The answer to this member's own `Ask`.
+        Answer {
+            /// The sender.
+            from: MemberId,
+            /// Untrusted.
+            answer: Answer,
+        },
+        /// Another member asks its leader to propose a membership change.
+        ChangeRequest {
+            /// The sender.
+            from: MemberId,
+            /// Untrusted.
+            change_request: ChangeRequest,
+        },
+        /// The leader refused this member's own change request.
+        ChangeRefusal {
+            /// The sender.
+            from: MemberId,
+            /// Untrusted.
+            refusal: ChangeRefusal,
+        },
+        /// Another member reports its condition to its leader. etcd members do not: the shell asks
+        /// them for their version, and reports that.
+        Report {
+            /// The sender.
+            from: MemberId,
+            /// Untrusted.
+            report: Report,
+        },
+        /// The leader reports that this member's state is corrupt.
+        Correction {
+            /// The sender.
+            from: MemberId,
+            /// Untrusted.
+            correction: Correction,
+        },
+        /// A read outside of this machine found stored data to be damaged.
+        Damaged {
+            /// The fault.
+            fault: StorageFault,
+        },
+        /// The store's size; for status and the quota.
+        DbSize {
+            /// Bytes the store occupies.
+            allocated: u64,
+            /// Bytes of it that hold data.
+            in_use: u64,
+            /// Whether the disk is nearly full, whatever the quota says.
+            is_disk_low: bool,
+        },
+        /// This member's free memory has changed.
+        Memory(Memory),
+        /// The members that run etcd: replaces
+        /// [`Config::etcd_members`](super::Config::etcd_members). Give it before entries that one
+        /// of them may have written, and before one is added.
+        EtcdMembers {
+            /// The members.
+            members: Vec<MemberId>,
+        },
+    }
+}
+
+impl StateInput {
+    /// Converts another member's message to an input. Returns a raft message as the error, because
+    /// it is for `Replica`.
+    pub fn from_peer(from: MemberId, message: Message) -> Result<Self, Box<raftpb::Message>> {
+        Ok(match message {
+            Message::Raft(message) => return Err(message),
+            Message::Ask(ask) => Self::Ask { from, ask },
+            Message::Answer(answer) => Self::Answer { from, answer },
+            Message::ChangeRequest(change_request) => Self::ChangeRequest { from, change_request },
+            Message::ChangeRefusal(refusal) => Self::ChangeRefusal { from, refusal },
+            Message::Report(report) => Self::Report { from, report },
+            Message::Correction(correction) => Self::Correction { from, correction },
+        })
+    }
+
+    /// Whether clients wait for this input: watchers that catch up then yield to it.
+    pub(crate) fn is_service(&self) -> bool {
+        match self {
+            Self::FromReplica(message) => message.has_entries(),
+            other => matches!(other, Self::Request { .. } | Self::Read { .. }),
+        }
+    }
+}

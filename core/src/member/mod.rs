@@ -1,0 +1,62 @@
+//! A member's two machines, and all that enters and leaves them.
+//!
+//! Every type here can grow without breaking a shell:
+//!
+//! - Start a [`Config`] from its default, and set fields.
+//! - Forward [`ToState`] and [`ToReplica`] to the other machine, in order, without looking inside.
+//! - Ignore an output that you do not know. A later release emits one that must be executed only if
+//!   a new setting asks for it.
+
+mod apply_rules;
+mod config;
+mod etcd_gate;
+mod facts;
+mod input;
+mod kind;
+mod note;
+mod output;
+mod pinned;
+mod relay;
+
+pub use apply_rules::ApplyRules;
+pub use config::Config;
+pub use etcd_gate::EtcdGate;
+pub use facts::{Call, Facts};
+pub use input::{ReplicaInput, StateInput};
+pub use kind::MemberKind;
+pub use note::Note;
+pub use output::{ReplicaOutput, StateOutput};
+pub(crate) use pinned::Pinned;
+pub use pinned::Snapshot;
+pub use relay::{ToReplica, ToState};
+
+pub use crate::replica::Replica;
+pub use crate::state::State;
+
+/// Declares an enum of inputs with the names of its variants, by which the simulator checks that
+/// it sends each one.
+macro_rules! inputs {
+    ($(#[$about:meta])* pub enum $name:ident {
+        $($(#[$doc:meta])* $variant:ident $({ $($field:tt)* })? $(($one:ty))?,)*
+    }) => {
+        $(#[$about])*
+        pub enum $name {
+            $($(#[$doc])* $variant $({ $($field)* })? $(($one))?,)*
+        }
+
+        impl $name {
+            /// The names of all variants.
+            #[doc(hidden)]
+            pub const NAMES: &[&str] = &[$(stringify!($variant)),*];
+
+            /// The name of this variant.
+            #[doc(hidden)]
+            pub const fn name(&self) -> &'static str {
+                match self {
+                    $(Self::$variant { .. } => stringify!($variant),)*
+                }
+            }
+        }
+    };
+}
+use inputs;

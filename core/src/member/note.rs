@@ -1,0 +1,160 @@
+//! Events for the log file.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use quorate_proto::etcdserverpb as pb;
+
+use super::ApplyRules;
+use crate::ids::{LogIndex, MemberId, Revision, Term};
+use crate::time::Duration;
+
+/// Events that an operator should find in the log file.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub enum Note {
+    /// This member became leader.
+    BecameLeader {
+        /// The term it leads in.
+        term: Term,
+    },
+    /// This member is not leader any more.
+    SteppedDown {
+        /// The term it led.
+        term: Term,
+        /// The member to which it handed leadership, if it did.
+        to: Option<MemberId>,
+        /// The reason.
+        why: &'static str,
+    },
+    /// There is no leader, or this member cannot reach it. Repeated while that lasts.
+    NoLeader {
+        /// Members that should answer, but do not, by id.
+        silent: Vec<MemberId>,
+        /// Whether this member and those that answer are a quorum; always true on a learner.
+        has_quorum: bool,
+    },
+    /// There is a leader again, after a `NoLeader`.
+    LeaderFound {
+        /// Time without a leader.
+        after: Duration,
+    },
+    /// Another member leads.
+    Follows {
+        /// The leader.
+        leader: MemberId,
+        /// Its term.
+        term: Term,
+    },
+    /// The log's disk has not confirmed a write for a long time.
+    LogStalled {
+        /// The oldest unconfirmed batch.
+        number: u64,
+    },
+    /// This leader's log disk is repeatedly slower than a quorum's: leadership is handed over.
+    LogLags {
+        /// The lag of the last write.
+        by: Duration,
+    },
+    /// This member lost its data: it takes no part until a leader has sent it a snapshot. Repeated
+    /// while that lasts.
+    DataLost {
+        /// The leader it has asked, if there is one.
+        leader: Option<MemberId>,
+    },
+    /// Another member has no data, and asked this leader for a snapshot.
+    PeerWithoutData {
+        /// The member.
+        member: MemberId,
+    },
+    /// This member's disk is nearly full, or has space again.
+    DiskLow {
+        /// Whether it is nearly full.
+        is_low: bool,
+    },
+    /// This member needs a snapshot of the data, and its leader runs etcd, which sends none on
+    /// request.
+    NoSnapshot {
+        /// The leader.
+        leader: MemberId,
+    },
+    /// From the next entry on, entries are applied by these rules. Releases that do not know them
+    /// can no longer take part.
+    RulesChanged {
+        /// The new rules.
+        rules: ApplyRules,
+    },
+    /// A member's release does not know the rules by which the cluster applies entries, so this
+    /// leader sends it none; or it does again.
+    MemberOutdated {
+        /// The member.
+        member: MemberId,
+        /// Whether its release is too old.
+        is_outdated: bool,
+    },
+    /// The disks of so many members are nearly full that this leader refuses writes.
+    DisksFull {
+        /// These members, by id.
+        members: Vec<MemberId>,
+    },
+    /// This member's name and URLs are published: it may serve.
+    Published,
+    /// The cluster's version was decided.
+    ClusterVersion {
+        /// The version before, as X.Y; empty if this is the first.
+        before: String,
+        /// The version now, as X.Y.Z.
+        version: String,
+    },
+    /// A member was added.
+    MemberAdded {
+        /// The member.
+        member: pb::Member,
+    },
+    /// A member was removed.
+    MemberRemoved {
+        /// The member, as it was.
+        member: pb::Member,
+    },
+    /// A learner became a voter.
+    MemberPromoted {
+        /// The member.
+        member: MemberId,
+    },
+    /// A member's peer URLs changed.
+    MemberUpdated {
+        /// The member, with its new URLs.
+        member: pb::Member,
+    },
+    /// A compaction has removed its last record.
+    CompactionFinished {
+        /// The compacted revision.
+        revision: Revision,
+    },
+    /// A leader's snapshot replaced the state.
+    SnapshotApplied {
+        /// Applied index of the snapshot.
+        index: LogIndex,
+    },
+    /// This member's state is corrupt: it serves nothing from it.
+    Fenced {
+        /// The reason.
+        why: String,
+    },
+    /// The leader's snapshot has replaced a corrupt state.
+    Repaired,
+    /// An alarm was raised or cleared.
+    Alarm {
+        /// The member it is for.
+        member: MemberId,
+        /// The alarm type's name.
+        kind: &'static str,
+        /// Whether it is raised now.
+        raised: bool,
+    },
+    /// Members of etcd or of an earlier release may hold this role's permissions in another order.
+    AmbiguousRole {
+        /// The role's name.
+        role: String,
+    },
+}

@@ -1,0 +1,64 @@
+//! The snapshot that a replica keeps for members that fell behind.
+
+use alloc::boxed::Box;
+use alloc::sync::Arc;
+use core::fmt;
+
+use quorate_proto::raftpb::{Message, MessageType};
+
+use super::ReplicaOutput;
+use crate::ids::{LogIndex, MemberId};
+use crate::storage::StateRead;
+
+/// The content of a store. Two are equal if one is a clone of the other.
+#[derive(Clone)]
+pub struct Snapshot(Arc<dyn StateRead>);
+
+impl Snapshot {
+    /// Its rows.
+    pub fn into_rows(self) -> Arc<dyn StateRead> {
+        self.0
+    }
+}
+
+impl From<Arc<dyn StateRead>> for Snapshot {
+    fn from(rows: Arc<dyn StateRead>) -> Self {
+        Self(rows)
+    }
+}
+
+impl PartialEq for Snapshot {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl fmt::Debug for Snapshot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Snapshot")
+    }
+}
+
+/// The newest snapshot, until the log is cut behind it. It holds disk space meanwhile.
+#[derive(Debug, Default)]
+pub(crate) struct Pinned(Option<(LogIndex, Snapshot)>);
+
+impl Pinned {
+    pub(crate) fn replace(&mut self, index: LogIndex, snapshot: Snapshot) {
+        self.0 = Some((index, snapshot));
+    }
+
+    pub(crate) fn handle_cut(&mut self, start: LogIndex) {
+        self.0.take_if(|(index, _)| *index < start);
+    }
+
+    /// The output that sends this message; `None` for the announcement of a snapshot that is gone.
+    pub(crate) fn output(&self, to: MemberId, message: Box<Message>) -> Option<ReplicaOutput> {
+        if message.r#type() != MessageType::MsgSnap {
+            return Some(ReplicaOutput::Send { to, message });
+        }
+        let announced = message.snapshot.as_ref()?.metadata.as_ref()?.index;
+        let (_, snapshot) = self.0.clone().filter(|(index, _)| index.get() == announced)?;
+        Some(ReplicaOutput::SendSnapshot { to, announcement: message, snapshot })
+    }
+}

@@ -1,0 +1,29 @@
+//! Finds roles whose permissions other members may hold in another order.
+
+use alloc::collections::BTreeSet;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use crate::member::{ApplyRules, Facts, Note};
+
+/// Notes each such role once.
+#[derive(Debug, Default)]
+pub(super) struct AmbiguousRoles {
+    /// The auth revision and the rules at the last check.
+    checked: (u64, ApplyRules),
+    noted: BTreeSet<String>,
+}
+
+impl AmbiguousRoles {
+    /// Returns a note for each role that has become ambiguous.
+    pub(super) fn check(&mut self, facts: &Facts) -> Vec<Note> {
+        let (auth_store, rules) = (&facts.auth.auth_store, facts.apply_rules);
+        let now = (auth_store.revision(), rules);
+        if core::mem::replace(&mut self.checked, now) == now {
+            return Vec::new();
+        }
+        let roles = auth_store.ambiguous_roles(rules).map(String::from).collect();
+        let before = core::mem::replace(&mut self.noted, roles);
+        self.noted.difference(&before).cloned().map(|role| Note::AmbiguousRole { role }).collect()
+    }
+}
