@@ -3,9 +3,9 @@
 //! ```text
 //!   clients, peers            peers, transport
 //!        |                        |
-//!        v        Committed       v        Persist
+//!        v         ToState        v        Persist
 //!   [ state ] <------------- [ replica ] ----------> [ log ]
-//!        | --- Propose, ... ----> ^  <--- Persisted ---  |
+//!        | ---- ToReplica ------> ^  <--- Persisted ---  |
 //!        v Store                                         | install
 //!   [ store ] <------------------------------------------+
 //! ```
@@ -30,6 +30,8 @@
 //! See etcd v3.7.1 `server/etcdserver/raft.go`, `server/etcdserver/server.go`
 
 #[doc(hidden)]
+pub use crate::released::driver::*;
+#[doc(hidden)]
 // Deprecated aliases.
 pub use crate::renamed::in_driver::*;
 
@@ -52,12 +54,13 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use quorate_core::Machine;
+use quorate_core::backup::{Change, Leadership};
 use quorate_core::error::{Misbehaviour, StorageFault};
 use quorate_core::ids::MemberId;
-use quorate_core::output::Note;
+use quorate_core::member::{Note, ReplicaInput, ReplicaOutput, StateInput, StateOutput};
 use quorate_core::peer::PeerMessage;
 use quorate_core::storage::StateRead;
-use quorate_core::{Machine, ReplicaInput, ReplicaOutput, StateInput, StateOutput};
 use quorate_proto::raftpb;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -86,7 +89,13 @@ pub trait Transport: Send + Sync {
 /// return quickly.
 pub trait Observer: Send + Sync {
     /// An event that operators should know.
-    fn note(&self, _note: &Note) {}
+    fn on_note(&self, note: &Note) {
+        crate::released::pass_note(self, note);
+    }
+    #[doc(hidden)]
+    #[deprecated(note = "implement `on_note`, which also gets the notes of later releases")]
+    #[allow(deprecated)]
+    fn note(&self, _note: &quorate_core::released::Note) {}
     /// A peer sent an invalid message.
     fn misbehaved(&self, _from: MemberId, _how: Misbehaviour) {}
     /// Entries were written to the log and synced.
@@ -137,6 +146,22 @@ pub struct Parts<R, S> {
     pub clock: Clock,
 }
 
+impl<R, S> Parts<R, S> {
+    /// Puts other machines around the two.
+    pub(crate) fn map<Q, T>(
+        self,
+        replica: impl FnOnce(R) -> Q,
+        state: impl FnOnce(S) -> T,
+    ) -> Parts<Q, T> {
+        let Self { log, store, incoming, transport, observer, scrub_interval, clock, .. } = self;
+        let (replica, state) = (replica(self.replica), state(self.state));
+        Parts { replica, state, log, store, incoming, transport, observer, scrub_interval, clock }
+    }
+}
+
+/// Takes the content of each [`StateOutput::Backup`], on the state's thread.
+pub(crate) type BackupFeed = Box<dyn Fn(Vec<Change>, Option<Leadership>) + Send>;
+
 /// The reason why the process must end.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fatal {
@@ -175,9 +200,9 @@ struct LoopContext {
 impl LoopContext {
     /// Reports a fatal error. Only the first one counts.
     fn report(&self, fatal: Fatal) {
-        self.fatal.send_if_modified(|told| {
-            let is_first = told.is_none();
-            told.get_or_insert(fatal);
+        self.fatal.send_if_modified(|reported| {
+            let is_first = reported.is_none();
+            reported.get_or_insert(fatal);
             is_first
         });
     }
@@ -191,49 +216,46 @@ pub struct Running {
     loops: Vec<RunningLoop>,
 }
 
-/// Creates the loops around two opened machines, without starting them.
-pub fn prepare<R, S>(parts: Parts<R, S>) -> Result<Prepared, StorageFault>
+impl<R, S> Parts<R, S>
 where
     R: Machine<Input = ReplicaInput, Output = ReplicaOutput> + Send + 'static,
     S: Machine<Input = StateInput, Output = StateOutput> + Send + 'static,
 {
-    let (to_replica, replica_inbox) = tokio::sync::mpsc::unbounded_channel();
-    let (to_state, state_inbox) = mpsc::channel();
-    let (to_log, log_inbox) = mpsc::channel();
-    let (to_store, store_inbox) = mpsc::channel();
-    let (fatal_sender, fatal) = watch::channel(None);
-    let common = LoopContext {
-        clock: parts.clock,
-        transport: parts.transport,
-        observer: parts.observer,
-        queue_limits: Arc::default(),
-        fatal: fatal_sender,
-    };
-    let queues = Queues { to_replica, to_state, to_log, to_store };
+    /// Creates the loops around the two opened machines, without starting them.
+    pub fn prepare(self) -> Result<Prepared, StorageFault> {
+        self.prepare_with(None)
+    }
 
-    let state = state::StateLoop::new(parts.state, &queues, &common)?;
-    let replica = replica::ReplicaLoop::new(parts.replica, &queues, &common);
-    let log = raft_log::LogLoop::new(parts.log, &queues, &common);
-    let scrub = scrub::Scrub::new(parts.scrub_interval);
-    let store = store::StoreLoop::new(parts.store, scrub, &queues, &common);
-    let core = CoreHandle::new(&queues, &common, parts.incoming, state.published());
-    let loops: [Box<dyn EventLoop>; 4] = [
-        Box::new(Loop::new("replica", replica, replica_inbox)),
-        Box::new(Loop::new("log", log, log_inbox)),
-        Box::new(Loop::new("state", state, state_inbox)),
-        Box::new(Loop::new("store", store, store_inbox)),
-    ];
-    Ok(Prepared { core, fatal, loops, queues, common })
-}
+    /// Like `prepare`, for a member that may have a backup.
+    pub(crate) fn prepare_with(self, backup: Option<BackupFeed>) -> Result<Prepared, StorageFault> {
+        let (to_replica, replica_inbox) = tokio::sync::mpsc::unbounded_channel();
+        let (to_state, state_inbox) = mpsc::channel();
+        let (to_log, log_inbox) = mpsc::channel();
+        let (to_store, store_inbox) = mpsc::channel();
+        let (fatal_sender, fatal) = watch::channel(None);
+        let common = LoopContext {
+            clock: self.clock,
+            transport: self.transport,
+            observer: self.observer,
+            queue_limits: Arc::default(),
+            fatal: fatal_sender,
+        };
+        let queues = Queues { to_replica, to_state, to_log, to_store };
 
-/// Starts the loops around two opened machines. The replica's loop becomes a task of `streams`,
-/// which should be the single-threaded runtime of the peer streams. The others get threads.
-pub fn start<R, S>(parts: Parts<R, S>, streams: &Handle) -> Result<Running, StorageFault>
-where
-    R: Machine<Input = ReplicaInput, Output = ReplicaOutput> + Send + 'static,
-    S: Machine<Input = StateInput, Output = StateOutput> + Send + 'static,
-{
-    prepare(parts)?.start(streams)
+        let state = state::StateLoop::new(self.state, backup, &queues, &common)?;
+        let replica = replica::ReplicaLoop::new(self.replica, &queues, &common);
+        let log = raft_log::LogLoop::new(self.log, &queues, &common);
+        let scrub = scrub::Scrub::new(self.scrub_interval);
+        let store = store::StoreLoop::new(self.store, scrub, &queues, &common);
+        let core = CoreHandle::new(&queues, &common, self.incoming, state.published());
+        let loops: [Box<dyn EventLoop>; 4] = [
+            Box::new(Loop::new("replica", replica, replica_inbox)),
+            Box::new(Loop::new("log", log, log_inbox)),
+            Box::new(Loop::new("state", state, state_inbox)),
+            Box::new(Loop::new("store", store, store_inbox)),
+        ];
+        Ok(Prepared { core, fatal, loops, queues, common })
+    }
 }
 
 /// Loops that do not run yet.
@@ -247,7 +269,9 @@ pub struct Prepared {
 }
 
 impl Prepared {
-    fn start(self, streams: &Handle) -> Result<Running, StorageFault> {
+    /// Starts the loops. The replica's loop becomes a task of `streams`, which should be the
+    /// single-threaded runtime of the peer streams. The others get threads.
+    pub fn start(self, streams: &Handle) -> Result<Running, StorageFault> {
         let Queues { to_replica, to_state, to_log, to_store } = self.queues;
         let stops: [Box<dyn Fn() + Send>; 4] = [
             Box::new(move || drop(to_replica.send(ToReplica::Stop))),
@@ -272,7 +296,7 @@ impl Prepared {
     pub fn step_by_step(
         self,
     ) -> (CoreHandle, [Box<dyn EventLoop>; 4], impl Future<Output = Fatal> + Send) {
-        (self.core, self.loops, told(self.fatal))
+        (self.core, self.loops, wait_for_fatal(self.fatal))
     }
 }
 
@@ -308,7 +332,7 @@ impl Drop for PanicGuard {
 impl Running {
     /// Waits until the process must end, and returns the reason.
     pub fn fatal(&self) -> impl Future<Output = Fatal> + Send + use<> {
-        told(self.fatal.clone())
+        wait_for_fatal(self.fatal.clone())
     }
 
     /// Stops the loops one after the other, upstream first. Accepted entries are synced in the log,
@@ -331,9 +355,9 @@ impl Running {
 }
 
 /// Waits until a fatal error is reported.
-async fn told(mut fatal: watch::Receiver<Option<Fatal>>) -> Fatal {
-    match fatal.wait_for(Option::is_some).await.map(|told| told.clone()) {
-        Ok(Some(told)) => told,
+async fn wait_for_fatal(mut fatal: watch::Receiver<Option<Fatal>>) -> Fatal {
+    match fatal.wait_for(Option::is_some).await.map(|reported| reported.clone()) {
+        Ok(Some(reported)) => reported,
         _ => std::future::pending().await,
     }
 }

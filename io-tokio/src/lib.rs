@@ -72,6 +72,7 @@ pub mod metrics;
 pub mod queue_limits;
 #[doc(hidden)]
 pub mod recording;
+mod released;
 #[doc(hidden)]
 pub mod renamed;
 #[doc(hidden)]

@@ -16,8 +16,10 @@ use bytes::Bytes;
 use quorate_core::config::Peer;
 use quorate_core::error::StorageFault;
 use quorate_core::ids::{LogIndex, MemberId};
+use quorate_core::member::{Config, Replica, State};
 use quorate_core::membership::MemberRecord;
 use quorate_core::memory_budget::MemoryBudget;
+use quorate_core::rows_awaiting_snapshot;
 use quorate_core::schema::layout::allows_segments;
 use quorate_core::schema::{is_adopted, stored_metadata};
 use quorate_core::start::{
@@ -25,7 +27,6 @@ use quorate_core::start::{
 };
 use quorate_core::storage::{LogContents, LogRead, SnapshotMetadata, StateRead, Table};
 use quorate_core::time::Time;
-use quorate_core::{Config, Replica, State, rows_awaiting_snapshot};
 use quorate_proto::peer::snapshot_chunk::Chunk;
 use quorate_proto::peer::{SnapshotChunk, SnapshotHeader, SnapshotRows};
 use quorate_proto::raftpb;
@@ -34,7 +35,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::{debug, info, warn};
 
-use crate::backup::{self, Tapped};
+use crate::backup;
 use crate::bootstrap::lost::Others;
 use crate::bootstrap::{self, Bootstrap, Network, force_new_cluster};
 use crate::cli::{Additions, Settings};
@@ -45,7 +46,7 @@ use crate::disk::read_ahead::ReadAhead;
 use crate::disk::recovery::Recovered;
 use crate::disk::snapshot::{SnapshotChunks, pack, unpack};
 use crate::disk::{DataDir, MemberIdentity, faults, recovery, wal};
-use crate::driver::{self, CoreHandle, Fatal, Parts, Running};
+use crate::driver::{CoreHandle, Fatal, Parts, Running};
 use crate::embed::Stopped;
 use crate::logging::{DriverLog, repeat_interval};
 use crate::memory;
@@ -65,7 +66,7 @@ pub(crate) struct Opening {
     pub(crate) lock_timeout: Option<Duration>,
     /// Size of the log's files, if not the usual one.
     pub(crate) segment_bytes: Option<u64>,
-    /// See [`Replica::stand_first`].
+    /// See [`Config::stands_first`].
     pub(crate) stands_first: bool,
     pub(crate) additions: Additions,
     /// Ends the waits for the data directory and for other members.
@@ -120,7 +121,7 @@ pub(crate) fn open_at(
     let identity = MemberIdentity { member: bootstrap.member, cluster: bootstrap.cluster };
     let clock = Clock::start();
     let mut known = bootstrap.peers.clone();
-    let mut config = configure(settings, &dir, bootstrap);
+    let mut config = configure(settings, opening, &dir, bootstrap);
     let opened = open_disk(settings, &dir, &log_settings, &config, clock.now());
     let (mut found, state, recorder) = opened.map_err(fault)?;
     config.newcomers_need_snapshot = is_adopted(found.snapshot.as_ref()).map_err(fault)?;
@@ -131,11 +132,8 @@ pub(crate) fn open_at(
     if settings.is_forced_alone && !is_blank(&log) {
         force_alone(&config, &mut found, &mut log)?;
     }
-    let opened = Opened::new(&config, &log, state.history(), Vec::new());
-    let mut replica = Replica::open(&config, found.stored, log, clock.now()).map_err(fault)?;
-    if opening.stands_first {
-        replica.stand_first();
-    }
+    let opened = Opened::of(&config, &log, state.history(), Vec::new());
+    let replica = Replica::open(&config, found.stored, log, clock.now()).map_err(fault)?;
 
     let own = peers::MemberIdentity { cluster: identity.cluster, member: identity.member };
     let peers = Arc::new(Peers::new(own, Arc::clone(metrics), dialer.clone(), runtime.clone()));
@@ -144,11 +142,11 @@ pub(crate) fn open_at(
         Others::new(settings, &known, (own, dialer.clone()), Arc::clone(&peers), dir.first_log());
     let check = others.check(opened);
     introduce(&peers, known);
-    let listener = DriverLog::new(&config, peers.names(), metrics, settings.timeout.apply);
+    let listener = DriverLog::of(&config, peers.names(), metrics, settings.timeout.apply);
     let losses = listener.losses();
     let parts = Parts {
         replica,
-        state: Tapped::new(state, backup.as_ref().map(backup::Service::tap)),
+        state,
         incoming: found.store.incoming(),
         log: Box::new(found.log_writer),
         store: Box::new(found.store),
@@ -157,7 +155,13 @@ pub(crate) fn open_at(
         scrub_interval: settings.scrub_interval,
         clock,
     };
-    let running = start_loops(parts, recorder, runtime).map_err(fault)?;
+    let feed = backup.as_ref().map(backup::Service::feed);
+    // Only a recorded state has the recorder's code around it.
+    let prepared = match recorder {
+        None => parts.prepare_with(feed),
+        Some(recorder) => record(parts, recorder).prepare_with(feed),
+    };
+    let running = prepared.and_then(|it| it.start(runtime)).map_err(fault)?;
     let core = running.core.clone();
     let backup = backup.map(|it| it.start(core.clone(), Arc::clone(metrics), runtime.clone()));
     let snapshots = CoreSnapshots { core: core.clone(), check: Arc::clone(&check) };
@@ -200,18 +204,6 @@ async fn until_end(
     }
 }
 
-/// Starts the loops. Only a recorded state has the recorder's code around it.
-fn start_loops(
-    parts: Parts<Replica, Tapped>,
-    recorder: Option<Recorder>,
-    runtime: &Handle,
-) -> Result<Running, StorageFault> {
-    match recorder {
-        None => driver::start(parts, runtime),
-        Some(recorder) => driver::start(record(parts, recorder), runtime),
-    }
-}
-
 /// Makes this member the whole cluster.
 fn force_alone(
     config: &Config,
@@ -219,7 +211,7 @@ fn force_alone(
     log: &mut LogContents,
 ) -> Result<(), String> {
     let stored = (&found.stored, Arc::clone(&found.snapshot));
-    let plan = force_new_cluster::plan(config, stored, log)?;
+    let plan = force_new_cluster::Plan::of(config, stored, log)?;
     warn!(plan = plan.describe(config.member), "forcing a new cluster");
     plan.carry_out(&mut found.log_writer, log).map_err(|fault| fault.what)
 }
@@ -379,39 +371,45 @@ fn initial_members(settings: &Settings) -> Vec<MemberRecord> {
     bootstrap::peers_of(settings, &settings.initial_cluster).into_iter().map(record).collect()
 }
 
-fn configure(settings: &Settings, dir: &DataDir, bootstrap: Bootstrap) -> Config {
+fn configure(
+    settings: &Settings,
+    opening: &Opening,
+    dir: &DataDir,
+    bootstrap: Bootstrap,
+) -> Config {
     let seed = rand::random();
     debug!(seed, "random seed of this run");
-    let plain = Config::default();
-    Config {
-        member: bootstrap.member,
-        cluster: bootstrap.cluster,
-        name: settings.name.clone(),
-        has_served: bootstrap.has_served,
-        etcd_members: bootstrap.etcd_members,
-        log_is_from_etcd: dir.etcd_members().is_log_from_etcd(),
-        client_urls: settings.advertise_client.iter().map(ToString::to_string).collect(),
-        bootstrap: if bootstrap.is_new { bootstrap.peers } else { Vec::new() },
-        seed,
-        boot: backup::now_ms(),
-        heartbeat_interval: settings.heartbeat_interval,
-        election_timeout: settings.election_timeout,
-        note_interval: repeat_interval(),
-        snapshot_count: settings.snapshot_count,
-        snapshot_catchup_entries: settings.snapshot_catchup_entries,
-        request_bytes_max: settings.request_bytes_max,
-        txn_ops_max: settings.txn_ops_max,
-        answer_bytes_max: memory::budget(settings.memory_limit, 8, plain.answer_bytes_max as u64)
-            as usize,
-        quota_backend_bytes: settings.quota_backend_bytes,
-        auto_compaction: settings.auto_compaction,
-        watch_progress_interval: settings.watch_progress_interval,
-        learners_max: settings.learners_max,
-        token_ttl: settings.token_ttl,
-        is_reconfig_strict: settings.is_reconfig_strict,
-        log_bytes_max: MemoryBudget::new(settings.memory_limit, 0).log,
-        ..plain
-    }
+    let mut config = Config::default();
+    config.member = bootstrap.member;
+    config.cluster = bootstrap.cluster;
+    config.name = settings.name.clone();
+    config.has_served = bootstrap.has_served;
+    config.etcd_members = bootstrap.etcd_members;
+    config.log_is_from_etcd = dir.etcd_members().is_log_from_etcd();
+    config.client_urls = settings.advertise_client.iter().map(ToString::to_string).collect();
+    config.bootstrap = if bootstrap.is_new { bootstrap.peers } else { Vec::new() };
+    config.seed = seed;
+    config.boot = backup::now_ms();
+    config.heartbeat_interval = settings.heartbeat_interval;
+    config.election_timeout = settings.election_timeout;
+    config.note_interval = repeat_interval();
+    config.snapshot_count = settings.snapshot_count;
+    config.snapshot_catchup_entries = settings.snapshot_catchup_entries;
+    config.request_bytes_max = settings.request_bytes_max;
+    config.txn_ops_max = settings.txn_ops_max;
+    config.answer_bytes_max =
+        memory::budget(settings.memory_limit, 8, config.answer_bytes_max as u64) as usize;
+    config.quota_backend_bytes = settings.quota_backend_bytes;
+    config.auto_compaction = settings.auto_compaction;
+    config.watch_progress_interval = settings.watch_progress_interval;
+    config.learners_max = settings.learners_max;
+    config.token_ttl = settings.token_ttl;
+    config.is_reconfig_strict = settings.is_reconfig_strict;
+    config.log_bytes_max = MemoryBudget::new(settings.memory_limit, 0).log;
+    config.stands_first = opening.stands_first;
+    config.has_backup = opening.additions.backup.is_some();
+    config.learner_serves_watches = opening.additions.learner_serves_watches;
+    config
 }
 
 /// Snapshots taken apart and put together by the disk.

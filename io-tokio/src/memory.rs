@@ -15,7 +15,8 @@
 
 use std::time::Duration;
 
-use quorate_core::{Memory, StateInput};
+use quorate_core::Memory;
+use quorate_core::member::StateInput;
 use tracing::{info, warn};
 
 use crate::driver::CoreHandle;
@@ -49,7 +50,7 @@ pub(crate) async fn watch(limit: Option<u64>, core: &CoreHandle) {
         let used = own_memory().unwrap_or_default() as u64;
         let left = left(used, limit);
         if left != told {
-            core.tell_state(StateInput::Memory(left));
+            core.send_to_state(StateInput::Memory(left));
             match left {
                 Memory::Enough => info!(used, limit, "enough memory again"),
                 Memory::Short => {

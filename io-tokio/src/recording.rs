@@ -34,9 +34,10 @@ mod tests;
 
 use std::path::PathBuf;
 
-use quorate_core::recording::Action;
+use quorate_core::Machine;
+use quorate_core::member::{StateInput, StateOutput};
+use quorate_core::recording::events::Action;
 use quorate_core::time::{Time, Wake};
-use quorate_core::{Machine, StateInput, StateOutput};
 
 pub(crate) use recorder::Recorder;
 
@@ -64,17 +65,7 @@ pub(crate) struct Recorded<S> {
 
 /// Has the state recorded, which must not have had an input yet.
 pub(crate) fn record<R, S>(parts: Parts<R, S>, recorder: Recorder) -> Parts<R, Recorded<S>> {
-    Parts {
-        state: Recorded { machine: parts.state, recorder },
-        replica: parts.replica,
-        log: parts.log,
-        store: parts.store,
-        incoming: parts.incoming,
-        transport: parts.transport,
-        observer: parts.observer,
-        scrub_interval: parts.scrub_interval,
-        clock: parts.clock,
-    }
+    parts.map(|replica| replica, |machine| Recorded { machine, recorder })
 }
 
 impl<S: Machine<Input = StateInput, Output = StateOutput>> Machine for Recorded<S> {

@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use quorate_core::ids::MemberId;
-use quorate_core::view::Facts;
+use quorate_core::member::Facts;
 use rustix::process::{Resource, getrlimit};
 use tracing::{info, warn};
 
@@ -360,7 +360,7 @@ async fn settled(core: &CoreHandle) {
     let is_settled = |facts: &Facts| {
         facts.is_published && !facts.cluster_version.is_empty() && facts.role.leader.is_some()
     };
-    while !core.look(is_settled) {
+    while !core.with_facts(is_settled) {
         tokio::time::sleep(LOOK_INTERVAL).await;
     }
     // After a crash, the newest entries are applied again. A read waits for them, so that no client
@@ -372,7 +372,8 @@ async fn settled(core: &CoreHandle) {
 async fn follow_members(core: &CoreHandle, peers: &Peers) {
     let (mut known, mut gone) = (Arc::from([]), Arc::from([]));
     loop {
-        let (members, removed) = core.look(|facts| (facts.members.clone(), facts.removed.clone()));
+        let (members, removed) =
+            core.with_facts(|facts| (facts.members.clone(), facts.removed.clone()));
         if removed != gone {
             gone = removed;
             peers.set_removed(&gone);
@@ -398,7 +399,7 @@ async fn follow_members(core: &CoreHandle, peers: &Peers) {
 async fn follow_removal(core: &CoreHandle, connections: &Connections) {
     core.until_removed().await;
     let applied = async {
-        while !core.look(|facts| facts.removed.contains(&facts.member)) {
+        while !core.with_facts(|facts| facts.removed.contains(&facts.member)) {
             tokio::time::sleep(LOOK_INTERVAL).await;
         }
     };
@@ -410,17 +411,16 @@ async fn follow_removal(core: &CoreHandle, connections: &Connections) {
 
 /// Transfers leadership, if this member leads and another voter exists.
 async fn hand_over(core: &CoreHandle) {
-    let leader = || core.look(|facts| facts.role.leader).unwrap_or(MemberId(0));
-    let (own, before) = (core.look(|facts| facts.member), leader());
-    if !core.look(|facts| facts.role.is_leader) {
+    let leader = || core.with_facts(|facts| facts.role.leader).unwrap_or(MemberId(0));
+    let (own, before) = (core.with_facts(|facts| facts.member), leader());
+    if !core.with_facts(|facts| facts.role.is_leader) {
         info!(
             "local-member-id" = %own, "current-leader-member-id" = %before,
             "skipped leadership transfer; local server is not leader"
         );
         return;
     }
-    let members = core.look(|facts| facts.members.clone());
-    if members.iter().filter(|member| !member.is_learner).count() < 2 {
+    if core.with_facts(|facts| facts.voters().count()) < 2 {
         info!(
             "local-member-id" = %own, "current-leader-member-id" = %before,
             "skipped leadership transfer for single voting member cluster"
@@ -434,7 +434,7 @@ async fn hand_over(core: &CoreHandle) {
     let since = Instant::now();
     core.transfer_leadership(None);
     let given = async {
-        while core.look(|facts| facts.role.is_leader) {
+        while core.with_facts(|facts| facts.role.is_leader) {
             tokio::time::sleep(LOOK_INTERVAL).await;
         }
     };

@@ -1,8 +1,11 @@
 //! The versions this server reports: the compatible version of etcd, and its own.
 
+#[doc(hidden)]
+pub use crate::released::in_version::*;
+
 use std::sync::OnceLock;
 
-use quorate_core::view::Facts;
+use quorate_core::member::Facts;
 
 /// The etcd version this server is compatible with.
 pub const ETCD: &str = "3.7.4";
@@ -31,7 +34,7 @@ pub fn commit() -> &'static str {
 
 /// The storage version in etcd's numbering. It equals the cluster version, as the layout has not
 /// changed since 3.6.
-pub fn storage(facts: &Facts) -> &str {
+pub(crate) fn of_storage(facts: &Facts) -> &str {
     &facts.cluster_version
 }
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   state's thread             backup's thread          three workers
-//!   Tapped --changes--> queue --> Backup --jobs--> ObjectBucket --envelope--> S3, or a folder
+//!    State --changes--> queue --> Backup --jobs--> ObjectBucket --envelope--> S3, or a folder
 //! ```
 //!
 //! Invariants:
@@ -27,7 +27,6 @@ pub(crate) use control::Control;
 pub use envelope::{Key, open, seal};
 pub use location::Location;
 pub(crate) use service::{Running, Service};
-pub(crate) use tap::Tapped;
 
 /// The values of `--backup-url` and the flags beside it.
 #[derive(Clone, Debug, PartialEq, Eq)]

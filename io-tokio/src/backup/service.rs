@@ -23,7 +23,7 @@ use crate::background;
 use crate::cli::show_duration;
 use crate::clock::Clock;
 use crate::disk::budget::Claim;
-use crate::driver::CoreHandle;
+use crate::driver::{BackupFeed, CoreHandle};
 use crate::logging::LastLogged;
 use crate::metrics::Metrics;
 
@@ -89,8 +89,9 @@ impl Service {
     }
 
     /// The queue for the state's changes.
-    pub(crate) fn tap(&self) -> Tap {
-        self.tap.clone()
+    pub(crate) fn feed(&self) -> BackupFeed {
+        let tap = self.tap.clone();
+        Box::new(move |changes, leads| tap.give(changes, leads))
     }
 
     /// Starts the threads.
@@ -277,7 +278,7 @@ impl Driver {
                  that is a copy of the cluster, and this one begins a timeline of its own"
             );
         }
-        let (facts, core) = (self.core.facts_and_history().0, self.core.clone());
+        let (facts, core) = (self.core.newest_facts(), self.core.clone());
         let Some(own) = facts.members.iter().find(|it| it.id == facts.member.get()) else { return };
         let mut request = origin.request(own);
         let user = request.header.take().unwrap_or_default().username.into();

@@ -11,18 +11,21 @@
 //!
 //! See etcd v3.7.1 `server/etcdserver/bootstrap.go` (bootstrapConfigFromWAL)
 
+#[doc(hidden)]
+pub use crate::released::in_bootstrap_force_new_cluster::*;
+
 use std::sync::Arc;
 
-use quorate_core::Config;
 use quorate_core::backup::{Cause, Origin};
 use quorate_core::error::StorageFault;
 use quorate_core::ids::{LogIndex, MemberId, Term};
+use quorate_core::member::Config;
 use quorate_core::membership::force_new_cluster;
 use quorate_core::output::Persist;
 use quorate_core::storage::{Entry, HardState, LogContents, SnapshotMetadata, StateRead};
 use quorate_proto::etcdserverpb as pb;
 
-use super::replay::{Replayed, replay};
+use super::replay::Replayed;
 use crate::backup::now_ms;
 use crate::disk::LogWrite;
 
@@ -43,49 +46,49 @@ pub struct Plan {
     hard_state: HardState,
 }
 
-/// Computes the state after the whole log is applied, and the members to remove.
-///
-/// # Errors
-/// The store or the log cannot be used, or the member was removed from its cluster.
-pub fn plan(
-    config: &Config,
-    (stored, snapshot): (&SnapshotMetadata, Arc<dyn StateRead>),
-    log: &LogContents,
-) -> Result<Plan, String> {
-    let Replayed { last: (index, last_term), view, .. } = replay(config, (stored, snapshot), log)?;
-    let members: &[pb::Member] = &view.facts.members;
-    let term = last_term.max(log.hard_state.term);
-    let own = members.iter().find(|one| one.id == config.member.get());
-    let entries = force_new_cluster(config.member, members, (index, term));
-    let (own, mut entries) = own.zip(entries).ok_or_else(|| {
-        let member = config.member;
-        format!(
-            "the log of member {member} does not list it as a member: it was removed, or never \
-             joined its cluster; use a member that `member list` showed last"
-        )
-    })?;
-    let revision = view.kv.revision().get();
-    let origin =
-        Origin::branch(Cause::Recovery, view.facts().timeline, revision, now_ms(), rand::random());
-    entries.push(origin.entry(own, (entries.last().map_or(index, |it| it.index), term)));
-    Ok(Plan {
-        last: index,
-        last_term,
-        kept: index.get().saturating_sub(log.hard_state.commit.max(stored.index).get()),
-        revision,
-        removed: members.iter().filter(|one| one.id != config.member.get()).cloned().collect(),
-        hard_state: new_hard_state(log.hard_state, index, term, entries.len() as u64),
-        entries,
-    })
-}
-
-/// Commits the whole log without a vote. The old vote only counts in its own term.
-fn new_hard_state(old: HardState, index: LogIndex, term: Term, more: u64) -> HardState {
-    let vote = if old.term == term { old.vote } else { 0 };
-    HardState { term, vote, commit: LogIndex(index.get() + more) }
-}
-
 impl Plan {
+    /// Computes the state after the whole log is applied, and the members to remove.
+    ///
+    /// # Errors
+    /// The store or the log cannot be used, or the member was removed from its cluster.
+    pub fn of(
+        config: &Config,
+        (stored, snapshot): (&SnapshotMetadata, Arc<dyn StateRead>),
+        log: &LogContents,
+    ) -> Result<Self, String> {
+        let Replayed { last: (index, last_term), view, .. } =
+            Replayed::of(config, (stored, snapshot), log)?;
+        let members: &[pb::Member] = &view.facts().members;
+        let term = last_term.max(log.hard_state.term);
+        let own = members.iter().find(|one| one.id == config.member.get());
+        let entries = force_new_cluster(config.member, members, (index, term));
+        let (own, mut entries) = own.zip(entries).ok_or_else(|| {
+            let member = config.member;
+            format!(
+                "the log of member {member} does not list it as a member: it was removed, or never \
+             joined its cluster; use a member that `member list` showed last"
+            )
+        })?;
+        let revision = view.kv().revision().get();
+        let origin = Origin::branch(
+            Cause::Recovery,
+            view.facts().timeline,
+            revision,
+            now_ms(),
+            rand::random(),
+        );
+        entries.push(origin.entry(own, (entries.last().map_or(index, |it| it.index), term)));
+        Ok(Self {
+            last: index,
+            last_term,
+            kept: index.get().saturating_sub(log.hard_state.commit.max(stored.index).get()),
+            revision,
+            removed: members.iter().filter(|one| one.id != config.member.get()).cloned().collect(),
+            hard_state: new_hard_state(log.hard_state, index, term, entries.len() as u64),
+            entries,
+        })
+    }
+
     /// Writes the changes to disk, and to `log`, with which the replica opens afterwards.
     pub fn carry_out(
         self,
@@ -121,4 +124,10 @@ impl Plan {
             self.last, self.last_term, self.revision, self.kept
         )
     }
+}
+
+/// Commits the whole log without a vote. The old vote only counts in its own term.
+fn new_hard_state(old: HardState, index: LogIndex, term: Term, more: u64) -> HardState {
+    let vote = if old.term == term { old.vote } else { 0 };
+    HardState { term, vote, commit: LogIndex(index.get() + more) }
 }

@@ -84,8 +84,7 @@ impl Others {
         let mut asked = FuturesUnordered::new();
         let mut input = None;
         loop {
-            let (facts, history) = core.facts_and_history();
-            check.handle(HistoryInput::Viewed { facts, history });
+            check.lock().observe(core.newest_facts());
             input.take().into_iter().for_each(|input| check.handle(input));
             check.lock().handle_timeout(check.clock.now());
             let outputs: Vec<_> = std::iter::from_fn(|| check.lock().poll_output()).collect();

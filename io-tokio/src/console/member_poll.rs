@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate_core::view::Facts;
+use quorate_core::member::Facts;
 use quorate_proto::etcdserverpb::Member;
 use serde_json::{Map, Value, json};
 use tokio::sync::Mutex;
@@ -70,7 +70,7 @@ impl MemberPoll {
     }
 
     async fn ask_all(&self) -> Value {
-        let facts = self.core.facts();
+        let facts = self.core.newest_facts();
         let members = facts.members.iter().map(|member| self.see(&facts, member));
         let members = futures_util::future::join_all(members).await;
         let alarms = facts.alarms.iter().map(|alarm| {

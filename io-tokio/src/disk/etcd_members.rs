@@ -2,7 +2,7 @@
 //! entries of such members.
 //!
 //! While there are any, entries are applied more strictly
-//! ([`Config::etcd_members`](quorate_core::Config::etcd_members)). After a restart that must hold
+//! ([`Config::etcd_members`](quorate_core::member::Config::etcd_members)). After a restart that must hold
 //! for the first entry, before any other member can be asked.
 //!
 //! ```text

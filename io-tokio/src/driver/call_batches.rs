@@ -22,7 +22,8 @@ use std::task::{Context, Poll, Waker};
 
 use quorate_core::error::Refusal;
 use quorate_core::ids::StreamId;
-use quorate_core::{Response, StateInput, View};
+use quorate_core::member::StateInput;
+use quorate_core::{Response, View};
 use quorate_proto::etcdserverpb::WatchResponse;
 use tokio::sync::{mpsc, oneshot};
 

@@ -8,10 +8,9 @@ use bytes::Bytes;
 use quorate_core::auth::{AuthInfo, Credential, Identified};
 use quorate_core::error::{Refusal, StorageFault};
 use quorate_core::ids::{MemberId, StreamId, Token};
+use quorate_core::member::{Facts, ReplicaInput, StateInput};
 use quorate_core::peer::Message;
-use quorate_core::start::HistoryId;
-use quorate_core::view::Facts;
-use quorate_core::{ReplicaInput, Request, Response, StateInput, View};
+use quorate_core::{Request, Response, View};
 use quorate_proto::peer::SnapshotChunk;
 use quorate_proto::raftpb;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -93,22 +92,21 @@ impl CoreHandle {
     }
 
     /// Returns the facts of the newest view, without the keys.
-    pub fn facts(&self) -> Arc<Facts> {
+    pub fn newest_facts(&self) -> Arc<Facts> {
         self.0.published.facts()
     }
 
-    /// Returns the facts and the history of the newest view.
-    pub(crate) fn facts_and_history(&self) -> (Arc<Facts>, HistoryId) {
-        self.0.published.facts_and_history()
-    }
-
     /// Reads the facts without cloning them.
-    pub fn look<T>(&self, look: impl FnOnce(&Facts) -> T) -> T {
-        self.0.published.look(look)
+    pub fn with_facts<T>(&self, read: impl FnOnce(&Facts) -> T) -> T {
+        self.0.published.with_facts(read)
     }
 
     /// Identifies the user of these credentials, with the facts of a view.
-    pub fn identify(&self, facts: &Facts, shown: Credential<'_>) -> Result<Identified, Refusal> {
+    pub fn identify_user(
+        &self,
+        facts: &Facts,
+        shown: Credential<'_>,
+    ) -> Result<Identified, Refusal> {
         let identified = facts.auth.identify(shown, facts.applied, self.0.clock.now())?;
         if let Identified::NotYet(index) = identified
             && index.get().saturating_sub(facts.committed.get()) > TOKEN_AHEAD_MAX
@@ -207,7 +205,7 @@ impl CoreHandle {
     /// Reports which members run etcd.
     pub fn etcd_members(&self, members: Vec<MemberId>) {
         self.send_to_replica(ReplicaInput::EtcdMembers { members: members.clone() });
-        self.tell_state(StateInput::EtcdMembers { members });
+        self.send_to_state(StateInput::EtcdMembers { members });
     }
 
     /// Reports that this member has never served, according to others: so it lost no data.
@@ -264,7 +262,7 @@ impl CoreHandle {
     }
 
     /// Sends the state an input about this process.
-    pub fn tell_state(&self, input: StateInput) {
+    pub fn send_to_state(&self, input: StateInput) {
         self.send_unlimited(ToState::Inputs(vec![input]));
     }
 

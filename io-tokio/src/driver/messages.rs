@@ -6,9 +6,10 @@ use std::sync::mpsc::SyncSender;
 use quorate_core::auth::AuthInfo;
 use quorate_core::error::{Refusal, StorageFault};
 use quorate_core::ids::{MemberId, StreamId, Token};
+use quorate_core::member::{ReplicaInput, StateInput};
 use quorate_core::output::{Batch, Persist};
 use quorate_core::storage::{SnapshotMetadata, StateRead};
-use quorate_core::{ReplicaInput, Request, Response, StateInput, View};
+use quorate_core::{Request, Response, View};
 use quorate_proto::raftpb;
 use tokio::sync::oneshot;
 
@@ -21,8 +22,6 @@ pub(super) enum ToReplica {
     Inputs(Vec<ReplicaInput>),
     /// From the transport; counts against its limit.
     Peer { from: MemberId, message: Box<raftpb::Message> },
-    /// A snapshot to send when the replica announces it.
-    Snapshot { metadata: SnapshotMetadata, snapshot: Arc<dyn StateRead> },
     /// End after this turn.
     Stop,
 }

@@ -23,8 +23,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use arc_swap::ArcSwap;
 use quorate_core::View;
 use quorate_core::error::Refusal;
-use quorate_core::start::HistoryId;
-use quorate_core::view::Facts;
+use quorate_core::member::Facts;
 use tokio::sync::Notify;
 
 /// Turns for which views are not withdrawn after one was read.
@@ -43,14 +42,13 @@ pub(super) struct Published {
 
 struct Newest {
     facts: Arc<Facts>,
-    history: HistoryId,
     /// `None` while it is withdrawn.
     view: Option<View>,
 }
 
 impl Newest {
     fn of(view: View) -> Self {
-        Self { facts: Arc::clone(&view.facts), history: view.history(), view: Some(view) }
+        Self { facts: Arc::clone(view.facts()), view: Some(view) }
     }
 }
 
@@ -69,15 +67,9 @@ impl Published {
         Arc::clone(&self.newest.load().facts)
     }
 
-    /// Returns the facts and the history of one view.
-    pub(super) fn facts_and_history(&self) -> (Arc<Facts>, HistoryId) {
-        let newest = self.newest.load();
-        (Arc::clone(&newest.facts), newest.history)
-    }
-
     /// Reads the facts without cloning them.
-    pub(super) fn look<T>(&self, look: impl FnOnce(&Facts) -> T) -> T {
-        look(&self.newest.load().facts)
+    pub(super) fn with_facts<T>(&self, read: impl FnOnce(&Facts) -> T) -> T {
+        read(&self.newest.load().facts)
     }
 
     /// Returns the newest view. If it is withdrawn, waits for the next one.
@@ -138,8 +130,8 @@ impl Publisher {
             self.turns_left -= 1;
             return;
         }
-        let (facts, history) = self.published.facts_and_history();
-        self.published.newest.store(Arc::new(Newest { facts, history, view: None }));
+        let facts = self.published.facts();
+        self.published.newest.store(Arc::new(Newest { facts, view: None }));
     }
 }
 
@@ -157,10 +149,12 @@ mod tests {
     use quorate_core::ids::LogIndex;
     use tokio::task::{JoinHandle, yield_now};
 
-    use crate::grpc::reads::view_of;
+    use crate::grpc::reads::view_without_keys;
 
     fn view(applied: u64) -> View {
-        view_of(Facts { applied: LogIndex(applied), ..Facts::default() })
+        let mut facts = Facts::default();
+        facts.applied = LogIndex(applied);
+        view_without_keys(facts)
     }
 
     /// Starts a reader, which waits if the view is withdrawn.
@@ -168,7 +162,7 @@ mod tests {
         let published = Arc::clone(published);
         let reader =
             tokio::spawn(
-                async move { published.view().await.map(|view| view.facts.applied.get()) },
+                async move { published.view().await.map(|view| view.facts().applied.get()) },
             );
         yield_now().await;
         reader
@@ -181,7 +175,7 @@ mod tests {
         publisher.take_back();
         let waiting = reader(&published).await;
         assert!(!waiting.is_finished());
-        assert_eq!(published.look(|facts| facts.applied), LogIndex(1), "these are always there");
+        assert_eq!(published.facts().applied, LogIndex(1), "these are always there");
         publisher.publish(view(2));
         assert_eq!(waiting.await.unwrap(), Ok(2));
     }

@@ -4,9 +4,9 @@ use std::sync::mpsc::{Sender, sync_channel};
 use std::time::Duration;
 
 use quorate_core::error::StorageFault;
+use quorate_core::member::{ReplicaInput, StateInput};
 use quorate_core::output::Persist;
 use quorate_core::storage::SnapshotMetadata;
-use quorate_core::{ReplicaInput, StateInput};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::event_loop::{LoopBody, Next};

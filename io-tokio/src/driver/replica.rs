@@ -1,15 +1,12 @@
 //! The event loop of the replica.
 
-use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
-use quorate_core::ids::{LogIndex, MemberId};
+use quorate_core::Machine;
+use quorate_core::member::{ReplicaInput, ReplicaOutput, StateInput};
 use quorate_core::peer::{Message, PeerMessage};
-use quorate_core::storage::StateRead;
 use quorate_core::time::Time;
-use quorate_core::{Machine, ReplicaInput, ReplicaOutput, StateInput};
-use quorate_proto::raftpb::{self, MessageType};
 
 use super::event_loop::{LoopBody, Next};
 use super::messages::{LogWork, ToReplica, ToState};
@@ -20,8 +17,6 @@ pub(super) struct ReplicaLoop<R> {
     state: Sender<ToState>,
     log: Sender<Vec<LogWork>>,
     common: LoopContext,
-    /// The snapshot that is sent with announcements.
-    snapshot: Option<(LogIndex, Arc<dyn StateRead>)>,
     /// Inputs that leave for the state's loop at the end of the turn.
     state_inputs: Vec<StateInput>,
     /// Messages that leave for the log's loop at the end of the turn.
@@ -66,7 +61,6 @@ impl<R: Machine<Input = ReplicaInput, Output = ReplicaOutput>> ReplicaLoop<R> {
             state: queues.to_state.clone(),
             log: queues.to_log.clone(),
             common: common.clone(),
-            snapshot: None,
             state_inputs: Vec::new(),
             log_works: Vec::new(),
             is_stopping: false,
@@ -80,10 +74,6 @@ impl<R: Machine<Input = ReplicaInput, Output = ReplicaOutput>> ReplicaLoop<R> {
             }
             ToReplica::Peer { from, message } => {
                 self.machine.handle(now, ReplicaInput::Peer { from, message });
-            }
-            ToReplica::Snapshot { metadata, snapshot } => {
-                self.snapshot = Some((metadata.index, snapshot));
-                self.machine.handle(now, ReplicaInput::SnapshotTaken { metadata });
             }
             ToReplica::Stop => self.is_stopping = true,
         }
@@ -102,56 +92,29 @@ impl<R: Machine<Input = ReplicaInput, Output = ReplicaOutput>> ReplicaLoop<R> {
         }
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn execute(&mut self, output: ReplicaOutput) {
-        let input = match output {
-            ReplicaOutput::Send { to, message } => return self.send(to, message),
-            ReplicaOutput::Persist(batch) => return self.log_works.push(LogWork::Persist(batch)),
-            ReplicaOutput::Cut { metadata } => {
-                self.snapshot.take_if(|(index, _)| *index < metadata.index);
-                return self.log_works.push(LogWork::Cut(metadata));
+        let LoopContext { transport, observer, .. } = &self.common;
+        match output {
+            ReplicaOutput::ToState(message) => {
+                self.state_inputs.push(StateInput::FromReplica(message));
             }
-            ReplicaOutput::Misbehaved { from, how } => {
-                return self.common.observer.misbehaved(from, how);
+            ReplicaOutput::Send { to, message } => {
+                transport.send(to, PeerMessage { message: Some(Message::Raft(message)) });
             }
-            ReplicaOutput::Note(note) => return self.common.observer.note(&note),
-            ReplicaOutput::Removed => return self.common.report(Fatal::Removed),
+            ReplicaOutput::SendSnapshot { to, announcement, snapshot } => {
+                transport.send_snapshot(to, *announcement, snapshot.into_rows());
+            }
+            ReplicaOutput::Persist(batch) => self.log_works.push(LogWork::Persist(batch)),
+            ReplicaOutput::Cut { metadata } => self.log_works.push(LogWork::Cut(metadata)),
+            ReplicaOutput::Misbehaved { from, how } => observer.misbehaved(from, how),
+            ReplicaOutput::Note(note) => observer.on_note(&note),
+            ReplicaOutput::Removed => self.common.report(Fatal::Removed),
             ReplicaOutput::Halt(fault) => {
                 self.is_stopping = true;
-                return self.common.report(Fatal::Halted(fault));
+                self.common.report(Fatal::Halted(fault));
             }
-            ReplicaOutput::Committed { entries } => StateInput::Committed { entries },
-            ReplicaOutput::CommitIndex { index } => StateInput::CommitIndex { index },
-            ReplicaOutput::BarrierReached { context, index } => {
-                StateInput::BarrierReached { context, index }
-            }
-            ReplicaOutput::BarrierLost { context } => StateInput::BarrierLost { context },
-            ReplicaOutput::ProposalDropped { id, in_term } => {
-                StateInput::ProposalDropped { id, in_term }
-            }
-            ReplicaOutput::Role(role) => StateInput::Role(role),
-            ReplicaOutput::Followers(followers) => StateInput::Followers(followers),
-            ReplicaOutput::TakeSnapshot => StateInput::TakeSnapshot,
-        };
-        self.state_inputs.push(input);
-    }
-
-    /// Sends a message; an announcement together with its snapshot. If that snapshot is gone, the
-    /// announcement is reported as not delivered.
-    fn send(&mut self, to: MemberId, message: Box<raftpb::Message>) {
-        if message.r#type() != MessageType::MsgSnap {
-            let message = PeerMessage { message: Some(Message::Raft(message)) };
-            return self.common.transport.send(to, message);
-        }
-        let about = message.snapshot.as_ref().and_then(|snapshot| snapshot.metadata.as_ref());
-        let index = about.map(|about| LogIndex(about.index));
-        match &self.snapshot {
-            Some((at, snapshot)) if Some(*at) == index => {
-                self.common.transport.send_snapshot(to, *message, Arc::clone(snapshot));
-            }
-            _ => {
-                let now = self.common.clock.now();
-                self.machine.handle(now, ReplicaInput::SnapshotSent { to, delivered: false });
-            }
+            _ => {}
         }
     }
 }

@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 
 use quorate_core::error::StorageFault;
 use quorate_core::ids::{StreamId, Token};
+use quorate_core::member::{ReplicaInput, StateInput, StateOutput};
 use quorate_core::output::Batch;
 use quorate_core::time::Time;
-use quorate_core::{Machine, ReplicaInput, Response, StateInput, StateOutput, View};
+use quorate_core::{Machine, Response, View};
 use quorate_proto::etcdserverpb::WatchResponse;
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -18,12 +19,11 @@ use super::call_batches::{Delivery, Outgoing, ReplyTo, WatchSink};
 use super::event_loop::{LoopBody, Next};
 use super::messages::{ToReplica, ToState, ToStore};
 use super::published::{Published, Publisher};
-use super::{Fatal, LoopContext, Queues};
-use crate::logging::ambiguous_roles::AmbiguousRoles;
+use super::{BackupFeed, Fatal, LoopContext, Queues};
 use crate::metrics::Op;
 
-/// Maximum delay of the message that entries were applied: it waits to be batched with others.
-const APPLIED_WAIT_MAX: Duration = Duration::from_millis(1);
+/// Maximum delay of a message to the replica that can wait: it is batched with others.
+const RELAY_WAIT_MAX: Duration = Duration::from_millis(1);
 
 pub(super) struct StateLoop<S> {
     machine: S,
@@ -48,7 +48,7 @@ pub(super) struct StateLoop<S> {
     /// Whether client requests are dropped. Clients notice it by their closed channels.
     has_dismissed: bool,
     is_stopping: bool,
-    ambiguous_roles: AmbiguousRoles,
+    backup: Option<BackupFeed>,
 }
 
 /// A client's request that waits for its answer.
@@ -72,7 +72,7 @@ where
         // Inputs left over from the last turn leave with the next one.
         self.is_urgent = !self.replica_inputs.is_empty();
         match self.is_urgent {
-            true => Some(timeout.map_or(APPLIED_WAIT_MAX, |p| p.min(APPLIED_WAIT_MAX))),
+            true => Some(timeout.map_or(RELAY_WAIT_MAX, |p| p.min(RELAY_WAIT_MAX))),
             false => timeout,
         }
     }
@@ -103,13 +103,11 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
     /// Fails if the machine did not publish a view when it was opened: readers always need one.
     pub(super) fn new(
         mut machine: S,
+        backup: Option<BackupFeed>,
         queues: &Queues,
         common: &LoopContext,
     ) -> Result<Self, StorageFault> {
-        let mut outputs = Vec::new();
-        while let Some(output) = machine.poll_output() {
-            outputs.push(output);
-        }
+        let outputs: Vec<_> = std::iter::from_fn(|| machine.poll_output()).collect();
         let view = outputs.iter().find_map(|output| match output {
             StateOutput::Publish(view) => Some(view.clone()),
             _ => None,
@@ -132,7 +130,7 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
             applying_since: None,
             has_dismissed: false,
             is_stopping: false,
-            ambiguous_roles: AmbiguousRoles::default(),
+            backup,
         };
         outputs.into_iter().for_each(|output| this.execute(output));
         Ok(this)
@@ -163,9 +161,7 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
     fn feed(&mut self, now: Time, message: ToState) {
         let input = match message {
             ToState::Inputs(inputs) => {
-                let has_entries =
-                    inputs.iter().any(|input| matches!(input, StateInput::Committed { .. }));
-                if has_entries && self.applying_since.is_none() {
+                if inputs.iter().any(has_entries) && self.applying_since.is_none() {
                     self.applying_since = Some(Instant::now());
                     self.publisher.take_back();
                 }
@@ -219,7 +215,7 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
         }
         self.answers.send(&mut self.undelivered);
         let is_urgent = self.is_urgent || self.is_stopping;
-        if self.replica_inputs.iter().any(|input| is_urgent || !is_applied(input)) {
+        if self.replica_inputs.iter().any(|input| is_urgent || !can_wait(input)) {
             let inputs = std::mem::take(&mut self.replica_inputs);
             self.replica.send(ToReplica::Inputs(inputs)).ok();
         }
@@ -228,60 +224,39 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
         }
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn execute(&mut self, output: StateOutput) {
-        let input = match output {
-            StateOutput::Respond { token, result } => match self.waiting.remove(&token) {
-                Some(Waiting::Call(ReplyTo { caller, thread_replies }, op)) => {
-                    if let (Some(op), Some(since)) = (op, self.applying_since) {
-                        self.common.observer.applied(op, result.is_ok(), since.elapsed());
-                    }
-                    return self
-                        .answers
-                        .add(thread_replies.as_ref(), Delivery::Call(caller, result));
-                }
-                _ => return,
-            },
-            StateOutput::ReadReady { token, result } => match self.waiting.remove(&token) {
-                Some(Waiting::Read(ReplyTo { caller, thread_replies })) => {
-                    return self
-                        .answers
-                        .add(thread_replies.as_ref(), Delivery::Read(caller, result));
-                }
-                _ => return,
-            },
-            StateOutput::Stream { stream, frame } => return self.stream(stream, frame),
-            StateOutput::Publish(view) => {
-                self.ambiguous_roles.observe(&view.facts);
-                return self.publisher.publish(view);
+        match output {
+            StateOutput::ToReplica(message) => {
+                self.replica_inputs.push(ReplicaInput::FromState(message));
             }
-            StateOutput::Store(batch) => return self.batches.push(batch),
-            StateOutput::Send { to, message } => return self.common.transport.send(to, message),
-            StateOutput::Note(note) => return self.common.observer.note(&note),
+            StateOutput::Respond { token, result } => {
+                let Some(Waiting::Call(to, op)) = self.waiting.remove(&token) else { return };
+                if let (Some(op), Some(since)) = (op, self.applying_since) {
+                    self.common.observer.applied(op, result.is_ok(), since.elapsed());
+                }
+                self.answers.add(to.thread_replies.as_ref(), Delivery::Call(to.caller, result));
+            }
+            StateOutput::ReadReady { token, result } => {
+                let Some(Waiting::Read(to)) = self.waiting.remove(&token) else { return };
+                self.answers.add(to.thread_replies.as_ref(), Delivery::Read(to.caller, result));
+            }
+            StateOutput::Stream { stream, frame } => self.stream(stream, frame),
+            StateOutput::Publish(view) => self.publisher.publish(view),
+            StateOutput::Store(batch) => self.batches.push(batch),
+            StateOutput::Backup { changes, leads } => {
+                if let Some(feed) = &self.backup {
+                    feed(changes, leads);
+                }
+            }
+            StateOutput::Send { to, message } => self.common.transport.send(to, message),
+            StateOutput::Note(note) => self.common.observer.on_note(&note),
             StateOutput::Halt(fault) => {
                 self.is_stopping = true;
-                return self.common.report(Fatal::Halted(fault));
+                self.common.report(Fatal::Halted(fault));
             }
-            StateOutput::SnapshotTaken { metadata, snapshot } => {
-                self.replica.send(ToReplica::Snapshot { metadata, snapshot }).ok();
-                return;
-            }
-            StateOutput::Propose { id, data, kind, in_term, may_forward } => {
-                ReplicaInput::Propose { id, data, kind, in_term, may_forward }
-            }
-            StateOutput::Changed { index, is_accepted } => {
-                ReplicaInput::Changed { index, is_accepted }
-            }
-            StateOutput::TransferLeader { to, why } => ReplicaInput::TransferLeader { to, why },
-            StateOutput::WantSnapshot => ReplicaInput::WantSnapshot,
-            StateOutput::Published { members } => ReplicaInput::Published { members },
-            StateOutput::PauseReplication { to, in_term } => {
-                ReplicaInput::PauseReplication { to, in_term }
-            }
-            StateOutput::Barrier { context } => ReplicaInput::Barrier { context },
-            StateOutput::Applied { index, .. } => ReplicaInput::Applied { index },
-            StateOutput::Synced { metadata } => ReplicaInput::Synced { metadata },
-        };
-        self.replica_inputs.push(input);
+            _ => {}
+        }
     }
 
     fn stream(&mut self, stream: StreamId, frame: WatchResponse) {
@@ -291,8 +266,12 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
     }
 }
 
-fn is_applied(input: &ReplicaInput) -> bool {
-    matches!(input, ReplicaInput::Applied { .. })
+fn has_entries(input: &StateInput) -> bool {
+    matches!(input, StateInput::FromReplica(message) if message.has_entries())
+}
+
+fn can_wait(input: &ReplicaInput) -> bool {
+    matches!(input, ReplicaInput::FromState(message) if message.can_wait())
 }
 
 /// A fast hasher for tokens, which are consecutive numbers.

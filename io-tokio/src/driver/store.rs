@@ -3,8 +3,8 @@
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
-use quorate_core::StateInput;
 use quorate_core::error::StorageFault;
+use quorate_core::member::StateInput;
 use quorate_core::output::Batch;
 
 use super::event_loop::{LoopBody, Next};

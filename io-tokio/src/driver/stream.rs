@@ -3,10 +3,10 @@
 use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
 
-use quorate_core::StateInput;
 use quorate_core::auth::AuthInfo;
 use quorate_core::error::Refusal;
 use quorate_core::ids::StreamId;
+use quorate_core::member::StateInput;
 use quorate_core::watch::frame_bytes;
 use quorate_proto::etcdserverpb::watch_create_request::FilterType;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;

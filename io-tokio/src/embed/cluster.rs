@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use quorate_core::view::Facts;
+use quorate_core::member::Facts;
 use tempfile::TempDir;
 use tokio::sync::watch;
 
@@ -203,7 +203,7 @@ impl Cluster {
 impl Member {
     /// Returns the member's status, if it runs.
     fn facts(&self) -> Option<Arc<Facts>> {
-        self.server.as_ref()?.with_core(CoreHandle::facts)
+        self.server.as_ref()?.with_core(CoreHandle::newest_facts)
     }
 }
 

@@ -52,7 +52,7 @@ impl Auth for ServiceContext {
         request: Request<pb::AuthStatusRequest>,
     ) -> Result<Response<pb::AuthStatusResponse>, Status> {
         let (view, header) = self.see(&request, |_, _| Ok(())).await?;
-        let status = view.facts.auth.auth_store.status();
+        let status = view.facts().auth.auth_store.status();
         Ok(Response::new(pb::AuthStatusResponse { header, ..status }))
     }
 
@@ -62,19 +62,21 @@ impl Auth for ServiceContext {
     ) -> Result<Response<pb::AuthenticateResponse>, Status> {
         let pb::AuthenticateRequest { name, password } = request.into_inner();
         for _ in 0..COMPARISONS_MAX {
-            let view = match self.core.look(super::preconditions::is_learner) {
-                // It lags, and must not accept a password that has been changed.
-                true => self.core.read().await.map_err(status),
-                false => self.view(false).await,
+            let view = match self.core.with_facts(|facts| facts.kind().votes()) {
+                true => self.view(false).await,
+                // A learner lags, and must not accept a password that has been changed.
+                false => self.core.read().await.map_err(status),
             };
-            let auth_store = view?.facts.auth.auth_store.clone();
+            let auth_store = view?.facts().auth.auth_store.clone();
             let hash = auth_store.password_hash(&name).map_err(status)?;
             if !self.passwords.is_right(&name, password.clone(), hash).await? {
                 return Err(status(Refusal::AuthFailed));
             }
             let issued = self.issue(&name, auth_store.revision()).await?;
             // The password may have been changed during the comparison.
-            if self.core.look(|facts| facts.auth.auth_store.revision()) == auth_store.revision() {
+            if self.core.with_facts(|facts| facts.auth.auth_store.revision())
+                == auth_store.revision()
+            {
                 return Ok(Response::new(issued));
             }
         }
@@ -103,7 +105,7 @@ impl Auth for ServiceContext {
         let name = &request.get_ref().name;
         let check = |auth_store: &AuthStore, who: &AuthInfo| auth_store.check_user_seen(who, name);
         let (view, header) = self.see(&request, check).await?;
-        let roles = view.facts.auth.auth_store.roles_of(name).map_err(status)?;
+        let roles = view.facts().auth.auth_store.roles_of(name).map_err(status)?;
         Ok(Response::new(pb::AuthUserGetResponse { header, roles }))
     }
 
@@ -112,7 +114,7 @@ impl Auth for ServiceContext {
         request: Request<pb::AuthUserListRequest>,
     ) -> Result<Response<pb::AuthUserListResponse>, Status> {
         let (view, header) = self.see(&request, AuthStore::check_root).await?;
-        let users = view.facts.auth.auth_store.user_names();
+        let users = view.facts().auth.auth_store.user_names();
         Ok(Response::new(pb::AuthUserListResponse { header, users }))
     }
 
@@ -165,7 +167,7 @@ impl Auth for ServiceContext {
         let name = &request.get_ref().role;
         let check = |auth_store: &AuthStore, who: &AuthInfo| auth_store.check_role_seen(who, name);
         let (view, header) = self.see(&request, check).await?;
-        let perm = view.facts.auth.auth_store.permissions_of(name).map_err(status)?;
+        let perm = view.facts().auth.auth_store.permissions_of(name).map_err(status)?;
         Ok(Response::new(pb::AuthRoleGetResponse { header, perm }))
     }
 
@@ -174,7 +176,7 @@ impl Auth for ServiceContext {
         request: Request<pb::AuthRoleListRequest>,
     ) -> Result<Response<pb::AuthRoleListResponse>, Status> {
         let (view, header) = self.see(&request, AuthStore::check_root).await?;
-        let roles = view.facts.auth.auth_store.role_names();
+        let roles = view.facts().auth.auth_store.role_names();
         Ok(Response::new(pb::AuthRoleListResponse { header, roles }))
     }
 

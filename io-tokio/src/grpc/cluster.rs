@@ -7,6 +7,7 @@ use quorate_core::auth::AuthStore;
 use quorate_core::error::Refusal;
 use quorate_core::ids::{MemberId, Revision};
 use quorate_core::input::MemberAddition;
+use quorate_core::member::MemberKind;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::cluster_server::Cluster;
 use tonic::{Request, Response, Status};
@@ -32,7 +33,7 @@ impl Cluster for ServiceContext {
         Ok(Response::new(pb::MemberListResponse {
             // Membership has no revision.
             header: Some(view.header(Revision(0))),
-            members: view.facts.members.to_vec(),
+            members: view.facts().members.to_vec(),
         }))
     }
 
@@ -77,7 +78,7 @@ impl Cluster for ServiceContext {
 impl ServiceContext {
     /// Returns the leader if it runs etcd.
     fn etcd_leader(&self) -> Option<MemberId> {
-        let leader = self.core.look(|facts| facts.role.leader)?;
+        let leader = self.core.with_facts(|facts| facts.role.leader)?;
         self.peers.as_ref()?.runs_etcd(leader).then_some(leader)
     }
 
@@ -92,16 +93,16 @@ impl ServiceContext {
         let token = token.and_then(|token| token.to_str().ok()).map(str::to_owned);
         let id = request.get_ref().id;
         peers.promote_at(leader, id, token).await.map_err(status)?;
-        let is_voter = |one: &pb::Member| one.id == id && !one.is_learner;
+        let is_voter = |one: &pb::Member| one.id == id && MemberKind::of(one).votes();
         let applied = async {
-            while !self.core.look(|facts| facts.members.iter().any(is_voter)) {
+            while !self.core.with_facts(|facts| facts.members.iter().any(is_voter)) {
                 tokio::time::sleep(LOOK_INTERVAL).await;
             }
         };
         let late = |_| status(Refusal::Timeout);
         tokio::time::timeout(PROMOTION_MAX, applied).await.map_err(late)?;
         let view = self.core.view().await.map_err(status)?;
-        let (header, members) = (view.header(Revision(0)), view.facts.members.to_vec());
+        let (header, members) = (view.header(Revision(0)), view.facts().members.to_vec());
         Ok(Response::new(pb::MemberPromoteResponse { header: Some(header), members }))
     }
 }

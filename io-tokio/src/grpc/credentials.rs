@@ -17,7 +17,7 @@ use http::header::AUTHORIZATION;
 use quorate_core::View;
 use quorate_core::auth::{AuthInfo, AuthStore, Credential, Identified};
 use quorate_core::error::Refusal;
-use quorate_core::view::Facts;
+use quorate_core::member::Facts;
 use tokio::sync::Semaphore;
 use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Status};
@@ -82,7 +82,7 @@ impl Credentials {
 impl ServiceContext {
     /// Returns the caller with these credentials.
     pub(super) async fn identify(&self, credentials: &Credentials) -> Result<AuthInfo, Refusal> {
-        let look = || self.core.look(|facts| self.identify_by(facts, credentials));
+        let look = || self.core.with_facts(|facts| self.identify_by(facts, credentials));
         if let Some(who) = look()? {
             return Ok(who);
         }
@@ -111,7 +111,7 @@ impl ServiceContext {
         who: &AuthInfo,
         check: impl FnOnce(&AuthStore, &AuthInfo) -> Result<(), Refusal>,
     ) -> Result<(), Status> {
-        let checked = self.core.look(|facts| {
+        let checked = self.core.with_facts(|facts| {
             let auth_store = &facts.auth.auth_store;
             let revision = if who.user.is_empty() { 0 } else { auth_store.revision() };
             check(auth_store, &AuthInfo { user: who.user.clone(), revision })
@@ -127,7 +127,7 @@ impl ServiceContext {
     ) -> Result<(View, AuthInfo), Status> {
         loop {
             let view = self.view(is_serializable).await?;
-            if let Some(who) = self.identify_by(&view.facts, credentials).map_err(status)? {
+            if let Some(who) = self.identify_by(view.facts(), credentials).map_err(status)? {
                 return Ok((view, who));
             }
             self.identify(credentials).await.map_err(status)?;
@@ -151,7 +151,7 @@ impl ServiceContext {
         check: impl FnOnce(&AuthStore, &AuthInfo) -> Result<(), Refusal>,
     ) -> Result<View, Status> {
         let (view, who) = self.authenticated_view(is_serializable, &Credentials::of(call)).await?;
-        check(&view.facts.auth.auth_store, &who).map_err(status)?;
+        check(&view.facts().auth.auth_store, &who).map_err(status)?;
         Ok(view)
     }
 
@@ -178,7 +178,7 @@ impl ServiceContext {
             }
             _ => Credential::Nothing,
         };
-        Ok(match self.core.identify(facts, credential)? {
+        Ok(match self.core.identify_user(facts, credential)? {
             Identified::As { who, .. } => Some(who),
             Identified::NotYet(_) => None,
         })

@@ -111,7 +111,7 @@ impl ServiceContext {
     /// Checks that the caller is authenticated, if authentication is enabled.
     pub(super) async fn check_name(&self, credentials: &Credentials) -> Result<(), Status> {
         let who = self.identify(credentials).await.map_err(status)?;
-        self.core.look(|facts| facts.auth.auth_store.check_somebody(&who)).map_err(status)
+        self.core.with_facts(|facts| facts.auth.auth_store.check_somebody(&who)).map_err(status)
     }
 }
 

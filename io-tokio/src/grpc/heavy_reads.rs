@@ -105,7 +105,7 @@ impl HeavyReads {
 /// Whether a range is read at the current revision, where the index counts keys without visiting
 /// them.
 fn is_current(view: &View, request: &pb::RangeRequest) -> bool {
-    request.revision <= 0 || request.revision == view.kv.revision().get()
+    request.revision <= 0 || request.revision == view.kv().revision().get()
 }
 
 /// The most keys that a range must visit; `i64::MAX` if unknown.
@@ -121,7 +121,7 @@ fn keys_looked_at(view: &View, request: &pb::RangeRequest) -> i64 {
     }
     let (key, range_end) = (request.key.clone(), request.range_end.clone());
     let count = pb::RangeRequest { key, range_end, count_only: true, ..Default::default() };
-    let count = view.kv.range(&count).map_or(i64::MAX, |counted| counted.count);
+    let count = view.kv().range(&count).map_or(i64::MAX, |counted| counted.count);
     match reads::is_in_order(request) {
         true if request.limit > 0 => count.min(request.limit.saturating_add(1)),
         _ => count,
@@ -157,7 +157,7 @@ pub(super) fn read_small_range(
     if keys_looked_at(view, request) > SMALL_KEYS_MAX {
         return Ok(None);
     }
-    let read = read_range_holding(&view.kv, request, &mut up_to(SMALL_BYTES_MAX, 0));
+    let read = read_range_holding(view.kv(), request, &mut up_to(SMALL_BYTES_MAX, 0));
     let answer = if_held(read)?;
     Ok(answer.map(|answer| reads::headed(view, answer)))
 }
@@ -184,7 +184,7 @@ pub(super) fn read_small_txn(
     }
     let (mut txn, mut responses, mut held) = (ReadTxn::default(), Vec::new(), 0);
     loop {
-        match if_held(txn.step(&view.kv, request, &mut up_to(SMALL_BYTES_MAX, held)))? {
+        match if_held(txn.step(view.kv(), request, &mut up_to(SMALL_BYTES_MAX, held)))? {
             None => return Ok(None),
             Some(ReadStep::Compared) => {}
             Some(ReadStep::Answer(response)) => {
@@ -192,7 +192,7 @@ pub(super) fn read_small_txn(
                 responses.push(response);
             }
             Some(ReadStep::Done(answer)) => {
-                let header = Some(view.header(view.kv.revision()));
+                let header = Some(view.header(view.kv().revision()));
                 return Ok(Some(pb::TxnResponse { header, responses, ..answer }));
             }
         }
@@ -269,7 +269,7 @@ impl ServiceContext {
     ) -> Result<Option<Response<pb::RangeResponse>>, Status> {
         let (view, request) = (view.clone(), request.clone());
         let step = move |hold: &mut Hold<'_>| {
-            let answer = read_range_holding(&view.kv, &request, &mut |bytes| hold(2 * bytes))?;
+            let answer = read_range_holding(view.kv(), &request, &mut |bytes| hold(2 * bytes))?;
             let pb::RangeResponse { kvs, .. } = answer;
             let keys = pb::RangeResponse { kvs, ..Default::default() }.encode_to_vec();
             Ok((keys, reads::headed(&view, pb::RangeResponse { kvs: Vec::new(), ..answer })))
@@ -331,11 +331,11 @@ fn read_slice(
     let (since, mut answers, mut ranges) = (Instant::now(), Vec::new(), 0);
     loop {
         let held = answers.len();
-        let end = match txn.step(&view.kv, request, &mut |bytes| hold(held + 2 * bytes)) {
+        let end = match txn.step(view.kv(), request, &mut |bytes| hold(held + 2 * bytes)) {
             Err(ReadError::Refused(TOO_MUCH)) if held > 0 => None,
             Err(error) => return Err(error),
             Ok(ReadStep::Done(answer)) => {
-                Some(pb::TxnResponse { header: Some(view.header(view.kv.revision())), ..answer })
+                Some(pb::TxnResponse { header: Some(view.header(view.kv().revision())), ..answer })
             }
             Ok(step) => {
                 if let ReadStep::Answer(answer) = step {

@@ -7,6 +7,7 @@ use quorate_core::View;
 use quorate_core::auth::AuthStore;
 use quorate_core::error::Refusal;
 use quorate_core::ids::Revision;
+use quorate_core::member::MemberKind;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_proto::etcdserverpb::maintenance_server::Maintenance;
@@ -111,7 +112,7 @@ impl Maintenance for ServiceContext {
 
 /// Builds the response to `Status`.
 fn status_response(view: &View, quota_backend_bytes: u64) -> pb::StatusResponse {
-    let facts = &view.facts;
+    let facts = view.facts();
     pb::StatusResponse {
         header: Some(view.header(reads::revision(view))),
         version: version::ETCD.to_owned(),
@@ -122,8 +123,8 @@ fn status_response(view: &View, quota_backend_bytes: u64) -> pb::StatusResponse 
         raft_applied_index: facts.applied.get(),
         errors: status_errors(view),
         db_size_in_use: signed(facts.db_size_in_use),
-        is_learner: facts.members.iter().any(|m| m.id == facts.member.get() && m.is_learner),
-        storage_version: version::storage(facts).to_owned(),
+        is_learner: facts.kind() == MemberKind::Learner,
+        storage_version: version::of_storage(facts).to_owned(),
         // As in etcd, a negative number means no quota.
         db_size_quota: if quota_backend_bytes == 0 { -1 } else { signed(quota_backend_bytes) },
         downgrade_info: Some(pb::DowngradeInfo {
@@ -142,16 +143,16 @@ fn signed(value: u64) -> i64 {
 
 /// Lists errors: a missing leader, a full disk, and each alarm.
 fn status_errors(view: &View) -> Vec<String> {
-    let leaderless = match view.facts.role.leader {
+    let leaderless = match view.facts().role.leader {
         Some(_) => None,
         None => Some(code_and_text(Refusal::NoLeader).1.to_owned()),
     };
-    let disk = match (view.facts.is_disk_low, view.facts.is_paused) {
+    let disk = match (view.facts().is_disk_low, view.facts().is_paused) {
         (true, true) => Some(format!("{DISK_LOW}: no new entries until there is room")),
         (true, false) => Some(DISK_LOW.to_owned()),
         _ => None,
     };
-    leaderless.into_iter().chain(disk).chain(view.facts.alarms.iter().map(words)).collect()
+    leaderless.into_iter().chain(disk).chain(view.facts().alarms.iter().map(words)).collect()
 }
 
 /// An alarm in protobuf's text format: without zeros, and with numbers for unknown types.
@@ -169,23 +170,22 @@ fn words(alarm: &pb::AlarmMember) -> String {
 mod tests {
     use quorate_core::ids::{LogIndex, MemberId, Term};
     use quorate_core::input::Role;
-    use quorate_core::view::Facts;
+    use quorate_core::member::Facts;
 
     use super::*;
 
     #[test]
     fn status_repeats_the_facts() {
-        let view = reads::view_of(Facts {
-            member: MemberId(5),
-            applied: LogIndex(7),
-            committed: LogIndex(9),
-            role: Role { term: Term(2), leader: Some(MemberId(6)), is_leader: false },
-            db_size: 100,
-            db_size_in_use: 60,
-            cluster_version: "3.6.0".into(),
-            downgrade: Some("3.6.0".into()),
-            ..Facts::default()
-        });
+        let mut facts = Facts::default();
+        facts.member = MemberId(5);
+        facts.applied = LogIndex(7);
+        facts.committed = LogIndex(9);
+        facts.role = Role { term: Term(2), leader: Some(MemberId(6)), is_leader: false };
+        facts.db_size = 100;
+        facts.db_size_in_use = 60;
+        facts.cluster_version = "3.6.0".into();
+        facts.downgrade = Some("3.6.0".into());
+        let view = reads::view_without_keys(facts);
         let found = status_response(&view, 1 << 31);
         assert_eq!(found.header.as_ref().map(|h| (h.member_id, h.raft_term)), Some((5, 2)));
         assert_eq!((found.leader, found.raft_index, found.raft_applied_index), (6, 9, 7));
@@ -203,7 +203,9 @@ mod tests {
     fn status_errors_have_etcds_text() {
         let alarm = |member_id, alarm| pb::AlarmMember { member_id, alarm };
         let alarms = [alarm(12, 1), alarm(0, 2), alarm(3, 7)].into();
-        let view = reads::view_of(Facts { alarms, ..Facts::default() });
+        let mut facts = Facts::default();
+        facts.alarms = alarms;
+        let view = reads::view_without_keys(facts);
         let expected = [
             "etcdserver: no leader",
             "memberID:12 alarm:NOSPACE",

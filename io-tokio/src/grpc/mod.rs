@@ -56,7 +56,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::error::Refusal;
-use quorate_core::view::Facts;
+use quorate_core::member::Facts;
 use quorate_core::{Memory, Request, Response, View};
 use tonic::Status;
 
@@ -155,7 +155,7 @@ impl ServiceContext {
 
     /// Whether there is memory for something large, now or when the caller has its turn.
     fn has_memory(&self, has_turn: bool) -> Result<bool, Status> {
-        match self.core.look(|facts| facts.memory) {
+        match self.core.with_facts(|facts| facts.memory) {
             Memory::Enough => Ok(true),
             Memory::Short => Ok(has_turn),
             Memory::Out => Err(status::status(Refusal::RequestTooManyRequests)),
@@ -165,16 +165,14 @@ impl ServiceContext {
     /// Returns a current view, or the newest one if stale data is allowed. Learners only have that.
     async fn view(&self, is_serializable: bool) -> Result<View, Status> {
         let suffices = |facts: &Facts| facts.suffices(is_serializable);
-        if self.core.look(suffices) {
+        if self.core.with_facts(suffices) {
             let view = self.core.view().await.map_err(status::status)?;
             // The view may have become too old meanwhile.
-            if suffices(&view.facts) {
+            if suffices(view.facts()) {
                 return Ok(view);
             }
         }
-        if self.core.look(preconditions::is_learner) {
-            return Err(status::status(Refusal::NotSupportedForLearner));
-        }
+        self.core.with_facts(Facts::check_full_service).map_err(status::status)?;
         self.core.read().await.map_err(status::status)
     }
 }

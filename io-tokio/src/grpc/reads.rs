@@ -1,5 +1,8 @@
 //! Reads from views. All calls into the core's read functions are here.
 
+#[doc(hidden)]
+pub use crate::released::in_grpc_reads::*;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -7,9 +10,9 @@ use quorate_core::auth::{AuthInfo, permission_check};
 use quorate_core::error::Refusal;
 use quorate_core::history::ReadError;
 use quorate_core::ids::Revision;
+use quorate_core::member::Facts;
 use quorate_core::mvcc::{Chunks, Encoded, Mvcc, Step};
 use quorate_core::storage::Rows;
-use quorate_core::view::Facts;
 use quorate_core::{View, txn};
 use quorate_proto::etcdserverpb as pb;
 use tokio::task::JoinError;
@@ -23,7 +26,7 @@ pub(super) use txn::{is_read_only, is_serializable};
 
 /// The view's current revision.
 pub fn revision(view: &View) -> Revision {
-    view.kv.revision()
+    view.kv().revision()
 }
 
 /// Whether the store can be read.
@@ -34,7 +37,7 @@ pub fn probe(view: &View) -> Result<(), ReadError> {
         limit: 1,
         ..pb::RangeRequest::default()
     };
-    view.kv.range(&any).map(|_| ())
+    view.kv().range(&any).map(|_| ())
 }
 
 /// Validates a range before the cluster is asked for a view.
@@ -53,7 +56,7 @@ pub(super) fn may_range(
     who: &AuthInfo,
     request: &pb::RangeRequest,
 ) -> Result<(), Status> {
-    permission_check::check_range(&view.facts.auth.auth_store, who, request).map_err(status)
+    permission_check::check_range(&view.facts().auth.auth_store, who, request).map_err(status)
 }
 
 /// Checks the permission for everything a transaction reads.
@@ -62,7 +65,7 @@ pub(super) fn may_read_txn(
     who: &AuthInfo,
     request: &pb::TxnRequest,
 ) -> Result<(), Status> {
-    permission_check::check_read_txn(&view.facts.auth.auth_store, who, request).map_err(status)
+    permission_check::check_read_txn(&view.facts().auth.auth_store, who, request).map_err(status)
 }
 
 /// Starts to answer a range in chunks.
@@ -71,7 +74,7 @@ pub(super) fn chunks(
     request: &pb::RangeRequest,
     bytes_aim: usize,
 ) -> Result<Chunks, Status> {
-    Chunks::begin(&view.kv, request, bytes_aim).map_err(status)
+    Chunks::begin(view.kv(), request, bytes_aim).map_err(status)
 }
 
 /// Starts to answer a range in encoded pieces.
@@ -80,7 +83,7 @@ pub(super) fn pieces(
     request: &pb::RangeRequest,
     bytes_aim: usize,
 ) -> Result<Chunks<Encoded>, Status> {
-    Chunks::begin_encoded(&view.kv, request, bytes_aim).map_err(status)
+    Chunks::begin_encoded(view.kv(), request, bytes_aim).map_err(status)
 }
 
 /// Reads the next chunk, and returns whether it is the last. Yields to other tasks in between.
@@ -92,10 +95,10 @@ pub(super) async fn next_chunk(
     loop {
         let view = context.core.view().await.map_err(status)?;
         let step;
-        if chunks.is_current(&view.kv) {
-            step = chunks.step(&view.kv);
+        if chunks.is_current(view.kv()) {
+            step = chunks.step(view.kv());
         } else {
-            let kv = view.kv.clone();
+            let kv = view.kv().clone();
             let read = context.heavy.run(move || {
                 let step = chunks.step(&kv);
                 (chunks, step)
@@ -127,11 +130,11 @@ pub(super) fn read_piece(
     view: &View,
 ) -> Result<(Encoded, bool), Status> {
     loop {
-        match chunks.step(&view.kv).map_err(read_status)? {
+        match chunks.step(view.kv()).map_err(read_status)? {
             Step::Reading => {}
             Step::Chunk(chunk) => return Ok((chunk, false)),
             Step::Last(mut chunk) => {
-                chunk.end.header = Some(view.header(view.kv.revision()));
+                chunk.end.header = Some(view.header(view.kv().revision()));
                 return Ok((chunk, true));
             }
         }
@@ -140,13 +143,13 @@ pub(super) fn read_piece(
 
 /// Reads a range from a view.
 pub(super) fn range(view: &View, request: &pb::RangeRequest) -> Result<pb::RangeResponse, Status> {
-    let response = txn::read_range(&view.kv, request).map_err(read_status)?;
+    let response = txn::read_range(view.kv(), request).map_err(read_status)?;
     Ok(headed(view, response))
 }
 
 /// Adds the view's header to a response.
 pub(super) fn headed(view: &View, response: pb::RangeResponse) -> pb::RangeResponse {
-    pb::RangeResponse { header: Some(view.header(view.kv.revision())), ..response }
+    pb::RangeResponse { header: Some(view.header(view.kv().revision())), ..response }
 }
 
 /// Validates a transaction before the cluster is asked for a view.
@@ -168,9 +171,9 @@ pub(super) async fn off_loop<T: Send + 'static>(
 
 /// The hash of all keys up to a revision.
 pub(super) fn hash_kv(view: &View, revision: Revision) -> Result<pb::HashKvResponse, Status> {
-    let hash = view.kv.hash(revision.get()).map_err(read_status)?;
+    let hash = view.kv().hash(revision.get()).map_err(read_status)?;
     Ok(pb::HashKvResponse {
-        header: Some(view.header(view.kv.revision())),
+        header: Some(view.header(view.kv().revision())),
         hash: hash.hash,
         compact_revision: hash.compact_revision.get(),
         hash_revision: hash.hash_revision.get(),
@@ -179,13 +182,13 @@ pub(super) fn hash_kv(view: &View, revision: Revision) -> Result<pb::HashKvRespo
 
 /// The hash of the whole store.
 pub(super) fn hash(view: &View) -> Result<pb::HashResponse, Status> {
-    let hash = view.kv.hash_stored().map_err(|fault| read_status(fault.into()))?;
-    Ok(pb::HashResponse { header: Some(view.header(view.kv.revision())), hash })
+    let hash = view.kv().hash_stored().map_err(|fault| read_status(fault.into()))?;
+    Ok(pb::HashResponse { header: Some(view.header(view.kv().revision())), hash })
 }
 
 /// A view with these facts and without keys.
 #[doc(hidden)]
-pub fn view_of(facts: Facts) -> View {
+pub fn view_without_keys(facts: Facts) -> View {
     let keys = Mvcc::open(Arc::new(Rows::default())).expect("reading nothing cannot fail");
-    View::new(keys.view(), facts)
+    View::of(keys.view(), facts)
 }

@@ -99,7 +99,7 @@ impl Services {
             election: server!(ElectionServer),
             health: server!(HealthServer),
             backup: backup.max_decoding_message_size(context.limits.message_bytes_max),
-            preconditions: Preconditions::new(additions.learner_serves_watches),
+            preconditions: Preconditions::default(),
             context,
         }))
     }
@@ -186,7 +186,7 @@ impl Services {
 
     /// Whether authentication is enabled.
     pub(crate) fn is_auth_enabled(&self) -> bool {
-        self.0.context.core.look(|facts| facts.auth.auth_store.is_enabled())
+        self.0.context.core.with_facts(|facts| facts.auth.auth_store.is_enabled())
     }
 
     /// Applies a check to the user whose token is in these headers.

@@ -43,10 +43,10 @@ static UNDER_WAY: Semaphore = Semaphore::const_new(AT_ONCE_MAX);
 
 /// Pins a snapshot with all entries that are applied now, or more.
 pub(super) async fn pin(core: &CoreHandle) -> Result<Arc<dyn StateRead>, Status> {
-    let wanted = core.look(|facts| facts.applied);
+    let wanted = core.with_facts(|facts| facts.applied);
     let pinned = async {
         loop {
-            let snapshot = core.view().await.map_err(status)?.kv.snapshot();
+            let snapshot = core.view().await.map_err(status)?.kv().snapshot();
             if stored_metadata(&*snapshot).map_err(failed)?.index >= wanted {
                 return Ok(snapshot);
             }

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use quorate_core::View;
 use quorate_core::error::Refusal;
 use quorate_core::history::ReadError;
-use quorate_core::view::Facts;
+use quorate_core::member::Facts;
 use quorate_proto::etcdserverpb::AlarmType;
 
 use crate::driver::CoreHandle;
 use crate::grpc::{reads, status};
 
 /// The state that checks need.
-pub trait Probe {
+pub(crate) trait Probe {
     /// The facts of the member's newest view.
     fn facts(&self) -> Arc<Facts>;
 
@@ -26,7 +26,7 @@ pub trait Probe {
 
 impl Probe for CoreHandle {
     fn facts(&self) -> Arc<Facts> {
-        CoreHandle::facts(self)
+        CoreHandle::newest_facts(self)
     }
 
     fn view(&self) -> impl Future<Output = Result<View, Refusal>> + Send {
@@ -72,7 +72,7 @@ impl Check {
     }
 
     /// Runs the check; the error is the reason.
-    pub async fn look(self, probe: &impl Probe) -> Result<(), String> {
+    pub(crate) async fn run(self, probe: &impl Probe) -> Result<(), String> {
         let facts = probe.facts();
         match self {
             Self::DataCorruption => {
@@ -82,11 +82,8 @@ impl Check {
             Self::Alive if facts.is_fenced => Ok(()),
             Self::Alive | Self::SerializableRead => read_local(probe).await,
             Self::LinearizableRead => read(probe).await,
-            Self::NonLearner => {
-                let own = facts.member.get();
-                let is_learner = facts.members.iter().any(|m| m.id == own && m.is_learner);
-                if is_learner { Err("not supported for learner".to_owned()) } else { Ok(()) }
-            }
+            Self::NonLearner if facts.kind().votes() => Ok(()),
+            Self::NonLearner => Err("not supported for learner".to_owned()),
         }
     }
 }
@@ -125,7 +122,7 @@ pub struct Health {
 
 impl Health {
     /// Checks alarms, the leader and a read; the error is the reason.
-    pub async fn look(&self, probe: &impl Probe) -> Result<(), String> {
+    pub(crate) async fn run(&self, probe: &impl Probe) -> Result<(), String> {
         let facts = probe.facts();
         let counted =
             |kind: AlarmType| !self.excluded.iter().any(|name| name == kind.as_str_name());

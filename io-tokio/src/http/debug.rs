@@ -14,7 +14,7 @@ use bytes::Bytes;
 use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE, HeaderValue, X_CONTENT_TYPE_OPTIONS};
 use http::{Response, StatusCode};
 use http_body_util::Full;
-use quorate_core::view::Facts;
+use quorate_core::member::Facts;
 
 use super::pages::{JSON, Page, TEXT, error_page, page};
 use super::profile::profile;

@@ -1,7 +1,7 @@
 //! The status that a member reports to the others, and that the console shows.
 
 use quorate_core::View;
-use quorate_core::view::Facts;
+use quorate_core::member::{Facts, MemberKind};
 use serde_json::{Value, json};
 
 use crate::grpc::reads;
@@ -11,7 +11,7 @@ use crate::version;
 /// Builds the status as JSON. IDs are strings, since many JSON readers keep only 53 bits of a
 /// number.
 pub(crate) fn member_status(view: &View, metrics: &Metrics) -> Value {
-    let (facts, counters) = (&view.facts, &view.facts.counters);
+    let (facts, counters) = (view.facts(), &view.facts().counters);
     let sync = &metrics.disk.wal_fsync;
     json!({
         "member": facts.member.to_string(),
@@ -23,8 +23,8 @@ pub(crate) fn member_status(view: &View, metrics: &Metrics) -> Value {
         "committed": facts.committed.get(),
         "applied": facts.applied.get(),
         "revision": reads::revision(view).get(),
-        "compacted": view.kv.compacted().get(),
-        "keys": view.kv.keys_live(),
+        "compacted": view.kv().compacted().get(),
+        "keys": view.kv().keys_live(),
         "isDiskLow": facts.is_disk_low,
         "dbSize": facts.db_size,
         "dbSizeInUse": facts.db_size_in_use,
@@ -44,12 +44,11 @@ pub(crate) fn member_status(view: &View, metrics: &Metrics) -> Value {
 }
 
 fn role(facts: &Facts) -> &'static str {
-    let is_learner = facts.members.iter().any(|m| m.id == facts.member.get() && m.is_learner);
     match facts.role.leader {
         _ if facts.is_fenced => "fenced",
         _ if facts.role.is_leader => "leader",
         _ if facts.is_paused => "paused",
-        _ if is_learner => "learner",
+        _ if facts.kind() == MemberKind::Learner => "learner",
         Some(_) => "follower",
         None => "without leader",
     }
@@ -66,16 +65,14 @@ mod tests {
     #[test]
     fn status_has_identity_and_progress() {
         let own = MemberId(u64::MAX);
-        let facts = Facts {
-            member: own,
-            applied: LogIndex(7),
-            committed: LogIndex(9),
-            role: Role { term: Term(2), leader: Some(own), is_leader: true },
-            ..Facts::default()
-        };
+        let mut facts = Facts::default();
+        facts.member = own;
+        facts.applied = LogIndex(7);
+        facts.committed = LogIndex(9);
+        facts.role = Role { term: Term(2), leader: Some(own), is_leader: true };
         let metrics = Metrics::new(0);
         metrics.ranges.add(3);
-        let page = member_status(&reads::view_of(facts), &metrics);
+        let page = member_status(&reads::view_without_keys(facts), &metrics);
         for (name, expected) in [
             ("member", json!("ffffffffffffffff")),
             ("leader", json!("ffffffffffffffff")),
@@ -92,7 +89,8 @@ mod tests {
     fn role_is_chosen_by_precedence() {
         let own = pb::Member { id: 5, is_learner: true, ..Default::default() };
         let leader = Role { leader: Some(MemberId(6)), ..Role::default() };
-        let mut facts = Facts { member: MemberId(5), ..Facts::default() };
+        let mut facts = Facts::default();
+        facts.member = MemberId(5);
         assert_eq!(role(&facts), "without leader");
         facts.role = leader;
         assert_eq!(role(&facts), "follower");

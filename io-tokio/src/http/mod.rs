@@ -18,8 +18,11 @@
 //!
 //! See etcd v3.7.1 `server/etcdserver/api/etcdhttp/`
 
+#[doc(hidden)]
+pub use crate::released::http::*;
+
 mod access;
-mod checks;
+pub(crate) mod checks;
 mod clean_path;
 mod cluster_flags;
 mod debug;
@@ -30,7 +33,7 @@ mod profile;
 mod vars;
 
 pub use access::{Access, Listed};
-pub use checks::{Check, Health, Probe};
+pub use checks::{Check, Health};
 pub(crate) use clean_path::redirection;
 pub use cluster_flags::ClusterFlags;
 pub use hosts::Hosts;

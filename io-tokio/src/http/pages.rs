@@ -7,7 +7,7 @@ use http::header::{ALLOW, CONTENT_TYPE, HeaderValue, X_CONTENT_TYPE_OPTIONS};
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::Full;
 use quorate_core::View;
-use quorate_core::view::Facts;
+use quorate_core::member::Facts;
 use serde_json::{Map, Value, json};
 
 use super::checks::{Check, Health, Probe};
@@ -96,16 +96,16 @@ impl Pages {
             PageKind::ClusterFlags => page(StatusCode::OK, JSON, self.cluster_flags.to_string()),
             PageKind::Members => {
                 // Read first: the members may be newer than these, but not older.
-                let (facts, history) = self.core.facts_and_history();
+                let facts = self.core.newest_facts();
                 let mut page = members(&self.core);
-                page.headers_mut().insert(HISTORY, encode_history(history));
+                page.headers_mut().insert(HISTORY, encode_history(facts.history));
                 page.headers_mut().insert(APPLIED, facts.applied.get().into());
                 page
             }
             PageKind::Probing => page(StatusCode::OK, TEXT, probing_answer()),
             PageKind::Debug(debug) => {
                 let query = request.uri().query().unwrap_or_default();
-                debug::answer(debug, query, &self.core.facts()).await
+                debug::answer(debug, query, &self.core.newest_facts()).await
             }
             PageKind::MemberStatus => {
                 self.page_of_view(JSON, |view| member_status(view, &self.metrics).to_string()).await
@@ -211,7 +211,7 @@ impl Query {
 
 pub(super) async fn health(probe: &impl Probe, query: &Query) -> (Page, bool) {
     let asked = Health { excluded: query.excluded.clone(), is_serializable: query.is_serializable };
-    let found = asked.look(probe).await;
+    let found = asked.run(probe).await;
     let reason = found.as_ref().err().map_or("", String::as_str);
     // The order of the two fields is etcd's.
     let body = format!(r#"{{"health":"{}","reason":{}}}"#, found.is_ok(), Value::from(reason));
@@ -234,7 +234,7 @@ pub(super) async fn checked(
     let mut lines = String::new();
     let mut is_good = true;
     for check in checks.iter().filter(|check| !query.excluded.iter().any(|n| n == check.name())) {
-        let found = check.look(probe).await;
+        let found = check.run(probe).await;
         note(check.name(), found.is_ok());
         match found {
             Ok(()) => lines.push_str(&format!("[+]{} ok\n", check.name())),
@@ -257,7 +257,7 @@ pub(super) fn versions(probe: &impl Probe) -> String {
     let facts = probe.facts();
     let (cluster, storage) = match &*facts.cluster_version {
         "" => ("not_decided", "unknown"),
-        decided => (decided, version::storage(&facts)),
+        decided => (decided, version::of_storage(&facts)),
     };
     format!(
         r#"{{"etcdserver":"{}","etcdcluster":"{cluster}","storage":"{storage}","quorate":"{}"}}"#,

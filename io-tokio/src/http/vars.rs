@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_core::view::Facts;
+use quorate_core::member::Facts;
 use serde_json::{Value, json};
 
 use super::debug::words;
@@ -66,13 +66,11 @@ mod tests {
 
     #[test]
     fn debug_vars_has_the_fields_that_tools_read() {
-        let facts = Facts {
-            member: MemberId(0xab),
-            applied: LogIndex(7),
-            committed: LogIndex(9),
-            role: Role { term: Term(2), leader: Some(MemberId(0xcd)), is_leader: false },
-            ..Facts::default()
-        };
+        let mut facts = Facts::default();
+        facts.member = MemberId(0xab);
+        facts.applied = LogIndex(7);
+        facts.committed = LogIndex(9);
+        facts.role = Role { term: Term(2), leader: Some(MemberId(0xcd)), is_leader: false };
         let text = vars(&facts);
         assert!(text.starts_with("{\n\"cmdline\": ["), "{text}");
         let page: Value = serde_json::from_str(&text).unwrap();

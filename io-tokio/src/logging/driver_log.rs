@@ -3,11 +3,10 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quorate_core::Config;
 use quorate_core::error::Misbehaviour;
 use quorate_core::ids::{ClusterId, MemberId, Term};
 use quorate_core::input::Role;
-use quorate_core::output::Note;
+use quorate_core::member::{Config, Note};
 use quorate_proto::etcdserverpb as pb;
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -52,7 +51,7 @@ pub struct Loss {
 impl DriverLog {
     /// Creates the observer of a member's loops. It warns if a turn applies entries for longer than
     /// `apply_max`.
-    pub fn new(
+    pub fn of(
         config: &Config,
         names: &MemberNames,
         metrics: &Arc<Metrics>,
@@ -81,10 +80,6 @@ impl DriverLog {
     pub fn losses(&self) -> watch::Receiver<Option<Loss>> {
         self.losses.subscribe()
     }
-
-    fn tell_loss(&self, loss: Loss) {
-        self.losses.send_replace(Some(loss));
-    }
 }
 
 fn explain_misbehaviour(how: Misbehaviour) -> &'static str {
@@ -105,29 +100,39 @@ fn explain_misbehaviour(how: Misbehaviour) -> &'static str {
     }
 }
 
-fn told_stall(number: u64) {
+fn log_stall(number: u64) {
     warn!(
         number,
         "the disk has not synced the log for half an election timeout: a leader hands over"
     );
 }
 
-fn told_lag(by: Duration) {
+fn log_lag(by: Duration) {
     warn!(
         "later-by" = ?by,
         "this leader's disk is slower than a majority's: handing leadership over"
     );
 }
 
+fn log_ambiguous_role(role: &str) {
+    warn!(
+        "role-name" = role,
+        advice = "revoke the permissions that begin with the same key, and grant them through \
+                  roles of at most 12 permissions",
+        "a role may differ on members of etcd or of an earlier release: it has more than 12 \
+         permissions, and some begin with the same key"
+    );
+}
+
 /// Lines about leadership.
 impl DriverLog {
-    fn tell_role(&self, leader: MemberId, term: Term) {
+    fn log_role(&self, leader: MemberId, term: Term) {
         let (own, is_leader) = (self.member, leader == self.member);
         self.metrics.observe_role(Role { term, leader: Some(leader), is_leader });
         if *self.leader() == Some((leader, term)) {
             return;
         }
-        self.tell_lost_leader(Some(term));
+        self.log_lost_leader(Some(term));
         if is_leader {
             info!(logger = "raft", "{own} became leader at term {term}");
         }
@@ -140,7 +145,7 @@ impl DriverLog {
     }
 
     /// Logs that the last leader leads no more, once. `term` is the term now, if it is known.
-    fn tell_lost_leader(&self, term: Option<Term>) {
+    fn log_lost_leader(&self, term: Option<Term>) {
         let Some((leader, led)) = self.leader().take() else { return };
         let (own, term) = (self.member, term.unwrap_or(led));
         info!(
@@ -154,8 +159,8 @@ impl DriverLog {
         self.leader.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn tell_step_down(&self, term: Term, to: Option<MemberId>, why: &str) {
-        self.tell_lost_leader(Some(term));
+    fn log_step_down(&self, term: Term, to: Option<MemberId>, why: &str) {
+        self.log_lost_leader(Some(term));
         let (own, term) = (self.member, term.get());
         let Some(to) = to else {
             warn!("local-member-id" = %own, term, why, "stepped down: {why}");
@@ -168,8 +173,8 @@ impl DriverLog {
         );
     }
 
-    fn tell_no_leader(&self, silent: &[MemberId], has_quorum: bool) {
-        self.tell_lost_leader(None);
+    fn log_no_leader(&self, silent: &[MemberId], has_quorum: bool) {
+        self.log_lost_leader(None);
         let (own, what) = (self.member, if has_quorum { "leader" } else { "quorum" });
         let (names, urls) = (self.names.list(silent), self.names.list_urls(silent));
         let reason = match silent {
@@ -180,7 +185,7 @@ impl DriverLog {
         warn!("local-member-id" = %own, silent = urls, "no {what}: writes are refused, {reason}");
     }
 
-    fn tell_leader_found(&self, after: Duration) {
+    fn log_leader_found(&self, after: Duration) {
         info!(
             "local-member-id" = %self.member, after = show_duration(after),
             "there is a leader again: writes are accepted"
@@ -190,7 +195,7 @@ impl DriverLog {
 
 /// Lines about members.
 impl DriverLog {
-    fn tell_without_data(&self, member: MemberId) {
+    fn log_without_data(&self, member: MemberId) {
         let name = self.names.name_or_id(member);
         info!(
             "remote-peer-id" = %member,
@@ -198,7 +203,7 @@ impl DriverLog {
         );
     }
 
-    fn tell_added(&self, member: &pb::Member) {
+    fn log_added(&self, member: &pb::Member) {
         info!(
             "cluster-id" = %self.cluster, "local-member-id" = %self.member,
             "added-peer-id" = %MemberId(member.id),
@@ -208,7 +213,7 @@ impl DriverLog {
         );
     }
 
-    fn tell_promoted(&self, member: MemberId) {
+    fn log_promoted(&self, member: MemberId) {
         info!(
             "cluster-id" = %self.cluster, "local-member-id" = %self.member,
             "promoted-member-id" = %member, "remote-peer-name" = self.names.name(member),
@@ -216,7 +221,7 @@ impl DriverLog {
         );
     }
 
-    fn tell_updated(&self, member: &pb::Member) {
+    fn log_updated(&self, member: &pb::Member) {
         info!(
             "cluster-id" = %self.cluster, "local-member-id" = %self.member,
             "updated-remote-peer-id" = %MemberId(member.id), "remote-peer-name" = member.name,
@@ -226,7 +231,7 @@ impl DriverLog {
         );
     }
 
-    fn tell_removed(&self, member: &pb::Member) {
+    fn log_removed(&self, member: &pb::Member) {
         let (own, id) = (self.member, MemberId(member.id));
         info!(
             "cluster-id" = %self.cluster, "local-member-id" = %own,
@@ -244,7 +249,7 @@ impl DriverLog {
         }
     }
 
-    fn tell_published(&self) {
+    fn log_published(&self) {
         info!(
             "local-member-id" = %self.member, "local-member-attributes" = self.attributes,
             "cluster-id" = %self.cluster,
@@ -252,7 +257,7 @@ impl DriverLog {
         );
     }
 
-    fn tell_version(&self, before: &str, version: &str) {
+    fn log_version(&self, before: &str, version: &str) {
         let (own, cluster) = (self.member, self.cluster);
         // Only the cluster's minor version counts.
         let version = version.rsplit_once('.').map_or(version, |(minor, _)| minor);
@@ -272,7 +277,7 @@ impl DriverLog {
 
 /// Lines about space.
 impl DriverLog {
-    fn tell_disk(&self, is_low: bool) {
+    fn log_disk(&self, is_low: bool) {
         let own = self.member;
         let free = show_bytes(self.size().disk_free);
         if is_low {
@@ -287,7 +292,7 @@ impl DriverLog {
         }
     }
 
-    fn tell_no_snapshot(&self, leader: MemberId) {
+    fn log_no_snapshot(&self, leader: MemberId) {
         let name = self.names.name_or_id(leader);
         warn!(
             "local-member-id" = %self.member,
@@ -298,7 +303,7 @@ impl DriverLog {
         );
     }
 
-    fn tell_outdated(&self, member: MemberId, is_outdated: bool) {
+    fn log_outdated(&self, member: MemberId, is_outdated: bool) {
         let name = self.names.name_or_id(member);
         if is_outdated {
             warn!(
@@ -311,7 +316,7 @@ impl DriverLog {
         }
     }
 
-    fn tell_full_disks(&self, members: &[MemberId]) {
+    fn log_full_disks(&self, members: &[MemberId]) {
         let names = self.names.list(members);
         warn!(
             "local-member-id" = %self.member, members = names,
@@ -320,7 +325,7 @@ impl DriverLog {
         );
     }
 
-    fn tell_alarm(&self, member: MemberId, alarm: &str, raised: bool) {
+    fn log_alarm(&self, member: MemberId, alarm: &str, raised: bool) {
         let name = self.names.name_or_id(member);
         let what = match (alarm, raised) {
             (_, false) => "alarm disarmed".to_owned(),
@@ -364,21 +369,28 @@ impl DriverLog {
 }
 
 impl Observer for DriverLog {
-    fn note(&self, note: &Note) {
+    #[allow(deprecated)]
+    fn note(&self, note: &quorate_core::released::Note) {
+        self.on_note(&note.clone().into());
+    }
+
+    fn on_note(&self, note: &Note) {
         let own = self.member;
         match note {
-            Note::BecameLeader { term } => self.tell_role(own, *term),
-            Note::Follows { leader, term } => self.tell_role(*leader, *term),
-            Note::SteppedDown { term, to, why } => self.tell_step_down(*term, *to, why),
-            Note::NoLeader { silent, has_quorum } => self.tell_no_leader(silent, *has_quorum),
-            Note::LeaderFound { after } => self.tell_leader_found(*after),
-            Note::LogStalled { number } => told_stall(*number),
-            Note::LogLags { by } => told_lag(*by),
-            Note::DataLost { leader } => self.tell_loss(Loss { leader: *leader }),
-            Note::PeerWithoutData { member } => self.tell_without_data(*member),
-            Note::DiskLow { is_low } => self.tell_disk(*is_low),
-            Note::DisksFull { members } => self.tell_full_disks(members),
-            Note::NoSnapshot { leader } => self.tell_no_snapshot(*leader),
+            Note::BecameLeader { term } => self.log_role(own, *term),
+            Note::Follows { leader, term } => self.log_role(*leader, *term),
+            Note::SteppedDown { term, to, why } => self.log_step_down(*term, *to, why),
+            Note::NoLeader { silent, has_quorum } => self.log_no_leader(silent, *has_quorum),
+            Note::LeaderFound { after } => self.log_leader_found(*after),
+            Note::LogStalled { number } => log_stall(*number),
+            Note::LogLags { by } => log_lag(*by),
+            Note::DataLost { leader } => {
+                _ = self.losses.send_replace(Some(Loss { leader: *leader }))
+            }
+            Note::PeerWithoutData { member } => self.log_without_data(*member),
+            Note::DiskLow { is_low } => self.log_disk(*is_low),
+            Note::DisksFull { members } => self.log_full_disks(members),
+            Note::NoSnapshot { leader } => self.log_no_snapshot(*leader),
             Note::RulesChanged { rules } => {
                 info!(
                     "local-member-id" = %own, layout = rules.number(),
@@ -387,14 +399,14 @@ impl Observer for DriverLog {
                 );
             }
             Note::MemberOutdated { member, is_outdated } => {
-                self.tell_outdated(*member, *is_outdated);
+                self.log_outdated(*member, *is_outdated);
             }
-            Note::Published => self.tell_published(),
-            Note::ClusterVersion { before, version } => self.tell_version(before, version),
-            Note::MemberAdded { member } => self.tell_added(member),
-            Note::MemberRemoved { member } => self.tell_removed(member),
-            Note::MemberPromoted { member } => self.tell_promoted(*member),
-            Note::MemberUpdated { member } => self.tell_updated(member),
+            Note::Published => self.log_published(),
+            Note::ClusterVersion { before, version } => self.log_version(before, version),
+            Note::MemberAdded { member } => self.log_added(member),
+            Note::MemberRemoved { member } => self.log_removed(member),
+            Note::MemberPromoted { member } => self.log_promoted(*member),
+            Note::MemberUpdated { member } => self.log_updated(member),
             Note::CompactionFinished { revision } => {
                 let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
                 self.metrics.disk.compacted_at.set(whole(now.as_secs()));
@@ -417,7 +429,9 @@ impl Observer for DriverLog {
                     "a snapshot from the leader has replaced this member's corrupt data"
                 );
             }
-            Note::Alarm { member, kind, raised } => self.tell_alarm(*member, kind, *raised),
+            Note::Alarm { member, kind, raised } => self.log_alarm(*member, kind, *raised),
+            Note::AmbiguousRole { role } => log_ambiguous_role(role),
+            _ => info!("local-member-id" = %own, ?note, "the member reports an event"),
         }
     }
 

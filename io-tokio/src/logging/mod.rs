@@ -18,7 +18,6 @@
 // Deprecated aliases.
 pub use crate::renamed::in_logging::*;
 
-pub(crate) mod ambiguous_roles;
 mod driver_log;
 mod line;
 mod names;

@@ -4,6 +4,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use quorate_core::View;
 use quorate_core::counters::Counters;
+use quorate_core::member::MemberKind;
 
 use super::lease_ttls::LeaseTtlHistogram;
 use super::{Count, Labels, RegistryBuilder, whole};
@@ -92,11 +93,10 @@ impl FactGauges {
 
     /// Sets all values. `reads` and `read_txns` count reads that were not applied as entries.
     pub(super) fn set(&self, view: &View, reads: u64, read_txns: u64) {
-        let facts = &view.facts;
+        let facts = view.facts();
         self.has_leader.set(i64::from(facts.role.leader.is_some()));
         self.is_leader.set(i64::from(facts.role.is_leader));
-        let learner = facts.members.iter().any(|m| m.id == facts.member.get() && m.is_learner);
-        self.is_learner.set(i64::from(learner));
+        self.is_learner.set(i64::from(facts.kind() == MemberKind::Learner));
         self.committed.set(whole(facts.committed.get()));
         self.applied.set(whole(facts.applied.get()));
         self.pending.set(whole(facts.pending as u64));
@@ -104,8 +104,8 @@ impl FactGauges {
         self.db_size.set(whole(facts.db_size));
         self.db_in_use.set(whole(facts.db_size_in_use));
         self.revision.set(crate::grpc::reads::revision(view).get());
-        self.compacted.set(view.kv.compacted().get());
-        self.keys.set(whole(view.kv.keys_live()));
+        self.compacted.set(view.kv().compacted().get());
+        self.keys.set(whole(view.kv().keys_live()));
         self.put_bytes.set(whole(facts.counters.put_bytes));
         self.watchers.set(whole(facts.watchers as u64));
         self.streams.set(whole(facts.streams as u64));

@@ -238,7 +238,7 @@ impl Metrics {
 
     /// Formats all metrics, with the facts of that view.
     pub fn text(&self, view: &View) -> String {
-        self.observe_role(view.facts.role);
+        self.observe_role(view.facts().role);
         self.facts.set(view, self.ranges.get(), self.read_txns.get());
         self.pages.get_or_create(&vec![("code", "200".to_owned())]).add(1);
         let mut text = String::with_capacity(64 << 10);

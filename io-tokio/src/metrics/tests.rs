@@ -2,17 +2,16 @@ use super::*;
 use std::time::Duration;
 
 use quorate_core::ids::{LogIndex, MemberId, Term};
-use quorate_core::view::Facts;
+use quorate_core::member::Facts;
 
 pub(super) fn view() -> View {
-    crate::grpc::reads::view_of(Facts {
-        member: MemberId(0x8e9e_05c5_2164_694d),
-        applied: LogIndex(7),
-        committed: LogIndex(9),
-        role: Role { term: Term(2), leader: Some(MemberId(1)), is_leader: false },
-        cluster_version: "3.7.0".into(),
-        ..Facts::default()
-    })
+    let mut facts = Facts::default();
+    facts.member = MemberId(0x8e9e_05c5_2164_694d);
+    facts.applied = LogIndex(7);
+    facts.committed = LogIndex(9);
+    facts.role = Role { term: Term(2), leader: Some(MemberId(1)), is_leader: false };
+    facts.cluster_version = "3.7.0".into();
+    crate::grpc::reads::view_without_keys(facts)
 }
 
 /// The lines of one metric, without its HELP line.
@@ -97,7 +96,7 @@ fn ttls_of_leases_are_in_etcds_buckets() {
     facts.counters.lease_ttls.seconds = 9_000_000_120;
     facts.counters.lease_ttls.buckets[6] = 2;
     facts.counters.lease_ttls.buckets[24] = 1;
-    let text = Metrics::new(0).text(&crate::grpc::reads::view_of(facts));
+    let text = Metrics::new(0).text(&crate::grpc::reads::view_without_keys(facts));
     for line in [
         "sum 9000000120.0",
         "count 3",

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use prost::Message as _;
-use quorate_core::recording::{Beginning, Event};
+use quorate_core::recording::events::{Beginning, Event};
 use quorate_core::storage::StateRead;
 
 /// Most bytes of events in the queue: more than a second of a busy member.

@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use quorate_core::recording::{
-    Action, Applied, Beginning, ConfigRecord, Drain, Event, Outline, Reason,
-};
+use quorate_core::member::{Config, StateInput, StateOutput, ToReplica};
+use quorate_core::recording::events::{Action, Beginning, Event};
+use quorate_core::recording::{Applied, ConfigRecord, Drain, Outline, Reason};
 use quorate_core::storage::StateRead;
 use quorate_core::time::Time;
-use quorate_core::{Config, StateInput, StateOutput};
 use tracing::{info, warn};
 
 use super::RecordingSettings;
@@ -131,12 +130,12 @@ impl Recorder {
 
     /// Notes an output. Only the next drain is recorded.
     pub(super) fn note_output(&mut self, output: &StateOutput) {
-        self.outline.add(output);
+        self.outline.push(output);
         match output {
-            StateOutput::Applied { index, digest } => {
+            StateOutput::ToReplica(ToReplica::Applied { index, digest }) => {
                 self.applied = Some(Applied { index: index.get(), digest: *digest });
             }
-            StateOutput::Propose { id, .. } => self.last_proposal = id.get(),
+            StateOutput::ToReplica(ToReplica::Propose { id, .. }) => self.last_proposal = id.get(),
             StateOutput::Store(batch) => self.sent = batch.number,
             _ => {}
         }

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 
 use prost::Message as _;
 use quorate_core::disk_budget::Work;
-use quorate_core::recording::{Beginning, Records, header, record_head};
+use quorate_core::recording::events::Beginning;
+use quorate_core::recording::{Records, header, record_head};
 use tracing::warn;
 
 use crate::disk::budget::Claim;

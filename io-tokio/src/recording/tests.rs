@@ -7,10 +7,12 @@ use std::sync::Arc;
 
 use bytes::{Buf as _, Bytes};
 use prost::Message as _;
+use quorate_core::Memory;
 use quorate_core::ids::Token;
-use quorate_core::recording::{Beginning, Drain, Event, Reason, Records};
+use quorate_core::member::Config;
+use quorate_core::recording::events::{Beginning, Event};
+use quorate_core::recording::{Drain, Reason, Records};
 use quorate_core::storage::{Rows, StateRead};
-use quorate_core::{Config, Memory};
 
 use super::queue::{Queue, Work};
 use super::segments::Segments;

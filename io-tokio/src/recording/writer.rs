@@ -6,7 +6,8 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use prost::Message as _;
-use quorate_core::recording::{Beginning, Reason};
+use quorate_core::recording::Reason;
+use quorate_core::recording::events::Beginning;
 use quorate_core::storage::StateRead;
 use tracing::warn;
 

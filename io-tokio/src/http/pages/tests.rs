@@ -2,7 +2,7 @@ use http_body_util::BodyExt as _;
 use quorate_core::View;
 use quorate_core::error::Refusal;
 use quorate_core::ids::{ClusterId, MemberId};
-use quorate_core::view::Facts;
+use quorate_core::member::Facts;
 use quorate_proto::etcdserverpb as pb;
 
 use super::*;
@@ -19,7 +19,7 @@ impl Probe for Member {
     }
 
     async fn view(&self) -> Result<View, Refusal> {
-        Ok(crate::grpc::reads::view_of(self.facts.clone()))
+        Ok(crate::grpc::reads::view_without_keys(self.facts.clone()))
     }
 
     async fn read(&self) -> Result<View, Refusal> {
@@ -29,7 +29,9 @@ impl Probe for Member {
 }
 
 fn healthy() -> Member {
-    let mut facts = Facts { member: MemberId(1), cluster: ClusterId(0xab), ..Facts::default() };
+    let mut facts = Facts::default();
+    facts.member = MemberId(1);
+    facts.cluster = ClusterId(0xab);
     facts.role.leader = Some(MemberId(1));
     Member { facts, barrier: Ok(()) }
 }

@@ -35,12 +35,11 @@ mod snapshot;
 mod snapshot_receiver;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
-use quorate_core::apply_rules::ApplyRules;
 use quorate_core::ids::{ClusterId, MemberId};
+use quorate_core::member::{EtcdGate, Facts};
 use quorate_core::peer::{Class, Message, PeerMessage, raftpb};
 use quorate_core::storage::StateRead;
 use quorate_proto::raftpb::MessageType;
@@ -110,7 +109,7 @@ impl Inbox for CoreHandle {
     }
 
     fn supports_etcd_members(&self) -> bool {
-        self.look(|facts| facts.apply_rules >= ApplyRules::Etcd)
+        self.with_facts(Facts::knows_etcd_rules)
     }
 }
 
@@ -147,8 +146,7 @@ pub struct PeerContext {
     /// The peer URLs of all others, as the address book has them.
     urls: ArcSwap<BTreeMap<MemberId, Vec<String>>>,
     etcd_members: etcd::EtcdMembers,
-    /// Whether a member of etcd leads that joined while this member was away.
-    has_later_etcd_leader: AtomicBool,
+    etcd_gate: EtcdGate,
     /// Streams that etcd's members have opened here.
     accepted: etcd::AcceptedStreams,
     /// Questions of etcd's members that wait for an answer.
@@ -200,7 +198,7 @@ impl Peers {
             routes: routes.clone(),
             urls: ArcSwap::default(),
             etcd_members: etcd::EtcdMembers::default(),
-            has_later_etcd_leader: AtomicBool::new(false),
+            etcd_gate: EtcdGate::default(),
             accepted: etcd::AcceptedStreams::default(),
             questions: etcd::Questions::default(),
             own_urls: ArcSwap::default(),

@@ -7,9 +7,9 @@ use futures_util::future::join_all;
 use http::{Request, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Bytes;
-use quorate_core::StateInput;
 use quorate_core::error::StorageFault;
 use quorate_core::ids::MemberId;
+use quorate_core::member::StateInput;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::{sleep, timeout};
@@ -106,7 +106,7 @@ impl Peers {
             let what = "this member's keys differ from those of a majority; remove it from the \
                         cluster, delete its data, and add it again";
             error!(error = what, "this member stops serving");
-            core.tell_state(StateInput::Damaged { fault: StorageFault::new(what.to_owned()) });
+            core.send_to_state(StateInput::Damaged { fault: StorageFault::new(what.to_owned()) });
         }
     }
 }
@@ -114,10 +114,10 @@ impl Peers {
 impl PeerContext {
     async fn compare_now(&self, core: &CoreHandle) -> Comparison {
         let Ok(view) = core.view().await else { return Comparison::Unknown };
-        let (revision, members) = (view.kv.revision().get(), view.facts.members.clone());
+        let (revision, facts) = (view.kv().revision().get(), view.facts().clone());
         let Ok((own, _)) = own_hash(view, revision).await else { return Comparison::Unknown };
         sleep(CATCH_UP).await;
-        let voters: Vec<_> = members.iter().filter(|member| !member.is_learner).collect();
+        let voters: Vec<_> = facts.voters().collect();
         // For the revision of a compaction, etcd answers with its hash from before that compaction.
         let asked = if revision == own.compact_revision { 0 } else { revision };
         let ids = voters.iter().map(|member| MemberId(member.id));

@@ -64,7 +64,7 @@ pub(super) async fn hash(core: &CoreHandle, asked: Bytes) -> Result<Value, Failu
     let asked: HashRequest = serde_json::from_slice(&asked)
         .map_err(|error| (StatusCode::BAD_REQUEST, error.to_string()))?;
     let view = core.view().await.map_err(refused)?;
-    let newest = view.kv.revision().get();
+    let newest = view.kv().revision().get();
     let (KeysHash { hash, compact_revision }, revision) = own_hash(view, asked.revision).await?;
     Ok(json!({
         "header": { "revision": newest },
@@ -77,7 +77,7 @@ pub(super) async fn hash(core: &CoreHandle, asked: Bytes) -> Result<Value, Failu
 /// Hashes all keys of a view up to a revision, 0 for the newest; returns that revision as well.
 pub(super) async fn own_hash(view: View, revision: i64) -> Result<(KeysHash, i64), Failure> {
     let failed = |text: String| (StatusCode::INTERNAL_SERVER_ERROR, text);
-    let hashing = tokio::task::spawn_blocking(move || view.kv.hash(revision));
+    let hashing = tokio::task::spawn_blocking(move || view.kv().hash(revision));
     let hash = hashing.await.map_err(|error| failed(error.to_string()))?;
     let hash = hash.map_err(|error| match error {
         ReadError::Refused(refusal) => {
@@ -100,15 +100,15 @@ pub(super) async fn promote(
         (StatusCode::NOT_FOUND, format!("{id} is not a member's ID in decimal digits"))
     })?;
     let token = headers.get(AUTHORIZATION).and_then(|token| token.to_str().ok());
-    let facts = core.facts();
+    let facts = core.newest_facts();
     let credential = token.map_or(Credential::Nothing, Credential::Token);
-    let who = core.identify(&facts, credential).and_then(|identified| match identified {
+    let who = core.identify_user(&facts, credential).and_then(|identified| match identified {
         Identified::As { who, .. } => Ok(who),
         Identified::NotYet(_) => Err(Refusal::InvalidAuthToken),
     });
     let answer = core.request(who, Request::MemberPromote(MemberPromoteRequest { id })).await;
     answer.map_err(refused)?;
-    Ok(member_list(&core.facts()))
+    Ok(member_list(&core.newest_facts()))
 }
 
 impl Peers {
@@ -147,5 +147,5 @@ impl Peers {
 /// Whether a downgrade is under way, as of now.
 pub(super) async fn is_downgrading(core: &CoreHandle) -> Result<Value, Failure> {
     let view = core.read().await.map_err(refused)?;
-    Ok(Value::Bool(view.facts.downgrade.is_some()))
+    Ok(Value::Bool(view.facts().downgrade.is_some()))
 }

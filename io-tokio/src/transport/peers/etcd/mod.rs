@@ -31,13 +31,11 @@ mod program;
 mod questions;
 mod sent_snapshot;
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use http::HeaderMap;
 use http::header::HeaderValue;
 use quorate_core::ids::MemberId;
-use quorate_proto::raftpb::{self, MessageType};
 use serde::Deserialize;
 
 use super::PeerContext;
@@ -124,18 +122,8 @@ pub(crate) async fn versions_of(dialer: &Dialer, url: &Url) -> Option<Versions> 
 impl PeerContext {
     /// Refuses to exchange messages with etcd until all members apply entries as it does.
     fn check_rules(&self) -> Result<(), &'static str> {
-        let may_meet = self.ends.get().is_none_or(|ends| ends.inbox.supports_etcd_members());
-        let is_behind = self.has_later_etcd_leader.load(Ordering::Relaxed);
-        if may_meet || is_behind { Ok(()) } else { Err(OLD_RULES) }
-    }
-
-    /// Notes a leader that this member does not know. It joined later, and got its log and its
-    /// votes from members that had changed their rules. Only it can send that change here.
-    fn note_later_leader(&self, from: MemberId, message: &raftpb::Message) {
-        let leads = matches!(message.r#type(), MessageType::MsgHeartbeat | MessageType::MsgApp);
-        if leads && !self.urls.load().contains_key(&from) {
-            self.has_later_etcd_leader.store(true, Ordering::Relaxed);
-        }
+        let knows_rules = self.ends.get().is_none_or(|ends| ends.inbox.supports_etcd_members());
+        if self.etcd_gate.is_open(knows_rules) { Ok(()) } else { Err(OLD_RULES) }
     }
 
     /// Returns the peer URLs of another member.

@@ -209,7 +209,8 @@ impl EtcdPages {
         if self.context.removed.borrow().contains(&greeting.from) {
             return Err((StatusCode::FORBIDDEN, "removed member".to_owned()));
         }
-        self.context.note_later_leader(greeting.from, &message);
+        let is_known = self.context.urls.load().contains_key(&greeting.from);
+        self.context.etcd_gate.note_message(&message, is_known);
         let from = self.admit(greeting)?;
         self.note_etcd(from).await;
         dialed::deliver(&self.context, from, message);

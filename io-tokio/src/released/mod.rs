@@ -1,0 +1,73 @@
+//! The interface of release 0.1.0, on top of today's. Each module here holds the items that a
+//! module of the crate exported then, and which that module exports from here. Nothing else uses
+//! them.
+#![allow(deprecated, missing_docs)]
+
+pub(crate) mod driver;
+pub(crate) mod http;
+
+use quorate_core::member::Note;
+
+use crate::driver::Observer;
+
+/// Gives a note to an observer that implements only the released method, if the release had it.
+pub(crate) fn pass_note(observer: &(impl Observer + ?Sized), note: &Note) {
+    if let Ok(note) = note.clone().try_into() {
+        observer.note(&note);
+    }
+}
+
+pub(crate) mod in_bootstrap_force_new_cluster {
+    use std::sync::Arc;
+
+    use quorate_core::released::Config;
+    use quorate_core::storage::{LogContents, SnapshotMetadata, StateRead};
+
+    use crate::bootstrap::force_new_cluster::Plan;
+
+    #[deprecated(note = "use `Plan::of`")]
+    pub fn plan(
+        config: &Config,
+        store: (&SnapshotMetadata, Arc<dyn StateRead>),
+        log: &LogContents,
+    ) -> Result<Plan, String> {
+        Plan::of(&config.into(), store, log)
+    }
+}
+
+pub(crate) mod in_bootstrap_replay {
+    use std::sync::Arc;
+
+    use quorate_core::released::Config;
+    use quorate_core::storage::{LogContents, SnapshotMetadata, StateRead};
+
+    use crate::bootstrap::replay::Replayed;
+
+    #[deprecated(note = "use `Replayed::of`")]
+    pub fn replay(
+        config: &Config,
+        store: (&SnapshotMetadata, Arc<dyn StateRead>),
+        log: &LogContents,
+    ) -> Result<Replayed, String> {
+        Replayed::of(&config.into(), store, log)
+    }
+}
+
+pub(crate) mod in_grpc_reads {
+    use quorate_core::View;
+    use quorate_core::released::Facts;
+
+    #[deprecated(note = "use `view_without_keys`")]
+    pub fn view_of(facts: Facts) -> View {
+        crate::grpc::reads::view_without_keys((&facts).into())
+    }
+}
+
+pub(crate) mod in_version {
+    use quorate_core::released::Facts;
+
+    #[deprecated(note = "use the fact `cluster_version`")]
+    pub fn storage(facts: &Facts) -> &str {
+        &facts.cluster_version
+    }
+}
