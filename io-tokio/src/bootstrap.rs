@@ -24,6 +24,8 @@
 //! `server/etcdserver/api/membership/member.go`
 
 #[doc(hidden)]
+pub use crate::released::bootstrap::*;
+#[doc(hidden)]
 // Deprecated aliases.
 pub use crate::renamed::in_bootstrap::*;
 
@@ -48,7 +50,8 @@ use quorate_core::ids::{ClusterId, MemberId};
 use quorate_core::start::Start;
 use sha1::{Digest, Sha1};
 
-use crate::cli::{Address, Settings, Url};
+use crate::cli::settings::Settings;
+use crate::cli::{Address, Url};
 use crate::transport::Dialer;
 
 /// The initial cluster, as this member sees it.
@@ -163,25 +166,36 @@ fn first_eight(hash: Sha1) -> u64 {
     digest.iter().take(8).fold(0, |number, byte| (number << 8) | u64::from(*byte))
 }
 
-/// Determines the cluster of a member that has no data yet: from the flags, from DNS, from a
-/// discovery service, or from the running cluster. It does not look for a running cluster if the
-/// flags say `new`; [`member::open`](crate::member::open) does.
-pub async fn bootstrap(settings: &Settings, dialer: &Dialer) -> Result<Bootstrap, BootstrapError> {
-    let (settings, named) = describe(settings).await?;
-    if settings.is_new_cluster {
-        return Ok(named);
+impl Bootstrap {
+    /// Checks the initial cluster that the flags name, and computes its ids.
+    pub fn of(settings: &Settings) -> Result<Self, BootstrapError> {
+        let own = check_initial(settings)?;
+        Ok(begin(settings, own, &settings.initial_cluster))
     }
-    let (_, no_greetings) = tokio::sync::mpsc::channel(1);
-    let start = |now| Start::new(first_start::flags(&settings, named), None, now);
-    let outcome = first_start::decide(&settings, start, dialer, no_greetings).await;
-    first_start::conclude(&settings, dialer, outcome).await
+
+    /// Determines the cluster of a member that has no data yet: from the flags, from DNS, from a
+    /// discovery service, or from the running cluster. It does not look for a running cluster if the
+    /// flags say `new`; opening a member does.
+    pub(crate) async fn determine(
+        settings: &Settings,
+        dialer: &Dialer,
+    ) -> Result<Self, BootstrapError> {
+        let (settings, named) = describe(settings).await?;
+        if settings.is_new_cluster {
+            return Ok(named);
+        }
+        let (_, no_greetings) = tokio::sync::mpsc::channel(1);
+        let start = |now| Start::new(first_start::flags(&settings, named), None, now);
+        let outcome = first_start::decide(&settings, start, dialer, no_greetings).await;
+        first_start::conclude(&settings, dialer, outcome).await
+    }
 }
 
 /// Returns the cluster that the flags, DNS or a discovery service name, and the settings with the
 /// members from DNS.
 async fn describe(settings: &Settings) -> Result<(Cow<'_, Settings>, Bootstrap), BootstrapError> {
     let settings = with_records(settings).await?;
-    let mut named = found(&settings)?;
+    let mut named = Bootstrap::of(&settings)?;
     if let Some(service) = settings.discovery.as_ref().filter(|_| settings.is_new_cluster) {
         let met = discovery::meet(service, named.member, &show(&settings.initial_cluster)).await?;
         check_urls_differ(&met).map_err(|_| BootstrapError::DuplicateDiscovered(show(&met)))?;
@@ -195,12 +209,6 @@ async fn with_records(settings: &Settings) -> Result<Cow<'_, Settings>, Bootstra
     let Some(names) = &settings.srv_names else { return Ok(Cow::Borrowed(settings)) };
     let initial_cluster = srv::members(settings, names).await?;
     Ok(Cow::Owned(Settings { initial_cluster, ..settings.clone() }))
-}
-
-/// Checks the initial cluster that the flags name, and computes its ids.
-pub fn found(settings: &Settings) -> Result<Bootstrap, BootstrapError> {
-    let own = check_initial(settings)?;
-    Ok(begin(settings, own, &settings.initial_cluster))
 }
 
 /// Returns this member's id if the flags agree about this member.

@@ -1,6 +1,7 @@
 //! The production shell: the same core with real sockets, a real disk and a real clock.
 //!
 //! ```
+//! use quorate_io_tokio::cli::settings::Settings;
 //! use quorate_io_tokio::cli::{self, Called, Outcome};
 //!
 //! // A member is set up by etcd's flags and variables.
@@ -9,7 +10,7 @@
 //! else {
 //!     panic!("the flags are refused")
 //! };
-//! let settings = cli::understand(&flags, Called::Quorate).expect("consistent flags");
+//! let settings = Settings::of(&flags, Called::Quorate).expect("consistent flags");
 //! assert_eq!((settings.name.as_str(), settings.data_dir.to_str()), ("m1", Some("data")));
 //! ```
 //!

@@ -9,6 +9,9 @@
 //!
 //! See etcd v3.7.1 `server/etcdserver/bootstrap.go`
 
+#[doc(hidden)]
+pub use crate::released::in_member::*;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,7 +41,7 @@ use tracing::{debug, info, warn};
 use crate::backup;
 use crate::bootstrap::lost::Others;
 use crate::bootstrap::{self, Bootstrap, Network, force_new_cluster};
-use crate::cli::{Additions, Settings};
+use crate::cli::settings::Settings;
 use crate::clock::Clock;
 use crate::disk::compression::Compression;
 use crate::disk::other_history::OtherHistory;
@@ -68,7 +71,8 @@ pub(crate) struct Opening {
     pub(crate) segment_bytes: Option<u64>,
     /// See [`Config::stands_first`].
     pub(crate) stands_first: bool,
-    pub(crate) additions: Additions,
+    /// Connects the backup's thread with its gRPC service.
+    pub(crate) backup_control: backup::Control,
     /// Ends the waits for the data directory and for other members.
     pub(crate) stop: watch::Sender<Option<Stop>>,
 }
@@ -87,21 +91,23 @@ impl Opening {
     }
 }
 
-/// Opens the disk and the two machines and starts their loops.
-///
-/// # Errors
-/// The reason, and what to do about it, in one sentence.
-pub fn open(
-    settings: &Settings,
-    metrics: &Arc<Metrics>,
-    peer_threads: &IoThreads,
-    dialer: &Dialer,
-) -> Result<Member, String> {
-    let network = Network { dialer, ports: &[], threads: peer_threads, has_new_urls: false };
-    Ok(open_at(settings, metrics, network, &Opening::default())?.map_end(Ended::from))
+impl Member {
+    /// Opens the disk and the two machines and starts their loops.
+    ///
+    /// # Errors
+    /// The reason, and what to do about it, in one sentence.
+    pub fn open(
+        settings: &Settings,
+        metrics: &Arc<Metrics>,
+        peer_threads: &IoThreads,
+        dialer: &Dialer,
+    ) -> Result<Self, String> {
+        let network = Network { dialer, ports: &[], threads: peer_threads, has_new_urls: false };
+        Ok(open_at(settings, metrics, network, &Opening::default())?.map_end(Ended::from))
+    }
 }
 
-/// Like [`open`]. A member without data first listens at the peer ports for a running cluster.
+/// Like [`Member::open`]. A member without data first listens at the peer ports for a running cluster.
 pub(crate) fn open_at(
     settings: &Settings,
     metrics: &Arc<Metrics>,
@@ -112,7 +118,7 @@ pub(crate) fn open_at(
     let faults = faults::parse(std::env::var(faults::FAULT_LOG_ENV).ok().as_deref())?;
     let log_settings = wal::Settings { faults, ..opening.log_settings() };
     let dir = lock(settings, opening).map_err(fault)?;
-    let Additions { backup, backup_control: control, .. } = &opening.additions;
+    let (backup, control) = (&settings.backup, &opening.backup_control);
     let backup = backup.as_ref().map(|it| backup::Service::open(it, control, dir.member()));
     let backup = backup.transpose()?;
     let (runtime, dialer) = (network.threads.next(), network.dialer);
@@ -139,7 +145,7 @@ pub(crate) fn open_at(
     let peers = Arc::new(Peers::new(own, Arc::clone(metrics), dialer.clone(), runtime.clone()));
     peers.keep_etcd_members(dir.etcd_members(), &config.etcd_members);
     let others =
-        Others::new(settings, &known, (own, dialer.clone()), Arc::clone(&peers), dir.first_log());
+        Others::of(settings, &known, (own, dialer.clone()), Arc::clone(&peers), dir.first_log());
     let check = others.check(opened);
     introduce(&peers, known);
     let listener = DriverLog::of(&config, peers.names(), metrics, settings.timeout.apply);
@@ -407,8 +413,8 @@ fn configure(
     config.is_reconfig_strict = settings.is_reconfig_strict;
     config.log_bytes_max = MemoryBudget::new(settings.memory_limit, 0).log;
     config.stands_first = opening.stands_first;
-    config.has_backup = opening.additions.backup.is_some();
-    config.learner_serves_watches = opening.additions.learner_serves_watches;
+    config.has_backup = settings.backup.is_some();
+    config.learner_serves_watches = settings.learner_serves_watches;
     config
 }
 

@@ -14,6 +14,9 @@
 //!
 //! See etcd v3.7.1 `server/embed/etcd.go`
 
+#[doc(hidden)]
+pub use crate::released::server::*;
+
 use std::cell::Cell;
 use std::future::Future;
 use std::pin::Pin;
@@ -26,7 +29,9 @@ use quorate_core::member::Facts;
 use rustix::process::{Resource, getrlimit};
 use tracing::{info, warn};
 
-use crate::cli::{self, Additions, Address, Settings};
+use crate::backup;
+use crate::cli::settings::Settings;
+use crate::cli::{self, Address};
 use crate::console::{Console, MemberPoll, ServiceList};
 use crate::driver::CoreHandle;
 use crate::embed::Stopped;
@@ -47,7 +52,7 @@ use crate::transport::{Dialer, IoThreads};
 pub(crate) mod lifecycle_log;
 mod other_signals;
 mod ports;
-mod process;
+pub(crate) mod process;
 
 pub use ports::{Keyrings, Ports};
 pub use process::{Signals, main, raise_descriptors};
@@ -122,7 +127,8 @@ pub enum End {
 }
 
 /// A server that runs a member.
-pub struct Server<'a> {
+#[non_exhaustive]
+pub struct MemberServer<'a> {
     /// Its settings.
     pub settings: &'a Settings,
     /// Its metrics.
@@ -137,6 +143,8 @@ pub struct Server<'a> {
     pub peer_threads: &'a IoThreads,
     /// The threads that serve connections of clients.
     pub io_threads: &'a IoThreads,
+    /// Connects the backup's thread with its gRPC service.
+    pub(crate) backup_control: backup::Control,
 }
 
 /// The parts that answer clients, peers and browsers.
@@ -146,7 +154,19 @@ struct Responders {
     console: Option<Console>,
 }
 
-impl Server<'_> {
+impl<'a> MemberServer<'a> {
+    /// Creates a server with simple tokens that exports no spans.
+    pub fn new(
+        settings: &'a Settings,
+        metrics: Arc<Metrics>,
+        dialer: Dialer,
+        peer_threads: &'a IoThreads,
+        io_threads: &'a IoThreads,
+    ) -> Self {
+        let (tokens, spans, backup_control) = (Tokens::Simple, None, backup::Control::default());
+        Self { settings, metrics, tokens, spans, dialer, peer_threads, io_threads, backup_control }
+    }
+
     /// Serves until `signal` resolves or the member ends, then stops the member.
     pub async fn run(
         &self,
@@ -160,10 +180,7 @@ impl Server<'_> {
             number.set(signal.await);
             Stop::Orderly
         };
-        match self
-            .run_until(member, ports, &Additions::default(), process::notify_ready, stop)
-            .await
-        {
+        match self.run_until(member, ports, process::notify_ready, stop).await {
             Ok(None) => End::Signal(number.get()),
             Ok(Some(ended)) => End::Member(ended),
             Err(reason) => End::Member(Ended::Fatal(reason.to_owned())),
@@ -176,7 +193,6 @@ impl Server<'_> {
         &self,
         member: Member<E>,
         ports: Ports,
-        additions: &Additions,
         on_ready: impl FnOnce(),
         requested: impl Future<Output = Stop>,
     ) -> Result<Option<E>, &'static str> {
@@ -185,9 +201,8 @@ impl Server<'_> {
         self.io_threads.on_each(|| core.clone().run_batching());
         let (end, how) = {
             let context = self.context(&core, &peers);
-            let services = Services::with_additions(context, additions);
-            let console =
-                self.settings.has_console.then(|| self.console(&core, &services, additions));
+            let services = Services::with_backup(context, self.backup_control.clone());
+            let console = self.settings.has_console.then(|| self.console(&core, &services));
             let responders = Responders { services, inbound, console };
             let serving = async {
                 tokio::join!(
@@ -309,10 +324,10 @@ impl Server<'_> {
         Gateway::new(services.clone(), self.settings.message_bytes_max())
     }
 
-    fn console(&self, core: &CoreHandle, services: &Services, additions: &Additions) -> Console {
+    fn console(&self, core: &CoreHandle, services: &Services) -> Console {
         let rounds = MemberPoll::new(core.clone(), self.metrics.clone(), self.dialer.clone());
         let hosts = own_hosts(self.settings);
-        let url = additions.console_discover_url.clone();
+        let url = self.settings.console_discover_url.clone();
         let list = url.map(|url| ServiceList::new(url, self.dialer.clone()));
         Console::with_service_list(services.clone(), self.gateway(services), hosts, rounds, list)
     }

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tracing::{info, warn};
 
 use super::{Bootstrap, BootstrapError, join, questions, show, texts};
-use crate::cli::Settings;
+use crate::cli::settings::Settings;
 use crate::clock::Clock;
 use crate::transport::bind::Bound;
 use crate::transport::listen::Connections;

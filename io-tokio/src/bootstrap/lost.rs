@@ -13,10 +13,11 @@ use quorate_core::config::Peer;
 use quorate_core::ids::MemberId;
 use quorate_core::start::{Answer, HistoryCheck, HistoryInput, HistoryOutput, Opened};
 use tokio::sync::watch;
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 use super::{peers_of, questions};
-use crate::cli::{Settings, Url};
+use crate::cli::Url;
+use crate::cli::settings::Settings;
 use crate::clock::Clock;
 use crate::disk::first_log::FirstLog;
 use crate::driver::CoreHandle;
@@ -28,11 +29,11 @@ use crate::transport::peers::{MemberIdentity, Peers, SharedCheck};
 const VIEW_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Each time this member finds that it has no data.
-type Losses = watch::Receiver<Option<Loss>>;
+pub(crate) type Losses = watch::Receiver<Option<Loss>>;
 
 /// The other members, as far as this one knows them.
 pub struct Others {
-    own: MemberIdentity,
+    pub(crate) own: MemberIdentity,
     own_urls: Vec<Url>,
     listed: Vec<Peer>,
     dialer: Dialer,
@@ -42,7 +43,7 @@ pub struct Others {
 
 impl Others {
     /// The members that this one knew when it started, or those that the flags name.
-    pub fn new(
+    pub(crate) fn of(
         settings: &Settings,
         known: &[Peer],
         (own, dialer): (MemberIdentity, Dialer),
@@ -55,15 +56,6 @@ impl Others {
             listed.retain(|peer| peer.name != settings.name);
         }
         Self { own, own_urls: settings.advertise_peer.clone(), listed, dialer, peers, first_log }
-    }
-
-    /// Asks them whether this member ever served: at once if this start may be its first, and each
-    /// time it finds that it has no data. Returns if the member must not serve any more.
-    pub async fn follow(self, may_be_first: bool, losses: Losses, core: CoreHandle) {
-        let MemberIdentity { cluster, member } = self.own;
-        let check = self.check(Opened { cluster, member, may_be_first, ..Opened::default() });
-        let (advice, _) = self.run(&check, losses, core).await;
-        error!(error = advice, "this member stops serving");
     }
 
     /// Creates the machine, and lets it decide whose messages the transport takes.

@@ -1,11 +1,11 @@
 use super::*;
-use crate::cli::{Called, Outcome, parse, understand};
+use crate::cli::{Called, Outcome, parse};
 use crate::tls::{Keyring, Security};
 
 fn settings(words: &[&str]) -> Settings {
     let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
     match parse(&words, []) {
-        Ok(Outcome::Run { flags, .. }) => understand(&flags, Called::Etcd).unwrap(),
+        Ok(Outcome::Run { flags, .. }) => Settings::of(&flags, Called::Etcd).unwrap(),
         other => panic!("{other:?}"),
     }
 }
@@ -13,7 +13,7 @@ fn settings(words: &[&str]) -> Settings {
 fn bootstrap(settings: &Settings) -> Result<Bootstrap, BootstrapError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let keyring = Keyring::open("peer", Security::default()).unwrap();
-    runtime.block_on(super::bootstrap(settings, &Dialer::new(keyring.into())))
+    runtime.block_on(Bootstrap::determine(settings, &Dialer::new(keyring.into())))
 }
 
 #[test]

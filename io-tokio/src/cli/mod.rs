@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! argv ───parse─┐  (or a configuration file instead of both)
-//!               ├──> Flags (typed values) ──understand──> Settings (validated together)
+//!               ├──> Flags (typed values) ──Settings::of──> Settings (validated together)
 //! ETCD_* ───────┘
 //! ```
 //!
@@ -20,6 +20,8 @@
 //! See etcd v3.7.1 `server/etcdmain/config.go`, `server/embed/config.go`
 
 #[doc(hidden)]
+pub use crate::released::cli::*;
+#[doc(hidden)]
 // Deprecated aliases.
 pub use crate::renamed::in_cli::*;
 
@@ -30,7 +32,7 @@ mod features;
 mod file;
 mod parse;
 mod security;
-mod settings;
+pub mod settings;
 mod table;
 mod units;
 mod url;
@@ -40,49 +42,9 @@ pub use discovery::{Discovery, SrvNames};
 pub use features::Feature;
 pub use parse::{CliError, Outcome, help, parse};
 pub use security::secure_clients;
-pub use settings::{LogFormat, LogLevel, LogOutput, Settings, understand};
 pub use table::{Flag, Flags, Section};
 pub use units::{parse_duration, parse_duration_with_days, show_bytes, show_duration};
 pub use url::{Address, Url, UrlError, parse_members, parse_urls};
-
-/// Settings that [`Settings`] lacks: a new field would break the programs that construct it.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Additions {
-    /// The continuous backup, if there is one.
-    pub(crate) backup: Option<crate::backup::BackupSettings>,
-    pub(crate) backup_control: crate::backup::Control,
-    pub(crate) learner_serves_watches: bool,
-    /// The `quorate discover` whose list the console shows.
-    pub(crate) console_discover_url: Option<Url>,
-}
-
-impl Additions {
-    pub(crate) fn of(flags: &Flags) -> Result<Self, CliError> {
-        Ok(Self {
-            backup: backup::backup(flags)?,
-            learner_serves_watches: flags.learner_serves_watches,
-            console_discover_url: parse_console_discover_url(flags)?,
-            ..Self::default()
-        })
-    }
-}
-
-fn parse_console_discover_url(flags: &Flags) -> Result<Option<Url>, CliError> {
-    if flags.console_discover_url.is_empty() {
-        return Ok(None);
-    }
-    if !flags.console {
-        return Err(CliError::settings("--console-discover-url needs --console; set that too"));
-    }
-    // `discover` has no TLS, and the dialer would present this member's peer certificate.
-    match Url::parse(&flags.console_discover_url) {
-        Ok(url) if !url.is_secure => Ok(Some(url)),
-        _ => Err(CliError::settings(
-            "invalid --console-discover-url; write http://HOST:PORT, with the address in \
-             --listen-http of quorate discover",
-        )),
-    }
-}
 
 /// The name the program was called by; it decides the default data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

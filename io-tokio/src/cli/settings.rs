@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quorate_core::config::AutoCompaction;
 
+use super::backup::backup;
 use super::discovery::{Discovery, SrvNames, check_one_source, discovery, srv_names};
 use super::features::{Feature, features};
 use super::parse::CliError;
@@ -13,9 +14,10 @@ use super::security::{Listening, secure};
 use super::table::{Flags, TABLE};
 use super::url::{Address, Url, parse_members, parse_urls};
 use super::{Called, parse_duration};
+use crate::backup::BackupSettings;
 use crate::grpc::SlowThresholds;
 use crate::http::{Access, Listed};
-use crate::logging::Rotation;
+use crate::logging::{LogFormat, LogLevel, LogOutput, Rotation};
 use crate::memory::LIMIT_MIN;
 use crate::recording::{RECORDING_BYTES_MIN, RecordingSettings};
 use crate::spans::{Collector, SAMPLES_MAX};
@@ -46,6 +48,7 @@ const MESSAGE_OVERHEAD_BYTES: usize = 512 << 10;
 
 /// Validated settings: every value of this type can be run.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Settings {
     /// This member's name.
     pub name: String,
@@ -149,118 +152,92 @@ pub struct Settings {
     pub log_outputs: Vec<LogOutput>,
     /// When to rotate the log file, if it is rotated.
     pub log_rotation: Option<Rotation>,
+    /// The continuous backup, if there is one.
+    pub(crate) backup: Option<BackupSettings>,
+    /// Whether this member serves watches while it is a learner.
+    pub learner_serves_watches: bool,
+    /// The `quorate discover` whose list the console shows.
+    pub console_discover_url: Option<Url>,
 }
 
 impl Settings {
+    /// Validates the flags together.
+    pub fn of(flags: &Flags, called: Called) -> Result<Self, CliError> {
+        check(flags)?;
+        let advertise_peer =
+            advertised("initial-advertise-peer-urls", &flags.initial_advertise_peer_urls)?;
+        let (data_dir, wal_dir) = folders(flags, called);
+        let (keepalive_interval, keepalive_timeout) = keepalive(flags);
+        check_one_source(flags)?;
+        let discovery = discovery(flags)?;
+        let token = discovery.as_ref().map_or(&flags.initial_cluster_token, |found| &found.token);
+        let listen = all_listening(flags)?;
+        let secured = secure(flags, &data_dir, &listen)?;
+        let log_outputs = log_outputs(&flags.log_outputs)?;
+        Ok(Self {
+            name: flags.name.clone(),
+            data_dir,
+            wal_dir,
+            listen_client: listen.client,
+            listen_client_http: listen.client_http,
+            advertise_client: advertised("advertise-client-urls", &flags.advertise_client_urls)?,
+            listen_peer: listen.peer,
+            listen_metrics: listen.metrics,
+            has_console: flags.console,
+            client_security: secured.client,
+            peer_security: secured.peer,
+            security_remarks: secured.remarks,
+            initial_cluster: initial_cluster(flags, &advertise_peer)?,
+            advertise_peer,
+            is_new_cluster: flags.initial_cluster_state == "new",
+            token: token.clone(),
+            discovery,
+            srv_names: srv_names(flags),
+            token_kind: token_kind(&flags.auth_token)?,
+            token_ttl: or_default(Duration::from_secs(flags.auth_token_ttl), TOKEN_TTL),
+            bcrypt_cost: bcrypt_cost(flags.bcrypt_cost),
+            is_forced_alone: flags.force_new_cluster,
+            heartbeat_interval: Duration::from_millis(flags.heartbeat_interval),
+            election_timeout: Duration::from_millis(flags.election_timeout),
+            snapshot_count: flags.snapshot_count,
+            snapshot_catchup_entries: flags.snapshot_catchup_entries,
+            quota_backend_bytes: quota(flags.quota_backend_bytes),
+            memory_limit: memory_limit(flags.memory_limit_bytes)?,
+            auto_compaction: auto_compaction(flags)?,
+            request_bytes_max: flags.max_request_bytes,
+            txn_ops_max: usize::try_from(flags.max_txn_ops).unwrap_or(usize::MAX),
+            streams_max: flags.max_concurrent_streams,
+            has_gateway: flags.enable_grpc_gateway,
+            access: access(flags)?,
+            has_profiles: flags.enable_pprof || flags.log_level == "debug",
+            keepalive_min_time: or_default(flags.grpc_keepalive_min_time, KEEPALIVE_MIN_TIME),
+            keepalive_interval,
+            keepalive_timeout,
+            timeout: slow_thresholds(flags),
+            scrub_interval: or_default(flags.corrupt_check_time, SCRUB_INTERVAL),
+            recording: recording(flags)?,
+            watch_progress_interval: progress_interval(flags.watch_progress_notify_interval),
+            learners_max: usize::try_from(flags.max_learners).unwrap_or_default(),
+            is_reconfig_strict: flags.strict_reconfig_check,
+            features: features(&flags.feature_gates)?,
+            has_extensive_metrics: flags.metrics == "extensive",
+            collector: collector(flags)?,
+            log_level: log_level(&flags.log_level)?,
+            log_format: log_format(&flags.log_format)?,
+            log_rotation: log_rotation(flags, &log_outputs)?,
+            log_outputs,
+            backup: backup(flags)?,
+            learner_serves_watches: flags.learner_serves_watches,
+            console_discover_url: console_discover_url(flags)?,
+        })
+    }
+
     /// The largest gRPC message that a client may send, in bytes.
     pub fn message_bytes_max(&self) -> usize {
         usize::try_from(self.request_bytes_max)
             .unwrap_or(usize::MAX)
             .saturating_add(MESSAGE_OVERHEAD_BYTES)
     }
-}
-
-/// The level of a log message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum LogLevel {
-    /// Everything.
-    Debug,
-    /// Events that operators want to know of.
-    Info,
-    /// Possible problems.
-    Warn,
-    /// Problems.
-    Error,
-    /// Errors that end the process.
-    Fatal,
-}
-
-/// The format of log messages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LogFormat {
-    /// One JSON object per line.
-    Json,
-    /// Fields separated by tabs.
-    Console,
-}
-
-/// A destination of log messages.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LogOutput {
-    /// Standard error.
-    Stderr,
-    /// Standard output.
-    Stdout,
-    /// A file, appended to.
-    File(PathBuf),
-}
-
-/// Validates the flags together.
-pub fn understand(flags: &Flags, called: Called) -> Result<Settings, CliError> {
-    check(flags)?;
-    let advertise_peer =
-        advertised("initial-advertise-peer-urls", &flags.initial_advertise_peer_urls)?;
-    let (data_dir, wal_dir) = folders(flags, called);
-    let (keepalive_interval, keepalive_timeout) = keepalive(flags);
-    check_one_source(flags)?;
-    let discovery = discovery(flags)?;
-    let token = discovery.as_ref().map_or(&flags.initial_cluster_token, |found| &found.token);
-    let listen = all_listening(flags)?;
-    let secured = secure(flags, &data_dir, &listen)?;
-    let log_outputs = log_outputs(&flags.log_outputs)?;
-    Ok(Settings {
-        name: flags.name.clone(),
-        data_dir,
-        wal_dir,
-        listen_client: listen.client,
-        listen_client_http: listen.client_http,
-        advertise_client: advertised("advertise-client-urls", &flags.advertise_client_urls)?,
-        listen_peer: listen.peer,
-        listen_metrics: listen.metrics,
-        has_console: flags.console,
-        client_security: secured.client,
-        peer_security: secured.peer,
-        security_remarks: secured.remarks,
-        initial_cluster: initial_cluster(flags, &advertise_peer)?,
-        advertise_peer,
-        is_new_cluster: flags.initial_cluster_state == "new",
-        token: token.clone(),
-        discovery,
-        srv_names: srv_names(flags),
-        token_kind: token_kind(&flags.auth_token)?,
-        token_ttl: or_default(Duration::from_secs(flags.auth_token_ttl), TOKEN_TTL),
-        bcrypt_cost: bcrypt_cost(flags.bcrypt_cost),
-        is_forced_alone: flags.force_new_cluster,
-        heartbeat_interval: Duration::from_millis(flags.heartbeat_interval),
-        election_timeout: Duration::from_millis(flags.election_timeout),
-        snapshot_count: flags.snapshot_count,
-        snapshot_catchup_entries: flags.snapshot_catchup_entries,
-        quota_backend_bytes: quota(flags.quota_backend_bytes),
-        memory_limit: memory_limit(flags.memory_limit_bytes)?,
-        auto_compaction: auto_compaction(flags)?,
-        request_bytes_max: flags.max_request_bytes,
-        txn_ops_max: usize::try_from(flags.max_txn_ops).unwrap_or(usize::MAX),
-        streams_max: flags.max_concurrent_streams,
-        has_gateway: flags.enable_grpc_gateway,
-        access: access(flags)?,
-        has_profiles: flags.enable_pprof || flags.log_level == "debug",
-        keepalive_min_time: or_default(flags.grpc_keepalive_min_time, KEEPALIVE_MIN_TIME),
-        keepalive_interval,
-        keepalive_timeout,
-        timeout: slow_thresholds(flags),
-        scrub_interval: or_default(flags.corrupt_check_time, SCRUB_INTERVAL),
-        recording: recording(flags)?,
-        watch_progress_interval: progress_interval(flags.watch_progress_notify_interval),
-        learners_max: usize::try_from(flags.max_learners).unwrap_or_default(),
-        is_reconfig_strict: flags.strict_reconfig_check,
-        features: features(&flags.feature_gates)?,
-        has_extensive_metrics: flags.metrics == "extensive",
-        collector: collector(flags)?,
-        log_level: log_level(&flags.log_level)?,
-        log_format: log_format(&flags.log_format)?,
-        log_rotation: log_rotation(flags, &log_outputs)?,
-        log_outputs,
-    })
 }
 
 /// The directories of data and log.
@@ -400,6 +377,23 @@ fn initial_cluster(
             "invalid --initial-cluster: {why}; write name=http://host:port,name=http://host:port"
         ))
     })
+}
+
+fn console_discover_url(flags: &Flags) -> Result<Option<Url>, CliError> {
+    if flags.console_discover_url.is_empty() {
+        return Ok(None);
+    }
+    if !flags.console {
+        return Err(CliError::settings("--console-discover-url needs --console; set that too"));
+    }
+    // `discover` has no TLS, and the dialer would present this member's peer certificate.
+    match Url::parse(&flags.console_discover_url) {
+        Ok(url) if !url.is_secure => Ok(Some(url)),
+        _ => Err(CliError::settings(
+            "invalid --console-discover-url; write http://HOST:PORT, with the address in \
+             --listen-http of quorate discover",
+        )),
+    }
 }
 
 fn token_kind(word: &str) -> Result<TokenKind, CliError> {

@@ -2,8 +2,10 @@ use std::time::Duration;
 
 use quorate_core::config::AutoCompaction;
 
+use super::settings::Settings;
 use super::*;
 use crate::client::connector::Secure;
+use crate::logging::{LogFormat, LogLevel, LogOutput};
 use crate::tls::{Allowed, Source};
 
 fn outcome(words: &[&str], variables: &[(&str, &str)]) -> Result<Outcome, CliError> {
@@ -21,11 +23,11 @@ fn flags(words: &[&str]) -> Flags {
 }
 
 fn settings(words: &[&str]) -> Settings {
-    understand(&flags(words), Called::Quorate).unwrap()
+    Settings::of(&flags(words), Called::Quorate).unwrap()
 }
 
 fn refusal(words: &[&str]) -> CliError {
-    understand(&flags(words), Called::Quorate).unwrap_err()
+    Settings::of(&flags(words), Called::Quorate).unwrap_err()
 }
 
 #[test]
@@ -144,7 +146,7 @@ fn the_programs_name_decides_where_data_lies() {
         ("./quorate", "default.quorate"),
         ("etcd-like", "default.quorate"),
     ] {
-        let found = understand(&flags(&[]), Called::by(program)).unwrap();
+        let found = Settings::of(&flags(&[]), Called::by(program)).unwrap();
         assert_eq!(found.data_dir.to_str(), Some(dir), "{program}");
     }
 }
@@ -381,8 +383,10 @@ fn flags_without_effect_warn_or_are_refused_with_advice() {
 #[test]
 fn console_discover_url_needs_the_console_and_plain_http() {
     let read = |console, url| {
-        let additions = Additions::of(&flags(&[console, "--console-discover-url", url]));
-        additions.map(|it| it.console_discover_url).map_err(|error| error.text)
+        let words =
+            [console, "--listen-metrics-urls=http://localhost:1", "--console-discover-url", url];
+        let settings = Settings::of(&flags(&words), Called::Quorate);
+        settings.map(|it| it.console_discover_url).map_err(|error| error.text)
     };
     assert_eq!(read("--console", ""), Ok(None));
     assert_eq!(read("--console", "http://a:1/"), Ok(Some(Url::http("a", 1))));

@@ -9,7 +9,8 @@ use tracing::warn;
 use super::launch::{Launch, Reserved};
 use super::reserved_port::ReservedPort;
 use super::{Error, Server, temporary};
-use crate::cli::{self, Additions, Called, Outcome, Settings};
+use crate::cli::settings::Settings;
+use crate::cli::{self, Called, Outcome};
 use crate::member::Opening;
 
 /// Time in which a member that is stopping frees its data directory.
@@ -43,7 +44,7 @@ enum Base {
     Temporary,
     CommandLine(Vec<String>),
     /// The settings of the `quorate` program.
-    Process(Box<(Settings, Additions)>),
+    Process(Box<Settings>),
 }
 
 impl Builder {
@@ -58,8 +59,8 @@ impl Builder {
         Self::from_flags([format!("--config-file={}", path.as_ref().display())])
     }
 
-    pub(crate) fn for_process(settings: Settings, additions: Additions) -> Self {
-        Self { base: Base::Process(Box::new((settings, additions))), ..Self::default() }
+    pub(crate) fn for_process(settings: Settings) -> Self {
+        Self { base: Base::Process(Box::new(settings)), ..Self::default() }
     }
 
     /// Sets any flag of the `quorate` program, such as `flag("quota-backend-bytes", 1 << 20)`.
@@ -120,11 +121,7 @@ impl Builder {
         let mut reserved = Reserved::default();
         let has_new_urls = !self.names_peers();
         let words = match self.base.clone() {
-            Base::Process(all) => {
-                let (settings, additions) = *all;
-                let opening = Opening { additions, ..Opening::default() };
-                return Ok(Launch { opening, ..Launch::new(settings) });
-            }
+            Base::Process(settings) => return Ok(Launch::new(*settings)),
             Base::CommandLine(words) => words,
             Base::Temporary => {
                 self = self.reserve(&mut reserved)?;
@@ -134,10 +131,9 @@ impl Builder {
         if has_new_urls {
             self = self.with_new_token();
         }
-        let (settings, additions) = self.parse(words)?;
+        let settings = self.parse(words)?;
         Ok(Launch {
             opening: Opening {
-                additions,
                 lock_timeout: Some(LOCK_TIMEOUT),
                 segment_bytes: reserved.folder.as_ref().map(|_| temporary::SEGMENT_BYTES),
                 ..Opening::default()
@@ -165,7 +161,7 @@ impl Builder {
         Ok(self)
     }
 
-    fn parse(&self, mut words: Vec<String>) -> Result<(Settings, Additions), Error> {
+    fn parse(&self, mut words: Vec<String>) -> Result<Settings, Error> {
         let wrong = |text: &str| Error::Settings(text.to_owned());
         words.extend(self.flags.iter().map(|(name, value)| format!("--{name}={value}")));
         if let Some(path) = &self.data_dir {
@@ -182,7 +178,6 @@ impl Builder {
         for warning in warnings {
             warn!("{warning}");
         }
-        let settings = cli::understand(&flags, Called::Quorate).map_err(|it| wrong(&it.text))?;
-        Ok((settings, Additions::of(&flags).map_err(|it| wrong(&it.text))?))
+        Settings::of(&flags, Called::Quorate).map_err(|it| wrong(&it.text))
     }
 }

@@ -8,11 +8,11 @@ use tokio::sync::watch;
 use super::reserved_port::ReservedPort;
 use super::{Error, Stopped};
 use crate::bootstrap::Network;
-use crate::cli::Settings;
+use crate::cli::settings::Settings;
 use crate::driver::CoreHandle;
 use crate::member::{self, Opening};
 use crate::metrics::Metrics;
-use crate::server::{Keyrings, Ports, Server, lifecycle_log};
+use crate::server::{Keyrings, MemberServer, Ports, lifecycle_log};
 use crate::spans::Spans;
 use crate::tls::Keyring;
 use crate::tokens::Tokens;
@@ -63,15 +63,15 @@ impl Launch {
     /// Runs the member to its end. Blocking.
     pub(super) fn run(&self, status: &watch::Sender<Status>) -> Result<Stopped, Error> {
         let settings = &self.settings;
-        let keyrings = Keyrings::open(settings).map_err(Error::Start)?;
-        let ports = Ports::bind(settings, &keyrings).map_err(Error::Start)?;
+        let keyrings = Keyrings::read(settings).map_err(Error::Start)?;
+        let ports = Ports::listen(settings, &keyrings).map_err(Error::Start)?;
         lifecycle_log::log_start(settings);
         let tokens = Tokens::open(&settings.token_kind);
         let tokens =
             tokens.map_err(|why| Error::Start(format!("cannot use --auth-token: {why}")))?;
         let peer_threads = IoThreads::start("peer", 1).map_err(Error::cannot("start a thread"))?;
         let io_threads = IoThreads::for_clients().map_err(Error::cannot("start a thread"))?;
-        let server = Server {
+        let server = MemberServer {
             settings,
             metrics: metrics(settings),
             tokens,
@@ -79,6 +79,7 @@ impl Launch {
             dialer: self.dialer(keyrings.peer),
             peer_threads: &peer_threads,
             io_threads: &io_threads,
+            backup_control: self.opening.backup_control.clone(),
         };
         let end = self.serve(&server, ports, status);
         status.send_modify(|status| status.core = None);
@@ -90,7 +91,7 @@ impl Launch {
 
     fn serve(
         &self,
-        server: &Server<'_>,
+        server: &MemberServer<'_>,
         ports: Ports,
         status: &watch::Sender<Status>,
     ) -> Result<Stopped, Error> {
@@ -110,8 +111,7 @@ impl Launch {
             status.client_port = ports.client_addresses().first().map_or(0, |it| it.port());
         });
         let on_ready = || status.send_modify(|status| status.is_serving = true);
-        let (additions, stop) = (&self.opening.additions, self.opening.stop_requested());
-        let serving = server.run_until(member, ports, additions, on_ready, stop);
+        let serving = server.run_until(member, ports, on_ready, self.opening.stop_requested());
         Ok(match runtime.block_on(serving) {
             Ok(ended) => ended.unwrap_or(Stopped::Requested),
             Err(reason) => Stopped::Failed(reason.to_owned()),

@@ -41,7 +41,7 @@ use super::partial_messages::{Arrival, Arriving};
 use super::preconditions::{Preconditions, leader_lost, requires_leader};
 use super::status::{message_status, status};
 use super::{Credentials, ServiceContext, reply_memory, unary};
-use crate::cli::Additions;
+use crate::backup::Control;
 use crate::metrics::{CallKind, Calls, METHODS};
 use crate::spans;
 
@@ -72,12 +72,11 @@ type Answering = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>>
 impl Services {
     /// Creates the services over one context.
     pub fn new(context: ServiceContext) -> Self {
-        Self::with_additions(context, &Additions::default())
+        Self::with_backup(context, Control::default())
     }
 
-    /// Like `new`, with the settings that the context lacks.
-    pub(crate) fn with_additions(context: ServiceContext, additions: &Additions) -> Self {
-        let control = additions.backup_control.clone();
+    /// Like `new`, for a member that may have a backup.
+    pub(crate) fn with_backup(context: ServiceContext, control: Control) -> Self {
         let backup = QuorateBackupServer::new(BackupService { context: context.clone(), control });
         let shared = Arc::new(context.clone());
         macro_rules! server {

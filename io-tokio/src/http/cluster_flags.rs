@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::cli::Settings;
+use crate::cli::settings::Settings;
 use crate::tokens::TokenKind;
 
 /// The flags by which members apply entries; `None` if one is not known.

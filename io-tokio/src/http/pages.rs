@@ -14,7 +14,7 @@ use super::checks::{Check, Health, Probe};
 use super::cluster_flags::{self, ClusterFlags};
 use super::debug::{self, Debug};
 use super::member_status::member_status;
-use crate::cli::Settings;
+use crate::cli::settings::Settings;
 use crate::driver::CoreHandle;
 use crate::grpc::status;
 use crate::metrics::{self, Metrics};

@@ -9,7 +9,7 @@ use time::macros::format_description;
 use tracing::Event;
 use tracing::field::{Field, Visit};
 
-use crate::cli::LogLevel;
+use super::LogLevel;
 
 const STAMP: &[BorrowedFormatItem<'_>] =
     format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:6]");

@@ -15,12 +15,15 @@
 //! See etcd v3.7.1 `client/pkg/logutil/zap.go`, `server/embed/config_logging.go`
 
 #[doc(hidden)]
+pub use crate::released::in_logging::*;
+#[doc(hidden)]
 // Deprecated aliases.
 pub use crate::renamed::in_logging::*;
 
 mod driver_log;
 mod line;
 mod names;
+mod options;
 mod queue;
 mod repeat;
 mod rotation;
@@ -41,12 +44,12 @@ use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::registry::Registry;
 
-use crate::cli::{LogFormat, LogLevel, LogOutput, Settings};
 use line::Line;
 use queue::{AllOutputs, Queue, may_block};
 
 pub use driver_log::{DriverLog, Loss};
 pub use names::MemberNames;
+pub use options::{LogFormat, LogLevel, LogOutput};
 pub(crate) use queue::dropped_lines;
 pub use repeat::{LastLogged, repeat_interval};
 use rotation::Rotating;
@@ -200,12 +203,27 @@ impl<S: Subscriber, W: Write + Send + 'static> Layer<S> for Lines<W> {
 
 /// Starts the process's log with the configured outputs. Only the first call counts. Call
 /// [`flush`] before the process ends.
-pub fn start(settings: &Settings) -> io::Result<()> {
-    // Old log files are compressed at once, maybe on the member's disks.
-    crate::disk::budget::observe(&settings.data_dir);
-    crate::disk::budget::observe(&settings.wal_dir);
-    let outputs = Outputs::open(&settings.log_outputs, settings.log_rotation)?;
-    start_queued(settings.log_level, settings.log_format, &settings.log_outputs, outputs)
+pub(crate) fn start_with(
+    level: LogLevel,
+    format: LogFormat,
+    outputs: &[LogOutput],
+    rotation: Option<Rotation>,
+) -> io::Result<()> {
+    let (mut direct, mut queued) = (Vec::new(), Vec::new());
+    for (output, named) in Outputs::open(outputs, rotation)?.0.into_iter().zip(outputs) {
+        if may_block(named) { queued.push(output) } else { direct.push(output) }
+    }
+    let queues: Vec<Arc<Queue>> = queued.iter().map(|_| Arc::default()).collect();
+    if !install(Lines::new(level, format, AllOutputs { direct, queues: queues.clone() })) {
+        return Ok(());
+    }
+    for (output, queue) in queued.into_iter().zip(QUEUES.get_or_init(|| queues)) {
+        if matches!(output, Output::Stderr) {
+            queue_panics(queue);
+        }
+        std::thread::Builder::new().name("log output".into()).spawn(|| queue.drain_to(output))?;
+    }
+    Ok(())
 }
 
 /// Starts a log of JSON lines on standard error, for programs without log settings.
@@ -217,7 +235,7 @@ pub fn start_plain(level: LogLevel) -> io::Result<()> {
 /// Like [`start_plain`], for services, which must go on while nobody reads their log. Call
 /// [`flush`] before the process ends.
 pub fn start_service(level: LogLevel) -> io::Result<()> {
-    start_queued(level, LogFormat::Json, &[LogOutput::Stderr], Outputs(vec![Output::Stderr]))
+    start_with(level, LogFormat::Json, &[LogOutput::Stderr], None)
 }
 
 /// Waits until the log's lines are written. Gives up an output that takes none for a second.
@@ -237,29 +255,6 @@ pub fn print_line(level: &str, message: &str, fields: &[(&str, &str)]) {
     let fields = fields.iter().map(|(name, value)| format!(",{}:{}", text(name), text(value)));
     let (level, message, fields) = (text(level), text(message), fields.collect::<String>());
     eprintln!("{{\"level\":{level},\"msg\":{message}{fields}}}");
-}
-
-fn start_queued(
-    level: LogLevel,
-    format: LogFormat,
-    named: &[LogOutput],
-    outputs: Outputs,
-) -> io::Result<()> {
-    let (mut direct, mut queued) = (Vec::new(), Vec::new());
-    for (output, named) in outputs.0.into_iter().zip(named) {
-        if may_block(named) { queued.push(output) } else { direct.push(output) }
-    }
-    let queues: Vec<Arc<Queue>> = queued.iter().map(|_| Arc::default()).collect();
-    if !install(Lines::new(level, format, AllOutputs { direct, queues: queues.clone() })) {
-        return Ok(());
-    }
-    for (output, queue) in queued.into_iter().zip(QUEUES.get_or_init(|| queues)) {
-        if matches!(output, Output::Stderr) {
-            queue_panics(queue);
-        }
-        std::thread::Builder::new().name("log output".into()).spawn(|| queue.drain_to(output))?;
-    }
-    Ok(())
 }
 
 /// Returns false if a log was started before, which then stays.

@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 
 use rustix::fs::{FileType, fstat, fstatfs, stat, statfs};
 
+use super::LogOutput;
 use super::Output;
-use crate::cli::LogOutput;
 
 /// Most bytes that wait for one output.
 const QUEUED_BYTES_MAX: usize = 1 << 20;

@@ -3,8 +3,11 @@
 //! them.
 #![allow(deprecated, missing_docs)]
 
+pub(crate) mod bootstrap;
+pub(crate) mod cli;
 pub(crate) mod driver;
 pub(crate) mod http;
+pub(crate) mod server;
 
 use quorate_core::member::Note;
 
@@ -60,6 +63,34 @@ pub(crate) mod in_grpc_reads {
     #[deprecated(note = "use `view_without_keys`")]
     pub fn view_of(facts: Facts) -> View {
         crate::grpc::reads::view_without_keys((&facts).into())
+    }
+}
+
+pub(crate) mod in_logging {
+    use super::cli::Settings;
+
+    #[deprecated(note = "use `start_plain` or `start_service`")]
+    pub fn start(settings: &Settings) -> std::io::Result<()> {
+        crate::server::process::start_log(&settings.into())
+    }
+}
+
+pub(crate) mod in_member {
+    use std::sync::Arc;
+
+    use super::cli::Settings;
+    use crate::metrics::Metrics;
+    use crate::server::Member;
+    use crate::transport::{Dialer, IoThreads};
+
+    #[deprecated(note = "use `Member::open`")]
+    pub fn open(
+        settings: &Settings,
+        metrics: &Arc<Metrics>,
+        peer_threads: &IoThreads,
+        dialer: &Dialer,
+    ) -> Result<Member, String> {
+        Member::open(&settings.into(), metrics, peer_threads, dialer)
     }
 }
 

@@ -4,7 +4,8 @@
 
 use tracing::{info, warn};
 
-use crate::cli::{self, Settings};
+use crate::cli;
+use crate::cli::settings::Settings;
 use crate::logging::list;
 use crate::transport::bind::Bound;
 use crate::{bootstrap, version};

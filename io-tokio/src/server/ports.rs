@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use tracing::warn;
 
-use crate::cli::{Address, Settings, Url};
+use crate::cli::settings::Settings;
+use crate::cli::{Address, Url};
 use crate::tls::{Keyring, Security};
 use crate::transport::bind::{Bound, bind};
 use crate::transport::{ConnectionKind, ConnectionPolicy};
@@ -21,7 +22,7 @@ pub struct Ports {
 
 impl Ports {
     /// Binds all ports, or none.
-    pub fn bind(settings: &Settings, keyrings: &Keyrings) -> Result<Self, String> {
+    pub fn listen(settings: &Settings, keyrings: &Keyrings) -> Result<Self, String> {
         let of_clients = |urls| bind_all(urls, ConnectionKind::Client, keyrings.client.as_ref());
         Ok(Self {
             client: of_clients(&settings.listen_client)?,
@@ -72,7 +73,7 @@ impl Keyrings {
     ///
     /// # Errors
     /// Names a file that cannot be used, and what to do.
-    pub fn open(settings: &Settings) -> Result<Self, String> {
+    pub fn read(settings: &Settings) -> Result<Self, String> {
         for remark in &settings.security_remarks {
             warn!("{remark}");
         }

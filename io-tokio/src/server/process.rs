@@ -13,7 +13,9 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{error, info, warn};
 
 use super::{End, Ended, descriptors, other_signals};
+use crate::cli::settings::Settings;
 use crate::cli::{self, Called, CliError, Outcome};
+use crate::disk::budget;
 use crate::embed::{Builder, Error};
 use crate::{logging, version};
 
@@ -27,12 +29,12 @@ pub fn main() -> ExitCode {
     let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
     let outcome = cli::parse(&words.collect::<Vec<_>>(), variables);
     let run = |flags: &cli::Flags, warnings| {
-        let (settings, additions) = (cli::understand(flags, called)?, cli::Additions::of(flags)?);
-        logging::start(&settings).map_err(|error| CliError {
+        let settings = Settings::of(flags, called)?;
+        start_log(&settings).map_err(|error| CliError {
             code: 1,
             text: format!("cannot open --log-outputs: {error}; name files that can be written"),
         })?;
-        let code = run(Builder::for_process(settings, additions), warnings);
+        let code = run(Builder::for_process(settings), warnings);
         logging::flush();
         Ok(code)
     };
@@ -49,6 +51,15 @@ pub fn main() -> ExitCode {
         eprintln!("{}", error.text);
         ExitCode::from(error.code)
     })
+}
+
+/// Starts the process's log with the configured outputs.
+pub(crate) fn start_log(settings: &Settings) -> io::Result<()> {
+    // Old log files are compressed at once, maybe on the member's disks.
+    budget::observe(&settings.data_dir);
+    budget::observe(&settings.wal_dir);
+    let Settings { log_level, log_format, log_outputs, log_rotation, .. } = settings;
+    logging::start_with(*log_level, *log_format, log_outputs, *log_rotation)
 }
 
 fn print(text: &str) -> ExitCode {

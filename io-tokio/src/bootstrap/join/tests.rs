@@ -5,8 +5,8 @@ use quorate_core::ids::ClusterId;
 use quorate_core::membership::MemberRecord;
 
 use super::*;
-use crate::bootstrap::bootstrap;
-use crate::cli::{Called, Outcome, Settings, parse, understand};
+use crate::cli::settings::Settings;
+use crate::cli::{Called, Outcome, parse};
 use crate::tls::{Keyring, Security};
 
 /// The settings of member c, with members a and b at those ports.
@@ -20,7 +20,7 @@ fn settings(a: u16, b: u16) -> Settings {
         "--initial-cluster-state=existing".to_owned(),
     ];
     match parse(&words, []) {
-        Ok(Outcome::Run { flags, .. }) => understand(&flags, Called::Etcd).unwrap(),
+        Ok(Outcome::Run { flags, .. }) => Settings::of(&flags, Called::Etcd).unwrap(),
         other => panic!("{other:?}"),
     }
 }
@@ -88,7 +88,7 @@ fn tell(listener: TcpListener, lists: Vec<Vec<MemberRecord>>) {
 fn join_by(settings: &Settings) -> Result<Bootstrap, BootstrapError> {
     let dialer = Dialer::new(Keyring::open("peer", Security::default()).unwrap().into());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(bootstrap(settings, &dialer))
+    runtime.block_on(Bootstrap::determine(settings, &dialer))
 }
 
 #[test]

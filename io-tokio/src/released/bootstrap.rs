@@ -1,0 +1,47 @@
+//! The initial cluster and the check of the history, for the released settings.
+
+use std::sync::Arc;
+
+use quorate_core::config::Peer;
+use quorate_core::start::Opened;
+use tracing::error;
+
+use super::cli::Settings;
+use crate::bootstrap::lost::{Losses, Others};
+use crate::bootstrap::{Bootstrap, BootstrapError};
+use crate::disk::first_log::FirstLog;
+use crate::driver::CoreHandle;
+use crate::transport::Dialer;
+use crate::transport::peers::{MemberIdentity, Peers};
+
+#[deprecated(note = "use `Member::open`, which also looks for a running cluster")]
+pub async fn bootstrap(settings: &Settings, dialer: &Dialer) -> Result<Bootstrap, BootstrapError> {
+    Bootstrap::determine(&settings.into(), dialer).await
+}
+
+#[deprecated(note = "use `Bootstrap::of`")]
+pub fn found(settings: &Settings) -> Result<Bootstrap, BootstrapError> {
+    Bootstrap::of(&settings.into())
+}
+
+#[doc(hidden)]
+impl Others {
+    #[deprecated(note = "use `Member::open`, which checks the history")]
+    pub fn new(
+        settings: &Settings,
+        known: &[Peer],
+        own: (MemberIdentity, Dialer),
+        peers: Arc<Peers>,
+        first_log: FirstLog,
+    ) -> Self {
+        Self::of(&settings.into(), known, own, peers, first_log)
+    }
+
+    #[deprecated(note = "use `Member::open`, which checks the history")]
+    pub async fn follow(self, may_be_first: bool, losses: Losses, core: CoreHandle) {
+        let MemberIdentity { cluster, member } = self.own;
+        let check = self.check(Opened { cluster, member, may_be_first, ..Opened::default() });
+        let (advice, _) = self.run(&check, losses, core).await;
+        error!(error = advice, "this member stops serving");
+    }
+}
