@@ -1,10 +1,5 @@
 //! The initial cluster: derives ids from URLs, and refuses memberships that cannot work.
 //!
-//! ```text
-//! member id  = sha1(sorted peer URLs, joined ++ token)[..8]
-//! cluster id = sha1(all member ids ascending, 8 bytes each)[..8]      both big endian
-//! ```
-//!
 //! Every initial member computes the same ids from the same flags, without asking the others.
 //!
 //! Invariants
@@ -20,8 +15,7 @@
 //! - `replay`: applies a stopped member's log, for tools and for `force_new_cluster`.
 //! - `lost`: lets the core check, while a member runs, whether it has its cluster's data.
 //!
-//! See etcd v3.7.1 `server/etcdserver/bootstrap.go`, `server/config/config.go`,
-//! `server/etcdserver/api/membership/member.go`
+//! See etcd v3.7.1 `server/etcdserver/bootstrap.go`, `server/config/config.go`
 
 #[doc(hidden)]
 pub use crate::released::bootstrap::*;
@@ -38,8 +32,8 @@ mod questions;
 pub mod replay;
 mod srv;
 
+pub use crate::ids::{cluster_id, member_id};
 pub(crate) use first_start::{Network, first_start};
-pub(crate) use questions::ask;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -48,10 +42,9 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use quorate_core::config::Peer;
 use quorate_core::ids::{ClusterId, MemberId};
 use quorate_core::start::Start;
-use sha1::{Digest, Sha1};
 
+use crate::address::{Address, Url};
 use crate::cli::settings::Settings;
-use crate::cli::{Address, Url};
 use crate::transport::Dialer;
 
 /// The initial cluster, as this member sees it.
@@ -139,33 +132,6 @@ pub enum BootstrapError {
     DuplicateDiscovered(String),
 }
 
-/// Hashes a member's peer URLs and the cluster's token to the member's id.
-pub fn member_id(peer_urls: &[String], token: &str) -> MemberId {
-    let mut sorted = peer_urls.to_vec();
-    sorted.sort();
-    let mut hash = Sha1::new();
-    for url in sorted {
-        hash.update(url.as_bytes());
-    }
-    hash.update(token.as_bytes());
-    MemberId(first_eight(hash))
-}
-
-/// Hashes the ids of the initial members to the cluster's id.
-pub fn cluster_id(members: impl IntoIterator<Item = MemberId>) -> ClusterId {
-    let sorted: BTreeSet<MemberId> = members.into_iter().collect();
-    let mut hash = Sha1::new();
-    for member in sorted {
-        hash.update(member.get().to_be_bytes());
-    }
-    ClusterId(first_eight(hash))
-}
-
-fn first_eight(hash: Sha1) -> u64 {
-    let digest = hash.finalize();
-    digest.iter().take(8).fold(0, |number, byte| (number << 8) | u64::from(*byte))
-}
-
 impl Bootstrap {
     /// Checks the initial cluster that the flags name, and computes its ids.
     pub fn of(settings: &Settings) -> Result<Self, BootstrapError> {
@@ -174,8 +140,8 @@ impl Bootstrap {
     }
 
     /// Determines the cluster of a member that has no data yet: from the flags, from DNS, from a
-    /// discovery service, or from the running cluster. It does not look for a running cluster if the
-    /// flags say `new`; opening a member does.
+    /// discovery service, or from the running cluster. It does not look for a running cluster if
+    /// the flags say `new`; opening a member does.
     pub(crate) async fn determine(
         settings: &Settings,
         dialer: &Dialer,

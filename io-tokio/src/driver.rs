@@ -36,6 +36,7 @@ pub use crate::released::driver::*;
 pub use crate::renamed::in_driver::*;
 
 mod call_batches;
+mod driver_log;
 mod event_loop;
 mod handle;
 mod messages;
@@ -65,6 +66,7 @@ use quorate_proto::raftpb;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
+pub use driver_log::{DriverLog, Loss};
 pub use event_loop::{EventLoop, Next};
 pub use handle::CoreHandle;
 pub use stream::{StreamEntry, WatchStream};

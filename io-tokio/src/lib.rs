@@ -32,10 +32,15 @@
 //!
 //! `client` talks to other servers, and `srv` finds them in DNS. `bolt` reads and writes
 //! etcd's database files. The command-line tools, in `tools/`, use all three.
+//!
+//! The modules form layers, and each imports only lower ones. `sim-tests/tests/tidy/layers.rs` has
+//! the order.
 
 #[doc(hidden)]
 pub use renamed::in_crate::*;
 
+#[doc(hidden)]
+pub mod address;
 mod background;
 #[doc(hidden)]
 pub mod backup;
@@ -62,6 +67,8 @@ pub mod gateway;
 pub mod grpc;
 #[doc(hidden)]
 pub mod http;
+mod ids;
+mod io_fault;
 #[doc(hidden)]
 pub mod logging;
 #[doc(hidden)]
@@ -69,6 +76,10 @@ pub mod member;
 mod memory;
 #[doc(hidden)]
 pub mod metrics;
+#[doc(hidden)]
+pub mod overlay;
+#[doc(hidden)]
+pub mod process;
 #[doc(hidden)]
 pub mod queue_limits;
 #[doc(hidden)]
@@ -85,10 +96,14 @@ pub mod spans;
 #[doc(hidden)]
 pub mod srv;
 #[doc(hidden)]
+pub mod status;
+#[doc(hidden)]
 pub mod tls;
 #[doc(hidden)]
 pub mod tokens;
 #[doc(hidden)]
 pub mod transport;
+#[doc(hidden)]
+pub mod units;
 #[doc(hidden)]
 pub mod version;

@@ -12,6 +12,11 @@
 #[doc(hidden)]
 pub use crate::released::in_member::*;
 
+mod life;
+
+pub(crate) use life::Stop;
+pub use life::{Ended, Member, Stopped};
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,13 +54,12 @@ use crate::disk::read_ahead::ReadAhead;
 use crate::disk::recovery::Recovered;
 use crate::disk::snapshot::{SnapshotChunks, pack, unpack};
 use crate::disk::{DataDir, MemberIdentity, faults, recovery, wal};
-use crate::driver::{CoreHandle, Fatal, Parts, Running};
-use crate::embed::Stopped;
-use crate::logging::{DriverLog, repeat_interval};
+use crate::driver::DriverLog;
+use crate::driver::{CoreHandle, Fatal, Parts, Prepared, Running};
+use crate::logging::repeat_interval;
 use crate::memory;
 use crate::metrics::Metrics;
 use crate::recording::{Recorder, record};
-use crate::server::{Ended, Member, Stop};
 use crate::transport::peers::{self, Chunks, Peers, SharedCheck, Snapshots};
 use crate::transport::{Dialer, IoThreads};
 
@@ -107,7 +111,8 @@ impl Member {
     }
 }
 
-/// Like [`Member::open`]. A member without data first listens at the peer ports for a running cluster.
+/// Like [`Member::open`]. A member without data first listens at the peer ports for a running
+/// cluster.
 pub(crate) fn open_at(
     settings: &Settings,
     metrics: &Arc<Metrics>,
@@ -148,8 +153,8 @@ pub(crate) fn open_at(
         Others::of(settings, &known, (own, dialer.clone()), Arc::clone(&peers), dir.first_log());
     let check = others.check(opened);
     introduce(&peers, known);
-    let listener = DriverLog::of(&config, peers.names(), metrics, settings.timeout.apply);
-    let losses = listener.losses();
+    let observer = Arc::new(DriverLog::of(&config, peers.names(), metrics, settings.timeout.apply));
+    let losses = observer.losses();
     let parts = Parts {
         replica,
         state,
@@ -157,17 +162,12 @@ pub(crate) fn open_at(
         log: Box::new(found.log_writer),
         store: Box::new(found.store),
         transport: peers.clone(),
-        observer: Arc::new(listener),
+        observer,
         scrub_interval: settings.scrub_interval,
         clock,
     };
-    let feed = backup.as_ref().map(backup::Service::feed);
-    // Only a recorded state has the recorder's code around it.
-    let prepared = match recorder {
-        None => parts.prepare_with(feed),
-        Some(recorder) => record(parts, recorder).prepare_with(feed),
-    };
-    let running = prepared.and_then(|it| it.start(runtime)).map_err(fault)?;
+    let prepared = prepare_loops(parts, recorder, backup.as_ref()).map_err(fault)?;
+    let running = prepared.start(runtime).map_err(fault)?;
     let core = running.core.clone();
     let backup = backup.map(|it| it.start(core.clone(), Arc::clone(metrics), runtime.clone()));
     let snapshots = CoreSnapshots { core: core.clone(), check: Arc::clone(&check) };
@@ -207,6 +207,19 @@ async fn until_end(
             }
             Stopped::OtherHistory(advice)
         }
+    }
+}
+
+/// Creates the loops. Only a recorded state has the recorder's code around it.
+fn prepare_loops(
+    parts: Parts<Replica, State>,
+    recorder: Option<Recorder>,
+    backup: Option<&backup::Service>,
+) -> Result<Prepared, StorageFault> {
+    let feed = backup.map(backup::Service::feed);
+    match recorder {
+        None => parts.prepare_with(feed),
+        Some(recorder) => record(parts, recorder).prepare_with(feed),
     }
 }
 

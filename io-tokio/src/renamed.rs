@@ -25,7 +25,7 @@ pub mod in_bootstrap {
 
 /// Old names in `crate::cli`.
 pub mod in_cli {
-    quorate_core::renamed!(Place, crate::cli::Address, "renamed to `Address`");
+    quorate_core::renamed!(Place, crate::address::Address, "renamed to `Address`");
 }
 
 /// Old names in `crate::client`.
@@ -58,7 +58,7 @@ pub mod in_disk {
     /// Renamed to `overlay`.
     #[deprecated(note = "renamed to `overlay`")]
     pub mod amended {
-        pub use crate::disk::overlay::*;
+        pub use crate::overlay::*;
     }
     /// Renamed to `snapshot`.
     #[deprecated(note = "renamed to `snapshot`")]
@@ -83,7 +83,7 @@ pub mod in_grpc {
 
 /// Old names in `crate::logging`.
 pub mod in_logging {
-    quorate_core::renamed!(Listener, crate::logging::DriverLog, "renamed to `DriverLog`");
+    quorate_core::renamed!(Listener, crate::driver::DriverLog, "renamed to `DriverLog`");
 }
 
 /// Old names in `crate::metrics`.
@@ -110,9 +110,9 @@ pub mod in_transport {
     pub use crate::transport::SocketSource as Ways;
 }
 
-/// Old names in `crate::disk::overlay`.
+/// Old names in `crate::overlay`.
 pub mod in_disk_overlay {
-    quorate_core::renamed!(Amended, crate::disk::overlay::Overlay, "renamed to `Overlay`");
+    quorate_core::renamed!(Amended, crate::overlay::Overlay, "renamed to `Overlay`");
 }
 
 /// Old names in `crate::disk::snapshot`.
@@ -162,7 +162,7 @@ pub mod in_transport_flush {
 /// Old names in `crate::transport::listen`.
 pub mod in_transport_listen {
     #[doc(no_inline)]
-    pub use crate::transport::listen::HttpResponder as Asked;
+    pub use crate::server::HttpResponder as Asked;
 }
 
 /// Old names in `crate::transport::peers`.

@@ -5,8 +5,8 @@
 //! end     leadership handed over -> connections drained -> member stopped
 //! ```
 //!
-//! [`embed`](crate::embed) opens the member and runs this on a thread. `process.rs` adds what only
-//! a program may do.
+//! [`embed`](crate::embed) opens the member and runs this on a thread. `process` adds what only a
+//! program may do.
 //!
 //! Invariants
 //! - No client is served before this member's attributes are committed and it knows a leader.
@@ -17,9 +17,7 @@
 #[doc(hidden)]
 pub use crate::released::server::*;
 
-use std::cell::Cell;
 use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -29,33 +27,36 @@ use quorate_core::member::Facts;
 use rustix::process::{Resource, getrlimit};
 use tracing::{info, warn};
 
+use crate::address::Address;
 use crate::backup;
 use crate::cli::settings::Settings;
-use crate::cli::{self, Address};
 use crate::console::{Console, MemberPoll, ServiceList};
 use crate::driver::CoreHandle;
-use crate::embed::Stopped;
 use crate::gateway::Gateway;
 use crate::grpc::{
     HeavyReads, Limits, PartialMessages, Passwords, Replies, ServiceContext, Services,
 };
 use crate::http::{Hosts, Pages, Surface};
+use crate::member::Stop;
 use crate::memory;
 use crate::metrics::{Metrics, Traffic};
 use crate::queue_limits::{ARRIVING_BYTES_MAX, REPLY_BYTES_MAX};
 use crate::spans::Spans;
 use crate::tokens::Tokens;
-use crate::transport::listen::{Connections, Http2, NoGrpc, Port};
+use crate::transport::listen::{Connections, Http2, NoGrpc};
 use crate::transport::peers::{Inbound, PeerPort, Peers};
 use crate::transport::{Dialer, IoThreads};
+use crate::units::show_duration;
 
+mod flags_page;
 pub(crate) mod lifecycle_log;
-mod other_signals;
 mod ports;
-pub(crate) mod process;
+mod router;
 
 pub use ports::{Keyrings, Ports};
-pub use process::{Signals, main, raise_descriptors};
+pub use router::{HttpResponder, Port, serve};
+
+pub use crate::member::{Ended, Member};
 
 /// Timeout of a leadership transfer at shutdown.
 const TRANSFER_MAX: Duration = Duration::from_millis(500);
@@ -67,55 +68,6 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 const MEMBERS_INTERVAL: Duration = Duration::from_millis(200);
 /// Time in which a removed member still receives and applies its removal.
 const REMOVAL_APPLIED_MAX: Duration = Duration::from_secs(1);
-
-/// An opened member that does not serve yet.
-pub struct Member<E = Ended> {
-    /// Consensus and state.
-    pub core: CoreHandle,
-    /// The streams to the other members.
-    pub peers: Arc<Peers>,
-    /// Receives the streams of the other members; returned by attaching `peers`.
-    pub inbound: Inbound,
-    /// Resolves when the member ends by itself.
-    pub ended: Pin<Box<dyn Future<Output = E> + Send>>,
-    /// Stops the loops and closes the disk.
-    pub stop: Box<dyn FnOnce() + Send>,
-}
-
-impl<E: 'static> Member<E> {
-    /// Converts the reason for its end.
-    pub(crate) fn map_end<T: 'static>(self, convert: fn(E) -> T) -> Member<T> {
-        let Self { core, peers, inbound, ended, stop } = self;
-        Member { core, peers, inbound, ended: Box::pin(async move { convert(ended.await) }), stop }
-    }
-}
-
-/// How a member is asked to stop.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stop {
-    /// It hands leadership over, and lets calls finish.
-    Orderly,
-    /// It does neither, like a process that is killed.
-    Abrupt,
-}
-
-/// The reason why a member ended by itself.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ended {
-    /// It was removed from the cluster.
-    Removed,
-    /// It failed, for this reason.
-    Fatal(String),
-}
-
-impl From<Stopped> for Ended {
-    fn from(stopped: Stopped) -> Self {
-        match stopped {
-            Stopped::Removed => Self::Removed,
-            other => Self::Fatal(other.to_string()),
-        }
-    }
-}
 
 /// The reason why a server ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -165,26 +117,6 @@ impl<'a> MemberServer<'a> {
     ) -> Self {
         let (tokens, spans, backup_control) = (Tokens::Simple, None, backup::Control::default());
         Self { settings, metrics, tokens, spans, dialer, peer_threads, io_threads, backup_control }
-    }
-
-    /// Serves until `signal` resolves or the member ends, then stops the member.
-    pub async fn run(
-        &self,
-        member: Member,
-        ports: Ports,
-        signal: impl Future<Output = i32>,
-    ) -> End {
-        raise_descriptors();
-        let number = Cell::new(0);
-        let stop = async {
-            number.set(signal.await);
-            Stop::Orderly
-        };
-        match self.run_until(member, ports, process::notify_ready, stop).await {
-            Ok(None) => End::Signal(number.get()),
-            Ok(Some(ended)) => End::Member(ended),
-            Err(reason) => End::Member(Ended::Fatal(reason.to_owned())),
-        }
     }
 
     /// Serves until `requested` resolves (`None`), the member ends, or all ports fail. Then stops
@@ -292,7 +224,7 @@ impl<'a> MemberServer<'a> {
     fn bare_port<G>(&self, core: &CoreHandle, surface: Surface) -> Port<G> {
         let pages = Pages::new(surface, core.clone(), self.metrics.clone())
             .with_profiles(self.settings.has_profiles)
-            .with_flags_of(self.settings);
+            .with_flags_page(&flags_page::page(self.settings));
         Port {
             grpc: None,
             gateway: None,
@@ -456,7 +388,7 @@ async fn hand_over(core: &CoreHandle) {
     match tokio::time::timeout(TRANSFER_MAX, given).await {
         Ok(()) => info!(
             "local-member-id" = %own, "old-leader-member-id" = %before,
-            "new-leader-member-id" = %leader(), took = cli::show_duration(since.elapsed()),
+            "new-leader-member-id" = %leader(), took = show_duration(since.elapsed()),
             "leadership transfer finished"
         ),
         Err(_) => warn!("leadership transfer took too long; the others will elect a leader"),
@@ -464,7 +396,7 @@ async fn hand_over(core: &CoreHandle) {
 }
 
 /// The number of file descriptors that this process may have.
-fn descriptors() -> usize {
+pub(crate) fn descriptors() -> usize {
     let limit = getrlimit(Resource::Nofile).current;
     limit.map_or(usize::MAX, |count| usize::try_from(count).unwrap_or(usize::MAX))
 }

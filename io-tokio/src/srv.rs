@@ -26,7 +26,7 @@ use domain::resolv::StubResolver;
 use domain::resolv::stub::conf::{ResolvConf, ResolvOptions, ServerConf, Transport};
 use rand::seq::SliceRandom as _;
 
-use crate::cli::{Address, Url};
+use crate::address::{Address, Url};
 
 /// The environment variable that replaces the system's name servers.
 pub const SERVER: &str = "QUORATE_NAME_SERVER";

@@ -9,5 +9,5 @@ fn main() -> ExitCode {
     // Transparent huge pages make a small heap occupy many times its size. An error is harmless.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     quorate_io_tokio::version::set_commit(env!("QUORATE_COMMIT"));
-    quorate_tools::main().unwrap_or_else(quorate_io_tokio::server::main)
+    quorate_tools::main().unwrap_or_else(quorate_io_tokio::process::main)
 }

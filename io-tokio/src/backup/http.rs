@@ -20,7 +20,7 @@ use object_store::client::{
 use tokio::time::timeout;
 
 use super::envelope::OBJECT_BYTES_MAX;
-use crate::cli::{Address, Url};
+use crate::address::{Address, Url};
 use crate::tls::{Keyring, Security, Source};
 use crate::transport::{DialTimeouts, Dialer, innermost};
 use proxy::{Proxies, Proxy};

@@ -20,12 +20,12 @@ use tracing::{error, info, warn};
 use super::tap::Tap;
 use super::{BackupSettings, Control, Key, Location, ObjectBucket, now_ms};
 use crate::background;
-use crate::cli::show_duration;
 use crate::clock::Clock;
 use crate::disk::budget::Claim;
 use crate::driver::{BackupFeed, CoreHandle};
 use crate::logging::LastLogged;
 use crate::metrics::Metrics;
+use crate::units::show_duration;
 
 /// The folder of the backlog, in the member's.
 const BACKLOG: &str = "backup-backlog";

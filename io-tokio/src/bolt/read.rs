@@ -15,7 +15,7 @@ use sha2::{Digest, Sha256};
 use super::check::check;
 use super::format::{HEADER_BYTES, META_BYTES, Meta, PAGE_SIZES, Page, PageHeader, PageKind, Root};
 use super::{HASH_BYTES, SECTOR_BYTES};
-use crate::disk::fault;
+use crate::io_fault::fault;
 
 /// Deepest tree possible, since each level at least doubles the number of pages.
 pub(super) const LEVELS_MAX: usize = 64;

@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::format::{KEY_BYTES_MAX, Meta, PAGE_BYTES};
 use super::tree::{Pages, Tree};
-use crate::disk::overlay::Overlay;
+use crate::overlay::Overlay;
 
 /// Length of a piece; the last one may be shorter.
 pub const PIECE_BYTES: usize = 32 << 10;

@@ -29,7 +29,8 @@ use tonic::{Response, Status};
 use tracing::{info, warn};
 
 use super::BootstrapError;
-use crate::cli::{Discovery, Url, parse_members};
+use crate::address::{Url, parse_members};
+use crate::cli::Discovery;
 use crate::client::connector::Connector;
 use crate::client::{CallError, Client, ClientIdentity, Connection, Limits, Repeat};
 use crate::transport::DialTimeouts;

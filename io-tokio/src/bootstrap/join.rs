@@ -5,7 +5,7 @@ use quorate_core::ids::MemberId;
 use quorate_core::membership::check_etcd_version;
 
 use super::{Bootstrap, BootstrapError};
-use crate::cli::Url;
+use crate::address::Url;
 use crate::transport::Dialer;
 use crate::transport::peers::{Versions, versions_of};
 use crate::version::minor;

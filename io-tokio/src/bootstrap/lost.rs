@@ -16,12 +16,12 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::{peers_of, questions};
-use crate::cli::Url;
+use crate::address::Url;
 use crate::cli::settings::Settings;
 use crate::clock::Clock;
 use crate::disk::first_log::FirstLog;
 use crate::driver::CoreHandle;
-use crate::logging::Loss;
+use crate::driver::Loss;
 use crate::transport::Dialer;
 use crate::transport::peers::{MemberIdentity, Peers, SharedCheck};
 

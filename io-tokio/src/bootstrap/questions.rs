@@ -7,27 +7,19 @@
 //!
 //! See etcd v3.7.1 `server/etcdserver/cluster_util.go`
 
-use std::time::Duration;
-
 use bytes::Bytes;
-use http::{HeaderMap, Request, StatusCode};
+use http::Request;
 use http_body_util::{BodyExt as _, Full, Limited};
-use quorate_core::ids::{ClusterId, LogIndex};
+use quorate_core::ids::ClusterId;
 use quorate_core::membership::MemberRecord;
 use quorate_core::start::{Answer, Question};
 use serde_json::Value;
 use tokio::time::timeout;
 
 use super::resolve;
-use crate::cli::Url;
+use crate::address::Url;
 use crate::transport::Dialer;
-use crate::transport::peers::{APPLIED, parse_history};
-
-/// Timeout of each part of a question.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
-/// Maximum size of an answer.
-const ANSWER_BYTES_MAX: usize = 1 << 20;
-const CLUSTER: &str = "x-etcd-cluster-id";
+use crate::transport::peers::member_page::{ANSWER_BYTES_MAX, ANSWER_MAX, CLUSTER, ask};
 
 /// Asks a question for the member that advertises `own`. Returns its URL with the outcome.
 pub(super) async fn answer(
@@ -47,29 +39,6 @@ pub(super) async fn answer(
     };
     let outcome = asking.await;
     (url, outcome)
-}
-
-/// Asks a member for the members of its cluster.
-pub(crate) async fn ask(dialer: &Dialer, url: &Url) -> Result<Answer, String> {
-    let late = |_| format!("no answer within {} s", ANSWER_MAX.as_secs());
-    let asked = timeout(ANSWER_MAX, dialer.get(url, "/members", ANSWER_BYTES_MAX));
-    let page = asked.await.map_err(late)??;
-    let history = parse_history(page.headers());
-    if page.status() == StatusCode::SERVICE_UNAVAILABLE && history.is_some() {
-        return Ok(Answer { history, ..Answer::default() });
-    }
-    let cluster = number(page.headers(), CLUSTER, 16).map(ClusterId);
-    Ok(Answer {
-        cluster: cluster.ok_or("its answer names no cluster: is it a peer URL?")?,
-        members: serde_json::from_slice(page.body()).map_err(|error| error.to_string())?,
-        applied: LogIndex(number(page.headers(), APPLIED, 10).unwrap_or(0)),
-        history,
-        ..Answer::default()
-    })
-}
-
-fn number(headers: &HeaderMap, name: &str, radix: u32) -> Option<u64> {
-    u64::from_str_radix(headers.get(name)?.to_str().ok()?, radix).ok()
 }
 
 async fn revision(dialer: &Dialer, url: &Url, cluster: ClusterId) -> Option<u64> {

@@ -13,7 +13,7 @@ use quorate_core::storage::{Entry, LogContents, SnapshotMetadata, StateRead};
 use quorate_core::time::Time;
 use quorate_core::{Machine, View};
 
-use crate::disk::overlay::Overlay;
+use crate::overlay::Overlay;
 
 /// Entries applied in one step.
 const ENTRIES_AT_ONCE: usize = 1_000;

@@ -9,8 +9,9 @@
 use tracing::{info, warn};
 
 use super::{BootstrapError, resolve};
+use crate::address::{Url, parse_members};
+use crate::cli::SrvNames;
 use crate::cli::settings::Settings;
-use crate::cli::{SrvNames, Url, parse_members};
 use crate::srv;
 
 /// Returns the members from the records of both services, with and without TLS.

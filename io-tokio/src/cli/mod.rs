@@ -34,8 +34,6 @@ mod parse;
 mod security;
 pub mod settings;
 mod table;
-mod units;
-mod url;
 mod yaml;
 
 pub use discovery::{Discovery, SrvNames};
@@ -43,8 +41,6 @@ pub use features::Feature;
 pub use parse::{CliError, Outcome, help, parse};
 pub use security::secure_clients;
 pub use table::{Flag, Flags, Section};
-pub use units::{parse_duration, parse_duration_with_days, show_bytes, show_duration};
-pub use url::{Address, Url, UrlError, parse_members, parse_urls};
 
 /// The name the program was called by; it decides the default data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

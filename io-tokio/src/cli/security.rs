@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::parse::CliError;
 use super::table::Flags;
-use super::url::{Address, Url};
+use crate::address::{Address, Url};
 use crate::tls::{Allowed, Pair, Protocol, Security, SelfMade, Source, Version};
 
 /// TLS settings of connections with clients and with other members.

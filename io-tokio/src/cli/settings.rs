@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use quorate_core::config::AutoCompaction;
 
+use super::Called;
 use super::backup::backup;
 use super::discovery::{Discovery, SrvNames, check_one_source, discovery, srv_names};
 use super::features::{Feature, features};
 use super::parse::CliError;
 use super::security::{Listening, secure};
 use super::table::{Flags, TABLE};
-use super::url::{Address, Url, parse_members, parse_urls};
-use super::{Called, parse_duration};
+use crate::address::{Address, Url, parse_members, parse_urls};
 use crate::backup::BackupSettings;
 use crate::grpc::SlowThresholds;
 use crate::http::{Access, Listed};
@@ -23,6 +23,7 @@ use crate::recording::{RECORDING_BYTES_MIN, RecordingSettings};
 use crate::spans::{Collector, SAMPLES_MAX};
 use crate::tls::Security;
 use crate::tokens::TokenKind;
+use crate::units::parse_duration;
 
 /// The longest election timeout.
 const ELECTION_TIMEOUT_MS_MAX: u64 = 50_000;

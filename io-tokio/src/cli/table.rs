@@ -1,6 +1,6 @@
 //! Every flag, declared once.
 
-use super::units::parse_whole;
+use crate::units::parse_whole;
 
 /// A type that a flag's value is parsed into.
 pub(super) trait FlagValue: Sized {

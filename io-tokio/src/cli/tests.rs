@@ -4,9 +4,11 @@ use quorate_core::config::AutoCompaction;
 
 use super::settings::Settings;
 use super::*;
+use crate::address::{Address, Url};
 use crate::client::connector::Secure;
-use crate::logging::{LogFormat, LogLevel, LogOutput};
+use crate::logging::{LogLevel, LogOutput};
 use crate::tls::{Allowed, Source};
+use crate::units::{self, parse_duration};
 
 fn outcome(words: &[&str], variables: &[(&str, &str)]) -> Result<Outcome, CliError> {
     let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();

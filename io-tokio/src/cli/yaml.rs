@@ -16,7 +16,7 @@ use std::rc::Rc;
 
 use granit_parser::{Event, Parser, ScalarStyle, StrInput, Tag};
 
-use super::units::parse_whole;
+use crate::units::parse_whole;
 
 /// The entries of a map.
 pub(super) type Map = BTreeMap<String, Value>;

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tonic::transport::Channel;
 
 use super::direct::Direct;
-use crate::cli::Url;
+use crate::address::Url;
 use crate::tls::{Keyring, Pair, Security, Source};
 use crate::transport::{DialError, DialTimeouts, Dialer};
 

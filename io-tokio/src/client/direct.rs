@@ -13,7 +13,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tonic::body::Body;
 use tower_service::Service;
 
-use crate::cli::Url;
+use crate::address::Url;
 use crate::transport::{DialError, DialTimeouts, Http2Detector, innermost};
 
 /// HTTP/2 flow-control window of one answer.

@@ -46,7 +46,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
-use crate::grpc::status::message_status;
+use crate::status::message_status;
 use crate::{logging, version};
 use body_error::KeepBodyError;
 use connector::{Connector, Endpoint};

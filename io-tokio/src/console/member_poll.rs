@@ -19,11 +19,11 @@ use quorate_proto::etcdserverpb::Member;
 use serde_json::{Map, Value, json};
 use tokio::sync::Mutex;
 
-use crate::cli::Url;
+use crate::address::Url;
 use crate::driver::CoreHandle;
-use crate::grpc::status;
 use crate::http::{MEMBER_STATUS, member_status};
 use crate::metrics::Metrics;
+use crate::status;
 use crate::transport::Dialer;
 use crate::transport::peers::{Versions, versions_of};
 

@@ -14,7 +14,7 @@ use http_body_util::{BodyExt as _, Collected, Empty, LengthLimitError, Limited};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use crate::cli::Url;
+use crate::address::Url;
 use crate::transport::Dialer;
 
 /// With `all`, the page includes the instances that DNS leaves out.

@@ -2,8 +2,8 @@
 //! entries of such members.
 //!
 //! While there are any, entries are applied more strictly
-//! ([`Config::etcd_members`](quorate_core::member::Config::etcd_members)). After a restart that must hold
-//! for the first entry, before any other member can be asked.
+//! ([`Config::etcd_members`](quorate_core::member::Config::etcd_members)). After a restart that
+//! must hold for the first entry, before any other member can be asked.
 //!
 //! ```text
 //! <data-dir>/member/etcd-members      7ea13363cf852696     one ID in each line

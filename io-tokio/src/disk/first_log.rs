@@ -1,9 +1,9 @@
 //! A file beside the log that says that its member had no log before.
 //!
 //! A member whose log has no data yet may have lost what it acknowledged, and then must not vote
-//! ([`Config::has_served`](quorate_core::member::Config::has_served)). With this file it has lost nothing,
-//! even if no other member can confirm that any more. It lies in the log's folder, so that it is
-//! lost together with the log.
+//! ([`Config::has_served`](quorate_core::member::Config::has_served)). With this file it has lost
+//! nothing, even if no other member can confirm that any more. It lies in the log's folder, so that
+//! it is lost together with the log.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};

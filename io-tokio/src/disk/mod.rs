@@ -31,6 +31,8 @@
 //! See etcd v3.7.1 `server/etcdserver/bootstrap.go`, `server/storage/`
 
 #[doc(hidden)]
+pub use crate::released::in_disk::*;
+#[doc(hidden)]
 // Deprecated aliases.
 pub use crate::renamed::in_disk::*;
 
@@ -41,12 +43,12 @@ pub mod etcd_members;
 pub mod faults;
 pub mod first_log;
 pub(crate) mod other_history;
-pub mod overlay;
 pub mod read_ahead;
 pub mod recovery;
 mod removal;
 pub mod snapshot;
 pub mod store;
+pub(crate) mod store_errors;
 #[doc(hidden)]
 pub mod unfinished;
 pub mod wal;
@@ -68,6 +70,7 @@ use quorate_proto::raftpb;
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::{Errno, retry_on_intr};
 
+pub use crate::io_fault::fault;
 pub use dir::DataDir;
 use snapshot::SnapshotError;
 
@@ -203,18 +206,6 @@ pub struct Size {
     pub disk_free: u64,
     /// Whether the disk is so full that the log and the store may soon not grow any more.
     pub is_disk_low: bool,
-}
-
-/// Creates a fault from an I/O error: what failed, at which path, why, and what to do.
-pub fn fault(what: &str, path: &Path, error: &io::Error) -> StorageFault {
-    let advice = match error.kind() {
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-            "; free space on this disk, then start again: no data is lost"
-        }
-        io::ErrorKind::PermissionDenied => "; run as the user that owns the data directory",
-        _ => "",
-    };
-    StorageFault::new(format!("{what} {}: {error}{advice}", path.display()))
 }
 
 /// Whether a read failed because of the system, and not because its file is missing, cut off or

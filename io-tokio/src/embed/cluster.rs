@@ -15,9 +15,9 @@ use super::launch::Launch;
 use super::links::Links;
 use super::reserved_port::ReservedPort;
 use super::{Builder, Error, Server, Stopped, temporary};
-use crate::cli::Address;
+use crate::address::Address;
 use crate::driver::CoreHandle;
-use crate::server::Stop;
+use crate::member::Stop;
 
 /// Time in which the wanted leader must be elected.
 const ELECTION_MAX: Duration = Duration::from_secs(30);

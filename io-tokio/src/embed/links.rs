@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 
 use tokio::sync::watch;
 
-use crate::cli::Address;
+use crate::address::Address;
 use crate::transport::bind::BoxedIo;
 use crate::transport::{Dialing, SocketSource, Sockets};
 

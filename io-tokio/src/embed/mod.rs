@@ -26,26 +26,8 @@ pub use builder::Builder;
 pub use cluster::Cluster;
 pub use server::Server;
 
-/// Why a member has stopped. Each text says what happened, and what to do.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum Stopped {
-    /// Its owner has stopped it.
-    #[error("the member was shut down")]
-    Requested,
-    /// It was removed from its cluster. Its data directory is of no further use.
-    #[error("the member has been permanently removed from the cluster")]
-    Removed,
-    /// Its disk failed, or it cannot use what is stored there.
-    #[error("{0}")]
-    Storage(String),
-    /// Its data belongs to another history than that of its cluster. The data is kept.
-    #[error("{0}")]
-    OtherHistory(String),
-    /// It failed for another reason.
-    #[error("{0}")]
-    Failed(String),
-}
+#[doc(inline)]
+pub use crate::member::Stopped;
 
 /// Why a member or a cluster did not do what was asked.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use socket2::{Domain, Socket, Type};
 
 use super::Error;
-use crate::cli::Url;
+use crate::address::Url;
 
 /// A socket that is bound, and never listens. A member's listener binds the same port beside it,
 /// also after a restart. While there is no listener, connections are refused.

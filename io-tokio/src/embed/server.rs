@@ -7,10 +7,10 @@ use tokio::sync::watch;
 
 use super::launch::{Launch, Status};
 use super::{Builder, Error, Stopped};
-use crate::cli::{Address, Url};
+use crate::address::{Address, Url};
 use crate::console;
 use crate::driver::CoreHandle;
-use crate::server::Stop;
+use crate::member::Stop;
 
 /// As much as a main thread has: opening a member replays its log.
 const STACK_BYTES: usize = 8 << 20;

@@ -8,11 +8,11 @@ use tonic::client::Grpc;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Status, Streaming};
 
-use super::codec::AsBytes;
 use super::convert::Converter;
 use super::routes::Route;
 use super::shapes::Shape;
 use super::{Gateway, json, reply};
+use crate::grpc::AsBytes;
 use crate::grpc::reply_memory::HeldReservation;
 
 /// The response to a call.

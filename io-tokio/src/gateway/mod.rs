@@ -29,8 +29,10 @@
 //! See etcd v3.7.1 `server/embed/serve.go`, `api/etcdserverpb/gw/`; grpc-gateway v2.29
 //! `runtime/`
 
+#[doc(hidden)]
+pub use crate::released::in_gateway::*;
+
 mod call;
-mod codec;
 mod convert;
 mod input;
 mod json;
@@ -55,7 +57,6 @@ use call::{Answers, Refused};
 use convert::Converter;
 use routes::Route;
 
-pub use codec::AsBytes;
 pub use json::{go_message, go_text};
 pub(crate) use reply::refusal;
 

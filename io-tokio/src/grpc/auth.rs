@@ -11,8 +11,8 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::auth_server::Auth;
 use tonic::{Request, Response, Status};
 
-use super::status::status;
 use super::{Credentials, ServiceContext, ask, reads};
+use crate::status::status;
 use crate::tokens::Tokens;
 
 /// Attempts to compare a password while users are being changed.

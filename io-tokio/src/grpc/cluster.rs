@@ -12,10 +12,10 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::cluster_server::Cluster;
 use tonic::{Request, Response, Status};
 
-use super::status::status;
 use super::{ServiceContext, ask};
-use crate::bootstrap;
-use crate::cli::Url;
+use crate::address::Url;
+use crate::ids::member_id;
+use crate::status::status;
 
 /// Time in which this member applies a promotion that the leader has applied.
 const PROMOTION_MAX: Duration = Duration::from_secs(5);
@@ -117,7 +117,7 @@ fn addition(request: pb::MemberAddRequest) -> Result<MemberAddition, Refusal> {
     }
     peer_ur_ls.sort();
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let id = bootstrap::member_id(&peer_ur_ls, &since_epoch.as_secs().to_string());
+    let id = member_id(&peer_ur_ls, &since_epoch.as_secs().to_string());
     Ok(MemberAddition { id, request: pb::MemberAddRequest { peer_ur_ls, ..request } })
 }
 

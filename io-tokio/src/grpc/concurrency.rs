@@ -25,9 +25,9 @@ use tokio::sync::oneshot;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Extensions, Status};
 
-use super::status::{failure_status, status};
 use super::{Credentials, ServiceContext};
 use crate::driver::WatchStream;
+use crate::status::{failure_status, status};
 
 /// The client of a lock or an election, which runs the steps.
 pub(super) struct Caller {

@@ -23,7 +23,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Status};
 
 use super::ServiceContext;
-use super::status::status;
+use crate::status::status;
 use crate::tokens::Tokens;
 use crate::transport::CertifiedName;
 

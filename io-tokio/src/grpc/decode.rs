@@ -25,9 +25,9 @@ use quorate_proto::wire::Fields;
 use tonic::codec::Codec;
 use tonic::{Request, Status};
 
-use super::status::status;
+use super::AsBytes;
 use super::{Credentials, Limits, ServiceContext};
-use crate::gateway::AsBytes;
+use crate::status::status;
 
 /// Messages up to this size are not counted, since they cannot have many parts.
 const UNCOUNTED_BYTES: usize = 4 << 10;

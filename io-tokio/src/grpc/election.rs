@@ -9,9 +9,9 @@ use quorate_proto::v3electionpb::election_server::Election;
 use tonic::{Request, Response, Status};
 
 use super::concurrency::Caller;
-use super::status::failure_status;
 use super::{Answers, ServiceContext};
 use crate::metrics::Calls;
+use crate::status::failure_status;
 
 #[tonic::async_trait]
 impl Election for ServiceContext {

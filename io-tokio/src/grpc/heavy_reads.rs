@@ -35,9 +35,9 @@ use tonic::{Response, Status};
 
 use super::fair_queue::{Bounds, FairQueue, Turn};
 use super::reply_memory::{Pieces, Reservation};
-use super::status::{read_status, status};
 use super::{ServiceContext, reads};
 use crate::queue_limits::HEAVY_READS_WAITING_MAX;
+use crate::status::{read_status, status};
 use crate::transport::ConnectionNumber;
 
 /// Reads that may have begun for each running one; each keeps a view.

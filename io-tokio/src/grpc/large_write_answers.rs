@@ -21,8 +21,8 @@ use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
 use super::reply_memory::{PIECE_BYTES, Pieces};
-use super::status::{read_status, status};
 use super::{Credentials, ServiceContext, reads};
+use crate::status::{read_status, status};
 
 /// The response to a write.
 pub(super) trait Written: Message + Default + 'static {

@@ -8,9 +8,9 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::lease_server::Lease;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::status::message_status;
 use super::{Answers, Credentials, ServiceContext, ask, span};
 use crate::metrics::Calls;
+use crate::status::message_status;
 
 #[tonic::async_trait]
 impl Lease for ServiceContext {

@@ -14,8 +14,8 @@ use quorate_proto::etcdserverpb::maintenance_server::Maintenance;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
-use super::status::{self, code_and_text};
 use super::{Answers, Credentials, ServiceContext, ask, reads, snapshot};
+use crate::status::{self, code_and_text};
 use crate::version;
 
 /// How long to wait for a defragmentation: `etcdctl` gives up after five seconds.

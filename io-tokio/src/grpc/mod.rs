@@ -7,11 +7,11 @@
 //!                            '-> others: tonic's generated code --'
 //! ```
 //!
-//! A refusal of the core becomes a gRPC status in `status.rs`.
+//! A refusal of the core becomes a gRPC status in `crate::status`.
 //!
 //! Invariants
 //! - A request is answered, refused, or abandoned by its client; it never crashes the server.
-//! - Only `status.rs` knows codes and texts; only `reads.rs` knows how to read a view.
+//! - Only `crate::status` knows codes and texts; only `reads.rs` knows how to read a view.
 //! - A watch stream survives its client's half-close, and ends with the client or with the server.
 //!
 //! Deliberately absent: retries, a routing framework.
@@ -19,12 +19,15 @@
 //! See etcd v3.7.1 `server/etcdserver/api/v3rpc/`
 
 #[doc(hidden)]
+pub use crate::released::in_grpc::*;
+#[doc(hidden)]
 // Deprecated aliases.
 pub use crate::renamed::in_grpc::*;
 
 mod auth;
 mod backup;
 mod cluster;
+mod codec;
 mod concurrency;
 mod credentials;
 mod decode;
@@ -47,7 +50,6 @@ pub(crate) mod reply_memory;
 mod services;
 mod snapshot;
 mod span;
-pub mod status;
 mod trace;
 mod unary;
 mod watch;
@@ -63,9 +65,11 @@ use tonic::Status;
 use crate::driver::CoreHandle;
 use crate::metrics::Metrics;
 use crate::spans::Spans;
+use crate::status::status;
 use crate::tokens::Tokens;
 use crate::transport::peers::Peers;
 
+pub use codec::AsBytes;
 use credentials::Credentials;
 pub use heavy_reads::HeavyReads;
 pub(crate) use partial_messages::Arrival;
@@ -149,7 +153,7 @@ impl ServiceContext {
             if is_failure(refusal) {
                 self.metrics.proposals_failed.add(1);
             }
-            status::status(refusal)
+            status(refusal)
         })
     }
 
@@ -158,7 +162,7 @@ impl ServiceContext {
         match self.core.with_facts(|facts| facts.memory) {
             Memory::Enough => Ok(true),
             Memory::Short => Ok(has_turn),
-            Memory::Out => Err(status::status(Refusal::RequestTooManyRequests)),
+            Memory::Out => Err(status(Refusal::RequestTooManyRequests)),
         }
     }
 
@@ -166,14 +170,14 @@ impl ServiceContext {
     async fn view(&self, is_serializable: bool) -> Result<View, Status> {
         let suffices = |facts: &Facts| facts.suffices(is_serializable);
         if self.core.with_facts(suffices) {
-            let view = self.core.view().await.map_err(status::status)?;
+            let view = self.core.view().await.map_err(status)?;
             // The view may have become too old meanwhile.
             if suffices(view.facts()) {
                 return Ok(view);
             }
         }
-        self.core.with_facts(Facts::check_full_service).map_err(status::status)?;
-        self.core.read().await.map_err(status::status)
+        self.core.with_facts(Facts::check_full_service).map_err(status)?;
+        self.core.read().await.map_err(status)
     }
 }
 

@@ -17,8 +17,8 @@ use quorate_core::error::Refusal;
 use tonic::Status;
 
 use super::fair_queue::{Bounds, FairQueue};
-use super::status::status;
 use crate::background;
+use crate::status::status;
 use crate::transport::ConnectionNumber;
 
 /// Passwords that may wait for their turn; others are refused. One connection may have a quarter of

@@ -12,10 +12,10 @@ use quorate_proto::etcdserverpb as pb;
 use tonic::{Response, Status};
 
 use super::reply_memory::{PIECE_BYTES, Pieces, Reservation, framed};
-use super::status::{read_status, status};
 use super::trace::Trace;
 use super::{Credentials, ServiceContext, heavy_reads, reads};
 use crate::metrics::Calls;
+use crate::status::{read_status, status};
 use crate::transport::ConnectionNumber;
 
 /// Steps of reads, by etcd's names.

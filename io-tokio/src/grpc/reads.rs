@@ -19,8 +19,8 @@ use tokio::task::JoinError;
 use tonic::Status;
 
 use super::ServiceContext;
-use super::status::{read_status, status};
 use crate::background;
+use crate::status::{read_status, status};
 
 pub(super) use txn::{is_read_only, is_serializable};
 

@@ -39,8 +39,8 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::fair_queue::{Bounds, FairQueue, Turn};
-use super::status::status;
 use crate::queue_limits::{RANGES_WAITING_MAX, REPLY_BYTES_MAX};
+use crate::status::status;
 use crate::transport::ConnectionNumber;
 
 /// Target size for a piece of a large response. A response below twice this size is small.

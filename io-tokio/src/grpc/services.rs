@@ -39,11 +39,11 @@ use super::backup::BackupService;
 use super::decode::Undecoded;
 use super::partial_messages::{Arrival, Arriving};
 use super::preconditions::{Preconditions, leader_lost, requires_leader};
-use super::status::{message_status, status};
 use super::{Credentials, ServiceContext, reply_memory, unary};
 use crate::backup::Control;
 use crate::metrics::{CallKind, Calls, METHODS};
 use crate::spans;
+use crate::status::{message_status, status};
 
 /// All services of the client port; cloning is cheap.
 #[derive(Clone)]

@@ -24,11 +24,11 @@ use tonic::Status;
 use tracing::info;
 
 use super::ServiceContext;
-use super::status::{read_status, status};
 use crate::background;
 use crate::bolt::BoltSnapshot;
 use crate::driver::CoreHandle;
 use crate::metrics::Calls;
+use crate::status::{read_status, status};
 
 /// How long to wait until the store has all applied entries.
 const PIN_MAX: Duration = Duration::from_secs(5);

@@ -24,7 +24,7 @@ use tonic::{Response, Status};
 use tracing::{info, warn};
 
 use super::reply_memory::bytes_of;
-use crate::cli::show_duration;
+use crate::units::show_duration;
 
 /// Calls that take longer are traced.
 const TRACED: Duration = Duration::from_millis(100);

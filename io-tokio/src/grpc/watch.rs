@@ -19,10 +19,10 @@ use quorate_proto::etcdserverpb::watch_server::Watch;
 use tokio::task::JoinHandle;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use super::status::{message_status, status};
 use super::{Answers, Credentials, ServiceContext};
 use crate::driver::{StreamEntry, WatchStream};
 use crate::metrics::Calls;
+use crate::status::{message_status, status};
 
 #[tonic::async_trait]
 impl Watch for ServiceContext {

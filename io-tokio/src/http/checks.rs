@@ -10,7 +10,8 @@ use quorate_core::member::Facts;
 use quorate_proto::etcdserverpb::AlarmType;
 
 use crate::driver::CoreHandle;
-use crate::grpc::{reads, status};
+use crate::grpc::reads;
+use crate::status;
 
 /// The state that checks need.
 pub(crate) trait Probe {

@@ -39,5 +39,5 @@ pub use cluster_flags::ClusterFlags;
 pub use hosts::Hosts;
 pub(crate) use hosts::{authority_of, host_of};
 pub(crate) use member_status::member_status;
-pub(crate) use pages::{MEMBER_STATUS, member_list};
+pub(crate) use pages::MEMBER_STATUS;
 pub use pages::{Pages, Surface};

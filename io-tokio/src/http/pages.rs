@@ -7,17 +7,16 @@ use http::header::{ALLOW, CONTENT_TYPE, HeaderValue, X_CONTENT_TYPE_OPTIONS};
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::Full;
 use quorate_core::View;
-use quorate_core::member::Facts;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::checks::{Check, Health, Probe};
-use super::cluster_flags::{self, ClusterFlags};
+use super::cluster_flags::ClusterFlags;
 use super::debug::{self, Debug};
 use super::member_status::member_status;
-use crate::cli::settings::Settings;
 use crate::driver::CoreHandle;
-use crate::grpc::status;
 use crate::metrics::{self, Metrics};
+use crate::status;
+use crate::transport::peers::member_page::member_list;
 use crate::transport::peers::{APPLIED, HISTORY, PROBING, encode_history, probing_answer};
 use crate::version;
 
@@ -69,8 +68,8 @@ impl Pages {
     }
 
     /// Like `with_cluster_flags`, with all flags that `migrate` compares.
-    pub(crate) fn with_flags_of(self, settings: &Settings) -> Self {
-        Self { cluster_flags: cluster_flags::page(settings).to_string().into(), ..self }
+    pub(crate) fn with_flags_page(self, page: &Value) -> Self {
+        Self { cluster_flags: page.to_string().into(), ..self }
     }
 
     /// Answers a request.
@@ -264,24 +263,6 @@ pub(super) fn versions(probe: &impl Probe) -> String {
         version::ETCD,
         version::QUORATE
     )
-}
-
-/// Lists the members as etcd's members tell each other.
-pub(crate) fn member_list(facts: &Facts) -> Value {
-    let list = facts.members.iter().map(|member| {
-        let mut fields = Map::new();
-        fields.insert("id".to_owned(), json!(member.id));
-        fields.insert("peerURLs".to_owned(), json!(member.peer_ur_ls));
-        fields.insert("name".to_owned(), json!(member.name));
-        if member.is_learner {
-            fields.insert("isLearner".to_owned(), json!(true));
-        }
-        if !member.client_ur_ls.is_empty() {
-            fields.insert("clientURLs".to_owned(), json!(member.client_ur_ls));
-        }
-        Value::Object(fields)
-    });
-    Value::Array(list.collect())
 }
 
 pub(super) fn members(probe: &impl Probe) -> Page {

@@ -20,14 +20,12 @@ pub use crate::released::in_logging::*;
 // Deprecated aliases.
 pub use crate::renamed::in_logging::*;
 
-mod driver_log;
 mod line;
 mod names;
 mod options;
 mod queue;
 mod repeat;
 mod rotation;
-mod store_errors;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fs::{File, OpenOptions};
@@ -47,15 +45,13 @@ use tracing_subscriber::registry::Registry;
 use line::Line;
 use queue::{AllOutputs, Queue, may_block};
 
-pub use driver_log::{DriverLog, Loss};
+pub use crate::disk::store_errors::capture_store_errors;
 pub use names::MemberNames;
 pub use options::{LogFormat, LogLevel, LogOutput};
 pub(crate) use queue::dropped_lines;
 pub use repeat::{LastLogged, repeat_interval};
 use rotation::Rotating;
 pub use rotation::Rotation;
-pub use store_errors::capture_store_errors;
-pub(crate) use store_errors::last_store_error;
 
 /// The target of events that end the process. They get the level `fatal`, above `error`.
 pub const FATAL: &str = "quorate::fatal";

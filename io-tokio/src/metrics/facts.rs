@@ -103,7 +103,7 @@ impl FactGauges {
         self.disk_low.set(i64::from(facts.is_disk_low));
         self.db_size.set(whole(facts.db_size));
         self.db_in_use.set(whole(facts.db_size_in_use));
-        self.revision.set(crate::grpc::reads::revision(view).get());
+        self.revision.set(view.kv().revision().get());
         self.compacted.set(view.kv().compacted().get());
         self.keys.set(whole(view.kv().keys_live()));
         self.put_bytes.set(whole(facts.counters.put_bytes));

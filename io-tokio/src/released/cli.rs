@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use quorate_core::config::AutoCompaction;
 
-use crate::cli::{
-    Called, CliError, Discovery, Feature, Flags, Outcome, SrvNames, Url, parse, settings,
-};
+pub use crate::address::{Address, Url, UrlError, parse_members, parse_urls};
+use crate::cli::{Called, CliError, Discovery, Feature, Flags, Outcome, SrvNames, parse, settings};
 use crate::grpc::SlowThresholds;
 use crate::http::Access;
 use crate::logging::Rotation;
@@ -16,6 +15,7 @@ use crate::recording::RecordingSettings;
 use crate::spans::Collector;
 use crate::tls::Security;
 use crate::tokens::TokenKind;
+pub use crate::units::{parse_duration, parse_duration_with_days, show_bytes, show_duration};
 
 /// Declares the struct, and copies its fields from and to today's.
 macro_rules! both_ways {

@@ -11,8 +11,9 @@ use quorate_core::released::{
 };
 use tokio::runtime::Handle;
 
+use crate::driver::DriverLog;
 use crate::driver::{CoreHandle, Parts, Prepared, Running};
-use crate::logging::{DriverLog, MemberNames};
+use crate::logging::MemberNames;
 use crate::metrics::Metrics;
 
 #[deprecated(note = "use `Parts::prepare`")]

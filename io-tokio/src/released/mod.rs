@@ -56,6 +56,18 @@ pub(crate) mod in_bootstrap_replay {
     }
 }
 
+pub(crate) mod in_disk {
+    pub use crate::overlay;
+}
+
+pub(crate) mod in_gateway {
+    pub use crate::grpc::AsBytes;
+}
+
+pub(crate) mod in_grpc {
+    pub use crate::status;
+}
+
 pub(crate) mod in_grpc_reads {
     use quorate_core::View;
     use quorate_core::released::Facts;
@@ -68,10 +80,11 @@ pub(crate) mod in_grpc_reads {
 
 pub(crate) mod in_logging {
     use super::cli::Settings;
+    pub use crate::driver::{DriverLog, Loss};
 
     #[deprecated(note = "use `start_plain` or `start_service`")]
     pub fn start(settings: &Settings) -> std::io::Result<()> {
-        crate::server::process::start_log(&settings.into())
+        crate::process::start_log(&settings.into())
     }
 }
 
@@ -79,8 +92,8 @@ pub(crate) mod in_member {
     use std::sync::Arc;
 
     use super::cli::Settings;
+    use crate::member::Member;
     use crate::metrics::Metrics;
-    use crate::server::Member;
     use crate::transport::{Dialer, IoThreads};
 
     #[deprecated(note = "use `Member::open`")]
@@ -92,6 +105,10 @@ pub(crate) mod in_member {
     ) -> Result<Member, String> {
         Member::open(&settings.into(), metrics, peer_threads, dialer)
     }
+}
+
+pub(crate) mod in_transport_listen {
+    pub use crate::server::{HttpResponder, Port, serve};
 }
 
 pub(crate) mod in_version {

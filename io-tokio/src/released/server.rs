@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use super::cli::Settings;
+use crate::member::Member;
 use crate::metrics::Metrics;
-use crate::server::{End, Keyrings, Member, MemberServer, Ports};
+pub use crate::process::{Signals, main, raise_descriptors};
+use crate::server::{End, Keyrings, MemberServer, Ports};
 use crate::spans::Spans;
 use crate::tokens::Tokens;
 use crate::transport::{Dialer, IoThreads};

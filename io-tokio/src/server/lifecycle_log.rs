@@ -4,10 +4,10 @@
 
 use tracing::{info, warn};
 
-use crate::cli;
 use crate::cli::settings::Settings;
 use crate::logging::list;
 use crate::transport::bind::Bound;
+use crate::units::show_duration;
 use crate::{bootstrap, version};
 
 /// A higher `--max-request-bytes` is allowed, with a warning.
@@ -50,8 +50,8 @@ pub(crate) fn log_start(settings: &Settings) {
         "wal-dir" = wal_dir,
         "member-dir" = %member_dir.display(),
         "force-new-cluster" = settings.is_forced_alone,
-        "heartbeat-interval" = cli::show_duration(settings.heartbeat_interval),
-        "election-timeout" = cli::show_duration(settings.election_timeout),
+        "heartbeat-interval" = show_duration(settings.heartbeat_interval),
+        "election-timeout" = show_duration(settings.election_timeout),
         "snapshot-count" = settings.snapshot_count,
         "snapshot-catchup-entries" = settings.snapshot_catchup_entries,
         "initial-advertise-peer-urls" = list(&settings.advertise_peer),

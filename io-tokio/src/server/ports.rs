@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use tracing::warn;
 
+use crate::address::{Address, Url};
 use crate::cli::settings::Settings;
-use crate::cli::{Address, Url};
 use crate::tls::{Keyring, Security};
 use crate::transport::bind::{Bound, bind};
 use crate::transport::{ConnectionKind, ConnectionPolicy};

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::cli::parse_duration;
+use crate::units::parse_duration;
 
 /// Default lifetime of a signed token.
 const TTL: Duration = Duration::from_secs(300);

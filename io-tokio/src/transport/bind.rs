@@ -27,7 +27,7 @@ use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
 use super::capacity::BACKLOG;
 use super::handshake::ConnectionPolicy;
-use crate::cli::Address;
+use crate::address::Address;
 
 /// Silence after which a client's host is probed, and the interval between probes, as in etcd.
 const KEEPALIVE: Duration = Duration::from_secs(30);

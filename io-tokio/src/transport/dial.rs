@@ -37,7 +37,7 @@ use tonic::transport::{Channel, Endpoint, Uri};
 use super::bind::BoxedIo;
 use super::dialed_http2_check::Http2Detector;
 use super::merge_small_frames::Merged;
-use crate::cli::{Address, Url};
+use crate::address::{Address, Url};
 use crate::tls::{Keyring, explain};
 
 /// Unread bytes on the way, for one response.

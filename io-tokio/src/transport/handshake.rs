@@ -38,7 +38,7 @@ use crate::tls::{Keyring, check_address, common_name, explain};
 /// Timeout for a handshake.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 /// Timeout for the first bytes of a client.
-pub(super) const SILENCE_MAX: Duration = Duration::from_secs(300);
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(300);
 /// The first byte of every TLS connection.
 const HANDSHAKE: u8 = 22;
 /// Rejections logged one by one in each second.

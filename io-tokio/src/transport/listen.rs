@@ -5,6 +5,8 @@
 //! chosen server.
 
 #[doc(hidden)]
+pub use crate::released::in_transport_listen::*;
+#[doc(hidden)]
 // Deprecated aliases.
 pub use crate::renamed::in_transport_listen::*;
 
@@ -16,11 +18,10 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use futures_util::future::Either;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{Request, Response, StatusCode};
-use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::{Service, service_fn};
@@ -46,14 +47,10 @@ use super::handshake::{KnownConnection, RemoteEnd, SILENCE_MAX};
 use super::input_end::SharedIo;
 use super::merge_small_frames::Merged;
 use super::metadata_limit;
-use super::peers::EtcdPages;
 use super::pending_connections::PendingConnections;
 use super::ping_limit::{ConnectionActivity, PREFACE_BYTES, Pings};
 use super::refusal_log::{HTTP1_PROXY_ADVICE, log_refusal};
 use super::upgrade::{Ending, Upgrade};
-use crate::console::Console;
-use crate::gateway::Gateway;
-use crate::http::{Access, Pages, redirection};
 use crate::logging::LastLogged;
 use crate::metrics::Traffic;
 
@@ -137,83 +134,39 @@ impl<S> Grpc for S where
 {
 }
 
-/// Answers HTTP requests that are not gRPC.
-pub trait HttpResponder: Send + Sync + 'static {
-    /// Answers one request.
-    fn answer(
-        &self,
-        request: Request<Incoming>,
-    ) -> impl Future<Output = Response<Full<Bytes>>> + Send;
+/// Decides who answers the requests on a port.
+pub(crate) trait Router: Send + Sync + 'static {
+    /// The service for gRPC calls.
+    type Grpc: Grpc;
+
+    /// Returns that service, if the port has one.
+    fn grpc(&self) -> Option<&Self::Grpc>;
+
+    /// Answers a request that is not gRPC.
+    fn answer(&self, request: Request<Incoming>) -> impl Future<Output = Response<Body>> + Send;
+
+    /// Returns how the port's connections are served.
+    fn options(&self) -> PortOptions;
 }
 
-impl HttpResponder for Pages {
-    async fn answer(&self, request: Request<Incoming>) -> Response<Full<Bytes>> {
-        Pages::answer(self, request).await
-    }
-}
-
-/// The services behind a port.
-pub struct Port<G, P = Pages> {
-    /// Answers gRPC calls.
-    pub grpc: Option<G>,
-    /// Answers the same calls in JSON.
-    pub gateway: Option<Gateway>,
-    /// Answers etcd's members, on a peer port.
-    pub etcd: Option<EtcdPages>,
-    /// Serves the web console.
-    pub console: Option<Console>,
-    /// Restricts HTTP requests by host and origin; `None` for no restriction.
-    pub access: Option<Access>,
-    /// Answers all other requests; a port without pages closes HTTP/1 connections.
-    pub pages: Option<P>,
-    /// Settings of HTTP/2.
-    pub http2: Http2,
+/// How the connections of a port are served.
+pub(crate) struct PortOptions {
+    pub(crate) http2: Http2,
     /// Counts the bytes received and sent.
-    pub traffic: Traffic,
+    pub(crate) traffic: Traffic,
+    /// Whether HTTP/1 connections are served; otherwise they are closed.
+    pub(crate) has_http1: bool,
+    /// Whether a gRPC call over HTTP/1 is logged as the work of a proxy between members.
+    pub(crate) warns_of_proxies: bool,
 }
 
-impl<G, P: HttpResponder> Port<G, P> {
-    /// Answers a request that is not gRPC, until the server stops.
-    async fn answer(
-        self: Arc<Self>,
-        request: Request<Incoming>,
-        stop: watch::Receiver<bool>,
-    ) -> Result<Response<Body>, Infallible> {
-        let answer = match self.access.as_ref().map(|access| access.judge(&request)) {
-            None => self.route(request).await,
-            Some(Ok(grant)) => {
-                let mut answer = self.route(request).await;
-                grant.note(answer.headers_mut());
-                answer
-            }
-            Some(Err(page)) => page.map(Body::new),
-        };
-        Ok(answer.map(|body| Body::new(Ending::new(body, stop))))
-    }
-
-    async fn route(&self, request: Request<Incoming>) -> Response<Body> {
-        if let Some(page) = redirection(&request) {
-            // A client that still sends its body would not see the answer.
-            let mut body = request.into_body();
-            let discarding = async { while let Some(Ok(_)) = body.frame().await {} };
-            let _ = tokio::time::timeout(SILENCE_MAX, discarding).await;
-            return page.map(Body::new);
-        }
-        let path = request.uri().path();
-        if let Some(etcd) = self.etcd.as_ref().filter(|_| EtcdPages::owns(path)) {
-            return etcd.answer(request).await;
-        }
-        match (&self.gateway, &self.console, &self.pages) {
-            (Some(gateway), ..) if Gateway::owns(path) => gateway.answer(request).await,
-            (_, Some(console), _) if Console::owns(path) => console.answer(request).await,
-            (.., Some(pages)) => pages.answer(request).await.map(Body::new),
-            (.., None) => {
-                let mut answer = Response::new(Body::empty());
-                *answer.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
-                answer
-            }
-        }
-    }
+/// Answers a request that is not gRPC, until the server stops.
+async fn answer_until(
+    port: Arc<impl Router>,
+    request: Request<Incoming>,
+    stop: watch::Receiver<bool>,
+) -> Result<Response<Body>, Infallible> {
+    Ok(port.answer(request).await.map(|body| Body::new(Ending::new(body, stop))))
 }
 
 /// Whether an HTTP/2 request is a gRPC call. etcd checks this only under TLS: on its plain ports,
@@ -301,10 +254,10 @@ impl Connections {
     }
 
     /// Accepts connections until the server stops, and spreads them over the threads.
-    pub async fn accept<G: Grpc, P: HttpResponder>(
+    pub(crate) async fn accept_for(
         &self,
         bound: Bound,
-        port: Arc<Port<G, P>>,
+        port: Arc<impl Router>,
         threads: &IoThreads,
     ) {
         let Bound { listener, address, policy } = bound;
@@ -365,33 +318,31 @@ fn warn_not_accepting(address: &str, error: &io::Error) {
     warn!(address, %error, "cannot accept a connection; trying again{advice}");
 }
 
-/// Serves one connection to its end.
-pub async fn serve<T, G, P>(
-    io: T,
-    port: Arc<Port<G, P>>,
+/// The bytes of one connection.
+pub(crate) trait Socket: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Socket for T {}
+
+/// How a connection ended.
+type Served = Result<(), Box<dyn std::error::Error + Send + Sync>>;
+
+/// Serves one connection without TLS to its end.
+pub(crate) async fn serve_plain(
+    io: impl Socket,
+    port: Arc<impl Router>,
     stop: watch::Receiver<bool>,
-) -> Result<(), Box<dyn std::error::Error + Send + Sync>>
-where
-    T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    G: Grpc,
-    P: HttpResponder,
-{
+) -> Served {
     serve_known(io, BytesMut::new(), RemoteEnd::default(), port, stop).await
 }
 
-/// Like `serve`, for a connection of which the first bytes and the client are known.
-async fn serve_known<T, G, P>(
-    mut io: T,
+/// Like `serve_plain`, for a connection of which the first bytes and the client are known.
+async fn serve_known(
+    mut io: impl Socket,
     mut head: BytesMut,
     other_side: RemoteEnd,
-    port: Arc<Port<G, P>>,
+    port: Arc<impl Router>,
     stop: watch::Receiver<bool>,
-) -> Result<(), Box<dyn std::error::Error + Send + Sync>>
-where
-    T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    G: Grpc,
-    P: HttpResponder,
-{
+) -> Served {
     let mut stopped = stop.clone();
     let is_http2 = tokio::select! {
         biased;
@@ -401,7 +352,7 @@ where
     let io = FilteredIo::new(io, head);
     match is_http2 {
         true => serve_http2(io, other_side, port, stop).await,
-        false if port.pages.is_none() => Ok(()),
+        false if !port.options().has_http1 => Ok(()),
         false => serve_http1(io, other_side, port, stop).await,
     }
 }
@@ -428,23 +379,19 @@ async fn sniff<T: AsyncRead + Unpin>(io: &mut T, head: &mut BytesMut) -> io::Res
     }
 }
 
-async fn serve_http2<T, G, P>(
-    io: FilteredIo<T>,
+async fn serve_http2(
+    io: FilteredIo<impl Socket>,
     other_side: RemoteEnd,
-    port: Arc<Port<G, P>>,
+    port: Arc<impl Router>,
     mut stop: watch::Receiver<bool>,
-) -> Result<(), Box<dyn std::error::Error + Send + Sync>>
-where
-    T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    G: Grpc,
-    P: HttpResponder,
-{
+) -> Served {
     let activity = Arc::new(ConnectionActivity::default());
-    let pings = port.http2.keepalive_min_time.map(|min| Pings::new(min, activity.clone()));
+    let PortOptions { http2, traffic, .. } = port.options();
+    let pings = http2.keepalive_min_time.map(|min| Pings::new(min, activity.clone()));
     let io = Merged::new(io.for_http2(pings, other_side.address), PREFACE_BYTES);
-    let (io, turns) = deferred(io, port.traffic.clone());
+    let (io, turns) = deferred(io, traffic);
     let closing = turns.clone();
-    let builder = port.http2.builder();
+    let builder = http2.builder();
     let until = stop.clone();
     let number = ConnectionNumber::next();
     let answer = service_fn(|mut request: Request<Incoming>| {
@@ -455,11 +402,11 @@ where
         if !has_room {
             log_refusal(other_side.address, TOO_LARGE);
         }
-        let answering = match &port.grpc {
+        let answering = match port.grpc() {
             _ if !has_room => Either::Right(Either::Left(ready(Ok(too_large(is_grpc))))),
             Some(grpc) if is_grpc => Either::Left(grpc.call(request)),
             _ => {
-                let answering = Box::pin(port.clone().answer(request, until.clone()));
+                let answering = Box::pin(answer_until(port.clone(), request, until.clone()));
                 Either::Right(Either::Right(answering))
             }
         };
@@ -510,29 +457,24 @@ fn broken_rule(error: &hyper::Error) -> Option<&h2::Error> {
     source.filter(|error| error.is_library())
 }
 
-async fn serve_http1<T, G, P>(
-    io: FilteredIo<T>,
+async fn serve_http1(
+    io: FilteredIo<impl Socket>,
     other_side: RemoteEnd,
-    port: Arc<Port<G, P>>,
+    port: Arc<impl Router>,
     mut stop: watch::Receiver<bool>,
-) -> Result<(), Box<dyn std::error::Error + Send + Sync>>
-where
-    T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    G: Grpc,
-    P: HttpResponder,
-{
+) -> Served {
     let (exit, mut taken) = Upgrade::new();
     let (io, input_end, watching) = SharedIo::new(io);
     let until = stop.clone();
     let number = ConnectionNumber::next();
     let answer = service_fn(|mut request: Request<Incoming>| {
-        if port.etcd.is_some() && is_grpc(&request) {
+        if is_grpc(&request) && port.options().warns_of_proxies {
             log_refusal(other_side.address, HTTP1_PROXY_ADVICE);
         }
         request.extensions_mut().insert(exit.clone());
         request.extensions_mut().insert(input_end.clone());
         other_side.annotate(&mut request);
-        number.scope(port.clone().answer(request, until.clone()))
+        number.scope(answer_until(port.clone(), request, until.clone()))
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())

@@ -1,8 +1,8 @@
 //! Sockets: the ports members listen on, and the streams between members.
 //!
 //! ```text
-//! bind ──> accept ──> handshake: TLS, first bytes ──> listen: gRPC -> grpc/, /v3/ -> gateway/,
-//!                     one task per connection, on I/O thread 0..n     all else -> http/
+//! bind ──> accept ──> handshake: TLS, first bytes ──> listen: HTTP/1, HTTP/2, gRPC ──> a Router
+//!                     one task per connection, on I/O thread 0..n
 //! core ──> peers: a bounded queue per peer and class ──> peer thread ──> the other member
 //! ```
 //!
@@ -43,6 +43,7 @@ pub use connection_number::ConnectionNumber;
 pub use dial::{DialError, DialTimeouts, Dialer, Dialing, SocketSource};
 pub(crate) use dial::{Sockets, innermost};
 pub(crate) use dialed_http2_check::Http2Detector;
+pub(crate) use handshake::SILENCE_MAX;
 pub use handshake::{ConnectionKind, ConnectionPolicy};
 pub use input_end::InputEnd;
 pub use threads::IoThreads;

@@ -13,7 +13,7 @@ use percent_encoding::percent_decode_str;
 use tower::ServiceExt as _;
 
 use super::{Variables, server_of};
-use crate::cli::{Address, Url};
+use crate::address::{Address, Url};
 use crate::transport::bind::BoxedIo;
 use crate::transport::{Dialing, SocketSource, innermost};
 

@@ -16,7 +16,7 @@ use super::send::SnapshotChunks;
 use crate::bolt::BoltFile;
 use crate::disk::budget::Claim;
 use crate::disk::fault;
-use crate::disk::overlay::Overlay;
+use crate::overlay::Overlay;
 
 /// The folder that holds the file while it is needed; the next start removes what a crash leaves.
 const FOLDER: &str = "etcd.incoming";

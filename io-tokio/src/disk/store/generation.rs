@@ -21,8 +21,8 @@ use super::record_cache::RecordCache;
 use super::segments::{SegmentFolder, SegmentWriter, Segments};
 use super::{checkpoint, journal_check, tree_check};
 use crate::background;
+use crate::disk::store_errors::last_store_error;
 use crate::disk::{fault, is_system_error, sync_folder, sync_tree};
-use crate::logging::last_store_error;
 
 /// Maximum memory of fjall's block cache. Records have their own cache.
 const CACHE_BYTES: u64 = 8 << 20;

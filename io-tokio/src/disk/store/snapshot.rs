@@ -12,7 +12,7 @@ use super::Generation;
 use super::generation::KEY_BYTES_MAX;
 use super::pending::Pending;
 use super::segments::Segments;
-use crate::disk::overlay::{Visit, scan_changed};
+use crate::overlay::{Visit, scan_changed};
 
 /// The content of the store at one moment. Its generation's folder stays while it exists.
 pub(super) struct StoreSnapshot {

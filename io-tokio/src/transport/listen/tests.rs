@@ -1,7 +1,10 @@
+use bytes::Bytes;
+use http_body_util::Full;
 use tokio::io::{AsyncWriteExt, DuplexStream, duplex};
 use tokio::time::Instant;
 
 use super::*;
+use crate::server::{HttpResponder, Port, serve};
 
 /// The preface of HTTP/2, and an empty SETTINGS frame.
 const HELLO: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";

@@ -19,6 +19,7 @@ use quorate_core::start::{Greeting, HistoryCheck, HistoryId, HistoryInput};
 use quorate_proto::peer::peer_server::{Peer, PeerServer};
 use quorate_proto::peer::{Envelope, InstallReply, Refused, SnapshotChunk, SnapshotHeader, Stand};
 use tokio::sync::{Notify, mpsc};
+use tonic::body::Body;
 use tonic::{Request, Response, Status, Streaming};
 use tower_service::Service as _;
 
@@ -27,7 +28,7 @@ use crate::clock::Clock;
 use crate::metrics::Traffic;
 use crate::transport::IoThreads;
 use crate::transport::bind::Bound;
-use crate::transport::listen::{Connections, Http2, HttpResponder, Port};
+use crate::transport::listen::{Connections, Grpc, Http2, PortOptions, Router};
 
 /// The header with the sender's history: both parts in hexadecimal, joined by `-`.
 pub(crate) const HISTORY: &str = "x-quorate-history";
@@ -128,29 +129,39 @@ pub(crate) async fn take_greetings(
 ) {
     let starting = Starting(greetings);
     let server = PeerServer::new(starting.clone());
-    let port = Arc::new(Port {
-        grpc: Some(service_fn(move |call: http::Request<Incoming>| server.clone().call(call))),
-        gateway: None,
-        etcd: None,
-        console: None,
-        access: None,
-        pages: Some(starting),
-        http2: Http2::with_streams(u32::MAX),
-        traffic: Traffic::default(),
-    });
-    join_all(ports.into_iter().map(|bound| connections.accept(bound, port.clone(), threads))).await;
+    let grpc = service_fn(move |call: http::Request<Incoming>| server.clone().call(call));
+    let port = Arc::new(StartingPort { grpc, starting });
+    let accept = |bound| connections.accept_for(bound, port.clone(), threads);
+    join_all(ports.into_iter().map(accept)).await;
 }
 
 /// Passes greetings on. If too many wait, the peer greets again.
 #[derive(Clone)]
 struct Starting(mpsc::Sender<Greeting>);
 
-impl HttpResponder for Starting {
-    async fn answer(&self, request: http::Request<Incoming>) -> http::Response<Full<Bytes>> {
+/// The peer port of a member that is starting.
+struct StartingPort<G> {
+    grpc: G,
+    starting: Starting,
+}
+
+impl<G: Grpc> Router for StartingPort<G> {
+    type Grpc = G;
+
+    fn grpc(&self) -> Option<&G> {
+        Some(&self.grpc)
+    }
+
+    fn options(&self) -> PortOptions {
+        let (http2, traffic) = (Http2::with_streams(u32::MAX), Traffic::default());
+        PortOptions { http2, traffic, has_http1: true, warns_of_proxies: false }
+    }
+
+    async fn answer(&self, request: http::Request<Incoming>) -> http::Response<Body> {
         if let Some(greeting) = etcd::parse_greeting(request.headers()) {
-            let _ = self.0.try_send(greeting);
+            let _ = self.starting.0.try_send(greeting);
         }
-        let mut answer = http::Response::new(Full::from(STARTING));
+        let mut answer = http::Response::new(Body::new(Full::<Bytes>::from(STARTING)));
         *answer.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
         answer.headers_mut().insert(HISTORY, encode_history(HistoryId::default()));
         answer

@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use quorate_core::ids::{ClusterId, MemberId};
 use tracing::{info, warn};
 
+use super::member_page::ask;
 use super::{MemberIdentity, OTHER_CLUSTER, OTHER_MEMBER, PeerContext, REMOVED, versions_of};
-use crate::bootstrap::ask;
-use crate::cli::Url;
+use crate::address::Url;
 use crate::logging::LastLogged;
 use crate::transport::DialError;
 use crate::transport::refusal_log::HTTP1_PROXY_ADVICE;

@@ -20,8 +20,9 @@ use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::{PeerContext, Peers};
-use crate::cli::{Url, show_duration};
+use crate::address::Url;
 use crate::logging::LastLogged;
+use crate::units::show_duration;
 
 /// The page of the peer port that a prober asks for.
 pub(crate) const PROBING: &str = "/raft/probing";

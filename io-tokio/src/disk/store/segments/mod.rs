@@ -38,7 +38,7 @@ pub(super) use writer::Appended;
 pub(in crate::disk) use writer::SegmentWriter;
 
 use super::record_cache::RecordCache;
-use crate::disk::overlay::Visit;
+use crate::overlay::Visit;
 use index::Index;
 use writer::BLOCK_BYTES_MAX;
 

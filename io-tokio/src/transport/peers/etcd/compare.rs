@@ -17,7 +17,7 @@ use tracing::{debug, error, warn};
 
 use super::ANSWER_BYTES_MAX;
 use super::members::{HASHES, own_hash};
-use crate::cli::Url;
+use crate::address::Url;
 use crate::driver::CoreHandle;
 use crate::transport::peers::{PeerContext, Peers};
 

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::frames::{FrameReader, StreamKind, order};
 use super::{ANSWER_BYTES_MAX, SILENCE_MAX};
-use crate::cli::Url;
+use crate::address::Url;
 use crate::transport::peers::peer_log::AcceptedStream;
 use crate::transport::peers::{PeerContext, REMOVED};
 

@@ -17,7 +17,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::frames::StreamKind;
 use super::{SILENCE_MAX, Versions, dialed, versions_of};
-use crate::cli::Url;
+use crate::address::Url;
 use crate::metrics::Count;
 use crate::transport::capacity::LASTING_MESSAGES_MAX;
 use crate::transport::peers::PeerContext;

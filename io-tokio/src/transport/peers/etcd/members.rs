@@ -21,11 +21,11 @@ use tokio::time::timeout;
 
 use super::compare::KeysHash;
 use super::pages::Failure;
-use crate::cli::Url;
+use crate::address::Url;
 use crate::driver::CoreHandle;
-use crate::grpc::status::code_and_text;
-use crate::http::member_list;
+use crate::status::code_and_text;
 use crate::transport::peers::Peers;
+use crate::transport::peers::member_page::member_list;
 
 /// The path for hashes of all keys.
 pub(super) const HASHES: &str = "/members/hashkv";

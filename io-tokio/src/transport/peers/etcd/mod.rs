@@ -39,7 +39,7 @@ use quorate_core::ids::MemberId;
 use serde::Deserialize;
 
 use super::PeerContext;
-use crate::cli::Url;
+use crate::address::Url;
 use crate::transport::Dialer;
 use crate::version;
 

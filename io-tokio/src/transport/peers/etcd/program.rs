@@ -10,7 +10,7 @@ use tokio::sync::Mutex;
 use tracing::{info, warn};
 
 use super::versions_of;
-use crate::cli::Url;
+use crate::address::Url;
 use crate::disk::etcd_members::EtcdMembersFile;
 use crate::transport::peers::PeerContext;
 

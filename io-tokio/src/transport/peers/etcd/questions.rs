@@ -24,7 +24,7 @@ use quorate_proto::peer::{Answer, Ask};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use crate::cli::Url;
+use crate::address::Url;
 use crate::transport::peers::PeerContext;
 
 /// The path for renewals.

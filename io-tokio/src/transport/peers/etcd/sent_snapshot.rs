@@ -21,8 +21,8 @@ use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::STALL_MAX;
+use crate::address::Url;
 use crate::bolt::BoltSnapshot;
-use crate::cli::Url;
 use crate::transport::capacity::CHUNKS_AHEAD_MAX;
 use crate::transport::peers::PeerContext;
 

@@ -13,7 +13,7 @@ use quorate_core::error::StorageFault;
 use quorate_core::storage::{StateRead, Table, Write};
 
 /// A scan calls this for each row, until it breaks.
-pub(super) type Visit<'a> = &'a mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>;
+pub(crate) type Visit<'a> = &'a mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>;
 
 /// Shows the rows of `base` as they would be after some writes.
 pub struct Overlay {
@@ -57,7 +57,7 @@ impl StateRead for Overlay {
 }
 
 /// Visits the rows of a scan as they are after `changed`, whose rows are in key order.
-pub(super) fn scan_changed(
+pub(crate) fn scan_changed(
     changed: impl Iterator<Item = (Bytes, Option<Bytes>)>,
     visit: Visit<'_>,
     scan: impl FnOnce(Visit<'_>) -> Result<(), StorageFault>,

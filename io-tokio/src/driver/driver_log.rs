@@ -11,13 +11,11 @@ use quorate_proto::etcdserverpb as pb;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use super::list;
-use super::names::MemberNames;
-use super::repeat::LastLogged;
-use crate::cli::{show_bytes, show_duration};
+use super::Observer;
 use crate::disk::{AppendCost, Size};
-use crate::driver::Observer;
+use crate::logging::{LastLogged, MemberNames, list};
 use crate::metrics::{Metrics, Op, whole};
+use crate::units::{show_bytes, show_duration};
 
 /// Turns the events of the loops into log lines and metrics.
 #[derive(Debug)]

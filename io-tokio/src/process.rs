@@ -3,6 +3,9 @@
 //!
 //! See etcd v3.7.1 `server/etcdmain/etcd.go`
 
+mod other_signals;
+
+use std::cell::Cell;
 use std::ffi::OsString;
 use std::io::{self, Write as _};
 use std::pin::pin;
@@ -12,11 +15,12 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{error, info, warn};
 
-use super::{End, Ended, descriptors, other_signals};
 use crate::cli::settings::Settings;
 use crate::cli::{self, Called, CliError, Outcome};
 use crate::disk::budget;
 use crate::embed::{Builder, Error};
+use crate::member::{Ended, Member, Stop};
+use crate::server::{End, MemberServer, Ports, descriptors};
 use crate::{logging, version};
 
 /// Runs the server with the arguments and the environment of this process.
@@ -120,6 +124,28 @@ async fn serve(builder: Builder) -> Result<End, String> {
     }
 }
 
+impl MemberServer<'_> {
+    /// Serves until `signal` resolves or the member ends, then stops the member.
+    pub async fn run(
+        &self,
+        member: Member,
+        ports: Ports,
+        signal: impl Future<Output = i32>,
+    ) -> End {
+        raise_descriptors();
+        let number = Cell::new(0);
+        let stop = async {
+            number.set(signal.await);
+            Stop::Orderly
+        };
+        match self.run_until(member, ports, notify_ready, stop).await {
+            Ok(None) => End::Signal(number.get()),
+            Ok(Some(ended)) => End::Member(ended),
+            Err(reason) => End::Member(Ended::Fatal(reason.to_owned())),
+        }
+    }
+}
+
 /// Ends the process with the signal itself, so that its parent sees the cause. The first process of
 /// a container cannot do that, and exits with success. So does a build that records a profile,
 /// which is written at a normal exit.
@@ -166,7 +192,7 @@ pub fn raise_descriptors() -> usize {
 }
 
 /// Notifies systemd, if it started this process and wants to know.
-pub(super) fn notify_ready() {
+fn notify_ready() {
     if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
         warn!(%error, "failed to notify systemd for readiness");
     }

@@ -1,0 +1,62 @@
+//! The page `/members` of a peer port: its content, and how a member reads that of another.
+
+use std::time::Duration;
+
+use http::{HeaderMap, StatusCode};
+use quorate_core::ids::{ClusterId, LogIndex};
+use quorate_core::member::Facts;
+use quorate_core::start::Answer;
+use serde_json::{Map, Value, json};
+use tokio::time::timeout;
+
+use super::greetings::{APPLIED, parse_history};
+use crate::address::Url;
+use crate::transport::Dialer;
+
+/// Timeout of each part of a question.
+pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(2);
+/// Maximum size of an answer.
+pub(crate) const ANSWER_BYTES_MAX: usize = 1 << 20;
+/// The header with the ID of the cluster.
+pub(crate) const CLUSTER: &str = "x-etcd-cluster-id";
+
+/// Lists the members as etcd's members tell each other.
+pub(crate) fn member_list(facts: &Facts) -> Value {
+    let list = facts.members.iter().map(|member| {
+        let mut fields = Map::new();
+        fields.insert("id".to_owned(), json!(member.id));
+        fields.insert("peerURLs".to_owned(), json!(member.peer_ur_ls));
+        fields.insert("name".to_owned(), json!(member.name));
+        if member.is_learner {
+            fields.insert("isLearner".to_owned(), json!(true));
+        }
+        if !member.client_ur_ls.is_empty() {
+            fields.insert("clientURLs".to_owned(), json!(member.client_ur_ls));
+        }
+        Value::Object(fields)
+    });
+    Value::Array(list.collect())
+}
+
+/// Asks a member for the members of its cluster.
+pub(crate) async fn ask(dialer: &Dialer, url: &Url) -> Result<Answer, String> {
+    let late = |_| format!("no answer within {} s", ANSWER_MAX.as_secs());
+    let asked = timeout(ANSWER_MAX, dialer.get(url, "/members", ANSWER_BYTES_MAX));
+    let page = asked.await.map_err(late)??;
+    let history = parse_history(page.headers());
+    if page.status() == StatusCode::SERVICE_UNAVAILABLE && history.is_some() {
+        return Ok(Answer { history, ..Answer::default() });
+    }
+    let cluster = number(page.headers(), CLUSTER, 16).map(ClusterId);
+    Ok(Answer {
+        cluster: cluster.ok_or("its answer names no cluster: is it a peer URL?")?,
+        members: serde_json::from_slice(page.body()).map_err(|error| error.to_string())?,
+        applied: LogIndex(number(page.headers(), APPLIED, 10).unwrap_or(0)),
+        history,
+        ..Answer::default()
+    })
+}
+
+fn number(headers: &HeaderMap, name: &str, radix: u32) -> Option<u64> {
+    u64::from_str_radix(headers.get(name)?.to_str().ok()?, radix).ok()
+}
