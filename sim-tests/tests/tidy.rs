@@ -1,14 +1,20 @@
-//! Checks conventions of the whole workspace: lengths, names, imports between modules of `core`,
-//! and forbidden words.
+//! Checks conventions of the whole workspace: lengths, names, imports between modules of the
+//! core and of the server, forbidden words, deprecated items, and the wall clock in tests.
 
 use std::path::{Path, PathBuf};
 
+#[path = "tidy/deprecated.rs"]
+mod deprecated;
+#[path = "tidy/layers.rs"]
+mod layers;
 #[path = "tidy/retired.rs"]
 mod retired;
 #[path = "tidy/rules.rs"]
 mod rules;
 #[path = "tidy/scan.rs"]
 mod scan;
+#[path = "tidy/wall_clock.rs"]
+mod wall_clock;
 
 use rules::Finding;
 use scan::Source;
@@ -51,6 +57,7 @@ fn findings(root: &Path) -> Vec<Finding> {
         let relative = path.strip_prefix(root).expect("found below the root");
         findings.extend(rules::check(&Source::new(&relative.to_string_lossy(), &text)));
     }
+    wall_clock::except(&mut findings, wall_clock::EXCEPTIONS);
     findings
 }
 

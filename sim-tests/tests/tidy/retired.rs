@@ -92,7 +92,8 @@ const RELEASED: &[(&str, &[&str])] = &[
     // Public Rust items.
     ("", &["Stranger", "image_cut", "image_late", "image_twice", "pinch"]),
     ("io-tokio/src/http/access.rs", &["judge"]),
-    ("io-tokio/src/transport/", &["STRANGERS_MAX", "judge"]),
+    ("io-tokio/src/server/router.rs", &["judge"]),
+    ("io-tokio/src/transport/", &["STRANGERS_MAX"]),
     ("sim-tests/", &["Judged", "Judges", "judges"]),
     // Keywords of schedules, stored names, an HTTP path and flags.
     ("benches/src/compare/cli.rs", &["door"]),

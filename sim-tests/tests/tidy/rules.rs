@@ -1,6 +1,9 @@
 //! The rules: each is a function that returns the violations in a file.
 
+use super::deprecated::allowances;
+use super::layers::layers;
 use super::scan::{Source, identifier};
+use super::wall_clock;
 
 /// A violation of a rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,6 +90,7 @@ pub(crate) fn check(source: &Source) -> Vec<Finding> {
         vec![lines, words, file_name, super::retired::names];
     if source.is_rust() {
         rules.extend([functions as fn(&Source) -> Vec<Finding>, length, unwraps, type_names]);
+        rules.extend([layers as fn(&Source) -> Vec<Finding>, allowances, wall_clock::uses]);
     }
     if source.is_rust() && source.path.starts_with("core/src/") {
         rules.extend([no_std as fn(&Source) -> Vec<Finding>, rooms]);
@@ -97,7 +101,12 @@ pub(crate) fn check(source: &Source) -> Vec<Finding> {
     rules.iter().flat_map(|rule| rule(source)).collect()
 }
 
-fn finding(rule: &'static str, source: &Source, subject: impl ToString, why: String) -> Finding {
+pub(crate) fn finding(
+    rule: &'static str,
+    source: &Source,
+    subject: impl ToString,
+    why: String,
+) -> Finding {
     Finding { rule, path: source.path.clone(), subject: subject.to_string(), why }
 }
 
@@ -235,7 +244,7 @@ fn rooms(source: &Source) -> Vec<Finding> {
     if room != "raft" && room != "schema" && !STATE_MODULES.contains(&room) {
         return Vec::new();
     }
-    imports(source)
+    imports(source, "super::super::")
         .into_iter()
         .filter(|(place, other)| !source.is_test(*place) && !may(other))
         .map(|(place, other)| {
@@ -245,10 +254,10 @@ fn rooms(source: &Source) -> Vec<Finding> {
         .collect()
 }
 
-/// The first segment of each import after `crate::` or `super::super::`, with its position.
-fn imports(source: &Source) -> Vec<(usize, String)> {
+/// The first segment of each import after `crate::` or `to_root`, with its position.
+pub(crate) fn imports(source: &Source, to_root: &str) -> Vec<(usize, String)> {
     let mut found = Vec::new();
-    for root in ["crate::", "super::super::"] {
+    for root in ["crate::", to_root] {
         for (place, _) in source.code.match_indices(root) {
             let start = place + root.len();
             let rest = &source.code[start..];
