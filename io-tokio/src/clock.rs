@@ -1,6 +1,6 @@
 //! The shell's clock: the system's monotonic clock, with the core's types.
 
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use quorate_core::time::{Time, Wake};
 
@@ -25,4 +25,14 @@ impl Clock {
     pub fn until(&self, wake: Option<Wake>) -> Option<Duration> {
         wake.map(|wake| wake.at.since(self.now()))
     }
+}
+
+/// The time of day, since 1970.
+pub(crate) fn since_epoch() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+/// The time of day, in milliseconds since 1970.
+pub fn now_ms() -> u64 {
+    u64::try_from(since_epoch().as_millis()).unwrap_or(u64::MAX)
 }

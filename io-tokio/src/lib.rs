@@ -76,6 +76,7 @@ pub mod member;
 mod memory;
 #[doc(hidden)]
 pub mod metrics;
+mod mutex;
 #[doc(hidden)]
 pub mod overlay;
 #[doc(hidden)]

@@ -44,18 +44,17 @@ use tokio::task::JoinHandle;
 use tracing::{debug, info, warn};
 
 use crate::backup;
-use crate::bootstrap::lost::Others;
+use crate::bootstrap::lost::{Diverged, Others};
 use crate::bootstrap::{self, Bootstrap, Network, force_new_cluster};
 use crate::cli::settings::Settings;
-use crate::clock::Clock;
+use crate::clock::{Clock, now_ms};
 use crate::disk::compression::Compression;
 use crate::disk::other_history::OtherHistory;
 use crate::disk::read_ahead::ReadAhead;
 use crate::disk::recovery::Recovered;
 use crate::disk::snapshot::{SnapshotChunks, pack, unpack};
 use crate::disk::{DataDir, MemberIdentity, faults, recovery, wal};
-use crate::driver::DriverLog;
-use crate::driver::{CoreHandle, Fatal, Parts, Prepared, Running};
+use crate::driver::{CoreHandle, DriverLog, Fatal, Parts, Prepared, Running};
 use crate::logging::repeat_interval;
 use crate::memory;
 use crate::metrics::Metrics;
@@ -191,7 +190,7 @@ fn close(running: Running, backup: Option<backup::Running>, dir: DataDir) {
 /// Waits until a loop fails, or the history check stops the member.
 async fn until_end(
     fatal: impl Future<Output = Fatal>,
-    stopped: JoinHandle<(String, bool)>,
+    stopped: JoinHandle<Diverged>,
     note: OtherHistory,
 ) -> Stopped {
     tokio::select! {
@@ -201,7 +200,7 @@ async fn until_end(
             Fatal::Halted(fault) => Stopped::Storage(fault.to_string()),
             Fatal::Panicked(_) => Stopped::Failed(fatal.to_string()),
         },
-        Ok((advice, is_lasting)) = stopped => {
+        Ok(Diverged { advice, is_lasting }) = stopped => {
             if is_lasting && let Err(fault) = note.create(&advice) {
                 warn!(error = fault.what, "cannot note that this member must not start again");
             }
@@ -408,7 +407,7 @@ fn configure(
     config.client_urls = settings.advertise_client.iter().map(ToString::to_string).collect();
     config.bootstrap = if bootstrap.is_new { bootstrap.peers } else { Vec::new() };
     config.seed = seed;
-    config.boot = backup::now_ms();
+    config.boot = now_ms();
     config.heartbeat_interval = settings.heartbeat_interval;
     config.election_timeout = settings.election_timeout;
     config.note_interval = repeat_interval();

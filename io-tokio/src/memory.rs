@@ -26,7 +26,7 @@ use crate::metrics::own_memory;
 pub(crate) const LIMIT_MIN: u64 = 512 << 20;
 /// Interval of measurements. In this time clients can send some tens of megabytes, and requests
 /// that were admitted before keep growing.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Returns the memory for one purpose: a `part`-th of the limit, but at most `most`.
 pub(crate) fn budget(limit: Option<u64>, part: u64, most: u64) -> u64 {
@@ -45,11 +45,11 @@ fn left(used: u64, limit: u64) -> Memory {
 /// Measures memory without end, and reports changes to the core.
 pub(crate) async fn watch(limit: Option<u64>, core: &CoreHandle) {
     let Some(limit) = limit else { return std::future::pending().await };
-    let mut told = Memory::default();
+    let mut reported = Memory::default();
     loop {
         let used = own_memory().unwrap_or_default() as u64;
         let left = left(used, limit);
-        if left != told {
+        if left != reported {
             core.send_to_state(StateInput::Memory(left));
             match left {
                 Memory::Enough => info!(used, limit, "enough memory again"),
@@ -63,9 +63,9 @@ pub(crate) async fn watch(limit: Option<u64>, core: &CoreHandle) {
                      raise --memory-limit-bytes"
                 ),
             }
-            told = left;
+            reported = left;
         }
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -62,8 +62,8 @@ pub use crate::member::{Ended, Member};
 const TRANSFER_MAX: Duration = Duration::from_millis(500);
 /// Timeout for open connections to finish.
 const DRAIN_MAX: Duration = Duration::from_millis(400);
-/// Interval of polling the view while waiting for a change.
-const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+/// Interval of polling the view until it has members.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Interval at which the transport gets the list of members.
 const MEMBERS_INTERVAL: Duration = Duration::from_millis(200);
 /// Time in which a removed member still receives and applies its removal.
@@ -307,9 +307,7 @@ async fn settled(core: &CoreHandle) {
     let is_settled = |facts: &Facts| {
         facts.is_published && !facts.cluster_version.is_empty() && facts.role.leader.is_some()
     };
-    while !core.with_facts(is_settled) {
-        tokio::time::sleep(LOOK_INTERVAL).await;
-    }
+    core.until(is_settled).await;
     // After a crash, the newest entries are applied again. A read waits for them, so that no client
     // sees older data than before. If it is refused, so are the reads of clients.
     let _ = core.read().await;
@@ -336,7 +334,7 @@ async fn follow_members(core: &CoreHandle, peers: &Peers) {
         // Messages to members that the transport does not know are lost. A restarted member
         // learns the members from its log, just before it serves.
         let is_early = known.is_empty();
-        tokio::time::sleep(if is_early { LOOK_INTERVAL } else { MEMBERS_INTERVAL }).await;
+        tokio::time::sleep(if is_early { POLL_INTERVAL } else { MEMBERS_INTERVAL }).await;
     }
 }
 
@@ -345,11 +343,7 @@ async fn follow_members(core: &CoreHandle, peers: &Peers) {
 /// may be slower than those of the others.
 async fn follow_removal(core: &CoreHandle, connections: &Connections) {
     core.until_removed().await;
-    let applied = async {
-        while !core.with_facts(|facts| facts.removed.contains(&facts.member)) {
-            tokio::time::sleep(LOOK_INTERVAL).await;
-        }
-    };
+    let applied = core.until(|facts| facts.removed.contains(&facts.member));
     let _ = tokio::time::timeout(REMOVAL_APPLIED_MAX, applied).await;
     core.close_clients();
     info!("this member was removed: closing client connections, so that they use other members");
@@ -380,11 +374,7 @@ async fn hand_over(core: &CoreHandle) {
     );
     let since = Instant::now();
     core.transfer_leadership(None);
-    let given = async {
-        while core.with_facts(|facts| facts.role.is_leader) {
-            tokio::time::sleep(LOOK_INTERVAL).await;
-        }
-    };
+    let given = core.until(|facts| !facts.role.is_leader);
     match tokio::time::timeout(TRANSFER_MAX, given).await {
         Ok(()) => info!(
             "local-member-id" = %own, "old-leader-member-id" = %before,

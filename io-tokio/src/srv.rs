@@ -55,8 +55,8 @@ impl Target {
 /// The lookup failed, or there are no records.
 pub async fn look_up(service: &str, is_secure: bool, domain: &str) -> Result<Vec<Target>, String> {
     let name = format!("_{service}._tcp.{domain}");
-    let told = |why| format!("lookup {name}: {why}");
-    let resolver = resolver().map_err(|error| told(error.to_string()))?;
+    let describe = |why| format!("lookup {name}: {why}");
+    let resolver = resolver().map_err(|error| describe(error.to_string()))?;
     let mut last = "no such host".to_owned();
     for full_name in full_names(&name, resolver.options()) {
         match ask(&resolver, &full_name, is_secure).await {
@@ -64,7 +64,7 @@ pub async fn look_up(service: &str, is_secure: bool, domain: &str) -> Result<Vec
             Err(why) => last = why,
         }
     }
-    Err(told(last))
+    Err(describe(last))
 }
 
 /// Returns the names to ask for, in this order, until one has records.
@@ -83,17 +83,17 @@ fn full_names(name: &str, options: &ResolvOptions) -> Vec<String> {
 }
 
 async fn ask(resolver: &StubResolver, name: &str, is_secure: bool) -> Result<Vec<Target>, String> {
-    let told = |why: &dyn std::fmt::Display| why.to_string();
-    let asked = Name::<Vec<u8>>::from_str(name).map_err(|error| told(&error))?;
-    let answer = resolver.query((asked, Rtype::SRV)).await.map_err(|error| told(&error))?;
+    let describe = |why: &dyn std::fmt::Display| why.to_string();
+    let query = Name::<Vec<u8>>::from_str(name).map_err(|error| describe(&error))?;
+    let answer = resolver.query((query, Rtype::SRV)).await.map_err(|error| describe(&error))?;
     match answer.header().rcode() {
         Rcode::NOERROR | Rcode::NXDOMAIN => {}
         other => return Err(format!("the name server answered {other}")),
     }
-    let section = answer.answer().map_err(|error| told(&error))?;
+    let section = answer.answer().map_err(|error| describe(&error))?;
     let mut found = Vec::new();
     for record in section.limit_to_in::<Srv<_>>() {
-        let record = record.map_err(|error| told(&error))?;
+        let record = record.map_err(|error| describe(&error))?;
         let data = record.data();
         // A target of "." says that the service does not exist.
         let host = data.target().to_string();

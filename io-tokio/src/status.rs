@@ -143,8 +143,8 @@ const TOO_LARGE: [(&str, &str); 2] = [
 /// Returns tonic's error for a message; if it was too large, with the code and text of etcd's
 /// transport.
 pub fn message_status(status: Status) -> Status {
-    let told = |(tonics, what)| Some((status.message().strip_prefix(tonics)?, what));
-    let Some((numbers, what)) = TOO_LARGE.into_iter().find_map(told) else { return status };
+    let split = |(tonics, what)| Some((status.message().strip_prefix(tonics)?, what));
+    let Some((numbers, what)) = TOO_LARGE.into_iter().find_map(split) else { return status };
     let mut numbers = numbers.split(|c: char| !c.is_ascii_digit()).filter(|word| !word.is_empty());
     let (Some(found), Some(limit)) = (numbers.next(), numbers.next()) else { return status };
     let text = format!("{what} larger than max ({found} vs. {limit})");

@@ -16,7 +16,7 @@ const UNITS: [(&str, u64); 9] = [
 ];
 
 /// Parses a whole number: `16`, `0x10`, `0o20`, `020`, `0b10000` and `1_6` are the same.
-pub(crate) fn parse_whole(word: &str) -> Option<i128> {
+pub(crate) fn parse_integer(word: &str) -> Option<i128> {
     let digits = word.strip_prefix(['+', '-']).unwrap_or(word).to_ascii_lowercase();
     let prefixed = |prefix: &str, base| digits.strip_prefix(prefix).map(|rest| (rest, base));
     let octal = || prefixed("0", 8).filter(|(rest, _)| !rest.is_empty());
@@ -168,7 +168,7 @@ mod tests {
             (" 600", None),
             ("", None),
         ] {
-            assert_eq!(parse_whole(word), number, "{word}");
+            assert_eq!(parse_integer(word), number, "{word}");
         }
     }
 

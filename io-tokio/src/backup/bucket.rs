@@ -74,7 +74,8 @@ impl ObjectBucket {
 
     /// Returns the body at a path, or the reason why it cannot be trusted.
     fn read(&self, path: &str) -> Result<Result<Bytes, String>, Fault> {
-        let object = self.store.get(path).map_err(Fault::Unavailable)?.map_err(String::from);
+        let object = self.store.get(path).map_err(Fault::Unavailable)?;
+        let object = object.map_err(|why| why.to_string());
         Ok(object.and_then(|object| envelope::open(path, object, self.key.as_deref())))
     }
 

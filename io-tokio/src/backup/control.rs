@@ -1,8 +1,10 @@
 //! The state that the gRPC service and the backup's thread share.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use quorate_core::backup::Health;
+
+use crate::mutex::Mutex;
 
 /// A handle that clones share. A member without a backup has one, too.
 #[derive(Clone, Debug, Default)]
@@ -15,24 +17,20 @@ struct Shared {
 }
 
 impl Control {
-    fn shared(&self) -> MutexGuard<'_, Shared> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The health of the backup, if this member writes it.
     pub(crate) fn health(&self) -> Option<Health> {
-        self.shared().health
+        self.0.lock().health
     }
 
     /// Asks for a base. The thread sees that with its next heartbeat at the latest.
     pub(crate) fn ask_for_base(&self) {
-        let mut shared = self.shared();
+        let mut shared = self.0.lock();
         shared.is_base_wanted |= shared.health.is_some();
     }
 
     /// Publishes the health. Returns whether a base was asked for since the last call.
     pub(super) fn exchange(&self, health: Option<Health>) -> bool {
-        std::mem::replace(&mut *self.shared(), Shared { health, is_base_wanted: false })
+        std::mem::replace(&mut *self.0.lock(), Shared { health, is_base_wanted: false })
             .is_base_wanted
     }
 }

@@ -3,7 +3,7 @@
 mod proxy;
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -21,6 +21,7 @@ use tokio::time::timeout;
 
 use super::envelope::OBJECT_BYTES_MAX;
 use crate::address::{Address, Url};
+use crate::mutex::Mutex;
 use crate::tls::{Keyring, Security, Source};
 use crate::transport::{DialTimeouts, Dialer, innermost};
 use proxy::{Proxies, Proxy};
@@ -126,7 +127,7 @@ impl Connector {
                 return Ok(Response::from_parts(head, bytes.into()));
             }
         }
-        let mut idle = self.idle();
+        let mut idle = self.idle.lock();
         if idle.len() < CONNECTIONS_MAX {
             idle.push(Idle { server: server.clone(), sender, since: Instant::now() });
         }
@@ -150,14 +151,10 @@ impl Connector {
     }
 
     fn take_idle(&self, server: &Url) -> Option<Sender> {
-        let mut idle = self.idle();
+        let mut idle = self.idle.lock();
         idle.retain(|it| it.since.elapsed() < IDLE_MAX && !it.sender.is_closed());
         let newest = idle.iter().rposition(|it| it.server == *server)?;
         Some(idle.remove(newest).sender)
-    }
-
-    fn idle(&self) -> MutexGuard<'_, Vec<Idle>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -20,8 +20,9 @@ mod store;
 mod tap;
 
 use std::path::PathBuf;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
+pub use crate::clock::now_ms;
 pub use bucket::{Listing, ObjectBucket};
 pub(crate) use control::Control;
 pub use envelope::{Key, open, seal};
@@ -34,10 +35,4 @@ pub(crate) struct BackupSettings {
     pub(crate) location: Location,
     pub(crate) key_file: Option<PathBuf>,
     pub(crate) retention: Duration,
-}
-
-/// The time of day, in milliseconds since 1970.
-pub fn now_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }

@@ -17,8 +17,15 @@ use s3::Client;
 
 /// The most folders that are listed. Foreign ones get half of that.
 const FOLDERS_MAX: usize = 20_000;
-const MISSING: &str = "it is missing";
-const TOO_LARGE: &str = "it is too large";
+
+/// Why a store that answers has no usable object at a path.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum NoObject {
+    #[error("it is missing")]
+    Missing,
+    #[error("it is too large")]
+    TooLarge,
+}
 
 /// Gets the path, the size in bytes and the time of an object, in milliseconds since 1970.
 type Visit<'a> = &'a mut dyn FnMut(&str, u64, u64);
@@ -90,8 +97,7 @@ impl Store {
         })
     }
 
-    /// The inner error says why there is no such object.
-    pub(super) fn get(&self, path: &str) -> Result<Result<Bytes, &'static str>, String> {
+    pub(super) fn get(&self, path: &str) -> Result<Result<Bytes, NoObject>, String> {
         self.locate(match &self.backend {
             Backend::Folder(root) => root.get(path),
             Backend::S3(client) => client.get(path),

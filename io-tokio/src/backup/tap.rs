@@ -1,11 +1,12 @@
 //! Takes the changes out of the state's thread.
 
+use std::sync::Arc;
 use std::sync::mpsc::Sender;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_core::backup::{Change, Leadership, SEGMENT_BYTES};
 
 use super::service::Message;
+use crate::mutex::Mutex;
 
 /// More than this is dropped when further changes come, by which the machine notices the gap.
 const QUEUE_BYTES_MAX: u64 = 16 * SEGMENT_BYTES;
@@ -31,16 +32,12 @@ impl Tap {
         Self { news: Arc::default(), service }
     }
 
-    fn news(&self) -> MutexGuard<'_, News> {
-        self.news.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds the changes of one turn of the state, and gives them the time of day.
     pub(super) fn give(&self, mut changes: Vec<Change>, leads: Option<Leadership>) {
         let time_ms = super::now_ms();
         changes.iter_mut().for_each(|change| change.time_ms = time_ms);
         let bytes: u64 = changes.iter().map(Change::bytes).sum();
-        let mut news = self.news();
+        let mut news = self.news.lock();
         if news.bytes > QUEUE_BYTES_MAX && bytes > 0 {
             (news.changes, news.bytes) = Default::default();
         }
@@ -54,7 +51,7 @@ impl Tap {
 
     /// Takes all news out.
     pub(super) fn take(&self) -> (Vec<Change>, Option<Leadership>) {
-        let mut news = self.news();
+        let mut news = self.news.lock();
         let leads = news.leads;
         let taken = std::mem::replace(&mut *news, News { leads, ..News::default() });
         (taken.changes, leads)

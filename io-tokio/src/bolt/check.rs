@@ -67,13 +67,13 @@ impl Check<'_> {
     ) -> Result<(), StorageFault> {
         self.take(id)?;
         let page = self.file.page(id, levels)?;
-        let told = |why| self.file.unsound_page(id, why);
-        check_keys(&page, bounds).map_err(told)?;
+        let unsound = |why| self.file.unsound_page(id, why);
+        check_keys(&page, bounds).map_err(unsound)?;
         if page.kind == PageKind::Leaf {
-            return visit(&page).map_err(told);
+            return visit(&page).map_err(unsound);
         }
         if page.len() == 0 {
-            return Err(told("the branch page has no children"));
+            return Err(unsound("the branch page has no children"));
         }
         for at in 0..page.len() {
             let next = at + 1;

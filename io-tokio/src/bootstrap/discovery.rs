@@ -50,10 +50,10 @@ pub(super) async fn meet(
     info!(token = service.token, "bootstrapping cluster using v3 discovery");
     let mut registry = Registry::open(service, own).await?;
     // A member that comes too late must not register.
-    registry.look().await?;
+    registry.read().await?;
     registry.register(written).await;
     loop {
-        let found = registry.look().await?;
+        let found = registry.read().await?;
         if found.members.len() >= found.size {
             let all = found.members[..found.size].join(",");
             return parse_members(&all)
@@ -93,13 +93,13 @@ impl Registry {
             service.keepalive_time,
             service.keepalive_timeout,
         );
-        let way = Connector::new(&service.secure, timeout).map_err(refused)?;
+        let connector = Connector::new(&service.secure, timeout).map_err(refused)?;
         let identity = service
             .user
             .clone()
             .map(|(name, password)| ClientIdentity::Password { name, password });
         let limits = Limits::new(service.request_timeout);
-        let client = Client::new(way, &service.endpoints, identity, limits);
+        let client = Client::new(connector, &service.endpoints, identity, limits);
         let client = client.map_err(|error| refused(error.to_string()))?.quiet();
         let prefix = format!("/_etcd/registry/{}", service.token);
         let mut registry = Self {
@@ -113,24 +113,24 @@ impl Registry {
             if !matches!(call_error, CallError::Late) && !call_error.is_lost() {
                 return Err(refused(call_error.to_string()));
             }
-            registry.rest("authentication", &call_error).await;
+            registry.back_off("authentication", &call_error).await;
         }
         Ok(registry)
     }
 
     /// Reads the size and the members, retrying until that succeeds.
-    async fn look(&mut self) -> Result<Found, BootstrapError> {
+    async fn read(&mut self) -> Result<Found, BootstrapError> {
         let size = loop {
             let key = format!("{}/_config/size", self.prefix);
             match self.range(key, false).await {
                 Ok(found) => break parse_size(&found)?,
-                Err(call_error) => self.rest("cluster status check", &call_error).await,
+                Err(call_error) => self.back_off("cluster status check", &call_error).await,
             }
         };
         let found = loop {
             match self.range(format!("{}/members", self.prefix), true).await {
                 Ok(found) => break found,
-                Err(call_error) => self.rest("cluster status check", &call_error).await,
+                Err(call_error) => self.back_off("cluster status check", &call_error).await,
             }
         };
         self.retries = 0;
@@ -142,9 +142,9 @@ impl Registry {
             (self.own_key.clone().into(), Bytes::copy_from_slice(written.as_bytes()));
         let put = PutRequest { key, value, ..PutRequest::default() };
         while let Err(call_error) =
-            self.ask(async |line: Connection| line.kv().put(put.clone()).await).await
+            self.ask(async |connection: Connection| connection.kv().put(put.clone()).await).await
         {
-            self.rest("register member itself", &call_error).await;
+            self.back_off("register member itself", &call_error).await;
         }
         self.retries = 0;
     }
@@ -159,14 +159,14 @@ impl Registry {
     async fn range(&self, key: String, is_prefix: bool) -> Result<RangeResponse, CallError> {
         let range_end = if is_prefix { end_of(&key) } else { Bytes::new() };
         let request = RangeRequest { key: key.into(), range_end, ..RangeRequest::default() };
-        self.ask(async |line: Connection| line.kv().range(request.clone()).await).await
+        self.ask(async |connection: Connection| connection.kv().range(request.clone()).await).await
     }
 
     /// Returns when a member has registered after this revision, or after an error.
     async fn wait_for_change(&mut self, revision: i64) {
         match self.watch(revision + 1).await {
             Ok(()) => self.retries = 0,
-            Err(call_error) => self.rest("waiting for peers", &call_error).await,
+            Err(call_error) => self.back_off("waiting for peers", &call_error).await,
         }
     }
 
@@ -176,12 +176,12 @@ impl Registry {
         let create =
             WatchCreateRequest { key: key.into(), range_end, start_revision, ..Default::default() };
         let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        let asked = async |line: Connection| {
+        let call = async |connection: Connection| {
             // The request stream stays open while answers are expected.
             let requests = tokio_stream::once(create.clone()).chain(tokio_stream::pending());
-            line.watch().watch(requests).await
+            connection.watch().watch(requests).await
         };
-        let mut answers = self.ask(asked).await?;
+        let mut answers = self.ask(call).await?;
         while let Some(answer) = answers.message().await? {
             if answer.canceled {
                 return Err(Status::aborted(answer.cancel_reason).into());
@@ -194,7 +194,7 @@ impl Registry {
     }
 
     /// Logs the error and waits before the next attempt, which goes to another endpoint.
-    async fn rest(&mut self, step: &str, call_error: &CallError) {
+    async fn back_off(&mut self, step: &str, call_error: &CallError) {
         self.client.hang_up().await;
         self.retries = (self.retries + 1).min(RETRIES_DOUBLED_MAX);
         let rest = Duration::from_secs(1 << self.retries);

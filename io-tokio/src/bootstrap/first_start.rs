@@ -86,13 +86,13 @@ pub(super) async fn decide(
 ) -> Result<Decision, StartRefusal> {
     let clock = Clock::start();
     let mut start = start(clock.now());
-    let mut asked = FuturesUnordered::new();
+    let mut pending = FuturesUnordered::new();
     loop {
         start.handle_timeout(clock.now());
         while let Some(output) = start.poll_output() {
             match output {
                 StartOutput::Ask(question) => {
-                    asked.push(questions::answer(dialer, &settings.advertise_peer, question));
+                    pending.push(questions::answer(dialer, &settings.advertise_peer, question));
                 }
                 StartOutput::Warn(text) => warn!("{text}"),
                 StartOutput::Decided(outcome) => return outcome,
@@ -101,7 +101,7 @@ pub(super) async fn decide(
         let rest = clock.until(start.poll_timeout());
         let input = tokio::select! {
             biased;
-            Some((url, outcome)) = asked.next() => StartInput::Answered { url, outcome },
+            Some((url, outcome)) = pending.next() => StartInput::Answered { url, outcome },
             Some(greeting) = greetings.recv() => StartInput::Greeted(greeting),
             () = tokio::time::sleep(rest.unwrap_or_default()), if rest.is_some() => continue,
         };

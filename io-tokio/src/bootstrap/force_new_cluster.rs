@@ -26,7 +26,7 @@ use quorate_core::storage::{Entry, HardState, LogContents, SnapshotMetadata, Sta
 use quorate_proto::etcdserverpb as pb;
 
 use super::replay::Replayed;
-use crate::backup::now_ms;
+use crate::clock::now_ms;
 use crate::disk::LogWrite;
 
 /// The changes that `--force-new-cluster` will make.

@@ -20,7 +20,7 @@ pub(super) async fn find_etcd(
     found: Bootstrap,
 ) -> Result<Bootstrap, BootstrapError> {
     let others = found.peers.iter().filter(|peer| peer.id != found.member);
-    let asked = others.map(async |peer| {
+    let requests = others.map(async |peer| {
         let url = peer.peer_urls.first().and_then(|url| Url::parse(url).ok());
         let versions = match &url {
             Some(url) => versions_of(dialer, url).await,
@@ -28,8 +28,8 @@ pub(super) async fn find_etcd(
         };
         (peer.id, versions)
     });
-    let told: Vec<(MemberId, Option<Versions>)> = join_all(asked).await;
-    let etcds = told.iter().filter_map(|(_, versions)| versions.as_ref());
+    let answers: Vec<(MemberId, Option<Versions>)> = join_all(requests).await;
+    let etcds = answers.iter().filter_map(|(_, versions)| versions.as_ref());
     let Some(first) = etcds.clone().find(|versions| versions.is_etcds()) else { return Ok(found) };
     if !ETCD_VERSIONS.contains(&minor(first.of_cluster())) {
         return Err(BootstrapError::OtherVersion(first.of_cluster().to_owned()));
@@ -40,7 +40,7 @@ pub(super) async fn find_etcd(
         return Err(BootstrapError::OtherVersion(old.server.clone()));
     }
     let is_etcd = |versions: &Option<Versions>| versions.as_ref().is_none_or(Versions::is_etcds);
-    let members = told.iter().filter(|(_, versions)| is_etcd(versions));
+    let members = answers.iter().filter(|(_, versions)| is_etcd(versions));
     let etcd_members = members.map(|(member, _)| *member).collect();
     Ok(Bootstrap { etcd_members, ..found })
 }

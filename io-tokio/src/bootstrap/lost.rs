@@ -20,8 +20,7 @@ use crate::address::Url;
 use crate::cli::settings::Settings;
 use crate::clock::Clock;
 use crate::disk::first_log::FirstLog;
-use crate::driver::CoreHandle;
-use crate::driver::Loss;
+use crate::driver::{CoreHandle, Loss};
 use crate::transport::Dialer;
 use crate::transport::peers::{MemberIdentity, Peers, SharedCheck};
 
@@ -30,6 +29,14 @@ const VIEW_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Each time this member finds that it has no data.
 pub(crate) type Losses = watch::Receiver<Option<Loss>>;
+
+/// The check has found that this member must not serve any more.
+pub(crate) struct Diverged {
+    /// What happened, and what to do.
+    pub(crate) advice: String,
+    /// Whether the member must not start again either.
+    pub(crate) is_lasting: bool,
+}
 
 /// The other members, as far as this one knows them.
 pub struct Others {
@@ -66,14 +73,14 @@ impl Others {
         check
     }
 
-    /// Runs the machine until it stops the member. Returns its advice, and whether the stop lasts.
+    /// Runs the machine until it stops the member.
     pub(crate) async fn run(
         self,
         check: &SharedCheck,
         mut losses: Losses,
         core: CoreHandle,
-    ) -> (String, bool) {
-        let mut asked = FuturesUnordered::new();
+    ) -> Diverged {
+        let mut pending = FuturesUnordered::new();
         let mut input = None;
         loop {
             check.lock().observe(core.newest_facts());
@@ -83,23 +90,23 @@ impl Others {
             for output in outputs {
                 match output {
                     HistoryOutput::Ask(question) => {
-                        asked.push(questions::answer(&self.dialer, &self.own_urls, question));
+                        pending.push(questions::answer(&self.dialer, &self.own_urls, question));
                     }
                     HistoryOutput::NeverServed { is_certain } => {
                         self.note_first_start(&core, is_certain).await;
                     }
-                    HistoryOutput::DataLost { leader, silent } => self.tell_loss(leader, &silent),
+                    HistoryOutput::DataLost { leader, silent } => self.log_loss(leader, &silent),
                     HistoryOutput::Warn(text) => warn!("{text}"),
                     HistoryOutput::Stop { advice, is_lasting } => {
                         core.close_clients();
-                        return (advice, is_lasting);
+                        return Diverged { advice, is_lasting };
                     }
                 }
             }
             let rest = check.clock.until(check.lock().poll_timeout());
             input = tokio::select! {
                 biased;
-                Some((url, outcome)) = asked.next() => {
+                Some((url, outcome)) = pending.next() => {
                     outcome.iter().for_each(|answer| self.learn_names(answer));
                     Some(HistoryInput::Answered { url, outcome })
                 }
@@ -141,7 +148,7 @@ impl Others {
         }
     }
 
-    fn tell_loss(&self, leader: Option<MemberId>, silent: &[String]) {
+    fn log_loss(&self, leader: Option<MemberId>, silent: &[String]) {
         let own = self.own.member;
         if let Some(leader) = leader {
             warn!(

@@ -32,8 +32,8 @@ pub(super) async fn answer(
         let mut answer = ask(dialer, &url).await?;
         answer.own_urls = find_own_urls(own, &answer.members).await;
         if needs_revision && answer.history.is_none() && !answer.members.is_empty() {
-            let asked = timeout(ANSWER_MAX, revision(dialer, &url, answer.cluster)).await;
-            answer.revision = asked.ok().flatten();
+            let outcome = timeout(ANSWER_MAX, revision(dialer, &url, answer.cluster)).await;
+            answer.revision = outcome.ok().flatten();
         }
         Ok(answer)
     };

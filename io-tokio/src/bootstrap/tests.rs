@@ -2,7 +2,7 @@ use super::*;
 use crate::cli::{Called, Outcome, parse};
 use crate::tls::{Keyring, Security};
 
-fn settings(words: &[&str]) -> Settings {
+pub(super) fn settings(words: &[&str]) -> Settings {
     let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
     match parse(&words, []) {
         Ok(Outcome::Run { flags, .. }) => Settings::of(&flags, Called::Etcd).unwrap(),

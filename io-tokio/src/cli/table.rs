@@ -1,6 +1,6 @@
 //! Every flag, declared once.
 
-use crate::units::parse_whole;
+use crate::units::parse_integer;
 
 /// A type that a flag's value is parsed into.
 pub(super) trait FlagValue: Sized {
@@ -35,7 +35,7 @@ impl FlagValue for bool {
 
 /// Parses a number without a sign.
 fn unsigned<T: TryFrom<i128>>(word: &str) -> Option<T> {
-    let number = parse_whole(word).filter(|_| !word.starts_with(['+', '-']))?;
+    let number = parse_integer(word).filter(|_| !word.starts_with(['+', '-']))?;
     T::try_from(number).ok()
 }
 
@@ -59,7 +59,7 @@ impl FlagValue for i64 {
     const IS_NUMBER: bool = true;
 
     fn read(word: &str) -> Result<Self, &'static str> {
-        let number = parse_whole(word).and_then(|number| Self::try_from(number).ok());
+        let number = parse_integer(word).and_then(|number| Self::try_from(number).ok());
         number.ok_or("a whole number")
     }
 }

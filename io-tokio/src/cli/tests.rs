@@ -510,7 +510,7 @@ fn client_and_peer_tls_have_separate_flags() {
 
 #[test]
 fn exposed_peer_port_causes_one_warning() {
-    let told = |scheme: &str, hosts: [&str; 2], more: &[&str]| {
+    let remarks_for = |scheme: &str, hosts: [&str; 2], more: &[&str]| {
         let urls = hosts.map(|host| format!("{scheme}://{host}:2380"));
         let listen = format!("--listen-peer-urls={},{}", urls[0], urls[1]);
         let advertise = format!("--initial-advertise-peer-urls={}", urls[1]);
@@ -520,15 +520,15 @@ fn exposed_peer_port_causes_one_warning() {
         remarks.retain(|remark| remark.contains("open to the network"));
         remarks
     };
-    let open = told("http", ["0.0.0.0", "10.0.0.1"], &[]);
+    let open = remarks_for("http", ["0.0.0.0", "10.0.0.1"], &[]);
     assert_eq!(open.len(), 1, "{open:?}");
     assert!(open[0].contains("http://0.0.0.0:2380") && open[0].contains("--peer-client-cert-auth"));
-    assert_eq!(told("http", ["127.0.0.1", "localhost"], &[]), [""; 0]);
+    assert_eq!(remarks_for("http", ["127.0.0.1", "localhost"], &[]), [""; 0]);
     // TLS without client certificates does not restrict access.
-    assert_eq!(told("https", ["127.0.0.1", "10.0.0.1"], &PEER_PAIR).len(), 1);
+    assert_eq!(remarks_for("https", ["127.0.0.1", "10.0.0.1"], &PEER_PAIR).len(), 1);
     let asks = ["--peer-client-cert-auth", "--peer-trusted-ca-file=a"];
     let proving = [&PEER_PAIR[..], &asks].concat();
-    assert_eq!(told("https", ["0.0.0.0", "10.0.0.1"], &proving), [""; 0]);
+    assert_eq!(remarks_for("https", ["0.0.0.0", "10.0.0.1"], &proving), [""; 0]);
 }
 
 #[test]

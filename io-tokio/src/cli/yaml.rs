@@ -16,7 +16,7 @@ use std::rc::Rc;
 
 use granit_parser::{Event, Parser, ScalarStyle, StrInput, Tag};
 
-use crate::units::parse_whole;
+use crate::units::parse_integer;
 
 /// The entries of a map.
 pub(super) type Map = BTreeMap<String, Value>;
@@ -43,7 +43,7 @@ impl Value {
 /// Writes a plain number in decimal digits: `0x10` and `1.6e+01` as `16`.
 pub(super) fn decimal(text: &str) -> Option<String> {
     let text = text.replace('_', "");
-    if let Some(number) = parse_whole(&text) {
+    if let Some(number) = parse_integer(&text) {
         return Some(number.to_string());
     }
     let has_digits_only = text.chars().all(|c| c.is_ascii_digit() || "+-.eE".contains(c));

@@ -492,9 +492,10 @@ impl Client {
         };
         let request = AuthenticateRequest { name: name.clone(), password: password.clone() };
         let within = self.limits.introduction_max;
-        let asked = async |line: Connection| line.auth().authenticate(request.clone()).await;
-        let asked = self.ask(&asked);
-        let answer = tokio::time::timeout(within, asked).await.map_err(|_| CallError::Late)?;
+        let call =
+            async |connection: Connection| connection.auth().authenticate(request.clone()).await;
+        let call = self.ask(&call);
+        let answer = tokio::time::timeout(within, call).await.map_err(|_| CallError::Late)?;
         match answer {
             Ok(answer) => self
                 .keep_token(&answer.into_inner().token)

@@ -57,7 +57,7 @@ impl MemberPoll {
     }
 
     /// The status of all members as JSON.
-    pub(super) async fn look(&self) -> Bytes {
+    pub(super) async fn poll(&self) -> Bytes {
         let mut last = self.last.lock().await;
         if let Some((at, said)) = &*last
             && at.elapsed() < FRESH
@@ -92,8 +92,8 @@ impl MemberPoll {
             let refused = |refusal| status::code_and_text(refusal).1.to_owned();
             view.map(|view| Answer::Quorate(member_status(&view, &self.metrics))).map_err(refused)
         } else {
-            let asked = tokio::time::timeout(ANSWER_MAX, self.ask(&member.peer_ur_ls)).await;
-            asked.unwrap_or_else(|_| Err(format!("no answer within {ANSWER_MAX:?}")))
+            let outcome = tokio::time::timeout(ANSWER_MAX, self.ask(&member.peer_ur_ls)).await;
+            outcome.unwrap_or_else(|_| Err(format!("no answer within {ANSWER_MAX:?}")))
         };
         let mut fields = Map::new();
         fields.insert("id".to_owned(), json!(format!("{:x}", member.id)));

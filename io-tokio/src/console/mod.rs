@@ -147,7 +147,7 @@ impl Console {
                     .check_token(request.headers(), AuthStore::check_somebody)
                     .await
                 {
-                    Ok(()) => json(self.0.member_poll.look().await),
+                    Ok(()) => json(self.0.member_poll.poll().await),
                     Err(status) => refusal(&status),
                 }
             }

@@ -1,6 +1,6 @@
 use super::*;
 
-fn asked(headers: &[(&str, &str)]) -> bool {
+fn is_allowed(headers: &[(&str, &str)]) -> bool {
     let mut request = Request::post("/console/vitals");
     for (name, value) in headers {
         request = request.header(*name, *value);
@@ -12,9 +12,9 @@ fn asked(headers: &[(&str, &str)]) -> bool {
 fn cross_origin_requests_are_refused() {
     const JSON: (&str, &str) = ("content-type", "application/json");
     const HOST: (&str, &str) = ("host", "127.0.0.1:2381");
-    assert!(asked(&[HOST, JSON]));
-    assert!(asked(&[HOST, JSON, ("origin", "http://127.0.0.1:2381")]));
-    assert!(asked(&[HOST, JSON, ("sec-fetch-site", "same-origin")]));
+    assert!(is_allowed(&[HOST, JSON]));
+    assert!(is_allowed(&[HOST, JSON, ("origin", "http://127.0.0.1:2381")]));
+    assert!(is_allowed(&[HOST, JSON, ("sec-fetch-site", "same-origin")]));
     for refused in [
         &[HOST][..],
         &[HOST, ("content-type", "text/plain")],
@@ -25,19 +25,19 @@ fn cross_origin_requests_are_refused() {
         &[HOST, JSON, ("sec-fetch-site", "same-site")],
         &[HOST, JSON, ("sec-fetch-site", "none")],
     ] {
-        assert!(!asked(refused), "{refused:?}");
+        assert!(!is_allowed(refused), "{refused:?}");
     }
 }
 
 #[test]
 fn http2_host_is_taken_from_the_authority() {
-    let asked = |origin: &str| {
+    let is_allowed = |origin: &str| {
         let request = Request::post("https://db.example:2381/console/vitals");
         let request = request.header("content-type", "application/json").header("origin", origin);
         is_own_pages(&request.body(()).unwrap())
     };
-    assert!(asked("https://db.example:2381"));
-    assert!(!asked("https://evil.example:2381") && !asked("https://db.example"));
+    assert!(is_allowed("https://db.example:2381"));
+    assert!(!is_allowed("https://evil.example:2381") && !is_allowed("https://db.example"));
 }
 
 #[test]

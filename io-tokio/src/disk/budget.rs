@@ -8,11 +8,13 @@
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{LazyLock, MutexGuard};
 use std::time::Instant;
 
 use quorate_core::disk_budget::{ClaimId, Disk, DiskBudget, NoSpace, Work};
 use quorate_core::time::Time;
+
+use crate::mutex::Mutex;
 
 /// Least size of the pieces that are asked for, so that small writes need no system call.
 const PIECE_BYTES: u64 = 256 << 10;
@@ -21,7 +23,7 @@ static BUDGET: LazyLock<Mutex<DiskBudget>> = LazyLock::new(Mutex::default);
 static START: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 fn budget() -> MutexGuard<'static, DiskBudget> {
-    BUDGET.lock().unwrap_or_else(PoisonError::into_inner)
+    BUDGET.lock()
 }
 
 /// The time for the budget and for the schedule of defragmentations.

@@ -114,7 +114,7 @@ mod tests {
             assert_eq!(file.read().expect("it can be read"), list);
         }
         fs::write(&file.0, "a\nsecond\n").expect("it can be written");
-        let told = file.read().expect_err("that is no ID").what;
-        assert!(told.contains("delete the file if no member"), "{told}");
+        let error = file.read().expect_err("that is no ID").what;
+        assert!(error.contains("delete the file if no member"), "{error}");
     }
 }

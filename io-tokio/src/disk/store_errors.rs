@@ -1,8 +1,8 @@
 //! Captures fjall's error messages. Its background work can fail where no call returns the error.
 
-use std::sync::{Mutex, PoisonError};
-
 use log::{Level, LevelFilter, Log, Metadata, Record};
+
+use crate::mutex::Mutex;
 
 /// The last error message.
 static LAST: Mutex<Option<String>> = Mutex::new(None);
@@ -18,7 +18,7 @@ impl Log for Messages {
         if self.enabled(record.metadata()) {
             let text = record.args().to_string();
             tracing::error!(library = record.target(), "{text}");
-            *LAST.lock().unwrap_or_else(PoisonError::into_inner) = Some(text);
+            *LAST.lock() = Some(text);
         }
     }
 
@@ -39,5 +39,5 @@ pub fn capture_store_errors() {
 
 /// Returns the last error message, if any.
 pub(crate) fn last_store_error() -> Option<String> {
-    LAST.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    LAST.lock().clone()
 }

@@ -1,7 +1,7 @@
 //! Logs and counts the events of the loops.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_core::error::Misbehaviour;
 use quorate_core::ids::{ClusterId, MemberId, Term};
@@ -12,9 +12,11 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::Observer;
+use crate::clock::since_epoch;
 use crate::disk::{AppendCost, Size};
 use crate::logging::{LastLogged, MemberNames, list};
-use crate::metrics::{Metrics, Op, whole};
+use crate::metrics::{Metrics, Op, to_gauge_value};
+use crate::mutex::Mutex;
 use crate::units::{show_bytes, show_duration};
 
 /// Turns the events of the loops into log lines and metrics.
@@ -127,7 +129,7 @@ impl DriverLog {
     fn log_role(&self, leader: MemberId, term: Term) {
         let (own, is_leader) = (self.member, leader == self.member);
         self.metrics.observe_role(Role { term, leader: Some(leader), is_leader });
-        if *self.leader() == Some((leader, term)) {
+        if *self.leader.lock() == Some((leader, term)) {
             return;
         }
         self.log_lost_leader(Some(term));
@@ -139,22 +141,18 @@ impl DriverLog {
             "leader-name" = self.names.name(leader),
             "raft.node: {own} elected leader {leader} at term {term}"
         );
-        *self.leader() = Some((leader, term));
+        *self.leader.lock() = Some((leader, term));
     }
 
     /// Logs that the last leader leads no more, once. `term` is the term now, if it is known.
     fn log_lost_leader(&self, term: Option<Term>) {
-        let Some((leader, led)) = self.leader().take() else { return };
+        let Some((leader, led)) = self.leader.lock().take() else { return };
         let (own, term) = (self.member, term.unwrap_or(led));
         info!(
             logger = "raft",
             "leader-name" = self.names.name(leader),
             "raft.node: {own} lost leader {leader} at term {term}"
         );
-    }
-
-    fn leader(&self) -> MutexGuard<'_, Option<(MemberId, Term)>> {
-        self.leader.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn log_step_down(&self, term: Term, to: Option<MemberId>, why: &str) {
@@ -362,7 +360,7 @@ impl DriverLog {
     }
 
     fn size(&self) -> Size {
-        *self.size.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.size.lock()
     }
 }
 
@@ -406,8 +404,7 @@ impl Observer for DriverLog {
             Note::MemberPromoted { member } => self.log_promoted(*member),
             Note::MemberUpdated { member } => self.log_updated(member),
             Note::CompactionFinished { revision } => {
-                let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-                self.metrics.disk.compacted_at.set(whole(now.as_secs()));
+                self.metrics.disk.compacted_at.set(to_gauge_value(since_epoch().as_secs()));
                 info!("compact-revision" = revision.get(), "finished scheduled compaction");
             }
             Note::SnapshotApplied { index } => {
@@ -434,7 +431,7 @@ impl Observer for DriverLog {
     }
 
     fn misbehaved(&self, from: MemberId, how: Misbehaviour) {
-        let mut logged = self.misbehaviour.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.misbehaviour.lock();
         if logged.is_due((from, how)) {
             let (name, reason) = (self.names.name_or_id(from), explain_misbehaviour(how));
             warn!("remote-peer-id" = %from, ?how, "ignored a message from {name}: {reason}");
@@ -445,12 +442,12 @@ impl Observer for DriverLog {
         let disk = &self.metrics.disk;
         disk.wal_fsync.observe(cost.sync_time);
         disk.wal_write.observe(cost.write_time);
-        disk.wal_bytes.inc_by(whole(cost.bytes));
+        disk.wal_bytes.inc_by(to_gauge_value(cost.bytes));
     }
 
     fn store_measured(&self, size: &Size) {
-        self.metrics.disk.free.set(whole(size.disk_free));
-        *self.size.lock().unwrap_or_else(PoisonError::into_inner) = *size;
+        self.metrics.disk.free.set(to_gauge_value(size.disk_free));
+        *self.size.lock() = *size;
     }
 
     fn store_compressed(&self, ratio: f64) {

@@ -97,14 +97,14 @@ impl Started {
 /// The receiving end of a loop's queue.
 pub(super) trait Inbox<T> {
     /// Returns the next message, if one waits. Fails if all senders are gone.
-    fn look(&mut self) -> Result<Option<T>, Disconnected>;
+    fn poll(&mut self) -> Result<Option<T>, Disconnected>;
 }
 
 /// All senders are gone.
 pub(super) struct Disconnected;
 
 impl<T> Inbox<T> for Receiver<T> {
-    fn look(&mut self) -> Result<Option<T>, Disconnected> {
+    fn poll(&mut self) -> Result<Option<T>, Disconnected> {
         use std::sync::mpsc::TryRecvError;
         match self.try_recv() {
             Ok(message) => Ok(Some(message)),
@@ -115,7 +115,7 @@ impl<T> Inbox<T> for Receiver<T> {
 }
 
 impl<T> Inbox<T> for tasks::UnboundedReceiver<T> {
-    fn look(&mut self) -> Result<Option<T>, Disconnected> {
+    fn poll(&mut self) -> Result<Option<T>, Disconnected> {
         match self.try_recv() {
             Ok(message) => Ok(Some(message)),
             Err(tasks::error::TryRecvError::Empty) => Ok(None),
@@ -153,7 +153,7 @@ impl<T: LoopBody, I: Inbox<T::Message>> Loop<T, I> {
                 self.look_ahead()
             }
         };
-        match self.inbox.look() {
+        match self.inbox.poll() {
             Ok(Some(message)) => self.turn.push(message),
             Ok(None) if due.is_none_or(|due| Instant::now() < due) => return Next::Turn,
             Ok(None) => {}
@@ -167,7 +167,7 @@ impl<T: LoopBody, I: Inbox<T::Message>> Loop<T, I> {
 
     fn take_the_rest(&mut self) {
         while self.turn.len() < TURN_MESSAGES_MAX
-            && let Ok(Some(message)) = self.inbox.look()
+            && let Ok(Some(message)) = self.inbox.poll()
         {
             self.turn.push(message);
         }
@@ -271,9 +271,9 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     /// Records the messages of each turn. Rests after a pair of messages, ends after a zero.
-    struct Told(Vec<Vec<u8>>, Option<Duration>);
+    struct Turns(Vec<Vec<u8>>, Option<Duration>);
 
-    impl LoopBody for Told {
+    impl LoopBody for Turns {
         type Message = u8;
 
         fn begin(&mut self) {
@@ -297,7 +297,7 @@ mod tests {
     #[test]
     fn stepped_loop_drains_its_inbox_without_blocking() {
         let (sender, inbox) = channel();
-        let mut stepped = Loop::new("told", Told(Vec::new(), None), inbox);
+        let mut stepped = Loop::new("test", Turns(Vec::new(), None), inbox);
         assert_eq!(stepped.step(), Next::Turn);
         assert_eq!(stepped.body.0, [vec![255]], "nothing arrived and nothing is due");
         sender.send(1).unwrap();
@@ -309,7 +309,7 @@ mod tests {
     }
 
     /// Shares the record with the test.
-    struct Shared(Arc<Mutex<Told>>);
+    struct Shared(Arc<Mutex<Turns>>);
 
     impl LoopBody for Shared {
         type Message = u8;
@@ -328,40 +328,40 @@ mod tests {
     }
 
     /// Starts a loop as a task. Returns its sender, its record and its handle.
-    fn task(timeout: Option<Duration>) -> (tasks::UnboundedSender<u8>, Arc<Mutex<Told>>, Started) {
+    fn task(timeout: Option<Duration>) -> (tasks::UnboundedSender<u8>, Arc<Mutex<Turns>>, Started) {
         let (sender, inbox) = tasks::unbounded_channel();
-        let told = Arc::new(Mutex::new(Told(Vec::new(), timeout)));
-        let looped = Box::new(Loop::new("told", Shared(told.clone()), inbox));
+        let recorded = Arc::new(Mutex::new(Turns(Vec::new(), timeout)));
+        let looped = Box::new(Loop::new("test", Shared(recorded.clone()), inbox));
         let started = looped.start(&Handle::current(), Box::new(())).unwrap();
-        (sender, told, started)
+        (sender, recorded, started)
     }
 
     #[tokio::test]
     async fn task_drains_its_inbox_and_yields_after_each_turn() {
-        let (sender, told, started) = task(None);
+        let (sender, recorded, started) = task(None);
         (1..=3).for_each(|message| sender.send(message).unwrap());
         yield_now().await;
-        assert_eq!(told.lock().unwrap().0, [vec![255], vec![1, 2, 3]]);
+        assert_eq!(recorded.lock().unwrap().0, [vec![255], vec![1, 2, 3]]);
         let many = TURN_MESSAGES_MAX + 3;
         (0..many).for_each(|_| sender.send(4).unwrap());
         sender.send(0).unwrap();
         yield_now().await;
-        let turns = |told: &Mutex<Told>| {
-            told.lock().unwrap().0[2..].iter().map(Vec::len).collect::<Vec<_>>()
+        let turns = |recorded: &Mutex<Turns>| {
+            recorded.lock().unwrap().0[2..].iter().map(Vec::len).collect::<Vec<_>>()
         };
-        assert_eq!(turns(&told), [TURN_MESSAGES_MAX], "it went on without asking others");
+        assert_eq!(turns(&recorded), [TURN_MESSAGES_MAX], "it went on without asking others");
         while !started.is_finished() {
             yield_now().await;
         }
-        assert_eq!(turns(&told), [TURN_MESSAGES_MAX, 4]);
+        assert_eq!(turns(&recorded), [TURN_MESSAGES_MAX, 4]);
         assert_eq!(started.join(), Some(()));
     }
 
     #[tokio::test]
     async fn a_task_has_its_turn_when_something_is_due_and_ends_with_its_senders() {
-        let (sender, told, started) = task(Some(Duration::from_millis(2)));
+        let (sender, recorded, started) = task(Some(Duration::from_millis(2)));
         tokio::time::timeout(Duration::from_secs(10), async {
-            while told.lock().unwrap().0.len() < 3 {
+            while recorded.lock().unwrap().0.len() < 3 {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
             drop(sender);
@@ -371,7 +371,7 @@ mod tests {
         })
         .await
         .unwrap();
-        assert_eq!(told.lock().unwrap().0[..3], [vec![255], vec![], vec![]]);
+        assert_eq!(recorded.lock().unwrap().0[..3], [vec![255], vec![], vec![]]);
         assert_eq!(started.join(), Some(()));
     }
 
@@ -404,7 +404,7 @@ mod tests {
     #[test]
     fn a_stepped_loop_has_its_turn_when_something_is_due() {
         let (sender, inbox) = channel();
-        let mut stepped = Loop::new("told", Told(Vec::new(), Some(Duration::ZERO)), inbox);
+        let mut stepped = Loop::new("test", Turns(Vec::new(), Some(Duration::ZERO)), inbox);
         assert_eq!(stepped.step(), Next::Turn);
         assert_eq!(stepped.body.0, [vec![255], vec![]]);
         drop(sender);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::Sender;
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::auth::{AuthInfo, Credential, Identified};
@@ -28,6 +29,8 @@ use crate::queue_limits::STREAM_FRAMES_MAX;
 /// How far the entry of a token may be ahead of the entries that this member knows to be committed.
 /// More than that cannot be written while a request waits, so such a token is forged.
 const TOKEN_AHEAD_MAX: u64 = 100_000;
+/// Interval of reading the facts while waiting for a change.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A handle to the running core. Cloning is cheap; no call waits for a lock.
 #[derive(Clone)]
@@ -99,6 +102,13 @@ impl CoreHandle {
     /// Reads the facts without cloning them.
     pub fn with_facts<T>(&self, read: impl FnOnce(&Facts) -> T) -> T {
         self.0.published.with_facts(read)
+    }
+
+    /// Resolves when the newest facts are such. For rare events: it polls.
+    pub(crate) async fn until(&self, holds: impl Fn(&Facts) -> bool) {
+        while !self.with_facts(&holds) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// Identifies the user of these credentials, with the facts of a view.

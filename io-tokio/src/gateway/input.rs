@@ -20,7 +20,11 @@ const WHOLE_BODY_MAX: Duration = Duration::from_secs(60);
 
 /// Reads a whole body. If it is too large, the rest is read and discarded, since a client that
 /// still sends would not see the error.
-pub(super) async fn whole<B>(body: B, bytes_max: usize, arrival: Arrival) -> Result<Bytes, Status>
+pub(super) async fn read_all<B>(
+    body: B,
+    bytes_max: usize,
+    arrival: Arrival,
+) -> Result<Bytes, Status>
 where
     B: Body<Data = Bytes> + Unpin,
 {

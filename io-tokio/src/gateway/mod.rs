@@ -142,7 +142,7 @@ impl Gateway {
                 input::messages(input::pieces(body), route.takes, converter, bytes_max, arrival);
             return self.call(route, metadata, messages).await;
         }
-        let text = input::whole(body, bytes_max, arrival).await?;
+        let text = input::read_all(body, bytes_max, arrival).await?;
         let message = converter.read(route.takes, text).await?;
         self.call(route, metadata, stream::iter([message])).await
     }

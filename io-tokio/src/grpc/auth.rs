@@ -4,6 +4,7 @@
 //!
 //! See etcd v3.7.1 `server/etcdserver/api/v3rpc/auth.go`, `server/etcdserver/v3_server.go`
 
+use futures_util::future::BoxFuture;
 use quorate_core::View;
 use quorate_core::auth::{AuthInfo, AuthStore};
 use quorate_core::error::Refusal;
@@ -11,7 +12,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::auth_server::Auth;
 use tonic::{Request, Response, Status};
 
-use super::{Credentials, ServiceContext, ask, reads};
+use super::{Answer, Credentials, ServiceContext, ask, reads};
 use crate::status::status;
 use crate::tokens::Tokens;
 
@@ -31,26 +32,43 @@ macro_rules! change {
     }};
 }
 
+/// Declares methods that only pass their change on, in the form that `async_trait` gives others.
+macro_rules! changes {
+    ($($method:ident($request:ident) -> $response:ident as $field:ident;)*) => {$(
+        fn $method<'a: 'call, 'call>(
+            &'a self,
+            request: Request<pb::$request>,
+        ) -> BoxFuture<'call, Answer<pb::$response>>
+        where
+            Self: 'call,
+        {
+            Box::pin(async move { change!(self, $field, $response, request) })
+        }
+    )*};
+}
+
 #[tonic::async_trait]
 impl Auth for ServiceContext {
-    async fn auth_enable(
-        &self,
-        request: Request<pb::AuthEnableRequest>,
-    ) -> Result<Response<pb::AuthEnableResponse>, Status> {
-        change!(self, auth_enable, AuthEnableResponse, request)
-    }
-
-    async fn auth_disable(
-        &self,
-        request: Request<pb::AuthDisableRequest>,
-    ) -> Result<Response<pb::AuthDisableResponse>, Status> {
-        change!(self, auth_disable, AuthDisableResponse, request)
+    changes! {
+        auth_enable(AuthEnableRequest) -> AuthEnableResponse as auth_enable;
+        auth_disable(AuthDisableRequest) -> AuthDisableResponse as auth_disable;
+        user_delete(AuthUserDeleteRequest) -> AuthUserDeleteResponse as auth_user_delete;
+        user_grant_role(AuthUserGrantRoleRequest) -> AuthUserGrantRoleResponse
+            as auth_user_grant_role;
+        user_revoke_role(AuthUserRevokeRoleRequest) -> AuthUserRevokeRoleResponse
+            as auth_user_revoke_role;
+        role_add(AuthRoleAddRequest) -> AuthRoleAddResponse as auth_role_add;
+        role_delete(AuthRoleDeleteRequest) -> AuthRoleDeleteResponse as auth_role_delete;
+        role_grant_permission(AuthRoleGrantPermissionRequest) -> AuthRoleGrantPermissionResponse
+            as auth_role_grant_permission;
+        role_revoke_permission(AuthRoleRevokePermissionRequest) -> AuthRoleRevokePermissionResponse
+            as auth_role_revoke_permission;
     }
 
     async fn auth_status(
         &self,
         request: Request<pb::AuthStatusRequest>,
-    ) -> Result<Response<pb::AuthStatusResponse>, Status> {
+    ) -> Answer<pb::AuthStatusResponse> {
         let (view, header) = self.see(&request, |_, _| Ok(())).await?;
         let status = view.facts().auth.auth_store.status();
         Ok(Response::new(pb::AuthStatusResponse { header, ..status }))
@@ -59,7 +77,7 @@ impl Auth for ServiceContext {
     async fn authenticate(
         &self,
         request: Request<pb::AuthenticateRequest>,
-    ) -> Result<Response<pb::AuthenticateResponse>, Status> {
+    ) -> Answer<pb::AuthenticateResponse> {
         let pb::AuthenticateRequest { name, password } = request.into_inner();
         for _ in 0..COMPARISONS_MAX {
             let view = match self.core.with_facts(|facts| facts.kind().votes()) {
@@ -86,7 +104,7 @@ impl Auth for ServiceContext {
     async fn user_add(
         &self,
         mut request: Request<pb::AuthUserAddRequest>,
-    ) -> Result<Response<pb::AuthUserAddResponse>, Status> {
+    ) -> Answer<pb::AuthUserAddResponse> {
         self.check_call(&request, AuthStore::check_root).await?;
         let add = request.get_mut();
         let has_password = add.options.as_ref().is_none_or(|options| !options.no_password);
@@ -101,7 +119,7 @@ impl Auth for ServiceContext {
     async fn user_get(
         &self,
         request: Request<pb::AuthUserGetRequest>,
-    ) -> Result<Response<pb::AuthUserGetResponse>, Status> {
+    ) -> Answer<pb::AuthUserGetResponse> {
         let name = &request.get_ref().name;
         let check = |auth_store: &AuthStore, who: &AuthInfo| auth_store.check_user_seen(who, name);
         let (view, header) = self.see(&request, check).await?;
@@ -112,23 +130,16 @@ impl Auth for ServiceContext {
     async fn user_list(
         &self,
         request: Request<pb::AuthUserListRequest>,
-    ) -> Result<Response<pb::AuthUserListResponse>, Status> {
+    ) -> Answer<pb::AuthUserListResponse> {
         let (view, header) = self.see(&request, AuthStore::check_root).await?;
         let users = view.facts().auth.auth_store.user_names();
         Ok(Response::new(pb::AuthUserListResponse { header, users }))
     }
 
-    async fn user_delete(
-        &self,
-        request: Request<pb::AuthUserDeleteRequest>,
-    ) -> Result<Response<pb::AuthUserDeleteResponse>, Status> {
-        change!(self, auth_user_delete, AuthUserDeleteResponse, request)
-    }
-
     async fn user_change_password(
         &self,
         mut request: Request<pb::AuthUserChangePasswordRequest>,
-    ) -> Result<Response<pb::AuthUserChangePasswordResponse>, Status> {
+    ) -> Answer<pb::AuthUserChangePasswordResponse> {
         self.check_call(&request, AuthStore::check_root).await?;
         let change = request.get_mut();
         let password = std::mem::take(&mut change.password);
@@ -139,31 +150,10 @@ impl Auth for ServiceContext {
         change!(self, auth_user_change_password, AuthUserChangePasswordResponse, request)
     }
 
-    async fn user_grant_role(
-        &self,
-        request: Request<pb::AuthUserGrantRoleRequest>,
-    ) -> Result<Response<pb::AuthUserGrantRoleResponse>, Status> {
-        change!(self, auth_user_grant_role, AuthUserGrantRoleResponse, request)
-    }
-
-    async fn user_revoke_role(
-        &self,
-        request: Request<pb::AuthUserRevokeRoleRequest>,
-    ) -> Result<Response<pb::AuthUserRevokeRoleResponse>, Status> {
-        change!(self, auth_user_revoke_role, AuthUserRevokeRoleResponse, request)
-    }
-
-    async fn role_add(
-        &self,
-        request: Request<pb::AuthRoleAddRequest>,
-    ) -> Result<Response<pb::AuthRoleAddResponse>, Status> {
-        change!(self, auth_role_add, AuthRoleAddResponse, request)
-    }
-
     async fn role_get(
         &self,
         request: Request<pb::AuthRoleGetRequest>,
-    ) -> Result<Response<pb::AuthRoleGetResponse>, Status> {
+    ) -> Answer<pb::AuthRoleGetResponse> {
         let name = &request.get_ref().role;
         let check = |auth_store: &AuthStore, who: &AuthInfo| auth_store.check_role_seen(who, name);
         let (view, header) = self.see(&request, check).await?;
@@ -174,31 +164,10 @@ impl Auth for ServiceContext {
     async fn role_list(
         &self,
         request: Request<pb::AuthRoleListRequest>,
-    ) -> Result<Response<pb::AuthRoleListResponse>, Status> {
+    ) -> Answer<pb::AuthRoleListResponse> {
         let (view, header) = self.see(&request, AuthStore::check_root).await?;
         let roles = view.facts().auth.auth_store.role_names();
         Ok(Response::new(pb::AuthRoleListResponse { header, roles }))
-    }
-
-    async fn role_delete(
-        &self,
-        request: Request<pb::AuthRoleDeleteRequest>,
-    ) -> Result<Response<pb::AuthRoleDeleteResponse>, Status> {
-        change!(self, auth_role_delete, AuthRoleDeleteResponse, request)
-    }
-
-    async fn role_grant_permission(
-        &self,
-        request: Request<pb::AuthRoleGrantPermissionRequest>,
-    ) -> Result<Response<pb::AuthRoleGrantPermissionResponse>, Status> {
-        change!(self, auth_role_grant_permission, AuthRoleGrantPermissionResponse, request)
-    }
-
-    async fn role_revoke_permission(
-        &self,
-        request: Request<pb::AuthRoleRevokePermissionRequest>,
-    ) -> Result<Response<pb::AuthRoleRevokePermissionResponse>, Status> {
-        change!(self, auth_role_revoke_permission, AuthRoleRevokePermissionResponse, request)
     }
 }
 

@@ -1,6 +1,6 @@
 //! `etcdserverpb.Cluster`.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use http::header::AUTHORIZATION;
 use quorate_core::auth::AuthStore;
@@ -10,24 +10,23 @@ use quorate_core::input::MemberAddition;
 use quorate_core::member::MemberKind;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::cluster_server::Cluster;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response};
 
-use super::{ServiceContext, ask};
+use super::{Answer, ServiceContext, ask};
 use crate::address::Url;
+use crate::clock::since_epoch;
 use crate::ids::member_id;
 use crate::status::status;
 
 /// Time in which this member applies a promotion that the leader has applied.
 const PROMOTION_MAX: Duration = Duration::from_secs(5);
-/// Interval of looking whether it has.
-const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
 #[tonic::async_trait]
 impl Cluster for ServiceContext {
     async fn member_list(
         &self,
         request: Request<pb::MemberListRequest>,
-    ) -> Result<Response<pb::MemberListResponse>, Status> {
+    ) -> Answer<pb::MemberListResponse> {
         let is_serializable = !request.get_ref().linearizable;
         let view = self.admit(is_serializable, &request, AuthStore::check_somebody).await?;
         Ok(Response::new(pb::MemberListResponse {
@@ -40,7 +39,7 @@ impl Cluster for ServiceContext {
     async fn member_add(
         &self,
         request: Request<pb::MemberAddRequest>,
-    ) -> Result<Response<pb::MemberAddResponse>, Status> {
+    ) -> Answer<pb::MemberAddResponse> {
         let addition = addition(request.get_ref().clone()).map_err(status)?;
         ask!(self, MemberAdd, request.map(|_| addition))
     }
@@ -48,21 +47,21 @@ impl Cluster for ServiceContext {
     async fn member_remove(
         &self,
         request: Request<pb::MemberRemoveRequest>,
-    ) -> Result<Response<pb::MemberRemoveResponse>, Status> {
+    ) -> Answer<pb::MemberRemoveResponse> {
         ask!(self, MemberRemove, request)
     }
 
     async fn member_update(
         &self,
         request: Request<pb::MemberUpdateRequest>,
-    ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
+    ) -> Answer<pb::MemberUpdateResponse> {
         ask!(self, MemberUpdate, request)
     }
 
     async fn member_promote(
         &self,
         request: Request<pb::MemberPromoteRequest>,
-    ) -> Result<Response<pb::MemberPromoteResponse>, Status> {
+    ) -> Answer<pb::MemberPromoteResponse> {
         let answer = match self.etcd_leader() {
             Some(leader) => self.promote_at(leader, request).await,
             None => ask!(self, MemberPromote, request),
@@ -87,18 +86,14 @@ impl ServiceContext {
         &self,
         leader: MemberId,
         request: Request<pb::MemberPromoteRequest>,
-    ) -> Result<Response<pb::MemberPromoteResponse>, Status> {
+    ) -> Answer<pb::MemberPromoteResponse> {
         let Some(peers) = &self.peers else { return Err(status(Refusal::NoLeader)) };
         let token = request.metadata().get(AUTHORIZATION.as_str());
         let token = token.and_then(|token| token.to_str().ok()).map(str::to_owned);
         let id = request.get_ref().id;
         peers.promote_at(leader, id, token).await.map_err(status)?;
         let is_voter = |one: &pb::Member| one.id == id && MemberKind::of(one).votes();
-        let applied = async {
-            while !self.core.with_facts(|facts| facts.members.iter().any(is_voter)) {
-                tokio::time::sleep(LOOK_INTERVAL).await;
-            }
-        };
+        let applied = self.core.until(|facts| facts.members.iter().any(is_voter));
         let late = |_| status(Refusal::Timeout);
         tokio::time::timeout(PROMOTION_MAX, applied).await.map_err(late)?;
         let view = self.core.view().await.map_err(status)?;
@@ -116,8 +111,7 @@ fn addition(request: pb::MemberAddRequest) -> Result<MemberAddition, Refusal> {
         return Err(Refusal::MemberBadUrls);
     }
     peer_ur_ls.sort();
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let id = member_id(&peer_ur_ls, &since_epoch.as_secs().to_string());
+    let id = member_id(&peer_ur_ls, &since_epoch().as_secs().to_string());
     Ok(MemberAddition { id, request: pb::MemberAddRequest { peer_ur_ls, ..request } })
 }
 

@@ -29,7 +29,7 @@ use crate::transport::CertifiedName;
 
 /// How long a call may wait for its token's entry, and the interval of checks.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-const LOOK_INTERVAL: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Calls that may wait so; others are refused as having an invalid token, and their clients log in
 /// again.
 static WAITING: Semaphore = Semaphore::const_new(1_024);
@@ -82,15 +82,15 @@ impl Credentials {
 impl ServiceContext {
     /// Returns the caller with these credentials.
     pub(super) async fn identify(&self, credentials: &Credentials) -> Result<AuthInfo, Refusal> {
-        let look = || self.core.with_facts(|facts| self.identify_by(facts, credentials));
-        if let Some(who) = look()? {
+        let identify = || self.core.with_facts(|facts| self.identify_by(facts, credentials));
+        if let Some(who) = identify()? {
             return Ok(who);
         }
         let _place = WAITING.try_acquire().map_err(|_| Refusal::InvalidAuthToken)?;
         let known = async {
             loop {
-                tokio::time::sleep(LOOK_INTERVAL).await;
-                if let Some(who) = look()? {
+                tokio::time::sleep(POLL_INTERVAL).await;
+                if let Some(who) = identify()? {
                     return Ok(who);
                 }
             }

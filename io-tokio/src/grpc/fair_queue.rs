@@ -15,11 +15,12 @@
 //! - A job whose client leaves gives up its place or its turn.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 
 use quorate_core::error::Refusal;
 use tokio::sync::oneshot;
 
+use crate::mutex::Mutex;
 use crate::transport::ConnectionNumber;
 
 /// Connections and users whose last turn is remembered.
@@ -93,7 +94,7 @@ impl FairQueue {
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Waits for a turn, charged to a connection and to a user if one is named.

@@ -7,21 +7,18 @@ use quorate_core::Request as Write;
 use quorate_core::auth::permission_check;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::kv_server::Kv;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response};
 
 use super::read_scheduling::{Reading as _, answers, chunk_bytes_aim};
 use super::reply_memory::ResponseBody;
 use super::trace::{self, CallSummary, Trace};
-use super::{Answers, Credentials, ServiceContext, ask, reads, span};
+use super::{Answer, Answers, Credentials, ServiceContext, ask, reads, span};
 
 #[tonic::async_trait]
 impl Kv for ServiceContext {
     type RangeStreamStream = Answers<pb::RangeStreamResponse>;
 
-    async fn range(
-        &self,
-        request: Request<pb::RangeRequest>,
-    ) -> Result<Response<pb::RangeResponse>, Status> {
+    async fn range(&self, request: Request<pb::RangeRequest>) -> Answer<pb::RangeResponse> {
         let _span = self.inner_span("range", &request, span::of_range);
         let (credentials, request) = (Credentials::of(&request), request.into_inner());
         reads::check_range(&request)?;
@@ -38,7 +35,7 @@ impl Kv for ServiceContext {
     async fn range_stream(
         &self,
         request: Request<pb::RangeRequest>,
-    ) -> Result<Response<Self::RangeStreamStream>, Status> {
+    ) -> Answer<Self::RangeStreamStream> {
         let _span = self.inner_span("range_streaming", &request, span::of_range);
         let (credentials, request) = (Credentials::of(&request), request.into_inner());
         reads::check_range_stream(&request)?;
@@ -59,10 +56,7 @@ impl Kv for ServiceContext {
         Ok(answer)
     }
 
-    async fn put(
-        &self,
-        request: Request<pb::PutRequest>,
-    ) -> Result<Response<pb::PutResponse>, Status> {
+    async fn put(&self, request: Request<pb::PutRequest>) -> Answer<pb::PutResponse> {
         let _span = self.inner_span("put", &request, span::of_put);
         let trace = Trace::of_write("put", "/etcdserverpb.KV/Put");
         let (key, value_bytes) = (request.get_ref().key.clone(), request.get_ref().value.len());
@@ -79,12 +73,11 @@ impl Kv for ServiceContext {
     async fn delete_range(
         &self,
         request: Request<pb::DeleteRangeRequest>,
-    ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
+    ) -> Answer<pb::DeleteRangeResponse> {
         let _span = self.inner_span("delete_range", &request, span::of_delete);
         let trace = Trace::of_write("delete_range", "/etcdserverpb.KV/DeleteRange");
         let (key, end) = (request.get_ref().key.clone(), request.get_ref().range_end.clone());
-        let answer: Result<Response<pb::DeleteRangeResponse>, Status> =
-            self.write(request, Write::DeleteRange).await;
+        let answer: Answer<pb::DeleteRangeResponse> = self.write(request, Write::DeleteRange).await;
         trace.end(self.limits.timeout, &answer, |answer, bytes| CallSummary {
             request: format!("key:\"{}\" range_end:\"{}\"", key.escape_ascii(), end.escape_ascii()),
             request_bytes: key.len() + end.len(),
@@ -95,10 +88,7 @@ impl Kv for ServiceContext {
         answer
     }
 
-    async fn txn(
-        &self,
-        request: Request<pb::TxnRequest>,
-    ) -> Result<Response<pb::TxnResponse>, Status> {
+    async fn txn(&self, request: Request<pb::TxnRequest>) -> Answer<pb::TxnResponse> {
         let _span = self.inner_span("txn", &request, span::of_txn);
         let parts = trace::parts(request.get_ref());
         let method = "/etcdserverpb.KV/Txn";
@@ -118,7 +108,7 @@ impl Kv for ServiceContext {
     async fn compact(
         &self,
         request: Request<pb::CompactionRequest>,
-    ) -> Result<Response<pb::CompactionResponse>, Status> {
+    ) -> Answer<pb::CompactionResponse> {
         let _span = self.inner_span("compact", &request, span::of_compact);
         ask!(self, Compact, request)
     }

@@ -53,7 +53,7 @@ impl Written for pb::TxnResponse {
     }
 }
 
-fn whole<A: Written>(response: Response) -> Result<A, Status> {
+fn into_written<A: Written>(response: Response) -> Result<A, Status> {
     A::of(response).ok_or_else(|| Status::internal("the response does not match the request"))
 }
 
@@ -67,7 +67,7 @@ impl ServiceContext {
         let credentials = Credentials::of(&call);
         match self.request(&credentials, request(call.into_inner())).await? {
             Response::Deferred(answer) => self.complete(answer).await,
-            response => whole(response).map(tonic::Response::new),
+            response => into_written(response).map(tonic::Response::new),
         }
     }
 
@@ -78,14 +78,14 @@ impl ServiceContext {
         let turn = self.replies.write_turn(false).await?;
         match read(answer.clone(), PIECE_BYTES, turn).await?.0 {
             Err(ReadError::Refused(Refusal::NoRoomForAnswer)) => {}
-            small => return whole(small.map_err(read_status)?).map(tonic::Response::new),
+            small => return into_written(small.map_err(read_status)?).map(tonic::Response::new),
         }
         let turn = self.replies.write_turn(true).await?;
         if self.has_memory(true).is_err() {
             return Err(status(Refusal::NoRoomForAnswer));
         }
         let (answer, turn) = read(answer, usize::MAX, turn).await?;
-        let answer: A = whole(answer.map_err(read_status)?)?;
+        let answer: A = into_written(answer.map_err(read_status)?)?;
         let mut reservation = self.replies.reservation(true)?;
         if !reservation.grow(answer.encoded_len()).await {
             return Err(status(Refusal::Stopped));

@@ -8,7 +8,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::lease_server::Lease;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{Answers, Credentials, ServiceContext, ask, span};
+use super::{Answer, Answers, Credentials, ServiceContext, ask, span};
 use crate::metrics::Calls;
 use crate::status::message_status;
 
@@ -19,7 +19,7 @@ impl Lease for ServiceContext {
     async fn lease_grant(
         &self,
         request: Request<pb::LeaseGrantRequest>,
-    ) -> Result<Response<pb::LeaseGrantResponse>, Status> {
+    ) -> Answer<pb::LeaseGrantResponse> {
         let _span = self.inner_span("lease_grant", &request, span::of_grant);
         ask!(self, LeaseGrant, request)
     }
@@ -27,7 +27,7 @@ impl Lease for ServiceContext {
     async fn lease_revoke(
         &self,
         request: Request<pb::LeaseRevokeRequest>,
-    ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
+    ) -> Answer<pb::LeaseRevokeResponse> {
         let _span = self.inner_span("lease_revoke", &request, span::of_revoke);
         ask!(self, LeaseRevoke, request)
     }
@@ -35,7 +35,7 @@ impl Lease for ServiceContext {
     async fn lease_keep_alive(
         &self,
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
-    ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
+    ) -> Answer<Self::LeaseKeepAliveStream> {
         let stream =
             Arc::new(KeepAlives { context: self.clone(), credentials: Credentials::of(&request) });
         let answers = request.into_inner().map(move |message| {
@@ -54,14 +54,14 @@ impl Lease for ServiceContext {
     async fn lease_time_to_live(
         &self,
         request: Request<pb::LeaseTimeToLiveRequest>,
-    ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
+    ) -> Answer<pb::LeaseTimeToLiveResponse> {
         ask!(self, LeaseTimeToLive, request)
     }
 
     async fn lease_leases(
         &self,
         request: Request<pb::LeaseLeasesRequest>,
-    ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
+    ) -> Answer<pb::LeaseLeasesResponse> {
         ask!(self, LeaseLeases, request)
     }
 }

@@ -14,7 +14,7 @@ use quorate_proto::etcdserverpb::maintenance_server::Maintenance;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
-use super::{Answers, Credentials, ServiceContext, ask, reads, snapshot};
+use super::{Answer, Answers, Credentials, ServiceContext, ask, reads, snapshot};
 use crate::status::{self, code_and_text};
 use crate::version;
 
@@ -25,25 +25,16 @@ const DEFRAGMENT_TIMEOUT: Duration = Duration::from_secs(4);
 impl Maintenance for ServiceContext {
     type SnapshotStream = Answers<pb::SnapshotResponse>;
 
-    async fn alarm(
-        &self,
-        request: Request<pb::AlarmRequest>,
-    ) -> Result<Response<pb::AlarmResponse>, Status> {
+    async fn alarm(&self, request: Request<pb::AlarmRequest>) -> Answer<pb::AlarmResponse> {
         ask!(self, Alarm, request)
     }
 
-    async fn status(
-        &self,
-        request: Request<pb::StatusRequest>,
-    ) -> Result<Response<pb::StatusResponse>, Status> {
+    async fn status(&self, request: Request<pb::StatusRequest>) -> Answer<pb::StatusResponse> {
         let view = self.check_call(&request, AuthStore::check_somebody).await?;
         Ok(Response::new(status_response(&view, self.limits.quota_backend_bytes)))
     }
 
-    async fn hash_kv(
-        &self,
-        request: Request<pb::HashKvRequest>,
-    ) -> Result<Response<pb::HashKvResponse>, Status> {
+    async fn hash_kv(&self, request: Request<pb::HashKvRequest>) -> Answer<pb::HashKvResponse> {
         self.check_call(&request, AuthStore::check_root).await?;
         let revision = Revision(request.into_inner().revision);
         let (answer, since) = self.hash(move |view| reads::hash_kv(view, revision)).await?;
@@ -54,7 +45,7 @@ impl Maintenance for ServiceContext {
     async fn move_leader(
         &self,
         request: Request<pb::MoveLeaderRequest>,
-    ) -> Result<Response<pb::MoveLeaderResponse>, Status> {
+    ) -> Answer<pb::MoveLeaderResponse> {
         ask!(self, MoveLeader, request)
     }
 
@@ -63,7 +54,7 @@ impl Maintenance for ServiceContext {
     async fn defragment(
         &self,
         request: Request<pb::DefragmentRequest>,
-    ) -> Result<Response<pb::DefragmentResponse>, Status> {
+    ) -> Answer<pb::DefragmentResponse> {
         self.check_call(&request, AuthStore::check_root).await?;
         let ended = self.core.defragment().map_err(status::status)?;
         match timeout(DEFRAGMENT_TIMEOUT, ended).await {
@@ -76,7 +67,7 @@ impl Maintenance for ServiceContext {
     async fn downgrade(
         &self,
         request: Request<pb::DowngradeRequest>,
-    ) -> Result<Response<pb::DowngradeResponse>, Status> {
+    ) -> Answer<pb::DowngradeResponse> {
         if DowngradeAction::try_from(request.get_ref().action).is_err() {
             self.check_call(&request, AuthStore::check_root).await?;
             return Err(Status::unknown("etcdserver: unknown method"));
@@ -84,10 +75,7 @@ impl Maintenance for ServiceContext {
         ask!(self, Downgrade, request)
     }
 
-    async fn hash(
-        &self,
-        request: Request<pb::HashRequest>,
-    ) -> Result<Response<pb::HashResponse>, Status> {
+    async fn hash(&self, request: Request<pb::HashRequest>) -> Answer<pb::HashResponse> {
         self.check_call(&request, AuthStore::check_root).await?;
         let (answer, since) = self.hash(reads::hash).await?;
         self.metrics.disk.hash.observe(since.elapsed());
@@ -97,7 +85,7 @@ impl Maintenance for ServiceContext {
     async fn snapshot(
         &self,
         request: Request<pb::SnapshotRequest>,
-    ) -> Result<Response<Self::SnapshotStream>, Status> {
+    ) -> Answer<Self::SnapshotStream> {
         self.check_call(&request, AuthStore::check_root).await?;
         let snapshot = snapshot::pin(&self.core).await?;
         let who = self.reader(&Credentials::of(&request)).await?;
@@ -152,11 +140,15 @@ fn status_errors(view: &View) -> Vec<String> {
         (true, false) => Some(DISK_LOW.to_owned()),
         _ => None,
     };
-    leaderless.into_iter().chain(disk).chain(view.facts().alarms.iter().map(words)).collect()
+    leaderless
+        .into_iter()
+        .chain(disk)
+        .chain(view.facts().alarms.iter().map(describe_alarm))
+        .collect()
 }
 
 /// An alarm in protobuf's text format: without zeros, and with numbers for unknown types.
-fn words(alarm: &pb::AlarmMember) -> String {
+fn describe_alarm(alarm: &pb::AlarmMember) -> String {
     let member = (alarm.member_id != 0).then(|| format!("memberID:{}", alarm.member_id));
     let kind = match pb::AlarmType::try_from(alarm.alarm) {
         Ok(pb::AlarmType::None) => None,

@@ -121,6 +121,9 @@ pub struct Limits {
     pub timeout: SlowThresholds,
 }
 
+/// The outcome of a call.
+type Answer<T> = Result<tonic::Response<T>, Status>;
+
 /// A stream of responses.
 type Answers<T> =
     std::pin::Pin<Box<dyn futures_core::Stream<Item = Result<T, tonic::Status>> + Send>>;

@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
@@ -33,6 +33,7 @@ use tonic::codegen::StdError;
 
 use super::error_delay::ErrorDelay;
 use super::reply_memory::PREFIX_BYTES;
+use crate::mutex::Mutex;
 use crate::queue_limits::ARRIVING_BYTES_MAX;
 
 const TOO_SLOW: &str =
@@ -106,7 +107,7 @@ impl PartialMessages {
     }
 
     fn board(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// A message of which nothing has arrived yet.

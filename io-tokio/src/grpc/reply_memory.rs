@@ -23,7 +23,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
@@ -39,6 +39,7 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::fair_queue::{Bounds, FairQueue, Turn};
+use crate::mutex::Mutex;
 use crate::queue_limits::{RANGES_WAITING_MAX, REPLY_BYTES_MAX};
 use crate::status::status;
 use crate::transport::ConnectionNumber;
@@ -54,7 +55,7 @@ const READERS: Bounds = Bounds { at_once: 4, of_one: 3, waiting: RANGES_WAITING_
 /// Responses without memory wait in a queue, of which one at a time is served.
 const LINE: Bounds = Bounds { at_once: 1, of_one: 1, waiting: RANGES_WAITING_MAX };
 /// How often waiting responses check for stalled clients.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Length of a message's prefix: a compression flag, and the message's length.
 pub(super) const PREFIX_BYTES: usize = 5;
 
@@ -78,7 +79,7 @@ struct Inner {
 struct Sendings {
     begun: u64,
     /// When stalled responses were last searched.
-    looked: Option<Instant>,
+    checked_at: Option<Instant>,
     open: BTreeMap<u64, Weak<Mutex<Unsent>>>,
 }
 
@@ -123,7 +124,7 @@ impl Replies {
     fn send(&self, body: Body) -> Body {
         let rest = Unsent { body: Some(body), begun: Bytes::new(), moved: Instant::now() };
         let rest = Arc::new(Mutex::new(rest));
-        let mut sending = lock(&self.0.sending);
+        let mut sending = self.0.sending.lock();
         sending.begun += 1;
         let number = sending.begun;
         sending.open.insert(number, Arc::downgrade(&rest));
@@ -142,13 +143,13 @@ impl Replies {
         turns.acquire_owned().await.map_err(|_| status(Refusal::Stopped))
     }
 
-    /// Drops stalled responses; runs at most once per [`LOOK_INTERVAL`].
+    /// Drops stalled responses; runs at most once per [`POLL_INTERVAL`].
     fn give_up_stalled(&self) {
-        let mut sending = lock(&self.0.sending);
-        if sending.looked.is_some_and(|looked| looked.elapsed() < LOOK_INTERVAL) {
+        let mut sending = self.0.sending.lock();
+        if sending.checked_at.is_some_and(|checked_at| checked_at.elapsed() < POLL_INTERVAL) {
             return;
         }
-        sending.looked = Some(Instant::now());
+        sending.checked_at = Some(Instant::now());
         let open: Vec<_> = sending.open.values().filter_map(Weak::upgrade).collect();
         drop(sending);
         for rest in open {
@@ -160,10 +161,6 @@ impl Replies {
             }
         }
     }
-}
-
-fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Memory reserved for a response; released when dropped.
@@ -198,7 +195,7 @@ impl Reservation {
                     self.permit.merge(more);
                     return true;
                 }
-                () = tokio::time::sleep(LOOK_INTERVAL) => self.replies.give_up_stalled(),
+                () = tokio::time::sleep(POLL_INTERVAL) => self.replies.give_up_stalled(),
             }
         }
     }
@@ -331,7 +328,7 @@ impl HeldReservation {
 pub(super) fn attach_body(mut answer: Response<Body>) -> Response<Body> {
     match answer.extensions_mut().remove::<ResponseBody>() {
         None => answer,
-        Some(ResponseBody::Stream { parts, replies }) => match lock(&parts).take() {
+        Some(ResponseBody::Stream { parts, replies }) => match parts.lock().take() {
             Some(parts) => answer.map(|_| replies.send(Body::new(Call { parts, is_over: false }))),
             None => answer,
         },
@@ -415,7 +412,7 @@ impl http_body::Body for Sending {
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let mut rest = lock(&self.rest);
+        let mut rest = self.rest.lock();
         let rest = &mut *rest;
         let Some(body) = &mut rest.body else {
             let why = "etcdserver: the response was dropped: the client read it too slowly while \
@@ -440,7 +437,7 @@ impl http_body::Body for Sending {
 
 impl Drop for Sending {
     fn drop(&mut self) {
-        lock(&self.replies.0.sending).open.remove(&self.number);
+        self.replies.0.sending.lock().open.remove(&self.number);
     }
 }
 

@@ -33,7 +33,7 @@ use crate::status::{read_status, status};
 /// How long to wait until the store has all applied entries.
 const PIN_MAX: Duration = Duration::from_secs(5);
 /// Interval of checks while the store catches up.
-const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Niceness of the thread that creates the messages: low priority, but a backup still completes on
 /// a busy machine.
 const NICENESS: i32 = 5;
@@ -50,7 +50,7 @@ pub(super) async fn pin(core: &CoreHandle) -> Result<Arc<dyn StateRead>, Status>
             if stored_metadata(&*snapshot).map_err(failed)?.index >= wanted {
                 return Ok(snapshot);
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     let late = |_| Err(status(Refusal::Timeout));

@@ -98,7 +98,7 @@ impl Trace {
         let answered = answer.as_ref().ok();
         let summary = tell(answered.map(Response::get_ref), answered.map_or(0, bytes_of));
         if took > thresholds.unary {
-            self.tell_stats(took, &summary);
+            self.log_stats(took, &summary);
         }
         if let Some(prefix) = self.prefix.filter(|_| took > thresholds.apply) {
             let error = answer.as_ref().err().map_or("", Status::message);
@@ -114,11 +114,11 @@ impl Trace {
             );
         }
         if took > TRACED {
-            self.tell_steps(took, &summary);
+            self.log_steps(took, &summary);
         }
     }
 
-    fn tell_stats(&self, took: Duration, summary: &CallSummary) {
+    fn log_stats(&self, took: Duration, summary: &CallSummary) {
         warn!(
             "start time" = moment(took),
             "time spent" = show_duration(took),
@@ -131,7 +131,7 @@ impl Trace {
         );
     }
 
-    fn tell_steps(&self, took: Duration, summary: &CallSummary) {
+    fn log_steps(&self, took: Duration, summary: &CallSummary) {
         let number = rand::random::<u32>() >> 1;
         let (steps, step_count) = self.slow_steps(number);
         let Self { operation, .. } = self;
@@ -269,15 +269,15 @@ mod tests {
     fn details_are_collected_only_for_slow_calls() {
         let thresholds = SlowThresholds { apply: Duration::ZERO, unary: Duration::from_secs(9) };
         let answer: Result<Response<()>, Status> = Ok(Response::new(()));
-        let mut asked = 0;
+        let mut calls = 0;
         for thresholds in
             [thresholds, SlowThresholds { apply: Duration::from_secs(9), ..thresholds }]
         {
             Trace::of_write("put", "/x").end(thresholds, &answer, |_, _| {
-                asked += 1;
+                calls += 1;
                 CallSummary::default()
             });
         }
-        assert_eq!(asked, 1);
+        assert_eq!(calls, 1);
     }
 }

@@ -124,8 +124,8 @@ impl Grant {
         let methods = HeaderValue::from_static("POST, GET, OPTIONS, PUT, DELETE");
         headers.append(ACCESS_CONTROL_ALLOW_METHODS, methods);
         headers.append(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
-        let asked = HeaderValue::from_static("accept, content-type, authorization");
-        headers.append(ACCESS_CONTROL_ALLOW_HEADERS, asked);
+        let allowed = HeaderValue::from_static("accept, content-type, authorization");
+        headers.append(ACCESS_CONTROL_ALLOW_HEADERS, allowed);
     }
 }
 

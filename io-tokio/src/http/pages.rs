@@ -113,9 +113,9 @@ impl Pages {
     }
 
     /// Builds a page from the newest view.
-    async fn page_of_view(&self, kind: HeaderValue, tell: impl FnOnce(&View) -> String) -> Page {
+    async fn page_of_view(&self, kind: HeaderValue, render: impl FnOnce(&View) -> String) -> Page {
         match self.core.view().await {
-            Ok(view) => page(StatusCode::OK, kind, tell(&view)),
+            Ok(view) => page(StatusCode::OK, kind, render(&view)),
             Err(refusal) => {
                 error_page(StatusCode::SERVICE_UNAVAILABLE, status::code_and_text(refusal).1)
             }
@@ -209,8 +209,8 @@ impl Query {
 }
 
 pub(super) async fn health(probe: &impl Probe, query: &Query) -> (Page, bool) {
-    let asked = Health { excluded: query.excluded.clone(), is_serializable: query.is_serializable };
-    let found = asked.run(probe).await;
+    let check = Health { excluded: query.excluded.clone(), is_serializable: query.is_serializable };
+    let found = check.run(probe).await;
     let reason = found.as_ref().err().map_or("", String::as_str);
     // The order of the two fields is etcd's.
     let body = format!(r#"{{"health":"{}","reason":{}}}"#, found.is_ok(), Value::from(reason));

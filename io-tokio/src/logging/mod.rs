@@ -30,7 +30,7 @@ mod rotation;
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use serde_json::Value;
@@ -51,6 +51,8 @@ pub use options::{LogFormat, LogLevel, LogOutput};
 pub(crate) use queue::dropped_lines;
 pub use repeat::{LastLogged, repeat_interval};
 use rotation::Rotating;
+
+use crate::mutex::Mutex;
 pub use rotation::Rotation;
 
 /// The target of events that end the process. They get the level `fatal`, above `error`.
@@ -192,7 +194,7 @@ impl<S: Subscriber, W: Write + Send + 'static> Layer<S> for Lines<W> {
             LogFormat::Json => line.json(),
             LogFormat::Console => line.console(),
         };
-        let mut outputs = self.outputs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut outputs = self.outputs.lock();
         let _ = outputs.write_all(text.as_bytes());
     }
 }

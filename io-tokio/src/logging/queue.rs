@@ -12,13 +12,14 @@ use std::collections::VecDeque;
 use std::io::{self, Write};
 use std::mem;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, PoisonError};
 use std::time::{Duration, Instant};
 
 use rustix::fs::{FileType, fstat, fstatfs, stat, statfs};
 
 use super::LogOutput;
 use super::Output;
+use crate::mutex::Mutex;
 
 /// Most bytes that wait for one output.
 const QUEUED_BYTES_MAX: usize = 1 << 20;
@@ -72,13 +73,9 @@ struct State {
 }
 
 impl Queue {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds a line.
     pub(super) fn push(&self, line: &[u8]) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         while state.bytes + line.len() > QUEUED_BYTES_MAX
             && let Some(oldest) = state.lines.pop_front()
         {
@@ -95,19 +92,19 @@ impl Queue {
     pub(super) fn drain_to(&self, mut output: Output) {
         loop {
             write_or_count(&mut output, &self.pop());
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             let dropped = if state.lines.is_empty() { mem::take(&mut state.untold) } else { 0 };
             drop(state);
             if dropped > 0 {
                 tracing::warn!(dropped, "dropped log lines, because an output was not read");
             }
-            self.lock().is_writing = false;
+            self.state.lock().is_writing = false;
             self.has_written.notify_all();
         }
     }
 
     fn pop(&self) -> Vec<u8> {
-        let waited = self.has_lines.wait_while(self.lock(), |state| state.lines.is_empty());
+        let waited = self.has_lines.wait_while(self.state.lock(), |state| state.lines.is_empty());
         let mut state = waited.unwrap_or_else(PoisonError::into_inner);
         let line = state.lines.pop_front().unwrap_or_default();
         state.bytes -= line.len();
@@ -117,7 +114,7 @@ impl Queue {
 
     /// Waits until all lines are written, unless the output stalls.
     pub(super) fn flush(&self) {
-        let (mut state, begun) = (self.lock(), Instant::now());
+        let (mut state, begun) = (self.state.lock(), Instant::now());
         while (state.is_writing || !state.lines.is_empty()) && begun.elapsed() < FLUSH_MAX {
             let waited = self.has_written.wait_timeout(state, STALL_MAX);
             let (next, wait) = waited.unwrap_or_else(PoisonError::into_inner);

@@ -182,9 +182,9 @@ impl Cleaner {
     /// Processes the old files of an earlier run, then after each rotation until the log is closed.
     fn keep(&self, turns: &Receiver<()>) {
         // After a failure, the next rotation tries again.
-        let _ = self.look(SystemTime::now());
+        let _ = self.clean_up(SystemTime::now());
         while turns.recv().is_ok() {
-            let _ = self.look(SystemTime::now());
+            let _ = self.clean_up(SystemTime::now());
             let _ = self.make_room();
         }
     }
@@ -204,7 +204,7 @@ impl Cleaner {
         Ok(())
     }
 
-    fn look(&self, now: SystemTime) -> io::Result<()> {
+    fn clean_up(&self, now: SystemTime) -> io::Result<()> {
         let mut old = self.old()?;
         old.sort_by_key(|(_, stamp)| Reverse(*stamp));
         let age_max = Duration::from_secs(self.rotation.days_max.saturating_mul(24 * 3_600));
@@ -302,13 +302,13 @@ mod tests {
         };
         assert_eq!(Rotation::parse(json), Ok(expected));
         assert_eq!(Rotation::parse("{}").unwrap().bytes_max(), 100 << 20);
-        for (json, told) in [
+        for (json, expected) in [
             ("", "improperly formatted log rotation config: "),
             ("{\"maxsize\": 1", "improperly formatted log rotation config: "),
             ("{\"maxsize\": \"1\"}", "invalid log rotation config: "),
         ] {
             let error = Rotation::parse(json).unwrap_err();
-            assert!(error.starts_with(told), "{error}");
+            assert!(error.starts_with(expected), "{error}");
         }
     }
 
@@ -377,7 +377,7 @@ mod tests {
         let cleaner =
             Cleaner { path: dir.path().join("etcd.log"), rotation, offset: UtcOffset::UTC };
         let now = time::macros::datetime!(2026-01-10 12:00 UTC);
-        cleaner.look(now.into()).unwrap();
+        cleaner.clean_up(now.into()).unwrap();
         let expected = [
             "etcd-2026-01-09T00-00-00.000.log.gz",
             "etcd-2026-01-10T00-00-00.000.log.gz",
@@ -400,7 +400,7 @@ mod tests {
             let rotation = Rotation { days_max, ..Rotation::default() };
             let path = dir.path().join("etcd.log");
             let cleaner = Cleaner { path, rotation, offset: UtcOffset::UTC };
-            cleaner.look(SystemTime::now()).unwrap();
+            cleaner.clean_up(SystemTime::now()).unwrap();
             assert!(old.exists());
         }
     }

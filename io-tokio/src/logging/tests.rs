@@ -7,7 +7,7 @@ struct Page(Arc<Mutex<Vec<u8>>>);
 
 impl Write for Page {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.lock().unwrap().extend_from_slice(bytes);
+        self.0.lock().extend_from_slice(bytes);
         Ok(bytes.len())
     }
 
@@ -20,7 +20,7 @@ fn written(level: LogLevel, format: LogFormat, tell: impl FnOnce()) -> Vec<Strin
     let page = Page::default();
     let lines = Lines::new(level, format, page.clone());
     tracing::subscriber::with_default(Registry::default().with(lines), tell);
-    let bytes = page.0.lock().unwrap().clone();
+    let bytes = page.0.lock().clone();
     String::from_utf8(bytes).unwrap().lines().map(str::to_owned).collect()
 }
 

@@ -6,7 +6,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use quorate_core::backup::{Health, Status};
 use serde_json::{Value, json};
 
-use super::{Count, RegistryBuilder, whole};
+use super::{Count, RegistryBuilder, to_gauge_value};
 
 /// Metrics of the continuous backup. Those of the timeline are 0 except on the leader.
 #[derive(Debug)]
@@ -71,15 +71,15 @@ impl Backup {
         let (oldest, newest) = status.span.unwrap_or_default();
         self.enabled.set(1);
         self.lag.set(status.lag.unwrap_or_default().as_secs_f64());
-        self.backlog.set(whole(status.backlog_bytes));
-        self.oldest_time.set(whole(oldest.time_ms / 1_000));
+        self.backlog.set(to_gauge_value(status.backlog_bytes));
+        self.oldest_time.set(to_gauge_value(oldest.time_ms / 1_000));
         self.oldest_revision.set(oldest.revision);
         self.newest_revision.set(newest.revision);
-        self.gaps.set(whole(status.gaps as u64));
-        self.faults.set(whole(health.faults as u64));
-        self.objects.set(whole(health.objects as u64));
-        self.base_time.set(whole(health.base_stored_ms / 1_000));
-        self.heartbeat_age.set(whole(health.heartbeat_age.as_secs()));
+        self.gaps.set(to_gauge_value(status.gaps as u64));
+        self.faults.set(to_gauge_value(health.faults as u64));
+        self.objects.set(to_gauge_value(health.objects as u64));
+        self.base_time.set(to_gauge_value(health.base_stored_ms / 1_000));
+        self.heartbeat_age.set(to_gauge_value(health.heartbeat_age.as_secs()));
         self.predecessor_missing.set(health.is_predecessor_missing.into());
     }
 

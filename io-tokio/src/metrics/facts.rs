@@ -7,7 +7,7 @@ use quorate_core::counters::Counters;
 use quorate_core::member::MemberKind;
 
 use super::lease_ttls::LeaseTtlHistogram;
-use super::{Count, Labels, RegistryBuilder, whole};
+use super::{Count, Labels, RegistryBuilder, to_gauge_value};
 
 /// Gauges with values from the newest view.
 #[derive(Debug)]
@@ -97,20 +97,20 @@ impl FactGauges {
         self.has_leader.set(i64::from(facts.role.leader.is_some()));
         self.is_leader.set(i64::from(facts.role.is_leader));
         self.is_learner.set(i64::from(facts.kind() == MemberKind::Learner));
-        self.committed.set(whole(facts.committed.get()));
-        self.applied.set(whole(facts.applied.get()));
-        self.pending.set(whole(facts.pending as u64));
+        self.committed.set(to_gauge_value(facts.committed.get()));
+        self.applied.set(to_gauge_value(facts.applied.get()));
+        self.pending.set(to_gauge_value(facts.pending as u64));
         self.disk_low.set(i64::from(facts.is_disk_low));
-        self.db_size.set(whole(facts.db_size));
-        self.db_in_use.set(whole(facts.db_size_in_use));
+        self.db_size.set(to_gauge_value(facts.db_size));
+        self.db_in_use.set(to_gauge_value(facts.db_size_in_use));
         self.revision.set(view.kv().revision().get());
         self.compacted.set(view.kv().compacted().get());
-        self.keys.set(whole(view.kv().keys_live()));
-        self.put_bytes.set(whole(facts.counters.put_bytes));
-        self.watchers.set(whole(facts.watchers as u64));
-        self.streams.set(whole(facts.streams as u64));
-        self.behind.set(whole(facts.watchers_behind as u64));
-        self.auth_revision.set(whole(facts.auth.auth_store.revision()));
+        self.keys.set(to_gauge_value(view.kv().keys_live()));
+        self.put_bytes.set(to_gauge_value(facts.counters.put_bytes));
+        self.watchers.set(to_gauge_value(facts.watchers as u64));
+        self.streams.set(to_gauge_value(facts.streams as u64));
+        self.behind.set(to_gauge_value(facts.watchers_behind as u64));
+        self.auth_revision.set(to_gauge_value(facts.auth.auth_store.revision()));
         self.server_id.clear();
         self.server_id.get_or_create(&vec![("server_id", facts.member.to_string())]).set(1);
         self.cluster_version.clear();

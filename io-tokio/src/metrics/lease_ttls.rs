@@ -1,12 +1,14 @@
 //! The histogram of the TTLs of granted leases. The core counts them on every member.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::TypedMetric;
 use quorate_core::counters::LeaseTtls;
+
+use crate::mutex::Mutex;
 
 /// The histogram, as of the newest view. Clones share the values.
 #[derive(Clone, Debug, Default)]
@@ -15,7 +17,7 @@ pub(super) struct LeaseTtlHistogram(Arc<Mutex<LeaseTtls>>);
 impl LeaseTtlHistogram {
     /// Sets all values.
     pub(super) fn set(&self, ttls: LeaseTtls) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = ttls;
+        *self.0.lock() = ttls;
     }
 }
 
@@ -25,7 +27,7 @@ impl TypedMetric for LeaseTtlHistogram {
 
 impl EncodeMetric for LeaseTtlHistogram {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
-        let LeaseTtls { buckets, seconds } = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let LeaseTtls { buckets, seconds } = *self.0.lock();
         let mut bound = 0.5;
         let mut all = buckets.map(|count| {
             bound *= 2.0;

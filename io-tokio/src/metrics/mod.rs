@@ -33,7 +33,6 @@ mod silent;
 mod timing;
 mod work;
 
-use std::sync::Mutex;
 use std::sync::atomic::AtomicU64;
 
 use prometheus_client::encoding::text::encode_registry;
@@ -47,6 +46,8 @@ pub use clients::Clients;
 pub use count::{Count, Traffic};
 pub use disk::Disk;
 use facts::FactGauges;
+
+use crate::mutex::Mutex;
 pub use grpc::{CallKind, Calls, METHODS, Method};
 pub use network::{Network, Transfer};
 pub(crate) use process::{files_max, memory, own_memory};
@@ -229,7 +230,7 @@ impl Metrics {
 
     /// Notes the present leader; counts a leader change if it is new.
     pub fn observe_role(&self, role: Role) {
-        let mut seen = self.role.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut seen = self.role.lock();
         if role.leader.is_some() && (role.leader, role.term) != (seen.leader, seen.term) {
             self.leader_changes.add(1);
             *seen = role;
@@ -262,13 +263,13 @@ fn put_constants(registry: &mut RegistryBuilder, quota_backend_bytes: u64) {
     let help = "The language this server is written in, in place of a Go version";
     info("etcd_server_go_version", help, "server_go_version", crate::version::LANGUAGE);
     let quota = registry.gauge("etcd_server_quota_backend_bytes", "Storage quota in bytes");
-    quota.set(whole(quota_backend_bytes));
+    quota.set(to_gauge_value(quota_backend_bytes));
     let in_flight = "Requests for metrics being answered now";
     registry.gauge("promhttp_metric_handler_requests_in_flight", in_flight).set(1);
 }
 
 /// Converts a value to the type of gauges.
-pub(crate) fn whole(value: u64) -> i64 {
+pub(crate) fn to_gauge_value(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
 

@@ -1,8 +1,8 @@
 //! Metrics of the connections to other members.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use prometheus_client::metrics::family::Family;
@@ -11,6 +11,7 @@ use quorate_core::ids::MemberId;
 
 use super::timing::{Scale, Timing};
 use super::{Count, Labels, RegistryBuilder};
+use crate::mutex::Mutex;
 
 /// A heartbeat without an answer counts as lost after this time.
 const LOST_AFTER: Duration = Duration::from_secs(10);
@@ -37,7 +38,7 @@ pub struct Network {
 struct Link {
     streams: AtomicUsize,
     /// When the oldest unanswered heartbeat was sent, in nanoseconds; 0 if there is none.
-    asked: AtomicU64,
+    sent_at: AtomicU64,
     round_trip: Timing,
 }
 
@@ -102,11 +103,11 @@ impl Network {
     }
 
     fn link(&self, to: MemberId) -> Arc<Link> {
-        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.links.lock();
         let link = links.entry(to).or_insert_with(|| {
             let round_trip = self.round_trips.get_or_create_owned(&one("To", to));
-            let (streams, asked) = (AtomicUsize::new(0), AtomicU64::new(0));
-            Arc::new(Link { streams, asked, round_trip })
+            let (streams, sent_at) = (AtomicUsize::new(0), AtomicU64::new(0));
+            Arc::new(Link { streams, sent_at, round_trip })
         });
         Arc::clone(link)
     }
@@ -143,19 +144,19 @@ impl Network {
     /// Notes that a heartbeat was sent to a member.
     pub fn asked(&self, to: MemberId) {
         let link = self.link(to);
-        let (now, before) = (self.nanos(), link.asked.load(Ordering::Relaxed));
+        let (now, before) = (self.nanos(), link.sent_at.load(Ordering::Relaxed));
         let is_lost = before > 0 && now.saturating_sub(before) > LOST_AFTER.as_nanos() as u64;
         if before == 0 || is_lost {
-            link.asked.store(now, Ordering::Relaxed);
+            link.sent_at.store(now, Ordering::Relaxed);
         }
     }
 
     /// Notes the answer to a heartbeat, and records the round trip.
     pub fn answered(&self, from: MemberId) {
         let link = self.link(from);
-        let asked = link.asked.swap(0, Ordering::Relaxed);
-        if asked > 0 {
-            let took = self.nanos().saturating_sub(asked);
+        let sent_at = link.sent_at.swap(0, Ordering::Relaxed);
+        if sent_at > 0 {
+            let took = self.nanos().saturating_sub(sent_at);
             link.round_trip.observe(Duration::from_nanos(took));
         }
     }

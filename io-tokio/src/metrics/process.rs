@@ -1,12 +1,13 @@
 //! Metrics of this process, read from the system on each request.
 
 use std::fmt;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
+
+use crate::clock::since_epoch;
 
 /// Metrics of this process. Values that cannot be read are left out.
 #[derive(Debug)]
@@ -16,8 +17,7 @@ pub(super) struct Process {
 
 impl Default for Process {
     fn default() -> Self {
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Self { started_seconds: since.as_secs_f64() }
+        Self { started_seconds: since_epoch().as_secs_f64() }
     }
 }
 

@@ -1,12 +1,14 @@
 //! The queue between the state's thread and the recorder's.
 
 use std::mem;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use prost::Message as _;
 use quorate_core::recording::events::{Beginning, Event};
 use quorate_core::storage::StateRead;
+
+use crate::mutex::Mutex;
 
 /// Most bytes of events in the queue: more than a second of a busy member.
 const BYTES_MAX: usize = 32 << 20;
@@ -42,7 +44,7 @@ struct Content {
 impl Queue {
     /// Adds an event. Returns false if there is no room: then events are missing from here on.
     pub(super) fn add_event(&self, event: &Event) -> bool {
-        let content = &mut *self.lock();
+        let content = &mut *self.content.lock();
         if content.bytes >= BYTES_MAX {
             content.works.push(Work::Gap);
             return false;
@@ -60,12 +62,12 @@ impl Queue {
 
     /// Adds other work, which is rare and needs no limit.
     pub(super) fn add(&self, work: Work) {
-        self.lock().works.push(work);
+        self.content.lock().works.push(work);
     }
 
     /// Takes out all work. Returns false with it if no more will come.
     pub(super) fn take(&self) -> (Vec<Work>, bool) {
-        let content = &mut *self.lock();
+        let content = &mut *self.content.lock();
         content.bytes = 0;
         (mem::take(&mut content.works), !content.is_ended)
     }
@@ -73,7 +75,7 @@ impl Queue {
     /// Gives a written buffer back.
     pub(super) fn give_back(&self, mut buffer: Vec<u8>) {
         buffer.clear();
-        self.lock().spare = buffer;
+        self.content.lock().spare = buffer;
     }
 
     /// Asks the state's thread to begin a segment.
@@ -89,10 +91,6 @@ impl Queue {
 
     /// Notes that no more work will come.
     pub(super) fn end(&self) {
-        self.lock().is_ended = true;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Content> {
-        self.content.lock().unwrap_or_else(PoisonError::into_inner)
+        self.content.lock().is_ended = true;
     }
 }

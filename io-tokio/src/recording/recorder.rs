@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use quorate_core::member::{Config, StateInput, StateOutput, ToReplica};
 use quorate_core::recording::events::{Action, Beginning, Event};
@@ -14,6 +14,7 @@ use tracing::{info, warn};
 use super::RecordingSettings;
 use super::queue::{Queue, Work};
 use super::writer::Writer;
+use crate::clock::now_ms;
 use crate::version;
 
 /// How long a member that stops waits until its last events are written.
@@ -152,13 +153,12 @@ impl Recorder {
 
     fn begin_segment(&mut self, reason: Reason) {
         let reason = if std::mem::take(&mut self.has_gap) { Reason::Gap } else { reason };
-        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let context = self.context.iter().cloned();
         let context = context.map(|action| Event { after: 0, action: Some(action) });
         self.queue.add(Work::Begin(Box::new(Beginning {
             config: self.config.clone(),
             now: self.now.0,
-            unix_ms: u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX),
+            unix_ms: now_ms(),
             reason: reason.into(),
             release: version::QUORATE.to_owned(),
             context: context.collect(),

@@ -11,8 +11,7 @@ use quorate_core::released::{
 };
 use tokio::runtime::Handle;
 
-use crate::driver::DriverLog;
-use crate::driver::{CoreHandle, Parts, Prepared, Running};
+use crate::driver::{CoreHandle, DriverLog, Parts, Prepared, Running};
 use crate::logging::MemberNames;
 use crate::metrics::Metrics;
 

@@ -11,14 +11,16 @@
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant, SystemTime};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use tracing::{error, info, warn};
 
 use super::material::{self, Contents, Material};
 use super::{Security, Source};
+use crate::clock::since_epoch;
+use crate::mutex::Mutex;
 
 /// Shortest interval between two checks of the files.
 pub const LOOK_INTERVAL: Duration = Duration::from_millis(100);
@@ -36,7 +38,7 @@ pub struct Keyring {
     security: Security,
     current: ArcSwap<Material>,
     /// When the last check began; locked during a check.
-    looked_at: tokio::sync::Mutex<Instant>,
+    checked_at: tokio::sync::Mutex<Instant>,
     /// When the last check ended.
     known_at: ArcSwap<Instant>,
     seen: Mutex<FileStates>,
@@ -82,8 +84,8 @@ impl FileStamp {
     }
 }
 
-fn look(sources: &[&Source]) -> (Vec<Option<FileStamp>>, bool) {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+fn read_stamps(sources: &[&Source]) -> (Vec<Option<FileStamp>>, bool) {
+    let now = since_epoch();
     let stamps: Vec<_> = sources.iter().map(|source| FileStamp::of(source)).collect();
     let are_at_rest = stamps.iter().flatten().all(|stamp| stamp.is_at_rest(now));
     (stamps, are_at_rest)
@@ -100,7 +102,7 @@ impl Keyring {
             security.pair = Some(self_made.pair()?);
         }
         let sources = material::sources(&security);
-        let (stamps, are_at_rest) = look(&sources);
+        let (stamps, are_at_rest) = read_stamps(&sources);
         let contents = material::read(&sources)?;
         let material = Material::build(&security, &contents)?;
         for remark in &material.remarks {
@@ -109,7 +111,7 @@ impl Keyring {
         Ok(Self {
             what,
             current: ArcSwap::from_pointee(material),
-            looked_at: tokio::sync::Mutex::new(Instant::now()),
+            checked_at: tokio::sync::Mutex::new(Instant::now()),
             known_at: ArcSwap::from_pointee(Instant::now()),
             seen: Mutex::new(FileStates { stamps, are_at_rest, contents, last_error: None }),
             security,
@@ -131,10 +133,10 @@ impl Keyring {
     /// Returns the current settings. Files are checked on another thread, since this one serves
     /// others.
     pub async fn fresh(self: &Arc<Self>) -> Arc<Material> {
-        match self.looked_at.try_lock() {
+        match self.checked_at.try_lock() {
             _ if self.is_kept => {}
-            Ok(mut looked_at) if looked_at.elapsed() >= LOOK_INTERVAL => {
-                *looked_at = Instant::now();
+            Ok(mut checked_at) if checked_at.elapsed() >= LOOK_INTERVAL => {
+                *checked_at = Instant::now();
                 let keyring = Arc::clone(self);
                 // If the check fails, the settings in use stay in use.
                 let _ = tokio::task::spawn_blocking(move || keyring.reload()).await;
@@ -143,7 +145,7 @@ impl Keyring {
             Ok(_) => {}
             Err(_) if self.known_at.load().elapsed() > AGE_MAX => {
                 // The lock is free when the check has ended.
-                let _ = tokio::time::timeout(AGE_MAX, self.looked_at.lock()).await;
+                let _ = tokio::time::timeout(AGE_MAX, self.checked_at.lock()).await;
             }
             Err(_) => {}
         }
@@ -152,8 +154,8 @@ impl Keyring {
 
     fn reload(&self) {
         let sources = material::sources(&self.security);
-        let (stamps, are_at_rest) = look(&sources);
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let (stamps, are_at_rest) = read_stamps(&sources);
+        let mut seen = self.seen.lock();
         if seen.are_at_rest && seen.stamps == stamps {
             return;
         }

@@ -260,9 +260,9 @@ impl Dialer {
         // A signature may cover the caller's own spelling.
         request.headers_mut().entry(header::HOST).or_insert(host);
         let wire = self.wire(url, b"http/1.1").await.map_err(|error| error.to_string())?;
-        let told = |error: hyper::Error| innermost(&error);
+        let describe = |error: hyper::Error| innermost(&error);
         let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(TokioIo::new(wire)).await.map_err(told)?;
+            hyper::client::conn::http1::handshake(TokioIo::new(wire)).await.map_err(describe)?;
         let mut connection = Box::pin(connection.fuse());
         let answer = {
             let breaking = async {
@@ -270,12 +270,12 @@ impl Dialer {
                     // The server closed it after its answer; otherwise the pending request fails
                     // by itself.
                     Ok(()) => std::future::pending().await,
-                    Err(error) => told(error),
+                    Err(error) => describe(error),
                 }
             };
             tokio::select! {
                 biased;
-                answer = sender.send_request(request) => answer.map_err(told)?,
+                answer = sender.send_request(request) => answer.map_err(describe)?,
                 reason = breaking => return Err(reason),
             }
         };

@@ -22,7 +22,7 @@ const NO_HTTP2: &str = "the server does not speak HTTP/2: it may want an https U
 pub(crate) struct Http2Detector {
     wire: BoxedIo,
     /// Reports the result, once.
-    teller: Option<oneshot::Sender<Result<(), String>>>,
+    sender: Option<oneshot::Sender<Result<(), String>>>,
     /// Bytes read so far.
     count: usize,
 }
@@ -30,8 +30,8 @@ pub(crate) struct Http2Detector {
 impl Http2Detector {
     /// Returns the connection, and the receiver of the result.
     pub(super) fn new(wire: BoxedIo) -> (Self, oneshot::Receiver<Result<(), String>>) {
-        let (teller, heard) = oneshot::channel();
-        (Self { wire, teller: Some(teller), count: 0 }, heard)
+        let (sender, receiver) = oneshot::channel();
+        (Self { wire, sender: Some(sender), count: 0 }, receiver)
     }
 
     /// Checks the first bytes as soon as there are enough: a server begins with its settings.
@@ -65,45 +65,19 @@ impl AsyncRead for Http2Detector {
         let before = into.filled().len();
         let read = ready!(Pin::new(&mut self.wire).poll_read(cx, into));
         let news = &into.filled()[before..];
-        if self.teller.is_some()
+        if self.sender.is_some()
             && let Some(outcome) = self.check_first_bytes(&read, news)
-            && let Some(teller) = self.teller.take()
+            && let Some(sender) = self.sender.take()
         {
             // The receiver may be gone.
-            let _ = teller.send(outcome);
+            let _ = sender.send(outcome);
         }
         Poll::Ready(read)
     }
 }
 
 impl AsyncWrite for Http2Detector {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.wire).poll_write(cx, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        parts: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.wire).poll_write_vectored(cx, parts)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.wire.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.wire).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.wire).poll_shutdown(cx)
-    }
+    super::pass_writes!(wire);
 }
 
 #[cfg(test)]
@@ -113,9 +87,9 @@ mod tests {
     use super::*;
 
     /// The result for a server that sends these pieces and closes the connection.
-    async fn told(pieces: &[&[u8]]) -> Result<(), String> {
+    async fn detect(pieces: &[&[u8]]) -> Result<(), String> {
         let (near, mut far) = tokio::io::duplex(64);
-        let (mut heard, outcome) = Http2Detector::new(Box::new(near));
+        let (mut receiver, outcome) = Http2Detector::new(Box::new(near));
         let saying = async move {
             for piece in pieces {
                 far.write_all(piece).await.unwrap();
@@ -124,7 +98,7 @@ mod tests {
         };
         let reading = async {
             let mut all = Vec::new();
-            heard.read_to_end(&mut all).await.unwrap();
+            receiver.read_to_end(&mut all).await.unwrap();
             assert_eq!(all, pieces.concat());
         };
         tokio::join!(saying, reading);
@@ -134,13 +108,13 @@ mod tests {
     #[tokio::test]
     async fn settings_frame_confirms_an_http2_server() {
         let settings = [0, 0, 0, SETTINGS, 0, 0, 0, 0, 0];
-        assert_eq!(told(&[&settings, b"more"]).await, Ok(()));
-        assert_eq!(told(&[&settings[..2], &settings[2..]]).await, Ok(()));
+        assert_eq!(detect(&[&settings, b"more"]).await, Ok(()));
+        assert_eq!(detect(&[&settings[..2], &settings[2..]]).await, Ok(()));
         let other = Err(NO_HTTP2.to_owned());
-        assert_eq!(told(&[b"HTTP/1.1 400 Bad Request"]).await, other);
-        assert_eq!(told(&[b"\x15\x03\x01\x00\x02\x02\x46"]).await, other);
+        assert_eq!(detect(&[b"HTTP/1.1 400 Bad Request"]).await, other);
+        assert_eq!(detect(&[b"\x15\x03\x01\x00\x02\x02\x46"]).await, other);
         let gone = Err("EOF: the other side closed the connection".to_owned());
-        assert_eq!(told(&[]).await, gone);
-        assert_eq!(told(&[&settings[..3]]).await, gone);
+        assert_eq!(detect(&[]).await, gone);
+        assert_eq!(detect(&[&settings[..3]]).await, gone);
     }
 }

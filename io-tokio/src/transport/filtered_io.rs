@@ -105,7 +105,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for FilteredIo<T> {
         let before = buffer.filled().len();
         ready!(self.poll_mended(cx, buffer))?;
         if let Some(pings) = &mut self.pings {
-            pings.look(&buffer.filled()[before..]);
+            pings.parse(&buffer.filled()[before..]);
         }
         Poll::Ready(Ok(()))
     }
@@ -119,10 +119,10 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for FilteredIo<T> {
     ) -> Poll<io::Result<usize>> {
         let taken = ready!(Pin::new(&mut self.io).poll_write(cx, bytes))?;
         if let Some(answers) = &mut self.answers {
-            answers.look(&bytes[..taken]);
+            answers.parse(&bytes[..taken]);
         }
         if let Some(resets) = &mut self.resets {
-            resets.look(&bytes[..taken]);
+            resets.parse(&bytes[..taken]);
         }
         Poll::Ready(Ok(taken))
     }

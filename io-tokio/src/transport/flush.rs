@@ -27,13 +27,14 @@ pub use crate::renamed::in_transport_flush::*;
 use std::future::{Future, poll_fn};
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::metrics::Traffic;
+use crate::mutex::Mutex;
 
 /// Most unsent bytes of one connection.
 pub const BUFFER_BYTES_MAX: usize = 64 << 10;
@@ -54,6 +55,7 @@ impl<T> Clone for FlushTurns<T> {
     }
 }
 
+/// Both sides are in one task, so the lock is never contended.
 type Shared<T> = Arc<Mutex<Outbox<T>>>;
 
 #[derive(Debug)]
@@ -81,20 +83,15 @@ pub fn deferred<T>(io: T, traffic: Traffic) -> (DeferredIo<T>, FlushTurns<T>) {
     (DeferredIo(shared.clone()), FlushTurns(shared))
 }
 
-/// Locks the shared state. Both sides are in one task, so the lock is never contended.
-fn lock<T>(shared: &Shared<T>) -> MutexGuard<'_, Outbox<T>> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl<T: AsyncRead + AsyncWrite + Unpin> FlushTurns<T> {
     /// Runs the connection until it ends.
     pub async fn drive<F: Future>(self, connection: F) -> F::Output {
         let mut connection = pin!(connection);
         poll_fn(move |cx| {
-            lock(&self.0).begin_turn(cx);
+            self.0.lock().begin_turn(cx);
             let polled = connection.as_mut().poll(cx);
             if polled.is_pending() {
-                lock(&self.0).end_turn(cx);
+                self.0.lock().end_turn(cx);
             }
             polled
         })
@@ -107,7 +104,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> FlushTurns<T> {
     pub async fn say_last(&self, words: &[u8]) -> io::Result<()> {
         let mut words = Some(words);
         poll_fn(|cx| {
-            let mut outbox = lock(&self.0);
+            let mut outbox = self.0.lock();
             // A full buffer may end within a frame, and nothing can follow that.
             if let Some(words) = words.take()
                 && outbox.out.len() < BUFFER_BYTES_MAX
@@ -200,7 +197,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for DeferredIo<T> {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let mut outbox = lock(&self.0);
+        let mut outbox = self.0.lock();
         let before = buffer.filled().len();
         ready!(Pin::new(&mut outbox.io).poll_read(cx, buffer))?;
         outbox.traffic.received.add((buffer.filled().len() - before) as u64);
@@ -214,7 +211,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for DeferredIo<T> {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let mut outbox = lock(&self.0);
+        let mut outbox = self.0.lock();
         let room = ready!(outbox.poll_room(cx))?;
         let taken = bytes.len().min(room);
         outbox.out.extend_from_slice(&bytes[..taken]);
@@ -227,7 +224,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for DeferredIo<T> {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let mut outbox = lock(&self.0);
+        let mut outbox = self.0.lock();
         let mut room = ready!(outbox.poll_room(cx))?;
         let mut total = 0;
         for slice in slices {
@@ -248,11 +245,11 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for DeferredIo<T> {
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        lock(&self.0).poll_flush(cx)
+        self.0.lock().poll_flush(cx)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut outbox = lock(&self.0);
+        let mut outbox = self.0.lock();
         ready!(outbox.poll_drain(cx))?;
         Pin::new(&mut outbox.io).poll_shutdown(cx)
     }

@@ -16,7 +16,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
@@ -33,6 +33,7 @@ use super::bind::BoxedIo;
 use super::listen::is_half_a_preface;
 use super::pending_connections::PendingConnection;
 use super::{CertifiedName, IsSecure};
+use crate::mutex::Mutex;
 use crate::tls::{Keyring, check_address, common_name, explain};
 
 /// Timeout for a handshake.
@@ -42,7 +43,7 @@ pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(300);
 /// The first byte of every TLS connection.
 const HANDSHAKE: u8 = 22;
 /// Rejections logged one by one in each second.
-const TOLD_MAX: u32 = 10;
+const LOGGED_MAX: u32 = 10;
 /// Bytes read at once until the protocol is known.
 const FIRST_WORDS_BYTES: usize = 64;
 /// Reasons to close a connection.
@@ -76,7 +77,7 @@ pub struct ConnectionPolicy {
     kind: ConnectionKind,
     takes_plain: bool,
     keyring: Option<Arc<Keyring>>,
-    told: Arc<Mutex<LogLimit>>,
+    logged: Arc<Mutex<LogLimit>>,
 }
 
 /// Counts the rejections in the current second.
@@ -138,8 +139,8 @@ impl ConnectionPolicy {
     /// Admits connections of this kind: without TLS if `takes_plain`, with TLS if there is a
     /// keyring.
     pub fn new(kind: ConnectionKind, takes_plain: bool, keyring: Option<Arc<Keyring>>) -> Self {
-        let told = LogLimit { since: Instant::now(), count: 0 };
-        Self { kind, takes_plain, keyring, told: Arc::new(Mutex::new(told)) }
+        let logged = LogLimit { since: Instant::now(), count: 0 };
+        Self { kind, takes_plain, keyring, logged: Arc::new(Mutex::new(logged)) }
     }
 
     pub(super) fn is_for_peers(&self) -> bool {
@@ -169,10 +170,10 @@ impl ConnectionPolicy {
             Ok(io) => handshake.meet(io).await,
             Err(error) => Err(error.into()),
         };
-        met.map_err(|refusal| self.tell(from, &refusal)).ok()
+        met.map_err(|refusal| self.log_refusal(from, &refusal)).ok()
     }
 
-    fn tell(&self, from: Option<SocketAddr>, refusal: &HandshakeError) {
+    fn log_refusal(&self, from: Option<SocketAddr>, refusal: &HandshakeError) {
         let from = from.map_or_else(|| "@".to_owned(), |from| from.to_string());
         let (server_name, why) = match refusal {
             HandshakeError::Left(why) => {
@@ -181,16 +182,16 @@ impl ConnectionPolicy {
             }
             HandshakeError::Refused { server_name, why } => (server_name, why),
         };
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        if told.since.elapsed() >= Duration::from_secs(1) {
-            if told.count > TOLD_MAX {
-                let untold = told.count - TOLD_MAX;
+        let mut logged = self.logged.lock();
+        if logged.since.elapsed() >= Duration::from_secs(1) {
+            if logged.count > LOGGED_MAX {
+                let untold = logged.count - LOGGED_MAX;
                 warn!(endpoint = self.kind.name(), untold, "{untold} more rejections not logged");
             }
-            *told = LogLimit { since: Instant::now(), count: 0 };
+            *logged = LogLimit { since: Instant::now(), count: 0 };
         }
-        told.count += 1;
-        if told.count <= TOLD_MAX {
+        logged.count += 1;
+        if logged.count <= LOGGED_MAX {
             warn!(
                 "remote-addr" = from,
                 "server-name" = server_name,

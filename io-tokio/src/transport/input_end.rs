@@ -10,13 +10,14 @@
 use std::convert::Infallible;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
 
 use super::filtered_io::FilteredIo;
+use crate::mutex::Mutex;
 
 /// Tells when the client's input ends; in the extensions of HTTP/1 requests.
 #[derive(Clone, Debug)]
@@ -39,19 +40,15 @@ impl<T: AsyncRead + Unpin> SharedIo<T> {
     /// never resolves, and must be polled after each use of the connection, by the same task.
     pub(super) fn new(io: FilteredIo<T>) -> (Self, InputEnd, impl Future<Output = Infallible>) {
         let shared = Arc::new(Mutex::new(io));
-        let (teller, heard) = watch::channel(false);
+        let (sender, receiver) = watch::channel(false);
         let io = Self(shared.clone());
         let watching = async move {
-            std::future::poll_fn(|cx| lock(&shared).poll_end(cx)).await;
-            teller.send_replace(true);
+            std::future::poll_fn(|cx| shared.lock().poll_end(cx)).await;
+            sender.send_replace(true);
             std::future::pending().await
         };
-        (io, InputEnd(heard), watching)
+        (io, InputEnd(receiver), watching)
     }
-}
-
-fn lock<T>(shared: &Mutex<FilteredIo<T>>) -> MutexGuard<'_, FilteredIo<T>> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl<T: AsyncRead + Unpin> AsyncRead for SharedIo<T> {
@@ -60,7 +57,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for SharedIo<T> {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut *lock(&self.0)).poll_read(cx, buffer)
+        Pin::new(&mut *self.0.lock()).poll_read(cx, buffer)
     }
 }
 
@@ -70,14 +67,14 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for SharedIo<T> {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut *lock(&self.0)).poll_write(cx, bytes)
+        Pin::new(&mut *self.0.lock()).poll_write(cx, bytes)
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *lock(&self.0)).poll_flush(cx)
+        Pin::new(&mut *self.0.lock()).poll_flush(cx)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *lock(&self.0)).poll_shutdown(cx)
+        Pin::new(&mut *self.0.lock()).poll_shutdown(cx)
     }
 }

@@ -19,7 +19,7 @@
 //! - Only DATA frames are reordered, and only with those of other streams.
 //! - Frames with padding, and frames that end a stream, pass unchanged.
 
-use std::io::{self, IoSlice};
+use std::io;
 use std::ops::Range;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -65,33 +65,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for Merged<T> {
 }
 
 impl<T: AsyncWrite + Unpin> AsyncWrite for Merged<T> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.io).poll_write(cx, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        slices: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.io).poll_write_vectored(cx, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.io.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_shutdown(cx)
-    }
+    super::pass_writes!(io);
 }
 
 /// Merges frames in the bytes read.
@@ -279,7 +253,7 @@ mod tests {
                 read.extend(frame(HEADERS, 4, number, b"head"));
             }
         }
-        let told = |bytes: &[u8]| {
+        let describe = |bytes: &[u8]| {
             let all = frames(bytes);
             let others: Vec<_> = all.iter().filter(|frame| frame.0 != DATA).cloned().collect();
             let of = |stream| {
@@ -289,7 +263,7 @@ mod tests {
             (others, [1, 2, 3].map(of))
         };
         for size in [1, 8, 9, 10, 100, 1_000, 8_192, 100_000] {
-            assert_eq!(told(&merged(&read, size)), told(&read), "{size}");
+            assert_eq!(describe(&merged(&read, size)), describe(&read), "{size}");
         }
     }
 }

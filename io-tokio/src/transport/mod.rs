@@ -49,6 +49,40 @@ pub use input_end::InputEnd;
 pub use threads::IoThreads;
 pub use upgrade::Upgrade;
 
+/// Declares the methods of an `AsyncWrite` that passes everything on to that field.
+macro_rules! pass_writes {
+    ($io:ident) => {
+        fn poll_write(
+            mut self: Pin<&mut Self>,
+            cx: &mut Context<'_>,
+            bytes: &[u8],
+        ) -> Poll<io::Result<usize>> {
+            Pin::new(&mut self.$io).poll_write(cx, bytes)
+        }
+
+        fn poll_write_vectored(
+            mut self: Pin<&mut Self>,
+            cx: &mut Context<'_>,
+            slices: &[io::IoSlice<'_>],
+        ) -> Poll<io::Result<usize>> {
+            Pin::new(&mut self.$io).poll_write_vectored(cx, slices)
+        }
+
+        fn is_write_vectored(&self) -> bool {
+            self.$io.is_write_vectored()
+        }
+
+        fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Pin::new(&mut self.$io).poll_flush(cx)
+        }
+
+        fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Pin::new(&mut self.$io).poll_shutdown(cx)
+        }
+    };
+}
+use pass_writes;
+
 /// The common name in the client's verified certificate. Every request on such a connection has it
 /// in its extensions, if the server asks for client certificates.
 #[derive(Clone, Debug, PartialEq, Eq)]

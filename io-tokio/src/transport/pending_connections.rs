@@ -11,9 +11,11 @@
 //! ```
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+
+use crate::mutex::Mutex;
 
 /// The limited places.
 #[derive(Debug)]
@@ -35,7 +37,7 @@ impl PendingConnections {
     }
 
     fn silent(&self) -> MutexGuard<'_, Silent> {
-        self.silent.lock().unwrap_or_else(PoisonError::into_inner)
+        self.silent.lock()
     }
 
     /// Takes a place; if none is free, closes the connection that has been silent for longest.

@@ -175,7 +175,7 @@ pub(super) struct Answers {
 
 impl Answers {
     /// Inspects bytes that were written.
-    pub(super) fn look(&mut self, mut bytes: &[u8]) {
+    pub(super) fn parse(&mut self, mut bytes: &[u8]) {
         while let Some([_, _, _, kind, ..]) = self.frame_headers.next(&mut bytes) {
             if matches!(kind, HEADERS | DATA) {
                 self.activity.has_answered.store(true, Ordering::Relaxed);
@@ -207,7 +207,7 @@ impl Pings {
     }
 
     /// Inspects bytes that were read.
-    pub(super) fn look(&mut self, mut bytes: &[u8]) {
+    pub(super) fn parse(&mut self, mut bytes: &[u8]) {
         while let Some(head) = self.frame_headers.next(&mut bytes) {
             self.check_frame(head);
         }
@@ -259,7 +259,7 @@ mod tests {
     fn counted() -> (Pings, Arc<ConnectionActivity>) {
         let activity = Arc::new(ConnectionActivity::default());
         let mut pings = Pings::new(SECOND, activity.clone());
-        pings.look(&[b'P'; PREFACE_BYTES]);
+        pings.parse(&[b'P'; PREFACE_BYTES]);
         (pings, activity)
     }
 
@@ -274,9 +274,9 @@ mod tests {
             let answers = frame(PING, ACK, &[7; 8]).repeat(9);
             let read = [frame(HEADERS, 4, b"..."), answers, frame(0, 0, &[PING; 200])].concat();
             let burst = [read, ping().repeat(3)].concat();
-            burst.chunks(size).for_each(|piece| pings.look(piece));
+            burst.chunks(size).for_each(|piece| pings.parse(piece));
             assert!(!is_enough(&activity).await);
-            ping().chunks(size).for_each(|piece| pings.look(piece));
+            ping().chunks(size).for_each(|piece| pings.parse(piece));
             assert!(is_enough(&activity).await);
             assert_eq!(activity.goodbye()[9..17], [0, 0, 0, 5, 0, 0, 0, 0xb]);
         }
@@ -285,7 +285,7 @@ mod tests {
     #[tokio::test]
     async fn any_number_of_pings_may_be_read_at_once() {
         let (mut pings, activity) = counted();
-        pings.look(&ping().repeat(1_000));
+        pings.parse(&ping().repeat(1_000));
         assert!(is_enough(&activity).await);
     }
 
@@ -315,10 +315,10 @@ mod tests {
             let (mut pings, activity) = counted();
             let mut answers = pings.answers();
             for number in 0..20 {
-                pings.look(&ping().repeat(3));
+                pings.parse(&ping().repeat(3));
                 let written = frame(kind, 0, &[DATA; 200]);
                 let size = 1 + number % 13;
-                written.chunks(size).for_each(|piece| answers.look(piece));
+                written.chunks(size).for_each(|piece| answers.parse(piece));
             }
             assert_eq!(is_enough(&activity).await, !is_forgiving, "{kind}");
         }

@@ -4,13 +4,14 @@
 //! bytes written.
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::sync::LazyLock;
 
 use h2::Reason;
 use tracing::warn;
 
 use super::ping_limit::FrameHeaders;
 use crate::logging::LastLogged;
+use crate::mutex::Mutex;
 
 /// The type of frames that reset a stream. Their last byte is the reason.
 const RST_STREAM: u8 = 3;
@@ -26,7 +27,7 @@ type Refusal = (Option<IpAddr>, String);
 pub(super) fn log_refusal(from: Option<SocketAddr>, error: &str) {
     static LOGGED: LazyLock<Mutex<LastLogged<Refusal>>> = LazyLock::new(Mutex::default);
     let refusal = (from.map(|from| from.ip()), error.to_owned());
-    if LOGGED.lock().unwrap_or_else(PoisonError::into_inner).is_due(refusal) {
+    if LOGGED.lock().is_due(refusal) {
         let from = from.map_or_else(|| "@".to_owned(), |from| from.to_string());
         warn!("remote-addr" = from, error, "refused a request");
     }
@@ -48,7 +49,7 @@ impl Resets {
     }
 
     /// Inspects bytes that were written.
-    pub(super) fn look(&mut self, mut bytes: &[u8]) {
+    pub(super) fn parse(&mut self, mut bytes: &[u8]) {
         loop {
             let last = self.frame_headers.ahead().checked_sub(1).filter(|_| self.is_reset);
             if let Some(error) = last.and_then(|at| explain(*bytes.get(at)?)) {

@@ -8,7 +8,7 @@
 
 use std::fs::File;
 use std::io::Read as _;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use object_store::RetryConfig;
@@ -17,6 +17,7 @@ use object_store::aws::{
 };
 
 use crate::backup::http::{Connector, Variables};
+use crate::mutex::Mutex;
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
 const NO_CREDENTIALS: &str = "it has no credentials; set AWS_ACCESS_KEY_ID and \
@@ -83,7 +84,7 @@ impl Credentials {
             Self::Fixed(keys) => Ok(Arc::clone(keys)),
             Self::File { path, profile, last } => {
                 let fresh = read(path, profile);
-                let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut last = last.lock();
                 // While the file is replaced, it may be missing or incomplete.
                 if let Ok(fresh) = fresh {
                     *last = fresh;

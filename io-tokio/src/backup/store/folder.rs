@@ -9,7 +9,7 @@ use std::time::UNIX_EPOCH;
 use bytes::Bytes;
 use quorate_core::disk_budget::Work;
 
-use super::{MISSING, TOO_LARGE, Visit, is_timeline};
+use super::{NoObject, Visit, is_timeline};
 use crate::backup::envelope::OBJECT_BYTES_MAX;
 use crate::disk::budget::Claim;
 
@@ -79,23 +79,23 @@ impl Folder {
         Ok(())
     }
 
-    pub(super) fn get(&self, path: &str) -> Result<Result<Bytes, &'static str>, String> {
+    pub(super) fn get(&self, path: &str) -> Result<Result<Bytes, NoObject>, String> {
         let path = self.0.join(path);
         let read = || {
             let found = fs::metadata(&path)?;
             // A pipe would block the reader.
             if !found.is_file() {
-                return Ok(Err(MISSING));
+                return Ok(Err(NoObject::Missing));
             }
             if found.len() > OBJECT_BYTES_MAX as u64 {
-                return Ok(Err(TOO_LARGE));
+                return Ok(Err(NoObject::TooLarge));
             }
             let mut object = Vec::with_capacity(found.len() as usize);
             File::open(&path)?.take(OBJECT_BYTES_MAX as u64).read_to_end(&mut object)?;
             io::Result::Ok(Ok(object.into()))
         };
         match read() {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Err(MISSING)),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Err(NoObject::Missing)),
             outcome => outcome.map_err(failed("read", &path)),
         }
     }

@@ -5,7 +5,6 @@
 
 use std::io::Write as _;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
@@ -21,10 +20,11 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::runtime::Runtime;
 
 use super::credentials::{self, Credentials};
-use super::{MISSING, TOO_LARGE, Visit, page};
+use super::{NoObject, Visit, page};
 use crate::backup::envelope::OBJECT_BYTES_MAX;
 use crate::backup::http::{CONNECTIONS_MAX, Connector, Variables};
 use crate::backup::location::S3;
+use crate::mutex::Mutex;
 
 /// A failure that may be lasting is tried again so often, and for so long.
 const RETRIES_MAX: u32 = 2;
@@ -162,10 +162,10 @@ impl Client {
         }
     }
 
-    pub(super) fn get(&self, path: &str) -> Result<Result<Bytes, &'static str>, String> {
+    pub(super) fn get(&self, path: &str) -> Result<Result<Bytes, NoObject>, String> {
         Ok(match self.wait(self.send(Request::get(self.url_of(path)), Bytes::new()))? {
-            None => Err(MISSING),
-            Some(object) if object.len() > OBJECT_BYTES_MAX => Err(TOO_LARGE),
+            None => Err(NoObject::Missing),
+            Some(object) if object.len() > OBJECT_BYTES_MAX => Err(NoObject::TooLarge),
             Some(object) => Ok(object),
         })
     }
@@ -250,7 +250,7 @@ impl Client {
     }
 
     fn notify(&self, why: &str) {
-        let mut noticed_at = self.noticed_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut noticed_at = self.noticed_at.lock();
         if noticed_at.is_none_or(|at| at.elapsed() >= NOTICE_INTERVAL) {
             *noticed_at = Some(Instant::now());
             let _ = writeln!(std::io::stderr(), "waiting for the bucket: {why}");

@@ -6,23 +6,18 @@ use quorate_core::membership::MemberRecord;
 
 use super::*;
 use crate::cli::settings::Settings;
-use crate::cli::{Called, Outcome, parse};
 use crate::tls::{Keyring, Security};
 
 /// The settings of member c, with members a and b at those ports.
 fn settings(a: u16, b: u16) -> Settings {
-    let words = [
-        "--name=c".to_owned(),
-        "--initial-advertise-peer-urls=http://127.0.0.1:3".to_owned(),
-        format!(
+    crate::bootstrap::tests::settings(&[
+        "--name=c",
+        "--initial-advertise-peer-urls=http://127.0.0.1:3",
+        &format!(
             "--initial-cluster=a=http://127.0.0.1:{a},b=http://localhost:{b},c=http://127.0.0.1:3"
         ),
-        "--initial-cluster-state=existing".to_owned(),
-    ];
-    match parse(&words, []) {
-        Ok(Outcome::Run { flags, .. }) => Settings::of(&flags, Called::Etcd).unwrap(),
-        other => panic!("{other:?}"),
-    }
+        "--initial-cluster-state=existing",
+    ])
 }
 
 /// The members at these ports. Those at `published` have served.

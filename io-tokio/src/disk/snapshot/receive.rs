@@ -3,7 +3,7 @@
 use std::io;
 use std::iter::Peekable;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
+use std::sync::{Arc, MutexGuard, TryLockError};
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -20,6 +20,7 @@ use super::send::{SnapshotChunks, add_row};
 use crate::disk::budget::Claim;
 use crate::disk::store::{Change, Generation, PackedKey, StoredSize, store_fault, uses_segments};
 use crate::disk::{SnapshotWrite, sync_tree};
+use crate::mutex::Mutex;
 
 /// The reason why a snapshot was not received.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -143,7 +144,7 @@ impl Incoming {
         &self,
         metadata: &SnapshotMetadata,
     ) -> Result<PathBuf, StorageFault> {
-        let mut ready = self.ready();
+        let mut ready = self.ready.lock();
         let at = ready.iter().position(|it| it.index == metadata.index && it.term == metadata.term);
         let Some(at) = at else {
             return Err(StorageFault::new(format!(
@@ -156,7 +157,7 @@ impl Incoming {
     }
 
     fn keep(&self, staged: Staged) {
-        let mut ready = self.ready();
+        let mut ready = self.ready.lock();
         ready.push(staged);
         ready.sort_by_key(|it| (it.index, it.term));
         if ready.len() > READY_MAX {
@@ -166,12 +167,8 @@ impl Incoming {
 
     /// Removes an earlier copy of a snapshot that is sent again.
     fn forget(&self, staged: &Staged) {
-        self.ready().retain(|it| it.path != staged.path);
+        self.ready.lock().retain(|it| it.path != staged.path);
         remove(&staged.path);
-    }
-
-    fn ready(&self) -> MutexGuard<'_, Vec<Staged>> {
-        self.ready.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -11,7 +11,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -89,8 +89,7 @@ impl Pace {
 
 impl Defragmentation {
     pub(super) fn run(self, priority: CompactionPriority) -> Result<(), StorageFault> {
-        let _only_one =
-            self.generation.defragmenting.lock().unwrap_or_else(PoisonError::into_inner);
+        let _only_one = self.generation.defragmenting.lock();
         let gives_way = priority != CompactionPriority::AtOnce;
         let (since, waits_for_readers) = (Instant::now(), gives_way);
         let pace = &mut Pace { gives_way, waits_for_readers, since, bytes: 0 };

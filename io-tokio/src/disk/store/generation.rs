@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, MutexGuard, OnceLock};
 
 use bytes::Bytes;
 use fjall::compaction::filter::Factory;
@@ -23,6 +23,7 @@ use super::{checkpoint, journal_check, tree_check};
 use crate::background;
 use crate::disk::store_errors::last_store_error;
 use crate::disk::{fault, is_system_error, sync_folder, sync_tree};
+use crate::mutex::Mutex;
 
 /// Maximum memory of fjall's block cache. Records have their own cache.
 const CACHE_BYTES: u64 = 8 << 20;
@@ -210,7 +211,7 @@ impl Generation {
 
     /// Returns the present list of segments. Nothing is committed while it is held.
     pub(super) fn segments(&self) -> MutexGuard<'_, Segments> {
-        self.segments.lock().unwrap_or_else(PoisonError::into_inner)
+        self.segments.lock()
     }
 
     pub(in crate::disk) fn segment_writer(&self) -> SegmentWriter {
@@ -294,8 +295,8 @@ impl Generation {
     /// write buffers, which are in memory and may mostly hold removed rows; journals, which are
     /// preallocated; and the key metadata, which is redundant.
     pub(super) fn bytes_occupied(&self) -> u64 {
-        let told = Table::ALL.iter().filter(|table| **table != Table::KeyMetadata);
-        told.map(|table| self.table(*table).disk_space()).sum::<u64>() + self.segments().weight()
+        let tables = Table::ALL.iter().filter(|table| **table != Table::KeyMetadata);
+        tables.map(|table| self.table(*table).disk_space()).sum::<u64>() + self.segments().weight()
     }
 
     pub(super) fn is_over(&self) -> bool {

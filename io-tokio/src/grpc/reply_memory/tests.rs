@@ -99,9 +99,9 @@ async fn unread_response_is_evicted_when_others_wait() {
     let body = || Body::new(Full::new(Bytes::from(vec![1; 2 * SLICE_BYTES])));
     let (mut stalled, mut taken) = (replies.send(body()), replies.send(body()));
     stalled.frame().await.unwrap().unwrap();
-    for rest in lock(&replies.0.sending).open.values().filter_map(Weak::upgrade) {
+    for rest in replies.0.sending.lock().open.values().filter_map(Weak::upgrade) {
         let long_ago = STALL_MAX + Duration::from_secs(1);
-        lock(&rest).moved = Instant::now().checked_sub(long_ago).unwrap();
+        rest.lock().moved = Instant::now().checked_sub(long_ago).unwrap();
     }
     taken.frame().await.unwrap().unwrap();
     replies.give_up_stalled();
@@ -109,7 +109,7 @@ async fn unread_response_is_evicted_when_others_wait() {
     taken.frame().await.unwrap().unwrap();
     assert!(taken.frame().await.is_none());
     drop((stalled, taken));
-    assert!(lock(&replies.0.sending).open.is_empty());
+    assert!(replies.0.sending.lock().open.is_empty());
 }
 
 #[tokio::test]

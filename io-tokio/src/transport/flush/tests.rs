@@ -1,4 +1,5 @@
 use std::collections::VecDeque;
+use std::sync::MutexGuard;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 
@@ -20,7 +21,7 @@ struct Wire {
 
 impl Socket {
     fn wire(&self) -> MutexGuard<'_, Wire> {
-        self.0.lock().unwrap()
+        self.0.lock()
     }
 
     fn sends(&self) -> Vec<Vec<u8>> {
@@ -135,7 +136,7 @@ async fn a_slow_reader_blocks_the_writer_at_the_cap() {
             assert!(written.unwrap() <= 4);
         }
         assert!(Pin::new(&mut port).poll_flush(cx).is_pending());
-        assert_eq!(lock(&port.0).out.len(), BUFFER_BYTES_MAX);
+        assert_eq!(port.0.lock().out.len(), BUFFER_BYTES_MAX);
         Poll::<()>::Pending
     }));
     for_a_while(running).await;
@@ -168,9 +169,9 @@ async fn a_half_closed_peer_still_gets_its_answer() {
     far_write.shutdown().await.unwrap();
     let serving = tokio::spawn(turns.drive(async move {
         let mut port = port;
-        let mut asked = Vec::new();
-        port.read_to_end(&mut asked).await.unwrap();
-        port.write_all(&asked).await.unwrap();
+        let mut received = Vec::new();
+        port.read_to_end(&mut received).await.unwrap();
+        port.write_all(&received).await.unwrap();
         port.flush().await.unwrap();
         port.shutdown().await.unwrap();
     }));
@@ -247,7 +248,7 @@ async fn an_idle_connection_holds_no_buffer() {
             port.write_all(&[0; 20_000]).await.unwrap();
             tokio::task::yield_now().await;
             tokio::task::yield_now().await;
-            assert_eq!(lock(&port.0).out.capacity(), 0);
+            assert_eq!(port.0.lock().out.capacity(), 0);
         })
         .await;
     assert_eq!(socket.sends().concat().len(), 20_000);

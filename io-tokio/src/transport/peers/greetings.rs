@@ -5,7 +5,7 @@
 //! | cluster, ID, URLs | the first envelope of a stream | headers of each request |
 //! | history | the header [`HISTORY`], also on `/members` | |
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -26,6 +26,7 @@ use tower_service::Service as _;
 use super::{PeerContext, Peers, etcd};
 use crate::clock::Clock;
 use crate::metrics::Traffic;
+use crate::mutex::Mutex;
 use crate::transport::IoThreads;
 use crate::transport::bind::Bound;
 use crate::transport::listen::{Connections, Grpc, Http2, PortOptions, Router};
@@ -74,7 +75,7 @@ impl SharedCheck {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, HistoryCheck> {
-        self.machine.lock().unwrap_or_else(PoisonError::into_inner)
+        self.machine.lock()
     }
 
     pub(crate) fn handle(&self, input: HistoryInput) {

@@ -148,7 +148,7 @@ impl PeerContext {
                 self.metrics.network.answered(from);
             }
             let Some(message) = message.message else { continue };
-            self.tell(|inbox| inbox.deliver(from, message));
+            self.with_inbox(|inbox| inbox.deliver(from, message));
         }
     }
 }

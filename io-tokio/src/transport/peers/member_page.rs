@@ -41,8 +41,8 @@ pub(crate) fn member_list(facts: &Facts) -> Value {
 /// Asks a member for the members of its cluster.
 pub(crate) async fn ask(dialer: &Dialer, url: &Url) -> Result<Answer, String> {
     let late = |_| format!("no answer within {} s", ANSWER_MAX.as_secs());
-    let asked = timeout(ANSWER_MAX, dialer.get(url, "/members", ANSWER_BYTES_MAX));
-    let page = asked.await.map_err(late)??;
+    let request = timeout(ANSWER_MAX, dialer.get(url, "/members", ANSWER_BYTES_MAX));
+    let page = request.await.map_err(late)??;
     let history = parse_history(page.headers());
     if page.status() == StatusCode::SERVICE_UNAVAILABLE && history.is_some() {
         return Ok(Answer { history, ..Answer::default() });

@@ -170,7 +170,7 @@ struct Attached {
 
 impl PeerContext {
     /// Calls the inbox, which is set before the first message that anyone relies on.
-    fn tell(&self, what: impl FnOnce(&dyn Inbox)) {
+    fn with_inbox(&self, what: impl FnOnce(&dyn Inbox)) {
         if let Some(ends) = self.ends.get() {
             what(ends.inbox.as_ref());
         }
@@ -298,7 +298,7 @@ impl Transport for Peers {
         if sent.is_err() {
             queues.failures.add(1);
             self.context.metrics.heartbeats_lost.add(u64::from(is_heartbeat));
-            self.context.tell(|inbox| inbox.unreachable(to));
+            self.context.with_inbox(|inbox| inbox.unreachable(to));
         }
     }
 
@@ -306,7 +306,7 @@ impl Transport for Peers {
         let context = self.context.clone();
         let peer_queues = self.routes.queues.load();
         let (Some(queues), Some(ends)) = (peer_queues.get(&to), context.ends.get()) else {
-            context.tell(|inbox| inbox.snapshot_sent(to, false));
+            context.with_inbox(|inbox| inbox.snapshot_sent(to, false));
             return;
         };
         let (urls, snapshots) = (queues.urls.clone(), ends.snapshots.clone());
@@ -341,7 +341,7 @@ impl Transport for Peers {
                     "sent database snapshot"
                 );
             }
-            context.tell(|inbox| inbox.snapshot_sent(to, sent.is_ok()));
+            context.with_inbox(|inbox| inbox.snapshot_sent(to, sent.is_ok()));
         });
     }
 }

@@ -102,7 +102,7 @@ impl Outbound {
                 }
             };
             if reason == REMOVED {
-                self.context.tell(|inbox| inbox.removed());
+                self.context.with_inbox(|inbox| inbox.removed());
             }
             if !is_known_lost {
                 let (to, url) = (self.to, url.clone());
@@ -158,7 +158,7 @@ impl Outbound {
         let count = all.len() as u64;
         kept.extend(all.into_iter().filter(is_kept).take(LASTING_MESSAGES_MAX));
         self.failures.add(count - kept.len() as u64);
-        self.context.tell(|inbox| inbox.unreachable(self.to));
+        self.context.with_inbox(|inbox| inbox.unreachable(self.to));
     }
 
     /// Sends what is queued until the stream breaks.

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::collections::btree_map::{BTreeMap, Entry};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use quorate_core::ids::{ClusterId, MemberId};
 use tracing::{info, warn};
@@ -13,6 +13,7 @@ use super::member_page::ask;
 use super::{MemberIdentity, OTHER_CLUSTER, OTHER_MEMBER, PeerContext, REMOVED, versions_of};
 use crate::address::Url;
 use crate::logging::LastLogged;
+use crate::mutex::Mutex;
 use crate::transport::DialError;
 use crate::transport::refusal_log::HTTP1_PROXY_ADVICE;
 
@@ -47,7 +48,7 @@ impl<'a> AcceptedStream<'a> {
 
     /// Likewise, for a stream that this member opened to read from it.
     pub(super) fn of_kind(context: &'a PeerContext, from: MemberId, kind: &'static str) -> Self {
-        let mut open = context.log.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = context.log.open.lock();
         let streams = open.entry(from).or_default();
         *streams += 1;
         let name = context.names.name(from);
@@ -65,7 +66,7 @@ impl<'a> AcceptedStream<'a> {
 
 impl Drop for AcceptedStream<'_> {
     fn drop(&mut self) {
-        let mut open = self.context.log.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.context.log.open.lock();
         if let Entry::Occupied(mut streams) = open.entry(self.from) {
             *streams.get_mut() -= 1;
             if *streams.get() == 0 {
@@ -84,7 +85,7 @@ impl Drop for AcceptedStream<'_> {
 impl PeerContext {
     /// Logs why a stream is refused, once a minute for each sender.
     pub(super) fn log_refusal(&self, cluster: u64, from: u64, to: u64, reason: &'static str) {
-        let mut refused = self.log.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut refused = self.log.refused.lock();
         if !refused.is_due((from, reason)) {
             return;
         }
@@ -121,7 +122,7 @@ impl PeerContext {
     /// Logs if a member of Quorate that has just answered over HTTP/1.1 cannot be reached over
     /// HTTP/2.
     pub(super) async fn log_http1_proxy(&self, member: MemberId, url: &str) {
-        let unreachable = || self.log.unreachable.lock().unwrap_or_else(PoisonError::into_inner);
+        let unreachable = || self.log.unreachable.lock();
         if !unreachable().remove(&member) {
             return;
         }
@@ -131,7 +132,7 @@ impl PeerContext {
         }
         let Err(error) = self.dialer.channel(url).await else { return };
         unreachable().insert(member);
-        let mut logged = self.log.behind_proxy.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.log.behind_proxy.lock();
         if matches!(error, DialError::Silent(_) | DialError::Handshake(_)) && logged.is_due(member)
         {
             warn!(
@@ -160,8 +161,7 @@ impl Failure {
         let Self { to, url, event, error, has_answered } = self;
         let MemberIdentity { cluster, member } = context.identity;
         {
-            let (lock, members) = (context.log.unreachable.lock(), context.urls.load());
-            let mut unreachable = lock.unwrap_or_else(PoisonError::into_inner);
+            let (mut unreachable, members) = (context.log.unreachable.lock(), context.urls.load());
             unreachable.retain(|member| members.contains_key(member));
             unreachable.insert(to);
         }

@@ -64,7 +64,7 @@ impl Peers {
         loop {
             sleep(INTERVAL).await;
             let peers = self.routes.queues.load_full();
-            let asked = peers.iter().map(|(member, queues)| async {
+            let probes = peers.iter().map(|(member, queues)| async {
                 let url = queues.urls.first().map_or("", String::as_str);
                 let answer = ask(&self.context, url).await;
                 // A proxy answers for a member that is down, too, but not with the time.
@@ -73,7 +73,7 @@ impl Peers {
                 }
                 (*member, answer)
             });
-            for (member, answer) in join_all(asked).await {
+            for (member, answer) in join_all(probes).await {
                 self.context.note_probe(member, answer, &mut logged);
             }
         }
@@ -119,8 +119,8 @@ async fn ask(context: &PeerContext, url: &str) -> Result<Probe, String> {
     let late = |_| format!("no answer within {} s", ANSWER_MAX.as_secs());
     let answer = answer.map_err(late)??;
     let took = since.elapsed();
-    let told = serde_json::from_slice::<Answer>(answer.body()).ok();
-    let now = told.and_then(|answer| OffsetDateTime::parse(&answer.now, &Rfc3339).ok());
+    let parsed = serde_json::from_slice::<Answer>(answer.body()).ok();
+    let now = parsed.and_then(|answer| OffsetDateTime::parse(&answer.now, &Rfc3339).ok());
     // Releases before this page was added answer that there is none.
     let now = now.filter(|_| answer.status() == StatusCode::OK);
     Ok(Probe { took, drift: now.map(|now| drift(now, sent, took)) })

@@ -1,7 +1,7 @@
 //! Keeps streams open to the members in the core's [`AddressBook`].
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use quorate_core::address_book::AddressBook;
@@ -15,6 +15,7 @@ use super::PeerContext;
 use super::outbound::Outbound;
 use crate::logging;
 use crate::metrics::Count;
+use crate::mutex::Mutex;
 use crate::transport::capacity::{BULK_MESSAGES_MAX, URGENT_MESSAGES_MAX};
 
 type PeerMap = BTreeMap<MemberId, PeerQueues>;
@@ -45,7 +46,7 @@ impl Routes {
     /// Changes the address book. If `change` returns true, opens streams to new members and to
     /// those whose URLs changed, and ends those of all others.
     pub(super) fn update(&self, change: impl FnOnce(&mut AddressBook) -> bool) {
-        let mut book = self.book.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut book = self.book.lock();
         if !change(&mut book) {
             return;
         }

@@ -7,7 +7,7 @@
 //!    '-- broken: the thread waits; parked for PARKED_MAX, or until another snapshot comes
 //! ```
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use quorate_core::ids::MemberId;
@@ -18,6 +18,7 @@ use tokio::task::JoinHandle;
 use tonic::{Status, Streaming};
 
 use super::snapshot::Snapshots;
+use crate::mutex::Mutex;
 use crate::transport::capacity::CHUNKS_AHEAD_MAX;
 
 /// How long a partial snapshot waits for its next stream.
@@ -153,7 +154,7 @@ impl SnapshotReceiver {
     }
 
     fn place(&self) -> MutexGuard<'_, ReceiverState> {
-        self.place.lock().unwrap_or_else(PoisonError::into_inner)
+        self.place.lock()
     }
 }
 

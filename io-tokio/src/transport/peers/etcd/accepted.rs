@@ -1,7 +1,6 @@
 //! Streams that etcd's members have opened here, into which their messages are written.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use futures_util::stream::unfold;
@@ -15,6 +14,7 @@ use tonic::body::Body;
 
 use super::HEARTBEAT_INTERVAL;
 use super::frames::StreamKind;
+use crate::mutex::Mutex;
 use crate::transport::capacity::ENVELOPES_AHEAD_MAX;
 
 /// The open streams of all members.
@@ -24,14 +24,10 @@ pub(in super::super) struct AcceptedStreams {
 }
 
 impl AcceptedStreams {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<(MemberId, StreamKind), mpsc::Sender<Bytes>>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Opens a stream, and ends an older one of the same kind. Returns the body that carries it.
     pub(super) fn open(&self, to: MemberId, kind: StreamKind) -> Body {
         let (frames, waiting) = mpsc::channel(ENVELOPES_AHEAD_MAX);
-        self.lock().insert((to, kind), frames);
+        self.open.lock().insert((to, kind), frames);
         let mut signs = interval(HEARTBEAT_INTERVAL);
         signs.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let stream = unfold((waiting, signs), move |(mut waiting, mut signs)| async move {
@@ -47,11 +43,11 @@ impl AcceptedStreams {
 
     /// Returns the queue of an open stream.
     pub(super) fn queue(&self, to: MemberId, kind: StreamKind) -> Option<mpsc::Sender<Bytes>> {
-        self.lock().get(&(to, kind)).filter(|frames| !frames.is_closed()).cloned()
+        self.open.lock().get(&(to, kind)).filter(|frames| !frames.is_closed()).cloned()
     }
 
     /// Ends the streams of members for which `is_member` is false.
     pub(in super::super) fn retain(&self, is_member: impl Fn(MemberId) -> bool) {
-        self.lock().retain(|(to, _), frames| is_member(*to) && !frames.is_closed());
+        self.open.lock().retain(|(to, _), frames| is_member(*to) && !frames.is_closed());
     }
 }

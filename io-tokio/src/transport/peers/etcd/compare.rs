@@ -119,11 +119,11 @@ impl PeerContext {
         sleep(CATCH_UP).await;
         let voters: Vec<_> = facts.voters().collect();
         // For the revision of a compaction, etcd answers with its hash from before that compaction.
-        let asked = if revision == own.compact_revision { 0 } else { revision };
+        let wanted = if revision == own.compact_revision { 0 } else { revision };
         let ids = voters.iter().map(|member| MemberId(member.id));
         let hashes = ids.filter(|member| *member != self.identity.member).map(async |member| {
             for url in self.urls_of(member) {
-                let error = match timeout(HASH_MAX, self.hash_of(member, &url, asked)).await {
+                let error = match timeout(HASH_MAX, self.hash_of(member, &url, wanted)).await {
                     Ok(Ok(answer)) => {
                         return (answer.hash_revision == revision).then_some(answer.keys);
                     }
@@ -144,8 +144,8 @@ impl PeerContext {
         revision: i64,
     ) -> Result<HashResponse, String> {
         let url = Url::parse(url).map_err(|error| error.to_string())?;
-        let asked = Full::new(Bytes::from(json!({ "revision": revision }).to_string()));
-        let mut request = Request::get(HASHES).body(asked).map_err(|error| error.to_string())?;
+        let body = Full::new(Bytes::from(json!({ "revision": revision }).to_string()));
+        let mut request = Request::get(HASHES).body(body).map_err(|error| error.to_string())?;
         request.headers_mut().extend(self.headers(member));
         let answer = self.dialer.request(&url, request).await?;
         let status = answer.status();

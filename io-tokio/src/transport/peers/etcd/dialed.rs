@@ -82,7 +82,7 @@ pub(super) fn deliver(context: &PeerContext, from: MemberId, mut message: raftpb
         // Versions before 3.7 put an empty one into every message.
         _ => message.snapshot = None,
     }
-    context.tell(|inbox| inbox.deliver(from, Message::Raft(Box::new(message))));
+    context.with_inbox(|inbox| inbox.deliver(from, Message::Raft(Box::new(message))));
 }
 
 async fn open(

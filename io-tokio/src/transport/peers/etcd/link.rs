@@ -92,7 +92,7 @@ impl Link<'_> {
             {
                 let rules_known = ApplyRules::Etcd.number();
                 let report = Report { version, rules_known, ..Report::default() };
-                self.context.tell(|inbox| inbox.deliver(self.to, Message::Report(report)));
+                self.context.with_inbox(|inbox| inbox.deliver(self.to, Message::Report(report)));
             }
             tokio::time::sleep(VERSION_INTERVAL).await;
         }
@@ -121,7 +121,7 @@ impl Link<'_> {
             }
         }
         if self.post(url, &message).await.is_err() {
-            self.context.tell(|inbox| inbox.unreachable(self.to));
+            self.context.with_inbox(|inbox| inbox.unreachable(self.to));
         }
     }
 

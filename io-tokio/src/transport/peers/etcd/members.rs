@@ -60,12 +60,12 @@ fn refused(refusal: Refusal) -> Failure {
 }
 
 /// Hashes all keys up to a revision, for a member that compares its own hash with it.
-pub(super) async fn hash(core: &CoreHandle, asked: Bytes) -> Result<Value, Failure> {
-    let asked: HashRequest = serde_json::from_slice(&asked)
+pub(super) async fn hash(core: &CoreHandle, request: Bytes) -> Result<Value, Failure> {
+    let request: HashRequest = serde_json::from_slice(&request)
         .map_err(|error| (StatusCode::BAD_REQUEST, error.to_string()))?;
     let view = core.view().await.map_err(refused)?;
     let newest = view.kv().revision().get();
-    let (KeysHash { hash, compact_revision }, revision) = own_hash(view, asked.revision).await?;
+    let (KeysHash { hash, compact_revision }, revision) = own_hash(view, request.revision).await?;
     Ok(json!({
         "header": { "revision": newest },
         "hash": hash,

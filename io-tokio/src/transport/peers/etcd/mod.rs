@@ -114,8 +114,8 @@ impl Versions {
 
 /// Asks the member at that URL for its versions; `None` if it does not answer.
 pub(crate) async fn versions_of(dialer: &Dialer, url: &Url) -> Option<Versions> {
-    let asked = dialer.get(url, "/version", ANSWER_BYTES_MAX);
-    let answer = tokio::time::timeout(ANSWER_MAX, asked).await.ok()?.ok()?;
+    let request = dialer.get(url, "/version", ANSWER_BYTES_MAX);
+    let answer = tokio::time::timeout(ANSWER_MAX, request).await.ok()?.ok()?;
     serde_json::from_slice(answer.body()).ok()
 }
 

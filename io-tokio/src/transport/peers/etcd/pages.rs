@@ -123,8 +123,8 @@ impl EtcdPages {
             Page::Message => self.take(self.check(&head.headers)?, body).await,
             Page::Snapshot => self.take_snapshot(sender()?, body).await,
             Page::Lease => {
-                let asked = read(body, REQUEST_BYTES_MAX).await?;
-                let answer = self.context.answer(path, asked).await;
+                let body = read(body, REQUEST_BYTES_MAX).await?;
+                let answer = self.context.answer(path, body).await;
                 let answer = answer.map_err(|status| (status, lease_failure(status).to_owned()))?;
                 Ok(Response::new(Body::new(Full::from(answer))))
             }
@@ -132,8 +132,8 @@ impl EtcdPages {
                 if id(&head.headers, names::CLUSTER) != Some(self.context.identity.cluster.get()) {
                     return Err(other_cluster());
                 }
-                let asked = read(body, REQUEST_BYTES_MAX).await?;
-                members::hash(&self.core, asked).await.map(json)
+                let body = read(body, REQUEST_BYTES_MAX).await?;
+                members::hash(&self.core, body).await.map(json)
             }
             Page::Promotion => {
                 let id = path.trim_start_matches(members::PROMOTIONS);

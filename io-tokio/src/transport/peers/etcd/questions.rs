@@ -7,7 +7,7 @@
 //! ```
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,6 +25,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use crate::address::Url;
+use crate::mutex::Mutex;
 use crate::transport::peers::PeerContext;
 
 /// The path for renewals.
@@ -46,15 +47,15 @@ pub(in super::super) struct Questions(Mutex<(u64, Waiting)>);
 
 impl Questions {
     fn lock(&self) -> MutexGuard<'_, (u64, Waiting)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Passes the core's answer on.
     pub(in super::super) fn resolve(&self, answer: Answer) {
-        let asked = self.lock().1.remove(&answer.id);
-        if let (Some(asked), Some(outcome)) = (asked, answer.outcome) {
+        let caller = self.lock().1.remove(&answer.id);
+        if let (Some(caller), Some(outcome)) = (caller, answer.outcome) {
             // The member may have given up.
-            let _ = asked.send(outcome);
+            let _ = caller.send(outcome);
         }
     }
 }
@@ -79,7 +80,7 @@ impl PeerContext {
             id
         };
         let ask = Message::Ask(Ask { id, question: Some(question) });
-        self.tell(|inbox| inbox.deliver(ASKED_OVER_HTTP, ask));
+        self.with_inbox(|inbox| inbox.deliver(ASKED_OVER_HTTP, ask));
         let outcome = timeout(ANSWER_MAX, waiting).await;
         self.questions.lock().1.remove(&id);
         match outcome {
@@ -115,7 +116,7 @@ impl PeerContext {
         match timeout(ANSWER_MAX, asking).await {
             Ok(Ok(outcome)) => {
                 let answer = Message::Answer(Answer { id: ask.id, outcome: Some(outcome) });
-                self.tell(|inbox| inbox.deliver(to, answer));
+                self.with_inbox(|inbox| inbox.deliver(to, answer));
             }
             Ok(Err(error)) => {
                 tracing::debug!("remote-peer-id" = %to, error, "the leader did not answer");
