@@ -22,9 +22,9 @@ fn envelope() -> InternalRaftRequest {
 fn entry(criterion: &mut Criterion) {
     let request = envelope();
     let bytes = Bytes::from(request.encode_to_vec());
-    let mut cluster = criterion.benchmark_group("entry of a 256 B put");
-    cluster.throughput(Throughput::Bytes(bytes.len() as u64));
-    cluster.bench_function("encode", |bencher| {
+    let mut group = criterion.benchmark_group("entry of a 256 B put");
+    group.throughput(Throughput::Bytes(bytes.len() as u64));
+    group.bench_function("encode", |bencher| {
         let mut buffer = Vec::with_capacity(bytes.len());
         bencher.iter(|| {
             buffer.clear();
@@ -32,10 +32,10 @@ fn entry(criterion: &mut Criterion) {
             black_box(buffer.len())
         });
     });
-    cluster.bench_function("decode", |bencher| {
+    group.bench_function("decode", |bencher| {
         bencher.iter(|| InternalRaftRequest::decode(black_box(bytes.clone())));
     });
-    cluster.finish();
+    group.finish();
 }
 
 criterion_group!(benches, entry);

@@ -25,7 +25,7 @@ fn group_after(last: u64, count: u64) -> Persist {
 }
 
 fn append(criterion: &mut Criterion) {
-    let mut cluster = criterion.benchmark_group("append 300 B entries and sync");
+    let mut group = criterion.benchmark_group("append 300 B entries and sync");
     for count in [1, 10, 100] {
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
         let folder = dir.path().join("wal");
@@ -34,8 +34,8 @@ fn append(criterion: &mut Criterion) {
         let opened = wal::open(&folder, &SnapshotMetadata::default(), wal::Settings::default());
         let (_, _, mut log) = opened.expect("the log just made");
         let (mut last, mut appends) = (0, 0);
-        cluster.throughput(Throughput::Elements(count));
-        cluster.bench_function(format!("{count} a sync"), |bencher| {
+        group.throughput(Throughput::Elements(count));
+        group.bench_function(format!("{count} a sync"), |bencher| {
             bencher.iter(|| {
                 let cost = log.append(&[group_after(last, count)]).expect("appended");
                 assert!(!cost.sync_time.is_zero(), "it was synced");
@@ -49,21 +49,21 @@ fn append(criterion: &mut Criterion) {
             });
         });
     }
-    cluster.finish();
+    group.finish();
 }
 
 fn floor(criterion: &mut Criterion) {
-    let mut cluster = criterion.benchmark_group("write as many bytes and sync: the floor");
+    let mut group = criterion.benchmark_group("write as many bytes and sync: the floor");
     for count in [1, 10, 100] {
         let file = tempfile::tempfile_in(env!("CARGO_TARGET_TMPDIR")).expect("a file");
         let mut disk = DiskFloor::new(file).expect("zeros");
         let bytes = vec![7; ENTRY_BYTES * count as usize];
-        cluster.throughput(Throughput::Elements(count));
-        cluster.bench_function(format!("{count} a sync"), |bencher| {
+        group.throughput(Throughput::Elements(count));
+        group.bench_function(format!("{count} a sync"), |bencher| {
             bencher.iter(|| disk.write(&bytes).expect("synced"));
         });
     }
-    cluster.finish();
+    group.finish();
 }
 
 criterion_group!(benches, append, floor);

@@ -8,14 +8,15 @@
 
 use std::error::Error;
 use std::fs;
-use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
 use domain::base::iana::{Rcode, Rtype};
 use domain::base::{Message, MessageBuilder, Name};
+use quorate_benches::processes::{Running, free_ports, member_flags};
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 use quorate_proto::etcdserverpb::request_op::Request;
@@ -50,25 +51,11 @@ struct Args {
     seconds: u32,
 }
 
-/// A server that is killed when it is dropped.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.0.kill().and_then(|()| self.0.wait());
-    }
-}
-
-fn start(program: &Path, dir: &Path, words: &str) -> Outcome<Running> {
+fn start(program: &Path, dir: &Path, flags: &str) -> Outcome<Running> {
     let path = program.canonicalize().map_err(|error| format!("{}: {error}", program.display()))?;
     let mut command = Command::new(path);
-    command.args(words.split(' ')).current_dir(dir).stdout(Stdio::null()).stderr(Stdio::null());
+    command.args(flags.split(' ')).current_dir(dir).stdout(Stdio::null()).stderr(Stdio::null());
     Ok(Running(command.spawn()?))
-}
-
-fn free_address() -> Outcome<SocketAddr> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?)
 }
 
 /// Starts members, and connects to the first. Also returns their endpoints.
@@ -77,27 +64,20 @@ async fn cluster(
     dir: &Path,
     size: usize,
 ) -> Outcome<(Vec<Running>, String, Channel)> {
-    let url = || free_address().map(|address| format!("http://{address}"));
-    let urls = (0..size).map(|_| Ok((url()?, url()?))).collect::<Outcome<Vec<_>>>()?;
-    let peers: Vec<_> = urls.iter().enumerate().map(|(n, it)| format!("m{n}={}", it.1)).collect();
-    let member = |(n, (client, peer)): (usize, &(String, String))| {
-        let words = format!(
-            "--name m{n} --listen-client-urls {client} --advertise-client-urls {client} \
-             --listen-peer-urls {peer} --initial-advertise-peer-urls {peer} --initial-cluster {}",
-            peers.join(",")
-        );
-        start(program, dir, &words)
-    };
-    let members = urls.iter().enumerate().map(member).collect::<Outcome<_>>()?;
-    let (channel, begun) =
-        (Channel::from_shared(urls[0].0.clone())?.connect_lazy(), Instant::now());
+    let ports = free_ports(2 * size)?;
+    let (clients, peers) = ports.split_at(size);
+    // The members run in `dir`, whose path may have spaces.
+    let member = |n| start(program, dir, &member_flags(n, clients, peers, ".".as_ref()).join(" "));
+    let members = (0..size).map(member).collect::<Outcome<_>>()?;
+    let urls: Vec<_> = clients.iter().map(|address| format!("http://{address}")).collect();
+    let (channel, begun) = (Channel::from_shared(urls[0].clone())?.connect_lazy(), Instant::now());
     while let Err(status) = grant(&channel).await {
         if begun.elapsed() > WAIT_MAX {
             return Err(status);
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    Ok((members, urls.iter().map(|it| &it.0[..]).collect::<Vec<_>>().join(","), channel))
+    Ok((members, urls.join(","), channel))
 }
 
 async fn grant(channel: &Channel) -> Outcome<i64> {
@@ -145,19 +125,19 @@ fn wait_for(server: SocketAddr, name: &str, code: Rcode) -> Outcome<()> {
 }
 
 fn discover(args: &Args, dir: &Path, endpoints: &str, size: u32) -> Outcome<(Running, SocketAddr)> {
-    let address = free_address()?;
-    let words = format!(
+    let address = free_ports(1)?[0];
+    let flags = format!(
         "discover --zone example.test --listen-dns {address} --endpoints {endpoints} \
          --state-file state"
     );
-    let running = start(&args.quorate, dir, &words)?;
+    let running = start(&args.quorate, dir, &flags)?;
     wait_for(address, &name(size - 1), Rcode::NOERROR).map(|()| (running, address))
 }
 
 /// Runs dnsperf, and returns queries a second. All answers must be good.
 fn dnsperf(args: &Args, dir: &Path, server: SocketAddr) -> Outcome<f64> {
-    let words = format!("-s 127.0.0.1 -p {} -d queries -l {}", server.port(), args.seconds);
-    let output = Command::new("dnsperf").args(words.split(' ')).current_dir(dir).output();
+    let flags = format!("-s 127.0.0.1 -p {} -d queries -l {}", server.port(), args.seconds);
+    let output = Command::new("dnsperf").args(flags.split(' ')).current_dir(dir).output();
     let text = String::from_utf8(output.map_err(|error| format!("dnsperf: {error}"))?.stdout)?;
     let field = |name| text.lines().find_map(|line| line.trim().strip_prefix(name)).map(str::trim);
     let codes =
@@ -174,7 +154,7 @@ async fn measure_queries(args: &Args) -> Outcome<()> {
         fill(&channel, size, false).await?;
         let query = |n: u32| format!("{} A\n", name(n.wrapping_mul(2_654_435_761) % size));
         fs::write(dir.path().join("queries"), (0..100_000).map(query).collect::<String>())?;
-        let theirs = free_address()?;
+        let theirs = free_ports(1)?[0];
         let config = format!(
             "example.test:{} {{\nbind 127.0.0.1\netcd {{\nendpoint {endpoint}\n}}\n}}",
             theirs.port()
@@ -221,11 +201,8 @@ async fn measure_changes(args: &Args, size: u32) -> Outcome<()> {
                 1 => drop(kv.delete_range(delete.clone()).await?),
                 _ => drop(leases.lease_revoke(LeaseRevokeRequest { id }).await?),
             }
-            wait_for(
-                server,
-                &name(size),
-                if kind == 0 { Rcode::NOERROR } else { Rcode::NXDOMAIN },
-            )?;
+            let code = if kind == 0 { Rcode::NOERROR } else { Rcode::NXDOMAIN };
+            wait_for(server, &name(size), code)?;
             times[kind].1.push(begun.elapsed().as_secs_f64() * 1e3);
         }
     }

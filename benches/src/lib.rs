@@ -10,5 +10,6 @@
 //! turns under the same load are comparable.
 
 mod disk_floor;
+pub mod processes;
 
 pub use disk_floor::DiskFloor;

@@ -39,7 +39,7 @@ pub(crate) struct Args {
     /// Number of threads of the load generator
     #[arg(long, default_value_t = 2)]
     pub(crate) threads: usize,
-    /// Rows of the table to measure, such as `W2,W9` [default: all]
+    /// Rows of the table to measure, such as `count,W2` [default: all]
     #[arg(long, value_delimiter = ',', ignore_case = true)]
     pub(crate) rows: Vec<Row>,
     /// Servers to measure
@@ -172,8 +172,12 @@ mod tests {
 
     #[test]
     fn rows_are_chosen_by_name() {
-        let args = Args::parse_from(["compare", "--rows", "W1,w9"]);
-        assert!(args.wants(Row::W1) && args.wants(Row::W9) && !args.wants(Row::W2));
+        let args = Args::parse_from(["compare", "--rows", "put-one-client,w9"]);
+        assert!(
+            args.wants(Row::PutOneClient)
+                && args.wants(Row::Count)
+                && !args.wants(Row::PutManyClients)
+        );
         assert!(Args::try_parse_from(["compare", "--rows", "W99"]).is_err());
     }
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest};
 use quorate_tools::bench::work::{Lines, Op, Script};
-use quorate_tools::bench::{BenchRun, Keys, Load, RunLimits, drive, noise, spread};
+use quorate_tools::bench::{BenchRun, Keys, Load, RunLimits, Stats, Target, drive, noise, spread};
 
 use crate::Outcome;
 use crate::servers::Cluster;
@@ -44,6 +44,11 @@ pub(crate) fn count_of_everything() -> RangeRequest {
 /// Puts of random keys.
 pub(crate) fn puts(keys: Keys, value_bytes: usize) -> Arc<Lines> {
     Arc::new(move |turn| (0, put(keys.at(turn), &noise(turn, value_bytes))))
+}
+
+/// Reads of random keys.
+pub(crate) fn gets(keys: Keys, serializable: bool) -> Arc<Lines> {
+    Arc::new(move |turn| (0, get(keys.at(turn), serializable)))
 }
 
 /// A put.
@@ -93,7 +98,7 @@ impl Fill {
     pub(crate) fn run(self, cluster: &Cluster) -> Outcome<()> {
         let batch = (BATCH_BYTES / self.value_bytes as u64).clamp(1, BATCH_KEYS);
         let total = (self.last - self.first).div_ceil(batch);
-        let lines: Arc<Lines> = Arc::new(move |turn| {
+        let calls: Arc<Lines> = Arc::new(move |turn| {
             let first = self.first + turn * batch;
             let put = |number| {
                 let value = noise(number, self.value_bytes);
@@ -103,7 +108,7 @@ impl Fill {
             let success = (first..self.last.min(first + batch)).map(put).collect();
             (0, Op::Txn(TxnRequest { success, ..TxnRequest::default() }))
         });
-        ask_all(cluster, total, FILLERS, lines)
+        ask_all(cluster, total, FILLERS, calls)
     }
 }
 
@@ -119,14 +124,33 @@ pub(crate) fn ask_all(
     cluster: &Cluster,
     total: u64,
     clients: usize,
-    lines: Arc<Lines>,
+    calls: Arc<Lines>,
 ) -> Outcome<()> {
     let load = Load::new(clients, connection_count(clients, cluster.client_addrs.len()), 1);
-    let bench_run =
-        Arc::new(BenchRun::new(RunLimits { total: Some(total), ..RunLimits::default() }));
-    let seen =
-        drive(&cluster.target()?, &load, &bench_run, move |line, _| Script::new(line, &lines))?;
-    Ok(seen[0].check()?)
+    let limits = RunLimits { total: Some(total), ..RunLimits::default() };
+    run_calls(cluster, &load, limits, calls).map(drop)
+}
+
+/// Makes calls within these limits. All must succeed.
+pub(crate) fn run_calls(
+    cluster: &Cluster,
+    load: &Load,
+    limits: RunLimits,
+    calls: Arc<Lines>,
+) -> Outcome<Stats> {
+    let bench_run = Arc::new(BenchRun::new(limits));
+    let stats = drive_calls(&cluster.target()?, load, &bench_run, calls)?.swap_remove(0);
+    Ok(stats.check().map(|()| stats)?)
+}
+
+/// Runs clients that all make these calls.
+pub(crate) fn drive_calls(
+    target: &Arc<Target>,
+    load: &Load,
+    bench_run: &Arc<BenchRun>,
+    calls: Arc<Lines>,
+) -> Result<Vec<Stats>, String> {
+    drive(target, load, bench_run, move |connection, _| Script::new(connection, &calls))
 }
 
 /// Maximum number of connections, unless a row defines its own.
@@ -156,9 +180,9 @@ mod tests {
 
     #[test]
     fn ranges_lie_within_the_keys() {
-        let lines = ranges(keys(1_500), 1_000);
+        let calls = ranges(keys(1_500), 1_000);
         for turn in 0..100 {
-            let (_, Op::Range(range, Some(1_000))) = lines(turn) else { panic!("a range") };
+            let (_, Op::Range(range, Some(1_000))) = calls(turn) else { panic!("a range") };
             assert!(range.range_end <= keys(0).name(1_500), "{range:?}");
         }
     }

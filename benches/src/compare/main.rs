@@ -41,7 +41,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use cli::{Args, Command};
 use figure::Figure;
-use rows::{Scene, Stage};
+use rows::{GROUPS, Group, Run};
 use servers::Program;
 
 /// Quorate's allocator, so that the lower bound is comparable.
@@ -70,40 +70,31 @@ fn raise_descriptors() -> Outcome<()> {
     Ok(())
 }
 
-/// One scene on one server, in one round.
-struct Act<'a> {
-    scene: Scene,
-    program: &'a Program,
-    members: u8,
-    round: u32,
-}
-
-/// All scenes to run: within each round of a scene, every server has a turn.
-fn acts<'a>(args: &Args, programs: &'a [Program]) -> Vec<Act<'a>> {
-    let mut acts = Vec::new();
+/// All runs, as group, server, members and round. Within each round every server has a turn.
+fn plan<'a>(args: &Args, programs: &'a [Program]) -> Vec<(&'a Group, &'a Program, u8, u32)> {
+    let mut runs = Vec::new();
     for &members in &args.members {
-        let wanted = Scene::ALL.into_iter().filter(|scene| scene.is_wanted(args, members));
-        for scene in wanted {
-            for round in 1..=args.rounds(scene.is_long()) {
-                let players = programs.iter().filter(|program| scene.is_for(program.flavour));
-                acts.extend(players.map(|program| Act { scene, program, members, round }));
+        for group in GROUPS.iter().filter(|group| group.is_wanted(args, members)) {
+            for round in 1..=args.rounds(group.is_long) {
+                let able = programs.iter().filter(|program| (group.is_for)(program.flavour));
+                runs.extend(able.map(|program| (group, program, members, round)));
             }
         }
     }
-    acts
+    runs
 }
 
 fn compare(args: &Args) -> Outcome<()> {
     let programs = servers::find_programs(args)?;
     fs::create_dir_all(args.out_dir())?;
-    let acts = acts(args, &programs);
-    let bar = progress(acts.len() as u64);
+    let runs = plan(args, &programs);
+    let bar = progress(runs.len() as u64);
     let (mut figures, mut failures) = (Vec::new(), Vec::new());
-    for Act { scene, program, members, round } in acts {
-        let mut stage = Stage { args, program, members, round, figures: &mut figures, bar: &bar };
-        // Earlier figures are kept if a scene fails.
-        if let Err(error) = scene.play(&mut stage) {
-            let failure = format!("{} failed in {scene:?}: {error}", program.flavour.name());
+    for (group, program, members, round) in runs {
+        let mut run = Run { args, program, members, round, figures: &mut figures, bar: &bar };
+        // Earlier figures are kept if a group fails.
+        if let Err(error) = (group.run)(&mut run) {
+            let failure = format!("{} failed in {}: {error}", program.flavour.name(), group.name);
             bar.println(&failure);
             failures.push(failure);
         }
@@ -120,9 +111,9 @@ fn join(args: &Args, files: &[PathBuf]) -> Outcome<()> {
     fs::create_dir_all(args.out_dir())?;
     let (mut heading, mut figures) = (String::new(), Vec::new());
     for file in files {
-        let told = |error: String| format!("{}: {error}", file.display());
-        let csv = fs::read_to_string(file).map_err(|error| told(error.to_string()))?;
-        figures.extend(table::from_csv(&csv).map_err(told)?);
+        let in_file = |error: String| format!("{}: {error}", file.display());
+        let csv = fs::read_to_string(file).map_err(|error| in_file(error.to_string()))?;
+        figures.extend(table::from_csv(&csv).map_err(in_file)?);
         heading.push_str(&format!("{}\n", file.display()));
     }
     write_results(args, &heading, &figures)?;
@@ -136,7 +127,7 @@ fn show(args: &Args) -> Outcome<()> {
     Ok(())
 }
 
-/// Writes the results after each scene: a run takes hours, and may be interrupted.
+/// Writes the results after each group: a run takes hours, and may be interrupted.
 fn write_results(args: &Args, heading: &str, figures: &[Figure]) -> Outcome<()> {
     let (out, lines) = (args.out_dir(), table::summarize(figures));
     fs::write(out.join("summary.txt"), table::to_text(&lines, heading))?;

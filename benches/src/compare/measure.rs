@@ -12,7 +12,7 @@ use crate::servers::Cluster;
 /// Time after the start of an empty server, and after other changes, at which its memory is read.
 pub(crate) const SETTLED_AFTER: Duration = Duration::from_secs(2);
 /// Interval between two reads of the memory.
-const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Results of a measurement.
 pub(crate) struct Seen {
@@ -60,17 +60,17 @@ pub(crate) fn peak_rss<T: Send>(
 ) -> Outcome<(T, u64)> {
     let (is_over, peak) = (AtomicBool::new(false), AtomicU64::new(0));
     std::thread::scope(|scope| {
-        let looking = scope.spawn(|| {
+        let sampling = scope.spawn(|| {
             while !is_over.load(Ordering::Relaxed) {
                 if let Ok(kib) = cluster.rss_kib() {
                     peak.fetch_max(kib, Ordering::Relaxed);
                 }
-                std::thread::sleep(LOOK_INTERVAL);
+                std::thread::sleep(SAMPLE_INTERVAL);
             }
         });
         let result = work();
         is_over.store(true, Ordering::Relaxed);
-        looking.join().map_err(|_| "looking at memory failed")?;
+        sampling.join().map_err(|_| "looking at memory failed")?;
         Ok((result?, peak.load(Ordering::Relaxed)))
     })
 }

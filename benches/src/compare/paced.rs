@@ -1,10 +1,8 @@
 //! Puts at a constant rate, well below a server's limit, to measure latency instead of throughput.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_tools::bench::work::Script;
-use quorate_tools::bench::{BenchRun, Keys, Load, RunLimits, Stats, drive};
+use quorate_tools::bench::{Keys, Load, RunLimits};
 
 use crate::Outcome;
 use crate::data;
@@ -29,11 +27,6 @@ pub(crate) struct Waits {
 }
 
 impl Waits {
-    fn of(stats: &Stats) -> Self {
-        let [p50, p99, longest] = [0.5, 0.99, 1.0].map(|quantile| stats.micros_at(quantile));
-        Self { p50, p99, longest }
-    }
-
     /// The medians of all percentiles, and the greatest maximum.
     pub(crate) fn middle(all: &[Self]) -> Self {
         let of =
@@ -45,15 +38,11 @@ impl Waits {
 
 /// Puts at a constant rate for this long.
 pub(crate) fn paced(cluster: &Cluster, lasts: Duration) -> Outcome<Waits> {
-    let terms = RunLimits { lasts: Some(lasts), rate: Some(RATE), ..RunLimits::default() };
-    let keys = Keys::numbered("paced/", KEYS);
-    let lines = data::puts(keys, VALUE_BYTES);
-    let load = Load::new(CLIENTS, CONNECTIONS, 1);
-    let bench_run = Arc::new(BenchRun::new(terms));
-    let make = move |line: &_, _| Script::new(line, &lines);
-    let seen = drive(&cluster.target()?, &load, &bench_run, make)?;
-    seen[0].check()?;
-    Ok(Waits::of(&seen[0]))
+    let limits = RunLimits { lasts: Some(lasts), rate: Some(RATE), ..RunLimits::default() };
+    let puts = data::puts(Keys::numbered("paced/", KEYS), VALUE_BYTES);
+    let stats = data::run_calls(cluster, &Load::new(CLIENTS, CONNECTIONS, 1), limits, puts)?;
+    let [p50, p99, longest] = [0.5, 0.99, 1.0].map(|quantile| stats.micros_at(quantile));
+    Ok(Waits { p50, p99, longest })
 }
 
 /// Measures several windows of undisturbed puts.
@@ -118,7 +107,7 @@ impl Turns {
         Ok((turns, mib(least), mib(most.saturating_sub(least))))
     }
 
-    pub(crate) fn tell(&self, what: &str) -> String {
+    pub(crate) fn describe(&self, what: &str) -> String {
         let (without, with): (Vec<_>, Vec<_>) = self.0.iter().copied().unzip();
         let (without, with) = (Waits::middle(&without), Waits::middle(&with));
         format!(

@@ -157,7 +157,7 @@ fn draw_load(figures: &[Figure], members: u8, kind: &str, path: &Path) -> Outcom
 fn draw_memory(figures: &[Figure], members: u8, path: &Path) -> Outcome<bool> {
     let curve = |flavour: Flavour| {
         let is_meant = |it: &&Figure| {
-            (it.row, it.metric, it.members) == (Row::W15, Metric::RssMib, members)
+            (it.row, it.metric, it.members) == (Row::Memory, Metric::RssMib, members)
                 && it.flavour == flavour
                 && it.case.contains(KEYS_OF)
         };
@@ -274,7 +274,7 @@ mod tests {
     fn everything_that_was_measured_is_drawn() {
         let mut figures = Vec::new();
         for (flavour, factor) in [(Flavour::Quorate, 1.0), (Flavour::Etcd, 4.0)] {
-            figures.push(figure(Row::W2, "put/64", flavour, Metric::Cpu, factor));
+            figures.push(figure(Row::PutManyClients, "put/64", flavour, Metric::Cpu, factor));
             for (clients, rate) in [(1, 10.0), (64, 100.0)] {
                 let case = format!("put/{clients}");
                 figures.push(figure(Row::Load, &case, flavour, Metric::Rate, rate));
@@ -282,7 +282,7 @@ mod tests {
                 figures.push(figure(Row::Load, &case, flavour, Metric::P99, factor * rate));
             }
             for case in ["100 keys of 256 B on the way", "200 keys of 256 B"] {
-                figures.push(figure(Row::W15, case, flavour, Metric::RssMib, factor));
+                figures.push(figure(Row::Memory, case, flavour, Metric::RssMib, factor));
             }
         }
         let dir = tempfile::tempdir().unwrap();

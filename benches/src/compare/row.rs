@@ -4,67 +4,52 @@ use clap::ValueEnum;
 
 use crate::figure::Metric;
 
-/// A row of the table.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
-#[value(rename_all = "UPPER")]
-pub(crate) enum Row {
-    W1,
-    W2,
-    W3,
-    W4,
-    W5,
-    W6,
-    W7,
-    W8,
-    W9,
-    W10,
-    W11,
-    W12,
-    W13,
-    W14,
-    W15,
-    W16,
-    W17,
-    W18,
-    W19,
-    /// One of several members has a slow disk. This row has no number.
-    Slow,
-    /// Latency over load: a curve instead of a row.
-    Load,
+macro_rules! rows {
+    ($($row:ident $label:literal $title:literal;)+) => {
+        /// A row of the table. `--rows` takes its name or its label.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+        pub(crate) enum Row {
+            $(#[value(alias = $label, help = concat!($label, ": ", $title))] $row,)+
+        }
+
+        impl Row {
+            /// Its short name in tables and files.
+            pub(crate) const fn label(self) -> &'static str {
+                match self { $(Self::$row => $label,)+ }
+            }
+
+            pub(crate) const fn title(self) -> &'static str {
+                match self { $(Self::$row => $title,)+ }
+            }
+        }
+    };
+}
+
+rows! {
+    PutOneClient "W1" "put, 1 client";
+    PutManyClients "W2" "put, 64 clients";
+    PutCrowd "W3" "put, 1,000 clients on 100 connections";
+    Get "W4" "linearizable get";
+    SerializableGet "W5" "serializable get";
+    Range "W6" "range of 1,000 keys";
+    PagedList "W7" "paginated list, 500 a page, exact counts";
+    FullList "W8" "list of all keys, streamed and unary";
+    Count "W9" "count of all keys";
+    Update "W10" "transaction: compare, put, else get";
+    Mixed "W11" "80 % get, 20 % put";
+    WatchFanOut "W12" "watch fan-out";
+    Leases "W13" "leases";
+    Maintenance "W14" "puts during maintenance";
+    Memory "W15" "memory";
+    StartAndDisk "W16" "start time and disk size";
+    LargeValues "W17" "puts of larger values";
+    Connections "W18" "500 clients with a connection each";
+    Kubernetes "W19" "a load like that of Kubernetes";
+    Slow "SLOW" "one disk with 50 ms for each fsync";
+    Load "LOAD" "latency over load";
 }
 
 impl Row {
-    pub(crate) const fn title(self) -> &'static str {
-        match self {
-            Self::W1 => "put, 1 client",
-            Self::W2 => "put, 64 clients",
-            Self::W3 => "put, 1,000 clients on 100 connections",
-            Self::W4 => "linearizable get",
-            Self::W5 => "serializable get",
-            Self::W6 => "range of 1,000 keys",
-            Self::W7 => "paginated list, 500 a page, exact counts",
-            Self::W8 => "list of all keys, streamed and unary",
-            Self::W9 => "count of all keys",
-            Self::W10 => "transaction: compare, put, else get",
-            Self::W11 => "80 % get, 20 % put",
-            Self::W12 => "watch fan-out",
-            Self::W13 => "leases",
-            Self::W14 => "puts during maintenance",
-            Self::W15 => "memory",
-            Self::W16 => "start time and disk size",
-            Self::W17 => "puts of larger values",
-            Self::W18 => "500 clients with a connection each",
-            Self::W19 => "a load like that of Kubernetes",
-            Self::Slow => "one disk with 50 ms for each fsync",
-            Self::Load => "latency over load",
-        }
-    }
-
-    /// Name on the command line.
-    pub(crate) fn name(self) -> String {
-        self.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
-    }
-
     /// The targets of this row.
     fn musts(self) -> Vec<Must> {
         use Metric::{
@@ -72,32 +57,32 @@ impl Row {
             Written,
         };
         match self {
-            Self::W1 => vec![most(P50, 0.8)],
-            Self::W2 => vec![most(Cpu, 0.4), least(Rate, 1.5), most(P99, 0.6)],
-            Self::W3 => vec![most(Cpu, 0.35), least(Rate, 1.6), most(P99, 0.6)],
-            Self::W4 => vec![most(Cpu, 0.35), least(Rate, 1.5), most(P99, 0.6)],
-            Self::W5 => vec![most(Cpu, 0.3), least(Rate, 1.5)],
-            Self::W6 => vec![least(Rate, 3.0), most(Cpu, 0.3)],
-            Self::W7 => vec![least(Rate, 3.0)],
-            Self::W8 => vec![most(Growth, 0.3)],
-            Self::W9 => vec![most(P50, 0.02)],
-            Self::W10 => vec![most(Cpu, 0.35), least(Rate, 1.6)],
-            Self::W11 => vec![most(Cpu, 0.35), least(Rate, 1.5)],
-            Self::W12 => vec![least(Rate, 2.0), most(Cpu, 0.3), most(Lag99, 0.5)],
-            Self::W13 => vec![least(Rate, 2.0), at_most(Times, 2.0)],
-            Self::W14 => vec![at_most(Times, 1.5), at_most(Pause, 10.0)],
-            Self::W15 => vec![
+            Self::PutOneClient => vec![most(P50, 0.8)],
+            Self::PutManyClients => vec![most(Cpu, 0.4), least(Rate, 1.5), most(P99, 0.6)],
+            Self::PutCrowd => vec![most(Cpu, 0.35), least(Rate, 1.6), most(P99, 0.6)],
+            Self::Get => vec![most(Cpu, 0.35), least(Rate, 1.5), most(P99, 0.6)],
+            Self::SerializableGet => vec![most(Cpu, 0.3), least(Rate, 1.5)],
+            Self::Range => vec![least(Rate, 3.0), most(Cpu, 0.3)],
+            Self::PagedList => vec![least(Rate, 3.0)],
+            Self::FullList => vec![most(Growth, 0.3)],
+            Self::Count => vec![most(P50, 0.02)],
+            Self::Update => vec![most(Cpu, 0.35), least(Rate, 1.6)],
+            Self::Mixed => vec![most(Cpu, 0.35), least(Rate, 1.5)],
+            Self::WatchFanOut => vec![least(Rate, 2.0), most(Cpu, 0.3), most(Lag99, 0.5)],
+            Self::Leases => vec![least(Rate, 2.0), at_most(Times, 2.0)],
+            Self::Maintenance => vec![at_most(Times, 1.5), at_most(Pause, 10.0)],
+            Self::Memory => vec![
                 at_most(RssMib, 15.0).of("idle"),
                 most(RssMib, 0.5).of("keys of 256 B"),
                 at_most(RssMib, 6_144.0).of("keys of 1 KiB"),
                 most(Growth, 0.5).of("watches"),
             ],
-            Self::W16 => vec![
+            Self::StartAndDisk => vec![
                 most(Seconds, 0.3).of("keys of 256 B"),
                 at_most(Seconds, 10.0).of("keys of 1 KiB"),
                 most(DiskMib, 0.6),
             ],
-            Self::W17 => vec![
+            Self::LargeValues => vec![
                 most(Cpu, 0.35),
                 least(Rate, 2.0).of("256 B"),
                 least(Rate, 2.0).of("1 KiB"),
@@ -107,8 +92,8 @@ impl Row {
                 most(P99, 0.6),
                 most(Written, 0.8),
             ],
-            Self::W18 => vec![most(Cpu, 0.3), most(Growth, 1.0)],
-            Self::W19 => vec![most(Cpu, 0.3), most(P99, 0.6), most(RssMib, 0.8)],
+            Self::Connections => vec![most(Cpu, 0.3), most(Growth, 1.0)],
+            Self::Kubernetes => vec![most(Cpu, 0.3), most(P99, 0.6), most(RssMib, 0.8)],
             Self::Slow => vec![at_least(Kept, 0.95), at_most(P99, 5_000.0).of("gets")],
             Self::Load => vec![],
         }
@@ -163,7 +148,7 @@ impl Must {
     }
 
     /// The limit as text.
-    pub(crate) fn tell(self) -> String {
+    pub(crate) fn describe(self) -> String {
         match self.bound {
             Bound::RatioAtMost(ratio) => format!("<= {ratio}x"),
             Bound::RatioAtLeast(ratio) => format!(">= {ratio}x"),
@@ -189,23 +174,23 @@ mod tests {
 
     #[test]
     fn musts_are_met_missed_or_unknown() {
-        let cpu = Row::W2.must(Metric::Cpu, "put/64").unwrap();
+        let cpu = Row::PutManyClients.must(Metric::Cpu, "put/64").unwrap();
         assert_eq!(cpu.is_met(None, Some(0.4)), Some(true));
         assert_eq!(cpu.is_met(None, Some(0.41)), Some(false));
         assert_eq!(cpu.is_met(Some(1.0), None), None);
-        let rate = Row::W2.must(Metric::Rate, "put/64").unwrap();
+        let rate = Row::PutManyClients.must(Metric::Rate, "put/64").unwrap();
         assert_eq!(rate.is_met(None, Some(1.49)), Some(false));
-        assert_eq!(rate.tell(), ">= 1.5x");
-        assert_eq!(Row::W2.must(Metric::P50, "put/64"), None);
+        assert_eq!(rate.describe(), ">= 1.5x");
+        assert_eq!(Row::PutManyClients.must(Metric::P50, "put/64"), None);
     }
 
     #[test]
     fn memory_has_a_must_for_each_case() {
-        let must = |case| Row::W15.must(Metric::RssMib, case).map(|must| must.bound);
+        let must = |case| Row::Memory.must(Metric::RssMib, case).map(|must| must.bound);
         assert_eq!(must("idle"), Some(Bound::AtMost(15.0)));
         assert_eq!(must("1000000 keys of 256 B"), Some(Bound::RatioAtMost(0.5)));
         assert_eq!(must("10000000 keys of 1 KiB"), Some(Bound::AtMost(6_144.0)));
         assert_eq!(must("loaded"), None);
-        assert_eq!(Row::W15.name(), "W15");
+        assert_eq!(Row::Memory.label(), "W15");
     }
 }

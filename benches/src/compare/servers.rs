@@ -2,13 +2,14 @@
 
 use std::env;
 use std::fs::{self, File};
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorate_benches::processes::{Running, data_dir, free_ports, member_flags};
 use quorate_tools::bench::{Connection, Target};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
@@ -24,8 +25,6 @@ pub(crate) const READY: &str = "ready to serve client requests";
 const READY_WITHIN: Duration = Duration::from_secs(300);
 /// Interval between two checks; short, because starts are measured.
 const READY_INTERVAL: Duration = Duration::from_millis(2);
-/// Larger than the default quota, because some stores are.
-const QUOTA_BYTES: u64 = 64 << 30;
 
 /// A server program.
 pub(crate) struct Program {
@@ -95,24 +94,15 @@ fn read_version(flavour: Flavour, path: &Path) -> Outcome<String> {
 
 /// Running members of one cluster. When dropped, they are killed and their folders removed.
 pub(crate) struct Cluster {
+    /// The first field, so that the processes end before their disks and folders.
+    children: Vec<Running>,
     pub(crate) flavour: Flavour,
     /// The first address is that of the initial leader.
     pub(crate) client_addrs: Vec<SocketAddr>,
     /// The members' simulated disks, if they have any, in the order of the addresses.
     pub(crate) disks: Vec<FaultyFs>,
     commands: Vec<Command>,
-    children: Vec<Child>,
     dir: TempDir,
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        for child in &mut self.children {
-            // The process may have ended already.
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-    }
 }
 
 impl Cluster {
@@ -169,7 +159,11 @@ impl Cluster {
     fn launch(mut self) -> Outcome<Self> {
         self.run()?;
         if self.commands.len() > 1 {
-            self.put_leader_first()?;
+            let leader = self.leader()?;
+            self.client_addrs.swap(0, leader);
+            if !self.disks.is_empty() {
+                self.disks.swap(0, leader);
+            }
         }
         Ok(self)
     }
@@ -180,7 +174,7 @@ impl Cluster {
             let log = File::create(self.log_path(number))?;
             let command = &mut self.commands[number];
             command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-            self.children.push(command.spawn()?);
+            self.children.push(Running(command.spawn()?));
         }
         self.wait_until_ready()
     }
@@ -188,8 +182,8 @@ impl Cluster {
     /// Stops all members, starts them again, and returns the time until they serve.
     pub(crate) fn restart(&mut self) -> Outcome<Duration> {
         for mut child in self.children.drain(..) {
-            kill_process(Pid::from_child(&child), Signal::TERM)?;
-            child.wait()?;
+            kill_process(Pid::from_child(&child.0), Signal::TERM)?;
+            child.0.wait()?;
         }
         let begun = Instant::now();
         self.run()?;
@@ -260,7 +254,7 @@ impl Cluster {
     fn sum_over_members(&self, file: &str, parse: fn(&str) -> Option<u64>) -> Outcome<u64> {
         let mut sum = 0;
         for (number, child) in self.children.iter().enumerate() {
-            let text = fs::read_to_string(format!("/proc/{}/{file}", child.id()));
+            let text = fs::read_to_string(format!("/proc/{}/{file}", child.0.id()));
             let value = text.ok().and_then(|text| parse(&text));
             sum += value.ok_or_else(|| self.describe_death(number))?;
         }
@@ -279,7 +273,7 @@ impl Cluster {
                 if String::from_utf8_lossy(&log).contains(READY) {
                     break;
                 }
-                let has_exited = self.children[number].try_wait()?.is_some();
+                let has_exited = self.children[number].0.try_wait()?.is_some();
                 if has_exited || Instant::now() > deadline {
                     return Err(self.describe_death(number).into());
                 }
@@ -297,15 +291,6 @@ impl Cluster {
         format!("{} member {number} does not serve; its log ends:\n  {tail}", self.flavour.name())
     }
 
-    fn put_leader_first(&mut self) -> Outcome<()> {
-        let leader = self.leader()?;
-        self.client_addrs.swap(0, leader);
-        if !self.disks.is_empty() {
-            self.disks.swap(0, leader);
-        }
-        Ok(())
-    }
-
     /// Index of the current leader's address.
     pub(crate) fn leader(&self) -> Outcome<usize> {
         let target = self.target()?;
@@ -316,59 +301,5 @@ impl Cluster {
             }
         }
         Err("no member is the leader".into())
-    }
-}
-
-fn data_dir(dir: &Path, number: usize) -> PathBuf {
-    dir.join(format!("m{number}"))
-}
-
-fn member_flags(
-    number: usize,
-    clients: &[SocketAddr],
-    peers: &[SocketAddr],
-    dir: &Path,
-) -> Vec<String> {
-    let (client, peer) = (clients[number], peers[number]);
-    let everyone = peers.iter().enumerate().map(|(n, peer)| format!("m{n}=http://{peer}"));
-    vec![
-        format!("--name=m{number}"),
-        format!("--data-dir={}", data_dir(dir, number).display()),
-        format!("--listen-client-urls=http://{client}"),
-        format!("--advertise-client-urls=http://{client}"),
-        format!("--listen-peer-urls=http://{peer}"),
-        format!("--initial-advertise-peer-urls=http://{peer}"),
-        format!("--initial-cluster={}", everyone.collect::<Vec<_>>().join(",")),
-        "--initial-cluster-token=compare".into(),
-        format!("--quota-backend-bytes={QUOTA_BYTES}"),
-        "--initial-cluster-state=new".into(),
-    ]
-}
-
-/// Free local addresses. All are bound at once, so that they differ.
-fn free_ports(count: usize) -> std::io::Result<Vec<SocketAddr>> {
-    let held: Vec<TcpListener> =
-        (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<_, _>>()?;
-    held.iter().map(TcpListener::local_addr).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn no_flag_weakens_durability() {
-        let ports = free_ports(6).unwrap();
-        let flags = member_flags(1, &ports[..3], &ports[3..], Path::new("data"));
-        assert!(flags.contains(&"--data-dir=data/m1".to_string()));
-        assert!(flags.iter().all(|flag| !flag.contains("unsafe") && !flag.contains("fsync")));
-    }
-
-    #[test]
-    fn ports_differ() {
-        let mut ports = free_ports(6).unwrap();
-        ports.sort();
-        ports.dedup();
-        assert_eq!(ports.len(), 6);
     }
 }

@@ -6,9 +6,9 @@ use std::time::Duration;
 pub(crate) const VALUE_BYTES: usize = 256;
 /// Size of the value of a Kubernetes object, in bytes.
 pub(crate) const OBJECT_BYTES: usize = 1 << 10;
-/// Number of keys in one answer of W6.
+/// Number of keys in one answer of a range.
 pub(crate) const RANGE_KEYS: u64 = 1_000;
-/// Number of keys on a page of W7.
+/// Number of keys on a page of the list.
 pub(crate) const PAGE_KEYS: usize = 500;
 
 /// Sizes of all workloads.

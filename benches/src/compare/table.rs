@@ -116,7 +116,7 @@ pub(crate) fn to_text(lines: &[Line], heading: &str) -> String {
 }
 
 fn push_row_head(text: &mut String, row: Row) {
-    let title = format!("{}  {}", row.name(), row.title());
+    let title = format!("{}  {}", row.label(), row.title());
     let [a, b, c, d, e, f, g] =
         ["quorate", "etcd", "floor", "baseline", "q/etcd", "q/base", "must"];
     let _ = writeln!(text, "\n{title:58} {a:>10} {b:>10} {c:>10} {d:>10} {e:>8} {f:>8}  {g}");
@@ -129,7 +129,7 @@ fn push_line(text: &mut String, line: &Line) {
             Some(false) => "MISSED",
             None => "not measured",
         };
-        format!("{:9} {word}", must.tell())
+        format!("{:9} {word}", must.describe())
     });
     let written = format!(
         "  {:33} {:22} {:>10} {:>10} {:>10} {:>10} {:>8} {:>8}  {must}",
@@ -152,7 +152,7 @@ fn verdict(lines: &[Line]) -> String {
     let met = bounded.iter().filter(|(_, is_met)| *is_met).count();
     let mut text = format!("\n{met} of {} bounds are met\n", bounded.len());
     for (line, _) in bounded.iter().filter(|(_, is_met)| !is_met) {
-        let (row, metric) = (line.row.name(), line.metric.title());
+        let (row, metric) = (line.row.label(), line.metric.title());
         let _ =
             writeln!(text, "missed: {row}, {} member(s), {}: {metric}", line.members, line.case);
     }
@@ -178,7 +178,7 @@ const COLUMNS: &str = "members,row,case,round,server,metric,value";
 pub(crate) fn to_csv(figures: &[Figure]) -> String {
     let mut csv = format!("{COLUMNS}\n");
     for it in figures {
-        let (row, server, metric) = (it.row.name(), it.flavour.name(), it.metric.name());
+        let (row, server, metric) = (it.row.label(), it.flavour.name(), it.metric.name());
         // Names of cases contain commas.
         let case = it.case.replace('"', "");
         let (members, round, value) = (it.members, it.round, it.value);
@@ -216,7 +216,7 @@ mod tests {
     use super::*;
 
     fn figure(flavour: Flavour, round: u32, metric: Metric, value: f64) -> Figure {
-        let (row, case) = (Row::W2, "put/64".to_owned());
+        let (row, case) = (Row::PutManyClients, "put/64".to_owned());
         Figure { members: 1, round, flavour, row, case, metric, value }
     }
 
@@ -285,8 +285,8 @@ mod tests {
             "1,W2,\"put/64\",1,quorate,nothing,2.0",
             "1,W2,\"put/64\",1,quorate,ops_per_s,2.0,more",
         ] {
-            let told = from_csv(&format!("{COLUMNS}\n{line}\n")).unwrap_err();
-            assert_eq!(told, line);
+            let error = from_csv(&format!("{COLUMNS}\n{line}\n")).unwrap_err();
+            assert_eq!(error, line);
         }
     }
 }

@@ -23,7 +23,7 @@ use clap::Parser;
 use serde_json::Value;
 
 /// Drift from which a benchmark is marked, in either direction.
-const WORTH_A_LOOK: f64 = 1.15;
+const DRIFT_SHOWN: f64 = 1.15;
 
 /// Compare criterion's last results with a baseline. Run `cargo bench -p quorate-benches` first
 #[derive(Debug, Parser)]
@@ -44,8 +44,8 @@ struct Args {
 type Medians = BTreeMap<String, f64>;
 
 fn main() -> ExitCode {
-    let told = run(&Args::parse()).and_then(|text| Ok(io::stdout().write_all(text.as_bytes())?));
-    match told {
+    let printed = run(&Args::parse()).and_then(|text| Ok(io::stdout().write_all(text.as_bytes())?));
+    match printed {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("{error}");
@@ -129,8 +129,8 @@ fn report(then: &Medians, now: &Medians) -> String {
         };
         let drift = ratio / pace;
         let word = match drift {
-            _ if drift > WORTH_A_LOOK => "slower",
-            _ if drift < 1.0 / WORTH_A_LOOK => "faster",
+            _ if drift > DRIFT_SHOWN => "slower",
+            _ if drift < 1.0 / DRIFT_SHOWN => "faster",
             _ => "",
         };
         let (before, after) = (time(*then), time(*median));

@@ -22,7 +22,8 @@
 //! | `quorate gateway` | `tcp_gateway`: forwards connections | `etcd gateway` |
 //! | `quorate grpc-proxy` | `proxy`: forwards calls | `etcd grpc-proxy` |
 //!
-//! They use the server's library: its client, TLS, DNS, and the formats of its files.
+//! They share `client`, `command_line` and `past`, and use the server's library: its connections,
+//! TLS, DNS, and the formats of its files.
 
 #[doc(hidden)]
 // Deprecated aliases.
@@ -31,9 +32,11 @@ pub use crate::renamed::in_root::*;
 mod backup;
 #[doc(hidden)]
 pub mod bench;
+mod client;
 mod command_line;
 pub mod ctl;
 mod dev;
+mod past;
 #[doc(hidden)]
 pub mod proxy;
 #[doc(hidden)]

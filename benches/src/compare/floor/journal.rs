@@ -58,18 +58,18 @@ pub(super) async fn keep_reply() {
 
 /// Writes and syncs until all senders are dropped.
 fn keep(mut disk: DiskFloor, inbox: &Receiver<SyncRequest>) {
-    let mut cluster = Vec::new();
+    let mut group = Vec::new();
     while let Ok(first) = inbox.recv() {
         let mut batches: Vec<(Reply, Vec<oneshot::Sender<()>>)> = Vec::new();
         for SyncRequest { bytes, synced, reply } in iter::once(first).chain(inbox.try_iter()) {
-            cluster.extend(bytes);
+            group.extend(bytes);
             match batches.iter_mut().find(|(other, _)| other.same_channel(&reply)) {
                 Some((_, batch)) => batch.push(synced),
                 None => batches.push((reply, vec![synced])),
             }
         }
-        disk.write(&cluster).expect("the disk takes it");
-        cluster.clear();
+        disk.write(&group).expect("the disk takes it");
+        group.clear();
         for (reply, batch) in batches {
             // The thread may have ended.
             let _ = reply.send(batch);

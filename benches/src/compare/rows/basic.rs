@@ -3,16 +3,14 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use quorate_tools::bench::watch::{EVENTS, Fan, Watched};
-use quorate_tools::bench::work::{Grant, KeepAlive, Lines, Script, Update, is_read};
+use quorate_tools::bench::work::{Grant, KeepAlive, Update, is_read};
 use quorate_tools::bench::{BenchRun, Keys, Load, Stats, Target, drive, noise};
 
-use super::Stage;
+use super::Run;
 use crate::Outcome;
 use crate::cli::Flavour;
 use crate::data::{self, Fill};
-use crate::figure::Metric;
 use crate::measure::{SETTLED_AFTER, window};
 use crate::row::Row;
 use crate::servers::Cluster;
@@ -27,7 +25,7 @@ const WATCH_WRITERS: usize = 16;
 const STREAM_WATCHES: usize = 100;
 /// TTL in seconds of leases that must not end during the measurement.
 const TTL_SECONDS: i64 = 600;
-/// Number of reads per write in W11.
+/// Number of reads per write in the mixed workload.
 const READS_PER_WRITE: f64 = 4.0;
 /// Numbers of clients at which latency over load is measured.
 const CURVE_CLIENTS: [usize; 6] = [1, 4, 16, 64, 256, 1_000];
@@ -60,48 +58,58 @@ const fn of(row: Row, kind: Kind, clients: usize) -> Case {
 }
 
 const CASES: [Case; 14] = [
-    of(Row::W4, Kind::Get, 1),
-    of(Row::W4, Kind::Get, 64),
-    of(Row::W4, Kind::Get, 1_000),
-    of(Row::W5, Kind::Serializable, 1_000),
-    of(Row::W6, Kind::Range, 64),
-    of(Row::W1, Kind::Put, 1),
-    of(Row::W2, Kind::Put, 64),
-    of(Row::W3, Kind::Put, 1_000),
-    of(Row::W10, Kind::Update, 64),
-    of(Row::W11, Kind::Mixed, 256),
-    of(Row::W12, Kind::PrefixWatch, WATCH_WRITERS),
-    of(Row::W12, Kind::KeyWatch, WATCH_WRITERS),
-    of(Row::W13, Kind::Grant, 64),
-    of(Row::W13, Kind::KeepAlive, 64),
+    of(Row::Get, Kind::Get, 1),
+    of(Row::Get, Kind::Get, 64),
+    of(Row::Get, Kind::Get, 1_000),
+    of(Row::SerializableGet, Kind::Serializable, 1_000),
+    of(Row::Range, Kind::Range, 64),
+    of(Row::PutOneClient, Kind::Put, 1),
+    of(Row::PutManyClients, Kind::Put, 64),
+    of(Row::PutCrowd, Kind::Put, 1_000),
+    of(Row::Update, Kind::Update, 64),
+    of(Row::Mixed, Kind::Mixed, 256),
+    of(Row::WatchFanOut, Kind::PrefixWatch, WATCH_WRITERS),
+    of(Row::WatchFanOut, Kind::KeyWatch, WATCH_WRITERS),
+    of(Row::Leases, Kind::Grant, 64),
+    of(Row::Leases, Kind::KeepAlive, 64),
 ];
 
+/// The rows of the cases, and that of the idle server's memory.
+pub(super) const ROWS: &[Row] = &{
+    let (mut rows, mut at) = ([Row::Memory; CASES.len() + 1], 0);
+    while at < CASES.len() {
+        rows[at] = CASES[at].row;
+        at += 1;
+    }
+    rows
+};
+
 /// Runs every requested workload.
-pub(super) fn play(stage: &mut Stage<'_>) -> Outcome<()> {
-    let cases = CASES.into_iter().filter(|case| stage.args.wants(case.row)).collect();
-    play_cases(stage, cases)
+pub(super) fn run(run: &mut Run<'_>) -> Outcome<()> {
+    let cases = CASES.into_iter().filter(|case| run.args.wants(case.row)).collect();
+    run_cases(run, cases)
 }
 
 /// Runs reads and puts with a growing number of clients.
-pub(super) fn play_load(stage: &mut Stage<'_>) -> Outcome<()> {
+pub(super) fn run_load(run: &mut Run<'_>) -> Outcome<()> {
     let of_kind = |kind| CURVE_CLIENTS.map(|clients| of(Row::Load, kind, clients));
-    play_cases(stage, [of_kind(Kind::Get), of_kind(Kind::Put)].concat())
+    run_cases(run, [of_kind(Kind::Get), of_kind(Kind::Put)].concat())
 }
 
-fn play_cases(stage: &mut Stage<'_>, cases: Vec<Case>) -> Outcome<()> {
-    let (cluster, sizes) = (stage.start()?, stage.sizes());
+fn run_cases(run: &mut Run<'_>, cases: Vec<Case>) -> Outcome<()> {
+    let (cluster, sizes) = (run.start()?, run.sizes());
     std::thread::sleep(SETTLED_AFTER);
-    stage.note_rss(Row::W15, "idle", &cluster)?;
+    run.note_rss(Row::Memory, "idle", &cluster)?;
     if cases.is_empty() {
         return Ok(());
     }
     Fill::all(data::keys(sizes.keys), VALUE_BYTES).run(&cluster)?;
     for case in cases {
-        if case.is_for(stage.flavour()) {
-            case.measure(stage, &cluster)?;
+        if case.is_for(run.flavour()) {
+            case.measure(run, &cluster)?;
         }
     }
-    stage.note_rss(Row::W15, "after all workloads", &cluster)
+    run.note_rss(Row::Memory, "after all workloads", &cluster)
 }
 
 impl Case {
@@ -137,20 +145,18 @@ impl Case {
         Load::new(self.clients, connections, threads)
     }
 
-    fn measure(self, stage: &mut Stage<'_>, cluster: &Cluster) -> Outcome<()> {
-        let (sizes, load) = (stage.sizes(), self.load(cluster, stage.args.threads));
+    fn measure(self, run: &mut Run<'_>, cluster: &Cluster) -> Outcome<()> {
+        let (sizes, load) = (run.sizes(), self.load(cluster, run.args.threads));
         let name = self.name(&sizes);
-        stage.say(&name);
+        run.show(&name);
         let target = cluster.target()?;
-        let seen = window(cluster, stage.limits(), |bench_run| {
+        let seen = window(cluster, run.limits(), |bench_run| {
             self.drive(&target, &load, bench_run, &sizes)
         });
-        let seen = seen.map_err(|error| format!("{} {name}: {error}", stage.flavour().name()))?;
+        let seen = seen.map_err(|error| format!("{} {name}: {error}", run.flavour().name()))?;
         let track = if self.is_watch() { EVENTS } else { 0 };
-        stage.note_window(self.row, &name, &seen, &seen.tracks[track])?;
-        let resident = crate::measure::mib(cluster.rss_kib()?);
-        stage.note(self.row, &name, Metric::RssMib, resident);
-        Ok(())
+        run.note_window(self.row, &name, &seen, &seen.tracks[track])?;
+        run.note_rss(self.row, &name, cluster)
     }
 
     const fn is_watch(self) -> bool {
@@ -165,35 +171,26 @@ impl Case {
         sizes: &Sizes,
     ) -> Result<Vec<Stats>, String> {
         let (keys, value) = (data::keys(sizes.keys), noise(0, VALUE_BYTES));
-        let ask = |lines: Arc<Lines>| {
-            drive(target, load, bench_run, move |line, _| Script::new(line, &lines))
-        };
+        let ask = |calls| data::drive_calls(target, load, bench_run, calls);
         match self.kind {
             Kind::Put => ask(data::puts(keys, VALUE_BYTES)),
-            Kind::Get => ask(Arc::new(move |turn| (0, data::get(keys.at(turn), false)))),
-            Kind::Serializable => ask(Arc::new(move |turn| (0, data::get(keys.at(turn), true)))),
+            Kind::Get => ask(data::gets(keys, false)),
+            Kind::Serializable => ask(data::gets(keys, true)),
             Kind::Range => ask(data::ranges(keys, RANGE_KEYS)),
-            Kind::Mixed => ask(Arc::new(move |turn| {
-                let (key, is_read) = (keys.at(turn), is_read(turn, READS_PER_WRITE));
-                (
-                    0,
-                    if is_read {
-                        data::get(key, false)
-                    } else {
-                        data::put(key, &noise(turn, VALUE_BYTES))
-                    },
-                )
+            Kind::Mixed => ask(Arc::new(move |turn| match is_read(turn, READS_PER_WRITE) {
+                true => (0, data::get(keys.at(turn), false)),
+                false => (0, data::put(keys.at(turn), &noise(turn, VALUE_BYTES))),
             })),
-            Kind::Update => drive(target, load, bench_run, move |line, number| {
-                Update::new(line, format!("own/{number:06}").into(), value.clone())
+            Kind::Update => drive(target, load, bench_run, move |connection, number| {
+                Update::new(connection, format!("own/{number:06}").into(), value.clone())
             }),
-            Kind::Grant => drive(target, load, bench_run, move |line, _| {
-                Grant::new(line, value.clone(), TTL_SECONDS)
+            Kind::Grant => drive(target, load, bench_run, move |connection, _| {
+                Grant::new(connection, value.clone(), TTL_SECONDS)
             }),
             Kind::KeepAlive => {
                 let each = sizes.kept_leases.div_ceil(self.clients);
-                drive(target, load, bench_run, move |line, _| {
-                    KeepAlive::new(line, each, TTL_SECONDS)
+                drive(target, load, bench_run, move |connection, _| {
+                    KeepAlive::new(connection, each, TTL_SECONDS)
                 })
             }
             Kind::PrefixWatch => prefix_fan(sizes.prefix_watchers).drive(target, load, bench_run),
@@ -204,11 +201,10 @@ impl Case {
 
 /// Watchers of one prefix, each on its own stream. Each writer has its own key.
 fn prefix_fan(watchers: usize) -> Fan {
-    let range = (Bytes::from_static(b"watched/"), Bytes::from_static(b"watched0"));
     Fan {
         streams: watchers,
         watches: 1,
-        watched: Watched::Range(range.0, range.1),
+        watched: Watched::Range("watched/".into(), "watched0".into()),
         keys: Keys::numbered("watched/", WATCH_WRITERS as u64),
         prev_kv: false,
         value_bytes: VALUE_BYTES,
@@ -223,8 +219,6 @@ fn key_fan(watchers: usize) -> Fan {
         watches: STREAM_WATCHES.min(watchers),
         watched: Watched::Each,
         keys: Keys::numbered("own-watched/", watchers as u64),
-        prev_kv: false,
-        value_bytes: VALUE_BYTES,
-        is_closed: true,
+        ..prefix_fan(watchers)
     }
 }

@@ -10,7 +10,7 @@ use quorate_proto::etcdserverpb::{
 use quorate_tools::bench::Connection;
 use tokio::task::JoinSet;
 
-use super::Stage;
+use super::Run;
 use crate::Outcome;
 use crate::figure::Metric;
 use crate::paced::{Waits, calm, paced};
@@ -22,40 +22,40 @@ const BATCH: i64 = 100;
 /// Time in which all leases must end. Both etcd and Quorate end a thousand per second.
 const ENDED_WITHIN: Duration = Duration::from_secs(150);
 
-pub(super) fn play(stage: &mut Stage<'_>) -> Outcome<()> {
-    let (cluster, sizes) = (stage.start()?, stage.sizes());
+pub(super) fn run(run: &mut Run<'_>) -> Outcome<()> {
+    let (cluster, sizes) = (run.start()?, run.sizes());
     let (leases, windows) = (sizes.ending_leases, sizes.calm_windows);
-    stage.say("granting leases");
+    run.show("granting leases");
     let end = Instant::now() + sizes.ending_after;
-    cluster.ask(async |line| grant_all(&line, leases, end).await)?;
+    cluster.ask(async |connection| grant_all(&connection, leases, end).await)?;
     if end.saturating_duration_since(Instant::now()) < sizes.measured * windows {
         return Err(format!("granting {leases} leases took too long to measure before").into());
     }
-    stage.say("puts while leases end");
+    run.show("puts while leases end");
     let before = calm(&cluster, windows, sizes.measured)?;
     std::thread::sleep((end + Duration::from_secs(1)).saturating_duration_since(Instant::now()));
     let (started, mut meanwhile, mut left) = (Instant::now(), Vec::new(), usize::MAX);
     while started.elapsed() < ENDED_WITHIN && left > 0 {
         meanwhile.push(paced(&cluster, sizes.measured)?);
-        left = cluster.ask(async |line| count(&line).await)?;
+        left = cluster.ask(async |connection| count(&connection).await)?;
     }
     let case = format!("{leases} ending at once");
     if left > 0 {
-        let (server, seconds) = (stage.flavour().name(), started.elapsed().as_secs());
+        let (server, seconds) = (run.flavour().name(), started.elapsed().as_secs());
         return Err(format!("{server}: {left} of {case} are there after {seconds} s").into());
     }
     let with = Waits::middle(&meanwhile);
-    stage.note(Row::W13, &case, Metric::P99, with.p99);
-    stage.note(Row::W13, &case, Metric::Times, with.p99 / before.p99);
-    stage.note(Row::W13, &case, Metric::Longest, with.longest);
-    stage.note(Row::W13, &case, Metric::Seconds, started.elapsed().as_secs_f64());
+    run.note(Row::Leases, &case, Metric::P99, with.p99);
+    run.note(Row::Leases, &case, Metric::Times, with.p99 / before.p99);
+    run.note(Row::Leases, &case, Metric::Longest, with.longest);
+    run.note(Row::Leases, &case, Metric::Seconds, started.elapsed().as_secs_f64());
     Ok(())
 }
 
-async fn grant_all(line: &Connection, leases: i64, end: Instant) -> Outcome<()> {
+async fn grant_all(connection: &Connection, leases: i64, end: Instant) -> Outcome<()> {
     let mut granting = JoinSet::new();
     for first in 1..=GRANTERS {
-        let (mut lease, mut kv) = (line.lease(), line.kv());
+        let (mut lease, mut kv) = (connection.lease(), connection.kv());
         granting.spawn(async move {
             let own: Vec<i64> = (first..=leases).step_by(GRANTERS as usize).collect();
             for &id in &own {
@@ -84,6 +84,6 @@ fn attach(leases: &[i64]) -> TxnRequest {
     TxnRequest { success: leases.iter().map(put).collect(), ..TxnRequest::default() }
 }
 
-async fn count(line: &Connection) -> Outcome<usize> {
-    Ok(line.lease().lease_leases(LeaseLeasesRequest {}).await?.into_inner().leases.len())
+async fn count(connection: &Connection) -> Outcome<usize> {
+    Ok(connection.lease().lease_leases(LeaseLeasesRequest {}).await?.into_inner().leases.len())
 }

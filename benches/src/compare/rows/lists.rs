@@ -4,7 +4,7 @@ use quorate_tools::bench::Connection;
 use quorate_tools::bench::work::Unread;
 use tokio::task::JoinSet;
 
-use super::Stage;
+use super::Run;
 use crate::Outcome;
 use crate::data::{self, Fill};
 use crate::figure::Metric;
@@ -17,26 +17,27 @@ const VALUE_BYTES: usize = 4 << 10;
 /// Number of concurrent unary lists.
 const UNARY: usize = 5;
 
-pub(super) fn play(stage: &mut Stage<'_>) -> Outcome<()> {
-    let (cluster, list_mib) = (stage.start()?, stage.sizes().list_mib);
-    stage.say("fills");
+pub(super) fn run(run: &mut Run<'_>) -> Outcome<()> {
+    let (cluster, list_mib) = (run.start()?, run.sizes().list_mib);
+    run.show("fills");
     let keys = (list_mib << 20) / VALUE_BYTES as u64;
     Fill::all(data::keys(keys), VALUE_BYTES).run(&cluster)?;
     // The first read fills caches, which serve all clients and do not count here.
-    cluster.ask(async |line| stream(&line, keys).await)?;
+    cluster.ask(async |connection| stream(&connection, keys).await)?;
     let before = cluster.rss_kib()?;
-    stage.say("streaming");
-    let streamed = peak_rss(&cluster, || cluster.ask(async |line| stream(&line, keys).await))?.1;
+    run.show("streaming");
+    let streamed =
+        peak_rss(&cluster, || cluster.ask(async |connection| stream(&connection, keys).await))?.1;
     let unary = peak_rss(&cluster, || list(&cluster, list_mib << 20))?.1;
     for (case, peak) in [("streamed", streamed), ("five unary at once", unary)] {
         let case = format!("{list_mib} MiB {case}");
-        stage.note(Row::W8, &case, Metric::Growth, mib(peak.saturating_sub(before)));
+        run.note(Row::FullList, &case, Metric::Growth, mib(peak.saturating_sub(before)));
     }
     Ok(())
 }
 
-async fn stream(line: &Connection, keys: u64) -> Outcome<()> {
-    let mut chunks = line.kv().range_stream(data::everything()).await?.into_inner();
+async fn stream(connection: &Connection, keys: u64) -> Outcome<()> {
+    let mut chunks = connection.kv().range_stream(data::everything()).await?.into_inner();
     let mut seen = 0;
     while let Some(chunk) = chunks.message().await? {
         seen += chunk.range_response.map_or(0, |response| response.kvs.len() as u64);
@@ -46,12 +47,12 @@ async fn stream(line: &Connection, keys: u64) -> Outcome<()> {
 
 /// Runs several concurrent lists, each of which must have at least `bytes_min` bytes.
 fn list(cluster: &Cluster, bytes_min: u64) -> Outcome<()> {
-    cluster.ask(async |line| {
+    cluster.ask(async |connection| {
         let list = Unread::new("/etcdserverpb.KV/Range", &data::everything());
         let mut lists = JoinSet::new();
         for _ in 0..UNARY {
-            let (list, line) = (list.clone(), line.clone());
-            lists.spawn(async move { list.call(&line).await });
+            let (list, connection) = (list.clone(), connection.clone());
+            lists.spawn(async move { list.call(&connection).await });
         }
         while let Some(list) = lists.join_next().await {
             let bytes = list??;

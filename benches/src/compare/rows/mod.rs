@@ -1,20 +1,9 @@
-//! Measures the rows of the table in scenes, each on its own server.
+//! Measures the rows of the table in groups, each on its own server.
 //!
 //! ```text
-//! scene: round 1: quorate, etcd, floor, baseline    round 2: ...    next scene
+//! group: round 1: quorate, etcd, floor, baseline    round 2: ...    next group
 //!           └ empty directory, start, fill, measure ── figures ──> table, CSV, plots
 //! ```
-//!
-//! | Scene | Rows |
-//! |---|---|
-//! | basic | W1 to W6, W10 to W12, W13 without ending leases, idle memory |
-//! | load | the curve of latency over load |
-//! | pages, lists | W7, W8 |
-//! | many, most | W9; memory of W15 and start of W16, with a million keys and with ten |
-//! | expiry, upkeep | the rest of W13, W14 |
-//! | watches, versions | the rest of W15 and of W16 |
-//! | values, connections, kubernetes | W17, W18, W19 |
-//! | slow | a slow disk in one of three members |
 
 mod basic;
 mod connections;
@@ -30,143 +19,93 @@ mod versions;
 mod watches;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use indicatif::ProgressBar;
-use quorate_tools::bench::work::{Lines, Script};
-use quorate_tools::bench::{Load, RunLimits, Stats, drive};
+use quorate_tools::bench::work::Lines;
+use quorate_tools::bench::{Connection, Load, RunLimits, Stats};
 
 use crate::Outcome;
 use crate::cli::{Args, Flavour};
+use crate::data::{connection_count, drive_calls};
 use crate::figure::{Figure, Metric};
-use crate::measure::{Seen, mib, window};
+use crate::measure::{SETTLED_AFTER, Seen, mib, window};
 use crate::row::Row;
 use crate::servers::{Cluster, Program};
 use crate::sizes::Sizes;
 
-/// A group of measurements on one server, from its start to its end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Scene {
-    Basic,
-    Load,
-    Pages,
-    Lists,
-    Many,
-    Expiry,
-    Upkeep,
-    Watches,
-    Versions,
-    Values,
-    Connections,
-    Kubernetes,
-    Slow,
-    Most,
-}
-
-impl Scene {
-    /// All scenes, the shortest first.
-    pub(crate) const ALL: [Self; 14] = [
-        Self::Basic,
-        Self::Load,
-        Self::Pages,
-        Self::Connections,
-        Self::Kubernetes,
-        Self::Values,
-        Self::Lists,
-        Self::Many,
-        Self::Expiry,
-        Self::Upkeep,
-        Self::Watches,
-        Self::Versions,
-        Self::Slow,
-        Self::Most,
-    ];
-
-    const fn rows(self) -> &'static [Row] {
-        use Row::{
-            Load, Slow, W1, W2, W3, W4, W5, W6, W7, W8, W9, W10, W11, W12, W13, W14, W15, W16, W17,
-            W18, W19,
-        };
-        match self {
-            Self::Basic => &[W1, W2, W3, W4, W5, W6, W10, W11, W12, W13, W15],
-            Self::Load => &[Load],
-            Self::Pages => &[W7],
-            Self::Lists => &[W8],
-            Self::Many => &[W9, W15, W16],
-            Self::Expiry => &[W13],
-            Self::Upkeep => &[W14],
-            Self::Watches => &[W15],
-            Self::Versions => &[W16],
-            Self::Values => &[W17],
-            Self::Connections => &[W18],
-            Self::Kubernetes => &[W19],
-            Self::Slow => &[Slow],
-            Self::Most => &[W15, W16],
-        }
-    }
-
+/// Measurements on one server, from its start to its end.
+pub(crate) struct Group {
+    pub(crate) name: &'static str,
+    /// The rows to which it contributes.
+    rows: &'static [Row],
     /// Whether one round is the default, because filling the server takes longer than measuring it.
-    pub(crate) const fn is_long(self) -> bool {
-        !matches!(
-            self,
-            Self::Basic
-                | Self::Load
-                | Self::Pages
-                | Self::Values
-                | Self::Connections
-                | Self::Kubernetes
-        )
-    }
+    pub(crate) is_long: bool,
+    /// Whether it makes sense with these flags and this number of members.
+    is_possible: fn(&Args, u8) -> bool,
+    /// Whether a server supports it.
+    pub(crate) is_for: fn(Flavour) -> bool,
+    pub(crate) run: Measure,
+}
 
-    /// Whether the scene was requested, for this number of members.
-    pub(crate) fn is_wanted(self, args: &Args, members: u8) -> bool {
-        let is_possible = match self {
-            Self::Most => members == 1 && args.sizes().most_keys.is_some(),
-            // Several members on one machine share a disk, so their start times would mean nothing.
-            Self::Versions => members == 1,
-            // A slow disk among fewer than three members also slows the quorum.
-            Self::Slow => members > 2,
-            // A quick run leaves the load curve out.
-            Self::Load => !args.quick || args.rows.contains(&Row::Load),
-            _ => true,
-        };
-        is_possible && self.rows().iter().any(|row| args.wants(*row))
-    }
+type Measure = fn(&mut Run<'_>) -> Outcome<()>;
 
-    /// Whether this server supports the scene.
-    pub(crate) const fn is_for(self, flavour: Flavour) -> bool {
-        match self {
-            Self::Basic | Self::Load | Self::Values | Self::Connections => true,
-            // Its targets are not ratios, and etcd would take very long.
-            Self::Most => matches!(flavour, Flavour::Quorate),
-            // etcd maps its file into memory, which these simulated disks do not support.
-            Self::Slow => matches!(flavour, Flavour::Quorate),
-            _ => !flavour.is_floor(),
-        }
-    }
+/// All groups, the shortest first.
+pub(crate) const GROUPS: &[Group] = &[
+    Group { is_for: |_| true, ..short("basic", basic::ROWS, basic::run) },
+    Group {
+        // A quick run leaves the load curve out.
+        is_possible: |args, _| !args.quick || args.rows.contains(&Row::Load),
+        is_for: |_| true,
+        ..short("load", &[Row::Load], basic::run_load)
+    },
+    short("pages", &[Row::PagedList], pages::run),
+    Group { is_for: |_| true, ..short("connections", &[Row::Connections], connections::run) },
+    short("kubernetes", &[Row::Kubernetes], kubernetes::run),
+    Group { is_for: |_| true, ..short("values", &[Row::LargeValues], values::run) },
+    long("lists", &[Row::FullList], lists::run),
+    long("a million keys", &[Row::Count, Row::Memory, Row::StartAndDisk], many::run),
+    long("expiry", &[Row::Leases], expiry::run),
+    long("upkeep", &[Row::Maintenance], upkeep::run),
+    long("watches", &[Row::Memory], watches::run),
+    Group {
+        // Several members on one machine share a disk, so their start times would mean nothing.
+        is_possible: |_, members| members == 1,
+        ..long("versions", &[Row::StartAndDisk], versions::run)
+    },
+    Group {
+        // A slow disk among fewer than three members also slows the quorum.
+        is_possible: |_, members| members > 2,
+        // etcd maps its file into memory, which these simulated disks do not support.
+        is_for: |flavour| flavour == Flavour::Quorate,
+        ..long("slow", &[Row::Slow], slow::run)
+    },
+    Group {
+        is_possible: |args, members| members == 1 && args.sizes().most_keys.is_some(),
+        // Its targets are not ratios, and etcd would take very long.
+        is_for: |flavour| flavour == Flavour::Quorate,
+        ..long("ten million keys", &[Row::Memory, Row::StartAndDisk], many::run_ten_million)
+    },
+];
 
-    /// Runs the scene.
-    pub(crate) fn play(self, stage: &mut Stage<'_>) -> Outcome<()> {
-        match self {
-            Self::Basic => basic::play(stage),
-            Self::Load => basic::play_load(stage),
-            Self::Pages => pages::play(stage),
-            Self::Lists => lists::play(stage),
-            Self::Many => many::play(stage),
-            Self::Most => many::play_most(stage),
-            Self::Expiry => expiry::play(stage),
-            Self::Upkeep => upkeep::play(stage),
-            Self::Watches => watches::play(stage),
-            Self::Versions => versions::play(stage),
-            Self::Values => values::play(stage),
-            Self::Connections => connections::play(stage),
-            Self::Kubernetes => kubernetes::play(stage),
-            Self::Slow => slow::play(stage),
-        }
+/// A group for servers that store keys.
+const fn short(name: &'static str, rows: &'static [Row], run: Measure) -> Group {
+    Group { name, rows, is_long: false, is_possible: |_, _| true, is_for: |it| !it.is_floor(), run }
+}
+
+const fn long(name: &'static str, rows: &'static [Row], run: Measure) -> Group {
+    Group { is_long: true, ..short(name, rows, run) }
+}
+
+impl Group {
+    /// Whether the group was requested, for this number of members.
+    pub(crate) fn is_wanted(&self, args: &Args, members: u8) -> bool {
+        (self.is_possible)(args, members) && self.rows.iter().any(|row| args.wants(*row))
     }
 }
 
-/// One scene with one server, in one round.
-pub(crate) struct Stage<'a> {
+/// One group with one server, in one round.
+pub(crate) struct Run<'a> {
     pub(crate) args: &'a Args,
     pub(crate) program: &'a Program,
     pub(crate) members: u8,
@@ -175,7 +114,7 @@ pub(crate) struct Stage<'a> {
     pub(crate) bar: &'a ProgressBar,
 }
 
-impl Stage<'_> {
+impl Run<'_> {
     fn sizes(&self) -> Sizes {
         self.args.sizes()
     }
@@ -185,11 +124,11 @@ impl Stage<'_> {
     }
 
     fn start(&self) -> Outcome<Cluster> {
-        self.say("starts");
+        self.show("starts");
         Cluster::start(self.program, self.members, &self.args.out_dir())
     }
 
-    fn say(&self, what: &str) {
+    fn show(&self, what: &str) {
         let (name, round) = (self.flavour().name(), self.round);
         self.bar.set_message(format!("round {round} {name} {what}"));
     }
@@ -199,14 +138,20 @@ impl Stage<'_> {
         RunLimits { warm, lasts: Some(measured), ..RunLimits::default() }
     }
 
+    /// So many clients, on the usual number of connections.
+    fn load(&self, clients: usize, cluster: &Cluster) -> Load {
+        Load::new(clients, connection_count(clients, cluster.client_addrs.len()), self.args.threads)
+    }
+
     fn note(&mut self, row: Row, case: &str, metric: Metric, value: f64) {
         if !self.args.wants(row) {
             return;
         }
+        let (members, round, flavour) = (self.members, self.round, self.flavour());
         self.figures.push(Figure {
-            members: self.members,
-            round: self.round,
-            flavour: self.program.flavour,
+            members,
+            round,
+            flavour,
             row,
             case: case.to_owned(),
             metric,
@@ -223,11 +168,9 @@ impl Stage<'_> {
         load: &Load,
         calls: Arc<Lines>,
     ) -> Outcome<()> {
-        self.say(name);
+        self.show(name);
         let target = cluster.target()?;
-        let seen = window(cluster, self.limits(), |bench_run| {
-            drive(&target, load, bench_run, move |line, _| Script::new(line, &calls))
-        })?;
+        let seen = window(cluster, self.limits(), |it| drive_calls(&target, load, it, calls))?;
         self.note_window(row, name, &seen, &seen.tracks[0])
     }
 
@@ -241,9 +184,29 @@ impl Stage<'_> {
         self.note(row, case, Metric::Cpu, seen.cpu_seconds / thousands);
         self.note(row, case, Metric::Rate, stats.ops() as f64 / seen.seconds);
         self.note(row, case, Metric::P50, stats.micros_at(0.5));
-        let tail = if row == Row::W12 { Metric::Lag99 } else { Metric::P99 };
+        let tail = if row == Row::WatchFanOut { Metric::Lag99 } else { Metric::P99 };
         self.note(row, case, tail, stats.micros_at(0.99));
         self.note(row, case, Metric::P999, stats.micros_at(0.999));
+        Ok(())
+    }
+
+    /// Notes how much memory an empty server needs for what `open` returns, while that is idle.
+    fn note_idle<T>(
+        &mut self,
+        row: Row,
+        case: &str,
+        cluster: &Cluster,
+        open: impl AsyncFnOnce(Connection) -> Outcome<T>,
+    ) -> Outcome<()> {
+        std::thread::sleep(SETTLED_AFTER);
+        let before = cluster.rss_kib()?;
+        self.show(case);
+        let after = cluster.ask(async |connection| {
+            let _held = open(connection).await?;
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            cluster.rss_kib()
+        })?;
+        self.note(row, case, Metric::Growth, mib(after.saturating_sub(before)));
         Ok(())
     }
 

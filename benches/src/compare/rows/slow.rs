@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_tools::bench::work::{Lines, Script};
-use quorate_tools::bench::{Load, Target, drive};
+use quorate_tools::bench::work::Lines;
+use quorate_tools::bench::{Load, Target};
 
-use super::Stage;
+use super::Run;
 use crate::Outcome;
 use crate::data::{self, Fill};
 use crate::faulty_fs::Faults;
@@ -25,61 +25,55 @@ const PUT_CLIENTS: usize = 64;
 const GET_CLIENTS: usize = 4;
 const CONNECTIONS: usize = 4;
 
-pub(super) fn play(stage: &mut Stage<'_>) -> Outcome<()> {
-    stage.say("starts");
-    let cluster =
-        Cluster::start_on_faulty_disks(stage.program, stage.members, &stage.args.out_dir())?;
-    let keys = data::keys(stage.sizes().keys);
+pub(super) fn run(run: &mut Run<'_>) -> Outcome<()> {
+    run.show("starts");
+    let cluster = Cluster::start_on_faulty_disks(run.program, run.members, &run.args.out_dir())?;
+    let keys = data::keys(run.sizes().keys);
     Fill::all(keys.clone(), VALUE_BYTES).run(&cluster)?;
     let puts = data::puts(keys.clone(), VALUE_BYTES);
-    let gets: Arc<Lines> = Arc::new(move |turn| (0, data::get(keys.at(turn), false)));
+    let gets = data::gets(keys, false);
     let next_to = |leader: usize| (leader + 1) % cluster.disks.len();
-    keep(stage, &cluster, next_to(cluster.leader()?), &puts)?;
+    keep(run, &cluster, next_to(cluster.leader()?), &puts)?;
     for (whose, is_leaders, delay) in [
         ("nobody's", false, Duration::ZERO),
         ("a follower's", false, SYNC_DELAY),
         ("the leader's", true, SYNC_DELAY),
     ] {
         let case = format!("{whose}: gets");
-        stage.say(&case);
+        run.show(&case);
         let leader = cluster.leader()?;
         let number = if is_leaders { leader } else { next_to(leader) };
         set_delay(&cluster, number, delay);
         let mut seen = None;
-        during(&cluster, stage.sizes().measured, || {
+        during(&cluster, run.sizes().measured, || {
             std::thread::sleep(SETTLED_AFTER);
-            seen = Some(ask_leader(stage, &cluster, GET_CLIENTS, &gets)?);
+            seen = Some(ask_leader(run, &cluster, GET_CLIENTS, &gets)?);
             Ok(())
         })?;
         set_delay(&cluster, number, Duration::ZERO);
         let seen = seen.ok_or("no figure was measured")?;
-        stage.note_window(Row::Slow, &case, &seen, &seen.tracks[0])?;
+        run.note_window(Row::Slow, &case, &seen, &seen.tracks[0])?;
     }
     Ok(())
 }
 
 /// Measures puts with and without a slow follower, in turns.
-fn keep(
-    stage: &mut Stage<'_>,
-    cluster: &Cluster,
-    follower: usize,
-    puts: &Arc<Lines>,
-) -> Outcome<()> {
+fn keep(run: &mut Run<'_>, cluster: &Cluster, follower: usize, puts: &Arc<Lines>) -> Outcome<()> {
     let case = "a follower's: puts";
-    stage.say(case);
+    run.show(case);
     let [mut without, mut with] = [Vec::new(), Vec::new()];
-    for _ in 0..stage.sizes().calm_windows {
+    for _ in 0..run.sizes().calm_windows {
         for (delay, rates) in [(Duration::ZERO, &mut without), (SYNC_DELAY, &mut with)] {
             set_delay(cluster, follower, delay);
             std::thread::sleep(SETTLED_AFTER);
-            let seen = ask_leader(stage, cluster, PUT_CLIENTS, puts)?;
+            let seen = ask_leader(run, cluster, PUT_CLIENTS, puts)?;
             rates.push(seen.tracks[0].ops() as f64 / seen.seconds);
         }
     }
     set_delay(cluster, follower, Duration::ZERO);
     let [without, with] = [without, with].map(|rates| median(rates).unwrap_or(f64::NAN));
-    stage.note(Row::Slow, case, Metric::Rate, with);
-    stage.note(Row::Slow, case, Metric::Kept, with / without);
+    run.note(Row::Slow, case, Metric::Rate, with);
+    run.note(Row::Slow, case, Metric::Kept, with / without);
     Ok(())
 }
 
@@ -89,16 +83,13 @@ fn set_delay(cluster: &Cluster, member: usize, sync_delay: Duration) {
 
 /// Measures calls to the current leader only: answers of the slow follower would wait for its disk.
 fn ask_leader(
-    stage: &Stage<'_>,
+    run: &Run<'_>,
     cluster: &Cluster,
     clients: usize,
-    lines: &Arc<Lines>,
+    calls: &Arc<Lines>,
 ) -> Outcome<Seen> {
     let addr = cluster.client_addrs[cluster.leader()?];
     let target = Arc::new(Target::of_ports(&[addr])?);
-    let load = Load::new(clients, CONNECTIONS, stage.args.threads);
-    let lines = Arc::clone(lines);
-    window(cluster, stage.limits(), |bench_run| {
-        drive(&target, &load, bench_run, move |line: &_, _| Script::new(line, &lines))
-    })
+    let load = Load::new(clients, CONNECTIONS, run.args.threads);
+    window(cluster, run.limits(), |it| data::drive_calls(&target, &load, it, Arc::clone(calls)))
 }

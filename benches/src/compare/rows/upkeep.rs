@@ -5,14 +5,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_proto::etcdserverpb::{
-    CompactionRequest, DefragmentRequest, PutRequest, RangeRequest, SnapshotRequest, StatusRequest,
+    CompactionRequest, DefragmentRequest, RangeRequest, SnapshotRequest, StatusRequest,
 };
-use quorate_tools::bench::work::{Lines, Op};
 use quorate_tools::bench::{Connection, Keys, noise};
 
-use super::Stage;
+use super::Run;
 use crate::Outcome;
-use crate::data::{ask_all, make_revisions};
+use crate::data::{ask_all, make_revisions, put};
 use crate::figure::Metric;
 use crate::paced::{Waits, calm, during};
 use crate::row::Row;
@@ -28,20 +27,20 @@ const DEFRAGMENTED_WITHIN: Duration = Duration::from_secs(120);
 /// Interval between two status requests.
 const STATUS_INTERVAL: Duration = Duration::from_millis(200);
 
-pub(super) fn play(stage: &mut Stage<'_>) -> Outcome<()> {
-    let (cluster, sizes) = (stage.start()?, stage.sizes());
-    stage.say("fills");
+pub(super) fn run(run: &mut Run<'_>) -> Outcome<()> {
+    let (cluster, sizes) = (run.start()?, run.sizes());
+    run.show("fills");
     fill_large(&cluster, sizes.store_mib)?;
     make_revisions(&cluster, sizes.revisions)?;
-    stage.say("puts");
+    run.show("puts");
     let before = calm(&cluster, sizes.calm_windows, sizes.measured)?;
     // Undisturbed latencies: disks have pauses of their own.
-    stage.note(Row::W14, "nothing beside them", Metric::P99, before.p99);
-    stage.note(Row::W14, "nothing beside them", Metric::Longest, before.longest);
+    run.note(Row::Maintenance, "nothing beside them", Metric::P99, before.p99);
+    run.note(Row::Maintenance, "nothing beside them", Metric::Longest, before.longest);
     let mut disturb = |what: String, work: &(dyn Fn() -> Outcome<()> + Sync)| {
-        stage.say(&what);
+        run.show(&what);
         let (with, took) = during(&cluster, sizes.measured, work)?;
-        note(stage, &what, &before, &with, took);
+        note(run, &what, &before, &with, took);
         Outcome::Ok(())
     };
     disturb(format!("snapshot of {} MiB", sizes.store_mib), &|| cluster.ask(save))?;
@@ -49,44 +48,42 @@ pub(super) fn play(stage: &mut Stage<'_>) -> Outcome<()> {
     disturb(format!("{} MiB defragmented", sizes.store_mib), &|| defragment(&cluster))
 }
 
-fn note(stage: &mut Stage<'_>, case: &str, before: &Waits, with: &Waits, took: Duration) {
-    stage.note(Row::W14, case, Metric::P99, with.p99);
-    stage.note(Row::W14, case, Metric::Times, with.p99 / before.p99);
-    stage.note(Row::W14, case, Metric::Longest, with.longest);
-    stage.note(Row::W14, case, Metric::Pause, (with.longest - before.p99) / 1e3);
-    stage.note(Row::W14, case, Metric::Seconds, took.as_secs_f64());
+fn note(run: &mut Run<'_>, case: &str, before: &Waits, with: &Waits, took: Duration) {
+    run.note(Row::Maintenance, case, Metric::P99, with.p99);
+    run.note(Row::Maintenance, case, Metric::Times, with.p99 / before.p99);
+    run.note(Row::Maintenance, case, Metric::Longest, with.longest);
+    run.note(Row::Maintenance, case, Metric::Pause, (with.longest - before.p99) / 1e3);
+    run.note(Row::Maintenance, case, Metric::Seconds, took.as_secs_f64());
 }
 
 /// Puts `mib` MiB into few keys, each many times, so that most of it is history.
 fn fill_large(cluster: &Cluster, mib: u64) -> Outcome<()> {
     let keys = Keys::numbered("large/", LARGE_KEYS);
-    let lines: Arc<Lines> = Arc::new(move |turn| {
-        let (key, value) = (keys.name(turn % LARGE_KEYS), noise(turn, LARGE_BYTES));
-        (0, Op::Put(PutRequest { key, value, ..PutRequest::default() }))
-    });
-    ask_all(cluster, (mib << 20) / LARGE_BYTES as u64, LARGE_CLIENTS, lines)
+    let calls =
+        Arc::new(move |turn| (0, put(keys.name(turn % LARGE_KEYS), &noise(turn, LARGE_BYTES))));
+    ask_all(cluster, (mib << 20) / LARGE_BYTES as u64, LARGE_CLIENTS, calls)
 }
 
-async fn save(line: Connection) -> Outcome<()> {
-    let mut parts = line.maintenance().snapshot(SnapshotRequest {}).await?.into_inner();
+async fn save(connection: Connection) -> Outcome<()> {
+    let mut parts = connection.maintenance().snapshot(SnapshotRequest {}).await?.into_inner();
     while parts.message().await?.is_some() {}
     Ok(())
 }
 
 /// Compacts everything before the newest revision, and waits until it is done.
-pub(super) async fn compact(line: Connection) -> Outcome<()> {
+pub(super) async fn compact(connection: Connection) -> Outcome<()> {
     let range = RangeRequest { key: "none".into(), ..RangeRequest::default() };
-    let header = line.kv().range(range).await?.into_inner().header.unwrap_or_default();
+    let header = connection.kv().range(range).await?.into_inner().header.unwrap_or_default();
     let request = CompactionRequest { revision: header.revision, physical: true };
-    line.kv().compact(request).await?;
+    connection.kv().compact(request).await?;
     Ok(())
 }
 
 /// Defragments each member, and waits until its size shows it.
 fn defragment(cluster: &Cluster) -> Outcome<()> {
     (0..cluster.client_addrs.len()).try_for_each(|number| {
-        cluster.ask_at(number, async |line: Connection| {
-            let mut client = line.maintenance();
+        cluster.ask_at(number, async |connection: Connection| {
+            let mut client = connection.maintenance();
             client.defragment(DefragmentRequest {}).await?;
             let begun = Instant::now();
             loop {

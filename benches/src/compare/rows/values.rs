@@ -3,9 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_tools::bench::Load;
-
-use super::Stage;
+use super::Run;
 use crate::Outcome;
 use crate::data;
 use crate::figure::Metric;
@@ -22,16 +20,15 @@ const COUNTED_PUTS_MAX: u64 = 50_000;
 /// Time after the last put in which both servers write their stores.
 const WRITTEN_AFTER: Duration = Duration::from_secs(4);
 
-pub(super) fn play(stage: &mut Stage<'_>) -> Outcome<()> {
+pub(super) fn run(run: &mut Run<'_>) -> Outcome<()> {
     for (value_bytes, clients) in CASES {
-        let (cluster, name) = (stage.start()?, name(value_bytes));
+        let (cluster, name) = (run.start()?, name(value_bytes));
         let puts = data::puts(data::keys(KEYS), value_bytes);
-        let connections = data::connection_count(clients, cluster.client_addrs.len());
-        let load = Load::new(clients, connections, stage.args.threads);
-        stage.measure_calls(Row::W17, &name, &cluster, &load, Arc::clone(&puts))?;
+        let load = run.load(clients, &cluster);
+        run.measure_calls(Row::LargeValues, &name, &cluster, &load, Arc::clone(&puts))?;
 
         // The count does not depend on the machine's speed, and takes longer than the rest.
-        if stage.round > 1 {
+        if run.round > 1 {
             continue;
         }
         std::thread::sleep(WRITTEN_AFTER);
@@ -41,7 +38,7 @@ pub(super) fn play(stage: &mut Stage<'_>) -> Outcome<()> {
         std::thread::sleep(WRITTEN_AFTER);
         if let (Some(before), Some(after)) = (before, cluster.written_bytes()?) {
             let each = (after - before) as f64 / count as f64;
-            stage.note(Row::W17, &name, Metric::Written, each);
+            run.note(Row::LargeValues, &name, Metric::Written, each);
         }
     }
     Ok(())

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::Stage;
+use super::Run;
 use super::upkeep::compact;
 use crate::Outcome;
 use crate::data::{self, Fill};
@@ -17,17 +17,17 @@ const VERSIONS: usize = 5;
 const STEADY: Duration = Duration::from_secs(5);
 const STEADY_WITHIN: Duration = Duration::from_secs(120);
 
-pub(super) fn play(stage: &mut Stage<'_>) -> Outcome<()> {
-    let (cluster, keys) = (stage.start()?, stage.sizes().version_keys);
+pub(super) fn run(run: &mut Run<'_>) -> Outcome<()> {
+    let (cluster, keys) = (run.start()?, run.sizes().version_keys);
     for version in 1..=VERSIONS {
-        stage.say(&format!("writing version {version}"));
+        run.show(&format!("writing version {version}"));
         Fill::all(data::keys(keys), VALUE_BYTES).run(&cluster)?;
     }
-    stage.say("compacts");
+    run.show("compacts");
     cluster.ask(compact)?;
     let disk = mib(steady_disk_bytes(&cluster)? >> 10);
     let case = format!("{VERSIONS} versions of {keys} keys, compacted");
-    stage.note(Row::W16, &case, Metric::DiskMib, disk);
+    run.note(Row::StartAndDisk, &case, Metric::DiskMib, disk);
     Ok(())
 }
 

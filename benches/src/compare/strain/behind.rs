@@ -24,9 +24,9 @@ pub(super) fn run(cluster: &Cluster, args: &StrainArgs) -> Outcome<Vec<String>> 
     let target = cluster.target()?;
     let events = AtomicU64::new(0);
     let lag = async |is_over: &AtomicBool| {
-        let line = target.line(0).await?;
+        let connection = target.line(0).await?;
         while !is_over.load(Ordering::Relaxed) {
-            let mut watching = Watching::open(&line, everything()).await?;
+            let mut watching = Watching::open(&connection, everything()).await?;
             let mut seen = 0;
             while seen < args.revisions && !is_over.load(Ordering::Relaxed) {
                 seen += watching.next().await?.events.len() as u64;
@@ -43,5 +43,5 @@ pub(super) fn run(cluster: &Cluster, args: &StrainArgs) -> Outcome<Vec<String>> 
     let seconds = args.seconds.as_secs_f64() * f64::from(args.rounds);
     let shown = events.load(Ordering::Relaxed) as f64 / seconds;
     let what = format!("{} revisions behind", args.revisions);
-    Ok(vec![format!("{}   {shown:.0} events/s shown", turns.tell(&what))])
+    Ok(vec![format!("{}   {shown:.0} events/s shown", turns.describe(&what))])
 }

@@ -78,8 +78,8 @@ pub(super) fn run(cluster: &Cluster, args: &StrainArgs) -> Outcome<Vec<String>> 
 /// The Raft term of each member.
 fn terms(cluster: &Cluster) -> Outcome<Vec<u64>> {
     let term = |number| {
-        cluster.ask_at(number, async |line| {
-            Ok(line.maintenance().status(StatusRequest {}).await?.into_inner().raft_term)
+        cluster.ask_at(number, async |connection| {
+            Ok(connection.maintenance().status(StatusRequest {}).await?.into_inner().raft_term)
         })
     };
     (0..cluster.client_addrs.len()).map(term).collect()
@@ -104,7 +104,7 @@ fn measure(cluster: &Cluster, args: &StrainArgs, what: &str, attack: Attack) -> 
         count => format!("   {count} answered"),
     };
     let memory = format!("memory {before:.0} MiB and {more:.0} more");
-    Ok(format!("{}   {memory}{answered}", turns.tell(what)))
+    Ok(format!("{}   {memory}{answered}", turns.describe(what)))
 }
 
 impl Attack {
@@ -118,12 +118,12 @@ impl Attack {
         let (addr, target) = (cluster.client_addrs[0], cluster.target()?);
         // Requests in progress at the end are dropped with the set.
         let mut attackers = JoinSet::new();
-        let (said, mut heard) = tokio::sync::mpsc::unbounded_channel();
+        let (answers, mut received) = tokio::sync::mpsc::unbounded_channel();
         match self {
-            Self::Hold(count, words) => {
+            Self::Hold(count, bytes) => {
                 for _ in 0..count {
                     let mut stream = TcpStream::connect(addr).await?;
-                    stream.write_all(words).await?;
+                    stream.write_all(bytes).await?;
                     attackers.spawn(async move {
                         std::future::pending::<()>().await;
                         drop(stream);
@@ -142,20 +142,21 @@ impl Attack {
             }
             Self::Lists(count) => {
                 let list = Unread::new("/etcdserverpb.KV/Range", &data::everything());
-                let mut line = target.line(0).await?;
+                let mut connection = target.line(0).await?;
                 for number in 0..count {
                     if number % LISTS == LISTS - 1 {
-                        line = target.line(0).await?;
+                        connection = target.line(0).await?;
                     }
-                    let (list, line, said) = (list.clone(), line.clone(), said.clone());
+                    let (list, connection, answers) =
+                        (list.clone(), connection.clone(), answers.clone());
                     attackers.spawn(async move {
-                        while list.call(&line).await.is_ok() && said.send(()).is_ok() {}
+                        while list.call(&connection).await.is_ok() && answers.send(()).is_ok() {}
                     });
                 }
             }
         }
         until(is_over).await;
-        while heard.try_recv().is_ok() {
+        while received.try_recv().is_ok() {
             answered.fetch_add(1, Ordering::Relaxed);
         }
         Ok(())
@@ -168,15 +169,15 @@ async fn flood(addr: SocketAddr, opening: &'static [u8], more: &'static [u8]) {
     loop {
         // A client that is disconnected connects again.
         let Ok(stream) = TcpStream::connect(addr).await else { continue };
-        let (mut answers, mut words) = stream.into_split();
+        let (mut answers, mut requests) = stream.into_split();
         let reading = async {
             let mut bytes = vec![0; 64 << 10];
             while matches!(answers.read(&mut bytes).await, Ok(read) if read > 0) {}
         };
         let writing = async {
-            let mut is_heard = words.write_all(&opening).await.is_ok();
-            while is_heard {
-                is_heard = words.write_all(&more).await.is_ok();
+            let mut is_open = requests.write_all(&opening).await.is_ok();
+            while is_open {
+                is_open = requests.write_all(&more).await.is_ok();
             }
         };
         tokio::join!(reading, writing);
@@ -189,10 +190,10 @@ async fn ask_for_too_much(target: Arc<Target>) {
     let put = PutRequest { key, value, ..PutRequest::default() };
     let put = Unread::new("/etcdserverpb.KV/Put", &put);
     loop {
-        let Ok(line) = target.line(0).await else { continue };
-        while !line.is_closed() {
+        let Ok(connection) = target.line(0).await else { continue };
+        while !connection.is_closed() {
             // The refusal is expected.
-            let _ = put.call(&line).await;
+            let _ = put.call(&connection).await;
         }
     }
 }

@@ -49,18 +49,18 @@ pub(super) fn run(cluster: &Cluster, args: &StrainArgs) -> Outcome<Vec<String>> 
     let each = more * 1024.0 / args.watchers as f64;
     let what = format!("{} stuck watchers", args.watchers);
     let memory = format!("memory {before:.0} MiB and {more:.0} more, {each:.0} KiB each");
-    Ok(vec![format!("{}   {memory}", turns.tell(&what))])
+    Ok(vec![format!("{}   {memory}", turns.describe(&what))])
 }
 
 async fn open_all(target: &Target, watchers: usize) -> Outcome<Vec<Watching>> {
     let mut opened = Vec::new();
-    let mut line = target.line(0).await?;
+    let mut connection = target.line(0).await?;
     for number in 0..watchers {
         if number % STREAMS == STREAMS - 1 {
-            line = target.line(0).await?;
+            connection = target.line(0).await?;
         }
         // Other streams may have filled the connection, so this does not even wait for an answer.
-        opened.push(Watching::open_unread(&line, everything()).await?);
+        opened.push(Watching::open_unread(&connection, everything()).await?);
     }
     Ok(opened)
 }

@@ -15,7 +15,7 @@ use crate::command_line::Failure;
 use crate::command_line::progress::Progress;
 
 /// The time between two looks at a bucket that should soon have more.
-pub(super) const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A bucket, and what was in it when it was last listed.
 pub(super) struct Archive {
@@ -28,7 +28,7 @@ pub(super) struct Archive {
 
 impl Archive {
     pub(super) fn open(source: &Source) -> Result<Self, Failure> {
-        let location = Location::parse(&source.url).map_err(Failure::words)?;
+        let location = Location::parse(&source.url).map_err(Failure::usage)?;
         let key = source.backup_key_file.as_deref().map(Key::read).transpose();
         let bucket =
             ObjectBucket::open_waiting(location.clone(), key.map_err(Failure::new)?.map(Arc::new));
@@ -168,7 +168,7 @@ impl Archive {
             if !is_due || !contents.has_heartbeats() {
                 return Ok(());
             }
-            std::thread::sleep(LOOK_INTERVAL);
+            std::thread::sleep(POLL_INTERVAL);
             self.reload()?;
         }
     }

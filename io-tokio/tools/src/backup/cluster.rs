@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use clap::{ArgMatches, Args};
-use quorate_io_tokio::client::{CallError, Client, Connection, Repeat};
 use quorate_proto::etcdserverpb::quorate_backup_client::QuorateBackupClient;
 use quorate_proto::etcdserverpb::{
     MemberListRequest, QuorateBackupRequest, QuorateBackupResponse, StatusRequest,
@@ -11,9 +10,9 @@ use quorate_proto::etcdserverpb::{
 use tokio::runtime::Runtime;
 use tonic::Code;
 
-use super::archive::LOOK_INTERVAL;
+use super::archive::POLL_INTERVAL;
+use crate::client::{CallError, Calls as _, Client, Connection, Globals, Repeat, Session};
 use crate::command_line::{Failure, print, runtime};
-use crate::ctl::{self, Globals, Session};
 
 /// A leader whose heartbeat is older does not reach the bucket.
 const HEARTBEAT_AGE_MAX: Duration = Duration::from_secs(20);
@@ -42,7 +41,7 @@ pub(super) struct Live {
 
 impl Cluster {
     pub(super) fn new(matches: &ArgMatches) -> Result<Self, Failure> {
-        let session = Session::new(&ctl::declared("quorate ctl"), matches, &[])?;
+        let session = Session::new(matches)?;
         Ok(Self { session, runtime: runtime()? })
     }
 
@@ -56,8 +55,7 @@ impl Cluster {
     pub(super) fn live(&self) -> Result<Live, Failure> {
         self.run(async |session| {
             let client = session.client().await?;
-            let call = async |line: Connection| line.maintenance().status(StatusRequest {}).await;
-            let member = client.call(session.within(), Repeat::IfLost, call).await?;
+            let member = client.send(session.within(), &StatusRequest {}).await?;
             let timeline = match status(&client, session).await {
                 Err(CallError::Refused(it)) if it.code() == Code::Unimplemented => None,
                 answer => Some(answer?.timeline),
@@ -69,8 +67,8 @@ impl Cluster {
 }
 
 async fn status(client: &Client, session: &Session) -> Result<QuorateBackupResponse, CallError> {
-    let call = async |line: Connection| {
-        QuorateBackupClient::new(line.service()).status(QuorateBackupRequest {}).await
+    let call = async |connection: Connection| {
+        QuorateBackupClient::new(connection.service()).status(QuorateBackupRequest {}).await
     };
     client.call(session.within(), Repeat::IfLost, call).await
 }
@@ -78,9 +76,7 @@ async fn status(client: &Client, session: &Session) -> Result<QuorateBackupRespo
 /// Finds the member that writes the backup, among the endpoints or else all members.
 async fn find_writer(session: &Session) -> Result<Client, Failure> {
     let client = session.client().await?;
-    let call =
-        async |line: Connection| line.cluster().member_list(MemberListRequest::default()).await;
-    let members = client.call(session.within(), Repeat::IfLost, call).await?.members;
+    let members = client.send(session.within(), &MemberListRequest::default()).await?.members;
     let urls = members.iter().flat_map(|member| &member.client_ur_ls).map(String::as_str);
     for member in client.endpoints().chain(urls).map(|endpoint| client.at(endpoint)) {
         if status(&member, session).await.is_ok_and(|it| it.is_writer) {
@@ -96,13 +92,13 @@ async fn find_writer(session: &Session) -> Result<Client, Failure> {
 pub(super) fn base(cluster: &Cluster) -> Result<(), Failure> {
     let timeline = cluster.run(async |session| {
         let writer = find_writer(session).await?;
-        let call = async |line: Connection| {
-            QuorateBackupClient::new(line.service()).base(QuorateBackupRequest {}).await
+        let call = async |connection: Connection| {
+            QuorateBackupClient::new(connection.service()).base(QuorateBackupRequest {}).await
         };
         let before = writer.call(session.within(), Repeat::IfLost, call).await?;
         eprintln!("the leader writes a base, and reads it back");
         loop {
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let now = status(&writer, session).await?;
             let is_away = Duration::from_millis(now.heartbeat_age_ms) > HEARTBEAT_AGE_MAX;
             if !now.is_writer || now.bases < before.bases {

@@ -117,15 +117,15 @@ pub(crate) fn main(words: &[OsString]) -> ExitCode {
     let parsed = parsed.and_then(|it| Ok((Arguments::from_arg_matches(&it)?.command, it)));
     let (command, matches) = match parsed {
         Ok(parsed) => parsed,
-        Err(error) => return flags::tell_usage(&error),
+        Err(error) => return flags::print_usage(&error),
     };
     let cluster = || Cluster::new(matches.subcommand().map_or(&matches, |(_, below)| below));
     let done = match command {
-        Command::Status(words) => status::status(&words),
-        Command::Restore(words) => restore::restore(&words),
-        Command::Verify(words) => verify::verify(&words, cluster),
-        Command::History(words) => past::history(&words),
-        Command::Undo(words) => cluster().and_then(|it| past::undo(&words, &it)),
+        Command::Status(args) => status::status(&args),
+        Command::Restore(args) => restore::restore(&args),
+        Command::Verify(args) => verify::verify(&args, cluster),
+        Command::History(args) => past::history(&args),
+        Command::Undo(args) => cluster().and_then(|it| past::undo(&args, &it)),
         Command::Base(_) => cluster().and_then(|it| cluster::base(&it)),
     };
     done.map_or_else(|failure| failure.end(), |()| ExitCode::SUCCESS)

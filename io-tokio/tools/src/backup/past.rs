@@ -12,9 +12,9 @@ use quorate_proto::mvccpb::KeyValue;
 use super::archive::Archive;
 use super::explain::{self, show};
 use super::{Cluster, Source, When, time};
+use crate::client::{Globals, Keys, insert};
 use crate::command_line::Failure;
-use crate::ctl::Globals;
-use crate::ctl::past::{self, Keys, Selection, SelectionArgs, UndoFlags, Version};
+use crate::past::{self, Selection, SelectionArgs, UndoFlags, Version};
 
 /// Operands and flags of `history`.
 #[derive(Args, Debug)]
@@ -49,9 +49,9 @@ fn selected(selection: &Selection, place: RowKey, value: &Bytes) -> Option<KeyVa
     record::load(value).ok().map(|kv| KeyValue { mod_revision: place.at.main, ..kv })
 }
 
-pub(super) fn history(words: &History) -> Result<(), Failure> {
-    let (selection, is_json) = (words.keys.selection()?, past::is_json(&words.write_out)?);
-    let archive = Archive::open(&words.source)?;
+pub(super) fn history(args: &History) -> Result<(), Failure> {
+    let (selection, is_json) = (args.keys.selection()?, past::is_json(&args.write_out)?);
+    let archive = Archive::open(&args.source)?;
     let timeline = archive.choose(Wanted::Newest, None)?;
     let (catalog, contents) = (archive.catalog(timeline, &[])?, archive.contents(timeline)?);
     if let Some(from) = contents.mixed_from() {
@@ -104,19 +104,19 @@ fn visit_base(
     Ok(())
 }
 
-pub(super) fn undo(words: &Undo, cluster: &Cluster) -> Result<(), Failure> {
-    let (selection, wanted) = (words.keys.selection()?, words.when.wanted()?);
+pub(super) fn undo(args: &Undo, cluster: &Cluster) -> Result<(), Failure> {
+    let (selection, wanted) = (args.keys.selection()?, args.when.wanted()?);
     if wanted == Wanted::Newest {
-        return Err(Failure::words("set --to-rev or --at; `history` shows revisions and times"));
+        return Err(Failure::usage("set --to-rev or --at; `history` shows revisions and times"));
     }
-    let is_relative = words.when.at.as_deref().is_some_and(time::is_relative);
-    if is_relative && words.flags.until_rev > 0 {
-        return Err(Failure::words(
+    let is_relative = args.when.at.as_deref().is_some_and(time::is_relative);
+    if is_relative && args.flags.until_rev > 0 {
+        return Err(Failure::usage(
             "--until-rev carries out a plan, but this --at has moved on since; replace it by the \
              --to-rev that the plan named",
         ));
     }
-    let (live, mut archive) = (cluster.live()?, Archive::open(&words.source)?);
+    let (live, mut archive) = (cluster.live()?, Archive::open(&args.source)?);
     let timeline = archive.choose(wanted, live.timeline)?;
     let old =
         archive.with_rows((timeline, wanted), backup::History::Kept, |archive, found, rows| {
@@ -137,18 +137,18 @@ pub(super) fn undo(words: &Undo, cluster: &Cluster) -> Result<(), Failure> {
                 let Ok(place) = RowKey::parse(row) else { return ControlFlow::Continue(()) };
                 match selected(&selection, place, value) {
                     Some(kv) if place.is_tombstone => drop(old.remove(&kv.key)),
-                    Some(kv) => past::insert(&mut old, &kv),
+                    Some(kv) => insert(&mut old, &kv),
                     None => {}
                 }
                 ControlFlow::Continue(())
             })?;
             eprintln!("going back to {} of timeline {timeline}", show(point));
-            if is_relative && !words.flags.is_done {
+            if is_relative && !args.flags.is_done {
                 eprintln!("to keep this plan, replace --at by --to-rev {}", point.revision);
             }
             Ok(old)
         })?;
     cluster.run(async |session| {
-        past::undo(&session.client().await?, session, &selection, &old, &words.flags).await
+        past::undo(&session.client().await?, session, &selection, &old, &args.flags).await
     })
 }

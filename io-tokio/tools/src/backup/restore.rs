@@ -46,22 +46,22 @@ pub(super) struct Arguments {
     dry_run: bool,
 }
 
-pub(super) fn restore(words: &Arguments) -> Result<(), Failure> {
-    if words.keep_revisions && (words.bump_revision > 0 || words.mark_compacted) {
-        return Err(Failure::words(
+pub(super) fn restore(args: &Arguments) -> Result<(), Failure> {
+    if args.keep_revisions && (args.bump_revision > 0 || args.mark_compacted) {
+        return Err(Failure::usage(
             "--keep-revisions excludes --bump-revision and --mark-compacted",
         ));
     }
     let member =
-        words.snapshot.is_none().then(|| NewMember::check(&words.destination, Called::Quorate));
-    let (member, wanted) = (member.transpose()?, words.when.wanted()?);
-    let mut archive = Archive::open(&words.source)?;
+        args.snapshot.is_none().then(|| NewMember::check(&args.destination, Called::Quorate));
+    let (member, wanted) = (member.transpose()?, args.when.wanted()?);
+    let mut archive = Archive::open(&args.source)?;
     let timeline = archive.choose(wanted, None)?;
     let has_peers = member.as_ref().is_some_and(NewMember::has_peers);
-    let history = if words.keep_revisions { History::Kept } else { History::Compacted };
+    let history = if args.keep_revisions { History::Kept } else { History::Compacted };
     let text = archive.with_rows((timeline, wanted), history, |archive, found, past| {
         let point = past.point();
-        let bump = words.bump(archive, point, has_peers)?;
+        let bump = args.bump(archive, point, has_peers)?;
         let first = point.revision.saturating_add_unsigned(bump);
         let rows: Arc<dyn StateRead> = past.clone();
         let mut added = if bump > 0 { raise(point.revision, bump)? } else { Vec::new() };
@@ -71,12 +71,12 @@ pub(super) fn restore(words: &Arguments) -> Result<(), Failure> {
         added.push(archive.inventory.origin_of_restore(timeline, point, first, now_ms()).row());
         let rows = Arc::new(Overlay::new(Arc::new(as_etcds(&rows)?), added));
         let state = format!("{} of timeline {timeline}", show(point));
-        let mut text = match (&words.snapshot, &member) {
-            (Some(path), _) if !words.dry_run => {
+        let mut text = match (&args.snapshot, &member) {
+            (Some(path), _) if !args.dry_run => {
                 save_rows(path, &(rows as _))?;
                 format!("restored {state} to {}\n", path.display())
             }
-            (_, Some(member)) if !words.dry_run => {
+            (_, Some(member)) if !args.dry_run => {
                 let rows = Overlay::new(member.rows(rows)?, [past.restore.digest_row()]);
                 format!("restored {state} to {}\n", member.create(Arc::new(rows))?)
             }
@@ -95,7 +95,7 @@ pub(super) fn restore(words: &Arguments) -> Result<(), Failure> {
         text.extend(has_peers.then(|| for_other_members(timeline, point, bump)));
         Ok(text)
     })?;
-    if has_peers && !words.keep_revisions && words.bump_revision == 0 {
+    if has_peers && !args.keep_revisions && args.bump_revision == 0 {
         eprintln!(
             "warning: so that all members agree, restores of several members begin at one revision \
              for a whole day. If a cluster that was restored from here today has served without \

@@ -21,7 +21,7 @@ use super::archive::Archive;
 use super::explain::{self, missing_after, show};
 use super::{Source, time};
 use crate::command_line::{Failure, print};
-use crate::ctl::past::is_json;
+use crate::past::is_json;
 
 const BAR_WIDTH: u64 = 60;
 
@@ -35,9 +35,9 @@ pub(super) struct Arguments {
     write_out: String,
 }
 
-pub(super) fn status(words: &Arguments) -> Result<(), Failure> {
-    let is_json = is_json(&words.write_out)?;
-    let archive = Archive::open(&words.source)?;
+pub(super) fn status(args: &Arguments) -> Result<(), Failure> {
+    let is_json = is_json(&args.write_out)?;
+    let archive = Archive::open(&args.source)?;
     let timelines = archive.in_order();
     let (mut text, mut list) = (String::new(), Vec::new());
     for &timeline in &timelines {

@@ -9,7 +9,7 @@ const FORMS: &str = "write 2026-03-01T09:41:00Z, '2026-03-01 09:41', 09:41 or '1
 
 /// Returns milliseconds since 1970, and prints how a time without a zone was read.
 pub(super) fn parse(text: &str) -> Result<u64, Failure> {
-    let wrong = |why: &str| Failure::words(format!("cannot use --at {text:?}: {why}"));
+    let wrong = |why: &str| Failure::usage(format!("cannot use --at {text:?}: {why}"));
     let now = local(now_ms());
     let (time, has_zone) = read(text, &now).map_err(wrong)?;
     let ms = u64::try_from(time.timestamp_millis()).map_err(|_| wrong("it is before 1970"))?;

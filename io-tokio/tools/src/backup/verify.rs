@@ -9,16 +9,15 @@ use quorate_core::backup::{Body, BucketRead as _, Fault, History, Name, Timeline
 use quorate_core::mvcc::Mvcc;
 use quorate_core::schema::meta;
 use quorate_core::storage::{StateRead, Table, Write};
-use quorate_io_tokio::client::{Connection, Repeat};
 use quorate_io_tokio::disk::overlay::Overlay;
 use quorate_proto::etcdserverpb::{HashKvRequest, HashKvResponse};
 
-use super::archive::{Archive, LOOK_INTERVAL};
+use super::archive::{Archive, POLL_INTERVAL};
 use super::cluster::Live;
 use super::status::{describe, problems};
 use super::{Cluster, Source};
+use crate::client::Globals;
 use crate::command_line::{Failure, print};
-use crate::ctl::Globals;
 
 /// Time in which the backup must reach the cluster's revision.
 const LAG_MAX: Duration = Duration::from_secs(5);
@@ -44,16 +43,16 @@ struct Hashed {
 }
 
 pub(super) fn verify(
-    words: &Arguments,
+    args: &Arguments,
     cluster: impl FnOnce() -> Result<Cluster, Failure>,
 ) -> Result<(), Failure> {
-    let live = words.live.then(|| hash(&cluster()?)).transpose()?;
-    let (since, mut opened) = (Instant::now(), Archive::open(&words.source));
+    let live = args.live.then(|| hash(&cluster()?)).transpose()?;
+    let (since, mut opened) = (Instant::now(), Archive::open(&args.source));
     while let Some(live) = live.as_ref().filter(|_| since.elapsed() < LAG_MAX)
         && !opened.as_ref().is_ok_and(|archive| has_reached(archive, live))
     {
-        std::thread::sleep(LOOK_INTERVAL);
-        opened = Archive::open(&words.source);
+        std::thread::sleep(POLL_INTERVAL);
+        opened = Archive::open(&args.source);
     }
     let (mut archive, mut count) = (opened?, 0);
     // Other timelines may have other keys, and say nothing about this cluster.
@@ -116,11 +115,9 @@ fn find_damage(archive: &Archive, timeline: Timeline) -> Result<Vec<Fault>, Fail
 fn hash(cluster: &Cluster) -> Result<Hashed, Failure> {
     let Live { timeline, index, .. } = cluster.live()?;
     let answer = cluster.run(async |session| {
-        let ask =
-            async |line: Connection| line.maintenance().hash_kv(HashKvRequest::default()).await;
         // It reads the whole store.
         let within = session.within().filter(|_| session.is_timeout_given);
-        session.ask(within, Repeat::IfLost, ask).await
+        session.send(within, &HashKvRequest::default()).await
     })?;
     let revision = match answer.hash_revision {
         0 => answer.header.map_or(0, |header| header.revision),

@@ -66,6 +66,11 @@ impl BenchRun {
         }
     }
 
+    /// Creates a run that starts now.
+    pub(crate) fn started(terms: RunLimits) -> Self {
+        Self { begun: Instant::now().into(), ..Self::new(terms) }
+    }
+
     /// The time of the start, or now if it has not started.
     pub fn begun(&self) -> Instant {
         self.begins_at().unwrap_or_else(Instant::now)
@@ -119,7 +124,7 @@ impl BenchRun {
     }
 
     /// Waits for the next turn; `None` if there are no more.
-    pub(super) async fn turn(&self) -> Option<u64> {
+    pub(crate) async fn turn(&self) -> Option<u64> {
         let end = self.end();
         if let Some(rate) = self.terms.rate {
             let due = self.begun() + self.reserve(rate);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 
 use crate::command_line::connection_args::ConnectionArgs;
-use crate::command_line::flags::duration;
+use crate::command_line::flags::{Operands, duration};
 use crate::command_line::help::Group;
 
 /// The groups of commands in the help text.
@@ -104,16 +104,9 @@ pub(super) enum Command {
     /// Writes, watches, lists and compacts as a Kubernetes control plane does
     Kubernetes(Kubernetes),
     /// Lists the global flags
-    Options(Rest),
+    Options(Operands),
     /// Help about any command
-    Help(Rest),
-}
-
-/// The operands of `options` and `help`.
-#[derive(Args, Debug)]
-pub(super) struct Rest {
-    #[arg(value_name = "")]
-    pub(super) words: Vec<OsString>,
+    Help(Operands),
 }
 
 /// The number of operations, and their rate.
@@ -152,7 +145,7 @@ pub(super) struct Put {
     #[command(flatten)]
     pub(super) pairs: Pairs,
     #[arg(value_name = "")]
-    pub(super) words: Vec<OsString>,
+    pub(super) operands: Vec<OsString>,
 }
 
 /// Operands and flags of `range`.
@@ -170,7 +163,7 @@ pub(super) struct Range {
     #[arg(long)]
     pub(super) count_only: bool,
     #[arg(value_name = "<key> [end-range]")]
-    pub(super) words: Vec<OsString>,
+    pub(super) operands: Vec<OsString>,
 }
 
 /// Flags of `txn-put`.
@@ -184,7 +177,7 @@ pub(super) struct TxnPut {
     #[arg(long, default_value_t = 1)]
     pub(super) txn_ops: u64,
     #[arg(value_name = "")]
-    pub(super) words: Vec<OsString>,
+    pub(super) operands: Vec<OsString>,
 }
 
 /// Flags of `mixed`.
@@ -201,7 +194,7 @@ pub(super) struct Mixed {
     #[arg(long, default_value = "1", value_parser = ratio)]
     pub(super) rw_ratio: f64,
     #[arg(value_name = "")]
-    pub(super) words: Vec<OsString>,
+    pub(super) operands: Vec<OsString>,
 }
 
 /// Flags of `txn-mixed`, which reads ranges.
@@ -242,7 +235,7 @@ pub(super) struct Watch {
     #[arg(long)]
     pub(super) sequential_keys: bool,
     #[arg(value_name = "")]
-    pub(super) words: Vec<OsString>,
+    pub(super) operands: Vec<OsString>,
 }
 
 /// Flags of `watch-latency`.
@@ -270,7 +263,7 @@ pub(super) struct WatchLatency {
     #[arg(long, default_value_t = 32)]
     pub(super) val_size: u64,
     #[arg(value_name = "")]
-    pub(super) words: Vec<OsString>,
+    pub(super) operands: Vec<OsString>,
 }
 
 /// Flags of `watch-get`.
@@ -286,7 +279,7 @@ pub(super) struct WatchGet {
     #[arg(long, default_value_t = 8)]
     pub(super) events: u64,
     #[arg(value_name = "")]
-    pub(super) words: Vec<OsString>,
+    pub(super) operands: Vec<OsString>,
 }
 
 /// Flags of `lease-keepalive`; each client has one lease.
@@ -295,7 +288,7 @@ pub(super) struct LeaseKeepalive {
     #[command(flatten)]
     pub(super) amount: Amount,
     #[arg(value_name = "")]
-    pub(super) words: Vec<OsString>,
+    pub(super) operands: Vec<OsString>,
 }
 
 /// Flags of `kubernetes`.
@@ -317,7 +310,7 @@ pub(super) struct Kubernetes {
     #[arg(long, default_value_t = 25)]
     pub(super) step: u64,
     #[arg(value_name = "")]
-    pub(super) words: Vec<OsString>,
+    pub(super) operands: Vec<OsString>,
 }
 
 /// Parses a ratio.

@@ -15,7 +15,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_io_tokio::client::told;
+use tokio::sync::Mutex;
 use tokio::task::{JoinSet, LocalSet};
 use tonic::Status;
 
@@ -23,6 +23,7 @@ use super::bench_run::{BenchRun, Rendezvous};
 use super::stats::{Stats, sum_tracks};
 use super::target::Target;
 use super::{Connection, Outcome};
+use crate::client::format_status;
 
 /// Pause before a broken connection is replaced.
 const REDIAL_INTERVAL: Duration = Duration::from_millis(100);
@@ -81,13 +82,14 @@ pub fn drive<W: Work>(
         let all_stats = Rc::new(RefCell::new(vec![Stats::default(); load.tracks]));
         let mut clients = JoinSet::new();
         for number in (thread..load.connections).step_by(threads) {
-            let wire = Rc::new(SharedConnection::open(target, number).await?);
+            let shared = Rc::new(SharedConnection::open(target, number).await?);
             for client in (number..load.clients).step_by(load.connections) {
                 let (bench_run, all_stats) = (bench_run.clone(), all_stats.clone());
-                let begin = Begin { wire: wire.clone(), make: make.clone(), client: client as u64 };
+                let begin =
+                    Begin { shared: shared.clone(), make: make.clone(), client: client as u64 };
                 let clients_all = load.clients;
                 clients.spawn_local(async move {
-                    let client = begin.client().await.map_err(|status| told(&status))?;
+                    let client = begin.client().await.map_err(|status| format_status(&status))?;
                     bench_run.meet(Rendezvous::Ready, clients_all).await;
                     repeat(&bench_run, &all_stats, client, &begin).await;
                     Ok::<_, String>(())
@@ -110,29 +112,29 @@ pub(super) async fn all_of(tasks: &mut JoinSet<Outcome<()>>) -> Outcome<()> {
 
 /// Starts a client, also after its connection broke.
 struct Begin<M> {
-    wire: Rc<SharedConnection>,
+    shared: Rc<SharedConnection>,
     make: Arc<M>,
     client: u64,
 }
 
 /// A client and its connection. Other clients that shared the connection may have a newer one.
 struct Client<W> {
-    line: Connection,
+    connection: Connection,
     work: W,
 }
 
 impl<W: Work, M: Fn(&Connection, u64) -> W> Begin<M> {
     async fn client(&self) -> Result<Client<W>, Status> {
-        let line = self.wire.line();
-        let mut work = (self.make)(&line, self.client);
+        let connection = self.shared.connection();
+        let mut work = (self.make)(&connection, self.client);
         work.prepare().await?;
-        Ok(Client { line, work })
+        Ok(Client { connection, work })
     }
 
     /// Starts the client again after a pause, on a new connection if the old one broke.
     async fn again(&self) -> Result<Client<W>, Status> {
         tokio::time::sleep(REDIAL_INTERVAL).await;
-        self.wire.renew().await.map_err(Status::unavailable)?;
+        self.shared.renew().await.map_err(Status::unavailable)?;
         self.client().await
     }
 }
@@ -158,7 +160,7 @@ async fn repeat<W: Work, M: Fn(&Connection, u64) -> W>(
                 Err(status) => stats.fail(status),
             }
         }
-        let is_gone = |client: &Client<W>| client.line.is_closed();
+        let is_gone = |client: &Client<W>| client.connection.is_closed();
         if outcome.is_err() && client.as_ref().map_or(true, is_gone) {
             client = begin.again().await;
         }
@@ -169,27 +171,27 @@ async fn repeat<W: Work, M: Fn(&Connection, u64) -> W>(
 struct SharedConnection {
     target: Arc<Target>,
     number: usize,
-    line: RefCell<Connection>,
+    connection: RefCell<Connection>,
     /// Held while connecting.
-    dialing: tokio::sync::Mutex<()>,
+    dialing: Mutex<()>,
 }
 
 impl SharedConnection {
     async fn open(target: &Arc<Target>, number: usize) -> Outcome<Self> {
-        let line = RefCell::new(target.line(number).await?);
-        Ok(Self { target: target.clone(), number, line, dialing: tokio::sync::Mutex::default() })
+        let connection = RefCell::new(target.line(number).await?);
+        Ok(Self { target: target.clone(), number, connection, dialing: Mutex::default() })
     }
 
-    fn line(&self) -> Connection {
-        self.line.borrow().clone()
+    fn connection(&self) -> Connection {
+        self.connection.borrow().clone()
     }
 
     /// Connects again, unless another client has done so.
     async fn renew(&self) -> Outcome<()> {
         let _dialing = self.dialing.lock().await;
-        if self.line.borrow().is_closed() {
-            let line = self.target.line(self.number).await?;
-            self.line.replace(line);
+        if self.connection.borrow().is_closed() {
+            let connection = self.target.line(self.number).await?;
+            self.connection.replace(connection);
         }
         Ok(())
     }
@@ -208,8 +210,7 @@ pub fn on_threads<T: Send>(
     std::thread::scope(|scope| {
         let body = &body;
         let run = move |thread| {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            let runtime = runtime.map_err(|error| format!("cannot start: {error}"))?;
+            let runtime = crate::command_line::runtime().map_err(|failure| failure.text)?;
             LocalSet::new().block_on(&runtime, body(thread)).inspect_err(|_| bench_run.stop())
         };
         let running: Vec<_> = (0..threads).map(|thread| scope.spawn(move || run(thread))).collect();

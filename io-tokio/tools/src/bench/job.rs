@@ -58,29 +58,29 @@ impl Plan {
     /// Translates a command.
     pub(super) fn of(command: &Command, size: &Size) -> Result<Self, Failure> {
         let (job, tracks, (total, rate)): (Job, &[&str], _) = match command {
-            Command::Put(words) => (put(words)?, &["put"], words.amount.of()),
-            Command::Range(words) => (range(words)?, &["range"], words.amount.of()),
-            Command::TxnPut(words) => (txn_put(words)?, &["txn-put"], words.amount.of()),
-            Command::TxnMixed(words) => (txn_mixed(words)?, &MIXED, words.mixed.amount.of()),
-            Command::Mixed(words) => (mixed(words)?, &MIXED, words.amount.of()),
-            Command::LeaseKeepalive(words) => {
-                check_none(&words.words)?;
-                (Job::KeepAlive, &["keep-alive"], words.amount.of())
+            Command::Put(args) => (put(args)?, &["put"], args.amount.of()),
+            Command::Range(args) => (range(args)?, &["range"], args.amount.of()),
+            Command::TxnPut(args) => (txn_put(args)?, &["txn-put"], args.amount.of()),
+            Command::TxnMixed(args) => (txn_mixed(args)?, &MIXED, args.mixed.amount.of()),
+            Command::Mixed(args) => (mixed(args)?, &MIXED, args.amount.of()),
+            Command::LeaseKeepalive(args) => {
+                check_none(&args.operands)?;
+                (Job::KeepAlive, &["keep-alive"], args.amount.of())
             }
-            Command::Watch(words) => (watch(words)?, &FAN, (words.put_total, words.put_rate)),
-            Command::WatchLatency(words) => {
-                (watch_latency(words)?, &FAN, (words.put_total, words.put_rate))
+            Command::Watch(args) => (watch(args)?, &FAN, (args.put_total, args.put_rate)),
+            Command::WatchLatency(args) => {
+                (watch_latency(args)?, &FAN, (args.put_total, args.put_rate))
             }
-            Command::WatchGet(words) => {
-                check_none(&words.words)?;
-                check_some("watchers", words.watchers)?;
-                check_some("streams", words.streams)?;
-                let (watches, streams) = (words.watchers as usize, words.streams as usize);
-                let job = Job::Unsynced(Unsynced { watches, streams, events: words.events });
+            Command::WatchGet(args) => {
+                check_none(&args.operands)?;
+                check_some("watchers", args.watchers)?;
+                check_some("streams", args.streams)?;
+                let (watches, streams) = (args.watchers as usize, args.streams as usize);
+                let job = Job::Unsynced(Unsynced { watches, streams, events: args.events });
                 (job, &["get"], (0, 0))
             }
             Command::Kubernetes(_) | Command::Options(_) | Command::Help(_) => {
-                return Err(Failure::told());
+                return Err(Failure::already_reported());
             }
         };
         let some = |number: u64| (number > 0).then_some(number);
@@ -120,11 +120,11 @@ impl Job {
         match self {
             Self::Ask(lines) => {
                 let lines = lines.clone();
-                drive(target, load, bench_run, move |line, _| Script::new(line, &lines))
+                drive(target, load, bench_run, move |connection, _| Script::new(connection, &lines))
             }
-            Self::KeepAlive => {
-                drive(target, load, bench_run, |line, _| KeepAlive::new(line, 1, LEASE_TTL_SECONDS))
-            }
+            Self::KeepAlive => drive(target, load, bench_run, |connection, _| {
+                KeepAlive::new(connection, 1, LEASE_TTL_SECONDS)
+            }),
             Self::Fan(fan) => fan.drive(target, load, bench_run),
             Self::Unsynced(unsynced) => {
                 unsynced.drive(target, load, bench_run).map(|(stats, _)| vec![stats])
@@ -173,29 +173,29 @@ impl Pairs {
 }
 
 fn keys(key_size: u64, count: u64, is_sequential: bool) -> Result<Keys, Failure> {
-    let keys = Keys::varint(key_size as usize, count).map_err(Failure::words)?;
+    let keys = Keys::varint(key_size as usize, count).map_err(Failure::usage)?;
     Ok(keys.sequential(is_sequential))
 }
 
-fn put(words: &Put) -> Result<Job, Failure> {
-    check_none(&words.words)?;
-    let (keys, put_of) = (words.pairs.keys()?, words.pairs.puts());
+fn put(args: &Put) -> Result<Job, Failure> {
+    check_none(&args.operands)?;
+    let (keys, put_of) = (args.pairs.keys()?, args.pairs.puts());
     Ok(Job::Ask(Arc::new(move |turn| (0, Op::Put(put_of(keys.at(turn), turn))))))
 }
 
-fn range(words: &Range) -> Result<Job, Failure> {
+fn range(args: &Range) -> Result<Job, Failure> {
     let bytes = |word: &OsString| Bytes::copy_from_slice(OsStr::as_bytes(word));
-    let (key, range_end) = match words.words.as_slice() {
+    let (key, range_end) = match args.operands.as_slice() {
         [key] => (bytes(key), Bytes::new()),
         [key, end] => (bytes(key), bytes(end)),
-        _ => return Err(Failure::words("range needs a key, and at most one end-range")),
+        _ => return Err(Failure::usage("range needs a key, and at most one end-range")),
     };
     let request = RangeRequest {
         key,
         range_end,
-        limit: words.limit,
-        serializable: is_serializable(&words.consistency)?,
-        count_only: words.count_only,
+        limit: args.limit,
+        serializable: is_serializable(&args.consistency)?,
+        count_only: args.count_only,
         ..RangeRequest::default()
     };
     Ok(Job::Ask(Arc::new(move |_| (0, Op::Range(request.clone(), None)))))
@@ -205,20 +205,20 @@ fn is_serializable(consistency: &str) -> Result<bool, Failure> {
     match consistency {
         "l" => Ok(false),
         "s" => Ok(true),
-        other => Err(Failure::words(format!("unknown --consistency {other:?}; set l or s"))),
+        other => Err(Failure::usage(format!("unknown --consistency {other:?}; set l or s"))),
     }
 }
 
-fn txn_put(words: &TxnPut) -> Result<Job, Failure> {
-    check_none(&words.words)?;
-    check_some("txn-ops", words.txn_ops)?;
-    if words.txn_ops > words.pairs.key_space_size {
-        return Err(Failure::words(
+fn txn_put(args: &TxnPut) -> Result<Job, Failure> {
+    check_none(&args.operands)?;
+    check_some("txn-ops", args.txn_ops)?;
+    if args.txn_ops > args.pairs.key_space_size {
+        return Err(Failure::usage(
             "--txn-ops exceeds --key-space-size; a transaction can put each key only once",
         ));
     }
     // As in etcd's tool, each put of a transaction has another key.
-    let (keys, put_of, ops) = (words.pairs.keys()?, words.pairs.puts(), words.txn_ops);
+    let (keys, put_of, ops) = (args.pairs.keys()?, args.pairs.puts(), args.txn_ops);
     Ok(Job::Ask(Arc::new(move |turn| {
         let key = |op| keys.name((turn * ops + op) % keys.count());
         let put = |op| Request::RequestPut(put_of(key(op), turn * ops + op));
@@ -232,88 +232,88 @@ fn all_of(requests: impl Iterator<Item = Request>) -> TxnRequest {
 }
 
 /// Reads of single keys, and puts.
-fn mixed(words: &Mixed) -> Result<Job, Failure> {
-    let keys = words.pairs.keys()?;
-    let serializable = is_serializable(&words.consistency)?;
+fn mixed(args: &Mixed) -> Result<Job, Failure> {
+    let keys = args.pairs.keys()?;
+    let serializable = is_serializable(&args.consistency)?;
     let read = move |turn| {
         let request = RangeRequest { key: keys.at(turn), serializable, ..RangeRequest::default() };
         Op::Range(request, None)
     };
-    mix(words, read, Op::Put)
+    mix(args, read, Op::Put)
 }
 
 /// Reads of ranges from the first key on, and puts, each in a transaction.
-fn txn_mixed(words: &TxnMixed) -> Result<Job, Failure> {
-    let range_end = match words.end_key.as_str() {
+fn txn_mixed(args: &TxnMixed) -> Result<Job, Failure> {
+    let range_end = match args.end_key.as_str() {
         "" => Bytes::from_static(EDGE),
         end => Bytes::copy_from_slice(end.as_bytes()),
     };
-    let (key, limit) = (Bytes::from_static(EDGE), words.limit);
-    let serializable = is_serializable(&words.mixed.consistency)?;
+    let (key, limit) = (Bytes::from_static(EDGE), args.limit);
+    let serializable = is_serializable(&args.mixed.consistency)?;
     let range = RangeRequest { key, range_end, limit, serializable, ..RangeRequest::default() };
     let once = |request| Op::Txn(all_of(std::iter::once(request)));
     let read = move |_| once(Request::RequestRange(range.clone()));
-    mix(&words.mixed, read, move |put| once(Request::RequestPut(put)))
+    mix(&args.mixed, read, move |put| once(Request::RequestPut(put)))
 }
 
 /// Mixes reads and writes at random, in the ratio of `--rw-ratio`.
 fn mix(
-    words: &Mixed,
+    args: &Mixed,
     read: impl Fn(u64) -> Op + Send + Sync + 'static,
     write: impl Fn(PutRequest) -> Op + Send + Sync + 'static,
 ) -> Result<Job, Failure> {
-    check_none(&words.words)?;
-    let (keys, put_of, ratio) = (words.pairs.keys()?, words.pairs.puts(), words.rw_ratio);
+    check_none(&args.operands)?;
+    let (keys, put_of, ratio) = (args.pairs.keys()?, args.pairs.puts(), args.rw_ratio);
     Ok(Job::Ask(Arc::new(move |turn| match is_read(turn, ratio) {
         true => (0, read(turn)),
         false => (1, write(put_of(keys.at(turn), turn))),
     })))
 }
 
-fn watch(words: &Watch) -> Result<Job, Failure> {
-    check_none(&words.words)?;
-    check_some("watch-per-stream", words.watch_per_stream)?;
-    check_some("watched-key-total", words.watched_key_total)?;
+fn watch(args: &Watch) -> Result<Job, Failure> {
+    check_none(&args.operands)?;
+    check_some("watch-per-stream", args.watch_per_stream)?;
+    check_some("watched-key-total", args.watched_key_total)?;
     fan(Fan {
-        streams: words.streams as usize,
-        watches: words.watch_per_stream as usize,
+        streams: args.streams as usize,
+        watches: args.watch_per_stream as usize,
         watched: Watched::Each,
-        keys: keys(words.key_size, words.watched_key_total, words.sequential_keys)?,
+        keys: keys(args.key_size, args.watched_key_total, args.sequential_keys)?,
         prev_kv: false,
         value_bytes: WATCH_VALUE_BYTES,
         is_closed: false,
     })
 }
 
-fn watch_latency(words: &WatchLatency) -> Result<Job, Failure> {
-    check_none(&words.words)?;
-    check_some("watchers-per-stream", words.watchers_per_stream)?;
+fn watch_latency(args: &WatchLatency) -> Result<Job, Failure> {
+    check_none(&args.operands)?;
+    check_some("watchers-per-stream", args.watchers_per_stream)?;
     fan(Fan {
-        streams: words.streams as usize,
-        watches: words.watchers_per_stream as usize,
+        streams: args.streams as usize,
+        watches: args.watchers_per_stream as usize,
         watched: Watched::Each,
-        keys: keys(words.key_size, 1, true)?,
-        prev_kv: words.prevkv,
-        value_bytes: words.val_size as usize,
+        keys: keys(args.key_size, 1, true)?,
+        prev_kv: args.prevkv,
+        value_bytes: args.val_size as usize,
         is_closed: false,
     })
 }
 
 fn fan(fan: Fan) -> Result<Job, Failure> {
     check_some("streams", fan.streams as u64)?;
-    fan.check().map_err(Failure::words)?;
+    fan.check().map_err(Failure::usage)?;
     Ok(Job::Fan(fan))
 }
 
 fn check_some(flag: &str, number: u64) -> Result<(), Failure> {
-    if number > 0 { Ok(()) } else { Err(Failure::words(format!("--{flag} is 0; set 1 or more"))) }
+    if number > 0 { Ok(()) } else { Err(Failure::usage(format!("--{flag} is 0; set 1 or more"))) }
 }
 
-pub(super) fn check_none(words: &[OsString]) -> Result<(), Failure> {
-    match words.first() {
+pub(super) fn check_none(operands: &[OsString]) -> Result<(), Failure> {
+    match operands.first() {
         None => Ok(()),
         Some(word) => {
-            Err(Failure::words(format!("unexpected argument {:?}", word.to_string_lossy())))
+            Err(Failure::usage(format!("unexpected argument {:?}", word.to_string_lossy())))
         }
     }
 }

@@ -52,6 +52,7 @@ pub mod work;
 pub use bench_run::{BenchRun, RunLimits};
 pub use drive::{Load, Step, Work, drive, on_threads};
 pub use keys::{Keys, spread};
+pub use kubernetes::ControlPlane;
 pub use noise::noise;
 pub use stats::Stats;
 pub use target::Target;

@@ -51,16 +51,16 @@ pub(super) fn with_environment(
 /// terminal, returns a yes.
 pub(super) fn check(
     matches: &ArgMatches,
-    asked: &Arguments,
+    args: &Arguments,
     ask: Option<impl FnOnce(&str) -> String>,
 ) -> Result<(), Failure> {
-    let is_reading = matches!(asked.command, Some(Command::Range(_)));
-    if is_reading || asked.yes || is_named(matches) {
+    let is_reading = matches!(args.command, Some(Command::Range(_)));
+    if is_reading || args.yes || is_named(matches) {
         return Ok(());
     }
-    let endpoints = asked.reach.endpoints.join(",");
+    let endpoints = args.reach.endpoints.join(",");
     let Some(ask) = ask else {
-        return Err(Failure::words(format!(
+        return Err(Failure::usage(format!(
             "this would write to {endpoints}, the default; name a cluster with --endpoints or \
              ETCDCTL_ENDPOINTS, or set --yes"
         )));
@@ -91,9 +91,9 @@ mod tests {
         let variables = variables.iter().map(|(name, value)| (name.into(), value.into()));
         let words = with_environment(&root, &matches, &words, variables).unwrap();
         let matches = root.try_get_matches_from(words).unwrap();
-        let asked = Arguments::from_arg_matches(&matches).unwrap();
+        let args = Arguments::from_arg_matches(&matches).unwrap();
         let ask = answer.map(|answer| |_: &str| answer.to_owned());
-        (asked.reach.endpoints.join(","), check(&matches, &asked, ask))
+        (args.reach.endpoints.join(","), check(&matches, &args, ask))
     }
 
     #[test]

@@ -44,9 +44,9 @@ pub fn main(words: &[OsString]) -> ExitCode {
         run(&root, &parse(&all).unwrap_or(matches), words)
     });
     match found {
-        Ok(Ok(said)) => said.tell(),
+        Ok(Ok(reply)) => reply.print(),
         Ok(Err(failure)) => failure.end(),
-        Err(error) => manual(&root).complain(&words[1..], &error).tell(),
+        Err(error) => manual(&root).complain(&words[1..], &error).print(),
     }
 }
 
@@ -76,30 +76,29 @@ enum Course {
 /// Runs a command. Returns the text of commands that only print help.
 fn run(root: &clap::Command, matches: &ArgMatches, words: &[OsString]) -> Result<Reply, Failure> {
     let manual = manual(root);
-    let said = |out| Ok(Reply { out, ..Reply::default() });
-    let asked =
+    let reply = |out| Ok(Reply { out, ..Reply::default() });
+    let args =
         Arguments::from_arg_matches(matches).map_err(|error| Failure::new(error.to_string()))?;
-    let is_help = asked.help;
-    let command = match &asked.command {
-        Some(Command::Help(rest)) => return said(manual.help(&manual.locate(&rest.words))),
+    let is_help = args.help;
+    let command = match &args.command {
+        Some(Command::Help(topic)) => return reply(manual.help(&manual.locate(topic))),
         Some(Command::Options(_)) if !is_help => {
             let what = "The following options can be passed to any command:";
-            return said(format!("{what}\n\n{}", manual.options()));
+            return reply(format!("{what}\n\n{}", manual.options()));
         }
         Some(command) if !is_help => command,
-        _ => return said(manual.help(&manual.locate(&words[1..]))),
+        _ => return reply(manual.help(&manual.locate(&words[1..]))),
     };
     let course = match command {
-        Command::Kubernetes(words) => Course::Trials(Trials::of(words, &asked.size)?),
-        _ => Plan::of(command, &asked.size)
-            .and_then(|it| Ok(Course::Once(it.load(&asked.size)?, it)))?,
+        Command::Kubernetes(flags) => Course::Trials(Trials::of(flags, &args.size)?),
+        _ => Plan::of(command, &args.size)
+            .and_then(|it| Ok(Course::Once(it.load(&args.size)?, it)))?,
     };
     let has_terminal = io::stdin().is_terminal() && io::stderr().is_terminal();
-    named_cluster::check(matches, &asked, has_terminal.then_some(ask))?;
-    let (json, svg) = (create(&asked.output.json)?, create(&asked.output.svg)?);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| Failure::new(format!("cannot start: {error}")))?;
-    let opening = Target::open(&asked.reach, asked.size.target_leader);
+    named_cluster::check(matches, &args, has_terminal.then_some(ask))?;
+    let (json, svg) = (create(&args.output.json)?, create(&args.output.svg)?);
+    let runtime = command_line::runtime()?;
+    let opening = Target::open(&args.reach, args.size.target_leader);
     let target = Arc::new(runtime.block_on(opening)?);
     let benchmark = matches.subcommand_name().unwrap_or_default();
     let report_of = |plan: &Plan, load: Load| {
@@ -112,11 +111,11 @@ fn run(root: &clap::Command, matches: &ArgMatches, words: &[OsString]) -> Result
         Course::Trials(it) => it.run(&runtime, &target, report_of).map(|it| (it.0, Some(it.1)))?,
     };
     let last_line = verdict.as_ref().map(|verdict| format!("\n{verdict}\n")).unwrap_or_default();
-    command_line::print((report::text::render(&report, &asked.output) + &last_line).as_bytes())?;
-    write(json, &asked.output.json, || Ok(report::json::render(&report)))?;
-    write(svg, &asked.output.svg, || report::picture::draw(&report))?;
+    command_line::print((report::text::render(&report, &args.output) + &last_line).as_bytes())?;
+    write(json, &args.output.json, || Ok(report::json::render(&report)))?;
+    write(svg, &args.output.svg, || report::picture::draw(&report))?;
     let is_sound = verdict.is_none_or(|verdict| verdict.violation.is_none());
-    if report.has_succeeded() && is_sound { Ok(Reply::default()) } else { Err(Failure::told()) }
+    (report.has_succeeded() && is_sound).then(Reply::default).ok_or_else(Failure::already_reported)
 }
 
 /// Runs the load on other threads, shows progress, and stops on a signal.

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
-use quorate_io_tokio::client::told;
 use tonic::Status;
 
 use super::time_series::TimeSeries;
+use crate::client::format_status;
 
 /// Highest latency that the histogram distinguishes.
 const LATENCY_NANOS_MAX: u64 = 600_000_000_000;
@@ -51,11 +51,11 @@ impl Stats {
 
     /// Counts a failure.
     pub fn fail(&mut self, status: &Status) {
-        self.fail_as(&told(status), 1);
+        self.fail_as(&format_status(status), 1);
     }
 
     /// Counts failures of one kind.
-    pub(super) fn fail_as(&mut self, kind: &str, count: u64) {
+    pub(crate) fn fail_as(&mut self, kind: &str, count: u64) {
         let is_known = self.errors.contains_key(kind) || self.errors.len() < ERROR_KINDS_MAX;
         let kind = if is_known { kind } else { FURTHER_KINDS };
         *self.errors.entry(kind.to_owned()).or_default() += count;
@@ -85,6 +85,11 @@ impl Stats {
     /// The latency at a quantile, in microseconds.
     pub fn micros_at(&self, quantile: f64) -> f64 {
         self.latency_nanos.value_at_quantile(quantile) as f64 / 1e3
+    }
+
+    /// The longest latency, which the time series has exactly.
+    pub(crate) fn slowest(&self) -> Duration {
+        Duration::from_nanos(self.series.spans().map(|span| span.most_nanos).max().unwrap_or(0))
     }
 
     /// Checks that there are no failures.

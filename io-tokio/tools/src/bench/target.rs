@@ -3,11 +3,12 @@
 use std::net::SocketAddr;
 
 use quorate_io_tokio::client::connector::{Connector, Secure};
-use quorate_io_tokio::client::{Client, Limits, told};
+use quorate_io_tokio::client::{Client, Limits};
 use quorate_io_tokio::transport::DialTimeouts;
 use quorate_proto::etcdserverpb::StatusRequest;
 
 use super::{Connection, Outcome};
+use crate::client::format_status;
 use crate::command_line::Failure;
 use crate::command_line::connection_args::ConnectionArgs;
 
@@ -46,9 +47,9 @@ impl Target {
         let mut target = Self { client };
         let mut leader = None;
         for number in 0..target.count() {
-            let asked = tokio::time::timeout(reach.dial_timeout, target.leads(number)).await;
+            let answer = tokio::time::timeout(reach.dial_timeout, target.leads(number)).await;
             let late = || format!("no answer within {:?}", reach.dial_timeout);
-            let leads = asked.map_err(|_| late()).flatten();
+            let leads = answer.map_err(|_| late()).flatten();
             let endpoint = || target.client.endpoints().nth(number).unwrap_or_default().to_owned();
             match leads {
                 Ok(true) => leader = Some(endpoint()),
@@ -88,8 +89,8 @@ impl Target {
     /// # Errors
     /// It cannot be reached, or does not answer.
     pub async fn leads(&self, number: usize) -> Outcome<bool> {
-        let asked = self.line(number).await?.maintenance().status(StatusRequest {}).await;
-        let status = asked.map_err(|status| told(&status))?.into_inner();
+        let answer = self.line(number).await?.maintenance().status(StatusRequest {}).await;
+        let status = answer.map_err(|status| format_status(&status))?.into_inner();
         Ok(status.header.is_some_and(|header| header.member_id == status.leader))
     }
 }

@@ -21,7 +21,7 @@ pub(crate) fn command(words: &[OsString]) -> io::Result<Command> {
 /// runs, so there is no moment at which it could be left behind.
 pub(crate) fn become_command(parent: u32, program: &OsString, words: &[OsString]) -> Failure {
     let error = match set_parent_process_death_signal(Some(Signal::KILL)) {
-        Ok(()) if parent_id() != parent => return Failure::told(),
+        Ok(()) if parent_id() != parent => return Failure::already_reported(),
         Ok(()) => std::process::Command::new(program).args(words).exec(),
         Err(error) => error.into(),
     };

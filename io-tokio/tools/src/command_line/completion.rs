@@ -93,8 +93,8 @@ mod tests {
     #[test]
     fn every_command_has_a_page() {
         let folder = std::env::temp_dir().join(format!("quorate-pages-{}", std::process::id()));
-        let asked = [OsString::from("man"), folder.clone().into_os_string()];
-        complete(&utl::declared("quorate utl"), &asked).unwrap();
+        let operands = [OsString::from("man"), folder.clone().into_os_string()];
+        complete(&utl::declared("quorate utl"), &operands).unwrap();
         let page = |name: &str| std::fs::read_to_string(folder.join(name)).unwrap();
         assert!(page("quorate-ctl-lease-keep-alive.1").contains("Keeps a lease alive"));
         assert!(page("quorate-utl-snapshot-restore.1").contains("bump\\-revision"));

@@ -111,7 +111,7 @@ impl ConnectionArgs {
     pub(crate) fn connector_secured(&self, secure: &Secure) -> Result<Connector, Failure> {
         let timeout =
             DialTimeouts::of_client(self.dial_timeout, self.keepalive_time, self.keepalive_timeout);
-        Connector::new(secure, timeout).map_err(Failure::words)
+        Connector::new(secure, timeout).map_err(Failure::usage)
     }
 
     /// Size limits of requests and answers.

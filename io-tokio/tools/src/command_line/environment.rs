@@ -59,7 +59,7 @@ pub(crate) fn read(
         let id = arg.get_id().as_str();
         if matches.value_source(id) == Some(ValueSource::CommandLine) {
             logging::print_line("fatal", SHADOWED, &[("environment-variable", name)]);
-            return Err(Failure::told());
+            return Err(Failure::already_reported());
         }
         if value.is_empty() {
             continue;

@@ -10,10 +10,37 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::error::ErrorKind;
-use clap::{Arg, ArgAction, Command, Parser};
+use clap::{Arg, ArgAction, Args, Command, Parser};
 use quorate_io_tokio::cli::parse_duration_with_days;
 
 use super::quote::quote;
+
+/// The operands of a command without flags. Its usage shows none unless it has [`Usage::operands`].
+#[derive(Args, Debug)]
+pub(crate) struct Operands {
+    #[arg(value_name = "")]
+    operands: Vec<OsString>,
+}
+
+impl std::ops::Deref for Operands {
+    type Target = [OsString];
+
+    fn deref(&self) -> &[OsString] {
+        &self.operands
+    }
+}
+
+/// Provides the attribute `#[command(operands = "<name>")]`.
+pub(crate) trait Usage {
+    /// Sets how the usage shows the command's [`Operands`].
+    fn operands(self, shown: &'static str) -> Self;
+}
+
+impl Usage for Command {
+    fn operands(self, shown: &'static str) -> Self {
+        self.mut_arg("operands", |arg| arg.value_name(shown))
+    }
+}
 
 /// Parses words by Go's rules; the first word is the tool's name.
 pub(crate) fn parse<T: Parser>(words: &[impl AsRef<std::ffi::OsStr>]) -> Result<T, clap::Error> {
@@ -56,7 +83,7 @@ fn find<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
 }
 
 /// Prints a parse error or the requested help, and returns the exit code.
-pub(crate) fn tell_usage(error: &clap::Error) -> ExitCode {
+pub(crate) fn print_usage(error: &clap::Error) -> ExitCode {
     // A closed output cannot be reported anywhere.
     let _ = error.print();
     match error.kind() {
@@ -131,7 +158,7 @@ fn boolean(word: &str) -> Result<bool, String> {
     match word {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        _ => Err(told("ParseBool", word, "invalid syntax")),
+        _ => Err(strconv_error("ParseBool", word, "invalid syntax")),
     }
 }
 
@@ -152,11 +179,11 @@ pub(crate) fn signed(
         let number = i128::from(number);
         i64::try_from(if is_negative { -number } else { number }).map_err(|_| OUT_OF_RANGE)
     });
-    number.map_err(|why| told("ParseInt", word, why))
+    number.map_err(|why| strconv_error("ParseInt", word, why))
 }
 
 fn unsigned(word: &str) -> Result<u64, String> {
-    magnitude(word).map_err(|why| told("ParseUint", word, why))
+    magnitude(word).map_err(|why| strconv_error("ParseUint", word, why))
 }
 
 /// Go's error for a number that exceeds its type.
@@ -184,7 +211,7 @@ pub(crate) fn number(digits: &str, radix: u32) -> Result<u64, &'static str> {
 }
 
 /// Formats an error of Go's `strconv`.
-pub(crate) fn told(function: &str, word: &str, why: &str) -> String {
+pub(crate) fn strconv_error(function: &str, word: &str, why: &str) -> String {
     format!("strconv.{function}: parsing {}: {why}", quote(word.as_bytes()))
 }
 
@@ -227,12 +254,12 @@ mod tests {
         ] {
             assert_eq!(integer(word), Ok(number), "{word}");
         }
-        let told = |word| integer(word).unwrap_err();
-        assert_eq!(told("5s"), "strconv.ParseInt: parsing \"5s\": invalid syntax");
-        assert_eq!(told(""), "strconv.ParseInt: parsing \"\": invalid syntax");
-        assert_eq!(told("--1"), "strconv.ParseInt: parsing \"--1\": invalid syntax");
+        let error = |word| integer(word).unwrap_err();
+        assert_eq!(error("5s"), "strconv.ParseInt: parsing \"5s\": invalid syntax");
+        assert_eq!(error(""), "strconv.ParseInt: parsing \"\": invalid syntax");
+        assert_eq!(error("--1"), "strconv.ParseInt: parsing \"--1\": invalid syntax");
         assert_eq!(
-            told("9223372036854775808"),
+            error("9223372036854775808"),
             "strconv.ParseInt: parsing \"9223372036854775808\": value out of range"
         );
         assert!(unsigned("-1").is_err());

@@ -53,7 +53,7 @@ pub(crate) struct Reply {
 
 impl Reply {
     /// Prints it and returns the exit code.
-    pub(crate) fn tell(&self) -> ExitCode {
+    pub(crate) fn print(&self) -> ExitCode {
         eprint!("{}", self.err);
         match super::print(self.out.as_bytes()) {
             Ok(()) => ExitCode::from(self.code),

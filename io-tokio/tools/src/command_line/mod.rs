@@ -26,7 +26,7 @@ pub(crate) mod progress;
 pub(crate) mod quote;
 pub(crate) mod signals;
 
-use std::io::{self, IsTerminal as _, Write as _};
+use std::io::{IsTerminal as _, Write as _};
 use std::process::ExitCode;
 
 use quorate_io_tokio::cli::LogLevel;
@@ -38,12 +38,9 @@ pub(crate) const INPUTS_MAX: usize = 4;
 
 /// Runs a service with a log until a signal ends the process, or until it fails.
 pub(crate) fn serve(level: LogLevel, run: impl Future<Output = Result<(), Failure>>) -> ExitCode {
-    let failed = |error: io::Error| Failure::new(format!("cannot start: {error}"));
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let ended = logging::start_service(level)
-        .and(runtime)
-        .map_err(failed)
-        .and_then(|runtime| runtime.block_on(run));
+    let logged = logging::start_service(level)
+        .map_err(|error| Failure::new(format!("cannot start: {error}")));
+    let ended = logged.and_then(|()| runtime()?.block_on(run));
     logging::flush();
     ended.map_or_else(|failure| failure.end(), |()| ExitCode::SUCCESS)
 }
@@ -90,13 +87,26 @@ impl Failure {
     }
 
     /// An error that was printed already.
-    pub(crate) fn told() -> Self {
+    pub(crate) fn already_reported() -> Self {
         Self::new("")
     }
 
     /// Too many, too few or contradicting arguments.
-    pub(crate) fn words(text: impl Into<String>) -> Self {
+    pub(crate) fn usage(text: impl Into<String>) -> Self {
         Self { code: 128, text: text.into() }
+    }
+
+    /// Prints the error and returns the exit code.
+    pub(crate) fn end(&self) -> ExitCode {
+        if !self.text.is_empty() {
+            let text = match std::io::stderr().is_terminal() {
+                // The text may come from a server.
+                true => String::from_utf8_lossy(&quote::for_terminal(self.text.as_bytes())).into(),
+                false => self.text.clone(),
+            };
+            eprintln!("Error: {text}");
+        }
+        ExitCode::from(self.code)
     }
 }
 
@@ -110,24 +120,9 @@ impl From<OpenError> for Failure {
     fn from(error: OpenError) -> Self {
         let text = error.to_string();
         match error {
-            OpenError::Token => Self::words(text),
+            OpenError::Token => Self::usage(text),
             OpenError::NoEndpoints | OpenError::Authentication(_) => Self::connection(text),
         }
-    }
-}
-
-impl Failure {
-    /// Prints the error and returns the exit code.
-    pub(crate) fn end(&self) -> ExitCode {
-        if !self.text.is_empty() {
-            let text = match std::io::stderr().is_terminal() {
-                // The text may come from a server.
-                true => String::from_utf8_lossy(&quote::for_terminal(self.text.as_bytes())).into(),
-                false => self.text.clone(),
-            };
-            eprintln!("Error: {text}");
-        }
-        ExitCode::from(self.code)
     }
 }
 

@@ -1,25 +1,24 @@
 //! `check`: measures the speed of a cluster and the memory that keys take.
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
 use std::ffi::OsString;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use clap::{Args, Subcommand};
-use futures_util::stream::{self, StreamExt as _};
+use futures_util::future::join_all;
 use quorate_proto::etcdserverpb::{
     CompactionRequest, DefragmentRequest, DeleteRangeRequest, PutRequest, RangeRequest,
 };
-use rand::RngExt as _;
 
-use super::client::{Client, Connection, Repeat};
-use super::get::prefix_range;
-use super::{Session, metrics, signals};
+use super::{metrics, signals};
+use crate::bench::{BenchRun, RunLimits, Stats};
+use crate::client::{Calls as _, Client, Session, prefix_range};
 use crate::command_line::quote::quote;
 use crate::command_line::{self, Failure};
 
 /// Duration of the speed test.
-const PERF_SECONDS: u32 = 60;
+const PERF_SECONDS: u64 = 60;
 /// Time limit of cleaning up.
 const CLEANUP_MAX: Duration = Duration::from_secs(30);
 /// Limits for a pass: seconds of the slowest request, and standard deviation in seconds.
@@ -27,6 +26,8 @@ const SLOWEST_SECONDS_MAX: f64 = 0.5;
 const DEVIATION_SECONDS_MAX: f64 = 0.1;
 /// Least share of the target rate for a pass.
 const THROUGHPUT_MIN: f64 = 0.9;
+/// The metric of a member's memory.
+const RESIDENT: &str = "process_resident_memory_bytes";
 
 /// The subcommands of `check`.
 #[derive(Debug, Subcommand)]
@@ -42,7 +43,7 @@ pub(super) enum Arguments {
         #[command(flatten)]
         after: After,
         #[arg(value_name = "[options]")]
-        words: Vec<OsString>,
+        operands: Vec<OsString>,
     },
     /// Measures the memory that keys take on an endpoint
     ///
@@ -57,7 +58,7 @@ pub(super) enum Arguments {
         #[command(flatten)]
         after: After,
         #[arg(value_name = "[options]")]
-        words: Vec<OsString>,
+        operands: Vec<OsString>,
     },
 }
 
@@ -73,8 +74,8 @@ pub(super) struct After {
 }
 
 /// Runs a subcommand of `check`.
-pub(super) async fn run(words: Arguments, session: &Session) -> Result<(), Failure> {
-    match words {
+pub(super) async fn run(command: Arguments, session: &Session) -> Result<(), Failure> {
+    match command {
         Arguments::Perf { load, prefix, after, .. } => perf(&load, &prefix, &after, session).await,
         Arguments::Datascale { load, prefix, after, .. } => {
             datascale(&load, &prefix, &after, session).await
@@ -82,8 +83,12 @@ pub(super) async fn run(words: Arguments, session: &Session) -> Result<(), Failu
     }
 }
 
+fn print_line(text: &str) -> Result<(), Failure> {
+    command_line::print(format!("{text}\n").as_bytes())
+}
+
 /// Selects one of four sizes.
-fn sized<T>(load: &str, sizes: [T; 4]) -> Result<T, Failure> {
+fn sized<T: Copy>(load: &str, sizes: [T; 4]) -> Result<T, Failure> {
     let size = match load {
         "s" | "small" => 0,
         "m" | "medium" => 1,
@@ -91,8 +96,7 @@ fn sized<T>(load: &str, sizes: [T; 4]) -> Result<T, Failure> {
         "xl" | "xLarge" => 3,
         _ => return Err(Failure::feature(format!("unknown load option {load}"))),
     };
-    let mut sizes = sizes.into_iter();
-    sizes.nth(size).ok_or_else(|| Failure::feature("unknown load option"))
+    Ok(sizes[size])
 }
 
 /// A test with many connections to one cluster, and the prefix of its keys.
@@ -109,8 +113,7 @@ impl LoadTest {
         }
         let (key, range_end) = prefix_range(Bytes::copy_from_slice(prefix.as_bytes()));
         let request = RangeRequest { key, range_end, limit: 1, ..RangeRequest::default() };
-        let asked = async |line: Connection| line.kv().range(request.clone()).await;
-        let found = clients[0].call(None, Repeat::IfLost, asked).await?;
+        let found = clients[0].send(None, &request).await?;
         if !found.kvs.is_empty() {
             return Err(Failure::input(format!(
                 "prefix {} has keys. Delete with 'etcdctl del --prefix {prefix}' first",
@@ -120,78 +123,61 @@ impl LoadTest {
         Ok(Self { clients, prefix: prefix.to_owned() })
     }
 
-    /// Puts a key for each item of `keys`; every connection has one put at a time.
-    async fn put_all(
-        &self,
-        keys: impl stream::Stream<Item = ()>,
-        key_bytes: usize,
-        value_bytes: usize,
-    ) -> Results {
-        let started = Instant::now();
+    /// Puts a key in each turn of a run; every connection has one put at a time.
+    async fn put_all(&self, limits: RunLimits, key_bytes: usize, value_bytes: usize) -> Results {
+        let (run, stats) = (BenchRun::started(limits), RefCell::new(Stats::default()));
         let value = Bytes::from(vec![0; value_bytes]);
-        let free = std::cell::RefCell::new((0..self.clients.len()).collect::<Vec<_>>());
-        let results = std::cell::RefCell::new(Results::default());
-        keys.for_each_concurrent(self.clients.len(), async |()| {
-            let place = free.borrow_mut().pop().unwrap_or(0);
-            let mut key = self.prefix.clone().into_bytes();
-            let filled = key.len() + key_bytes;
-            key.extend(rand::rng().random::<u64>().to_be_bytes());
-            key.resize(filled, 0);
-            let request =
-                PutRequest { key: key.into(), value: value.clone(), ..Default::default() };
-            let began = Instant::now();
-            let asked = async |line: Connection| line.kv().put(request.clone()).await;
-            let answer = self.clients[place].call(None, Repeat::Never, asked).await;
-            free.borrow_mut().push(place);
-            let mut results = results.borrow_mut();
-            match answer {
-                Ok(_) => results.seconds.push(began.elapsed().as_secs_f64()),
-                Err(call_error) => *results.errors.entry(call_error.to_string()).or_default() += 1,
+        let put = async |client: &Client| {
+            while run.turn().await.is_some() {
+                let mut key =
+                    [self.prefix.as_bytes(), &rand::random::<u64>().to_be_bytes()].concat();
+                key.resize(self.prefix.len() + key_bytes, 0);
+                let put =
+                    PutRequest { key: key.into(), value: value.clone(), ..Default::default() };
+                let called = Instant::now();
+                match client.send(None, &put).await {
+                    Ok(_) => stats.borrow_mut().succeed(called.elapsed(), run.begun().elapsed()),
+                    Err(error) => stats.borrow_mut().fail_as(&error.to_string(), 1),
+                }
             }
-        })
-        .await;
-        Results { took: started.elapsed().as_secs_f64(), ..results.into_inner() }
+        };
+        join_all(self.clients.iter().map(put)).await;
+        Results { took: run.begun().elapsed().as_secs_f64(), stats: stats.take() }
     }
 
     /// Deletes the keys, and returns the revision of the deletion.
     async fn delete_all(&self) -> Result<i64, Failure> {
         let (key, range_end) = prefix_range(Bytes::copy_from_slice(self.prefix.as_bytes()));
         let request = DeleteRangeRequest { key, range_end, prev_kv: false };
-        let asked = async |line: Connection| line.kv().delete_range(request.clone()).await;
-        let deleted = self.clients[0].call(Some(CLEANUP_MAX), Repeat::Never, asked).await?;
+        let deleted = self.clients[0].send(Some(CLEANUP_MAX), &request).await?;
         Ok(deleted.header.map_or(0, |header| header.revision))
     }
 
     /// Compacts and defragments, as the flags say.
     async fn finish(&self, revision: i64, after: &After) -> Result<(), Failure> {
         if after.auto_compact {
-            command_line::print(format!("Compacting with revision {revision}\n").as_bytes())?;
+            print_line(&format!("Compacting with revision {revision}"))?;
             let request = CompactionRequest { revision, physical: true };
-            let asked = async |line: Connection| line.kv().compact(request).await;
-            self.clients[0].call(Some(CLEANUP_MAX), Repeat::Never, asked).await?;
-            command_line::print(format!("Compacted with revision {revision}\n").as_bytes())?;
+            self.clients[0].send(Some(CLEANUP_MAX), &request).await?;
+            print_line(&format!("Compacted with revision {revision}"))?;
         }
         if !after.auto_defrag {
             return Ok(());
         }
         for endpoint in self.clients[0].endpoints() {
             let shown = quote(endpoint.as_bytes());
-            command_line::print(format!("Defragmenting {shown}\n").as_bytes())?;
+            print_line(&format!("Defragmenting {shown}"))?;
             let client = self.clients[0].at(endpoint);
-            let asked =
-                async |line: Connection| line.maintenance().defragment(DefragmentRequest {}).await;
-            client.call(Some(CLEANUP_MAX), Repeat::Never, asked).await?;
-            command_line::print(format!("Defragmented {shown}\n").as_bytes())?;
+            client.send(Some(CLEANUP_MAX), &DefragmentRequest {}).await?;
+            print_line(&format!("Defragmented {shown}"))?;
         }
         Ok(())
     }
 }
 
 /// Latencies and errors of a test.
-#[derive(Debug, Default)]
 struct Results {
-    seconds: Vec<f64>,
-    errors: BTreeMap<String, u64>,
+    stats: Stats,
     took: f64,
 }
 
@@ -199,40 +185,31 @@ impl Results {
     /// Formats the errors, one per line.
     fn errors(&self) -> String {
         let line = |(text, count): (&String, &u64)| format!("FAIL: ERROR({text}) -> {count}\n");
-        let lines: String = self.errors.iter().map(line).collect();
+        let lines: String = self.stats.errors.iter().map(line).collect();
         if lines.is_empty() { lines } else { format!("FAIL: too many errors\n{lines}") }
     }
 
     /// Formats the result; returns whether the test has passed.
-    fn verdict(&self, limit: u32) -> (String, bool) {
-        let count = self.seconds.len() as f64;
-        let rate = if self.took > 0.0 { count / self.took } else { 0.0 };
-        let slowest = self.seconds.iter().copied().fold(0.0, f64::max);
-        let average = self.seconds.iter().sum::<f64>() / count.max(1.0);
-        let squares = self.seconds.iter().map(|it| (it - average) * (it - average));
-        let deviation = (squares.sum::<f64>() / count.max(1.0)).sqrt();
+    fn verdict(&self, limit: u64) -> (String, bool) {
+        let rate = if self.took > 0.0 { self.stats.ops() as f64 / self.took } else { 0.0 };
+        let slowest = self.stats.slowest().as_secs_f64();
+        let deviation = self.stats.latency_nanos.stdev() / 1e9;
         let whole = rate as u64 + 1;
-        let is_fast = rate / f64::from(limit) > THROUGHPUT_MIN;
+        let is_fast = rate / limit as f64 > THROUGHPUT_MIN;
         let is_steady = slowest <= SLOWEST_SECONDS_MAX;
         let is_even = deviation <= DEVIATION_SECONDS_MAX;
-        let either = |is_well, well: String, ill: String| if is_well { well } else { ill };
+        let speed = if is_fast { "PASS: Throughput is" } else { "FAIL: Throughput too low:" };
+        let delay =
+            if is_steady { "PASS: Slowest request took" } else { "Slowest request took too long:" };
+        let spread = if is_even { "PASS: Stddev is" } else { "Stddev too high:" };
         let mut text = self.errors();
-        text += &either(
-            is_fast,
-            format!("PASS: Throughput is {whole} writes/s\n"),
-            format!("FAIL: Throughput too low: {whole} writes/s\n"),
+        text += &format!(
+            "{speed} {whole} writes/s
+{delay} {slowest:.6}s
+{spread} {deviation:.6}s
+"
         );
-        text += &either(
-            is_steady,
-            format!("PASS: Slowest request took {slowest:.6}s\n"),
-            format!("Slowest request took too long: {slowest:.6}s\n"),
-        );
-        text += &either(
-            is_even,
-            format!("PASS: Stddev is {deviation:.6}s\n"),
-            format!("Stddev too high: {deviation:.6}s\n"),
-        );
-        let is_well = self.errors.is_empty() && is_fast && is_steady && is_even;
+        let is_well = self.stats.errors.is_empty() && is_fast && is_steady && is_even;
         (text + if is_well { "PASS\n" } else { "FAIL\n" }, is_well)
     }
 }
@@ -242,29 +219,23 @@ async fn perf(load: &str, prefix: &str, after: &After, session: &Session) -> Res
     let load_test = LoadTest::start(clients, prefix, session).await?;
     let mut ended = signals::ended()?;
     eprintln!("writing {limit} keys a second for {PERF_SECONDS} seconds");
-    let ticks = tokio::time::interval(Duration::from_secs(1) / limit);
-    let ticks = stream::unfold(ticks, async |mut ticks| {
-        ticks.tick().await;
-        Some(((), ticks))
-    });
-    let until = tokio::time::sleep(Duration::from_secs(u64::from(PERF_SECONDS)));
+    let lasts = Some(Duration::from_secs(PERF_SECONDS));
+    let limits = RunLimits { rate: Some(limit), lasts, ..RunLimits::default() };
     let tried = tokio::select! {
         biased;
         () = ended.wait() => None,
-        results = load_test.put_all(ticks.take_until(until), 256, 1_024) => Some(results),
+        results = load_test.put_all(limits, 256, 1_024) => Some(results),
     };
     match load_test.delete_all().await {
         Ok(revision) => load_test.finish(revision, after).await?,
-        Err(failure) => {
-            let text =
-                format!("FAIL: Cleanup failed during key deletion: ERROR({})\n", failure.text);
-            command_line::print(text.as_bytes())?;
+        Err(Failure { text, .. }) => {
+            print_line(&format!("FAIL: Cleanup failed during key deletion: ERROR({text})"))?;
         }
     }
     let Some(results) = tried else { return Err(Failure::interrupted("interrupted")) };
     let (text, is_well) = results.verdict(limit);
     command_line::print(text.as_bytes())?;
-    if is_well { Ok(()) } else { Err(Failure::told()) }
+    if is_well { Ok(()) } else { Err(Failure::already_reported()) }
 }
 
 async fn datascale(
@@ -281,39 +252,31 @@ async fn datascale(
     let resident = async |when: &str| {
         let page =
             metrics::fetch(client.connector(), endpoint, session.globals.command_timeout).await;
-        let bytes = page.map(|page| page.sum("process_resident_memory_bytes"));
+        let bytes = page.map(|page| page.sum(RESIDENT));
         bytes.ok().filter(|bytes| *bytes > 0.0).ok_or_else(|| {
             // etcdctl prints this to standard output.
-            let _ = command_line::print(
-                format!(
-                    "FAIL: Could not read process_resident_memory_bytes {when} the put \
-                     operations.\n"
-                )
-                .as_bytes(),
-            );
-            Failure::told()
+            let _ =
+                print_line(&format!("FAIL: Could not read {RESIDENT} {when} the put operations."));
+            Failure::already_reported()
         })
     };
     let before = resident("before").await?;
-    command_line::print(
-        format!(
-            "Start data scale check for work load [{keys} key-value pairs, 1024 bytes per \
-             key-value, {clients} concurrent clients].\n"
-        )
-        .as_bytes(),
-    )?;
-    let results = load_test.put_all(stream::iter((0..keys).map(|_| ())), 512, 512).await;
+    print_line(&format!(
+        "Start data scale check for work load [{keys} key-value pairs, 1024 bytes per \
+         key-value, {clients} concurrent clients]."
+    ))?;
+    let limits = RunLimits { total: Some(keys), ..RunLimits::default() };
+    let results = load_test.put_all(limits, 512, 512).await;
     let used = resident("after").await? - before;
     let revision = load_test.delete_all().await?;
     load_test.finish(revision, after).await?;
     let errors = results.errors();
     if !errors.is_empty() {
         command_line::print(errors.as_bytes())?;
-        return Err(Failure::told());
+        return Err(Failure::already_reported());
     }
     let megabytes = used / (1024.0 * 1024.0);
-    let text = format!("PASS: Approximate system memory used : {megabytes:.2} MB.\n");
-    command_line::print(text.as_bytes())
+    print_line(&format!("PASS: Approximate system memory used : {megabytes:.2} MB."))
 }
 
 #[cfg(test)]
@@ -322,22 +285,27 @@ mod tests {
 
     #[test]
     fn perf_check_tests_rate_slowest_request_and_deviation() {
-        let results = Results { seconds: vec![0.01; 600], errors: BTreeMap::new(), took: 4.0 };
-        let (text, is_well) = results.verdict(150);
+        let results = |millis: &[u64], took| {
+            let mut stats = Stats::default();
+            millis.iter().for_each(|it| stats.succeed(Duration::from_millis(*it), Duration::ZERO));
+            Results { stats, took }
+        };
+        let (text, is_well) = results(&[10; 600], 4.0).verdict(150);
         assert!(is_well);
         assert_eq!(
             text,
             "PASS: Throughput is 151 writes/s\nPASS: Slowest request took 0.010000s\n\
              PASS: Stddev is 0.000000s\nPASS\n"
         );
-        let errors = BTreeMap::from([("no".to_owned(), 2)]);
-        let results = Results { seconds: vec![0.0, 0.7], errors, took: 1.0 };
+        let mut results = results(&[0, 700], 1.0);
+        results.stats.fail_as("no", 2);
+        // The histogram has three significant digits.
         let (text, is_well) = results.verdict(150);
         assert!(!is_well);
         assert_eq!(
             text,
             "FAIL: too many errors\nFAIL: ERROR(no) -> 2\nFAIL: Throughput too low: 3 writes/s\n\
-             Slowest request took too long: 0.700000s\nStddev too high: 0.350000s\nFAIL\n"
+             Slowest request took too long: 0.700000s\nStddev too high: 0.350093s\nFAIL\n"
         );
     }
 }

@@ -3,15 +3,12 @@
 //! Every command accepts any number of operands and checks the count itself, because etcdctl has
 //! a separate error text for each command.
 
-use std::ffi::OsString;
-use std::time::Duration;
-
-use clap::{Args, Parser, Subcommand};
+use clap::{Parser, Subcommand};
 
 use super::{auth, check, election, endpoint, get, lease, lock, member, migrate, mirror};
 use super::{delete, past, put, role, top, txn, user, watch};
-use crate::command_line::connection_args::ConnectionArgs;
-use crate::command_line::flags::duration;
+use crate::client::Globals;
+use crate::command_line::flags::{Operands, Usage as _};
 use crate::command_line::help::Group;
 use crate::registry::{maintenance, services};
 
@@ -71,34 +68,6 @@ pub(super) struct Arguments {
     pub(super) command: Option<Command>,
 }
 
-/// Global flags; each can also be set in the environment.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct Globals {
-    #[command(flatten)]
-    pub(super) reach: ConnectionArgs,
-    /// print all settings to standard error
-    #[arg(long, global = true)]
-    pub(super) debug: bool,
-    /// output format: fields, json, protobuf, simple or table
-    #[arg(short, long, global = true, default_value = "simple")]
-    pub(super) write_out: String,
-    /// print keys, values and ids in hexadecimal
-    #[arg(long, global = true)]
-    pub(super) hex: bool,
-    /// time limit of short commands, without connecting
-    #[arg(long, global = true, default_value = "5s", value_parser = duration)]
-    pub(super) command_timeout: Duration,
-}
-
-/// The global flags for other tools, whose help leaves out those about output.
-#[derive(Args, Debug)]
-#[command(next_help_heading = "The cluster, as for `quorate ctl`; also from ETCDCTL_ variables")]
-#[command(mut_arg("write_out", |it| it.hide(true)), mut_arg("hex", |it| it.hide(true)))]
-pub(crate) struct ClusterArgs {
-    #[command(flatten)]
-    globals: Globals,
-}
-
 /// The commands.
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
@@ -117,7 +86,7 @@ pub(super) enum Command {
     /// Prints changes of keys as they happen
     Watch(watch::Arguments),
     /// Lists the changes of keys since the last compaction
-    History(past::SelectionArgs),
+    History(crate::past::SelectionArgs),
     /// Shows how keys differ between two revisions
     Diff(past::Diff),
     /// Puts keys back as they were at a revision
@@ -151,9 +120,10 @@ pub(super) enum Command {
         command: Option<endpoint::Arguments>,
     },
     /// Transfers leadership to another member
-    MoveLeader(member::MoveLeader),
+    #[command(operands = "<transferee-member-id>")]
+    MoveLeader(Operands),
     /// Prints the version of this tool
-    Version(Rest),
+    Version(Operands),
     /// Lists, adds, removes and changes members
     Member {
         #[command(subcommand)]
@@ -195,7 +165,8 @@ pub(super) enum Command {
         command: Option<check::Arguments>,
     },
     /// Prints a shell completion script, or writes manual pages
-    Completion(Completion),
+    #[command(operands = "[bash|zsh|fish|powershell] or man <directory>")]
+    Completion(Operands),
     /// Validates, starts or cancels a downgrade of the cluster
     Downgrade {
         #[command(subcommand)]
@@ -205,31 +176,10 @@ pub(super) enum Command {
     #[command(long_about = migrate::ABOUT)]
     Migrate(migrate::Arguments),
     /// Lists the global flags
-    Options(Rest),
+    Options(Operands),
     /// Shows a cluster live: members, lag, rates, slow requests, watches, leases
     Top(top::Arguments),
     /// Help about any command
-    #[command(alias = "h")]
-    Help(Help),
-}
-
-/// Operands of a command that takes none; they are ignored.
-#[derive(Args, Debug)]
-pub(super) struct Rest {
-    #[arg(value_name = "")]
-    pub(super) words: Vec<OsString>,
-}
-
-/// The command whose help to print.
-#[derive(Args, Debug)]
-pub(super) struct Help {
-    #[arg(value_name = "[command]")]
-    pub(super) words: Vec<OsString>,
-}
-
-/// The shell, or the directory of manual pages.
-#[derive(Args, Debug)]
-pub(super) struct Completion {
-    #[arg(value_name = "[bash|zsh|fish|powershell] or man <directory>")]
-    pub(super) words: Vec<OsString>,
+    #[command(alias = "h", operands = "[command]")]
+    Help(Operands),
 }

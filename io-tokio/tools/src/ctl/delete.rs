@@ -6,9 +6,8 @@ use std::time::Duration;
 use clap::Args;
 use quorate_proto::etcdserverpb::DeleteRangeRequest;
 
-use super::Session;
-use super::client::Repeat;
 use super::get::{bytes, range};
+use crate::client::{Calls as _, Session};
 use crate::command_line::Failure;
 use crate::command_line::quote::quote;
 
@@ -31,27 +30,25 @@ pub(super) struct Arguments {
     #[arg(long)]
     range: bool,
     #[arg(value_name = "[options] <key> [range_end]")]
-    words: Vec<OsString>,
+    operands: Vec<OsString>,
 }
 
 /// Runs `del`.
-pub(super) async fn delete(words: Arguments, session: &Session) -> Result<(), Failure> {
-    let request = words.request().await?;
+pub(super) async fn delete(args: Arguments, session: &Session) -> Result<(), Failure> {
+    let request = args.request().await?;
     let client = session.client().await?;
-    let asked =
-        async |line: super::client::Connection| line.kv().delete_range(request.clone()).await;
-    let answer = client.call(session.within(), Repeat::Never, asked).await?;
+    let answer = client.send(session.within(), &request).await?;
     session.printer()?.print(&answer)
 }
 
 impl Arguments {
     /// Builds the request; waits first if it deletes a range.
     pub(super) async fn request(&self) -> Result<DeleteRangeRequest, Failure> {
-        let (key, range_end) = match self.words.as_slice() {
+        let (key, range_end) = match self.operands.as_slice() {
             [key] => (key, None),
             [key, end] => (key, Some(end)),
             _ => {
-                return Err(Failure::words(
+                return Err(Failure::usage(
                     "del command needs one argument as key and an optional argument as range_end",
                 ));
             }

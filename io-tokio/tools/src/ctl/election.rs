@@ -6,10 +6,9 @@ use clap::Args;
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use quorate_proto::v3electionpb::{CampaignRequest, LeaderRequest, ResignRequest};
 
-use super::client::{Client, Connection, Repeat};
 use super::get::bytes;
-use super::session_lease::SessionLease;
-use super::{Session, signals};
+use super::signals;
+use crate::client::{Calls as _, Client, Connection, Keeper, Repeat, Session};
 use crate::command_line::Failure;
 
 /// Seconds until a candidate is removed if the command dies.
@@ -22,28 +21,28 @@ pub(super) struct Arguments {
     #[arg(short, long)]
     listen: bool,
     #[arg(value_name = "<election-name> [proposal]")]
-    words: Vec<OsString>,
+    operands: Vec<OsString>,
 }
 
 /// Runs `elect`.
-pub(super) async fn elect(words: Arguments, session: &Session) -> Result<(), Failure> {
-    let (name, proposal) = match (words.words.as_slice(), words.listen) {
+pub(super) async fn elect(args: Arguments, session: &Session) -> Result<(), Failure> {
+    let (name, proposal) = match (args.operands.as_slice(), args.listen) {
         ([name], true) => (name, None),
         ([name, proposal], false) => (name, Some(proposal)),
-        ([_], false) => return Err(Failure::words("no proposal argument but -l not set")),
-        ([_, _], true) => return Err(Failure::words("proposal given but -l is set")),
+        ([_], false) => return Err(Failure::usage("no proposal argument but -l not set")),
+        ([_, _], true) => return Err(Failure::usage("proposal given but -l is set")),
         _ => {
-            return Err(Failure::words(
+            return Err(Failure::usage(
                 "elect takes one election name argument and an optional proposal argument",
             ));
         }
     };
     let client = session.client().await?;
     let Some(proposal) = proposal else { return observe(name, &client, session).await };
-    let lease = SessionLease::grant(&client, TTL).await?;
+    let lease = Keeper::grant(&client, TTL).await?;
     tokio::select! {
         biased;
-        done = campaign(name, proposal, &lease, &client, session) => done,
+        done = campaign(name, proposal, lease.id, &client, session) => done,
         () = lease.keep() => Err(Failure::new("elect: session expired")),
     }
 }
@@ -53,8 +52,9 @@ async fn observe(name: &OsString, client: &Client, session: &Session) -> Result<
     let printer = session.printer()?;
     let observed = async {
         let request = LeaderRequest { name: bytes(name) };
-        let asked = async |line: Connection| line.election().observe(request.clone()).await;
-        let mut leaders = client.call(None, Repeat::Never, asked).await?;
+        let call =
+            async |connection: Connection| connection.election().observe(request.clone()).await;
+        let mut leaders = client.call(None, Repeat::Never, call).await?;
         while let Ok(Some(leader)) = leaders.message().await {
             let kvs = leader.kv.into_iter().collect();
             printer.print(&RangeResponse { header: leader.header, kvs, more: false, count: 0 })?;
@@ -71,25 +71,21 @@ async fn observe(name: &OsString, client: &Client, session: &Session) -> Result<
 async fn campaign(
     name: &OsString,
     proposal: &OsString,
-    lease: &SessionLease<'_>,
+    lease: i64,
     client: &Client,
     session: &Session,
 ) -> Result<(), Failure> {
     let mut ended = signals::ended()?;
-    let request = CampaignRequest { name: bytes(name), lease: lease.id, value: bytes(proposal) };
-    let asked = async |line: Connection| line.election().campaign(request.clone()).await;
+    let request = CampaignRequest { name: bytes(name), lease, value: bytes(proposal) };
     let won = tokio::select! {
         biased;
         () = ended.wait() => return Err(Failure::new("context canceled")),
-        won = client.call(None, Repeat::Never, asked) => won?,
+        won = client.send(None, &request) => won?,
     };
     let key = won.leader.clone().unwrap_or_default().key;
-    let request = RangeRequest { key, ..RangeRequest::default() };
-    let asked = async |line: Connection| line.kv().range(request.clone()).await;
-    let found = client.call(None, Repeat::IfLost, asked).await?;
+    let found = client.send(None, &RangeRequest { key, ..RangeRequest::default() }).await?;
     session.printer()?.print(&found)?;
     ended.wait().await;
     let request = ResignRequest { leader: won.leader };
-    let asked = async |line: Connection| line.election().resign(request.clone()).await;
-    Ok(client.call(None, Repeat::IfLost, asked).await.map(|_| ())?)
+    Ok(client.send(None, &request).await.map(|_| ())?)
 }

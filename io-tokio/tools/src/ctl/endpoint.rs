@@ -11,9 +11,10 @@ use quorate_proto::etcdserverpb::{
     MemberListRequest, RangeRequest, StatusRequest,
 };
 
-use super::client::{CallError, Client, Connection, Repeat};
-use super::print::{Hash, Hashes, Health, Healths, Status, Statuses, Summarized};
-use super::{Session, save};
+use super::print::{Health, Healths, Replies, Summarized};
+use super::save;
+use crate::client::{CallError, Calls as _, Client, Refusal, Session, text_of};
+use crate::command_line::flags::{Operands, Usage as _};
 use crate::command_line::{self, Failure};
 
 /// Flags that select endpoints.
@@ -28,30 +29,28 @@ pub(super) struct Scope {
 #[derive(Debug, Subcommand)]
 pub(super) enum Arguments {
     /// Checks the health of endpoints
-    Health {
-        #[arg(value_name = "")]
-        words: Vec<OsString>,
-    },
+    Health(Operands),
     /// Prints the status of endpoints
-    Status {
-        #[arg(value_name = "")]
-        words: Vec<OsString>,
-    },
+    Status(Operands),
     /// Prints the hash of the key history of endpoints
     Hashkv {
         /// last revision to hash; 0 for the newest
         #[arg(long, default_value_t = 0)]
         rev: i64,
         #[arg(value_name = "")]
-        words: Vec<OsString>,
+        operands: Vec<OsString>,
     },
 }
 
 /// Runs a subcommand of `endpoint`.
-pub(super) async fn run(words: Arguments, scope: &Scope, session: &Session) -> Result<(), Failure> {
-    match words {
-        Arguments::Health { .. } => health(scope, session).await,
-        Arguments::Status { .. } => status(scope, session).await,
+pub(super) async fn run(
+    command: Arguments,
+    scope: &Scope,
+    session: &Session,
+) -> Result<(), Failure> {
+    match command {
+        Arguments::Health(_) => health(scope, session).await,
+        Arguments::Status(_) => status(scope, session).await,
         Arguments::Hashkv { rev, .. } => hash_kv(rev, scope, session).await,
     }
 }
@@ -67,12 +66,10 @@ async fn endpoints(scope: &Scope, session: &Session) -> Result<Vec<String>, Fail
     // Errors have exit code 1 here, also those of connections.
     let client = session.client().await.map_err(|failure| Failure::new(failure.text))?;
     let request = MemberListRequest { linearizable: true };
-    let asked = async |line: Connection| line.cluster().member_list(request).await;
-    let answer =
-        client.call(session.within(), Repeat::IfLost, asked).await.map_err(|call_error| {
-            let what = "failed to fetch endpoints from etcd cluster member list";
-            Failure::new(format!("{what}: {call_error}"))
-        })?;
+    let answer = client.send(session.within(), &request).await.map_err(|call_error| {
+        let what = "failed to fetch endpoints from etcd cluster member list";
+        Failure::new(format!("{what}: {call_error}"))
+    })?;
     Ok(answer.members.into_iter().flat_map(|member| member.client_ur_ls).collect())
 }
 
@@ -83,8 +80,8 @@ async fn client_of(endpoint: &str, session: &Session) -> Result<Client, Failure>
 
 async fn health(scope: &Scope, session: &Session) -> Result<(), Failure> {
     let endpoints = endpoints(scope, session).await?;
-    let asked = endpoints.iter().map(|endpoint| look(endpoint, session));
-    let healths = Healths(futures_util::future::join_all(asked).await);
+    let calls = endpoints.iter().map(|endpoint| check_health(endpoint, session));
+    let healths = Healths(futures_util::future::join_all(calls).await);
     session.printer()?.print(&healths)?;
     if healths.0.iter().any(|health| !health.error.is_empty()) {
         return Err(Failure::new("unhealthy cluster"));
@@ -92,7 +89,7 @@ async fn health(scope: &Scope, session: &Session) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn look(endpoint: &str, session: &Session) -> Health {
+async fn check_health(endpoint: &str, session: &Session) -> Health {
     let endpoint = endpoint.to_owned();
     let client = match client_of(&endpoint, session).await {
         Ok(client) => client,
@@ -100,12 +97,11 @@ async fn look(endpoint: &str, session: &Session) -> Health {
     };
     let started = Instant::now();
     let request = RangeRequest { key: "health".into(), ..RangeRequest::default() };
-    let asked = async |line: Connection| line.kv().range(request.clone()).await;
-    let answer = client.call(session.within(), Repeat::IfLost, asked).await;
+    let answer = client.send(session.within(), &request).await;
     let took = show_duration(started.elapsed());
     let error = match answer {
         // A refusal shows health too: a quorum has confirmed the read.
-        Err(call_error) if !call_error.is("etcdserver: permission denied") => {
+        Err(call_error) if !call_error.is(text_of(Refusal::PermissionDenied)) => {
             call_error.to_string()
         }
         _ => match alarm_call(AlarmAction::Get, 0, AlarmType::None, &client, session).await {
@@ -133,17 +129,16 @@ async fn status(scope: &Scope, session: &Session) -> Result<(), Failure> {
     let (mut found, mut is_whole) = (Vec::new(), true);
     for endpoint in endpoints(scope, session).await? {
         let client = client_of(&endpoint, session).await?;
-        let asked = async |line: Connection| line.maintenance().status(StatusRequest {}).await;
-        match client.call(session.within(), Repeat::IfLost, asked).await {
-            Ok(reply) => found.push(Status { endpoint, reply }),
+        match client.send(session.within(), &StatusRequest {}).await {
+            Ok(reply) => found.push((endpoint, reply)),
             Err(call_error) => {
                 is_whole = false;
                 eprintln!("Failed to get the status of endpoint {endpoint} ({call_error})");
             }
         }
     }
-    session.printer()?.print(&Statuses(found))?;
-    if is_whole { Ok(()) } else { Err(Failure::told()) }
+    session.printer()?.print(&Replies(found))?;
+    if is_whole { Ok(()) } else { Err(Failure::already_reported()) }
 }
 
 async fn hash_kv(revision: i64, scope: &Scope, session: &Session) -> Result<(), Failure> {
@@ -151,16 +146,15 @@ async fn hash_kv(revision: i64, scope: &Scope, session: &Session) -> Result<(), 
     let request = HashKvRequest { revision };
     for endpoint in endpoints(scope, session).await? {
         let client = client_of(&endpoint, session).await?;
-        let asked = async |line: Connection| line.maintenance().hash_kv(request).await;
-        match client.call(session.within(), Repeat::IfLost, asked).await {
-            Ok(reply) => found.push(Hash { endpoint, reply }),
+        match client.send(session.within(), &request).await {
+            Ok(reply) => found.push((endpoint, reply)),
             Err(call_error) => {
                 eprintln!("Failed to get the hash of endpoint {endpoint} ({call_error})");
                 last = Some(call_error);
             }
         }
     }
-    session.printer()?.print(&Hashes(found))?;
+    session.printer()?.print(&Replies(found))?;
     last.map_or(Ok(()), |call_error| Err(call_error.into()))
 }
 
@@ -170,18 +164,16 @@ pub(super) struct Defrag {
     #[command(flatten)]
     scope: Scope,
     #[arg(value_name = "")]
-    words: Vec<OsString>,
+    operands: Vec<OsString>,
 }
 
 /// Runs `defrag` on one endpoint after the other.
-pub(super) async fn defragment(words: Defrag, session: &Session) -> Result<(), Failure> {
+pub(super) async fn defragment(args: Defrag, session: &Session) -> Result<(), Failure> {
     let mut is_whole = true;
-    for endpoint in endpoints(&words.scope, session).await? {
+    for endpoint in endpoints(&args.scope, session).await? {
         let client = client_of(&endpoint, session).await?;
         let started = Instant::now();
-        let asked =
-            async |line: Connection| line.maintenance().defragment(DefragmentRequest {}).await;
-        let answer = client.call(session.within(), Repeat::Never, asked).await;
+        let answer = client.send(session.within(), &DefragmentRequest {}).await;
         let took = show_duration(started.elapsed());
         let what = format!("etcd member[{endpoint}]. took {took}");
         match answer {
@@ -192,32 +184,26 @@ pub(super) async fn defragment(words: Defrag, session: &Session) -> Result<(), F
             }
         }
     }
-    if is_whole { Ok(()) } else { Err(Failure::told()) }
+    if is_whole { Ok(()) } else { Err(Failure::already_reported()) }
 }
 
 /// The subcommands of `alarm`.
 #[derive(Debug, Subcommand)]
 pub(super) enum Alarm {
     /// Disarms all alarms
-    Disarm {
-        #[arg(value_name = "")]
-        words: Vec<OsString>,
-    },
+    Disarm(Operands),
     /// Lists all alarms
-    List {
-        #[arg(value_name = "")]
-        words: Vec<OsString>,
-    },
+    List(Operands),
 }
 
 /// Runs a subcommand of `alarm`.
-pub(super) async fn alarm(words: Alarm, session: &Session) -> Result<(), Failure> {
-    let (name, words, is_disarm) = match &words {
-        Alarm::Disarm { words } => ("disarm", words, true),
-        Alarm::List { words } => ("list", words, false),
+pub(super) async fn alarm(command: Alarm, session: &Session) -> Result<(), Failure> {
+    let (name, operands, is_disarm) = match &command {
+        Alarm::Disarm(operands) => ("disarm", operands, true),
+        Alarm::List(operands) => ("list", operands, false),
     };
-    if !words.is_empty() {
-        return Err(Failure::words(format!("alarm {name} command accepts no arguments")));
+    if !operands.is_empty() {
+        return Err(Failure::usage(format!("alarm {name} command accepts no arguments")));
     }
     let client = session.client().await?;
     let mut answer = alarm_call(AlarmAction::Get, 0, AlarmType::None, &client, session).await?;
@@ -257,25 +243,22 @@ async fn alarm_call(
     session: &Session,
 ) -> Result<AlarmResponse, CallError> {
     let request = AlarmRequest { action: action as i32, member_id, alarm: alarm as i32 };
-    let asked = async |line: Connection| line.maintenance().alarm(request).await;
-    client.call(session.within(), Repeat::IfLost, asked).await
+    client.send(session.within(), &request).await
 }
 
 /// The subcommands of `snapshot`.
 #[derive(Debug, Subcommand)]
 pub(super) enum Snapshot {
     /// Saves a snapshot of a member to a file
-    Save {
-        #[arg(value_name = "<filename>")]
-        words: Vec<OsString>,
-    },
+    #[command(operands = "<filename>")]
+    Save(Operands),
 }
 
 /// Runs a subcommand of `snapshot`.
-pub(super) async fn snapshot(words: Snapshot, session: &Session) -> Result<(), Failure> {
-    let Snapshot::Save { words } = words;
-    let [path] = words.as_slice() else {
-        return Err(Failure::words("snapshot save expects one argument <filename>"));
+pub(super) async fn snapshot(command: Snapshot, session: &Session) -> Result<(), Failure> {
+    let Snapshot::Save(operands) = command;
+    let [path] = &operands[..] else {
+        return Err(Failure::usage("snapshot save expects one argument <filename>"));
     };
     save::save(path.as_ref(), session).await
 }

@@ -8,8 +8,7 @@ use clap::Args;
 use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 
-use super::Session;
-use super::client::Repeat;
+use crate::client::{Calls as _, Connection, Repeat, Session, prefix_range};
 use crate::command_line::Failure;
 use crate::command_line::format::Format;
 
@@ -62,37 +61,33 @@ pub(super) struct Arguments {
     #[arg(long)]
     stream: bool,
     #[arg(value_name = "[options] <key> [range_end]")]
-    words: Vec<OsString>,
+    operands: Vec<OsString>,
 }
 
 /// Runs `get`.
-pub(super) async fn get(words: Arguments, session: &Session) -> Result<(), Failure> {
-    let request = words.request()?;
+pub(super) async fn get(args: Arguments, session: &Session) -> Result<(), Failure> {
+    let request = args.request()?;
     let client = session.client().await?;
-    let answer = if words.stream {
-        let asked = async |line: super::client::Connection| {
-            let mut pieces = line.kv().range_stream(request.clone()).await?.into_inner();
+    let answer = if args.stream {
+        let call = async |connection: Connection| {
+            let mut pieces = connection.kv().range_stream(request.clone()).await?.into_inner();
             let mut whole = RangeResponse::default();
             while let Some(piece) = pieces.message().await? {
                 merge(&mut whole, piece.range_response.unwrap_or_default());
             }
             Ok(tonic::Response::new(whole))
         };
-        client.call(session.within(), Repeat::IfLost, asked).await?
+        client.call(session.within(), Repeat::IfLost, call).await?
     } else {
-        client
-            .call(session.within(), Repeat::IfLost, async |line| {
-                line.kv().range(request.clone()).await
-            })
-            .await?
+        client.send(session.within(), &request).await?
     };
     let mut printer = session.printer()?;
-    if words.count_only && printer.format != Format::Fields {
-        return Err(Failure::words("--count-only is only for `--write-out=fields`"));
+    if args.count_only && printer.format != Format::Fields {
+        return Err(Failure::usage("--count-only is only for `--write-out=fields`"));
     }
-    if words.print_value_only {
+    if args.print_value_only {
         if printer.format != Format::Simple {
-            return Err(Failure::words("print-value-only is only for `--write-out=simple`"));
+            return Err(Failure::usage("print-value-only is only for `--write-out=simple`"));
         }
         printer.style.is_value_only = true;
     }
@@ -112,8 +107,8 @@ fn merge(whole: &mut RangeResponse, piece: RangeResponse) {
 impl Arguments {
     /// Builds the request.
     pub(super) fn request(&self) -> Result<RangeRequest, Failure> {
-        let Some(key) = self.words.first() else {
-            return Err(Failure::words(
+        let Some(key) = self.operands.first() else {
+            return Err(Failure::usage(
                 "get command needs one argument as key and an optional argument as range_end",
             ));
         };
@@ -124,7 +119,7 @@ impl Arguments {
             return Err(both("keys-only", "count-only"));
         }
         let serializable = is_serializable(&self.consistency)?;
-        let range_end = self.words.get(1).map(bytes);
+        let range_end = self.operands.get(1).map(bytes);
         let (key, range_end) = range(bytes(key), range_end, self.prefix, self.from_key)?;
         let (sort_target, sort_order) = self.sorting()?;
         let at_least_zero = |number: i64| number.max(0);
@@ -184,7 +179,7 @@ pub(super) fn bytes(word: &OsString) -> Bytes {
 }
 
 fn both(one: &str, other: &str) -> Failure {
-    Failure::words(format!("`--{one}` and `--{other}` cannot be set at the same time, choose one"))
+    Failure::usage(format!("`--{one}` and `--{other}` cannot be set at the same time, choose one"))
 }
 
 /// Whether a read may be served by a member that lags.
@@ -207,7 +202,7 @@ pub(super) fn range(
         return Err(both("prefix", "from-key"));
     }
     if range_end.is_some() && (is_prefix || is_from_key) {
-        return Err(Failure::words(
+        return Err(Failure::usage(
             "too many arguments, only accept one argument when `--prefix` or `--from-key` is set",
         ));
     }
@@ -219,21 +214,4 @@ pub(super) fn range(
         None if is_from_key => (key, all),
         None => (key, Bytes::new()),
     })
-}
-
-/// The range of all keys with a prefix.
-pub(crate) fn prefix_range(prefix: Bytes) -> (Bytes, Bytes) {
-    let all = Bytes::from_static(b"\0");
-    if prefix.is_empty() {
-        return (all.clone(), all);
-    }
-    let end = match prefix.iter().rposition(|byte| *byte < 0xff) {
-        Some(last) => {
-            let mut end = prefix[..=last].to_vec();
-            end[last] += 1;
-            end.into()
-        }
-        None => all,
-    };
-    (prefix, end)
 }

@@ -10,7 +10,7 @@ use crate::command_line::Failure;
 use crate::command_line::quote::{quote, unquote};
 
 /// Splits a line into words; words may be in single or double quotes.
-pub(super) fn words(line: &str) -> Result<Vec<OsString>, Failure> {
+pub(super) fn split(line: &str) -> Result<Vec<OsString>, Failure> {
     let mut words = Vec::new();
     let mut rest = line;
     while let Some(first) = rest.chars().next() {
@@ -118,9 +118,9 @@ mod tests {
             (r#"put "" ''"#, &["put", "", ""]),
             ("", &[]),
         ] {
-            assert_eq!(words(line).unwrap(), expected, "{line}");
+            assert_eq!(split(line).unwrap(), expected, "{line}");
         }
-        assert_eq!(words(r#"put "\q""#).unwrap_err().code, 3);
+        assert_eq!(split(r#"put "\q""#).unwrap_err().code, 3);
     }
 
     #[test]
@@ -133,7 +133,7 @@ mod tests {
         assert_eq!(compare.target_union, Some(TargetUnion::Value("v".into())));
         let compare = parse_compare(r#"lease("k") = "ff""#).unwrap();
         assert_eq!(compare.target_union, Some(TargetUnion::Lease(255)));
-        for (line, told) in [
+        for (line, text) in [
             ("mod", "malformed comparison: mod"),
             (r#"mod("k")>"3""#, r#"malformed comparison: mod("k")>"3"; got mod("k")  """#),
             (r#"mod("k") > "x""#, r#"invalid txn compare request: mod("k") > "x""#),
@@ -143,7 +143,7 @@ mod tests {
             ),
         ] {
             let failure = parse_compare(line).unwrap_err();
-            assert_eq!((failure.code, failure.text.as_str()), (3, told));
+            assert_eq!((failure.code, failure.text.as_str()), (3, text));
         }
         assert_eq!(parse_compare(r#"mod("k") ~ "1""#).unwrap_err().code, 3);
     }

@@ -6,10 +6,9 @@ use clap::Args;
 use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_proto::v3lockpb::{LockRequest, UnlockRequest};
 
-use super::client::{Client, Connection, Repeat};
 use super::get::bytes;
-use super::session_lease::SessionLease;
-use super::{Session, exec, signals};
+use super::{exec, signals};
+use crate::client::{Calls as _, Client, Keeper, Session};
 use crate::command_line::Failure;
 
 /// Operands and flags of `lock`.
@@ -19,21 +18,21 @@ pub(super) struct Arguments {
     #[arg(long, default_value_t = 10)]
     ttl: i64,
     #[arg(value_name = "<lockname> [exec-command arg1 arg2 ...]")]
-    words: Vec<OsString>,
+    operands: Vec<OsString>,
 }
 
 /// Runs `lock`.
-pub(super) async fn lock(words: Arguments, session: &Session) -> Result<(), Failure> {
-    let Some((name, command)) = words.words.split_first() else {
-        return Err(Failure::words(
+pub(super) async fn lock(args: Arguments, session: &Session) -> Result<(), Failure> {
+    let Some((name, command)) = args.operands.split_first() else {
+        return Err(Failure::usage(
             "lock takes a lock name argument and an optional command to execute",
         ));
     };
     let client = session.client().await?;
-    let lease = SessionLease::grant(&client, words.ttl).await?;
+    let lease = Keeper::grant(&client, args.ttl).await?;
     tokio::select! {
         biased;
-        held = hold(name, command, &client, &lease, session) => held,
+        held = hold(name, command, &client, lease.id, session) => held,
         () = lease.keep() => Err(Failure::new("session expired")),
     }
 }
@@ -42,21 +41,19 @@ async fn hold(
     name: &OsString,
     command: &[OsString],
     client: &Client,
-    lease: &SessionLease<'_>,
+    lease: i64,
     session: &Session,
 ) -> Result<(), Failure> {
     let mut ended = signals::ended()?;
-    let request = LockRequest { name: bytes(name), lease: lease.id };
-    let asked = async |line: Connection| line.lock().lock(request.clone()).await;
+    let request = LockRequest { name: bytes(name), lease };
     let locked = tokio::select! {
         biased;
         () = ended.wait() => return Err(Failure::new("context canceled")),
-        locked = client.call(None, Repeat::Never, asked) => locked?,
+        locked = client.send(None, &request) => locked?,
     };
     let unlock = async || -> Result<(), Failure> {
         let request = UnlockRequest { key: locked.key.clone() };
-        let asked = async |line: Connection| line.lock().unlock(request.clone()).await;
-        Ok(client.call(None, Repeat::IfLost, asked).await.map(|_| ())?)
+        Ok(client.send(None, &request).await.map(|_| ())?)
     };
     if !command.is_empty() {
         let revision = locked.header.as_ref().map_or(0, |header| header.revision);
@@ -66,8 +63,7 @@ async fn hold(
         return ran.and(unlocked);
     }
     let request = RangeRequest { key: locked.key.clone(), ..RangeRequest::default() };
-    let asked = async |line: Connection| line.kv().range(request.clone()).await;
-    let found = client.call(None, Repeat::IfLost, asked).await?;
+    let found = client.send(None, &request).await?;
     if found.kvs.is_empty() {
         return Err(Failure::new("lock lost on init"));
     }
@@ -77,9 +73,9 @@ async fn hold(
 }
 
 async fn run(command: &[OsString], key: &str, revision: i64) -> Result<(), Failure> {
-    let (program, words) = (&command[0], &command[1..]);
+    let (program, args) = (&command[0], &command[1..]);
     let mut run = tokio::process::Command::new(program);
-    run.args(words).env("ETCD_LOCK_KEY", key).env("ETCD_LOCK_REV", revision.to_string());
+    run.args(args).env("ETCD_LOCK_KEY", key).env("ETCD_LOCK_REV", revision.to_string());
     // As in Go, a child process has no standard input by default.
     run.stdin(std::process::Stdio::null());
     match run.status().await {

@@ -2,19 +2,19 @@
 
 use std::ffi::OsString;
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_proto::etcdserverpb::{
     DowngradeRequest, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberPromoteRequest,
     MemberRemoveRequest, MemberUpdateRequest, MoveLeaderRequest, ResponseHeader, StatusRequest,
 };
 
-use super::Session;
-use super::client::{Connection, Repeat};
 use super::get::is_serializable;
 use super::number::parse_member;
 use super::print::{Members, Summarized};
+use crate::client::{Calls as _, Session};
 use crate::command_line::Failure;
+use crate::command_line::flags::{Operands, Usage as _};
 use crate::command_line::quote::quote;
 
 /// The subcommands of `member`.
@@ -29,20 +29,18 @@ pub(super) enum Arguments {
         #[arg(long)]
         learner: bool,
         #[arg(value_name = "<memberName> [options]")]
-        words: Vec<OsString>,
+        operands: Vec<OsString>,
     },
     /// Removes a member from the cluster
-    Remove {
-        #[arg(value_name = "<memberID>")]
-        words: Vec<OsString>,
-    },
+    #[command(operands = "<memberID>")]
+    Remove(Operands),
     /// Changes the peer URLs of a member
     Update {
         /// peer URLs of the member, separated by commas
         #[arg(long, default_value = "")]
         peer_urls: String,
         #[arg(value_name = "<memberID> [options]")]
-        words: Vec<OsString>,
+        operands: Vec<OsString>,
     },
     /// Lists all members of the cluster
     List {
@@ -50,52 +48,49 @@ pub(super) enum Arguments {
         #[arg(long, default_value = "l")]
         consistency: String,
         #[arg(value_name = "")]
-        words: Vec<OsString>,
+        operands: Vec<OsString>,
     },
     /// Promotes a learner to a voting member
-    Promote {
-        #[arg(value_name = "<memberID>")]
-        words: Vec<OsString>,
-    },
+    #[command(operands = "<memberID>")]
+    Promote(Operands),
 }
 
 /// Runs a subcommand of `member`.
-pub(super) async fn run(words: Arguments, session: &Session) -> Result<(), Failure> {
-    match words {
-        Arguments::Add { peer_urls, learner, words } => {
-            add(&words, &peer_urls, learner, session).await
+pub(super) async fn run(command: Arguments, session: &Session) -> Result<(), Failure> {
+    match command {
+        Arguments::Add { peer_urls, learner, operands } => {
+            add(&operands, &peer_urls, learner, session).await
         }
-        Arguments::Remove { words } => remove(&words, session).await,
-        Arguments::Update { peer_urls, words } => update(&words, &peer_urls, session).await,
+        Arguments::Remove(operands) => remove(&operands, session).await,
+        Arguments::Update { peer_urls, operands } => update(&operands, &peer_urls, session).await,
         Arguments::List { consistency, .. } => list(&consistency, session).await,
-        Arguments::Promote { words } => promote(&words, session).await,
+        Arguments::Promote(operands) => promote(&operands, session).await,
     }
 }
 
 async fn add(
-    words: &[OsString],
+    operands: &[OsString],
     peer_urls: &str,
     is_learner: bool,
     session: &Session,
 ) -> Result<(), Failure> {
-    let name = match words {
-        [] => return Err(Failure::words("member name not provided")),
+    let name = match operands {
+        [] => return Err(Failure::usage("member name not provided")),
         [name] => name.to_string_lossy(),
         _ => {
-            let words = words.iter().map(|word| word.to_string_lossy());
-            let urls = words.filter(|word| word.to_lowercase().starts_with("http"));
+            let operands = operands.iter().map(|word| word.to_string_lossy());
+            let urls = operands.filter(|word| word.to_lowercase().starts_with("http"));
             let meant = urls.map(|url| format!(", did you mean --peer-urls={url}"));
-            return Err(Failure::words(format!("too many arguments{}", meant.collect::<String>())));
+            return Err(Failure::usage(format!("too many arguments{}", meant.collect::<String>())));
         }
     };
     let peer_ur_ls = split(peer_urls)?;
     peer_ur_ls.iter().try_for_each(|url| check_url(url))?;
     let request = MemberAddRequest { peer_ur_ls, is_learner };
-    let asked = async |line: Connection| line.cluster().member_add(request.clone()).await;
-    let answer = session.ask(session.within(), Repeat::Never, asked).await?;
+    let answer = session.send(session.within(), &request).await?;
     let printer = session.printer()?;
-    let words = Some(added(&answer, &name, peer_urls));
-    printer.print(&Members { reply: &answer, words })
+    let text = Some(added(&answer, &name, peer_urls));
+    printer.print(&Members { reply: &answer, text })
 }
 
 /// Describes the added member, and prints the variables to start it with.
@@ -121,7 +116,7 @@ pub(super) fn added(answer: &MemberAddResponse, name: &str, peer_urls: &str) -> 
 
 pub(super) fn split(peer_urls: &str) -> Result<Vec<String>, Failure> {
     if peer_urls.is_empty() {
-        return Err(Failure::words("member peer urls not provided"));
+        return Err(Failure::usage("member peer urls not provided"));
     }
     Ok(peer_urls.split(',').map(str::to_owned).collect())
 }
@@ -147,10 +142,10 @@ pub(super) fn check_url(url: &str) -> Result<(), Failure> {
 }
 
 /// Parses the operand that names a member.
-fn member_of(words: &[OsString]) -> Result<u64, Failure> {
-    let [id] = words else { return Err(Failure::words("member ID is not provided")) };
+fn member_of(operands: &[OsString]) -> Result<u64, Failure> {
+    let [id] = operands else { return Err(Failure::usage("member ID is not provided")) };
     parse_member(id)
-        .map_err(|why| Failure::words(format!("bad member ID arg ({why}), expecting ID in Hex")))
+        .map_err(|why| Failure::usage(format!("bad member ID arg ({why}), expecting ID in Hex")))
 }
 
 fn done(id: u64, what: &str, header: Option<&ResponseHeader>) -> Option<String> {
@@ -158,113 +153,88 @@ fn done(id: u64, what: &str, header: Option<&ResponseHeader>) -> Option<String> 
     Some(format!("Member {id:16x} {what} cluster {cluster:16x}\n"))
 }
 
-async fn remove(words: &[OsString], session: &Session) -> Result<(), Failure> {
-    let id = member_of(words)?;
-    let asked =
-        async |line: Connection| line.cluster().member_remove(MemberRemoveRequest { id }).await;
-    let answer = session.ask(session.within(), Repeat::Never, asked).await?;
-    let words = done(id, "removed from", answer.header.as_ref());
-    session.printer()?.print(&Members { reply: &answer, words })
+async fn remove(operands: &[OsString], session: &Session) -> Result<(), Failure> {
+    let id = member_of(operands)?;
+    let answer = session.send(session.within(), &MemberRemoveRequest { id }).await?;
+    let text = done(id, "removed from", answer.header.as_ref());
+    session.printer()?.print(&Members { reply: &answer, text })
 }
 
-async fn update(words: &[OsString], peer_urls: &str, session: &Session) -> Result<(), Failure> {
-    let id = member_of(words)?;
+async fn update(operands: &[OsString], peer_urls: &str, session: &Session) -> Result<(), Failure> {
+    let id = member_of(operands)?;
     let request = MemberUpdateRequest { id, peer_ur_ls: split(peer_urls)? };
     request.peer_ur_ls.iter().try_for_each(|url| check_url(url))?;
-    let asked = async |line: Connection| line.cluster().member_update(request.clone()).await;
-    let answer = session.ask(session.within(), Repeat::Never, asked).await?;
-    let words = done(id, "updated in", answer.header.as_ref());
-    session.printer()?.print(&Members { reply: &answer, words })
+    let answer = session.send(session.within(), &request).await?;
+    let text = done(id, "updated in", answer.header.as_ref());
+    session.printer()?.print(&Members { reply: &answer, text })
 }
 
-async fn promote(words: &[OsString], session: &Session) -> Result<(), Failure> {
-    let id = member_of(words)?;
-    let asked =
-        async |line: Connection| line.cluster().member_promote(MemberPromoteRequest { id }).await;
-    let answer = session.ask(session.within(), Repeat::Never, asked).await?;
-    let words = done(id, "promoted in", answer.header.as_ref());
-    session.printer()?.print(&Members { reply: &answer, words })
+async fn promote(operands: &[OsString], session: &Session) -> Result<(), Failure> {
+    let id = member_of(operands)?;
+    let answer = session.send(session.within(), &MemberPromoteRequest { id }).await?;
+    let text = done(id, "promoted in", answer.header.as_ref());
+    session.printer()?.print(&Members { reply: &answer, text })
 }
 
 async fn list(consistency: &str, session: &Session) -> Result<(), Failure> {
     let linearizable = !is_serializable(consistency)?;
-    let request = MemberListRequest { linearizable };
-    let asked = async |line: Connection| line.cluster().member_list(request).await;
-    let answer = session.ask(session.within(), Repeat::IfLost, asked).await?;
-    session.printer()?.print(&Members { reply: &answer, words: None })
-}
-
-/// Operands of `move-leader`.
-#[derive(Args, Debug)]
-pub(super) struct MoveLeader {
-    #[arg(value_name = "<transferee-member-id>")]
-    words: Vec<OsString>,
+    let answer = session.send(session.within(), &MemberListRequest { linearizable }).await?;
+    session.printer()?.print(&Members { reply: &answer, text: None })
 }
 
 /// Runs `move-leader`.
-pub(super) async fn move_leader(words: MoveLeader, session: &Session) -> Result<(), Failure> {
-    let [target] = words.words.as_slice() else {
-        return Err(Failure::words("move-leader command needs 1 argument"));
+pub(super) async fn move_leader(operands: &[OsString], session: &Session) -> Result<(), Failure> {
+    let [target] = operands else {
+        return Err(Failure::usage("move-leader command needs 1 argument"));
     };
-    let target_id = parse_member(target).map_err(Failure::words)?;
+    let target_id = parse_member(target).map_err(Failure::usage)?;
     let client = session.client().await?;
     for endpoint in client.endpoints() {
         let client = client.at(endpoint);
-        let asked = async |line: Connection| line.maintenance().status(StatusRequest {}).await;
-        let status = client.call(session.within(), Repeat::IfLost, asked).await?;
+        let status = client.send(session.within(), &StatusRequest {}).await?;
         if status.header.is_none_or(|header| header.member_id != status.leader) {
             continue;
         }
-        let request = MoveLeaderRequest { target_id };
-        let asked = async |line: Connection| line.maintenance().move_leader(request).await;
-        let answer = client.call(session.within(), Repeat::IfLost, asked).await?;
+        let answer = client.send(session.within(), &MoveLeaderRequest { target_id }).await?;
         let (from, to) = (status.leader, target_id);
-        let words = format!("Leadership transferred from {from:x} to {to:x}\n");
-        return session.printer()?.print(&Summarized::new(&answer, words));
+        let text = format!("Leadership transferred from {from:x} to {to:x}\n");
+        return session.printer()?.print(&Summarized::new(&answer, text));
     }
     let endpoints = client.endpoints().collect::<Vec<_>>().join(" ");
-    Err(Failure::words(format!("no leader endpoint given at [{endpoints}]")))
+    Err(Failure::usage(format!("no leader endpoint given at [{endpoints}]")))
 }
 
 /// The subcommands of `downgrade`.
 #[derive(Debug, Subcommand)]
 pub(super) enum Downgrade {
     /// Checks whether the cluster can be downgraded
-    Validate {
-        #[arg(value_name = "<TARGET_VERSION>")]
-        words: Vec<OsString>,
-    },
+    #[command(operands = "<TARGET_VERSION>")]
+    Validate(Operands),
     /// Starts a downgrade
-    Enable {
-        #[arg(value_name = "<TARGET_VERSION>")]
-        words: Vec<OsString>,
-    },
+    #[command(operands = "<TARGET_VERSION>")]
+    Enable(Operands),
     /// Cancels a downgrade
-    Cancel {
-        #[arg(value_name = "")]
-        words: Vec<OsString>,
-    },
+    Cancel(Operands),
 }
 
 /// Runs a subcommand of `downgrade`.
-pub(super) async fn downgrade(words: Downgrade, session: &Session) -> Result<(), Failure> {
-    let (action, what, version) = match &words {
-        Downgrade::Validate { words } => (DowngradeAction::Validate, "validate", target(words)?),
-        Downgrade::Enable { words } => (DowngradeAction::Enable, "enable", target(words)?),
-        Downgrade::Cancel { .. } => (DowngradeAction::Cancel, "cancel", String::new()),
+pub(super) async fn downgrade(command: Downgrade, session: &Session) -> Result<(), Failure> {
+    let (action, what, version) = match &command {
+        Downgrade::Validate(operands) => (DowngradeAction::Validate, "validate", target(operands)?),
+        Downgrade::Enable(operands) => (DowngradeAction::Enable, "enable", target(operands)?),
+        Downgrade::Cancel(_) => (DowngradeAction::Cancel, "cancel", String::new()),
     };
     let request = DowngradeRequest { action: action as i32, version };
-    let asked = async |line: Connection| line.maintenance().downgrade(request.clone()).await;
-    let answer = session.ask(session.within(), Repeat::Never, asked).await?;
-    let words = format!("Downgrade {what} success, cluster version {}\n", answer.version);
-    session.printer()?.print(&Summarized::new(&answer, words))
+    let answer = session.send(session.within(), &request).await?;
+    let text = format!("Downgrade {what} success, cluster version {}\n", answer.version);
+    session.printer()?.print(&Summarized::new(&answer, text))
 }
 
-fn target(words: &[OsString]) -> Result<String, Failure> {
-    match words {
-        [] => Err(Failure::words("TARGET_VERSION not provided")),
-        [version] if version.is_empty() => Err(Failure::words("target version not provided")),
+fn target(operands: &[OsString]) -> Result<String, Failure> {
+    match operands {
+        [] => Err(Failure::usage("TARGET_VERSION not provided")),
+        [version] if version.is_empty() => Err(Failure::usage("target version not provided")),
         [version] => Ok(version.to_string_lossy().into_owned()),
-        _ => Err(Failure::words("too many arguments")),
+        _ => Err(Failure::usage("too many arguments")),
     }
 }

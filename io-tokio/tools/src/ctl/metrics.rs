@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::connector::Connector;
+use quorate_io_tokio::client::connector::Connector;
 
 /// Size limit of the metrics page.
 const PAGE_BYTES_MAX: usize = 16 << 20;

@@ -6,24 +6,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
+use quorate_io_tokio::client::connector::Secure;
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{
-    DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest,
-    WatchResponse,
+    DeleteRangeRequest, PutRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchResponse,
 };
 use quorate_proto::mvccpb::Event;
 use quorate_proto::mvccpb::event::EventType;
 
-use super::Session;
-use super::changes::{Asking, Changes};
-use super::client::{Client, Connection, Repeat};
-use super::connector::Secure;
-use super::get::prefix_range;
+use crate::client::watch::{Follower, Progress};
+use crate::client::{Calls as _, Client, Pages, Refusal, Session, prefix_range, text_of};
 use crate::command_line::connection_args::ask_identity;
 use crate::command_line::{self, Failure};
 
 /// Keys per request of the initial copy.
-const PAGE_KEYS: i64 = 1_000;
+const COPY_PAGE_KEYS: i64 = 1_000;
 /// Interval at which the number of copied keys is printed.
 const COUNT_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -64,33 +61,33 @@ pub(super) struct Arguments {
     #[arg(long, default_value = "")]
     dest_password: String,
     #[arg(value_name = "[options] <destination>")]
-    words: Vec<OsString>,
+    operands: Vec<OsString>,
 }
 
 /// Runs `make-mirror` until an error occurs.
-pub(super) async fn mirror(words: Arguments, session: &Session) -> Result<(), Failure> {
-    let [destination] = words.words.as_slice() else {
-        return Err(Failure::words("make-mirror takes one destination argument"));
+pub(super) async fn mirror(args: Arguments, session: &Session) -> Result<(), Failure> {
+    let [destination] = args.operands.as_slice() else {
+        return Err(Failure::usage("make-mirror takes one destination argument"));
     };
     let destination = destination.to_string_lossy().into_owned();
     let secure = Secure {
-        cert: words.dest_cert.clone(),
-        key: words.dest_key.clone(),
-        cacert: words.dest_cacert.clone(),
-        insecure_transport: words.dest_insecure_transport,
+        cert: args.dest_cert.clone(),
+        key: args.dest_key.clone(),
+        cacert: args.dest_cacert.clone(),
+        insecure_transport: args.dest_insecure_transport,
         ..Secure::default()
     };
-    let identity = ask_identity(&words.dest_user, &words.dest_password, "Destination Password: ")?;
+    let identity = ask_identity(&args.dest_user, &args.dest_password, "Destination Password: ")?;
     let reach = &session.globals.reach;
     let connector = reach.connector_secured(&secure)?;
     let to = Client::open(connector, &[destination], identity, reach.limits()).await?;
     let from = session.client().await?;
-    if words.no_dest_prefix && !words.dest_prefix.is_empty() {
-        return Err(Failure::words(
+    if args.no_dest_prefix && !args.dest_prefix.is_empty() {
+        return Err(Failure::usage(
             "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one",
         ));
     }
-    let mirror = Mirror { words, from, to, copied: AtomicI64::new(0) };
+    let mirror = Mirror { args, from, to, copied: AtomicI64::new(0) };
     tokio::select! {
         biased;
         ended = mirror.run() => ended,
@@ -99,7 +96,7 @@ pub(super) async fn mirror(words: Arguments, session: &Session) -> Result<(), Fa
 }
 
 struct Mirror {
-    words: Arguments,
+    args: Arguments,
     from: Client,
     to: Client,
     copied: AtomicI64,
@@ -114,18 +111,17 @@ impl Mirror {
     }
 
     async fn run(&self) -> Result<(), Failure> {
-        let start_revision = match self.words.rev {
+        let start_revision = match self.args.rev {
             ..=1 => self.copy_all().await? + 1,
             revision => revision,
         };
-        let (key, range_end) = prefix_range(self.words.prefix.clone().into_bytes().into());
+        let (key, range_end) = prefix_range(self.args.prefix.clone().into_bytes().into());
         let create = WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
-        let mut changes = Changes::new(&self.from, create, Asking::default());
+        let mut changes = Follower::new(&self.from, create, Progress::default());
         loop {
             let answer = changes.next().await?;
             if answer.compact_revision != 0 {
-                let text = "etcdserver: mvcc: required revision has been compacted";
-                return Err(Failure::new(text));
+                return Err(Failure::new(text_of(Refusal::Compacted)));
             }
             if answer.canceled {
                 return Err(Failure::new(answer.cancel_reason));
@@ -136,45 +132,27 @@ impl Mirror {
 
     /// Copies all existing keys, and returns their revision.
     async fn copy_all(&self) -> Result<i64, Failure> {
-        let (mut key, range_end) = prefix_range(self.words.prefix.clone().into_bytes().into());
-        let mut revision = 0;
-        loop {
-            let request = RangeRequest {
-                key: key.clone(),
-                range_end: range_end.clone(),
-                limit: PAGE_KEYS,
-                revision,
-                ..RangeRequest::default()
-            };
-            let asked = async |line: Connection| line.kv().range(request.clone()).await;
-            let page = self.from.call(None, Repeat::IfLost, asked).await?;
-            if revision == 0 {
-                revision = page.header.as_ref().map_or(0, |header| header.revision);
-            }
-            for kv in &page.kvs {
-                let key = self.renamed(&kv.key);
-                let request = PutRequest { key, value: kv.value.clone(), ..PutRequest::default() };
-                let asked = async |line: Connection| line.kv().put(request.clone()).await;
-                self.to.call(None, Repeat::Never, asked).await?;
+        let range = prefix_range(self.args.prefix.clone().into());
+        let mut pages = Pages::new(range, 0, COPY_PAGE_KEYS);
+        while let Some(request) = pages.request() {
+            let page = self.from.send(None, request).await?;
+            for kv in pages.advance(&page) {
+                let (key, value) = (self.renamed(&kv.key), kv.value.clone());
+                self.to.send(None, &PutRequest { key, value, ..PutRequest::default() }).await?;
                 self.copied.fetch_add(1, Ordering::Relaxed);
             }
-            match page.kvs.last() {
-                Some(last) if page.more => key = [&last.key[..], b"\0"].concat().into(),
-                _ => return Ok(revision),
-            }
         }
+        Ok(pages.revision())
     }
 
     /// Applies events. Changes of one revision share a transaction, up to `--max-txn-ops`.
     async fn follow(&self, answer: &WatchResponse) -> Result<(), Failure> {
         let revision = |event: &Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
-        let at_once = usize::try_from(self.words.max_txn_ops).unwrap_or(usize::MAX).max(1);
+        let at_once = usize::try_from(self.args.max_txn_ops).unwrap_or(usize::MAX).max(1);
         for events in answer.events.chunk_by(|one, next| revision(one) == revision(next)) {
             for events in events.chunks(at_once) {
                 let success = events.iter().map(|event| self.change(event)).collect();
-                let request = TxnRequest { success, ..TxnRequest::default() };
-                let asked = async |line: Connection| line.kv().txn(request.clone()).await;
-                self.to.call(None, Repeat::Never, asked).await?;
+                self.to.send(None, &TxnRequest { success, ..TxnRequest::default() }).await?;
                 let count = i64::try_from(events.len()).unwrap_or(i64::MAX);
                 self.copied.fetch_add(count, Ordering::Relaxed);
             }
@@ -195,7 +173,7 @@ impl Mirror {
 
     /// The key at the destination.
     fn renamed(&self, key: &Bytes) -> Bytes {
-        let Arguments { prefix, dest_prefix, no_dest_prefix, .. } = &self.words;
+        let Arguments { prefix, dest_prefix, no_dest_prefix, .. } = &self.args;
         if dest_prefix.is_empty() && !no_dest_prefix {
             return key.clone();
         }

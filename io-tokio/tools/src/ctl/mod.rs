@@ -31,7 +31,6 @@
 //! See etcd v3.7.1 `etcdctl/ctlv3/`
 
 mod auth;
-mod changes;
 mod check;
 mod cli;
 mod delete;
@@ -48,13 +47,11 @@ mod metrics;
 mod migrate;
 mod mirror;
 mod number;
-pub(crate) mod past;
+mod past;
 mod print;
 mod put;
 mod role;
 mod save;
-mod session;
-mod session_lease;
 mod top;
 mod txn;
 mod user;
@@ -64,15 +61,11 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
-use quorate_io_tokio::client::{self, connector};
 use quorate_io_tokio::version;
 
 use cli::{Arguments, Command};
-pub(crate) use cli::{ClusterArgs, Globals};
-pub(crate) use get::prefix_range;
-pub(crate) use lease::renew;
-pub(crate) use session::Session;
 
+use crate::client::Session;
 use crate::command_line::help::Reply;
 use crate::command_line::{self, Failure, signals};
 use crate::registry::{maintenance, services};
@@ -105,36 +98,36 @@ pub fn main(words: &[OsString]) -> ExitCode {
     let is_etcds = words.first().is_some_and(|word| word == ETCDCTL);
     let root = declared(if is_etcds { ETCDCTL } else { QUORATE_CTL });
     let words = command_line::flags::behind_commands(&root, words);
-    let said = match root.clone().try_get_matches_from(&words) {
+    let reply = match root.clone().try_get_matches_from(&words) {
         Ok(matches) => match run(&root, &matches, &words) {
-            Ok(said) => said,
+            Ok(reply) => reply,
             Err(failure) => return failure.end(),
         },
         Err(error) => manual::of(&root).complain(&words[1..], &error),
     };
-    said.tell()
+    reply.print()
 }
 
 /// Runs a command. Returns the text of commands that only print help or versions.
 fn run(root: &clap::Command, matches: &ArgMatches, words: &[OsString]) -> Result<Reply, Failure> {
     let manual = manual::of(root);
-    let said = |out| Ok(Reply { out, ..Reply::default() });
-    let here = || said(manual.help(&manual.locate(&words[1..])));
-    let asked =
+    let reply = |out| Ok(Reply { out, ..Reply::default() });
+    let here = || reply(manual.help(&manual.locate(&words[1..])));
+    let args =
         Arguments::from_arg_matches(matches).map_err(|error| Failure::new(error.to_string()))?;
-    let Some(command) = asked.command.filter(|_| !asked.help) else { return here() };
+    let Some(command) = args.command.filter(|_| !args.help) else { return here() };
     match command {
-        Command::Help(help) => return Ok(manual::about(&manual, &help.words)),
+        Command::Help(topic) => return Ok(manual::about(&manual, &topic)),
         Command::Options(_) => {
             let what = "The following options can be passed to any command:";
-            return said(format!("{what}\n\n{}", manual.options()));
+            return reply(format!("{what}\n\n{}", manual.options()));
         }
         Command::Version(_) => {
             let (etcd, api) = (version::ETCD, version::minor(version::ETCD));
-            return said(format!("etcdctl version: {etcd}\nAPI version: {api}\n"));
+            return reply(format!("etcdctl version: {etcd}\nAPI version: {api}\n"));
         }
-        Command::Completion(asked) => {
-            return said(command_line::completion::complete(root, &asked.words)?);
+        Command::Completion(operands) => {
+            return reply(command_line::completion::complete(root, &operands)?);
         }
         _ => {}
     }
@@ -146,45 +139,46 @@ fn run(root: &clap::Command, matches: &ArgMatches, words: &[OsString]) -> Result
         return here();
     }
     let runtime = command_line::runtime()?;
-    let session = Session::new(root, matches, words)?;
-    runtime.block_on(work(command, &session)).map(|()| Reply::default())
+    let session = Session::new(matches)?;
+    let ends_in_separator = words.last().is_some_and(|last| last == "--");
+    runtime.block_on(work(command, &session, ends_in_separator)).map(|()| Reply::default())
 }
 
 /// Runs a command that needs a server.
-async fn work(command: Command, session: &Session) -> Result<(), Failure> {
+async fn work(command: Command, session: &Session, ends_in_separator: bool) -> Result<(), Failure> {
     match command {
-        Command::Get(words) => get::get(words, session).await,
-        Command::Put(words) => put::put(words, session).await,
-        Command::Del(words) => delete::delete(words, session).await,
-        Command::Txn(words) => txn::txn(words, session).await,
-        Command::Compaction(words) => put::compact(words, session).await,
-        Command::Watch(words) => watch::watch(words, session).await,
-        Command::Lease { command: Some(words) } => lease::run(words, session).await,
-        Command::Alarm { command: Some(words) } => endpoint::alarm(words, session).await,
-        Command::Defrag(words) => endpoint::defragment(words, session).await,
-        Command::Endpoint { scope, command: Some(words) } => {
-            endpoint::run(words, &scope, session).await
+        Command::Get(args) => get::get(args, session).await,
+        Command::Put(args) => put::put(args, session).await,
+        Command::Del(args) => delete::delete(args, session).await,
+        Command::Txn(args) => txn::txn(args, session).await,
+        Command::Compaction(args) => put::compact(args, session).await,
+        Command::Watch(args) => watch::watch(args, ends_in_separator, session).await,
+        Command::Lease { command: Some(args) } => lease::run(args, session).await,
+        Command::Alarm { command: Some(args) } => endpoint::alarm(args, session).await,
+        Command::Defrag(args) => endpoint::defragment(args, session).await,
+        Command::Endpoint { scope, command: Some(args) } => {
+            endpoint::run(args, &scope, session).await
         }
-        Command::MoveLeader(words) => member::move_leader(words, session).await,
-        Command::Member { command: Some(words) } => member::run(words, session).await,
-        Command::Snapshot { command: Some(words) } => endpoint::snapshot(words, session).await,
-        Command::MakeMirror(words) => mirror::mirror(words, session).await,
-        Command::Lock(words) => lock::lock(words, session).await,
-        Command::Elect(words) => election::elect(words, session).await,
-        Command::Auth { command: Some(words) } => auth::run(words, session).await,
-        Command::User { command: Some(words) } => user::run(words, session).await,
-        Command::Role { command: Some(words) } => role::run(words, session).await,
-        Command::Check { command: Some(words) } => check::run(words, session).await,
-        Command::Downgrade { command: Some(words) } => member::downgrade(words, session).await,
-        Command::History(words) => past::history(words, session).await,
-        Command::Diff(words) => past::diff(words, session).await,
-        Command::Undo(words) => past::undo_to_revision(words, session).await,
-        Command::Services(words) => services::services(words, session).await,
-        Command::Maintenance { command: Some(words) } => {
-            maintenance::maintenance(words, session).await
+        Command::MoveLeader(operands) => member::move_leader(&operands, session).await,
+        Command::Member { command: Some(args) } => member::run(args, session).await,
+        Command::Snapshot { command: Some(args) } => endpoint::snapshot(args, session).await,
+        Command::MakeMirror(args) => mirror::mirror(args, session).await,
+        Command::Lock(args) => lock::lock(args, session).await,
+        Command::Elect(args) => election::elect(args, session).await,
+        Command::Auth { command: Some(args) } => auth::run(args, session).await,
+        Command::User { command: Some(args) } => user::run(args, session).await,
+        Command::Role { command: Some(args) } => role::run(args, session).await,
+        Command::Check { command: Some(args) } => check::run(args, session).await,
+        Command::Downgrade { command: Some(args) } => member::downgrade(args, session).await,
+        Command::History(args) => past::history(args, session).await,
+        Command::Diff(args) => past::diff(args, session).await,
+        Command::Undo(args) => past::undo_to_revision(args, session).await,
+        Command::Services(args) => services::services(args, session).await,
+        Command::Maintenance { command: Some(args) } => {
+            maintenance::maintenance(args, session).await
         }
-        Command::Top(words) => top::top(words, session).await,
-        Command::Migrate(asked) => migrate::migrate(asked, session).await,
+        Command::Top(args) => top::top(args, session).await,
+        Command::Migrate(args) => migrate::migrate(args, session).await,
         // `run` has answered these commands, and groups without a subcommand.
         _ => Ok(()),
     }

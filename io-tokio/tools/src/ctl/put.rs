@@ -7,10 +7,9 @@ use bytes::Bytes;
 use clap::Args;
 use quorate_proto::etcdserverpb::{CompactionRequest, PutRequest};
 
-use super::Session;
-use super::client::{Connection, Repeat};
 use super::get::bytes;
 use super::number::{parse_decimal, parse_lease};
+use crate::client::Session;
 use crate::command_line::{self, Failure};
 
 /// The long help of `put`.
@@ -41,18 +40,17 @@ pub(super) struct Arguments {
     #[arg(long)]
     ignore_lease: bool,
     #[arg(value_name = "[options] <key> <value> (<value> can also be given from stdin)")]
-    words: Vec<OsString>,
+    operands: Vec<OsString>,
 }
 
 /// Runs `put`.
-pub(super) async fn put(words: Arguments, session: &Session) -> Result<(), Failure> {
-    let request = words.request(|| {
+pub(super) async fn put(args: Arguments, session: &Session) -> Result<(), Failure> {
+    let request = args.request(|| {
         let mut value = Vec::new();
         let read = std::io::stdin().lock().read_to_end(&mut value);
         read.is_ok().then(|| value.into())
     })?;
-    let asked = async |line: Connection| line.kv().put(request.clone()).await;
-    let answer = session.ask(session.within(), Repeat::Never, asked).await?;
+    let answer = session.send(session.within(), &request).await?;
     session.printer()?.print(&answer)
 }
 
@@ -63,21 +61,21 @@ impl Arguments {
         read: impl FnOnce() -> Option<Bytes>,
     ) -> Result<PutRequest, Failure> {
         const NEEDS: &str = "put command needs 1 argument and input from stdin or 2 arguments";
-        let key = self.words.first().ok_or_else(|| Failure::words(NEEDS))?;
-        if self.ignore_value && self.words.len() > 1 {
-            return Err(Failure::words(
+        let key = self.operands.first().ok_or_else(|| Failure::usage(NEEDS))?;
+        if self.ignore_value && self.operands.len() > 1 {
+            return Err(Failure::usage(
                 "put command needs only 1 argument when 'ignore-value' is set",
             ));
         }
-        let value = match self.words.get(1) {
+        let value = match self.operands.get(1) {
             _ if self.ignore_value => Bytes::new(),
             Some(word) => bytes(word),
             None => {
-                read().filter(|value| !value.is_empty()).ok_or_else(|| Failure::words(NEEDS))?
+                read().filter(|value| !value.is_empty()).ok_or_else(|| Failure::usage(NEEDS))?
             }
         };
         let lease = parse_lease(&self.lease).map_err(|error| {
-            Failure::words(format!("bad lease ID ({error}), expecting ID in Hex"))
+            Failure::usage(format!("bad lease ID ({error}), expecting ID in Hex"))
         })?;
         Ok(PutRequest {
             key: bytes(key),
@@ -97,17 +95,16 @@ pub(super) struct Compaction {
     #[arg(long)]
     physical: bool,
     #[arg(value_name = "[options] <revision>")]
-    words: Vec<OsString>,
+    operands: Vec<OsString>,
 }
 
 /// Runs `compaction`.
-pub(super) async fn compact(words: Compaction, session: &Session) -> Result<(), Failure> {
-    let [revision] = words.words.as_slice() else {
-        return Err(Failure::words("compaction command needs 1 argument"));
+pub(super) async fn compact(args: Compaction, session: &Session) -> Result<(), Failure> {
+    let [revision] = args.operands.as_slice() else {
+        return Err(Failure::usage("compaction command needs 1 argument"));
     };
     let revision = parse_decimal(revision).map_err(Failure::new)?;
-    let request = CompactionRequest { revision, physical: words.physical };
-    let asked = async |line: Connection| line.kv().compact(request).await;
-    session.ask(session.within(), Repeat::Never, asked).await?;
+    let request = CompactionRequest { revision, physical: args.physical };
+    session.send(session.within(), &request).await?;
     command_line::print(format!("compacted revision {revision}\n").as_bytes())
 }

@@ -11,50 +11,41 @@ use quorate_proto::etcdserverpb::{
     AuthRoleGrantPermissionRequest, AuthRoleListRequest, AuthRoleRevokePermissionRequest,
 };
 
-use super::Session;
-use super::client::{Connection, Repeat};
-use super::get::{bytes, prefix_range};
+use super::get::bytes;
 use super::print::Summarized;
 use super::user::only;
+use crate::client::{Session, prefix_range};
 use crate::command_line::Failure;
+use crate::command_line::flags::{Operands, Usage as _};
 use crate::command_line::quote::quote;
 
 /// The subcommands of `role`.
 #[derive(Debug, Subcommand)]
 pub(super) enum Arguments {
     /// Adds a role
-    Add {
-        #[arg(value_name = "<role name>")]
-        words: Vec<OsString>,
-    },
+    #[command(operands = "<role name>")]
+    Add(Operands),
     /// Deletes a role
-    Delete {
-        #[arg(value_name = "<role name>")]
-        words: Vec<OsString>,
-    },
+    #[command(operands = "<role name>")]
+    Delete(Operands),
     /// Lists the permissions of a role
-    Get {
-        #[arg(value_name = "<role name>")]
-        words: Vec<OsString>,
-    },
+    #[command(operands = "<role name>")]
+    Get(Operands),
     /// Lists all roles
-    List {
-        #[arg(value_name = "")]
-        words: Vec<OsString>,
-    },
+    List(Operands),
     /// Grants a role permission to read or write keys
     GrantPermission {
         #[command(flatten)]
         scope: Scope,
         #[arg(value_name = "[options] <role name> <permission type> <key> [endkey]")]
-        words: Vec<OsString>,
+        operands: Vec<OsString>,
     },
     /// Revokes a role's permission on keys
     RevokePermission {
         #[command(flatten)]
         scope: Scope,
         #[arg(value_name = "<role name> <key> [endkey]")]
-        words: Vec<OsString>,
+        operands: Vec<OsString>,
     },
 }
 
@@ -70,40 +61,32 @@ pub(super) struct Scope {
 }
 
 /// Runs a subcommand of `role`.
-pub(super) async fn run(words: Arguments, session: &Session) -> Result<(), Failure> {
-    match words {
-        Arguments::Add { words } => add(&words, session).await,
-        Arguments::Delete { words } => delete(&words, session).await,
-        Arguments::Get { words } => get(&words, session).await,
-        Arguments::List { .. } => list(session).await,
-        Arguments::GrantPermission { scope, words } => grant(&words, &scope, session).await,
-        Arguments::RevokePermission { scope, words } => revoke(&words, &scope, session).await,
+pub(super) async fn run(command: Arguments, session: &Session) -> Result<(), Failure> {
+    match command {
+        Arguments::Add(operands) => add(&operands, session).await,
+        Arguments::Delete(operands) => delete(&operands, session).await,
+        Arguments::Get(operands) => get(&operands, session).await,
+        Arguments::List(_) => list(session).await,
+        Arguments::GrantPermission { scope, operands } => grant(&operands, &scope, session).await,
+        Arguments::RevokePermission { scope, operands } => revoke(&operands, &scope, session).await,
     }
 }
 
-async fn add(words: &[OsString], session: &Session) -> Result<(), Failure> {
-    let name = only(words, "role add command requires role name as its argument")?;
-    let words = format!("Role {name} created\n");
-    let request = AuthRoleAddRequest { name };
-    let asked = async |line: Connection| line.auth().role_add(request.clone()).await;
-    let answer = session.ask(None, Repeat::Never, asked).await?;
-    session.printer()?.print(&Summarized::with_header(&answer, words))
+async fn add(operands: &[OsString], session: &Session) -> Result<(), Failure> {
+    let name = only(operands, "role add command requires role name as its argument")?;
+    let text = format!("Role {name} created\n");
+    session.change(&AuthRoleAddRequest { name }, text).await
 }
 
-async fn delete(words: &[OsString], session: &Session) -> Result<(), Failure> {
-    let role = only(words, "role delete command requires role name as its argument")?;
-    let words = format!("Role {role} deleted\n");
-    let request = AuthRoleDeleteRequest { role };
-    let asked = async |line: Connection| line.auth().role_delete(request.clone()).await;
-    let answer = session.ask(None, Repeat::Never, asked).await?;
-    session.printer()?.print(&Summarized::with_header(&answer, words))
+async fn delete(operands: &[OsString], session: &Session) -> Result<(), Failure> {
+    let role = only(operands, "role delete command requires role name as its argument")?;
+    let text = format!("Role {role} deleted\n");
+    session.change(&AuthRoleDeleteRequest { role }, text).await
 }
 
-async fn get(words: &[OsString], session: &Session) -> Result<(), Failure> {
-    let role = only(words, "role get command requires role name as its argument")?;
-    let request = AuthRoleGetRequest { role: role.clone() };
-    let asked = async |line: Connection| line.auth().role_get(request.clone()).await;
-    let answer = session.ask(None, Repeat::IfLost, asked).await?;
+async fn get(operands: &[OsString], session: &Session) -> Result<(), Failure> {
+    let role = only(operands, "role get command requires role name as its argument")?;
+    let answer = session.send(None, &AuthRoleGetRequest { role: role.clone() }).await?;
     session.printer()?.print(&described(&role, &answer))
 }
 
@@ -121,8 +104,8 @@ pub(super) fn described<'a>(
     };
     let read = keys([Type::Read, Type::Readwrite]);
     let write = keys([Type::Write, Type::Readwrite]);
-    let words = format!("Role {role}\nKV Read:\n{read}KV Write:\n{write}");
-    Summarized::with_fields(answer, words, |answer, _, fields| {
+    let text = format!("Role {role}\nKV Read:\n{read}KV Write:\n{write}");
+    Summarized::with_fields(answer, text, |answer, _, fields| {
         for perm in &answer.perm {
             let kind = Type::try_from(perm.perm_type).map_or("", |kind| kind.as_str_name());
             // etcdctl prints two spaces here.
@@ -146,40 +129,36 @@ fn line(perm: &Permission) -> String {
 }
 
 async fn list(session: &Session) -> Result<(), Failure> {
-    let asked = async |line: Connection| line.auth().role_list(AuthRoleListRequest {}).await;
-    let answer = session.ask(None, Repeat::IfLost, asked).await?;
-    let words = answer.roles.iter().map(|role| format!("{role}\n")).collect();
-    session.printer()?.print(&Summarized::with_fields(&answer, words, |answer, _, fields| {
+    let answer = session.send(None, &AuthRoleListRequest {}).await?;
+    let text = answer.roles.iter().map(|role| format!("{role}\n")).collect();
+    session.printer()?.print(&Summarized::with_fields(&answer, text, |answer, _, fields| {
         let roles = answer.roles.iter().map(|role| format!(" {}", quote(role.as_bytes())));
         fields.raw(&format!("\"Roles\" :{}\n", roles.collect::<String>()));
     }))
 }
 
-async fn grant(words: &[OsString], scope: &Scope, session: &Session) -> Result<(), Failure> {
-    let [role, kind, keys @ ..] = words else { return Err(Failure::words(GRANT_NEEDS)) };
+async fn grant(operands: &[OsString], scope: &Scope, session: &Session) -> Result<(), Failure> {
+    let [role, kind, keys @ ..] = operands else { return Err(Failure::usage(GRANT_NEEDS)) };
     if keys.is_empty() {
-        return Err(Failure::words(GRANT_NEEDS));
+        return Err(Failure::usage(GRANT_NEEDS));
     }
     let name = role.to_string_lossy().into_owned();
     let kind = kind.to_string_lossy();
     let perm_type = Type::from_str_name(&kind.to_uppercase())
-        .ok_or_else(|| Failure::words(format!("invalid permission type: {kind}")))?;
+        .ok_or_else(|| Failure::usage(format!("invalid permission type: {kind}")))?;
     let (key, range_end) = scope.range(keys)?;
-    let words = format!("Role {name} updated\n");
+    let text = format!("Role {name} updated\n");
     let perm = Some(Permission { perm_type: perm_type as i32, key, range_end });
-    let request = AuthRoleGrantPermissionRequest { name, perm };
-    let asked = async |line: Connection| line.auth().role_grant_permission(request.clone()).await;
-    let answer = session.ask(None, Repeat::Never, asked).await?;
-    session.printer()?.print(&Summarized::with_header(&answer, words))
+    session.change(&AuthRoleGrantPermissionRequest { name, perm }, text).await
 }
 
 const GRANT_NEEDS: &str =
     "role grant command requires role name, permission type, and key [endkey] as its argument";
 
-async fn revoke(words: &[OsString], scope: &Scope, session: &Session) -> Result<(), Failure> {
-    let [role, keys @ ..] = words else { return Err(Failure::words(REVOKE_NEEDS)) };
+async fn revoke(operands: &[OsString], scope: &Scope, session: &Session) -> Result<(), Failure> {
+    let [role, keys @ ..] = operands else { return Err(Failure::usage(REVOKE_NEEDS)) };
     if keys.is_empty() {
-        return Err(Failure::words(REVOKE_NEEDS));
+        return Err(Failure::usage(REVOKE_NEEDS));
     }
     let role = role.to_string_lossy().into_owned();
     let (key, range_end) = scope.range(keys)?;
@@ -189,11 +168,9 @@ async fn revoke(words: &[OsString], scope: &Scope, session: &Session) -> Result<
         [0] => format!("range [{shown}, <open ended>"),
         end => format!("range [{shown}, {})", String::from_utf8_lossy(end)),
     };
-    let words = format!("Permission of {what} is revoked from role {role}\n");
+    let text = format!("Permission of {what} is revoked from role {role}\n");
     let request = AuthRoleRevokePermissionRequest { role, key, range_end };
-    let asked = async |line: Connection| line.auth().role_revoke_permission(request.clone()).await;
-    let answer = session.ask(None, Repeat::Never, asked).await?;
-    session.printer()?.print(&Summarized::with_header(&answer, words))
+    session.change(&request, text).await
 }
 
 const REVOKE_NEEDS: &str =
@@ -204,14 +181,14 @@ impl Scope {
         let key = bytes(&keys[0]);
         let all = Bytes::from_static(b"\0");
         if self.prefix && self.from_key && (key.is_empty() || keys.len() == 1) {
-            return Err(Failure::words("--from-key and --prefix flags are mutually exclusive"));
+            return Err(Failure::usage("--from-key and --prefix flags are mutually exclusive"));
         }
         if key.is_empty() {
             let is_open = self.prefix || self.from_key;
             return Ok((all.clone(), if is_open { all } else { Bytes::new() }));
         }
         let unexpected = |flag: &str| {
-            Err(Failure::words(format!("unexpected endkey argument with {flag} flag")))
+            Err(Failure::usage(format!("unexpected endkey argument with {flag} flag")))
         };
         match keys.get(1) {
             None if self.prefix => Ok(prefix_range(key)),

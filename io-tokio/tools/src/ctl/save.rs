@@ -6,8 +6,7 @@ use quorate_io_tokio::cli::show_bytes;
 use quorate_io_tokio::logging;
 use quorate_proto::etcdserverpb::SnapshotRequest;
 
-use super::Session;
-use super::client::{Client, told};
+use crate::client::{Client, Session, format_status};
 use crate::command_line::part_file::PartFile;
 use crate::command_line::{self, Failure};
 
@@ -48,11 +47,11 @@ pub(super) async fn save(path: &Path, session: &Session) -> Result<(), Failure> 
 /// Downloads a snapshot to a file; returns its size and the server's version.
 async fn fetch(client: &Client, path: &Path) -> Result<(u64, String), String> {
     let mut file = PartFile::create(path)?;
-    let line = client.line().await;
-    let answer = line.maintenance().snapshot(SnapshotRequest {}).await;
-    let mut messages = answer.map_err(|status| told(&status))?.into_inner();
+    let connection = client.line().await;
+    let answer = connection.maintenance().snapshot(SnapshotRequest {}).await;
+    let mut messages = answer.map_err(|status| format_status(&status))?.into_inner();
     let (mut bytes, mut version) = (0, String::new());
-    while let Some(message) = messages.message().await.map_err(|status| told(&status))? {
+    while let Some(message) = messages.message().await.map_err(|status| format_status(&status))? {
         file.write(&message.blob)?;
         bytes += message.blob.len() as u64;
         version = message.version;

@@ -33,22 +33,22 @@ fn flags_stand_anywhere_and_the_last_one_counts() {
     ] {
         let root = root();
         let matches = root.try_get_matches_from(words).unwrap();
-        let words = Arguments::from_arg_matches(&matches).unwrap();
-        assert_eq!(words.globals.write_out, "json");
-        let Some(Command::Get(get)) = words.command else { panic!("it is a get") };
-        let told = get.request().unwrap_err();
-        assert!(told.text.starts_with("too many arguments"), "{}", told.text);
+        let args = Arguments::from_arg_matches(&matches).unwrap();
+        assert_eq!(args.globals.write_out, "json");
+        let Some(Command::Get(get)) = args.command else { panic!("it is a get") };
+        let failure = get.request().unwrap_err();
+        assert!(failure.text.starts_with("too many arguments"), "{}", failure.text);
     }
-    let words = command_line::flags::parse::<Arguments>(&[
+    let args = command_line::flags::parse::<Arguments>(&[
         "ctl",
         "--endpoints=a,b",
         "--endpoints",
         "c",
         "-h",
     ]);
-    let words = words.unwrap();
-    assert_eq!(words.globals.reach.endpoints, ["a", "b", "c"]);
-    assert!(words.help);
+    let args = args.unwrap();
+    assert_eq!(args.globals.reach.endpoints, ["a", "b", "c"]);
+    assert!(args.help);
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn declarations_are_sound() {
 
 #[test]
 fn usage_errors_have_etcdctls_text() {
-    for (words, told) in [
+    for (words, text) in [
         (&["get", "--nope"][..], "unknown flag: --nope"),
         (&["get", "-nx"], "unknown shorthand flag: 'n' in -nx"),
         (&["get", "a", "--limit"], "flag needs an argument: --limit"),
@@ -77,7 +77,7 @@ fn usage_errors_have_etcdctls_text() {
     ] {
         let Reply { out, err, code } = usage_error(words);
         assert_eq!((out.as_str(), code), ("", 1));
-        let first = format!("Error: {told}\nUsage:\n  quorate ctl get [options] <key>");
+        let first = format!("Error: {text}\nUsage:\n  quorate ctl get [options] <key>");
         assert!(err.starts_with(&first), "{err}");
     }
     let unknown = usage_error(&["gett"]);
@@ -153,5 +153,8 @@ fn the_environment_gives_flags_that_the_command_line_does_not() {
     );
     let watch = read(&["watch", "a"], &[("ETCDCTL_WATCH_KEY", "k")]).unwrap();
     assert_eq!(watch, environment::EnvironmentFlags::default());
-    assert_eq!(read(&["get", "a", "--hex"], &[("ETCDCTL_HEX", "1")]), Err(Failure::told()));
+    assert_eq!(
+        read(&["get", "a", "--hex"], &[("ETCDCTL_HEX", "1")]),
+        Err(Failure::already_reported())
+    );
 }

@@ -7,8 +7,8 @@ use clap::{Args, Parser};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{Compare, RequestOp, TxnRequest};
 
-use super::client::{Connection, Repeat};
-use super::{Session, delete, get, line, put};
+use super::{delete, get, line, put};
+use crate::client::Session;
 use crate::command_line::{self, Failure};
 
 /// The long help of `txn`.
@@ -33,7 +33,7 @@ pub(super) struct Arguments {
     #[arg(short, long)]
     interactive: bool,
     #[arg(value_name = "[options]")]
-    words: Vec<OsString>,
+    operands: Vec<OsString>,
 }
 
 /// One request of a transaction.
@@ -46,12 +46,12 @@ enum Operation {
 }
 
 /// Runs `txn`.
-pub(super) async fn txn(words: Arguments, session: &Session) -> Result<(), Failure> {
-    if !words.words.is_empty() {
-        return Err(Failure::words("txn command does not accept argument"));
+pub(super) async fn txn(args: Arguments, session: &Session) -> Result<(), Failure> {
+    if !args.operands.is_empty() {
+        return Err(Failure::usage("txn command does not accept argument"));
     }
     let mut lines = std::io::stdin().lock().lines();
-    let say = |what: &str| match words.interactive {
+    let say = |what: &str| match args.interactive {
         true => command_line::print(format!("{what}\n").as_bytes()),
         false => Ok(()),
     };
@@ -61,9 +61,7 @@ pub(super) async fn txn(words: Arguments, session: &Session) -> Result<(), Failu
     let success = read_operations(&mut lines).await?;
     say("failure requests (get, put, del):")?;
     let failure = read_operations(&mut lines).await?;
-    let request = TxnRequest { compare, success, failure };
-    let asked = async |line: Connection| line.kv().txn(request.clone()).await;
-    let answer = session.ask(None, Repeat::Never, asked).await?;
+    let answer = session.send(None, &TxnRequest { compare, success, failure }).await?;
     session.printer()?.print(&answer)
 }
 
@@ -91,7 +89,7 @@ async fn read_operations(lines: &mut Lines<StdinLock<'_>>) -> Result<Vec<Request
 }
 
 async fn parse_operation(text: &str) -> Result<Request, Failure> {
-    let mut words = line::words(text)?;
+    let mut words = line::split(text)?;
     if words.len() < 2 {
         return Err(Failure::input(format!("invalid txn compare request: {text}")));
     }
@@ -99,9 +97,9 @@ async fn parse_operation(text: &str) -> Result<Request, Failure> {
     let operation = command_line::flags::parse::<Operation>(&words)
         .map_err(|_| Failure::input(format!("invalid txn request: {text}")))?;
     Ok(match operation {
-        Operation::Get(words) => Request::RequestRange(words.request()?),
+        Operation::Get(args) => Request::RequestRange(args.request()?),
         // Standard input holds the transaction, not values.
-        Operation::Put(words) => Request::RequestPut(words.request(|| None)?),
-        Operation::Del(words) => Request::RequestDeleteRange(words.request().await?),
+        Operation::Put(args) => Request::RequestPut(args.request(|| None)?),
+        Operation::Del(args) => Request::RequestDeleteRange(args.request().await?),
     })
 }

@@ -10,9 +10,10 @@ use quorate_proto::etcdserverpb::{
     AuthUserGetRequest, AuthUserGrantRoleRequest, AuthUserListRequest, AuthUserRevokeRoleRequest,
 };
 
-use super::client::{Connection, Repeat};
 use super::print::Summarized;
-use super::{Session, role};
+use super::role;
+use crate::client::{Calls as _, Session};
+use crate::command_line::flags::{Operands, Usage as _};
 use crate::command_line::{self, Failure};
 
 /// The subcommands of `user`.
@@ -30,90 +31,83 @@ pub(super) enum Arguments {
         #[arg(long)]
         no_password: bool,
         #[arg(value_name = "<user name or user:password> [options]")]
-        words: Vec<OsString>,
+        operands: Vec<OsString>,
     },
     /// Deletes a user
-    Delete {
-        #[arg(value_name = "<user name>")]
-        words: Vec<OsString>,
-    },
+    #[command(operands = "<user name>")]
+    Delete(Operands),
     /// Lists the roles of a user
     Get {
         /// also list the permissions of these roles
         #[arg(long)]
         detail: bool,
         #[arg(value_name = "<user name> [options]")]
-        words: Vec<OsString>,
+        operands: Vec<OsString>,
     },
     /// Lists all users
-    List {
-        #[arg(value_name = "")]
-        words: Vec<OsString>,
-    },
+    List(Operands),
     /// Changes a user's password
     Passwd {
         /// prompt for the password; if false, read it from standard input
         #[arg(long, default_value_t = true)]
         interactive: bool,
         #[arg(value_name = "<user name> [options]")]
-        words: Vec<OsString>,
+        operands: Vec<OsString>,
     },
     /// Grants a role to a user
-    GrantRole {
-        #[arg(value_name = "<user name> <role name>")]
-        words: Vec<OsString>,
-    },
+    #[command(operands = "<user name> <role name>")]
+    GrantRole(Operands),
     /// Revokes a role from a user
-    RevokeRole {
-        #[arg(value_name = "<user name> <role name>")]
-        words: Vec<OsString>,
-    },
+    #[command(operands = "<user name> <role name>")]
+    RevokeRole(Operands),
 }
 
 /// Runs a subcommand of `user`.
-pub(super) async fn run(words: Arguments, session: &Session) -> Result<(), Failure> {
-    match words {
-        Arguments::Add { interactive, new_user_password, no_password, words } => {
-            let wanted = add_request(&words, interactive, &new_user_password, no_password)?;
-            add(wanted, session).await
+pub(super) async fn run(command: Arguments, session: &Session) -> Result<(), Failure> {
+    match command {
+        Arguments::Add { interactive, new_user_password, no_password, operands } => {
+            let wanted = add_request(&operands, interactive, &new_user_password, no_password)?;
+            session.change(&wanted, format!("User {} created\n", wanted.name)).await
         }
-        Arguments::Delete { words } => delete(&words, session).await,
-        Arguments::Get { detail, words } => get(&words, detail, session).await,
-        Arguments::List { words } => list(&words, session).await,
-        Arguments::Passwd { interactive, words } => passwd(&words, interactive, session).await,
-        Arguments::GrantRole { words } => grant_role(&words, session).await,
-        Arguments::RevokeRole { words } => revoke_role(&words, session).await,
+        Arguments::Delete(operands) => delete(&operands, session).await,
+        Arguments::Get { detail, operands } => get(&operands, detail, session).await,
+        Arguments::List(operands) => list(&operands, session).await,
+        Arguments::Passwd { interactive, operands } => {
+            passwd(&operands, interactive, session).await
+        }
+        Arguments::GrantRole(operands) => grant_role(&operands, session).await,
+        Arguments::RevokeRole(operands) => revoke_role(&operands, session).await,
     }
 }
 
 /// Returns the only operand of a command.
-pub(super) fn only(words: &[OsString], needs: &str) -> Result<String, Failure> {
-    match words {
+pub(super) fn only(operands: &[OsString], needs: &str) -> Result<String, Failure> {
+    match operands {
         [word] => Ok(word.to_string_lossy().into_owned()),
-        _ => Err(Failure::words(needs)),
+        _ => Err(Failure::usage(needs)),
     }
 }
 
-fn both(words: &[OsString], needs: &str) -> Result<(String, String), Failure> {
-    match words {
+fn both(operands: &[OsString], needs: &str) -> Result<(String, String), Failure> {
+    match operands {
         [user, role] => {
             Ok((user.to_string_lossy().into_owned(), role.to_string_lossy().into_owned()))
         }
-        _ => Err(Failure::words(needs)),
+        _ => Err(Failure::usage(needs)),
     }
 }
 
 fn add_request(
-    words: &[OsString],
+    operands: &[OsString],
     interactive: bool,
     given: &str,
     no_password: bool,
 ) -> Result<AuthUserAddRequest, Failure> {
-    let word = only(words, "user add command requires user name as its argument")?;
+    let word = only(operands, "user add command requires user name as its argument")?;
     let (name, password) = match word.split_once(':') {
         _ if no_password => (word, String::new()),
         _ if !given.is_empty() => (word, given.to_owned()),
-        Some(("", _)) => return Err(Failure::words("empty user name is not allowed")),
+        Some(("", _)) => return Err(Failure::usage("empty user name is not allowed")),
         Some((name, password)) => (name.to_owned(), password.to_owned()),
         None => {
             let password = new_password(&word, interactive)?;
@@ -134,42 +128,30 @@ fn new_password(name: &str, interactive: bool) -> Result<String, Failure> {
     }
     let ask = |prompt: String| {
         let typed = rpassword::prompt_password(prompt);
-        typed.map_err(|error| Failure::words(format!("failed to ask password: {error}")))
+        typed.map_err(|error| Failure::usage(format!("failed to ask password: {error}")))
     };
     let first = ask(format!("Password of {name}: "))?;
     if first.is_empty() {
-        return Err(Failure::words("empty password"));
+        return Err(Failure::usage("empty password"));
     }
     let second = ask(format!("Type password of {name} again for confirmation: "))?;
     if first != second {
-        return Err(Failure::words("given passwords are different"));
+        return Err(Failure::usage("given passwords are different"));
     }
     Ok(first)
 }
 
-async fn add(request: AuthUserAddRequest, session: &Session) -> Result<(), Failure> {
-    let asked = async |line: Connection| line.auth().user_add(request.clone()).await;
-    let answer = session.ask(None, Repeat::Never, asked).await?;
-    let words = format!("User {} created\n", request.name);
-    session.printer()?.print(&Summarized::with_header(&answer, words))
+async fn delete(operands: &[OsString], session: &Session) -> Result<(), Failure> {
+    let name = only(operands, "user delete command requires user name as its argument")?;
+    let text = format!("User {name} deleted\n");
+    session.change(&AuthUserDeleteRequest { name }, text).await
 }
 
-async fn delete(words: &[OsString], session: &Session) -> Result<(), Failure> {
-    let name = only(words, "user delete command requires user name as its argument")?;
-    let request = AuthUserDeleteRequest { name: name.clone() };
-    let asked = async |line: Connection| line.auth().user_delete(request.clone()).await;
-    let answer = session.ask(None, Repeat::Never, asked).await?;
-    let words = format!("User {name} deleted\n");
-    session.printer()?.print(&Summarized::with_header(&answer, words))
-}
-
-async fn get(words: &[OsString], detail: bool, session: &Session) -> Result<(), Failure> {
-    let name = only(words, "user get command requires user name as its argument")?;
+async fn get(operands: &[OsString], detail: bool, session: &Session) -> Result<(), Failure> {
+    let name = only(operands, "user get command requires user name as its argument")?;
     let client = session.client().await?;
     let printer = session.printer()?;
-    let request = AuthUserGetRequest { name: name.clone() };
-    let asked = async |line: Connection| line.auth().user_get(request.clone()).await;
-    let answer = client.call(None, Repeat::IfLost, asked).await?;
+    let answer = client.send(None, &AuthUserGetRequest { name: name.clone() }).await?;
     if !detail {
         let roles: String = answer.roles.iter().map(|role| format!(" {role}")).collect();
         return printer.print(&Summarized::new(&answer, format!("User: {name}\nRoles:{roles}\n")));
@@ -177,49 +159,42 @@ async fn get(words: &[OsString], detail: bool, session: &Session) -> Result<(), 
     command_line::print(format!("User: {name}\n").as_bytes())?;
     for role in answer.roles {
         command_line::print(b"\n")?;
-        let request = AuthRoleGetRequest { role: role.clone() };
-        let asked = async |line: Connection| line.auth().role_get(request.clone()).await;
-        let answer = client.call(None, Repeat::IfLost, asked).await?;
+        let answer = client.send(None, &AuthRoleGetRequest { role: role.clone() }).await?;
         printer.print(&role::described(&role, &answer))?;
     }
     Ok(())
 }
 
-async fn list(words: &[OsString], session: &Session) -> Result<(), Failure> {
-    if !words.is_empty() {
-        return Err(Failure::words("user list command requires no arguments"));
+async fn list(operands: &[OsString], session: &Session) -> Result<(), Failure> {
+    if !operands.is_empty() {
+        return Err(Failure::usage("user list command requires no arguments"));
     }
-    let asked = async |line: Connection| line.auth().user_list(AuthUserListRequest {}).await;
-    let answer = session.ask(None, Repeat::IfLost, asked).await?;
-    let words = answer.users.iter().map(|user| format!("{user}\n")).collect();
-    session.printer()?.print(&Summarized::new(&answer, words))
+    let answer = session.send(None, &AuthUserListRequest {}).await?;
+    let text = answer.users.iter().map(|user| format!("{user}\n")).collect();
+    session.printer()?.print(&Summarized::new(&answer, text))
 }
 
-async fn passwd(words: &[OsString], interactive: bool, session: &Session) -> Result<(), Failure> {
-    let name = only(words, "user passwd command requires user name as its argument")?;
+async fn passwd(
+    operands: &[OsString],
+    interactive: bool,
+    session: &Session,
+) -> Result<(), Failure> {
+    let name = only(operands, "user passwd command requires user name as its argument")?;
     let password = new_password(&name, interactive)?;
     let request = AuthUserChangePasswordRequest { name, password, ..Default::default() };
-    let asked = async |line: Connection| line.auth().user_change_password(request.clone()).await;
-    let answer = session.ask(None, Repeat::Never, asked).await?;
-    session.printer()?.print(&Summarized::with_header(&answer, "Password updated\n".to_owned()))
+    session.change(&request, "Password updated\n".to_owned()).await
 }
 
-async fn grant_role(words: &[OsString], session: &Session) -> Result<(), Failure> {
+async fn grant_role(operands: &[OsString], session: &Session) -> Result<(), Failure> {
     let needs = "user grant command requires user name and role name as its argument";
-    let (user, role) = both(words, needs)?;
-    let words = format!("Role {role} is granted to user {user}\n");
-    let request = AuthUserGrantRoleRequest { user, role };
-    let asked = async |line: Connection| line.auth().user_grant_role(request.clone()).await;
-    let answer = session.ask(None, Repeat::Never, asked).await?;
-    session.printer()?.print(&Summarized::with_header(&answer, words))
+    let (user, role) = both(operands, needs)?;
+    let text = format!("Role {role} is granted to user {user}\n");
+    session.change(&AuthUserGrantRoleRequest { user, role }, text).await
 }
 
-async fn revoke_role(words: &[OsString], session: &Session) -> Result<(), Failure> {
+async fn revoke_role(operands: &[OsString], session: &Session) -> Result<(), Failure> {
     let needs = "user revoke-role requires user name and role name as its argument";
-    let (name, role) = both(words, needs)?;
-    let words = format!("Role {role} is revoked from user {name}\n");
-    let request = AuthUserRevokeRoleRequest { name, role };
-    let asked = async |line: Connection| line.auth().user_revoke_role(request.clone()).await;
-    let answer = session.ask(None, Repeat::Never, asked).await?;
-    session.printer()?.print(&Summarized::with_header(&answer, words))
+    let (name, role) = both(operands, needs)?;
+    let text = format!("Role {role} is revoked from user {name}\n");
+    session.change(&AuthUserRevokeRoleRequest { name, role }, text).await
 }

@@ -10,11 +10,11 @@ use clap::{Args, Parser};
 use quorate_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use tokio::sync::mpsc;
 
-use super::changes::{Asking, Changes};
-use super::client::Client;
-use super::get::{bytes, prefix_range};
+use super::get::bytes;
+use super::line;
 use super::print::{Printer, kind};
-use super::{Session, line};
+use crate::client::watch::{Follower, Progress};
+use crate::client::{Client, Refusal, Session, prefix_range, text_of};
 use crate::command_line::INPUTS_MAX;
 use crate::command_line::quote::quote;
 use crate::command_line::{self, Failure};
@@ -28,7 +28,7 @@ pub(super) struct Arguments {
     #[command(flatten)]
     scope: Scope,
     #[arg(value_name = "[options] [key or prefix] [range_end] [--] [exec-command arg1 arg2 ...]")]
-    words: Vec<OsString>,
+    operands: Vec<OsString>,
     #[arg(last = true, value_name = "")]
     command: Vec<OsString>,
 }
@@ -56,24 +56,28 @@ struct Scope {
 struct Typed {
     #[command(flatten)]
     scope: Scope,
-    words: Vec<OsString>,
+    operands: Vec<OsString>,
     #[arg(last = true)]
     command: Vec<OsString>,
 }
 
 /// Runs `watch`.
-pub(super) async fn watch(words: Arguments, session: &Session) -> Result<(), Failure> {
-    let Arguments { interactive, scope, words, command } = words;
+pub(super) async fn watch(
+    args: Arguments,
+    ends_in_separator: bool,
+    session: &Session,
+) -> Result<(), Failure> {
+    let Arguments { interactive, scope, operands, command } = args;
     if interactive {
         return read(session).await;
     }
-    let wanted = Wanted::new(&words, command, &scope)?;
-    if session.ends_in_separator {
-        return Err(Failure::words(NO_COMMAND));
+    let wanted = Wanted::new(&operands, command, &scope)?;
+    if ends_in_separator {
+        return Err(Failure::usage(NO_COMMAND));
     }
     let client = session.client().await?;
     let watching = Watching { client, printer: session.printer()? };
-    watching.follow(wanted, Asking::default()).await?;
+    watching.follow(wanted, Progress::default()).await?;
     Err(Failure::interrupted("watch is canceled by the server"))
 }
 
@@ -88,26 +92,26 @@ struct Wanted {
 
 impl Wanted {
     /// Builds the request. The keys may also come from the environment.
-    fn new(words: &[OsString], command: Vec<OsString>, scope: &Scope) -> Result<Self, Failure> {
+    fn new(operands: &[OsString], command: Vec<OsString>, scope: &Scope) -> Result<Self, Failure> {
         let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
         let key = variable("ETCDCTL_WATCH_KEY");
         let end = variable("ETCDCTL_WATCH_RANGE_END");
-        let words: Vec<OsString> = match (key, end) {
+        let operands: Vec<OsString> = match (key, end) {
             (None, Some(end)) => {
                 let end = end.to_string_lossy();
-                return Err(Failure::words(format!(
+                return Err(Failure::usage(format!(
                     "ETCDCTL_WATCH_KEY is empty but got ETCDCTL_WATCH_RANGE_END={end:?}"
                 )));
             }
-            (None, None) => words.to_vec(),
-            (Some(_), _) if !words.is_empty() => return Err(Failure::words(CONFLICT)),
+            (None, None) => operands.to_vec(),
+            (Some(_), _) if !operands.is_empty() => return Err(Failure::usage(CONFLICT)),
             (Some(key), end) => [key].into_iter().chain(end).collect(),
         };
-        let (key, range_end) = match words.as_slice() {
-            [] => return Err(Failure::words("bad number of arguments")),
+        let (key, range_end) = match operands.as_slice() {
+            [] => return Err(Failure::usage("bad number of arguments")),
             [_, _] if scope.prefix => {
                 let text = "`range_end` and `--prefix` are mutually exclusive";
-                return Err(Failure::words(text));
+                return Err(Failure::usage(text));
             }
             [key, end] => (bytes(key), bytes(end)),
             [key, ..] if scope.prefix => prefix_range(bytes(key)),
@@ -133,8 +137,8 @@ struct Watching {
 
 impl Watching {
     /// Prints events until the server cancels the watch.
-    async fn follow(&self, wanted: Wanted, asking: Asking) -> Result<(), Failure> {
-        let mut changes = Changes::new(&self.client, wanted.create, asking);
+    async fn follow(&self, wanted: Wanted, progress: Progress) -> Result<(), Failure> {
+        let mut changes = Follower::new(&self.client, wanted.create, progress);
         loop {
             match changes.next().await {
                 Ok(answer) if answer.canceled => return self.print_end(&answer),
@@ -149,10 +153,8 @@ impl Watching {
 
     fn print_end(&self, answer: &WatchResponse) -> Result<(), Failure> {
         let reason = match answer.cancel_reason.as_str() {
-            _ if answer.compact_revision != 0 => {
-                "etcdserver: mvcc: required revision has been compacted".to_owned()
-            }
-            "" => "etcdserver: mvcc: required revision is a future revision".to_owned(),
+            _ if answer.compact_revision != 0 => text_of(Refusal::Compacted).to_owned(),
+            "" => text_of(Refusal::FutureRev).to_owned(),
             reason if reason.starts_with("etcdserver: ") => reason.to_owned(),
             reason => format!("rpc error: code = FailedPrecondition desc = {reason}"),
         };
@@ -166,23 +168,23 @@ impl Watching {
             command_line::print(format!("progress notify: {revision}\n").as_bytes())?;
         }
         self.printer.print(answer)?;
-        let Some((program, words)) = command.split_first() else { return Ok(()) };
+        let Some((program, args)) = command.split_first() else { return Ok(()) };
         for event in &answer.events {
             let kv = event.kv.clone().unwrap_or_default();
             let mut run = tokio::process::Command::new(program);
-            run.args(words)
+            run.args(args)
                 .env("ETCD_WATCH_REVISION", revision.to_string())
                 .env("ETCD_WATCH_EVENT_TYPE", quote(kind(event).as_bytes()))
                 .env("ETCD_WATCH_KEY", quote(&kv.key))
                 .env("ETCD_WATCH_VALUE", quote(&kv.value))
                 .stdin(Stdio::null());
-            let told = match run.status().await {
+            let why = match run.status().await {
                 Ok(status) if status.success() => continue,
                 Ok(status) => super::exec::ended(status),
                 Err(error) => super::exec::not_started(program, &error),
             };
-            eprintln!("command {} error ({told})", list(command));
-            return Err(Failure::told());
+            eprintln!("command {} error ({why})", list(command));
+            return Err(Failure::already_reported());
         }
         Ok(())
     }
@@ -227,9 +229,9 @@ fn broken(why: &str) -> Failure {
 async fn take(
     text: &str,
     watching: &Rc<Watching>,
-    running: &mut Vec<Asking>,
+    running: &mut Vec<Progress>,
 ) -> Result<(), Failure> {
-    let words = line::words(text)?;
+    let words = line::split(text)?;
     match words.first().and_then(|word| word.to_str()) {
         None => eprintln!("Invalid command: {text} (watch and progress supported)"),
         Some("watch") => {
@@ -240,18 +242,18 @@ async fn take(
                 return Ok(());
             }
             let wanted = parse_typed(&words)?;
-            let (watching, asking) = (Rc::clone(watching), Asking::default());
-            running.push(asking.clone());
+            let (watching, progress) = (Rc::clone(watching), Progress::default());
+            running.push(progress.clone());
             tokio::task::spawn_local(async move {
-                if let Err(failure) = watching.follow(wanted, asking).await {
+                if let Err(failure) = watching.follow(wanted, progress).await {
                     failure.end();
                     std::process::exit(i32::from(failure.code));
                 }
             });
         }
         Some("progress") => {
-            for asking in running.iter() {
-                asking.progress().await;
+            for progress in running.iter() {
+                progress.request().await;
             }
         }
         Some(_) => eprintln!("Invalid command {text} (only support watch)"),
@@ -261,9 +263,9 @@ async fn take(
 
 fn parse_typed(words: &[OsString]) -> Result<Wanted, Failure> {
     if words.last().is_some_and(|last| last == OsStr::new("--")) {
-        return Err(Failure::words(NO_COMMAND));
+        return Err(Failure::usage(NO_COMMAND));
     }
     let typed = command_line::flags::parse::<Typed>(words)
-        .map_err(|error| Failure::words(command_line::help::unreadable(words, &error)))?;
-    Wanted::new(&typed.words, typed.command, &typed.scope)
+        .map_err(|error| Failure::usage(command_line::help::unreadable(words, &error)))?;
+    Wanted::new(&typed.operands, typed.command, &typed.scope)
 }

@@ -71,7 +71,7 @@ pub(crate) fn declared() -> clap::Command {
 pub(crate) fn main(words: &[OsString]) -> ExitCode {
     let arguments = match Arguments::try_parse_from(words) {
         Ok(arguments) => arguments,
-        Err(error) => return flags::tell_usage(&error),
+        Err(error) => return flags::print_usage(&error),
     };
     if let (Some(parent), [program, words @ ..]) = (arguments.child_of, &arguments.command[..]) {
         return become_command(parent, program, words).end();

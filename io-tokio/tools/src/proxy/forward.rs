@@ -12,7 +12,6 @@ use std::time::Duration;
 use http::{Request, Response, header};
 use hyper::body::Incoming;
 use hyper::service::Service;
-use quorate_io_tokio::client::Client;
 use tonic::body::Body;
 use tonic::{Code, Status};
 use tower::ServiceExt as _;
@@ -20,6 +19,7 @@ use tower::ServiceExt as _;
 use super::frames::{Change, Frames, Refusal};
 use super::members::Members;
 use super::namespace::{Namespace, Rename};
+use crate::client::Client;
 
 /// How long a call waits for a member that can be reached.
 const MEMBER_WITHIN: Duration = Duration::from_secs(5);

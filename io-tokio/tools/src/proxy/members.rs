@@ -6,10 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use quorate_io_tokio::client::{CallError, Client, Connection, Repeat};
 use quorate_proto::etcdserverpb::{Member, MemberListRequest};
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::{info, warn};
+
+use crate::client::{CallError, Calls as _, Client};
 
 /// Timeout for listing the members.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
@@ -53,9 +54,7 @@ impl Members {
 
 /// Client URLs of the voting members that have started.
 async fn urls(client: &Client) -> Result<Vec<String>, CallError> {
-    let request = MemberListRequest { linearizable: true };
-    let asked = async |line: Connection| line.cluster().member_list(request).await;
-    let list = client.call(Some(ANSWER_MAX), Repeat::IfLost, asked).await?;
+    let list = client.send(Some(ANSWER_MAX), &MemberListRequest { linearizable: true }).await?;
     let serves = |member: &Member| !member.name.is_empty() && !member.is_learner;
     Ok(list.members.into_iter().filter(serves).flat_map(|member| member.client_ur_ls).collect())
 }

@@ -32,8 +32,8 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 use quorate_io_tokio::cli::{Flags, LogLevel, Url, secure_clients};
+use quorate_io_tokio::client::Limits;
 use quorate_io_tokio::client::connector::{Connector, Secure};
-use quorate_io_tokio::client::{Client, Limits};
 use quorate_io_tokio::metrics::Traffic;
 use quorate_io_tokio::server::raise_descriptors;
 use quorate_io_tokio::tls::{Keyring, Source, common_name_in};
@@ -42,6 +42,7 @@ use quorate_io_tokio::transport::listen::{Connections, Http2, Port};
 use quorate_io_tokio::transport::{ConnectionKind, ConnectionPolicy, DialTimeouts, IoThreads};
 use tracing::{info, warn};
 
+use crate::client::Client;
 use crate::command_line::domain::Domain;
 use crate::command_line::flags::{self, duration};
 use crate::command_line::{self, Failure};
@@ -188,8 +189,8 @@ pub fn is_called(words: &[String]) -> bool {
 /// Runs the proxy until a signal ends the process.
 pub fn main(words: &[String]) -> ExitCode {
     let Command::Start(start) = match flags::parse::<Arguments>(words) {
-        Ok(words) => words.command,
-        Err(error) => return flags::tell_usage(&error),
+        Ok(args) => args.command,
+        Err(error) => return flags::print_usage(&error),
     };
     let level = if start.debug { LogLevel::Debug } else { LogLevel::Info };
     command_line::serve(level, run(&start))

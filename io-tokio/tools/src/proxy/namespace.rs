@@ -23,6 +23,8 @@ use quorate_proto::etcdserverpb::{
 use quorate_proto::mvccpb::KeyValue;
 use tonic::Status;
 
+use crate::client::{Refusal, text_of};
+
 /// The prefix of all keys in the namespace.
 #[derive(Clone, Debug)]
 pub(super) struct Namespace(Bytes);
@@ -91,7 +93,7 @@ impl Namespace {
     fn name_key(&self, key: &mut Bytes) -> Result<(), Status> {
         if key.is_empty() {
             // With the prefix, an empty key would become valid.
-            return Err(Status::invalid_argument("etcdserver: key is not provided"));
+            return Err(Status::invalid_argument(text_of(Refusal::EmptyKey)));
         }
         *key = [&self.0[..], key].concat().into();
         Ok(())

@@ -17,13 +17,13 @@ use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::Full;
 use hyper::body::Incoming;
-use quorate_io_tokio::client::{plain, told};
 use quorate_io_tokio::transport::listen::HttpResponder;
 use quorate_proto::etcdserverpb::RangeRequest;
 use serde_json::json;
 
 use super::forward::Counts;
 use super::members::Members;
+use crate::client::{Refusal, format_status, plain, text_of};
 use crate::command_line::page::{JSON, TEXT, page};
 
 /// Timeout for a member's answer.
@@ -80,12 +80,12 @@ impl Pages {
 
     async fn health(&self) -> Response<Full<Bytes>> {
         let request = RangeRequest { key: "a".into(), ..RangeRequest::default() };
-        let asked = async { self.members.now().line().await.kv().range(request).await };
-        let reason = match tokio::time::timeout(ANSWER_MAX, asked).await {
+        let call = async { self.members.now().line().await.kv().range(request).await };
+        let reason = match tokio::time::timeout(ANSWER_MAX, call).await {
             Err(_) => "GET ERROR:context deadline exceeded".to_owned(),
             // A refusal for lack of permission also needs a majority, so the cluster is healthy.
-            Ok(Err(status)) if status.message() != "etcdserver: permission denied" => {
-                format!("GET ERROR:{}", told(&plain(status)))
+            Ok(Err(status)) if status.message() != text_of(Refusal::PermissionDenied) => {
+                format!("GET ERROR:{}", format_status(&plain(status)))
             }
             _ => String::new(),
         };

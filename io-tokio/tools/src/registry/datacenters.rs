@@ -15,9 +15,9 @@ use super::link::Link;
 use super::reader::{Reader, Shared};
 use super::state::{Name, Policy, Registry, Source};
 use super::state_file::StateFile;
+use crate::client::Session;
 use crate::command_line::flags::duration;
 use crate::command_line::{Failure, environment};
-use crate::ctl::{self, Session};
 
 /// The flags that say where services are registered.
 #[derive(Args, Debug, Default)]
@@ -249,7 +249,7 @@ impl Cluster {
         }
         let variables = variables.into_iter().map(|(name, value)| (name.into(), value.into()));
         let variables: Vec<(OsString, OsString)> = variables.collect();
-        Session::of_variables(&ctl::declared("quorate ctl"), variables).map_err(|it| it.text)
+        Session::of_variables(variables).map_err(|it| it.text)
     }
 }
 

@@ -4,12 +4,11 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_io_tokio::client::{CallError, Client, Connection, Repeat};
 use tonic::{Code, Response, Status};
 use tracing::{info, warn};
 
+use crate::client::{CallError, Client, Connection, Repeat, Rpc, Session};
 use crate::command_line::Failure;
-use crate::ctl::Session;
 
 /// Interval at which an outage is logged again.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -48,6 +47,11 @@ impl Link {
             self.is_logged_in.set(true);
         }
         self.client.call(Some(self.within), Repeat::IfLost, ask).await
+    }
+
+    /// Sends a request, and repeats it after a lost connection even if it writes.
+    pub(super) async fn send<R: Rpc>(&self, request: &R) -> Result<R::Response, CallError> {
+        self.call(async |connection| request.clone().call(connection).await).await
     }
 
     /// Logs an outage, and leaves the endpoint.

@@ -6,16 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand};
-use quorate_io_tokio::client::Connection;
 use quorate_proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
 
 use super::datacenters::{Registries, SourceArgs, list_each};
 use super::reader::Reader;
 use super::services::start_log;
 use super::state::{Address, Host, Listed, Maintenance, Name, Policy, list_all};
+use crate::client::Session;
 use crate::command_line::format::{Format, Table};
 use crate::command_line::{Failure, print};
-use crate::ctl::Session;
 
 /// The commands.
 #[derive(Debug, Subcommand)]
@@ -47,9 +46,9 @@ pub(crate) struct Target {
     address: Address,
 }
 
-pub(crate) async fn maintenance(words: Arguments, session: &Session) -> Result<(), Failure> {
+pub(crate) async fn maintenance(command: Arguments, session: &Session) -> Result<(), Failure> {
     start_log()?;
-    let text = match words {
+    let text = match command {
         Arguments::On { target, reason, force } => {
             let cluster = Cluster::read(&target.sources, force, session).await?;
             cluster.begin(target.address, reason, force).await?
@@ -162,8 +161,7 @@ impl Cluster {
             reason.or_else(|| self.maintenance.0.get(&address).cloned()).unwrap_or_default();
         let request =
             PutRequest { key: key(&address).into(), value: reason.into(), ..Default::default() };
-        let put = async |line: Connection| line.kv().put(request.clone()).await;
-        self.reader.link.call(put).await?;
+        self.reader.link.send(&request).await?;
         let mut emptied: BTreeSet<_> = instances.iter().map(|it| it.service()).collect();
         let others = self.instances.iter().filter(|it| !covers(&address, it));
         for other in others.filter(|it| it.maintenance.is_none()) {
@@ -183,8 +181,7 @@ impl Cluster {
             return Err(Failure::new(format!("{address} is not in maintenance by itself{advice}")));
         }
         let request = DeleteRangeRequest { key: key(&address).into(), ..Default::default() };
-        let delete = async |line: Connection| line.kv().delete_range(request.clone()).await;
-        self.reader.link.call(delete).await?;
+        self.reader.link.send(&request).await?;
         let mut instances = self.at(&address);
         instances.retain(|it| {
             let other = self.maintenance.find(&it.address);

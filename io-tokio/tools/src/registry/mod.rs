@@ -26,8 +26,8 @@ use std::process::ExitCode;
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches};
 use quorate_io_tokio::cli::LogLevel;
 
+use crate::client::Session;
 use crate::command_line::{self, Failure, flags};
-use crate::ctl::{self, Session};
 
 pub use dns::fixed_server;
 
@@ -46,10 +46,10 @@ pub(crate) fn main(words: &[OsString]) -> Option<ExitCode> {
     let command = declared().into_iter().find(|command| command.get_name() == name)?;
     let matches = match command.bin_name(format!("quorate {name}")).try_get_matches_from(words) {
         Ok(matches) => matches,
-        Err(error) => return Some(flags::tell_usage(&error)),
+        Err(error) => return Some(flags::print_usage(&error)),
     };
     Some(command_line::serve(LogLevel::Info, async {
-        let session = Session::new(&ctl::declared("quorate ctl"), &matches, &[])?;
+        let session = Session::new(&matches)?;
         match name {
             "register" => register::run(parse(&matches)?, &session).await,
             "discover" => discover::run(parse(&matches)?, &session).await,

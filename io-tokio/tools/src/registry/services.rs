@@ -13,9 +13,9 @@ use serde_json::Value;
 use super::datacenters::{DatacenterArgs, Registries, list_each};
 use super::discover::UNREAD;
 use super::state::{Name, Policy, by_service, list_all, list_served, plain};
+use crate::client::Session;
 use crate::command_line::format::{Format, Table};
 use crate::command_line::{Failure, print};
-use crate::ctl::Session;
 
 /// Longest list that is taken from `discover`.
 const PAGE_BYTES_MAX: usize = 256 << 20;
@@ -39,14 +39,14 @@ pub(crate) struct Arguments {
     name: Option<Name>,
 }
 
-pub(crate) async fn services(words: Arguments, session: &Session) -> Result<(), Failure> {
+pub(crate) async fn services(args: Arguments, session: &Session) -> Result<(), Failure> {
     let format = session.format()?;
     if ![Format::Simple, Format::Table, Format::Json].contains(&format) {
         return Err(format.unsupported());
     }
     start_log()?;
-    let name = words.name.unwrap_or_default();
-    let [served, all]: [Services; 2] = match &words.discover {
+    let name = args.name.unwrap_or_default();
+    let [served, all]: [Services; 2] = match &args.discover {
         Some(url) => {
             let page = async |query| fetch(url, &format!("/services/{name}{query}"), session).await;
             let lists = [page("").await?, page("?all").await?];
@@ -54,7 +54,7 @@ pub(crate) async fn services(words: Arguments, session: &Session) -> Result<(), 
             lists
         }
         None => {
-            let mut readers = words.datacenters.readers(session, Policy::default()).await?;
+            let mut readers = args.datacenters.readers(session, Policy::default()).await?;
             let mut failures = list_each(&mut readers).await;
             let last = if failures.len() == readers.len() { failures.pop() } else { None };
             failures.iter().for_each(|failure| eprintln!("Warning: {}", failure.text));
@@ -70,10 +70,10 @@ pub(crate) async fn services(words: Arguments, session: &Session) -> Result<(), 
         }
     };
     let hidden = all.values().flatten().filter(|it| it["maintenance"].is_string()).count();
-    if hidden > 0 && !words.all {
+    if hidden > 0 && !args.all {
         eprintln!("In maintenance: {hidden}. --all lists those instances too.");
     }
-    let services = if words.all { all } else { served };
+    let services = if args.all { all } else { served };
     let text = match format {
         Format::Json => format!("{}\n", serde_json::json!(services)),
         Format::Table => table(&services).draw(),

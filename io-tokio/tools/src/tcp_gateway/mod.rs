@@ -96,8 +96,8 @@ pub fn is_called(words: &[String]) -> bool {
 /// Runs the gateway until a signal ends the process.
 pub fn main(words: &[String]) -> ExitCode {
     let Command::Start(start) = match flags::parse::<Arguments>(words) {
-        Ok(words) => words.command,
-        Err(error) => return flags::tell_usage(&error),
+        Ok(args) => args.command,
+        Err(error) => return flags::print_usage(&error),
     };
     command_line::serve(LogLevel::Info, run(&start))
 }

@@ -56,7 +56,7 @@ pub(super) fn adopt(
     }
     let found = read(&etcd_dir.join("member"), wal_dir, timeout).map_err(about)?;
     let access = Access::of(etcd_dir, data_dir).map_err(about)?;
-    let told = format!(
+    let text = format!(
         "adopted member {} of cluster {}: entries up to {} are in the store, {} more in the log",
         found.identity.member,
         found.identity.cluster,
@@ -72,7 +72,7 @@ pub(super) fn adopt(
         Some(data_dir) => write(data_dir, found, &access).map_err(about)?,
         None => in_place(etcd_dir, found, &access).map_err(about)?,
     }
-    eprintln!("{told}");
+    eprintln!("{text}");
     Ok(String::new())
 }
 
@@ -192,11 +192,11 @@ struct Access {
 impl Access {
     /// The modes of etcd's data, and its owner; or the owner of `data_dir`, if that exists.
     fn of(etcd_dir: &Path, data_dir: Option<&Path>) -> Result<Self, Failure> {
-        let look = |path: &Path| fs::metadata(path).map_err(|e| fault("cannot read", path, &e));
+        let metadata = |path: &Path| fs::metadata(path).map_err(|e| fault("cannot read", path, &e));
         let member = etcd_dir.join("member");
-        let (folder, file) = (look(&member)?, look(&member.join("snap").join("db"))?);
+        let (folder, file) = (metadata(&member)?, metadata(&member.join("snap").join("db"))?);
         let owner = match data_dir.filter(|it| it.exists()) {
-            Some(data_dir) => look(data_dir)?,
+            Some(data_dir) => metadata(data_dir)?,
             None => folder.clone(),
         };
         Ok(Self {

@@ -54,18 +54,18 @@ fn check_store(readable: &Readable) -> Result<(SnapshotMetadata, Arc<dyn StateRe
     let metadata = stored_metadata(&*rows)?;
     eprintln!("store: applied up to entry {} of term {}", metadata.index, metadata.term);
     let hash = hash_rows(Arc::clone(&rows), 0)?;
-    eprintln!("store: {}", hash.words());
+    eprintln!("store: {}", hash.describe());
     Ok((metadata, rows))
 }
 
 fn check_table(rows: &dyn StateRead, table: Table) -> Result<(), Failure> {
-    let (mut count, mut bytes, mut told) = (0_u64, 0_u64, Instant::now());
+    let (mut count, mut bytes, mut reported_at) = (0_u64, 0_u64, Instant::now());
     rows.scan(table, &[], &[], &mut |key, value| {
         count += 1;
         bytes += (key.len() + value.len()) as u64;
-        if told.elapsed() > PROGRESS_INTERVAL {
+        if reported_at.elapsed() > PROGRESS_INTERVAL {
             eprintln!("store: {} {count} rows, {} ...", table.name(), show_bytes(bytes));
-            told = Instant::now();
+            reported_at = Instant::now();
         }
         ControlFlow::Continue(())
     })?;

@@ -131,10 +131,10 @@ pub(super) fn migrate(
         Some([major, minor]) if (*major, *minor) >= (3, 5) => {}
         Some([_, _]) => {
             let text = format!("target version \"{target}\" not supported. Minimal \"3.5\"");
-            return Err(Failure::words(text));
+            return Err(Failure::usage(text));
         }
         _ => {
-            return Err(Failure::words(format!(
+            return Err(Failure::usage(format!(
                 "wrong target version format, expected \"X.Y\", got \"{target}\""
             )));
         }

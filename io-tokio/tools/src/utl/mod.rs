@@ -81,21 +81,21 @@ pub fn main(words: &[String]) -> ExitCode {
         Some(ETCDUTL) => Called::Etcd,
         _ => Called::Quorate,
     };
-    let words = match command_line::flags::parse::<Arguments>(words) {
-        Ok(words) => words,
-        Err(error) => return command_line::flags::tell_usage(&error),
+    let args = match command_line::flags::parse::<Arguments>(words) {
+        Ok(args) => args,
+        Err(error) => return command_line::flags::print_usage(&error),
     };
-    match run(words, called).and_then(|text| command_line::print(text.as_bytes())) {
+    match run(args, called).and_then(|text| command_line::print(text.as_bytes())) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.end(),
     }
 }
 
 /// Runs a command and returns what to print.
-fn run(words: Arguments, called: Called) -> Result<String, Failure> {
-    let timeout = words.timeout;
-    let format = || Format::parse(&words.write_out);
-    match words.command {
+fn run(args: Arguments, called: Called) -> Result<String, Failure> {
+    let timeout = args.timeout;
+    let format = || Format::parse(&args.write_out);
+    match args.command {
         Command::Snapshot { command: Snapshot::Status { file } } => {
             print::render(&status::status(&file, timeout)?, format()?)
         }

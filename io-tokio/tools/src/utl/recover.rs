@@ -38,9 +38,9 @@ pub(super) fn recover(
     let (identity, log, mut writer) = wal::open(dir.wal(), &stored.0, wal::Settings::default())?;
     let mut contents = log.load(&stored.0)?;
     let plan = plan(identity, &stored, &contents)?;
-    let told = plan.describe(identity.member);
+    let text = plan.describe(identity.member);
     plan.carry_out(&mut writer, &mut contents)?;
-    Ok(format!("done: {told}\n\n{AFTER}"))
+    Ok(format!("done: {text}\n\n{AFTER}"))
 }
 
 fn plan(

@@ -44,7 +44,7 @@ pub(super) fn restore(
     called: Called,
 ) -> Result<String, Failure> {
     if (flags.bump_revision > 0) != flags.mark_compacted {
-        return Err(Failure::words("--mark-compacted required if --revision-bump > 0"));
+        return Err(Failure::usage("--mark-compacted required if --revision-bump > 0"));
     }
     let member = NewMember::check(&flags.destination, called)?;
     let file = source::open(&flags.file, timeout)?;
@@ -187,7 +187,7 @@ fn metadata_of(peers: &[Peer]) -> SnapshotMetadata {
 pub(crate) fn raise(newest: i64, bump: u64) -> Result<Vec<Write>, Failure> {
     let raised = i64::try_from(bump).ok().and_then(|bump| newest.checked_add(bump));
     let main = raised
-        .ok_or_else(|| Failure::words("--bump-revision is too large; set a smaller number"))?;
+        .ok_or_else(|| Failure::usage("--bump-revision is too large; set a smaller number"))?;
     let row = RowKey { at: RevisionKey::first_of(main), is_tombstone: false };
     let record = Write { table: Table::Key, key: row.encode(), value: Some(Bytes::new()) };
     Ok(vec![record, meta::encode_revision(meta::SCHEDULED_COMPACT, main)])

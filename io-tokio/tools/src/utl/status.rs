@@ -13,11 +13,11 @@ use quorate_core::schema::{meta, record};
 use quorate_core::storage::{StateRead, Table};
 use quorate_io_tokio::bolt::BoltFile;
 use quorate_io_tokio::cli::show_bytes;
-use quorate_io_tokio::grpc::status::code_and_text;
 use serde::Serialize;
 
 use super::print::Report;
 use super::{Failure, directory, source};
+use crate::client::text_of;
 
 /// The status of a snapshot.
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -144,7 +144,7 @@ impl Report for HashKv {
 
 impl HashKv {
     /// Formats it as a sentence.
-    pub(super) fn words(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         let Self { hash, hash_revision, compact_revision } = self;
         format!("revision {hash_revision}, compacted {compact_revision}, hash of keys {hash}")
     }
@@ -166,7 +166,7 @@ pub(super) fn hash_kv(path: &Path, revision: i64, timeout: Duration) -> Result<H
 /// Hashes these rows.
 pub(super) fn hash_rows(rows: Arc<dyn StateRead>, revision: i64) -> Result<HashKv, Failure> {
     let hash = Mvcc::open(rows)?.view().hash(revision).map_err(|error| match error {
-        ReadError::Refused(refusal) => Failure::new(code_and_text(refusal).1),
+        ReadError::Refused(refusal) => Failure::new(text_of(refusal)),
         ReadError::Fault(fault) => fault.into(),
     })?;
     Ok(HashKv {

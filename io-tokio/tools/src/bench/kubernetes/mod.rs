@@ -21,11 +21,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::{join_all, join4};
-use quorate_io_tokio::client::told;
 use tokio::sync::oneshot;
 use tonic::Status;
 
-use super::{BenchRun, Load, Outcome, Stats, Target, drive};
+use super::{BenchRun, Load, Outcome, RunLimits, Stats, Target, drive};
+use crate::client::format_status;
+use crate::command_line::runtime;
 use acknowledged::{Acknowledged, Revisions};
 use readers::Reader;
 pub(super) use trials::Trials;
@@ -38,6 +39,8 @@ const WRITES: usize = 0;
 const PREFIX: &str = "/quorate-bench/";
 const PREFIX_END: &str = "/quorate-bench0";
 const RENEWAL_SECONDS: u64 = 10;
+/// Clients that create objects.
+const FOUNDERS: u64 = 16;
 const WATCHERS: usize = 6;
 /// How long watchers may take after the last write, and the interval of checks.
 const WATCHERS_TIMEOUT: Duration = Duration::from_secs(30);
@@ -87,7 +90,7 @@ impl Shape {
 }
 
 /// The state that all clients of a run share.
-pub(super) struct ControlPlane {
+pub struct ControlPlane {
     shape: Shape,
     acknowledged: Acknowledged,
     /// Times in values count from here.
@@ -96,11 +99,28 @@ pub(super) struct ControlPlane {
 }
 
 impl ControlPlane {
+    /// Creates the objects of so many nodes in a cluster.
+    ///
+    /// # Errors
+    /// A server cannot be reached, or refuses an object.
+    pub fn create(
+        target: &Arc<Target>,
+        (nodes, pods_per_node): (u64, u64),
+        compact_interval: Duration,
+    ) -> Outcome<Arc<Self>> {
+        let shape = Shape { nodes, pods_per_node, compact_interval };
+        let plane = runtime().map_err(|it| it.text)?.block_on(Self::survey(shape, target))?;
+        let bench_run = BenchRun::new(RunLimits { total: Some(nodes), ..RunLimits::default() });
+        plane.found(target, &Load::new(FOUNDERS as usize, 1, 1), &Arc::new(bench_run))?;
+        Ok(plane)
+    }
+
     /// Finds the objects that earlier runs have left.
     async fn survey(shape: Shape, target: &Target) -> Outcome<Arc<Self>> {
         let (acknowledged, origin) = (Acknowledged::new(Vec::new()), Instant::now());
         let plane = Self { shape, acknowledged, origin, events_lease: AtomicI64::new(0) };
-        let revisions = Reader::new(&plane, target, 0).survey().await.map_err(|it| told(&it))?;
+        let revisions =
+            Reader::new(&plane, target, 0).survey().await.map_err(|it| format_status(&it))?;
         Ok(Arc::new(Self { acknowledged: Acknowledged::new(revisions), ..plane }))
     }
 
@@ -112,16 +132,19 @@ impl ControlPlane {
         bench_run: &Arc<BenchRun>,
     ) -> Outcome<Vec<Stats>> {
         let plane = Arc::clone(self);
-        let seen = drive(target, load, bench_run, move |line, _| Founder {
-            line: line.clone(),
+        let seen = drive(target, load, bench_run, move |connection, _| Founder {
+            connection: connection.clone(),
             plane: Arc::clone(&plane),
         })?;
         seen[WRITES].check().map_err(|why| format!("cannot create the objects: {why}"))?;
         Ok(seen)
     }
 
-    /// Runs the load; returns the results of the [`TRACKS`].
-    pub(super) fn run(
+    /// Runs the load; returns the results of the writes, the watchers and the list.
+    ///
+    /// # Errors
+    /// A server cannot be reached.
+    pub fn run(
         self: &Arc<Self>,
         target: &Arc<Target>,
         load: &Load,
@@ -131,18 +154,21 @@ impl ControlPlane {
         let (plane, writing, load) = (Arc::clone(self), Arc::clone(target), *load);
         let running = Arc::clone(bench_run);
         let write = move || {
-            let make = move |line: &_, _| Writer { line: Clone::clone(line), plane: plane.clone() };
+            let make = move |connection: &_, _| Writer {
+                connection: Clone::clone(connection),
+                plane: plane.clone(),
+            };
             // The receiver is gone if the run was interrupted.
             let _ = written.send(drive(&writing, &load, &running, make));
         };
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| format!("cannot start: {error}"))?;
+        let runtime = runtime().map_err(|failure| failure.text)?;
         let writes = async {
             std::thread::spawn(write);
             let written = finished.await.map_err(|_| Status::unknown("a load thread panicked"))?;
             Ok(written.map_err(Status::unavailable)?.swap_remove(WRITES))
         };
-        runtime.block_on(self.observe(target, bench_run, writes)).map_err(|status| told(&status))
+        let observed = runtime.block_on(self.observe(target, bench_run, writes));
+        observed.map_err(|status| format_status(&status))
     }
 
     /// Reads beside the writes, and checks the result.

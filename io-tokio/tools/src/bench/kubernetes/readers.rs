@@ -4,7 +4,6 @@ use std::cell::RefCell;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use quorate_proto::etcdserverpb::{
     CompactionRequest, LeaseGrantRequest, RangeRequest, RangeResponse, WatchCreateRequest,
 };
@@ -15,6 +14,7 @@ use super::acknowledged::Revisions;
 use super::{ControlPlane, DISORDER, PREFIX, PREFIX_END};
 use crate::bench::watch::{Watching, watch_of};
 use crate::bench::{BenchRun, Connection, Stats, Target};
+use crate::client::key_after;
 
 /// Objects in a page of a list, and in one without values.
 const PAGE_KEYS: i64 = 500;
@@ -30,27 +30,28 @@ pub(super) struct Reader<'a> {
     plane: &'a ControlPlane,
     target: &'a Target,
     member: usize,
-    line: Option<Connection>,
+    connection: Option<Connection>,
 }
 
 impl<'a> Reader<'a> {
     pub(super) const fn new(plane: &'a ControlPlane, target: &'a Target, member: usize) -> Self {
-        Self { plane, target, member, line: None }
+        Self { plane, target, member, connection: None }
     }
 
-    async fn line(&mut self) -> Result<Connection, Status> {
-        let mut line = self.line.take().filter(|line| !line.is_closed()).ok_or_else(String::new);
+    async fn connection(&mut self) -> Result<Connection, Status> {
+        let open = self.connection.take().filter(|connection| !connection.is_closed());
+        let mut connection = open.ok_or_else(String::new);
         for _ in 0..self.target.count() {
-            if line.is_err() {
+            if connection.is_err() {
                 self.member += 1;
-                line = self.target.line(self.member).await;
+                connection = self.target.line(self.member).await;
             }
         }
-        Ok(self.line.insert(line.map_err(Status::unavailable)?).clone())
+        Ok(self.connection.insert(connection.map_err(Status::unavailable)?).clone())
     }
 
     async fn range(&mut self, request: RangeRequest) -> Result<RangeResponse, Status> {
-        Ok(self.line().await?.kv().range(request).await?.into_inner())
+        Ok(self.connection().await?.kv().range(request).await?.into_inner())
     }
 
     pub(super) async fn revision(&mut self) -> Result<i64, Status> {
@@ -66,7 +67,7 @@ impl<'a> Reader<'a> {
             while object < end {
                 // A bounded range, because the answer counts all its keys.
                 let last = end.min(object + KEYS_ONLY_PAGE_KEYS as u64) - 1;
-                let (key, range_end) = (shape.key(object), after(&shape.key(last)));
+                let (key, range_end) = (shape.key(object), key_after(&shape.key(last)));
                 let page = RangeRequest { key, range_end, keys_only: true, ..Default::default() };
                 let mut found = self.range(page).await?.kvs.into_iter().peekable();
                 for object in object..=last {
@@ -96,7 +97,7 @@ impl<'a> Reader<'a> {
             let request = WatchCreateRequest { start_revision, prev_kv: true, ..all };
             let Err(status) = self.follow(request, seen, lags, bench_run).await;
             lags.borrow_mut().fail(&status);
-            self.line = None;
+            self.connection = None;
             sleep(REDIAL_INTERVAL).await;
         }
     }
@@ -108,7 +109,7 @@ impl<'a> Reader<'a> {
         lags: &RefCell<Stats>,
         bench_run: &BenchRun,
     ) -> Result<std::convert::Infallible, Status> {
-        let mut stream = Watching::open(&self.line().await?, request).await?;
+        let mut stream = Watching::open(&self.connection().await?, request).await?;
         loop {
             let events = stream.next().await?.events;
             let (now, mut seen, mut lags) = (Instant::now(), seen.borrow_mut(), lags.borrow_mut());
@@ -142,7 +143,7 @@ impl<'a> Reader<'a> {
                         request.revision = page.header.map_or(0, |header| header.revision);
                     }
                     match page.kvs.last().filter(|_| page.more) {
-                        Some(last) => request.key = after(&last.key),
+                        Some(last) => request.key = key_after(&last.key),
                         None => request = start.clone(),
                     }
                 }
@@ -155,7 +156,7 @@ impl<'a> Reader<'a> {
     /// Grants the lease that new events get.
     pub(super) async fn grant(&mut self) -> Result<(), Status> {
         let request = LeaseGrantRequest { ttl: EVENT_TTL_SECONDS, id: 0 };
-        let granted = self.line().await?.lease().lease_grant(request).await?;
+        let granted = self.connection().await?.lease().lease_grant(request).await?;
         self.plane.events_lease.store(granted.into_inner().id, Ordering::Relaxed);
         Ok(())
     }
@@ -174,7 +175,7 @@ impl<'a> Reader<'a> {
             let compact = async {
                 let before = std::mem::replace(&mut revision, self.revision().await?);
                 let request = CompactionRequest { revision: before, physical: false };
-                self.line().await?.kv().compact(request).await
+                self.connection().await?.kv().compact(request).await
             };
             // Somebody else may have compacted further.
             if let Some(status) = compact.await.err().filter(|it| it.code() != Code::OutOfRange) {
@@ -188,9 +189,4 @@ fn ticks(period: Duration) -> tokio::time::Interval {
     let mut ticks = interval(period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks
-}
-
-/// The least key that is greater.
-fn after(key: &[u8]) -> Bytes {
-    [key, b"\0"].concat().into()
 }

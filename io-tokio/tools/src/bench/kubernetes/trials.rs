@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::runtime::Runtime;
 
 use super::verdict::Verdict;
-use super::{ControlPlane, Shape, TRACKS};
+use super::{ControlPlane, FOUNDERS, Shape, TRACKS};
 use crate::bench::cli::{Kubernetes, Size};
 use crate::bench::job::{Job, Plan, check_none};
 use crate::bench::report::Report;
@@ -17,8 +17,6 @@ const DURATION_DEFAULT: Duration = Duration::from_secs(60);
 /// A node's objects are created in one transaction, which servers limit.
 const PODS_PER_NODE_MAX: u64 = 50;
 const NODES_MAX: u64 = 1_000_000;
-/// Clients that create objects.
-const FOUNDERS: u64 = 16;
 /// There are enough clients for the writes of this fraction (1/5) of a second, so that a slow
 /// answer does not hold back the next calls.
 const IN_FLIGHT_PART: u64 = 5;
@@ -35,21 +33,21 @@ pub(in crate::bench) struct Trials {
 pub(in crate::bench) type Conclusion<'a> = (Report<'a>, Verdict);
 
 impl Trials {
-    pub(in crate::bench) fn of(words: &Kubernetes, size: &Size) -> Result<Self, Failure> {
-        check_none(&words.words)?;
-        let Kubernetes { nodes, pods_per_node, compact_interval, step, .. } = *words;
+    pub(in crate::bench) fn of(args: &Kubernetes, size: &Size) -> Result<Self, Failure> {
+        check_none(&args.operands)?;
+        let Kubernetes { nodes, pods_per_node, compact_interval, step, .. } = *args;
         let limits =
             [("nodes", nodes, NODES_MAX), ("pods-per-node", pods_per_node, PODS_PER_NODE_MAX)];
         for (flag, number, most) in limits.into_iter().chain([("step", step, 1_000)]) {
             if !(1..=most).contains(&number) {
-                return Err(Failure::words(format!("--{flag} is {number}; set 1 to {most}")));
+                return Err(Failure::usage(format!("--{flag} is {number}; set 1 to {most}")));
             }
         }
         if compact_interval.is_zero() {
-            return Err(Failure::words("--compact-interval is 0; set more, such as 15s"));
+            return Err(Failure::usage("--compact-interval is 0; set more, such as 15s"));
         }
         let first = Shape { nodes, pods_per_node, compact_interval };
-        Ok(Self { first, step: words.search.then_some(step), size: size.clone() })
+        Ok(Self { first, step: args.search.then_some(step), size: size.clone() })
     }
 
     /// Returns the last run that was held; or the one that ended the search, if it was the first or

@@ -25,7 +25,7 @@ const POD_ABSENCE: u64 = 20 * POD_LIFE + 1;
 
 /// Creates the objects that are missing, a node's in each turn.
 pub(super) struct Founder {
-    pub(super) line: Connection,
+    pub(super) connection: Connection,
     pub(super) plane: Arc<ControlPlane>,
 }
 
@@ -53,7 +53,7 @@ impl Founder {
             RequestOp { request: Some(Request::RequestPut(put)) }
         };
         let all = TxnRequest { success: missing.iter().map(put).collect(), ..Default::default() };
-        let revision = mod_revision_after(&self.line.kv().txn(all).await?.into_inner());
+        let revision = mod_revision_after(&self.connection.kv().txn(all).await?.into_inner());
         missing.into_iter().for_each(|object| acknowledged.put(object, Known::certain(revision)));
         Ok(())
     }
@@ -61,7 +61,7 @@ impl Founder {
 
 /// Writes what each turn calls for.
 pub(super) struct Writer {
-    pub(super) line: Connection,
+    pub(super) connection: Connection,
     pub(super) plane: Arc<ControlPlane>,
 }
 
@@ -116,7 +116,7 @@ impl Writer {
                 request.success[0].request = Some(Request::RequestDeleteRange(delete));
             }
             let answer =
-                self.line.kv().txn(request).await.inspect_err(|_| known.is_certain = false);
+                self.connection.kv().txn(request).await.inspect_err(|_| known.is_certain = false);
             let answer = answer?.into_inner();
             let revision = mod_revision_after(&answer);
             if answer.succeeded {
@@ -134,7 +134,7 @@ impl Writer {
         let key = format!("{PREFIX}events/{lease:x}.{number}").into();
         let value = self.plane.stamped(objects::event(number));
         let put = PutRequest { key, value, lease, ..PutRequest::default() };
-        let header = self.line.kv().put(put).await?.into_inner().header;
+        let header = self.connection.kv().put(put).await?.into_inner().header;
         self.acknowledge(header.map_or(0, |header| header.revision))
     }
 

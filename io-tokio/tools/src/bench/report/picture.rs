@@ -94,14 +94,17 @@ fn bounds(courses: &[NamedLine<'_>], of: fn(&(f64, f64)) -> f64) -> (f64, f64) {
     if least < most { (least, most) } else { (least.min(most), most.max(least.min(1.0)) + 1.0) }
 }
 
+/// A chart with a caption, and room for the labels of its axes.
+fn frame<'a, 'b>(area: &'a Area<'b>, caption: &str) -> ChartBuilder<'a, 'static, SVGBackend<'b>> {
+    let mut chart = ChartBuilder::on(area);
+    chart.caption(caption, (FONT, 16)).margin(12).x_label_area_size(34).y_label_area_size(60);
+    chart
+}
+
 fn distribution(area: &Area<'_>, courses: &[NamedLine<'_>]) -> Drawn {
     let ((least, most), (_, percentage_max)) =
         (bounds(courses, |it| it.0), bounds(courses, |it| it.1));
-    let mut chart = ChartBuilder::on(area)
-        .caption("latency: share of operations, %", (FONT, 16))
-        .margin(12)
-        .x_label_area_size(34)
-        .y_label_area_size(60)
+    let mut chart = frame(area, "latency: share of operations, %")
         .build_cartesian_2d((least..most * 1.05).log_scale(), 0.0..percentage_max * 1.1)?;
     chart
         .configure_mesh()
@@ -123,11 +126,7 @@ fn distribution(area: &Area<'_>, courses: &[NamedLine<'_>]) -> Drawn {
 fn percentiles(area: &Area<'_>, courses: &[NamedLine<'_>]) -> Drawn {
     let ((_, nines), (least, most)) = (bounds(courses, |it| it.0), bounds(courses, |it| it.1));
     let least = least.max(most / 1e6).max(1e-6);
-    let mut chart = ChartBuilder::on(area)
-        .caption("latency: milliseconds within which a share of operations ended", (FONT, 16))
-        .margin(12)
-        .x_label_area_size(34)
-        .y_label_area_size(60)
+    let mut chart = frame(area, "latency: milliseconds within which a share of operations ended")
         .build_cartesian_2d(0.0..nines, (least * 0.9..most * 1.1).log_scale())?;
     chart
         .configure_mesh()
@@ -145,12 +144,8 @@ fn percentiles(area: &Area<'_>, courses: &[NamedLine<'_>]) -> Drawn {
 
 fn throughput(area: &Area<'_>, courses: &[NamedLine<'_>]) -> Drawn {
     let ((_, seconds), (_, most)) = (bounds(courses, |it| it.0), bounds(courses, |it| it.1));
-    let mut chart = ChartBuilder::on(area)
-        .caption("operations per second", (FONT, 16))
-        .margin(12)
-        .x_label_area_size(34)
-        .y_label_area_size(60)
-        .build_cartesian_2d(0.0..seconds, 0.0..most * 1.1)?;
+    let mut chart =
+        frame(area, "operations per second").build_cartesian_2d(0.0..seconds, 0.0..most * 1.1)?;
     chart.configure_mesh().light_line_style(WHITE).x_desc("seconds").draw()?;
     for ((_, points), colour) in courses.iter().zip(COLOURS) {
         chart.draw_series(LineSeries::new(points.iter().copied(), colour.stroke_width(2)))?;

@@ -15,7 +15,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate_io_tokio::client::told;
 use quorate_proto::etcdserverpb::{PutRequest, WatchCreateRequest, WatchResponse};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -28,6 +27,7 @@ use crate::bench::keys::Keys;
 use crate::bench::stats::{Stats, sum_tracks};
 use crate::bench::target::Target;
 use crate::bench::{Connection, Outcome};
+use crate::client::format_status;
 
 /// The kind of operation that creates a watch.
 pub const MADE: usize = 0;
@@ -166,23 +166,24 @@ struct Part {
 impl Part {
     async fn run(&self, target: &Target, load: &Load) -> Outcome<()> {
         let numbers = |all: usize| (self.thread..all).step_by(self.threads);
-        let mut lines = Vec::new();
+        let mut connections = Vec::new();
         for number in numbers(load.connections) {
-            lines.push(target.line(number).await?);
+            connections.push(target.line(number).await?);
         }
         // Puts have a separate connection, so that they do not queue behind events.
         let writing = target.line(self.thread).await?;
         let mut watchers = JoinSet::new();
         for (number, stream) in numbers(self.shared.fan.streams).enumerate() {
-            let (part, line) = (self.clone(), lines[number % lines.len()].clone());
-            watchers.spawn_local(async move { part.watch(&line, stream).await });
+            let (part, connection) =
+                (self.clone(), connections[number % connections.len()].clone());
+            watchers.spawn_local(async move { part.watch(&connection, stream).await });
         }
         let mut writers = JoinSet::new();
         for number in numbers(load.clients) {
-            let (part, line) = (self.clone(), writing.clone());
+            let (part, connection) = (self.clone(), writing.clone());
             writers.spawn_local(async move {
                 part.meet(Rendezvous::Ready).await;
-                part.write(&line, number).await;
+                part.write(&connection, number).await;
                 Ok(())
             });
         }
@@ -216,7 +217,7 @@ impl Part {
     }
 
     /// Creates the watches of a stream, and then records their events.
-    async fn watch(&self, line: &Connection, stream: usize) -> Outcome<()> {
+    async fn watch(&self, connection: &Connection, stream: usize) -> Outcome<()> {
         let fan = &self.shared.fan;
         let mut watching = None;
         for watch in 0..fan.watches {
@@ -224,7 +225,7 @@ impl Part {
             let called = Instant::now();
             let request = fan.request(number);
             match &mut watching {
-                None => watching = Some(Watching::open(line, request).await.map_err(text)?),
+                None => watching = Some(Watching::open(connection, request).await.map_err(text)?),
                 Some(watching) => watching.add(request).await.map_err(text)?,
             }
             let now = Instant::now();
@@ -263,9 +264,9 @@ impl Part {
         Ok(())
     }
 
-    async fn write(&self, line: &Connection, number: usize) {
+    async fn write(&self, connection: &Connection, number: usize) {
         let Shared { fan, bench_run, epoch, .. } = &*self.shared;
-        let mut kv = line.kv();
+        let mut kv = connection.kv();
         while let Some(turn) = bench_run.turn().await {
             let key_number = fan.keys.number_at(turn);
             let watches = fan.watches_of(key_number);
@@ -326,7 +327,7 @@ impl Shared {
 }
 
 fn text(status: Status) -> String {
-    told(&status)
+    format_status(&status)
 }
 
 fn stamp(writer: usize, called: Duration, bytes: usize) -> Bytes {

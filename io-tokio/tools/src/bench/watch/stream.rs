@@ -3,19 +3,16 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use quorate_proto::etcdserverpb::watch_request::RequestUnion;
-use quorate_proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
+use quorate_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use tonic::{Status, Streaming};
 
 use crate::bench::Connection;
-use crate::command_line::INPUTS_MAX;
+use crate::client::watch::Requests;
 
 /// A watch stream. It also holds the sender of requests, which must stay open.
 pub struct Watching {
     answers: Streaming<WatchResponse>,
-    requests: mpsc::Sender<WatchRequest>,
+    requests: Requests,
     /// Answers that arrived while watches were created; they hold only old events.
     early: VecDeque<WatchResponse>,
 }
@@ -36,8 +33,8 @@ impl Watching {
     ///
     /// # Errors
     /// The server refuses the watch.
-    pub async fn open(line: &Connection, first: WatchCreateRequest) -> Result<Self, Status> {
-        let mut watching = Self::open_unread(line, first).await?;
+    pub async fn open(connection: &Connection, first: WatchCreateRequest) -> Result<Self, Status> {
+        let mut watching = Self::open_unread(connection, first).await?;
         watching.confirm().await?;
         Ok(watching)
     }
@@ -46,11 +43,12 @@ impl Watching {
     ///
     /// # Errors
     /// The server refuses the watch.
-    pub async fn open_unread(line: &Connection, first: WatchCreateRequest) -> Result<Self, Status> {
-        let (requests, outgoing) = mpsc::channel(INPUTS_MAX);
-        // Servers open a stream with their first answer, so the request is sent before.
-        requests.send(create(first)).await.map_err(|_| ended())?;
-        let answers = line.watch().watch(ReceiverStream::new(outgoing)).await?.into_inner();
+    pub async fn open_unread(
+        connection: &Connection,
+        first: WatchCreateRequest,
+    ) -> Result<Self, Status> {
+        let (requests, outgoing) = Requests::new(vec![first]);
+        let answers = connection.watch().watch(outgoing).await?.into_inner();
         Ok(Self { answers, requests, early: VecDeque::new() })
     }
 
@@ -59,16 +57,13 @@ impl Watching {
     /// # Errors
     /// The server refuses the watch.
     pub async fn add(&mut self, request: WatchCreateRequest) -> Result<(), Status> {
-        self.requests.send(create(request)).await.map_err(|_| ended())?;
+        self.requests.add(request).await.then_some(()).ok_or_else(ended)?;
         self.confirm().await
     }
 
     async fn confirm(&mut self) -> Result<(), Status> {
         loop {
-            let answer = self.answers.message().await?.ok_or_else(ended)?;
-            if answer.canceled {
-                return Err(Status::cancelled(answer.cancel_reason));
-            }
+            let answer = self.receive().await?;
             if answer.created {
                 return Ok(());
             }
@@ -81,19 +76,19 @@ impl Watching {
     /// # Errors
     /// The stream has ended, or the server has cancelled a watch.
     pub async fn next(&mut self) -> Result<WatchResponse, Status> {
-        if let Some(answer) = self.early.pop_front() {
-            return Ok(answer);
+        match self.early.pop_front() {
+            Some(answer) => Ok(answer),
+            None => self.receive().await,
         }
+    }
+
+    async fn receive(&mut self) -> Result<WatchResponse, Status> {
         let answer = self.answers.message().await?.ok_or_else(ended)?;
         if answer.canceled {
             return Err(Status::cancelled(answer.cancel_reason));
         }
         Ok(answer)
     }
-}
-
-fn create(request: WatchCreateRequest) -> WatchRequest {
-    WatchRequest { request_union: Some(RequestUnion::CreateRequest(request)) }
 }
 
 fn ended() -> Status {

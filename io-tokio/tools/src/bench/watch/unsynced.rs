@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
-use quorate_io_tokio::client::told;
 use quorate_proto::etcdserverpb::{PutRequest, RangeRequest, WatchCreateRequest};
 use tokio::task::JoinSet;
 
@@ -15,6 +14,7 @@ use crate::bench::drive::{Load, all_of, on_threads};
 use crate::bench::stats::Stats;
 use crate::bench::target::Target;
 use crate::bench::{Connection, Outcome};
+use crate::client::format_status;
 
 /// The watched key, and the key that is read, which does not exist.
 const WATCHED: &[u8] = b"watchkey";
@@ -45,21 +45,22 @@ impl Unsynced {
     ) -> Outcome<(Stats, u64)> {
         let seen = Arc::new(AtomicU64::new(0));
         let mut all_stats = on_threads(1, bench_run, async |_| {
-            let mut lines = Vec::new();
+            let mut connections = Vec::new();
             for number in 0..load.connections {
-                lines.push(target.line(number).await?);
+                connections.push(target.line(number).await?);
             }
             let reading = target.line(0).await?;
             let start_revision = self.write(&reading).await?;
             bench_run.meet(Rendezvous::Ready, 1).await;
             let mut watchers = JoinSet::new();
             for stream in 0..self.streams {
-                let (line, seen) = (lines[stream % lines.len()].clone(), seen.clone());
+                let (connection, seen) =
+                    (connections[stream % connections.len()].clone(), seen.clone());
                 let watches =
                     self.watches / self.streams + usize::from(stream < self.watches % self.streams);
                 let wanted = watches as u64 * self.events;
                 watchers.spawn_local(async move {
-                    watch(&line, start_revision, watches, wanted, &seen).await
+                    watch(&connection, start_revision, watches, wanted, &seen).await
                 });
             }
             let mut stats = Stats::default();
@@ -77,12 +78,12 @@ impl Unsynced {
     }
 
     /// Puts the events to replay, and returns the first revision.
-    async fn write(&self, line: &Connection) -> Outcome<i64> {
+    async fn write(&self, connection: &Connection) -> Outcome<i64> {
         let mut first = 0;
         for number in 0..self.events {
             let (key, value) = (Bytes::from_static(WATCHED), Bytes::from(number.to_string()));
-            let put = line.kv().put(PutRequest { key, value, ..PutRequest::default() }).await;
-            let header = put.map_err(|status| told(&status))?.into_inner().header;
+            let put = connection.kv().put(PutRequest { key, value, ..PutRequest::default() }).await;
+            let header = put.map_err(|status| format_status(&status))?.into_inner().header;
             if number == 0 {
                 first = header.map_or(0, |header| header.revision);
             }
@@ -92,7 +93,7 @@ impl Unsynced {
 }
 
 async fn watch(
-    line: &Connection,
+    connection: &Connection,
     start_revision: i64,
     watches: usize,
     wanted: u64,
@@ -103,22 +104,22 @@ async fn watch(
     if watches == 0 {
         return Ok(());
     }
-    let told = |status| told(&status);
-    let mut watching = Watching::open(line, request()).await.map_err(told)?;
+    let to_text = |status| format_status(&status);
+    let mut watching = Watching::open(connection, request()).await.map_err(to_text)?;
     for _ in 1..watches {
-        watching.add(request()).await.map_err(told)?;
+        watching.add(request()).await.map_err(to_text)?;
     }
     let mut seen = 0;
     while seen < wanted {
-        let events = watching.next().await.map_err(told)?.events.len() as u64;
+        let events = watching.next().await.map_err(to_text)?.events.len() as u64;
         all_seen.fetch_add(events, Ordering::Relaxed);
         seen += events;
     }
     Ok(())
 }
 
-async fn read(line: &Connection, bench_run: &BenchRun, stats: &mut Stats) {
-    let mut kv = line.kv();
+async fn read(connection: &Connection, bench_run: &BenchRun, stats: &mut Stats) {
+    let mut kv = connection.kv();
     while bench_run.turn().await.is_some() {
         let (key, called) = (Bytes::from_static(READ), Instant::now());
         let request = RangeRequest { key, serializable: true, ..RangeRequest::default() };

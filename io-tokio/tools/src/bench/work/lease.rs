@@ -26,20 +26,14 @@ pub struct KeepAlive {
 
 impl KeepAlive {
     /// Creates a client with a number of leases.
-    pub fn new(line: &Connection, leases: usize, ttl_seconds: i64) -> Self {
+    pub fn new(connection: &Connection, leases: usize, ttl_seconds: i64) -> Self {
         let (ids, stream) = (Vec::new(), None);
-        Self { lease: line.lease(), leases: leases.max(1), ttl_seconds, ids, stream }
+        Self { lease: connection.lease(), leases: leases.max(1), ttl_seconds, ids, stream }
     }
 
     async fn keep(&mut self, turn: u64) -> Result<(), Status> {
         let id = self.ids[turn as usize % self.ids.len()];
-        let answer = match self.told(id).await {
-            Ok(answer) => answer,
-            Err(status) => {
-                self.stream = None;
-                return Err(status);
-            }
-        };
+        let answer = self.renew(id).await.inspect_err(|_| self.stream = None)?;
         if answer.id == id && answer.ttl > 0 {
             return Ok(());
         }
@@ -48,7 +42,7 @@ impl KeepAlive {
 
     /// Renews a lease. The first request opens the stream, because servers open it with their first
     /// answer.
-    async fn told(&mut self, id: i64) -> Result<LeaseKeepAliveResponse, Status> {
+    async fn renew(&mut self, id: i64) -> Result<LeaseKeepAliveResponse, Status> {
         let lost = || Status::unavailable("the keep-alive stream ended");
         let request = LeaseKeepAliveRequest { id };
         let answers = match &mut self.stream {
@@ -91,8 +85,8 @@ pub struct Grant {
 
 impl Grant {
     /// Creates a client for leases with this TTL.
-    pub fn new(line: &Connection, value: Bytes, ttl_seconds: i64) -> Self {
-        Self { lease: line.lease(), kv: line.kv(), value, ttl_seconds }
+    pub fn new(connection: &Connection, value: Bytes, ttl_seconds: i64) -> Self {
+        Self { lease: connection.lease(), kv: connection.kv(), value, ttl_seconds }
     }
 
     async fn grant(&mut self, turn: u64) -> Result<(), Status> {

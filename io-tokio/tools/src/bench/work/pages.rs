@@ -10,6 +10,7 @@ use tonic::Status;
 use super::check_count;
 use crate::bench::Connection;
 use crate::bench::drive::{Step, Work};
+use crate::client::key_after;
 
 /// A client that lists a range over and over.
 pub struct Pages {
@@ -23,8 +24,8 @@ pub struct Pages {
 
 impl Pages {
     /// Creates a client for a range of `keys` keys, with `page` keys per page.
-    pub fn new(line: &Connection, range: (Bytes, Bytes), keys: usize, page: usize) -> Self {
-        Self { kv: line.kv(), range, keys, page: page.max(1), next: None }
+    pub fn new(connection: &Connection, range: (Bytes, Bytes), keys: usize, page: usize) -> Self {
+        Self { kv: connection.kv(), range, keys, page: page.max(1), next: None }
     }
 
     async fn turn_over(&mut self) -> Result<(), Status> {
@@ -40,10 +41,7 @@ impl Pages {
             0 => answer.header.map_or(0, |header| header.revision),
             revision => revision,
         };
-        self.next = last.map(|last| {
-            let after = [&last.key[..], b"\0"].concat();
-            (after.into(), revision, left - answer.kvs.len())
-        });
+        self.next = last.map(|last| (key_after(&last.key), revision, left - answer.kvs.len()));
         Ok(())
     }
 }

@@ -34,8 +34,8 @@ pub struct Script {
 
 impl Script {
     /// Creates a client on a connection.
-    pub fn new(line: &Connection, lines: &Arc<Lines>) -> Self {
-        Self { kv: line.kv(), lines: lines.clone() }
+    pub fn new(connection: &Connection, lines: &Arc<Lines>) -> Self {
+        Self { kv: connection.kv(), lines: lines.clone() }
     }
 
     async fn ask(&mut self, op: Op) -> Result<(), Status> {

@@ -38,16 +38,16 @@ impl Unread {
     ///
     /// # Errors
     /// The connection is closed, or the server refuses the request.
-    pub async fn call(&self, line: &Connection) -> Outcome<u64> {
+    pub async fn call(&self, connection: &Connection) -> Outcome<u64> {
         let request = Request::post(self.path)
             .header("content-type", "application/grpc")
             .header("te", "trailers")
             .body(Body::new(Full::new(self.framed.clone())))
             .map_err(|error| error.to_string())?;
-        let mut service = line.service();
-        let told = |error: Box<dyn std::error::Error + Send + Sync>| error.to_string();
-        poll_fn(|cx| service.poll_ready(cx)).await.map_err(told)?;
-        let answer = service.call(request).await.map_err(told)?;
+        let mut service = connection.service();
+        let to_text = |error: Box<dyn std::error::Error + Send + Sync>| error.to_string();
+        poll_fn(|cx| service.poll_ready(cx)).await.map_err(to_text)?;
+        let answer = service.call(request).await.map_err(to_text)?;
         // A refusal has its status in the headers, not in trailers.
         let mut status = code(answer.headers());
         let (mut body, mut bytes) = (Box::pin(answer.into_body()), 0);

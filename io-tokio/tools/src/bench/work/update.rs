@@ -24,8 +24,8 @@ pub struct Update {
 
 impl Update {
     /// Creates a client for a key.
-    pub fn new(line: &Connection, key: Bytes, value: Bytes) -> Self {
-        Self { kv: line.kv(), key, value, mod_revision: 0 }
+    pub fn new(connection: &Connection, key: Bytes, value: Bytes) -> Self {
+        Self { kv: connection.kv(), key, value, mod_revision: 0 }
     }
 
     async fn update(&mut self) -> Result<(), Status> {

@@ -25,9 +25,8 @@ use serde_json::Value;
 
 use super::Program;
 use super::survey::{ANSWER_MAX, Seen, Survey, page};
+use crate::client::{Calls as _, Client, Session};
 use crate::command_line::Failure;
-use crate::ctl::Session;
-use crate::ctl::client::{Client, Connection, Repeat};
 
 const TIMEOUT: &str = "election-timeout";
 const LEARNERS: &str = "max-learners";
@@ -207,13 +206,10 @@ pub(super) async fn check_leases(survey: &Survey, session: &Session) -> Result<(
 }
 
 async fn shortest_lease(member: &Client) -> Result<u64, Failure> {
-    let request = LeaseGrantRequest { ttl: 1, id: 0 };
-    let granting = async |line: Connection| line.lease().lease_grant(request).await;
-    let granted = member.call(Some(ANSWER_MAX), Repeat::IfLost, granting).await?;
+    let granted = member.send(Some(ANSWER_MAX), &LeaseGrantRequest { ttl: 1, id: 0 }).await?;
     let request = LeaseRevokeRequest { id: granted.id };
-    let revoking = async |line: Connection| line.lease().lease_revoke(request).await;
     // If this fails, the lease ends by itself.
-    let _ = member.call(Some(ANSWER_MAX), Repeat::Never, revoking).await;
+    let _ = member.send_once(Some(ANSWER_MAX), &request).await;
     Ok(granted.ttl.unsigned_abs())
 }
 

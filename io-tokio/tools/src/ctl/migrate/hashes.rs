@@ -6,7 +6,7 @@ use futures_util::future::try_join_all;
 use quorate_proto::etcdserverpb::{HashKvRequest, HashKvResponse};
 
 use super::survey::Seen;
-use crate::ctl::client::{CallError, Client, Connection, Repeat};
+use crate::client::{CallError, Calls as _, Client};
 
 /// The outcome of a comparison.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,8 +30,8 @@ pub(super) async fn compare(client: &Client, members: &[Seen], within: Option<Du
     // For the revision of a compaction, etcd answers with its hash from before that compaction. So
     // the second attempt asks for the newest revision, which is the same on all idle members.
     for revision in [common.unwrap_or(0), 0] {
-        let asked = voters.iter().map(|member| hash_of(client, member, revision, within));
-        let hashes = match try_join_all(asked).await {
+        let calls = voters.iter().map(|member| hash_of(client, member, revision, within));
+        let hashes = match try_join_all(calls).await {
             Ok(hashes) => hashes,
             Err(why) => return Keys::Unknown(why),
         };
@@ -51,9 +51,8 @@ async fn hash_of(
     within: Option<Duration>,
 ) -> Result<HashKvResponse, String> {
     let request = HashKvRequest { revision };
-    let asked = async |line: Connection| line.maintenance().hash_kv(request).await;
     let name = &member.name;
-    client.at(&member.url).call(within, Repeat::Never, asked).await.map_err(|error| match error {
+    client.at(&member.url).send_once(within, &request).await.map_err(|error| match error {
         CallError::Late => format!("{name} gave no hash in time; raise --command-timeout"),
         refused => format!("{name} gave no hash: {refused}"),
     })

@@ -1,7 +1,7 @@
 //! `migrate`: replaces the members of a running cluster one by one, from etcd to Quorate or back.
 //!
 //! ```text
-//!   survey ──> next step ──> told              each call looks anew, and does at most one step:
+//!   survey ──> next step ──> printed           each call surveys anew, and does at most one step:
 //!                  └──--do──> done             an operator can stop after any of them
 //! ```
 
@@ -20,9 +20,9 @@ use quorate_proto::etcdserverpb::{
     MemberAddRequest, MemberPromoteRequest, MemberRemoveRequest, MoveLeaderRequest,
 };
 
-use super::client::{Connection, Repeat};
+use super::QUORATE_CTL;
 use super::member::{added, check_url, split};
-use super::{QUORATE_CTL, Session};
+use crate::client::{Calls as _, Session};
 use crate::command_line::{self, Failure};
 use step::Step;
 use survey::{Seen, Survey};
@@ -80,28 +80,28 @@ pub(super) struct Arguments {
     #[arg(long)]
     member: Option<String>,
     #[arg(value_name = "")]
-    words: Vec<OsString>,
+    operands: Vec<OsString>,
 }
 
 /// Runs `migrate`.
-pub(super) async fn migrate(asked: Arguments, session: &Session) -> Result<(), Failure> {
-    if !asked.words.is_empty() {
-        return Err(Failure::words("migrate command accepts no arguments"));
+pub(super) async fn migrate(args: Arguments, session: &Session) -> Result<(), Failure> {
+    if !args.operands.is_empty() {
+        return Err(Failure::usage("migrate command accepts no arguments"));
     }
     let survey = Survey::take(session).await?;
     command_line::print(survey.to_string().as_bytes())?;
-    let step = step::next(&survey, &asked).map_err(refused)?;
-    let told = step.tell(&survey, asked.to);
-    if asked.does && !matches!(step, Step::Start(_) | Step::Nothing) {
+    let step = step::next(&survey, &args).map_err(refused)?;
+    let text = step.describe(&survey, args.to);
+    if args.does && !matches!(step, Step::Start(_) | Step::Nothing) {
         flags::check_leases(&survey, session).await?;
     }
-    if !asked.does || matches!(step, Step::Start(_) | Step::Adopt(_) | Step::Nothing) {
-        let lines = instructions(&step, &survey, &asked);
+    if !args.does || matches!(step, Step::Start(_) | Step::Adopt(_) | Step::Nothing) {
+        let lines = instructions(&step, &survey, &args);
         let lines: Vec<String> = lines.iter().map(|line| format!("      {line}\n")).collect();
-        return command_line::print(format!("\nnext: {told}\n{}", lines.concat()).as_bytes());
+        return command_line::print(format!("\nnext: {text}\n{}", lines.concat()).as_bytes());
     }
-    let done = act(&step, &survey, &asked, session).await?;
-    command_line::print(format!("\ndone: {told}\n{done}").as_bytes())
+    let done = act(&step, &survey, &args, session).await?;
+    command_line::print(format!("\ndone: {text}\n{done}").as_bytes())
 }
 
 fn refused(why: String) -> Failure {
@@ -109,13 +109,13 @@ fn refused(why: String) -> Failure {
 }
 
 /// How the operator does a step.
-fn instructions(step: &Step, survey: &Survey, asked: &Arguments) -> Vec<String> {
+fn instructions(step: &Step, survey: &Survey, args: &Arguments) -> Vec<String> {
     let member = |id: u64| survey.members.iter().find(move |member| member.id == id);
     let voters = survey.voters().count();
     match *step {
         Step::Add => {
-            let mut lines = vec![again(asked, " --name NAME --peer-urls URL")];
-            if asked.to == Program::Quorate && survey.voters().any(|it| it.runs(Program::Etcd)) {
+            let mut lines = vec![again(args, " --name NAME --peer-urls URL")];
+            if args.to == Program::Quorate && survey.voters().any(|it| it.runs(Program::Etcd)) {
                 lines.push(format!("or keep names and URLs: {QUORATE_CTL} migrate --in-place"));
             }
             lines
@@ -125,14 +125,14 @@ fn instructions(step: &Step, survey: &Survey, asked: &Arguments) -> Vec<String> 
             started.map(checks::silence).into_iter().collect()
         }
         Step::Adopt(id) => member(id).map(|member| adoption(member, voters)).unwrap_or_default(),
-        Step::Nothing if voters.is_multiple_of(2) && asked.size.is_none() => {
+        Step::Nothing if voters.is_multiple_of(2) && args.size.is_none() => {
             let more = voters + 1;
             vec![format!(
                 "{more} members would survive one more failure; add one with --size {more}"
             )]
         }
         Step::Nothing => Vec::new(),
-        Step::Promote(_) | Step::MoveLeader { .. } | Step::Remove(_) => vec![again(asked, "")],
+        Step::Promote(_) | Step::MoveLeader { .. } | Step::Remove(_) => vec![again(args, "")],
     }
 }
 
@@ -155,11 +155,11 @@ fn adoption(member: &Seen, voters: usize) -> Vec<String> {
 }
 
 /// The command that does the step.
-fn again(asked: &Arguments, more: &str) -> String {
-    let to = if asked.to == Program::Etcd { " --to etcd" } else { "" };
-    let way = if asked.is_in_place { " --in-place" } else { "" };
-    let size = asked.size.map_or(String::new(), |size| format!(" --size {size}"));
-    let member = asked.member.as_ref().map_or(String::new(), |name| format!(" --member {name}"));
+fn again(args: &Arguments, more: &str) -> String {
+    let to = if args.to == Program::Etcd { " --to etcd" } else { "" };
+    let way = if args.is_in_place { " --in-place" } else { "" };
+    let size = args.size.map_or(String::new(), |size| format!(" --size {size}"));
+    let member = args.member.as_ref().map_or(String::new(), |name| format!(" --member {name}"));
     format!("{QUORATE_CTL} migrate{to}{way}{size}{member}{more} --do")
 }
 
@@ -167,44 +167,37 @@ fn again(asked: &Arguments, more: &str) -> String {
 async fn act(
     step: &Step,
     survey: &Survey,
-    asked: &Arguments,
+    args: &Arguments,
     session: &Session,
 ) -> Result<String, Failure> {
     let within = session.within();
     match *step {
         Step::Add => {
-            if asked.name.is_empty() {
-                return Err(Failure::words("name the new member with --name and --peer-urls"));
+            if args.name.is_empty() {
+                return Err(Failure::usage("name the new member with --name and --peer-urls"));
             }
-            let peer_ur_ls = split(&asked.peer_urls)?;
+            let peer_ur_ls = split(&args.peer_urls)?;
             peer_ur_ls.iter().try_for_each(|url| check_url(url))?;
             let request = MemberAddRequest { peer_ur_ls, is_learner: true };
-            let adding = async |line: Connection| line.cluster().member_add(request.clone()).await;
-            let answer = session.ask(within, Repeat::Never, adding).await?;
-            let program = asked.to.name();
-            let told = added(&answer, &asked.name, &asked.peer_urls);
-            let old = survey.voters().min_by_key(|member| member.runs(asked.to));
+            let answer = session.send(within, &request).await?;
+            let program = args.to.name();
+            let text = added(&answer, &args.name, &args.peer_urls);
+            let old = survey.voters().min_by_key(|member| member.runs(args.to));
             let flags = old.map(|old| old.flags.to_arguments()).unwrap_or_default();
             return Ok(format!(
-                "{told}\nOther members have: {flags}\n\
+                "{text}\nOther members have: {flags}\n\
                  Start {program} with these settings, then run `migrate` again.\n"
             ));
         }
         Step::Promote(id) => {
-            let request = MemberPromoteRequest { id };
-            let promoting = async |line: Connection| line.cluster().member_promote(request).await;
-            session.ask(within, Repeat::Never, promoting).await?;
+            session.send(within, &MemberPromoteRequest { id }).await?;
         }
         Step::Remove(id) => {
-            let request = MemberRemoveRequest { id };
-            let removing = async |line: Connection| line.cluster().member_remove(request).await;
-            session.ask(within, Repeat::Never, removing).await?;
+            session.send(within, &MemberRemoveRequest { id }).await?;
         }
         Step::MoveLeader { ref from, to: target_id } => {
             let client = session.client().await?.at(from);
-            let request = MoveLeaderRequest { target_id };
-            let moving = async |line: Connection| line.maintenance().move_leader(request).await;
-            client.call(within, Repeat::Never, moving).await?;
+            client.send_once(within, &MoveLeaderRequest { target_id }).await?;
         }
         Step::Start(_) | Step::Adopt(_) | Step::Nothing => {}
     }

@@ -35,16 +35,16 @@ pub(super) enum Step {
 }
 
 /// Returns the next step, or why the cluster should not be changed now.
-pub(super) fn next(survey: &Survey, asked: &Arguments) -> Result<Step, String> {
-    let to = asked.to;
+pub(super) fn next(survey: &Survey, args: &Arguments) -> Result<Step, String> {
+    let to = args.to;
     check_cluster(survey, to)?;
-    let chosen = asked.member.as_deref().map(|name| find(survey, name)).transpose()?;
+    let chosen = args.member.as_deref().map(|name| find(survey, name)).transpose()?;
     if let Some(member) = chosen.filter(|one| one.runs(to))
         && survey.members.iter().any(|other| other.status.is_some() && !other.runs(to))
     {
         return Err(format!("{} runs {} already; choose another --member", member.name, to.name()));
     }
-    if asked.is_in_place {
+    if args.is_in_place {
         return next_in_place(survey, to, chosen);
     }
     if let Some(learner) = survey.members.iter().find(|member| member.is_learner) {
@@ -59,7 +59,7 @@ pub(super) fn next(survey: &Survey, asked: &Arguments) -> Result<Step, String> {
     }
     let voters = survey.voters().count();
     let old = survey.voters().filter(|one| !one.runs(to)).min_by_key(|one| one.is_leader());
-    let size = match asked.size {
+    let size = match args.size {
         Some(size) => size.get(),
         None if old.is_none() => voters,
         None => infer_size(survey, to)?,
@@ -67,7 +67,7 @@ pub(super) fn next(survey: &Survey, asked: &Arguments) -> Result<Step, String> {
     match chosen.or(old) {
         _ if old.is_none() && voters == size => Ok(Step::Nothing),
         _ if voters <= size => {
-            check_addition(survey, to, &asked.name, &asked.peer_urls).map(|()| Step::Add)
+            check_addition(survey, to, &args.name, &args.peer_urls).map(|()| Step::Add)
         }
         Some(member) => Ok(hand_over(survey, member, to).unwrap_or(Step::Remove(member.id))),
         None => Err(format!("there are more members than --size {size}; choose one with --member")),
@@ -132,7 +132,7 @@ fn infer_size(survey: &Survey, to: Program) -> Result<usize, String> {
 
 impl Step {
     /// Describes the step.
-    pub(super) fn tell(&self, survey: &Survey, to: Program) -> String {
+    pub(super) fn describe(&self, survey: &Survey, to: Program) -> String {
         let name = |id: u64| {
             let member = survey.members.iter().find(|member| member.id == id);
             let name = member.map_or("", |member| &member.name);
@@ -163,13 +163,13 @@ mod tests {
     #[derive(Parser)]
     struct Line {
         #[command(flatten)]
-        asked: Arguments,
+        args: Arguments,
     }
 
     fn next_with(survey: &Survey, flags: &str) -> Result<Step, String> {
         next(
             survey,
-            &Line::parse_from(["migrate"].into_iter().chain(flags.split_whitespace())).asked,
+            &Line::parse_from(["migrate"].into_iter().chain(flags.split_whitespace())).args,
         )
     }
 

@@ -9,9 +9,8 @@ use quorate_proto::etcdserverpb::{AlarmRequest, Member, MemberListRequest, Statu
 use super::Program;
 use super::flags::{Flags, QUOTA};
 use super::hashes::{self, Keys};
+use crate::client::{CallError, Calls as _, Client, Session};
 use crate::command_line::Failure;
-use crate::ctl::Session;
-use crate::ctl::client::{CallError, Client, Connection, Repeat};
 
 /// Timeout of one member's answer.
 pub(super) const ANSWER_MAX: Duration = Duration::from_secs(5);
@@ -60,11 +59,9 @@ impl Survey {
     pub(super) async fn take(session: &Session) -> Result<Self, Failure> {
         let client = session.client().await?.quiet();
         let request = MemberListRequest { linearizable: true };
-        let asked = async |line: Connection| line.cluster().member_list(request).await;
-        let listed = client.call(session.within(), Repeat::IfLost, asked).await?;
+        let listed = client.send(session.within(), &request).await?;
         let request = AlarmRequest { action: AlarmAction::Get.into(), ..AlarmRequest::default() };
-        let asked = async |line: Connection| line.maintenance().alarm(request).await;
-        let alarms = client.call(session.within(), Repeat::IfLost, asked).await?.alarms;
+        let alarms = client.send(session.within(), &request).await?.alarms;
         let seen = listed.members.into_iter().map(|member| see(&client, member));
         let members = futures_util::future::join_all(seen).await;
         let keys = hashes::compare(&client, &members, session.within()).await;
@@ -105,8 +102,7 @@ impl Seen {
         let is_ours = page(client, &self.url, "/version").await?.contains("\"quorate\"");
         self.flags = Flags::ask(client, &self.url).await;
         let at = client.at(&self.url);
-        let asked = async |line: Connection| line.maintenance().status(StatusRequest {}).await;
-        let status = at.call(Some(ANSWER_MAX), Repeat::Never, asked).await.map_err(explain)?;
+        let status = at.send_once(Some(ANSWER_MAX), &StatusRequest {}).await.map_err(explain)?;
         let header = status.header.unwrap_or_default();
         if header.member_id != self.id {
             return Err(format!("another member, {:x}, answers at {}", header.member_id, self.url));
@@ -114,8 +110,7 @@ impl Seen {
         if !self.is_learner {
             // A member that is cut off or still catches up has a status, but helps no quorum.
             let request = MemberListRequest { linearizable: true };
-            let asked = async |line: Connection| line.cluster().member_list(request).await;
-            let read = at.call(Some(ANSWER_MAX), Repeat::Never, asked).await;
+            let read = at.send_once(Some(ANSWER_MAX), &request).await;
             read.map_err(|error| format!("a linearizable read fails: {error}"))?;
         }
         if status.db_size_quota != 0 {

@@ -2,9 +2,9 @@
 
 use quorate_io_tokio::cli::show_bytes;
 use quorate_io_tokio::gateway::go_text;
-use quorate_proto::etcdserverpb::{HashKvResponse, ResponseHeader, StatusResponse};
+use quorate_proto::etcdserverpb::{HashKvResponse, StatusResponse};
 
-use super::{Answer, Fields, KeyStyle, Reply as _};
+use super::{Answer, Fields, KeyStyle, Reply};
 use crate::command_line::format::Table;
 
 /// The health of an endpoint.
@@ -65,10 +65,6 @@ impl Answer for Healths {
         let header = vec!["endpoint", "health", "took", "error"];
         Some(Table { header, rows: self.0.iter().map(row).collect() })
     }
-
-    fn protobuf(&self) -> Option<Vec<u8>> {
-        None
-    }
 }
 
 /// Formats a JSON list. An empty one is `null`, as Go encodes nil slices.
@@ -77,162 +73,123 @@ fn listed(items: impl Iterator<Item = String>) -> String {
     if items.is_empty() { "null".to_owned() } else { format!("[{}]", items.join(",")) }
 }
 
-/// The status of an endpoint.
-pub(in crate::ctl) struct Status {
-    pub(in crate::ctl) endpoint: String,
-    pub(in crate::ctl) reply: StatusResponse,
+/// An answer about the one endpoint that gave it.
+trait EndpointReply: Reply {
+    /// Its name in JSON.
+    const KEY: &'static str;
+    const COLUMNS: &'static [&'static str];
+
+    fn row(&self, endpoint: &str) -> Vec<String>;
+
+    /// Adds the fields that follow the header.
+    fn add_fields(&self, endpoint: &str, fields: &mut Fields);
 }
 
-/// The status of several endpoints.
-pub(in crate::ctl) struct Statuses(pub(in crate::ctl) Vec<Status>);
+/// Endpoints with their answers.
+pub(in crate::ctl) struct Replies<R>(pub(in crate::ctl) Vec<(String, R)>);
 
-impl Statuses {
-    fn list(&self) -> Table {
-        let header = vec![
-            "endpoint",
-            "ID",
-            "version",
-            "storage version",
-            "db size",
-            "in use",
-            "percentage not in use",
-            "quota",
-            "is leader",
-            "is learner",
-            "raft term",
-            "raft index",
-            "raft applied index",
-            "errors",
-            "downgrade target version",
-            "downgrade enabled",
-        ];
-        Table { header, rows: self.0.iter().map(row).collect() }
-    }
-}
-
-fn row(Status { endpoint, reply }: &Status) -> Vec<String> {
-    let id = member_id(reply.header.as_ref());
-    let size = |bytes: i64| show_bytes(bytes.cast_unsigned());
-    let in_use = (reply.db_size_in_use.saturating_mul(100)).checked_div(reply.db_size);
-    let downgrade = reply.downgrade_info.clone().unwrap_or_default();
-    vec![
-        endpoint.clone(),
-        format!("{id:x}"),
-        reply.version.clone(),
-        reply.storage_version.clone(),
-        size(reply.db_size),
-        size(reply.db_size_in_use),
-        format!("{}%", 100 - in_use.unwrap_or(100)),
-        size(reply.db_size_quota),
-        (reply.leader == id).to_string(),
-        reply.is_learner.to_string(),
-        reply.raft_term.to_string(),
-        reply.raft_index.to_string(),
-        reply.raft_applied_index.to_string(),
-        reply.errors.join(", "),
-        downgrade.target_version,
-        downgrade.enabled.to_string(),
-    ]
-}
-
-fn member_id(header: Option<&ResponseHeader>) -> u64 {
-    header.map_or(0, |header| header.member_id)
-}
-
-impl Answer for Statuses {
+impl<R: EndpointReply> Answer for Replies<R> {
     fn simple(&self, _: KeyStyle, page: &mut Vec<u8>) {
-        page.extend(self.list().lines().into_bytes());
+        page.extend(self.table().iter().flat_map(|table| table.lines().into_bytes()));
     }
 
     fn fields(&self, style: KeyStyle) -> Option<Fields> {
         let mut fields = Fields::default();
-        for Status { endpoint, reply } in &self.0 {
-            let downgrade = reply.downgrade_info.clone().unwrap_or_default();
-            fields.header(reply.header.as_ref(), style);
-            fields.text("Version", reply.version.as_bytes());
-            fields.text("StorageVersion", reply.storage_version.as_bytes());
-            fields.value("DBSize", reply.db_size);
-            fields.value("DBSizeInUse", reply.db_size_in_use);
-            fields.value("DBSizeQuota", reply.db_size_quota);
-            fields.value("Leader", reply.leader);
-            fields.value("IsLearner", reply.is_learner);
-            fields.value("RaftIndex", reply.raft_index);
-            fields.value("RaftAppliedIndex", reply.raft_applied_index);
-            fields.value("Errors", format_args!("[{}]", reply.errors.join(" ")));
-            fields.text("Endpoint", endpoint.as_bytes());
-            fields.text("DowngradeTargetVersion", downgrade.target_version.as_bytes());
-            fields.value("DowngradeEnabled", downgrade.enabled);
+        for (endpoint, reply) in &self.0 {
+            fields.header(reply.header(), style);
+            reply.add_fields(endpoint, &mut fields);
             fields.gap();
         }
         Some(fields)
     }
 
     fn json(&self, _: KeyStyle) -> String {
-        let one = |Status { endpoint, reply }: &Status| {
-            format!("{{\"Endpoint\":{},\"Status\":{}}}", go_text(endpoint), reply.go_json())
-        };
-        listed(self.0.iter().map(one))
+        listed(self.0.iter().map(|(endpoint, reply)| {
+            format!("{{\"Endpoint\":{},\"{}\":{}}}", go_text(endpoint), R::KEY, reply.go_json())
+        }))
     }
 
     fn table(&self) -> Option<Table> {
-        Some(self.list())
-    }
-
-    fn protobuf(&self) -> Option<Vec<u8>> {
-        None
+        let rows = self.0.iter().map(|(endpoint, reply)| reply.row(endpoint)).collect();
+        Some(Table { header: R::COLUMNS.to_vec(), rows })
     }
 }
 
-/// The hash of an endpoint's key history.
-pub(in crate::ctl) struct Hash {
-    pub(in crate::ctl) endpoint: String,
-    pub(in crate::ctl) reply: HashKvResponse,
-}
+impl EndpointReply for StatusResponse {
+    const KEY: &'static str = "Status";
+    const COLUMNS: &'static [&'static str] = &[
+        "endpoint",
+        "ID",
+        "version",
+        "storage version",
+        "db size",
+        "in use",
+        "percentage not in use",
+        "quota",
+        "is leader",
+        "is learner",
+        "raft term",
+        "raft index",
+        "raft applied index",
+        "errors",
+        "downgrade target version",
+        "downgrade enabled",
+    ];
 
-/// The hashes of several endpoints.
-pub(in crate::ctl) struct Hashes(pub(in crate::ctl) Vec<Hash>);
+    fn row(&self, endpoint: &str) -> Vec<String> {
+        let id = self.header.map_or(0, |header| header.member_id);
+        let size = |bytes: i64| show_bytes(bytes.cast_unsigned());
+        let in_use = (self.db_size_in_use.saturating_mul(100)).checked_div(self.db_size);
+        let downgrade = self.downgrade_info.clone().unwrap_or_default();
+        vec![
+            endpoint.to_owned(),
+            format!("{id:x}"),
+            self.version.clone(),
+            self.storage_version.clone(),
+            size(self.db_size),
+            size(self.db_size_in_use),
+            format!("{}%", 100 - in_use.unwrap_or(100)),
+            size(self.db_size_quota),
+            (self.leader == id).to_string(),
+            self.is_learner.to_string(),
+            self.raft_term.to_string(),
+            self.raft_index.to_string(),
+            self.raft_applied_index.to_string(),
+            self.errors.join(", "),
+            downgrade.target_version,
+            downgrade.enabled.to_string(),
+        ]
+    }
 
-impl Hashes {
-    fn list(&self) -> Table {
-        let row = |Hash { endpoint, reply }: &Hash| {
-            vec![endpoint.clone(), reply.hash.to_string(), reply.hash_revision.to_string()]
-        };
-        Table {
-            header: vec!["endpoint", "hash", "hash_revision"],
-            rows: self.0.iter().map(row).collect(),
-        }
+    fn add_fields(&self, endpoint: &str, fields: &mut Fields) {
+        let downgrade = self.downgrade_info.clone().unwrap_or_default();
+        fields.text("Version", self.version.as_bytes());
+        fields.text("StorageVersion", self.storage_version.as_bytes());
+        fields.value("DBSize", self.db_size);
+        fields.value("DBSizeInUse", self.db_size_in_use);
+        fields.value("DBSizeQuota", self.db_size_quota);
+        fields.value("Leader", self.leader);
+        fields.value("IsLearner", self.is_learner);
+        fields.value("RaftIndex", self.raft_index);
+        fields.value("RaftAppliedIndex", self.raft_applied_index);
+        fields.value("Errors", format_args!("[{}]", self.errors.join(" ")));
+        fields.text("Endpoint", endpoint.as_bytes());
+        fields.text("DowngradeTargetVersion", downgrade.target_version.as_bytes());
+        fields.value("DowngradeEnabled", downgrade.enabled);
     }
 }
 
-impl Answer for Hashes {
-    fn simple(&self, _: KeyStyle, page: &mut Vec<u8>) {
-        page.extend(self.list().lines().into_bytes());
+impl EndpointReply for HashKvResponse {
+    const KEY: &'static str = "HashKV";
+    const COLUMNS: &'static [&'static str] = &["endpoint", "hash", "hash_revision"];
+
+    fn row(&self, endpoint: &str) -> Vec<String> {
+        vec![endpoint.to_owned(), self.hash.to_string(), self.hash_revision.to_string()]
     }
 
-    fn fields(&self, style: KeyStyle) -> Option<Fields> {
-        let mut fields = Fields::default();
-        for Hash { endpoint, reply } in &self.0 {
-            fields.header(reply.header.as_ref(), style);
-            fields.text("Endpoint", endpoint.as_bytes());
-            fields.value("Hash", reply.hash);
-            fields.value("HashRevision", reply.hash_revision);
-            fields.gap();
-        }
-        Some(fields)
-    }
-
-    fn json(&self, _: KeyStyle) -> String {
-        let one = |Hash { endpoint, reply }: &Hash| {
-            format!("{{\"Endpoint\":{},\"HashKV\":{}}}", go_text(endpoint), reply.go_json())
-        };
-        listed(self.0.iter().map(one))
-    }
-
-    fn table(&self) -> Option<Table> {
-        Some(self.list())
-    }
-
-    fn protobuf(&self) -> Option<Vec<u8>> {
-        None
+    fn add_fields(&self, endpoint: &str, fields: &mut Fields) {
+        fields.text("Endpoint", endpoint.as_bytes());
+        fields.value("Hash", self.hash);
+        fields.value("HashRevision", self.hash_revision);
     }
 }

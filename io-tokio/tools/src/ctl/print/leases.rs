@@ -31,26 +31,26 @@ pub(in crate::ctl) struct Living {
     id: i64,
     ttl: i64,
     /// The action, for the `simple` format.
-    words: String,
+    text: String,
     /// Present only after a grant, and empty.
     error: Option<String>,
 }
 
 impl From<LeaseGrantResponse> for Living {
     fn from(LeaseGrantResponse { header, id, ttl, error }: LeaseGrantResponse) -> Self {
-        Self { header, id, ttl, words: format!("granted with TTL({ttl}s)"), error: Some(error) }
+        Self { header, id, ttl, text: format!("granted with TTL({ttl}s)"), error: Some(error) }
     }
 }
 
 impl From<LeaseKeepAliveResponse> for Living {
     fn from(LeaseKeepAliveResponse { header, id, ttl }: LeaseKeepAliveResponse) -> Self {
-        Self { header, id, ttl, words: format!("keepalived with TTL({ttl})"), error: None }
+        Self { header, id, ttl, text: format!("keepalived with TTL({ttl})"), error: None }
     }
 }
 
 impl Answer for Living {
     fn simple(&self, _: KeyStyle, page: &mut Vec<u8>) {
-        page.extend(format!("lease {:016x} {}\n", self.id, self.words).into_bytes());
+        page.extend(format!("lease {:016x} {}\n", self.id, self.text).into_bytes());
     }
 
     fn fields(&self, style: KeyStyle) -> Option<Fields> {

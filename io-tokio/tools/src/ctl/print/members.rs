@@ -44,20 +44,20 @@ impl Listing for MemberAddResponse {
     }
 }
 
-/// Members. `words` describes a change; without it, the members are printed as a list.
+/// Members. `text` describes a change; without it, the members are printed as a list.
 pub(in crate::ctl) struct Members<'a, M> {
     pub(in crate::ctl) reply: &'a M,
-    pub(in crate::ctl) words: Option<String>,
+    pub(in crate::ctl) text: Option<String>,
 }
 
 impl<M: Listing> Answer for Members<'_, M> {
     fn simple(&self, _: KeyStyle, page: &mut Vec<u8>) {
-        let words = self.words.clone().unwrap_or_else(|| list(self.reply.members()).lines());
-        page.extend(words.into_bytes());
+        let text = self.text.clone().unwrap_or_else(|| list(self.reply.members()).lines());
+        page.extend(text.into_bytes());
     }
 
     fn fields(&self, style: KeyStyle) -> Option<Fields> {
-        if self.words.is_some() {
+        if self.text.is_some() {
             return None;
         }
         let mut fields = Fields::of(self.reply.header(), style);
@@ -88,7 +88,7 @@ impl<M: Listing> Answer for Members<'_, M> {
     }
 
     fn table(&self) -> Option<Table> {
-        self.words.is_none().then(|| list(self.reply.members()))
+        self.text.is_none().then(|| list(self.reply.members()))
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {

@@ -17,13 +17,14 @@ mod leases;
 mod members;
 mod summarized;
 
-pub(super) use endpoints::{Hash, Hashes, Health, Healths, Status, Statuses};
+pub(super) use endpoints::{Health, Healths, Replies};
 pub(super) use fields::Fields;
 pub(super) use keys::kind;
 pub(super) use leases::{Leases, Living, Remaining};
 pub(super) use members::Members;
 pub(super) use summarized::{Reply, Summarized};
 
+use crate::client::{Rpc, Session};
 use crate::command_line::format::{Format, Table};
 use crate::command_line::{self, Failure};
 
@@ -54,7 +55,9 @@ pub(super) trait Answer {
     }
 
     /// The encoded message, if this format is supported.
-    fn protobuf(&self) -> Option<Vec<u8>>;
+    fn protobuf(&self) -> Option<Vec<u8>> {
+        None
+    }
 }
 
 /// Prints answers in the selected format.
@@ -62,6 +65,23 @@ pub(super) trait Answer {
 pub(super) struct Printer {
     pub(super) format: Format,
     pub(super) style: KeyStyle,
+}
+
+impl Session {
+    /// The printer for the output format.
+    pub(super) fn printer(&self) -> Result<Printer, Failure> {
+        let style = KeyStyle { is_hex: self.globals.hex, is_value_only: false };
+        Ok(Printer { format: self.format()?, style })
+    }
+
+    /// Sends a request of `user` or `role` that changes something, and prints `text` for it.
+    pub(super) async fn change<R>(&self, request: &R, text: String) -> Result<(), Failure>
+    where
+        R: Rpc<Response: Reply>,
+    {
+        let answer = self.send(None, request).await?;
+        self.printer()?.print(&Summarized::with_header(&answer, text))
+    }
 }
 
 impl Printer {

@@ -76,30 +76,30 @@ type More<M> = fn(&M, KeyStyle, &mut Fields);
 /// An answer with its text for the `simple` format.
 pub(in crate::ctl) struct Summarized<'a, M> {
     reply: &'a M,
-    words: String,
+    text: String,
     more: Option<More<M>>,
 }
 
 impl<'a, M: Reply> Summarized<'a, M> {
     /// An answer without the `fields` format.
-    pub(in crate::ctl) fn new(reply: &'a M, words: String) -> Self {
-        Self { reply, words, more: None }
+    pub(in crate::ctl) fn new(reply: &'a M, text: String) -> Self {
+        Self { reply, text, more: None }
     }
 
     /// An answer whose only fields are those of its header.
-    pub(in crate::ctl) fn with_header(reply: &'a M, words: String) -> Self {
-        Self { reply, words, more: Some(|_, _, _| {}) }
+    pub(in crate::ctl) fn with_header(reply: &'a M, text: String) -> Self {
+        Self { reply, text, more: Some(|_, _, _| {}) }
     }
 
     /// An answer with more fields.
-    pub(in crate::ctl) fn with_fields(reply: &'a M, words: String, more: More<M>) -> Self {
-        Self { reply, words, more: Some(more) }
+    pub(in crate::ctl) fn with_fields(reply: &'a M, text: String, more: More<M>) -> Self {
+        Self { reply, text, more: Some(more) }
     }
 }
 
 impl<M: Reply> Answer for Summarized<'_, M> {
     fn simple(&self, _: KeyStyle, page: &mut Vec<u8>) {
-        page.extend_from_slice(self.words.as_bytes());
+        page.extend_from_slice(self.text.as_bytes());
     }
 
     fn fields(&self, style: KeyStyle) -> Option<Fields> {

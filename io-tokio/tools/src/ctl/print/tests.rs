@@ -79,7 +79,7 @@ fn the_state_of_a_member_is_a_row() {
         db_size_quota: 2_147_483_648,
         downgrade_info: None,
     };
-    let statuses = Statuses(vec![Status { endpoint: "a:1".to_owned(), reply }]);
+    let statuses = Replies(vec![("a:1".to_owned(), reply)]);
     assert_eq!(
         written(&statuses, Format::Simple, false).unwrap(),
         "a:1, abc, 3.7.4, 3.7.0, 20 kB, 16 kB, 20%, 2.1 GB, true, false, 2, 7, 6, \
@@ -94,7 +94,7 @@ fn the_state_of_a_member_is_a_row() {
 fn hashes_and_health_are_tables() {
     let reply =
         pb::HashKvResponse { header: header(), hash: 7, compact_revision: -1, hash_revision: 3 };
-    let hashes = Hashes(vec![Hash { endpoint: "a:1".to_owned(), reply }]);
+    let hashes = Replies(vec![("a:1".to_owned(), reply)]);
     assert_eq!(
         written(&hashes, Format::Table, false).unwrap(),
         "┌──────────┬──────┬───────────────┐\n\
@@ -122,7 +122,7 @@ fn ids_of_members_are_hexadecimal_if_wanted() {
         is_learner: true,
     };
     let reply = pb::MemberListResponse { header: header(), members: vec![member] };
-    let members = Members { reply: &reply, words: None };
+    let members = Members { reply: &reply, text: None };
     assert_eq!(
         written(&members, Format::Json, true).unwrap(),
         "{\"header\":{\"cluster_id\":\"a\",\"member_id\":\"abc\",\"revision\":3,\"raft_term\":2},\

@@ -31,7 +31,8 @@ use clap::Args;
 use ratatui::crossterm::event::{self, Event, KeyCode, KeyModifiers};
 use tokio::sync::mpsc;
 
-use super::{Session, signals};
+use super::signals;
+use crate::client::Session;
 use crate::command_line::INPUTS_MAX;
 use crate::command_line::flags::duration;
 use crate::command_line::{self, Failure};
@@ -48,26 +49,26 @@ pub(super) struct Arguments {
     #[arg(long)]
     once: bool,
     #[arg(value_name = "")]
-    words: Vec<OsString>,
+    operands: Vec<OsString>,
 }
 
 /// Runs `top` until the user quits.
-pub(super) async fn top(words: Arguments, session: &Session) -> Result<(), Failure> {
-    if !words.words.is_empty() {
-        return Err(Failure::words("top command accepts no arguments"));
+pub(super) async fn top(args: Arguments, session: &Session) -> Result<(), Failure> {
+    if !args.operands.is_empty() {
+        return Err(Failure::usage("top command accepts no arguments"));
     }
     let source = Source::new(session).await?;
-    let first = source.look().await?;
-    if words.once {
-        tokio::time::sleep(words.interval).await;
-        let second = source.look().await?;
+    let first = source.poll().await?;
+    if args.once {
+        tokio::time::sleep(args.interval).await;
+        let second = source.poll().await?;
         let text = table::summary(&second) + "\n" + &table::table(&first, &second).draw();
         return command_line::print(text.as_bytes());
     }
     if !std::io::stdout().is_terminal() {
-        return Err(Failure::words("standard output is not a terminal; use --once"));
+        return Err(Failure::usage("standard output is not a terminal; use --once"));
     }
-    show(first, &source, words.interval).await
+    show(first, &source, args.interval).await
 }
 
 async fn show(first: Sample, source: &Source<'_>, interval: Duration) -> Result<(), Failure> {
@@ -97,7 +98,7 @@ async fn show(first: Sample, source: &Source<'_>, interval: Duration) -> Result<
                 }
                 sample = async {
                     tokio::time::sleep(interval).await;
-                    source.look().await
+                    source.poll().await
                 } => screen.take(sample),
             }
         }

@@ -6,9 +6,8 @@ use quorate_proto::etcdserverpb::{
     LeaseLeasesRequest, Member, MemberListRequest, StatusRequest, StatusResponse,
 };
 
+use crate::client::{Calls as _, Client, Session};
 use crate::command_line::Failure;
-use crate::ctl::Session;
-use crate::ctl::client::{Client, Connection, Repeat};
 use crate::ctl::metrics::{self, Page};
 
 /// Time limit of each member's answer, so that one that is down does not delay the others.
@@ -27,7 +26,7 @@ pub(super) struct Sample {
 #[derive(Clone, Debug)]
 pub(super) struct MemberSample {
     pub(super) member: Member,
-    pub(super) said: Result<MemberStatus, String>,
+    pub(super) answer: Result<MemberStatus, String>,
 }
 
 /// The status of a member.
@@ -50,12 +49,10 @@ impl<'a> Source<'a> {
     }
 
     /// Takes a sample of all members concurrently.
-    pub(super) async fn look(&self) -> Result<Sample, Failure> {
+    pub(super) async fn poll(&self) -> Result<Sample, Failure> {
         let request = MemberListRequest { linearizable: false };
-        let asked = async |line: Connection| line.cluster().member_list(request).await;
-        let listed = self.client.call(self.session.within(), Repeat::IfLost, asked).await?;
-        let asked = async |line: Connection| line.lease().lease_leases(LeaseLeasesRequest {}).await;
-        let leases = self.client.call(Some(ANSWER_MAX), Repeat::Never, asked).await;
+        let listed = self.client.send(self.session.within(), &request).await?;
+        let leases = self.client.send_once(Some(ANSWER_MAX), &LeaseLeasesRequest {}).await;
         let members = listed.members.into_iter().map(|member| self.see(member));
         Ok(Sample {
             at: Instant::now(),
@@ -66,17 +63,16 @@ impl<'a> Source<'a> {
     }
 
     async fn see(&self, member: Member) -> MemberSample {
-        let said = match member.client_ur_ls.first() {
+        let answer = match member.client_ur_ls.first() {
             Some(endpoint) => self.ask(endpoint).await,
             None => Err("not started".to_owned()),
         };
-        MemberSample { member, said }
+        MemberSample { member, answer }
     }
 
     async fn ask(&self, endpoint: &str) -> Result<MemberStatus, String> {
         let client = self.client.at(endpoint);
-        let asked = async |line: Connection| line.maintenance().status(StatusRequest {}).await;
-        let status = client.call(Some(ANSWER_MAX), Repeat::Never, asked);
+        let status = client.send_once(Some(ANSWER_MAX), &StatusRequest {});
         let (status, page) =
             tokio::join!(status, metrics::fetch(client.connector(), endpoint, ANSWER_MAX));
         Ok(MemberStatus { status: status.map_err(|_| "no answer".to_owned())?, page: page.ok() })

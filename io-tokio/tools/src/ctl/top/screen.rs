@@ -74,11 +74,11 @@ impl Screen {
         let newest = self.history.first().copied().unwrap_or(0);
         let block = Block::new().borders(Borders::TOP).title(format!(" {newest} writes/s "));
         frame.render_widget(Sparkline::default().data(&self.history).block(block), writes);
-        let words = match &self.last_error {
+        let text = match &self.last_error {
             Some(error) => Line::from(error.clone()).red(),
             None => Line::from("q: quit").dim(),
         };
-        frame.render_widget(words, footer);
+        frame.render_widget(text, footer);
     }
 }
 

@@ -19,12 +19,12 @@ const SYNC: &str = "etcd_disk_wal_fsync_duration_seconds";
 /// The summary line of the cluster.
 pub(super) fn summary(sample: &Sample) -> String {
     let answers: Vec<&MemberStatus> =
-        sample.members.iter().filter_map(|it| it.said.as_ref().ok()).collect();
-    let leader = answers.iter().map(|said| said.status.leader).find(|leader| *leader != 0);
+        sample.members.iter().filter_map(|it| it.answer.as_ref().ok()).collect();
+    let leader = answers.iter().map(|answer| answer.status.leader).find(|leader| *leader != 0);
     let leader = leader.and_then(|id| sample.members.iter().find(|seen| seen.member.id == id));
-    let revisions = answers.iter().filter_map(|said| said.status.header);
+    let revisions = answers.iter().filter_map(|answer| answer.status.header);
     let revision = revisions.map(|header| header.revision).max();
-    let watches = answers.iter().filter_map(|said| watches(said));
+    let watches = answers.iter().filter_map(|answer| watches(answer));
     format!(
         "cluster {:x}  members {}/{}  leader {}  revision {}  watches {}  leases {}",
         sample.cluster,
@@ -41,20 +41,20 @@ fn shown(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
-fn watches(said: &MemberStatus) -> Option<f64> {
-    said.page.as_ref().map(|page| page.sum("etcd_debugging_mvcc_watcher_total"))
+fn watches(answer: &MemberStatus) -> Option<f64> {
+    answer.page.as_ref().map(|page| page.sum("etcd_debugging_mvcc_watcher_total"))
 }
 
 /// The table of members; rates are averages between the two samples.
 pub(super) fn table(before: &Sample, now: &Sample) -> Table {
     let seconds = now.at.saturating_duration_since(before.at).as_secs_f64();
-    let newest = now.members.iter().filter_map(|seen| seen.said.as_ref().ok());
-    let newest = newest.map(|said| said.status.raft_index).max().unwrap_or(0);
+    let newest = now.members.iter().filter_map(|seen| seen.answer.as_ref().ok());
+    let newest = newest.map(|answer| answer.status.raft_index).max().unwrap_or(0);
     let row = |seen: &MemberSample| {
         let earlier = before.members.iter().find(|it| it.member.id == seen.member.id);
-        let earlier = earlier.and_then(|seen| seen.said.as_ref().ok());
-        match &seen.said {
-            Ok(said) => row(seen, said, earlier, newest, seconds),
+        let earlier = earlier.and_then(|seen| seen.answer.as_ref().ok());
+        match &seen.answer {
+            Ok(answer) => row(seen, answer, earlier, newest, seconds),
             Err(why) => down(seen, why),
         }
     };
@@ -69,12 +69,12 @@ fn down(seen: &MemberSample, why: &str) -> Vec<String> {
 
 fn row(
     seen: &MemberSample,
-    said: &MemberStatus,
+    answer: &MemberStatus,
     earlier: Option<&MemberStatus>,
     newest: u64,
     seconds: f64,
 ) -> Vec<String> {
-    let MemberStatus { status, page } = said;
+    let MemberStatus { status, page } = answer;
     let role = match seen.member.id {
         id if status.leader == id => "leader",
         _ if status.is_learner => "learner",
@@ -96,15 +96,15 @@ fn row(
         show_bytes(status.db_size.cast_unsigned()),
         shown(rate(&writes)),
         shown(rate(&["etcd_mvcc_range_total"])),
-        shown(sync(said, earlier)),
-        shown(slow(said)),
-        shown(watches(said)),
+        shown(sync(answer, earlier)),
+        shown(slow(answer)),
+        shown(watches(answer)),
     ]
 }
 
 /// The average duration of the log's fsyncs between two samples.
-fn sync(said: &MemberStatus, earlier: Option<&MemberStatus>) -> Option<String> {
-    let (now, then) = (said.page.as_ref()?, earlier?.page.as_ref()?);
+fn sync(answer: &MemberStatus, earlier: Option<&MemberStatus>) -> Option<String> {
+    let (now, then) = (answer.page.as_ref()?, earlier?.page.as_ref()?);
     let grown = |suffix: &str| {
         let name = format!("{SYNC}_{suffix}");
         now.sum(&name) - then.sum(&name)
@@ -117,8 +117,8 @@ fn sync(said: &MemberStatus, earlier: Option<&MemberStatus>) -> Option<String> {
 }
 
 /// The number of slow operations since the member's start.
-fn slow(said: &MemberStatus) -> Option<f64> {
-    let page = said.page.as_ref()?;
+fn slow(answer: &MemberStatus) -> Option<f64> {
+    let page = answer.page.as_ref()?;
     let fast = page.sum_where(&format!("{SYNC}_bucket"), SLOW_SYNC);
     let syncs = page.sum(&format!("{SYNC}_count")) - fast;
     let others = ["etcd_server_slow_apply_total", "etcd_server_slow_read_indexes_total"];

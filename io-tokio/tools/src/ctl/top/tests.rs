@@ -9,7 +9,7 @@ use super::sample::{MemberSample, MemberStatus};
 use super::*;
 use crate::ctl::metrics::Page;
 
-fn said(id: u64, applied: u64, page: &str) -> Result<MemberStatus, String> {
+fn answer(id: u64, applied: u64, page: &str) -> Result<MemberStatus, String> {
     let header = Some(ResponseHeader { member_id: id, revision: 40, ..Default::default() });
     let status = StatusResponse {
         header,
@@ -23,8 +23,8 @@ fn said(id: u64, applied: u64, page: &str) -> Result<MemberStatus, String> {
     Ok(MemberStatus { status, page: Some(Page::parse(page)) })
 }
 
-fn seen(id: u64, name: &str, said: Result<MemberStatus, String>) -> MemberSample {
-    MemberSample { member: Member { id, name: name.to_owned(), ..Default::default() }, said }
+fn seen(id: u64, name: &str, answer: Result<MemberStatus, String>) -> MemberSample {
+    MemberSample { member: Member { id, name: name.to_owned(), ..Default::default() }, answer }
 }
 
 fn page(puts: u32, syncs: u32) -> String {
@@ -46,8 +46,8 @@ fn samples() -> [Sample; 2] {
         cluster: 0xabc,
         leases: Some(4),
         members: vec![
-            seen(1, "one", said(1, 100, &page(puts, syncs))),
-            seen(2, "two", said(2, 90, "")),
+            seen(1, "one", answer(1, 100, &page(puts, syncs))),
+            seen(2, "two", answer(2, 90, "")),
             seen(3, "three", Err("no answer".to_owned())),
         ],
     };
@@ -92,7 +92,7 @@ fn screen_shows_members_rates_and_errors() {
 fn write_applied_by_all_members_counts_once() {
     let [mut before, mut now] = samples();
     for (sample, puts) in [(&mut before, 10), (&mut now, 50)] {
-        sample.members[1] = seen(2, "two", said(2, 90, &page(puts, 7)));
+        sample.members[1] = seen(2, "two", answer(2, 90, &page(puts, 7)));
     }
     let mut screen = Screen::new(before);
     screen.take(Ok(now));

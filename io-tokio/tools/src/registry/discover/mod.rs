@@ -18,9 +18,9 @@ use quorate_io_tokio::server::raise_descriptors;
 use super::datacenters::{ReaderArgs, Registries, follow_each};
 use super::dns::{Rules, Zones};
 use super::reader::Reader;
+use crate::client::{ClusterArgs, Session};
 use crate::command_line::flags::duration;
 use crate::command_line::{Failure, signals};
-use crate::ctl::{ClusterArgs, Session};
 pub(super) use pages::UNREAD;
 use sockets::Responder;
 
@@ -73,26 +73,26 @@ fn address(text: &str) -> Result<SocketAddr, String> {
     local.or_else(|_| text.parse()).map_err(|_| advice.into())
 }
 
-pub(super) async fn run(words: Arguments, session: &Session) -> Result<(), Failure> {
+pub(super) async fn run(args: Arguments, session: &Session) -> Result<(), Failure> {
     let mut ended = signals::ended()?;
-    let mut readers = words.reader.readers(session, "").await?;
-    let own = words.listen_dns.iter().map(SocketAddr::ip).filter(|ip| !ip.is_unspecified());
+    let mut readers = args.reader.readers(session, "").await?;
+    let own = args.listen_dns.iter().map(SocketAddr::ip).filter(|ip| !ip.is_unspecified());
     let rules = Rules {
-        ttl: u32::try_from(words.dns_ttl.as_secs()).unwrap_or(u32::MAX),
-        records_max: Some(words.dns_records_max).filter(|it| *it > 0).unwrap_or(usize::MAX),
-        aliases_outside_hosts: words.alias_outside_hosts,
+        ttl: u32::try_from(args.dns_ttl.as_secs()).unwrap_or(u32::MAX),
+        records_max: Some(args.dns_records_max).filter(|it| *it > 0).unwrap_or(usize::MAX),
+        aliases_outside_hosts: args.alias_outside_hosts,
     };
     let names: Vec<_> = readers.iter().filter_map(|it| it.link.datacenter.as_deref()).collect();
     let own: Vec<IpAddr> = own.collect();
-    let zones = Zones::new(&words.reader.datacenters.sources.zone, &names, &own, rules);
+    let zones = Zones::new(&args.reader.datacenters.sources.zone, &names, &own, rules);
     let zones = zones.map_err(|why| Failure::new(format!("--zone: {why}")))?;
-    let responder = Arc::new(Responder::new(zones, Registries::of(&readers), words.rate_limit));
+    let responder = Arc::new(Responder::new(zones, Registries::of(&readers), args.rate_limit));
     let descriptors = raise_descriptors();
-    let _threads = sockets::serve(&responder, &words.listen_dns)?;
+    let _threads = sockets::serve(&responder, &args.listen_dns)?;
     let outcome = tokio::select! {
         biased;
         () = ended.wait() => Ok(()),
-        failed = pages::serve(responder.clone(), words.listen_http, descriptors / 2) => failed,
+        failed = pages::serve(responder.clone(), args.listen_http, descriptors / 2) => failed,
         failure = follow_each(&mut readers) => Err(failure),
     };
     join_all(readers.into_iter().map(Reader::close)).await;

@@ -70,7 +70,7 @@ pub(super) async fn serve(
     let port = port(pages, Http2::with_streams(STREAMS_MAX), Traffic::default());
     let threads = IoThreads::start("http", 1).map_err(failed)?;
     Connections::within(descriptors).accept(bound, Arc::new(port), &threads).await;
-    Err(Failure::told())
+    Err(Failure::already_reported())
 }
 
 struct Pages {

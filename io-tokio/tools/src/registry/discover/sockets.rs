@@ -170,20 +170,20 @@ fn exchange_datagrams(responder: &Responder, socket: &UdpSocket, query: &mut [u8
     let mut parts = [IoSliceMut::new(query)];
     let received =
         recvmsg::<SockaddrStorage>(socket, &mut parts, Some(&mut control), flags).ok()?;
-    let (bytes, client, mut asked) =
+    let (bytes, client, mut destination) =
         (received.bytes, received.address?, received.cmsgs().ok()?.next());
     let v6 = || client.as_sockaddr_in6().map(|it| it.ip().into());
     let ip = client.as_sockaddr_in().map(|it| it.ip().into()).or_else(v6)?;
     let answer = responder.answer(&query[..bytes], responder.transport(ip))?;
     // Routing chooses the interface.
-    let from = match &mut asked {
-        Some(ControlMessageOwned::Ipv4PacketInfo(asked)) => {
-            asked.ipi_ifindex = 0;
-            Some(ControlMessage::Ipv4PacketInfo(asked))
+    let from = match &mut destination {
+        Some(ControlMessageOwned::Ipv4PacketInfo(destination)) => {
+            destination.ipi_ifindex = 0;
+            Some(ControlMessage::Ipv4PacketInfo(destination))
         }
-        Some(ControlMessageOwned::Ipv6PacketInfo(asked)) => {
-            asked.ipi6_ifindex = 0;
-            Some(ControlMessage::Ipv6PacketInfo(asked))
+        Some(ControlMessageOwned::Ipv6PacketInfo(destination)) => {
+            destination.ipi6_ifindex = 0;
+            Some(ControlMessage::Ipv6PacketInfo(destination))
         }
         _ => None,
     };

@@ -87,7 +87,7 @@ pub(crate) fn answer(
         Some(it) if [Rtype::AXFR, Rtype::IXFR].contains(&it.qtype()) => Found::refused(),
         Some(_) if transport == Transport::Limited => Found { is_cut: true, ..Found::default() },
         Some(question) => {
-            let name = Name::asked(question.qname().iter().rev().map(|it| it.as_slice()));
+            let name = Name::of_labels(question.qname().iter().rev().map(|it| it.as_slice()));
             search::find(zones, registries, &name, question.qtype(), bytes_max, query.header().id())
         }
     };
@@ -97,14 +97,14 @@ pub(crate) fn answer(
     builder.set_push_limit(bytes_max + 1 - opt.map_or(0, |_| OPT_BYTES));
     let mut builder = builder.question();
     question.iter().try_for_each(|question| builder.push(question)).ok()?;
-    let (asked, turn) = (question.as_ref().map(|it| it.qname()), query.header().id().into());
+    let (queried, turn) = (question.as_ref().map(|it| it.qname()), query.header().id().into());
     let mut builder = builder.answer();
-    let mut fits = found.answers.iter().all(|set| push(&mut builder, set, asked, turn));
+    let mut fits = found.answers.iter().all(|set| push(&mut builder, set, queried, turn));
     let mut builder = builder.authority();
-    fits = fits && found.authority.iter().all(|set| push(&mut builder, set, asked, turn));
+    fits = fits && found.authority.iter().all(|set| push(&mut builder, set, queried, turn));
     let mut builder = builder.additional();
     // A client asks for those that do not fit.
-    let _ = fits && found.additional.iter().all(|set| push(&mut builder, set, asked, turn));
+    let _ = fits && found.additional.iter().all(|set| push(&mut builder, set, queried, turn));
     if let Some(opt) = opt {
         builder.clear_push_limit();
         let pushed = builder.opt(|own| {
@@ -139,14 +139,14 @@ fn edns<'a>(query: &'a Message<&'a [u8]>) -> Option<Option<OptRecord<&'a [u8]>>>
 fn push(
     section: &mut impl RecordSectionBuilder<Target>,
     set: &RecordSet,
-    asked: Option<&impl ToName>,
+    queried: Option<&impl ToName>,
     turn: usize,
 ) -> bool {
     let (count, ttl) = (set.records.len(), Ttl::from_secs(set.ttl));
     let mut records = set.records.iter().cycle().skip(turn % count.max(1)).take(count);
-    records.all(|data| match (&set.owner, asked) {
+    records.all(|data| match (&set.owner, queried) {
         (Some(owner), _) => section.push((owner, ttl, data)).is_ok(),
-        (None, asked) => asked.is_some_and(|owner| section.push((owner, ttl, data)).is_ok()),
+        (None, queried) => queried.is_some_and(|owner| section.push((owner, ttl, data)).is_ok()),
     })
 }
 

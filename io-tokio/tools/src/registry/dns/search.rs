@@ -32,17 +32,17 @@ const ADDITIONAL_MAX: usize = 4;
 pub(super) fn find<R: Deref<Target = Registry>>(
     zones: &Zones,
     registries: &[R],
-    asked: &Name,
+    queried: &Name,
     kind: Rtype,
     bytes_max: usize,
     turn: u16,
 ) -> Found {
-    let Some(mut zone) = zones.around(asked) else { return Found::refused() };
+    let Some(mut zone) = zones.around(queried) else { return Found::refused() };
     let count_max = bytes_max / RECORD_BYTES_MIN;
     let search = Search { zones, registries, count_max, turn: turn.into() };
     let (mut found, mut aliases) = (Found::default(), Vec::new());
     loop {
-        let name = aliases.last().unwrap_or(asked);
+        let name = aliases.last().unwrap_or(queried);
         let mut lookup = search.lookup(zone, name, kind);
         if !lookup.is_known {
             // "No such name" would be believed, and kept in caches.
@@ -62,7 +62,7 @@ pub(super) fn find<R: Deref<Target = Registry>>(
         found.additional = lookup.targets.iter().flat_map(|it| search.addresses(it)).collect();
         let is_followed =
             ![Rtype::CNAME, Rtype::ANY].contains(&kind) && aliases.len() < ALIASES_MAX;
-        let next = lookup.alias.filter(|it| is_followed && it != asked && !aliases.contains(it));
+        let next = lookup.alias.filter(|it| is_followed && it != queried && !aliases.contains(it));
         let Some((within, next)) = next.and_then(|it| Some((zones.around(&it)?, it))) else {
             return found;
         };
@@ -167,11 +167,11 @@ impl<'a, R: Deref<Target = Registry>> Search<'a, R> {
         Some(self.collect(&service, if kind == Rtype::SRV { kind } else { Rtype::NULL }))
     }
 
-    fn group(&self, zone: &'a Zone, asked: &Name) -> Group<'a> {
-        let named = zone.datacenters.iter().position(|it| asked.is_within(it));
-        let plain = named.and_then(|it| asked.moved(&zone.datacenters[it], &zone.name));
-        let name = plain.unwrap_or_else(|| asked.clone());
-        let is_fixed = zone.has_fixed(asked);
+    fn group(&self, zone: &'a Zone, queried: &Name) -> Group<'a> {
+        let named = zone.datacenters.iter().position(|it| queried.is_within(it));
+        let plain = named.and_then(|it| queried.moved(&zone.datacenters[it], &zone.name));
+        let name = plain.unwrap_or_else(|| queried.clone());
+        let is_fixed = zone.has_fixed(queried);
         let position = match named {
             Some(position) => position,
             None if is_fixed => 0,

@@ -15,18 +15,12 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use quorate_io_tokio::client::{CallError, Connection, plain};
-use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{
-    LeaseTimeToLiveRequest, RangeRequest, RangeResponse, WatchCreateRequest, WatchProgressRequest,
-    WatchRequest, WatchResponse,
+    LeaseTimeToLiveRequest, RangeRequest, RangeResponse, WatchCreateRequest, WatchResponse,
 };
 use quorate_proto::mvccpb::event::EventType;
 use quorate_proto::mvccpb::{Event, KeyValue};
-use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
-use tokio_stream::StreamExt as _;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Status, Streaming};
 use tracing::{info, warn};
@@ -34,9 +28,9 @@ use tracing::{info, warn};
 use super::link::{Link, is_mistake};
 use super::state::{Change, Lease, Maintenance, Notice, Registry, Sight, Update, shortened};
 use super::state_file::StateFile;
+use crate::client::watch::Requests;
+use crate::client::{CallError, Connection, Keys, Refusal, copied, plain, prefix_range, text_of};
 use crate::command_line::Failure;
-use crate::ctl::past::{Keys, copied};
-use crate::ctl::prefix_range;
 
 /// A quiet watch is asked for its progress at this interval.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
@@ -52,7 +46,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for which changes wait for a question about leases or permissions. Without an answer,
 /// the last instance of a service would be preserved although it has withdrawn.
 const QUESTION_WITHIN: Duration = Duration::from_secs(2);
-const LEARNER: &str = "etcdserver: rpc not supported for learner";
 
 /// One key, or all with a prefix.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -101,7 +94,7 @@ impl Shared {
 }
 
 struct Watch {
-    requests: mpsc::Sender<WatchRequest>,
+    requests: Requests,
     answers: Streaming<WatchResponse>,
     ask_at: Instant,
     unanswered: u32,
@@ -213,16 +206,16 @@ impl Reader {
 
     async fn range(&self, request: &RangeRequest) -> Result<RangeResponse, CallError> {
         let range = async |serializable| {
-            let call = async |line: Connection| {
+            let call = async |connection: Connection| {
                 let mut call = Request::new(RangeRequest { serializable, ..request.clone() });
                 // A learner that is cut off would take the copy back in time.
                 call.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
-                line.kv().range(call).await
+                connection.kv().range(call).await
             };
             self.link.call(call).await
         };
         match range(false).await {
-            Err(error) if error.is(LEARNER) => range(true).await,
+            Err(error) if error.is(text_of(Refusal::NotSupportedForLearner)) => range(true).await,
             answer => answer,
         }
     }
@@ -325,18 +318,15 @@ impl Reader {
             let (key, range_end) = range.bounds();
             // Not the next revision: etcd reports no progress of a watch that starts in the future.
             let start_revision = self.listed;
-            let create =
-                WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
-            WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
+            WatchCreateRequest { key, range_end, start_revision, ..Default::default() }
         };
         let read =
             |range| self.denied.get(range).map_or(std::slice::from_ref(range), Vec::as_slice);
-        let creates =
-            tokio_stream::iter(self.ranges.iter().flat_map(read).map(create).collect::<Vec<_>>());
-        let (requests, later) = mpsc::channel(1);
+        let creates = self.ranges.iter().flat_map(read).map(create).collect();
+        let (requests, outgoing) = Requests::new(creates);
         let start = async {
-            let line = self.link.client.line_with_leader().await;
-            line.watch().watch(creates.chain(ReceiverStream::new(later))).await.map_err(plain)
+            let connection = self.link.client.line_with_leader().await;
+            connection.watch().watch(outgoing).await.map_err(plain)
         };
         let answers = timeout(self.link.within, start).await.map_err(|_| CallError::Late)??;
         let (answers, ask_at) = (answers.into_inner(), Instant::now() + PROGRESS_INTERVAL);
@@ -358,9 +348,7 @@ impl Reader {
             if watch.unanswered == UNANSWERED_MAX {
                 return Err(Status::unavailable("the member has stopped answering").into());
             }
-            let request_union = Some(RequestUnion::ProgressRequest(WatchProgressRequest {}));
-            // A request that is still waiting does as well.
-            let _ = watch.requests.try_send(WatchRequest { request_union });
+            watch.requests.try_progress();
             watch.ask_at = Instant::now() + PROGRESS_INTERVAL;
             watch.unanswered += 1;
         }
@@ -395,18 +383,17 @@ impl Reader {
     }
 
     async fn apply(&self, update: Update) {
-        let asked = self.shared.read().leases_to_ask(&update);
-        let leases = self.ask_leases(asked).await;
+        let ids = self.shared.read().leases_to_ask(&update);
+        let leases = self.ask_leases(ids).await;
         self.change(|registry, now| registry.apply(now, update, &leases));
     }
 
     async fn ask_leases(&self, ids: BTreeSet<i64>) -> BTreeMap<i64, Lease> {
-        let asked = self.now();
+        let asked_at = self.now();
         let ask = async |id| {
             let request = LeaseTimeToLiveRequest { id, keys: false };
-            let call = async |line: Connection| line.lease().lease_time_to_live(request).await;
-            match timeout(QUESTION_WITHIN, self.link.call(call)).await {
-                Ok(Ok(answer)) => (id, Lease::new(asked, answer.ttl)),
+            match timeout(QUESTION_WITHIN, self.link.send(&request)).await {
+                Ok(Ok(answer)) => (id, Lease::new(asked_at, answer.ttl)),
                 _ => (id, Lease::Unknown),
             }
         };

@@ -3,14 +3,13 @@
 
 use std::time::Duration;
 
-use quorate_io_tokio::client::CallError;
 use quorate_proto::etcdserverpb::RangeRequest;
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Status};
 use tracing::{info, warn};
 
 use super::{KeyRange, QUESTION_WITHIN, Reader};
-use crate::ctl::past::{Keys, read_pages};
+use crate::client::{CallError, Keys, PAGE_KEYS, Pages, insert};
 use crate::registry::state::{Maintenance, Registry};
 
 /// Interval at which ranges that the user may not read are tried again.
@@ -44,8 +43,12 @@ impl Reader {
         keys: &mut Keys,
     ) -> Result<Option<Vec<KeyRange>>, CallError> {
         let mut read = async |range: &KeyRange| {
-            let ask = async |request: &RangeRequest| self.range(request).await;
-            *revision = read_pages(range.bounds(), *revision, keys, |_| true, ask).await?;
+            let mut pages = Pages::new(range.bounds(), *revision, PAGE_KEYS);
+            while let Some(request) = pages.request() {
+                let page = self.range(request).await?;
+                pages.advance(&page).iter().for_each(|kv| insert(keys, kv));
+            }
+            *revision = pages.revision();
             Ok(())
         };
         let substitutes = match read(range).await {

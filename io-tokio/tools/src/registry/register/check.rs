@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use http::Uri;
 use quorate_io_tokio::cli::Url;
-use quorate_io_tokio::client::told;
 use quorate_io_tokio::tls::{Keyring, Security, Source};
 use quorate_io_tokio::transport::Dialer;
 use quorate_proto::health::HealthCheckRequest;
@@ -14,6 +13,7 @@ use quorate_proto::health::health_check_response::ServingStatus;
 use quorate_proto::health::health_client::HealthClient;
 use tokio::net::TcpStream;
 
+use crate::client::format_status;
 use crate::registry::shell;
 use crate::registry::state::Address;
 
@@ -84,7 +84,7 @@ impl Check {
                     let mut client = HealthClient::new(channel.map_err(|it| it.to_string())?);
                     let answer =
                         client.check(HealthCheckRequest { service: service.clone() }).await;
-                    match answer.map_err(|status| told(&status))?.into_inner().status() {
+                    match answer.map_err(|status| format_status(&status))?.into_inner().status() {
                         ServingStatus::Serving => Ok(()),
                         status => Err(format!("the status is {}", status.as_str_name())),
                     }

@@ -3,27 +3,28 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_io_tokio::client::{CallError, Connection};
 use quorate_proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use quorate_proto::etcdserverpb::request_op::Request;
-use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{
-    Compare, DeleteRangeRequest, LeaseGrantRequest, LeaseTimeToLiveRequest, PutRequest,
-    RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchRequest, WatchResponse,
+    Compare, DeleteRangeRequest, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseTimeToLiveRequest,
+    PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchResponse,
 };
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
-use tokio_stream::StreamExt as _;
 use tonic::Streaming;
 use tracing::info;
 
-use super::registration::{Call, Outcome, ROUNDS_PER_TTL, Registration, is_renewed};
+use super::registration::{Call, Outcome, Registration, is_renewed};
+use crate::client::watch::Requests;
+use crate::client::{CallError, Connection, RENEWALS_PER_TTL, Refusal, text_of};
 use crate::command_line::Failure;
-use crate::ctl::renew;
 use crate::registry::link::{Link, is_mistake};
 
 /// Shortest time limit of a call.
 const WITHIN_MIN: Duration = Duration::from_secs(1);
+
+/// The two sides of a watch stream.
+type Watch = (Requests, Streaming<WatchResponse>);
 
 /// Holds one key.
 pub(super) struct Holder {
@@ -35,13 +36,13 @@ pub(super) struct Holder {
     started: Instant,
     has_registered: bool,
     /// A watch of the key. Without one, a change is noticed only in the next round.
-    changes: Option<Streaming<WatchResponse>>,
+    changes: Option<Watch>,
 }
 
 impl Holder {
     pub(super) fn new(mut link: Link, key: Bytes, value: Bytes, ttl: Duration) -> Self {
         // A member that hangs must leave time to renew the lease at another.
-        link.within = link.within.min((ttl / ROUNDS_PER_TTL).max(WITHIN_MIN));
+        link.within = link.within.min((ttl / RENEWALS_PER_TTL).max(WITHIN_MIN));
         let (registration, started) = (Registration::new(ttl), Instant::now());
         let ttl = ttl.as_secs().cast_signed();
         Self { link, key, value, ttl, registration, started, has_registered: false, changes: None }
@@ -62,7 +63,7 @@ impl Holder {
                     }
                     continue;
                 }
-                else => return Failure::told(),
+                else => return Failure::already_reported(),
             };
             match self.execute(call).await {
                 Err(error) if !self.has_registered && is_mistake(&error) => {
@@ -78,12 +79,11 @@ impl Holder {
     }
 
     /// Watches the key. The first response counts as a change, which covers the time before it.
-    async fn watch(&self) -> Option<Streaming<WatchResponse>> {
+    async fn watch(&self) -> Option<Watch> {
         let create = WatchCreateRequest { key: self.key.clone(), ..Default::default() };
-        let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        let watch = async |line: Connection| {
-            let requests = tokio_stream::once(request.clone()).chain(tokio_stream::pending());
-            line.watch().watch(requests).await
+        let watch = async |connection: Connection| {
+            let (requests, outgoing) = Requests::new(vec![create.clone()]);
+            Ok(connection.watch().watch(outgoing).await?.map(|answers| (requests, answers)))
         };
         self.link.call(watch).await.ok()
     }
@@ -102,7 +102,7 @@ impl Holder {
         // This holds if a signal interrupts the call.
         self.registration.handle(self.started.elapsed(), call, Outcome::Failed);
         let outcome = match self.call(call).await {
-            Err(error) if error.is("etcdserver: requested lease not found") => Outcome::LeaseGone,
+            Err(error) if error.is(text_of(Refusal::LeaseNotFound)) => Outcome::LeaseGone,
             Err(error) => {
                 self.changes = None;
                 self.link.fail(&error).await;
@@ -138,11 +138,10 @@ impl Holder {
         Ok(match call {
             Call::Grant => {
                 let request = LeaseGrantRequest { ttl: self.ttl, id: 0 };
-                let grant = async |line: Connection| line.lease().lease_grant(request).await;
-                Outcome::Granted(link.call(grant).await?.id)
+                Outcome::Granted(link.send(&request).await?.id)
             }
             Call::Renew(lease) => {
-                let left = link.call(async |line: Connection| renew(&line, lease).await).await?.ttl;
+                let left = link.send(&LeaseKeepAliveRequest { id: lease }).await?.ttl;
                 if left > 0 { Outcome::Done } else { Outcome::LeaseGone }
             }
             Call::Read(lease) => self.read(lease).await?,
@@ -162,16 +161,14 @@ impl Holder {
 
     async fn read(&self, lease: i64) -> Result<Outcome, CallError> {
         let request = RangeRequest { key: self.key.clone(), ..Default::default() };
-        let read = async |line: Connection| line.kv().range(request.clone()).await;
-        let kv = self.link.call(read).await?.kvs.pop().unwrap_or_default();
+        let kv = self.link.send(&request).await?.kvs.pop().unwrap_or_default();
         let found = kv.lease;
         if found == lease && kv.value == self.value {
             return Ok(Outcome::Done);
         }
         let request = LeaseTimeToLiveRequest { id: found, keys: false };
-        let ask = async |line: Connection| line.lease().lease_time_to_live(request).await;
         let is_renewed = found != 0 && {
-            let answer = self.link.call(ask).await?;
+            let answer = self.link.send(&request).await?;
             is_renewed(answer.ttl, answer.granted_ttl)
         };
         Ok(Outcome::KeyDiffers { found, is_renewed })
@@ -189,8 +186,7 @@ impl Holder {
             success: vec![RequestOp { request: Some(change) }],
             failure: Vec::new(),
         };
-        let txn = async |line: Connection| line.kv().txn(request.clone()).await;
-        Ok(self.link.call(txn).await?.succeeded)
+        Ok(self.link.send(&request).await?.succeeded)
     }
 }
 
@@ -202,7 +198,7 @@ async fn next(registration: &Registration, started: Instant) -> Option<Call> {
 }
 
 /// Waits for a response of the watch, if there is one, and says whether the watch goes on.
-async fn changed(changes: &mut Option<Streaming<WatchResponse>>) -> Option<bool> {
-    let response = changes.as_mut()?.message().await;
+async fn changed(changes: &mut Option<Watch>) -> Option<bool> {
+    let response = changes.as_mut()?.1.message().await;
     Some(matches!(response, Ok(Some(response)) if !response.canceled))
 }

@@ -32,9 +32,9 @@ use tracing::{info, warn};
 use super::link::Link;
 use super::shell;
 use super::state::{Address, Host, Name};
+use crate::client::{ClusterArgs, Session};
 use crate::command_line::Failure;
 use crate::command_line::flags::duration;
-use crate::ctl::{ClusterArgs, Session};
 use check::Check;
 use holder::Holder;
 use registration::Health;
@@ -172,17 +172,17 @@ impl Arguments {
     }
 }
 
-pub(super) async fn run(words: Arguments, session: &Session) -> Result<(), Failure> {
-    let (key, value) = words.record().map_err(Failure::new)?;
+pub(super) async fn run(args: Arguments, session: &Session) -> Result<(), Failure> {
+    let (key, value) = args.record().map_err(Failure::new)?;
     let parse = |(number, text): (u32, &String)| {
         let wrong = |why| Failure::new(format!("--check number {number}: {why}"));
-        Check::parse(text, &words.address).map_err(wrong)
+        Check::parse(text, &args.address).map_err(wrong)
     };
-    let checks = (1..).zip(&words.check).map(parse).collect::<Result<Vec<_>, _>>()?;
-    let dialer = check::dialer(words.check_cacert.as_deref(), words.check_insecure);
+    let checks = (1..).zip(&args.check).map(parse).collect::<Result<Vec<_>, _>>()?;
+    let dialer = check::dialer(args.check_cacert.as_deref(), args.check_insecure);
     let dialer = dialer.map_err(Failure::new)?;
-    let mut holder = Holder::new(Link::new(session).await?, key, value, words.ttl);
-    let service = Service::start(&words.command, words.stop_signal).await;
+    let mut holder = Holder::new(Link::new(session).await?, key, value, args.ttl);
+    let service = Service::start(&args.command, args.stop_signal).await;
     let mut service =
         service.map_err(|it| Failure::new(format!("cannot start the command: {it}")))?;
     tokio::spawn(shell::reap_orphans());
@@ -192,7 +192,7 @@ pub(super) async fn run(words: Arguments, session: &Session) -> Result<(), Failu
         biased;
         _ = service.next() => Ok(()),
         failure = holder.hold(wanted) => Err(failure),
-        () = words.follow_health(&checks, &dialer, &healthy) => Ok(()),
+        () = args.follow_health(&checks, &dialer, &healthy) => Ok(()),
     };
     let drain = tokio::select! {
         biased;
@@ -201,12 +201,12 @@ pub(super) async fn run(words: Arguments, session: &Session) -> Result<(), Failu
             if withdrawn.is_err() {
                 warn!("could not withdraw the instance; trying again until the end");
             }
-            words.drain
+            args.drain
         }
     };
     let stop = async {
         let _ = timeout(drain, service.drain()).await;
-        service.stop(words.stop_timeout).await
+        service.stop(args.stop_timeout).await
     };
     let retry = async {
         holder.withdraw().await;
@@ -218,5 +218,5 @@ pub(super) async fn run(words: Arguments, session: &Session) -> Result<(), Failu
         code = retry => code,
     };
     outcome?;
-    if code == 0 { Ok(()) } else { Err(Failure { code, ..Failure::told() }) }
+    if code == 0 { Ok(()) } else { Err(Failure { code, ..Failure::already_reported() }) }
 }

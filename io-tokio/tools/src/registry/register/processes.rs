@@ -170,14 +170,14 @@ pub(super) fn descendants() -> Vec<Pid> {
 pub(super) async fn terminate_next() {
     let tree = Tree::read();
     let is_reader = |it: &Status| it.is_reader(&tree.all);
-    let mut asked =
+    let mut signalled =
         tree.find(|it| !is_reader(it), |it| is_reader(it) || it.is_in_charge(&tree.all));
-    if asked.is_empty() {
+    if signalled.is_empty() {
         // A reader may have inherited its own pipe as an output.
-        asked = tree.find(|_| true, |_| false);
+        signalled = tree.find(|_| true, |_| false);
     }
-    send(&asked, Signal::TERM);
-    while asked.iter().any(|it| test_kill_process(*it).is_ok()) {
+    send(&signalled, Signal::TERM);
+    while signalled.iter().any(|it| test_kill_process(*it).is_ok()) {
         sleep(END_INTERVAL).await;
     }
     // A reader gets time for the last lines.
@@ -208,9 +208,9 @@ pub(super) fn signal_server(command: Option<Pid>, signal: Signal) -> Vec<Pid> {
         handlers = tree.find(is_handler, is_handler);
     }
     let command = command.filter(|it| handlers.is_empty() || handlers.contains(it));
-    let asked = command.map_or(handlers, |command| vec![command]);
-    send(&asked, signal);
-    asked
+    let signalled = command.map_or(handlers, |command| vec![command]);
+    send(&signalled, signal);
+    signalled
 }
 
 /// Takes one step towards the end of all descendants: the server's own stop signal, or SIGTERM.
@@ -218,9 +218,9 @@ pub(super) async fn stop_next(command: Option<Pid>, signal: Signal) {
     if signal == Signal::TERM {
         return terminate_next().await;
     }
-    let asked = signal_server(command, signal);
+    let signalled = signal_server(command, signal);
     // A server that was started beside the command is not reaped by it.
-    while Tree::read().find(|it| !it.is_zombie, |_| false).iter().any(|it| asked.contains(it)) {
+    while Tree::read().find(|it| !it.is_zombie, |_| false).iter().any(|it| signalled.contains(it)) {
         sleep(END_INTERVAL).await;
     }
     sleep(SCRIPT_GRACE).await;

@@ -14,8 +14,8 @@
 
 use std::time::Duration;
 
-/// Rounds in one TTL.
-pub(crate) const ROUNDS_PER_TTL: u32 = 3;
+use crate::client::RENEWALS_PER_TTL;
+
 /// Pause after a failed call.
 pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -103,7 +103,7 @@ pub(crate) struct Registration {
 impl Registration {
     pub(crate) fn new(ttl: Duration) -> Self {
         Self {
-            round: ttl / ROUNDS_PER_TTL,
+            round: ttl / RENEWALS_PER_TTL,
             is_wanted: false,
             next: Call::Grant,
             written: None,

@@ -84,7 +84,7 @@ impl Target {
             let Owner { user, group } = self.owner;
             [(self.mode, it.mode() & 0o7777), (user, it.uid()), (group, it.gid())]
                 .iter()
-                .any(|(asked, actual)| asked.is_some_and(|asked| asked != *actual))
+                .any(|(wanted, actual)| wanted.is_some_and(|wanted| wanted != *actual))
         })
     }
 

@@ -11,7 +11,6 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quorate_io_tokio::client::CallError;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 use tracing::warn;
@@ -20,8 +19,8 @@ use super::Arguments;
 use super::lookups::{self, Rendered};
 use super::output::Output;
 use super::templates::Templates;
+use crate::client::{CallError, Session};
 use crate::command_line::{Failure, signals};
-use crate::ctl::Session;
 use crate::registry::datacenters::{Registries, follow_each, list_each};
 use crate::registry::link::is_mistake;
 use crate::registry::reader::Reader;
@@ -39,11 +38,11 @@ enum Fault {
 
 /// Returns the text of each template.
 pub(super) async fn render_once(
-    words: &Arguments,
+    args: &Arguments,
     session: &Session,
     templates: &Templates,
 ) -> Result<Vec<String>, Failure> {
-    let mut readers = words.reader.datacenters.readers(session, Policy::default()).await?;
+    let mut readers = args.reader.datacenters.readers(session, Policy::default()).await?;
     let registries = Registries::of(&readers);
     let (reader, remotes) = readers.split_first_mut().expect("there is a local cluster");
     list_remotes(remotes).await;
@@ -55,12 +54,12 @@ pub(super) async fn render_once(
 
 /// Keeps the files current until a signal.
 pub(super) async fn run(
-    words: &Arguments,
+    args: &Arguments,
     session: &Session,
     templates: &Templates,
     output: &mut Output<'_>,
 ) -> Result<(), Failure> {
-    let mut readers = words.reader.readers(session, &output.name()).await?;
+    let mut readers = args.reader.readers(session, &output.name()).await?;
     let registries = Registries::of(&readers);
     let (reader, remotes) = readers.split_first_mut().expect("there is a local cluster");
     tokio::spawn(shell::reap_orphans());
@@ -68,7 +67,7 @@ pub(super) async fn run(
     list_remotes(remotes).await;
     let outcome = tokio::select! {
         biased;
-        outcome = follow(words, templates, output, reader, &registries) => outcome,
+        outcome = follow(args, templates, output, reader, &registries) => outcome,
         failure = follow_each(remotes) => Err(failure),
     };
     join_all(readers.into_iter().map(Reader::close)).await;
@@ -110,7 +109,7 @@ async fn render(
 
 /// A signal ends this, but never between a rename and its reload.
 async fn follow(
-    words: &Arguments,
+    args: &Arguments,
     templates: &Templates,
     output: &mut Output<'_>,
     reader: &mut Reader,
@@ -122,7 +121,7 @@ async fn follow(
     let mut version = 0;
     loop {
         let next = async {
-            wait(words, reader, registries, &mut version, due).await?;
+            wait(args, reader, registries, &mut version, due).await?;
             templates.sources.refresh();
             let rendered = render(templates, reader, registries).await;
             version = registries.version();
@@ -162,7 +161,7 @@ async fn follow(
 /// Follows the keys until they have changed and are quiet, or until the time is due. `version` is
 /// that of the last change that was noticed.
 async fn wait(
-    words: &Arguments,
+    args: &Arguments,
     reader: &mut Reader,
     registries: &Registries,
     version: &mut u64,
@@ -175,11 +174,11 @@ async fn wait(
             tokio::time::sleep_until(due).await;
             break;
         }
-        let look = has_remotes.then(|| Instant::now() + REMOTE_INTERVAL);
-        reader.step(due.into_iter().chain(look).min()).await?;
+        let poll_at = has_remotes.then(|| Instant::now() + REMOTE_INTERVAL);
+        reader.step(due.into_iter().chain(poll_at).min()).await?;
         if std::mem::replace(version, registries.version()) != *version {
             let now = Instant::now();
-            due = Some((now + words.wait).min(*first.get_or_insert(now) + words.wait_max));
+            due = Some((now + args.wait).min(*first.get_or_insert(now) + args.wait_max));
         }
     }
     Ok(())

@@ -22,9 +22,9 @@ use std::time::Duration;
 use clap::Parser;
 
 use super::datacenters::ReaderArgs;
+use crate::client::{ClusterArgs, Session};
 use crate::command_line::flags::duration;
 use crate::command_line::{Failure, print};
-use crate::ctl::{ClusterArgs, Session};
 use output::{Output, OutputArgs};
 use templates::{Templates, parse_variable};
 
@@ -94,16 +94,16 @@ impl Arguments {
     }
 }
 
-pub(super) async fn run(words: Arguments, session: &Session) -> Result<(), Failure> {
-    let (templates, files) = words.pairs().map_err(Failure::new)?;
-    let mut output = Output::new(&words.output, &files).map_err(Failure::new)?;
-    if !words.dry_run {
+pub(super) async fn run(args: Arguments, session: &Session) -> Result<(), Failure> {
+    let (templates, files) = args.pairs().map_err(Failure::new)?;
+    let mut output = Output::new(&args.output, &files).map_err(Failure::new)?;
+    if !args.dry_run {
         // The files must fit together again even if a template is wrong or the cluster is away.
         output.recover().await.map_err(Failure::new)?;
     }
-    let templates = Templates::new(templates, &files, &words.var).map_err(Failure::new)?;
-    if words.dry_run {
-        let texts = follow::render_once(&words, session, &templates).await?;
+    let templates = Templates::new(templates, &files, &args.var).map_err(Failure::new)?;
+    if args.dry_run {
+        let texts = follow::render_once(&args, session, &templates).await?;
         let titled = |(file, text): (&PathBuf, _)| format!("==> {} <==\n{text}", file.display());
         let parts = match files.len() {
             0 | 1 => texts,
@@ -111,9 +111,9 @@ pub(super) async fn run(words: Arguments, session: &Session) -> Result<(), Failu
         };
         return print(parts.join("\n").as_bytes());
     }
-    if words.once {
-        let texts = follow::render_once(&words, session, &templates).await?;
+    if args.once {
+        let texts = follow::render_once(&args, session, &templates).await?;
         return output.replace(&texts).await.map_err(Failure::new);
     }
-    follow::run(&words, session, &templates, &mut output).await
+    follow::run(&args, session, &templates, &mut output).await
 }

@@ -186,7 +186,7 @@ impl<'a> Output<'a> {
             }
         }
         let Err(why) = outcome else { return Ok(()) };
-        let said = ["", "the old file is back; ", "the old files are back; "][old.len().min(2)];
+        let state = ["", "the old file is back; ", "the old files are back; "][old.len().min(2)];
         // Programs that have loaded the new files must load the old ones again.
         let again = &self.flags.reload[..if old.is_empty() { 0 } else { reloaded }];
         if let Err(error) = put_back(old) {
@@ -195,10 +195,10 @@ impl<'a> Output<'a> {
         }
         if let Err(error) = self.run("--reload", again, |it| it.name.clone(), &mut 0).await {
             attempt.is_journal_needed = true;
-            return Err(format!("{said}{why}; with the old ones, {error}"));
+            return Err(format!("{state}{why}; with the old ones, {error}"));
         }
         journals.clear().map_err(|error| format!("{why}; {error}"))?;
-        Err(format!("{said}{why}"))
+        Err(format!("{state}{why}"))
     }
 
     fn changes<'b>(&'b self, texts: &'b [String]) -> Result<Vec<Change<'b>>, String> {

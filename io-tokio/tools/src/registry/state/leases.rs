@@ -35,9 +35,10 @@ pub(crate) enum Lease {
 
 impl Lease {
     /// Takes the time of the question, and the seconds that were left.
-    pub(crate) fn new(asked: Duration, seconds_left: i64) -> Self {
+    pub(crate) fn new(asked_at: Duration, seconds_left: i64) -> Self {
         // A server may round the seconds up.
-        let until = |left: u64| asked.saturating_add(Duration::from_secs(left.saturating_sub(1)));
+        let until =
+            |left: u64| asked_at.saturating_add(Duration::from_secs(left.saturating_sub(1)));
         u64::try_from(seconds_left).map_or(Self::Ended, |left| Self::Alive(until(left)))
     }
 }

@@ -22,7 +22,7 @@ fn is_plain(byte: u8) -> bool {
 impl Name {
     /// The name that a query asks for; the top label comes first. Bytes that no name here has
     /// become `?`.
-    pub(crate) fn asked<'a>(labels: impl Iterator<Item = &'a [u8]>) -> Self {
+    pub(crate) fn of_labels<'a>(labels: impl Iterator<Item = &'a [u8]>) -> Self {
         let mut path = String::with_capacity(64);
         for label in labels.filter(|label| !label.is_empty()) {
             let plain = |byte: &u8| if is_plain(*byte) { byte.to_ascii_lowercase() } else { b'?' };

@@ -36,8 +36,8 @@ impl Test {
 
     fn apply(&mut self, changes: Vec<Change>) {
         let update = Update { revision: 1, changes, sight: self.sight };
-        let asked = self.registry.leases_to_ask(&update);
-        let leases = asked.into_iter().map(|id| (id, self.lease(id))).collect();
+        let ids = self.registry.leases_to_ask(&update);
+        let leases = ids.into_iter().map(|id| (id, self.lease(id))).collect();
         self.registry.apply(self.now, update, &leases);
     }
 
@@ -116,8 +116,8 @@ fn bad_value_is_named_once_and_hides_no_other() {
         test.put("/skydns/web/bad", value, 0);
         test.put("/skydns/web/bad", value, 7);
         let notices = test.registry.poll_notices();
-        let [Notice::BadValue { key, why: said }] = &notices[..] else { panic!("{notices:?}") };
-        assert!(key == "/skydns/web/bad" && said.starts_with(why), "{value}: {said}");
+        let [Notice::BadValue { key, why: text }] = &notices[..] else { panic!("{notices:?}") };
+        assert!(key == "/skydns/web/bad" && text.starts_with(why), "{value}: {text}");
         assert_eq!(
             (test.listed(), test.registry.counts.bad_values),
             (vec!["good.web b".into()], 1)

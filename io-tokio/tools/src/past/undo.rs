@@ -19,18 +19,15 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_proto::mvccpb::KeyValue;
 
-use super::selection::{Keys, Selection, differences};
+use super::selection::{ReadError, Selection, differences};
+use crate::client::{Calls as _, Client, Keys, Refusal, Session, is_too_large, text_of};
 use crate::command_line::progress::Progress;
 use crate::command_line::quote::quote;
 use crate::command_line::{Failure, print};
-use crate::ctl::Session;
-use crate::ctl::client::{Client, Connection, Repeat};
 
 /// The size of a transaction. One that the server finds too large is divided.
 const TXN_OPS_MAX: usize = 128;
 const TXN_BYTES_MAX: usize = 1 << 20;
-const TOO_LARGE: [&str; 3] = ["too many operations", "request is too large", "larger than max"];
-const LEASE_ENDED: &str = "etcdserver: requested lease not found";
 
 /// The flags of both `undo` commands.
 #[derive(Args, Debug)]
@@ -81,7 +78,10 @@ pub(crate) async fn undo(
     if (1..revision).contains(&flags.until_rev) {
         let (then, _) = selection.read(client, session, flags.until_rev).await.map_err(|it| {
             // Advice for the state to go back to does not help here.
-            let why = it.text.split("; ").next().unwrap_or_default();
+            let why = match it {
+                ReadError::Compacted(at) => format!("the keys of revision {at} are compacted"),
+                ReadError::Call(error) => error.to_string(),
+            };
             Failure::new(format!("cannot use --until-rev: {why}; make a new plan without it"))
         })?;
         plan.deleted_since = then.into_keys().filter(|key| !present.contains_key(key)).collect();
@@ -90,8 +90,7 @@ pub(crate) async fn undo(
         let id = old.map_or(0, |kv| kv.lease);
         if let Entry::Vacant(unknown) = is_alive.entry(id) {
             let request = LeaseTimeToLiveRequest { id, keys: false };
-            let ask = async |line: Connection| line.lease().lease_time_to_live(request).await;
-            unknown.insert(client.call(session.within(), Repeat::IfLost, ask).await?.ttl >= 0);
+            unknown.insert(client.send(session.within(), &request).await?.ttl >= 0);
         }
         plan.add(old, present, is_alive[&id], flags)?;
     }
@@ -117,7 +116,7 @@ pub(crate) async fn undo(
     }
 }
 
-fn tell(action: &str, key: &[u8], why: &str) -> Result<(), Failure> {
+fn print_step(action: &str, key: &[u8], why: &str) -> Result<(), Failure> {
     print(format!("{action:<9}{}{why}\n", quote(key)).as_bytes())
 }
 
@@ -137,15 +136,12 @@ impl Plan {
         }
         if flags.until_rev > 0 && seen > flags.until_rev || self.deleted_since.contains(&key) {
             self.conflicts += 1;
-            return tell(
-                "conflict",
-                &key,
-                &format!(": it has changed after revision {}", flags.until_rev),
-            );
+            let why = format!(": it has changed after revision {}", flags.until_rev);
+            return print_step("conflict", &key, &why);
         }
         if !has_lease && !flags.ended_leases {
             self.without_lease += 1;
-            return tell("leave", &key, ": its lease has ended");
+            return print_step("leave", &key, ": its lease has ended");
         }
         let (action, request) = match old {
             Some(KeyValue { value, lease, .. }) => {
@@ -159,7 +155,7 @@ impl Plan {
                 ("delete", Request::RequestDeleteRange(delete))
             }
         };
-        tell(action, &key, "")?;
+        print_step(action, &key, "")?;
         self.steps.push(Step { key, seen, request });
         Ok(())
     }
@@ -171,10 +167,9 @@ async fn carry_out(client: &Client, session: &Session, steps: &[Step]) -> Result
     let mut batches: Vec<&[Step]> = steps.chunks(TXN_OPS_MAX).rev().collect();
     while let Some(batch) = batches.pop() {
         let txn = transaction(batch);
-        let ask = async |line: Connection| line.kv().txn(txn.clone()).await;
         let answer = match batch.len() > 1 && txn.encoded_len() > TXN_BYTES_MAX {
             true => Ok(false),
-            false => client.call(session.within(), Repeat::Never, ask).await.map(|it| it.succeeded),
+            false => client.send(session.within(), &txn).await.map(|it| it.succeeded),
         };
         let why = match answer {
             Ok(true) => {
@@ -182,17 +177,15 @@ async fn carry_out(client: &Client, session: &Session, steps: &[Step]) -> Result
                 continue;
             }
             Ok(false) => ": it has just changed",
-            Err(error) if error.is(LEASE_ENDED) => ": its lease has just ended",
-            Err(error) if TOO_LARGE.iter().any(|text| error.to_string().contains(text)) => {
-                ": it is too large for a transaction"
-            }
+            Err(error) if error.is(text_of(Refusal::LeaseNotFound)) => ": its lease has just ended",
+            Err(error) if is_too_large(&error) => ": it is too large for a transaction",
             Err(error) => {
                 return Err(Failure::new(format!("{error}; run the same command again to go on")));
             }
         };
         if let [step] = batch {
             refused += 1;
-            tell("conflict", &step.key, why)?;
+            print_step("conflict", &step.key, why)?;
         } else {
             let (first, second) = batch.split_at(batch.len() / 2);
             batches.extend([second, first]);

@@ -3,24 +3,18 @@
 //! They use only ranges, watches and transactions, so they work with etcd too. `quorate backup`
 //! has the same commands for an older past.
 
-mod selection;
-mod undo;
-mod version;
-
 use std::time::Duration;
 
 use clap::Args;
 use quorate_proto::etcdserverpb::WatchCreateRequest;
 use quorate_proto::mvccpb::event::EventType;
 
-pub(crate) use selection::{Keys, Selection, SelectionArgs, copied, insert, read_pages};
-pub(crate) use undo::{UndoFlags, undo};
-pub(crate) use version::{Version, is_json};
-
-use super::Session;
-use super::changes::{Asking, Changes};
+use crate::client::Session;
+use crate::client::watch::{Follower, Progress};
 use crate::command_line::{Failure, print};
-use selection::{COMPACTED, differences};
+use crate::past::{
+    COMPACTED, SelectionArgs, UndoFlags, Version, difference, differences, is_json, undo,
+};
 
 /// Interval at which a watch is asked whether it has sent everything.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
@@ -60,27 +54,27 @@ pub(super) struct Undo {
 }
 
 fn required(flag: &str, revision: i64) -> Result<i64, Failure> {
-    let missing = || Failure::words(format!("set --{flag} to a revision; `history` shows them"));
+    let missing = || Failure::usage(format!("set --{flag} to a revision; `history` shows them"));
     (revision > 0).then_some(revision).ok_or_else(missing)
 }
 
 /// Runs `undo`.
-pub(super) async fn undo_to_revision(words: Undo, session: &Session) -> Result<(), Failure> {
-    let (selection, revision) = (words.keys.selection()?, required("to-rev", words.to_rev)?);
+pub(super) async fn undo_to_revision(args: Undo, session: &Session) -> Result<(), Failure> {
+    let (selection, revision) = (args.keys.selection()?, required("to-rev", args.to_rev)?);
     let client = session.client().await?;
     let (old, _) = selection.read(&client, session, revision).await?;
-    undo(&client, session, &selection, &old, &words.flags).await
+    undo(&client, session, &selection, &old, &args.flags).await
 }
 
 /// Runs `diff`.
-pub(super) async fn diff(words: Diff, session: &Session) -> Result<(), Failure> {
-    let (selection, from) = (words.keys.selection()?, required("from-rev", words.from_rev)?);
+pub(super) async fn diff(args: Diff, session: &Session) -> Result<(), Failure> {
+    let (selection, from) = (args.keys.selection()?, required("from-rev", args.from_rev)?);
     let is_json = is_json(&session.globals.write_out)?;
     let client = session.client().await?;
     let (old, _) = selection.read(&client, session, from).await?;
-    let (new, _) = selection.read(&client, session, words.to_rev).await?;
+    let (new, _) = selection.read(&client, session, args.to_rev).await?;
     for (old, new) in differences(&old, &new) {
-        print(version::difference(old, new, is_json).as_bytes())?;
+        print(difference(old, new, is_json).as_bytes())?;
     }
     Ok(())
 }
@@ -92,14 +86,14 @@ pub(super) async fn history(keys: SelectionArgs, session: &Session) -> Result<()
     let newest = selection.revision(&client, session).await?;
     let (key, range_end) = selection.range();
     let mut create = WatchCreateRequest { key, range_end, start_revision: 1, ..Default::default() };
-    let asking = Asking::default();
-    let mut changes = Changes::new(&client, create.clone(), asking.clone());
+    let progress = Progress::default();
+    let mut changes = Follower::new(&client, create.clone(), progress.clone());
     let (mut has_begun, mut quiet) = (false, 0);
     loop {
         let ask = async {
             loop {
                 tokio::time::sleep(PROGRESS_INTERVAL).await;
-                asking.progress().await;
+                progress.request().await;
             }
         };
         let answer = tokio::select! {
@@ -116,7 +110,7 @@ pub(super) async fn history(keys: SelectionArgs, session: &Session) -> Result<()
             for kv in kept.into_iter().take_while(|kv| kv.mod_revision < create.start_revision) {
                 Version::of(kv, false).print(is_json)?;
             }
-            changes = Changes::new(&client, create.clone(), asking.clone());
+            changes = Follower::new(&client, create.clone(), progress.clone());
             has_begun = true;
             continue;
         }
@@ -126,8 +120,8 @@ pub(super) async fn history(keys: SelectionArgs, session: &Session) -> Result<()
             return Err(Failure::new(format!("the history ends early: {why}")));
         }
         quiet = if answer.events.is_empty() { quiet + 1 } else { 0 };
-        let progress = answer.header.filter(|_| quiet >= QUIET_ANSWERS).map(|it| it.revision);
-        let mut reached = progress.unwrap_or(0);
+        let confirmed = answer.header.filter(|_| quiet >= QUIET_ANSWERS).map(|it| it.revision);
+        let mut reached = confirmed.unwrap_or(0);
         for event in answer.events {
             let is_deletion = event.r#type() == EventType::Delete;
             let kv = event.kv.unwrap_or_default();

@@ -1,27 +1,52 @@
-//! The settings of one call of the tool, from flags and environment.
+//! The cluster that flags and environment name, and how to call it.
 
 use std::cell::OnceCell;
 use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::parser::ValueSource;
-use clap::{ArgMatches, FromArgMatches as _};
-use tonic::{Response, Status};
+use clap::{ArgMatches, Args, FromArgMatches as _};
+use quorate_io_tokio::client::{Client, ClientIdentity};
 
-use super::cli::Globals;
-use super::client::{Client, ClientIdentity, Connection, Repeat};
-use super::print::{KeyStyle, Printer};
+use super::{Calls as _, Rpc};
 use crate::command_line::connection_args::ConnectionArgs;
+use crate::command_line::flags::{as_go, duration};
 use crate::command_line::format::Format;
 use crate::command_line::{Failure, environment};
 
+/// Global flags; each can also be set in the environment.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Globals {
+    #[command(flatten)]
+    pub(crate) reach: ConnectionArgs,
+    /// print all settings to standard error
+    #[arg(long, global = true)]
+    pub(crate) debug: bool,
+    /// output format: fields, json, protobuf, simple or table
+    #[arg(short, long, global = true, default_value = "simple")]
+    pub(crate) write_out: String,
+    /// print keys, values and ids in hexadecimal
+    #[arg(long, global = true)]
+    pub(crate) hex: bool,
+    /// time limit of short commands, without connecting
+    #[arg(long, global = true, default_value = "5s", value_parser = duration)]
+    pub(crate) command_timeout: Duration,
+}
+
+/// The global flags for other tools, whose help leaves out those about output.
+#[derive(Args, Debug)]
+#[command(next_help_heading = "The cluster, as for `quorate ctl`; also from ETCDCTL_ variables")]
+#[command(mut_arg("write_out", |it| it.hide(true)), mut_arg("hex", |it| it.hide(true)))]
+pub(crate) struct ClusterArgs {
+    #[command(flatten)]
+    globals: Globals,
+}
+
 /// The global flags, and what a command needs to know about how they were set.
 pub(crate) struct Session {
-    pub(super) globals: Globals,
+    pub(crate) globals: Globals,
     /// Whether `--command-timeout` was set explicitly.
     pub(crate) is_timeout_given: bool,
-    /// Whether the last word is `--`, without anything after it.
-    pub(super) ends_in_separator: bool,
     /// A flag for a file that was given an empty value.
     nameless: Option<&'static str>,
     /// The credentials, once they were read.
@@ -30,21 +55,16 @@ pub(crate) struct Session {
 
 impl Session {
     /// Merges the flags with the environment, and prints warnings about it to standard error.
-    pub(crate) fn new(
-        root: &clap::Command,
-        matches: &ArgMatches,
-        words: &[OsString],
-    ) -> Result<Self, Failure> {
+    pub(crate) fn new(matches: &ArgMatches) -> Result<Self, Failure> {
+        let root = &declared();
         let given = environment::read(root, matches, std::env::vars_os())?;
         given.print_remarks();
-        Self::merge(root, matches, given.words, words)
+        Self::merge(root, matches, given.words)
     }
 
     /// Takes all settings from these variables. One that cannot be used is an error.
-    pub(crate) fn of_variables(
-        root: &clap::Command,
-        variables: Vec<(OsString, OsString)>,
-    ) -> Result<Self, Failure> {
+    pub(crate) fn of_variables(variables: Vec<(OsString, OsString)>) -> Result<Self, Failure> {
+        let root = &declared();
         let none = root.clone().try_get_matches_from(["ctl"]);
         let none = none.map_err(|error| Failure::new(error.to_string()))?;
         let given = environment::read(root, &none, variables.into_iter())?;
@@ -54,7 +74,7 @@ impl Session {
                 let name = variable.split('=').next().unwrap_or_default();
                 Err(Failure::new(format!("{what} {name}")))
             }
-            None => Self::merge(root, &none, given.words, &[]),
+            None => Self::merge(root, &none, given.words),
         }
     }
 
@@ -62,7 +82,6 @@ impl Session {
         root: &clap::Command,
         matches: &ArgMatches,
         given: Vec<OsString>,
-        words: &[OsString],
     ) -> Result<Self, Failure> {
         let wrong = |error: clap::Error| Failure::new(error.to_string());
         let all = merged(root, matches, given).map_err(wrong)?;
@@ -78,7 +97,6 @@ impl Session {
             nameless: nameless.next().map(|(id, _)| *id),
             is_timeout_given: all.value_source("command_timeout")
                 != Some(ValueSource::DefaultValue),
-            ends_in_separator: words.last().is_some_and(|last| last == "--"),
             identity: OnceCell::new(),
             globals,
         })
@@ -99,20 +117,20 @@ impl Session {
     }
 
     /// The endpoints that the flags name.
-    pub(super) async fn endpoints(&self) -> Result<Vec<String>, Failure> {
+    pub(crate) async fn endpoints(&self) -> Result<Vec<String>, Failure> {
         self.globals.reach.endpoints().await
     }
 
     /// Refuses invalid flags before any request is sent.
-    pub(super) fn check(&self) -> Result<(), Failure> {
+    pub(crate) fn check(&self) -> Result<(), Failure> {
         if let Some(flag) = self.nameless {
-            return Err(Failure::words(format!("empty string is passed to --{flag} option")));
+            return Err(Failure::usage(format!("empty string is passed to --{flag} option")));
         }
-        self.printer().map(drop)
+        self.format().map(drop)
     }
 
     /// Connects to other servers.
-    pub(super) async fn client_at(&self, endpoints: &[String]) -> Result<Client, Failure> {
+    pub(crate) async fn client_at(&self, endpoints: &[String]) -> Result<Client, Failure> {
         let reach = &self.globals.reach;
         if self.identity.get().is_none() {
             // Cannot fail: the cell is empty, and there is no other thread.
@@ -122,14 +140,13 @@ impl Session {
         Ok(Client::open(reach.connector()?, endpoints, identity, reach.limits()).await?)
     }
 
-    /// Connects and makes one call.
-    pub(crate) async fn ask<R>(
+    /// Connects and sends one request.
+    pub(crate) async fn send<R: Rpc>(
         &self,
         within: Option<Duration>,
-        repeat: Repeat,
-        ask: impl AsyncFn(Connection) -> Result<Response<R>, Status>,
-    ) -> Result<R, Failure> {
-        Ok(self.client().await?.call(within, repeat, ask).await?)
+        request: &R,
+    ) -> Result<R::Response, Failure> {
+        Ok(self.client().await?.send(within, request).await?)
     }
 
     /// The time limit of short commands.
@@ -140,12 +157,11 @@ impl Session {
     pub(crate) fn format(&self) -> Result<Format, Failure> {
         Format::parse(&self.globals.write_out)
     }
+}
 
-    /// The printer for the output format.
-    pub(super) fn printer(&self) -> Result<Printer, Failure> {
-        let format = self.format()?;
-        Ok(Printer { format, style: KeyStyle { is_hex: self.globals.hex, is_value_only: false } })
-    }
+/// A command that has only the global flags.
+fn declared() -> clap::Command {
+    as_go(Globals::augment_args(clap::Command::new("ctl")))
 }
 
 /// Merges the flags of the command line with those of the environment.

@@ -1,26 +1,38 @@
 //! The keys that a command about the past concerns.
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt as _;
 
 use bytes::Bytes;
 use clap::Args;
-use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
+use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_proto::mvccpb::KeyValue;
 
+use crate::client::{
+    CallError, Calls as _, Client, Keys, PAGE_KEYS, Pages, Refusal, Session, insert, prefix_range,
+    text_of,
+};
 use crate::command_line::Failure;
-use crate::ctl::Session;
-use crate::ctl::client::{Client, Connection, Repeat};
-use crate::ctl::get::{bytes, range};
 
-/// Keys per request.
-const PAGE_KEYS: i64 = 500;
 /// The prefix of Kubernetes' keys, unless its API server has another `--etcd-prefix`.
 const REGISTRY: &str = "/registry/";
-pub(super) const COMPACTED: &str = "are compacted; `quorate backup` can read them from a backup";
+pub(crate) const COMPACTED: &str = "are compacted; `quorate backup` can read them from a backup";
 
-/// Keys at one revision.
-pub(crate) type Keys = BTreeMap<Bytes, KeyValue>;
+/// Why keys could not be read.
+pub(crate) enum ReadError {
+    /// This revision is compacted.
+    Compacted(i64),
+    Call(CallError),
+}
+
+impl From<ReadError> for Failure {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::Compacted(at) => Self::new(format!("the keys of revision {at} {COMPACTED}")),
+            ReadError::Call(error) => error.into(),
+        }
+    }
+}
 
 /// The operand and flags that select keys.
 #[derive(Args, Debug)]
@@ -35,7 +47,7 @@ pub(crate) struct SelectionArgs {
     #[arg(long, default_value = "")]
     namespace: String,
     #[arg(value_name = "key")]
-    words: Vec<OsString>,
+    operands: Vec<OsString>,
 }
 
 /// A set of keys.
@@ -54,10 +66,10 @@ enum Rest {
 
 impl SelectionArgs {
     pub(crate) fn selection(&self) -> Result<Selection, Failure> {
-        let key = match (self.words.as_slice(), self.namespace.is_empty()) {
-            ([key], _) => bytes(key),
+        let key = match (self.operands.as_slice(), self.namespace.is_empty()) {
+            ([key], _) => Bytes::copy_from_slice(key.as_bytes()),
             ([], false) => REGISTRY.into(),
-            _ => return Err(Failure::words("name one key, or --namespace")),
+            _ => return Err(Failure::usage("name one key, or --namespace")),
         };
         if !self.namespace.is_empty() {
             let start = [key.strip_suffix(b"/").unwrap_or(&key), b"/"].concat().into();
@@ -78,88 +90,49 @@ impl Selection {
     }
 
     /// A range of keys that includes them all.
-    pub(super) fn range(&self) -> (Bytes, Bytes) {
+    pub(crate) fn range(&self) -> (Bytes, Bytes) {
         let is_one =
             matches!(&self.rest, Rest::Pattern { pattern, is_prefix: false } if pattern.is_empty());
-        range(self.start.clone(), None, !is_one, false).expect("a prefix has no other end")
+        if is_one { (self.start.clone(), Bytes::new()) } else { prefix_range(self.start.clone()) }
     }
 
     /// The cluster's newest revision.
-    pub(super) async fn revision(
+    pub(crate) async fn revision(
         &self,
         client: &Client,
         session: &Session,
     ) -> Result<i64, Failure> {
         let (key, range_end) = self.range();
         let request = RangeRequest { key, range_end, count_only: true, ..Default::default() };
-        Ok(ask(client, session, &request).await?.header.map_or(0, |header| header.revision))
+        let answer = client.send(session.within(), &request).await?;
+        Ok(answer.header.map_or(0, |header| header.revision))
     }
 
     /// Reads the keys at a revision, or at the newest for 0. Also returns that revision.
-    pub(super) async fn read(
+    pub(crate) async fn read(
         &self,
         client: &Client,
         session: &Session,
         revision: i64,
-    ) -> Result<(Keys, i64), Failure> {
-        let (mut keys, has) = (Keys::new(), |key: &[u8]| self.has(key));
-        let ask = async |request: &RangeRequest| ask(client, session, request).await;
-        let revision = read_pages(self.range(), revision, &mut keys, has, ask).await?;
-        Ok((keys, revision))
-    }
-}
-
-/// Adds the wanted keys of a range at a revision, or at the newest for 0. Returns that revision.
-pub(crate) async fn read_pages<E>(
-    range: (Bytes, Bytes),
-    revision: i64,
-    keys: &mut Keys,
-    is_wanted: impl Fn(&[u8]) -> bool,
-    ask: impl AsyncFn(&RangeRequest) -> Result<RangeResponse, E>,
-) -> Result<i64, E> {
-    let (key, range_end) = range;
-    let mut request =
-        RangeRequest { key, range_end, revision, limit: PAGE_KEYS, ..Default::default() };
-    loop {
-        let page = ask(&request).await?;
-        if request.revision <= 0 {
-            request.revision = page.header.map_or(0, |header| header.revision);
+    ) -> Result<(Keys, i64), ReadError> {
+        let mut keys = Keys::new();
+        let mut pages = Pages::new(self.range(), revision, PAGE_KEYS);
+        while let Some(request) = pages.request() {
+            let page = match client.send(session.within(), request).await {
+                Err(error) if error.is(text_of(Refusal::Compacted)) => {
+                    return Err(ReadError::Compacted(request.revision));
+                }
+                answer => answer.map_err(ReadError::Call)?,
+            };
+            let selected = pages.advance(&page).iter().filter(|kv| self.has(&kv.key));
+            selected.for_each(|kv| insert(&mut keys, kv));
         }
-        let next = page.kvs.last().filter(|_| page.more).map(|kv| [&kv.key[..], &[0]].concat());
-        page.kvs.iter().filter(|kv| is_wanted(&kv.key)).for_each(|kv| insert(keys, kv));
-        let Some(next) = next else { return Ok(request.revision) };
-        request.key = next.into();
+        Ok((keys, pages.revision()))
     }
-}
-
-/// Copies a key, which would otherwise keep all that was read with it in memory.
-pub(crate) fn copied(kv: &KeyValue) -> KeyValue {
-    let [key, value] = [&kv.key, &kv.value].map(|bytes| Bytes::copy_from_slice(bytes));
-    KeyValue { key, value, ..*kv }
-}
-
-/// Adds a copy of a key.
-pub(crate) fn insert(keys: &mut Keys, kv: &KeyValue) {
-    let kv = copied(kv);
-    keys.insert(kv.key.clone(), kv);
-}
-
-async fn ask(
-    client: &Client,
-    session: &Session,
-    request: &RangeRequest,
-) -> Result<RangeResponse, Failure> {
-    let range = async |line: Connection| line.kv().range(request.clone()).await;
-    client.call(session.within(), Repeat::IfLost, range).await.map_err(|error| {
-        match error.is("etcdserver: mvcc: required revision has been compacted") {
-            true => Failure::new(format!("the keys of revision {} {COMPACTED}", request.revision)),
-            false => error.into(),
-        }
-    })
 }
 
 /// The keys whose value or lease differs, in order, as they are in `old` and in `new`.
-pub(super) fn differences<'a>(
+pub(crate) fn differences<'a>(
     old: &'a Keys,
     new: &'a Keys,
 ) -> impl Iterator<Item = (Option<&'a KeyValue>, Option<&'a KeyValue>)> {

@@ -51,7 +51,7 @@ impl Version {
 }
 
 /// The lines for a key that differs.
-pub(super) fn difference(old: Option<&KeyValue>, new: Option<&KeyValue>, is_json: bool) -> String {
+pub(crate) fn difference(old: Option<&KeyValue>, new: Option<&KeyValue>, is_json: bool) -> String {
     let line = |sign, kv: Option<&KeyValue>| kv.map(|kv| format!("{sign} {}\n", as_text(kv)));
     match is_json {
         true => format!("{}\n", json!({ "from": old.map(as_json), "to": new.map(as_json) })),

@@ -1,0 +1,32 @@
+//! What all tools need to call a cluster, on top of the connections of the server's library.
+//!
+//! Invariants
+//! - Nothing here depends on a tool.
+//! - The tools know the text of a server's refusal only through [`text_of`].
+
+mod keys;
+mod lease;
+mod rpc;
+mod session;
+pub(crate) mod watch;
+
+pub(crate) use keys::{Keys, PAGE_KEYS, Pages, copied, insert, key_after, prefix_range};
+pub(crate) use lease::{Keeper, RENEWALS_PER_TTL};
+pub(crate) use quorate_core::error::Refusal;
+pub(crate) use quorate_io_tokio::client::{
+    CallError, Client, Connection, Repeat, plain, told as format_status,
+};
+pub(crate) use rpc::{Calls, Rpc};
+pub(crate) use session::{ClusterArgs, Globals, Session};
+
+/// The text by which clients recognise a refusal.
+pub(crate) const fn text_of(refusal: Refusal) -> &'static str {
+    quorate_io_tokio::grpc::status::code_and_text(refusal).1
+}
+
+/// Whether a smaller transaction might be accepted. gRPC has a limit and a text of its own.
+pub(crate) fn is_too_large(error: &CallError) -> bool {
+    let texts =
+        [text_of(Refusal::TooManyOps), text_of(Refusal::RequestTooLarge), "larger than max"];
+    texts.iter().any(|text| error.to_string().contains(text))
+}

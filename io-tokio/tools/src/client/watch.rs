@@ -1,0 +1,139 @@
+//! Watches: the requests of a stream, and a follower that survives the loss of a server.
+//!
+//! The registry and the load generator use only [`Requests`]. The registry lists again where a
+//! follower would resume, and the load generator counts a broken stream as an error.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use quorate_proto::etcdserverpb::watch_request::RequestUnion;
+use quorate_proto::etcdserverpb::{
+    WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
+};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::{Stream, StreamExt as _};
+use tonic::{Status, Streaming};
+
+use super::{CallError, Client, plain};
+use crate::command_line::INPUTS_MAX;
+
+/// Pause before a broken watch resumes.
+const RESUME_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Sends the requests of a watch stream, which stays open while this exists.
+#[derive(Clone)]
+pub(crate) struct Requests(mpsc::Sender<WatchRequest>);
+
+impl Requests {
+    /// Also returns the argument of the call. It has the first watches already, because servers
+    /// open a stream with their first answer.
+    pub(crate) fn new(first: Vec<WatchCreateRequest>) -> (Self, impl Stream<Item = WatchRequest>) {
+        let (requests, later) = mpsc::channel(INPUTS_MAX);
+        let first = first.into_iter().map(RequestUnion::CreateRequest).map(request);
+        (Self(requests), tokio_stream::iter(first).chain(ReceiverStream::new(later)))
+    }
+
+    /// Adds a watch. Returns false if the stream has ended.
+    pub(crate) async fn add(&self, create: WatchCreateRequest) -> bool {
+        self.0.send(request(RequestUnion::CreateRequest(create))).await.is_ok()
+    }
+
+    /// Requests a progress notification, unless other requests are still waiting for the server.
+    pub(crate) fn try_progress(&self) {
+        let _ = self.0.try_send(progress());
+    }
+}
+
+fn request(union: RequestUnion) -> WatchRequest {
+    WatchRequest { request_union: Some(union) }
+}
+
+fn progress() -> WatchRequest {
+    request(RequestUnion::ProgressRequest(WatchProgressRequest {}))
+}
+
+/// Sends progress requests to a follower's watch, also after it has resumed.
+#[derive(Clone, Default)]
+pub(crate) struct Progress(Rc<RefCell<Option<Requests>>>);
+
+impl Progress {
+    /// Requests a progress notification, if the watch is connected.
+    pub(crate) async fn request(&self) {
+        let requests = self.0.borrow().clone();
+        if let Some(requests) = requests {
+            let _ = requests.0.send(progress()).await;
+        }
+    }
+}
+
+/// Follows a watch until the server cancels it. If the connection breaks or the member loses its
+/// leader, the watch resumes on the next server that answers, without missing or repeating events.
+pub(crate) struct Follower<'a> {
+    client: &'a Client,
+    /// The request to resume with.
+    create: WatchCreateRequest,
+    answers: Option<Streaming<WatchResponse>>,
+    progress: Progress,
+}
+
+impl<'a> Follower<'a> {
+    pub(crate) fn new(client: &'a Client, create: WatchCreateRequest, progress: Progress) -> Self {
+        Self { client, create, answers: None, progress }
+    }
+
+    /// Waits for the next answer: events, progress or a cancellation.
+    pub(crate) async fn next(&mut self) -> Result<WatchResponse, CallError> {
+        loop {
+            match self.receive().await {
+                Ok(answer) => {
+                    self.note(&answer);
+                    if answer.canceled || !answer.created {
+                        return Ok(answer);
+                    }
+                }
+                Err(status) => {
+                    if !self.client.leave_learner(&status).await {
+                        let call_error = CallError::from(plain(status));
+                        if !call_error.is_lost() {
+                            return Err(call_error);
+                        }
+                        self.client.hang_up().await;
+                    }
+                    self.answers = None;
+                    tokio::time::sleep(RESUME_INTERVAL).await;
+                }
+            }
+        }
+    }
+
+    async fn receive(&mut self) -> Result<WatchResponse, Status> {
+        let answers = match &mut self.answers {
+            Some(answers) => answers,
+            answers => {
+                let (requests, outgoing) = Requests::new(vec![self.create.clone()]);
+                self.progress.0.replace(Some(requests));
+                let connection = self.client.line_with_leader().await;
+                answers.insert(connection.watch().watch(outgoing).await?.into_inner())
+            }
+        };
+        let answer = answers.message().await?;
+        answer.ok_or_else(|| Status::unavailable("the stream ended"))
+    }
+
+    /// Advances the revision at which the watch would resume.
+    fn note(&mut self, answer: &WatchResponse) {
+        let last = answer.events.iter().filter_map(|event| event.kv.as_ref()).next_back();
+        let seen = match (last, &answer.header) {
+            (Some(kv), _) => kv.mod_revision,
+            (None, Some(header)) => header.revision,
+            (None, None) => return,
+        };
+        let wanted = &mut self.create.start_revision;
+        // The answer that confirms a watch may precede older events that were requested.
+        if !answer.created || *wanted == 0 {
+            *wanted = (*wanted).max(seen + 1);
+        }
+    }
+}
