@@ -82,6 +82,7 @@ pub mod server;
 pub mod spans;
 #[doc(hidden)]
 pub mod srv;
+mod test_points;
 #[doc(hidden)]
 pub mod tls;
 #[doc(hidden)]

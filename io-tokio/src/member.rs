@@ -52,6 +52,7 @@ use crate::memory;
 use crate::metrics::Metrics;
 use crate::recording::{Recorder, record};
 use crate::server::{Ended, Member, Stop};
+use crate::test_points;
 use crate::transport::peers::{self, Chunks, Peers, SharedCheck, Snapshots};
 use crate::transport::{Dialer, IoThreads};
 
@@ -74,7 +75,8 @@ pub(crate) struct Opening {
 
 impl Opening {
     fn log_settings(&self) -> wal::Settings {
-        let segment_bytes = self.segment_bytes.unwrap_or(wal::SEGMENT_BYTES);
+        let usual = if test_points::is_set("short-start") { 4 << 20 } else { wal::SEGMENT_BYTES };
+        let segment_bytes = self.segment_bytes.unwrap_or(usual);
         wal::Settings { segment_bytes, ..wal::Settings::default() }
     }
 
@@ -133,7 +135,7 @@ pub(crate) fn open_at(
     }
     let opened = Opened::new(&config, &log, state.history(), Vec::new());
     let mut replica = Replica::open(&config, found.stored, log, clock.now()).map_err(fault)?;
-    if opening.stands_first {
+    if opening.stands_first || test_points::is_set("stand-first") {
         replica.stand_first();
     }
 

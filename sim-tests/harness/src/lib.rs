@@ -21,7 +21,8 @@ use std::fmt::Display;
 use std::fs::File;
 use std::io::Write as _;
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::time::Duration;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
 use std::{env, panic, thread};
 
 use clap::Parser;
@@ -35,6 +36,16 @@ pub use quorate_test_macros::test;
 
 /// A test that runs longer is named, so that one that hangs can be found.
 const SLOW: Duration = Duration::from_secs(60);
+
+/// The time after which a test gives up waiting. It only ends hangs: no machine is that slow, so a
+/// test that waits for this long asks whether something happens, and not when.
+pub const DEADLINE: Duration = Duration::from_secs(180);
+
+/// Tests of processes mostly wait, so this many run on each processor.
+const TESTS_PER_PROCESSOR: usize = 3;
+
+/// The time that each test has taken.
+static TIMES: Mutex<Vec<(Duration, &str)>> = Mutex::new(Vec::new());
 
 /// What `#[test]` registers.
 #[doc(hidden)]
@@ -104,13 +115,29 @@ pub fn run() -> ! {
     let CommandLine { mut arguments, no_capture, filters } = CommandLine::parse();
     arguments.nocapture |= no_capture || arguments.show_output;
     let threads = env::var("RUST_TEST_THREADS").ok().and_then(|text| text.parse().ok());
-    arguments.test_threads = arguments.test_threads.or(threads);
+    let usual = thread::available_parallelism().map_or(1, usize::from) * TESTS_PER_PROCESSOR;
+    arguments.test_threads = arguments.test_threads.or(threads).or(Some(usual));
     let tests = inventory::iter::<Test>.into_iter();
     let mut trials: Vec<Trial> = tests.map(|test| test.to_trial(&arguments)).collect();
     trials.sort_by(|a, b| a.name().cmp(b.name()));
     apply_filters(&mut arguments, filters, &trials);
     capture::capture_panics();
-    libtest_mimic::run(&arguments, trials).exit()
+    let conclusion = libtest_mimic::run(&arguments, trials);
+    print_slowest();
+    conclusion.exit()
+}
+
+/// Prints up to twenty tests that took more than a second, the slowest first.
+fn print_slowest() {
+    let mut times = TIMES.lock().unwrap_or_else(PoisonError::into_inner);
+    times.retain(|(time, _)| *time > Duration::from_secs(1));
+    times.sort_by(|a, b| b.cmp(a));
+    if !times.is_empty() {
+        std::eprintln!("slowest tests:");
+    }
+    for (time, name) in times.iter().take(20) {
+        std::eprintln!("{:7.1} s  {name}", time.as_secs_f64());
+    }
 }
 
 /// libtest-mimic takes one filter only, so this lists the tests that match none as skipped.
@@ -146,6 +173,7 @@ impl Test {
         if captures {
             capture::begin(name);
         }
+        let began = Instant::now();
         let (running, ended) = mpsc::channel::<()>();
         let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {
             let _running = running;
@@ -155,6 +183,7 @@ impl Test {
             std::eprintln!("test {name} has been running for over {} seconds", SLOW.as_secs());
         }
         let result = thread.join();
+        TIMES.lock().unwrap_or_else(PoisonError::into_inner).push((began.elapsed(), name));
         let output = capture::end(name);
         match result.map_err(|payload| payload.downcast::<Ignored>()) {
             Ok(()) => Ok(Completion::Completed),

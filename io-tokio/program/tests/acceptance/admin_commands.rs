@@ -164,7 +164,7 @@ impl Fixture {
             let all = status.as_array().expect("one per endpoint").clone();
             all.iter().map(|one| one["Status"]["storageVersion"].clone()).collect::<Vec<_>>()
         };
-        assert_eventually(SOON, &vec![Value::from(version); 3], versions);
+        assert_eventually(&vec![Value::from(version); 3], versions);
     }
 
     /// Waits until the cluster version is decided, and makes the first member the leader.
@@ -177,7 +177,7 @@ impl Fixture {
             let leader = status[0]["Status"]["leader"].as_u64().unwrap_or_default();
             format!("{leader:x}") == first.1
         };
-        assert_eventually(SOON, &true, led_by_first);
+        assert_eventually(&true, led_by_first);
         std::thread::sleep(CONNECTED_FOR);
     }
 

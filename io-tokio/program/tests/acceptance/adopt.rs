@@ -29,7 +29,7 @@ fn etcd(etcd_program: &Path, size: usize) -> Cluster {
 
 fn stop(member: &mut Member) {
     member.signal(Signal::TERM);
-    member.wait_for_exit(END_MAX);
+    member.wait_for_exit();
 }
 
 /// Restarts all members as Quorate, each with its own data.
@@ -90,7 +90,7 @@ fn stopped_member_is_adopted_in_place() {
     let original = bytes(&source);
     cluster.members[0].program = support::program();
     cluster.members[0].spawn();
-    assert!(!cluster.members[0].wait_for_exit(END_MAX).success());
+    assert!(!cluster.members[0].wait_for_exit().success());
     assert!(cluster.members[0].log().contains("`quorate utl adopt` makes it Quorate's"));
     give(&cluster.members[0].data_dir, 12_345);
     let expected = access(&source);

@@ -18,7 +18,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status, Streaming};
 
 use crate::support::ctl::Ctl;
-use crate::support::{self, Cluster, Options, READY_WITHIN, assert_eventually};
+use crate::support::{self, Cluster, DEADLINE, Options, assert_eventually};
 
 const ROOT: &str = "--user=root:rpw";
 const ALICE: &str = "--user=alice:apw";
@@ -152,7 +152,7 @@ fn auth_survives_restart_and_reaches_member_that_was_down() {
     cluster.members[0].start();
     let late = ctl.at(cluster.members[0].url());
     let read = || late.output(&["get", "shared", "--print-value-only", ALICE]).stdout;
-    assert_eventually(READY_WITHIN, &b"1\n".to_vec(), read);
+    assert_eventually(&b"1\n".to_vec(), read);
     says(&late.fail(&["get", "shared"]), "user name is empty");
     for member in &mut cluster.members {
         member.kill();
@@ -239,7 +239,7 @@ fn token_is_valid_on_every_member_until_its_user_changes() {
     assert_eq!(refused.code(), Code::Unauthenticated);
     assert_eq!(refused.message(), "etcdserver: invalid auth token");
     ctl.run_with_input(&["user", "passwd", "alice", "--interactive=false", ROOT], "new\n");
-    assert_eventually(Duration::from_secs(5), &Some(Code::Unauthenticated), || {
+    assert_eventually(&Some(Code::Unauthenticated), || {
         alice.put(2, put("a/k", 0)).err().map(|status| status.code())
     });
 }
@@ -298,7 +298,7 @@ impl<'a> Watching<'a> {
         let next = self
             .caller
             .runtime
-            .block_on(async { tokio::time::timeout(READY_WITHIN, self.answers.message()).await });
+            .block_on(async { tokio::time::timeout(DEADLINE, self.answers.message()).await });
         next.expect("an answer in time").expect("an answer").expect("the stream goes on")
     }
 

@@ -149,7 +149,7 @@ fn refused_streams_are_logged_once() {
     }
     Api::new(member.client).put("k", Vec::new()).unwrap();
     let lines = || member.log().matches("reset with PROTOCOL_ERROR").count();
-    wait_for(TIMEOUT, "a line in the log", || lines() > 0);
+    wait_for("a line in the log", || lines() > 0);
     assert_eq!(lines(), 1);
     assert!(member.log().contains(&connection.io.local_addr().unwrap().to_string()));
 }

@@ -71,7 +71,7 @@ impl Backup {
         }
         cluster.members.iter_mut().for_each(Member::wait_until_ready);
         let has_base = |member: &Member| member.log().contains("the backup has a new base");
-        wait_for(WITHIN, "a base", || cluster.members.iter().any(has_base));
+        wait_for("a base", || cluster.members.iter().any(has_base));
         cluster
     }
 
@@ -87,7 +87,7 @@ impl Backup {
 
     fn wait_until_it_has(&self, revision: i64) {
         let has_it = || self.spans().last().is_some_and(|(_, last)| *last >= revision);
-        wait_for(WITHIN, "the backup to catch up", has_it);
+        wait_for("the backup to catch up", has_it);
     }
 
     /// Puts a key, and waits until the backup has it.
@@ -150,12 +150,12 @@ fn restore_raises_revisions_and_begins_a_timeline() {
     // A member that stops does not wait for the next cut.
     let last = Api::new(old.members[0].client).put("b", b"3".into()).unwrap();
     old.members[0].signal(rustix::process::Signal::TERM);
-    old.members[0].wait_for_exit(WITHIN);
+    old.members[0].wait_for_exit();
     old.members[0].start();
     backup.wait_until_it_has(last);
     assert_eq!(backup.spans(), [(1, last)]);
     let objects = || backup.run("status", &[]).unwrap().lines().next().unwrap().to_owned();
-    wait_for(WITHIN, "an idle cluster to write nothing", || {
+    wait_for("an idle cluster to write nothing", || {
         let before = objects();
         std::thread::sleep(Duration::from_secs(2));
         objects() == before
@@ -230,7 +230,7 @@ fn entries_that_a_cluster_has_lost_are_not_mixed_in() {
     std::fs::rename(copy, &member.data_dir).unwrap();
     member.start();
     let revision = Api::new(member.client).put("new", b"3".into()).unwrap();
-    wait_for(WITHIN, "the new branch", || backup.spans().last().is_some_and(|it| it.1 == revision));
+    wait_for("the new branch", || backup.spans().last().is_some_and(|it| it.1 == revision));
     // Only the operator knows whether the copy has replaced the cluster.
     let question = backup.restored(&[]).unwrap_err();
     let offer = question.lines().find(|line| line.contains("found a copy")).expect(&question);
@@ -258,7 +258,7 @@ fn new_base_replaces_old_objects(backup: &Backup) {
         rand::fill(&mut noise[..]);
         api.compact(api.put("large", noise).unwrap()).unwrap();
     }
-    wait_for(WITHIN, "the first base to expire", || {
+    wait_for("the first base to expire", || {
         backup.put(member, "large", "small");
         backup.spans().first().is_some_and(|(first, _)| *first > 1)
     });

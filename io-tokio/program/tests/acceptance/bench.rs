@@ -154,7 +154,7 @@ fn kubernetes_load_notices_a_lost_write() {
     let served = Benchmark::start(None);
     let mut command = bench(&[&KUBERNETES[..], &[&served.endpoints]].concat());
     let running = command.stdout(Stdio::piped()).spawn().unwrap();
-    support::wait_for(RUN_MAX, "the load", || served.revision() > 301);
+    support::wait_for("the load", || served.revision() > 301);
     let key = "/quorate-bench/leases/kube-node-lease/node-0000299";
     Api::new(served.cluster.members[0].client).put(key, vec![]).unwrap();
     let output = running.wait_with_output().unwrap();
@@ -201,7 +201,7 @@ fn interrupted_run_still_prints_its_report() {
     let words = ["put", "--total=0", &served.endpoints, &json, &picture];
     let mut command = bench(&words);
     let child = command.stdout(Stdio::piped()).spawn().unwrap();
-    support::wait_for(RUN_MAX, "puts", || served.revision() > 20);
+    support::wait_for("puts", || served.revision() > 20);
     kill_process(Pid::from_child(&child), Signal::INT).unwrap();
     let output = child.wait_with_output().unwrap();
     assert!(output.status.success());
@@ -223,7 +223,7 @@ fn run_counts_errors_and_continues_after_server_restart() {
     let words = ["put", "--total=0", "--duration=12s", "--clients=8", "--rate=60"];
     let child = bench(&[&words[..], &[&served.endpoints, &json]].concat());
     let child = { child }.stdout(Stdio::null()).spawn().unwrap();
-    support::wait_for(RUN_MAX, "puts", || served.revision() > 20);
+    support::wait_for("puts", || served.revision() > 20);
     served.cluster.members[0].kill();
     served.cluster.members[0].start();
     let at_start = served.revision();

@@ -309,7 +309,7 @@ fn end(member: &mut Member, numbers: &mut Numbers) {
         return member.kill();
     }
     member.signal(Signal::TERM);
-    wait_for(SOON, "stopped", || member.has_ended());
+    wait_for("stopped", || member.has_ended());
 }
 
 fn runtime() -> Runtime {
@@ -341,7 +341,7 @@ fn single_member_has_all_data_or_reports_the_damage() {
         copy(&data, &root.join("killed"));
         member.start();
         member.signal(Signal::TERM);
-        wait_for(SOON, "stopped", || member.has_ended());
+        wait_for("stopped", || member.has_ended());
         copy(&data, &root.join("stopped"));
         for mut numbers in runs.by_ref().take(half) {
             let (now, before) = match numbers.below(2) {

@@ -349,7 +349,7 @@ fn top_shows_a_cluster_on_a_terminal() {
     let program = env!("CARGO_BIN_EXE_quorate");
     let line = format!("{program} ctl --endpoints={} top --interval=1s", cluster.endpoints());
     let terminal = Terminal::run(20, 112, &line);
-    support::wait_for(Duration::from_secs(60), "a cluster that is written to", || {
+    support::wait_for("a cluster that is written to", || {
         let text = terminal.text();
         let parts = ["members 3/3", "NAME", "m0", "m1", "m2", "leader", "follower", "q: quit"];
         parts.iter().all(|part| text.contains(part)) && !text.contains(" 0 writes/s")

@@ -67,7 +67,7 @@ fn assert_right(api: &Api) {
 /// Waits until a member serves all data, and checks them.
 fn assert_repaired(member: &Member) {
     let api = Api::new(member.client);
-    wait_for(SOON, "repaired", || match api.range_all(true) {
+    wait_for("repaired", || match api.range_all(true) {
         Ok(all) => all.kvs.iter().filter(|kv| kv.key.starts_with(b"key ")).count() == KEYS,
         Err(refused) => {
             // The member may not have the data yet, or refuse to serve them; it must never serve
@@ -120,12 +120,12 @@ fn flip(path: &Path, part: f64) {
 /// Waits until the records are in segments, not only in buffers.
 fn settle(member: &Member, api: &Api) {
     api.defragment().expect("an answer");
-    wait_for(SOON, "defragmented", || member.log().contains("finished defragment"));
+    wait_for("defragmented", || member.log().contains("finished defragment"));
     assert!(!segments(member).is_empty());
 }
 
 fn logged(member: &Member, what: &str) {
-    wait_for(SOON, what, || member.log().contains(what));
+    wait_for(what, || member.log().contains(what));
 }
 
 #[test]
@@ -204,7 +204,7 @@ fn store_that_the_system_fails_to_read_is_not_set_aside() {
     fs::remove_file(&segment).expect("a segment");
     fs::create_dir_all(segment.join("a name that makes the folder longer")).expect("a folder");
     member.spawn();
-    assert!(!member.wait_for_exit(SOON).success());
+    assert!(!member.wait_for_exit().success());
     let log = member.log();
     assert!(log.contains("Is a directory") && !log.contains("damaged"), "{log}");
     fs::remove_dir_all(&segment).expect("a folder");
@@ -225,7 +225,7 @@ fn single_member_with_unrepairable_store_refuses_to_start() {
     member.kill();
     damage(member, 0.5);
     member.spawn();
-    assert!(!member.wait_for_exit(SOON).success());
+    assert!(!member.wait_for_exit().success());
     let log = member.log();
     assert!(log.contains("the checksum of a block") && log.contains("restore a snapshot"), "{log}");
     // Nothing was deleted, so a repair is still possible.
@@ -242,7 +242,7 @@ fn store_damaged_while_running_is_detected_and_repaired() {
     settle(member, &api);
     damage(member, 0.5);
     // No client reads the data: the scrub finds the damage.
-    wait_for(NOTICED_WITHIN, "noticed", || member.log().contains("data is corrupt"));
+    wait_for("noticed", || member.log().contains("data is corrupt"));
     assert_repaired(member);
     assert!(member.log().contains("has replaced this member's"));
     api.put("after", vec![1]).expect("a put");
@@ -257,7 +257,7 @@ fn leader_with_damaged_store_steps_down_and_is_repaired() {
     fill_quickly(&api);
     settle(member, &api);
     damage(member, 0.7);
-    wait_for(NOTICED_WITHIN, "noticed", || member.log().contains("data is corrupt"));
+    wait_for("noticed", || member.log().contains("data is corrupt"));
     logged(member, "has replaced this member's");
     assert_repaired(member);
     assert_ne!(leader_of(&cluster), victim);
@@ -310,12 +310,12 @@ fn diverged_member_is_fenced_and_repaired_and_alarm_is_cleared() {
     logged(member, "has replaced this member's");
     let id = apis[victim].status().expect("a status").header.expect("a header").member_id;
     for other in &cluster.members {
-        wait_for(SOON, "the alarm was raised", || {
+        wait_for("the alarm was raised", || {
             other.log().contains("\"alarm\":\"CORRUPT\",\"raised\":true")
                 || other.log().contains("applied snapshot")
         });
     }
-    wait_for(SOON, "the alarm is taken back", || {
+    wait_for("the alarm is taken back", || {
         apis.iter().all(|api| api.status().is_ok_and(|it| it.errors.is_empty()))
     });
     assert!(id != 0 && cluster.members[leader].log().contains(&format!("{id:x}")));
@@ -328,7 +328,7 @@ fn diverged_member_is_fenced_and_repaired_and_alarm_is_cleared() {
     assert_eq!(counter(&apis[victim]), Some((2, vec![1])));
     apis[victim].put("counter", vec![2]).expect("a put");
     for api in &apis {
-        wait_for(SOON, "equal", || counter(api) == Some((3, vec![2])));
+        wait_for("equal", || counter(api) == Some((3, vec![2])));
     }
 }
 
@@ -367,7 +367,7 @@ fn member_with_damaged_log_refuses_to_start() {
     // The first segment is preallocated, and its data are at the beginning.
     flip(&files[0], 0.003);
     member.spawn();
-    assert!(!member.wait_for_exit(SOON).success());
+    assert!(!member.wait_for_exit().success());
     let log = member.log();
     assert!(log.contains("is damaged at offset") && log.contains("add it again"), "{log}");
     // The other members continue.

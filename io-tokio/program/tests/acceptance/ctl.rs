@@ -139,7 +139,7 @@ impl Side {
     fn wait_for_watchers(&self, count: usize) {
         let line = format!("\netcd_debugging_mvcc_watcher_total {count}\n");
         let server = self.cluster.members[0].client;
-        wait_for(SOON, "watches", || get(server, "/metrics").1.contains(&line));
+        wait_for("watches", || get(server, "/metrics").1.contains(&line));
     }
 
     /// Runs the tool, which must succeed, and returns its output.
@@ -435,7 +435,7 @@ fn mirror_follows_puts_and_deletions() {
         get.env("ETCDCTL_ENDPOINTS", &there).args(["get", "", "--prefix"]);
         get.envs(shown(&pki.authority.cert(), &pki.client));
         let mut wait = |expected: &str| {
-            support::assert_eventually(SOON, &expected.to_owned(), || {
+            support::assert_eventually(&expected.to_owned(), || {
                 let output = get.output().expect("the tool runs");
                 String::from_utf8_lossy(&output.stdout).into_owned()
             });

@@ -94,11 +94,11 @@ fn empty_wal_dir_does_not_replace_a_lost_log() {
     member.start();
     put(member, "key");
     member.signal(Signal::TERM);
-    member.wait_for_exit(TIMEOUT);
+    member.wait_for_exit();
     fs::rename(&log, log.with_extension("unmounted")).unwrap();
     fs::create_dir(&log).unwrap();
     member.spawn();
-    assert!(!member.wait_for_exit(TIMEOUT).success());
+    assert!(!member.wait_for_exit().success());
     assert_eq!(fs::read_dir(&log).unwrap().count(), 0, "{}", member.log());
 }
 
@@ -192,6 +192,6 @@ fn original_that_lost_synced_records_is_refused() {
     member.kill();
     fs::rename(early, segment).unwrap();
     member.spawn();
-    assert!(!member.wait_for_exit(TIMEOUT).success());
+    assert!(!member.wait_for_exit().success());
     assert!(member.log().contains("records that were synced"));
 }

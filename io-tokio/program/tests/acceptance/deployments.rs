@@ -35,7 +35,7 @@ fn start_all(cluster: &mut Cluster) {
 
 fn stop(member: &mut Member) {
     member.signal(Signal::TERM);
-    member.wait_for_exit(SOON);
+    member.wait_for_exit();
 }
 
 /// Removes the member with the peer URL of `member`.
@@ -43,7 +43,7 @@ fn remove(ctl: &Ctl, member: &Member) {
     let list = ctl.run(&["member", "list"]);
     let line = list.lines().find(|line| line.contains(&member.peer.to_string()));
     let id = line.and_then(|line| line.split(',').next()).expect("a member with that URL");
-    wait_for(SOON, "the removal", || ctl.output(&["member", "remove", id]).status.success());
+    wait_for("the removal", || ctl.output(&["member", "remove", id]).status.success());
 }
 
 /// Adds a member that has no data, and passes on the variables that etcdctl prints for it.
@@ -54,7 +54,7 @@ fn add(ctl: &Ctl, member: &mut Member, options: &[&str]) {
     let name = member.name.clone();
     let args = [&["member", "add", &name, &urls], options].concat();
     let mut printed = String::new();
-    wait_for(SOON, "the addition", || {
+    wait_for("the addition", || {
         let output = ctl.output(&args);
         printed = String::from_utf8_lossy(&output.stdout).into_owned();
         output.status.success()
@@ -80,7 +80,7 @@ const REFUSED: [&str; 4] = [
 fn look_for_membership(member: &mut Member) -> &'static str {
     member.spawn();
     let find = |log: &str| REFUSED.into_iter().chain([ADMITTED]).find(|line| log.contains(line));
-    wait_for(SOON, "a line about its membership", || find(&member.log()).is_some());
+    wait_for("a line about its membership", || find(&member.log()).is_some());
     stop(member);
     find(&member.log()).expect("the line stays")
 }
@@ -161,7 +161,7 @@ fn kubeadms_pod_starts_restarts_and_joins_again() {
         let list = ctl.run(&["member", "list"]);
         let line = list.lines().find(|line| line.ends_with("true")).expect("a learner");
         let id = line.split(',').next().expect("its ID");
-        wait_for(SOON, "the learner to catch up", || {
+        wait_for("the learner to catch up", || {
             ctl.output(&["member", "promote", id]).status.success()
         });
         second.kill();

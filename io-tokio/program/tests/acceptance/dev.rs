@@ -52,7 +52,7 @@ impl Sandbox {
     }
 
     fn wait_until_empty(&self) {
-        wait_for(WITHIN, "no file and no process is left", || self.remaining() == (0, 0));
+        wait_for("no file and no process is left", || self.remaining() == (0, 0));
     }
 }
 

@@ -37,7 +37,7 @@ fn set_size(service: &Cluster, token: &str, size: &str) {
 /// Starts a member, which must fail with this message.
 fn assert_refused(member: &mut Member, why: &str) {
     member.spawn();
-    let status = member.wait_for_exit(REFUSED_WITHIN);
+    let status = member.wait_for_exit();
     assert!(!status.success());
     assert!(member.log().contains(why), "{}", member.log());
 }
@@ -69,9 +69,9 @@ fn member_that_waits_for_others_can_be_stopped() {
     let mut cluster = prepare(&service, "t", 1);
     let waiting = &mut cluster.members[0];
     waiting.spawn();
-    wait_for(REFUSED_WITHIN, "a member that waits", || waiting.log().contains("waiting for peers"));
+    wait_for("a member that waits", || waiting.log().contains("waiting for peers"));
     waiting.signal(Signal::TERM);
-    waiting.wait_for_exit(Duration::from_secs(5));
+    waiting.wait_for_exit();
 }
 
 #[test]
@@ -120,9 +120,7 @@ fn discovery_works_with_tls_and_password() {
     assert_refused(&mut half.members[0], "KeyFile and CertFile must both be present");
     let mut unknown = prepare("secret", &files[..1], 1);
     unknown.members[0].spawn();
-    wait_for(REFUSED_WITHIN, "a reason", || {
-        unknown.members[0].log().contains("error reading server preface")
-    });
+    wait_for("a reason", || unknown.members[0].log().contains("error reading server preface"));
 
     let mut cluster = prepare("secret", &files, 2);
     cluster.members.iter_mut().for_each(Member::spawn);
@@ -217,7 +215,7 @@ fn named_cluster_of_a_domain_is_discovered_with_tls() {
     assert_eq!(String::from_utf8_lossy(&put.stdout), "OK\n");
     // Server certificates must name the domain, because DNS is not trusted.
     pki.authority.issue("member", &CertificateSpec { serial: 21, ..CertificateSpec::default() });
-    wait_for(REFUSED_WITHIN, "a certificate that names another", || {
+    wait_for("a certificate that names another", || {
         let got =
             ctl(&server, &files, &[&wary[..], &["get", "k", "--command-timeout=2s"]].concat());
         String::from_utf8_lossy(&got.stderr).contains("not example.test")

@@ -51,7 +51,7 @@ fn overwritten_large_value_needs_only_its_size() {
         let check_size = |api: &Api| {
             let size = || api.status().expect("a status").db_size_in_use;
             let one = BYTES as i64..2 * BYTES as i64;
-            wait_for(SOON, "the size of what is left", || one.contains(&size()));
+            wait_for("the size of what is left", || one.contains(&size()));
         };
         check_size(&api);
         cluster.members[0].kill();
@@ -229,10 +229,10 @@ fn one_full_disk_is_tolerated_and_two_refuse_writes() {
     ballast.grow_until(60 * MIB);
     cluster.members[full].signal(Signal::CONT);
     let is_out = || told(full).errors.iter().any(|error| error.contains("disk is nearly full: no"));
-    wait_for(SOON, "another leader", is_out);
+    wait_for("another leader", is_out);
     assert_ne!(leader_of(&cluster), full);
     // The new leader must first learn of the full disk.
-    wait_for(SOON, "a leader that sends it no entries", || {
+    wait_for("a leader that sends it no entries", || {
         apis[others[0]].put("k", vec![1]).expect("the others go on");
         told(full).raft_applied_index + 20 < told(others[0]).raft_applied_index
     });
@@ -253,7 +253,7 @@ fn one_full_disk_is_tolerated_and_two_refuse_writes() {
 
     let second = Ballast::put(&folders[others[1]]);
     let mut refused = None;
-    wait_for(SOON, "a refusal", || {
+    wait_for("a refusal", || {
         refused = apis[others[0]].put("k", vec![1]).err();
         refused.is_some()
     });
@@ -265,8 +265,8 @@ fn one_full_disk_is_tolerated_and_two_refuse_writes() {
     apis[others[0]].compact(revision).expect("what makes room is let in");
 
     drop((ballast, second));
-    wait_for(SOON, "room", || apis[others[0]].put("k", vec![2]).is_ok());
-    wait_for(SOON, "nothing is wrong", || (0..3).all(|number| told(number).errors.is_empty()));
+    wait_for("room", || apis[others[0]].put("k", vec![2]).is_ok());
+    wait_for("nothing is wrong", || (0..3).all(|number| told(number).errors.is_empty()));
     let (state, _) = agreed_state(&cluster, full);
     assert_eq!(state[0].value[..], [2]);
 }
@@ -286,7 +286,7 @@ fn put_mebibytes(api: &Api, keys: impl Iterator<Item = u64>) -> i64 {
 }
 
 fn wait_for_line(member: &Member, text: &str) {
-    wait_for(SOON, text, || member.log().contains(text));
+    wait_for(text, || member.log().contains(text));
 }
 
 /// Waits until the files that a defragmentation of so many MiB replaced are gone.
@@ -294,7 +294,7 @@ fn wait_for_one_copy(member: &Member, mebibytes: u64) {
     let wal = used(&member.data_dir.join("member/wal")).0;
     let journals = used(&member.data_dir.join("member/store")).1;
     let taken = || 200 * MIB - free_bytes(&member.data_dir);
-    wait_for(SOON, "one copy of the records", || taken() < wal + journals + (mebibytes + 2) * MIB);
+    wait_for("one copy of the records", || taken() < wal + journals + (mebibytes + 2) * MIB);
 }
 
 #[test]
@@ -312,7 +312,7 @@ fn defragmentation_removes_its_files_when_its_space_vanishes() {
         wait_for_one_copy(member, 36);
         // Too little garbage for a run that nobody asks for. After the ballast of the last round,
         // writes may be refused for a moment.
-        wait_for(SOON, "a put and a compaction", || {
+        wait_for("a put and a compaction", || {
             api.put(&format!("key {key}"), vec![1]).is_ok_and(|at| api.compact(at).is_ok())
         });
         let before = used(&store).0;
@@ -358,7 +358,7 @@ fn defragmentation_waits_until_its_copy_fits() {
     assert!(refused.message().contains("not enough disk space"), "{refused:?}");
     assert!(ballast.room() > 16 * MIB && size() > 35 * MIB);
     drop(ballast);
-    wait_for(SOON, "a defragmentation that nobody asks for", || size() < 30 * MIB);
+    wait_for("a defragmentation that nobody asks for", || size() < 30 * MIB);
 }
 
 /// With a store alone, because a member with a low disk takes no writes that fjall would merge.
@@ -389,9 +389,7 @@ fn background_merge_waits_for_space() {
     sleep(Duration::from_secs(1));
     assert!(ballast.room() > 4 * MIB, "{} bytes are free", ballast.room());
     drop(ballast);
-    wait_for(SOON, "the end of the merge", || {
-        store.defragment()(CompactionPriority::AtOnce).is_ok()
-    });
+    wait_for("the end of the merge", || store.defragment()(CompactionPriority::AtOnce).is_ok());
     write(&mut store, &[31]).expect("the store still takes writes");
 }
 
@@ -416,7 +414,7 @@ fn receive_snapshot_on_small_disk(others: Option<&Path>) {
     cluster.members.iter_mut().for_each(Member::wait_until_ready);
     let late = &mut cluster.members[2];
     late.signal(Signal::TERM);
-    late.wait_for_exit(SOON);
+    late.wait_for_exit();
     if others.is_some() {
         let adopted = late.data_dir.with_extension("etcd");
         let copied = Command::new("cp").arg("-r").arg(&late.data_dir).arg(&adopted).status();
@@ -427,7 +425,7 @@ fn receive_snapshot_on_small_disk(others: Option<&Path>) {
         late.program = crate::support::program();
     }
     let api = Api::new(cluster.members[0].client);
-    wait_for(SOON, "a leader", || api.put("small", vec![1]).is_ok());
+    wait_for("a leader", || api.put("small", vec![1]).is_ok());
     put_mebibytes(&api, 0..16);
     // A log is cut only after the store has synced.
     for _ in 0..60 {
@@ -438,14 +436,12 @@ fn receive_snapshot_on_small_disk(others: Option<&Path>) {
     let ballast = Ballast::leaving(&late.data_dir, 60 * MIB);
     late.spawn();
     wait_for_line(late, "gave up receiving a snapshot");
-    wait_for(SOON, "the snapshot's space", || ballast.room() > 58 * MIB);
+    wait_for("the snapshot's space", || ballast.room() > 58 * MIB);
     assert!(!late.has_ended());
     drop(ballast);
     let applied = api.status().expect("a status").raft_applied_index;
     let late = Api::new(late.client);
-    wait_for(SOON, "the snapshot", || {
-        late.status().is_ok_and(|it| it.raft_applied_index >= applied)
-    });
+    wait_for("the snapshot", || late.status().is_ok_and(|it| it.raft_applied_index >= applied));
 }
 
 #[test]
@@ -461,7 +457,7 @@ fn recording_stops_and_gives_its_space_to_the_member() {
     wait_for_line(member, "the recording has a gap");
     assert!(used(&folder).0 > 10 * MIB);
     let ballast = Ballast::leaving(&member.data_dir, 60 * MIB);
-    wait_for(SOON, "the recording's space", || used(&folder).0 == 0 && ballast.room() > 55 * MIB);
+    wait_for("the recording's space", || used(&folder).0 == 0 && ballast.room() > 55 * MIB);
     Api::new(member.client).put("small", vec![1]).expect("the disk is not low");
 }
 
@@ -476,9 +472,9 @@ fn backlog_of_a_backup_gives_its_space_to_the_member() {
     member.start();
     let backlog = member.data_dir.join("member/backup-backlog");
     put_mebibytes(&Api::new(member.client), 0..12);
-    wait_for(SOON, "a backlog", || backlog.exists() && used(&backlog).0 >= 12 * MIB);
+    wait_for("a backlog", || backlog.exists() && used(&backlog).0 >= 12 * MIB);
     let ballast = Ballast::leaving(&member.data_dir, 60 * MIB);
-    wait_for(SOON, "the backlog's space", || ballast.room() > 68 * MIB);
+    wait_for("the backlog's space", || ballast.room() > 68 * MIB);
     wait_for_line(member, "the backup has a gap");
     // No write follows that could tell that the bucket is back.
     std::fs::remove_file(&bucket).expect("our own file");

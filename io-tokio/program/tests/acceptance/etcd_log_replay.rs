@@ -69,7 +69,7 @@ fn check_load(
     let tokens = load(&cluster);
     std::thread::sleep(COMPACTION);
     cluster.members[0].signal(Signal::TERM);
-    cluster.members[0].wait_for_exit(END_MAX);
+    cluster.members[0].wait_for_exit();
     check_replayed(&cluster.members[0].data_dir, &tokens);
 }
 

@@ -68,7 +68,7 @@ fn put_is_read_back(ctl: &Ctl, _: &Cluster) {
     assert_eq!(ctl.run(&["get", "a", "--print-value-only"]), "1\n");
     assert_eq!(ctl.run(&["get", "a", "--hex"]), "\\x61\n\\x31\n");
     assert_eq!(ctl.run(&["get", "absent"]), "");
-    assert_eventually(SOON, &"a\n1\n".to_string(), || ctl.run(&["get", "a", "--consistency=s"]));
+    assert_eventually(&"a\n1\n".to_string(), || ctl.run(&["get", "a", "--consistency=s"]));
     assert_eq!(ctl.run_with_input(&["put", "piped"], "from stdin"), "OK\n");
     assert_eq!(ctl.run(&["get", "piped", "--consistency=l"]), "piped\nfrom stdin\n");
     assert_eq!(ctl.run(&["put", "--", "-dash", "v"]), "OK\n");
@@ -350,7 +350,7 @@ fn lease_is_kept_alive_and_revoked(ctl: &Ctl, _: &Cluster) {
     let other = grant(ctl, 300);
     let mut both = [lease.clone(), other];
     both.sort();
-    assert_eventually(SOON, &("found 2 leases".to_string(), both.to_vec()), || {
+    assert_eventually(&("found 2 leases".to_string(), both.to_vec()), || {
         let printed = ctl.run(&["lease", "list"]);
         let mut lines = printed.lines().map(String::from);
         let head = lines.next().unwrap_or_default();
@@ -380,7 +380,7 @@ fn lease_expires(ctl: &Ctl, _: &Cluster) {
     assert_eq!(watch.next_lines(3), ["DELETE", "k", ""]);
     assert_eq!(ctl.run(&["get", "k"]), "");
     let expired = format!("lease {lease} already expired\n");
-    assert_eventually(SOON, &expired, || ctl.run(&["lease", "timetolive", &lease]));
+    assert_eventually(&expired, || ctl.run(&["lease", "timetolive", &lease]));
 }
 
 fn members_report_their_status(ctl: &Ctl, cluster: &Cluster) {
@@ -427,7 +427,7 @@ fn members_report_their_status(ctl: &Ctl, cluster: &Cluster) {
 /// The hash of the members' history, once all agree on a revision.
 fn hash_at(ctl: &Ctl, size: usize, revision: i64) -> (u64, i64) {
     let mut hashes = Vec::new();
-    assert_eventually(SOON, &vec![revision; size], || {
+    assert_eventually(&vec![revision; size], || {
         let answer = ctl.json(&["endpoint", "hashkv"]);
         let all = answer.as_array().expect("one per endpoint").clone();
         hashes = all.iter().map(|one| one["HashKV"].clone()).collect();

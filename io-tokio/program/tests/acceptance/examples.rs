@@ -61,7 +61,7 @@ impl Fixture {
 
     /// Waits until a prefix has this many keys.
     fn wait_for_count(&self, prefix: &str, count: i64) {
-        assert_eventually(SESSION + LATE, &count, || {
+        assert_eventually(&count, || {
             let answer = self.ctl.json(&["get", "--prefix", "--keys-only", prefix]);
             answer["count"].as_i64().unwrap_or(0)
         });
@@ -424,13 +424,13 @@ fn notifications_reach_reader_that_was_down() {
     assert_lines(&listener, &["one"]);
     // If it is killed before it saves the position, it prints the event again.
     let noted = || fs::read_to_string(&position).unwrap_or_default();
-    assert_eventually(TIMEOUT, &first, noted);
+    assert_eventually(&first, noted);
     drop(listener);
     tell("two");
     let third = tell("three");
     let listener = listen();
     assert_lines(&listener, &["two", "three"]);
-    assert_eventually(TIMEOUT, &third, noted);
+    assert_eventually(&third, noted);
     drop(listener);
     tell("four");
     let fifth = tell("five");

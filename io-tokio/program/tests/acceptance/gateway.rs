@@ -198,7 +198,7 @@ fn events_arrive_while_the_stream_is_open_and_calls_are_counted() {
     assert!(is_counted(put));
     let watched = "grpc_server_handled_total{grpc_code=\"Canceled\",grpc_method=\"Watch\",\
                    grpc_service=\"etcdserverpb.Watch\",grpc_type=\"bidi_stream\"} 1";
-    support::wait_for(Duration::from_secs(20), "the watch to end", || is_counted(watched));
+    support::wait_for("the watch to end", || is_counted(watched));
 }
 
 #[test]

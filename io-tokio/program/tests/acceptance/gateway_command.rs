@@ -33,7 +33,7 @@ impl Relay {
         command.envs(server.map(NameServer::variable)).stdin(Stdio::null());
         command.stderr(File::create(&log).expect("a log"));
         let relay = Self { addr, child: command.spawn().expect("it runs"), log, _dir: dir };
-        wait_for(SOON, "a gateway", || relay.said("ready to proxy client requests"));
+        wait_for("a gateway", || relay.said("ready to proxy client requests"));
         relay
     }
 
@@ -66,7 +66,7 @@ fn connections_are_forwarded_to_reachable_members() {
     assert_eq!(watch.next_lines(3), ["PUT", "w", "1"]);
 
     cluster.members[0].kill();
-    wait_for(SOON, "a member to be left out", || {
+    wait_for("a member to be left out", || {
         by_relay.output(&["get", "a"]);
         relay.said("deactivated endpoint")
     });
@@ -74,10 +74,10 @@ fn connections_are_forwarded_to_reachable_members() {
         assert_eq!(by_relay.run(&["get", "a", "--print-value-only"]), "5\n");
     }
     cluster.members[0].start();
-    wait_for(SOON, "a member to be back", || relay.said("\"msg\":\"activated\""));
+    wait_for("a member to be back", || relay.said("\"msg\":\"activated\""));
     cluster.members[1].kill();
     cluster.members[2].kill();
-    wait_for(SOON, "an answer of the one that is back", || {
+    wait_for("an answer of the one that is back", || {
         let got = by_relay.output(&["get", "a", "--consistency=s", "--print-value-only"]);
         got.stdout == b"5\n"
     });
@@ -107,7 +107,7 @@ fn members_from_srv_records_need_certificate_of_the_domain() {
     let hosts = &["localhost", "127.0.0.1", "example.test"];
     pki.authority
         .issue("member", &CertificateSpec { serial: 20, hosts, ..CertificateSpec::default() });
-    wait_for(SOON, "the new certificate", || {
+    wait_for("the new certificate", || {
         let relay = Relay::start(&flags, Some(&server));
         let by_relay = ctl.at(format!("https://{}", relay.addr));
         by_relay.output(&get).status.success()

@@ -10,7 +10,7 @@ use rustix::process::Signal;
 
 use crate::support::api::Api;
 use crate::support::offline::{Tool, text};
-use crate::support::{Cluster, Member, READY_WITHIN, program, reference_etcd, require_quorate};
+use crate::support::{Cluster, Member, program, reference_etcd, require_quorate};
 
 /// Runs `quorate utl` until the system kills it, when a file grows beyond so many blocks of 512
 /// bytes. Unlike a timer, that hits the same step on every machine.
@@ -31,13 +31,13 @@ fn stopped(program: PathBuf) -> Cluster {
     member.start();
     Api::new(member.client).put("k", b"kept".into()).unwrap();
     member.signal(Signal::TERM);
-    member.wait_for_exit(READY_WITHIN);
+    member.wait_for_exit();
     cluster
 }
 
 fn assert_refuses(member: &mut Member) {
     member.spawn();
-    assert!(!member.wait_for_exit(READY_WITHIN).success());
+    assert!(!member.wait_for_exit().success());
     assert!(member.log().contains("run that command again"), "{}", member.log());
 }
 

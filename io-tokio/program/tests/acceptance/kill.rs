@@ -90,7 +90,7 @@ fn kill_the_leader(cluster: &mut Cluster, load: &Load) -> Duration {
     let killed = load.recorder.now();
     cluster.members[leader].kill();
     let mut resumed = None;
-    wait_for(RESUME_MAX, "a write after the leader's death", || {
+    wait_for("a write after the leader's death", || {
         resumed = load.recorder.first_ack_since(killed);
         resumed.is_some()
     });
@@ -124,7 +124,7 @@ fn paused_follower_catches_up_by_snapshot() {
     // Far more than the log keeps, plus what is already on its way to the paused member: a few
     // hundred messages with the writes of many clients.
     let entries = 40_000;
-    wait_for(Duration::from_secs(120), "many writes", || {
+    wait_for("many writes", || {
         api.status().is_ok_and(|status| status.raft_applied_index > entries)
     });
     println!("{entries} entries in {:?}", begun.elapsed());

@@ -96,21 +96,21 @@ impl Scenario {
     fn join_and_leave(&self) -> [Member; 2] {
         let mut outsider = self.joiner(8);
         outsider.spawn();
-        wait_for(SOON, "the outsider to give up", || outsider.has_ended());
+        wait_for("the outsider to give up", || outsider.has_ended());
         let mut new = self.joiner(3);
         let id = self.add(&new.name, new.peer);
         new.start();
         let run = |args: &[&str]| self.ctl.output(args).status.success();
-        wait_for(SOON, "the learner to catch up", || run(&["member", "promote", &id]));
+        wait_for("the learner to catch up", || run(&["member", "promote", &id]));
         let urls = format!("--peer-urls=http://{},http://{}", new.peer, free_addr());
         self.ctl.run(&["member", "update", &id, &urls]);
         // A member that hears of the removal as well does not mention the update.
-        wait_for(SOON, "the others to notice", || {
+        wait_for("the others to notice", || {
             let mut logs = self.cluster.members.iter().map(|it| fs::read_to_string(&it.log_path));
             logs.any(|log| log.expect("a log").contains("updated remote peer"))
         });
         self.ctl.run(&["member", "remove", &id]);
-        wait_for(SOON, "the removed member to end", || new.has_ended());
+        wait_for("the removed member to end", || new.has_ended());
         [outsider, new]
     }
 
@@ -132,7 +132,7 @@ impl Scenario {
             all.map(|it| fs::read_to_string(&it.log_path).expect("a log")).collect::<String>()
         };
         for late in LATE {
-            wait_for(SOON, late, || logs().contains(late));
+            wait_for(late, || logs().contains(late));
         }
         // The leader hands over, so it goes first.
         let leader = leader_of(&self.cluster);
@@ -147,7 +147,7 @@ impl Scenario {
 
 fn stop(member: &mut Member) {
     member.signal(Signal::TERM);
-    member.wait_for_exit(SOON);
+    member.wait_for_exit();
 }
 
 /// Replaces what differs between any two clusters.
@@ -234,5 +234,5 @@ fn etcd_of_another_cluster_is_recognized() {
     member.replace_flag("initial-cluster", &both);
     member.spawn();
     let words = "\"error\":\"cluster ID mismatch\",\"advice\":";
-    wait_for(SOON, words, || member.log().contains(words));
+    wait_for(words, || member.log().contains(words));
 }

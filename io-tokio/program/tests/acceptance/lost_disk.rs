@@ -22,7 +22,7 @@ fn put(member: &Member, keys: std::ops::Range<u32>) {
     let api = Api::new(member.client);
     for key in keys {
         let key = format!("paid/{key}");
-        wait_for(SOON, "a write", || api.put(&key, b"yes".to_vec()).is_ok());
+        wait_for("a write", || api.put(&key, b"yes".to_vec()).is_ok());
     }
 }
 
@@ -45,9 +45,9 @@ fn nothing_acknowledged_is_lost(mut cluster: Cluster, [a, b, c]: [usize; 3]) {
     replace_disk(&mut cluster.members[c]);
     cluster.members[b].spawn();
     // One that joins a cluster ends if no member answers.
-    wait_for(SOON, "the other to listen", || TcpStream::connect(cluster.members[b].peer).is_ok());
+    wait_for("the other to listen", || TcpStream::connect(cluster.members[b].peer).is_ok());
     cluster.members[c].spawn();
-    wait_for(SOON, "it to say what it lacks", || cluster.members[c].log().contains(WAITS));
+    wait_for("it to say what it lacks", || cluster.members[c].log().contains(WAITS));
     std::thread::sleep(LONG);
     let is_led = |log: &str| log.contains("became leader") || log.contains("elected leader");
     for member in [b, c] {
@@ -145,7 +145,7 @@ fn founding_member_that_starts_late_votes_at_once() {
     cluster.members[0].spawn();
     cluster.members[1].spawn();
     let api = Api::new(cluster.members[0].client);
-    wait_for(SOON, "two of three to write", || api.put("a", b"1".to_vec()).is_ok());
+    wait_for("two of three to write", || api.put("a", b"1".to_vec()).is_ok());
     cluster.members[1].kill();
     cluster.members[2].start();
     assert_eq!(Api::new(cluster.members[2].client).range_all(false).unwrap().kvs.len(), 1);

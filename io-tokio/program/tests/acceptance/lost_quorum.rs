@@ -57,7 +57,7 @@ fn remaining_member_continues_with_all_its_data() {
     // The other members are removed members now.
     let mut late = cluster.members.remove(0);
     late.spawn();
-    wait_for(END_MAX, "a member that was left behind to end", || late.has_ended());
+    wait_for("a member that was left behind to end", || late.has_ended());
 }
 
 #[test]

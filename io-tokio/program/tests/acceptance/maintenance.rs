@@ -71,7 +71,7 @@ fn cluster_over_quota_can_be_recovered() {
         // own.
         let member = status(&apis[0]).header.expect("a header").member_id;
         let raised = format!("memberID:{member} alarm:NOSPACE");
-        wait_for(SOON, "the alarm is known", || {
+        wait_for("the alarm is known", || {
             status_of_all().iter().all(|one| one.errors.contains(&raised))
         });
         assert!(alarms(&ctl, "list").contains(&raised));
@@ -96,7 +96,7 @@ fn cluster_over_quota_can_be_recovered() {
         assert_eq!(alarms(&ctl, "list"), BTreeSet::new());
         assert_eq!(last.run(&["put", "small", "v"]), "OK\n", "there is room at once");
         assert_eq!(ctl.run(&["get", "kept"]), "kept\nsafe\n");
-        wait_for(SOON, "the space comes back", || {
+        wait_for("the space comes back", || {
             status_of_all().iter().all(|one| one.db_size < QUOTA_BYTES / 4)
         });
         assert!(status_of_all().iter().all(|one| one.errors.is_empty()));
@@ -138,7 +138,7 @@ fn defragmentation_does_not_block_clients() {
         let all = all.as_array().expect("one per endpoint").clone();
         all.iter().map(|one| one["HashKV"]["hash"].clone()).collect::<Vec<Value>>()
     };
-    wait_for(SOON, "equal hashes", || hashes().windows(2).all(|two| two[0] == two[1]));
+    wait_for("equal hashes", || hashes().windows(2).all(|two| two[0] == two[1]));
 }
 
 #[test]
@@ -156,7 +156,7 @@ fn member_reports_its_status() {
             (one.version, one.storage_version, one.db_size_quota, sizes && raft, info.enabled)
         };
         let expected = ("3.7.4".to_owned(), "3.7.0".to_owned(), quota, true, false);
-        assert_eventually(SOON, &expected, || told(status(api)));
+        assert_eventually(&expected, || told(status(api)));
     }
 }
 
@@ -168,7 +168,7 @@ fn downgrade_is_enabled_and_cancelled() {
     let apis = apis(&cluster);
     let (one, other) = (&apis[leader], &apis[(leader + 1) % 3]);
     let version = || other.downgrade(Cancel, "").expect("a version");
-    assert_eventually(SOON, &"3.7".to_owned(), version);
+    assert_eventually(&"3.7".to_owned(), version);
     let refused = |action, to: &str| {
         let refused = other.downgrade(action, to).expect_err("a refusal");
         (refused.code(), refused.message().to_owned())
@@ -192,26 +192,26 @@ fn downgrade_is_enabled_and_cancelled() {
     };
     for api in &apis {
         let expected = ("3.7.4".to_owned(), true, "3.6.0".to_owned());
-        assert_eventually(SOON, &expected, || told(api));
+        assert_eventually(&expected, || told(api));
     }
     // The leader lowers the cluster version first; the next target would be 3.5.
     let in_process = (Code::FailedPrecondition, twice);
-    assert_eventually(SOON, &in_process, || refused(Validate, "3.5"));
+    assert_eventually(&in_process, || refused(Validate, "3.5"));
     assert_eq!(refused(Enable, "3.6"), (Code::InvalidArgument, target));
     one.put("k", vec![1]).expect("members serve as before");
 
     assert_eq!(one.downgrade(Cancel, "").expect("cancelled"), "3.6");
     for api in &apis {
-        assert_eventually(SOON, &("3.7.4".to_owned(), false, String::new()), || told(api));
+        assert_eventually(&("3.7.4".to_owned(), false, String::new()), || told(api));
     }
-    assert_eventually(SOON, &"3.7".to_owned(), version);
+    assert_eventually(&"3.7".to_owned(), version);
 }
 
 #[test]
 fn downgrade_survives_restart() {
     let mut cluster = start(1, &[]);
     let version = |cluster: &Cluster| apis(cluster)[0].downgrade(DowngradeAction::Cancel, "");
-    assert_eventually(SOON, &Some("3.7".to_owned()), || version(&cluster).ok());
+    assert_eventually(&Some("3.7".to_owned()), || version(&cluster).ok());
     apis(&cluster)[0].downgrade(DowngradeAction::Enable, "3.6").expect("enabled");
     cluster.members[0].kill();
     cluster.members[0].start();
@@ -227,7 +227,7 @@ fn auto_compaction_removes_old_revisions() {
     for n in 0..5 {
         apis[0].put("k", vec![n]).expect("a put");
     }
-    wait_for(Duration::from_secs(20), "compacted", || {
+    wait_for("compacted", || {
         let refused = apis[1].get_at("k", first).err();
         refused.is_some_and(|it| it.message() == COMPACTED)
     });
@@ -284,7 +284,7 @@ fn full_disk_loses_nothing_and_can_be_freed() {
     let revision = api.status().expect("a status").header.expect("a header").revision;
     ctl.run(&["compact", &revision.to_string(), "--physical"]);
     ctl.run(&["defrag"]);
-    wait_for(Duration::from_secs(60), "room", || {
+    wait_for("room", || {
         ctl.run(&["alarm", "disarm"]);
         api.put("after", vec![1]).is_ok()
     });
@@ -360,11 +360,11 @@ fn disk_space_is_reclaimed_automatically() {
     }
     // 256 bytes of value, 48 of the record around it, 17 of its key, and the store's overhead.
     let live = KEYS * (256 + 48 + 17);
-    wait_for(SOON, "written out", || used(&store).0 + used(&store).1 > 4 * live);
+    wait_for("written out", || used(&store).0 + used(&store).1 > 4 * live);
     let revision = status(api).header.expect("a header").revision;
     api.compact(revision).expect("a compaction");
     let mut seen = (0, 0);
-    wait_for(Duration::from_secs(60), "the space comes back", || {
+    wait_for("the space comes back", || {
         seen = used(&store);
         seen.0 <= live * 14 / 10
     });

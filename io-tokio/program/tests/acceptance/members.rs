@@ -21,7 +21,7 @@ pub(crate) const END_MAX: Duration = Duration::from_secs(10);
 
 /// Repeats a change until it is accepted.
 pub(crate) fn change(ctl: &Ctl, args: &[&str]) {
-    wait_for(CHANGE_MAX, &format!("{args:?}"), || ctl.output(args).status.success());
+    wait_for(&format!("{args:?}"), || ctl.output(args).status.success());
 }
 
 fn members(ctl: &Ctl) -> Vec<Value> {
@@ -51,11 +51,11 @@ pub(crate) fn admit(ctl: &Ctl, cluster: &Cluster, mut new: Member) -> Member {
 /// that was asked; then the list tells.
 pub(crate) fn dismiss(ctl: &Ctl, mut old: Member) {
     let id = id_of(ctl, &old);
-    wait_for(CHANGE_MAX, "the removal", || {
+    wait_for("the removal", || {
         let said = ctl.output(&["member", "remove", &id]);
         said.status.success() || String::from_utf8_lossy(&said.stderr).contains("member not found")
     });
-    wait_for(END_MAX, "the removed member to end", || old.has_ended());
+    wait_for("the removed member to end", || old.has_ended());
 }
 
 #[test]
@@ -146,7 +146,7 @@ fn member_removed_while_down_exits_after_restart() {
     let rest = ctl.at(cluster.endpoints());
     change(&rest, &["member", "remove", &id]);
     away.spawn();
-    wait_for(END_MAX, "the removed member to end", || away.has_ended());
+    wait_for("the removed member to end", || away.has_ended());
     let words = "the member has been permanently removed from the cluster";
     assert!(away.log().contains(words), "it says why");
 }
@@ -163,8 +163,8 @@ fn clients_of_removed_member_are_refused_at_once() {
     let id = id_of(&ctl, &old);
     change(&ctl.at(cluster.endpoints()), &["member", "remove", &id]);
     let removed = Instant::now();
-    wait_for(2 * ELECTION_TIMEOUT, "a refusal", || writer.put("k", vec![2]).is_err());
-    wait_for(2 * ELECTION_TIMEOUT, "the watch to end", || watching.is_finished());
+    wait_for("a refusal", || writer.put("k", vec![2]).is_err());
+    wait_for("the watch to end", || watching.is_finished());
     assert!(removed.elapsed() < 2 * ELECTION_TIMEOUT, "after {:?}", removed.elapsed());
     assert!(TcpStream::connect(old.client).is_err(), "nobody new is served");
     assert!(!old.has_ended(), "its vote may still be needed");
@@ -185,7 +185,7 @@ fn member_responds_to_its_own_removal() {
         let own = if is_leader { leader } else { (leader + 1) % 3 };
         let member = &cluster.members[own];
         let (id, ctl) = (id_of(&ctl, member), ctl.at(member.url()));
-        wait_for(CHANGE_MAX, "a healthy cluster", || {
+        wait_for("a healthy cluster", || {
             let said = ctl.output(&["member", "remove", &id]);
             let error = String::from_utf8_lossy(&said.stderr).into_owned();
             assert!(said.status.success() || error.contains("unhealthy cluster"), "{error}");
@@ -200,7 +200,7 @@ fn member_that_was_not_added_is_refused_with_reason() {
     let mut outsider = cluster.prepare_joiner(1);
     outsider.join(&cluster.members);
     outsider.spawn();
-    wait_for(END_MAX, "the outsider to give up", || outsider.has_ended());
+    wait_for("the outsider to give up", || outsider.has_ended());
     assert!(outsider.log().contains("member count is unequal"), "it says why");
     assert!(!outsider.data_dir.join("member").join("wal").exists(), "nothing is written");
 }
@@ -258,14 +258,14 @@ fn log_explains_leader_changes_and_missing_quorum() {
     cluster.members.iter_mut().for_each(Member::wait_until_ready);
     let count = |member: &Member, text: &str| member.log().matches(text).count();
     let logged = |member: &Member, times: usize, text: &str| {
-        wait_for(10 * ELECTION_TIMEOUT, text, || count(member, text) >= times);
+        wait_for(text, || count(member, text) >= times);
     };
 
     let old = leader_of(&cluster);
     cluster.members[old].signal(Signal::TERM);
     logged(&cluster.members[old], 1, "handed leadership to m");
     assert!(cluster.members[old].log().contains(": this member is shutting down"));
-    cluster.members[old].wait_for_exit(END_MAX);
+    cluster.members[old].wait_for_exit();
 
     let leader = leader_of(&cluster);
     let last = 3 - old - leader;

@@ -45,11 +45,11 @@ fn told(program: Option<&std::path::Path>) -> String {
     }
     // Every member counts what it applies.
     for member in &cluster.members {
-        wait_for(Duration::from_secs(10), "the lease's TTL on each member", || {
+        wait_for("the lease's TTL on each member", || {
             get(member.client, "/metrics").1.contains("etcd_debugging_lease_ttl_total_sum 60")
         });
     }
-    wait_for(Duration::from_secs(10), "round trips", || {
+    wait_for("round trips", || {
         page("/metrics").1.contains("etcd_network_peer_round_trip_time_seconds_count")
     });
     page("/metrics").1

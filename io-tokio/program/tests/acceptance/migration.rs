@@ -33,14 +33,12 @@ fn replace(
 ) -> Duration {
     cluster.members.iter().for_each(|member| member.signal(Signal::TERM));
     for member in &mut cluster.members {
-        member.wait_for_exit(END_MAX);
+        member.wait_for_exit();
     }
     let (begun, stopped) = (Instant::now(), load.recorder.now());
     convert(cluster);
     start_all(cluster, program);
-    wait_for(END_MAX, "a write after the move", || {
-        load.recorder.first_ack_since(stopped).is_some()
-    });
+    wait_for("a write after the move", || load.recorder.first_ack_since(stopped).is_some());
     begun.elapsed()
 }
 
@@ -69,7 +67,7 @@ fn migrate_guides_replacement_in_place_with_the_leader_last() {
     let mut replaced = Vec::new();
     let mut printed = String::new();
     while !printed.contains("next: nothing: all members run Quorate") {
-        wait_for(END_MAX, "a step", || {
+        wait_for("a step", || {
             let output = hosts.ctl(0..3).args(["migrate", "--in-place", "--do"]).output().unwrap();
             printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into();
             eprintln!("{printed}");

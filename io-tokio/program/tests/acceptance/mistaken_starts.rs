@@ -23,7 +23,7 @@ fn keys(member: &Member) -> usize {
 
 fn put(member: &Member, key: &str) {
     let api = Api::new(member.client);
-    wait_for(SOON, "a write", || api.put(key, b"1".to_vec()).is_ok());
+    wait_for("a write", || api.put(key, b"1".to_vec()).is_ok());
 }
 
 fn wipe(member: &mut Member) {
@@ -34,7 +34,7 @@ fn wipe(member: &mut Member) {
 /// Starts a member that must end by itself with these words, and never serve.
 fn assert_refuses(member: &mut Member, words: &str) {
     member.spawn();
-    wait_for(END_MAX, "the member to end", || member.has_ended());
+    wait_for("the member to end", || member.has_ended());
     let log = member.log();
     assert!(log.contains(words) && !log.contains("ready to serve client requests"), "{log}");
 }
@@ -86,7 +86,7 @@ fn wiped_first_member_waits_beside_etcd() {
     first.program = program();
     for _ in 0..2 {
         first.spawn();
-        wait_for(SOON, "its advice", || first.log().contains("runs etcd, which sends no snapshot"));
+        wait_for("its advice", || first.log().contains("runs etcd, which sends no snapshot"));
         assert!(!first.log().contains("became leader"));
         first.kill();
     }
@@ -101,7 +101,7 @@ fn first_member_that_founded_a_second_cluster_stops_permanently() {
     first.start();
     put(first, "stray");
     others.iter_mut().for_each(Member::spawn);
-    wait_for(SOON, "the second history to end", || first.has_ended());
+    wait_for("the second history to end", || first.has_ended());
     assert!(first.log().contains(OTHER_HISTORY), "{}", first.log());
     others.iter_mut().for_each(Member::wait_until_ready);
     others.iter_mut().for_each(Member::kill);
@@ -153,7 +153,7 @@ fn empty_members_get_the_data_of_a_restored_one() {
     let (mut cluster, file) = cluster_to_restore();
     Tool::ours().restore(&file, &cluster.members[0], &cluster.members, &[]);
     cluster.members[0].spawn();
-    wait_for(SOON, "its peer port", || cluster.members[0].log().contains("serving peer traffic"));
+    wait_for("its peer port", || cluster.members[0].log().contains("serving peer traffic"));
     cluster.members[1..].iter_mut().for_each(Member::spawn);
     cluster.members.iter_mut().for_each(Member::wait_until_ready);
     assert_eq!(agreed_state(&cluster, 0).0.len(), 1);

@@ -75,7 +75,7 @@ fn assert_equal_hashes(cluster: &Cluster) {
     let header = Api::new(cluster.members[0].client).status().expect("it serves").header;
     let header = header.expect("a header");
     let mut hashes = Vec::new();
-    wait_for(CATCH_UP_MAX, "hashes of all members", || {
+    wait_for("hashes of all members", || {
         let told = cluster.members.iter();
         let told = told.map(|member| hash_of(member, header.cluster_id, header.revision));
         hashes = told.collect::<Option<Vec<_>>>().unwrap_or_default();
@@ -239,7 +239,7 @@ fn member_removed_while_down_exits_after_restart() {
         lone.kill();
         change(&ctl.at(cluster.endpoints()), &["member", "remove", &id]);
         lone.spawn();
-        wait_for(END_MAX, "the removed member to end", || lone.has_ended());
+        wait_for("the removed member to end", || lone.has_ended());
         assert!(lone.log().contains("removed from the cluster"), "it says why");
     }
 }

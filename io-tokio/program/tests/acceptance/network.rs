@@ -122,7 +122,7 @@ fn inject(fault: &Fault, net: &Net, cluster: &Cluster, load: &Load) -> [Option<D
 /// Time until the first acknowledged write that was called after `since`.
 fn resumed(load: &Load, since: u64, within: Duration, name: &str) -> Duration {
     let mut acknowledged = None;
-    wait_for(within, &format!("{name}: a write"), || {
+    wait_for(&format!("{name}: a write"), || {
         acknowledged = load.recorder.first_ack_since(since);
         acknowledged.is_some()
     });
@@ -178,7 +178,7 @@ fn run(net: &Net, cluster: &Cluster) -> (Vec<String>, Vec<Operation>, Changes) {
     let told = faults().into_iter().map(tell).collect();
     let operations = load.stop();
     // A member of etcd may need long to reach another one again.
-    wait_for(REUNION_MAX, "reads through every member", || {
+    wait_for("reads through every member", || {
         addrs.iter().all(|addr| Api::new(*addr).range_all(false).is_ok())
     });
     let (_, revision) = agreed_state(cluster, 0);

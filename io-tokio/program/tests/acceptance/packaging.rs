@@ -81,7 +81,7 @@ fn metrics_of_alerts_and_dashboard_exist() {
     for of_peers in
         ["etcd_network_peer_round_trip_time_seconds", "quorate_peer_clock_drift_seconds"]
     {
-        wait_for(Duration::from_secs(20), of_peers, || told().contains(of_peers));
+        wait_for(of_peers, || told().contains(of_peers));
     }
     // It reports alarms only while one is raised.
     let (action, alarm) = (AlarmAction::Activate.into(), AlarmType::Corrupt.into());
@@ -91,7 +91,7 @@ fn metrics_of_alerts_and_dashboard_exist() {
     Api::new(cluster.members[0].client).call(Duration::from_secs(20), raise).unwrap();
     let series = r#"etcd_debugging_server_alarms{server_id="0",alarm_type="CORRUPT"} 1"#;
     let is_reported = || get(cluster.members[0].client, "/metrics").1.contains(series);
-    wait_for(Duration::from_secs(20), series, is_reported);
+    wait_for(series, is_reported);
     let told = told();
     let dashboard: Value = serde_json::from_str(&read("monitoring/dashboard.json")).unwrap();
     let drawn = metrics_in(&expressions(&dashboard).join(" "));
@@ -195,7 +195,7 @@ fn member_starts_with_the_packaged_configuration() {
         .spawn()
         .unwrap();
     let api = Api::new(client);
-    wait_for(Duration::from_secs(30), "a member", || api.put("a", b"1".to_vec()).is_ok());
+    wait_for("a member", || api.put("a", b"1".to_vec()).is_ok());
     member.kill().unwrap();
     member.wait().unwrap();
 }

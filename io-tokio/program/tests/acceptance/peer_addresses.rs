@@ -25,7 +25,7 @@ fn stop_last_member(mut cluster: Cluster) -> (Cluster, Ctl, Member) {
     agreed_state(&cluster, 0);
     // etcd cannot join before all members have agreed on its rules.
     let has_agreed = || cluster.members[0].log().contains("changed its store layout");
-    wait_for(END_MAX, "the newest layout", || !is_quorate() || has_agreed());
+    wait_for("the newest layout", || !is_quorate() || has_agreed());
     cluster.members[2].kill();
     let absent = cluster.members.remove(2);
     (cluster, ctl, absent)

@@ -38,7 +38,7 @@ impl Pipe {
 
     fn read_until(&mut self, words: &str) {
         let mut read = Vec::new();
-        wait_for(TIMEOUT, words, || {
+        wait_for(words, || {
             // It ends with an error when the pipe is empty.
             let _ = self.0.read_to_end(&mut read);
             String::from_utf8_lossy(&read).contains(words)
@@ -78,7 +78,7 @@ fn blocked_log_output_drops_and_counts_lines() {
     let dropped = dropped_lines(member);
     assert!(dropped >= 10, "{dropped}");
     let logged = || member.log().matches("DNS rebinding").count();
-    wait_for(TIMEOUT, "all lines in the other output", || logged() == 30);
+    wait_for("all lines in the other output", || logged() == 30);
     pipe.read_until("dropped log lines");
 }
 
@@ -88,9 +88,9 @@ fn last_lines_reach_an_output_that_is_read_late() {
     let (mut cluster, mut pipe) = member_with_full_pipe();
     let member = &mut cluster.members[0];
     member.signal(Signal::TERM);
-    wait_for(TIMEOUT, "the last line", || member.log().contains("closed etcd server"));
+    wait_for("the last line", || member.log().contains("closed etcd server"));
     pipe.read_until("closed etcd server");
-    assert_eq!(member.wait_for_exit(TIMEOUT).signal(), Some(Signal::TERM.as_raw()));
+    assert_eq!(member.wait_for_exit().signal(), Some(Signal::TERM.as_raw()));
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn member_ends_although_its_log_is_never_read() {
     require_quorate();
     let (mut cluster, _pipe) = member_with_full_pipe();
     cluster.members[0].signal(Signal::TERM);
-    cluster.members[0].wait_for_exit(TIMEOUT);
+    cluster.members[0].wait_for_exit();
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn log_output_may_be_a_file_url() {
     let (path, member) = (cluster.dir().join("own.log"), &mut cluster.members[0]);
     member.replace_flag("log-outputs", &format!("file://{}", path.display()));
     member.spawn();
-    wait_for(TIMEOUT, READY, || fs::read_to_string(&path).is_ok_and(|log| log.contains(READY)));
+    wait_for(READY, || fs::read_to_string(&path).is_ok_and(|log| log.contains(READY)));
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn signals_have_the_effect_that_they_have_on_etcd() {
         assert!(put.is_ok() && !member.has_ended(), "{signal:?}");
     }
     member.signal(Signal::QUIT);
-    assert_eq!(member.wait_for_exit(TIMEOUT).code(), Some(2));
+    assert_eq!(member.wait_for_exit().code(), Some(2));
 }
 
 #[test]
@@ -162,15 +162,15 @@ async fn member_behind_an_http1_proxy_is_named_in_the_log() {
         member.spawn();
     }
     // The first failure, which alone is logged, has another cause.
-    wait_for(TIMEOUT, "a failure", || cluster.members[0].log().contains("peer became inactive"));
+    wait_for("a failure", || cluster.members[0].log().contains("peer became inactive"));
     tokio::spawn(http1_proxy(TcpListener::bind(proxy).await.unwrap(), target));
     let waiting = move || {
-        wait_for(TIMEOUT, TOLD, || cluster.members[0].log().contains(TOLD));
+        wait_for(TOLD, || cluster.members[0].log().contains(TOLD));
         assert!(!cluster.members[1].log().contains(TOLD));
         // Another kind of proxy takes HTTP/2, and passes calls on over HTTP/1.1.
         wire::ask(target, "POST /call", "Content-Type: application/grpc\r\n", b"");
         let is_told = || cluster.members[1].log().contains("not work through an HTTP/1.1 proxy");
-        wait_for(TIMEOUT, "a line about the call", is_told);
+        wait_for("a line about the call", is_told);
     };
     tokio::task::spawn_blocking(waiting).await.unwrap();
 }

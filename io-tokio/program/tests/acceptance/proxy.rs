@@ -42,7 +42,7 @@ impl Proxy {
 
     fn wait_to_say(&self, words: &str) {
         let log = self.dir.path().join("log");
-        wait_for(SOON, words, || fs::read_to_string(&log).expect("a log").contains(words));
+        wait_for(words, || fs::read_to_string(&log).expect("a log").contains(words));
     }
 }
 
@@ -137,7 +137,7 @@ fn next_member_is_used_when_one_is_down() {
     for number in 0..3 {
         cluster.members[number].kill();
         let value = number.to_string();
-        wait_for(SOON, "another member", || ctl.output(&["put", "w", &value]).status.success());
+        wait_for("another member", || ctl.output(&["put", "w", &value]).status.success());
         // The put may have been repeated.
         while watch.next_lines(3)[2] != value {}
         cluster.members[number].start();
@@ -153,7 +153,7 @@ fn unlisted_members_are_discovered() {
     proxy.wait_to_say("members changed");
     cluster.members[0].kill();
     let ctl = ctl.at(with_scheme(proxy.addr));
-    wait_for(SOON, "another member", || ctl.output(&["put", "a", "1"]).status.success());
+    wait_for("another member", || ctl.output(&["put", "a", "1"]).status.success());
 }
 
 #[test]

@@ -160,7 +160,7 @@ impl<'a> Fixture<'a> {
         if let Some(words) = says {
             // Only a write can notice the fault.
             self.net.heal();
-            let status = member.wait_for_exit(END_MAX);
+            let status = member.wait_for_exit();
             let log = member.log();
             assert!(!status.success() && log.contains(words), "{status}: {log}");
             self.disks[victim].set_faults(Faults::default());
@@ -179,7 +179,7 @@ impl<'a> Fixture<'a> {
     /// Time until the first acknowledged write that was called after `since`.
     fn resumed(&self, load: &Load, since: u64) -> Duration {
         let mut acknowledged = None;
-        wait_for(RESUME_MAX, "a write", || {
+        wait_for("a write", || {
             acknowledged = load.recorder.first_ack_since(since);
             acknowledged.is_some()
         });

@@ -86,14 +86,14 @@ fn hashing_removes_earlier_parts_with_values_and_keeps_others() {
     let folder = folder(&cluster, 0);
     let member = &mut cluster.members[0];
     Api::new(member.client).put("key", SECRET.to_vec()).expect("a put");
-    wait_for(Duration::from_secs(20), "the recorded value", || contains(&folder, SECRET));
+    wait_for("the recorded value", || contains(&folder, SECRET));
     fs::write(folder.join("notes"), "the operator's").expect("a file");
     member.replace_flag("record-hash-values", "true");
     for part in [2, 3] {
         member.kill();
         member.start();
         let copy = folder.join(format!("{part:016}.checkpoint"));
-        wait_for(Duration::from_secs(20), "a copy of the store", || copy.exists());
+        wait_for("a copy of the store", || copy.exists());
         assert!(!contains(&folder, SECRET));
     }
     assert_eq!(replayed(&folder).len(), 2);
@@ -110,9 +110,7 @@ fn replay_after_kills_snapshots_and_expired_leases(hashes_values: bool) {
     let load = Load::start(&addrs, 16, Duration::from_millis(2));
     let sleeper = (leader + 1) % 3;
     cluster.members[sleeper].signal(Signal::STOP);
-    wait_for(Duration::from_secs(60), "many writes", || {
-        api.status().is_ok_and(|status| status.raft_applied_index > 5_000)
-    });
+    wait_for("many writes", || api.status().is_ok_and(|status| status.raft_applied_index > 5_000));
     cluster.members[sleeper].signal(Signal::CONT);
     let pairs = (0..50).map(|n| (format!("txn/{n}"), SECRET.to_vec()));
     api.put_all(pairs).expect("a transaction");
@@ -122,7 +120,7 @@ fn replay_after_kills_snapshots_and_expired_leases(hashes_values: bool) {
     std::thread::sleep(Duration::from_secs(5));
     assert_eq!(api.renew(lease).expect("an answer"), 0);
     let slept = Api::new(addrs[sleeper]);
-    wait_for(Duration::from_secs(20), "the stopped member to follow", || {
+    wait_for("the stopped member to follow", || {
         slept.status().is_ok_and(|status| status.raft_applied_index > 5_000)
     });
     cluster.members[leader].kill();

@@ -85,7 +85,7 @@ impl Tools {
     fn expect_addresses(&self, expected: &[&str]) {
         let address = |line: &str| line.split(", ").nth(2).unwrap().to_owned();
         let listed = || self.run("ctl services").lines().map(address).collect::<Vec<_>>();
-        assert_eventually(WITHIN, &expected.iter().map(|it| it.to_string()).collect(), listed);
+        assert_eventually(&expected.iter().map(|it| it.to_string()).collect(), listed);
     }
 
     fn write(&self, name: &str, text: &str) {
@@ -103,8 +103,8 @@ impl Tools {
         let line =
             format!("discover --zone example.test --listen-dns {dns} --listen-http {http} {flags}");
         let process = self.start(&line, &[]);
-        wait_for(WITHIN, "discover to listen", || TcpStream::connect(http).is_ok());
-        wait_for(WITHIN, "discover to have services", || get(http, "/health").0 == 200);
+        wait_for("discover to listen", || TcpStream::connect(http).is_ok());
+        wait_for("discover to have services", || get(http, "/health").0 == 200);
         Discover { dns, http, process }
     }
 }
@@ -116,7 +116,7 @@ fn key(path: &str) -> String {
 /// Waits until a program has logged this text.
 fn expect_log(process: &Following, text: &str) {
     let log = || Some(process.error_output()).filter(|log| !log.contains(text));
-    assert_eventually(WITHIN, &None, log);
+    assert_eventually(&None, log);
 }
 
 /// One member of etcd, and one of Quorate.
@@ -133,9 +133,7 @@ struct Discover {
 impl Discover {
     /// Waits until a name has exactly these records, in the order of their texts.
     fn expect(&self, name: &str, kind: Rtype, expected: &[&str]) {
-        assert_eventually(WITHIN, &expected.join(", "), || {
-            resolve(self.dns, name, kind).join(", ")
-        });
+        assert_eventually(&expected.join(", "), || resolve(self.dns, name, kind).join(", "));
     }
 
     fn metric(&self, name: &str) -> u64 {

@@ -108,7 +108,7 @@ fn data_of_both_layouts_moves_to_segments_and_stays_whole_although_killed() {
             member.start();
             assert_whole(member);
             let records = store.join("0000000000000001/records");
-            wait_for(SOON, "segments", || records.read_dir().is_ok_and(|it| it.count() > 0));
+            wait_for("segments", || records.read_dir().is_ok_and(|it| it.count() > 0));
             member.kill();
             member.start();
             assert_whole(member);
@@ -149,9 +149,7 @@ fn released_backup_is_restored_and_goes_on_without_a_gap() {
     member.start();
     assert_whole(member);
     assert_eq!(ctl(member, "root:pw", "put upgraded 1"), "OK");
-    wait_for(Duration::from_secs(120), "the change", || {
-        backup(&["status"]).contains("revision 53")
-    });
+    wait_for("the change", || backup(&["status"]).contains("revision 53"));
     let status = backup(&["verify"]);
     let count = |word| status.matches(word).count();
     assert_eq!(

@@ -10,8 +10,7 @@ use crate::support::api::{Api, leader_of};
 use crate::support::history;
 use crate::support::load::Load;
 use crate::support::{
-    self, Cluster, ELECTION_TIMEOUT, Options, READY, READY_WITHIN, is_quick, is_quorate, wait_for,
-    wal,
+    self, Cluster, ELECTION_TIMEOUT, Options, READY, is_quick, is_quorate, wait_for, wal,
 };
 
 /// Times of kills after the start of the load, in milliseconds; deliberately irregular.
@@ -28,7 +27,7 @@ fn acknowledged_writes_survive_kills() {
         cluster.members[0].kill();
         cluster.members[0].start();
         let restarted = load.recorder.now();
-        wait_for(READY_WITHIN, "a write after the restart", || {
+        wait_for("a write after the restart", || {
             load.recorder.first_ack_since(restarted).is_some()
         });
     }
@@ -97,7 +96,7 @@ fn flipped_byte_inside_the_log_is_refused() {
     fs::write(&segment, bytes).expect("a segment");
 
     cluster.members[0].spawn();
-    let status = cluster.members[0].wait_for_exit(Duration::from_secs(20));
+    let status = cluster.members[0].wait_for_exit();
     assert!(!status.success(), "{status}");
     let log = cluster.members[0].log();
     assert!(!log.contains(support::READY), "it serves from a damaged log");
@@ -120,9 +119,9 @@ fn member_that_waits_for_its_directory_exits_on_signal() {
         let member = &mut second.members[0];
         member.replace_flag("data-dir", &first.members[0].data_dir.display().to_string());
         member.spawn();
-        wait_for(READY_WITHIN, "handlers of signals", || member.catches(signal));
+        wait_for("handlers of signals", || member.catches(signal));
         // The handlers may be there a moment before the wait begins.
-        wait_for(READY_WITHIN, "the end of a waiting member", || {
+        wait_for("the end of a waiting member", || {
             member.has_ended() || {
                 member.signal(signal);
                 false
@@ -157,12 +156,12 @@ fn leader_transfers_leadership_before_it_stops() {
     let asked = Instant::now();
     cluster.members[leader].signal(Signal::TERM);
     let mut after = before.clone();
-    wait_for(Duration::from_secs(5), "another leader", || {
+    wait_for("another leader", || {
         after = other.status().expect("a status");
         after.leader != 0 && after.leader != before.leader
     });
     let handed_over = asked.elapsed();
-    cluster.members[leader].wait_for_exit(Duration::from_secs(5));
+    cluster.members[leader].wait_for_exit();
     let gone = asked.elapsed();
     println!("another leader after {handed_over:?}, gone after {gone:?}");
     assert_eq!(after.raft_term, before.raft_term + 1);

@@ -169,21 +169,21 @@ fn rotate(pki: &Pki, second: &Authority, cluster: &Cluster) {
         authority.issue("client", &as_client(serial, "root"));
         authority
             .issue("member", &CertificateSpec { serial: serial + 1, ..CertificateSpec::default() });
-        wait_for(NOTICED_WITHIN, "new certificates", || {
+        wait_for("new certificates", || {
             served().iter().zip(&before).all(|(now, before)| now != before)
         });
     };
     renew(&pki.authority, 20);
     replace(&trusted, [pki.authority.pem(), second.pem()].concat().as_bytes());
-    wait_for(NOTICED_WITHIN, "the new authority beside the old", || are_in(&newcomer));
+    wait_for("the new authority beside the old", || are_in(&newcomer));
     assert!(are_in(&former));
     renew(second, 22);
     std::thread::sleep(BETWEEN_CHANGES);
     replace(&trusted, second.pem().as_bytes());
-    wait_for(NOTICED_WITHIN, "the old authority to be forgotten", || are_out(&former));
+    wait_for("the old authority to be forgotten", || are_out(&former));
     assert!(are_in(&revoked));
     replace(&pki.path("list"), &second.revoke(&[99, 41]));
-    wait_for(NOTICED_WITHIN, "a revoked client to be refused", || are_out(&revoked));
+    wait_for("a revoked client to be refused", || are_out(&revoked));
     assert!(are_in(&newcomer));
     std::thread::sleep(BETWEEN_CHANGES);
 }
@@ -207,7 +207,7 @@ fn invalid_certificates_are_refused_and_logged() {
     let everywhere = &["client", "peer"][..];
     let member = &cluster.members[0];
     // A member that checked the files just before the change checks them again only after a while.
-    wait_for(NOTICED_WITHIN, "a revoked client to be refused", || {
+    wait_for("a revoked client to be refused", || {
         [member.client, member.peer]
             .iter()
             .all(|addr| !is_let_in(*addr, &pki.authority.cert(), &revoked))
@@ -231,7 +231,7 @@ fn invalid_certificates_are_refused_and_logged() {
             let addr = if *endpoint == "peer" { member.peer } else { member.client };
             assert!(!is_let_in(addr, &pki.authority.cert(), &shown), "{reason} {endpoint}");
             let refused = format!("rejected connection on {endpoint} endpoint");
-            wait_for(NOTICED_WITHIN, reason, || {
+            wait_for(reason, || {
                 let log = fs::read_to_string(&member.log_path).unwrap();
                 log.lines().any(|line| line.contains(&refused) && line.contains(reason))
             });

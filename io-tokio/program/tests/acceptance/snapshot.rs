@@ -103,7 +103,7 @@ fn stopped_member_is_exported_to_etcd_with_all_log_entries() {
     let asked = BlockingClient::new(member.client);
     asked.fill();
     member.signal(Signal::TERM);
-    member.wait_for_exit(END_MAX);
+    member.wait_for_exit();
     // From now on, entries are only in the log, also after adoption.
     member.replace_flag("backend-batch-interval", "1h");
     member.start();
@@ -290,7 +290,7 @@ fn snapshot_saved_during_a_downgrade_is_restored_as_by_etcd() {
     let (cluster, before, file) = saved();
     let has_version = |api: &Api, version: &str| {
         let told = || api.status().expect("a status").storage_version;
-        support::wait_for(END_MAX, version, || told() == version);
+        support::wait_for(version, || told() == version);
     };
     let api = Api::new(cluster.members[0].client);
     api.downgrade(Enable, "3.6").expect("a downgrade");
@@ -380,7 +380,7 @@ fn data_of_stopped_member_is_checked() {
     let check = ["check", &data_dir, "--timeout=100ms"];
     assert!(Tool::ours().fail(&check).1.contains("is held by another process"));
     member.signal(Signal::TERM);
-    member.wait_for_exit(END_MAX);
+    member.wait_for_exit();
 
     let (verdict, remarks) = Tool::ours().run(&check);
     assert!(verdict.ends_with(" is sound\n"), "{verdict}");

@@ -63,7 +63,7 @@ fn three_members_survive_the_death_of_each() {
     let mut cluster = Cluster::start_with(3, &pki.options());
     let ctl = pki.ctl(&cluster);
     let put_through = |ctl: &Ctl, key: &str, value: &str| {
-        assert_eventually(NOTICED_WITHIN, &"OK\n".to_owned(), || {
+        assert_eventually(&"OK\n".to_owned(), || {
             String::from_utf8_lossy(&ctl.output(&["put", key, value]).stdout).into_owned()
         });
     };
@@ -105,7 +105,7 @@ fn large_responses_and_snapshots_pass_through_tls() {
         std::thread::sleep(Duration::from_millis(200) * u32::from(round));
         cluster.members[2].start();
         let all: String = (0..24).map(|number| value(number) + "\n").collect();
-        wait_for(NOTICED_WITHIN, "the whole state", || {
+        wait_for("the whole state", || {
             let read = late.output(&[&asked[..], &["--consistency=s"]].concat());
             read.stdout == all.as_bytes()
         });
@@ -129,14 +129,14 @@ fn revoked_client_keeps_open_connection_and_invalid_files_are_ignored() {
     };
     assert_heard("1");
     replace(&pki.path("list"), &pki.authority.revoke(&[99, 41]));
-    wait_for(NOTICED_WITHIN, "the revoked client to be refused", || {
+    wait_for("the revoked client to be refused", || {
         !revoked_ctl.output(&["get", "k", "--command-timeout=2s"]).status.success()
     });
     assert_heard("2");
 
     replace(&pki.member.cert, b"nothing");
     let error_output = "TLS files have changed and cannot be used";
-    wait_for(NOTICED_WITHIN, "a error_output", || {
+    wait_for("a error_output", || {
         ctl.run(&["get", "k"]);
         cluster.members[0].log().contains(error_output)
     });
@@ -167,7 +167,7 @@ fn peers_are_checked_by_revocation_list_name_and_address() {
         let options = Options { flags: [pki.flags(), flags].concat() };
         let mut cluster = Cluster::prepare(3, &options);
         cluster.members.iter_mut().for_each(support::Member::spawn);
-        wait_for(NOTICED_WITHIN, reason, || cluster.members[0].log().contains(reason));
+        wait_for(reason, || cluster.members[0].log().contains(reason));
         assert!(!cluster.members[0].log().contains(support::READY));
     }
     let mut flags = pki.flags();
@@ -251,7 +251,7 @@ fn unix_sockets_serve_with_and_without_tls() {
         assert!(fs::exists(path("c1")).unwrap());
         cluster.members[1].start();
         cluster.members[1].signal(Signal::TERM);
-        cluster.members[1].wait_for_exit(Duration::from_secs(10));
+        cluster.members[1].wait_for_exit();
         assert!(!fs::exists(path("c1")).unwrap(), "it goes with who listened there");
     }
 }

@@ -87,7 +87,7 @@ fn etcd_reads_log_after_load_compaction_and_restart() {
         assert!(found == read_ourselves(&folder, &found[0]), "{how}: {:?}", &found[..3]);
     };
     member.signal(Signal::TERM);
-    member.wait_for_exit(Duration::from_secs(20));
+    member.wait_for_exit();
     check("after a stop");
     member.start();
     run(800).stop();

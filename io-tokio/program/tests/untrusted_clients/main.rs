@@ -217,7 +217,7 @@ impl RegularClient {
 /// alone.
 pub(crate) fn settle() {
     let calm = Instant::now() + Duration::from_secs(1);
-    wait_for(Duration::from_secs(5), "a moment", || Instant::now() > calm);
+    wait_for("a moment", || Instant::now() > calm);
 }
 
 fn main() {

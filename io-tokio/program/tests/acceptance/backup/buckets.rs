@@ -131,7 +131,7 @@ fn member_follows_a_renewed_file_of_credentials() {
         Api::new(member.client).put("a", b"1".into()).unwrap();
         let words = ["PUT ", id, "x-amz-security-token: t"];
         let is_signed = |head: &str| words.iter().all(|word| head.contains(word));
-        wait_for(WITHIN, id, || s3.take_requests().iter().any(|it| is_signed(&it.head)));
+        wait_for(id, || s3.take_requests().iter().any(|it| is_signed(&it.head)));
     };
     wait_for_upload("FIRST");
     renew("SECOND");

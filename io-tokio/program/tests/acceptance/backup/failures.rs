@@ -150,7 +150,7 @@ fn restores_equal_the_cluster(backup: &Backup, set_away: &dyn Fn(bool)) {
     });
     let writes = load.stop().len();
     let last = caller.put("round".into(), 0);
-    wait_for(WITHIN, "all backlogs to be uploaded", || backup.spans() == [(1, last)]);
+    wait_for("all backlogs to be uploaded", || backup.spans() == [(1, last)]);
     backup.run("verify", &["--live", "--endpoints", &cluster.endpoints()]).unwrap();
     drop(cluster);
     let count = if is_quick() { samples.len().min(8) } else { 200 };

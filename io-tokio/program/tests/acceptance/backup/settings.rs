@@ -6,7 +6,7 @@ use std::sync::mpsc;
 
 use super::{Backup, quorate, quorate_with};
 use crate::support::offline::text;
-use crate::support::{Cluster, Options, READY_WITHIN, require_quorate};
+use crate::support::{Cluster, Options, require_quorate};
 
 #[test]
 fn member_refuses_wrong_settings() {
@@ -25,7 +25,7 @@ fn member_refuses_wrong_settings() {
         let sources = ["AWS_ACCESS_KEY_ID", "AWS_SHARED_CREDENTIALS_FILE", "HOME"];
         member.env.extend(sources.map(|name| (name.into(), String::new())));
         member.spawn();
-        assert!(!member.wait_for_exit(READY_WITHIN).success());
+        assert!(!member.wait_for_exit().success());
         assert!(member.log().contains(advice), "{flags}: {}", member.log());
     }
 }

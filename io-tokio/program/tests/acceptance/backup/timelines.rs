@@ -17,7 +17,7 @@ fn put(member: &Member, key: &str, value: &str) -> i64 {
 /// Waits until the backup has this cluster's state in its own timeline.
 fn wait_until_verified(backup: &Backup, cluster: &Cluster) {
     let words = ["--live", "--endpoints", &cluster.endpoints()];
-    wait_for(WITHIN, "the cluster's own timeline", || backup.run("verify", &words).is_ok());
+    wait_for("the cluster's own timeline", || backup.run("verify", &words).is_ok());
 }
 
 /// The states of the timelines that a restore offers.
@@ -144,13 +144,13 @@ fn leader_warns_if_its_predecessor_had_another_folder_or_key() {
         ("backup-url", &elsewhere, Some("on storage that they share")),
     ] {
         member.signal(Signal::TERM);
-        member.wait_for_exit(WITHIN);
+        member.wait_for_exit();
         member.replace_flag(flag, value);
         member.start();
-        wait_for(WITHIN, "a span", || metric(member, "quorate_backup_newest_revision") > 0.0);
+        wait_for("a span", || metric(member, "quorate_backup_newest_revision") > 0.0);
         let is_missing = metric(member, "quorate_backup_predecessor_missing") > 0.0;
         assert_eq!(is_missing, warning.is_some(), "{flag}");
-        wait_for(WITHIN, "the warning", || warning.is_none_or(|it| member.log().contains(it)));
+        wait_for("the warning", || warning.is_none_or(|it| member.log().contains(it)));
     }
 }
 
@@ -193,7 +193,7 @@ fn member_that_got_another_state_of_one_revision_takes_that_of_the_majority() {
     cluster.members[1..].iter_mut().for_each(Member::wait_until_ready);
     cluster.members[0].spawn();
     let roles = || quorate(&["ctl", "role", "list", "--endpoints", &cluster.members[0].url()]);
-    wait_for(WITHIN, "the repair", || roles().is_ok_and(|it| it == "later\n"));
+    wait_for("the repair", || roles().is_ok_and(|it| it == "later\n"));
 }
 
 #[test]
@@ -227,7 +227,7 @@ fn restore_drops_old_alarms_and_replaces_no_link_or_pipe() {
     backup.put(&full.members[0], "a", "1");
     Api::new(full.members[0].client).put("large", vec![0; 1 << 20]).unwrap_err();
     let alarms = |cluster| super::past::ctl(cluster, "alarm list").unwrap();
-    wait_for(WITHIN, "the alarm", || alarms(&full).contains("NOSPACE"));
+    wait_for("the alarm", || alarms(&full).contains("NOSPACE"));
     wait_until_verified(&backup, &full);
     let restored = backup.restore(1, &[]).unwrap();
     assert_eq!(alarms(&restored), "");

@@ -51,13 +51,13 @@ fn idle_cluster_is_told_from_a_stopped_backup() {
     let (member, api) = (&cluster.members[0], Api::new(cluster.members[0].client));
     backup.put(member, "color", "old");
     let idle = at(changed_at(&backup, "color") + Duration::from_secs(7));
-    wait_for(WITHIN, "a heartbeat", || backup.run("restore", &["--dry-run", &idle]).is_ok());
+    wait_for("a heartbeat", || backup.run("restore", &["--dry-run", &idle]).is_ok());
     assert_eq!(backup.restored(&[&idle]).unwrap(), "color=old");
 
     refuse_uploads(&s3);
     api.put("color", b"good".into()).unwrap();
     let age = || metric(member, "quorate_backup_heartbeat_age_seconds");
-    wait_for(WITHIN, "the heartbeat to be overdue", || age() > 6.0);
+    wait_for("the heartbeat to be overdue", || age() > 6.0);
     let late = at(OffsetDateTime::now_utc());
     let undo = ["color", &late, "--do", "--endpoints", &cluster.endpoints()];
     for refusal in [backup.restored(&[&late]), backup.run("undo", &undo)] {
@@ -88,7 +88,7 @@ fn orderly_stop_uploads_what_is_left_or_warns() {
         }
         Api::new(member.client).put("a", value.into()).unwrap();
         member.signal(Signal::TERM);
-        member.wait_for_exit(WITHIN);
+        member.wait_for_exit();
         assert_eq!(member.log().contains("the backup lacks its last changes"), is_refused);
         assert_eq!(backup.restored(&["--rev=2"]).unwrap(), "a=uploaded");
     }
@@ -129,7 +129,7 @@ fn times_that_a_clock_has_skipped_or_repeated_are_refused() {
     let since = (OffsetDateTime::now_utc() - third).whole_seconds();
     put_with_error("again", -since - 3);
     let is_repeated = |it: String| it.contains("use --rev 4") && it.contains("use --rev 5");
-    wait_for(WITHIN, "the time to come twice", || {
+    wait_for("the time to come twice", || {
         backup.run("restore", &["--dry-run", &at(third)]).is_err_and(is_repeated)
     });
     let last = put_with_error("last", 0);

@@ -27,12 +27,12 @@ fn damaged_base_is_found_shown_and_replaced() {
     let base = objects(folder.path(), "base").pop().unwrap();
     fs::write(&base, "cut").unwrap();
     restart(&mut cluster);
-    wait_for(WITHIN, "a sound base", || backup.run("restore", &["--dry-run"]).is_ok());
+    wait_for("a sound base", || backup.run("restore", &["--dry-run"]).is_ok());
     assert_eq!(backup.restored(&[]).unwrap(), "a=1");
     assert_eq!(metric(&cluster.members[0], "quorate_backup_faults"), 1.0);
     let name = base.file_name().unwrap().to_str().unwrap();
     assert!(cluster.members[0].log().contains(name));
-    wait_for(WITHIN, "status to name it", || backup.run("status", &[]).unwrap().contains(name));
+    wait_for("status to name it", || backup.run("status", &[]).unwrap().contains(name));
 }
 
 #[test]
@@ -45,13 +45,13 @@ fn merged_segments_keep_every_revision() {
     let parts = objects(folder.path(), "segment");
     ask_for_base(&cluster, &[]).unwrap();
     let count = || objects(folder.path(), "segment").len();
-    wait_for(WITHIN, "a merged segment", || count() > parts.len());
+    wait_for("a merged segment", || count() > parts.len());
     restart(&mut cluster);
     let is_gone = |revision: i64| {
         let name = format!("-{revision}-");
         parts.iter().any(|it| it.to_str().unwrap().contains(&name) && !it.exists())
     };
-    wait_for(WITHIN, "its parts to go", || is_gone(revisions[1]) && is_gone(revisions[2]));
+    wait_for("its parts to go", || is_gone(revisions[1]) && is_gone(revisions[2]));
     for (revision, value) in revisions.into_iter().zip(values) {
         assert_eq!(backup.restored(&[&format!("--rev={revision}")]).unwrap(), format!("a={value}"));
     }
@@ -93,7 +93,7 @@ fn only_root_asks_for_a_base_and_is_not_blamed_for_an_expiry() {
 
     ctl(&format!("put revoked 1 --lease {lease:x} --user root:pw"));
     ctl(&format!("lease revoke {lease:x} --user root:pw"));
-    wait_for(WITHIN, "a key with a short lease", || {
+    wait_for("a key with a short lease", || {
         let lease = ctl("lease grant 2 --user root:pw").split(' ').nth(1).unwrap().to_owned();
         super::past::ctl(&cluster, &format!("put expired 1 --lease {lease} --user root:pw")).is_ok()
     });
@@ -101,6 +101,6 @@ fn only_root_asks_for_a_base_and_is_not_blamed_for_an_expiry() {
         let history = backup.run("history", &[key]).unwrap();
         history.lines().find(|line| line.contains("delete")).map(|line| line.contains("root"))
     };
-    wait_for(WITHIN, "the expiry", || deletion("expired").is_some());
+    wait_for("the expiry", || deletion("expired").is_some());
     assert_eq!([deletion("revoked"), deletion("expired")], [Some(true), Some(false)]);
 }

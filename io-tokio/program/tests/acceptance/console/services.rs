@@ -87,7 +87,7 @@ fn instance(service: &str, id: &str, host: &str, more: &Value) -> Value {
 fn expect_rows(browser: &mut Browser, rows: &[&str]) {
     let shown = "[...document.querySelectorAll('#service-table tbody tr')].map(\
                  (row) => [...row.cells].map((cell) => cell.textContent.trim()).join('|'))";
-    assert_eventually(ANSWER_MAX, &json!(rows), || browser.eval(shown));
+    assert_eventually(&json!(rows), || browser.eval(shown));
 }
 
 fn assert_nothing_ran(browser: &mut Browser) {
@@ -220,7 +220,7 @@ fn wrong_answers_of_discover_are_explained() {
     let discover = MockDiscover::start();
     let (_cluster, console) = start_asking(discover.address);
     let expect = |reason: &str| {
-        wait_for(ANSWER_MAX * 3, reason, || {
+        wait_for(reason, || {
             let (code, body) = page_says(console, "services", "", "{}");
             assert_eq!(code, 503);
             body.contains(reason)

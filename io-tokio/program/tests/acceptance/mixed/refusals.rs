@@ -138,7 +138,7 @@ fn older_patch_of_etcd_is_refused_by_migrate_and_by_members() {
     change(&ctl, &["member", "add", &learner.name, &url, "--learner"]);
     learner.join(&cluster.members);
     learner.spawn();
-    wait_for(END_MAX, "the learner to end", || learner.has_ended());
+    wait_for("the learner to end", || learner.has_ended());
     let log = learner.log();
     assert!(
         log.contains(&format!(r#"cannot join an etcd cluster of version \"{version}"#)),
@@ -195,7 +195,7 @@ fn member_stops_before_its_quorum_would_differ() {
     add_learner(&ctl, &mut cluster, second);
     cluster.members[1].spawn();
     change(&ctl, &["member", "promote", &id_of(&ctl, &cluster.members[2])]);
-    wait_for(END_MAX, "the member of Quorate to stop", || cluster.members[1].has_ended());
+    wait_for("the member of Quorate to stop", || cluster.members[1].has_ended());
     assert!(cluster.members[1].log().contains("--max-learners had no room here"), "it says why");
     ctl.run(&["put", "the others", "go on"]);
 }
@@ -238,14 +238,14 @@ fn role_that_etcd_may_order_differently_is_logged() {
     assert_caught_up(&cluster);
     assert_eq!(warnings(), 0);
     grant(12);
-    wait_for(CATCH_UP_MAX, "the warning", || warnings() == 1);
+    wait_for("the warning", || warnings() == 1);
 }
 
 /// Waits until the member of Quorate has applied all that etcd has.
 fn assert_caught_up(cluster: &Cluster) {
     let applied = |member: &Member| Some(Api::new(member.client).status().ok()?.raft_applied_index);
     let wanted = applied(&cluster.members[0]).expect("etcd serves");
-    wait_for(CATCH_UP_MAX, "the member of Quorate to apply etcd's entries", || {
+    wait_for("the member of Quorate to apply etcd's entries", || {
         applied(&cluster.members[1]) >= Some(wanted)
     });
 }

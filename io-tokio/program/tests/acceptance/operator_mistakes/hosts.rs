@@ -224,7 +224,7 @@ impl Hosts {
     /// Stops etcd, adopts its directory, and starts Quorate with the same flags.
     pub(crate) fn replace_in_place(&mut self, host: usize) {
         let data_dir = self.member(host).data_dir.clone();
-        wait_for(STEP_MAX, "the adoption", || {
+        wait_for("the adoption", || {
             self.stop(host);
             let output = Tool::of_server().output(&["adopt", text(&data_dir)]);
             if !output.status.success() {
@@ -316,7 +316,7 @@ impl Hosts {
     pub(super) fn wait_for_write(&self) {
         let recorder = &self.clients.as_ref().expect("clients run").0.recorder;
         let since = recorder.now();
-        wait_for(STEP_MAX, "a write", || recorder.first_ack_since(since).is_some());
+        wait_for("a write", || recorder.first_ack_since(since).is_some());
     }
 
     /// Stops the clients and checks all that they were told. Returns the number of answers.

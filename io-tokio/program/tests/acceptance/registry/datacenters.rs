@@ -23,7 +23,7 @@ const FLAGS: &str = "--datacenter east --remote west=@west.env";
 
 fn expect_connected(discover: &Discover, expected: [u64; 2]) {
     let metric = |name| discover.metric(&format!("connected{{datacenter=\"{name}\"}}"));
-    assert_eventually(WITHIN, &expected, || ["east", "west"].map(metric));
+    assert_eventually(&expected, || ["east", "west"].map(metric));
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn lists_and_templates_know_the_data_centre() {
     );
     assert_eq!(page("/services/web.west.dc.example.test")[WEB][0]["host"], "192.0.2.2");
     far.put("single", r#"{"host":"192.0.2.5"}"#);
-    assert_eventually(WITHIN, &true, || page("/services")["example.test"][0]["id"] == "single");
+    assert_eventually(&true, || page("/services")["example.test"][0]["id"] == "single");
     assert_eq!(page("/health")["datacenters"]["west"]["connected"], true);
     assert_eq!(get(discover.http, "/services?datacenter=north").0, 400);
 
@@ -85,7 +85,7 @@ fn lists_and_templates_know_the_data_centre() {
     near.run(&format!("render t once --once {FLAGS}"));
     assert_eq!(near.read("once"), "192.0.2.1@east 192.0.2.2@west ");
     let _render = near.start(&format!("render t out {FLAGS}"), &[]);
-    let expect = |text: &str| assert_eventually(WITHIN, &text.to_owned(), || near.read("out"));
+    let expect = |text: &str| assert_eventually(&text.to_owned(), || near.read("out"));
     expect("192.0.2.1@east 192.0.2.2@west ");
     far.put("web/a", r#"{"host":"192.0.2.4","port":80}"#);
     expect("192.0.2.1@east 192.0.2.4@west ");

@@ -45,7 +45,7 @@ fn no_query_fails_without_members_or_after_a_restart_without_them() {
     cluster.members.iter_mut().for_each(|member| member.wait_until_ready());
     tools.put("web/b", &host(8));
     discover.expect(WEB, Rtype::A, &["192.0.2.7", "192.0.2.8"]);
-    assert_eventually(WITHIN, &1, || discover.metric("connected"));
+    assert_eventually(&1, || discover.metric("connected"));
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn no_answer_is_empty_during_a_partition_and_all_return() {
     let _registers: Vec<_> = (1..).zip(&names).map(register).collect();
     let servers = [near.discover(""), far.discover("")];
     let expect_all =
-        || servers.iter().for_each(|it| assert_eventually(WITHIN, &6, || it.metric("instances")));
+        || servers.iter().for_each(|it| assert_eventually(&6, || it.metric("instances")));
     expect_all();
     let addresses = servers.each_ref().map(|it| it.dns);
     let ask = || addresses.map(|dns| names.each_ref().map(|name| resolve(dns, name, Rtype::A)));
@@ -122,7 +122,7 @@ fn no_answer_is_empty_during_a_partition_and_all_return() {
         eprintln!("with a TTL of {ttl:?}, all were registered again after {:?}", healed.elapsed());
         // A short TTL leaves a busy machine no room.
         assert!(is_quick() || healed.elapsed() < ttl);
-        assert_eventually(WITHIN, &1, || servers[1].metric("connected"));
+        assert_eventually(&1, || servers[1].metric("connected"));
         expect_all();
     });
     for answer in answers.iter().flatten().flatten() {
@@ -227,7 +227,7 @@ fn floods_are_sent_to_tcp_which_idle_clients_cannot_block() {
     let tools = Tools::new(&cluster);
     tools.put("web/a", &host(1));
     let discover = tools.discover("--rate-limit 1");
-    wait_for(WITHIN, "a limited answer", || {
+    wait_for("a limited answer", || {
         let answer = exchange(discover.dns, WEB, Rtype::A);
         answer.header().tc() && answer.header_counts().ancount() == 0
     });

@@ -30,7 +30,7 @@ fn learner_serves_watches_and_logins_only_with_the_flag() {
         tools.env.push(("ETCDCTL_USER".into(), "root:new".into()));
     }
     let (discover, watch) = (replica.discover(""), replica.start("ctl watch k --rev 1", &[]));
-    assert_eventually(WITHIN, &1, || discover.metric("connected"));
+    assert_eventually(&1, || discover.metric("connected"));
     voter.put("web/b", r#"{"host":"192.0.2.2"}"#);
     voter.run("ctl put k v");
     discover.expect(WEB, Rtype::A, &["192.0.2.1", "192.0.2.2"]);
@@ -39,6 +39,6 @@ fn learner_serves_watches_and_logins_only_with_the_flag() {
         assert!(replica.fail(line, &[]).contains("rpc not supported for learner"), "{line}");
     }
     cluster.members[0].kill();
-    assert_eventually(WITHIN, &0, || discover.metric("connected"));
+    assert_eventually(&0, || discover.metric("connected"));
     assert!(!replica.output("ctl services", &[]).status.success());
 }

@@ -59,7 +59,7 @@ fn reader_needs_only_its_zone_and_notices_a_new_permission() {
         root.env.push(("ETCDCTL_USER".into(), "root:a".into()));
         reader.env.push(("ETCDCTL_USER".into(), "dns:b".into()));
         let servers = ["", "--source skydns:/skydns/test/example/"].map(|it| reader.discover(it));
-        servers.iter().for_each(|it| assert_eventually(WITHIN, &1, || it.metric("connected")));
+        servers.iter().for_each(|it| assert_eventually(&1, || it.metric("connected")));
         root.put("web/b", r#"{"host":"192.0.2.2"}"#);
         root.run("ctl maintenance on 192.0.2.1");
         for discover in &servers {

@@ -94,16 +94,16 @@ fn name_of_the_primary_follows_a_failover() {
     let discover = tools.discover("--source patroni --preserve-min 1");
     let find = |role| resolve(discover.dns, &format!("{role}.db.example.test"), Rtype::SRV);
     let a = Node::start("a", &cluster, tools.dir.path(), &programs);
-    assert_eventually(WITHIN, &a.record("primary"), || find("primary"));
+    assert_eventually(&a.record("primary"), || find("primary"));
     let b = Node::start("b", &cluster, tools.dir.path(), &programs);
-    assert_eventually(WITHIN, &b.record("replica"), || find("replica"));
+    assert_eventually(&b.record("replica"), || find("replica"));
     let expected = [a.record("primary"), vec!["NXDOMAIN".into()], b.record("primary")];
     let mut answers = repeating(
         || find("primary"),
         || {
             std::thread::sleep(Duration::from_secs(2));
             drop(a);
-            assert_eventually(WITHIN, &b.record("primary"), || find("primary"));
+            assert_eventually(&b.record("primary"), || find("primary"));
         },
     );
     answers.push(find("primary"));

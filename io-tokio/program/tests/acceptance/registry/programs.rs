@@ -35,14 +35,14 @@ fn serve(
     command.args(words.split(' ')).current_dir(&tools.dir);
     let server = Following::start(command);
     let error = || TcpStream::connect(address).err().map(|_| server.error_output());
-    assert_eventually(WITHIN, &None, error);
+    assert_eventually(&None, error);
     server
 }
 
 /// Waits until a proxy passes requests to exactly these servers.
 fn expect_servers(proxy: SocketAddr, names: &[&str]) {
     let names: BTreeSet<_> = names.iter().map(|name| name.to_string()).collect();
-    assert_eventually(WITHIN, &names, || (0..50).map(|_| get(proxy, "/").1).collect());
+    assert_eventually(&names, || (0..50).map(|_| get(proxy, "/").1).collect());
 }
 
 #[test]
@@ -139,14 +139,12 @@ fn prometheus_finds_and_scrapes_targets() {
         serde_json::from_str::<Value>(&get(address, &format!("/api/v1/{path}")).1)
             .unwrap_or_default()
     };
-    wait_for(WITHIN * 2, "a sample", || {
+    wait_for("a sample", || {
         let sample = &api("query?query=quorate_discover_instances")["data"]["result"][0];
         sample["metric"]["zone"] == "a" && sample["value"][1] == "1"
     });
     register.signal(Signal::TERM);
-    wait_for(WITHIN, "no target", || {
-        api("targets")["data"]["activeTargets"] == Value::Array(vec![])
-    });
+    wait_for("no target", || api("targets")["data"]["activeTargets"] == Value::Array(vec![]));
 
     tools.write("metrics", &get(discover.http, "/metrics").1);
     let alerts = workspace().join("io-tokio/packaging/monitoring/alerts.yaml");

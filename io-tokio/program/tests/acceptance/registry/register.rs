@@ -38,7 +38,7 @@ fn instance_returns_after_any_loss() {
             json!({ "host": "192.0.2.7", "port": 8080, "weight": 7, "labels": { "zone": "a=b" } });
         let expect_value = || {
             let read = || tools.run(&format!("ctl get {key} --print-value-only"));
-            assert_eventually(WITHIN, &Some(value.clone()), || serde_json::from_str(&read()).ok());
+            assert_eventually(&Some(value.clone()), || serde_json::from_str(&read()).ok());
         };
         expect_value();
         assert_eq!(
@@ -96,13 +96,13 @@ fn check_that_hangs_fails_and_is_killed() {
     let check = "cmd:sleep 600 & echo $! >>pids; wait";
     let mut register =
         tools.start(&format!("register {WEB} {ADDRESS} --check-timeout 500ms --check"), &[check]);
-    wait_for(WITHIN, "two checks", || tools.read("pids").lines().count() > 1);
+    wait_for("two checks", || tools.read("pids").lines().count() > 1);
     expect_log(&register, "within 500ms");
     register.signal(Signal::TERM);
     register.wait();
     for pid in tools.read("pids").lines() {
         let line = || std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        wait_for(WITHIN, "the check to end", || line().is_empty());
+        wait_for("the check to end", || line().is_empty());
     }
 }
 

@@ -18,7 +18,7 @@ use crate::support::go::run;
 use crate::support::{Cluster, assert_eventually, wait_for};
 
 fn expect_file(tools: &Tools, name: &str, text: &str) {
-    assert_eventually(WITHIN, &text.to_owned(), || tools.read(name));
+    assert_eventually(&text.to_owned(), || tools.read(name));
 }
 
 /// Tools for templates that name no key.
@@ -81,7 +81,7 @@ fn keys_come_from_one_revision_and_a_change_waits_for_quiet() {
     let _eager = tools.start("render t out --wait 1h --wait-max 20ms --reload", &["cat out >>all"]);
     let _calm = tools.start("render t calm --wait 1h --wait-max 1h", &[]);
     expect_file(&tools, "calm", "0 0 0\n");
-    repeating(put, || wait_for(WITHIN, "many files", || tools.read("all").lines().count() > 20));
+    repeating(put, || wait_for("many files", || tools.read("all").lines().count() > 20));
     for line in tools.read("all").split_inclusive('\n').filter(|line| line.ends_with('\n')) {
         let values: Vec<_> = line.split_whitespace().collect();
         assert_eq!(values, [values[0]; 3]);

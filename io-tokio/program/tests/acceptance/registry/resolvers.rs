@@ -158,7 +158,7 @@ impl Resolver {
         command.envs(self.libraries.iter().map(|folder| ("LD_LIBRARY_PATH", folder)));
         let process = Following::start(command);
         let log = || TcpStream::connect((self.address, 53)).err().map(|_| process.error_output());
-        assert_eventually(WITHIN, &None, log);
+        assert_eventually(&None, log);
         process
     }
 }
@@ -175,7 +175,7 @@ impl Client {
     }
 
     fn expect(&self, question: &str, records: &[&str]) {
-        assert_eventually(WITHIN, &records.join(", "), || self.resolve(question).join(", "));
+        assert_eventually(&records.join(", "), || self.resolve(question).join(", "));
     }
 
     /// Checks what all resolvers must answer.
@@ -217,7 +217,7 @@ impl Client {
 
     fn expect_count_of_big_service(&self, count: usize) {
         for question in ["big.example.test", "big.example.test SRV"] {
-            assert_eventually(WITHIN, &count, || self.resolve(question).len());
+            assert_eventually(&count, || self.resolve(question).len());
         }
     }
 
@@ -290,7 +290,7 @@ fn numbers_of_instances_that_fit_an_answer_are_those_of_the_page() {
         let transport = if row.contains("TCP") { "+tcp" } else { "+ignore" };
         let words = format!("+short {transport} +bufsize={} _web._tcp.example.test SRV", cells[3]);
         let count = || ask("dig", discover.dns, &words).lines().count().to_string();
-        assert_eventually(WITHIN, &cells[4].to_owned(), count);
+        assert_eventually(&cells[4].to_owned(), count);
     }
 }
 
@@ -314,5 +314,5 @@ fn haproxy_finds_more_instances_over_tcp_than_fit_a_datagram() {
         stream.read_to_string(&mut servers).ok()?;
         Some(servers.matches(" 127.0.").count())
     };
-    assert_eventually(WITHIN, &Some(400), count_servers);
+    assert_eventually(&Some(400), count_servers);
 }

@@ -72,7 +72,7 @@ fn released_metrics_exist() {
     for path in ["/health", "/livez", "/readyz"] {
         assert_eq!(get(first, path).0, 200, "{path}");
     }
-    wait_for(Duration::from_secs(10), "round trips", || {
+    wait_for("round trips", || {
         get(first, "/metrics").1.contains("etcd_network_peer_round_trip_time_seconds_count")
     });
     let (_running, proxy) = proxy(first);
@@ -88,7 +88,7 @@ fn proxy(member: SocketAddr) -> (Running, SocketAddr) {
     command.args(["grpc-proxy", "start", "--listen-addr", &addr.to_string()]);
     command.args(["--endpoints", &member.to_string()]);
     let running = Running::start(command, b"");
-    wait_for(ANSWER_WITHIN, "the proxy", || TcpStream::connect(addr).is_ok());
+    wait_for("the proxy", || TcpStream::connect(addr).is_ok());
     (running, addr)
 }
 

@@ -259,7 +259,7 @@ impl WatchStream {
 pub(crate) fn leader_of(cluster: &Cluster) -> usize {
     let apis: Vec<Api> = cluster.members.iter().map(|member| Api::new(member.client)).collect();
     let mut leader = None;
-    wait_for(Duration::from_secs(20), "a leader", || {
+    wait_for("a leader", || {
         leader = apis.iter().position(is_leader);
         leader.is_some()
     });
@@ -278,7 +278,7 @@ pub(crate) fn agreed_state(cluster: &Cluster, first: usize) -> (Vec<KeyValue>, i
     let mut state = None;
     for (number, api) in apis.iter().enumerate() {
         let what = format!("member {number} to have every change that member {first} has");
-        wait_for(Duration::from_secs(20), &what, || {
+        wait_for(&what, || {
             state = state_of(&apis[first], false);
             state.is_some() && state_of(api, true) == state
         });

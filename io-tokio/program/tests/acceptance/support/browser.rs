@@ -219,7 +219,7 @@ impl Drop for Browser {
 /// Port and path of the browser's debugging endpoint.
 fn whereabouts(dir: &Path) -> (u16, String) {
     let mut found = None;
-    wait_for(ANSWER_MAX, "the browser to start", || {
+    wait_for("the browser to start", || {
         let text = fs::read_to_string(dir.join("DevToolsActivePort")).unwrap_or_default();
         found = text.split_once('\n').map(|(port, path)| (port.to_owned(), path.to_owned()));
         found.as_ref().is_some_and(|(_, path)| !path.is_empty())

@@ -16,6 +16,7 @@ pub(crate) mod ctl;
 pub(crate) mod dns;
 pub(crate) mod following;
 pub(crate) mod go;
+pub(crate) mod held;
 pub(crate) mod history;
 pub(crate) mod lines;
 pub(crate) mod load;
@@ -45,14 +46,15 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
+pub(crate) use quorate_test_harness::DEADLINE;
 use quorate_test_harness::{ignore, look_for, missing};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
+use self::held::{Held, require_test_points};
+
 /// The log message of a server that is ready.
 pub(crate) const READY: &str = "ready to serve client requests";
-/// Timeout of a start.
-pub(crate) const READY_WITHIN: Duration = Duration::from_secs(30);
 /// The default of `--election-timeout`.
 pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -118,30 +120,38 @@ pub(crate) fn number_from(name: &str, otherwise: u64) -> u64 {
     env::var(name).map_or(otherwise, |value| value.parse().expect("a number"))
 }
 
-/// Repeats a call until it returns the expected answer, or until the time is over; then asserts the
-/// last answer.
-pub(crate) fn assert_eventually<T>(within: Duration, expected: &T, mut ask: impl FnMut() -> T)
+/// Repeats a call until it returns the expected answer. After the [`DEADLINE`], it shows the last.
+#[track_caller]
+pub(crate) fn assert_eventually<T>(expected: &T, mut ask: impl FnMut() -> T)
 where
     T: PartialEq + std::fmt::Debug,
 {
-    let deadline = Instant::now() + within;
-    loop {
-        let answer = ask();
-        if answer == *expected || Instant::now() > deadline {
-            assert_eq!(answer, *expected);
-            return;
+    let mut answer = None;
+    holds_in_time(|| answer.insert(ask()) == expected);
+    assert_eq!(answer.as_ref(), Some(expected));
+}
+
+/// Waits until a condition holds. Panics with `what` after the [`DEADLINE`].
+#[track_caller]
+pub(crate) fn wait_for(what: &str, claim: impl FnMut() -> bool) {
+    assert!(holds_in_time(claim), "{what}: not within {DEADLINE:?}");
+}
+
+fn holds_in_time(mut claim: impl FnMut() -> bool) -> bool {
+    let deadline = Instant::now() + DEADLINE;
+    while !claim() {
+        if Instant::now() > deadline {
+            return false;
         }
         std::thread::sleep(Duration::from_millis(20));
     }
+    true
 }
 
-/// Waits until a condition holds. Panics with `what` if it does not in time.
-pub(crate) fn wait_for(within: Duration, what: &str, mut claim: impl FnMut() -> bool) {
-    let deadline = Instant::now() + within;
-    while !claim() {
-        assert!(Instant::now() < deadline, "{what}: not within {within:?}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+/// Lets time pass where that is the subject: a lease must outlive its TTL, or nothing may happen.
+/// Whatever the test asserts afterwards must also hold if this takes much longer.
+pub(crate) fn let_pass(time: Duration) {
+    std::thread::sleep(time);
 }
 
 static NEXT_PORT: AtomicU16 = AtomicU16::new(0);
@@ -196,6 +206,8 @@ pub(crate) struct Member {
     pub(crate) env: Vec<(String, String)>,
     /// Whether its flags are passed as environment variables, from its next start on.
     pub(crate) has_variables: bool,
+    /// The folder in `QUORATE_TEST_POINTS`.
+    points: PathBuf,
     flags: Vec<String>,
     scheme: &'static str,
     /// The host in its advertised URLs.
@@ -217,16 +229,22 @@ impl Cluster {
         Self::start_with(size, &Options::default())
     }
 
-    /// Starts members, and waits until they serve.
+    /// Starts members, and waits until they serve. As in `quorate dev`, the files of their logs are
+    /// small, and the first member stands for election at once. A test of the start uses `prepare`.
     pub(crate) fn start_with(size: usize, options: &Options) -> Self {
         let mut cluster = Self::prepare(size, options);
-        for member in &mut cluster.members {
+        cluster.start_prepared();
+        cluster
+    }
+
+    /// Starts all members of a prepared cluster in the way of `start_with`.
+    pub(crate) fn start_prepared(&mut self) {
+        let _first = Held::at(self.members[0].points.join("stand-first"));
+        for member in &mut self.members {
+            fs::write(member.points.join("short-start"), "").expect("a folder of ours");
             member.spawn();
         }
-        for member in &mut cluster.members {
-            member.wait_until_ready();
-        }
-        cluster
+        self.members.iter_mut().for_each(Member::wait_until_ready);
     }
 
     /// Creates members without starting them.
@@ -308,6 +326,8 @@ impl Member {
         ];
         flags.extend(options.flags.iter().cloned());
         let log_path = dir.join(format!("{name}.log"));
+        let points = dir.join(format!("{name}.points"));
+        fs::create_dir_all(&points).expect("a folder of ours");
         Self {
             name,
             client,
@@ -317,6 +337,7 @@ impl Member {
             program: program(),
             env: Vec::new(),
             has_variables: false,
+            points,
             flags,
             scheme,
             host: client.ip().to_string(),
@@ -395,7 +416,7 @@ impl Member {
             false => command.args(&self.flags),
         };
         // A proxy of this machine cannot reach the buckets of the tests.
-        command.env("no_proxy", "*");
+        command.env("no_proxy", "*").env("QUORATE_TEST_POINTS", &self.points);
         command.envs(self.env.iter().cloned()).stdin(Stdio::null());
         command.stdout(log.try_clone().expect("a second handle")).stderr(log);
         let child = command.spawn();
@@ -410,14 +431,16 @@ impl Member {
 
     /// Waits until the current process serves.
     pub(crate) fn wait_until_ready(&mut self) {
-        let deadline = Instant::now() + READY_WITHIN;
-        while !self.log().contains(READY) {
-            let exited = self.child.as_mut().map(|child| child.try_wait().expect("our child"));
-            let is_running = matches!(exited, Some(None));
-            let may_go_on = is_running && Instant::now() < deadline;
-            assert!(may_go_on, "{} does not serve:\n{}", self.name, self.log_tail(25));
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        let is_decided = holds_in_time(|| self.log().contains(READY) || !self.is_running());
+        let serves = is_decided && self.log().contains(READY);
+        assert!(serves, "{} does not serve:\n{}", self.name, self.log_tail(25));
+    }
+
+    /// Holds the member's background work at the point of this name, from now on or from its next
+    /// start. `git grep test_points::pass` lists the points.
+    pub(crate) fn hold(&self, point: &str) -> Held {
+        require_test_points();
+        Held::at(self.points.join(point))
     }
 
     /// Its log since the last start.
@@ -492,19 +515,10 @@ impl Member {
     }
 
     /// Waits until its process ends by itself.
-    pub(crate) fn wait_for_exit(&mut self, within: Duration) -> ExitStatus {
-        let mut child = self.child.take().expect("a running member");
-        let deadline = Instant::now() + within;
-        loop {
-            if let Some(status) = child.try_wait().expect("our own child") {
-                return status;
-            }
-            if Instant::now() > deadline {
-                self.child = Some(child);
-                panic!("{} has not ended within {within:?}", self.name);
-            }
-            std::thread::sleep(Duration::from_millis(2));
-        }
+    pub(crate) fn wait_for_exit(&mut self) -> ExitStatus {
+        let child = self.child.as_mut().expect("a running member");
+        wait_for(&format!("the end of {}", self.name), || matches!(child.try_wait(), Ok(Some(_))));
+        self.child.take().and_then(|mut it| it.wait().ok()).expect("our own child")
     }
 }
 

@@ -143,7 +143,7 @@ impl Place {
         let namespace = File::open(&link).map_err(|error| format!("{link}: {error}"))?;
         let mut place = Self { holder, namespace };
         let mut has_left = true;
-        wait_for(Duration::from_secs(10), "a network namespace", || {
+        wait_for("a network namespace", || {
             has_left = !matches!(place.holder.try_wait(), Ok(None));
             has_left || fs::read_link(&link).is_ok_and(|theirs| theirs != ours)
         });

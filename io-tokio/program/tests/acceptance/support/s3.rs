@@ -61,7 +61,7 @@ impl S3 {
         let log = File::create(dir.path().join("log")).unwrap();
         let child = command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap();
         let this = Self { addr: ports[3].0, child, dir };
-        wait_for(READY_WITHIN, "S3 to listen", || TcpStream::connect(this.addr).is_ok());
+        wait_for("S3 to listen", || TcpStream::connect(this.addr).is_ok());
         this.create_bucket(ports[0]);
         this
     }

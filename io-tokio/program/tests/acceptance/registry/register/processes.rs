@@ -64,13 +64,13 @@ impl Host {
     /// Waits for the process ID in `NAME.pid`.
     fn pid(&self, name: &str) -> Pid {
         let read = || self.tools.read(&format!("{name}.pid"));
-        wait_for(WITHIN, name, || read().ends_with('\n'));
+        wait_for(name, || read().ends_with('\n'));
         Pid::from_raw(read().trim().parse().unwrap()).unwrap()
     }
 
     /// Waits until this is the only new line of the log.
     fn expect(&self, line: &str) {
-        assert_eventually(WITHIN, &format!("{line}\n"), || self.tools.read("log"));
+        assert_eventually(&format!("{line}\n"), || self.tools.read("log"));
         self.tools.write("log", "");
     }
 
@@ -118,7 +118,7 @@ fn server_gets_one_sigterm_and_is_awaited_however_it_was_started() {
         let register = host.register("", &format!("echo $$ >script.pid; {script}"));
         register.signal(Signal::TERM);
         host.expect("TERM with 0 instances");
-        wait_for(WITHIN, "the start script to end", || is_gone(host.pid("script")));
+        wait_for("the start script to end", || is_gone(host.pid("script")));
         assert_eq!(host.finish(register), Some(143), "{script}");
     }
 }
@@ -236,7 +236,7 @@ fn daemon_is_killed_after_the_timeout_and_with_either_process_of_register() {
             Some(signal) => register.signal(signal),
             None => kill_process(host.pid("supervisor"), Signal::KILL).unwrap(),
         }
-        wait_for(WITHIN, "the daemon to end", || is_gone(host.pid("server")));
+        wait_for("the daemon to end", || is_gone(host.pid("server")));
         assert_eq!(register.wait().code(), code);
     }
 }
@@ -306,10 +306,10 @@ fn first_process_reaps_orphans_and_checks_keep_their_status() {
     ]);
     command.args(["--check=cmd:sh note orphans &", "--check=cmd:true", "--", "sh", "-c", script]);
     let register = host.start(command);
-    wait_for(WITHIN, "many checks", || host.tools.read("orphans").lines().count() > 50);
+    wait_for("many checks", || host.tools.read("orphans").lines().count() > 50);
     for id in host.tools.read("orphans").lines() {
         let orphan = Pid::from_raw(id.parse().unwrap()).unwrap();
-        wait_for(WITHIN, "an orphan to be reaped", || is_gone(orphan));
+        wait_for("an orphan to be reaped", || is_gone(orphan));
     }
     assert!(!register.error_output().contains("a check failed"), "{}", register.error_output());
     host.pid("server");
@@ -335,9 +335,9 @@ fn command_reads_the_terminal_and_obeys_job_control() {
     let is_stopped = || state(server).starts_with('T');
     terminal.enter("\x1a");
     host.expect("suspended");
-    wait_for(WITHIN, "Ctrl-Z to stop the server", is_stopped);
+    wait_for("Ctrl-Z to stop the server", is_stopped);
     terminal.enter("");
-    wait_for(WITHIN, "the server to continue", || !is_stopped());
+    wait_for("the server to continue", || !is_stopped());
     terminal.enter("\x03");
     host.expect("TERM with 0 instances");
     assert_eq!(host.finish(terminal), Some(7));

@@ -51,7 +51,7 @@ fn files_come_from_one_revision() {
     tools.write("b.j2", "{{ key('b') }}");
     let line = "render a.j2 a b.j2 b --wait-max 20ms --reload";
     let _render = tools.start(line, &["cmp a b >>differences; echo >>reloads"]);
-    repeating(put, || wait_for(WITHIN, "many reloads", || tools.read("reloads").len() > 20));
+    repeating(put, || wait_for("many reloads", || tools.read("reloads").len() > 20));
     assert_eq!(tools.read("differences"), "");
 }
 
@@ -148,7 +148,7 @@ fn reload_dies_with_render_but_a_daemon_that_it_has_left_does_not() {
     tools.output(SET, &["--reload", start, "--reload", hang]);
     let stat = format!("/proc/{}/stat", tools.read("pid").trim());
     let has_ended = || fs::read_to_string(&stat).ok().is_none_or(|it| it.contains(") Z "));
-    wait_for(WITHIN, "the end of the reload's child", has_ended);
+    wait_for("the end of the reload's child", has_ended);
     drop(pipe);
     expect_file(&tools, "daemon", "alive");
 }
