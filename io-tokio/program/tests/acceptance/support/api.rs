@@ -23,10 +23,10 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Response, Status, Streaming};
 
 use super::history::Changes;
-use super::{Cluster, wait_for};
+use super::{Cluster, DEADLINE, wait_for, wait_for_some};
 
-/// Timeout of these calls.
-const CALL_MAX: Duration = Duration::from_secs(5);
+/// Time after which an impatient client gives up a call.
+const SHORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A channel that connects at its first use, and reconnects if necessary.
 pub(crate) fn channel(addr: SocketAddr) -> Channel {
@@ -61,18 +61,26 @@ pub(crate) fn background(addrs: &[impl ClientPort]) -> (Runtime, Vec<Channel>) {
 pub(crate) struct Api {
     runtime: Runtime,
     channel: Channel,
+    timeout: Duration,
 }
 
 impl Api {
+    /// A client whose calls wait until the [`DEADLINE`].
     pub(crate) fn new(addr: impl ClientPort) -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.expect("a runtime");
         let channel = runtime.block_on(async { addr.channel() });
-        Self { runtime, channel }
+        Self { runtime, channel, timeout: DEADLINE }
+    }
+
+    /// A client whose calls give up soon, for a member that may be frozen or without quorum. On a
+    /// slow machine any of its calls may fail, so a test repeats those that must succeed.
+    pub(crate) fn impatient(addr: impl ClientPort) -> Self {
+        Self { timeout: SHORT_TIMEOUT, ..Self::new(addr) }
     }
 
     fn wait<T>(&self, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
-        self.wait_at_most(CALL_MAX, call)
+        self.wait_at_most(self.timeout, call)
     }
 
     fn wait_at_most<T>(
@@ -149,7 +157,7 @@ impl Api {
     /// Downloads a snapshot, and returns its size.
     pub(crate) fn snapshot_bytes(&self) -> Result<u64, Status> {
         let mut client = MaintenanceClient::new(self.channel.clone());
-        self.runtime.block_on(async {
+        self.wait(async {
             let mut pieces = client.snapshot(SnapshotRequest {}).await?.into_inner();
             let mut bytes = 0;
             while let Some(piece) = pieces.message().await? {
@@ -195,11 +203,7 @@ impl Api {
 
     /// All changes from revision 2 up to this one.
     pub(crate) fn changes_until(&self, last: i64) -> Result<Changes, Status> {
-        self.runtime.block_on(async {
-            let collected = collect_changes(self.channel.clone(), last);
-            let late = |_| Err(Status::deadline_exceeded("the watch never came to the end"));
-            tokio::time::timeout(Duration::from_secs(60), collected).await.unwrap_or_else(late)
-        })
+        self.wait(collect_changes(self.channel.clone(), last))
     }
 }
 
@@ -257,19 +261,14 @@ impl WatchStream {
 
 /// Waits until a member reports that it leads, and returns its number.
 pub(crate) fn leader_of(cluster: &Cluster) -> usize {
-    let apis: Vec<Api> = cluster.members.iter().map(|member| Api::new(member.client)).collect();
-    let mut leader = None;
-    wait_for("a leader", || {
-        leader = apis.iter().position(is_leader);
-        leader.is_some()
-    });
-    leader.expect("waited for")
+    let apis: Vec<Api> = cluster.clients().into_iter().map(Api::impatient).collect();
+    wait_for_some("a leader", || apis.iter().position(is_leader))
 }
 
 /// Waits until all members have the same state, and returns it with its revision. Calls that
 /// clients have given up may still take effect in the meantime.
 pub(crate) fn agreed_state(cluster: &Cluster, first: usize) -> (Vec<KeyValue>, i64) {
-    let apis: Vec<Api> = cluster.members.iter().map(|member| Api::new(member.client)).collect();
+    let apis: Vec<Api> = cluster.clients().into_iter().map(Api::new).collect();
     let state_of = |api: &Api, serializable: bool| {
         let answer = api.range_all(serializable).ok()?;
         let revision = answer.header.as_ref()?.revision;

@@ -96,6 +96,16 @@ impl Recorder {
         self.operations.lock().expect("no client panics holding it").push(operation);
     }
 
+    /// The number of acknowledged puts that were called at or after this time.
+    pub(crate) fn acks_since(&self, called: u64) -> usize {
+        let operations = self.operations.lock().expect("no client panics holding it");
+        // Operations are sorted by return time, so recent ones are last.
+        let recent = operations.iter().rev().take_while(|one| one.returned >= called);
+        recent
+            .filter(|one| one.called >= called && matches!(one.call, Call::Put(_, Some(_))))
+            .count()
+    }
+
     /// The time of the first acknowledgement of a put that was called at or after this time.
     pub(crate) fn first_ack_since(&self, called: u64) -> Option<u64> {
         let operations = self.operations.lock().expect("no client panics holding it");

@@ -14,6 +14,7 @@ use tonic::transport::Channel;
 
 use super::api::{ClientPort, background};
 use super::history::{Call, Operation, Recorder};
+use super::wait_for;
 
 /// Time after which a client gives up and calls another member.
 const CALL_MAX: Duration = Duration::from_secs(3);
@@ -69,6 +70,14 @@ impl Load {
         };
         let tasks = clients.map(spawn).collect();
         Self { recorder, runtime, tasks, is_over }
+    }
+
+    /// Waits until this many writes that are called from now on have been acknowledged.
+    #[track_caller]
+    pub(crate) fn wait_for_acks(&self, count: usize) {
+        let now = self.recorder.now();
+        let what = format!("{count} acknowledged writes");
+        wait_for(&what, || self.recorder.acks_since(now) >= count);
     }
 
     /// Waits until all clients have finished their calls, and returns the history.

@@ -1,0 +1,276 @@
+//! One member of a cluster: its flags, its process and its log.
+
+use std::fs::{self, File, OpenOptions};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, ExitStatus, Stdio};
+
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::held::{Held, require_test_points};
+use super::wait::holds_in_time;
+use super::{Options, READY, program, wait_for};
+
+/// A member: its addresses and folder, and its process while it runs.
+pub(crate) struct Member {
+    pub(crate) name: String,
+    pub(crate) client: SocketAddr,
+    pub(crate) peer: SocketAddr,
+    pub(crate) data_dir: PathBuf,
+    pub(crate) log_path: PathBuf,
+    /// Program to run from the next start on.
+    pub(crate) program: PathBuf,
+    /// Environment variables of this member, from its next start on.
+    pub(crate) env: Vec<(String, String)>,
+    /// Whether its flags are passed as environment variables, from its next start on.
+    pub(crate) has_variables: bool,
+    /// The folder in `QUORATE_TEST_POINTS`.
+    pub(super) points: PathBuf,
+    pub(super) flags: Vec<String>,
+    scheme: &'static str,
+    /// The host in its advertised URLs.
+    host: String,
+    child: Option<Child>,
+    log_start: u64,
+}
+
+impl Member {
+    /// A member with an address for clients and one for peers.
+    pub(super) fn place(
+        dir: &Path,
+        number: usize,
+        (client, peer): (SocketAddr, SocketAddr),
+        options: &Options,
+    ) -> Self {
+        let name = format!("m{number}");
+        let data_dir = dir.join(&name);
+        let scheme = options.scheme();
+        let mut flags = vec![
+            format!("--name={name}"),
+            format!("--data-dir={}", data_dir.display()),
+            format!("--listen-client-urls={scheme}://{client}"),
+            format!("--advertise-client-urls={scheme}://{client}"),
+            format!("--listen-peer-urls={scheme}://{peer}"),
+            format!("--initial-advertise-peer-urls={scheme}://{peer}"),
+            "--initial-cluster-token=accept".into(),
+        ];
+        flags.extend(options.flags.iter().cloned());
+        let log_path = dir.join(format!("{name}.log"));
+        let points = dir.join(format!("{name}.points"));
+        fs::create_dir_all(&points).expect("a folder of ours");
+        Self {
+            name,
+            client,
+            peer,
+            data_dir,
+            log_path,
+            program: program(),
+            env: Vec::new(),
+            has_variables: false,
+            points,
+            flags,
+            scheme,
+            host: client.ip().to_string(),
+            child: None,
+            log_start: 0,
+        }
+    }
+
+    /// Changes the value of a flag, from the next start on.
+    pub(crate) fn replace_flag(&mut self, name: &str, value: &str) {
+        self.flags.retain(|flag| !flag.starts_with(&format!("--{name}=")));
+        self.flags.push(format!("--{name}={value}"));
+    }
+
+    /// Makes it advertise URLs with this name of its address, from its first start on.
+    pub(crate) fn advertise_as(&mut self, host: &str) {
+        host.clone_into(&mut self.host);
+        self.replace_flag("advertise-client-urls", &self.url());
+        self.replace_flag("initial-advertise-peer-urls", &self.peer_url());
+    }
+
+    /// The value of one of its flags.
+    pub(crate) fn flag(&self, name: &str) -> Option<&str> {
+        self.flags.iter().rev().find_map(|flag| flag.strip_prefix(&format!("--{name}=")))
+    }
+
+    /// Its entry in `--initial-cluster`.
+    pub(crate) fn initial(&self) -> String {
+        format!("{}={}", self.name, self.peer_url())
+    }
+
+    /// Its URL for other members.
+    pub(crate) fn peer_url(&self) -> String {
+        format!("{}://{}:{}", self.scheme, self.host, self.peer.port())
+    }
+
+    /// Makes it join the cluster of these members at its first start.
+    pub(crate) fn join<'a>(&mut self, others: impl IntoIterator<Item = &'a Self>) {
+        let mut all: Vec<String> = others.into_iter().map(Self::initial).collect();
+        all.push(self.initial());
+        let everyone = format!("--initial-cluster={}", all.join(","));
+        self.flags.extend([everyone, "--initial-cluster-state=existing".into()]);
+    }
+
+    /// Whether its process has ended by itself.
+    pub(crate) fn has_ended(&mut self) -> bool {
+        let ended = self
+            .child
+            .as_mut()
+            .is_some_and(|child| child.try_wait().expect("our own child").is_some());
+        if ended {
+            self.child = None;
+        }
+        ended
+    }
+
+    /// Whether it has a process, which has not ended.
+    pub(crate) fn is_running(&mut self) -> bool {
+        !self.has_ended() && self.child.is_some()
+    }
+
+    /// Its client URL.
+    pub(crate) fn url(&self) -> String {
+        format!("{}://{}:{}", self.scheme, self.host, self.client.port())
+    }
+
+    /// Starts its process, and does not wait.
+    pub(crate) fn spawn(&mut self) {
+        assert!(self.child.is_none(), "{} runs already", self.name);
+        let log = OpenOptions::new().create(true).append(true).open(&self.log_path);
+        let log: File = log.expect("the log file can be opened");
+        self.log_start = log.metadata().expect("an open file has a length").len();
+        let mut command = Command::new(&self.program);
+        match self.has_variables {
+            true => command.envs(self.flags.iter().map(|flag| variable(flag))),
+            false => command.args(&self.flags),
+        };
+        // A proxy of this machine cannot reach the buckets of the tests.
+        command.env("no_proxy", "*").env("QUORATE_TEST_POINTS", &self.points);
+        command.envs(self.env.iter().cloned()).stdin(Stdio::null());
+        command.stdout(log.try_clone().expect("a second handle")).stderr(log);
+        let child = command.spawn();
+        self.child = Some(child.unwrap_or_else(|error| panic!("{:?}: {error}", self.program)));
+    }
+
+    /// Starts its process and waits until it serves.
+    pub(crate) fn start(&mut self) {
+        self.spawn();
+        self.wait_until_ready();
+    }
+
+    /// Waits until the current process serves.
+    pub(crate) fn wait_until_ready(&mut self) {
+        let is_decided = holds_in_time(|| self.log().contains(READY) || !self.is_running());
+        let serves = is_decided && self.log().contains(READY);
+        assert!(serves, "{} does not serve:\n{}", self.name, self.log_tail(25));
+    }
+
+    /// Waits until its log since the last start contains this text.
+    #[track_caller]
+    pub(crate) fn wait_for_log(&self, text: &str) {
+        wait_for(&format!("{text:?} in the log of {}", self.name), || self.log().contains(text));
+    }
+
+    /// Holds the member's background work at the point of this name, from now on or from its next
+    /// start. `git grep test_points::pass` lists the points.
+    pub(crate) fn hold(&self, point: &str) -> Held {
+        require_test_points();
+        Held::at(self.points.join(point))
+    }
+
+    /// Its log since the last start.
+    pub(crate) fn log(&self) -> String {
+        let log = fs::read(&self.log_path).unwrap_or_default();
+        let from = usize::try_from(self.log_start).unwrap_or(0).min(log.len());
+        String::from_utf8_lossy(&log[from..]).into_owned()
+    }
+
+    pub(super) fn log_tail(&self, lines: usize) -> String {
+        let log = self.log();
+        let all: Vec<&str> = log.lines().collect();
+        all[all.len().saturating_sub(lines)..].join("\n")
+    }
+
+    /// Resident memory of its process, in bytes.
+    pub(crate) fn rss_bytes(&self) -> u64 {
+        self.memory("VmRSS:")
+    }
+
+    /// Resident memory without mapped files.
+    pub(crate) fn own_bytes(&self) -> u64 {
+        self.memory("RssAnon:")
+    }
+
+    /// Peak resident memory since the start of its process.
+    pub(crate) fn peak_bytes(&self) -> u64 {
+        self.memory("VmHWM:")
+    }
+
+    /// Bytes written by its process so far, to files or anything else.
+    pub(crate) fn written_bytes(&self) -> u64 {
+        let child = self.child.as_ref().expect("a running member");
+        let io = fs::read_to_string(format!("/proc/{}/io", child.id())).expect("a process of ours");
+        let number =
+            |kind| io.lines().find_map(|line| line.strip_prefix(kind)?.trim().parse().ok());
+        let (asked, reached): (Option<u64>, _) = (number("wchar:"), number("write_bytes:"));
+        asked.max(reached).expect("its writes")
+    }
+
+    fn memory(&self, kind: &str) -> u64 {
+        let kib: String = self.status(kind).chars().filter(char::is_ascii_digit).collect();
+        kib.parse::<u64>().expect("a number") << 10
+    }
+
+    /// Whether its process has a handler for this signal.
+    pub(crate) fn catches(&self, signal: Signal) -> bool {
+        let caught = u64::from_str_radix(self.status("SigCgt:").trim(), 16).expect("a bit set");
+        caught >> (signal.as_raw() - 1) & 1 == 1
+    }
+
+    /// A line of what the system tells about its process.
+    fn status(&self, kind: &str) -> String {
+        let child = self.child.as_ref().expect("a running member");
+        let status = fs::read_to_string(format!("/proc/{}/status", child.id()));
+        let status = status.expect("a process of ours");
+        status.lines().find_map(|line| line.strip_prefix(kind)).expect("a line of it").to_owned()
+    }
+
+    /// Sends a signal to its process.
+    pub(crate) fn signal(&self, signal: Signal) {
+        let child = self.child.as_ref().expect("a running member");
+        kill_process(Pid::from_child(child), signal).expect("a signal to our own child");
+    }
+
+    /// Kills its process as in a power failure, and waits for its end.
+    pub(crate) fn kill(&mut self) {
+        if let Some(mut child) = self.child.take() {
+            child.kill().expect("a signal to our own child");
+            child.wait().expect("our own child");
+        }
+    }
+
+    /// Waits until its process ends by itself.
+    pub(crate) fn wait_for_exit(&mut self) -> ExitStatus {
+        let child = self.child.as_mut().expect("a running member");
+        wait_for(&format!("the end of {}", self.name), || matches!(child.try_wait(), Ok(Some(_))));
+        self.child.take().and_then(|mut it| it.wait().ok()).expect("our own child")
+    }
+}
+
+/// The variable that stands for a flag: `--data-dir=d` is `ETCD_DATA_DIR=d`.
+fn variable(flag: &str) -> (String, &str) {
+    let (name, value) = flag.split_once('=').unwrap_or((flag, "true"));
+    let name = name.trim_start_matches('-').replace('-', "_").to_uppercase();
+    (format!("ETCD_{name}"), value)
+}
+
+impl Drop for Member {
+    fn drop(&mut self) {
+        if let Some(child) = &mut self.child {
+            // The process may have ended already.
+            let _ = child.kill();
+            let _ = child.wait();
+        }
+    }
+}
