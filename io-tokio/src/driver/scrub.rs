@@ -56,6 +56,7 @@ impl Scrub {
         self.next_at = Instant::now() + self.interval;
         let snapshot = snapshot();
         let body = move || {
+            crate::test_points::pass("scrub");
             let read = read_all(snapshot.as_ref());
             match &read {
                 Ok(()) => debug!("the scrub found no damage in the store"),

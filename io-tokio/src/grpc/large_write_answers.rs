@@ -108,7 +108,11 @@ async fn read(
     let client = Arc::new(());
     let waiting = Arc::downgrade(&client);
     let is_awaited = move || waiting.strong_count() > 0;
-    let done = reads::off_loop(move || Ok((answer.complete(bytes_max, &is_awaited), turn))).await;
+    let complete = move || {
+        crate::test_points::pass("write-response");
+        Ok((answer.complete(bytes_max, &is_awaited), turn))
+    };
+    let done = reads::off_loop(complete).await;
     drop(client);
     done
 }

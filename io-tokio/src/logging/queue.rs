@@ -119,6 +119,7 @@ impl Queue {
     pub(super) fn flush(&self) {
         let (mut state, begun) = (self.lock(), Instant::now());
         while (state.is_writing || !state.lines.is_empty()) && begun.elapsed() < FLUSH_MAX {
+            crate::test_points::pass("log-flush");
             let waited = self.has_written.wait_timeout(state, STALL_MAX);
             let (next, wait) = waited.unwrap_or_else(PoisonError::into_inner);
             if wait.timed_out() {

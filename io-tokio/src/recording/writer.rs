@@ -58,12 +58,14 @@ impl Writer {
 
     fn run(mut self) {
         loop {
+            crate::test_points::pass("recorder-take");
             let (works, has_more) = self.queue.take();
             for work in works {
                 if let Err(error) = self.execute(work) {
                     self.leave_gap(&error.to_string());
                 }
             }
+            crate::test_points::pass("recorder-written");
             if !has_more {
                 break;
             }

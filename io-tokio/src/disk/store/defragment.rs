@@ -64,6 +64,7 @@ impl Pace {
     }
 
     fn rest(&mut self) {
+        crate::test_points::pass("defragment-step");
         if self.gives_way {
             sleep(self.since.elapsed());
         }
@@ -89,6 +90,7 @@ impl Pace {
 
 impl Defragmentation {
     pub(super) fn run(self, priority: CompactionPriority) -> Result<(), StorageFault> {
+        crate::test_points::pass("defragment");
         let _only_one =
             self.generation.defragmenting.lock().unwrap_or_else(PoisonError::into_inner);
         let gives_way = priority != CompactionPriority::AtOnce;
@@ -172,6 +174,7 @@ impl Defragmentation {
         let generation = &*self.generation;
         while self.uses_segments && generation.can_move_loose_records() && !generation.is_over() {
             let mut copies = self.copy_loose_records(pace)?.into_iter();
+            crate::test_points::pass("records-copied");
             while !generation.is_over() && self.list(copies.next())? {
                 generation.sync()?;
                 pace.rest();

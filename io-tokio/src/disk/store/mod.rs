@@ -370,6 +370,7 @@ impl StateWrite for Store {
     fn size(&self) -> Size {
         let in_use = self.size.bytes();
         let allocated = self.generation.bytes_occupied().max(in_use);
+        crate::test_points::pass("measure-disk");
         let disks = self.disks.iter().filter_map(|folder| budget::observe(folder));
         let fullest = disks.min_by_key(|(free, is_low)| (!is_low, *free));
         let (disk_free, is_disk_low) = fullest.unwrap_or_default();
