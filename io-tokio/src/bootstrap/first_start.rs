@@ -55,7 +55,9 @@ pub(crate) async fn first_start(
     let deciding = async {
         let flags = flags(&settings, named);
         let start = |now| match log {
-            None if has_new_urls => Start::at_new_urls(flags, now),
+            None if has_new_urls || crate::test_points::is_set("new-urls") => {
+                Start::at_new_urls(flags, now)
+            }
             _ => Start::new(flags, log, now),
         };
         let outcome = decide(&settings, start, dialer, greetings).await;

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use tempfile::TempDir;
 
-use super::held::Held;
+use super::held::{Held, has_test_points};
 use super::{Member, free_addr};
 
 /// The addresses for clients and for peers, at etcd's ports.
@@ -24,6 +24,14 @@ pub(crate) struct Options {
 impl Options {
     pub(crate) fn with_flags(flags: &[&str]) -> Self {
         Self { flags: flags.iter().map(ToString::to_string).collect() }
+    }
+
+    /// These flags, and an election timeout that a slow disk does not reach: the first member stays
+    /// the leader, and requests get 25 s. Leases last at least 15 s, and a dead leader is replaced
+    /// late. Another server lacks the short start, and would wait that long at its first.
+    pub(crate) fn steady(flags: &[&str]) -> Self {
+        let timeout = has_test_points().then_some("--election-timeout=10000");
+        Self::with_flags(&[timeout.as_slice(), flags].concat())
     }
 
     /// `https` if the members have certificates.
@@ -54,8 +62,24 @@ impl Cluster {
         cluster
     }
 
-    /// Starts all members of a prepared cluster in the way of `start_with`.
+    /// Like `start_with`, with [`Options::steady`].
+    pub(crate) fn start_steady(size: usize, flags: &[&str]) -> Self {
+        Self::start_with(size, &Options::steady(flags))
+    }
+
+    /// Like `start_with`, with another program as the server.
+    pub(crate) fn start_program(program: &Path, size: usize, flags: &[&str]) -> Self {
+        let mut cluster = Self::prepare(size, &Options::with_flags(flags));
+        cluster.members.iter_mut().for_each(|member| member.program = program.to_owned());
+        cluster.start_prepared();
+        cluster
+    }
+
+    /// Starts all members of a prepared cluster in the way of `start_with`. Those without data found
+    /// the cluster at once, and do not look for a running one.
     pub(crate) fn start_prepared(&mut self) {
+        let new_urls = self.members.iter().map(|it| Held::at(it.points.join("new-urls")));
+        let _new_urls: Vec<_> = new_urls.collect();
         let _first = Held::at(self.members[0].points.join("stand-first"));
         for member in &mut self.members {
             fs::write(member.points.join("short-start"), "").expect("a folder of ours");

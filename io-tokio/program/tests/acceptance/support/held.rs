@@ -32,9 +32,14 @@ impl Drop for Held {
     }
 }
 
-/// Ignores the test unless the server under test was built with the tests.
+/// Whether the server under test was built with the tests.
+pub(crate) fn has_test_points() -> bool {
+    env::var_os("QUORATE_ACCEPT_SERVER").is_none()
+}
+
+/// Ignores the test unless the server under test has points.
 pub(crate) fn require_test_points() {
-    if env::var_os("QUORATE_ACCEPT_SERVER").is_some() {
+    if !has_test_points() {
         ignore("the server under test has no points at which tests can hold it");
     }
 }

@@ -7,6 +7,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use super::api::Api;
 use super::held::{Held, require_test_points};
 use super::wait::holds_in_time;
 use super::{Options, READY, program, wait_for};
@@ -170,6 +171,39 @@ impl Member {
     #[track_caller]
     pub(crate) fn wait_for_log(&self, text: &str) {
         wait_for(&format!("{text:?} in the log of {}", self.name), || self.log().contains(text));
+    }
+
+    /// Starts its process, which must fail without serving. Returns its log.
+    #[track_caller]
+    pub(crate) fn fail_to_start(&mut self) -> String {
+        self.spawn();
+        let (status, log) = (self.wait_for_exit(), self.log());
+        assert!(!status.success() && !log.contains(READY), "{status}: {log}");
+        log
+    }
+
+    /// Asks its process to stop, and waits for its end.
+    pub(crate) fn stop(&mut self) -> ExitStatus {
+        self.signal(Signal::TERM);
+        self.wait_for_exit()
+    }
+
+    /// Kills its process, starts another, and waits until that serves.
+    pub(crate) fn restart(&mut self) {
+        self.kill();
+        self.start();
+    }
+
+    /// A new client of it, without TLS.
+    pub(crate) fn api(&self) -> Api {
+        Api::new(self.client)
+    }
+
+    /// The value of one of its metrics.
+    pub(crate) fn metric(&self, name: &str) -> f64 {
+        let (_, page) = super::wire::get(self.client, "/metrics");
+        let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        value.and_then(|it| it.parse().ok()).unwrap_or_else(|| panic!("no metric {name}"))
     }
 
     /// Holds the member's background work at the point of this name, from now on or from its next
