@@ -17,8 +17,6 @@
 
 mod cli;
 mod data;
-#[path = "../../../io-tokio/program/tests/disk/faulty_fs/mod.rs"]
-mod faulty_fs;
 mod figure;
 mod floor;
 mod measure;

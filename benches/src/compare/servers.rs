@@ -9,13 +9,13 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorate_test_support::faulty_fs::FaultyFs;
 use quorate_tools::bench::{Connection, Target};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use crate::Outcome;
 use crate::cli::{Args, Flavour};
-use crate::faulty_fs::FaultyFs;
 use crate::measure::{parse_cpu_ticks, parse_rss_kib, parse_written_bytes};
 
 /// The line that a server logs when it serves.

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorate_test_support::pki::{Authority, CertificateSpec, Issued, replace, self_signed};
 use rcgen::ExtendedKeyUsagePurpose;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -12,11 +13,6 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, pem::PemObject
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::*;
-use pki::{Authority, CertificateSpec, Issued, replace, self_signed};
-
-#[path = "../../program/tests/acceptance/support/pki.rs"]
-#[allow(dead_code, reason = "acceptance tests use the rest")]
-mod pki;
 
 fn pair(issued: &Issued) -> Option<Pair> {
     let cert = Source::new("cert-file", &issued.cert);

@@ -1,13 +1,11 @@
-use super::*;
-
-#[path = "../../program/tests/acceptance/support/pairs.rs"]
-mod pairs;
-
 use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use quorate_test_support::pairs;
 use tempfile::TempDir;
+
+use super::*;
 
 fn pairs() -> TempDir {
     let dir = TempDir::new().unwrap();

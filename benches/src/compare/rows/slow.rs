@@ -4,13 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_test_support::faulty_fs::Faults;
 use quorate_tools::bench::work::{Lines, Script};
 use quorate_tools::bench::{Load, Target, drive};
 
 use super::Stage;
 use crate::Outcome;
 use crate::data::{self, Fill};
-use crate::faulty_fs::Faults;
 use crate::figure::Metric;
 use crate::measure::{SETTLED_AFTER, Seen, window};
 use crate::paced::during;

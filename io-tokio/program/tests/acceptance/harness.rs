@@ -57,7 +57,7 @@ fn long_suites_start_only_on_request() {
 fn no_test_has_the_attribute_of_tokio() {
     let mut grep = Command::new("grep");
     grep.args(["-rnE", "--include=*.rs", r"^\s*#\[tokio::test"]);
-    grep.args(["acceptance", "disk", "untrusted_clients"]);
+    grep.args(["acceptance", "disk"]);
     let output = grep.current_dir(workspace().join("io-tokio/program/tests")).output().unwrap();
     let found = String::from_utf8_lossy(&output.stdout);
     assert_eq!(output.status.code(), Some(1), "write #[test] instead:\n{found}");

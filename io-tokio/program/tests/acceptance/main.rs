@@ -31,8 +31,6 @@ mod e2e;
 mod etcd_log_replay;
 mod etcdctl;
 mod examples;
-#[path = "../disk/faulty_fs/mod.rs"]
-mod faulty_fs;
 mod gateway;
 mod gateway_command;
 mod go_client;
@@ -43,6 +41,7 @@ mod hung_disk;
 mod interrupted_tools;
 mod kill;
 mod leases;
+mod library;
 mod limits;
 mod locks_and_elections;
 mod log_lines;
@@ -69,6 +68,7 @@ mod registry;
 mod released;
 mod restart;
 mod rust_client;
+mod scripted_member;
 mod secured_cluster;
 mod slow_clients;
 mod snapshot;
@@ -76,8 +76,11 @@ mod support;
 mod tls;
 mod tracing;
 mod trusted_ca;
+mod untrusted_clients;
 mod wal_interop;
 mod write_responses;
+
+use quorate_test_support::faulty_fs;
 
 fn main() {
     quorate_test_harness::run();

@@ -6,9 +6,10 @@ extern crate quorate_test_harness;
 
 mod crash;
 mod driver;
-mod faulty_fs;
 mod recovery;
 mod wal_interop;
+
+use quorate_test_support::faulty_fs;
 
 fn main() {
     match std::env::var(crash::cycles::LIFE_ENV) {

@@ -15,6 +15,7 @@ pub(crate) mod browser;
 mod cluster;
 pub(crate) mod ctl;
 pub(crate) mod dns;
+pub(crate) mod files;
 pub(crate) mod following;
 pub(crate) mod go;
 pub(crate) mod held;
@@ -25,9 +26,6 @@ pub(crate) mod locks;
 mod member;
 pub(crate) mod net;
 pub(crate) mod offline;
-pub(crate) mod pairs;
-#[allow(dead_code, reason = "unit tests use the rest")]
-pub(crate) mod pki;
 pub(crate) mod python;
 pub(crate) mod reference_etcd;
 pub(crate) mod round;
@@ -37,7 +35,6 @@ pub(crate) mod terminal;
 mod wait;
 pub(crate) mod wal;
 pub(crate) mod watchers;
-#[allow(dead_code, reason = "tests of the front use the rest")]
 pub(crate) mod wire;
 
 use std::env;
@@ -50,6 +47,7 @@ use std::time::Duration;
 
 pub(crate) use quorate_test_harness::DEADLINE;
 use quorate_test_harness::{ignore, look_for, missing};
+pub(crate) use quorate_test_support::{pairs, pki};
 
 pub(crate) use self::cluster::{Cluster, Options};
 pub(crate) use self::member::Member;

@@ -13,7 +13,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 
 /// Writes a key pair for each signing method, in a file with the name of its kind, and the public
 /// key in one with the suffix `.pub`; also a secret.
-pub(crate) fn write_all(dir: &Path) {
+pub fn write_all(dir: &Path) {
     let rsa = RsaKeyPair::generate(KeySize::Rsa2048).expect("luck");
     let private = AsDer::<Pkcs8V1Der<'_>>::as_der(&rsa).expect("a form");
     let public = AsDer::<PublicKeyX509Der<'_>>::as_der(rsa.public_key()).expect("a form");
@@ -39,7 +39,7 @@ pub(crate) fn write_all(dir: &Path) {
 }
 
 /// Writes an Ed25519 key pair.
-pub(crate) fn write_ed(dir: &Path, name: &str) {
+pub fn write_ed(dir: &Path, name: &str) {
     let pair = Ed25519KeyPair::generate().expect("luck");
     let private = pair.to_pkcs8v1().expect("a form");
     let public = AsDer::<PublicKeyX509Der<'_>>::as_der(pair.public_key()).expect("a form");
@@ -59,7 +59,7 @@ fn write(dir: &Path, name: &str, kind: &str, private: &[u8], public: &[u8]) {
 }
 
 /// The file that a signing method needs.
-pub(crate) fn file_of(method: &str) -> &'static str {
+pub fn file_of(method: &str) -> &'static str {
     match method {
         "ES256" => "p256",
         "ES384" => "p384",

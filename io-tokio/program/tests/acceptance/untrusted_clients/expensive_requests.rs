@@ -18,10 +18,10 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
 use tonic::{Code, Status};
 
-use crate::attacks::{MIB, OTHERWISE, call, connect, take_turn};
+use super::attacks::{MIB, OTHERWISE, call, connect, take_turn};
+use super::{Exposed, TIMEOUT};
 use crate::support::api::{Api, channel};
 use crate::support::wire::Exchange;
-use crate::{Exposed, TIMEOUT};
 
 fn runtime() -> Runtime {
     Builder::new_current_thread().enable_all().build().unwrap()

@@ -24,15 +24,15 @@ use quorate_test_harness::missing;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tempfile::TempDir;
 
-use crate::frames::{
+use super::frames::{
     CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, PING, RST_STREAM, Raw, SETTINGS, bomb,
     frame, head_of_a_call,
 };
+use super::{Exposed, insist, settle};
 use crate::support::api::Api;
 use crate::support::pki::{Authority, CertificateSpec};
 use crate::support::wire::Exchange;
 use crate::support::{is_quick, require_long_run};
-use crate::{Exposed, insist, settle};
 
 pub(crate) const MIB: u64 = 1 << 20;
 /// Memory growth for other reasons during an attack: tables of the store, segments of the log, and

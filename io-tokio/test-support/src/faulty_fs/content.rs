@@ -10,40 +10,45 @@ pub(crate) const SECTOR_BYTES: usize = 512;
 
 /// A sequence of random numbers.
 #[derive(Clone, Debug)]
-pub(crate) struct Rng {
+pub struct Rng {
     seed: u64,
     drawn: u64,
 }
 
 impl Rng {
-    pub(crate) fn new(seed: u64) -> Self {
+    /// The sequence of this seed.
+    pub fn new(seed: u64) -> Self {
         Self { seed, drawn: 0 }
     }
 
     /// A number below `bound`.
-    pub(crate) fn below(&mut self, bound: u64) -> u64 {
+    pub fn below(&mut self, bound: u64) -> u64 {
         self.drawn += 1;
         sample_below(bound.max(1), sample(self.seed, 0, 0, self.drawn))
     }
 
     /// True with a probability of one in `count`.
-    pub(crate) fn one_in(&mut self, count: u64) -> bool {
+    pub fn one_in(&mut self, count: u64) -> bool {
         self.below(count) == 0
     }
 }
 
 /// The loss of unsynced data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Loss {
+pub enum Loss {
     /// Nothing: a process died without a power failure. Unsynced data are still not durable.
     None,
     /// All unsynced data are lost.
     All,
     /// Every change after this one is lost, on the whole disk; earlier ones are durable.
     After(u64),
-    /// Each unit of this many bytes is lost or kept independently; so are lengths, and names in
-    /// their order. Data that were never durable may become garbage.
-    Scattered { unit: usize, has_garbage: bool },
+    /// Each unit is lost or kept independently; so are lengths, and names in their order.
+    Scattered {
+        /// The bytes of a unit.
+        unit: usize,
+        /// Whether data that were never durable may become garbage.
+        has_garbage: bool,
+    },
 }
 
 /// Contents that change in steps.

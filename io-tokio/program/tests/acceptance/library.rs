@@ -1,5 +1,4 @@
 //! The library: members and clusters inside this process.
-#![allow(clippy::unwrap_used, reason = "in tests an unwrap is an assertion")]
 
 use std::net::TcpListener;
 use std::time::Duration;
@@ -33,7 +32,7 @@ fn is_empty(folder: &TempDir) -> bool {
     std::fs::read_dir(folder.path()).unwrap().next().is_none()
 }
 
-#[tokio::test]
+#[test]
 async fn data_directory_outlives_its_member_and_is_locked() {
     let folder = TempDir::new().unwrap();
     let builder = Server::builder().data_dir(folder.path());
@@ -51,7 +50,7 @@ async fn data_directory_outlives_its_member_and_is_locked() {
     builder.start().await.unwrap();
 }
 
-#[tokio::test]
+#[test]
 async fn flags_and_files_of_etcd_are_read() {
     let folder = TempDir::new().unwrap();
     let data_dir = folder.path().join("data").display().to_string();
@@ -75,7 +74,7 @@ async fn flags_and_files_of_etcd_are_read() {
     assert!(matches!(ignored, Error::Settings(why) if why.contains("configuration file")));
 }
 
-#[tokio::test]
+#[test]
 async fn wrong_settings_are_errors_and_write_nothing() {
     let folder = TempDir::new().unwrap();
     let builder = Server::builder().data_dir(folder.path());
@@ -94,7 +93,7 @@ async fn wrong_settings_are_errors_and_write_nothing() {
     assert!(is_empty(&folder));
 }
 
-#[tokio::test]
+#[test]
 async fn start_without_a_majority_can_be_given_up() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let (own, other) = ("http://127.0.0.1:1", silent.local_addr().unwrap());
@@ -108,7 +107,7 @@ async fn start_without_a_majority_can_be_given_up() {
     Server::builder().data_dir(folder.path()).start().await.unwrap();
 }
 
-#[tokio::test]
+#[test]
 async fn killed_members_refuse_connections_and_restart_with_their_data() {
     let folder = TempDir::new().unwrap();
     let builder = Server::builder().data_dir(folder.path());
@@ -131,7 +130,7 @@ async fn killed_members_refuse_connections_and_restart_with_their_data() {
     assert!(is_empty(&folder));
 }
 
-#[tokio::test]
+#[test]
 async fn isolated_member_stays_behind_until_it_is_healed() {
     let cluster = Cluster::start(3).await.unwrap();
     let (endpoints, first) = (cluster.endpoints(), cluster.leader().await.unwrap());
@@ -146,7 +145,7 @@ async fn isolated_member_stays_behind_until_it_is_healed() {
     assert_eq!(get(&endpoints[first], false).await, "after");
 }
 
-#[tokio::test]
+#[test]
 async fn removed_member_says_why_it_stopped() {
     let folder = TempDir::new().unwrap();
     let socket = |name: &str| format!("unix://{}/{name}", folder.path().display());

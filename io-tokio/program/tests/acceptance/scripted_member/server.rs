@@ -17,7 +17,7 @@ use tokio::net::TcpStream;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
 
-use crate::fake::{Call, Fake, dialer, leading, view_of};
+use super::fake::{Call, Fake, dialer, leading, view_of};
 
 /// A signal reaches all servers of a process, so only one may run at a time.
 static PROCESS: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
@@ -114,7 +114,7 @@ async fn is_served(address: std::net::SocketAddr) -> bool {
     tokio::time::timeout(Duration::from_millis(200), answer).await.unwrap_or(false)
 }
 
-#[tokio::test]
+#[test]
 async fn clients_wait_until_the_member_is_published() {
     let _process = PROCESS.lock().await;
     let mut facts = leading();
@@ -145,7 +145,7 @@ async fn after_reads(calls: &mut UnboundedReceiver<Call>) -> Option<Call> {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn leader_transfers_leadership_before_it_stops_on_signal() {
     let _process = PROCESS.lock().await;
     let mut facts = leading();

@@ -22,7 +22,7 @@ use quorate_proto::peer::{SnapshotChunk, SnapshotEnd, SnapshotHeader, SnapshotRo
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 
-use crate::fake::{Fake, Served, bind_to, dialer, leading, loopback, serve};
+use super::fake::{Fake, Served, bind_to, dialer, leading, loopback, serve};
 
 #[derive(Debug, PartialEq)]
 enum Received {
@@ -192,7 +192,7 @@ fn append(term: u64) -> PeerMessage {
     PeerMessage { message: Some(Message::Raft(Box::new(message))) }
 }
 
-#[tokio::test]
+#[test]
 async fn messages_of_a_class_arrive_once_and_in_order() {
     let a = Member::new(7, 1, SnapshotStore::default());
     let mut b = Member::new(7, 2, SnapshotStore::default());
@@ -218,7 +218,7 @@ async fn messages_of_a_class_arrive_once_and_in_order() {
     );
 }
 
-#[tokio::test]
+#[test]
 async fn unreachable_peer_is_reported_and_reconnected() {
     let mut a = Member::new(7, 1, SnapshotStore::default());
     let mut b = Member::new(7, 2, SnapshotStore::default());
@@ -242,7 +242,7 @@ async fn unreachable_peer_is_reported_and_reconnected() {
     drop(served);
 }
 
-#[tokio::test]
+#[test]
 async fn proposal_waits_for_connection_and_append_does_not() {
     let mut a = Member::new(7, 1, SnapshotStore::default());
     let mut b = Member::new(7, 2, SnapshotStore::default());
@@ -264,7 +264,7 @@ async fn proposal_waits_for_connection_and_append_does_not() {
     assert_eq!(a.metrics.network.send_failures(MemberId(2)).get(), 1);
 }
 
-#[tokio::test]
+#[test]
 async fn unknown_peer_is_refused_and_its_messages_are_dropped() {
     let mut a = Member::new(8, 1, SnapshotStore::default());
     let mut b = Member::new(7, 2, SnapshotStore::default());
@@ -287,7 +287,7 @@ async fn unknown_peer_is_refused_and_its_messages_are_dropped() {
     assert_eq!(*b.snapshots.given_up.lock().unwrap(), 0);
 }
 
-#[tokio::test]
+#[test]
 async fn removed_member_is_notified_and_its_messages_are_dropped() {
     let mut a = Member::new(7, 1, SnapshotStore::default());
     let mut b = Member::new(7, 2, SnapshotStore::default());
@@ -303,7 +303,7 @@ async fn removed_member_is_notified_and_its_messages_are_dropped() {
     assert!(messages.filter(|heard| *heard == Received::Removed).count() < 20);
 }
 
-#[tokio::test]
+#[test]
 async fn silent_removed_member_is_notified() {
     let mut a = Member::new(7, 1, SnapshotStore::default());
     let mut b = Member::new(7, 2, SnapshotStore::default());
@@ -321,7 +321,7 @@ async fn silent_removed_member_is_notified() {
     assert!(b.heard.try_recv().is_err());
 }
 
-#[tokio::test]
+#[test]
 async fn snapshot_is_announced_after_it_is_complete() {
     let mut a = Member::new(7, 1, SnapshotStore::default());
     let mut b = Member::new(7, 2, SnapshotStore::default());
@@ -378,7 +378,7 @@ async fn cutting(to: std::net::SocketAddr, cuts: usize, bytes: u64) -> (String, 
     (url, passed)
 }
 
-#[tokio::test]
+#[test]
 async fn interrupted_snapshot_resumes() {
     let mut a = Member::new(7, 1, SnapshotStore::default());
     let mut b = Member::new(7, 2, SnapshotStore::default());
@@ -407,7 +407,7 @@ async fn interrupted_snapshot_resumes() {
     assert!((2_000_000..3_500_000).contains(&passed), "{passed}");
 }
 
-#[tokio::test]
+#[test]
 async fn new_snapshot_replaces_interrupted_one() {
     let mut b = Member::new(7, 2, SnapshotStore::default());
     let port = loopback();
@@ -443,7 +443,7 @@ async fn new_snapshot_replaces_interrupted_one() {
     assert_eq!(lost.hear().await, Received::Sent(2, false));
 }
 
-#[tokio::test]
+#[test]
 async fn incomplete_or_unstorable_snapshot_is_not_announced() {
     let broken = || SnapshotStore { breaks_off: true, ..SnapshotStore::default() };
     let full = || SnapshotStore { is_full: true, ..SnapshotStore::default() };
@@ -460,7 +460,7 @@ async fn incomplete_or_unstorable_snapshot_is_not_announced() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn full_queue_drops_and_reports_messages() {
     let mut a = Member::new(7, 1, SnapshotStore::default());
     // A port that accepts connections and never answers.

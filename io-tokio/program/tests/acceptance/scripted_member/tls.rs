@@ -17,8 +17,8 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tonic::body::Body;
 
-use crate::fake::{Fake, leading, loopback, serve};
-use crate::pki::{Authority, CertificateSpec, Issued};
+use super::fake::{Fake, leading, loopback, serve};
+use crate::support::pki::{Authority, CertificateSpec, Issued};
 
 /// Answers with the name of the client.
 struct Namer;
@@ -72,7 +72,7 @@ async fn name_of(common_name: &str, asks_clients: bool) -> String {
     answer.headers()["name"].to_str().unwrap().to_owned()
 }
 
-#[tokio::test]
+#[test]
 async fn call_carries_name_from_client_certificate() {
     assert_eq!(name_of("alice", true).await, "alice");
     assert_eq!(name_of("", true).await, "nobody");

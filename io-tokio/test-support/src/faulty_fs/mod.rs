@@ -23,7 +23,6 @@
 //!   leaves a mount without a server in the folder for temporary files.
 //!
 //! Not included: links, renames between folders, and damage to durable data.
-#![allow(dead_code, reason = "each test binary compiles this module and uses a part of it")]
 
 mod content;
 mod disk;
@@ -35,7 +34,7 @@ use std::time::{Duration, Instant};
 
 use fuser::{BackgroundSession, Config, MountOption};
 
-pub(crate) use content::{Loss, Rng};
+pub use content::{Loss, Rng};
 use disk::Disk;
 use serve::Server;
 
@@ -44,29 +43,31 @@ const CALLS_MAX: usize = 16;
 
 /// Faults of a disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Faults {
+pub struct Faults {
     /// Every sync fails.
-    pub(crate) fails_syncs: bool,
+    pub fails_syncs: bool,
     /// Calls that need more space fail.
-    pub(crate) is_full: bool,
+    pub is_full: bool,
     /// Every change and every sync blocks.
-    pub(crate) hangs: bool,
+    pub hangs: bool,
     /// Syncs of these report success and do nothing.
-    pub(crate) lies_about: Option<Synced>,
+    pub lies_about: Option<Synced>,
     /// Additional duration of every sync.
-    pub(crate) sync_delay: Duration,
+    pub sync_delay: Duration,
 }
 
 /// The targets of a sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Synced {
+pub enum Synced {
+    /// The bytes of a file.
     File,
+    /// The names in a folder.
     Folder,
 }
 
 /// The change at which the disk freezes, counted from now on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Moment {
+pub enum Moment {
     /// Counts all changes.
     Change(u64),
     /// Counts syncs of folders, which make names durable.
@@ -74,7 +75,7 @@ pub(crate) enum Moment {
 }
 
 /// A mounted file system that loses unsynced data and injects faults.
-pub(crate) struct FaultyFs {
+pub struct FaultyFs {
     shared: Arc<Shared>,
     session: Option<BackgroundSession>,
 }
@@ -96,7 +97,7 @@ struct State {
 
 impl FaultyFs {
     /// Mounts an empty disk in this folder. The error says why that is not possible.
-    pub(crate) fn mount(folder: &Path) -> Result<Self, String> {
+    pub fn mount(folder: &Path) -> Result<Self, String> {
         let state =
             State { disk: Disk::new(), faults: Faults::default(), moment: None, is_frozen: false };
         let shared = Arc::new(Shared { state: Mutex::new(state), changed: Condvar::new() });
@@ -111,18 +112,18 @@ impl FaultyFs {
     }
 
     /// Sets or ends the disk's faults.
-    pub(crate) fn set_faults(&self, faults: Faults) {
+    pub fn set_faults(&self, faults: Faults) {
         self.state().faults = faults;
         self.shared.changed.notify_all();
     }
 
     /// Freezes the disk at that change, which is not executed.
-    pub(crate) fn freeze_at(&self, moment: Moment) {
+    pub fn freeze_at(&self, moment: Moment) {
         self.state().moment = Some(moment);
     }
 
     /// Waits until the disk is frozen. Returns false if it is not in time.
-    pub(crate) fn wait_until_frozen(&self, within: Duration) -> bool {
+    pub fn wait_until_frozen(&self, within: Duration) -> bool {
         let deadline = Instant::now() + within;
         let mut state = self.state();
         while !state.is_frozen {
@@ -137,19 +138,19 @@ impl FaultyFs {
     }
 
     /// Ends the freeze. Blocked calls fail: their processes must be dead, or about to be.
-    pub(crate) fn unfreeze(&self) {
+    pub fn unfreeze(&self) {
         let mut state = self.state();
         (state.moment, state.is_frozen) = (None, false);
         self.shared.changed.notify_all();
     }
 
     /// Applies a power failure. No file may be open.
-    pub(crate) fn cut(&self, loss: Loss, rng: &mut Rng) {
+    pub fn cut(&self, loss: Loss, rng: &mut Rng) {
         self.state().disk.cut(loss, rng);
     }
 
     /// Number of changes so far.
-    pub(crate) fn changes(&self) -> u64 {
+    pub fn changes(&self) -> u64 {
         self.state().disk.changes()
     }
 }

@@ -17,7 +17,7 @@ use rcgen::{
 use time::{Duration, OffsetDateTime};
 
 /// A certificate authority and its folder.
-pub(crate) struct Authority {
+pub struct Authority {
     dir: PathBuf,
     name: String,
     issuer: CertifiedIssuer<'static, KeyPair>,
@@ -25,22 +25,30 @@ pub(crate) struct Authority {
 
 /// A certificate and its key, as files.
 #[derive(Clone, Debug)]
-pub(crate) struct Issued {
-    pub(crate) cert: PathBuf,
-    pub(crate) key: PathBuf,
+pub struct Issued {
+    /// The certificate, in PEM.
+    pub cert: PathBuf,
+    /// The private key, in PEM.
+    pub key: PathBuf,
 }
 
 /// Contents of a certificate to issue.
 #[derive(Clone)]
-pub(crate) struct CertificateSpec<'a> {
-    pub(crate) common_name: &'a str,
-    pub(crate) hosts: &'a [&'a str],
-    pub(crate) serial: u64,
+pub struct CertificateSpec<'a> {
+    /// The subject has no common name if this is empty.
+    pub common_name: &'a str,
+    /// Names and addresses for which it is valid.
+    pub hosts: &'a [&'a str],
+    /// The number by which a list revokes it.
+    pub serial: u64,
     /// First and last day of validity, relative to today.
-    pub(crate) lasts: (i64, i64),
-    pub(crate) is_authority: bool,
-    pub(crate) purposes: &'a [ExtendedKeyUsagePurpose],
-    pub(crate) algorithm: &'static SignatureAlgorithm,
+    pub lasts: (i64, i64),
+    /// Whether it may issue certificates.
+    pub is_authority: bool,
+    /// Its extended key usages.
+    pub purposes: &'a [ExtendedKeyUsagePurpose],
+    /// The kind of its key.
+    pub algorithm: &'static SignatureAlgorithm,
 }
 
 impl Default for CertificateSpec<'_> {
@@ -84,12 +92,12 @@ impl CertificateSpec<'_> {
 
 impl Authority {
     /// Creates an authority with this name, and writes its certificate.
-    pub(crate) fn new(dir: &Path, name: &str) -> Self {
+    pub fn new(dir: &Path, name: &str) -> Self {
         Self::lasting(dir, name, CertificateSpec::default().lasts)
     }
 
     /// Like `new`, with this period of validity.
-    pub(crate) fn lasting(dir: &Path, name: &str, lasts: (i64, i64)) -> Self {
+    pub fn lasting(dir: &Path, name: &str, lasts: (i64, i64)) -> Self {
         let params = own_params(name, lasts);
         let key = KeyPair::generate().expect("a key");
         let issuer = CertifiedIssuer::self_signed(params, key).expect("a certificate");
@@ -99,30 +107,30 @@ impl Authority {
     }
 
     /// Renews its own certificate, with the default period of validity.
-    pub(crate) fn renewed(&self) -> String {
+    pub fn renewed(&self) -> String {
         let params = own_params(&self.name, CertificateSpec::default().lasts);
         params.self_signed(self.issuer.key()).expect("a certificate").pem()
     }
 
     /// Path of its certificate.
-    pub(crate) fn cert(&self) -> PathBuf {
+    pub fn cert(&self) -> PathBuf {
         self.dir.join(format!("{}.pem", self.name))
     }
 
     /// Its certificate.
-    pub(crate) fn pem(&self) -> String {
+    pub fn pem(&self) -> String {
         self.issuer.pem()
     }
 
     /// Issues a certificate into files with this name.
-    pub(crate) fn issue(&self, file: &str, wanted: &CertificateSpec<'_>) -> Issued {
+    pub fn issue(&self, file: &str, wanted: &CertificateSpec<'_>) -> Issued {
         let key = KeyPair::generate_for(wanted.algorithm).expect("a key");
         let cert = wanted.params().signed_by(&key, &self.issuer).expect("a certificate");
         write_pair(&self.dir, file, &cert.pem(), &key)
     }
 
     /// A revocation list with these serial numbers, in DER.
-    pub(crate) fn revoke(&self, serials: &[u64]) -> Vec<u8> {
+    pub fn revoke(&self, serials: &[u64]) -> Vec<u8> {
         let now = OffsetDateTime::now_utc();
         let revoked = |serial: &u64| RevokedCertParams {
             serial_number: SerialNumber::from(*serial),
@@ -162,7 +170,7 @@ fn own_params(name: &str, lasts: (i64, i64)) -> CertificateParams {
 }
 
 /// Writes a self-signed certificate.
-pub(crate) fn self_signed(dir: &Path, file: &str, wanted: &CertificateSpec<'_>) -> Issued {
+pub fn self_signed(dir: &Path, file: &str, wanted: &CertificateSpec<'_>) -> Issued {
     let key = KeyPair::generate_for(wanted.algorithm).expect("a key");
     let cert = wanted.params().self_signed(&key).expect("a certificate");
     write_pair(dir, file, &cert.pem(), &key)
@@ -179,7 +187,7 @@ fn write_pair(dir: &Path, file: &str, cert: &str, key: &KeyPair) -> Issued {
 }
 
 /// Replaces a file atomically.
-pub(crate) fn replace(path: &Path, bytes: &[u8]) {
+pub fn replace(path: &Path, bytes: &[u8]) {
     let aside = path.with_extension("new");
     fs::write(&aside, bytes).expect("a directory to write to");
     fs::rename(&aside, path).expect("a file to replace");

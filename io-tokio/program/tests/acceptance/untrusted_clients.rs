@@ -1,19 +1,9 @@
 //! Tests a cluster that untrusted clients can reach, while a regular client uses it.
-//!
-//! This is a separate program, because it measures the effect of attacks, and other tests must not
-//! add to it.
-#![allow(clippy::unwrap_used, reason = "in tests an unwrap is an assertion")]
-
-#[macro_use]
-extern crate quorate_test_harness;
 
 mod attacks;
 mod expensive_requests;
 mod frames;
 mod handshake_flood;
-#[path = "../acceptance/support/mod.rs"]
-#[allow(dead_code, reason = "acceptance tests use the rest")]
-mod support;
 
 use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -27,7 +17,7 @@ use rustix::fs::statvfs;
 use tonic::Status;
 
 use crate::support::api::{self, Api};
-use crate::support::{Cluster, Member, Options, wait_for};
+use crate::support::{self, Cluster, Member, Options, wait_for};
 
 /// Pause between two calls of the regular client.
 const PACE: Duration = Duration::from_millis(20);
@@ -218,8 +208,4 @@ impl RegularClient {
 pub(crate) fn settle() {
     let calm = Instant::now() + Duration::from_secs(1);
     wait_for("a moment", || Instant::now() > calm);
-}
-
-fn main() {
-    quorate_test_harness::run();
 }

@@ -22,7 +22,7 @@ use tokio::sync::{mpsc, oneshot};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::fake::{Call, Fake, Served, leading, loopback, serve, view_of};
+use super::fake::{Call, Fake, Served, leading, loopback, serve, view_of};
 
 fn served(fake: &Fake) -> Served {
     serve(loopback(), fake.services(), fake.pages(Surface::Client))
@@ -124,7 +124,7 @@ async fn waiting(
     (call, stream, frames)
 }
 
-#[tokio::test]
+#[test]
 async fn lock_is_decided_when_its_predecessor_is_gone() {
     let mut fake = Fake::new(leading());
     let served = served(&fake);
@@ -148,7 +148,7 @@ async fn lock_is_decided_when_its_predecessor_is_gone() {
     assert_eq!((status.code(), status.message()), (Code::Unknown, "mutex: session is expired"));
 }
 
-#[tokio::test]
+#[test]
 async fn key_of_cancelled_waiter_is_deleted() {
     let mut fake = Fake::new(leading());
     let served = served(&fake);
@@ -161,7 +161,7 @@ async fn key_of_cancelled_waiter_is_deleted() {
     assert_eq!(closed, stream);
 }
 
-#[tokio::test]
+#[test]
 async fn key_of_client_that_leaves_during_the_put_is_deleted() {
     let mut fake = Fake::new(leading());
     let served = served(&fake);
@@ -175,7 +175,7 @@ async fn key_of_client_that_leaves_during_the_put_is_deleted() {
     assert_takes_back(&txn, "n/7", 3);
 }
 
-#[tokio::test]
+#[test]
 async fn refusals_keep_only_their_text() {
     let mut fake = Fake::new(leading());
     let served = served(&fake);
@@ -194,7 +194,7 @@ async fn refusals_keep_only_their_text() {
     assert_eq!((status.code(), status.message()), missing);
 }
 
-#[tokio::test]
+#[test]
 async fn preconditions_apply_to_locks_and_elections() {
     let mut facts = leading();
     facts.role.leader = None;
@@ -217,7 +217,7 @@ async fn preconditions_apply_to_locks_and_elections() {
     assert_eq!((status.code(), status.message()), (Code::Unavailable, "etcdserver: no leader"));
 }
 
-#[tokio::test]
+#[test]
 async fn observer_survives_transient_errors_and_is_counted() {
     let mut fake = Fake::new(leading());
     let metrics = fake.metrics.clone();

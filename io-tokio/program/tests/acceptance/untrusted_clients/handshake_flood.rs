@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore};
 
-use crate::attacks::take_turn;
+use super::attacks::take_turn;
 use crate::support::Cluster;
 use crate::support::secured::Pki;
 
@@ -28,7 +28,7 @@ impl Drop for StopGuard<'_> {
 fn half_open_handshakes_starve_no_client() {
     let _turn = take_turn();
     let pki = Pki::new();
-    crate::use_memory_for_data();
+    super::use_memory_for_data();
     let cluster = Cluster::start_with(1, &pki.options());
     let ctl = pki.ctl(&cluster);
     ctl.run(&["put", "a", "1"]);

@@ -15,8 +15,8 @@ use quorate_proto::etcdserverpb::kv_client::KvClient;
 use tokio::task::spawn_blocking;
 use tokio_tungstenite::tungstenite::{Message, client};
 
-use crate::fake::{Call, Fake, Served, leading, loopback, serve, serve_with, view_of};
-use crate::wire::{Exchange, Next, ask};
+use super::fake::{Call, Fake, Served, leading, loopback, serve, serve_with, view_of};
+use crate::support::wire::{Exchange, Next, ask};
 
 /// Timeout for expected events.
 const SOON: Duration = Duration::from_secs(20);
@@ -68,7 +68,7 @@ async fn greeted(fake: &mut Fake) -> tokio::sync::mpsc::Sender<pb::WatchResponse
     frames
 }
 
-#[tokio::test]
+#[test]
 async fn refusal_keeps_its_code_and_text() {
     let fake = Fake::new(leading());
     let served = served(&fake);
@@ -97,7 +97,7 @@ async fn refusal_keeps_its_code_and_text() {
     answering.abort();
 }
 
-#[tokio::test]
+#[test]
 async fn only_marked_headers_reach_the_services() {
     let mut facts = leading();
     facts.role.leader = None;
@@ -114,7 +114,7 @@ async fn only_marked_headers_reach_the_services() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn stream_survives_half_close_and_ends_with_its_client() {
     let mut fake = Fake::new(leading());
     let served = served(&fake);
@@ -147,7 +147,7 @@ async fn stream_survives_half_close_and_ends_with_its_client() {
     assert!(matches!(end, Some(Call::Close(_))), "{end:?}");
 }
 
-#[tokio::test]
+#[test]
 async fn disconnect_inside_a_body_is_noticed() {
     let mut fake = Fake::new(leading());
     let served = served(&fake);
@@ -169,7 +169,7 @@ async fn disconnect_inside_a_body_is_noticed() {
 }
 
 /// The client may be gone, but it may also only have sent all it wants to.
-#[tokio::test]
+#[test]
 async fn half_close_ends_only_calls_that_wait_for_others() {
     let mut fake = Fake::new(leading());
     let served = served(&fake);
@@ -192,7 +192,7 @@ async fn half_close_ends_only_calls_that_wait_for_others() {
     assert_eq!(lock.await.unwrap(), (Some(499), canceled.to_owned()));
 }
 
-#[tokio::test]
+#[test]
 async fn closed_websocket_ends_its_call() {
     let mut fake = Fake::new(leading());
     let served = served(&fake);
@@ -222,7 +222,7 @@ async fn closed_websocket_ends_its_call() {
     tokio::time::timeout(SOON, ended).await.unwrap();
 }
 
-#[tokio::test]
+#[test]
 async fn shutdown_ends_streams_and_websockets() {
     let mut fake = Fake::new(leading());
     let served = served(&fake);
@@ -264,7 +264,7 @@ async fn http2(served: &Served) -> SendRequest<Full<bytes::Bytes>> {
 }
 
 /// Browsers and Prometheus prefer HTTP/2 if there is TLS.
-#[tokio::test]
+#[test]
 async fn http2_serves_pages_on_ports_without_grpc() {
     let fake = Fake::new(leading());
     let served = serve(loopback(), None::<NoGrpc>, fake.pages(Surface::Metrics));
@@ -276,7 +276,7 @@ async fn http2_serves_pages_on_ports_without_grpc() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn http2_carries_json_beside_grpc() {
     let fake = Fake::new(leading());
     let served = served(&fake);
@@ -299,7 +299,7 @@ async fn http2_carries_json_beside_grpc() {
     answering.abort();
 }
 
-#[tokio::test]
+#[test]
 async fn large_headers_and_slow_bodies_block_no_client() {
     let fake = Fake::new(leading());
     let served = served(&fake);
@@ -390,7 +390,7 @@ fn mutated(body: &[u8], dice: &mut Rng) -> Vec<u8> {
 
 /// Paths and bodies of a session that uses every path.
 fn seeds() -> Vec<(String, String)> {
-    let session = include_str!("../acceptance/gateway.txt").replace("\n  ", "");
+    let session = include_str!("../gateway.txt").replace("\n  ", "");
     let posts = session.lines().filter_map(|line| line.strip_prefix("> POST "));
     let split = |line: &str| match line.split_once(' ') {
         Some((path, body)) => (path.to_owned(), body.to_owned()),
@@ -400,7 +400,7 @@ fn seeds() -> Vec<(String, String)> {
     posts.map(split).chain([snapshot]).collect()
 }
 
-#[tokio::test]
+#[test]
 async fn random_requests_get_a_response() {
     let fake = Fake::new(leading());
     let metrics = fake.metrics.clone();

@@ -14,7 +14,7 @@ use rustix::io::Errno;
 use tracing_subscriber::Registry;
 use tracing_subscriber::layer::SubscriberExt as _;
 
-use crate::fake::{Fake, leading, serve};
+use super::fake::{Fake, leading, serve};
 
 struct OutOfFiles;
 
@@ -37,7 +37,7 @@ impl Write for Log {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn descriptor_exhaustion_is_logged_once() {
     let log = Log::default();
     let lines = Lines::new(LogLevel::Warn, LogFormat::Json, log.clone());

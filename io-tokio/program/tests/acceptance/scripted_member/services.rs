@@ -34,7 +34,7 @@ use tonic::body::Body;
 use tonic::codec::CompressionEncoding;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::fake::{Call, Fake, Served, leading, loopback, serve, view_of};
+use super::fake::{Call, Fake, Served, leading, loopback, serve, view_of};
 
 fn served(fake: &Fake) -> Served {
     serve(loopback(), fake.services(), fake.pages(Surface::Client))
@@ -68,7 +68,7 @@ fn put(key: impl Into<bytes::Bytes>) -> pb::PutRequest {
     pb::PutRequest { key: key.into(), ..Default::default() }
 }
 
-#[tokio::test]
+#[test]
 async fn responses_and_refusals_reach_callers_and_are_counted() {
     let fake = Fake::new(leading());
     let metrics = fake.metrics.clone();
@@ -110,7 +110,7 @@ async fn responses_and_refusals_reach_callers_and_are_counted() {
     answering.abort();
 }
 
-#[tokio::test]
+#[test]
 async fn preconditions_check_api_version_and_leader() {
     let mut facts = leading();
     facts.cluster_version = "".into();
@@ -138,7 +138,7 @@ async fn preconditions_check_api_version_and_leader() {
     assert_eq!(health.check(unknown).await.unwrap_err().code(), Code::NotFound);
 }
 
-#[tokio::test]
+#[test]
 async fn clients_are_counted_by_api_version() {
     use tonic::metadata::{AsciiMetadataValue, MetadataMap};
     let fake = Fake::new(leading());
@@ -172,7 +172,7 @@ async fn clients_are_counted_by_api_version() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn learner_serves_status_and_local_reads() {
     let mut facts = leading();
     let learner = pb::Member { id: 0xa, is_learner: true, ..Default::default() };
@@ -197,7 +197,7 @@ async fn learner_serves_status_and_local_reads() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn watch_survives_half_close() {
     let mut fake = Fake::new(leading());
     let served = served(&fake);
@@ -227,7 +227,7 @@ async fn watch_survives_half_close() {
     assert!(matches!(closed, Ok(Some(Call::Close(on))) if on == stream));
 }
 
-#[tokio::test]
+#[test]
 async fn watch_of_disconnected_client_is_counted_once() {
     let mut fake = Fake::new(leading());
     let served = served(&fake);
@@ -275,7 +275,7 @@ async fn end_of(
     (end.code(), end.message().to_owned())
 }
 
-#[tokio::test]
+#[test]
 async fn watch_ends_with_error_on_undecodable_message() {
     let fake = Fake::new(leading());
     let served = served(&fake);
@@ -288,7 +288,7 @@ async fn watch_ends_with_error_on_undecodable_message() {
     assert_eq!(end_of(&served, path, put(vec![b'x'; 5_000])).await, large);
 }
 
-#[tokio::test]
+#[test]
 async fn unknown_services_and_methods_get_etcds_errors() {
     let fake = Fake::new(leading());
     let served = served(&fake);
@@ -303,7 +303,7 @@ async fn unknown_services_and_methods_get_etcds_errors() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn watch_that_requires_leader_ends_without_one() {
     let mut fake = Fake::new(leading());
     let served = served(&fake);
@@ -321,7 +321,7 @@ async fn watch_that_requires_leader_ends_without_one() {
     assert!(matches!(closed, Ok(Some(Call::Close(_)))));
 }
 
-#[tokio::test]
+#[test]
 async fn keep_alives_that_need_a_leader_end_without_one() {
     let fake = Fake::new(leading());
     let served = served(&fake);
@@ -336,7 +336,7 @@ async fn keep_alives_that_need_a_leader_end_without_one() {
     assert_eq!((status.code(), status.message()), (Code::Unavailable, "etcdserver: no leader"));
 }
 
-#[tokio::test]
+#[test]
 async fn keep_alives_are_answered_in_order_and_end_with_the_client() {
     let mut fake = Fake::new(leading());
     let served = served(&fake);
@@ -378,7 +378,7 @@ async fn get(served: &Served, method: &str, path: &str) -> (u16, String) {
     (code, String::from_utf8(body.to_vec()).unwrap())
 }
 
-#[tokio::test]
+#[test]
 async fn pages_are_served_on_the_same_port() {
     let fake = Fake::new(leading());
     let metrics = fake.metrics.clone();
@@ -401,7 +401,7 @@ async fn pages_are_served_on_the_same_port() {
     answering.abort();
 }
 
-#[tokio::test]
+#[test]
 async fn draining_sends_goaway_and_finishes_running_calls() {
     let mut fake = Fake::new(leading());
     let served = served(&fake);
@@ -456,7 +456,7 @@ impl AsyncWrite for CountingStream {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn responses_ready_together_are_sent_together() {
     const CALLS: usize = 64;
     let mut fake = Fake::new(leading());
@@ -543,7 +543,7 @@ async fn sent_back(services: &Services, frames: &[&[u8]]) -> (HeaderMap, Vec<u8>
     (head.headers, body.to_bytes().to_vec(), trailers)
 }
 
-#[tokio::test]
+#[test]
 async fn fragmented_and_unfragmented_messages_get_the_same_response() {
     let fake = Fake::new(leading());
     let services = fake.services().unwrap();

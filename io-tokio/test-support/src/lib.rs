@@ -1,0 +1,5 @@
+//! What the tests and benchmarks of several packages share.
+
+pub mod faulty_fs;
+pub mod pairs;
+pub mod pki;
