@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-const SOON: Duration = Duration::from_secs(15);
 /// Time for which etcd requires members to have been connected before a membership change.
 const CONNECTED_FOR: Duration = Duration::from_secs(6);
 
@@ -36,8 +35,9 @@ type Step = (&'static str, Part);
 
 use Part::{All, Columns, Json, Lines, Until};
 
+use crate::members::move_leader;
 use crate::support::ctl::Ctl;
-use crate::support::{self, Cluster, Options, assert_eventually, reference_etcd};
+use crate::support::{self, Cluster, Options, assert_eventually, let_pass, reference_etcd};
 
 /// Pseudo-commands that wait until every member's storage version is lowered or restored. etcd
 /// checks for that every five seconds.
@@ -130,20 +130,16 @@ struct Fixture {
 }
 
 impl Fixture {
-    fn start(server: Option<&Path>) -> Self {
-        let mut cluster = Cluster::prepare(3, &Options::default());
+    fn start(server: &Path) -> Self {
+        let mut cluster = Cluster::prepare(3, &Options::calm(&[]));
         let ctl = Ctl::newest(&cluster);
-        for member in &mut cluster.members {
-            if let Some(server) = server {
-                member.program = server.to_owned();
-            }
-            member.spawn();
-        }
-        cluster.members.iter_mut().for_each(support::Member::wait_until_ready);
-        let mut bench = Self { ctl, cluster, ids: Vec::new() };
-        bench.learn_ids();
-        bench.settle();
-        bench
+        cluster.members.iter_mut().for_each(|member| member.program = server.to_owned());
+        cluster.start_prepared();
+        let mut fixture = Self { ctl, cluster, ids: Vec::new() };
+        fixture.learn_ids();
+        fixture.wait_for_storage("3.7.0");
+        move_leader(&fixture.ctl, &fixture.cluster, 0);
+        fixture
     }
 
     fn learn_ids(&mut self) {
@@ -167,22 +163,8 @@ impl Fixture {
         assert_eventually(&vec![Value::from(version); 3], versions);
     }
 
-    /// Waits until the cluster version is decided, and makes the first member the leader.
-    fn settle(&self) {
-        self.wait_for_storage("3.7.0");
-        let first = self.ids.iter().find(|(name, _)| name == "m0").expect("the first member");
-        let led_by_first = || {
-            self.ctl.output(&["move-leader", &first.1]);
-            let status = self.ctl.json(&["endpoint", "status"]);
-            let leader = status[0]["Status"]["leader"].as_u64().unwrap_or_default();
-            format!("{leader:x}") == first.1
-        };
-        assert_eventually(&true, led_by_first);
-        std::thread::sleep(CONNECTED_FOR);
-    }
-
     /// The script's names, and their values in this cluster.
-    fn words(&self) -> Vec<(String, String)> {
+    fn placeholders(&self) -> Vec<(String, String)> {
         let mut words = self.ids.clone();
         for (number, member) in self.cluster.members.iter().enumerate() {
             words.push((format!("u{number}"), member.url()));
@@ -193,23 +175,23 @@ impl Fixture {
     }
 
     /// The output of a step, with the script's names instead of this cluster's values.
-    fn say(&mut self, (line, part): Step) -> String {
+    fn run(&mut self, (line, part): Step) -> String {
         if let LOWERED | RAISED = line {
             self.wait_for_storage(line.trim_matches(['(', ')']));
             return String::new();
         }
-        let words = self.words();
-        let meant = |word: &str| {
+        let words = self.placeholders();
+        let actual = |word: &str| {
             let word = word.to_owned();
             let (flag, value) = word.split_once('=').unwrap_or(("", &word));
             let found = words.iter().find(|(name, _)| name == value);
             match (found, flag) {
                 (None, _) => word,
-                (Some((_, meant)), "") => meant.clone(),
-                (Some((_, meant)), flag) => format!("{flag}={meant}"),
+                (Some((_, actual)), "") => actual.clone(),
+                (Some((_, actual)), flag) => format!("{flag}={actual}"),
             }
         };
-        let args: Vec<String> = line.split(' ').map(meant).collect();
+        let args: Vec<String> = line.split(' ').map(actual).collect();
         // The environment sets all endpoints, and etcdctl accepts only one of the two.
         let (at, args): (Vec<_>, Vec<_>) =
             args.iter().map(String::as_str).partition(|arg| arg.starts_with("--endpoints="));
@@ -225,17 +207,17 @@ impl Fixture {
         let is_log = |line: &&str| line.starts_with('{');
         let errors: Vec<&str> = errors.lines().filter(|line| !is_log(line)).collect();
         let code = output.status.code();
-        let mut said = format!("{code:?}\n{printed}\n{}", errors.join("\n"));
-        for (name, meant) in self.words() {
-            let decimal = u64::from_str_radix(&meant, 16).map(|id| id.to_string());
-            said = said.replace(&meant, &name);
+        let mut output = format!("{code:?}\n{printed}\n{}", errors.join("\n"));
+        for (name, actual) in self.placeholders() {
+            let decimal = u64::from_str_radix(&actual, 16).map(|id| id.to_string());
+            output = output.replace(&actual, &name);
             if let Ok(decimal) = decimal {
-                said = said.replace(&decimal, &name);
+                output = output.replace(&decimal, &name);
             }
             // Some messages pad IDs to 16 digits, and one ID in 16 is shorter.
-            said = said.replace(&format!("  {name}"), &format!(" {name}"));
+            output = output.replace(&format!("  {name}"), &format!(" {name}"));
         }
-        part.ordered(&said)
+        part.ordered(&output)
     }
 }
 
@@ -254,15 +236,15 @@ impl Part {
             }),
             Json => {
                 let mut value = serde_json::from_str(printed).expect("JSON");
-                level(&mut value);
+                normalize(&mut value);
                 value.to_string()
             }
         }
     }
 
     /// Sorts the lines if their order has no meaning.
-    fn ordered(self, said: &str) -> String {
-        let mut lines: Vec<&str> = said.lines().collect();
+    fn ordered(self, output: &str) -> String {
+        let mut lines: Vec<&str> = output.lines().collect();
         if !matches!(self, All | Json) {
             lines.sort_unstable();
         }
@@ -271,7 +253,7 @@ impl Part {
 }
 
 /// Removes values that differ between any two clusters.
-fn level(value: &mut Value) {
+fn normalize(value: &mut Value) {
     const OWN: &[&str] = &[
         "cluster_id",
         "raft_term",
@@ -287,11 +269,11 @@ fn level(value: &mut Value) {
                 if OWN.contains(&name.as_str()) {
                     *value = "its own".into();
                 }
-                level(value);
+                normalize(value);
             }
         }
         Value::Array(values) => {
-            values.iter_mut().for_each(level);
+            values.iter_mut().for_each(normalize);
             values.sort_by_key(|value| (value["name"].to_string(), value["Endpoint"].to_string()));
         }
         _ => {}
@@ -301,11 +283,12 @@ fn level(value: &mut Value) {
 #[test]
 fn admin_commands_print_the_same_as_with_etcd() {
     let etcd_program = reference_etcd::find();
-    let mut etcd = Fixture::start(Some(&etcd_program));
-    let mut ours = Fixture::start(None);
+    let mut etcd = Fixture::start(&etcd_program);
+    let mut ours = Fixture::start(&support::program());
+    let_pass(CONNECTED_FOR);
     let (mut differences, mut served) = (Vec::new(), 0);
     for &step in SCRIPT {
-        let (theirs, own) = (etcd.say(step), ours.say(step));
+        let (theirs, own) = (etcd.run(step), ours.run(step));
         served += usize::from(theirs.contains("Some(0)"));
         if theirs != own {
             differences.push(format!("$ etcdctl {}\netcd: {theirs}\nours: {own}\n", step.0));

@@ -1,31 +1,22 @@
 //! Users, roles and permissions, with etcdctl and with direct calls.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use quorate_proto::authpb::UserAddOptions;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::auth_client::AuthClient;
-use quorate_proto::etcdserverpb::kv_client::KvClient;
-use quorate_proto::etcdserverpb::lease_client::LeaseClient;
-use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::etcdserverpb::watch_client::WatchClient;
-use quorate_proto::etcdserverpb::watch_request::RequestUnion;
-use tokio::runtime::Runtime;
-use tokio::sync::mpsc::Sender;
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Channel;
 use tonic::{Code, Request, Status, Streaming};
 
+use crate::support::api::{Api, creating};
 use crate::support::ctl::Ctl;
-use crate::support::{self, Cluster, DEADLINE, Options, assert_eventually};
+use crate::support::{self, Cluster, Member, Options, assert_eventually};
 
 const ROOT: &str = "--user=root:rpw";
 const ALICE: &str = "--user=alice:apw";
+const CHEAP_HASHES: &str = "--bcrypt-cost=4";
 
-/// Members with cheap password hashes: etcdctl gives up if a login takes two seconds.
 fn start(size: usize) -> Cluster {
-    Cluster::start_with(size, &Options { flags: vec!["--bcrypt-cost=4".to_owned()] })
+    Cluster::start_steady(size, &[CHEAP_HASHES])
 }
 
 /// Creates root and alice, who has all permissions below `a/` and may read `shared`.
@@ -43,12 +34,13 @@ fn set_up(ctl: &Ctl) {
     ctl.run(&["auth", "enable"]);
 }
 
-fn says(said: &str, words: &str) {
-    assert!(said.contains(words), "{said}");
+#[track_caller]
+fn assert_contains(output: &str, text: &str) {
+    assert!(output.contains(text), "{output}");
 }
 
 fn refused(ctl: &Ctl, args: &[&str]) {
-    says(&ctl.fail(args), "etcdserver: permission denied");
+    assert_contains(&ctl.fail(args), "etcdserver: permission denied");
 }
 
 #[test]
@@ -57,15 +49,11 @@ fn permissions_are_checked_once_auth_is_enabled() {
         let cluster = start(size);
         let ctl = Ctl::find(&cluster);
         set_up(&ctl);
-        says(&ctl.fail(&["get", "shared"]), "etcdserver: user name is empty");
-        says(
-            &ctl.fail(&["get", "shared", "--user=alice:no"]),
-            "etcdserver: authentication failed, invalid user ID or password",
-        );
-        says(
-            &ctl.fail(&["get", "shared", "--user=bob:apw"]),
-            "etcdserver: authentication failed, invalid user ID or password",
-        );
+        assert_contains(&ctl.fail(&["get", "shared"]), "etcdserver: user name is empty");
+        for user in ["--user=alice:no", "--user=bob:apw"] {
+            let error = "etcdserver: authentication failed, invalid user ID or password";
+            assert_contains(&ctl.fail(&["get", "shared", user]), error);
+        }
         ctl.run(&["put", "a/1", "x", ALICE]);
         assert_eq!(ctl.run(&["get", "a/1", ALICE]), "a/1\nx\n");
         assert_eq!(ctl.run(&["get", "--prefix", "a/", "--keys-only", ALICE]), "a/1\n\n");
@@ -81,8 +69,8 @@ fn permissions_are_checked_once_auth_is_enabled() {
         refused(&ctl, &["member", "add", "m9", "--peer-urls=http://127.0.0.1:1", ALICE]);
         assert_eq!(ctl.run(&["get", "other", ROOT]), "other\n1\n");
         assert_eq!(ctl.run(&["user", "list", ROOT]), "alice\nroot\n");
-        says(&ctl.run(&["user", "get", "alice", ALICE]), "Roles: app");
-        says(&ctl.run(&["role", "get", "app", ALICE]), "[a/, a0)");
+        assert_contains(&ctl.run(&["user", "get", "alice", ALICE]), "Roles: app");
+        assert_contains(&ctl.run(&["role", "get", "app", ALICE]), "[a/, a0)");
         refused(&ctl, &["role", "get", "root", ALICE]);
         ctl.run(&["member", "list", ALICE]);
     }
@@ -102,7 +90,7 @@ fn transaction_needs_permission_for_all_operations() {
         "\nget a/k\n\nget other\n\n",
     ];
     for body in bodies {
-        says(&txn(body).expect_err("not hers"), "etcdserver: permission denied");
+        assert_contains(&txn(body).expect_err("not hers"), "etcdserver: permission denied");
     }
 }
 
@@ -126,7 +114,7 @@ fn users_and_roles_change_while_auth_is_on() {
         (&["user", "revoke-role", "root", "root", ROOT], "etcdserver: invalid auth management"),
     ];
     for (args, words) in cases {
-        says(&ctl.fail(args), words);
+        assert_contains(&ctl.fail(args), words);
     }
     ctl.run(&["role", "revoke-permission", "app", "shared", ROOT]);
     refused(&ctl, &["get", "shared", ALICE]);
@@ -134,7 +122,7 @@ fn users_and_roles_change_while_auth_is_on() {
     refused(&ctl, &["get", "shared", ALICE]);
     ctl.run(&["put", "shared", "2", ALICE]);
     ctl.run_with_input(&["user", "passwd", "alice", "--interactive=false", ROOT], "new\n");
-    says(&ctl.fail(&["get", "a/1", ALICE]), "authentication failed");
+    assert_contains(&ctl.fail(&["get", "a/1", ALICE]), "authentication failed");
     ctl.run(&["get", "a/1", "--user=alice:new"]);
     ctl.run(&["role", "delete", "app", ROOT]);
     refused(&ctl, &["get", "a/1", "--user=alice:new"]);
@@ -144,53 +132,39 @@ fn users_and_roles_change_while_auth_is_on() {
 
 #[test]
 fn auth_survives_restart_and_reaches_member_that_was_down() {
-    let mut cluster = start(3);
+    let mut cluster = Cluster::start_with(3, &Options::calm(&[CHEAP_HASHES]));
     let ctl = Ctl::find(&cluster);
-    cluster.members[0].kill();
-    let two = ctl.at(format!("{},{}", cluster.members[1].url(), cluster.members[2].url()));
-    set_up(&two);
-    cluster.members[0].start();
-    let late = ctl.at(cluster.members[0].url());
+    cluster.members[2].kill();
+    set_up(&ctl.at(cluster.members[0].url()));
+    cluster.members[2].start();
+    let late = ctl.at(cluster.members[2].url());
     let read = || late.output(&["get", "shared", "--print-value-only", ALICE]).stdout;
     assert_eventually(&b"1\n".to_vec(), read);
-    says(&late.fail(&["get", "shared"]), "user name is empty");
-    for member in &mut cluster.members {
-        member.kill();
-    }
-    for member in &mut cluster.members {
-        member.spawn();
-    }
-    for member in &mut cluster.members {
-        member.wait_until_ready();
-    }
+    assert_contains(&late.fail(&["get", "shared"]), "user name is empty");
+    cluster.kill_all();
+    cluster.start_all();
     refused(&ctl, &["get", "other", ALICE]);
     ctl.run(&["put", "a/2", "y", ALICE]);
 }
 
 /// A client that sends a token.
 struct Caller {
-    runtime: Runtime,
-    channels: Vec<Channel>,
+    apis: Vec<Api>,
     token: String,
 }
 
 impl Caller {
     fn log_in(cluster: &Cluster, name: &str, password: &str) -> Self {
-        let runtime = Runtime::new().expect("a runtime");
-        let channels: Vec<Channel> = runtime.block_on(async {
-            cluster.members.iter().map(|member| support::api::channel(member.client)).collect()
-        });
-        let ask = pb::AuthenticateRequest { name: name.into(), password: password.into() };
-        let mut auth = AuthClient::new(channels[0].clone());
-        let answer = runtime.block_on(auth.authenticate(ask)).expect("the right password");
-        Self { runtime, channels, token: answer.into_inner().token }
+        let nobody = Self::nobody(cluster);
+        let request = pb::AuthenticateRequest { name: name.into(), password: password.into() };
+        let api = &nobody.apis[0];
+        let answer = api.wait(AuthClient::new(api.channel()).authenticate(request));
+        Self { token: answer.expect("the right password").into_inner().token, ..nobody }
     }
 
     /// A client without a token.
     fn nobody(cluster: &Cluster) -> Self {
-        let runtime = Runtime::new().expect("a runtime");
-        let channel = runtime.block_on(async { support::api::channel(cluster.members[0].client) });
-        Self { runtime, channels: vec![channel], token: String::new() }
+        Self { apis: cluster.members.iter().map(Member::api).collect(), token: String::new() }
     }
 
     fn call<T>(&self, message: T) -> Request<T> {
@@ -202,25 +176,14 @@ impl Caller {
         request
     }
 
-    /// Starts to download a snapshot.
-    fn download(&self) -> Streaming<pb::SnapshotResponse> {
-        let mut client = MaintenanceClient::new(self.channels[0].clone());
-        let call = client.snapshot(self.call(pb::SnapshotRequest {}));
-        self.runtime.block_on(call).expect("a stream").into_inner()
-    }
-
     fn put(&self, member: usize, request: pb::PutRequest) -> Result<pb::PutResponse, Status> {
-        let mut kv = KvClient::new(self.channels[member].clone());
-        Ok(self.runtime.block_on(kv.put(self.call(request)))?.into_inner())
+        let api = &self.apis[member];
+        api.answer(api.kv().put(self.call(request)))
     }
 }
 
 fn put(key: &'static str, lease: i64) -> pb::PutRequest {
     pb::PutRequest { key: Bytes::from_static(key.as_bytes()), lease, ..Default::default() }
-}
-
-fn put_new(number: usize) -> pb::PutRequest {
-    pb::PutRequest { key: format!("large/{number}").into(), ..Default::default() }
 }
 
 #[test]
@@ -234,7 +197,7 @@ fn token_is_valid_on_every_member_until_its_user_changes() {
     for member in 0..3 {
         alice.put(member, put("a/k", 0)).expect("her token");
     }
-    let wrong = Caller { token: "nonsense".into(), ..Caller::log_in(&cluster, "alice", "apw") };
+    let wrong = Caller { token: "nonsense".into(), ..Caller::nobody(&cluster) };
     let refused = wrong.put(1, put("a/k", 0)).expect_err("no token");
     assert_eq!(refused.code(), Code::Unauthenticated);
     assert_eq!(refused.message(), "etcdserver: invalid auth token");
@@ -251,21 +214,21 @@ fn lease_with_keys_of_another_user_is_protected() {
     set_up(&ctl);
     let root = Caller::log_in(&cluster, "root", "rpw");
     let alice = Caller::log_in(&cluster, "alice", "apw");
-    let mut leases = LeaseClient::new(root.channels[0].clone());
-    let grant = pb::LeaseGrantRequest { ttl: 60, id: 7 };
-    let nobody = root.runtime.block_on(leases.lease_grant(grant)).expect_err("without a token");
+    let mut leases = root.apis[0].leases();
+    let grant = pb::LeaseGrantRequest { ttl: 3_600, id: 7 };
+    let nobody = root.apis[0].wait(leases.lease_grant(grant)).expect_err("without a token");
     assert_eq!(nobody.message(), "etcdserver: user name is empty");
-    root.runtime.block_on(leases.lease_grant(alice.call(grant))).expect("anybody known may");
+    root.apis[0].wait(leases.lease_grant(alice.call(grant))).expect("anybody known may");
     alice.put(0, put("a/k", 7)).expect("her key");
     root.put(0, put("other", 7)).expect("root's key");
     let denied = |status: Status| assert_eq!(status.code(), Code::PermissionDenied, "{status}");
     denied(alice.put(0, put("a/l", 7)).expect_err("a lease she could not end"));
     let revoke = pb::LeaseRevokeRequest { id: 7 };
-    denied(root.runtime.block_on(leases.lease_revoke(alice.call(revoke))).expect_err("not hers"));
+    denied(root.apis[0].wait(leases.lease_revoke(alice.call(revoke))).expect_err("not hers"));
     let ask = pb::LeaseTimeToLiveRequest { id: 7, keys: true };
-    let told = root.runtime.block_on(leases.lease_time_to_live(alice.call(ask)));
+    let told = root.apis[0].wait(leases.lease_time_to_live(alice.call(ask)));
     denied(told.expect_err("keys she may not see"));
-    root.runtime.block_on(leases.lease_revoke(root.call(revoke))).expect("root may");
+    root.apis[0].wait(leases.lease_revoke(root.call(revoke))).expect("root may");
 }
 
 /// etcd's error for a watch without permission.
@@ -273,33 +236,23 @@ const DENIED: &str = "rpc error: code = PermissionDenied desc = etcdserver: perm
 
 /// A watch stream, as its client sees it.
 struct Watching<'a> {
-    caller: &'a Caller,
+    api: &'a Api,
     answers: Streaming<pb::WatchResponse>,
-    /// Keeps the stream open.
-    _requests: Sender<pb::WatchRequest>,
 }
 
 impl<'a> Watching<'a> {
     /// Opens a stream on a member, with a watch of each key.
     fn start(caller: &'a Caller, member: usize, keys: &[&'static str]) -> Self {
-        let (requests, outgoing) = tokio::sync::mpsc::channel(keys.len());
-        for key in keys {
-            let create = pb::WatchCreateRequest { key: (*key).into(), ..Default::default() };
-            let request_union = Some(RequestUnion::CreateRequest(create));
-            requests.try_send(pb::WatchRequest { request_union }).expect("room");
-        }
-        let mut client = WatchClient::new(caller.channels[member].clone());
-        let call = client.watch(caller.call(ReceiverStream::new(outgoing)));
-        let answers = caller.runtime.block_on(call).expect("a stream").into_inner();
-        Self { caller, answers, _requests: requests }
+        let create =
+            |key: &&'static str| pb::WatchCreateRequest { key: (*key).into(), ..<_>::default() };
+        let (api, call) =
+            (&caller.apis[member], caller.call(creating(keys.iter().map(create).collect())));
+        let answers = api.wait(WatchClient::new(api.channel()).watch(call)).expect("a stream");
+        Self { api, answers: answers.into_inner() }
     }
 
     fn next(&mut self) -> pb::WatchResponse {
-        let next = self
-            .caller
-            .runtime
-            .block_on(async { tokio::time::timeout(DEADLINE, self.answers.message()).await });
-        next.expect("an answer in time").expect("an answer").expect("the stream goes on")
+        self.api.wait(self.answers.message()).expect("an answer").expect("the stream goes on")
     }
 
     /// The next watch that ends, and the reason.
@@ -352,27 +305,23 @@ fn unauthenticated_streams_end_when_auth_is_enabled() {
     let cluster = start(1);
     let ctl = Ctl::find(&cluster);
     let nobody = Caller::nobody(&cluster);
-    for number in 0..200 {
-        nobody
-            .put(0, pb::PutRequest { value: vec![7; 100_000].into(), ..put_new(number) })
-            .unwrap();
-    }
+    let api = &nobody.apis[0];
+    api.put_each((0..200).map(|number| (format!("large/{number}"), vec![7; 100_000])));
     let mut watching = Watching::start(&nobody, 0, &["shared"]);
     assert!(watching.next().created);
-    let mut snapshot = nobody.download();
+    let snapshot = api.wait(api.maintenance().snapshot(pb::SnapshotRequest {}));
+    let mut snapshot = snapshot.expect("a stream").into_inner();
     set_up(&ctl);
     let end = "rpc error: code = InvalidArgument desc = etcdserver: user name is empty";
     // The watch had reported the previous put.
     assert_eq!(watching.next().events.len(), 1);
     assert_eq!(watching.next_end(), (0, end.to_owned()));
-    let refused = nobody.runtime.block_on(async {
-        loop {
-            match snapshot.message().await {
-                Ok(message) => assert!(message.is_some(), "all of the data was sent"),
-                Err(status) => break status,
-            }
+    let refused = loop {
+        match api.wait(snapshot.message()) {
+            Ok(message) => assert!(message.is_some(), "all of the data was sent"),
+            Err(status) => break status,
         }
-    });
+    };
     assert_eq!(refused.message(), "etcdserver: user name is empty");
 }
 
@@ -382,23 +331,22 @@ fn signed_token_expires_when_permissions_change() {
     let secret = dir.path().join("secret");
     std::fs::write(&secret, "thirty-two bytes of no importance").expect("room");
     let token = format!("--auth-token=jwt,sign-method=HS256,priv-key={}", secret.display());
-    let cluster =
-        Cluster::start_with(1, &Options { flags: vec!["--bcrypt-cost=4".to_owned(), token] });
+    let cluster = Cluster::start_steady(1, &[CHEAP_HASHES, &token]);
     let ctl = Ctl::find(&cluster);
     set_up(&ctl);
     let root = Caller::log_in(&cluster, "root", "rpw");
     let add = |name: &str| {
         let options = Some(UserAddOptions { no_password: true });
         let add = pb::AuthUserAddRequest { name: name.to_owned(), options, ..Default::default() };
-        let mut auth = AuthClient::new(root.channels[0].clone());
-        root.runtime.block_on(auth.user_add(root.call(add)))
+        let mut auth = AuthClient::new(root.apis[0].channel());
+        root.apis[0].wait(auth.user_add(root.call(add)))
     };
     add("bob").expect("root may");
     let refused = add("carol").expect_err("its token is older than bob");
     assert_eq!(refused.message(), "etcdserver: revision of auth store is old");
-    let grant = pb::LeaseGrantRequest { ttl: 60, id: 7 };
-    let mut leases = LeaseClient::new(root.channels[0].clone());
-    let refused = root.runtime.block_on(leases.lease_grant(root.call(grant)));
+    let grant = pb::LeaseGrantRequest { ttl: 3_600, id: 7 };
+    let mut leases = root.apis[0].leases();
+    let refused = root.apis[0].wait(leases.lease_grant(root.call(grant)));
     assert_eq!(refused.expect_err("likewise").code(), Code::InvalidArgument);
     assert_eq!(ctl.run(&["user", "list", ROOT]), "alice\nbob\nroot\n");
 }
@@ -412,9 +360,12 @@ fn names_longer_than_a_snapshot_can_hold_are_refused() {
     for add in [&["role", "add"][..], &["user", "add", "--no-password"]] {
         ctl.run(&[add, &[&"n".repeat(32_768)]].concat());
         for bytes in [32_769, 65_536] {
-            says(&ctl.fail(&[add, &[&"n".repeat(bytes)]].concat()), "request is too large");
+            assert_contains(
+                &ctl.fail(&[add, &[&"n".repeat(bytes)]].concat()),
+                "request is too large",
+            );
         }
     }
-    let saved = support::api::Api::new(cluster.members[0].client).snapshot_bytes();
+    let saved = cluster.members[0].api().snapshot_bytes();
     assert!(saved.expect("a snapshot") > 4 * 32_768);
 }

@@ -1,14 +1,13 @@
 //! Calls with any `:authority` are served, however it is encoded; refused ones are logged.
 
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
 
-use crate::support::api::Api;
-use crate::support::secured::{Pki, secured};
-use crate::support::{Cluster, require_quorate, wait_for};
+use crate::support::http2::{
+    CONTINUATION, DATA, END_HEADERS, END_STREAM, Frames, HEADERS, RST_STREAM, SETTINGS, connect,
+};
+use crate::support::secured::Pki;
+use crate::support::{Cluster, require_quorate};
 
-const TIMEOUT: Duration = Duration::from_secs(20);
 const AUTHORITIES: [&[u8]; 9] = [
     b"localhost:2379",
     b"127.0.0.1:2379,127.0.0.1:2381",
@@ -26,34 +25,21 @@ const CONTENT_TYPE: &[u8] = b"\x0f\x10\x10application/grpc";
 
 /// An HTTP/2 connection on which header blocks are sent as they are given.
 struct Connection<T> {
-    io: T,
+    frames: Frames<T>,
     stream: u32,
 }
 
 impl<T: Read + Write> Connection<T> {
     fn new(io: T) -> Self {
-        let mut this = Self { io, stream: 0 };
-        this.io.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
-        this.send(4, 0, b"");
+        let mut frames = Frames::new(io);
         // etcd looks at the first call only after its settings were acknowledged.
-        while this.receive().0 != 4 {}
-        this.send(4, 1, b"");
-        this
+        while frames.receive().unwrap().0 != SETTINGS {}
+        frames.send(SETTINGS, 1, 0, b"");
+        Self { frames, stream: 0 }
     }
 
     fn send(&mut self, kind: u8, flags: u8, payload: &[u8]) {
-        let length = u32::try_from(payload.len()).unwrap().to_be_bytes();
-        let frame = [&length[1..], &[kind, flags], &self.stream.to_be_bytes(), payload].concat();
-        self.io.write_all(&frame).unwrap();
-    }
-
-    /// The type and the stream of the next frame.
-    fn receive(&mut self) -> (u8, u32) {
-        let mut head = [0; 9];
-        self.io.read_exact(&mut head).unwrap();
-        let [a, b, c, kind, _, stream @ ..] = head;
-        self.io.read_exact(&mut vec![0; u32::from_be_bytes([0, a, b, c]) as usize]).unwrap();
-        (kind, u32::from_be_bytes(stream))
+        self.frames.send(kind, flags, self.stream, payload);
     }
 
     /// Whether a range with these fields is answered. The block is cut into pieces of this size.
@@ -62,18 +48,20 @@ impl<T: Read + Write> Connection<T> {
         let block = [BEGIN, &fields.concat()].concat();
         let pieces: Vec<&[u8]> = block.chunks(size).collect();
         for (place, piece) in pieces.iter().enumerate() {
-            let end = if place + 1 == pieces.len() { 4 } else { 0 };
+            let end = if place + 1 == pieces.len() { END_HEADERS } else { 0 };
             match place {
                 // With padding and a priority.
-                0 => self.send(1, end | 0x28, &[b"\x02\0\0\0\0\x10", *piece, b"\0\0"].concat()),
-                _ => self.send(9, end, piece),
+                0 => {
+                    self.send(HEADERS, end | 0x28, &[b"\x02\0\0\0\0\x10", *piece, b"\0\0"].concat())
+                }
+                _ => self.send(CONTINUATION, end, piece),
             }
         }
-        self.send(0, 1, b"\0\0\0\0\x03\x0a\x01k");
+        self.send(DATA, END_STREAM, b"\0\0\0\0\x03\x0a\x01k");
         loop {
-            match self.receive() {
-                (0, stream) if stream == self.stream => return true,
-                (3, stream) if stream == self.stream => return false,
+            match self.frames.receive().unwrap() {
+                (DATA, stream, _) if stream == self.stream => return true,
+                (RST_STREAM, stream, _) if stream == self.stream => return false,
                 _ => {}
             }
         }
@@ -115,13 +103,6 @@ fn text(plain: &[u8], is_huffman: bool) -> Vec<u8> {
     bytes
 }
 
-fn connect(addr: SocketAddr) -> TcpStream {
-    let stream = TcpStream::connect(addr).unwrap();
-    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-    stream.set_nodelay(true).unwrap();
-    stream
-}
-
 #[test]
 fn any_authority_is_served_in_every_encoding() {
     let cluster = Cluster::start(1);
@@ -134,8 +115,7 @@ fn any_authority_is_served_with_tls() {
     require_quorate();
     let pki = Pki::new();
     let cluster = Cluster::start_with(1, &pki.options());
-    let stream = secured(connect(cluster.members[0].client), &pki.authority.cert(), &pki.client);
-    Connection::new(stream).assert_all_served();
+    Connection::new(pki.secure(connect(cluster.members[0].client))).assert_all_served();
 }
 
 #[test]
@@ -147,9 +127,8 @@ fn refused_streams_are_logged_once() {
     for _ in 0..3 {
         assert!(!connection.is_served(&[b"\x01\x01a\x01\x01b", CONTENT_TYPE], 999));
     }
-    Api::new(member.client).put("k", Vec::new()).unwrap();
-    let lines = || member.log().matches("reset with PROTOCOL_ERROR").count();
-    wait_for("a line in the log", || lines() > 0);
-    assert_eq!(lines(), 1);
-    assert!(member.log().contains(&connection.io.local_addr().unwrap().to_string()));
+    member.api().put("k", Vec::new()).unwrap();
+    member.wait_for_log("reset with PROTOCOL_ERROR");
+    assert_eq!(member.log().matches("reset with PROTOCOL_ERROR").count(), 1);
+    assert!(member.log().contains(&connection.frames.0.local_addr().unwrap().to_string()));
 }

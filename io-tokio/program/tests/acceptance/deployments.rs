@@ -3,16 +3,12 @@
 
 use std::fs;
 use std::os::unix::fs::symlink;
-use std::time::Duration;
 
-use rustix::process::Signal;
-
+use crate::members::{change, promote, remove};
 use crate::support::ctl::Ctl;
 use crate::support::secured::Pki;
 use crate::support::wire::get;
-use crate::support::{Cluster, Member, Options, free_addr, program, wait_for};
-
-const SOON: Duration = Duration::from_secs(30);
+use crate::support::{Cluster, Member, Options, free_addr, program, wait_for_some};
 
 /// Members of a program named `etcd`, not started, which gets these variables beside its flags.
 fn prepare(options: &Options, variables: &[(&str, &str)]) -> Cluster {
@@ -28,37 +24,14 @@ fn prepare(options: &Options, variables: &[(&str, &str)]) -> Cluster {
     cluster
 }
 
-fn start_all(cluster: &mut Cluster) {
-    cluster.members.iter_mut().for_each(Member::spawn);
-    cluster.members.iter_mut().for_each(Member::wait_until_ready);
-}
-
-fn stop(member: &mut Member) {
-    member.signal(Signal::TERM);
-    member.wait_for_exit();
-}
-
-/// Removes the member with the peer URL of `member`.
-fn remove(ctl: &Ctl, member: &Member) {
-    let list = ctl.run(&["member", "list"]);
-    let line = list.lines().find(|line| line.contains(&member.peer.to_string()));
-    let id = line.and_then(|line| line.split(',').next()).expect("a member with that URL");
-    wait_for("the removal", || ctl.output(&["member", "remove", id]).status.success());
-}
-
 /// Adds a member that has no data, and passes on the variables that etcdctl prints for it.
 fn add(ctl: &Ctl, member: &mut Member, options: &[&str]) {
     let _ = fs::remove_dir_all(&member.data_dir);
-    let scheme = member.url().split("://").next().expect("a scheme").to_owned();
-    let urls = format!("--peer-urls={scheme}://{}", member.peer);
-    let name = member.name.clone();
-    let args = [&["member", "add", &name, &urls], options].concat();
-    let mut printed = String::new();
-    wait_for("the addition", || {
-        let output = ctl.output(&args);
-        printed = String::from_utf8_lossy(&output.stdout).into_owned();
-        output.status.success()
-    });
+    let urls = format!("--peer-urls={}", member.peer_url());
+    let args = [&["member", "add", &member.name, &urls], options].concat();
+    let output =
+        wait_for_some("the addition", || Some(ctl.output(&args)).filter(|it| it.status.success()));
+    let printed = String::from_utf8_lossy(&output.stdout);
     for name in ["initial-cluster", "initial-cluster-state"] {
         let variable = format!("ETCD_{}=", name.replace('-', "_").to_uppercase());
         let value = printed.lines().find_map(|line| line.strip_prefix(&variable));
@@ -80,8 +53,8 @@ const REFUSED: [&str; 4] = [
 fn look_for_membership(member: &mut Member) -> &'static str {
     member.spawn();
     let find = |log: &str| REFUSED.into_iter().chain([ADMITTED]).find(|line| log.contains(line));
-    wait_for("a line about its membership", || find(&member.log()).is_some());
-    stop(member);
+    wait_for_some("a line about its membership", || find(&member.log()));
+    member.stop();
     find(&member.log()).expect("the line stays")
 }
 
@@ -100,38 +73,38 @@ fn bitnamis_container_starts_restarts_and_joins_again() {
     let ctl = Ctl::newest(&cluster);
     let former_volume = cluster.dir().join("former");
     cluster.members.iter_mut().for_each(|it| it.replace_flag("initial-cluster-token", "former"));
-    start_all(&mut cluster);
-    cluster.members.iter_mut().for_each(Member::kill);
+    cluster.start_all();
+    cluster.kill_all();
     fs::rename(&cluster.members[2].data_dir, &former_volume).expect("a move");
     for member in &mut cluster.members {
         let _ = fs::remove_dir_all(&member.data_dir);
         member.replace_flag("initial-cluster-token", "present");
     }
-    start_all(&mut cluster);
-    ctl.run(&["endpoint", "health"]);
+    cluster.start_all();
+    change(&ctl, &["endpoint", "health"]);
     let (others, member) = cluster.members.split_at_mut(2);
     let (ctl, member) = (ctl.at(others[0].url()), &mut member[0]);
 
-    stop(member);
+    member.stop();
     assert_eq!(look_for_membership(member), ADMITTED);
     member.replace_flag("initial-cluster-state", "existing");
     member.start();
 
-    stop(member);
+    member.stop();
     remove(&ctl, member);
     assert_eq!(look_for_membership(member), REFUSED[0]);
     add(&ctl, member, &[]);
     member.start();
 
     // The volume of another cluster, which had the same addresses.
-    stop(member);
+    member.stop();
     fs::remove_dir_all(&member.data_dir).expect("its own directory");
     fs::rename(former_volume, &member.data_dir).expect("a move");
     assert_eq!(look_for_membership(member), REFUSED[2]);
     remove(&ctl, member);
     add(&ctl, member, &[]);
     member.start();
-    ctl.run(&["endpoint", "health", "--cluster"]);
+    change(&ctl, &["endpoint", "health", "--cluster"]);
 }
 
 /// The flags and probes of kubeadm 1.37, except for addresses and folders. It adds further members
@@ -144,8 +117,7 @@ fn kubeadms_pod_starts_restarts_and_joins_again() {
         "--snapshot-count=10000",
         "--watch-progress-notify-interval=5s",
     ];
-    let flags = [pki.flags(), flags.map(str::to_owned).to_vec()].concat();
-    let mut cluster = Cluster::prepare(1, &Options { flags });
+    let mut cluster = Cluster::prepare(1, &pki.options().and(&flags));
     let ctl = pki.ctl(&cluster);
     let mut second = cluster.prepare_joiner(1);
     let start = |member: &mut Member| {
@@ -158,15 +130,10 @@ fn kubeadms_pod_starts_restarts_and_joins_again() {
     for _ in 0..2 {
         add(&ctl, &mut second, &["--learner"]);
         assert_eq!(start(&mut second), 200);
-        let list = ctl.run(&["member", "list"]);
-        let line = list.lines().find(|line| line.ends_with("true")).expect("a learner");
-        let id = line.split(',').next().expect("its ID");
-        wait_for("the learner to catch up", || {
-            ctl.output(&["member", "promote", id]).status.success()
-        });
+        promote(&ctl, &second);
         second.kill();
         assert_eq!(start(&mut second), 200);
-        ctl.run(&["endpoint", "health", "--cluster"]);
+        change(&ctl, &["endpoint", "health", "--cluster"]);
         // `kubeadm reset` removes the member and deletes its data.
         remove(&ctl, &second);
         second.kill();
@@ -186,22 +153,21 @@ fn kubesprays_service_starts_restarts_and_joins_again() {
         "--auto-compaction-retention=8",
         "--snapshot-count=10000",
     ];
-    let flags = [pki.flags(), flags.map(str::to_owned).to_vec()].concat();
-    let mut cluster = prepare(&Options { flags }, &[("ETCD_PROXY", "off")]);
+    let mut cluster = prepare(&pki.options().and(&flags), &[("ETCD_PROXY", "off")]);
     let ctl = pki.ctl(&cluster);
-    start_all(&mut cluster);
+    cluster.start_all();
     ctl.run(&["endpoint", "--cluster", "status"]);
-    ctl.run(&["endpoint", "--cluster", "health"]);
+    change(&ctl, &["endpoint", "--cluster", "health"]);
     for member in &mut cluster.members {
         member.replace_flag("initial-cluster-state", "existing");
-        stop(member);
+        member.stop();
         member.start();
     }
     let (others, member) = cluster.members.split_at_mut(2);
     let (ctl, member) = (ctl.at(others[0].url()), &mut member[0]);
-    stop(member);
+    member.stop();
     remove(&ctl, member);
     add(&ctl, member, &[]);
     member.start();
-    ctl.run(&["endpoint", "--cluster", "health"]);
+    change(&ctl, &["endpoint", "--cluster", "health"]);
 }

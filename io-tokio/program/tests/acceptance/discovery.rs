@@ -2,19 +2,15 @@
 //! DNS records, without `--initial-cluster`.
 
 use std::process::{Command, Output};
-use std::time::Duration;
 
-use rustix::process::Signal;
-
-use crate::support::api::{Api, agreed_state};
+use crate::support::api::agreed_state;
 use crate::support::dns::NameServer;
 use crate::support::pki::CertificateSpec;
 use crate::support::secured::{Pki, flag, shown};
-use crate::support::{Cluster, Member, Options, wait_for};
+use crate::support::{Cluster, DEADLINE, Member, Options, wait_for};
 
 const SIZE: usize = 3;
-/// Time in which a refused member must report that.
-const REFUSED_WITHIN: Duration = Duration::from_secs(20);
+const GET_BRIEFLY: [&str; 4] = ["get", "k", "--command-timeout=2s", "--dial-timeout=2s"];
 
 /// Members, not started, that will use the same discovery token.
 fn prepare(service: &Cluster, token: &str, size: usize) -> Cluster {
@@ -24,22 +20,20 @@ fn prepare(service: &Cluster, token: &str, size: usize) -> Cluster {
 
 /// Members, not started, with these flags and without `--initial-cluster`.
 fn prepare_with(flags: Vec<String>, size: usize) -> Cluster {
-    let mut cluster = Cluster::prepare(0, &Options { flags });
+    let mut cluster = Cluster::prepare(0, &Options::calm(&[]).and(&flags));
     cluster.members = (0..size).map(|number| cluster.prepare_joiner(number)).collect();
     cluster
 }
 
 fn set_size(service: &Cluster, token: &str, size: &str) {
     let key = format!("/_etcd/registry/{token}/_config/size");
-    Api::new(service.members[0].client).put(&key, size.into()).expect("the service runs");
+    service.members[0].api().put(&key, size.into()).expect("the service runs");
 }
 
 /// Starts a member, which must fail with this message.
 fn assert_refused(member: &mut Member, why: &str) {
-    member.spawn();
-    let status = member.wait_for_exit();
-    assert!(!status.success());
-    assert!(member.log().contains(why), "{}", member.log());
+    let log = member.fail_to_start();
+    assert!(log.contains(why), "{log}");
 }
 
 #[test]
@@ -48,17 +42,15 @@ fn members_discover_each_other_and_extra_ones_are_refused() {
     set_size(&service, "t", &SIZE.to_string());
     let mut cluster = prepare(&service, "t", SIZE + 1);
     let mut late = cluster.members.pop().expect("one more");
-    cluster.members.iter_mut().for_each(Member::spawn);
-    cluster.members.iter_mut().for_each(Member::wait_until_ready);
-    Api::new(cluster.members[0].client).put("k", b"v".into()).expect("a cluster that serves");
+    cluster.start_all();
+    cluster.members[0].api().put_until_acked("k", b"v");
     let (kvs, _) = agreed_state(&cluster, 0);
     assert_eq!(kvs.len(), 1);
     assert_refused(&mut late, "cluster is full");
 
     // A member that has joined before does not need the service.
     drop(service);
-    cluster.members[0].kill();
-    cluster.members[0].start();
+    cluster.members[0].restart();
     assert_eq!(agreed_state(&cluster, 0).0, kvs);
 }
 
@@ -69,9 +61,8 @@ fn member_that_waits_for_others_can_be_stopped() {
     let mut cluster = prepare(&service, "t", 1);
     let waiting = &mut cluster.members[0];
     waiting.spawn();
-    wait_for("a member that waits", || waiting.log().contains("waiting for peers"));
-    waiting.signal(Signal::TERM);
-    waiting.wait_for_exit();
+    waiting.wait_for_log("waiting for peers");
+    waiting.stop();
 }
 
 #[test]
@@ -88,8 +79,7 @@ fn token_without_size_is_refused() {
 #[test]
 fn discovery_works_with_tls_and_password() {
     let pki = Pki::new();
-    let flags = [pki.flags(), vec!["--bcrypt-cost=4".to_owned()]].concat();
-    let service = Cluster::start_with(1, &Options { flags });
+    let service = Cluster::start_with(1, &pki.options().and(&["--bcrypt-cost=4"]));
     let ctl = pki.ctl(&service);
     ctl.run(&["put", "/_etcd/registry/t/_config/size", "2"]);
     ctl.run(&["user", "add", "root:secret"]);
@@ -120,12 +110,11 @@ fn discovery_works_with_tls_and_password() {
     assert_refused(&mut half.members[0], "KeyFile and CertFile must both be present");
     let mut unknown = prepare("secret", &files[..1], 1);
     unknown.members[0].spawn();
-    wait_for("a reason", || unknown.members[0].log().contains("error reading server preface"));
+    unknown.members[0].wait_for_log("error reading server preface");
 
     let mut cluster = prepare("secret", &files, 2);
-    cluster.members.iter_mut().for_each(Member::spawn);
-    cluster.members.iter_mut().for_each(Member::wait_until_ready);
-    Api::new(cluster.members[1].client).put("k", b"v".into()).expect("a cluster that serves");
+    cluster.start_all();
+    cluster.members[1].api().put_until_acked("k", b"v");
     assert_eq!(agreed_state(&cluster, 0).0.len(), 1);
 }
 
@@ -146,7 +135,8 @@ fn ports(members: &[Member], port: impl Fn(&Member) -> u16) -> Vec<u16> {
 /// Runs the client tool with a domain.
 fn ctl(server: &NameServer, env: &[(String, String)], words: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    command.args(["ctl", "-d", "example.test"]).args(words);
+    let timeouts = ["dial", "command"].map(|it| format!("--{it}-timeout={}s", DEADLINE.as_secs()));
+    command.args(["ctl", "-d", "example.test"]).args(timeouts).args(words);
     command.envs([server.variable()]).envs(env.iter().cloned()).output().expect("the tool runs")
 }
 
@@ -166,8 +156,7 @@ fn members_and_clients_use_srv_records() {
     assert_refused(&mut cluster.members[0], "ignored an SRV record");
     server.put("_etcd-server-ssl._tcp.example.test", &[]);
     server.put("_etcd-server._tcp.example.test", &peers);
-    cluster.members.iter_mut().for_each(Member::spawn);
-    cluster.members.iter_mut().for_each(Member::wait_until_ready);
+    cluster.start_all();
 
     let clients = ports(&cluster.members, |member| member.client.port());
     let nobody = ctl(&server, &[], &["get", "k"]);
@@ -182,15 +171,14 @@ fn members_and_clients_use_srv_records() {
     assert_eq!(String::from_utf8_lossy(&put.stdout), "OK\n");
     let status = ctl(&server, &[], &["endpoint", "status"]);
     assert_eq!(String::from_utf8_lossy(&status.stdout).lines().count(), SIZE);
-    let secure = ["--insecure-discovery=false", "--endpoints=127.0.0.1:1", "--command-timeout=1s"];
-    let left = ctl(&server, &[], &[&secure[..], &["get", "k"]].concat());
+    let secure = ["--insecure-discovery=false", "--endpoints=127.0.0.1:1"];
+    let left = ctl(&server, &[], &[&secure[..], &GET_BRIEFLY].concat());
     let told = String::from_utf8_lossy(&left.stderr).into_owned();
     assert_eq!(told.matches("ignoring discovered insecure endpoint").count(), SIZE, "{told}");
 
     // A member that has joined before does not need the records.
     server.put("_etcd-server._tcp.example.test", &[]);
-    cluster.members[0].kill();
-    cluster.members[0].start();
+    cluster.members[0].restart();
     assert_eq!(agreed_state(&cluster, 0).0.len(), 1);
 }
 
@@ -205,8 +193,7 @@ fn named_cluster_of_a_domain_is_discovered_with_tls() {
     let mut cluster = prepare_by_records(&server, [pki.flags(), named].concat());
     let peers = ports(&cluster.members, |member| member.peer.port());
     server.put("_etcd-server-ssl-blue._tcp.example.test", &peers);
-    cluster.members.iter_mut().for_each(Member::spawn);
-    cluster.members.iter_mut().for_each(Member::wait_until_ready);
+    cluster.start_all();
     let clients = ports(&cluster.members, |member| member.client.port());
     server.put("_etcd-client-ssl-blue._tcp.example.test", &clients);
     let files = shown(&pki.authority.cert(), &pki.client);
@@ -216,8 +203,7 @@ fn named_cluster_of_a_domain_is_discovered_with_tls() {
     // Server certificates must name the domain, because DNS is not trusted.
     pki.authority.issue("member", &CertificateSpec { serial: 21, ..CertificateSpec::default() });
     wait_for("a certificate that names another", || {
-        let got =
-            ctl(&server, &files, &[&wary[..], &["get", "k", "--command-timeout=2s"]].concat());
+        let got = ctl(&server, &files, &[&wary[..], &GET_BRIEFLY].concat());
         String::from_utf8_lossy(&got.stderr).contains("not example.test")
     });
 }

@@ -2,69 +2,77 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use prost::Message as _;
 use quorate_core::storage::{StateRead as _, Table};
 use quorate_io_tokio::bolt::BoltFile;
-use quorate_proto::etcdserverpb::kv_client::KvClient;
-use quorate_proto::etcdserverpb::lease_client::LeaseClient;
-use quorate_proto::etcdserverpb::{
-    LeaseGrantRequest, LeaseKeepAliveRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest,
-};
+use quorate_proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseTimeToLiveRequest, PutRequest};
 use quorate_proto::leasepb;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::support::Cluster;
-use crate::support::api::{Api, channel, leader_of};
+use crate::support::api::{Api, leader_of};
 use crate::support::ctl::Ctl;
+use crate::support::{Cluster, Options, Stopwatch, let_pass, wait_for};
 
-const TTL: i64 = 3;
+/// Clients of the two followers.
+fn followers(cluster: &Cluster) -> [Api; 2] {
+    let leader = leader_of(cluster);
+    [1, 2].map(|after| cluster.members[(leader + after) % 3].api())
+}
+
+fn attach_key(api: &Api, lease: i64) -> bool {
+    let put = PutRequest { key: "k".into(), lease, ..PutRequest::default() };
+    api.wait(api.kv().put(put)).is_ok()
+}
 
 #[test]
-async fn follower_forwards_keep_alives() {
-    let started = tokio::task::spawn_blocking(|| {
-        let cluster = Cluster::start(3);
-        let leader = leader_of(&cluster);
-        (cluster, leader)
-    });
-    let (cluster, leader) = started.await.expect("a cluster");
-    let follower = channel(cluster.members[(leader + 1) % 3].client);
-    let other = channel(cluster.members[(leader + 2) % 3].client);
-    let mut leases = LeaseClient::new(follower.clone());
-    let granted = leases.lease_grant(LeaseGrantRequest { ttl: TTL, id: 0 }).await;
-    let id = granted.expect("a lease").into_inner().id;
-    let (key, value) = (Bytes::from_static(b"k"), Bytes::from_static(b"v"));
-    let put = PutRequest { key: key.clone(), value, lease: id, ..PutRequest::default() };
-    KvClient::new(follower).put(put).await.expect("a put");
-
-    let (beats, sent) = mpsc::channel(1);
-    beats.send(LeaseKeepAliveRequest { id }).await.expect("the stream lives");
-    let answers = leases.lease_keep_alive(ReceiverStream::new(sent)).await;
-    let mut answers = answers.expect("a stream").into_inner();
-    // Twice as long as the lease would live without renewals.
-    for _ in 0..12 {
-        let answer = answers.message().await.expect("an answer").expect("an answer");
+fn follower_forwards_keep_alives() {
+    const TTL: i64 = 3_600;
+    let cluster = Cluster::start_steady(3, &[]);
+    let [follower, other] = followers(&cluster);
+    let id = follower.grant(TTL).expect("a lease");
+    assert!(attach_key(&follower, id));
+    let time_to_live = || {
+        let request = LeaseTimeToLiveRequest { id, keys: true };
+        let answer = other.answer(other.leases().lease_time_to_live(request)).expect("an answer");
+        assert_eq!((answer.granted_ttl, answer.keys), (TTL, vec!["k".into()]));
+        answer.ttl
+    };
+    let (requests, sent) = mpsc::channel(1);
+    let (mut sent, mut answers) = (Some(ReceiverStream::new(sent)), None);
+    let mut client = follower.leases();
+    for _ in 0..2 {
+        wait_for("the lease to run down", || time_to_live() <= TTL - 3);
+        let renewed = Stopwatch::start();
+        requests.try_send(LeaseKeepAliveRequest { id }).expect("the stream lives");
+        // etcd opens the stream only with its first answer.
+        let answers = answers.get_or_insert_with(|| {
+            follower.wait(client.lease_keep_alive(sent.take().unwrap())).expect("a stream")
+        });
+        let answer = follower.wait(answers.get_mut().message()).unwrap().expect("an answer");
         assert_eq!((answer.id, answer.ttl), (id, TTL));
-        tokio::time::sleep(Duration::from_millis(500)).await;
-        beats.send(LeaseKeepAliveRequest { id }).await.expect("the stream lives");
+        // The time to live is rounded down.
+        let used = Duration::from_secs((TTL - 1 - time_to_live()).max(0) as u64);
+        renewed.assert_at_least(used, "the leader counts from before the renewal");
     }
-    let question = LeaseTimeToLiveRequest { id, keys: true };
-    let told = LeaseClient::new(other.clone()).lease_time_to_live(question).await;
-    let told = told.expect("an answer").into_inner();
-    assert_eq!((told.granted_ttl, &told.keys[..]), (TTL, &[key.clone()][..]));
-    assert!((1..=TTL).contains(&told.ttl), "{told:?}");
-    drop(beats);
+}
 
-    let mut kv = KvClient::new(other);
-    let range = RangeRequest { key, ..RangeRequest::default() };
-    for _ in 0..100 {
-        if kv.range(range.clone()).await.expect("an answer").into_inner().count == 0 {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
+#[test]
+fn lease_ends_one_ttl_after_its_last_renewal() {
+    const TTL: i64 = 5;
+    let cluster = Cluster::start_with(3, &Options::calm(&[]));
+    let [follower, other] = followers(&cluster);
+    let mut renewed = Stopwatch::start();
+    let id = follower.grant(TTL).expect("a lease");
+    // If the lease has ended before one of these calls, the time counts from its grant.
+    attach_key(&follower, id);
+    let_pass(Duration::from_secs(1));
+    let called = Stopwatch::start();
+    if follower.renew(id).is_ok_and(|ttl| ttl == TTL) {
+        renewed = called;
     }
-    panic!("the lease does not end");
+    wait_for("the key to end", || other.get_at("k", 0).is_ok_and(|answer| answer.count == 0));
+    renewed.assert_at_least(Duration::from_secs(TTL as u64), "the key has ended");
 }
 
 /// The log index of a grant means nothing in a restored cluster.
@@ -72,7 +80,7 @@ async fn follower_forwards_keep_alives() {
 fn snapshot_stores_leases_as_etcd_does() {
     let cluster = Cluster::start(1);
     let ctl = Ctl::find(&cluster);
-    let id = Api::new(cluster.members[0].client).grant(600).expect("a lease");
+    let id = cluster.members[0].api().grant(600).expect("a lease");
     let path = cluster.dir().join("saved.db");
     ctl.run(&["snapshot", "save", path.to_str().expect("plain text")]);
     let file = BoltFile::open(&path, Duration::from_secs(1)).expect("a database");

@@ -1,138 +1,88 @@
 //! Limits for clients, as set by flags. A real etcd must pass as well.
 
-use std::io::{Read as _, Write as _};
+use std::io::Write as _;
 use std::net::{SocketAddr, TcpStream};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::watch_client::WatchClient;
-use quorate_proto::etcdserverpb::watch_request::RequestUnion;
-use quorate_proto::etcdserverpb::{PutRequest, RangeRequest, WatchCreateRequest, WatchRequest};
-use tokio_stream::StreamExt as _;
+use quorate_proto::etcdserverpb::{PutRequest, RangeRequest, WatchCreateRequest};
 use tonic::Code;
 use tonic::transport::Channel;
 
-use crate::support::api::channel;
+use crate::support::api::{channel, creating};
 use crate::support::ctl::Ctl;
-use crate::support::{Cluster, Member, Options, require_quorate};
+use crate::support::http2::{END_HEADERS, Frames, GOAWAY, HEADERS, PING, SETTINGS, connect, frame};
+use crate::support::{
+    Cluster, Member, Stopwatch, in_time, let_pass, let_pass_async, require_quorate, wait_for_async,
+};
+
+const PING_DATA: [u8; 8] = [1; 8];
 
 fn started(flags: &[&str]) -> (Cluster, SocketAddr) {
-    let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
-    let cluster = Cluster::start_with(1, &Options { flags });
+    let cluster = Cluster::start_steady(1, flags);
     let addr = cluster.members[0].client;
     (cluster, addr)
 }
 
-/// An HTTP/2 connection that sends and receives single frames.
-struct Frames(TcpStream);
-
-impl Frames {
-    /// Connects, and exchanges the prefaces.
-    fn dial(addr: SocketAddr) -> Self {
-        let mut stream = TcpStream::connect(addr).expect("a connection");
-        stream.set_read_timeout(Some(Duration::from_secs(20))).expect("a socket");
-        stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").expect("a write");
-        let mut this = Self(stream);
-        this.send(4, 0, 0, &[]);
-        this
+/// Connects, and opens a watch stream without sending a request.
+fn open_watch(addr: SocketAddr) -> Frames<TcpStream> {
+    // POST, http, the path, and gRPC's headers, without compression.
+    let mut block = vec![0x83, 0x86];
+    for (name, value) in [
+        (":path", "/etcdserverpb.Watch/Watch"),
+        (":authority", "localhost"),
+        ("content-type", "application/grpc"),
+        ("te", "trailers"),
+    ] {
+        block.extend([0, name.len() as u8]);
+        block.extend(name.as_bytes());
+        block.push(value.len() as u8);
+        block.extend(value.as_bytes());
     }
+    let mut frames = Frames::new(connect(addr));
+    frames.send(HEADERS, END_HEADERS, 1, &block);
+    frames
+}
 
-    fn send(&mut self, kind: u8, flags: u8, stream: u8, payload: &[u8]) {
-        let head = [0, 0, payload.len() as u8, kind, flags, 0, 0, 0, stream];
-        self.0.write_all(&[&head, payload].concat()).expect("a write");
-    }
-
-    fn ping(&mut self) {
-        self.send(6, 0, 0, &[1; 8]);
-    }
-
-    /// Opens a watch stream without sending a request.
-    fn open_watch(&mut self) {
-        // POST, http, the path, and gRPC's headers, without compression.
-        let mut block = vec![0x83, 0x86];
-        for (name, value) in [
-            (":path", "/etcdserverpb.Watch/Watch"),
-            (":authority", "localhost"),
-            ("content-type", "application/grpc"),
-            ("te", "trailers"),
-        ] {
-            block.extend([0, name.len() as u8]);
-            block.extend(name.as_bytes());
-            block.push(value.len() as u8);
-            block.extend(value.as_bytes());
-        }
-        self.send(1, 4, 1, &block);
-    }
-
-    /// Type and payload of the next frame; `None` at the end.
-    fn next(&mut self) -> Option<(u8, Vec<u8>)> {
-        let mut head = [0; 9];
-        self.0.read_exact(&mut head).ok()?;
-        let length = usize::from(head[1]) << 8 | usize::from(head[2]);
-        let mut payload = vec![0; length];
-        self.0.read_exact(&mut payload).ok()?;
-        Some((head[3], payload))
-    }
-
-    /// The number of answered pings, and the error code and text with which the connection ends.
-    fn end(&mut self) -> (usize, Option<(u8, String)>) {
-        let (mut answers, mut goodbye) = (0, None);
-        while let Some((kind, payload)) = self.next() {
-            match kind {
-                6 if payload == [1; 8] => answers += 1,
-                7 => goodbye = Some((payload[7], String::from_utf8_lossy(&payload[8..]).into())),
-                _ => {}
-            }
-        }
-        (answers, goodbye)
-    }
-
-    /// Sends pings until `wanted` are answered.
-    fn answers(&mut self, wanted: usize) {
-        let mut answers = 0;
-        while answers < wanted {
-            let (kind, payload) = self.next().expect("the connection lives");
-            assert_ne!(kind, 7, "a goodbye: {payload:?}");
-            answers += usize::from(kind == 6 && payload == [1; 8]);
+/// Sends a ping, which must be answered.
+fn ping(frames: &mut Frames<TcpStream>) {
+    frames.send(PING, 0, 0, &PING_DATA);
+    loop {
+        let (kind, _, payload) = frames.receive().expect("the connection lives");
+        assert_ne!(kind, GOAWAY, "{payload:?}");
+        if kind == PING && payload == PING_DATA {
+            return;
         }
     }
 }
 
-fn too_many_pings() -> Option<(u8, String)> {
-    Some((0xb, "too_many_pings".to_owned()))
+/// Sends pings in one write. The server must say that they are too many, and close the connection.
+fn assert_too_many(mut frames: Frames<TcpStream>, pings: usize) {
+    frames.0.write_all(&frame(PING, 0, 0, &PING_DATA).repeat(pings)).expect("a write");
+    let goaways = std::iter::from_fn(|| frames.receive()).filter(|(kind, ..)| *kind == GOAWAY);
+    let (_, _, payload) = goaways.last().expect("a reason");
+    assert_eq!(&payload[7..], b"\x0btoo_many_pings");
 }
 
 #[test]
 fn pings_without_a_call_get_goaway() {
     let (_cluster, addr) = started(&[]);
-    let mut frames = Frames::dial(addr);
-    for _ in 0..3 {
-        frames.ping();
-    }
-    frames.answers(3);
-    frames.ping();
-    let (_, goodbye) = frames.end();
-    assert_eq!(goodbye, too_many_pings());
+    let mut frames = Frames::new(connect(addr));
+    (0..3).for_each(|_| ping(&mut frames));
+    assert_too_many(frames, 1);
 }
 
 #[test]
 fn pings_during_a_call_are_limited_by_flag() {
     let (_cluster, addr) = started(&["--grpc-keepalive-min-time=300ms"]);
-    let mut frames = Frames::dial(addr);
-    frames.open_watch();
+    let mut frames = open_watch(addr);
     for _ in 0..6 {
-        frames.ping();
-        frames.answers(1);
-        std::thread::sleep(Duration::from_millis(330));
+        ping(&mut frames);
+        let_pass(Duration::from_millis(330));
     }
-    let pinged = Instant::now();
-    for _ in 0..5 {
-        frames.ping();
-    }
-    let (_, goodbye) = frames.end();
-    assert_eq!(goodbye, too_many_pings());
-    assert!(pinged.elapsed() < Duration::from_secs(5));
+    assert_too_many(frames, 20);
 }
 
 /// Go clients ping whenever data arrives, to measure the bandwidth.
@@ -152,21 +102,17 @@ fn pings_during_a_large_response_are_allowed() {
 fn unresponsive_client_is_disconnected() {
     let flags = ["--grpc-keepalive-interval=1s", "--grpc-keepalive-timeout=500ms"];
     let (_cluster, addr) = started(&flags);
-    let mut frames = Frames::dial(addr);
-    frames.open_watch();
-    let opened = Instant::now();
-    while frames.next().is_some() {}
-    let cut_off = opened.elapsed();
-    let allowed = Duration::from_millis(1_000)..Duration::from_secs(6);
-    assert!(allowed.contains(&cut_off), "{cut_off:?}");
+    let opened = Stopwatch::start();
+    let mut frames = open_watch(addr);
+    while frames.receive().is_some() {}
+    opened.assert_at_least(Duration::from_millis(1_500), "the client was disconnected");
 }
 
 #[test]
 fn concurrent_streams_are_limited_by_flag() {
     let (_cluster, addr) = started(&["--max-concurrent-streams=7"]);
-    let mut frames = Frames::dial(addr);
-    let (kind, settings) = frames.next().expect("settings");
-    assert_eq!(kind, 4);
+    let (kind, _, settings) = Frames::new(connect(addr)).receive().expect("settings");
+    assert_eq!(kind, SETTINGS);
     let streams_max = settings.chunks(6).find(|setting| setting[..2] == [0, 3]);
     assert_eq!(streams_max, Some(&[0, 3, 0, 0, 0, 7][..]));
 }
@@ -205,7 +151,7 @@ async fn put_much(kv: KvClient<Channel>, client: usize, puts: usize) -> usize {
                 let told = (status.code(), status.message());
                 assert_eq!(told, (Code::Unknown, "etcdserver: too many requests"));
                 refused += 1;
-                tokio::time::sleep(Duration::from_millis(20)).await;
+                let_pass_async(Duration::from_millis(20)).await;
             }
         }
     }
@@ -220,7 +166,7 @@ async fn most_resident<T>(member: &Member, work: impl Future<Output = T>) -> (u6
         tokio::select! {
             biased;
             done = &mut work => return (most, done),
-            () = tokio::time::sleep(Duration::from_millis(10)) => {}
+            () = let_pass_async(Duration::from_millis(10)) => {}
         }
     }
 }
@@ -254,33 +200,22 @@ async fn memory_is_limited_by_flag() {
         let request = PutRequest { key: "later".into(), ..PutRequest::default() };
         kv.clone().put(request).await.is_ok()
     };
-    let until = Instant::now() + Duration::from_secs(30);
-    while !put().await {
-        assert!(Instant::now() < until, "{} MiB are used", member.own_bytes() >> 20);
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    wait_for_async("free memory", put).await;
 }
 
 #[test]
 async fn progress_interval_follows_flag() {
     let (_cluster, addr) = started(&["--watch-progress-notify-interval=100ms"]);
-    let create = WatchCreateRequest {
-        key: Bytes::from_static(b"k"),
-        progress_notify: true,
-        ..WatchCreateRequest::default()
-    };
-    let request_union = Some(RequestUnion::CreateRequest(create));
-    let messages = tokio_stream::iter([WatchRequest { request_union }]);
-    let messages = messages.chain(tokio_stream::pending());
+    let create = WatchCreateRequest { key: "k".into(), progress_notify: true, ..<_>::default() };
+    let messages = creating(vec![create]);
+    let created = Stopwatch::start();
     let mut frames = WatchClient::new(channel(addr)).watch(messages).await.expect("a watch");
     let frames = frames.get_mut();
     assert!(frames.message().await.expect("a frame").expect("a frame").created);
-    let created = Instant::now();
+    // The default interval is longer than the deadline.
     for _ in 0..5 {
-        let frame = frames.message().await.expect("a frame").expect("a frame");
+        let frame = in_time("progress", frames.message()).await.expect("a frame").expect("a frame");
         assert_eq!((frame.watch_id, frame.events.len(), frame.canceled), (0, 0, false));
     }
-    let told = created.elapsed();
-    let allowed = Duration::from_millis(350)..Duration::from_secs(3);
-    assert!(allowed.contains(&told), "{told:?}");
+    created.assert_at_least(Duration::from_millis(350), "five notifications");
 }

@@ -4,10 +4,11 @@ use std::fs;
 use std::net::TcpStream;
 use std::time::Duration;
 
-use crate::support::api::{Api, agreed_state, leader_of};
-use crate::support::{Cluster, ELECTION_TIMEOUT, Member, Options, wait_for};
+use crate::support::api::{agreed_state, leader_of};
+use crate::support::{
+    Cluster, ELECTION_TIMEOUT, Member, Options, assert_eventually, let_pass, wait_for,
+};
 
-const SOON: Duration = Duration::from_secs(30);
 /// Time in which a cluster that can elect a leader would have done so.
 const LONG: Duration = ELECTION_TIMEOUT.saturating_mul(4);
 const WAITS: &str = "the cluster waits until one that does not answer is back with its data";
@@ -19,21 +20,24 @@ fn replace_disk(member: &mut Member) {
 }
 
 fn put(member: &Member, keys: std::ops::Range<u32>) {
-    let api = Api::new(member.client);
-    for key in keys {
-        let key = format!("paid/{key}");
-        wait_for("a write", || api.put(&key, b"yes".to_vec()).is_ok());
-    }
+    let api = member.api();
+    keys.for_each(|key| api.put_until_acked(&format!("paid/{key}"), b"yes"));
 }
 
-/// The numbers of all members: the leader first, then the other two.
-fn cluster(options: &Options) -> (Cluster, [usize; 3]) {
-    let cluster = Cluster::start_with(3, options);
+/// Starts a cluster. Returns it with the numbers of its members, the leader first.
+fn start(mut cluster: Cluster) -> (Cluster, [usize; 3]) {
+    cluster.start_all();
     let a = leader_of(&cluster);
     // After this write, every member knows that all have served.
     put(&cluster.members[a], 0..1);
     agreed_state(&cluster, a);
     (cluster, [a, (a + 1) % 3, (a + 2) % 3])
+}
+
+fn start_with_state(state: &str) -> (Cluster, [usize; 3]) {
+    let (mut cluster, members) = start(Cluster::prepare(3, &Options::default()));
+    cluster.members[members[2]].replace_flag("initial-cluster-state", state);
+    (cluster, members)
 }
 
 /// Two of three members have acknowledged entries that the third lacks. One of the two gets an
@@ -47,16 +51,14 @@ fn nothing_acknowledged_is_lost(mut cluster: Cluster, [a, b, c]: [usize; 3]) {
     // One that joins a cluster ends if no member answers.
     wait_for("the other to listen", || TcpStream::connect(cluster.members[b].peer).is_ok());
     cluster.members[c].spawn();
-    wait_for("it to say what it lacks", || cluster.members[c].log().contains(WAITS));
-    std::thread::sleep(LONG);
+    cluster.members[c].wait_for_log(WAITS);
+    let_pass(LONG);
     let is_led = |log: &str| log.contains("became leader") || log.contains("elected leader");
     for member in [b, c] {
         assert!(!is_led(&cluster.members[member].log()), "a leader without the writes");
     }
     cluster.members[a].spawn();
-    for member in [a, b, c] {
-        cluster.members[member].wait_until_ready();
-    }
+    cluster.wait_until_ready();
     let (keys, _) = agreed_state(&cluster, a);
     assert_eq!(keys.len(), 5);
     // The member is a full member again.
@@ -66,14 +68,13 @@ fn nothing_acknowledged_is_lost(mut cluster: Cluster, [a, b, c]: [usize; 3]) {
 
 #[test]
 fn wiped_member_with_state_new_loses_nothing() {
-    let (cluster, members) = cluster(&Options::default());
+    let (cluster, members) = start_with_state("new");
     nothing_acknowledged_is_lost(cluster, members);
 }
 
 #[test]
 fn wiped_member_with_state_existing_loses_nothing() {
-    let (mut cluster, members) = cluster(&Options::default());
-    cluster.members[members[2]].replace_flag("initial-cluster-state", "existing");
+    let (cluster, members) = start_with_state("existing");
     nothing_acknowledged_is_lost(cluster, members);
 }
 
@@ -103,23 +104,18 @@ fn wiped_member_with_manifest_flags_loses_nothing() {
             value = value.replace("0.0.0.0:2381", "127.0.0.1:0");
             member.replace_flag(name, &value);
         }
-        member.spawn();
     }
-    cluster.members.iter_mut().for_each(Member::wait_until_ready);
-    let a = leader_of(&cluster);
-    put(&cluster.members[a], 0..1);
-    agreed_state(&cluster, a);
-    nothing_acknowledged_is_lost(cluster, [a, (a + 1) % 3, (a + 2) % 3]);
+    let (cluster, members) = start(cluster);
+    nothing_acknowledged_is_lost(cluster, members);
 }
 
-/// While the other members have a leader, it recovers by itself within seconds.
+/// While the other members have a leader, it recovers by itself.
 #[test]
 fn wiped_member_is_refilled_by_running_cluster() {
     for state in ["new", "existing"] {
-        let (mut cluster, [a, b, c]) = cluster(&Options::default());
+        let (mut cluster, [a, b, c]) = start_with_state(state);
         put(&cluster.members[a], 0..5);
         replace_disk(&mut cluster.members[c]);
-        cluster.members[c].replace_flag("initial-cluster-state", state);
         cluster.members[c].start();
         assert_eq!(agreed_state(&cluster, a).0.len(), 5);
         cluster.members[b].kill();
@@ -144,9 +140,8 @@ fn founding_member_that_starts_late_votes_at_once() {
     let mut cluster = Cluster::prepare(3, &Options::default());
     cluster.members[0].spawn();
     cluster.members[1].spawn();
-    let api = Api::new(cluster.members[0].client);
-    wait_for("two of three to write", || api.put("a", b"1".to_vec()).is_ok());
+    put(&cluster.members[0], 0..1);
     cluster.members[1].kill();
     cluster.members[2].start();
-    assert_eq!(Api::new(cluster.members[2].client).range_all(false).unwrap().kvs.len(), 1);
+    assert_eventually(&Some(1), || Some(cluster.members[2].api().range_all(false).ok()?.count));
 }

@@ -1,19 +1,14 @@
 //! A cluster that lost its quorum for good continues with one remaining member. A first start that
 //! was interrupted before the first entry is repeated from the beginning.
 
-use std::time::Duration;
-
 use quorate_io_tokio::bootstrap::{cluster_id, member_id};
 use quorate_io_tokio::disk::{DataDir, MemberIdentity, recovery};
 use rustix::process::Signal;
 
-use crate::support::api::{Api, leader_of};
+use crate::support::api::leader_of;
 use crate::support::ctl::Ctl;
 use crate::support::offline::Tool;
-use crate::support::{Cluster, Member, Options, require_quorate, wait_for};
-
-/// Time in which a member that was left behind must stop.
-const END_MAX: Duration = Duration::from_secs(15);
+use crate::support::{Cluster, Member, Options, require_quorate, wait_for, wal};
 
 /// Starts a member once as the only one of its cluster.
 fn start_alone(member: &mut Member) {
@@ -23,20 +18,23 @@ fn start_alone(member: &mut Member) {
 }
 
 fn value_of(member: &Member, key: &str) -> Option<Vec<u8>> {
-    let all = Api::new(member.client).range_all(false).expect("a member that serves");
-    let found = all.kvs.iter().find(|kv| kv.key == key.as_bytes());
-    found.map(|kv| kv.value.to_vec())
+    let answer = member.api().get_at(key, 0).expect("a member that serves");
+    answer.kvs.first().map(|kv| kv.value.to_vec())
+}
+
+/// Kills all members after a write that the last one has on its disk, with all earlier ones.
+fn lose_quorum(cluster: &mut Cluster) {
+    cluster.members[1].kill();
+    cluster.members[2].api().put_until_acked("last", b"1");
+    cluster.kill_all();
 }
 
 #[test]
 fn remaining_member_continues_with_all_its_data() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_with(3, &Options::calm(&[]));
     let ctl = Ctl::find(&cluster);
-    let first = Api::new(cluster.members[0].client);
-    for n in 0..200 {
-        first.put(&format!("key{n}"), vec![b'v'; 100]).expect("a write to a healthy cluster");
-    }
-    cluster.members.iter_mut().for_each(Member::kill);
+    cluster.members[0].api().put_each((0..200).map(|n| (format!("key{n}"), vec![b'v'; 100])));
+    lose_quorum(&mut cluster);
 
     let survivor = &mut cluster.members[2];
     start_alone(survivor);
@@ -50,24 +48,21 @@ fn remaining_member_continues_with_all_its_data() {
     // The flag has no effect on a single member, and is not needed again.
     survivor.kill();
     start_alone(survivor);
-    survivor.kill();
-    survivor.start();
+    survivor.restart();
     assert_eq!(alone.run(&["get", "after", "--print-value-only"]), "1\n");
 
     // The other members are removed members now.
     let mut late = cluster.members.remove(0);
     late.spawn();
-    wait_for("a member that was left behind to end", || late.has_ended());
+    late.wait_for_exit();
 }
 
 #[test]
 fn offline_tool_does_what_it_announces() {
     require_quorate();
     let mut cluster = Cluster::start(3);
-    let first = Api::new(cluster.members[0].client);
-    first.put("key", b"1".to_vec()).expect("a write to a healthy cluster");
-    cluster.members.iter_mut().for_each(Member::kill);
-    let dir = cluster.members[1].data_dir.to_str().expect("a path in letters").to_owned();
+    lose_quorum(&mut cluster);
+    let dir = cluster.members[2].data_dir.to_str().expect("a path in letters").to_owned();
     let tool = Tool::ours();
     let (told, _) = tool.run(&["recover", &dir, "--dry-run"]);
     assert!(told.contains("would do this: member") && told.contains("removes"), "{told}");
@@ -75,25 +70,33 @@ fn offline_tool_does_what_it_announces() {
     assert_eq!(again, told);
     let (done, _) = tool.run(&["recover", &dir]);
     assert!(done.contains("done: member") && done.contains("Start this member as usual"), "{done}");
-    let survivor = &mut cluster.members[1];
+    let survivor = &mut cluster.members[2];
     survivor.start();
-    assert_eq!(value_of(survivor, "key"), Some(b"1".to_vec()));
-    Api::new(survivor.client).put("after", b"2".to_vec()).expect("a write alone");
+    assert_eq!(value_of(survivor, "last"), Some(b"1".to_vec()));
+    survivor.api().put("after", b"2".to_vec()).expect("a write alone");
 }
 
 #[test]
 fn entries_not_known_to_be_committed_are_kept() {
     require_quorate();
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_steady(3, &[]);
     let leader = leader_of(&cluster);
     for (number, member) in cluster.members.iter().enumerate() {
         if number != leader {
             member.signal(Signal::STOP);
         }
     }
-    let asked = Api::new(cluster.members[leader].client);
-    asked.put("unsure", b"1".to_vec()).expect_err("nobody else can hear of it");
-    cluster.members.iter_mut().for_each(Member::kill);
+    let api = cluster.members[leader].api();
+    let put = std::thread::spawn(move || api.put("unsure", b"1".to_vec()));
+    wait_for("the entry in the leader's log", || {
+        let segments = wal::segments(&cluster.members[leader].data_dir);
+        segments
+            .iter()
+            .flat_map(std::fs::read)
+            .any(|it| String::from_utf8_lossy(&it).contains("unsure"))
+    });
+    cluster.kill_all();
+    put.join().unwrap().expect_err("nobody else has heard of it");
     start_alone(&mut cluster.members[leader]);
     assert_eq!(value_of(&cluster.members[leader], "unsure"), Some(b"1".to_vec()));
 }
@@ -109,5 +112,5 @@ fn interrupted_first_start_is_repeated() {
     recovery::create(&dir, identity).expect("a log without entries");
     drop(dir);
     member.start();
-    Api::new(member.client).put("key", b"1".to_vec()).expect("a write");
+    member.api().put("key", b"1".to_vec()).expect("a write");
 }

@@ -3,43 +3,27 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustix::process::Signal;
 
 use crate::operator_mistakes::{Founding, Hosts, Program};
-use crate::support::api::{Api, agreed_state};
+use crate::support::api::agreed_changes;
 use crate::support::history;
 use crate::support::load::Load;
 use crate::support::offline::{Tool, text};
-use crate::support::{self, Cluster, Member, Options, reference_etcd, wait_for};
+use crate::support::{self, Cluster, Member, let_pass, reference_etcd, wait_for};
 
-const CLIENTS: u64 = 16;
-const END_MAX: Duration = Duration::from_secs(20);
-
-fn start_all(cluster: &mut Cluster, program: &Path) {
-    cluster.members.iter_mut().for_each(|member| member.program = program.to_owned());
-    cluster.members.iter_mut().for_each(Member::spawn);
-    cluster.members.iter_mut().for_each(Member::wait_until_ready);
-}
-
-/// Stops all members, runs `convert`, starts them with `program`, and waits until a write is
-/// acknowledged. Returns how long that took after the last member had stopped.
-fn replace(
-    cluster: &mut Cluster,
-    program: &Path,
-    load: &Load,
-    convert: impl FnOnce(&Cluster),
-) -> Duration {
+/// Stops all members, runs `convert`, starts them with `program`, and waits until clients write.
+fn replace(cluster: &mut Cluster, program: &Path, load: &Load, convert: impl FnOnce(&Cluster)) {
     cluster.members.iter().for_each(|member| member.signal(Signal::TERM));
     for member in &mut cluster.members {
         member.wait_for_exit();
+        member.program = program.to_owned();
     }
-    let (begun, stopped) = (Instant::now(), load.recorder.now());
     convert(cluster);
-    start_all(cluster, program);
-    wait_for("a write after the move", || load.recorder.first_ack_since(stopped).is_some());
-    begun.elapsed()
+    cluster.start_all();
+    load.wait_for_acks(500);
 }
 
 /// Saves a snapshot of every stopped member, and returns the newest.
@@ -103,45 +87,35 @@ fn adopted_member_agrees_with_members_that_founded_the_cluster() {
 fn assert_no_alarm_follows(mut hosts: Hosts) {
     for leader in [0, 1] {
         hosts.move_leader(leader);
-        std::thread::sleep(Duration::from_millis(1_500));
+        hosts.wait_for_acks(25);
+        let_pass(Duration::from_millis(1_500));
     }
     for host in 0..3 {
         let log = hosts.member(host).log();
         assert_eq!(log.lines().find(|line| line.contains("alarm raised")), None);
     }
-    let acknowledged = hosts.check();
-    assert!(acknowledged > 50, "too few answers to prove anything: {acknowledged}");
+    hosts.check();
 }
 
 #[test]
 fn three_members_move_to_quorate_and_back_while_clients_write() {
     let etcd = reference_etcd::find();
     let etcdutl = Tool::etcdutl();
-    let mut cluster = Cluster::prepare(3, &Options::default());
-    start_all(&mut cluster, &etcd);
-    let addrs: Vec<_> = cluster.members.iter().map(|member| member.client).collect();
-    let load = Load::start(&addrs, CLIENTS, Duration::from_millis(5));
-    std::thread::sleep(Duration::from_secs(2));
-    let there = replace(&mut cluster, &support::program(), &load, |cluster| {
+    let mut cluster = Cluster::start_program(&etcd, 3, &[]);
+    let load = Load::start(&cluster.clients(), 16, Duration::from_millis(5));
+    load.wait_for_acks(500);
+    replace(&mut cluster, &support::program(), &load, |cluster| {
         for member in &cluster.members {
             Tool::ours().run(&["adopt", text(&member.data_dir)]);
         }
     });
-    std::thread::sleep(Duration::from_secs(2));
-    let back = replace(&mut cluster, &etcd, &load, |cluster| {
+    replace(&mut cluster, &etcd, &load, |cluster| {
         let file = newest_snapshot(cluster);
         for member in &cluster.members {
             let aside = cluster.dir().join(format!("{}.quorate", member.name));
             fs::rename(&member.data_dir, aside).expect("a free name");
-            etcdutl.restore(&file, member, &cluster.members, &[]);
+            etcdutl.restore(&file, member, &[]);
         }
     });
-    std::thread::sleep(Duration::from_secs(1));
-    let operations = load.stop();
-    let (_, revision) = agreed_state(&cluster, 0);
-    let changes = Api::new(addrs[0]).changes_until(revision).expect("the history can be watched");
-    let acknowledged = operations.iter().filter(|one| one.call.revision().is_some()).count();
-    println!("{acknowledged} answers; no writes for {there:?}, then for {back:?}");
-    assert_eq!(history::find_faults(&operations, &changes), Vec::<String>::new());
-    assert!(acknowledged > 300, "too few answers to prove anything: {acknowledged}");
+    assert_eq!(history::find_faults(&load.stop(), &agreed_changes(&cluster)), Vec::<String>::new());
 }

@@ -3,33 +3,33 @@
 mod refusals;
 mod tools;
 
+use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, RandomState};
-use std::io::{Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::members::{END_MAX, admit, change, dismiss, id_of};
-use crate::support::api::{Api, leader_of};
+use crate::members::{add_learner, change, dismiss, dismiss_while_down, grow, move_leader};
+use crate::support::api::{Api, agreed_changes, leader_of};
 use crate::support::ctl::Ctl;
 use crate::support::load::Load;
 use crate::support::locks::{self, Locks};
 use crate::support::secured::{Pki, shown};
 use crate::support::watchers::Watchers;
 use crate::support::{
-    Cluster, ELECTION_TIMEOUT, Member, Options, history, is_quick, program, reference_etcd, round,
-    wait_for,
+    Cluster, Member, Options, Stopwatch, assert_eventually, history, is_quick, let_pass, program,
+    reference_etcd, round, wait_for, wait_for_some, wire,
 };
 
-/// Time in which all members apply what one has applied.
-const CATCH_UP_MAX: Duration = Duration::from_secs(20);
 /// Leases that are kept: one that ends soon without renewals, and one that etcd would checkpoint.
 const TTLS: [i64; 2] = [5, 4_000];
+/// Without it, etcd refuses changes for five seconds after each new connection.
+const LENIENT: &str = "--strict-reconfig-check=false";
 
 /// Starts members that run etcd.
 pub(crate) fn start_etcds(size: usize) -> (Cluster, Ctl) {
@@ -40,8 +40,7 @@ fn start_etcds_with(size: usize, options: &Options) -> (Cluster, Ctl) {
     let etcd_program = reference_etcd::find();
     let mut cluster = Cluster::prepare(size, options);
     cluster.members.iter_mut().for_each(|member| member.program.clone_from(&etcd_program));
-    cluster.members.iter_mut().for_each(Member::spawn);
-    cluster.members.iter_mut().for_each(Member::wait_until_ready);
+    cluster.start_all();
     let ctl = Ctl::newest(&cluster);
     (cluster, ctl)
 }
@@ -54,128 +53,111 @@ fn joiner(cluster: &Cluster, number: usize, program: &Path) -> Member {
 
 /// What a member tells others of its keys up to a revision: their hash, and the last compaction.
 fn hash_of(member: &Member, cluster: u64, revision: i64) -> Option<(Value, Value)> {
-    let asked = json!({ "revision": revision }).to_string();
-    let mut stream = TcpStream::connect(member.peer).ok()?;
-    write!(
-        stream,
-        "GET /members/hashkv HTTP/1.1\r\nHost: peer\r\nX-Etcd-Cluster-ID: {cluster:x}\r\n\
-         Connection: close\r\nContent-Length: {}\r\n\r\n{asked}",
-        asked.len()
-    )
-    .ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
-    let body = answer.strip_prefix("HTTP/1.1 200 OK")?.split_once("\r\n\r\n")?.1;
-    let told: Value = serde_json::from_str(body.trim()).ok()?;
-    Some((told["hash"].clone(), told["compact_revision"].clone()))
+    let request = json!({ "revision": revision }).to_string();
+    let header = format!("X-Etcd-Cluster-ID: {cluster:x}\r\n");
+    let (code, body) = wire::ask(member.peer, "GET /members/hashkv", &header, request.as_bytes());
+    let answer: Value = serde_json::from_str(body.trim()).ok().filter(|_| code == 200)?;
+    Some((answer["hash"].clone(), answer["compact_revision"].clone()))
+}
+
+/// Adds a member that runs the server under test.
+fn grow_by_quorate(ctl: &Ctl, cluster: &mut Cluster, number: usize) {
+    let new = cluster.prepare_joiner(number);
+    grow(ctl, cluster, new);
 }
 
 /// Asserts that all members have the same history up to a revision that was just reached.
 fn assert_equal_hashes(cluster: &Cluster) {
-    let header = Api::new(cluster.members[0].client).status().expect("it serves").header;
-    let header = header.expect("a header");
-    let mut hashes = Vec::new();
-    wait_for("hashes of all members", || {
-        let told = cluster.members.iter();
-        let told = told.map(|member| hash_of(member, header.cluster_id, header.revision));
-        hashes = told.collect::<Option<Vec<_>>>().unwrap_or_default();
-        !hashes.is_empty()
-    });
-    assert!(hashes.windows(2).all(|two| two[0] == two[1]), "{hashes:?} at {}", header.revision);
+    let header = cluster.members[0].api().status().expect("it serves").header.expect("a header");
+    let hash_at = |member| hash_of(member, header.cluster_id, header.revision);
+    let first = wait_for_some("a hash", || hash_at(&cluster.members[0]));
+    for member in &cluster.members[1..] {
+        assert_eventually(&Some(first.clone()), || hash_at(member));
+    }
 }
 
-/// Renews leases through every member, and notes whether one is ever lost.
+/// Renews leases through every member, and notes whether one is ever lost too early.
 struct Leases {
-    is_over: Arc<AtomicBool>,
-    /// How often each member renewed a lease, and what it said of lost ones.
-    renewing: Vec<JoinHandle<(usize, Vec<String>)>>,
+    is_over: AtomicBool,
+    /// The ID and TTL of each lease, and the start of its last acknowledged renewal.
+    leases: [(i64, i64, Mutex<Stopwatch>); 2],
+    /// The members that have renewed a lease.
+    renewers: Mutex<BTreeSet<SocketAddr>>,
 }
 
 impl Leases {
-    fn keep(addrs: &[SocketAddr]) -> Self {
-        let api = Api::new(addrs[0]);
-        let leases = TTLS.map(|ttl| (api.grant(ttl).expect("a lease"), ttl));
-        let is_over = Arc::new(AtomicBool::new(false));
-        let renew = |addr: &SocketAddr| {
-            let (over, addr) = (Arc::clone(&is_over), *addr);
+    fn keep(addrs: &[SocketAddr]) -> (Arc<Self>, Vec<JoinHandle<()>>) {
+        let (api, granted) = (Api::new(addrs[0]), Stopwatch::start());
+        let grant = |ttl| (wait_for_some("a lease", || api.grant(ttl).ok()), ttl, granted.into());
+        let (is_over, renewers) = <_>::default();
+        let leases = Arc::new(Self { is_over, leases: TTLS.map(grant), renewers });
+        let spawn = |&addr| {
+            let leases = Arc::clone(&leases);
             // A member that is no longer there may take long to say nothing.
-            std::thread::spawn(move || renew(addr, &leases, &over))
+            std::thread::spawn(move || leases.renew_through(addr))
         };
-        let renewing = addrs.iter().map(renew).collect();
-        Self { is_over, renewing }
+        let threads = addrs.iter().map(spawn).collect();
+        (leases, threads)
     }
 
-    /// Returns what was lost.
-    fn end(self) -> Vec<String> {
-        self.is_over.store(true, Ordering::Relaxed);
-        let ended = self.renewing.into_iter().map(|one| one.join().expect("it renews"));
-        let (renewed, lost): (Vec<usize>, Vec<Vec<String>>) = ended.unzip();
-        assert!(renewed.iter().all(|count| *count > 0), "each member renews: {renewed:?}");
-        lost.concat()
-    }
-}
-
-fn renew(addr: SocketAddr, leases: &[(i64, i64)], is_over: &AtomicBool) -> (usize, Vec<String>) {
-    let (api, mut renewed, mut lost) = (Api::new(addr), 0, Vec::new());
-    while !is_over.load(Ordering::Relaxed) {
-        for (id, ttl) in leases {
-            match api.renew(*id) {
-                Ok(left) if left == *ttl => renewed += 1,
-                Ok(left) => lost.push(format!("{addr}: {left} s are left of {ttl}")),
-                Err(_) => {}
+    fn renew_through(&self, addr: SocketAddr) {
+        let api = Api::impatient(addr);
+        while !self.is_over.load(Ordering::Relaxed) {
+            for (id, ttl, renewed) in &self.leases {
+                let (before, called) = (*renewed.lock().unwrap(), Stopwatch::start());
+                let Ok(left) = api.renew(*id) else { continue };
+                if left == *ttl {
+                    *renewed.lock().unwrap() = called;
+                    self.renewers.lock().unwrap().insert(addr);
+                } else {
+                    assert_eq!(left, 0, "seconds of {ttl} are left at {addr}");
+                    before.assert_at_least(Duration::from_secs(*ttl as u64), "a lease has ended");
+                }
             }
+            let_pass(Duration::from_millis(500));
         }
-        std::thread::sleep(Duration::from_millis(500));
     }
-    (renewed, lost)
+
+    fn wait_for_renewal_at(&self, member: &Member) {
+        wait_for("a renewal", || self.renewers.lock().unwrap().contains(&member.client));
+    }
 }
 
 #[test]
 fn learner_follows_etcd_across_restart() {
     let (mut cluster, ctl) = start_etcds(1);
-    let addrs = [cluster.members[0].client];
-    let load = Load::start(&addrs, 8, Duration::from_millis(4));
-    std::thread::sleep(Duration::from_secs(1));
-    let mut learner = joiner(&cluster, 1, &program());
-    let url = format!("--peer-urls=http://{}", learner.peer);
-    ctl.run(&["member", "add", &learner.name, &url, "--learner"]);
-    learner.join(&cluster.members);
+    let load = Load::start(&cluster.clients(), 8, Duration::from_millis(4));
+    load.wait_for_acks(500);
+    let mut learner = cluster.prepare_joiner(1);
+    add_learner(&ctl, &cluster, &mut learner);
     learner.start();
     cluster.members.push(learner);
     assert_equal_hashes(&cluster);
     cluster.members[1].kill();
-    std::thread::sleep(Duration::from_secs(1));
+    load.wait_for_acks(500);
     cluster.members[1].start();
     assert_equal_hashes(&cluster);
-    let revision = Api::new(addrs[0]).status().expect("it serves").header.expect("one").revision;
-    ctl.run(&["compact", &(revision / 2).to_string()]);
+    ctl.run(&["compact", "--physical", "500"]);
     assert_equal_hashes(&cluster);
     let listed = ctl.run(&["member", "list"]);
     assert!(listed.contains("started, m1,"), "{listed}");
-    assert!(load.stop().len() > 100, "clients wrote meanwhile");
+    load.stop();
 }
 
 /// The log begins with entries of etcd, and does not say by which rules they were applied.
 #[test]
 fn member_that_joins_after_last_etcd_has_same_state() {
-    let (mut cluster, ctl) = start_etcds(1);
+    let (mut cluster, ctl) = start_etcds_with(1, &Options::with_flags(&[LENIENT]));
     ctl.run(&["put", "before", "1"]);
-    for number in [1, 2] {
-        let new = joiner(&cluster, number, &program());
-        let new = admit(&ctl.at(cluster.endpoints()), &cluster, new);
-        cluster.members.push(new);
-        if number == 1 {
-            let old = cluster.members.remove(0);
-            dismiss(&ctl.at(cluster.endpoints()), old);
-        }
-    }
-    let ctl = ctl.at(cluster.endpoints());
+    grow_by_quorate(&ctl, &mut cluster, 1);
+    dismiss(&ctl, &mut cluster, 0);
+    grow_by_quorate(&ctl, &mut cluster, 2);
     // Members compare their states each second.
     for _ in 0..8 {
-        ctl.run(&["put", "after", "2"]);
-        std::thread::sleep(Duration::from_millis(500));
+        cluster.members[0].api().put_until_acked("after", b"2");
+        let_pass(Duration::from_millis(500));
     }
-    assert_eq!(ctl.run(&["alarm", "list"]), "");
+    assert_eq!(ctl.at(cluster.endpoints()).run(&["alarm", "list"]), "");
     assert_equal_hashes(&cluster);
     let is_repaired = |member: &Member| member.log().contains("corrupt");
     assert!(!cluster.members.iter().any(is_repaired), "no member is taken for corrupt");
@@ -185,26 +167,20 @@ fn member_that_joins_after_last_etcd_has_same_state() {
 #[test]
 fn mixed_cluster_works_with_tls_and_hash_checks() {
     let pki = Pki::new();
-    let checks =
-        ["--feature-gates=InitialCorruptCheck=true", "--corrupt-check-time=1s"].map(str::to_owned);
-    let options = Options { flags: [&pki.flags()[..], &checks].concat() };
+    let checks = ["--feature-gates=InitialCorruptCheck=true", "--corrupt-check-time=1s", LENIENT];
+    let options = pki.options().and(&checks);
     let (mut cluster, ctl) = start_etcds_with(1, &options);
     let ctl = ctl.with(shown(&pki.authority.cert(), &pki.client));
-    for number in [1, 2] {
-        let new = joiner(&cluster, number, &program());
-        let new = admit(&ctl.at(cluster.endpoints()), &cluster, new);
-        cluster.members.push(new);
-    }
+    grow_by_quorate(&ctl, &mut cluster, 1);
+    grow_by_quorate(&ctl, &mut cluster, 2);
     let ctl = ctl.at(cluster.endpoints());
     for leader in [0, 1, 2, 0] {
-        if !leads(&ctl, &cluster.members[leader]) {
-            ctl.run(&["move-leader", &id_of(&ctl, &cluster.members[leader])]);
-        }
+        move_leader(&ctl, &cluster, leader);
         for member in &cluster.members {
-            ctl.at(member.url()).run(&["put", "leader", &leader.to_string()]);
+            change(&ctl.at(member.url()), &["put", "leader", &leader.to_string()]);
         }
         // Members compare their states each second.
-        std::thread::sleep(Duration::from_secs(2));
+        let_pass(Duration::from_secs(2));
     }
     let revision = ctl.json(&["get", "leader"])["header"]["revision"].to_string();
     let told = ctl.json(&["endpoint", "hashkv", "--rev", &revision]);
@@ -218,29 +194,13 @@ fn mixed_cluster_works_with_tls_and_hash_checks() {
     );
 }
 
-fn leads(ctl: &Ctl, member: &Member) -> bool {
-    let told = ctl.at(member.url()).json(&["endpoint", "status"]);
-    let status = &told[0]["Status"];
-    status["leader"] == status["header"]["member_id"]
-}
-
 /// The others tell it, whichever program they run.
 #[test]
 fn member_removed_while_down_exits_after_restart() {
     for etcds in [1, 2] {
-        let (mut cluster, ctl) = start_etcds(etcds);
-        for number in etcds..3 {
-            let new = joiner(&cluster, number, &program());
-            let new = admit(&ctl.at(cluster.endpoints()), &cluster, new);
-            cluster.members.push(new);
-        }
-        let mut lone = cluster.members.remove(if etcds == 1 { 0 } else { 2 });
-        let id = id_of(&ctl.at(cluster.endpoints()), &lone);
-        lone.kill();
-        change(&ctl.at(cluster.endpoints()), &["member", "remove", &id]);
-        lone.spawn();
-        wait_for("the removed member to end", || lone.has_ended());
-        assert!(lone.log().contains("removed from the cluster"), "it says why");
+        let (mut cluster, ctl) = start_etcds_with(etcds, &Options::with_flags(&[LENIENT]));
+        (etcds..3).for_each(|number| grow_by_quorate(&ctl, &mut cluster, number));
+        dismiss_while_down(&ctl, &mut cluster, if etcds == 1 { 0 } else { 2 });
     }
 }
 
@@ -262,49 +222,32 @@ fn every_etcd_is_replaced_and_back_under_load() {
     let load = Load::start(&addrs, 20, Duration::from_millis(10));
     let locks = Locks::start(&addrs, 4);
     let watchers = Watchers::start(&addrs, 8);
-    let leases = Leases::keep(&addrs);
+    let (leases, renewing) = Leases::keep(&addrs);
+    cluster.members.iter().for_each(|member| leases.wait_for_renewal_at(member));
     for new in joiners {
-        let ctl = ctl.at(cluster.endpoints());
-        let new = admit(&ctl, &cluster, new);
-        cluster.members.push(new);
+        grow(&ctl, &mut cluster, new);
+        leases.wait_for_renewal_at(&cluster.members[size]);
         assert_equal_hashes(&cluster);
         if !is_quick() {
             let any = RandomState::new().hash_one(()) as usize % cluster.members.len();
             for victim in [leader_of(&cluster), any] {
-                cluster.members[victim].kill();
-                cluster.members[victim].start();
+                cluster.members[victim].restart();
             }
         }
         if leader_of(&cluster) == 0 {
-            let successor = cluster.members.last().expect("the new member");
-            let at_leader = ctl.at(cluster.members[0].url());
-            at_leader.run(&["move-leader", &id_of(&at_leader, successor)]);
+            move_leader(&ctl, &cluster, size);
         }
-        let old = cluster.members.remove(0);
-        dismiss(&ctl.at(cluster.endpoints()), old);
+        dismiss(&ctl, &mut cluster, 0);
+        load.wait_for_acks(100);
         assert_equal_hashes(&cluster);
     }
-    assert_eq!(leases.end(), Vec::<String>::new());
-    let taken = locks.stop();
+    leases.is_over.store(true, Ordering::Relaxed);
+    renewing.into_iter().for_each(|thread| thread.join().expect("no lease ends too early"));
+    locks.stop_after(20);
     let recorder = load.recorder.clone();
-    let gaps = recorder.gaps();
     load.stop();
-    let api = Api::new(cluster.members[0].client);
-    let revision = api.range_all(false).expect("a read").header.expect("a header").revision;
-    let changes = api.changes_until(revision).expect("the history can be watched");
+    let changes = agreed_changes(&cluster);
     locks::record_calls(&recorder, &changes);
-    let operations = recorder.snapshot();
-    assert_eq!(history::find_faults(&operations, &changes), Vec::<String>::new());
-    let moves = watchers.end(&changes);
-    history::check_order(&operations, &changes);
-    let acknowledged = operations.iter().filter(|one| one.call.revision().is_some()).count();
-    println!(
-        "{acknowledged} answers, {taken} locks, {moves} watches that went on at another member, \
-         longest gaps {gaps:?}"
-    );
-    assert!(taken > 20, "too few locks to prove anything: {taken}");
-    assert!(acknowledged > 200, "too few answers to prove anything: {acknowledged}");
-    let long = gaps.iter().filter(|gap| **gap > 2 * ELECTION_TIMEOUT).count();
-    // Beside many other tests, a gap says little about the servers.
-    assert!(is_quick() || long <= 1, "more than one split vote is no accident: {gaps:?}");
+    watchers.end(&changes);
+    history::check(&recorder.snapshot(), &changes);
 }

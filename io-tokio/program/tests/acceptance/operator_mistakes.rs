@@ -17,24 +17,22 @@ mod steps;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
-use std::time::Instant;
 
-use crate::support::{number_from, reference_etcd, require_quorate};
+use crate::support::{Stopwatch, number_from, reference_etcd, require_quorate};
 pub(crate) use hosts::Hosts;
 pub(crate) use plan::{Founding, Program};
 use plan::{Mistake, Plan, Step};
 
 fn run(plan: &Plan, etcd: &Path) {
-    let begun = Instant::now();
+    let begun = Stopwatch::start();
     eprintln!("  {:?}", plan.founding);
     let mut hosts = Hosts::found(&plan.founding, etcd);
     for step in &plan.steps {
-        eprintln!("  {:5.1?} {step:?}", begun.elapsed());
+        eprintln!("  {begun} {step:?}");
         steps::apply(&mut hosts, *step);
         hosts.wait_until_all_serve();
     }
-    let acknowledged = hosts.check();
-    eprintln!("  {:5.1?} {acknowledged} answers belong to one history", begun.elapsed());
+    hosts.check();
 }
 
 #[test]

@@ -1,11 +1,9 @@
 //! Members reach a leader that their membership does not know, or knows at another URL.
 
-use std::fs;
-use std::process::Command;
-
-use crate::members::{END_MAX, admit, change, id_of};
-use crate::support::api::{Api, agreed_state, leader_of};
+use crate::members::{admit, change, id_of, move_leader};
+use crate::support::api::{agreed_state, leader_of};
 use crate::support::ctl::Ctl;
+use crate::support::files::copy_folder;
 use crate::support::{
     Cluster, Member, Options, free_addr, is_quorate, reference_etcd, require_quorate, wait_for,
 };
@@ -16,7 +14,7 @@ fn cluster_with_absent_member() -> (Cluster, Ctl, Member) {
 }
 
 fn lenient() -> Options {
-    Options { flags: vec!["--strict-reconfig-check=false".into()] }
+    Options::calm(&["--strict-reconfig-check=false"])
 }
 
 fn stop_last_member(mut cluster: Cluster) -> (Cluster, Ctl, Member) {
@@ -26,21 +24,20 @@ fn stop_last_member(mut cluster: Cluster) -> (Cluster, Ctl, Member) {
     // etcd cannot join before all members have agreed on its rules.
     let has_agreed = || cluster.members[0].log().contains("changed its store layout");
     wait_for("the newest layout", || !is_quorate() || has_agreed());
-    cluster.members[2].kill();
-    let absent = cluster.members.remove(2);
+    let mut absent = cluster.members.remove(2);
+    absent.kill();
     (cluster, ctl, absent)
 }
 
 fn make_leader(cluster: &Cluster, ctl: &Ctl, new: usize) {
-    let id = id_of(ctl, &cluster.members[new]);
-    change(&ctl.at(cluster.endpoints()), &["move-leader", &id]);
+    move_leader(ctl, cluster, new);
     assert_eq!(leader_of(cluster), new);
 }
 
 fn assert_catches_up(ctl: &Ctl, mut absent: Member) {
     change(ctl, &["put", "after", "1"]);
     absent.start();
-    assert_eq!(Api::new(absent.client).range_all(false).unwrap().kvs.len(), 2);
+    assert_eq!(absent.api().range_all(false).unwrap().kvs.len(), 2);
 }
 
 fn member_follows_later_leader(before: (Cluster, Ctl, Member), leader: impl FnOnce(&mut Member)) {
@@ -77,12 +74,11 @@ fn member_that_missed_the_change_of_rules_follows_later_etcd_leader() {
     assert!(!cluster.members[2].log().contains("changed its store layout"));
     let data = cluster.members[2].data_dir.clone();
     let early = data.with_extension("early");
-    assert!(Command::new("cp").arg("-a").args([&data, &early]).status().unwrap().success());
+    copy_folder(&data, &early);
     cluster.members[1].start();
     cluster.members[2].start();
     let before = stop_last_member(cluster);
-    fs::remove_dir_all(&data).unwrap();
-    fs::rename(&early, &data).unwrap();
+    copy_folder(&early, &data);
     member_follows_later_leader(before, |new| new.program = etcd);
 }
 

@@ -15,21 +15,16 @@ use quorate_test_harness::ignore;
 use rustix::process::Signal;
 
 use crate::faulty_fs::{Faults, FaultyFs, Loss, Rng};
-use crate::support::api::{Api, agreed_state, leader_of};
-use crate::support::history::{self, Recorder};
+use crate::support::api::leader_of;
+use crate::support::history::Recorder;
 use crate::support::load::Load;
 use crate::support::net::{self, Link, Net};
-use crate::support::{self, Cluster, Options, number_from, require_quorate, wait_for};
+use crate::support::{Cluster, Member, let_pass, number_from, require_quorate};
 
 const MEMBERS: usize = 3;
 /// The place of the clients.
 const CLIENTS_PLACE: usize = MEMBERS;
 const CLIENTS: u64 = 9;
-/// Time in which a write must be acknowledged while a majority works: a client gives up after three
-/// seconds, and there may be two elections.
-const RESUME_MAX: Duration = Duration::from_secs(12);
-/// Time in which a member must notice that its disk has failed, and stop.
-const END_MAX: Duration = Duration::from_secs(20);
 /// Number of rounds with the same members and a growing history.
 const ROUNDS_PER_CLUSTER: u64 = 10;
 
@@ -75,23 +70,18 @@ struct Fixture<'a> {
 
 impl<'a> Fixture<'a> {
     fn begin(net: &'a Net) -> Self {
-        let hosts: Vec<_> = (0..MEMBERS).map(net::address).collect();
-        let flags = vec!["--snapshot-count=500".to_string()];
-        let mut cluster = Cluster::prepare_at(&hosts, &Options { flags });
-        let mount = |member: &support::Member| {
+        let mut cluster = net::prepare_cluster(MEMBERS);
+        let mount = |member: &Member| {
             std::fs::create_dir(&member.data_dir).expect("a folder for a disk");
             FaultyFs::mount(&member.data_dir).unwrap_or_else(|why| ignore(why))
         };
         let disks = cluster.members.iter().map(mount).collect();
-        for (place, member) in cluster.members.iter_mut().enumerate() {
-            net.within(place, || member.spawn());
-        }
-        cluster.members.iter_mut().for_each(support::Member::wait_until_ready);
+        net.start(&mut cluster);
         Self { cluster, disks, net, recorder: Arc::new(Recorder::new()), clients: 0 }
     }
 
-    /// Runs one round, checks the result, and describes the round.
-    fn round(&mut self, seed: u64) -> String {
+    /// Runs one round, and checks the result.
+    fn round(&mut self, seed: u64) {
         let mut rng = Rng::new(seed);
         let leader = leader_of(&self.cluster);
         let victim = if rng.one_in(2) { leader } else { rng.below(MEMBERS as u64) as usize };
@@ -100,29 +90,32 @@ impl<'a> Fixture<'a> {
             let other = (victim + 1 + rng.below(2) as usize) % MEMBERS;
             (other, FAULTS[rng.below(FAULTS.len() as u64) as usize])
         });
+        eprintln!("round {seed}: {fault:?} of m{victim} while m{leader} leads, {second:?}");
         let load = self.load();
-        std::thread::sleep(Duration::from_millis(300 + rng.below(500)));
-        let begun = load.recorder.now();
+        load.wait_for_acks(50 + rng.below(200) as usize);
         self.inject(victim, fault);
         if let Some((other, fault)) = second {
             self.inject(other, fault);
         }
-        let gap = second.is_none().then(|| self.resumed(&load, begun));
-        std::thread::sleep(Duration::from_millis(rng.below(2_000)));
+        if second.is_none() {
+            load.wait_for_acks(1);
+        }
+        let_pass(Duration::from_millis(rng.below(2_000)));
         self.mend(victim, fault, &mut rng);
         if let Some((other, fault)) = second {
             self.mend(other, fault, &mut rng);
         }
         self.net.heal();
-        let healed = self.resumed(&load, load.recorder.now());
-        let operations = load.stop();
-        self.check(&operations);
-        let role = if victim == leader { "leader" } else { "member" };
-        format!("{fault:?} of the {role}, {second:?}: writes after {gap:?}, healed {healed:?}")
+        load.wait_for_acks(1);
+        self.cluster.wait_until_ready();
+        load.stop_and_check(&self.cluster);
+        for member in &self.cluster.members {
+            assert!(!member.log().contains("panicked"), "{}", member.log());
+        }
     }
 
     fn load(&mut self) -> Load {
-        let addrs: Vec<_> = self.cluster.members.iter().map(|member| member.client).collect();
+        let addrs = self.cluster.clients();
         let clients = self.clients..self.clients + CLIENTS;
         self.clients += CLIENTS;
         Load::go_on(Arc::clone(&self.recorder), &addrs, clients, Duration::from_millis(15))
@@ -144,7 +137,7 @@ impl<'a> Fixture<'a> {
     fn cut_off(&self, victim: usize) {
         let others = (0..=CLIENTS_PLACE).filter(|place| *place != victim);
         let pairs: Vec<_> = others.flat_map(|other| [(victim, other), (other, victim)]).collect();
-        self.net.link(&pairs, Link { is_cut: true, ..Link::default() });
+        self.net.link(&pairs, Link::CUT);
     }
 
     fn mend(&mut self, victim: usize, fault: Fault, rng: &mut Rng) {
@@ -175,34 +168,12 @@ impl<'a> Fixture<'a> {
         self.net.within(victim, || member.spawn());
         // Whether it serves is checked after all faults have ended.
     }
-
-    /// Time until the first acknowledged write that was called after `since`.
-    fn resumed(&self, load: &Load, since: u64) -> Duration {
-        let mut acknowledged = None;
-        wait_for("a write", || {
-            acknowledged = load.recorder.first_ack_since(since);
-            acknowledged.is_some()
-        });
-        Duration::from_nanos(acknowledged.expect("waited for") - since)
-    }
-
-    fn check(&mut self, operations: &[history::Operation]) {
-        self.cluster.members.iter_mut().for_each(support::Member::wait_until_ready);
-        let (_, revision) = agreed_state(&self.cluster, 0);
-        let api = Api::new(self.cluster.members[0].client);
-        let changes = api.changes_until(revision).expect("the history can be watched");
-        assert_eq!(history::find_faults(operations, &changes), Vec::<String>::new());
-        history::check_order(operations, &changes);
-        for member in &self.cluster.members {
-            assert!(!member.log().contains("panicked"), "{}", member.log());
-        }
-    }
 }
 
 impl Drop for Fixture<'_> {
     fn drop(&mut self) {
         // Disks can be unmounted only after their processes have ended.
-        self.cluster.members.iter_mut().for_each(support::Member::kill);
+        self.cluster.kill_all();
         self.disks.clear();
     }
 }
@@ -217,10 +188,7 @@ fn acknowledged_writes_survive_random_faults() {
     for seeds in seeds.chunks(ROUNDS_PER_CLUSTER as usize) {
         net.within(CLIENTS_PLACE, || {
             let mut fixture = Fixture::begin(&net);
-            for seed in seeds {
-                eprintln!("round {seed}:");
-                eprintln!("  {}", fixture.round(*seed));
-            }
+            seeds.iter().for_each(|seed| fixture.round(*seed));
         });
     }
 }

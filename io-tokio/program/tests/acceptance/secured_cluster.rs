@@ -3,32 +3,25 @@
 //!
 //! The client `aetcd` is missing here, because it has no options for TLS.
 
-use std::fs;
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
+use crate::members::change;
+use crate::support::api::Api;
 use crate::support::ctl::Ctl;
 use crate::support::pki::{Authority, CertificateSpec, Issued, replace};
 use crate::support::round::{
     assert_steps, assert_steps_with, go_client, node_client, python_client, rust_client,
 };
 use crate::support::secured::{Pki, as_client, health, secured, served_certificate, shown};
-use crate::support::{Cluster, Options, wait_for};
-
-/// Time in which changed files must be noticed on a busy machine.
-const NOTICED_WITHIN: Duration = Duration::from_secs(20);
-/// Time between two changes: connections that began with the old files may still succeed.
-const BETWEEN_CHANGES: Duration = Duration::from_secs(2);
+use crate::support::{Cluster, Options, wait_for, wait_for_some};
 
 /// Three members with users: only root may log in, by certificate or password.
 fn start(pki: &Pki) -> Cluster {
-    let options = pki.options_with_list();
-    // Settings for busy machines: cheap password hashes, and no unnecessary elections.
-    let calm = ["--bcrypt-cost=4", "--heartbeat-interval=300", "--election-timeout=3000"];
-    let flags = [options.flags, calm.map(str::to_owned).to_vec()].concat();
-    let cluster = Cluster::start_with(3, &Options { flags });
+    // A busy machine needs cheap password hashes.
+    let options = Options::calm(&["--bcrypt-cost=4"]).and(&pki.options_with_list().flags);
+    let cluster = Cluster::start_with(3, &options);
     let ctl = pki.ctl(&cluster);
     ctl.run(&["user", "add", "root:secret"]);
     ctl.run(&["user", "grant-role", "root", "root"]);
@@ -54,7 +47,7 @@ fn old_and_new_etcdctl_are_served() {
         assert_eq!(ctl.run(&["get", "a", "--print-value-only"]), "1\n");
         let refused = nameless.fail(&["get", "a"]);
         assert!(refused.contains("etcdserver: user name is empty"), "{refused}");
-        let granted = ctl.run(&["lease", "grant", "60"]);
+        let granted = ctl.run(&["lease", "grant", "3600"]);
         let lease = granted.split(' ').nth(1).unwrap();
         assert!(ctl.run(&["lease", "keep-alive", "--once", lease]).contains("keepalived"));
         assert_eq!(ctl.run_with_input(&["txn"], "\nput a 2\n\n\n"), "SUCCESS\n\nOK\n");
@@ -137,18 +130,22 @@ fn certificate_rotation_under_load_fails_no_request() {
     });
     // New connections between members use the new files.
     let ctl = pki.ctl(&cluster);
-    for number in 0..3 {
-        cluster.members[number].kill();
-        cluster.members[number].start();
-        let ctl = ctl.at(cluster.members[number].url());
-        assert_eq!(ctl.run(&["put", "a", &number.to_string()]), "OK\n");
+    for member in &mut cluster.members {
+        member.restart();
+        change(&ctl.at(member.url()), &["put", "a", "1"]);
     }
-    let lines = cluster
-        .members
-        .iter()
-        .flat_map(|one| one.log().lines().map(str::to_owned).collect::<Vec<_>>());
-    let refused: Vec<_> = lines.filter(|line| line.contains("on peer endpoint")).collect();
-    assert!(refused.is_empty(), "{refused:?}");
+    for member in &cluster.members {
+        assert_eq!(member.log().lines().find(|line| line.contains("on peer endpoint")), None);
+    }
+}
+
+/// Waits until the load has made new connections, so that none is left that began with older files.
+fn wait_for_new_connections(pki: &Pki, cluster: &Cluster) {
+    let api = Api::new(pki.port(cluster.members[0].client));
+    // The load writes this key once on each new connection.
+    let rounds = || Some(api.get_at("load/1", 0).ok()?.kvs.first()?.version);
+    let before = wait_for_some("the load", rounds);
+    wait_for("new connections of the load", || rounds() > Some(before + 2));
 }
 
 fn rotate(pki: &Pki, second: &Authority, cluster: &Cluster) {
@@ -156,7 +153,7 @@ fn rotate(pki: &Pki, second: &Authority, cluster: &Cluster) {
     let former = pki.authority.issue("former", &as_client(13, "root"));
     let newcomer = second.issue("newcomer", &as_client(31, "root"));
     let revoked = second.issue("revoked", &as_client(41, "root"));
-    let addresses: Vec<SocketAddr> = cluster.members.iter().map(|one| one.client).collect();
+    let addresses = cluster.clients();
     let are_in = |shown: &Issued| addresses.iter().all(|addr| is_let_in(*addr, &trusted, shown));
     let are_out = |shown: &Issued| !addresses.iter().any(|addr| is_let_in(*addr, &trusted, shown));
     let served = || -> Vec<Vec<u8>> {
@@ -164,7 +161,7 @@ fn rotate(pki: &Pki, second: &Authority, cluster: &Cluster) {
     };
     // Replaces certificates, and waits until all members have noticed.
     let renew = |authority: &Authority, serial: u64| {
-        std::thread::sleep(BETWEEN_CHANGES);
+        wait_for_new_connections(pki, cluster);
         let before = served();
         authority.issue("client", &as_client(serial, "root"));
         authority
@@ -178,14 +175,14 @@ fn rotate(pki: &Pki, second: &Authority, cluster: &Cluster) {
     wait_for("the new authority beside the old", || are_in(&newcomer));
     assert!(are_in(&former));
     renew(second, 22);
-    std::thread::sleep(BETWEEN_CHANGES);
+    wait_for_new_connections(pki, cluster);
     replace(&trusted, second.pem().as_bytes());
     wait_for("the old authority to be forgotten", || are_out(&former));
     assert!(are_in(&revoked));
     replace(&pki.path("list"), &second.revoke(&[99, 41]));
     wait_for("a revoked client to be refused", || are_out(&revoked));
     assert!(are_in(&newcomer));
-    std::thread::sleep(BETWEEN_CHANGES);
+    wait_for_new_connections(pki, cluster);
 }
 
 fn is_let_in(addr: SocketAddr, authority: &Path, shown: &Issued) -> bool {
@@ -232,8 +229,7 @@ fn invalid_certificates_are_refused_and_logged() {
             assert!(!is_let_in(addr, &pki.authority.cert(), &shown), "{reason} {endpoint}");
             let refused = format!("rejected connection on {endpoint} endpoint");
             wait_for(reason, || {
-                let log = fs::read_to_string(&member.log_path).unwrap();
-                log.lines().any(|line| line.contains(&refused) && line.contains(reason))
+                member.log().lines().any(|line| line.contains(&refused) && line.contains(reason))
             });
         }
     }

@@ -4,20 +4,19 @@
 use std::fs;
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::net::UnixStream;
-use std::path::PathBuf;
-use std::time::Duration;
 
 use quorate_test_harness::missing;
-use rustix::process::Signal;
 use tempfile::TempDir;
 
+use crate::members::change;
+use crate::support::api::Api;
 use crate::support::ctl::Ctl;
 use crate::support::pki::{Authority, CertificateSpec, Issued, replace};
-use crate::support::secured::{Pki, as_client, flag, health, secured, shown};
-use crate::support::{self, Cluster, Options, assert_eventually, wait_for};
+use crate::support::secured::{Pki, as_client, flag, health, shown};
+use crate::support::{self, Cluster, Options, wait_for};
 
-/// Time in which changed files must be noticed on a busy machine.
-const NOTICED_WITHIN: Duration = Duration::from_secs(20);
+/// Makes etcdctl give up soon: it retries a connection that is refused.
+const GET_BRIEFLY: [&str; 4] = ["get", "k", "--command-timeout=1s", "--dial-timeout=1s"];
 
 #[test]
 fn only_clients_with_trusted_certificates_are_admitted() {
@@ -36,23 +35,23 @@ fn only_clients_with_trusted_certificates_are_admitted() {
     assert!(ctl.run(&["snapshot", "save", &backup]).contains("Snapshot saved"));
 
     let nobody = Ctl::find(&cluster);
-    let variable = |path: PathBuf| ("ETCDCTL_CACERT".to_owned(), path.display().to_string());
-    let nameless = nobody.with(vec![variable(pki.authority.cert())]);
-    nameless.fail(&["get", "a", "--command-timeout=2s"]);
+    let trusting = ("ETCDCTL_CACERT".to_owned(), pki.authority.cert().display().to_string());
     let untrusted = Authority::new(pki.dir.path(), "untrusted");
-    let other = untrusted.issue("other", &as_client(12, "root"));
-    nobody.with(shown(&pki.authority.cert(), &other)).fail(&["get", "a", "--command-timeout=2s"]);
-    nobody.with(shown(&untrusted.cert(), &pki.client)).fail(&["get", "a", "--command-timeout=2s"]);
+    let other = shown(&pki.authority.cert(), &untrusted.issue("other", &as_client(12, "root")));
     let plain = nobody.at(cluster.endpoints().replace("https", "http"));
-    plain.fail(&["get", "a", "--command-timeout=2s"]);
-    let log = cluster.members[0].log();
-    for reason in [
-        "client didn't provide a certificate; give it one",
-        "x509: certificate signed by unknown authority; add",
-        "first record does not look like a TLS handshake; use an https URL",
+    for (client, reason) in [
+        (nobody.with(vec![trusting]), "client didn't provide a certificate; give it one"),
+        (nobody.with(other), "x509: certificate signed by unknown authority; add"),
+        (plain, "first record does not look like a TLS handshake; use an https URL"),
     ] {
-        assert!(log.contains(reason), "{reason}");
+        // Every call must fail. The reason in the log shows that one has reached the member.
+        wait_for(reason, || {
+            client.fail(&GET_BRIEFLY);
+            cluster.members[0].log().contains(reason)
+        });
     }
+    nobody.with(shown(&untrusted.cert(), &pki.client)).fail(&GET_BRIEFLY);
+    let log = cluster.members[0].log();
     assert!(log.contains("rejected connection on client endpoint"));
     assert!(log.contains("serving client traffic securely"));
 }
@@ -62,17 +61,12 @@ fn three_members_survive_the_death_of_each() {
     let pki = Pki::new();
     let mut cluster = Cluster::start_with(3, &pki.options());
     let ctl = pki.ctl(&cluster);
-    let put_through = |ctl: &Ctl, key: &str, value: &str| {
-        assert_eventually(&"OK\n".to_owned(), || {
-            String::from_utf8_lossy(&ctl.output(&["put", key, value]).stdout).into_owned()
-        });
-    };
     for number in 0..3 {
-        put_through(&ctl, "n", &number.to_string());
+        change(&ctl, &["put", "n", &number.to_string()]);
         cluster.members[number].kill();
         let others = [&cluster.members[(number + 1) % 3], &cluster.members[(number + 2) % 3]];
         let ctl = ctl.at(others.map(|member| member.url()).join(","));
-        put_through(&ctl, "m", "x");
+        change(&ctl, &["put", "m", "x"]);
         assert_eq!(ctl.run(&["get", "n", "--print-value-only"]), format!("{number}\n"));
         cluster.members[number].start();
     }
@@ -86,33 +80,25 @@ fn three_members_survive_the_death_of_each() {
 #[test]
 fn large_responses_and_snapshots_pass_through_tls() {
     let pki = Pki::new();
-    let few = ["--snapshot-count=10", "--snapshot-catchup-entries=5"].map(str::to_owned);
-    let options = Options { flags: [&pki.flags()[..], &few].concat() };
-    let mut cluster = Cluster::start_with(3, &options);
-    let ctl = pki.ctl(&cluster);
-    let ctl = ctl.at([cluster.members[0].url(), cluster.members[1].url()].join(","));
-    let late = ctl.at(cluster.members[2].url());
-    let asked = ["get", "k", "--prefix", "--print-value-only"];
-    let sent = |member: &support::Member| member.log().contains("sent database snapshot");
-    // A log is cut only after the store has synced. Until then entries bring the member up to date.
-    let needed_snapshot = (0..10).any(|round| {
-        cluster.members[2].kill();
-        let value = |number: u8| char::from(b'A' + number + round).to_string().repeat(200_000);
-        for number in 0..24 {
-            let put = ctl.run_with_input(&["put", &format!("k{number:02}")], &value(number));
-            assert_eq!(put, "OK\n");
-        }
-        std::thread::sleep(Duration::from_millis(200) * u32::from(round));
-        cluster.members[2].start();
-        let all: String = (0..24).map(|number| value(number) + "\n").collect();
-        wait_for("the whole state", || {
-            let read = late.output(&[&asked[..], &["--consistency=s"]].concat());
-            read.stdout == all.as_bytes()
-        });
-        assert!(ctl.run(&asked) == all);
-        cluster.members[..2].iter().any(sent)
-    });
-    assert!(needed_snapshot);
+    let short_log = ["--snapshot-count=10", "--snapshot-catchup-entries=5"];
+    let mut cluster = Cluster::start_with(3, &Options::steady(&short_log).and(&pki.flags()));
+    let ctl = pki.ctl(&cluster).at(cluster.members[0].url());
+    let (late, api) =
+        (ctl.at(cluster.members[2].url()), Api::new(pki.port(cluster.members[0].client)));
+    cluster.members[2].kill();
+    api.put_until_acked("before", b"");
+    let missed = api.status().expect("it serves").raft_index;
+    let value = |number: u8| char::from(b'A' + number).to_string().repeat(200_000);
+    api.put_each((0..24).map(|number| (format!("k{number:02}"), value(number).into())));
+    cluster.members[..2].iter().for_each(|member| member.wait_for_log_cut(missed + 5));
+    cluster.members[2].start();
+    let all: String = (0..24).map(|number| value(number) + "\n").collect();
+    let get = ["get", "k", "--prefix", "--print-value-only"];
+    let get_locally = [&get[..], &["--consistency=s"]].concat();
+    wait_for("the whole state", || late.output(&get_locally).stdout == all.as_bytes());
+    assert!(ctl.run(&get) == all);
+    let has_sent = |member: &support::Member| member.log().contains("sent database snapshot");
+    wait_for("a snapshot in a log", || cluster.members.iter().any(has_sent));
 }
 
 #[test]
@@ -130,15 +116,15 @@ fn revoked_client_keeps_open_connection_and_invalid_files_are_ignored() {
     assert_heard("1");
     replace(&pki.path("list"), &pki.authority.revoke(&[99, 41]));
     wait_for("the revoked client to be refused", || {
-        !revoked_ctl.output(&["get", "k", "--command-timeout=2s"]).status.success()
+        let is_refused = !revoked_ctl.output(&GET_BRIEFLY).status.success();
+        is_refused && cluster.members[0].log().contains("certificate revoked")
     });
     assert_heard("2");
 
     replace(&pki.member.cert, b"nothing");
-    let error_output = "TLS files have changed and cannot be used";
-    wait_for("a error_output", || {
+    wait_for("a warning", || {
         ctl.run(&["get", "k"]);
-        cluster.members[0].log().contains(error_output)
+        cluster.members[0].log().contains("TLS files have changed and cannot be used")
     });
     assert_heard("3");
 }
@@ -164,10 +150,9 @@ fn peers_are_checked_by_revocation_list_name_and_address() {
         (vec!["--peer-cert-allowed-cn=n".to_owned()], "client certificate authentication failed"),
         (pair(&elsewhere), "tls: 127.0.0.1 does not match any of DNSNames"),
     ] {
-        let options = Options { flags: [pki.flags(), flags].concat() };
-        let mut cluster = Cluster::prepare(3, &options);
+        let mut cluster = Cluster::prepare(3, &pki.options().and(&flags));
         cluster.members.iter_mut().for_each(support::Member::spawn);
-        wait_for(reason, || cluster.members[0].log().contains(reason));
+        cluster.members[0].wait_for_log(reason);
         assert!(!cluster.members[0].log().contains(support::READY));
     }
     let mut flags = pki.flags();
@@ -175,15 +160,13 @@ fn peers_are_checked_by_revocation_list_name_and_address() {
     flags.extend([flag("peer-cert-file", &named.cert), flag("peer-key-file", &named.key)]);
     flags.push("--peer-cert-allowed-cn=m".to_owned());
     drop(Cluster::start_with(3, &Options { flags }));
-    let skipping = vec!["--peer-skip-client-san-verification".to_owned()];
-    let flags = [pki.flags(), pair(&elsewhere), skipping].concat();
-    drop(Cluster::start_with(3, &Options { flags }));
+    let skipping = pki.options().and(&["--peer-skip-client-san-verification"]);
+    drop(Cluster::start_with(3, &skipping.and(&pair(&elsewhere))));
 }
 
 #[test]
 fn members_generate_their_own_certificates() {
-    let flags = vec!["--auto-tls".to_owned(), "--peer-auto-tls".to_owned()];
-    let cluster = Cluster::start_with(3, &Options { flags });
+    let cluster = Cluster::start_steady(3, &["--auto-tls", "--peer-auto-tls"]);
     let ctl = Ctl::find(&cluster);
     let blind = ["--insecure-transport=false", "--insecure-skip-tls-verify"];
     assert_eq!(ctl.run(&[&["put", "a", "1"][..], &blind].concat()), "OK\n");
@@ -209,10 +192,8 @@ fn one_port_serves_tls_and_plain_and_metrics_need_certificates() {
     assert_eq!(plain.run(&["get", "a", "--print-value-only"]), "1\n");
     let connect = |address: SocketAddr| TcpStream::connect(address).unwrap();
     assert!(health(connect(client)).contains(HEALTHY));
-    assert!(health(secured(connect(client), &pki.authority.cert(), &pki.client)).contains(HEALTHY));
-    assert!(
-        health(secured(connect(metrics), &pki.authority.cert(), &pki.client)).contains(HEALTHY)
-    );
+    assert!(health(pki.secure(connect(client))).contains(HEALTHY));
+    assert!(health(pki.secure(connect(metrics))).contains(HEALTHY));
     assert!(!health(connect(metrics)).contains("HTTP/1.1 200"));
 }
 
@@ -223,7 +204,7 @@ fn unix_sockets_serve_with_and_without_tls() {
     let path = |name: &str| dir.path().join(name).display().to_string();
     for scheme in ["unix", "unixs"] {
         let flags = if scheme == "unixs" { pki.flags() } else { Vec::new() };
-        let mut cluster = Cluster::prepare(3, &Options { flags });
+        let mut cluster = Cluster::prepare(3, &Options::steady(&[]).and(&flags));
         let peers: Vec<_> =
             (0..3).map(|n| format!("{scheme}://{}", path(&format!("p{n}")))).collect();
         let all: Vec<_> = peers.iter().enumerate().map(|(n, url)| format!("m{n}={url}")).collect();
@@ -234,14 +215,11 @@ fn unix_sockets_serve_with_and_without_tls() {
             member.replace_flag("listen-peer-urls", &peers[number]);
             member.replace_flag("initial-advertise-peer-urls", &peers[number]);
             member.replace_flag("initial-cluster", &all.join(","));
-            member.spawn();
         }
-        cluster.members.iter_mut().for_each(support::Member::wait_until_ready);
+        cluster.start_prepared();
         let connect = || UnixStream::connect(path("c1")).unwrap();
         if scheme == "unixs" {
-            assert!(
-                health(secured(connect(), &pki.authority.cert(), &pki.client)).contains(HEALTHY)
-            );
+            assert!(health(pki.secure(connect())).contains(HEALTHY));
         } else {
             let ctl = Ctl::find(&cluster).at(format!("unix://{}", path("c1")));
             assert_eq!(ctl.run(&["put", "a", "1"]), "OK\n");
@@ -250,8 +228,7 @@ fn unix_sockets_serve_with_and_without_tls() {
         cluster.members[1].kill();
         assert!(fs::exists(path("c1")).unwrap());
         cluster.members[1].start();
-        cluster.members[1].signal(Signal::TERM);
-        cluster.members[1].wait_for_exit();
+        cluster.members[1].stop();
         assert!(!fs::exists(path("c1")).unwrap(), "it goes with who listened there");
     }
 }
@@ -262,7 +239,7 @@ fn tls_works_over_ipv6() {
         missing("no IPv6 on loopback");
     }
     let pki = Pki::new();
-    let mut cluster = Cluster::prepare(3, &pki.options());
+    let mut cluster = Cluster::prepare(3, &Options::steady(&[]).and(&pki.flags()));
     let ports: Vec<_> = cluster.members.iter().map(|m| (m.client.port(), m.peer.port())).collect();
     let url = |port: u16| format!("https://[::1]:{port}");
     let all: Vec<_> = (0..3).map(|n| format!("m{n}={}", url(ports[n].1))).collect();
@@ -273,9 +250,8 @@ fn tls_works_over_ipv6() {
         member.replace_flag("listen-peer-urls", &url(*peer));
         member.replace_flag("initial-advertise-peer-urls", &url(*peer));
         member.replace_flag("initial-cluster", &all.join(","));
-        member.spawn();
     }
-    cluster.members.iter_mut().for_each(support::Member::wait_until_ready);
+    cluster.start_prepared();
     let ctl = pki.ctl(&cluster);
     assert_eq!(ctl.at(url(ports[0].0)).run(&["put", "a", "1"]), "OK\n");
     let by_ipv4 = ctl.at(format!("https://127.0.0.1:{}", ports[1].0));

@@ -1,10 +1,9 @@
 //! Which certificates in a trusted CA file may issue others. etcd passes these tests as well.
 
 use std::fs;
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use quorate_io_tokio::cli::Url;
 use quorate_io_tokio::tls::{Keyring, Pair, Security, Source};
@@ -15,6 +14,7 @@ use rcgen::{
 };
 use tokio_rustls::rustls::{ClientConnection, StreamOwned};
 
+use crate::support::http2::connect;
 use crate::support::pki::Issued;
 use crate::support::secured::{Pki, health};
 use crate::support::{Cluster, require_quorate};
@@ -106,9 +106,7 @@ fn keyring(pki: &Pki, own: &Issued) -> Arc<Keyring> {
 async fn is_admitted(keyring: &Arc<Keyring>, port: SocketAddr) -> bool {
     let config = keyring.fresh().await.client.clone();
     let connection = ClientConnection::new(config, port.ip().into()).unwrap();
-    let stream = TcpStream::connect(port).unwrap();
-    stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
-    health(StreamOwned::new(connection, stream)).starts_with("HTTP/1.1")
+    health(StreamOwned::new(connection, connect(port))).starts_with("HTTP/1.1")
 }
 
 #[test]

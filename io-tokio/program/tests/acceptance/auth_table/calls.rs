@@ -5,9 +5,8 @@ use quorate_proto::authpb::{Permission, UserAddOptions, permission::Type};
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{self as pb, alarm_request::AlarmAction, request_op};
 use quorate_proto::{v3electionpb as election, v3lockpb as lock};
-use tonic::Status;
 
-use crate::support::reference_etcd::{level_spaces, level_version};
+use crate::support::reference_etcd::{normalize_spaces, without_patch};
 
 use super::{CallResult, Side};
 
@@ -27,11 +26,10 @@ fn range_end(words: &[&str]) -> Bytes {
     words.first().filter(is_end).map_or_else(Bytes::new, |word| key(word))
 }
 
+/// Makes a unary call of `etcdserverpb`. A request without fields is `()`.
 macro_rules! ask {
     ($side:expr, $who:expr, $path:literal, $response:ident, $request:expr) => {
-        $side
-            .unary::<pb::$response>($who, concat!("/etcdserverpb.", $path), &$request)
-            .map(|answer| format!("{answer:?}"))
+        $side.describe::<pb::$response>($who, concat!("/etcdserverpb.", $path), &$request)
     };
 }
 
@@ -62,18 +60,9 @@ impl Side {
 
     fn ask_auth(&self, who: &str, what: &str) -> CallResult {
         match what {
-            "enable" => {
-                let request = pb::AuthEnableRequest {};
-                ask!(self, who, "Auth/AuthEnable", AuthEnableResponse, request)
-            }
-            "disable" => {
-                let request = pb::AuthDisableRequest {};
-                ask!(self, who, "Auth/AuthDisable", AuthDisableResponse, request)
-            }
-            _ => {
-                let request = pb::AuthStatusRequest {};
-                ask!(self, who, "Auth/AuthStatus", AuthStatusResponse, request)
-            }
+            "enable" => ask!(self, who, "Auth/AuthEnable", AuthEnableResponse, ()),
+            "disable" => ask!(self, who, "Auth/AuthDisable", AuthDisableResponse, ()),
+            _ => ask!(self, who, "Auth/AuthStatus", AuthStatusResponse, ()),
         }
     }
 
@@ -89,9 +78,7 @@ impl Side {
             ask!(self, who, "Auth/UserChangePassword", AuthUserChangePasswordResponse, request)
         };
         match *words {
-            ["list"] => {
-                ask!(self, who, "Auth/UserList", AuthUserListResponse, pb::AuthUserListRequest {})
-            }
+            ["list"] => ask!(self, who, "Auth/UserList", AuthUserListResponse, ()),
             ["get", name] => {
                 let request = pb::AuthUserGetRequest { name: name.to_owned() };
                 ask!(self, who, "Auth/UserGet", AuthUserGetResponse, request)
@@ -131,9 +118,7 @@ impl Side {
             ask!(self, who, "Auth/RoleGrantPermission", AuthRoleGrantPermissionResponse, request)
         };
         match *words {
-            ["list"] => {
-                ask!(self, who, "Auth/RoleList", AuthRoleListResponse, pb::AuthRoleListRequest {})
-            }
+            ["list"] => ask!(self, who, "Auth/RoleList", AuthRoleListResponse, ()),
             ["get", role] => {
                 let request = pb::AuthRoleGetRequest { role: role.to_owned() };
                 ask!(self, who, "Auth/RoleGet", AuthRoleGetResponse, request)
@@ -162,10 +147,13 @@ impl Side {
             ["forbid", role, first, ref end @ ..] => {
                 let (role, key, range_end) = (role.to_owned(), key(first), range_end(end));
                 let request = pb::AuthRoleRevokePermissionRequest { role, key, range_end };
-                let path = "/etcdserverpb.Auth/RoleRevokePermission";
-                let answer: Result<pb::AuthRoleRevokePermissionResponse, Status> =
-                    self.unary(who, path, &request);
-                answer.map(|answer| format!("{answer:?}"))
+                ask!(
+                    self,
+                    who,
+                    "Auth/RoleRevokePermission",
+                    AuthRoleRevokePermissionResponse,
+                    request
+                )
             }
             _ => panic!("role {words:?}?"),
         }
@@ -240,10 +228,7 @@ impl Side {
                 let first = self.first::<pb::LeaseKeepAliveResponse>(who, path, &request);
                 first.map(|answer| format!("{answer:?}"))
             }
-            ["list"] => {
-                let request = pb::LeaseLeasesRequest {};
-                ask!(self, who, "Lease/LeaseLeases", LeaseLeasesResponse, request)
-            }
+            ["list"] => ask!(self, who, "Lease/LeaseLeases", LeaseLeasesResponse, ()),
             _ => panic!("lease {words:?}?"),
         }
     }
@@ -302,13 +287,11 @@ impl Side {
             ["status"] => {
                 let path = "/etcdserverpb.Maintenance/Status";
                 let told = self.unary::<pb::StatusResponse>(who, path, &pb::StatusRequest {})?;
-                let errors: Vec<_> = told.errors.iter().map(|error| level_spaces(error)).collect();
-                Ok(format!("{} {errors:?}", level_version(&told.version)))
+                let errors: Vec<_> =
+                    told.errors.iter().map(|error| normalize_spaces(error)).collect();
+                Ok(format!("{} {errors:?}", without_patch(&told.version)))
             }
-            ["defrag"] => {
-                let request = pb::DefragmentRequest {};
-                ask!(self, who, "Maintenance/Defragment", DefragmentResponse, request)
-            }
+            ["defrag"] => ask!(self, who, "Maintenance/Defragment", DefragmentResponse, ()),
             ["hash"] => {
                 let path = "/etcdserverpb.Maintenance/Hash";
                 self.unary::<pb::HashResponse>(who, path, &pb::HashRequest {})?;
@@ -346,15 +329,11 @@ impl Side {
         match *words {
             ["lock", name, lease] => {
                 let request = lock::LockRequest { name: key(name), lease: number(lease) };
-                let told: Result<lock::LockResponse, _> =
-                    self.unary(who, "/v3lockpb.Lock/Lock", &request);
-                told.map(|told| format!("{told:?}"))
+                self.describe::<lock::LockResponse>(who, "/v3lockpb.Lock/Lock", &request)
             }
             ["unlock", name] => {
                 let request = lock::UnlockRequest { key: key(name) };
-                let told: Result<lock::UnlockResponse, _> =
-                    self.unary(who, "/v3lockpb.Lock/Unlock", &request);
-                told.map(|told| format!("{told:?}"))
+                self.describe::<lock::UnlockResponse>(who, "/v3lockpb.Lock/Unlock", &request)
             }
             ["campaign", name, lease, value] => {
                 let (name, lease, value) = (key(name), number(lease), key(value));
@@ -368,9 +347,11 @@ impl Side {
             }
             ["leader", name] => {
                 let request = election::LeaderRequest { name: key(name) };
-                let told: Result<election::LeaderResponse, _> =
-                    self.unary(who, "/v3electionpb.Election/Leader", &request);
-                told.map(|told| format!("{told:?}"))
+                self.describe::<election::LeaderResponse>(
+                    who,
+                    "/v3electionpb.Election/Leader",
+                    &request,
+                )
             }
             ["resign", name, lease] => {
                 let leader = election::LeaderKey {
@@ -380,9 +361,11 @@ impl Side {
                     lease: number(lease),
                 };
                 let request = election::ResignRequest { leader: Some(leader) };
-                let told: Result<election::ResignResponse, _> =
-                    self.unary(who, "/v3electionpb.Election/Resign", &request);
-                told.map(|told| format!("{told:?}"))
+                self.describe::<election::ResignResponse>(
+                    who,
+                    "/v3electionpb.Election/Resign",
+                    &request,
+                )
             }
             _ => panic!("{words:?}?"),
         }

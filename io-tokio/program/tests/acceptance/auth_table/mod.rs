@@ -6,6 +6,7 @@ mod streams;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -14,24 +15,20 @@ use prost::Message;
 use quorate_io_tokio::gateway::AsBytes;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::v3electionpb::LeaderKey;
-use tokio::runtime::Runtime;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
-use tonic::transport::Channel;
 use tonic::{Request, Status, Streaming};
 
-use crate::support::{self, wire};
+use crate::support::api::Api;
+use crate::support::{let_pass, wait_for, wire};
 
-/// Timeout of a call.
-const CALL_MAX: Duration = Duration::from_secs(10);
 /// Time without a message that proves silence.
 const SILENCE: Duration = Duration::from_millis(500);
 
 /// One of the two servers, with the tokens of the users who have logged in.
 pub(crate) struct Side {
-    runtime: Runtime,
     server: SocketAddr,
-    channel: Channel,
+    api: Api,
     /// The callers' tokens, by the name used in the scenario.
     pub(crate) tokens: BTreeMap<String, String>,
     /// Path of the last call.
@@ -42,13 +39,22 @@ pub(crate) struct Side {
     learner: u64,
 }
 
-/// The answers of both servers to a row.
-pub(crate) fn answer_both(sides: &mut [Side; 2], row: &str) -> [String; 2] {
-    if let Some(seconds) = row.strip_prefix("pause ") {
-        std::thread::sleep(Duration::from_secs(seconds.parse().expect("seconds")));
+/// The answers of both servers to a row. `pause SECONDS` lets time pass, and `until TEXT: ROW`
+/// repeats a row until each answer contains that text.
+pub(crate) fn answer_both(sides: &mut [Side; 2], mut row: &str) -> [String; 2] {
+    if let Some(time) = pause_in(row) {
+        let_pass(time);
         return [String::new(), String::new()];
     }
+    if let Some((text, rest)) = row.strip_prefix("until ").and_then(|it| it.split_once(": ")) {
+        row = rest;
+        sides.iter_mut().for_each(|side| wait_for(row, || side.answer(row).contains(text)));
+    }
     sides.each_mut().map(|side| side.answer(row))
+}
+
+fn pause_in(row: &str) -> Option<Duration> {
+    Some(Duration::from_secs(row.strip_prefix("pause ")?.parse().expect("seconds")))
 }
 
 /// The result of a call as text.
@@ -56,18 +62,8 @@ pub(crate) type CallResult = Result<String, Status>;
 
 impl Side {
     pub(crate) fn new(server: SocketAddr) -> Self {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.expect("a runtime");
-        let channel = runtime.block_on(async { support::api::channel(server) });
-        Self {
-            runtime,
-            server,
-            channel,
-            tokens: BTreeMap::new(),
-            asked: Cell::new(""),
-            seat: None,
-            learner: 1,
-        }
+        let (api, tokens, asked) = (Api::new(server), BTreeMap::new(), Cell::new(""));
+        Self { server, api, tokens, asked, seat: None, learner: 1 }
     }
 
     /// Executes a row. Returns the complete answer, except for values that differ between any two
@@ -124,11 +120,20 @@ impl Side {
         call
     }
 
-    fn wait<T>(&self, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
-        self.runtime.block_on(async {
-            let late = |_| Err(Status::deadline_exceeded("no answer at all"));
-            tokio::time::timeout(CALL_MAX, call).await.unwrap_or_else(late)
-        })
+    async fn grpc(&self) -> Result<Grpc<tonic::transport::Channel>, Status> {
+        let mut grpc = Grpc::new(self.api.channel());
+        grpc.ready().await.map_err(|error| Status::unknown(error.to_string()))?;
+        Ok(grpc)
+    }
+
+    /// A unary call whose answer is compared whole.
+    fn describe<A: Message + Default + Debug>(
+        &self,
+        who: &str,
+        path: &'static str,
+        request: &impl Message,
+    ) -> CallResult {
+        self.unary::<A>(who, path, request).map(|answer| format!("{answer:?}"))
     }
 
     /// A unary call.
@@ -139,10 +144,8 @@ impl Side {
         request: &impl Message,
     ) -> Result<A, Status> {
         let call = self.call(who, path, Bytes::from(request.encode_to_vec()));
-        let mut grpc = Grpc::new(self.channel.clone());
-        let answer = self.wait(async {
-            grpc.ready().await.map_err(|error| Status::unknown(error.to_string()))?;
-            grpc.unary(call, PathAndQuery::from_static(path), AsBytes).await
+        let answer = self.api.wait(async {
+            self.grpc().await?.unary(call, PathAndQuery::from_static(path), AsBytes).await
         });
         let answer = A::decode(answer?.into_inner());
         answer.map_err(|error| Status::data_loss(error.to_string()))
@@ -156,11 +159,15 @@ impl Side {
         request: &impl Message,
     ) -> Result<Option<A>, Status> {
         let call = self.call(who, path, Bytes::from(request.encode_to_vec()));
-        let mut grpc = Grpc::new(self.channel.clone());
-        let answer = self.wait(async {
-            grpc.ready().await.map_err(|error| Status::unknown(error.to_string()))?;
+        let answer = self.api.wait(async {
             let path = PathAndQuery::from_static(path);
-            grpc.server_streaming(call, path, AsBytes).await?.into_inner().message().await
+            self.grpc()
+                .await?
+                .server_streaming(call, path, AsBytes)
+                .await?
+                .into_inner()
+                .message()
+                .await
         })?;
         decode(answer)
     }
@@ -174,7 +181,7 @@ impl Side {
     ) -> Result<Option<A>, Status> {
         let (sender, messages) = tokio::sync::mpsc::channel(1);
         sender.try_send(Bytes::from(request.encode_to_vec())).expect("room for one");
-        let answer = self.wait(async {
+        let answer = self.api.wait(async {
             let mut answers = self.stream(who, path, messages).await?;
             answers.message().await
         })?;
@@ -191,7 +198,7 @@ impl Side {
         let (sender, messages) = tokio::sync::mpsc::channel(requests.len());
         let (first, others) = requests.split_first().expect("one at least");
         sender.try_send(Bytes::from(first.encode_to_vec())).expect("room for all");
-        self.wait(async {
+        self.api.wait(async {
             let mut stream = self.stream(who, "/etcdserverpb.Watch/Watch", messages).await?;
             let mut answers = Vec::from_iter(decode(stream.message().await?)?);
             for request in others {
@@ -214,10 +221,8 @@ impl Side {
         messages: tokio::sync::mpsc::Receiver<Bytes>,
     ) -> Result<Streaming<Bytes>, Status> {
         let call = self.call(who, path, tokio_stream::wrappers::ReceiverStream::new(messages));
-        let mut grpc = Grpc::new(self.channel.clone());
-        grpc.ready().await.map_err(|error| Status::unknown(error.to_string()))?;
         let path = PathAndQuery::from_static(path);
-        Ok(grpc.streaming(call, path, AsBytes).await?.into_inner())
+        Ok(self.grpc().await?.streaming(call, path, AsBytes).await?.into_inner())
     }
 
     /// Logs in, and stores the token under the user's name or another one.

@@ -8,14 +8,19 @@
 //! ```
 
 use std::path::Path;
+use std::time::Duration;
 
-use super::{Side, answer_both};
-use crate::support::{self, pairs, reference_etcd};
+use quorate_test_harness::ignore;
+
+use super::{Side, answer_both, pause_in};
+use crate::support::{self, Stopwatch, pairs, reference_etcd};
 
 /// Minimum number of rows in all scenarios.
-const ROWS_MIN: usize = 450;
+const ROWS_MIN: usize = 439;
+/// The lifetime of tokens in the scenarios of their expiry.
+const SHORT_TTL: Duration = Duration::from_secs(6);
 
-const SCENARIOS: [(&str, &str); 12] = [
+const SCENARIOS: [(&str, &str); 11] = [
     ("users", include_str!("users.txt")),
     ("passwords", include_str!("passwords.txt")),
     ("enable", include_str!("enable.txt")),
@@ -25,7 +30,6 @@ const SCENARIOS: [(&str, &str); 12] = [
     ("admin", include_str!("admin.txt")),
     ("watches", include_str!("watches.txt")),
     ("tokens", include_str!("tokens.txt")),
-    ("expiry", include_str!("expiry.txt")),
     ("locks_and_elections", include_str!("locks_and_elections.txt")),
     ("gateway", include_str!("gateway.txt")),
 ];
@@ -34,23 +38,29 @@ fn rows(text: &str) -> impl Iterator<Item = &str> {
     text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'))
 }
 
-/// Runs a scenario. Returns every row whose answers differ.
-fn differences(etcd_program: &Path, name: &str, text: &str) -> Vec<String> {
-    let mut flags = vec!["--bcrypt-cost=4".to_owned()];
-    if name == "expiry" {
-        flags.push("--auth-token-ttl=6".to_owned());
-    }
+/// Runs a scenario on two new servers with this flag. Returns every row whose answers differ.
+fn differences(etcd_program: &Path, name: &str, flag: &str, text: &str) -> Vec<String> {
+    let flags = ["--bcrypt-cost=4", flag].map(str::to_owned);
     let both = reference_etcd::start_both(etcd_program, &flags);
     let mut sides = both.each_ref().map(|cluster| Side::new(cluster.members[0].client));
-    let mut found = Vec::new();
+    let (mut found, mut last_call, mut paused) = (Vec::new(), Stopwatch::start(), Duration::ZERO);
     for (number, row) in rows(text).enumerate() {
-        let said = answer_both(&mut sides, row);
+        let called = Stopwatch::start();
+        let [etcd, ours] = answer_both(&mut sides, row);
         if std::env::var_os("QUORATE_AUTH_TABLE_TELL").is_some() {
-            eprintln!("{name}: {row}\n    {}", said[0]);
+            eprintln!("{name}: {row}\n    {etcd}");
         }
-        if said[0] != said[1] {
-            let [etcd, ours] = said;
+        if etcd != ours {
+            if name == "expiry" && paused < SHORT_TTL && last_call.has_reached(SHORT_TTL) {
+                ignore("this machine is so slow that a token expired between two calls");
+            }
             found.push(format!("{name}, row {number}: {row}\n  etcd: {etcd}\n  ours: {ours}"));
+        }
+        (last_call, paused) = pause_in(row).map_or((called, Duration::ZERO), |it| (last_call, it));
+        if row == "setup" {
+            let [etcd, ours] = sides.each_ref().map(|side| side.tokens["alice"].clone());
+            sides[0].tokens.insert("others".to_owned(), ours);
+            sides[1].tokens.insert("others".to_owned(), etcd);
         }
     }
     found
@@ -66,9 +76,25 @@ fn auth_scenarios_match_etcd() {
     let all: Vec<String> = SCENARIOS
         .iter()
         .filter(|(name, _)| chosen(name))
-        .flat_map(|(name, text)| differences(&etcd_program, name, text))
+        .flat_map(|(name, text)| differences(&etcd_program, name, "--auth-token-ttl=3600", text))
         .collect();
     assert!(all.is_empty(), "{} of {count} rows:\n{}", all.len(), all.join("\n"));
+}
+
+#[test]
+fn tokens_expire_as_in_etcd() {
+    let etcd_program = reference_etcd::find();
+    let dir = tempfile::TempDir::new().expect("a directory");
+    pairs::write_all(dir.path());
+    let (key, ttl) = (dir.path().join("p256"), SHORT_TTL.as_secs());
+    let signed =
+        format!("--auth-token=jwt,sign-method=ES256,priv-key={},ttl={ttl}s", key.display());
+    for (flag, text) in [
+        (format!("--auth-token-ttl={ttl}"), include_str!("expiry.txt")),
+        (signed, "setup\nalice> put a/1 v\npause 8\nalice> put a/1 v\nalice> watch a/1"),
+    ] {
+        assert_eq!(differences(&etcd_program, "expiry", &flag, text).join("\n"), "", "{flag}");
+    }
 }
 
 /// A scenario for two servers that sign tokens with the same keys. `others` is a token signed by
@@ -115,27 +141,8 @@ wrong> get other
 -> login alice npw";
 
 /// Runs the script on both servers, with tokens as the flag says. Returns the differences.
-fn compare_signed(etcd_program: &Path, flag: &str, script: &str) -> Vec<String> {
-    let flags = ["--bcrypt-cost=4".to_owned(), format!("--auth-token={flag}")];
-    let both = reference_etcd::start_both(etcd_program, &flags);
-    let mut sides = both.each_ref().map(|cluster| Side::new(cluster.members[0].client));
-    let mut found = Vec::new();
-    let mut compare = |sides: &mut [Side; 2], row: &str| {
-        let [etcd, ours] = answer_both(sides, row);
-        if etcd != ours {
-            found.push(format!("{flag}: {row}\n  etcd: {etcd}\n  ours: {ours}"));
-        }
-    };
-    for row in script.lines() {
-        compare(&mut sides, row);
-        if row == "setup" {
-            let tokens = sides.each_ref().map(|side| side.tokens["alice"].clone());
-            for (side, token) in sides.iter_mut().zip(tokens.iter().rev()) {
-                side.tokens.insert("others".to_owned(), token.clone());
-            }
-        }
-    }
-    found
+fn compare_signed(etcd_program: &Path, tokens: &str, script: &str) -> Vec<String> {
+    differences(etcd_program, tokens, &format!("--auth-token={tokens}"), script)
 }
 
 #[test]
@@ -159,10 +166,7 @@ fn signed_tokens_are_valid_on_both_servers() {
         let flag = format!("jwt,sign-method={method},priv-key={}{public},ttl=10m", file(name));
         all.extend(compare_signed(&etcd_program, &flag, &format!("setup\n{SIGNED}")));
     }
-    // A token that lives for seconds; one that can only be verified; and none.
-    let short = format!("jwt,sign-method=ES256,priv-key={},ttl=6s", file("p256"));
-    let script = "setup\nalice> put a/1 v\npause 8\nalice> put a/1 v\nalice> watch a/1";
-    all.extend(compare_signed(&etcd_program, &short, script));
+    // Tokens that can only be verified; and none.
     let verified = format!("jwt,sign-method=ES256,pub-key={}", file("p256.pub"));
     let script = "-> user add root rpw\n-> user grant root root\n-> auth enable\n\
                   -> login root no\n-> login root rpw\nwrong> put a/1 v";

@@ -39,14 +39,12 @@ impl Side {
             ["proclaim", value] => {
                 let request = election::ProclaimRequest { leader, value: key(value) };
                 let path = "/v3electionpb.Election/Proclaim";
-                let told = self.unary::<election::ProclaimResponse>(who, path, &request);
-                told.map(|told| format!("{told:?}"))
+                self.describe::<election::ProclaimResponse>(who, path, &request)
             }
             _ => {
                 let request = election::ResignRequest { leader };
                 let path = "/v3electionpb.Election/Resign";
-                let told = self.unary::<election::ResignResponse>(who, path, &request);
-                told.map(|told| format!("{told:?}"))
+                self.describe::<election::ResignResponse>(who, path, &request)
             }
         }
     }
@@ -63,8 +61,7 @@ impl Side {
         match *words {
             ["list"] => {
                 let path = "/grpc.health.v1.Health/List";
-                let told = self.unary::<HealthListResponse>(who, path, &HealthListRequest {});
-                told.map(|told| format!("{told:?}"))
+                self.describe::<HealthListResponse>(who, path, &HealthListRequest {})
             }
             ["watch"] => {
                 let path = "/grpc.health.v1.Health/Watch";
@@ -73,8 +70,7 @@ impl Side {
             }
             _ => {
                 let path = "/grpc.health.v1.Health/Check";
-                let told = self.unary::<HealthCheckResponse>(who, path, &request);
-                told.map(|told| format!("{told:?}"))
+                self.describe::<HealthCheckResponse>(who, path, &request)
             }
         }
     }

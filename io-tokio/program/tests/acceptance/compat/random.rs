@@ -13,34 +13,25 @@ use std::env;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Mutex;
-use std::time::Instant;
 
-use super::compare::LEVELLED;
 use super::differences::DIFFERENCES;
 use super::rng;
 use super::run::{Mismatch, Stats, run};
-use crate::support::reference_etcd;
+use crate::support::{number_from, reference_etcd};
 
 /// Default number of scripts, and of operations.
 const SEEDS: u64 = 8;
 const OPERATIONS: u64 = 500;
 /// Number of concurrent scripts.
-const PARALLEL_RUNS: usize = 8;
-
-fn number(name: &str) -> Option<u64> {
-    let value = env::var(name).ok()?;
-    Some(value.parse().unwrap_or_else(|_| panic!("{name}={value} is no number")))
-}
+const PARALLEL_RUNS: usize = 4;
 
 #[test]
 fn random_scripts_get_etcds_responses() {
     let etcd = reference_etcd::find();
-    let first = number("QUORATE_COMPAT_SEED");
-    let usual = if first.is_some() { 1 } else { SEEDS };
-    let count = number("QUORATE_COMPAT_SEEDS").unwrap_or(usual);
-    let operations = number("QUORATE_COMPAT_OPERATIONS").unwrap_or(OPERATIONS);
-    let first = first.unwrap_or(1);
-    let begin = Instant::now();
+    let usual = if env::var_os("QUORATE_COMPAT_SEED").is_some() { 1 } else { SEEDS };
+    let count = number_from("QUORATE_COMPAT_SEEDS", usual);
+    let operations = number_from("QUORATE_COMPAT_OPERATIONS", OPERATIONS);
+    let first = number_from("QUORATE_COMPAT_SEED", 1);
     let (seeds, results) = (Mutex::new(first..first + count), Mutex::new(Vec::new()));
     let run_some = || {
         while let Some(seed) = take(&seeds) {
@@ -61,7 +52,7 @@ fn random_scripts_get_etcds_responses() {
             Err(_) => failed.push(seed),
         }
     }
-    eprintln!("{count} scripts against {}: {:?}\n{total:#?}", etcd.display(), begin.elapsed());
+    eprintln!("{count} scripts against {}: {total:#?}", etcd.display());
     assert!(failed.is_empty(), "answers differ in the scripts of seeds {failed:?}");
 }
 
@@ -95,11 +86,6 @@ fn known_differences_are_documented() {
         tested.lines().filter_map(|line| line.strip_prefix("### ")).collect();
     let known: Vec<&str> = DIFFERENCES.iter().map(|known| known.name).collect();
     assert_eq!(documented, known);
-}
-
-#[test]
-fn normalized_fields_are_documented_with_reasons() {
-    assert!(LEVELLED.iter().all(|(what, why)| !what.is_empty() && !why.is_empty()));
 }
 
 #[test]

@@ -5,29 +5,26 @@ mod watching;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use prost::Message;
 use quorate_proto::etcdserverpb as pb;
 
-use crate::support::Cluster;
+use crate::support::{Cluster, DEADLINE, Stopwatch, let_pass_async, reference_etcd};
 
 use super::call::{Answer, Call, Method, Reply};
-use super::compare::{is_momentary, level, level_header};
+use super::compare::{is_momentary, normalize, normalize_header};
 use super::differences::{explain, explain_end};
 use super::script::{Known, Script, Step};
 use super::side::Side;
 use super::streams::WatchName;
-use crate::support::reference_etcd;
 
 /// Maximum number of concurrent reads.
 const TOGETHER_MAX: usize = 8;
 /// Maximum length of a step in a report, in characters.
 const TOLD_MAX: usize = 3_000;
-/// Timeout for answers that both servers need time to agree on.
-const SETTLE_MAX: Duration = Duration::from_secs(10);
 /// Minimum lifetime of a lease that is revoked at once.
 const SHORT_LEASE: Duration = Duration::from_millis(1_500);
 
@@ -80,6 +77,7 @@ struct Run {
     sides: [Side; 2],
     known: Known,
     stats: Stats,
+    begun: Stopwatch,
     /// Compacted revisions, and those from before a restart.
     compacted: BTreeSet<i64>,
     forgotten: BTreeSet<i64>,
@@ -104,6 +102,7 @@ pub(crate) async fn run(etcd: &Path, seed: u64, operations: usize) -> Result<Sta
         clusters,
         known: Known { revision: 1, compacted: -1, streams: Vec::new() },
         stats: Stats::default(),
+        begun: Stopwatch::start(),
         compacted: BTreeSet::new(),
         forgotten: BTreeSet::new(),
         guarded: 0,
@@ -196,18 +195,18 @@ impl Run {
     }
 
     async fn both(&self, call: &Call) -> [Answer; 2] {
-        let deadline = Instant::now() + SETTLE_MAX;
-        loop {
+        let call_both = async || {
             let [etcd, ours] = &self.sides;
-            let (mut etcd, mut ours) = tokio::join!(etcd.call(call), ours.call(call));
-            level(call, &mut etcd);
-            level(call, &mut ours);
-            let may_agree = is_momentary(call) && Instant::now() < deadline;
-            if etcd == ours || !may_agree {
-                return [etcd, ours];
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+            let mut answers: [Answer; 2] = tokio::join!(etcd.call(call), ours.call(call)).into();
+            answers.iter_mut().for_each(|answer| normalize(call, answer, self.begun));
+            answers
+        };
+        poll(call_both, |[etcd, ours]| {
+            let is_accepted =
+                etcd == ours || self.is_open(call) || explain(call, etcd, ours).is_some();
+            is_accepted || !is_momentary(call)
+        })
+        .await
     }
 
     fn check_equal(&mut self, call: &Call, [mut etcd, ours]: [Answer; 2]) -> Outcome<bool> {
@@ -256,14 +255,8 @@ impl Run {
 
     /// Repeats a call until both answers are of this kind, then compares them.
     async fn ask_until(&mut self, call: &Call, is_it: impl Fn(&Answer) -> bool) -> Outcome<()> {
-        let deadline = Instant::now() + SETTLE_MAX;
-        loop {
-            let answers = self.both(call).await;
-            if answers.iter().all(&is_it) || Instant::now() > deadline {
-                return self.check_equal(call, answers).map(|_| ());
-            }
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
+        let answers = poll(async || self.both(call).await, |both| both.iter().all(&is_it)).await;
+        self.check_equal(call, answers).map(|_| ())
     }
 
     async fn compare_all_hashes(&mut self) -> Outcome<()> {
@@ -276,12 +269,12 @@ impl Run {
     }
 
     async fn lease_shortly(&mut self, grant: &pb::LeaseGrantRequest) -> Outcome<()> {
-        let begin = Instant::now();
+        let granted = Stopwatch::start();
         if self.ask(&Call::new(Method::Grant, grant)).await? {
             let call = Call::new(Method::Revoke, &pb::LeaseRevokeRequest { id: grant.id });
             let answers = self.both(&call).await;
             // After this time the lease may have expired on either server, or on both.
-            if begin.elapsed() < SHORT_LEASE {
+            if !granted.has_reached(SHORT_LEASE) {
                 self.check_equal(&call, answers)?;
             }
         }
@@ -317,9 +310,21 @@ impl Run {
         let [etcd, ours] = &self.sides;
         let (mut etcd, mut ours) = tokio::join!(etcd.keep_alive(ids), ours.keep_alive(ids));
         for answers in etcd.iter_mut().chain(&mut ours) {
-            answers.iter_mut().filter_map(|it| it.header.as_mut()).for_each(level_header);
+            answers.iter_mut().filter_map(|it| it.header.as_mut()).for_each(normalize_header);
         }
         if etcd == ours { Ok(()) } else { Err(difference(&etcd, &ours)) }
+    }
+}
+
+/// Returns the first value that is final, or the last one at the [`DEADLINE`].
+async fn poll<T>(get: impl AsyncFn() -> T, is_final: impl Fn(&T) -> bool) -> T {
+    let begun = Stopwatch::start();
+    loop {
+        let value = get().await;
+        if is_final(&value) || begun.has_reached(DEADLINE) {
+            return value;
+        }
+        let_pass_async(Duration::from_millis(2)).await;
     }
 }
 

@@ -1,7 +1,5 @@
 //! One of the two servers, as a client sees it.
 
-use std::time::Duration;
-
 use bytes::{Bytes, BytesMut};
 use prost::Message;
 use quorate_io_tokio::gateway::AsBytes;
@@ -12,13 +10,10 @@ use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 
-use crate::support::{Cluster, api};
+use crate::support::{Cluster, DEADLINE, api};
 
 use super::call::{Answer, Call, Method, Refused, Reply};
 use super::streams::Streams;
-
-/// Timeout of a call.
-const CALL_MAX: Duration = Duration::from_secs(20);
 
 /// Leases whose IDs the server chose get these numbers in scripts and comparisons, counting up.
 pub(crate) const PICKED: i64 = 1 << 60;
@@ -58,8 +53,7 @@ impl Side {
             }
             Ok::<_, tonic::Status>(())
         };
-        let late = |_| Err(tonic::Status::deadline_exceeded("no answer at all"));
-        let end = tokio::time::timeout(CALL_MAX, listen).await.unwrap_or_else(late);
+        let end = api::call_within(DEADLINE, listen).await;
         let end = end.err().unwrap_or_else(|| tonic::Status::ok("an end"));
         (count, (end.code(), end.message().to_string()))
     }
@@ -69,16 +63,15 @@ impl Side {
     }
 
     /// Whether a watch reported a change at `revision`.
-    pub(crate) fn heard_of(&self, stream: u64, watch: i64, revision: i64) -> bool {
-        let heard = self.streams.look(stream, |heard| heard.has_event(watch, revision));
-        heard.unwrap_or_default()
+    pub(crate) fn has_event(&self, stream: u64, watch: i64, revision: i64) -> bool {
+        let received = self.streams.inspect(stream, |received| received.has_event(watch, revision));
+        received.unwrap_or_default()
     }
 
     /// Makes a call. Lease IDs are translated from and to the script's.
     pub(crate) async fn call(&self, call: &Call) -> Answer {
         let asked = self.exchange(call.method, self.aim(call));
-        let late = |_| Err(tonic::Status::deadline_exceeded("no answer at all"));
-        let body = tokio::time::timeout(CALL_MAX, asked).await.unwrap_or_else(late);
+        let body = api::call_within(DEADLINE, asked).await;
         let body = body.map_err(|status| (status.code(), status.message().to_string()))?;
         let unreadable = |error| (tonic::Code::DataLoss, format!("a reply that is none: {error}"));
         let mut reply = call.method.read(body).map_err(unreadable)?;
@@ -113,16 +106,15 @@ impl Side {
         let mut client = LeaseClient::new(self.channel.clone());
         let asked = async {
             let answers = client.lease_keep_alive(tokio_stream::iter(requests)).await?;
-            let (mut answers, mut heard) = (answers.into_inner(), Vec::new());
+            let (mut answers, mut received) = (answers.into_inner(), Vec::new());
             while let Some(mut answer) = answers.message().await? {
                 answer.id = self.scripted(answer.id);
-                heard.push(answer);
+                received.push(answer);
             }
-            Ok(heard)
+            Ok(received)
         };
-        let late = |_| Err(tonic::Status::deadline_exceeded("no answer at all"));
-        let heard = tokio::time::timeout(CALL_MAX, asked).await.unwrap_or_else(late);
-        heard.map_err(|status: tonic::Status| (status.code(), status.message().to_string()))
+        let received = api::call_within(DEADLINE, asked).await;
+        received.map_err(|status: tonic::Status| (status.code(), status.message().to_string()))
     }
 
     /// Notes an ID that the server chose, and replaces it in the reply by the script's number.

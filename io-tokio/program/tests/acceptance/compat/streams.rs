@@ -16,7 +16,7 @@ use tokio::task::AbortHandle;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
-use super::compare::level_header;
+use super::compare::normalize_header;
 
 /// A watch of a stream: its ID, and the number of earlier watches with that ID.
 pub(crate) type WatchName = (i64, usize);
@@ -41,7 +41,7 @@ pub(crate) struct Received {
 
 impl Received {
     fn take_in(&mut self, mut response: pb::WatchResponse) {
-        response.header.iter_mut().for_each(level_header);
+        response.header.iter_mut().for_each(normalize_header);
         let id = response.watch_id;
         let is_answer = response.created || (response.canceled && response.compact_revision == 0);
         if is_answer {
@@ -81,8 +81,8 @@ impl Received {
     pub(crate) fn forgive_late_progress(&mut self, etcd: &Self, times_max: usize) {
         let mut expected = etcd.progress.iter().peekable();
         let mut left = times_max;
-        self.progress.retain(|told| {
-            let is_expected = expected.next_if(|next| *next == told).is_some();
+        self.progress.retain(|responses| {
+            let is_expected = expected.next_if(|next| *next == responses).is_some();
             let is_kept = is_expected || left == 0;
             left -= usize::from(!is_kept);
             is_kept
@@ -92,8 +92,8 @@ impl Received {
     /// Whether a watch may have fallen behind because of the amount of data, and received the rest
     /// from the history.
     pub(crate) fn is_flooded(&self) -> bool {
-        let told = self.watches.values().flatten();
-        told.map(pb::WatchResponse::encoded_len).sum::<usize>() >= FLOOD_BYTES
+        let responses = self.watches.values().flatten();
+        responses.map(pb::WatchResponse::encoded_len).sum::<usize>() >= FLOOD_BYTES
     }
 
     /// Number of events.
@@ -103,8 +103,9 @@ impl Received {
 
     /// Whether a watch with this ID reported a change at `revision`.
     pub(crate) fn has_event(&self, id: i64, revision: i64) -> bool {
-        let mut told = self.watches.range((id, 0)..=(id, usize::MAX)).flat_map(|(_, told)| told);
-        told.any(|response| response.events.iter().any(|event| at(event) == revision))
+        let mut responses =
+            self.watches.range((id, 0)..=(id, usize::MAX)).flat_map(|(_, responses)| responses);
+        responses.any(|response| response.events.iter().any(|event| at(event) == revision))
     }
 }
 
@@ -116,7 +117,7 @@ pub(crate) fn at(event: &quorate_proto::mvccpb::Event) -> i64 {
 /// One open stream.
 struct Stream {
     requests: mpsc::Sender<pb::WatchRequest>,
-    heard: Arc<Mutex<Received>>,
+    received: Arc<Mutex<Received>>,
     listening: AbortHandle,
 }
 
@@ -135,15 +136,15 @@ pub(crate) struct Streams {
 impl Streams {
     pub(crate) fn open(&mut self, number: u64, channel: Channel) {
         let (requests, outgoing) = mpsc::channel(16);
-        let heard = Arc::new(Mutex::new(Received::default()));
-        let ear = Arc::clone(&heard);
+        let received = Arc::new(Mutex::new(Received::default()));
+        let shared = Arc::clone(&received);
         let listening = tokio::spawn(async move {
-            let end = listen(channel, outgoing, &ear).await.err();
+            let end = listen(channel, outgoing, &shared).await.err();
             let end = end.unwrap_or_else(|| tonic::Status::ok("the stream ended"));
-            lock(&ear).end = Some((end.code(), end.message().to_string()));
+            lock(&shared).end = Some((end.code(), end.message().to_string()));
         });
         let listening = listening.abort_handle();
-        self.open.insert(number, Stream { requests, heard, listening });
+        self.open.insert(number, Stream { requests, received, listening });
     }
 
     pub(crate) async fn send(&self, number: u64, request_union: Option<RequestUnion>) {
@@ -162,29 +163,29 @@ impl Streams {
     }
 
     /// A copy of everything received on a stream so far.
-    pub(crate) fn heard(&self, number: u64) -> Received {
-        self.open.get(&number).map(|stream| lock(&stream.heard).clone()).unwrap_or_default()
+    pub(crate) fn received(&self, number: u64) -> Received {
+        self.open.get(&number).map(|stream| lock(&stream.received).clone()).unwrap_or_default()
     }
 
     /// Reads the received data without a copy.
-    pub(crate) fn look<T>(&self, number: u64, look: impl FnOnce(&Received) -> T) -> Option<T> {
-        self.open.get(&number).map(|stream| look(&lock(&stream.heard)))
+    pub(crate) fn inspect<T>(&self, number: u64, read: impl FnOnce(&Received) -> T) -> Option<T> {
+        self.open.get(&number).map(|stream| read(&lock(&stream.received)))
     }
 }
 
-fn lock(heard: &Mutex<Received>) -> std::sync::MutexGuard<'_, Received> {
-    heard.lock().expect("nobody panics while holding it")
+fn lock(received: &Mutex<Received>) -> std::sync::MutexGuard<'_, Received> {
+    received.lock().expect("nobody panics while holding it")
 }
 
 async fn listen(
     channel: Channel,
     outgoing: mpsc::Receiver<pb::WatchRequest>,
-    heard: &Mutex<Received>,
+    received: &Mutex<Received>,
 ) -> Result<(), tonic::Status> {
     let mut client = WatchClient::new(channel).max_decoding_message_size(usize::MAX);
     let mut answers = client.watch(ReceiverStream::new(outgoing)).await?.into_inner();
     while let Some(answer) = answers.message().await? {
-        lock(heard).take_in(answer);
+        lock(received).take_in(answer);
     }
     Ok(())
 }

@@ -8,11 +8,10 @@ use std::process::Command;
 use serde_json::json;
 
 use super::tools::run_until;
-use super::{CATCH_UP_MAX, assert_equal_hashes, joiner, start_etcds};
-use crate::members::{END_MAX, change, id_of};
-use crate::support::api::Api;
+use super::{assert_equal_hashes, joiner, start_etcds_with};
+use crate::members::{add_learner, promote};
 use crate::support::ctl::Ctl;
-use crate::support::{Cluster, Member, Options, READY, program, reference_etcd, wait_for, wire};
+use crate::support::{Cluster, Member, Options, reference_etcd, wait_for, wire};
 
 /// A setting of a member.
 #[derive(Clone, Copy, Debug)]
@@ -40,16 +39,14 @@ pub(super) fn start(of_etcd: Setting, of_quorate: Setting) -> (Cluster, Ctl) {
     of_etcd.give(&mut cluster.members[0]);
     cluster.members[0].start();
     let ctl = Ctl::newest(&cluster);
-    let mut learner = joiner(&cluster, 1, &program());
+    let mut learner = cluster.prepare_joiner(1);
     of_quorate.give(&mut learner);
-    add_learner(&ctl, &mut cluster, learner);
+    start_learner(&ctl, &mut cluster, learner);
     (cluster, ctl)
 }
 
-fn add_learner(ctl: &Ctl, cluster: &mut Cluster, mut learner: Member) {
-    let url = format!("--peer-urls={}", learner.peer_url());
-    change(ctl, &["member", "add", &learner.name, &url, "--learner"]);
-    learner.join(&cluster.members);
+fn start_learner(ctl: &Ctl, cluster: &mut Cluster, mut learner: Member) {
+    add_learner(ctl, cluster, &mut learner);
     learner.start();
     cluster.members.push(learner);
 }
@@ -60,24 +57,29 @@ fn migrate_until(cluster: &Cluster, words: &str) {
 }
 
 fn is_still_learner(cluster: &Cluster) -> bool {
-    Api::new(cluster.members[1].client).status().expect("it serves").is_learner
+    cluster.members[1].api().status().expect("it serves").is_learner
+}
+
+/// Each case has a setting of etcd, one of Quorate, and the reason that `migrate` gives.
+fn assert_not_promoted(cases: &[(Setting, Setting, &str)]) {
+    for (of_etcd, of_quorate, reason) in cases {
+        let (cluster, _) = start(*of_etcd, *of_quorate);
+        migrate_until(&cluster, &format!("cannot continue the migration: {reason}"));
+        assert!(is_still_learner(&cluster), "{of_etcd:?}, {of_quorate:?}");
+    }
 }
 
 #[test]
 fn learner_with_other_flags_than_etcd_is_not_promoted() {
     let slow = Setting::Variable("ETCD_ELECTION_TIMEOUT", "2000");
     let two = Setting::Variable("ETCD_MAX_LEARNERS", "2");
-    for (of_etcd, of_quorate, reason) in [
+    assert_not_promoted(&[
         (Setting::Flag("election-timeout", "2000"), Setting::None, "--election-timeout is"),
         (slow, Setting::None, "the shortest lease, in seconds, is"),
         (Setting::None, slow, "the shortest lease, in seconds, is"),
         (Setting::Flag("max-learners", "2"), Setting::None, "--max-learners is"),
         (Setting::None, two, "--max-learners is 2 on m1, and m0 does not show its own"),
-    ] {
-        let (cluster, _) = start(of_etcd, of_quorate);
-        migrate_until(&cluster, &format!("cannot continue the migration: {reason}"));
-        assert!(is_still_learner(&cluster), "{of_etcd:?}, {of_quorate:?}");
-    }
+    ]);
     let (cluster, _) = start(slow, slow);
     migrate_until(&cluster, "done: promote m1");
 }
@@ -85,7 +87,7 @@ fn learner_with_other_flags_than_etcd_is_not_promoted() {
 #[test]
 fn learner_that_would_refuse_clients_of_etcd_is_not_promoted() {
     let unsigned = Setting::Flag("auth-token", "simple");
-    for (of_etcd, of_quorate, reason) in [
+    assert_not_promoted(&[
         (
             Setting::Variable("ETCD_QUOTA_BACKEND_BYTES", "8000000000"),
             Setting::None,
@@ -97,11 +99,7 @@ fn learner_that_would_refuse_clients_of_etcd_is_not_promoted() {
             "--max-request-bytes is 1572864 on m1 and 5000000 on m0",
         ),
         (unsigned, Setting::Flag("auth-token", ""), "--auth-token is  on m1 and simple on m0"),
-    ] {
-        let (cluster, _) = start(of_etcd, of_quorate);
-        migrate_until(&cluster, &format!("cannot continue the migration: {reason}"));
-        assert!(is_still_learner(&cluster), "{of_etcd:?}, {of_quorate:?}");
-    }
+    ]);
 }
 
 /// A copy of etcd that reports an older patch of its minor version, and that version.
@@ -133,18 +131,13 @@ fn older_patch_of_etcd_is_refused_by_migrate_and_by_members() {
     let reason = format!("etcd version {version} applies some entries differently");
     migrate_until(&cluster, &format!("cannot continue the migration: m0: {reason}"));
     let ctl = Ctl::newest(&cluster);
-    let mut learner = joiner(&cluster, 1, &program());
-    let url = format!("--peer-urls={}", learner.peer_url());
-    change(&ctl, &["member", "add", &learner.name, &url, "--learner"]);
-    learner.join(&cluster.members);
-    learner.spawn();
-    wait_for("the learner to end", || learner.has_ended());
-    let log = learner.log();
+    let mut learner = cluster.prepare_joiner(1);
+    add_learner(&ctl, &cluster, &mut learner);
+    let log = learner.fail_to_start();
     assert!(
         log.contains(&format!(r#"cannot join an etcd cluster of version \"{version}"#)),
         "{log}"
     );
-    assert!(!log.contains(READY));
 }
 
 #[test]
@@ -162,7 +155,7 @@ fn messages_from_an_older_patch_of_etcd_are_refused() {
 
 #[test]
 fn members_whose_hashes_are_missing_do_not_count_as_equal() {
-    let (cluster, ctl) = start_etcds(3);
+    let (cluster, ctl) = start_etcds_with(3, &Options::calm(&["--bcrypt-cost=4"]));
     let url = cluster.members[0].url();
     for user in ["root", "reader"] {
         ctl.run(&["user", "add", &format!("{user}:secret")]);
@@ -192,12 +185,12 @@ fn member_stops_before_its_quorum_would_differ() {
     two.give(&mut second);
     // A new etcd ends if it asks a member that does not know it.
     cluster.members[1].kill();
-    add_learner(&ctl, &mut cluster, second);
+    start_learner(&ctl, &mut cluster, second);
     cluster.members[1].spawn();
-    change(&ctl, &["member", "promote", &id_of(&ctl, &cluster.members[2])]);
-    wait_for("the member of Quorate to stop", || cluster.members[1].has_ended());
+    promote(&ctl, &cluster.members[2]);
+    cluster.members[1].wait_for_exit();
     assert!(cluster.members[1].log().contains("--max-learners had no room here"), "it says why");
-    ctl.run(&["put", "the others", "go on"]);
+    cluster.members[0].api().put_until_acked("the others", b"go on");
 }
 
 /// etcd leaves such a password in the entry, also if it will refuse the entry.
@@ -243,7 +236,7 @@ fn role_that_etcd_may_order_differently_is_logged() {
 
 /// Waits until the member of Quorate has applied all that etcd has.
 fn assert_caught_up(cluster: &Cluster) {
-    let applied = |member: &Member| Some(Api::new(member.client).status().ok()?.raft_applied_index);
+    let applied = |member: &Member| Some(member.api().status().ok()?.raft_applied_index);
     let wanted = applied(&cluster.members[0]).expect("etcd serves");
     wait_for("the member of Quorate to apply etcd's entries", || {
         applied(&cluster.members[1]) >= Some(wanted)

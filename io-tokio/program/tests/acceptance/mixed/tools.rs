@@ -1,17 +1,17 @@
 //! `quorate ctl` in the middle of a migration.
 
 use std::process::Command;
-use std::time::Instant;
 
 use super::refusals::{Setting, start};
-use super::{CATCH_UP_MAX, joiner, start_etcds_with};
-use crate::members::{admit, dismiss};
+use super::{LENIENT, grow_by_quorate, start_etcds_with};
+use crate::members::{change, dismiss};
 use crate::support::following::Following;
-use crate::support::{Options, program};
+use crate::support::{DEADLINE, Options, assert_eventually, program};
 
 fn command(endpoints: &str, line: &str) -> Command {
     let mut command = Command::new(program());
-    command.args(["ctl", "--endpoints", endpoints]).args(line.split(' '));
+    let timeouts = ["dial", "command"].map(|it| format!("--{it}-timeout={}s", DEADLINE.as_secs()));
+    command.args(["ctl", "--endpoints", endpoints]).args(timeouts).args(line.split(' '));
     command
 }
 
@@ -23,15 +23,10 @@ fn run(endpoints: &str, line: &str) -> String {
 
 /// Runs `quorate ctl` until it prints these words.
 pub(super) fn run_until(endpoints: &str, line: &str, words: &str) {
-    let deadline = Instant::now() + CATCH_UP_MAX;
-    loop {
+    assert_eventually(&words.to_owned(), || {
         let printed = run(endpoints, line);
-        if printed.contains(words) {
-            return;
-        }
-        assert!(Instant::now() < deadline, "`{line}` does not print {words:?}, but:\n{printed}");
-        std::thread::sleep(CATCH_UP_MAX / 100);
-    }
+        if printed.contains(words) { words.to_owned() } else { printed }
+    });
 }
 
 #[test]
@@ -58,20 +53,18 @@ fn calls_streams_and_logins_move_on_from_a_learner() {
 /// With three hosts only, a member is removed before its successor is added.
 #[test]
 fn cluster_of_three_that_lacks_one_member_is_filled_up_again() {
-    let flags = vec!["--strict-reconfig-check=false".to_owned()];
-    let (mut cluster, ctl) = start_etcds_with(3, &Options { flags });
+    let (mut cluster, ctl) = start_etcds_with(3, &Options::with_flags(&[LENIENT]));
     for number in [3, 4] {
-        let old = cluster.members.remove(0);
+        dismiss(&ctl, &mut cluster, 0);
         let (endpoints, ctl) = (cluster.endpoints(), ctl.at(cluster.endpoints()));
-        dismiss(&ctl, old);
         run_until(&endpoints, "migrate --do", "--size 3 if one was removed");
         run_until(&endpoints, "migrate --size 3", "next: add a member");
         let taken = "migrate --size 3 --name m2 --peer-urls http://127.0.0.1:1 --do";
         run_until(&endpoints, taken, "a member is named m2 already");
-        let new = admit(&ctl, &cluster, joiner(&cluster, number, &program()));
-        cluster.members.push(new);
+        grow_by_quorate(&ctl, &mut cluster, number);
         // Hashes can also be compared when all history is compacted.
-        let revision = ctl.json(&["put", "key", "value"])["header"]["revision"].to_string();
+        change(&ctl, &["put", "key", "value"]);
+        let revision = ctl.json(&["get", "key"])["header"]["revision"].to_string();
         ctl.run(&["compact", "--physical", &revision]);
     }
     let endpoints = cluster.endpoints();

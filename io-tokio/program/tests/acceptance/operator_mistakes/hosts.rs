@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
@@ -15,21 +15,19 @@ use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 use super::plan::{Founding, MEMBERS, Program};
-use crate::support::api::Api;
+use crate::support::api::{Api, SHORT_TIMEOUT};
 use crate::support::load::Load;
 use crate::support::offline::{Tool, text};
 use crate::support::secured::{Pki, loopback_name, shown};
 use crate::support::watchers::Watchers;
-use crate::support::{Cluster, Member, Options, history, program, wait_for};
+use crate::support::{
+    Cluster, DEADLINE, Member, Options, Stopwatch, history, program, wait_for, wait_for_some,
+};
 
 pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_millis(400);
-/// Timeout of one call of the operator.
-const CALL_MAX: Duration = Duration::from_secs(1);
-/// Time in which a step that must succeed does so.
-const STEP_MAX: Duration = Duration::from_secs(40);
 /// Time after SIGTERM at which a member is killed. etcd waits several seconds for open watches.
 const STOP_MAX: Duration = Duration::from_secs(1);
-/// Pause of clients after each call, and of the operator between two attempts.
+/// Pause of clients after each call.
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// The hosts. Their numbers are those of `cluster.members`.
@@ -106,13 +104,11 @@ impl Hosts {
 
     /// Stops a member as a service manager does.
     pub(super) fn stop(&mut self, host: usize) {
-        let (member, deadline) = (self.member(host), Instant::now() + STOP_MAX);
+        let (member, begun) = (self.member(host), Stopwatch::start());
         if member.is_running() {
             member.signal(Signal::TERM);
         }
-        while member.is_running() && Instant::now() < deadline {
-            std::thread::sleep(PAUSE);
-        }
+        wait_for("the end", || !member.is_running() || begun.has_reached(STOP_MAX));
         member.kill();
     }
 
@@ -144,7 +140,7 @@ impl Hosts {
         at: usize,
         call: impl AsyncFnOnce(Channel) -> Result<Response<T>, Status>,
     ) -> Result<T, Status> {
-        self.apis[at].call(CALL_MAX, call)
+        self.apis[at].call(SHORT_TIMEOUT, call)
     }
 
     /// Tries something at each of these members in turn, until it succeeds.
@@ -154,15 +150,16 @@ impl Hosts {
         at: &[usize],
         attempt: impl Fn(usize) -> Result<T, Status>,
     ) -> T {
-        let deadline = Instant::now() + STEP_MAX;
-        for at in at.iter().cycle() {
-            match attempt(*at) {
-                Ok(outcome) => return outcome,
-                Err(status) => assert!(Instant::now() < deadline, "{what}: m{at} says {status}"),
-            }
-            std::thread::sleep(PAUSE);
-        }
-        panic!("{what}: no member runs");
+        let (mut turns, mut last) = (at.iter().cycle(), String::new());
+        wait_for_some(what, || {
+            let at = turns.next().expect("a member that runs");
+            let report = |status: &Status| {
+                if std::mem::replace(&mut last, status.message().to_owned()) != status.message() {
+                    eprintln!("         {what}: m{at} says {}", status.message());
+                }
+            };
+            attempt(*at).inspect_err(report).ok()
+        })
     }
 
     /// The member with a host's URL, as the member `at` lists it.
@@ -210,7 +207,7 @@ impl Hosts {
         self.add_learner(host);
         self.list_members(host, "existing");
         self.start(host, program);
-        if self.serves_within(host, STEP_MAX) {
+        if self.serves_within(host, DEADLINE) {
             return;
         }
         // Both programs end if the others answer late. A service manager starts them again.
@@ -218,7 +215,7 @@ impl Hosts {
             self.member(host).kill();
             self.member(host).spawn();
         }
-        assert!(self.serves_within(host, STEP_MAX), "the new member m{host} does not serve");
+        assert!(self.serves_within(host, DEADLINE), "the new member m{host} does not serve");
     }
 
     /// Stops etcd, adopts its directory, and starts Quorate with the same flags.
@@ -256,7 +253,8 @@ impl Hosts {
     /// Saves a member's snapshot, and returns the file.
     pub(super) fn save_snapshot(&self, host: usize) -> PathBuf {
         let file = self.cluster.dir().join("snapshot.db");
-        let output = self.ctl([host]).args(["snapshot", "save", text(&file)]).output();
+        let timeout = format!("--dial-timeout={}s", DEADLINE.as_secs());
+        let output = self.ctl([host]).args(["snapshot", "save", text(&file), &timeout]).output();
         let output = output.expect("the program starts");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         file
@@ -292,36 +290,30 @@ impl Hosts {
 
     /// Waits until a host serves. Returns false if it does not in time, or its process ends.
     pub(super) fn serves_within(&mut self, host: usize, within: Duration) -> bool {
-        let deadline = Instant::now() + within;
         let others = Some(self.others(host)).filter(|others| !others.is_empty());
-        for at in others.unwrap_or(vec![host]).into_iter().cycle() {
-            if self.serves(at, host).unwrap_or(false) {
-                return true;
-            }
-            if Instant::now() > deadline || !self.member(host).is_running() {
-                break;
-            }
-            std::thread::sleep(PAUSE);
-        }
-        false
+        let mut turns = others.unwrap_or(vec![host]).into_iter().cycle();
+        let begun = Stopwatch::start();
+        wait_for_some(&format!("m{host} to serve"), || {
+            let serves = self.serves(turns.next()?, host).unwrap_or(false);
+            (serves || begun.has_reached(within) || !self.member(host).is_running())
+                .then_some(serves)
+        })
     }
 
     pub(crate) fn wait_until_all_serve(&mut self) {
         for host in self.members.clone() {
-            assert!(self.serves_within(host, STEP_MAX), "m{host} does not serve");
+            assert!(self.serves_within(host, DEADLINE), "m{host} does not serve");
         }
     }
 
-    /// Waits until a write that begins after now is acknowledged.
-    pub(super) fn wait_for_write(&self) {
-        let recorder = &self.clients.as_ref().expect("clients run").0.recorder;
-        let since = recorder.now();
-        wait_for("a write", || recorder.first_ack_since(since).is_some());
+    /// See [`Load::wait_for_acks`].
+    pub(crate) fn wait_for_acks(&self, count: usize) {
+        self.clients.as_ref().expect("clients run").0.wait_for_acks(count);
     }
 
-    /// Stops the clients and checks all that they were told. Returns the number of answers.
-    pub(crate) fn check(mut self) -> usize {
-        self.wait_for_write();
+    /// Stops the clients and checks all that they were told.
+    pub(crate) fn check(mut self) {
+        self.wait_for_acks(1);
         let (load, watchers) = self.clients.take().expect("clients run");
         let operations = load.stop();
         let members: Vec<usize> = self.members.iter().copied().collect();
@@ -334,16 +326,13 @@ impl Hosts {
         });
         let histories: Vec<history::Changes> = histories.collect();
         assert!(histories.iter().all(|it| *it == histories[0]), "members have different histories");
-        let faults = history::find_faults(&operations, &histories[0]);
-        assert!(faults.is_empty(), "{} faults, first {:?}", faults.len(), faults.first());
-        history::check_order(&operations, &histories[0]);
+        history::check(&operations, &histories[0]);
         watchers.end(&histories[0]);
         for member in &self.cluster.members {
             let log = fs::read_to_string(&member.log_path).unwrap_or_default();
             let panic = log.lines().find(|it| it.contains("panicked") || it.starts_with("panic: "));
             assert_eq!(panic, None, "{}", member.name);
         }
-        operations.iter().filter(|one| one.call.revision().is_some()).count()
     }
 }
 

@@ -2,19 +2,19 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::hosts::{ELECTION_TIMEOUT, Hosts};
 use super::plan::{Mistake, Program, Step};
+use crate::support::files::copy_folder;
 use crate::support::offline::{Tool, text};
-use crate::support::program;
+use crate::support::{Stopwatch, program, wait_for};
 
 /// Election timeouts for which the operator watches a member after a mistake. A member that founds
 /// a cluster waits a few of them first, and must get the time to do harm.
 const WATCHED_TIMEOUTS: u32 = 8;
-/// Time before that, in which it may still be opening its data.
-const OPENING_MAX: Duration = Duration::from_secs(5);
+/// Time before that, after which a member that has not opened its data is taken to wait for peers.
+const OPENING: Duration = Duration::from_secs(5);
 
 /// The program for late rollbacks.
 pub(super) fn older_release() -> Option<PathBuf> {
@@ -25,7 +25,7 @@ pub(super) fn apply(hosts: &mut Hosts, step: Step) {
     match step {
         Step::Kill { host } => {
             hosts.member(host).kill();
-            hosts.wait_for_write();
+            hosts.wait_for_acks(1);
             hosts.member(host).spawn();
         }
         Step::Restart { host } => {
@@ -51,7 +51,7 @@ pub(super) fn apply(hosts: &mut Hosts, step: Step) {
             // A member that forgot entries and votes before a new leader has them loses those that
             // only one other member had. With an old copy, nothing tells it so.
             if !is_prompt || mistake == Mistake::OldCopy {
-                hosts.wait_for_write();
+                hosts.wait_for_acks(1);
             }
             hosts.member(host).spawn();
             recover(hosts, host);
@@ -91,11 +91,10 @@ fn prepare(hosts: &mut Hosts, host: usize, mistake: Mistake) {
             let data_dir = hosts.member(host).data_dir.clone();
             let copy = data_dir.with_extension("copy");
             hosts.stop(host);
-            let copied = Command::new("cp").arg("-a").args([&data_dir, &copy]).status();
-            assert!(copied.expect("cp runs").success());
+            copy_folder(&data_dir, &copy);
             hosts.member(host).spawn();
             hosts.wait_until_all_serve();
-            hosts.wait_for_write();
+            hosts.wait_for_acks(1);
             hosts.wipe(host);
             fs::rename(copy, data_dir).expect("a free name");
         }
@@ -121,13 +120,11 @@ fn prepare(hosts: &mut Hosts, host: usize, mistake: Mistake) {
 
 /// Watches a member that was just started, and returns whether it serves.
 fn serves_soon(hosts: &mut Hosts, host: usize) -> bool {
-    let (member, begun) = (hosts.member(host), Instant::now());
-    while member.is_running()
-        && !member.log().contains("starting local member")
-        && begun.elapsed() < OPENING_MAX
-    {
-        std::thread::sleep(ELECTION_TIMEOUT / 8);
-    }
+    let (member, begun) = (hosts.member(host), Stopwatch::start());
+    wait_for("the member to open its data", || {
+        let has_opened = member.log().contains("starting local member");
+        has_opened || !member.is_running() || begun.has_reached(OPENING)
+    });
     hosts.serves_within(host, WATCHED_TIMEOUTS * ELECTION_TIMEOUT)
 }
 

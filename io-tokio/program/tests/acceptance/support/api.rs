@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use bytes::Bytes;
+use futures_util::{Stream, StreamExt as _, stream};
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
@@ -18,7 +18,6 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_proto::mvccpb::{Event, KeyValue};
 use tokio::runtime::Runtime;
-use tokio::sync::mpsc;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Response, Status, Streaming};
 
@@ -26,7 +25,7 @@ use super::history::Changes;
 use super::{Cluster, DEADLINE, wait_for, wait_for_some};
 
 /// Time after which an impatient client gives up a call.
-const SHORT_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const SHORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A channel that connects at its first use, and reconnects if necessary.
 pub(crate) fn channel(addr: SocketAddr) -> Channel {
@@ -57,6 +56,15 @@ pub(crate) fn background(addrs: &[impl ClientPort]) -> (Runtime, Vec<Channel>) {
     (runtime, channels)
 }
 
+/// Awaits a call, and gives it up after this time.
+pub(crate) async fn call_within<T>(
+    time: Duration,
+    call: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
+    let late = |_| Err(Status::deadline_exceeded("no answer"));
+    tokio::time::timeout(time, call).await.unwrap_or_else(late)
+}
+
 /// A client of one member, for threads that may block.
 pub(crate) struct Api {
     runtime: Runtime,
@@ -79,19 +87,17 @@ impl Api {
         Self { timeout: SHORT_TIMEOUT, ..Self::new(addr) }
     }
 
-    fn wait<T>(&self, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
-        self.wait_at_most(self.timeout, call)
+    /// Its channel, for calls that `wait` awaits.
+    pub(crate) fn channel(&self) -> Channel {
+        self.channel.clone()
     }
 
-    fn wait_at_most<T>(
+    /// Awaits a call, or a message of a stream.
+    pub(crate) fn wait<T>(
         &self,
-        within: Duration,
         call: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
-        self.runtime.block_on(async {
-            let late = |_| Err(Status::deadline_exceeded("no answer"));
-            tokio::time::timeout(within, call).await.unwrap_or_else(late)
-        })
+        self.runtime.block_on(call_within(self.timeout, call))
     }
 
     /// Makes any call, with its own timeout.
@@ -100,34 +106,61 @@ impl Api {
         within: Duration,
         call: impl AsyncFnOnce(Channel) -> Result<Response<T>, Status>,
     ) -> Result<T, Status> {
-        self.wait_at_most(within, call(self.channel.clone())).map(Response::into_inner)
+        self.runtime.block_on(call_within(within, call(self.channel()))).map(Response::into_inner)
+    }
+
+    /// Awaits a call, and returns its answer.
+    pub(crate) fn answer<T>(
+        &self,
+        call: impl Future<Output = Result<Response<T>, Status>>,
+    ) -> Result<T, Status> {
+        self.wait(call).map(Response::into_inner)
+    }
+
+    pub(crate) fn kv(&self) -> KvClient<Channel> {
+        KvClient::new(self.channel()).max_decoding_message_size(1 << 30)
+    }
+
+    pub(crate) fn leases(&self) -> LeaseClient<Channel> {
+        LeaseClient::new(self.channel())
+    }
+
+    pub(crate) fn maintenance(&self) -> MaintenanceClient<Channel> {
+        MaintenanceClient::new(self.channel())
     }
 
     pub(crate) fn status(&self) -> Result<StatusResponse, Status> {
-        let mut client = MaintenanceClient::new(self.channel.clone());
-        self.wait(async { Ok(client.status(StatusRequest {}).await?.into_inner()) })
+        self.answer(self.maintenance().status(StatusRequest {}))
     }
 
     /// Requests a defragmentation.
     pub(crate) fn defragment(&self) -> Result<(), Status> {
-        let mut client = MaintenanceClient::new(self.channel.clone());
-        self.wait(async { client.defragment(DefragmentRequest {}).await.map(|_| ()) })
+        self.answer(self.maintenance().defragment(DefragmentRequest {})).map(drop)
     }
 
     /// Makes a downgrade call, and returns the cluster version.
     pub(crate) fn downgrade(&self, action: DowngradeAction, to: &str) -> Result<String, Status> {
-        let mut client = MaintenanceClient::new(self.channel.clone());
         let request = DowngradeRequest { action: action as i32, version: to.to_owned() };
-        self.wait(async { Ok(client.downgrade(request).await?.into_inner().version) })
+        Ok(self.answer(self.maintenance().downgrade(request))?.version)
     }
 
     /// Puts a key, and returns the revision.
     pub(crate) fn put(&self, key: &str, value: Vec<u8>) -> Result<i64, Status> {
-        let mut client = KvClient::new(self.channel.clone());
-        let key = Bytes::copy_from_slice(key.as_bytes());
-        let request = PutRequest { key, value: value.into(), ..PutRequest::default() };
-        let answer = self.wait(async { Ok(client.put(request).await?.into_inner()) })?;
+        let answer = self.answer(self.kv().put(put_request((key.to_owned(), value))))?;
         Ok(answer.header.map_or(0, |header| header.revision))
+    }
+
+    /// Repeats a put until it is acknowledged, where an election may come between.
+    #[track_caller]
+    pub(crate) fn put_until_acked(&self, key: &str, value: &[u8]) {
+        wait_for("an acknowledged write", || self.put(key, value.to_vec()).is_ok());
+    }
+
+    /// Puts each key at a revision of its own, several at a time.
+    pub(crate) fn put_each(&self, pairs: impl Iterator<Item = (String, Vec<u8>)>) {
+        let put = async |pair| call_within(self.timeout, self.kv().put(put_request(pair))).await;
+        let puts = stream::iter(pairs).map(put).buffer_unordered(16);
+        self.runtime.block_on(puts.for_each(async |answer| drop(answer.expect("a put"))));
     }
 
     /// Puts keys in one transaction.
@@ -135,76 +168,68 @@ impl Api {
         &self,
         pairs: impl Iterator<Item = (String, Vec<u8>)>,
     ) -> Result<(), Status> {
-        let put = |(key, value): (String, Vec<u8>)| RequestOp {
-            request: Some(Request::RequestPut(PutRequest {
-                key: key.into(),
-                value: value.into(),
-                ..PutRequest::default()
-            })),
-        };
+        let put = |pair| RequestOp { request: Some(Request::RequestPut(put_request(pair))) };
         let request = TxnRequest { success: pairs.map(put).collect(), ..TxnRequest::default() };
-        let mut client = KvClient::new(self.channel.clone());
-        self.wait(async { client.txn(request).await.map(|_| ()) })
+        self.answer(self.kv().txn(request)).map(drop)
     }
 
     /// Compacts the history up to a revision.
     pub(crate) fn compact(&self, revision: i64) -> Result<(), Status> {
-        let mut client = KvClient::new(self.channel.clone());
-        let request = CompactionRequest { revision, physical: false };
-        self.wait(async { client.compact(request).await.map(|_| ()) })
+        self.answer(self.kv().compact(CompactionRequest { revision, physical: false })).map(drop)
+    }
+
+    /// Like `compact`, and returns only when the store has removed the records.
+    pub(crate) fn compact_physically(&self, revision: i64) -> Result<(), Status> {
+        self.answer(self.kv().compact(CompactionRequest { revision, physical: true })).map(drop)
     }
 
     /// Downloads a snapshot, and returns its size.
     pub(crate) fn snapshot_bytes(&self) -> Result<u64, Status> {
-        let mut client = MaintenanceClient::new(self.channel.clone());
-        self.wait(async {
-            let mut pieces = client.snapshot(SnapshotRequest {}).await?.into_inner();
-            let mut bytes = 0;
-            while let Some(piece) = pieces.message().await? {
-                bytes += piece.blob.len() as u64;
-            }
-            Ok(bytes)
-        })
+        let mut pieces = self.answer(self.maintenance().snapshot(SnapshotRequest {}))?;
+        let mut bytes = 0;
+        while let Some(piece) = self.wait(pieces.message())? {
+            bytes += piece.blob.len() as u64;
+        }
+        Ok(bytes)
     }
 
     /// Grants a lease, and returns its ID.
     pub(crate) fn grant(&self, ttl: i64) -> Result<i64, Status> {
-        let mut client = LeaseClient::new(self.channel.clone());
-        let request = LeaseGrantRequest { ttl, id: 0 };
-        self.wait(async { Ok(client.lease_grant(request).await?.into_inner().id) })
+        Ok(self.answer(self.leases().lease_grant(LeaseGrantRequest { ttl, id: 0 }))?.id)
     }
 
     /// Renews a lease, and returns its TTL; 0 if it has ended.
     pub(crate) fn renew(&self, id: i64) -> Result<i64, Status> {
-        let mut client = LeaseClient::new(self.channel.clone());
         let request = tokio_stream::once(LeaseKeepAliveRequest { id });
-        self.wait(async {
-            let mut answers = client.lease_keep_alive(request).await?.into_inner();
-            Ok(answers.message().await?.map_or(0, |answer| answer.ttl))
-        })
+        let mut answers = self.answer(self.leases().lease_keep_alive(request))?;
+        Ok(self.wait(answers.message())?.map_or(0, |answer| answer.ttl))
     }
 
     /// Reads a key at a revision.
     pub(crate) fn get_at(&self, key: &str, revision: i64) -> Result<RangeResponse, Status> {
-        let mut client = KvClient::new(self.channel.clone());
-        let key = Bytes::copy_from_slice(key.as_bytes());
-        let request = RangeRequest { key, revision, ..RangeRequest::default() };
-        self.wait(async { Ok(client.range(request).await?.into_inner()) })
+        let request = RangeRequest { key: key.to_owned().into(), revision, ..<_>::default() };
+        self.answer(self.kv().range(request))
     }
 
     /// Reads all keys.
     pub(crate) fn range_all(&self, serializable: bool) -> Result<RangeResponse, Status> {
-        let client = KvClient::new(self.channel.clone());
-        let mut client = client.max_decoding_message_size(1 << 30);
-        let (key, range_end) = (Bytes::from_static(b"\0"), Bytes::from_static(b"\0"));
-        let request = RangeRequest { key, range_end, serializable, ..RangeRequest::default() };
-        self.wait(async { Ok(client.range(request).await?.into_inner()) })
+        let (key, range_end) = ("\0".into(), "\0".into());
+        self.answer(self.kv().range(RangeRequest {
+            key,
+            range_end,
+            serializable,
+            ..<_>::default()
+        }))
     }
 
     /// All changes from revision 2 up to this one.
     pub(crate) fn changes_until(&self, last: i64) -> Result<Changes, Status> {
         self.wait(collect_changes(self.channel.clone(), last))
     }
+}
+
+fn put_request((key, value): (String, Vec<u8>)) -> PutRequest {
+    PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() }
 }
 
 async fn collect_changes(channel: Channel, last: i64) -> Result<Changes, Status> {
@@ -219,11 +244,14 @@ async fn collect_changes(channel: Channel, last: i64) -> Result<Changes, Status>
     Ok(changes)
 }
 
-/// A watch of every key.
-pub(crate) struct WatchStream {
-    answers: Streaming<WatchResponse>,
-    /// The member ends the stream when no more requests can come.
-    _requests: mpsc::Sender<WatchRequest>,
+/// The responses of a stream with one watch.
+pub(crate) struct WatchStream(Streaming<WatchResponse>);
+
+/// Requests that create these watches, and never end: a member would end the stream with them.
+pub(crate) fn creating(watches: Vec<WatchCreateRequest>) -> impl Stream<Item = WatchRequest> {
+    let request =
+        |create| WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    stream::iter(watches).map(request).chain(stream::pending())
 }
 
 /// Watches every key from a revision on.
@@ -231,26 +259,16 @@ pub(crate) async fn watch_all(
     channel: Channel,
     start_revision: i64,
 ) -> Result<WatchStream, Status> {
-    let create = WatchCreateRequest {
-        key: Bytes::from_static(b"\0"),
-        range_end: Bytes::from_static(b"\0"),
-        start_revision,
-        ..WatchCreateRequest::default()
-    };
-    let (requests, outgoing) = mpsc::channel(1);
-    let request_union = Some(RequestUnion::CreateRequest(create));
-    let sent = requests.send(WatchRequest { request_union }).await;
-    sent.map_err(|_| Status::aborted("the watch ended before it began"))?;
+    let (key, range_end) = ("\0".into(), "\0".into());
+    let create = WatchCreateRequest { key, range_end, start_revision, ..<_>::default() };
     let mut client = WatchClient::new(channel).max_decoding_message_size(1 << 30);
-    let outgoing = tokio_stream::wrappers::ReceiverStream::new(outgoing);
-    let answers = client.watch(outgoing).await?.into_inner();
-    Ok(WatchStream { answers, _requests: requests })
+    Ok(WatchStream(client.watch(creating(vec![create])).await?.into_inner()))
 }
 
 impl WatchStream {
     /// The events of the next response, which may have none.
     pub(crate) async fn next(&mut self) -> Result<Vec<Event>, Status> {
-        let answer = self.answers.message().await?;
+        let answer = self.0.message().await?;
         let answer = answer.ok_or_else(|| Status::aborted("the watch ended early"))?;
         if answer.canceled {
             return Err(Status::aborted(format!("the watch was cancelled: {answer:?}")));
@@ -283,6 +301,12 @@ pub(crate) fn agreed_state(cluster: &Cluster, first: usize) -> (Vec<KeyValue>, i
         });
     }
     state.expect("a cluster has members")
+}
+
+/// Like `agreed_state`, and returns all changes that led to that state.
+pub(crate) fn agreed_changes(cluster: &Cluster) -> Changes {
+    let (_, revision) = agreed_state(cluster, 0);
+    cluster.members[0].api().changes_until(revision).expect("the history can be watched")
 }
 
 fn is_leader(api: &Api) -> bool {

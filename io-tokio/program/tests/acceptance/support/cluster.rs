@@ -34,6 +34,18 @@ impl Options {
         Self::with_flags(&[timeout.as_slice(), flags].concat())
     }
 
+    /// These flags, and an election timeout for tests that lose a leader: a slow disk seldom reaches
+    /// it, and an election still comes soon. Leases last at least 5 s.
+    pub(crate) fn calm(flags: &[&str]) -> Self {
+        Self::with_flags(&["--election-timeout=3000"]).and(flags)
+    }
+
+    /// Adds flags.
+    pub(crate) fn and(mut self, flags: &[impl ToString]) -> Self {
+        self.flags.extend(flags.iter().map(ToString::to_string));
+        self
+    }
+
     /// `https` if the members have certificates.
     pub(super) fn scheme(&self) -> &'static str {
         let is_given = |flag: &String| flag.starts_with("--cert-file") || flag == "--auto-tls";
@@ -85,7 +97,23 @@ impl Cluster {
             fs::write(member.points.join("short-start"), "").expect("a folder of ours");
             member.spawn();
         }
+        self.wait_until_ready();
+    }
+
+    /// Starts all members in the ordinary way, and waits until they serve.
+    pub(crate) fn start_all(&mut self) {
+        self.members.iter_mut().for_each(Member::spawn);
+        self.wait_until_ready();
+    }
+
+    /// Waits until all members serve.
+    pub(crate) fn wait_until_ready(&mut self) {
         self.members.iter_mut().for_each(Member::wait_until_ready);
+    }
+
+    /// Kills all members as in a power failure.
+    pub(crate) fn kill_all(&mut self) {
+        self.members.iter_mut().for_each(Member::kill);
     }
 
     /// Creates members without starting them.

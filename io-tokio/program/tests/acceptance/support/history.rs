@@ -10,10 +10,9 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::path::Path;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use prost::Message;
 use quorate_proto::etcdserverpb::{
@@ -22,9 +21,6 @@ use quorate_proto::etcdserverpb::{
 use quorate_proto::mvccpb::Event;
 use quorate_sim_tests::model::Settings;
 use serde_json::json;
-
-/// Number of the longest gaps to report.
-const GAPS_SHOWN: usize = 8;
 
 /// A request, and its answer if there was one.
 #[derive(Clone, Debug)]
@@ -106,29 +102,6 @@ impl Recorder {
             .count()
     }
 
-    /// The time of the first acknowledgement of a put that was called at or after this time.
-    pub(crate) fn first_ack_since(&self, called: u64) -> Option<u64> {
-        let operations = self.operations.lock().expect("no client panics holding it");
-        // Operations are sorted by return time, so recent ones are last.
-        let recent = operations.iter().rev().take_while(|one| one.returned >= called);
-        let is_ack =
-            |one: &&Operation| one.called >= called && matches!(one.call, Call::Put(_, Some(_)));
-        recent.filter(is_ack).map(|one| one.returned).min()
-    }
-
-    /// The longest periods without an acknowledged put, longest first.
-    pub(crate) fn gaps(&self) -> Vec<Duration> {
-        let operations = self.operations.lock().expect("no client panics holding it");
-        let acks = operations.iter().filter(|one| matches!(one.call, Call::Put(_, Some(_))));
-        let mut acks: Vec<u64> = acks.map(|one| one.returned).collect();
-        acks.sort_unstable();
-        let gaps = acks.windows(2).map(|pair| Duration::from_nanos(pair[1] - pair[0]));
-        let mut gaps: Vec<Duration> = gaps.collect();
-        gaps.sort_unstable_by(|a, b| b.cmp(a));
-        gaps.truncate(GAPS_SHOWN);
-        gaps
-    }
-
     pub(crate) fn snapshot(&self) -> Vec<Operation> {
         self.operations.lock().expect("no client panics holding it").clone()
     }
@@ -201,17 +174,23 @@ fn find_wrong_reads(operations: &[Operation], changes: &Changes, faults: &mut Ve
     }
 }
 
+/// Asserts that a history has no faults, and has an order. `QUORATE_ACCEPT_HISTORY` names a file in
+/// which it is saved.
+pub(crate) fn check(operations: &[Operation], changes: &Changes) {
+    if let Some(path) = std::env::var_os("QUORATE_ACCEPT_HISTORY") {
+        std::fs::write(path, to_lines(operations, changes)).expect("the history can be written");
+    }
+    let faults = find_faults(operations, changes);
+    assert!(faults.is_empty(), "{} faults, first {:?}", faults.len(), faults.first());
+    check_order(operations, changes);
+}
+
 /// Checks with the simulator's oracle that some order of all operations explains every answer.
 pub(crate) fn check_order(operations: &[Operation], changes: &Changes) {
     let history = quorate_sim_tests::history::read(to_lines(operations, changes).as_bytes());
     let history = history.expect("a history as the checker reads it");
     let verdict = quorate_sim_tests::oracle::check_history(&history, Settings::default());
     assert_eq!(verdict.map_err(|violation| violation.what), Ok(()));
-}
-
-/// Saves the history to a file.
-pub(crate) fn write(path: &Path, operations: &[Operation], changes: &Changes) {
-    std::fs::write(path, to_lines(operations, changes)).expect("the history can be written");
 }
 
 fn to_lines(operations: &[Operation], changes: &Changes) -> String {

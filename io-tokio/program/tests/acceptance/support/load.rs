@@ -12,9 +12,9 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 use tonic::transport::Channel;
 
-use super::api::{ClientPort, background};
-use super::history::{Call, Operation, Recorder};
-use super::wait_for;
+use super::api::{ClientPort, agreed_changes, background, call_within};
+use super::history::{self, Call, Operation, Recorder};
+use super::{Cluster, wait_for};
 
 /// Time after which a client gives up and calls another member.
 const CALL_MAX: Duration = Duration::from_secs(3);
@@ -76,8 +76,18 @@ impl Load {
     #[track_caller]
     pub(crate) fn wait_for_acks(&self, count: usize) {
         let now = self.recorder.now();
-        let what = format!("{count} acknowledged writes");
-        wait_for(&what, || self.recorder.acks_since(now) >= count);
+        // The deadline only ends hangs, so each hundred has its own.
+        for step in (100..count).step_by(100).chain([count]) {
+            wait_for(&format!("{step} acknowledged writes"), || {
+                self.recorder.acks_since(now) >= step
+            });
+        }
+    }
+
+    /// Stops the clients, waits until all members agree, and checks the history against theirs.
+    pub(crate) fn stop_and_check(self, cluster: &Cluster) {
+        let operations = self.stop();
+        history::check(&operations, &agreed_changes(cluster));
     }
 
     /// Waits until all clients have finished their calls, and returns the history.
@@ -133,15 +143,13 @@ impl Client {
     async fn put(&self) -> Call {
         let value = Bytes::from(format!("{}/{}", self.number, self.sequence));
         let request = PutRequest { key: self.key(), value, ..PutRequest::default() };
-        let mut kv = self.kv();
-        let answer = tokio::time::timeout(CALL_MAX, kv.put(request.clone())).await;
-        Call::Put(request, answer.ok().and_then(Result::ok).map(tonic::Response::into_inner))
+        let answer = call_within(CALL_MAX, self.kv().put(request.clone())).await;
+        Call::Put(request, answer.ok().map(tonic::Response::into_inner))
     }
 
     async fn get(&self) -> Call {
         let request = RangeRequest { key: self.key(), ..RangeRequest::default() };
-        let mut kv = self.kv();
-        let answer = tokio::time::timeout(CALL_MAX, kv.range(request.clone())).await;
-        Call::Range(request, answer.ok().and_then(Result::ok).map(tonic::Response::into_inner))
+        let answer = call_within(CALL_MAX, self.kv().range(request.clone())).await;
+        Call::Range(request, answer.ok().map(tonic::Response::into_inner))
     }
 }

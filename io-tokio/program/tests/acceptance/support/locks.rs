@@ -15,12 +15,12 @@ use quorate_proto::v3lockpb::lock_client::LockClient;
 use quorate_proto::v3lockpb::{LockRequest, UnlockRequest};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
-use tokio::time::timeout;
 use tonic::Status;
 use tonic::transport::Channel;
 
-use super::api::background;
+use super::api::{background, call_within};
 use super::history::{Call, Changes, Recorder};
+use super::wait_for;
 
 /// Name of the lock.
 const NAME: &str = "lock";
@@ -69,8 +69,9 @@ impl Locks {
         Self { runtime, tasks, shared }
     }
 
-    /// Ends all clients, and returns how often the lock was taken.
-    pub(crate) fn stop(self) -> u64 {
+    /// Ends all clients when they have taken the lock this often.
+    pub(crate) fn stop_after(self, turns: u64) {
+        wait_for("turns at the lock", || self.shared.taken.load(Ordering::Relaxed) >= turns);
         self.shared.is_over.store(true, Ordering::Relaxed);
         self.runtime.block_on(async {
             for task in self.tasks {
@@ -78,7 +79,6 @@ impl Locks {
             }
         });
         assert_eq!(self.shared.collisions.load(Ordering::Relaxed), 0, "two held the lock at once");
-        self.shared.taken.load(Ordering::Relaxed)
     }
 }
 
@@ -130,6 +130,5 @@ async fn take_turn(channel: &Channel, number: u64, shared: &Shared) -> Result<()
 async fn within<T>(
     call: impl Future<Output = Result<tonic::Response<T>, Status>>,
 ) -> Result<T, Status> {
-    let late = |_| Err(Status::deadline_exceeded("no answer"));
-    timeout(CALL_MAX, call).await.unwrap_or_else(late).map(tonic::Response::into_inner)
+    call_within(CALL_MAX, call).await.map(tonic::Response::into_inner)
 }

@@ -5,12 +5,14 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
+use prost::Message as _;
+use quorate_proto::walpb;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::api::Api;
 use super::held::{Held, require_test_points};
 use super::wait::holds_in_time;
-use super::{Options, READY, program, wait_for};
+use super::{Options, READY, program, wait_for, wal};
 
 /// A member: its addresses and folder, and its process while it runs.
 pub(crate) struct Member {
@@ -125,6 +127,11 @@ impl Member {
         ended
     }
 
+    /// Whether its process was started, and was neither killed nor seen to end.
+    pub(crate) fn has_process(&self) -> bool {
+        self.child.is_some()
+    }
+
     /// Whether it has a process, which has not ended.
     pub(crate) fn is_running(&mut self) -> bool {
         !self.has_ended() && self.child.is_some()
@@ -171,6 +178,24 @@ impl Member {
     #[track_caller]
     pub(crate) fn wait_for_log(&self, text: &str) {
         wait_for(&format!("{text:?} in the log of {}", self.name), || self.log().contains(text));
+    }
+
+    /// Waits until its Raft log records a snapshot beyond this index, and so is cut.
+    pub(crate) fn wait_for_log_cut(&self, index: u64) {
+        const SNAPSHOT_RECORD: i64 = 5;
+        let cut_in = |frame: &[u8]| {
+            let padding = usize::from(frame[7] & 7);
+            let record = walpb::Record::decode(&frame[8..frame.len() - padding]).ok()?;
+            let data = record.data.filter(|_| record.r#type == SNAPSHOT_RECORD)?;
+            Some(walpb::Snapshot::decode(&data[..]).ok()?.index)
+        };
+        // The member may be writing or removing any segment.
+        wait_for(&format!("a cut of the log of {}", self.name), || {
+            wal::segments(&self.data_dir).iter().flat_map(fs::read).any(|segment| {
+                let mut frames = wal::frames(&segment).into_iter();
+                frames.any(|frame| segment.get(frame).and_then(cut_in) > Some(index))
+            })
+        });
     }
 
     /// Starts its process, which must fail without serving. Returns its log.

@@ -30,7 +30,7 @@ use quorate_test_harness::ignore;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tun_rs::{DeviceBuilder, SyncDevice};
 
-use super::{find_optional_client, wait_for};
+use super::{Cluster, Options, find_optional_client, wait_for};
 
 /// Maximum number of delayed packets.
 const DELAYED_MAX: usize = 65_536;
@@ -48,6 +48,11 @@ pub(crate) struct Link {
     pub(crate) delay: Duration,
     /// Maximum additional delay. Packets may overtake each other.
     pub(crate) jitter: Duration,
+}
+
+impl Link {
+    pub(crate) const CUT: Self =
+        Self { is_cut: true, loss_percent: 0, delay: Duration::ZERO, jitter: Duration::ZERO };
 }
 
 /// Network namespaces whose packets the test forwards, delays or drops.
@@ -69,8 +74,6 @@ struct Switch {
     delayed: Mutex<BinaryHeap<Reverse<Delayed>>>,
     has_delayed: Condvar,
     drawn: AtomicU64,
-    passed: AtomicU64,
-    lost: AtomicU64,
 }
 
 /// A delayed packet: time of arrival, number, destination and contents.
@@ -79,6 +82,12 @@ type Delayed = (Instant, u64, usize, Vec<u8>);
 /// The address of a place.
 pub(crate) fn address(place: usize) -> Ipv4Addr {
     Ipv4Addr::new(10, 77, 0, u8::try_from(place + 1).expect("few places"))
+}
+
+/// Creates a member for each of the first places, with a short log.
+pub(crate) fn prepare_cluster(size: usize) -> Cluster {
+    let hosts: Vec<_> = (0..size).map(address).collect();
+    Cluster::prepare_at(&hosts, &Options::with_flags(&["--snapshot-count=500"]))
 }
 
 impl Net {
@@ -98,8 +107,6 @@ impl Net {
             delayed: Mutex::default(),
             has_delayed: Condvar::new(),
             drawn: AtomicU64::new(0),
-            passed: AtomicU64::new(0),
-            lost: AtomicU64::new(0),
         });
         for from in 0..size {
             let switch = Arc::clone(&switch);
@@ -115,6 +122,14 @@ impl Net {
         self.places[place].within(work)
     }
 
+    /// Starts each member in the place of its number, and waits until all serve.
+    pub(crate) fn start(&self, cluster: &mut Cluster) {
+        for (place, member) in cluster.members.iter_mut().enumerate() {
+            self.within(place, || member.spawn());
+        }
+        cluster.wait_until_ready();
+    }
+
     /// Sets the faults of the links `from`, `to`.
     pub(crate) fn link(&self, pairs: &[(usize, usize)], link: Link) {
         let mut links = self.switch.links.lock().expect("no thread panics holding it");
@@ -125,11 +140,6 @@ impl Net {
     pub(crate) fn heal(&self) {
         let mut links = self.switch.links.lock().expect("no thread panics holding it");
         links.iter_mut().flatten().for_each(|link| *link = Link::default());
-    }
-
-    /// Number of delivered packets, and of those lost on purpose.
-    pub(crate) fn counts(&self) -> (u64, u64) {
-        (self.switch.passed.load(Ordering::Relaxed), self.switch.lost.load(Ordering::Relaxed))
     }
 }
 
@@ -213,7 +223,6 @@ impl Switch {
         let number = self.drawn.fetch_add(1, Ordering::Relaxed);
         let rng = quorate_core::rng::sample(1, 0, from as u64, number);
         if link.is_cut || rng % 100 < link.loss_percent {
-            self.lost.fetch_add(1, Ordering::Relaxed);
             return;
         }
         if link.delay.is_zero() && link.jitter.is_zero() {
@@ -245,9 +254,7 @@ impl Switch {
 
     fn put_out(&self, to: usize, packet: &[u8]) {
         // If the receiver's queue is full, the packet is lost, as in real networks.
-        if self.devices[to].send(packet).is_ok() {
-            self.passed.fetch_add(1, Ordering::Relaxed);
-        }
+        self.devices[to].send(packet).ok();
     }
 }
 

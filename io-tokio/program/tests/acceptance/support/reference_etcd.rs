@@ -40,19 +40,20 @@ pub(crate) fn start_both(etcd: &Path, flags: &[String]) -> [Cluster; 2] {
     let options = Options { flags: flags.to_vec() };
     let mut both = [Cluster::prepare(1, &options), Cluster::prepare(1, &options)];
     both[0].members[0].program = etcd.to_owned();
-    both.iter_mut().for_each(|cluster| cluster.members[0].spawn());
-    both.iter_mut().for_each(|cluster| cluster.members[0].wait_until_ready());
+    both[0].members[0].spawn();
+    both[1].start_prepared();
+    both[0].wait_until_ready();
     both
 }
 
 /// Normalizes Go's protobuf text format, which has one or two spaces between fields, depending on
 /// the build.
-pub(crate) fn level_spaces(text: &str) -> String {
+pub(crate) fn normalize_spaces(text: &str) -> String {
     text.replace("  ", " ")
 }
 
 /// Removes the patch number of a version: the reference etcd may be a later patch release.
-pub(crate) fn level_version(version: &str) -> &str {
+pub(crate) fn without_patch(version: &str) -> &str {
     version.trim_end_matches(|it: char| it.is_ascii_digit())
 }
 

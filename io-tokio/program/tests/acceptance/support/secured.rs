@@ -84,6 +84,11 @@ impl Pki {
         TlsPort { addr, connector: Arc::new(config).into() }
     }
 
+    /// A connection that trusts the authority, and shows the client's certificate.
+    pub(crate) fn secure<T: Read + Write>(&self, io: T) -> StreamOwned<ClientConnection, T> {
+        secured(io, &self.authority.cert(), &self.client)
+    }
+
     /// Sets the variables with which a client program trusts the authority and uses this
     /// certificate.
     pub(crate) fn told_to(&self, mut program: Command, shown: &Issued) -> Command {

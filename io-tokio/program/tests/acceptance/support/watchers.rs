@@ -8,13 +8,12 @@ use tokio::task::JoinHandle;
 use tonic::Status;
 use tonic::transport::Channel;
 
-use super::api::{ClientPort, background, watch_all};
+use super::api::{ClientPort, background, call_within, watch_all};
 use super::history::Changes;
+use super::in_time;
 
 /// Time after which a watcher without news asks another member.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
-/// Time in which all watchers get what was written last.
-const END_MAX: Duration = Duration::from_secs(30);
 
 /// Running watchers.
 pub(crate) struct Watchers {
@@ -43,23 +42,18 @@ impl Watchers {
         Self { runtime, tasks, last }
     }
 
-    /// Asserts that every watcher was told these changes, each once and in order. Returns how often
-    /// watchers went on at another member.
-    pub(crate) fn end(self, changes: &Changes) -> usize {
+    /// Asserts that every watcher was told these changes, each once and in order.
+    pub(crate) fn end(self, changes: &Changes) {
         let last = changes.last_key_value().map_or(0, |(revision, _)| *revision);
         self.last.send(last).expect("watchers run");
-        let mut moves = 0;
         for (number, task) in self.tasks.into_iter().enumerate() {
-            let ended = self.runtime.block_on(async { tokio::time::timeout(END_MAX, task).await });
-            let seen = ended.unwrap_or_else(|_| panic!("watcher {number} never got to {last}"));
+            let seen = self.runtime.block_on(in_time(&format!("watcher {number} at {last}"), task));
             let seen = seen.expect("a watcher does not panic");
             assert_eq!(seen.faults, Vec::<String>::new(), "watcher {number}");
             let missed =
                 changes.iter().find(|(revision, it)| seen.changes.get(revision) != Some(it));
             assert_eq!(missed, None, "watcher {number} was not told this");
-            moves += seen.moves;
         }
-        moves
     }
 }
 
@@ -85,12 +79,9 @@ impl Seen {
 
     /// Notes what one member tells, up to the last revision.
     async fn note(&mut self, channel: Channel, until: &watch::Receiver<i64>) -> Result<(), Status> {
-        let silent = |_| Err(Status::deadline_exceeded("no news"));
-        let opened = tokio::time::timeout(SILENCE_MAX, watch_all(channel, self.last() + 1)).await;
-        let mut stream = opened.unwrap_or_else(silent)?;
+        let mut stream = call_within(SILENCE_MAX, watch_all(channel, self.last() + 1)).await?;
         while self.last() < *until.borrow() {
-            let events = tokio::time::timeout(SILENCE_MAX, stream.next()).await;
-            let events = events.unwrap_or_else(|_| Err(Status::deadline_exceeded("no news")))?;
+            let events = call_within(SILENCE_MAX, stream.next()).await?;
             let before = self.last();
             for event in events {
                 let revision = event.kv.as_ref().map_or(0, |kv| kv.mod_revision);

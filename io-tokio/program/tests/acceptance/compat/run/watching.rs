@@ -5,18 +5,17 @@
 //! catching up. For those, another watch is created later, which catches up after them.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
 
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 
 use super::super::call::{Call, Method};
-use super::super::compare::{WatchResponses, level_heard};
+use super::super::compare::{WatchResponses, normalize_received};
 use super::super::differences::LATE_PROGRESS;
 use super::super::script::{SENTINEL, WatchStep};
 use super::super::side::Side;
 use super::super::streams::{Received, WatchName};
-use super::{Outcome, Run, SETTLE_MAX, difference};
+use super::{Outcome, Run, difference, poll};
 
 /// ID of each stream's watch on the sentinel.
 const GUARD: i64 = 1 << 40;
@@ -28,7 +27,7 @@ impl Run {
     pub(super) fn live_streams(&self) -> Vec<(u64, Vec<i64>)> {
         let streams = &self.sides[0].streams;
         let live = |number| {
-            let ids = streams.look(number, Received::live).unwrap_or_default();
+            let ids = streams.inspect(number, Received::live).unwrap_or_default();
             (number, ids.into_iter().filter(|id| *id != GUARD).collect())
         };
         streams.numbers().into_iter().map(live).collect()
@@ -66,7 +65,7 @@ impl Run {
     }
 
     fn close(&mut self, stream: u64) {
-        let [etcd, ours] = [0, 1].map(|n| self.sides[n].streams.heard(stream));
+        let [etcd, ours] = [0, 1].map(|n| self.sides[n].streams.received(stream));
         self.stats.events += etcd.events();
         let late = ours.progress.len().saturating_sub(etcd.progress.len());
         *self.stats.known.entry(LATE_PROGRESS).or_default() += late;
@@ -80,7 +79,7 @@ impl Run {
         let is_past = (1..=self.known.revision).contains(&request.start_revision);
         self.send(stream, Some(RequestUnion::CreateRequest(request))).await;
         self.answered(stream, 1).await?;
-        let name = self.sides[0].streams.look(stream, Received::newest).flatten();
+        let name = self.sides[0].streams.inspect(stream, Received::newest).flatten();
         if let (Some(name), true) = (name, is_past) {
             self.past.insert((stream, name));
             self.is_catching_up = true;
@@ -90,7 +89,8 @@ impl Run {
 
     /// etcd answers only if the watch exists.
     async fn cancel(&mut self, stream: u64, id: i64) -> Outcome<()> {
-        let is_live = self.sides[0].streams.look(stream, |heard| heard.live().contains(&id));
+        let is_live =
+            self.sides[0].streams.inspect(stream, |received| received.live().contains(&id));
         let request = pb::WatchCancelRequest { watch_id: id };
         self.send(stream, Some(RequestUnion::CancelRequest(request))).await;
         self.answered(stream, usize::from(is_live == Some(true))).await
@@ -108,10 +108,12 @@ impl Run {
         *wanted += more;
         let wanted = *wanted;
         let has_all = |side: &Side| {
-            side.streams.look(stream, |heard| heard.answers.len() >= wanted).unwrap_or_default()
+            side.streams
+                .inspect(stream, |received| received.answers.len() >= wanted)
+                .unwrap_or_default()
         };
         let have_all = self.wait(has_all).await;
-        let [etcd, ours] = [0, 1].map(|n| self.sides[n].streams.heard(stream));
+        let [etcd, ours] = [0, 1].map(|n| self.sides[n].streams.received(stream));
         let (etcd, ours) = ((etcd.answers, etcd.end), (ours.answers, ours.end));
         if etcd == ours { have_all } else { Err(difference(&etcd, &ours)) }
     }
@@ -125,7 +127,7 @@ impl Run {
         }
         for stream in streams {
             if let Some(from) = from {
-                self.wait(|side| side.heard_of(*stream, VISITOR, from)).await?;
+                self.wait(|side| side.has_event(*stream, VISITOR, from)).await?;
             }
             self.cancel(*stream, VISITOR).await?;
         }
@@ -148,38 +150,38 @@ impl Run {
             self.is_catching_up = false;
         }
         for stream in streams {
-            let is_over = self.wait(|side| side.heard_of(stream, GUARD, revision)).await;
-            self.compare_heard(stream).await?;
+            let is_over = self.wait(|side| side.has_event(stream, GUARD, revision)).await;
+            self.compare_received(stream).await?;
             is_over?;
         }
         Ok(())
     }
 
-    async fn compare_heard(&mut self, stream: u64) -> Outcome<()> {
-        let deadline = Instant::now() + SETTLE_MAX;
-        loop {
-            let [etcd, mut ours] = [0, 1].map(|n| self.heard(n, stream));
+    async fn compare_received(&mut self, stream: u64) -> Outcome<()> {
+        let both = async || {
+            let [etcd, mut ours] = [0, 1].map(|n| self.received(n, stream));
             let late_max = self.unanswered.get(&stream).copied().unwrap_or_default();
             ours.0.forgive_late_progress(&etcd.0, late_max);
-            if etcd == ours {
-                return Ok(());
-            }
-            if Instant::now() > deadline {
-                return Err(difference(&etcd, &ours));
-            }
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+            [etcd, ours]
+        };
+        let [etcd, ours] = poll(both, |[etcd, ours]| etcd == ours).await;
+        if etcd == ours { Ok(()) } else { Err(difference(&etcd, &ours)) }
     }
 
-    fn heard(&self, side: usize, stream: u64) -> (Received, BTreeMap<WatchName, WatchResponses>) {
-        let heard = self.sides[side].streams.heard(stream);
-        let is_flooded = self.sides[0].streams.look(stream, Received::is_flooded) == Some(true);
-        level_heard(heard, |name| is_flooded || self.past.contains(&(stream, name)))
+    fn received(
+        &self,
+        side: usize,
+        stream: u64,
+    ) -> (Received, BTreeMap<WatchName, WatchResponses>) {
+        let received = self.sides[side].streams.received(stream);
+        let is_flooded = self.sides[0].streams.inspect(stream, Received::is_flooded) == Some(true);
+        normalize_received(received, |name| is_flooded || self.past.contains(&(stream, name)))
     }
 
     async fn ask_for_progress(&mut self, stream: u64) -> Outcome<()> {
         self.settle().await?;
-        let told = |run: &Self| run.sides[0].streams.look(stream, |heard| heard.progress.len());
+        let told =
+            |run: &Self| run.sides[0].streams.inspect(stream, |received| received.progress.len());
         let before = told(self);
         *self.unanswered.entry(stream).or_default() += 1;
         let request = pb::WatchProgressRequest {};
@@ -205,15 +207,10 @@ impl Run {
     }
 
     async fn wait(&self, is_enough: impl Fn(&Side) -> bool) -> Outcome<()> {
-        let deadline = Instant::now() + SETTLE_MAX;
-        while !self.sides.iter().all(&is_enough) {
-            if Instant::now() > deadline {
-                let have_it = self.sides.each_ref().map(is_enough);
-                return Err(format!("what must come does not: {have_it:?} of etcd, quorate"));
-            }
-            tokio::time::sleep(Duration::from_millis(1)).await;
+        match poll(async || self.sides.each_ref().map(&is_enough), |it| *it == [true; 2]).await {
+            [true, true] => Ok(()),
+            have_it => Err(format!("what must come does not: {have_it:?} of etcd, quorate")),
         }
-        Ok(())
     }
 }
 

@@ -50,17 +50,17 @@ impl Script {
     }
 
     fn grant_step(&mut self) -> Step {
-        let long = [600, 700, 3_600, 1_000_000, 9_000_000_000, 9_000_000_001, i64::MAX];
+        let long = [6_000, 7_000, 36_000, 1_000_000, 9_000_000_000, 9_000_000_001, i64::MAX];
         let short = [0, 1, -1, i64::MIN, 3];
         let id = self.lease_id();
         match self.rng.below(10) {
             0 if self.rng.one_in(12) => {
-                Step::LostLease(pb::LeaseGrantRequest { ttl: 1, id: RUNNING_OUT })
+                Step::LostLease(pb::LeaseGrantRequest { ttl: 6, id: RUNNING_OUT })
             }
             0 => Step::ShortLease(pb::LeaseGrantRequest { ttl: *self.rng.pick(&short), id }),
             1 | 2 => {
                 self.picked += 1;
-                Step::PickedLease(pb::LeaseGrantRequest { ttl: 900, id: 0 })
+                Step::PickedLease(pb::LeaseGrantRequest { ttl: 9_000, id: 0 })
             }
             _ => {
                 let request = pb::LeaseGrantRequest { ttl: *self.rng.pick(&long), id };

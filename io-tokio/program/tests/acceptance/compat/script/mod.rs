@@ -162,7 +162,7 @@ impl Script {
             let request = pb::AlarmRequest { action: action as i32, member_id, alarm };
             Step::Call(Call::new(Method::Alarm, &request))
         };
-        let grant = pb::LeaseGrantRequest { ttl: 600, id: self.lease_id() };
+        let grant = pb::LeaseGrantRequest { ttl: 6_000, id: self.lease_id() };
         let steps = [
             ask(AlarmAction::Get, 0, 0),
             Step::Call(self.put_call()),
@@ -183,29 +183,14 @@ impl Script {
 
     /// A key: nearly always one of a few, so that requests affect each other.
     fn key(&mut self) -> Bytes {
-        const KEYS: [&[u8]; 16] = [
-            b"a",
-            b"a",
-            b"b",
-            b"c",
-            b"d",
-            b"a/1",
-            b"a/2",
-            b"a\x00",
-            b"b\xff",
-            b"\x00",
-            b"\xff",
-            b"\xff\xff",
-            b"\x00\x00",
-            b"\x80",
-            b"z",
-            b"\xc3\xa9",
-        ];
+        const LETTERS: [&[u8]; 8] = [b"a", b"a", b"b", b"c", b"d", b"a/1", b"a/2", b"a\x00"];
+        const EDGES: [&[u8]; 8] =
+            [b"b\xff", b"\x00", b"\xff", b"\xff\xff", b"\x00\x00", b"\x80", b"z", b"\xc3\xa9"];
         match self.rng.below(100) {
             0 => Bytes::new(),
             1 => Bytes::from(vec![b'k'; 3_000]),
             2..=29 => Bytes::from(format!("s/{:02}", self.rng.below(24))),
-            _ => Bytes::from_static(KEYS[self.rng.below(KEYS.len())]),
+            _ => Bytes::from_static(self.rng.pick::<&[u8]>([LETTERS, EDGES].as_flattened())),
         }
     }
 
