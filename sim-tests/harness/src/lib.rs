@@ -20,6 +20,7 @@ mod capture;
 use std::fmt::Display;
 use std::fs::File;
 use std::io::Write as _;
+use std::process::Command;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -59,12 +60,15 @@ pub struct Test {
 
 inventory::collect!(Test);
 
-/// The payload with which an ignored test unwinds.
-struct Ignored(String);
+/// Set in the process that [`require_own_process`] starts.
+const OWN_PROCESS: &str = "QUORATE_TEST_HAS_OWN_PROCESS";
+
+/// The payload with which a test unwinds that ends early, and has not failed.
+struct Ended(Completion);
 
 /// Ends the running test, which is reported as ignored. Call it on the test's own thread.
 pub fn ignore(reason: impl Display) -> ! {
-    panic::resume_unwind(Box::new(Ignored(reason.to_string())))
+    panic::resume_unwind(Box::new(Ended(Completion::ignored_with(reason.to_string()))))
 }
 
 /// Like [`ignore`], for something that CI must have: with `QUORATE_REQUIRE_CLIENTS=1` the test
@@ -74,6 +78,30 @@ pub fn missing(reason: impl Display) -> ! {
     let is_required = env::var_os("QUORATE_REQUIRE_CLIENTS").is_some_and(|value| value == "1");
     assert!(!is_required, "{reason}, and QUORATE_REQUIRE_CLIENTS=1");
     ignore(reason)
+}
+
+/// Runs the test again in a process of its own, and ends it here with that result. Call it first
+/// in a test that sends signals to its process, inspects it, or expects that a closed socket or
+/// file is free: a process that another test starts holds a copy of each for a moment.
+pub fn require_own_process() {
+    if env::var_os(OWN_PROCESS).is_some() {
+        return;
+    }
+    let mut command = Command::new(env::current_exe().expect("this program has a path"));
+    command.args(["--exact", "--color=never", current_test()]).env(OWN_PROCESS, "1");
+    let output = command.output().expect("this program can be started");
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert!(output.status.success() && text.contains(" 1 passed;"), "{}: {text}", output.status);
+    panic::resume_unwind(Box::new(Ended(Completion::Completed)))
+}
+
+/// The name of the test whose thread this is.
+#[track_caller]
+fn current_test() -> &'static str {
+    let thread = thread::current();
+    let mut tests = inventory::iter::<Test>.into_iter().map(Test::name);
+    let test = tests.find(|name| thread.name() == Some(name));
+    test.expect("a test must ask for what it needs on its own thread")
 }
 
 /// Looks for a program that a machine may lack. Every such search goes through here, so that CI,
@@ -86,17 +114,17 @@ pub fn missing(reason: impl Display) -> ! {
 /// On any thread but the test's own, where a missing program could not end the test as ignored.
 #[track_caller]
 pub fn look_for<T>(search: impl FnOnce() -> Option<T>) -> Option<T> {
-    let thread = thread::current();
-    let mut tests = inventory::iter::<Test>.into_iter().map(Test::name);
-    let test = tests.find(|name| thread.name() == Some(name));
-    let test = test.expect("a test must look for its programs before it starts other threads");
+    let test = current_test();
     if let Some(path) = env::var_os("QUORATE_NOTE_PROGRAM_USERS") {
         let file = File::options().create(true).append(true).open(path);
         let noted = file.and_then(|mut file| file.write_all(format!("{test}\n").as_bytes()));
         noted.expect("QUORATE_NOTE_PROGRAM_USERS names a file that can be written");
     }
-    let is_hidden = env::var_os("QUORATE_HIDE_PROGRAMS").is_some_and(|value| value == "1");
-    if is_hidden { None } else { search() }
+    if are_programs_hidden() { None } else { search() }
+}
+
+fn are_programs_hidden() -> bool {
+    env::var_os("QUORATE_HIDE_PROGRAMS").is_some_and(|value| value == "1")
 }
 
 #[derive(Parser)]
@@ -112,6 +140,12 @@ struct CommandLine {
 
 /// Runs the tests that the command line selects, and ends the process.
 pub fn run() -> ! {
+    run_after(|_| ())
+}
+
+/// Like [`run`]. Before the first test, `build` gets the names of the selected ones, and compiles
+/// the programs that they need. It is not called if no test can find a program.
+pub fn run_after(build: impl FnOnce(&[&str])) -> ! {
     let CommandLine { mut arguments, no_capture, filters } = CommandLine::parse();
     arguments.nocapture |= no_capture || arguments.show_output;
     let threads = env::var("RUST_TEST_THREADS").ok().and_then(|text| text.parse().ok());
@@ -121,6 +155,10 @@ pub fn run() -> ! {
     let mut trials: Vec<Trial> = tests.map(|test| test.to_trial(&arguments)).collect();
     trials.sort_by(|a, b| a.name().cmp(b.name()));
     apply_filters(&mut arguments, filters, &trials);
+    if !arguments.list && !are_programs_hidden() {
+        let selected = trials.iter().filter(|trial| !arguments.is_filtered_out(trial));
+        build(&selected.map(Trial::name).collect::<Vec<_>>());
+    }
     capture::capture_panics();
     let conclusion = libtest_mimic::run(&arguments, trials);
     print_slowest();
@@ -128,15 +166,16 @@ pub fn run() -> ! {
 }
 
 /// Prints up to twenty tests that took more than a second, the slowest first.
+#[allow(clippy::print_stdout, reason = "a part of the report")]
 fn print_slowest() {
     let mut times = TIMES.lock().unwrap_or_else(PoisonError::into_inner);
     times.retain(|(time, _)| *time > Duration::from_secs(1));
     times.sort_by(|a, b| b.cmp(a));
     if !times.is_empty() {
-        std::eprintln!("slowest tests:");
+        std::println!("slowest tests:");
     }
     for (time, name) in times.iter().take(20) {
-        std::eprintln!("{:7.1} s  {name}", time.as_secs_f64());
+        std::println!("{:7.1} s  {name}", time.as_secs_f64());
     }
 }
 
@@ -185,9 +224,9 @@ impl Test {
         let result = thread.join();
         TIMES.lock().unwrap_or_else(PoisonError::into_inner).push((began.elapsed(), name));
         let output = capture::end(name);
-        match result.map_err(|payload| payload.downcast::<Ignored>()) {
+        match result.map_err(|payload| payload.downcast::<Ended>()) {
             Ok(()) => Ok(Completion::Completed),
-            Err(Ok(ignored)) => Ok(Completion::ignored_with(ignored.0)),
+            Err(Ok(ended)) => Ok(ended.0),
             Err(Err(_)) => Err(output.into()),
         }
     }

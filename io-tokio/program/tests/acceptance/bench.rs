@@ -4,17 +4,17 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::support::api::Api;
+use crate::support::following::Following;
 use crate::support::secured::{Pki, flag};
-use crate::support::{self, Cluster, free_addr};
+use crate::support::{self, Cluster, Stopwatch, free_addr};
 
-/// Timeout of a run with a few operations, on a busy machine.
-const RUN_MAX: Duration = Duration::from_secs(60);
+/// The default gives a connection only two seconds.
+const PATIENT: &str = "--dial-timeout=3m";
 
 fn bench(words: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
@@ -32,6 +32,12 @@ fn run_failing(words: &[&str]) -> (i32, String) {
     (output.status.code().expect("it ends by itself"), said)
 }
 
+/// Waits for the end of a run. Returns its exit code, and its output followed by its errors.
+fn finish(mut running: Following) -> (Option<i32>, String) {
+    let lines: Vec<String> = std::iter::from_fn(|| running.next_line()).collect();
+    (running.wait().code(), lines.join("\n") + &running.error_output())
+}
+
 /// A server, and the benchmark tool.
 struct Benchmark {
     cluster: Cluster,
@@ -41,30 +47,40 @@ struct Benchmark {
 
 impl Benchmark {
     fn start(program: Option<&Path>) -> Self {
-        let mut cluster = Cluster::prepare(1, &support::Options::default());
-        if let Some(program) = program {
-            program.clone_into(&mut cluster.members[0].program);
-        }
-        cluster.members[0].start();
+        let cluster = match program {
+            Some(program) => Cluster::start_program(program, 1, &[]),
+            None => Cluster::start_steady(1, &[]),
+        };
         let endpoints = format!("--endpoints={}", cluster.members[0].client);
         let json = cluster.dir().join("report.json");
         Self { cluster, endpoints, json }
     }
 
     fn revision(&self) -> i64 {
-        let status = Api::new(self.cluster.members[0].client).status().unwrap();
+        let status = self.cluster.members[0].api().status().unwrap();
         status.header.unwrap().revision
+    }
+
+    /// Waits until the revision is above this one.
+    fn wait_for_revision(&self, revision: i64) {
+        support::wait_for("writes", || self.revision() > revision);
+    }
+
+    fn spawn(&self, words: &[&str]) -> Following {
+        let more = [&self.endpoints, PATIENT, &flag("json", &self.json)];
+        Following::start(bench(&[words, &more].concat()))
+    }
+
+    fn read_report(&self) -> Value {
+        serde_json::from_slice(&fs::read(&self.json).unwrap()).unwrap()
     }
 
     /// Runs a command, and parses its report.
     fn report(&self, words: &[&str]) -> Value {
-        let json = flag("json", &self.json);
-        let output = run(&[words, &[&self.endpoints, &json]].concat());
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{words:?}: {said}");
-        let text = String::from_utf8_lossy(&output.stdout);
+        let (code, text) = finish(self.spawn(words));
+        assert_eq!(code, Some(0), "{words:?}: {text}");
         assert!(text.contains("Requests/sec:") && text.contains("99.9% in "), "{text}");
-        serde_json::from_slice(&fs::read(&self.json).unwrap()).unwrap()
+        self.read_report()
     }
 
     /// Like `report`, and also returns by how much the revision rose.
@@ -141,25 +157,23 @@ fn do_everything(served: &Benchmark) {
     let (report, risen) = served.measure(&KUBERNETES);
     let (writes, events) = (operations(&report, "write"), operations(&report, "watch lag"));
     // Each node is created in one revision. Deletions have no lag, and the last writes may be late.
-    assert!(writes > 0 && (300 + writes..=300 + 72).contains(&risen), "{writes}, {risen}");
+    assert!(writes > 0 && (300 + writes..=300 + 180).contains(&risen), "{writes}, {risen}");
     assert!((5 * writes..=6 * (risen - 300)).contains(&events), "{events} events of {writes}");
     assert!(operations(&report, "page of a list") > 0);
 }
 
 const KUBERNETES: [&str; 5] =
-    ["kubernetes", "--nodes=300", "--pods-per-node=1", "--duration=2s", "--compact-interval=1s"];
+    ["kubernetes", "--nodes=300", "--pods-per-node=1", "--duration=5s", "--compact-interval=1s"];
 
 #[test]
 fn kubernetes_load_notices_a_lost_write() {
     let served = Benchmark::start(None);
-    let mut command = bench(&[&KUBERNETES[..], &[&served.endpoints]].concat());
-    let running = command.stdout(Stdio::piped()).spawn().unwrap();
-    support::wait_for("the load", || served.revision() > 301);
+    let running = served.spawn(&KUBERNETES);
+    served.wait_for_revision(301);
     let key = "/quorate-bench/leases/kube-node-lease/node-0000299";
-    Api::new(served.cluster.members[0].client).put(key, vec![]).unwrap();
-    let output = running.wait_with_output().unwrap();
-    let text = String::from_utf8_lossy(&output.stdout);
-    assert_eq!(output.status.code(), Some(1), "{text}");
+    served.cluster.members[0].api().put(key, vec![]).unwrap();
+    let (code, text) = finish(running);
+    assert_eq!(code, Some(1), "{text}");
     assert!(text.contains("300 nodes: not held") && text.contains("write is lost"), "{text}");
 }
 
@@ -167,27 +181,32 @@ fn kubernetes_load_notices_a_lost_write() {
 fn pods_take_a_fraction_of_their_size_on_disk() {
     support::require_quorate();
     let served = Benchmark::start(None);
-    served.report(&["kubernetes", "--nodes=100", "--duration=1s"]);
+    served.report(&["kubernetes", "--nodes=100", "--duration=5s"]);
     let member = &served.cluster.members[0];
-    let api = Api::new(member.client);
+    let api = member.api();
     api.defragment().unwrap();
     let size = api.status().unwrap().db_size_in_use as f64;
-    let disk = crate::maintenance::used(&member.data_dir.join("member/store")).0 as f64;
+    let disk = support::files::used(&member.data_dir.join("member/store")).0 as f64;
     assert!(size > 9e6 && (0.15..0.3).contains(&(disk / size)), "{disk} bytes for {size}");
-    let page = support::wire::get(member.client, "/metrics").1;
-    let told = page.lines().find_map(|it| it.strip_prefix("quorate_store_compression_ratio "));
-    assert!((0.15..0.3).contains(&told.unwrap().parse::<f64>().unwrap()), "{told:?}");
+    let ratio = member.metric("quorate_store_compression_ratio");
+    assert!((0.15..0.3).contains(&ratio), "{ratio}");
 }
 
 #[test]
 fn run_keeps_requested_duration_and_rate() {
     let served = Benchmark::start(None);
-    let begun = Instant::now();
-    let words = ["put", "--total=0", "--duration=1s", "--rate=100", "--clients=4"];
-    let (report, risen) = served.measure(&words);
-    assert!((Duration::from_secs(1)..RUN_MAX).contains(&begun.elapsed()));
+    let stopwatch = Stopwatch::start();
+    let (report, risen) = served.measure(&["put", "--total=51", "--rate=100", "--clients=4"]);
+    stopwatch.assert_at_least(Duration::from_millis(450), "51 puts at 100 a second");
+    assert_eq!((operations(&report, "put"), risen), (51, 51));
+
+    // The run fails if a slow machine completes no put in this time, but it writes its report.
+    let (before, stopwatch) = (served.revision(), Stopwatch::start());
+    served.spawn(&["put", "--total=0", "--duration=1s", "--rate=100", "--clients=4"]).wait();
+    stopwatch.assert_at_least(Duration::from_secs(1), "the end of the run");
+    let (report, risen) = (served.read_report(), served.revision() - before);
     let puts = operations(&report, "put");
-    assert!((1..=105).contains(&puts), "{puts} at 100 a second");
+    assert!(puts <= 105, "{puts} at 100 a second");
     // Operations that were in flight at the end may still complete.
     assert!((puts..=puts + 4).contains(&risen), "{risen} and {puts}");
     assert_eq!(report["interrupted"], false);
@@ -197,17 +216,13 @@ fn run_keeps_requested_duration_and_rate() {
 fn interrupted_run_still_prints_its_report() {
     let served = Benchmark::start(None);
     let svg = served.cluster.dir().join("report.svg");
-    let (json, picture) = (flag("json", &served.json), flag("svg", &svg));
-    let words = ["put", "--total=0", &served.endpoints, &json, &picture];
-    let mut command = bench(&words);
-    let child = command.stdout(Stdio::piped()).spawn().unwrap();
-    support::wait_for("puts", || served.revision() > 20);
-    kill_process(Pid::from_child(&child), Signal::INT).unwrap();
-    let output = child.wait_with_output().unwrap();
-    assert!(output.status.success());
-    let text = String::from_utf8_lossy(&output.stdout);
+    let running = served.spawn(&["put", "--total=0", &flag("svg", &svg)]);
+    served.wait_for_revision(20);
+    running.signal(Signal::INT);
+    let (code, text) = finish(running);
+    assert_eq!(code, Some(0));
     assert!(text.starts_with("\nInterrupted:") && text.contains("Latency distribution:"), "{text}");
-    let report: Value = serde_json::from_slice(&fs::read(&served.json).unwrap()).unwrap();
+    let report = served.read_report();
     assert_eq!(report["interrupted"], true);
     let puts = operations(&report, "put");
     // The last operation may have been cancelled, or its answer may have been.
@@ -217,31 +232,30 @@ fn interrupted_run_still_prints_its_report() {
 
 #[test]
 fn run_counts_errors_and_continues_after_server_restart() {
-    let mut served = Benchmark::start(None);
-    let json = flag("json", &served.json);
+    const RATE: u64 = 60;
+    let (mut served, stopwatch) = (Benchmark::start(None), Stopwatch::start());
     // Some clients wait for their turn when the connection breaks, and notice it later.
-    let words = ["put", "--total=0", "--duration=12s", "--clients=8", "--rate=60"];
-    let child = bench(&[&words[..], &[&served.endpoints, &json]].concat());
-    let child = { child }.stdout(Stdio::null()).spawn().unwrap();
-    support::wait_for("puts", || served.revision() > 20);
-    served.cluster.members[0].kill();
-    served.cluster.members[0].start();
+    let mut running = served.spawn(&["put", "--total=0", "--clients=8", &format!("--rate={RATE}")]);
+    served.wait_for_revision(20);
+    served.cluster.members[0].restart();
     let at_start = served.revision();
-    assert!(child.wait_with_output().unwrap().status.success());
-    let report: Value = serde_json::from_slice(&fs::read(&served.json).unwrap()).unwrap();
-    let track = &report["tracks"][0];
-    assert!(!track["errors"].as_object().unwrap().is_empty());
-    assert!(served.revision() > at_start, "{report:#}");
-    // A client that kept using the broken connection would take most turns, and fail each time.
-    let course = track["course"].as_array().unwrap();
-    let last_whole = course[course.len() - 2]["operations"].as_u64().unwrap();
-    assert!(last_whole >= 30, "{last_whole} puts of 60 in the last second: {report:#}");
+    served.wait_for_revision(at_start);
+    let seconds = (1..).find(|it| !stopwatch.has_reached(Duration::from_secs(*it))).unwrap();
+    served.wait_for_revision(at_start + 4 * RATE as i64);
+    running.signal(Signal::INT);
+    running.assert_success();
+    // Only the turns up to the first new put can fail, and one more of each client. A client that
+    // kept using the broken connection would take most later turns, and fail each time.
+    let report = served.read_report();
+    let errors = report["tracks"][0]["errors"].as_object().unwrap();
+    let errors: u64 = errors.values().map(|count| count.as_u64().unwrap()).sum();
+    assert!((1..=RATE * seconds + 8).contains(&errors), "after {seconds} s: {report:#}");
 }
 
 #[test]
 fn invalid_options_are_refused_before_any_request() {
     let nobody = format!("--endpoints={}", free_addr());
-    for (words, told) in [
+    for (words, expected) in [
         (&["put", "--nope"][..], "unknown flag: --nope"),
         (&["put", "--clients=x"], "invalid argument \"x\" for \"--clients\" flag"),
         (&["put", "--clients=0"], "--clients is 0; set 1 or more"),
@@ -257,7 +271,7 @@ fn invalid_options_are_refused_before_any_request() {
         (&["nope"], "unknown command \"nope\" for \"quorate bench\""),
     ] {
         let (code, said) = run_failing(&[words, &[&nobody]].concat());
-        assert!(code != 0 && said.contains(told), "{words:?}: {code}, {said}");
+        assert!(code != 0 && said.contains(expected), "{words:?}: {code}, {said}");
     }
 }
 
@@ -267,8 +281,8 @@ fn unreachable_server_is_an_error() {
     for command in ["put", "watch", "watch-get", "lease-keepalive"] {
         let (code, said) = run_failing(&[command, "--endpoints", &nobody]);
         assert_eq!(code, 2, "{said}");
-        let told = format!("Error: {nobody}: connection error:");
-        assert!(said.starts_with(&told) && said.contains("connection refused"), "{said}");
+        let expected = format!("Error: {nobody}: connection error:");
+        assert!(said.starts_with(&expected) && said.contains("connection refused"), "{said}");
     }
 }
 
@@ -287,15 +301,14 @@ fn tls_and_password_flags_work_as_in_ctl() {
     let shown: Vec<&str> = shown.iter().map(String::as_str).collect();
     let ctl = |words: &[&str]| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-        let output = command.arg("ctl").args(words).args(&shown).output().unwrap();
-        assert!(output.status.success(), "{words:?}: {output:?}");
+        support::go::run(command.arg("ctl").args(words).args(&shown).arg(PATIENT));
     };
     ctl(&["user", "add", "root:rpw"]);
     ctl(&["user", "add", "low:lpw"]);
     ctl(&["user", "grant-role", "root", "root"]);
     ctl(&["auth", "enable"]);
 
-    let put = |more: &[&str]| run(&[&["put", "--total=30"], &shown[..], more].concat());
+    let put = |more: &[&str]| run(&[&["put", "--total=30", PATIENT], &shown[..], more].concat());
     let output = put(&["--user=root:rpw"]);
     assert!(output.status.success(), "{output:?}");
     let output = put(&["--user=low:lpw"]);

@@ -9,37 +9,34 @@ mod key_tree;
 mod services;
 
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value, json};
 
+use crate::support::background::repeat_during;
 use crate::support::browser::{Browser, are_pictures_wanted, keep_picture};
 use crate::support::terminal::Terminal;
 use crate::support::wire::{Exchange, ask};
-use crate::support::{self, Cluster, Options, free_addr};
+use crate::support::{self, Cluster, Options, free_addr, let_pass};
 
 /// A key that contains HTML, which would change the title if it were interpreted.
 const HOSTILE: &str = "<img src=x onerror=\"document.title='taken over'\">";
-const ANSWER_MAX: Duration = Duration::from_secs(20);
 
 /// Starts a cluster with consoles, and returns their addresses.
 fn start(size: usize) -> (Cluster, Vec<SocketAddr>) {
-    let flags = ["--console", "--bcrypt-cost=4"].map(str::to_owned).to_vec();
-    let mut cluster = Cluster::prepare(size, &Options { flags });
-    let mut consoles = Vec::new();
-    for member in &mut cluster.members {
-        let place = free_addr();
-        member.replace_flag("listen-metrics-urls", &format!("http://{place}"));
-        member.spawn();
-        consoles.push(place);
+    start_with(size, &["--console", "--bcrypt-cost=4"])
+}
+
+/// Starts a cluster with these flags, and returns the addresses of its members' metrics.
+fn start_with(size: usize, flags: &[&str]) -> (Cluster, Vec<SocketAddr>) {
+    let mut cluster = Cluster::prepare(size, &Options::steady(flags));
+    let consoles: Vec<_> = (0..size).map(|_| free_addr()).collect();
+    for (member, address) in cluster.members.iter_mut().zip(&consoles) {
+        member.replace_flag("listen-metrics-urls", &format!("http://{address}"));
     }
-    for member in &mut cluster.members {
-        member.wait_until_ready();
-    }
+    cluster.start_prepared();
     (cluster, consoles)
 }
 
@@ -88,43 +85,24 @@ fn grant(member: SocketAddr, id: u64, key: &str) {
     call(member, "kv/put", &put);
 }
 
-/// Writes from time to time until it is dropped. A busy machine may refuse some writes.
-struct Traffic(Arc<AtomicBool>, Option<std::thread::JoinHandle<()>>);
-
-impl Traffic {
-    /// Each write is a transaction with this many puts, up to 40.
-    fn start(member: SocketAddr, puts: u64) -> Self {
-        let is_over = Arc::new(AtomicBool::new(false));
-        let seen = is_over.clone();
-        let writing = std::thread::spawn(move || {
-            for turn in 0_u64.. {
-                if seen.load(Ordering::Relaxed) {
-                    return;
-                }
-                let put = |order: u64| {
-                    let (key, value) =
-                        (format!("orders/{:02}", order % 40), format!("order {order}"));
-                    json!({ "request_put": { "key": base64(&key), "value": base64(&value) } })
-                };
-                let txn = json!({ "success": (turn..turn + puts).map(put).collect::<Vec<_>>() });
-                let range = json!({ "key": base64("config/region") });
-                for (path, body) in [("txn", txn), ("range", range)] {
-                    ask(member, &format!("POST /v3/kv/{path}"), "", body.to_string().as_bytes());
-                }
-                std::thread::sleep(Duration::from_millis(10 + 25 * (turn / 60 % 3)));
-            }
-        });
-        Self(is_over, Some(writing))
-    }
-}
-
-impl Drop for Traffic {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-        if let Some(writing) = self.1.take() {
-            let _ = writing.join();
+/// Writes and reads from time to time during some work. Each write is a transaction with this many
+/// puts, up to 40. A busy machine may refuse some writes.
+fn with_traffic(member: SocketAddr, puts: u64, work: impl FnOnce()) {
+    let mut turns = 0_u64..;
+    let put = |order: u64| {
+        let (key, value) = (format!("orders/{:02}", order % 40), format!("order {order}"));
+        json!({ "request_put": { "key": base64(&key), "value": base64(&value) } })
+    };
+    let write_and_read = || {
+        let turn = turns.next().unwrap();
+        let txn = json!({ "success": (turn..turn + puts).map(put).collect::<Vec<_>>() });
+        for (path, body) in [("txn", txn), ("range", json!({ "key": base64("config/region") }))] {
+            ask(member, &format!("POST /v3/kv/{path}"), "", body.to_string().as_bytes());
         }
-    }
+        // The rate changes, so that the charts have a shape.
+        let_pass(Duration::from_millis(25 * (turn / 60 % 3)));
+    };
+    repeat_during(Duration::from_millis(10), write_and_read, work);
 }
 
 /// The width and height of the browser's window.
@@ -141,7 +119,7 @@ fn picture(browser: &mut Browser, name: &str, scheme: &str) {
     browser.prefer(scheme);
     let content = browser.eval("document.activeElement.blur(); document.body.offsetHeight");
     browser.resize(width, serde_json::from_value(content).unwrap());
-    std::thread::sleep(Duration::from_millis(700));
+    let_pass(Duration::from_millis(700));
     keep_picture(&format!("console-{name}-{scheme}.png"), &browser.picture());
     browser.resize(width, height);
 }
@@ -187,13 +165,14 @@ fn see_overview(browser: &mut Browser, cluster: &mut Cluster) {
     let roles = "[...document.querySelectorAll('#members .chip')].map((it) => it.innerText).sort()";
     assert_eq!(browser.eval(roles), json!(["follower", "follower", "leader"]));
     browser.wait_until(
-        "writes to be told",
+        "a rate of writes",
         "parseFloat(document.querySelector('#charts .number').innerText) > 0",
     );
     if are_pictures_wanted() {
-        let _load = Traffic::start(cluster.members[1].client, 40);
-        std::thread::sleep(Duration::from_secs(62));
-        picture(browser, "overview", "light");
+        with_traffic(cluster.members[1].client, 40, || {
+            let_pass(Duration::from_secs(62));
+            picture(browser, "overview", "light");
+        });
     }
     // A member that is down is reported, and the others are still shown.
     cluster.members[2].kill();
@@ -242,9 +221,9 @@ fn see_keys(browser: &mut Browser, member: SocketAddr) {
     browser.press_named("#found button", "limits");
     browser.wait_for_text("#value", "\"rate\": 400");
     browser.wait_until("history", "document.querySelectorAll('#history li').length === 5");
-    let told = "[...document.querySelectorAll('#history .what')].map((it) => it.innerText)";
+    let changes = "[...document.querySelectorAll('#history .what')].map((it) => it.innerText)";
     let expected = json!(["created", "deleted", "version 3", "version 2", "created"]);
-    assert_eq!(browser.eval(told), expected);
+    assert_eq!(browser.eval(changes), expected);
     browser.press_named("#history button", "version 3");
     browser.wait_for_text("#value-title", "compared with revision");
     browser.wait_for_text("#value .removed", "\"rate\": 100");
@@ -290,31 +269,31 @@ fn views_show_members_keys_history_leases_watches_and_alarms() {
     for (id, key) in [(0x51, "services/billing/a/alive"), (0x52, "services/search/b/alive")] {
         grant(first, id, key);
     }
-    let traffic = Traffic::start(first, 1);
     browser.resize(1280, 760);
     browser.open(&format!("http://{}/console", consoles[0]));
-    see_overview(&mut browser, &mut cluster);
-    see_keys(&mut browser, first);
+    with_traffic(first, 1, || {
+        see_overview(&mut browser, &mut cluster);
+        see_keys(&mut browser, first);
+        browser.press("#nav a[href='#leases']");
+        browser.wait_for_text("#lease-table", "services/search/b/alive");
+        browser.wait_for_text("#lease-table", "600 s");
+        let ids =
+            "[...document.querySelectorAll('#lease-table td.mono')].map((it) => it.innerText)";
+        assert_eq!(browser.eval(&format!("{ids}.sort()")), json!(["51", "52"]));
+        see_detail_below_lease(&mut browser);
 
-    browser.press("#nav a[href='#leases']");
-    browser.wait_for_text("#lease-table", "services/search/b/alive");
-    browser.wait_for_text("#lease-table", "600 s");
-    let ids = "[...document.querySelectorAll('#lease-table td.mono')].map((it) => it.innerText)";
-    assert_eq!(browser.eval(&format!("{ids}.sort()")), json!(["51", "52"]));
-    see_detail_below_lease(&mut browser);
-
-    browser.press("#nav a[href='#watches']");
-    browser.press("#follow-go");
-    browser.wait_for_text("#events", "orders/");
-    // The opened key is also watched while it is open.
-    browser.wait_until(
-        "both watches to be counted",
-        "[...document.querySelectorAll('#watch-table tbody tr')].some(\
+        browser.press("#nav a[href='#watches']");
+        browser.press("#follow-go");
+        browser.wait_for_text("#events", "orders/");
+        // The opened key is also watched while it is open.
+        browser.wait_until(
+            "both watches to be counted",
+            "[...document.querySelectorAll('#watch-table tbody tr')].some(\
          (row) => row.cells[2]?.innerText === '2')",
-    );
-    picture(&mut browser, "watches", "dark");
-    assert_fits_phone(&mut browser);
-    drop(traffic);
+        );
+        picture(&mut browser, "watches", "dark");
+        assert_fits_phone(&mut browser);
+    });
 
     let member = browser.eval("document.querySelector('#watch-table .mono').innerText");
     let member = u64::from_str_radix(member.as_str().expect("an id"), 16).expect("hex");
@@ -335,8 +314,7 @@ fn views_show_members_keys_history_leases_watches_and_alarms() {
     browser.press("#nav a[href='#leases']");
     browser.wait_for_text("#lease-table", "no leader");
     assert_ne!(browser.eval("document.title"), "taken over");
-    let none: [String; 0] = [];
-    assert_eq!(browser.complaints(), none);
+    assert_eq!(browser.page_errors(), [""; 0]);
 }
 
 /// `top` shows the same cluster on a terminal.
@@ -345,21 +323,20 @@ fn top_shows_a_cluster_on_a_terminal() {
     let (cluster, _) = start(3);
     let first = cluster.members[0].client;
     fill(first);
-    let traffic = Traffic::start(first, 1);
     let program = env!("CARGO_BIN_EXE_quorate");
     let line = format!("{program} ctl --endpoints={} top --interval=1s", cluster.endpoints());
     let terminal = Terminal::run(20, 112, &line);
-    support::wait_for("a cluster that is written to", || {
+    let is_written_to = || {
         let text = terminal.text();
         let parts = ["members 3/3", "NAME", "m0", "m1", "m2", "leader", "follower", "q: quit"];
         parts.iter().all(|part| text.contains(part)) && !text.contains(" 0 writes/s")
-    });
+    };
+    with_traffic(first, 1, || support::wait_for("a cluster that is written to", is_written_to));
     if !are_pictures_wanted() {
         return;
     }
-    std::thread::sleep(Duration::from_secs(115));
+    with_traffic(first, 1, || let_pass(Duration::from_secs(115)));
     let page = terminal.page();
-    drop(traffic);
     let mut browser = Browser::start();
     browser.resize(1280, 860);
     browser.open(&format!("data:text/html;base64,{}", base64(&page)));
@@ -425,26 +402,25 @@ fn login_is_required_and_limits_keys_to_the_users_prefix() {
     browser.press("#leave");
     assert_eq!(browser.eval(seen), json!(["login"]));
     assert_eq!(browser.eval("/for alice|secret/.test(document.body.textContent)"), false);
-    let none: [String; 0] = [];
-    assert_eq!(browser.complaints(), none);
+    assert_eq!(browser.page_errors(), [""; 0]);
 }
 
 /// The console's answer to exactly these request lines.
-fn say(console: SocketAddr, lines: &str, body: &str) -> (u16, String, String) {
+fn send(console: SocketAddr, lines: &str, body: &str) -> (u16, String, String) {
     let head = format!("{lines}\ncontent-length: {}\n\n", body.len()).replace('\n', "\r\n");
     let mut exchange = Exchange::raw(console, &head, body.as_bytes());
-    let code = exchange.code(ANSWER_MAX).expect("an answer");
+    let code = exchange.status();
     let body = if exchange.is_chunked() { String::new() } else { exchange.body() };
     (code, exchange.head.clone(), body)
 }
 
 /// A call as the console's page makes it.
-fn page_says(console: SocketAddr, path: &str, token: &str, body: &str) -> (u16, String) {
+fn call_as_page(console: SocketAddr, path: &str, token: &str, body: &str) -> (u16, String) {
     let lines = format!(
         "POST /console/{path} HTTP/1.1\nhost: {console}\ncontent-type: application/json\n\
          sec-fetch-site: same-origin\norigin: http://{console}{token}"
     );
-    let (code, _, body) = say(console, &lines, body);
+    let (code, _, body) = send(console, &lines, body);
     (code, body)
 }
 
@@ -473,15 +449,15 @@ fn calls_that_write_are_not_served() {
         "%76%33/kv/put",
         "V3/kv/put",
     ] {
-        let (code, body) = page_says(console, path, "", &key);
+        let (code, body) = call_as_page(console, path, "", &key);
         let is_read = path.contains('?');
         assert_eq!(code, if is_read { 200 } else { 404 }, "{path}: {body}");
     }
     // These lead to a path above.
     for path in ["v3/../v3/kv/put", "v3/kv/range/../put", "/v3/kv/put"] {
-        assert_eq!(page_says(console, path, "", &key).0, 307, "{path}");
+        assert_eq!(call_as_page(console, path, "", &key).0, 307, "{path}");
     }
-    assert_eq!(page_says(console, "v3/kv/range", "", &key).0, 200);
+    assert_eq!(call_as_page(console, "v3/kv/range", "", &key).0, 200);
     let kept = call(server, "kv/range", &json!({ "key": base64("a") }));
     assert_eq!(kept["kvs"][0]["value"], json!(base64("1")));
     // This port serves the gateway only below `/console`, and the client port serves no console.
@@ -493,14 +469,14 @@ fn calls_that_write_are_not_served() {
          upgrade: websocket\nsec-websocket-version: 13\n\
          sec-websocket-key: dGhlIHNhbXBsZSBub25jZQ=="
     );
-    assert_eq!(say(console, &upgrade, "").0, 405);
+    assert_eq!(send(console, &upgrade, "").0, 405);
 }
 
 #[test]
 fn requests_from_other_sites_are_refused() {
     let (_cluster, consoles) = start(1);
     let console = consoles[0];
-    let page = |host: &str| say(console, &format!("GET /console/ HTTP/1.1\nhost: {host}"), "");
+    let page = |host: &str| send(console, &format!("GET /console/ HTTP/1.1\nhost: {host}"), "");
     let (code, head, body) = page(&console.to_string());
     assert_eq!(code, 200);
     assert!(body.contains("<title>Quorate</title>"));
@@ -532,11 +508,11 @@ fn requests_from_other_sites_are_refused() {
         ("content-type: application/json\nsec-fetch-site: cross-site", 403),
         ("x: y", 403),
     ] {
-        let found = say(console, &format!("{lines}{more}"), "{}");
+        let found = send(console, &format!("{lines}{more}"), "{}");
         assert_eq!(found.0, code, "{more}: {}", found.2);
     }
     let preflight = format!("OPTIONS /console/vitals HTTP/1.1\nhost: {console}\norigin: http://a");
-    let (code, head, _) = say(console, &preflight, "");
+    let (code, head, _) = send(console, &preflight, "");
     assert_eq!(code, 405);
     assert!(!head.contains("access-control"), "{head}");
 }
@@ -558,7 +534,7 @@ fn calls_without_a_valid_token_are_refused() {
         ("v3/watch", &create),
     ] {
         for token in ["", "\nauthorization: guess.1", "\nauthorization: "] {
-            let (code, body) = page_says(console, path, token, body);
+            let (code, body) = call_as_page(console, path, token, body);
             assert!(
                 code == 400 || code == 401 || path == "v3/watch",
                 "{path}{token}: {code} {body}"
@@ -567,22 +543,18 @@ fn calls_without_a_valid_token_are_refused() {
         }
     }
     let login = json!({ "name": "root", "password": "rpw" }).to_string();
-    let (code, body) = page_says(console, "v3/auth/authenticate", "", &login);
+    let (code, body) = call_as_page(console, "v3/auth/authenticate", "", &login);
     assert_eq!(code, 200);
     let answer: Value = serde_json::from_str(&body).expect("JSON");
     let token = format!("\nauthorization: {}", answer["token"].as_str().expect("a token"));
-    assert_eq!(page_says(console, "vitals", &token, "{}").0, 200);
-    assert_eq!(page_says(console, "v3/kv/range", &token, &everything).0, 200);
+    assert_eq!(call_as_page(console, "vitals", &token, "{}").0, 200);
+    assert_eq!(call_as_page(console, "v3/kv/range", &token, &everything).0, 200);
 }
 
 #[test]
 fn console_is_off_by_default() {
-    let mut cluster = Cluster::prepare(1, &Options::default());
-    let place = free_addr();
-    let member = &mut cluster.members[0];
-    member.replace_flag("listen-metrics-urls", &format!("http://{place}"));
-    member.start();
+    let (_cluster, metrics) = start_with(1, &[]);
     for path in ["/console", "/console/", "/console/vitals"] {
-        assert_eq!(ask(place, &format!("GET {path}"), "", b"").0, 404, "{path}");
+        assert_eq!(ask(metrics[0], &format!("GET {path}"), "", b"").0, 404, "{path}");
     }
 }

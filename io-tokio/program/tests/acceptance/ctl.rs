@@ -23,10 +23,8 @@ use crate::support::following::Following;
 use crate::support::lines::{self, Line, Names};
 use crate::support::pki::Authority;
 use crate::support::secured::{Pki, flag, shown};
-use crate::support::wire::get;
-use crate::support::{self, Cluster, Options, reference_etcd, wait_for};
+use crate::support::{self, Cluster, DEADLINE, Options, assert_eventually, reference_etcd};
 
-const SOON: Duration = Duration::from_secs(20);
 /// Minimum number of lines in the table.
 const LINES_MIN: usize = 150;
 
@@ -62,14 +60,13 @@ impl Side {
         let mut flags = pki.as_ref().map_or_else(Vec::new, Pki::flags);
         // Cheap password hashes, because the tools have short timeouts.
         flags.push("--bcrypt-cost=4".to_owned());
-        let mut cluster = Cluster::prepare(size, &Options { flags });
-        for member in &mut cluster.members {
-            if let Some(server) = server {
-                member.program = server.to_owned();
-            }
-            member.spawn();
-        }
-        cluster.members.iter_mut().for_each(support::Member::wait_until_ready);
+        let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
+        let cluster = match (server, size) {
+            (Some(server), _) => Cluster::start_program(server, size, &flags),
+            // The leases of a steady cluster would last longer than the tests want.
+            (None, 1) => Cluster::start_with(size, &Options::with_flags(&flags)),
+            (None, _) => Cluster::start_steady(size, &flags),
+        };
         let dir = TempDir::new().expect("a temporary directory");
         let program = match tool {
             Some(tool) => tool.to_owned(),
@@ -82,12 +79,12 @@ impl Side {
         let (lease, member) = ("0".to_owned(), String::new());
         let names = Names::new();
         let mut side = Self { program, cluster, lease, member, names, pki, _dir: dir };
-        side.learn();
+        side.read_ids();
         side
     }
 
     /// Reads the values that differ between runs, such as IDs.
-    fn learn(&mut self) {
+    fn read_ids(&mut self) {
         let listed = self.output(&["member", "list", "-w", "json", "--hex"]);
         let answer: serde_json::Value = serde_json::from_slice(&listed.stdout).expect("JSON");
         let text = |value: &serde_json::Value| value.as_str().expect("an id").to_owned();
@@ -137,17 +134,24 @@ impl Side {
 
     /// Waits until the first member has this many watchers: the requests may still be on their way.
     fn wait_for_watchers(&self, count: usize) {
-        let line = format!("\netcd_debugging_mvcc_watcher_total {count}\n");
-        let server = self.cluster.members[0].client;
-        wait_for("watches", || get(server, "/metrics").1.contains(&line));
+        let watchers = || self.cluster.members[0].metric("etcd_debugging_mvcc_watcher_total");
+        assert_eventually(&count, || watchers() as usize);
     }
 
     /// Runs the tool, which must succeed, and returns its output.
     fn run(&self, words: &[&str]) -> String {
+        let mut command = self.command_of(words);
+        command.env("ETCDCTL_COMMAND_TIMEOUT", format!("{DEADLINE:?}"));
+        String::from_utf8_lossy(&support::go::run(&mut command)).into_owned()
+    }
+
+    /// Runs the tool, which must try until its timeout, and log this reason.
+    fn assert_times_out(&self, words: &[&str], reason: &str) {
         let output = self.output(words);
-        let error_output = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{words:?} failed: {error_output}");
-        String::from_utf8_lossy(&output.stdout).into_owned()
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(1));
+        assert!(errors.contains(reason), "{errors}");
+        assert!(errors.ends_with("Error: context deadline exceeded\n"), "{errors}");
     }
 
     fn follow(&self, words: &[&str]) -> Following {
@@ -206,7 +210,12 @@ fn compare(server: Option<&Path>, open: Open) {
     let mut ours = open(None, 1, server);
     let mut different = Vec::new();
     for line in &table {
-        let (expected, got) = (theirs.take(line), ours.take(line));
+        // Many lines wait for a timeout, so both tools run at once.
+        let (expected, got) = std::thread::scope(|scope| {
+            let expected = scope.spawn(|| theirs.take(line));
+            let got = ours.take(line);
+            (expected.join().unwrap(), got)
+        });
         if expected != got {
             different.push(format!("{}\n  etcdctl: {expected:?}\n  ours:    {got:?}", line.text));
         }
@@ -239,12 +248,11 @@ fn output_equals_etcdctl_against_etcd_with_tls_and_users() {
 
 /// Runs the same scenario with both tools, each on its own cluster, and compares the outputs.
 fn assert_same_output(size: usize, scenario: fn(&mut Side) -> Vec<String>) {
-    let mut told = scenario(&mut Side::new(None, size, None));
-    told.iter_mut().for_each(|line| *line = line.trim_end().to_owned());
-    let etcdctl = find_newest();
-    let mut expected = scenario(&mut Side::new(Some(&etcdctl), size, None));
-    expected.iter_mut().for_each(|line| *line = line.trim_end().to_owned());
-    assert_eq!(told, expected);
+    let output_of = |tool: Option<&Path>| -> Vec<String> {
+        let lines = scenario(&mut Side::new(tool, size, None));
+        lines.iter().map(|line| line.trim_end().to_owned()).collect()
+    };
+    assert_eq!(output_of(None), output_of(Some(&find_newest())));
 }
 
 #[test]
@@ -259,14 +267,14 @@ fn watch_prints_events_and_runs_commands() {
         side.run(&["put", "a", "1"]);
         side.run(&["put", "a", "2"]);
         side.run(&["del", "a"]);
-        let mut told = watch.next_lines(3 + 5 + 5);
-        told.extend(ran.next_lines(4 + 4 + 4));
-        told.extend(json.next_lines(3).iter().map(|line| {
+        let mut printed = watch.next_lines(3 + 5 + 5);
+        printed.extend(ran.next_lines(4 + 4 + 4));
+        printed.extend(json.next_lines(3).iter().map(|line| {
             let (_, events) = line.split_once("\"Events\"").expect("events");
             events.to_owned()
         }));
-        assert_eq!(told[0..3], ["PUT", "a", "1"]);
-        told
+        assert_eq!(printed[0..3], ["PUT", "a", "1"]);
+        printed
     });
 }
 
@@ -276,15 +284,14 @@ fn watch_resumes_after_member_restart() {
         let watch = side.follow(&["watch", "a"]);
         side.wait_for_watchers(1);
         side.run(&["put", "a", "1"]);
-        let mut told = watch.next_lines(3);
-        side.cluster.members[0].kill();
-        side.cluster.members[0].start();
+        let mut printed = watch.next_lines(3);
+        side.cluster.members[0].restart();
         // Both changes are reported once, even if the watch is not yet back for the first.
         side.run(&["put", "a", "2"]);
         side.run(&["put", "a", "3"]);
-        told.extend(watch.next_lines(6));
-        assert_eq!(told.iter().filter(|line| line.len() == 1 && *line != "a").count(), 3);
-        told
+        printed.extend(watch.next_lines(6));
+        assert_eq!(printed.iter().filter(|line| line.len() == 1 && *line != "a").count(), 3);
+        printed
     });
 }
 
@@ -295,34 +302,34 @@ fn interactive_watch_reads_commands() {
         typed.enter("watch a --rev=2");
         side.wait_for_watchers(1);
         side.run(&["put", "a", "1"]);
-        let mut told = typed.next_lines(3);
+        let mut printed = typed.next_lines(3);
         typed.enter("progress");
-        told.extend(typed.next_lines(1));
+        printed.extend(typed.next_lines(1));
         typed.enter("watch 'b c' --prefix -- echo ran");
         side.wait_for_watchers(2);
         side.run(&["put", "b cd", "1"]);
-        told.extend(typed.next_lines(4));
-        assert_eq!(told.last().map(String::as_str), Some("ran"));
-        told
+        printed.extend(typed.next_lines(4));
+        assert_eq!(printed.last().map(String::as_str), Some("ran"));
+        printed
     });
 }
 
 #[test]
 fn lease_is_kept_alive_until_revoked() {
     assert_same_output(1, |side| {
-        let granted = side.run(&["lease", "grant", "2"]);
+        let granted = side.run(&["lease", "grant", "10"]);
         let id = granted.split(' ').nth(1).expect("an id").to_owned();
         let mut kept = side.follow(&["lease", "keep-alive", &id]);
-        let mut told = kept.next_lines(2);
+        let mut printed = kept.next_lines(2);
         side.run(&["lease", "revoke", &id]);
-        while let Some(line) = kept.next_line(SOON) {
+        while let Some(line) = kept.next_line() {
             // The number of renewals until then is random.
-            if told.last() != Some(&line) {
-                told.push(line);
+            if printed.last() != Some(&line) {
+                printed.push(line);
             }
         }
-        told.push(format!("{:?}", kept.wait().code()));
-        told.iter().map(|line| line.replace(&id, "LEASE")).collect()
+        printed.push(format!("{:?}", kept.wait().code()));
+        printed.iter().map(|line| line.replace(&id, "LEASE")).collect()
     });
 }
 
@@ -330,17 +337,16 @@ fn lease_is_kept_alive_until_revoked() {
 fn lock_is_held_until_signal_and_blocks_others() {
     assert_same_output(1, |side| {
         let mut first = side.follow(&["lock", "l"]);
-        let mut told = vec![first.next_lines(2)[0][..2].to_owned()];
-        let second = side.follow(&["lock", "l", "sh", "--", "-c", "echo held; exit 3"]);
+        let mut printed = vec![first.next_lines(2)[0][..2].to_owned()];
+        let mut second = side.follow(&["lock", "l", "sh", "--", "-c", "echo held; exit 3"]);
         second.assert_silent(Duration::from_millis(500));
         first.signal(Signal::TERM);
-        told.push(format!("{:?}", first.wait().code()));
-        let mut second = second;
-        told.extend(second.next_lines(1));
-        assert_eq!(second.next_line(SOON), None);
-        told.push(format!("{:?}", second.wait().code()));
-        told.push(side.run(&["get", "l", "--prefix"]));
-        told
+        printed.push(format!("{:?}", first.wait().code()));
+        printed.extend(second.next_lines(1));
+        assert_eq!(second.next_line(), None);
+        printed.push(format!("{:?}", second.wait().code()));
+        printed.push(side.run(&["get", "l", "--prefix"]));
+        printed
     });
 }
 
@@ -349,14 +355,14 @@ fn election_is_won_observed_and_resigned() {
     assert_same_output(1, |side| {
         let observer = side.follow(&["elect", "-l", "e"]);
         let mut winner = side.follow(&["elect", "e", "one"]);
-        let mut told = vec![winner.next_lines(2).remove(1), observer.next_lines(2).remove(1)];
+        let mut printed = vec![winner.next_lines(2).remove(1), observer.next_lines(2).remove(1)];
         let next = side.follow(&["elect", "e", "two"]);
         next.assert_silent(Duration::from_millis(500));
         winner.signal(Signal::INT);
-        told.push(format!("{:?}", winner.wait().code()));
-        told.push(next.next_lines(2).remove(1));
-        told.push(observer.next_lines(2).remove(1));
-        told
+        printed.push(format!("{:?}", winner.wait().code()));
+        printed.push(next.next_lines(2).remove(1));
+        printed.push(observer.next_lines(2).remove(1));
+        printed
     });
 }
 
@@ -370,9 +376,9 @@ fn three_members_are_queried_and_leader_is_moved() {
             lines
         };
         let healthy = side.run(&["endpoint", "health", "--cluster"]);
-        let mut told = vec![healthy.lines().count().to_string()];
+        let mut printed = vec![healthy.lines().count().to_string()];
         let table = side.run(&["endpoint", "status", "--endpoints", &endpoints, "-w", "table"]);
-        told.push(table.lines().count().to_string());
+        printed.push(table.lines().count().to_string());
         let members = sorted(side.run(&["member", "list"]));
         let status = sorted(side.run(&["endpoint", "status", "--cluster"]));
         let leads = |line: &&String| line.split(", ").nth(8) == Some("true");
@@ -380,10 +386,9 @@ fn three_members_are_queried_and_leader_is_moved() {
         let follower = status.iter().find(|line| !leads(line)).expect("a follower").clone();
         let id = |line: &str| line.split(", ").nth(1).expect("an id").to_owned();
         assert!(members.iter().any(|line| line.starts_with(&id(&leader))));
-        // The transfer may take half a second.
         let moved = side.run(&["move-leader", "--endpoints", &endpoints, &id(&follower)]);
-        told.push(moved.replace(&id(&leader), "A").replace(&id(&follower), "B"));
-        told
+        printed.push(moved.replace(&id(&leader), "A").replace(&id(&follower), "B"));
+        printed
     });
 }
 
@@ -402,15 +407,15 @@ fn messages_above_client_limits_are_reported() {
             &[&mirror[..], &["--max-recv-bytes=10"]].concat(),
             &[&mirror[..], &["--max-request-bytes=10"]].concat(),
         ];
-        let told = lines.map(|words| {
+        let printed = lines.map(|words| {
             let said = String::from_utf8_lossy(&side.output(words).stderr).into_owned();
-            let told: Vec<&str> = said.lines().filter(|line| !line.starts_with('{')).collect();
+            let errors: Vec<&str> = said.lines().filter(|line| !line.starts_with('{')).collect();
             // Sizes of answers depend on the ids in them.
-            let found = told.join("\n").replace(|letter: char| letter.is_ascii_digit(), "");
+            let found = errors.join("\n").replace(|letter: char| letter.is_ascii_digit(), "");
             assert!(found.contains("larger than max ( vs. )"), "{words:?}: {said}");
             found
         });
-        told.to_vec()
+        printed.to_vec()
     });
 }
 
@@ -435,7 +440,7 @@ fn mirror_follows_puts_and_deletions() {
         get.env("ETCDCTL_ENDPOINTS", &there).args(["get", "", "--prefix"]);
         get.envs(shown(&pki.authority.cert(), &pki.client));
         let mut wait = |expected: &str| {
-            support::assert_eventually(&expected.to_owned(), || {
+            assert_eventually(&expected.to_owned(), || {
                 let output = get.output().expect("the tool runs");
                 String::from_utf8_lossy(&output.stdout).into_owned()
             });
@@ -455,12 +460,8 @@ fn next_endpoint_is_used_when_one_is_down() {
     let client = side.cluster.members[0].client;
     let endpoints = format!("--endpoints=127.0.0.1:1,http://{client}");
     assert_eq!(side.run(&[&endpoints, "put", "a", "1"]), "OK\n");
-    let dead = ["--endpoints=127.0.0.1:1", "--command-timeout=300ms", "get", "a"];
-    let output = side.output(&dead);
-    let error_output = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert_eq!(output.status.code(), Some(1));
-    assert!(error_output.contains("connect: connection refused"), "{error_output}");
-    assert!(error_output.ends_with("Error: context deadline exceeded\n"), "{error_output}");
+    let dead = ["--endpoints=127.0.0.1:1", "--command-timeout=3s", "get", "a"];
+    side.assert_times_out(&dead, "connect: connection refused");
 }
 
 /// The log messages if the client rejects the server's certificate, and the reverse.
@@ -472,20 +473,17 @@ fn rejected_certificates_are_reported() {
     let own = [flag("cert", &pki.client.cert), flag("key", &pki.client.key)];
     let untrusted = Authority::new(pki.dir.path(), "untrusted");
     let elsewhere = format!("--endpoints={}", side.cluster.members[0].client);
-    for (flags, reason) in [
-        (&[flag("cacert", &untrusted.cert())][..], "signed by unknown authority"),
-        (std::slice::from_ref(&trusting), "error reading server preface: "),
-        (&["--insecure-transport=false".to_owned()], "signed by unknown authority"),
-        (&[], "error reading server preface: "),
-    ] {
-        let mut words = vec!["get", "a", "--command-timeout=2s", &elsewhere];
-        words.extend(flags.iter().map(String::as_str));
-        let output = side.output(&words);
-        let error_output = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert_eq!(output.status.code(), Some(1));
-        assert!(error_output.contains(reason), "{error_output}");
-        assert!(error_output.ends_with("Error: context deadline exceeded\n"), "{error_output}");
-    }
+    let cases = [
+        (flag("cacert", &untrusted.cert()), "signed by unknown authority"),
+        (trusting.clone(), "error reading server preface: "),
+        ("--insecure-transport=false".to_owned(), "signed by unknown authority"),
+        ("--insecure-transport=true".to_owned(), "error reading server preface: "),
+    ];
+    std::thread::scope(|scope| {
+        for (flag, reason) in &cases {
+            scope.spawn(|| side.assert_times_out(&["get", "a", &elsewhere, flag], reason));
+        }
+    });
     for flags in [
         &[&own[..], &[trusting]].concat(),
         &[&own[..], &["--insecure-skip-tls-verify".to_owned()]].concat(),
@@ -500,7 +498,8 @@ fn check_perf_reports_and_removes_its_keys() {
     support::require_long_run();
     let side = Side::new(None, 1, None);
     // Whether a busy machine is fast enough does not matter here.
-    let output = side.output(&["check", "perf", "--auto-compact", "--auto-defrag"]);
+    let output =
+        side.output(&["check", "perf", "--auto-compact", "--auto-defrag", "--command-timeout=3m"]);
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     for part in ["Compacted with revision", "Defragmented", "Throughput", "Slowest", "Stddev"] {
         assert!(text.contains(part), "{text}");

@@ -4,16 +4,15 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::ffi::OsStrExt as _;
 use std::process::{Command, Output, Stdio};
-use std::time::Duration;
 
 use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::support::following::Following;
-use crate::support::{is_quick, wait_for};
+use crate::support::wire::Exchange;
+use crate::support::{number_from, wait_for};
 
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
-const WITHIN: Duration = Duration::from_secs(30);
 
 /// The temporary folder of a test. Its processes are known by having it in their environment.
 struct Sandbox(TempDir);
@@ -62,9 +61,10 @@ fn text(bytes: &[u8]) -> &str {
 
 #[test]
 fn clusters_at_once_have_their_own_ports_and_leave_nothing() {
-    let (sandbox, count) = (Sandbox::new(), if is_quick() { 8 } else { 50 });
+    let (sandbox, count) = (Sandbox::new(), number_from("QUORATE_DEV_CLUSTERS", 8));
     // Each waits for a line, so that all run at the same time.
-    let script = "quorate ctl member list && echo $ETCDCTL_ENDPOINTS && read -r line";
+    let script =
+        "quorate ctl member list --command-timeout=3m && echo $ETCDCTL_ENDPOINTS && read _";
     let start = |_| Following::start(sandbox.dev(&["--members=3", "--", "sh", "-c", script]));
     let mut all: Vec<Following> = (0..count).map(start).collect();
     let mut urls = BTreeSet::new();
@@ -77,9 +77,9 @@ fn clusters_at_once_have_their_own_ports_and_leave_nothing() {
             urls.extend([fields[3].to_owned(), fields[4].to_owned()]);
         }
     }
-    assert_eq!(urls.len(), 6 * count);
+    assert_eq!(urls.len() as u64, 6 * count);
     all.iter_mut().for_each(|dev| dev.enter(""));
-    all.iter_mut().for_each(|dev| assert!(dev.wait().success(), "{}", dev.error_output()));
+    all.iter_mut().for_each(Following::assert_success);
     assert_eq!(sandbox.remaining(), (0, 0));
 }
 
@@ -112,18 +112,14 @@ fn without_a_command_it_serves_until_a_signal() {
     let endpoint = announced["endpoints"][0].as_str().unwrap();
     let put = sandbox.command(QUORATE, &["ctl", "--endpoints", endpoint, "put", "a", "1"]).output();
     assert_eq!(text(&put.unwrap().stdout), "OK\n");
-    assert!(page(announced["console"].as_str().unwrap()).contains("<title>"));
+    let console = announced["console"].as_str().unwrap().strip_prefix("http://").unwrap();
+    let (host, path) = console.split_once('/').unwrap();
+    let head = format!("GET /{path} HTTP/1.1\r\nhost: {host}\r\n\r\n");
+    let mut page = Exchange::raw(host.parse().unwrap(), &head, b"");
+    assert!(page.status() == 200 && page.body().contains("<title>"));
     dev.signal(Signal::INT);
-    assert!(dev.wait().success());
+    dev.assert_success();
     assert_eq!(sandbox.remaining(), (0, 0));
-}
-
-fn page(url: &str) -> String {
-    use std::io::Write as _;
-    let (host, path) = url.strip_prefix("http://").unwrap().split_once('/').unwrap();
-    let mut stream = std::net::TcpStream::connect(host).unwrap();
-    write!(stream, "GET /{path} HTTP/1.0\r\nHost: {host}\r\n\r\n").unwrap();
-    std::io::read_to_string(stream).unwrap()
 }
 
 #[test]
@@ -131,7 +127,7 @@ fn nothing_is_left_when_it_or_its_parent_is_killed() {
     // The command kills the tool, the tool's group, the tool's parent, or asks the tool to end.
     for kill in ["kill -9 $PPID", "kill -9 0", "kill -9 $0", "kill $PPID"] {
         let sandbox = Sandbox::new();
-        let script = format!("\"$0\" dev -- sh -c 'echo runs; {kill}; exec sleep 99' $$; true");
+        let script = format!("\"$0\" dev -- sh -c 'echo runs; {kill}; exec sleep 999' $$; true");
         let parent = Following::start(sandbox.command("sh", &["-c", &script, QUORATE]));
         assert_eq!(parent.next_lines(1), ["runs"]);
         sandbox.wait_until_empty();

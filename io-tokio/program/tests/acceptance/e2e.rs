@@ -5,10 +5,12 @@
 
 use std::fs;
 use std::os::unix::fs::symlink;
+use std::path::PathBuf;
 use std::process::Command;
+use std::sync::OnceLock;
 
 use crate::support::net::Net;
-use crate::support::{ctl, go, is_quick, program};
+use crate::support::{ctl, find_optional_client, go, is_quick, program};
 
 const MODULE: &str = "go.etcd.io/etcd/tests/v3@v3.7.4";
 
@@ -67,14 +69,25 @@ const LEFT_OUT: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// Runs the tests of a package: all, or only `some` in quick runs.
-fn assert_passes(package: &str, some: &str) {
+/// Copies the module, and compiles all its packages before the first of them runs.
+fn build() -> PathBuf {
     let elsewhere = |name: &&str| format!("-dropreplace=go.etcd.io/etcd/{name}/v3");
     let mut requirements: Vec<String> = NEIGHBOURS.iter().map(elsewhere).collect();
     // Only another of its packages needs it.
     requirements.push("-droprequire=go.etcd.io/etcd/cache/v3".to_owned());
     let changes = go::Changes { requirements, words: WORDS };
     let module = go::module(MODULE, &changes);
+    for package in ["robustness", "common", "e2e"] {
+        go::build(&module, package);
+    }
+    module
+}
+
+/// Runs the tests of a package: all, or only `some` in quick runs.
+fn assert_passes(package: &str, some: &str) {
+    static BUILT: OnceLock<PathBuf> = OnceLock::new();
+    find_optional_client("go");
+    let module = BUILT.get_or_init(build);
     let etcdctl = ctl::find_newest();
     let net = Net::build(1);
     let programs = module.join(format!("bin-{package}"));
@@ -85,7 +98,7 @@ fn assert_passes(package: &str, some: &str) {
     }
     let left_out = LEFT_OUT.iter().flat_map(|(_, tests)| *tests);
     let left_out: Vec<String> = left_out.map(|test| format!("^{test}$")).collect();
-    let mut tests = Command::new(go::build(&module, package));
+    let mut tests = Command::new(module.join(format!("{package}.test")));
     tests.current_dir(module.join(package)).arg("-bin-dir").arg(&programs);
     // Folder for the data of a failed run.
     tests.env("RESULTS_DIR", &programs).args([

@@ -9,9 +9,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::support::ctl::Ctl;
-use crate::support::{Cluster, assert_eventually};
+use crate::support::{Cluster, DEADLINE, assert_eventually};
 
-const SOON: Duration = Duration::from_secs(5);
 const QUIET: Duration = Duration::from_millis(300);
 
 macro_rules! on_one_and_three {
@@ -45,7 +44,7 @@ on_one_and_three!(
 );
 
 fn with_cluster(size: usize, behaviour: fn(&Ctl, &Cluster)) {
-    let cluster = Cluster::start(size);
+    let cluster = Cluster::start_steady(size, &[]);
     let ctl = Ctl::find(&cluster);
     behaviour(&ctl, &cluster);
 }
@@ -341,8 +340,8 @@ fn lease_is_kept_alive_and_revoked(ctl: &Ctl, _: &Cluster) {
     let begins = format!("lease {lease} granted with TTL(600s), remaining(");
     let rest = alive.strip_prefix(&begins).unwrap_or_else(|| panic!("{alive}"));
     let (remaining, keys) = rest.split_once("s)").expect("seconds remaining");
-    let remaining: u32 = remaining.parse().expect("a number of seconds");
-    assert!((590..=600).contains(&remaining), "{alive}");
+    let remaining: u64 = remaining.parse().expect("a number of seconds");
+    assert!((600 - DEADLINE.as_secs()..=600).contains(&remaining), "{alive}");
     let orders = [", attached keys([l1 l2])\n", ", attached keys([l2 l1])\n"];
     assert!(orders.contains(&keys), "{alive}");
     let kept = ctl.run(&["lease", "keep-alive", "--once", &lease]);
@@ -373,7 +372,8 @@ fn lease_is_kept_alive_and_revoked(ctl: &Ctl, _: &Cluster) {
 }
 
 fn lease_expires(ctl: &Ctl, _: &Cluster) {
-    let lease = grant(ctl, 2);
+    // A steady cluster has no shorter leases.
+    let lease = grant(ctl, 15);
     assert_eq!(ctl.run(&["put", "k", "v", &format!("--lease={lease}")]), "OK\n");
     let watch = ctl.follow(&["watch", "k", "--rev=2"]);
     assert_eq!(watch.next_lines(3), ["PUT", "k", "v"]);

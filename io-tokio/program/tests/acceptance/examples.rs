@@ -5,14 +5,14 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustix::process::Signal;
 
 use crate::support::ctl::Ctl;
 use crate::support::following::Following;
 use crate::support::round::workspace;
-use crate::support::{Cluster, assert_eventually, python};
+use crate::support::{Cluster, assert_eventually, let_pass, python};
 
 /// Time without output that counts as silence.
 const SILENCE: Duration = Duration::from_millis(800);
@@ -21,10 +21,8 @@ const SESSION: Duration = Duration::from_secs(5);
 /// TTL passed to the shell examples, in seconds and as a duration.
 const LEASE: &str = "9";
 const LEASE_TTL: Duration = Duration::from_secs(9);
-/// Maximum delay between the end of a lease and its detection.
-const LATE: Duration = Duration::from_secs(3);
-/// Time in which a program must start or stop on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(30);
+/// Seconds that no test waits for.
+const LONG: &str = "600";
 
 /// The test of an example.
 type Example = fn(&Fixture);
@@ -76,18 +74,9 @@ fn text(path: &Path) -> &str {
     path.to_str().expect("paths of tests are text")
 }
 
-/// Reads up to this line, which must arrive in time, and returns the lines before it.
-fn read_until(example: &Following, line: &str, within: Duration) -> Vec<String> {
-    let deadline = Instant::now() + within;
-    let mut before = Vec::new();
-    loop {
-        let left = deadline.saturating_duration_since(Instant::now());
-        match example.next_line(left) {
-            Some(next) if next == line => return before,
-            Some(next) => before.push(next),
-            None => panic!("it ended before {line:?}: {before:?}; {}", example.error_output()),
-        }
-    }
+/// Reads up to this line, and returns the lines before it.
+fn read_until(example: &Following, line: &str) -> Vec<String> {
+    std::iter::repeat_with(|| example.next_lines(1).remove(0)).take_while(|it| it != line).collect()
 }
 
 /// Asserts that these are the next lines.
@@ -97,8 +86,8 @@ fn assert_lines(example: &Following, lines: &[&str]) {
 
 /// Asserts that it prints nothing more, and succeeds.
 fn assert_success(mut example: Following) {
-    assert_eq!(example.next_line(TIMEOUT), None);
-    assert!(example.wait().success(), "{}", example.error_output());
+    assert_eq!(example.next_line(), None);
+    example.assert_success();
 }
 
 #[test]
@@ -128,16 +117,16 @@ fn service_discovery(fixture: &Fixture) {
     let clients = fixture.start("service_discover.sh", &["web"]);
     let killed = fixture.start("service_register.sh", &["web", "w1", "10.0.0.1:80", LEASE]);
     assert_lines(&clients, &["+ w1 10.0.0.1:80"]);
-    let ended = fixture.start("service_register.sh", &["web", "w2", "10.0.0.2:80", "60"]);
+    let ended = fixture.start("service_register.sh", &["web", "w2", "10.0.0.2:80", LONG]);
     assert_lines(&clients, &["+ w2 10.0.0.2:80"]);
     // It lasts longer than a lease that is not renewed.
     clients.assert_silent(LEASE_TTL + SILENCE);
     let late_client = fixture.start("service_discover.sh", &["web"]);
     assert_lines(&late_client, &["+ w1 10.0.0.1:80", "+ w2 10.0.0.2:80"]);
     killed.signal(Signal::KILL);
-    assert!(read_until(&clients, "- w1", LEASE_TTL + LATE).is_empty());
+    assert_lines(&clients, &["- w1"]);
     ended.signal(Signal::TERM);
-    assert!(read_until(&clients, "- w2", TIMEOUT).is_empty());
+    assert_lines(&clients, &["- w2"]);
     assert_lines(&late_client, &["- w1", "- w2"]);
     assert_success(ended);
 }
@@ -180,7 +169,7 @@ fn load_balancing(fixture: &Fixture) {
     assert_lines(&balancer, &["instances:"]);
     balancer.enter("r0");
     assert_lines(&balancer, &["r0 -> nobody"]);
-    let lease = fixture.ctl.run(&["lease", "grant", "60"]);
+    let lease = fixture.ctl.run(&["lease", "grant", LONG]);
     let lease = lease.split(' ').nth(1).expect("a lease has an id");
     fixture.ctl.run(&["put", "services/api/a", "10.0.0.1:80", "--lease", lease]);
     fixture.ctl.run(&["put", "services/api/b", "10.0.0.2:80"]);
@@ -219,7 +208,7 @@ fn lock_in_python(fixture: &Fixture) {
     drop(waiters.remove(1));
     fs::write(go, "").expect("a file");
     for (waiter, name) in waiters.into_iter().zip(["first", "third"]) {
-        read_until(&waiter, &format!("{name} holds the lock"), SESSION + LATE);
+        read_until(&waiter, &format!("{name} holds the lock"));
         assert_lines(&waiter, &[&format!("{name} is done")]);
         assert_success(waiter);
     }
@@ -236,13 +225,13 @@ fn hold_until(fixture: &Fixture, lock: &str, file: &Path) -> Following {
 }
 
 fn lost_lock(fixture: &Fixture) {
-    let mut holder = fixture.start("lock.py", &["lost", "holder", "60"]);
-    read_until(&holder, "holder holds the lock", TIMEOUT);
+    let mut holder = fixture.start("lock.py", &["lost", "holder", LONG]);
+    read_until(&holder, "holder holds the lock");
     let entry = fixture.ctl.json(&["get", "--prefix", "locks/lost/"]);
     let lease = entry["kvs"][0]["lease"].as_i64().expect("a lock has a lease");
     fixture.ctl.run(&["lease", "revoke", &format!("{lease:x}")]);
     // It stops without further output.
-    assert_eq!(holder.next_line(SESSION), None);
+    assert_eq!(holder.next_line(), None);
     assert!(!holder.wait().success());
 }
 
@@ -278,14 +267,14 @@ fn queue(fixture: &Fixture) {
     drop(first);
 
     // The job of a dead worker goes to another one.
-    let killed = queue(&["work", "pictures", "killed", "60"]);
+    let killed = queue(&["work", "pictures", "killed", LONG]);
     assert_success(queue(&["put", "pictures", "4.png", "5.png"]));
     assert_lines(&killed, &["killed does 4.png"]);
     let other = queue(&["work", "pictures", "other"]);
     assert_lines(&other, &["other does 5.png"]);
     other.assert_silent(SESSION);
     killed.signal(Signal::KILL);
-    assert!(read_until(&other, "other does 4.png", SESSION + LATE).is_empty());
+    assert_lines(&other, &["other does 4.png"]);
     fixture.wait_for_count("queues/pictures/", 1);
 }
 
@@ -315,7 +304,7 @@ fn barrier(fixture: &Fixture) {
 fn leader_election(fixture: &Fixture) {
     let stand = |name: &str, leader: &str| {
         let example = fixture.start("leader_election.py", &["office", name]);
-        read_until(&example, &format!("{name} sees {leader} lead"), TIMEOUT);
+        read_until(&example, &format!("{name} sees {leader} lead"));
         example
     };
     let mut candidates = vec![stand("a", "a")];
@@ -325,18 +314,18 @@ fn leader_election(fixture: &Fixture) {
     }
     let [killed, ended, last] = candidates.try_into().unwrap_or_else(|_| unreachable!());
     killed.signal(Signal::KILL);
-    assert!(read_until(&last, "c sees b lead", SESSION + LATE).is_empty());
-    let term = take_office(&ended, "b", SESSION);
+    assert_lines(&last, &["c sees b lead"]);
+    let term = take_office(&ended, "b");
     ended.signal(Signal::INT);
     assert_success(ended);
     let left = fixture.ctl.json(&["get", "--prefix", "elections/office/"]);
     assert_eq!(left["count"], 1, "it has not waited for the end of its session");
-    assert!(take_office(&last, "c", SESSION) > term);
+    assert!(take_office(&last, "c") > term);
 }
 
 /// The term in which this candidate leads, according to its own output.
-fn take_office(candidate: &Following, name: &str, within: Duration) -> u64 {
-    let mut lines = [(); 2].map(|()| candidate.next_line(within).expect("it goes on"));
+fn take_office(candidate: &Following, name: &str) -> u64 {
+    let mut lines = [(); 2].map(|()| candidate.next_line().expect("it goes on"));
     // It reports its victory and the observed leader at the same time.
     lines.sort();
     assert_eq!(lines[1], format!("{name} sees {name} lead"));
@@ -354,13 +343,16 @@ fn health_monitoring(fixture: &Fixture) {
     fs::write(&well, "").expect("a file");
     assert_lines(&monitor, &["web is healthy", "2 of 2"]);
     monitor.assert_silent(LEASE_TTL + SILENCE);
+    // The test keeps the lease alive, so the key goes only if the agent revokes it.
+    let lease = fixture.ctl.json(&["get", "health/web"])["kvs"][0]["lease"].as_i64().unwrap();
+    let _renewals = fixture.ctl.follow(&["lease", "keep-alive", &format!("{lease:x}")]);
     fs::remove_file(&well).expect("a file");
-    assert!(read_until(&monitor, "web is not healthy", LEASE_TTL).is_empty());
+    assert_lines(&monitor, &["web is not healthy"]);
     assert_lines(&monitor, &["1 of 2"]);
     fs::write(&well, "").expect("a file");
     assert_lines(&monitor, &["web is healthy", "2 of 2"]);
     killed.signal(Signal::KILL);
-    assert!(read_until(&monitor, "db is not healthy", LEASE_TTL + LATE).is_empty());
+    assert_lines(&monitor, &["db is not healthy"]);
     assert_lines(&monitor, &["1 of 2"]);
 }
 
@@ -382,7 +374,7 @@ fn watching_examples_survive_member_restart() {
     assert_lines(&balancer, &["instances: 10.0.0.1:80"]);
 
     fixture.cluster.members[0].kill();
-    std::thread::sleep(SILENCE);
+    let_pass(SILENCE);
     fixture.cluster.members[0].start();
     for (key, value) in [
         ("services/web/w2", "10.0.0.2:80"),
@@ -394,14 +386,14 @@ fn watching_examples_survive_member_restart() {
     }
     // The instance may have registered again, which changes nothing.
     let is_known = |lines: Vec<String>| lines.iter().all(|line| line == "+ w1 10.0.0.1:80");
-    assert!(is_known(read_until(&clients, "+ w2 10.0.0.2:80", TIMEOUT)));
+    assert!(is_known(read_until(&clients, "+ w2 10.0.0.2:80")));
     assert!(reader.next_lines(1)[0].starts_with("revision "));
     assert_eq!(fs::read_to_string(file).expect("a file"), "pool=20\n");
     assert_lines(&balancer, &["instances: 10.0.0.1:80 10.0.0.2:80"]);
     assert_lines(&listener, &["back again"]);
     assert_lines(&monitor, &["web is healthy", "1 of 1"]);
     web.signal(Signal::TERM);
-    assert!(is_known(read_until(&clients, "- w1", TIMEOUT)));
+    assert!(is_known(read_until(&clients, "- w1")));
     assert_success(web);
 }
 

@@ -1,14 +1,12 @@
 //! The JSON gateway of one member: a recorded session (`acceptance/gateway.txt`), websockets, and a
 //! server without the gateway.
-//!
 
 use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
 
 use tokio_tungstenite::tungstenite::{Message, WebSocket, client};
 
-use crate::support::wire::{Exchange, ask, transcribe};
-use crate::support::{self, Cluster, Options};
+use crate::support::wire::{Exchange, Next, SILENCE, ask};
+use crate::support::{self, Cluster, DEADLINE, Options};
 
 /// Texts before numbers that cannot be predicted.
 const UNKNOWN_AFTER: [&str; 7] = [
@@ -89,6 +87,28 @@ fn steps(text: &str) -> Vec<(String, Vec<String>)> {
     steps
 }
 
+/// Sends a request, and formats the answer like the transcript: `< code body`, or `< code`, lines
+/// of `+ chunk`, and `.` for the end or `~` for silence. Waits briefly only where that is expected.
+fn transcribe(server: SocketAddr, request: &str, body: &str, expected: &[String]) -> Vec<String> {
+    let wait = |line| {
+        if expected.get(line).is_some_and(|it: &String| it != "~") { DEADLINE } else { SILENCE }
+    };
+    let mut exchange = Exchange::start(server, request, "", body.as_bytes());
+    // A stream without messages sends no headers.
+    let Some(code) = exchange.code(wait(0)) else { return vec!["~".into()] };
+    if !exchange.is_chunked() {
+        return vec![format!("< {code} {}", exchange.body().trim_end())];
+    }
+    let mut lines = vec![format!("< {code}")];
+    loop {
+        match exchange.next(wait(lines.len())) {
+            Next::Chunk(chunk) => lines.push(format!("+ {}", chunk.strip_suffix('\n').unwrap())),
+            Next::End => return [lines, vec![".".into()]].concat(),
+            Next::Silence => return [lines, vec!["~".into()]].concat(),
+        }
+    }
+}
+
 #[test]
 fn recorded_session_gets_the_same_responses() {
     let cluster = Cluster::start(1);
@@ -104,7 +124,7 @@ fn recorded_session_gets_the_same_responses() {
         let mut words = step.splitn(4, ' ').skip(1);
         let (method, path) = (words.next().unwrap(), words.next().unwrap());
         let body = words.next().unwrap_or_default();
-        let found = transcribe(server, &format!("{method} {path}"), body);
+        let found = transcribe(server, &format!("{method} {path}"), body, &expected);
         let found: Vec<String> = match &ids {
             None => {
                 let first = Ids::of(&found[0]);
@@ -126,13 +146,13 @@ fn recorded_session_gets_the_same_responses() {
 /// Opens a websocket on a path, which must succeed.
 fn websocket(server: SocketAddr, path: &str) -> WebSocket<TcpStream> {
     let stream = TcpStream::connect(server).unwrap();
-    stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    stream.set_read_timeout(Some(DEADLINE)).unwrap();
     let (socket, _) = client(format!("ws://{server}{path}"), stream).unwrap();
     socket
 }
 
 /// The next message, without the fields that identify the server.
-fn told(socket: &mut WebSocket<TcpStream>) -> String {
+fn next_message(socket: &mut WebSocket<TcpStream>) -> String {
     match socket.read().unwrap() {
         Message::Text(text) if text.contains("\"cluster_id\"") => Ids::of(&text).hidden(&text),
         Message::Text(text) => text.to_string(),
@@ -146,11 +166,14 @@ fn websockets_carry_one_message_per_frame() {
     let server = cluster.members[0].client;
     let mut socket = websocket(server, "/v3/watch");
     socket.send(Message::text(r#"{"create_request":{"key":"YQ==","prev_kv":true}}"#)).unwrap();
-    assert_eq!(told(&mut socket), r#"{"result":{"header":{"revision":"1"},"created":true}}"#);
+    assert_eq!(
+        next_message(&mut socket),
+        r#"{"result":{"header":{"revision":"1"},"created":true}}"#
+    );
     let put = r#"{"key":"YQ==","value":"MQ=="}"#.as_bytes();
     assert_eq!(ask(server, "POST /v3/kv/put", "", put).0, 200);
     assert_eq!(
-        told(&mut socket),
+        next_message(&mut socket),
         "{\"result\":{\"header\":{\"revision\":\"2\"},\"events\":[{\"kv\":{\"key\":\"YQ==\",\
          \"create_revision\":\"2\",\"mod_revision\":\"2\",\"version\":\"1\",\"value\":\"MQ==\"}}]}}"
     );
@@ -158,8 +181,11 @@ fn websockets_carry_one_message_per_frame() {
     socket.send(Message::text(r#"{"create_request":{"key""#)).unwrap();
     socket.send(Message::binary(r#":"Yg=="}}{"cancel_request":{"watch_id":0}}"#)).unwrap();
     let created = r#"{"result":{"header":{"revision":"2"},"watch_id":"1","created":true}}"#;
-    assert_eq!(told(&mut socket), created);
-    assert_eq!(told(&mut socket), r#"{"result":{"header":{"revision":"2"},"canceled":true}}"#);
+    assert_eq!(next_message(&mut socket), created);
+    assert_eq!(
+        next_message(&mut socket),
+        r#"{"result":{"header":{"revision":"2"},"canceled":true}}"#
+    );
     socket.close(None).unwrap();
     assert!(matches!(socket.read().unwrap(), Message::Close(_)));
 
@@ -167,10 +193,10 @@ fn websockets_carry_one_message_per_frame() {
     for id in ["5", "6"] {
         socket.send(Message::text(format!(r#"{{"ID":"{id}"}}"#))).unwrap();
         let expected = format!(r#"{{"result":{{"header":{{"revision":"2"}},"ID":"{id}"}}}}"#);
-        assert_eq!(told(&mut socket), expected);
+        assert_eq!(next_message(&mut socket), expected);
     }
     let mut socket = websocket(server, "/v3/nothing");
-    assert_eq!(told(&mut socket), r#"{"code":5,"message":"Not Found"}"#);
+    assert_eq!(next_message(&mut socket), r#"{"code":5,"message":"Not Found"}"#);
 }
 
 #[test]
@@ -179,7 +205,7 @@ fn events_arrive_while_the_stream_is_open_and_calls_are_counted() {
     let server = cluster.members[0].client;
     let create = br#"{"create_request":{"key":"YQ=="}}"#;
     let mut watch = Exchange::start(server, "POST /v3/watch", "", create);
-    assert_eq!(watch.code(Duration::from_secs(20)), Some(200));
+    assert_eq!(watch.status(), 200);
     assert!(watch.head.contains("\r\ncontent-type: application/json\r\n"), "{}", watch.head);
     assert!(watch.chunk().ends_with("\"created\":true}}\n"));
     for value in ["MQ==", "Mg=="] {
@@ -203,8 +229,7 @@ fn events_arrive_while_the_stream_is_open_and_calls_are_counted() {
 
 #[test]
 fn gateway_can_be_disabled() {
-    let flags = vec!["--enable-grpc-gateway=false".into()];
-    let cluster = Cluster::start_with(1, &Options { flags });
+    let cluster = Cluster::start_with(1, &Options::with_flags(&["--enable-grpc-gateway=false"]));
     let server = cluster.members[0].client;
     for path in ["/v3/kv/range", "/v3beta/watch", "/v3/"] {
         let (code, text) = ask(server, &format!("POST {path}"), "", b"{}");

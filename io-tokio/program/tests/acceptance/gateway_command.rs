@@ -1,52 +1,33 @@
 //! `quorate gateway`: one address for a whole cluster.
 
-use std::fs::{self, File};
 use std::net::SocketAddr;
-use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
-use std::time::Duration;
-
-use tempfile::TempDir;
+use std::process::Command;
 
 use crate::support::dns::NameServer;
+use crate::support::following::Following;
 use crate::support::pki::CertificateSpec;
 use crate::support::secured::{Pki, flag};
 use crate::support::{Cluster, free_addr, wait_for};
 
-const SOON: Duration = Duration::from_secs(20);
-
 /// A running gateway, stopped when dropped.
 struct Relay {
     addr: SocketAddr,
-    child: Child,
-    log: PathBuf,
-    _dir: TempDir,
+    process: Following,
 }
 
 impl Relay {
     /// Starts a gateway with these flags, and waits until it is ready.
     fn start(flags: &[String], server: Option<&NameServer>) -> Self {
-        let (addr, dir) = (free_addr(), TempDir::new().expect("a temporary directory"));
-        let log = dir.path().join("log");
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let (addr, mut command) = (free_addr(), Command::new(env!("CARGO_BIN_EXE_quorate")));
         command.args(["gateway", "start"]).arg(format!("--listen-addr={addr}")).args(flags);
-        command.envs(server.map(NameServer::variable)).stdin(Stdio::null());
-        command.stderr(File::create(&log).expect("a log"));
-        let relay = Self { addr, child: command.spawn().expect("it runs"), log, _dir: dir };
-        wait_for("a gateway", || relay.said("ready to proxy client requests"));
-        relay
+        command.envs(server.map(NameServer::variable));
+        let process = Following::start(command);
+        process.wait_for_log("ready to proxy client requests");
+        Self { addr, process }
     }
 
-    fn said(&self, what: &str) -> bool {
-        fs::read_to_string(&self.log).expect("a log").contains(what)
-    }
-}
-
-impl Drop for Relay {
-    fn drop(&mut self) {
-        // The process may have ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+    fn has_logged(&self, text: &str) -> bool {
+        self.process.error_output().contains(text)
     }
 }
 
@@ -68,13 +49,13 @@ fn connections_are_forwarded_to_reachable_members() {
     cluster.members[0].kill();
     wait_for("a member to be left out", || {
         by_relay.output(&["get", "a"]);
-        relay.said("deactivated endpoint")
+        relay.has_logged("deactivated endpoint")
     });
     for _ in 0..4 {
         assert_eq!(by_relay.run(&["get", "a", "--print-value-only"]), "5\n");
     }
     cluster.members[0].start();
-    wait_for("a member to be back", || relay.said("\"msg\":\"activated\""));
+    wait_for("a member to be back", || relay.has_logged("\"msg\":\"activated\""));
     cluster.members[1].kill();
     cluster.members[2].kill();
     wait_for("an answer of the one that is back", || {
@@ -101,7 +82,7 @@ fn members_from_srv_records_need_certificate_of_the_domain() {
     ];
     let get = ["get", "a", "--command-timeout=2s"];
     let relay = Relay::start(&flags, Some(&server));
-    assert!(relay.said("not example.test") && relay.said("is insecure"));
+    assert!(relay.has_logged("not example.test") && relay.has_logged("is insecure"));
     ctl.at(format!("https://{}", relay.addr)).fail(&get);
 
     let hosts = &["localhost", "127.0.0.1", "example.test"];
@@ -119,16 +100,16 @@ fn refusal(words: &[&str], server: &NameServer) -> (Option<i32>, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
     command.arg("gateway").args(words).envs([server.variable()]);
     let output = command.output().expect("it runs");
-    let told = [output.stdout, output.stderr].concat();
-    (output.status.code(), String::from_utf8_lossy(&told).into_owned())
+    let printed = [output.stdout, output.stderr].concat();
+    (output.status.code(), String::from_utf8_lossy(&printed).into_owned())
 }
 
 #[test]
 fn invalid_arguments_are_refused() {
     let server = NameServer::start();
-    let (code, told) = refusal(&[], &server);
+    let (code, printed) = refusal(&[], &server);
     assert_eq!(code, Some(0));
-    assert!(told.contains("start"), "{told}");
+    assert!(printed.contains("start"), "{printed}");
     // So long a name exists nowhere, and no name server is asked for it.
     let unknown = "x".repeat(64);
     let [listen, endpoint] = ["listen-addr", "endpoints"].map(|it| format!("--{it}={unknown}:1"));
@@ -141,8 +122,8 @@ fn invalid_arguments_are_refused() {
         (&["start", "--nope"], "--nope"),
         (&["start", "--discovery-srv=example.test", "--trusted-ca-file=/no"], "example.test"),
     ] {
-        let (code, told) = refusal(words, &server);
-        assert_eq!(code, Some(1), "{told}");
-        assert!(told.contains(why), "{told}");
+        let (code, printed) = refusal(words, &server);
+        assert_eq!(code, Some(1), "{printed}");
+        assert!(printed.contains(why), "{printed}");
     }
 }

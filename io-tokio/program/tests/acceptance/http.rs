@@ -3,18 +3,15 @@
 //! a real etcd.
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
-use crate::support::wire::{Exchange, ask, get};
-use crate::support::{self, Cluster, Options, free_addr, reference_etcd};
-
-const ANSWER_MAX: Duration = Duration::from_secs(20);
+use crate::support::wire::{Exchange, SILENCE, ask, get};
+use crate::support::{self, Cluster, Options, free_addr, reference_etcd, wait_for_some};
 
 /// The status code of an answer, and its headers for browsers.
-fn told(server: SocketAddr, lines: &str) -> String {
+fn cors_response(server: SocketAddr, lines: &str) -> String {
     let head = format!("{lines}\ncontent-length: 0\n\n").replace('\n', "\r\n");
     let mut exchange = Exchange::raw(server, &head, b"");
-    let code = exchange.code(ANSWER_MAX).expect("an answer");
+    let code = exchange.status();
     let mut lines: Vec<&str> =
         exchange.head.lines().filter(|line| line.starts_with("access-control")).collect();
     lines.sort_unstable();
@@ -42,7 +39,8 @@ fn origins_and_hosts_are_checked_as_by_etcd() {
                 "host: evil.example\norigin: http://a.example:80",
             ] {
                 let lines = format!("{line} HTTP/1.1\n{more}");
-                let [etcd, ours] = both.each_ref().map(|it| told(it.members[0].client, &lines));
+                let [etcd, ours] =
+                    both.each_ref().map(|it| cors_response(it.members[0].client, &lines));
                 assert_eq!(ours, etcd, "{flags:?} {lines}");
                 compared += 1;
             }
@@ -57,7 +55,8 @@ fn http_uses_separate_listeners_if_configured() {
     let http = free_addr();
     let member = &mut cluster.members[0];
     member.replace_flag("listen-client-http-urls", &format!("http://{http}"));
-    member.start();
+    cluster.start_prepared();
+    let member = &cluster.members[0];
     let grpc = member.client;
     let log = member.log();
     assert!(log.contains("\"traffic\":\"grpc\"") && log.contains("\"traffic\":\"http\""), "{log}");
@@ -68,10 +67,10 @@ fn http_uses_separate_listeners_if_configured() {
     let api = support::api::Api::new(grpc);
     assert_eq!(api.range_all(false).expect("gRPC is there").kvs.len(), 1);
     // The gRPC port does not answer HTTP/1 requests.
-    let heard = std::panic::catch_unwind(|| {
-        Exchange::raw(grpc, "GET /version HTTP/1.1\r\nhost: x\r\n\r\n", b"").code(ANSWER_MAX)
+    let answer = std::panic::catch_unwind(|| {
+        Exchange::raw(grpc, "GET /version HTTP/1.1\r\nhost: x\r\n\r\n", b"").status()
     });
-    assert!(heard.is_err(), "{heard:?}");
+    assert!(answer.is_err(), "{answer:?}");
     let elsewhere = support::api::Api::new(http);
     assert!(elsewhere.range_all(false).is_err());
 }
@@ -82,7 +81,7 @@ fn followed(server: SocketAddr, request: &str, body: &[u8]) -> (Vec<String>, u16
     let (mut targets, mut path) = (Vec::new(), path.to_owned());
     loop {
         let mut exchange = Exchange::start(server, &format!("{method} {path}"), "", body);
-        let code = exchange.code(ANSWER_MAX).expect("an answer");
+        let code = exchange.status();
         if code != 307 {
             return (targets, code);
         }
@@ -96,16 +95,15 @@ fn followed(server: SocketAddr, request: &str, body: &[u8]) -> (Vec<String>, u16
 #[test]
 fn unclean_paths_are_redirected_on_all_listeners() {
     let etcd_program = reference_etcd::find();
-    let mut both = [Some(etcd_program), None].map(|program| {
+    let both = [Some(etcd_program), None].map(|program| {
         let mut cluster = Cluster::prepare(1, &Options::default());
         let metrics = free_addr();
         let member = &mut cluster.members[0];
         member.program = program.unwrap_or(member.program.clone());
         member.replace_flag("listen-metrics-urls", &format!("http://{metrics}"));
-        member.spawn();
+        cluster.start_prepared();
         (cluster, metrics)
     });
-    both.iter_mut().for_each(|(cluster, _)| cluster.members[0].wait_until_ready());
     let both = both.each_ref().map(|(cluster, metrics)| {
         let member = &cluster.members[0];
         [("client", member.client), ("peer", member.peer), ("metrics", *metrics)]
@@ -158,7 +156,7 @@ fn half_closed_connections_get_their_response() {
             let mut exchange =
                 Exchange::start(cluster.members[0].client, request, "", body.as_bytes());
             exchange.finish();
-            let code = exchange.code(ANSWER_MAX).expect("an answer");
+            let code = exchange.status();
             assert!(code == 200 || !support::is_quorate(), "{request}: {code}");
         }
     }
@@ -192,25 +190,22 @@ fn debug_variables_have_etcds_names() {
 fn profiles_are_served_if_enabled() {
     let cluster = Cluster::start(1);
     assert_eq!(get(cluster.members[0].client, "/debug/pprof/").0, 404);
-    let flags = vec!["--enable-pprof".to_owned()];
-    let cluster = Cluster::start_with(1, &Options { flags });
+    let cluster = Cluster::start_with(1, &Options::with_flags(&["--enable-pprof"]));
     let server = cluster.members[0].client;
     assert_eq!(get(server, "/debug/pprof/").0, 200);
     assert!(get(server, "/debug/pprof/cmdline").1.contains("\0--enable-pprof"));
     let (code, why) = get(server, "/debug/pprof/heap");
     assert_eq!((code, why.contains("heaptrack")), (501, true), "{why}");
-    // Long enough for the two requests to overlap.
-    let path = "GET /debug/pprof/profile?seconds=3";
-    let first = Exchange::start(server, path, "", b"");
-    std::thread::sleep(Duration::from_millis(300));
-    let mut both = [first, Exchange::start(server, path, "", b"")];
-    let codes = both.each_mut().map(|exchange| exchange.code(ANSWER_MAX));
-    if codes[0] == Some(500) {
-        both.reverse();
-    }
-    assert!(codes.contains(&Some(200)) && codes.contains(&Some(500)), "{codes:?}");
-    let [taken, refused] = &mut both;
+    let profile = |query| Exchange::start(server, &format!("GET /debug/pprof/{query}"), "", b"");
+    let mut taken = profile("profile?seconds=1");
+    assert_eq!(taken.status(), 200);
     assert!(taken.head.contains("application/octet-stream"), "{}", taken.head);
+    // One of two long profiles is refused, and the other does not end during the test.
+    let mut both = ["profile?seconds=600"; 2].map(profile);
+    let answered =
+        wait_for_some("a refusal", || both.iter_mut().position(|it| it.code(SILENCE).is_some()));
+    let refused = &mut both[answered];
+    assert_eq!(refused.status(), 500);
     let why = refused.body();
     assert!(why.contains("cpu profiling already in use"), "{why}");
 }

@@ -1,15 +1,21 @@
 //! The library: members and clusters inside this process.
 
+use std::fs;
 use std::net::TcpListener;
 use std::time::Duration;
 
+use log::LevelFilter;
 use quorate::{Builder, Cluster, Error, Server, Stopped};
 use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::{MemberRemoveRequest, PutRequest, RangeRequest};
+use quorate_test_harness::require_own_process;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tempfile::TempDir;
 use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
+
+use crate::support::assert_eventually;
 
 async fn connect(endpoint: &str) -> Result<Channel, tonic::transport::Error> {
     Endpoint::from_shared(endpoint.to_owned()).unwrap().connect().await
@@ -29,11 +35,12 @@ async fn get(endpoint: &str, serializable: bool) -> bytes::Bytes {
 }
 
 fn is_empty(folder: &TempDir) -> bool {
-    std::fs::read_dir(folder.path()).unwrap().next().is_none()
+    fs::read_dir(folder.path()).unwrap().next().is_none()
 }
 
 #[test]
 async fn data_directory_outlives_its_member_and_is_locked() {
+    require_own_process();
     let folder = TempDir::new().unwrap();
     let builder = Server::builder().data_dir(folder.path());
     let server = builder.clone().start().await.unwrap();
@@ -63,7 +70,7 @@ async fn flags_and_files_of_etcd_are_read() {
         ("max-request-bytes", "100"),
     ];
     let file = folder.path().join("etcd.yaml");
-    std::fs::write(&file, settings.map(|(name, it)| format!("{name}: {it}\n")).concat()).unwrap();
+    fs::write(&file, settings.map(|(name, it)| format!("{name}: {it}\n")).concat()).unwrap();
     let flags = settings.map(|(name, value)| format!("--{name}={value}"));
     for builder in [Builder::from_flags(flags), Builder::from_file(&file)] {
         let server = builder.start().await.unwrap();
@@ -95,6 +102,7 @@ async fn wrong_settings_are_errors_and_write_nothing() {
 
 #[test]
 async fn start_without_a_majority_can_be_given_up() {
+    require_own_process();
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let (own, other) = ("http://127.0.0.1:1", silent.local_addr().unwrap());
     let folder = TempDir::new().unwrap();
@@ -109,6 +117,7 @@ async fn start_without_a_majority_can_be_given_up() {
 
 #[test]
 async fn killed_members_refuse_connections_and_restart_with_their_data() {
+    require_own_process();
     let folder = TempDir::new().unwrap();
     let builder = Server::builder().data_dir(folder.path());
     let mut cluster = Cluster::start_with(3, builder).await.unwrap();
@@ -162,4 +171,30 @@ async fn removed_member_says_why_it_stopped() {
     members.member_remove(MemberRemoveRequest { id }).await.unwrap();
     assert_eq!(b.stopped().await, Stopped::Removed);
     assert_eq!(b.shutdown().await, Stopped::Removed);
+}
+
+/// Signal handlers, limits, the logger, and the numbers of threads and open files.
+fn process_state() -> (Vec<String>, Rlimit, bool, usize) {
+    let status = fs::read_to_string("/proc/self/status").unwrap();
+    let is_wanted =
+        |line: &&str| ["SigIgn", "SigCgt", "Threads"].iter().any(|it| line.contains(it));
+    let lines = status.lines().filter(is_wanted).map(str::to_owned).collect();
+    let files = fs::read_dir("/proc/self/fd").unwrap().count();
+    let has_logger = ::tracing::dispatcher::has_been_set() || log::max_level() > LevelFilter::Off;
+    (lines, getrlimit(Resource::Nofile), has_logger, files)
+}
+
+#[test]
+async fn cluster_leaves_no_trace_in_its_process() {
+    require_own_process();
+    let limit = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: Some(1_000), ..limit }).unwrap();
+    // The C library installs handlers of its own with the first thread.
+    std::thread::spawn(|| ()).join().unwrap();
+    let before = process_state();
+    let mut cluster = Cluster::start(3).await.unwrap();
+    cluster.restart(1).await.unwrap();
+    cluster.leader().await.unwrap();
+    drop(cluster);
+    assert_eventually(&before, process_state);
 }

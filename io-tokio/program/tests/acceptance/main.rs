@@ -83,5 +83,5 @@ mod write_responses;
 use quorate_test_support::faulty_fs;
 
 fn main() {
-    quorate_test_harness::run();
+    quorate_test_harness::run_after(support::builds::build_for);
 }

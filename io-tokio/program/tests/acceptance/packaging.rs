@@ -8,7 +8,6 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -17,8 +16,11 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::support::api::Api;
+use crate::support::following::Following;
 use crate::support::wire::get;
-use crate::support::{Cluster, Options, find_client, find_optional_client, free_addr, wait_for};
+use crate::support::{
+    Cluster, DEADLINE, Options, find_client, find_optional_client, free_addr, wait_for,
+};
 
 fn packaging() -> PathBuf {
     crate::support::round::workspace().join("io-tokio/packaging")
@@ -30,9 +32,7 @@ fn read(name: &str) -> String {
 
 /// The output of a command that must succeed.
 fn run(command: &mut Command) -> String {
-    let done = command.output().unwrap();
-    assert!(done.status.success(), "{command:?}: {}", String::from_utf8_lossy(&done.stderr));
-    String::from_utf8(done.stdout).unwrap()
+    String::from_utf8(crate::support::go::run(command)).unwrap()
 }
 
 /// systemd starts dependent services when the member reports readiness, which it does when it
@@ -42,7 +42,7 @@ fn member_notifies_systemd_when_ready() {
     let mut cluster = Cluster::prepare(1, &Options::default());
     let path = cluster.dir().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
-    socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+    socket.set_read_timeout(Some(DEADLINE)).unwrap();
     let member = &mut cluster.members[0];
     member.env.push(("NOTIFY_SOCKET".to_owned(), path.display().to_string()));
     member.spawn();
@@ -71,8 +71,8 @@ fn expressions(dashboard: &Value) -> Vec<&str> {
 
 #[test]
 fn metrics_of_alerts_and_dashboard_exist() {
-    let cluster = Cluster::start(2);
-    let told = || -> BTreeSet<String> {
+    let cluster = Cluster::start_steady(2, &[]);
+    let exported = || -> BTreeSet<String> {
         let page = get(cluster.members[0].client, "/metrics").1;
         let names = page.lines().filter_map(|line| line.strip_prefix("# TYPE "));
         names.map(|line| line.split(' ').next().unwrap().to_owned()).collect()
@@ -81,18 +81,18 @@ fn metrics_of_alerts_and_dashboard_exist() {
     for of_peers in
         ["etcd_network_peer_round_trip_time_seconds", "quorate_peer_clock_drift_seconds"]
     {
-        wait_for(of_peers, || told().contains(of_peers));
+        wait_for(of_peers, || exported().contains(of_peers));
     }
     // It reports alarms only while one is raised.
     let (action, alarm) = (AlarmAction::Activate.into(), AlarmType::Corrupt.into());
     let raise = async |channel| {
         MaintenanceClient::new(channel).alarm(AlarmRequest { action, member_id: 0, alarm }).await
     };
-    Api::new(cluster.members[0].client).call(Duration::from_secs(20), raise).unwrap();
+    Api::new(cluster.members[0].client).call(DEADLINE, raise).unwrap();
     let series = r#"etcd_debugging_server_alarms{server_id="0",alarm_type="CORRUPT"} 1"#;
     let is_reported = || get(cluster.members[0].client, "/metrics").1.contains(series);
     wait_for(series, is_reported);
-    let told = told();
+    let exported = exported();
     let dashboard: Value = serde_json::from_str(&read("monitoring/dashboard.json")).unwrap();
     let drawn = metrics_in(&expressions(&dashboard).join(" "));
     let rules = read("monitoring/alerts.yaml");
@@ -100,7 +100,7 @@ fn metrics_of_alerts_and_dashboard_exist() {
     let watched = metrics_in(&rules.lines().filter(is_expression).collect::<Vec<_>>().join(" "));
     for used in [&drawn, &watched] {
         assert!(used.len() > 8, "{used:?}");
-        let missing: Vec<_> = used.difference(&told).collect();
+        let missing: Vec<_> = used.difference(&exported).collect();
         assert!(missing.is_empty(), "{missing:?}");
     }
     // The IDs and positions of panels must be unique.
@@ -173,8 +173,7 @@ fn alerts_fire_in_time() {
     let dir = TempDir::with_prefix("packaging").unwrap();
     let path = dir.path().join("tests.yaml");
     fs::write(&path, tests.to_string()).unwrap();
-    let checked = Command::new(promtool).args(["test", "rules"]).arg(path).output().unwrap();
-    assert!(checked.status.success(), "{}", String::from_utf8_lossy(&checked.stderr));
+    run(Command::new(promtool).args(["test", "rules"]).arg(path));
 }
 
 /// A member serves with the service's configuration.
@@ -188,24 +187,17 @@ fn member_starts_with_the_packaged_configuration() {
         .replace("/var/lib/quorate", &dir.path().display().to_string());
     let path = dir.path().join("quorate.yaml");
     fs::write(&path, config).unwrap();
-    let mut member = Command::new(env!("CARGO_BIN_EXE_quorate"))
-        .arg("--config-file")
-        .arg(&path)
-        .stderr(fs::File::create(dir.path().join("log")).unwrap())
-        .spawn()
-        .unwrap();
-    let api = Api::new(client);
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    command.arg("--config-file").arg(&path);
+    let (_member, api) = (Following::start(command), Api::new(client));
     wait_for("a member", || api.put("a", b"1".to_vec()).is_ok());
-    member.kill().unwrap();
-    member.wait().unwrap();
 }
 
 /// Every flag in the manifest exists, and the member listens on the addresses it names.
 #[test]
 fn the_manifest_fits_the_program() {
     let manifest = read("kubernetes/quorate.yaml");
-    let help = Command::new(env!("CARGO_BIN_EXE_quorate")).arg("--help").output().unwrap();
-    let help = String::from_utf8(help.stdout).unwrap();
+    let help = run(Command::new(env!("CARGO_BIN_EXE_quorate")).arg("--help"));
     let flags = manifest.lines().filter_map(|line| line.trim_start().strip_prefix("- --"));
     let flags: Vec<&str> = flags.map(|flag| flag.split('=').next().unwrap()).collect();
     assert!(flags.len() > 8, "{flags:?}");
@@ -248,17 +240,13 @@ fn examples_of_the_registry_fit_the_program() {
 /// Runs a thousandth of the workload for profile-guided optimization.
 #[test]
 fn pgo_workload_runs() {
-    // Below the range of ephemeral ports.
-    let port = 20_000 + std::process::id() % 1_000 * 10;
-    let done = Command::new(packaging().join("pgo/load"))
-        .args([env!("CARGO_BIN_EXE_quorate"), "1000"])
-        .env("PORT", port.to_string())
-        .output()
-        .unwrap();
-    assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
-    let told = String::from_utf8(done.stdout).unwrap();
-    let once = told.lines().filter(|line| line.contains(" --streams 100 ")).count();
-    assert_eq!(once, 2, "on one member and on three: {told}");
+    // These ports are below those of `free_addr`.
+    let port = 10_000 + std::process::id() % 190 * 10;
+    let mut load = Command::new(packaging().join("pgo/load"));
+    load.args([env!("CARGO_BIN_EXE_quorate"), "1000"]).env("PORT", port.to_string());
+    let printed = run(&mut load);
+    let once = printed.lines().filter(|line| line.contains(" --streams 100 ")).count();
+    assert_eq!(once, 2, "on one member and on three: {printed}");
 }
 
 /// Builds the package, and checks its contents.

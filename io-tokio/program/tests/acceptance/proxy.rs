@@ -1,56 +1,35 @@
 //! `quorate grpc-proxy`: forwards every call, and renames keys of a namespace as etcd's proxy does.
 
-use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Child, Command, Output, Stdio};
-use std::time::Duration;
+use std::process::{Command, Output};
 
 use tempfile::TempDir;
 
 use crate::support::ctl::Ctl;
+use crate::support::following::Following;
 use crate::support::round::{BURSTS, go_client};
 use crate::support::secured::{Pki, as_client, flag, shown};
 use crate::support::wire::get;
 use crate::support::{Cluster, Options, free_addr, reference_etcd, wait_for};
 
-const SOON: Duration = Duration::from_secs(20);
-
 /// A running proxy, stopped when dropped.
 struct Proxy {
     addr: SocketAddr,
-    child: Child,
-    dir: TempDir,
+    process: Following,
+    _dir: TempDir,
 }
 
 impl Proxy {
     /// Starts a proxy of this program, or of Quorate, and waits until it is ready.
     fn start(program: Option<&Path>, flags: &[String]) -> Self {
         let (addr, dir) = (free_addr(), TempDir::new().expect("a temporary directory"));
-        let own = Path::new(env!("CARGO_BIN_EXE_quorate"));
-        let mut command = Command::new(program.unwrap_or(own));
+        let mut command = Command::new(program.unwrap_or(env!("CARGO_BIN_EXE_quorate").as_ref()));
         command.args(["grpc-proxy", "start"]).arg(format!("--listen-addr={addr}")).args(flags);
-        command.arg(format!("--advertise-client-url={addr}")).stdin(Stdio::null());
-        command
-            .current_dir(dir.path())
-            .stderr(File::create(dir.path().join("log")).expect("a log"));
-        let child = command.spawn().expect("it runs");
-        let proxy = Self { addr, child, dir };
-        proxy.wait_to_say("started gRPC proxy");
-        proxy
-    }
-
-    fn wait_to_say(&self, words: &str) {
-        let log = self.dir.path().join("log");
-        wait_for(words, || fs::read_to_string(&log).expect("a log").contains(words));
-    }
-}
-
-impl Drop for Proxy {
-    fn drop(&mut self) {
-        // The process may have ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        command.arg(format!("--advertise-client-url={addr}")).current_dir(&dir);
+        let process = Following::start(command);
+        process.wait_for_log("started gRPC proxy");
+        Self { addr, process, _dir: dir }
     }
 }
 
@@ -61,7 +40,7 @@ fn with_scheme(addr: SocketAddr) -> String {
 #[test]
 fn every_kind_of_call_is_forwarded_to_secured_cluster() {
     let pki = Pki::new();
-    let flags = [pki.flags(), vec!["--bcrypt-cost=4".to_owned()]].concat();
+    let flags = [pki.flags(), Options::steady(&["--bcrypt-cost=4"]).flags].concat();
     let cluster = Cluster::start_with(3, &Options { flags });
     let direct = pki.ctl(&cluster);
     let nobody = pki.authority.issue("nobody", &as_client(12, ""));
@@ -115,8 +94,7 @@ fn every_kind_of_call_is_forwarded_to_secured_cluster() {
 /// All clients of a proxy share its connection to a member.
 #[test]
 fn bursts_of_one_client_end_no_stream_of_another() {
-    let cluster = Cluster::start(1);
-    let client = go_client();
+    let (client, cluster) = (go_client(), Cluster::start(1));
     let proxy = Proxy::start(None, &[format!("--endpoints={}", cluster.endpoints())]);
     let output = Command::new(client).arg(with_scheme(proxy.addr)).args(BURSTS).output();
     let output = output.expect("the client runs");
@@ -131,9 +109,9 @@ fn next_member_is_used_when_one_is_down() {
     let ctl = Ctl::find(&cluster);
     let proxy = Proxy::start(None, &[format!("--endpoints={}", cluster.endpoints())]);
     let ctl = ctl.at(with_scheme(proxy.addr));
-    assert_eq!(ctl.run(&["put", "a", "1"]), "OK\n");
+    assert_eq!(ctl.run(&["put", "w", "first"]), "OK\n");
     let watch = ctl.follow(&["watch", "w", "--rev=2"]);
-    std::thread::sleep(Duration::from_secs(1));
+    assert_eq!(watch.next_lines(3), ["PUT", "w", "first"]);
     for number in 0..3 {
         cluster.members[number].kill();
         let value = number.to_string();
@@ -150,7 +128,7 @@ fn unlisted_members_are_discovered() {
     let ctl = Ctl::find(&cluster);
     let named = format!("--endpoints={}", cluster.members[0].url());
     let proxy = Proxy::start(None, &[named, "--endpoints-auto-sync-interval=1s".to_owned()]);
-    proxy.wait_to_say("members changed");
+    proxy.process.wait_for_log("members changed");
     cluster.members[0].kill();
     let ctl = ctl.at(with_scheme(proxy.addr));
     wait_for("another member", || ctl.output(&["put", "a", "1"]).status.success());
@@ -182,9 +160,9 @@ fn proxy_authenticates_its_clients() {
         .args(&flags)
         .output()
         .expect("it runs");
-    let told = String::from_utf8_lossy(&named.stderr).into_owned();
+    let errors = String::from_utf8_lossy(&named.stderr).into_owned();
     assert_eq!(named.status.code(), Some(1));
-    assert!(told.contains("cert has non empty Common Name (root)"), "{told}");
+    assert!(errors.contains("cert has non empty Common Name (root)"), "{errors}");
 }
 
 /// Arguments and input of a command.
@@ -222,7 +200,7 @@ const LINES: &[Line] = &[
 ];
 
 /// The outputs of commands through a proxy of this program, and the member's contents afterwards.
-fn told(program: Option<&Path>) -> Vec<String> {
+fn outputs_through(program: Option<&Path>) -> Vec<String> {
     let cluster = Cluster::start(1);
     let direct = Ctl::newest(&cluster);
     direct.run(&["put", "n", "before"]);
@@ -231,11 +209,11 @@ fn told(program: Option<&Path>) -> Vec<String> {
         [format!("--endpoints={}", cluster.members[0].client), "--namespace=ns/".to_owned()];
     let proxy = Proxy::start(program, &flags);
     let ctl = direct.at(proxy.addr.to_string());
-    let mut told = Vec::new();
+    let mut outputs = Vec::new();
     for (words, typed) in LINES {
         if words[0] == "watch" {
             // The output up to the first put.
-            told.push(ctl.follow(words).next_lines(3).join(" "));
+            outputs.push(ctl.follow(words).next_lines(3).join(" "));
             continue;
         }
         let Output { stdout, stderr, status } = ctl.output_with_input(words, typed);
@@ -250,8 +228,8 @@ fn told(program: Option<&Path>) -> Vec<String> {
                     .any(|id| line.starts_with(id))
             })
             .collect();
-        told.push(format!("{words:?}: {out:?} {error_output:?} {:?}", status.code()));
-        told.push(direct.run(&["get", "", "--prefix"]));
+        outputs.push(format!("{words:?}: {out:?} {error_output:?} {:?}", status.code()));
+        outputs.push(direct.run(&["get", "", "--prefix"]));
     }
     // A lease shows only the keys of the namespace.
     let granted = ctl.run(&["lease", "grant", "600"]);
@@ -259,14 +237,14 @@ fn told(program: Option<&Path>) -> Vec<String> {
     ctl.run(&["put", "held", "v", &format!("--lease={lease}")]);
     direct.run(&["put", "foreign", "v", &format!("--lease={lease}")]);
     let held = ctl.json(&["lease", "timetolive", &lease, "--keys"]);
-    told.push(held["keys"].to_string());
-    told
+    outputs.push(held["keys"].to_string());
+    outputs
 }
 
 #[test]
 fn namespace_behaves_as_in_etcds_proxy() {
     let etcd = reference_etcd::find();
-    let (ours, theirs) = (told(None), told(Some(&etcd)));
+    let (ours, theirs) = (outputs_through(None), outputs_through(Some(&etcd)));
     for (ours, theirs) in ours.iter().zip(&theirs) {
         assert_eq!(ours, theirs);
     }

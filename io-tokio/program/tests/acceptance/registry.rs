@@ -22,14 +22,14 @@ use std::time::Duration;
 use domain::base::iana::Rtype;
 use domain::base::{Message, MessageBuilder, Name, ParsedName};
 use domain::rdata::AllRecordData;
+use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::support::background::repeat_during;
 use crate::support::following::Following;
 use crate::support::wire::get;
-use crate::support::{Cluster, Options, assert_eventually, free_addr, reference_etcd, wait_for};
+use crate::support::{Cluster, DEADLINE, assert_eventually, free_addr, reference_etcd, wait_for};
 
-/// Timeout of what takes milliseconds on an idle machine.
-const WITHIN: Duration = Duration::from_secs(30);
 const WEB: &str = "web.example.test";
 
 /// Runs the tools with the endpoints of a cluster, in a folder of their own.
@@ -62,7 +62,18 @@ impl Tools {
 
     /// The output of a command that must succeed.
     fn run(&self, line: &str) -> String {
-        String::from_utf8(crate::support::go::run(&mut self.command(line, &[]))).unwrap()
+        self.run_with(line, &[])
+    }
+
+    fn run_with(&self, line: &str, more: &[&str]) -> String {
+        let mut command = self.command(line, more);
+        command.env("ETCDCTL_COMMAND_TIMEOUT", format!("{DEADLINE:?}"));
+        String::from_utf8(crate::support::go::run(&mut command)).unwrap()
+    }
+
+    /// Makes all further commands log in with this `name:password`.
+    fn log_in(&mut self, user: &str) {
+        self.env.push(("ETCDCTL_USER".into(), user.into()));
     }
 
     /// The errors of a command that must fail.
@@ -78,7 +89,7 @@ impl Tools {
 
     /// Puts a key below `/skydns/test/example/`.
     fn put(&self, path: &str, value: &str) {
-        crate::support::go::run(&mut self.command("ctl put", &[&key(path), value]));
+        self.run_with("ctl put", &[&key(path), value]);
     }
 
     /// Waits until exactly these addresses are registered.
@@ -113,15 +124,9 @@ fn key(path: &str) -> String {
     format!("/skydns/test/example/{path}")
 }
 
-/// Waits until a program has logged this text.
-fn expect_log(process: &Following, text: &str) {
-    let log = || Some(process.error_output()).filter(|log| !log.contains(text));
-    assert_eventually(&None, log);
-}
-
 /// One member of etcd, and one of Quorate.
 fn both() -> [Cluster; 2] {
-    reference_etcd::start_both(&reference_etcd::find(), &Options::default().flags)
+    reference_etcd::start_both(&reference_etcd::find(), &[])
 }
 
 struct Discover {
@@ -136,6 +141,15 @@ impl Discover {
         assert_eventually(&expected.join(", "), || resolve(self.dns, name, kind).join(", "));
     }
 
+    #[track_caller]
+    fn expect_metric(&self, name: &str, value: u64) {
+        assert_eventually(&value, || self.metric(name));
+    }
+
+    fn page(&self, path: &str) -> Value {
+        serde_json::from_str(&get(self.http, path).1).unwrap()
+    }
+
     fn metric(&self, name: &str) -> u64 {
         let (page, start) = (get(self.http, "/metrics").1, format!("quorate_discover_{name} "));
         page.lines().find_map(|line| line.strip_prefix(&start)).unwrap().parse().unwrap()
@@ -147,7 +161,7 @@ fn exchange(server: SocketAddr, name: &str, kind: Rtype) -> Message<Vec<u8>> {
     let mut query = MessageBuilder::new_vec().question();
     query.push((name.parse::<Name<Vec<u8>>>().unwrap(), kind)).unwrap();
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
-    socket.set_read_timeout(Some(WITHIN)).unwrap();
+    socket.set_read_timeout(Some(DEADLINE)).unwrap();
     socket.connect(server).unwrap();
     socket.send(&query.finish()).unwrap();
     let mut answer = vec![0; 512];
@@ -241,24 +255,7 @@ impl Drop for Listener {
     }
 }
 
-/// Repeats a call on another thread during some work, and returns its results.
-fn repeating<T: Send>(call: impl Fn() -> T + Sync, work: impl FnOnce()) -> Vec<T> {
-    let (stop, stopped) = std::sync::mpsc::channel::<()>();
-    thread::scope(|scope| {
-        let call = &call;
-        let calls = scope.spawn(move || {
-            let is_due = || {
-                stopped.recv_timeout(Duration::from_millis(2))
-                    == Err(std::sync::mpsc::RecvTimeoutError::Timeout)
-            };
-            std::iter::from_fn(|| is_due().then(call)).collect::<Vec<_>>()
-        });
-        // Dropped also by a panic.
-        let stop = stop;
-        work();
-        drop(stop);
-        let results = calls.join().unwrap();
-        assert!(results.len() > 10);
-        results
-    })
+/// Repeats a call before, during and after some work, and returns its results.
+fn repeating<T: Send>(call: impl FnMut() -> T + Send, work: impl FnOnce()) -> Vec<T> {
+    repeat_during(Duration::from_millis(10), call, work)
 }

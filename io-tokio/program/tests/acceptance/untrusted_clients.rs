@@ -1,4 +1,7 @@
 //! Tests a cluster that untrusted clients can reach, while a regular client uses it.
+//!
+//! The tests ask whether others are served, and with how much memory. The benchmark
+//! `compare strain` measures how fast they are served, and with the default election timeout.
 
 mod attacks;
 mod expensive_requests;
@@ -6,206 +9,105 @@ mod frames;
 mod handshake_flood;
 
 use std::net::SocketAddr;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use rustix::fs::statvfs;
+use quorate_test_harness::missing;
+use tokio::runtime::{Builder, Runtime};
 use tonic::Status;
 
 use crate::support::api::{self, Api};
-use crate::support::{self, Cluster, Member, Options, wait_for};
+use crate::support::background::repeat_during;
+use crate::support::files::MIB;
+use crate::support::{Cluster, Member, Options, wait_for_some};
 
-/// Pause between two calls of the regular client.
+/// Pause between two calls of the regular client, and between two samples of the memory.
 const PACE: Duration = Duration::from_millis(20);
-/// Maximum total memory of the cluster; only one exists at a time.
-const CLUSTER_BYTES_MAX: u64 = 1 << 30;
-/// Timeout for an answer, while everything runs unoptimized on one machine.
-const TIMEOUT: Duration = Duration::from_secs(60);
+/// Memory growth for other reasons during an attack: tables of the store, segments of the log, and
+/// what the allocator keeps.
+const OTHERWISE: u64 = 64 * MIB;
 
-/// Keeps clusters in a file system in memory, if there is enough. A leader with a slow disk hands
-/// over leadership, which could not be told apart from the effect of an attack.
-fn use_memory_for_data() {
-    let memory = Path::new("/dev/shm");
-    let room = statvfs(memory).map_or(0, |of| of.f_bavail * of.f_frsize);
-    if room >= CLUSTER_BYTES_MAX {
-        // Another test may have set it already.
-        let _ = tempfile::env::override_temp_dir(memory);
+/// Raises the limit of open files to what all these tests need together.
+fn require_open_files() {
+    const NEEDED: usize = 16_384;
+    if quorate_io_tokio::server::raise_descriptors() < NEEDED {
+        missing(format!("this process may not open {NEEDED} files"));
     }
 }
 
-/// Three members, with their leader and its term.
-pub(crate) struct Exposed {
-    pub(crate) cluster: Cluster,
-    pub(crate) leader: usize,
+fn runtime() -> Runtime {
+    Builder::new_current_thread().enable_all().build().unwrap()
+}
+
+/// Repeats a call until it is answered.
+fn insist<T>(call: impl Fn() -> Result<T, Status>) -> T {
+    wait_for_some("an answer", || call().inspect_err(|status| eprintln!("{status}")).ok())
+}
+
+/// A cluster, with its leader and that one's term.
+struct Exposed {
+    cluster: Cluster,
+    leader: usize,
     term: u64,
 }
 
 impl Exposed {
-    pub(crate) fn start() -> Self {
-        use_memory_for_data();
-        Self::of(Cluster::start(3))
+    /// Starts three members.
+    fn start() -> Self {
+        Self::start_with(3, |_| ())
     }
 
-    /// Members whose allocator returns freed memory at once, instead of keeping it for a second: so
-    /// what they occupy is what they hold.
-    pub(crate) fn start_without_spare_memory() -> Self {
-        use_memory_for_data();
-        let mut cluster = Cluster::prepare(3, &Options::default());
-        for member in &mut cluster.members {
-            member.env.push(("MIMALLOC_PURGE_DELAY".into(), "0".into()));
-            member.spawn();
-        }
-        cluster.members.iter_mut().for_each(Member::wait_until_ready);
-        Self::of(cluster)
+    /// Starts one member, for tests that do not concern the others.
+    fn alone() -> Self {
+        Self::start_with(1, |_| ())
     }
 
-    /// One member with these flags, for tests that do not concern the other members.
-    pub(crate) fn alone(flags: &[&str]) -> Self {
-        use_memory_for_data();
-        let flags = flags.iter().map(|flag| format!("--{flag}")).collect();
-        Self::of(Cluster::start_with(1, &Options { flags }))
-    }
-
-    /// Members that also listen for TLS, each at its second address in the result.
-    pub(crate) fn start_secure(flags: &[String]) -> (Self, Vec<SocketAddr>) {
-        use_memory_for_data();
-        let mut cluster = Cluster::prepare(3, &Options::default());
-        let mut secure = Vec::new();
-        for member in &mut cluster.members {
-            let at = support::free_addr();
-            let urls = format!("http://{},https://{at}", member.client);
-            member.replace_flag("listen-client-urls", &urls);
-            for flag in flags {
-                let (name, value) = flag.split_once('=').expect("name=value");
-                member.replace_flag(name, value);
-            }
-            secure.push(at);
-            member.spawn();
-        }
-        cluster.members.iter_mut().for_each(Member::wait_until_ready);
-        (Self::of(cluster), secure)
-    }
-
-    fn of(cluster: Cluster) -> Self {
+    fn start_with(size: usize, configure: impl FnMut(&mut Member)) -> Self {
+        let mut cluster = Cluster::prepare(size, &Options::steady(&[]));
+        cluster.members.iter_mut().for_each(configure);
+        cluster.start_prepared();
         let leader = api::leader_of(&cluster);
-        let status = Api::new(cluster.members[leader].client).status().expect("a leader answers");
-        Self { cluster, leader, term: status.raft_term }
+        let term = insist(|| cluster.members[leader].api().status()).raft_term;
+        Self { cluster, leader, term }
     }
 
-    /// Client address of the leader.
-    pub(crate) fn target(&self) -> SocketAddr {
-        self.cluster.members[self.leader].client
-    }
-
-    pub(crate) fn rss_bytes(&self) -> u64 {
-        self.cluster.members[self.leader].rss_bytes()
+    fn leader(&self) -> &Member {
+        &self.cluster.members[self.leader]
     }
 
     /// Runs `attack` on the leader while a regular client writes and reads there and at another
-    /// member. Asserts that this client is always served, that there is no election, and that the
-    /// leader's memory grows by at most `growth_max` bytes. Returns the most memory it had.
-    pub(crate) fn withstand(
+    /// member. The connections that the attack returns stay open until that client and a new one
+    /// have been served. Asserts that there is no election, and that the leader's memory grows by
+    /// at most `growth_max` bytes. Returns the most memory that it had.
+    fn withstand<T>(
         &self,
         what: &str,
         growth_max: u64,
-        attack: impl FnOnce(SocketAddr),
+        attack: impl FnOnce(SocketAddr) -> T,
     ) -> u64 {
-        let before = self.rss_bytes();
-        let other = (self.leader + 1) % self.cluster.members.len();
-        let needy =
-            [self.leader, other].map(|it| RegularClient::start(self.cluster.members[it].client));
-        let peak = AtomicU64::new(0);
-        let is_over = AtomicBool::new(false);
-        std::thread::scope(|scope| {
-            scope.spawn(|| {
-                while !is_over.load(Ordering::Relaxed) {
-                    peak.fetch_max(self.rss_bytes(), Ordering::Relaxed);
-                    std::thread::sleep(Duration::from_millis(20));
-                }
-            });
-            // A failed attack must end the thread as well, for which the scope waits.
-            let attacked = catch_unwind(AssertUnwindSafe(|| attack(self.target())));
-            is_over.store(true, Ordering::Relaxed);
-            attacked.unwrap_or_else(|panic| resume_unwind(panic));
-        });
-        let served = needy.map(RegularClient::stop);
-        let peak = peak.into_inner();
+        let (leader, members) = (self.leader(), &self.cluster.members);
+        let before = leader.rss_bytes();
+        let clients = [leader, &members[(self.leader + 1) % members.len()]].map(Member::api);
+        let write_and_read = |api: &Api| {
+            let revision = insist(|| api.put("regular", b"v".to_vec()));
+            insist(|| api.get_at("regular", revision));
+        };
+        let mut held = None;
+        let attack = || {
+            held = Some(attack(leader.client));
+            insist(|| leader.api().status());
+        };
+        let serve =
+            || drop(repeat_during(PACE, || clients.iter().for_each(write_and_read), attack));
+        let peak = repeat_during(PACE, || leader.rss_bytes(), serve).into_iter().max().unwrap();
+        drop(held);
         let grown = peak.saturating_sub(before);
-        eprintln!("{what}: {} KiB more, others served: {served:?}", grown >> 10);
-        assert!(grown <= growth_max, "{what}: {} KiB more than {} KiB", grown >> 10, before >> 10);
-        self.assert_nobody_stood(what);
+        eprintln!("{what}: {} KiB more than {} KiB", grown >> 10, before >> 10);
+        assert!(grown <= growth_max, "{what}: more than {} KiB", growth_max >> 10);
+        let id = insist(|| clients[0].status()).header.unwrap().member_id;
+        for member in members {
+            let status = insist(|| member.api().status());
+            assert_eq!((status.raft_term, status.leader), (self.term, id), "{what}");
+        }
         peak
     }
-
-    fn assert_nobody_stood(&self, what: &str) {
-        let status_of = |member: &Member| insist(|| Api::new(member.client).status());
-        let leader = status_of(&self.cluster.members[self.leader]);
-        let id = leader.header.map(|header| header.member_id);
-        for member in &self.cluster.members {
-            let status = status_of(member);
-            assert_eq!((status.raft_term, Some(status.leader)), (self.term, id), "{what}");
-        }
-    }
-}
-
-/// The results of the regular client.
-#[derive(Debug)]
-#[allow(dead_code, reason = "printed")]
-pub(crate) struct Served {
-    calls: usize,
-    longest: Duration,
-}
-
-/// Repeats a call until it is answered, for slow machines.
-pub(crate) fn insist<T>(call: impl Fn() -> Result<T, Status>) -> T {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        match call() {
-            Ok(answer) => return answer,
-            Err(status) => assert!(Instant::now() < deadline, "not served: {status}"),
-        }
-    }
-}
-
-/// A regular client, which writes and reads at a constant rate and needs every answer.
-struct RegularClient {
-    is_over: Arc<AtomicBool>,
-    thread: JoinHandle<Served>,
-}
-
-impl RegularClient {
-    fn start(server: SocketAddr) -> Self {
-        let is_over = Arc::new(AtomicBool::new(false));
-        let until = is_over.clone();
-        let thread = std::thread::spawn(move || {
-            let api = Api::new(server);
-            let mut served = Served { calls: 0, longest: Duration::ZERO };
-            while !until.load(Ordering::Relaxed) || served.calls == 0 {
-                let since = Instant::now();
-                let revision = insist(|| api.put("needy", b"v".to_vec()));
-                insist(|| api.get_at("needy", revision));
-                served.longest = served.longest.max(since.elapsed());
-                served.calls += 2;
-                std::thread::sleep(PACE);
-            }
-            served
-        });
-        Self { is_over, thread }
-    }
-
-    fn stop(self) -> Served {
-        self.is_over.store(true, Ordering::Relaxed);
-        self.thread.join().expect("everything was served")
-    }
-}
-
-/// Waits until the leader has freed the memory of an attack, so that the next one is measured
-/// alone.
-pub(crate) fn settle() {
-    let calm = Instant::now() + Duration::from_secs(1);
-    wait_for("a moment", || Instant::now() > calm);
 }

@@ -6,7 +6,6 @@ use std::ffi::OsString;
 use quorate_core::rng::{sample, sample_below};
 
 pub(crate) const PAGE_BYTES: usize = 4096;
-pub(crate) const SECTOR_BYTES: usize = 512;
 
 /// A sequence of random numbers.
 #[derive(Clone, Debug)]

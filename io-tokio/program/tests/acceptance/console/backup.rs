@@ -10,9 +10,8 @@ fn span_and_lag_are_shown() {
     let folder = cluster.dir().join("backup");
     std::fs::write(&folder, "a file is in the way").unwrap();
     let member = &mut cluster.members[0];
-    member.kill();
     member.replace_flag("backup-url", &format!("file://{}", folder.display()));
-    member.start();
+    member.restart();
     browser.open(&format!("http://{}/console/", consoles[0]));
     browser.wait_for_text("#tiles", "s late");
     std::fs::remove_file(folder).unwrap();

@@ -62,7 +62,7 @@ fn large_and_unusual_key_spaces_are_browsed_in_bounded_steps() {
     check_detail_stays_at_its_row(&mut browser);
     check_unusual_names(&mut browser);
     check_search(&mut browser);
-    assert_eq!(browser.complaints(), Vec::<String>::new());
+    assert_eq!(browser.page_errors(), Vec::<String>::new());
 }
 
 fn check_pages(browser: &mut Browser) {

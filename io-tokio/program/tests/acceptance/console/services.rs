@@ -7,21 +7,16 @@ use std::sync::{Arc, Mutex};
 
 use serde_json::{Value, json};
 
-use super::{ANSWER_MAX, HOSTILE, assert_fits_phone, call, page_says, put, set_up_users, start};
+use super::{HOSTILE, assert_fits_phone, call, call_as_page, put, set_up_users, start, start_with};
 use crate::support::browser::{Browser, keep_picture};
 use crate::support::following::Following;
-use crate::support::{Cluster, Options, assert_eventually, free_addr, wait_for};
+use crate::support::{Cluster, assert_eventually, free_addr, wait_for};
 
 /// Starts a member whose console asks this `discover`, and returns the console's address.
 fn start_asking(discover: SocketAddr) -> (Cluster, SocketAddr) {
-    let console = free_addr();
-    let flags = vec![
-        "--console".to_owned(),
-        "--bcrypt-cost=4".to_owned(),
-        format!("--listen-metrics-urls=http://{console}"),
-        format!("--console-discover-url=http://{discover}"),
-    ];
-    (Cluster::start_with(1, &Options { flags }), console)
+    let url = format!("--console-discover-url=http://{discover}");
+    let (cluster, consoles) = start_with(1, &["--console", "--bcrypt-cost=4", &url]);
+    (cluster, consoles[0])
 }
 
 /// An HTTP server in place of `discover`.
@@ -92,7 +87,7 @@ fn expect_rows(browser: &mut Browser, rows: &[&str]) {
 
 fn assert_nothing_ran(browser: &mut Browser) {
     assert_eq!(browser.eval("document.querySelectorAll('#services img').length"), 0);
-    assert_eq!((browser.eval("document.title"), browser.complaints()), (json!("Quorate"), vec![]));
+    assert_eq!((browser.eval("document.title"), browser.page_errors()), (json!("Quorate"), vec![]));
 }
 
 #[test]
@@ -221,7 +216,7 @@ fn wrong_answers_of_discover_are_explained() {
     let (_cluster, console) = start_asking(discover.address);
     let expect = |reason: &str| {
         wait_for(reason, || {
-            let (code, body) = page_says(console, "services", "", "{}");
+            let (code, body) = call_as_page(console, "services", "", "{}");
             assert_eq!(code, 503);
             body.contains(reason)
         });
@@ -248,7 +243,7 @@ fn list_of_discover_is_only_for_root_and_others_see_their_keys() {
     let login = call(member, "auth/authenticate", &json!({ "name": "alice", "password": "apw" }));
     let alice = format!("\nauthorization: {}", login["token"].as_str().unwrap());
     for (token, code) in [("", 400), ("\nauthorization: guess.1", 401), (alice.as_str(), 403)] {
-        assert_eq!(page_says(console, "services", token, "{}").0, code, "{token}");
+        assert_eq!(call_as_page(console, "services", token, "{}").0, code, "{token}");
     }
     let log_in = |browser: &mut Browser, user, password| {
         browser.wait_until("the login", "!document.querySelector('#login').hidden");

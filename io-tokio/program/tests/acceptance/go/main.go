@@ -24,7 +24,7 @@ import (
 )
 
 // Timeout of a step.
-const stepMax = 60 * time.Second
+const stepMax = 180 * time.Second
 
 var steps = map[string]func(context.Context, *clientv3.Client){
 	"keys":                        keys,
@@ -68,7 +68,7 @@ func main() {
 func connect(urls string) *clientv3.Client {
 	client, err := clientv3.New(clientv3.Config{
 		Endpoints:   strings.Split(urls, ","),
-		DialTimeout: 5 * time.Second,
+		DialTimeout: stepMax,
 		Logger:      zap.NewNop(),
 		TLS:         tlsConfig(),
 		Username:    os.Getenv("USER_NAME"),

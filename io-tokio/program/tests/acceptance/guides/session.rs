@@ -18,7 +18,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process_group};
 use tempfile::TempDir;
@@ -26,11 +26,9 @@ use tempfile::TempDir;
 use super::inventory::listed;
 use super::machines::{MACHINES, Machine, Network};
 use super::page::{self, Entered};
-use crate::support::program;
 use crate::support::round::workspace;
+use crate::support::{assert_eventually, let_pass, program};
 
-/// Timeout of a command and its output.
-const COMMAND_WITHIN: Duration = Duration::from_secs(90);
 /// Printed before each command, with its number and that of the attempt.
 const BEGIN: &str = "=== command ";
 /// Printed after each command, with its exit code.
@@ -145,11 +143,10 @@ impl Session {
 
     /// Waits until a command has ended and all its lines are printed, then lets the next one begin.
     fn await_command(&mut self, number: usize, entered: &Entered) {
-        let begun = Instant::now();
         let Entered { command, printed, .. } = entered;
         let is_repeated = REPEATED.iter().any(|start| command.starts_with(start));
         let mut attempt = 1;
-        loop {
+        assert_eventually(&None, || {
             let out = fs::read(self.dir.path().join("out")).unwrap();
             let out = String::from_utf8_lossy(&out);
             let begin = format!("{BEGIN}{number}.{attempt}\n");
@@ -160,20 +157,19 @@ impl Session {
             let is_refused = printed.iter().any(|line| line.starts_with("Error: "));
             let is_as_shown = code.is_some_and(|code| (code != "0") == is_refused);
             if is_as_shown && missing.is_none() {
-                break;
+                return None;
             }
             let page = &self.page;
             assert!(code.is_none() || is_as_shown || is_repeated, "{page}: {command}\n{part}");
-            let is_over =
-                begun.elapsed() > COMMAND_WITHIN || self.shell.try_wait().unwrap().is_some();
-            assert!(!is_over, "{page}: {command}\nmissing: {missing:?}\n{part}");
+            let problem = format!("{page}: {command}\nmissing: {missing:?}\n{part}");
+            assert!(self.shell.try_wait().unwrap().is_none(), "{problem}");
             if is_repeated && code.is_some() {
-                thread::sleep(Duration::from_millis(200));
+                let_pass(Duration::from_millis(200));
                 attempt += 1;
                 writeln!(self.shell.stdin.as_ref().unwrap(), "{attempt}").unwrap();
             }
-            thread::sleep(Duration::from_millis(10));
-        }
+            Some(problem)
+        });
         writeln!(self.shell.stdin.as_ref().unwrap()).unwrap();
     }
 }

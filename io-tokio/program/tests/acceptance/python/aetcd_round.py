@@ -14,7 +14,7 @@ from aetcd.exceptions import (
     WatchTimeoutError,
 )
 
-from steps import ask, host_and_port, run
+from steps import DEADLINE, ask, host_and_port, run
 
 
 def connect(url):
@@ -81,17 +81,17 @@ async def watches(client):
 
 
 async def leases(client):
-    lease = await client.lease(60)
+    lease = await client.lease(600)
     await client.put(b"l", b"v", lease=lease)
-    assert await lease.granted_ttl() == 60
-    assert 50 <= await lease.remaining_ttl() <= 60
+    assert await lease.granted_ttl() == 600
+    assert 600 - DEADLINE <= await lease.remaining_ttl() <= 600
     assert list(await lease.keys()) == [b"l"]
-    assert (await lease.refresh()).TTL == 60
+    assert (await lease.refresh()).TTL == 600
     await lease.revoke()
     assert await client.get(b"l") is None
     short = await client.lease(1)
     revision = (await client.put(b"s", b"v", lease=short)).header.revision
-    gone = await client.watch_once(b"s", timeout=10, start_revision=revision + 1)
+    gone = await client.watch_once(b"s", timeout=DEADLINE, start_revision=revision + 1)
     assert gone.kind == "DELETE"
 
 
@@ -99,7 +99,7 @@ async def locks(client):
     first, second = client.lock(b"lock", ttl=60), client.lock(b"lock", ttl=60)
     assert await first.acquire() is True
     assert await second.acquire(timeout=1) is False
-    waiting = asyncio.create_task(second.acquire(timeout=15))
+    waiting = asyncio.create_task(second.acquire(timeout=DEADLINE))
     await asyncio.sleep(0.2)
     assert not waiting.done()
     assert await first.release() is True
@@ -124,7 +124,8 @@ async def elections(client):
     leader = await client.get(b"leader")
     assert leader.value == b"first"
     await first.revoke()
-    gone = await client.watch_once(b"leader", timeout=10, start_revision=leader.header.revision + 1)
+    after = leader.header.revision + 1
+    gone = await client.watch_once(b"leader", timeout=DEADLINE, start_revision=after)
     assert gone.kind == "DELETE"
     won, _ = await run_for_office(b"third")
     assert won is True

@@ -9,7 +9,7 @@ import time
 
 import etcd3
 
-from steps import ask, host_and_port, run, tls_files, user
+from steps import DEADLINE, ask, host_and_port, run, tls_files, user
 
 
 def connect(url):
@@ -109,17 +109,17 @@ def a_compacted_watch_is_cancelled(client):
 
 
 def leases(client):
-    lease = client.lease(60)
+    lease = client.lease(600)
     client.put("l", "v", lease=lease)
-    assert lease.granted_ttl == 60
-    assert 50 <= lease.remaining_ttl <= 60
+    assert lease.granted_ttl == 600
+    assert 600 - DEADLINE <= lease.remaining_ttl <= 600
     assert lease.keys == [b"l"]
-    assert [answer.TTL for answer in lease.refresh()] == [60]
+    assert [answer.TTL for answer in lease.refresh()] == [600]
     lease.revoke()
     assert client.get("l") == (None, None)
     short = client.lease(1)
     client.put("s", "v", lease=short)
-    deadline = time.monotonic() + 10
+    deadline = time.monotonic() + DEADLINE
     while client.get("s")[0] is not None:
         assert time.monotonic() < deadline, "the lease did not expire"
         time.sleep(0.1)

@@ -9,7 +9,7 @@ import etcd3gw
 from etcd3gw.exceptions import ConnectionFailedError, Etcd3Exception
 from etcd3gw.utils import _decode, _encode
 
-from steps import ask, host_and_port, run, tls_files, user
+from steps import DEADLINE, ask, host_and_port, run, tls_files, user
 
 
 def connect(url):
@@ -90,18 +90,18 @@ def watches(client):
 
 
 def leases(client):
-    lease = client.lease(60)
+    lease = client.lease(600)
     client.put("l", "v", lease=lease)
-    assert 50 <= lease.ttl() <= 60
+    assert 600 - DEADLINE <= lease.ttl() <= 600
     assert lease.keys() == [b"l"]
-    assert lease.refresh() == 60
+    assert lease.refresh() == 600
     assert lease.revoke() is True
     assert client.get("l") == []
     short = client.lease(1)
     client.put("s", "v", lease=short)
     [(_, meta)] = client.get("s", metadata=True)
     revision = int(meta["mod_revision"])
-    gone = client.watch_once("s", timeout=10, start_revision=revision + 1)
+    gone = client.watch_once("s", timeout=DEADLINE, start_revision=revision + 1)
     assert gone["type"] == "DELETE", gone
     assert short.refresh() == -1
 
@@ -125,7 +125,7 @@ def elections(client):
     assert client.create("leader", "second", lease=second) is False
     revision = revision_of(client)
     first.revoke()
-    gone = client.watch_once("leader", timeout=10, start_revision=revision + 1)
+    gone = client.watch_once("leader", timeout=DEADLINE, start_revision=revision + 1)
     assert gone["type"] == "DELETE", gone
     assert client.create("leader", "second", lease=second) is True
     assert client.get("leader") == [b"second"]
@@ -158,7 +158,7 @@ def server_side_locks(client):
     time.sleep(0.2)
     assert waiting.empty()
     post(client, "/lock/unlock", key=held)
-    held = waiting.get(timeout=15)
+    held = waiting.get(timeout=DEADLINE)
     assert _decode(held) == f"order/{second.id:x}".encode()
     post(client, "/lock/unlock", key=held)
 

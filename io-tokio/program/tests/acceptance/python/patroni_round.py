@@ -5,10 +5,10 @@ import time
 
 from patroni.dcs import get_dcs
 
-from steps import ask, host_and_port, run
+from steps import DEADLINE, ask, host_and_port, run
 
-# TTL of a silent leader, and timeout of everything else, in seconds.
-TTL, WITHIN = 5, 30
+# TTL of a silent leader, in seconds.
+TTL = 5
 
 
 def node(name, urls):
@@ -20,7 +20,7 @@ def node(name, urls):
 
 
 def wait_for(claim):
-    deadline = time.monotonic() + WITHIN
+    deadline = time.monotonic() + DEADLINE
     while not claim():
         assert time.monotonic() < deadline, claim.__doc__ or "not within its time"
         time.sleep(0.05)
@@ -49,7 +49,7 @@ def who_leads_hands_over(urls):
     wait_for(a.attempt_to_acquire_leader)
     leads("a", seen_by=b)
     woken = []
-    sleeper = threading.Thread(target=lambda: woken.append(b.watch(None, WITHIN)))
+    sleeper = threading.Thread(target=lambda: woken.append(b.watch(None, DEADLINE)))
     sleeper.start()
     assert a.manual_failover("a", "b")
     assert a.delete_leader(leads("a", seen_by=a).leader)

@@ -10,6 +10,9 @@ import os
 import sys
 from urllib.parse import urlsplit
 
+# Seconds after which a step gives up waiting. It only ends hangs.
+DEADLINE = 180
+
 
 def ask(request):
     print("?", request, flush=True)

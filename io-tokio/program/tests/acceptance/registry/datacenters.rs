@@ -2,9 +2,8 @@
 
 use domain::base::iana::Rtype;
 use rustix::process::Signal;
-use serde_json::Value;
 
-use super::{Discover, Tools, WEB, WITHIN, expect_log, resolve};
+use super::{Discover, Tools, WEB, resolve};
 use crate::support::wire::get;
 use crate::support::{Cluster, assert_eventually, free_addr};
 
@@ -14,7 +13,7 @@ fn tools(east: &Cluster, west: &Cluster) -> (Tools, Tools) {
     far.put("web/a", r#"{"host":"192.0.2.2","port":80}"#);
     far.run("ctl user add root:secret");
     far.run("ctl auth enable");
-    far.env.push(("ETCDCTL_USER".into(), "root:secret".into()));
+    far.log_in("root:secret");
     near.write("west.env", &far.env.iter().map(|(a, b)| format!("{a}={b}\n")).collect::<String>());
     (near, far)
 }
@@ -47,8 +46,7 @@ fn remote_instances_stand_in_for_the_local_ones_even_while_a_cluster_is_away() {
         }
     }
     east.members[0].kill();
-    discover.process.signal(Signal::TERM);
-    assert!(discover.process.wait().success());
+    discover.process.stop();
     let discover = near.discover(&format!("{FLAGS} --state-file state"));
     assert_eq!(resolve(discover.dns, WEB, Rtype::A), ["192.0.2.2"]);
 }
@@ -65,16 +63,15 @@ fn lists_and_templates_know_the_data_centre() {
     let served = format!("{db}:80, 10, 100, , west\n{web}:80, 10, 100, , east\n");
     assert_eq!(near.run(&format!("ctl services {FLAGS}")), served);
     assert!(near.run(&format!("ctl services --all {FLAGS}")).ends_with(", west, standby\n"));
-    let page = |path: &str| serde_json::from_str::<Value>(&get(discover.http, path).1).unwrap();
-    assert_eq!(page("/services?datacenter=west")[WEB][0]["host"], "192.0.2.2");
+    assert_eq!(discover.page("/services?datacenter=west")[WEB][0]["host"], "192.0.2.2");
     assert_eq!(
-        page("/prometheus/db.example.test")[0]["labels"]["__meta_quorate_datacenter"],
+        discover.page("/prometheus/db.example.test")[0]["labels"]["__meta_quorate_datacenter"],
         "west"
     );
-    assert_eq!(page("/services/web.west.dc.example.test")[WEB][0]["host"], "192.0.2.2");
+    assert_eq!(discover.page("/services/web.west.dc.example.test")[WEB][0]["host"], "192.0.2.2");
     far.put("single", r#"{"host":"192.0.2.5"}"#);
-    assert_eventually(&true, || page("/services")["example.test"][0]["id"] == "single");
-    assert_eq!(page("/health")["datacenters"]["west"]["connected"], true);
+    assert_eventually(&true, || discover.page("/services")["example.test"][0]["id"] == "single");
+    assert_eq!(discover.page("/health")["datacenters"]["west"]["connected"], true);
     assert_eq!(get(discover.http, "/services?datacenter=north").0, 400);
 
     let hosts = |call| {
@@ -123,6 +120,6 @@ fn mistakes_about_a_remote_cluster_are_named() {
     // A refusal by a remote cluster does not end the command.
     near.put("web/a", r#"{"host":"192.0.2.1"}"#);
     let discover = near.discover(&format!("--datacenter east --remote west={}", west.endpoints()));
-    expect_log(&discover.process, "user name is empty");
+    discover.process.wait_for_log("user name is empty");
     discover.expect(WEB, Rtype::A, &["192.0.2.1"]);
 }

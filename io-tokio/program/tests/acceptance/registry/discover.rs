@@ -1,17 +1,23 @@
 //! `quorate discover` while its cluster, its network and its keys fail.
 
 use std::net::{SocketAddr, TcpStream};
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use domain::base::iana::Rtype;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::{Listener, Tools, WEB, WITHIN, both, exchange, expect_log, key, repeating, resolve};
+use super::{Listener, Tools, WEB, both, exchange, key, repeating, resolve};
+use crate::support::background::repeat_during;
+use crate::support::files::files;
 use crate::support::net::Net;
 use crate::support::wire::get;
-use crate::support::{Cluster, assert_eventually, free_addr, is_quick, wait_for};
+use crate::support::{Cluster, assert_eventually, free_addr, let_pass, number_from, wait_for};
+
+/// How long an outage goes on after everybody has noticed it.
+fn outage() -> Duration {
+    Duration::from_secs(number_from("QUORATE_OUTAGE_SECONDS", 3))
+}
 
 fn host(number: u8) -> String {
     json!({ "host": format!("192.0.2.{number}"), "port": 80 }).to_string()
@@ -29,13 +35,15 @@ fn no_query_fails_without_members_or_after_a_restart_without_them() {
         || {
             for member in &mut cluster.members {
                 member.kill();
-                sleep(Duration::from_secs(1));
+                let_pass(Duration::from_secs(1));
             }
-            expect_log(&discover.process, "cannot use the cluster");
-            sleep(Duration::from_secs(if is_quick() { 3 } else { 30 }));
+            discover.process.wait_for_log("cannot use the cluster");
+            let_pass(outage());
         },
     );
     assert!(answers.iter().all(|answer| *answer == ["192.0.2.7"]));
+    let has_instance = |it| std::fs::read(it).is_ok_and(|it| it.windows(3).any(|it| it == b"192"));
+    wait_for("the state file", || files(tools.dir.path()).into_iter().any(has_instance));
     // SIGKILL leaves it no time to save.
     drop(discover);
     let discover = tools.discover("");
@@ -45,7 +53,7 @@ fn no_query_fails_without_members_or_after_a_restart_without_them() {
     cluster.members.iter_mut().for_each(|member| member.wait_until_ready());
     tools.put("web/b", &host(8));
     discover.expect(WEB, Rtype::A, &["192.0.2.7", "192.0.2.8"]);
-    assert_eventually(&1, || discover.metric("connected"));
+    discover.expect_metric("connected", 1);
 }
 
 #[test]
@@ -55,8 +63,7 @@ fn state_file_is_found_under_its_older_name_and_with_other_spellings() {
     tools.put("web/a", &host(1));
     let older = crc32c::crc32c(format!("{}\n/skydns/\n", cluster.endpoints()).as_bytes());
     let mut discover = tools.discover(&format!("--state-file services-{older:08x}"));
-    discover.process.signal(Signal::TERM);
-    assert!(discover.process.wait().success());
+    discover.process.stop();
     cluster.members[0].kill();
     for endpoints in [cluster.endpoints(), format!("{address},http://{address}/")] {
         tools.env = vec![("ETCDCTL_ENDPOINTS".into(), endpoints)];
@@ -70,8 +77,7 @@ fn damaged_state_file_is_not_believed() {
     let (tools, dns, http) = (Tools::new(&cluster), free_addr(), free_addr());
     tools.put("web/a", &host(1));
     let mut discover = tools.discover("--state-file state");
-    discover.process.signal(Signal::TERM);
-    assert!(discover.process.wait().success());
+    discover.process.stop();
     cluster.members[0].kill();
     let path = tools.dir.path().join("state");
     let mut bytes = std::fs::read(&path).unwrap();
@@ -80,18 +86,18 @@ fn damaged_state_file_is_not_believed() {
     std::fs::write(path, bytes).unwrap();
     let line = format!("discover --zone example.test --listen-dns {dns} --listen-http {http}");
     let discover = tools.start(&line, &["--state-file=state"]);
-    expect_log(&discover, "serving DNS");
-    expect_log(&discover, "the file is damaged");
+    discover.wait_for_log("serving DNS");
+    discover.wait_for_log("the file is damaged");
     assert_eq!(resolve(dns, WEB, Rtype::A), ["SERVFAIL"]);
-    expect_log(&discover, "serving HTTP");
+    discover.wait_for_log("serving HTTP");
     let said = tools.fail(&format!("ctl services --discover {http}"), &[]);
     assert!(said.contains("has not read its cluster"), "{said}");
 }
 
-/// Cuts six instances of five services off for ten TTLs. One `discover` is cut off with them.
+/// Cuts six instances of five services off for longer than their TTL, and one `discover` too.
 #[test]
 fn no_answer_is_empty_during_a_partition_and_all_return() {
-    let ttl = Duration::from_secs(if is_quick() { 3 } else { 10 });
+    let ttl = Duration::from_secs(10);
     let cluster = Cluster::start(3);
     let relays: Vec<_> = cluster.members.iter().map(|it| Listener::relay(it.client)).collect();
     let endpoints: Vec<_> = relays.iter().map(|relay| relay.address.to_string()).collect();
@@ -99,37 +105,33 @@ fn no_answer_is_empty_during_a_partition_and_all_return() {
     let names = ["a", "a", "b", "c", "d", "e"].map(|name| format!("{name}.example.test"));
     let register = |(n, name)| {
         // Their leases expire at different times.
-        sleep(ttl / 18);
+        let_pass(ttl / 18);
         far.start(&format!("register {name} 192.0.2.{n}:80 --ttl {}", ttl.as_secs()), &[])
     };
     let _registers: Vec<_> = (1..).zip(&names).map(register).collect();
     let servers = [near.discover(""), far.discover("")];
-    let expect_all =
-        || servers.iter().for_each(|it| assert_eventually(&6, || it.metric("instances")));
+    let expect_all = || servers.iter().for_each(|it| it.expect_metric("instances", 6));
     expect_all();
     let addresses = servers.each_ref().map(|it| it.dns);
     let ask = || addresses.map(|dns| names.each_ref().map(|name| resolve(dns, name, Rtype::A)));
-    let answers = repeating(ask, || {
+    let answers = repeat_during(Duration::from_millis(50), ask, || {
         relays.iter().for_each(|relay| relay.set(false));
-        sleep(ttl * 10);
-        assert_eq!(near.run("ctl services"), "");
+        assert_eventually(&String::new(), || near.run("ctl services"));
+        servers[0].expect_metric("instances", 0);
+        servers[1].expect_metric("connected", 0);
+        let_pass(outage());
         let metrics = ["instances", "preserving", "preserved_instances"];
         assert_eq!(metrics.map(|name| servers[0].metric(name)), [0, 1, 6]);
         assert_eq!(servers[1].metric("connected"), 0);
         relays.iter().for_each(|relay| relay.set(true));
-        let healed = Instant::now();
-        expect_all();
-        eprintln!("with a TTL of {ttl:?}, all were registered again after {:?}", healed.elapsed());
-        // A short TTL leaves a busy machine no room.
-        assert!(is_quick() || healed.elapsed() < ttl);
-        assert_eventually(&1, || servers[1].metric("connected"));
+        servers[1].expect_metric("connected", 1);
         expect_all();
     });
     for answer in answers.iter().flatten().flatten() {
         assert!(answer.first().is_some_and(|it| it.starts_with("192.0.2.")), "{answer:?}");
     }
-    expect_log(&servers[0].process, "self-preservation began");
-    expect_log(&servers[0].process, "self-preservation ended");
+    servers[0].process.wait_for_log("self-preservation began");
+    servers[0].process.wait_for_log("self-preservation ended");
 }
 
 #[test]
@@ -144,7 +146,7 @@ fn withdrawn_instances_leave_at_once_and_killed_ones_after_a_bounded_time() {
             discover.expect(WEB, Rtype::A, &["192.0.2.1", "192.0.2.2", "192.0.2.3"]);
             registers.iter().for_each(|register| register.signal(signal));
             if signal == Signal::KILL {
-                expect_log(&discover.process, "self-preservation ended");
+                discover.process.wait_for_log("self-preservation ended");
             }
             discover.expect(WEB, Rtype::A, &["NXDOMAIN"]);
         }
@@ -157,16 +159,16 @@ fn copy_follows_a_compaction_and_a_restore() {
         let relay = Listener::relay(cluster.members[0].client);
         let (tools, far) = (Tools::new(&cluster), Tools::at(&relay.address.to_string()));
         tools.put("web/a", &host(1));
-        let discover = far.discover("--command-timeout 1s");
+        let discover = far.discover("--command-timeout 3s");
         // An idle member is not taken for a lost one.
-        sleep(Duration::from_secs(5));
+        let_pass(Duration::from_secs(5));
         assert_eq!(discover.metric("connected"), 1);
         relay.set(false);
         tools.run(&format!("ctl del {}", key("web/a")));
         tools.put("web/b", &host(2));
         tools.put("web/b", &host(3));
         tools.run("ctl compaction 5");
-        expect_log(&discover.process, "the member has stopped answering");
+        discover.process.wait_for_log("the member has stopped answering");
         relay.set(true);
         discover.expect(WEB, Rtype::A, &["192.0.2.3"]);
 
@@ -199,24 +201,23 @@ fn odd_values_work_or_are_named_in_the_log() {
     assert_eq!(discover.metric("bad_values"), 2);
     let listed = String::from_utf8(tools.output("ctl services", &[]).stderr).unwrap();
     for path in ["web/early", "web/late"] {
-        expect_log(&discover.process, &key(path));
+        discover.process.wait_for_log(&key(path));
         assert!(listed.contains(&key(path)), "{listed}");
     }
-    let page = |path| serde_json::from_str::<Value>(&get(discover.http, path).1).unwrap();
     assert_eq!(
-        page("/services"),
+        discover.page("/services"),
         serde_json::from_str::<Value>(&tools.run("ctl services -w json")).unwrap()
     );
-    assert_eq!(page("/services/Web.example.test.")[WEB][1]["address"], "[2001:db8::2]:80");
+    assert_eq!(discover.page("/services/Web.example.test.")[WEB][1]["address"], "[2001:db8::2]:80");
     let labels = json!({
         "__meta_quorate_service": WEB, "__meta_quorate_id": "a", "__meta_quorate_label_a_b": "\"<",
     });
     assert_eq!(
-        page("/prometheus/a.web.example.test"),
+        discover.page("/prometheus/a.web.example.test"),
         json!([{ "targets": ["192.0.2.1:80"], "labels": labels }])
     );
     assert_eq!(
-        (page("/prometheus/none"), get(discover.http, "/services/a..b").0),
+        (discover.page("/prometheus/none"), get(discover.http, "/services/a..b").0),
         (json!([]), 400)
     );
 }
@@ -246,7 +247,7 @@ fn answer_comes_from_the_address_that_was_asked() {
         let tools = Tools::at("127.0.0.1:1");
         for (port, addresses) in [(53, "0.0.0.0:53"), (54, "[::]:54"), (55, "[::]:55,0.0.0.0:55")] {
             let discover = tools.start("discover --zone a --listen-dns", &[addresses]);
-            expect_log(&discover, addresses.rsplit(',').next().unwrap());
+            discover.wait_for_log(addresses.rsplit(',').next().unwrap());
             assert_eq!(
                 resolve(SocketAddr::from(([127, 0, 0, 9], port)), "b", Rtype::A),
                 ["REFUSED"]

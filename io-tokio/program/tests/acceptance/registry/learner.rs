@@ -2,8 +2,8 @@
 
 use domain::base::iana::Rtype;
 
-use super::{Tools, WEB, WITHIN, expect_log};
-use crate::support::{Cluster, assert_eventually, require_quorate};
+use super::{Tools, WEB};
+use crate::support::{Cluster, require_quorate};
 
 #[test]
 fn learner_serves_watches_and_logins_only_with_the_flag() {
@@ -15,22 +15,21 @@ fn learner_serves_watches_and_logins_only_with_the_flag() {
     learner.start();
     let mut replica = Tools::at(&learner.url());
     voter.put("web/a", r#"{"host":"192.0.2.1"}"#);
-    expect_log(&replica.discover("").process, "rpc not supported for learner");
+    replica.discover("").process.wait_for_log("rpc not supported for learner");
 
-    learner.kill();
     learner.replace_flag("learner-serves-watches", "true");
-    learner.start();
+    learner.restart();
     voter.run("ctl user add root:old");
     voter.run("ctl auth enable");
     let mut change = voter.start("ctl user passwd root --interactive=false --user root:old", &[]);
     change.enter("new");
-    assert!(change.wait().success());
+    change.assert_success();
     assert!(!replica.output("ctl get a --consistency s --user root:old", &[]).status.success());
     for tools in [&mut voter, &mut replica] {
-        tools.env.push(("ETCDCTL_USER".into(), "root:new".into()));
+        tools.log_in("root:new");
     }
     let (discover, watch) = (replica.discover(""), replica.start("ctl watch k --rev 1", &[]));
-    assert_eventually(&1, || discover.metric("connected"));
+    discover.expect_metric("connected", 1);
     voter.put("web/b", r#"{"host":"192.0.2.2"}"#);
     voter.run("ctl put k v");
     discover.expect(WEB, Rtype::A, &["192.0.2.1", "192.0.2.2"]);
@@ -39,6 +38,6 @@ fn learner_serves_watches_and_logins_only_with_the_flag() {
         assert!(replica.fail(line, &[]).contains("rpc not supported for learner"), "{line}");
     }
     cluster.members[0].kill();
-    assert_eventually(&0, || discover.metric("connected"));
+    discover.expect_metric("connected", 0);
     assert!(!replica.output("ctl services", &[]).status.success());
 }

@@ -2,8 +2,8 @@
 
 use domain::base::iana::Rtype;
 
-use super::{Tools, WEB, WITHIN, both, expect_log};
-use crate::support::{Cluster, assert_eventually};
+use super::{Tools, WEB, both};
+use crate::support::Cluster;
 
 #[test]
 fn maintenance_takes_instances_out_of_service_and_back() {
@@ -56,15 +56,15 @@ fn reader_needs_only_its_zone_and_notices_a_new_permission() {
         ] {
             root.run(&format!("ctl {line}"));
         }
-        root.env.push(("ETCDCTL_USER".into(), "root:a".into()));
-        reader.env.push(("ETCDCTL_USER".into(), "dns:b".into()));
+        root.log_in("root:a");
+        reader.log_in("dns:b");
         let servers = ["", "--source skydns:/skydns/test/example/"].map(|it| reader.discover(it));
-        servers.iter().for_each(|it| assert_eventually(&1, || it.metric("connected")));
+        servers.iter().for_each(|it| it.expect_metric("connected", 1));
         root.put("web/b", r#"{"host":"192.0.2.2"}"#);
         root.run("ctl maintenance on 192.0.2.1");
         for discover in &servers {
             discover.expect(WEB, Rtype::A, &["192.0.2.1", "192.0.2.2"]);
-            expect_log(&discover.process, "maintenance has no effect here");
+            discover.process.wait_for_log("maintenance has no effect here");
         }
         assert_eq!(reader.run("ctl services --zone example.test").lines().count(), 2);
         let other = "discover --zone other.test --listen-dns 0";

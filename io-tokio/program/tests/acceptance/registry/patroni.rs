@@ -5,7 +5,6 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use domain::base::iana::Rtype;
 use quorate_test_harness::{look_for, missing};
@@ -17,7 +16,6 @@ use crate::support::following::Following;
 use crate::support::go::run;
 use crate::support::{Cluster, assert_eventually, find_client, free_addr, require_long_run};
 
-const WITHIN: Duration = Duration::from_secs(120);
 /// PostgreSQL does not run as root.
 const NOBODY: u32 = 65534;
 
@@ -101,12 +99,10 @@ fn name_of_the_primary_follows_a_failover() {
     let mut answers = repeating(
         || find("primary"),
         || {
-            std::thread::sleep(Duration::from_secs(2));
             drop(a);
             assert_eventually(&b.record("primary"), || find("primary"));
         },
     );
-    answers.push(find("primary"));
     answers.dedup();
     assert_eq!((answers, find("replica")), (expected.into(), vec!["NXDOMAIN".into()]));
     let mut write = Command::new(programs.join("psql"));

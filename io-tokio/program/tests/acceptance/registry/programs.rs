@@ -8,7 +8,7 @@ use domain::base::iana::Rtype;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::{Listener, Tools, WEB, WITHIN, repeating, resolve};
+use super::{Listener, Tools, WEB, repeating, resolve};
 use crate::support::api::Api;
 use crate::support::following::Following;
 use crate::support::go::run;
@@ -183,7 +183,7 @@ fn nginx_is_checked_and_reloaded_by_render() {
     expect_servers(proxy, &["b"]);
     // nginx refuses an upstream without servers.
     second.signal(Signal::TERM);
-    super::expect_log(&render, "--check failed");
+    render.wait_for_log("--check failed");
     assert!(tools.read("cfg").contains(&b.address.to_string()));
 }
 

@@ -6,12 +6,12 @@ mod successors;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::{Listener, Tools, WEB, WITHIN, both, expect_log, key};
+use super::{Listener, Tools, WEB, both, key};
 use crate::support::secured::{Pki, shown};
 use crate::support::{Cluster, assert_eventually, free_addr, wait_for};
 
 const ADDRESS: &str = "192.0.2.7:8080";
-const QUICK: &str = "--check-interval 50ms --check-timeout 10s";
+const QUICK: &str = "--check-interval 50ms --check-timeout 1h";
 
 #[test]
 fn withdrawal_is_repeated_during_the_drain() {
@@ -22,7 +22,7 @@ fn withdrawal_is_repeated_during_the_drain() {
     tools.expect_addresses(&[ADDRESS]);
     cluster.members[0].kill();
     register.signal(Signal::TERM);
-    expect_log(&register, "could not withdraw");
+    register.wait_for_log("could not withdraw");
     cluster.members[0].start();
     tools.expect_addresses(&[]);
 }
@@ -54,12 +54,11 @@ fn instance_returns_after_any_loss() {
         }
         let member = &mut cluster.members[0];
         member.kill();
-        expect_log(&register, "cannot use the cluster");
+        register.wait_for_log("cannot use the cluster");
         std::fs::remove_dir_all(&member.data_dir).unwrap();
         member.start();
         expect_value();
-        register.signal(Signal::TERM);
-        assert!(register.wait().success());
+        register.stop();
         assert_eq!(tools.run("ctl services"), "");
     }
 }
@@ -72,13 +71,13 @@ fn instance_is_registered_only_while_all_checks_pass() {
     let checks = format!("--check /up --check grpc://{grpc} --check tcp://{}", port.address);
     let register = tools
         .start(&format!("register {WEB} {address} {QUICK} {checks} --check"), &["cmd:test -e up"]);
-    expect_log(&register, "exit status: 1");
+    register.wait_for_log("exit status: 1");
     assert_eq!(tools.run("ctl services"), "");
     let expect_change = |fail: &mut dyn FnMut(), logged: &str| {
         tools.expect_addresses(&[&address]);
         fail();
         tools.expect_addresses(&[]);
-        expect_log(&register, logged);
+        register.wait_for_log(logged);
     };
     tools.write("up", "");
     expect_change(&mut || web.set(false), "the status is 503");
@@ -97,7 +96,7 @@ fn check_that_hangs_fails_and_is_killed() {
     let mut register =
         tools.start(&format!("register {WEB} {ADDRESS} --check-timeout 500ms --check"), &[check]);
     wait_for("two checks", || tools.read("pids").lines().count() > 1);
-    expect_log(&register, "within 500ms");
+    register.wait_for_log("within 500ms");
     register.signal(Signal::TERM);
     register.wait();
     for pid in tools.read("pids").lines() {

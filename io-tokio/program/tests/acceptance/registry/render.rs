@@ -12,10 +12,9 @@ use std::time::Duration;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::{Tools, WEB, WITHIN, both, expect_log, repeating};
-use crate::support::api::Api;
+use super::{Tools, WEB, both, repeating};
 use crate::support::go::run;
-use crate::support::{Cluster, assert_eventually, wait_for};
+use crate::support::{Cluster, assert_eventually, let_pass, wait_for};
 
 fn expect_file(tools: &Tools, name: &str, text: &str) {
     assert_eventually(&text.to_owned(), || tools.read(name));
@@ -24,6 +23,15 @@ fn expect_file(tools: &Tools, name: &str, text: &str) {
 /// Tools for templates that name no key.
 fn without_cluster() -> Tools {
     Tools::at("127.0.0.1:1")
+}
+
+/// A function that sets all these keys to the next number, in one revision.
+fn counter(cluster: &Cluster, keys: &'static [&str]) -> impl FnMut() + Send + use<> {
+    let (api, mut numbers) = (cluster.members[0].api(), 0_u64..);
+    move || {
+        let value = numbers.next().unwrap().to_string();
+        api.put_all(keys.iter().map(|key| (key.to_string(), value.clone().into()))).unwrap();
+    }
 }
 
 /// The names in the tools' folder that `render` has left behind.
@@ -53,7 +61,8 @@ fn file_follows_keys_and_is_written_only_on_a_change() {
         expect("x=1\n\n");
         tools.run("ctl put /a/x 1");
         tools.put("db/a", r#"{"host":"192.0.2.1"}"#);
-        std::thread::sleep(Duration::from_millis(300));
+        // Neither change may lead to a reload.
+        let_pass(Duration::from_millis(300));
         tools.run("ctl put /which b");
         expect("y=2\n\n");
         tools.run("ctl put /b/z 3");
@@ -69,13 +78,8 @@ fn file_follows_keys_and_is_written_only_on_a_change() {
 #[test]
 fn keys_come_from_one_revision_and_a_change_waits_for_quiet() {
     let cluster = Cluster::start(1);
-    let (tools, api) = (Tools::new(&cluster), Api::new(cluster.members[0].client));
-    let count = std::sync::atomic::AtomicU64::new(0);
-    let put = || {
-        let value = count.fetch_add(1, super::Ordering::SeqCst).to_string();
-        api.put_all(["a", "b/c", "d"].map(|key| (key.into(), value.clone().into())).into_iter())
-            .unwrap();
-    };
+    let tools = Tools::new(&cluster);
+    let mut put = counter(&cluster, &["a", "b/c", "d"]);
     put();
     tools.write("t", "{{ key('a') }} {{ keys('b/').c }} {{ key('d') }}\n");
     let _eager = tools.start("render t out --wait 1h --wait-max 20ms --reload", &["cat out >>all"]);
@@ -111,7 +115,7 @@ fn any_error_leaves_the_old_file() {
     fail("new", &["--check", "sleep 600", "--exec-timeout=100ms"], "no end within 100ms");
     fail("new", &["--reload", "exit 3"], "the old file is back");
     cluster.members[0].kill();
-    fail("{{ key('/k') }}", &["--command-timeout=200ms"], "connection refused");
+    fail("{{ key('/k') }}", &["--command-timeout=3s"], "connection refused");
 }
 
 #[test]
@@ -120,9 +124,9 @@ fn errors_pass_while_it_runs() {
     let tools = Tools::new(&cluster);
     tools.write("t", "{{ key('/k') }} {{ key('/other') | default('none') }}");
     let render = tools.start("render t out --reload", &["test -e up && echo yes >reloaded"]);
-    expect_log(&render, "does not exist");
+    render.wait_for_log("does not exist");
     tools.run("ctl put /k 1");
-    expect_log(&render, "--reload failed");
+    render.wait_for_log("--reload failed");
     tools.write("up", "");
     expect_file(&tools, "reloaded", "yes\n");
     assert_eq!(tools.read("out"), "1 none");
@@ -152,7 +156,7 @@ fn filters_keep_any_value_a_value() {
     let cluster = Cluster::start(1);
     let tools = Tools::new(&cluster);
     let value = "no: '$(touch x)' `touch x` \"\\ #\n- {{ 1 }}\t\u{85}\u{2028}\u{7f}é😀<";
-    run(&mut tools.command("ctl put /k", &[value]));
+    tools.run_with("ctl put /k", &[value]);
     let render = |template, name: &str| {
         tools.write("t.json", template);
         tools.run(&format!("render t.json {name} --once --check true --reload true"));

@@ -15,7 +15,7 @@ use std::process::Command;
 use quorate_test_harness::ignore;
 
 use super::programs::ask;
-use super::{Tools, WEB, WITHIN, key};
+use super::{Tools, WEB, key};
 use crate::support::api::Api;
 use crate::support::following::Following;
 use crate::support::net::Net;

@@ -4,14 +4,12 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use http_body_util::{BodyExt as _, Full};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use quorate_core::view::Facts;
-use quorate_io_tokio::cli::{self, Called, Outcome, Settings};
-use quorate_io_tokio::driver::CoreHandle;
 use quorate_io_tokio::gateway::Gateway;
 use quorate_io_tokio::grpc::{
     HeavyReads, Limits, PartialMessages, Passwords, Replies, ServiceContext, Services,
@@ -19,9 +17,8 @@ use quorate_io_tokio::grpc::{
 use quorate_io_tokio::member;
 use quorate_io_tokio::metrics::Metrics;
 use quorate_io_tokio::server::Member;
-use quorate_io_tokio::tls::{Keyring, Security};
 use quorate_io_tokio::tokens::Tokens;
-use quorate_io_tokio::transport::{CertifiedName, Dialer, IoThreads};
+use quorate_io_tokio::transport::{CertifiedName, IoThreads};
 use quorate_proto::authpb::UserAddOptions;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::auth_client::AuthClient;
@@ -33,6 +30,9 @@ use tempfile::TempDir;
 use tonic::body::Body;
 use tonic::{Code, Request, Status};
 use tower_service::Service;
+
+use super::fake::{dialer, settings};
+use crate::support::wait_for_async;
 
 /// The services, as the client of one connection sees them.
 #[derive(Clone)]
@@ -62,25 +62,11 @@ fn extensions(name: &Option<CertifiedName>) -> http::Extensions {
     extensions
 }
 
-fn settings(dir: &TempDir) -> Settings {
-    let data_dir = format!("--data-dir={}", dir.path().display());
-    let words = [
-        "--listen-client-urls=http://127.0.0.1:0",
-        "--advertise-client-urls=http://127.0.0.1:0",
-        "--listen-peer-urls=http://127.0.0.1:0",
-        &data_dir,
-    ];
-    let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
-    let Ok(Outcome::Run { flags, .. }) = cli::parse(&words, []) else { panic!() };
-    cli::understand(&flags, Called::Etcd).unwrap()
-}
-
 /// A member, with the services in front of it.
 fn open(dir: &TempDir, peer_threads: &IoThreads) -> (Services, Member) {
-    let settings = settings(dir);
+    let settings = settings(&format!("--data-dir={}", dir.path().display()));
     let metrics = Arc::new(Metrics::new(settings.quota_backend_bytes));
-    let dialer = Dialer::new(Arc::new(Keyring::open("peer", Security::default()).unwrap()));
-    let member = member::open(&settings, &metrics, peer_threads, &dialer).unwrap();
+    let member = member::open(&settings, &metrics, peer_threads, &dialer()).unwrap();
     let limits = Limits {
         message_bytes_max: settings.message_bytes_max(),
         request_bytes_max: 1 << 20,
@@ -104,13 +90,6 @@ fn open(dir: &TempDir, peer_threads: &IoThreads) -> (Services, Member) {
         limits,
     };
     (Services::new(context), member)
-}
-
-async fn lead(core: &CoreHandle) {
-    let leads = |facts: &Facts| facts.role.leader.is_some() && !facts.cluster_version.is_empty();
-    while !core.look(leads) {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
 }
 
 /// Creates root, and `client`, who has no password and may do everything below `a/`. Enables
@@ -158,10 +137,12 @@ fn certificate_name_is_the_user() {
     let (services, member) = open(&dir, &threads);
     drop(entered);
     runtime.block_on(async {
-        lead(&member.core).await;
+        let leads = |it: &Facts| it.role.leader.is_some() && !it.cluster_version.is_empty();
+        wait_for_async("a leader", async || member.core.look(leads)).await;
         set_up(&services).await;
         calls_are_authorized_by_name(&services).await;
         gateway_refuses_names(&services).await;
+        forged_token_does_not_wait_for_its_entry(&services);
     });
     (member.stop)();
     threads.stop();
@@ -203,6 +184,16 @@ async fn calls_are_authorized_by_name(services: &Services) {
     let mut watch = WatchClient::new(named("client")).watch(messages).await.unwrap().into_inner();
     let reason = watch.message().await.unwrap().unwrap().cancel_reason;
     assert_eq!(reason, "rpc error: code = PermissionDenied desc = etcdserver: permission denied");
+}
+
+/// A token names the entry that issued it. The member waits for an entry that it does not have yet,
+/// but not for one that is far ahead: the call ends without being woken.
+fn forged_token_does_not_wait_for_its_entry(services: &Services) {
+    let mut kv = KvClient::new(Connection { services: services.clone(), name: None });
+    let mut call = Request::new(pb::RangeRequest { key: "a".into(), ..Default::default() });
+    call.metadata_mut().insert("token", "abcdefghijklmnop.9223372036854775807".parse().unwrap());
+    let answer = tokio::task::unconstrained(kv.range(call)).now_or_never();
+    assert_eq!(refused(answer.expect("the call has waited")).0, Code::Unauthenticated);
 }
 
 /// The gateway's answer to a client with this certificate.

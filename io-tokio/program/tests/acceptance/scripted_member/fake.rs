@@ -1,7 +1,7 @@
 //! A scripted member, for tests of the servers in front of it.
-#![allow(dead_code, unreachable_pub, clippy::unwrap_used)]
 
 use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,12 +16,12 @@ use quorate_core::view::Facts;
 use quorate_core::{
     Machine, ReplicaInput, ReplicaOutput, Request, Response, StateInput, StateOutput, View,
 };
-use quorate_io_tokio::cli::Address;
+use quorate_io_tokio::cli::{self, Address, Called, Outcome, Settings};
 use quorate_io_tokio::clock::Clock;
 use quorate_io_tokio::disk::{DataDir, MemberIdentity, recovery};
 use quorate_io_tokio::driver::{CoreHandle, Parts, Running, Transport, Unobserved, start};
 use quorate_io_tokio::gateway::Gateway;
-pub use quorate_io_tokio::grpc::reads::view_of;
+pub(super) use quorate_io_tokio::grpc::reads::view_of;
 use quorate_io_tokio::grpc::{
     HeavyReads, Limits, PartialMessages, Passwords, Replies, ServiceContext, Services,
     SlowThresholds,
@@ -35,9 +35,13 @@ use quorate_io_tokio::transport::listen::{Connections, Grpc, Http2, Port};
 use quorate_io_tokio::transport::{Dialer, IoThreads};
 use quorate_proto::etcdserverpb::{WatchRequest, WatchResponse};
 use tokio::sync::{mpsc, oneshot};
+use tonic::Code;
+use tonic::transport::Channel;
+
+use crate::support::{DEADLINE, in_time, wait_for_async};
 
 /// Facts of a member that leads a single-member cluster.
-pub fn leading() -> Facts {
+pub(super) fn leading() -> Facts {
     Facts {
         member: MemberId(0xa),
         cluster: ClusterId(0xc),
@@ -52,7 +56,7 @@ pub fn leading() -> Facts {
 
 /// A call that reached the state machines.
 #[derive(Debug)]
-pub enum Call {
+pub(super) enum Call {
     /// A request, and the channel for its answer.
     Request(Request, oneshot::Sender<Result<Response, Refusal>>),
     /// A read barrier.
@@ -68,7 +72,7 @@ pub enum Call {
 }
 
 /// Interval at which the state machines check for the script's answers.
-const LOOK_INTERVAL: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A state that forwards everything to the script.
 struct ScriptedState {
@@ -83,7 +87,7 @@ struct ScriptedState {
 }
 
 impl ScriptedState {
-    fn look(&mut self) {
+    fn poll_script(&mut self) {
         let newest = self.published.load_full();
         if self.last_published.as_ref().is_none_or(|last| !Arc::ptr_eq(last, &newest)) {
             self.outputs.push_back(StateOutput::Publish(View::clone(&newest)));
@@ -147,18 +151,18 @@ impl Machine for ScriptedState {
 
     fn handle_timeout(&mut self, now: Time) {
         self.now = now;
-        self.look();
+        self.poll_script();
     }
 
     fn poll_output(&mut self) -> Option<StateOutput> {
         if self.last_published.is_none() {
-            self.look();
+            self.poll_script();
         }
         self.outputs.pop_front()
     }
 
     fn poll_timeout(&self) -> Option<Wake> {
-        Some(Wake { at: self.now + LOOK_INTERVAL, timer: "script" })
+        Some(Wake { at: self.now + POLL_INTERVAL, timer: "script" })
     }
 }
 
@@ -195,18 +199,18 @@ impl Transport for Nothing {
 }
 
 /// A scripted member, and the channels to it.
-pub struct Fake {
-    running: Running,
+pub(super) struct Fake {
+    running: Option<Running>,
     _streams: IoThreads,
-    folder: tempfile::TempDir,
-    pub core: CoreHandle,
-    pub calls: mpsc::UnboundedReceiver<Call>,
-    pub published: Arc<ArcSwap<View>>,
-    pub metrics: Arc<Metrics>,
+    _folder: tempfile::TempDir,
+    pub(super) core: CoreHandle,
+    pub(super) calls: mpsc::UnboundedReceiver<Call>,
+    pub(super) published: Arc<ArcSwap<View>>,
+    pub(super) metrics: Arc<Metrics>,
 }
 
 impl Fake {
-    pub fn new(facts: Facts) -> Self {
+    pub(super) fn new(facts: Facts) -> Self {
         let (sender, calls) = mpsc::unbounded_channel();
         let published = Arc::new(ArcSwap::from_pointee(view_of(facts)));
         let folder = tempfile::tempdir().unwrap();
@@ -240,18 +244,50 @@ impl Fake {
         let running = start(parts, streams.next()).unwrap();
         let core = running.core.clone();
         let metrics = Arc::new(Metrics::new(1 << 31));
-        Self { running, _streams: streams, folder, core, calls, published, metrics }
-    }
-
-    /// Publishes new facts, and waits until they are visible.
-    pub async fn publish(&self, facts: Facts) {
-        self.published.store(view_of(facts.clone()).into());
-        while !self.core.look(|seen| *seen == facts) {
-            tokio::time::sleep(Duration::from_millis(1)).await;
+        Self {
+            running: Some(running),
+            _streams: streams,
+            _folder: folder,
+            core,
+            calls,
+            published,
+            metrics,
         }
     }
 
-    pub fn context(&self) -> ServiceContext {
+    /// Publishes new facts, and waits until they are visible.
+    pub(super) async fn publish(&self, facts: Facts) {
+        self.published.store(view_of(facts.clone()).into());
+        wait_for_async("the facts", async || self.core.look(|seen| *seen == facts)).await;
+    }
+
+    /// The next call that reaches the state machines.
+    pub(super) async fn next_call(&mut self) -> Call {
+        in_time("a call", self.calls.recv()).await.unwrap()
+    }
+
+    /// The page of its metrics.
+    pub(super) fn metrics_text(&self) -> String {
+        self.metrics.text(&view_of(leading()))
+    }
+
+    /// Waits until a call of this method is counted as cancelled.
+    pub(super) async fn wait_for_cancellation(&self, method: &str) {
+        wait_for_async("a cancellation", async || self.has_cancelled(method)).await;
+    }
+
+    pub(super) fn has_cancelled(&self, method: &str) -> bool {
+        let start =
+            format!("grpc_server_handled_total{{grpc_code=\"Canceled\",grpc_method={method:?}");
+        self.metrics_text().lines().any(|line| line.starts_with(&start) && line.ends_with("} 1"))
+    }
+
+    /// Serves gRPC and pages on a client port.
+    pub(super) fn serve(&self) -> Served {
+        serve(loopback(), Some(self.services()), self.pages(Surface::Client))
+    }
+
+    pub(super) fn context(&self) -> ServiceContext {
         let limits = Limits {
             message_bytes_max: 4_096,
             request_bytes_max: 2_048,
@@ -275,19 +311,55 @@ impl Fake {
         }
     }
 
-    pub fn pages(&self, surface: Surface) -> Pages {
+    pub(super) fn pages(&self, surface: Surface) -> Pages {
         Pages::new(surface, self.core.clone(), self.metrics.clone())
     }
 
-    pub fn services(&self) -> Option<Services> {
-        Some(Services::new(self.context()))
+    pub(super) fn services(&self) -> Services {
+        Services::new(self.context())
     }
 }
 
+impl Drop for Fake {
+    fn drop(&mut self) {
+        // Its threads would keep polling beside all later tests.
+        self.running.take().map(|running| running.stop(DEADLINE));
+    }
+}
+
+/// Facts of a member that knows no leader.
+pub(super) fn leaderless() -> Facts {
+    let mut facts = leading();
+    facts.role.leader = None;
+    facts
+}
+
+/// A call that asks to be refused or ended if its member knows no leader.
+pub(super) fn requiring_leader<T>(message: T) -> tonic::Request<T> {
+    let mut request = tonic::Request::new(message);
+    request.metadata_mut().insert("hasleader", "true".parse().unwrap());
+    request
+}
+
+#[track_caller]
+pub(super) fn assert_no_leader<T: std::fmt::Debug>(answer: Result<T, tonic::Status>) {
+    let status = answer.unwrap_err();
+    assert_eq!((status.code(), status.message()), (Code::Unavailable, "etcdserver: no leader"));
+}
+
+/// The settings of a member with this flag, on free ports.
+pub(super) fn settings(flag: &str) -> Settings {
+    let urls = ["listen-client", "advertise-client", "listen-peer"];
+    let mut flags = urls.map(|name| format!("--{name}-urls=http://127.0.0.1:0")).to_vec();
+    flags.push(flag.to_owned());
+    let Ok(Outcome::Run { flags, .. }) = cli::parse(&flags, []) else { panic!() };
+    cli::understand(&flags, Called::Etcd).unwrap()
+}
+
 /// A server on a loopback port, stopped when dropped.
-pub struct Served {
-    pub authority: String,
-    pub connections: Arc<Connections>,
+pub(super) struct Served {
+    pub(super) authority: String,
+    pub(super) connections: Arc<Connections>,
     accepting: tokio::task::JoinHandle<()>,
 }
 
@@ -298,33 +370,41 @@ impl Drop for Served {
 }
 
 impl Served {
-    pub fn url(&self) -> String {
+    pub(super) fn url(&self) -> String {
         format!("http://{}", self.authority)
+    }
+
+    pub(super) fn address(&self) -> SocketAddr {
+        self.authority.parse().unwrap()
+    }
+
+    pub(super) async fn dial(&self) -> Channel {
+        Channel::from_shared(self.url()).unwrap().connect().await.unwrap()
     }
 }
 
 /// Binds a free loopback port.
-pub fn loopback() -> Bound {
+pub(super) fn loopback() -> Bound {
     bind_to(0)
 }
 
 /// Binds this loopback port.
-pub fn bind_to(port: u16) -> Bound {
+pub(super) fn bind_to(port: u16) -> Bound {
     bind(&Address::Port { host: "127.0.0.1".to_owned(), port }).unwrap()
 }
 
 /// Connects to members without TLS.
-pub fn dialer() -> Dialer {
+pub(super) fn dialer() -> Dialer {
     Dialer::new(Arc::new(Keyring::open("peer", Security::default()).unwrap()))
 }
 
 /// Serves a port without a gateway, on its own threads.
-pub fn serve<G: Grpc>(bound: Bound, grpc: Option<G>, pages: Pages) -> Served {
+pub(super) fn serve<G: Grpc>(bound: Bound, grpc: Option<G>, pages: Pages) -> Served {
     serve_with(bound, grpc, None, pages)
 }
 
 /// Serves a port on its own threads.
-pub fn serve_with<G: Grpc>(
+pub(super) fn serve_with<G: Grpc>(
     bound: Bound,
     grpc: Option<G>,
     gateway: Option<Gateway>,

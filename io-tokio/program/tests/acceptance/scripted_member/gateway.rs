@@ -12,27 +12,23 @@ use quorate_io_tokio::http::Surface;
 use quorate_io_tokio::transport::listen::NoGrpc;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
+use quorate_test_support::faulty_fs::Rng;
 use tokio::task::spawn_blocking;
 use tokio_tungstenite::tungstenite::{Message, client};
 
-use super::fake::{Call, Fake, Served, leading, loopback, serve, serve_with, view_of};
+use super::fake::{Call, Fake, Served, leaderless, leading, loopback, serve, serve_with, view_of};
 use crate::support::wire::{Exchange, Next, ask};
+use crate::support::{DEADLINE, let_pass_async};
 
-/// Timeout for expected events.
-const SOON: Duration = Duration::from_secs(20);
 /// Time without an event that proves that none comes.
 const MOMENT: Duration = Duration::from_millis(300);
 const CREATE: &str = r#"{"create_request":{"key":"YQ=="}}"#;
 const CREATED: &str = "{\"result\":{\"created\":true}}\n";
 
 fn served(fake: &Fake) -> Served {
-    let services = fake.services().unwrap();
+    let services = fake.services();
     let gateway = Gateway::new(services.clone(), fake.context().limits.message_bytes_max);
     serve_with(loopback(), Some(services), Some(gateway), fake.pages(Surface::Client))
-}
-
-fn address(served: &Served) -> SocketAddr {
-    served.authority.parse().unwrap()
 }
 
 /// Sends a request from a thread that may block.
@@ -61,9 +57,9 @@ async fn answer_all(mut fake: Fake) {
 }
 
 /// Waits for the next watch stream, and confirms its watch.
-async fn greeted(fake: &mut Fake) -> tokio::sync::mpsc::Sender<pb::WatchResponse> {
-    let Some(Call::Open(_, _, frames)) = fake.calls.recv().await else { panic!() };
-    let Some(Call::Watch(..)) = fake.calls.recv().await else { panic!() };
+async fn confirm_watch(fake: &mut Fake) -> tokio::sync::mpsc::Sender<pb::WatchResponse> {
+    let Call::Open(_, _, frames) = fake.next_call().await else { panic!() };
+    let Call::Watch(..) = fake.next_call().await else { panic!() };
     frames.send(pb::WatchResponse { created: true, ..Default::default() }).await.unwrap();
     frames
 }
@@ -72,7 +68,7 @@ async fn greeted(fake: &mut Fake) -> tokio::sync::mpsc::Sender<pb::WatchResponse
 async fn refusal_keeps_its_code_and_text() {
     let fake = Fake::new(leading());
     let served = served(&fake);
-    let server = address(&served);
+    let server = served.address();
     let answering = tokio::spawn(answer_all(fake));
     let large = format!(r#"{{"key":"YQ==","value":"{}"}}"#, "QUFB".repeat(1_500));
     let larger = format!(r#"{{"key":"YQ==","value":"{}"}}"#, "QUFB".repeat(4_100));
@@ -99,11 +95,9 @@ async fn refusal_keeps_its_code_and_text() {
 
 #[test]
 async fn only_marked_headers_reach_the_services() {
-    let mut facts = leading();
-    facts.role.leader = None;
-    let fake = Fake::new(facts);
+    let fake = Fake::new(leaderless());
     let served = served(&fake);
-    let server = address(&served);
+    let server = served.address();
     for (headers, expected) in [
         ("hasleader: true\r\n", 200),
         ("grpc-metadata-grpc-encoding: zip\r\n", 200),
@@ -118,21 +112,21 @@ async fn only_marked_headers_reach_the_services() {
 async fn stream_survives_half_close_and_ends_with_its_client() {
     let mut fake = Fake::new(leading());
     let served = served(&fake);
-    let server = address(&served);
+    let server = served.address();
     let asking = spawn_blocking(move || {
         let head = "POST /v3/watch HTTP/1.1\r\nhost: x\r\ntransfer-encoding: chunked\r\n\r\n";
         let chunk = |text: &str| format!("{:x}\r\n{text}\r\n", text.len()).into_bytes();
         let mut exchange = Exchange::raw(server, head, &chunk(&CREATE[..10]));
         assert_eq!(exchange.code(MOMENT), None);
         exchange.send(&chunk(&CREATE[10..]));
-        assert_eq!(exchange.code(SOON), Some(200));
+        assert_eq!(exchange.status(), 200);
         assert_eq!(exchange.chunk(), CREATED);
         exchange.send(&chunk(r#"{"cancel_request":{"watch_id":"5"}}"#));
         exchange.send(b"0\r\n\r\n");
         assert_eq!(exchange.next(MOMENT), Next::Silence);
         exchange
     });
-    let frames = greeted(&mut fake).await;
+    let frames = confirm_watch(&mut fake).await;
     let cancelled = fake.calls.recv().await;
     assert!(matches!(cancelled, Some(Call::Watch(..))), "{cancelled:?}");
     let exchange = asking.await.unwrap();
@@ -143,28 +137,28 @@ async fn stream_survives_half_close_and_ends_with_its_client() {
         exchange.leave();
     });
     client.await.unwrap();
-    let end = tokio::time::timeout(SOON, fake.calls.recv()).await.unwrap();
-    assert!(matches!(end, Some(Call::Close(_))), "{end:?}");
+    let end = fake.next_call().await;
+    assert!(matches!(end, Call::Close(_)), "{end:?}");
 }
 
 #[test]
 async fn disconnect_inside_a_body_is_noticed() {
     let mut fake = Fake::new(leading());
     let served = served(&fake);
-    let server = address(&served);
+    let server = served.address();
     for said_last in ["", "{\"create", "no JSON"] {
         let left = spawn_blocking(move || {
             let head = "POST /v3/watch HTTP/1.1\r\nhost: x\r\ncontent-length: 1000\r\n\r\n";
             let body = format!("{CREATE}{said_last}");
             let mut exchange = Exchange::raw(server, head, body.as_bytes());
-            assert_eq!(exchange.code(SOON), Some(200));
+            assert_eq!(exchange.status(), 200);
             assert_eq!(exchange.chunk(), CREATED);
             exchange.leave();
         });
-        let _frames = greeted(&mut fake).await;
+        let _frames = confirm_watch(&mut fake).await;
         left.await.unwrap();
-        let end = tokio::time::timeout(SOON, fake.calls.recv()).await.unwrap();
-        assert!(matches!(end, Some(Call::Close(_))), "{said_last}: {end:?}");
+        let end = fake.next_call().await;
+        assert!(matches!(end, Call::Close(_)), "{said_last}: {end:?}");
     }
 }
 
@@ -173,30 +167,30 @@ async fn disconnect_inside_a_body_is_noticed() {
 async fn half_close_ends_only_calls_that_wait_for_others() {
     let mut fake = Fake::new(leading());
     let served = served(&fake);
-    let server = address(&served);
+    let server = served.address();
     let ask = |path: &'static str, body: &'static str| {
         spawn_blocking(move || {
             let mut exchange = Exchange::start(server, path, "", body.as_bytes());
             exchange.finish();
-            (exchange.code(SOON), exchange.body())
+            (exchange.status(), exchange.body())
         })
     };
     let put = ask("POST /v3/kv/put", r#"{"key":"YQ=="}"#);
-    let Some(Call::Request(Request::Put(_), answer)) = fake.calls.recv().await else { panic!() };
-    tokio::time::sleep(MOMENT).await;
+    let Call::Request(Request::Put(_), answer) = fake.next_call().await else { panic!() };
+    let_pass_async(MOMENT).await;
     answer.send(Ok(Response::Put(pb::PutResponse::default()))).unwrap();
-    assert_eq!(put.await.unwrap(), (Some(200), "{}".to_owned()));
+    assert_eq!(put.await.unwrap(), (200, "{}".to_owned()));
 
     let lock = ask("POST /v3/lock/lock", r#"{"name":"YQ==","lease":"7"}"#);
     let canceled = r#"{"code":1,"message":"context canceled"}"#;
-    assert_eq!(lock.await.unwrap(), (Some(499), canceled.to_owned()));
+    assert_eq!(lock.await.unwrap(), (499, canceled.to_owned()));
 }
 
 #[test]
 async fn closed_websocket_ends_its_call() {
     let mut fake = Fake::new(leading());
     let served = served(&fake);
-    let server = address(&served);
+    let server = served.address();
     let socket = spawn_blocking(move || {
         let stream = std::net::TcpStream::connect(server).unwrap();
         let (mut socket, _) = client(format!("ws://{server}/v3/kv/put"), stream).unwrap();
@@ -209,34 +203,26 @@ async fn closed_websocket_ends_its_call() {
     let socket = socket.await.unwrap();
     let call = fake.calls.recv().await;
     assert!(matches!(call, Some(Call::Request(Request::Put(_), _))), "{call:?}");
-    let cancelled = "grpc_server_handled_total{grpc_code=\"Canceled\",grpc_method=\"Put\",\
-                     grpc_service=\"etcdserverpb.KV\",grpc_type=\"unary\"} 1\n";
-    let is_cancelled = || fake.metrics.text(&view_of(leading())).contains(cancelled);
-    assert!(!is_cancelled());
+    assert!(!fake.has_cancelled("Put"));
     drop(socket);
-    let ended = async {
-        while !is_cancelled() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(SOON, ended).await.unwrap();
+    fake.wait_for_cancellation("Put").await;
 }
 
 #[test]
 async fn shutdown_ends_streams_and_websockets() {
     let mut fake = Fake::new(leading());
     let served = served(&fake);
-    let server = address(&served);
+    let server = served.address();
     let (open, opened) = std::sync::mpsc::channel();
     let by_http = open.clone();
     let http = spawn_blocking(move || {
         let mut exchange = Exchange::start(server, "POST /v3/watch", "", CREATE.as_bytes());
-        assert_eq!(exchange.code(SOON), Some(200));
+        assert_eq!(exchange.status(), 200);
         assert_eq!(exchange.chunk(), CREATED);
         by_http.send(()).unwrap();
-        assert_eq!(exchange.next(SOON), Next::End);
+        assert_eq!(exchange.next(DEADLINE), Next::End);
     });
-    let _first = greeted(&mut fake).await;
+    let _first = confirm_watch(&mut fake).await;
     let websocket = spawn_blocking(move || {
         let stream = std::net::TcpStream::connect(server).unwrap();
         let (mut socket, _) = client(format!("ws://{server}/v3/watch"), stream).unwrap();
@@ -245,10 +231,11 @@ async fn shutdown_ends_streams_and_websockets() {
         open.send(()).unwrap();
         assert!(socket.read().is_err());
     });
-    let _second = greeted(&mut fake).await;
-    let both = spawn_blocking(move || [opened.recv_timeout(SOON), opened.recv_timeout(SOON)]);
+    let _second = confirm_watch(&mut fake).await;
+    let both =
+        spawn_blocking(move || [opened.recv_timeout(DEADLINE), opened.recv_timeout(DEADLINE)]);
     assert_eq!(both.await.unwrap(), [Ok(()), Ok(())]);
-    served.connections.drain(SOON).await;
+    served.connections.drain(DEADLINE).await;
     http.await.unwrap();
     websocket.await.unwrap();
 }
@@ -293,8 +280,7 @@ async fn http2_carries_json_beside_grpc() {
         let text = answer.into_body().collect().await.unwrap().to_bytes();
         assert_eq!(text, expected);
     }
-    let channel = tonic::transport::Channel::from_shared(served.url()).unwrap();
-    let mut client = KvClient::new(channel.connect().await.unwrap());
+    let mut client = KvClient::new(served.dial().await);
     client.put(pb::PutRequest { key: "a".into(), ..Default::default() }).await.unwrap();
     answering.abort();
 }
@@ -303,40 +289,23 @@ async fn http2_carries_json_beside_grpc() {
 async fn large_headers_and_slow_bodies_block_no_client() {
     let fake = Fake::new(leading());
     let served = served(&fake);
-    let server = address(&served);
+    let server = served.address();
     let answering = tokio::spawn(answer_all(fake));
-    let slow = spawn_blocking(move || {
-        let body = br#"{"key":"YQ=="}"#;
-        let head = format!(
-            "POST /v3/kv/put HTTP/1.1\r\nhost: x\r\ncontent-length: {}\r\n\r\n",
-            body.len()
-        );
-        let mut exchange = Exchange::raw(server, &head, b"");
-        for byte in body {
-            std::thread::sleep(Duration::from_millis(20));
-            exchange.send(&[*byte]);
-        }
-        assert_eq!(exchange.code(SOON), Some(200));
-    });
+    let head = "POST /v3/kv/put HTTP/1.1\r\nhost: x\r\ncontent-length: 14\r\n\r\n";
+    let mut slow = Exchange::raw(server, head, br#"{"key""#);
     let put = posted(server, "/v3/kv/put", "", r#"{"key":"YQ=="}"#).await;
     assert_eq!(put, (200, "{}".to_owned()));
     let large = spawn_blocking(move || {
         let head = format!("POST /v3/kv/put HTTP/1.1\r\nx: {}\r\n\r\n", "x".repeat(1 << 20));
-        Exchange::raw(server, &head, b"").code(SOON)
+        Exchange::raw(server, &head, b"").status()
     });
-    assert_eq!(large.await.unwrap(), Some(431));
-    slow.await.unwrap();
-    answering.abort();
-}
-
-/// Reproducible pseudorandom numbers.
-struct Rng(u64);
-
-impl Rng {
-    fn below(&mut self, bound: usize) -> usize {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963);
-        usize::try_from(self.0 >> 33).unwrap() % bound.max(1)
+    assert_eq!(large.await.unwrap(), 431);
+    for byte in br#":"YQ=="}"# {
+        let_pass_async(Duration::from_millis(20)).await;
+        slow.send(&[*byte]);
     }
+    assert_eq!(spawn_blocking(move || slow.status()).await.unwrap(), 200);
+    answering.abort();
 }
 
 /// Fragments for bodies: JSON delimiters, extreme numbers, deep nesting, invalid UTF-8.
@@ -367,20 +336,21 @@ const POISON: [&[u8]; 24] = [
     b"-",
 ];
 
-fn mutated(body: &[u8], dice: &mut Rng) -> Vec<u8> {
+fn mutated(body: &[u8], rng: &mut Rng) -> Vec<u8> {
+    let mut below = |bound: usize| rng.below(bound as u64) as usize;
     let mut body = body.to_vec();
-    for _ in 0..=dice.below(3) {
-        let at = dice.below(body.len() + 1);
-        match dice.below(4) {
+    for _ in 0..=below(3) {
+        let at = below(body.len() + 1);
+        match below(4) {
             0 => body.truncate(at),
-            1 => drop(body.drain(at..(at + dice.below(8)).min(body.len()))),
+            1 => drop(body.drain(at..(at + below(8)).min(body.len()))),
             2 => {
-                let poison = POISON[dice.below(POISON.len())].repeat(1 + dice.below(200));
+                let poison = POISON[below(POISON.len())].repeat(1 + below(200));
                 body.splice(at..at, poison);
             }
             _ => {
                 if let Some(byte) = body.get_mut(at) {
-                    *byte ^= 1 << dice.below(8);
+                    *byte ^= 1 << below(8);
                 }
             }
         }
@@ -405,10 +375,10 @@ async fn random_requests_get_a_response() {
     let fake = Fake::new(leading());
     let metrics = fake.metrics.clone();
     let served = served(&fake);
-    let server = address(&served);
+    let server = served.address();
     let answering = tokio::spawn(answer_all(fake));
     let hammering = spawn_blocking(move || {
-        let mut dice = Rng(1);
+        let mut rng = Rng::new(1);
         for (path, body) in seeds() {
             // Streams wait for their first message, which never comes here.
             let is_stream = path.ends_with("watch") || path.ends_with("keepalive");
@@ -418,9 +388,9 @@ async fn random_requests_get_a_response() {
             // Snapshots wait until the store has applied everything, which never happens here.
             let is_snapshot = path.ends_with("snapshot");
             let may_wait = is_stream || is_procedure || is_snapshot;
-            let wait_max = if may_wait { Duration::from_millis(10) } else { SOON };
+            let wait_max = if may_wait { Duration::from_millis(10) } else { DEADLINE };
             for _ in 0..12 {
-                let body = mutated(body.as_bytes(), &mut dice);
+                let body = mutated(body.as_bytes(), &mut rng);
                 if is_stream {
                     let stream = std::net::TcpStream::connect(server).unwrap();
                     let (mut socket, _) = client(format!("ws://{server}{path}"), stream).unwrap();
@@ -432,12 +402,15 @@ async fn random_requests_get_a_response() {
                     assert!(may_wait, "{path} {body:?}");
                     continue;
                 };
+                let mut text = String::new();
                 if !exchange.is_chunked() && code != 404 {
-                    let text = exchange.body();
+                    text = exchange.body();
                     let answer = serde_json::from_str::<serde_json::Value>(&text);
                     assert!(answer.is_ok_and(|json| json.is_object()), "{path} {body:?}: {text}");
                 }
-                assert!(code != 500 || is_procedure, "{path} {body:?}");
+                // As in etcd, a password that is too long for bcrypt is an unknown error.
+                let is_expected = is_procedure || text.contains("password length exceeds");
+                assert!(code != 500 || is_expected, "{path} {body:?}: {text}");
             }
         }
     });

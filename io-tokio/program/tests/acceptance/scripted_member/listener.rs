@@ -2,8 +2,8 @@
 
 use std::future::ready;
 use std::io::{self, Write};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use quorate_io_tokio::cli::{LogFormat, LogLevel};
 use quorate_io_tokio::http::Surface;
@@ -15,11 +15,14 @@ use tracing_subscriber::Registry;
 use tracing_subscriber::layer::SubscriberExt as _;
 
 use super::fake::{Fake, leading, serve};
+use crate::support::wait_for_async;
 
-struct OutOfFiles;
+/// Fails, and counts the attempts.
+struct OutOfFiles(Arc<AtomicUsize>);
 
 impl ConnectionSource for OutOfFiles {
     fn next(&self) -> Accepted<'_> {
+        self.0.fetch_add(1, Ordering::Relaxed);
         Box::pin(ready(Err(Errno::MFILE.into())))
     }
 }
@@ -42,10 +45,10 @@ async fn descriptor_exhaustion_is_logged_once() {
     let log = Log::default();
     let lines = Lines::new(LogLevel::Warn, LogFormat::Json, log.clone());
     let _subscribed = tracing::subscriber::set_default(Registry::default().with(lines));
-    let bound = Bound::elsewhere(OutOfFiles, "10.0.0.1:2379".to_owned());
+    let attempts = Arc::<AtomicUsize>::default();
+    let bound = Bound::elsewhere(OutOfFiles(attempts.clone()), "10.0.0.1:2379".to_owned());
     let _served = serve(bound, None::<PeerPort>, Fake::new(leading()).pages(Surface::Peer));
-    // Enough for several attempts.
-    tokio::time::sleep(Duration::from_millis(300)).await;
+    wait_for_async("several attempts", async || attempts.load(Ordering::Relaxed) > 5).await;
     let log = String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
     assert_eq!(log.lines().count(), 1, "{log}");
     assert!(log.contains("cannot accept a connection") && log.contains("10.0.0.1:2379"), "{log}");

@@ -1,7 +1,6 @@
 //! Locks and elections on the client port, in front of a scripted member.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::error::Refusal;
@@ -9,7 +8,6 @@ use quorate_core::ids::{LeaseId, StreamId};
 use quorate_core::mvcc::Mvcc;
 use quorate_core::storage::Rows;
 use quorate_core::{Request, Response, View};
-use quorate_io_tokio::http::Surface;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::response_op::Response as OpResponse;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
@@ -19,23 +17,14 @@ use quorate_proto::v3electionpb::election_client::ElectionClient;
 use quorate_proto::v3lockpb as lpb;
 use quorate_proto::v3lockpb::lock_client::LockClient;
 use tokio::sync::{mpsc, oneshot};
-use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use super::fake::{Call, Fake, Served, leading, loopback, serve, view_of};
-
-fn served(fake: &Fake) -> Served {
-    serve(loopback(), fake.services(), fake.pages(Surface::Client))
-}
-
-async fn dial(served: &Served) -> Channel {
-    Channel::from_shared(served.url()).unwrap().connect().await.unwrap()
-}
+use super::fake::{Call, Fake, Served, assert_no_leader, leaderless, leading, requiring_leader};
 
 type Locking = tokio::task::JoinHandle<Result<lpb::LockResponse, Status>>;
 
 async fn lock(served: &Served, lease: i64) -> Locking {
-    let mut client = LockClient::new(dial(served).await);
+    let mut client = LockClient::new(served.dial().await);
     let request = lpb::LockRequest { name: "n".into(), lease };
     tokio::spawn(async move { Ok(client.lock(request).await?.into_inner()) })
 }
@@ -54,13 +43,13 @@ fn view_with(keys: &[&'static str]) -> View {
 type Responder<T> = oneshot::Sender<Result<T, Refusal>>;
 
 async fn next_txn(fake: &mut Fake) -> (pb::TxnRequest, Responder<Response>) {
-    let call = tokio::time::timeout(Duration::from_secs(5), fake.calls.recv()).await;
-    let Ok(Some(Call::Request(Request::Txn(txn), answer))) = call else { panic!("{call:?}") };
+    let call = fake.next_call().await;
+    let Call::Request(Request::Txn(txn), answer) = call else { panic!("{call:?}") };
     (txn, answer)
 }
 
 async fn next_read(fake: &mut Fake) -> Responder<()> {
-    let Some(Call::Read(answer)) = fake.calls.recv().await else { panic!() };
+    let Call::Read(answer) = fake.next_call().await else { panic!() };
     answer
 }
 
@@ -68,8 +57,8 @@ async fn next_read(fake: &mut Fake) -> Responder<()> {
 async fn next_watch(
     fake: &mut Fake,
 ) -> (StreamId, pb::WatchCreateRequest, mpsc::Sender<pb::WatchResponse>) {
-    let Some(Call::Open(stream, _, frames)) = fake.calls.recv().await else { panic!() };
-    let Some(Call::Watch(on, message)) = fake.calls.recv().await else { panic!() };
+    let Call::Open(stream, _, frames) = fake.next_call().await else { panic!() };
+    let Call::Watch(on, message) = fake.next_call().await else { panic!() };
     assert_eq!(on, stream);
     let Some(RequestUnion::CreateRequest(create)) = message.request_union else { panic!() };
     (stream, create, frames)
@@ -127,7 +116,7 @@ async fn waiting(
 #[test]
 async fn lock_is_decided_when_its_predecessor_is_gone() {
     let mut fake = Fake::new(leading());
-    let served = served(&fake);
+    let served = fake.serve();
     let gone = pb::WatchResponse { events: vec![delete_event()], ..Default::default() };
 
     let (call, stream, frames) = waiting(&mut fake, &served).await;
@@ -137,7 +126,7 @@ async fn lock_is_decided_when_its_predecessor_is_gone() {
     next_read(&mut fake).await.send(Ok(())).unwrap();
     let held = call.await.unwrap().unwrap();
     assert_eq!((&held.key[..], held.header.unwrap().revision), (b"n/7".as_slice(), 3));
-    let Some(Call::Close(closed)) = fake.calls.recv().await else { panic!() };
+    let Call::Close(closed) = fake.next_call().await else { panic!() };
     assert_eq!(closed, stream);
 
     let (call, _, frames) = waiting(&mut fake, &served).await;
@@ -151,24 +140,24 @@ async fn lock_is_decided_when_its_predecessor_is_gone() {
 #[test]
 async fn key_of_cancelled_waiter_is_deleted() {
     let mut fake = Fake::new(leading());
-    let served = served(&fake);
+    let served = fake.serve();
     let (call, stream, _frames) = waiting(&mut fake, &served).await;
     call.abort();
     let (txn, answer) = next_txn(&mut fake).await;
     assert_takes_back(&txn, "n/7", 3);
     answer.send(Err(Refusal::NoLeader)).unwrap();
-    let Some(Call::Close(closed)) = fake.calls.recv().await else { panic!() };
+    let Call::Close(closed) = fake.next_call().await else { panic!() };
     assert_eq!(closed, stream);
 }
 
 #[test]
 async fn key_of_client_that_leaves_during_the_put_is_deleted() {
     let mut fake = Fake::new(leading());
-    let served = served(&fake);
+    let served = fake.serve();
     let call = lock(&served, 7).await;
     let (_, answer) = next_txn(&mut fake).await;
     call.abort();
-    tokio::time::sleep(Duration::from_millis(50)).await;
+    fake.wait_for_cancellation("Lock").await;
     // Only now does the server know that there is a key to delete.
     answer.send(Ok(entered(3, 2))).unwrap();
     let (txn, _answer) = next_txn(&mut fake).await;
@@ -178,7 +167,7 @@ async fn key_of_client_that_leaves_during_the_put_is_deleted() {
 #[test]
 async fn refusals_keep_only_their_text() {
     let mut fake = Fake::new(leading());
-    let served = served(&fake);
+    let served = fake.serve();
     for refusal in [Refusal::LeaseNotFound, Refusal::LeaderChanged, Refusal::PermissionDenied] {
         let call = lock(&served, 7).await;
         next_txn(&mut fake).await.1.send(Err(refusal)).unwrap();
@@ -186,7 +175,7 @@ async fn refusals_keep_only_their_text() {
         let (_, text) = quorate_io_tokio::grpc::status::code_and_text(refusal);
         assert_eq!((status.code(), status.message()), (Code::Unknown, text));
     }
-    let mut client = ElectionClient::new(dial(&served).await);
+    let mut client = ElectionClient::new(served.dial().await);
     let missing = (Code::Unknown, "\"leader\" field must be provided");
     let status = client.resign(epb::ResignRequest::default()).await.unwrap_err();
     assert_eq!((status.code(), status.message()), missing);
@@ -196,34 +185,25 @@ async fn refusals_keep_only_their_text() {
 
 #[test]
 async fn preconditions_apply_to_locks_and_elections() {
-    let mut facts = leading();
-    facts.role.leader = None;
-    let fake = Fake::new(facts);
-    let served = served(&fake);
-    let mut request = tonic::Request::new(lpb::LockRequest::default());
-    request.metadata_mut().insert("hasleader", "true".parse().unwrap());
-    let status = LockClient::new(dial(&served).await).lock(request).await.unwrap_err();
-    assert_eq!((status.code(), status.message()), (Code::Unavailable, "etcdserver: no leader"));
+    let fake = Fake::new(leaderless());
+    let served = fake.serve();
+    let request = requiring_leader(lpb::LockRequest::default());
+    assert_no_leader(LockClient::new(served.dial().await).lock(request).await);
 
-    let mut request = tonic::Request::new(epb::LeaderRequest { name: "n".into() });
-    request.metadata_mut().insert("hasleader", "true".parse().unwrap());
+    let request = requiring_leader(epb::LeaderRequest { name: "n".into() });
     fake.publish(leading()).await;
-    let mut client = ElectionClient::new(dial(&served).await);
+    let mut client = ElectionClient::new(served.dial().await);
     let mut news = client.observe(request).await.unwrap().into_inner();
-    let mut facts = leading();
-    facts.role.leader = None;
-    fake.publish(facts).await;
-    let status = news.message().await.unwrap_err();
-    assert_eq!((status.code(), status.message()), (Code::Unavailable, "etcdserver: no leader"));
+    fake.publish(leaderless()).await;
+    assert_no_leader(news.message().await);
 }
 
 #[test]
 async fn observer_survives_transient_errors_and_is_counted() {
     let mut fake = Fake::new(leading());
-    let metrics = fake.metrics.clone();
     fake.published.store(view_with(&["n/a"]).into());
-    let served = served(&fake);
-    let mut client = ElectionClient::new(dial(&served).await);
+    let served = fake.serve();
+    let mut client = ElectionClient::new(served.dial().await);
     let request = epb::LeaderRequest { name: "n".into() };
     let mut news = client.observe(request).await.unwrap().into_inner();
     next_read(&mut fake).await.send(Err(Refusal::LeaderChanged)).unwrap();
@@ -247,7 +227,7 @@ async fn observer_survives_transient_errors_and_is_counted() {
     next_read(&mut fake).await.send(Err(Refusal::PermissionDenied)).unwrap();
     let status = news.message().await.unwrap_err();
     assert_eq!((status.code(), status.message()), (Code::Unknown, "etcdserver: permission denied"));
-    let text = metrics.text(&view_of(leading()));
+    let text = fake.metrics_text();
     let labels = "grpc_method=\"Observe\",grpc_service=\"v3electionpb.Election\",\
                   grpc_type=\"server_stream\"";
     for line in [

@@ -23,6 +23,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 
 use super::fake::{Fake, Served, bind_to, dialer, leading, loopback, serve};
+use crate::support::{Stopwatch, free_addr, in_time, let_pass_async, wait_for_async};
 
 #[derive(Debug, PartialEq)]
 enum Received {
@@ -104,8 +105,16 @@ impl Snapshots for SnapshotStore {
     }
 }
 
+type Rows = Vec<(Bytes, Bytes)>;
+
+fn rows(count: u32, value_bytes: usize) -> Rows {
+    (0..count)
+        .map(|n| (n.to_be_bytes().to_vec().into(), vec![n as u8; value_bytes].into()))
+        .collect()
+}
+
 /// A store with rows.
-struct Snapshot(Vec<(Bytes, Bytes)>);
+struct Snapshot(Rows);
 
 impl StateRead for Snapshot {
     fn get(&self, _: Table, _: &[u8]) -> Result<Option<Bytes>, StorageFault> {
@@ -130,23 +139,27 @@ impl StateRead for Snapshot {
 
 struct Member {
     peers: Peers,
-    heard: mpsc::UnboundedReceiver<Received>,
+    reports: mpsc::UnboundedReceiver<Received>,
     snapshots: Arc<SnapshotStore>,
     inbound: Inbound,
     metrics: Arc<Metrics>,
 }
 
 impl Member {
-    fn new(cluster: u64, member: u64, snapshots: SnapshotStore) -> Self {
+    fn new(member: u64) -> Self {
+        Self::with(7, member, SnapshotStore::default())
+    }
+
+    fn with(cluster: u64, member: u64, snapshots: SnapshotStore) -> Self {
         let metrics = Arc::new(Metrics::new(0));
         let identity = MemberIdentity { cluster: ClusterId(cluster), member: MemberId(member) };
         let handle = tokio::runtime::Handle::current();
         let peers = Peers::new(identity, metrics.clone(), dialer(), handle);
-        let (sender, heard) = mpsc::unbounded_channel();
+        let (sender, reports) = mpsc::unbounded_channel();
         snapshots.inbox.set(ChannelInbox(sender.clone())).ok();
         let snapshots = Arc::new(snapshots);
         let inbound = peers.attach(Arc::new(ChannelInbox(sender)), snapshots.clone());
-        Self { peers, heard, snapshots, inbound, metrics }
+        Self { peers, reports, snapshots, inbound, metrics }
     }
 
     fn serve(&self, bound: Bound) -> Served {
@@ -154,21 +167,40 @@ impl Member {
         serve(bound, Some(port), Fake::new(leading()).pages(Surface::Peer))
     }
 
-    /// Serves on a free port, and returns the URL.
-    fn serve_somewhere(&self) -> (String, Served) {
-        let port = loopback();
-        (format!("http://{}", port.address), self.serve(port))
+    /// Sets the URL of member 2, to which all tests send.
+    fn set_peer(&self, url: String) {
+        self.peers.set_members([(MemberId(2), vec![url])]);
     }
 
-    async fn hear(&mut self) -> Received {
-        let heard = tokio::time::timeout(Duration::from_secs(60), self.heard.recv()).await;
-        heard.unwrap().unwrap()
+    /// Serves member 2 on a free port, and makes it the peer of this one.
+    fn connect(&self, peer: &Self) -> Served {
+        let served = peer.serve(loopback());
+        self.set_peer(served.url());
+        served
+    }
+
+    fn send_snapshot(&self, announce: raftpb::Message, rows: Rows) {
+        self.peers.send_snapshot(MemberId(2), announce, Arc::new(Snapshot(rows)));
+    }
+
+    /// The rows of each snapshot that it has received completely.
+    fn received_snapshots(&self) -> Vec<Rows> {
+        let row = |chunk: &SnapshotChunk| match &chunk.chunk {
+            Some(Chunk::Rows(rows)) => Some((rows.rows[0].key.clone(), rows.rows[0].value.clone())),
+            _ => None,
+        };
+        let kept = self.snapshots.kept.lock().unwrap();
+        kept.iter().map(|chunks| chunks.iter().filter_map(row).collect()).collect()
+    }
+
+    async fn next_report(&mut self) -> Received {
+        in_time("a report", self.reports.recv()).await.unwrap()
     }
 
     /// The next message; reports of losses are skipped.
-    async fn hear_message(&mut self) -> (u64, raftpb::Message) {
+    async fn next_message(&mut self) -> (u64, raftpb::Message) {
         loop {
-            if let Received::Message(from, message) = self.hear().await {
+            if let Received::Message(from, message) = self.next_report().await {
                 return (from, *message);
             }
         }
@@ -182,21 +214,24 @@ fn raft(kind: raftpb::MessageType, term: u64) -> raftpb::Message {
     message
 }
 
-fn heartbeat(term: u64) -> PeerMessage {
-    let message = raft(raftpb::MessageType::MsgHeartbeat, term);
+fn wrap(message: raftpb::Message) -> PeerMessage {
     PeerMessage { message: Some(Message::Raft(Box::new(message))) }
 }
 
+fn heartbeat(term: u64) -> PeerMessage {
+    wrap(raft(raftpb::MessageType::MsgHeartbeat, term))
+}
+
 fn append(term: u64) -> PeerMessage {
-    let message = raft(raftpb::MessageType::MsgApp, term);
-    PeerMessage { message: Some(Message::Raft(Box::new(message))) }
+    wrap(raft(raftpb::MessageType::MsgApp, term))
 }
 
 #[test]
 async fn messages_of_a_class_arrive_once_and_in_order() {
-    let a = Member::new(7, 1, SnapshotStore::default());
-    let mut b = Member::new(7, 2, SnapshotStore::default());
-    let (url, _served) = b.serve_somewhere();
+    let a = Member::new(1);
+    let mut b = Member::new(2);
+    let served = b.serve(loopback());
+    let url = served.url();
     a.peers
         .set_members([(MemberId(1), vec!["http://unused:1".to_owned()]), (MemberId(2), vec![url])]);
     for term in 0..500 {
@@ -204,7 +239,7 @@ async fn messages_of_a_class_arrive_once_and_in_order() {
     }
     let (mut urgent, mut bulk) = (Vec::new(), Vec::new());
     while urgent.len() + bulk.len() < 500 {
-        let (from, message) = b.hear_message().await;
+        let (from, message) = b.next_message().await;
         assert_eq!(from, 1);
         let is_bulk = message.r#type() == raftpb::MessageType::MsgApp;
         if is_bulk { &mut bulk } else { &mut urgent }.push(message.term);
@@ -220,23 +255,20 @@ async fn messages_of_a_class_arrive_once_and_in_order() {
 
 #[test]
 async fn unreachable_peer_is_reported_and_reconnected() {
-    let mut a = Member::new(7, 1, SnapshotStore::default());
-    let mut b = Member::new(7, 2, SnapshotStore::default());
-    let port = loopback();
-    let address = port.socket_address().unwrap();
-    drop(port);
-    a.peers.set_members([(MemberId(2), vec![format!("http://{address}")])]);
+    let [mut a, mut b] = [1, 2].map(Member::new);
+    let address = free_addr();
+    a.set_peer(format!("http://{address}"));
     a.peers.send(MemberId(2), heartbeat(1));
-    assert_eq!(a.hear().await, Received::Unreachable(2));
+    assert_eq!(a.next_report().await, Received::Unreachable(2));
     let served = b.serve(bind_to(address.port()));
     let sending = async {
         loop {
             a.peers.send(MemberId(2), heartbeat(2));
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            let_pass_async(Duration::from_millis(20)).await;
         }
     };
     tokio::select! {
-        (from, message) = b.hear_message() => assert_eq!((from, message.term), (1, 2)),
+        (from, message) = b.next_message() => assert_eq!((from, message.term), (1, 2)),
         () = sending => {}
     }
     drop(served);
@@ -244,104 +276,82 @@ async fn unreachable_peer_is_reported_and_reconnected() {
 
 #[test]
 async fn proposal_waits_for_connection_and_append_does_not() {
-    let mut a = Member::new(7, 1, SnapshotStore::default());
-    let mut b = Member::new(7, 2, SnapshotStore::default());
-    let port = loopback();
-    let address = port.socket_address().unwrap();
-    drop(port);
-    a.peers.set_members([(MemberId(2), vec![format!("http://{address}")])]);
+    let [mut a, mut b] = [1, 2].map(Member::new);
+    let address = free_addr();
+    a.set_peer(format!("http://{address}"));
     let proposal = raft(raftpb::MessageType::MsgProp, 0);
     a.peers.send(MemberId(2), append(1));
-    a.peers.send(
-        MemberId(2),
-        PeerMessage { message: Some(Message::Raft(Box::new(proposal.clone()))) },
-    );
+    a.peers.send(MemberId(2), wrap(proposal.clone()));
     // One report for each class of messages.
-    assert_eq!(a.hear().await, Received::Unreachable(2));
-    assert_eq!(a.hear().await, Received::Unreachable(2));
+    assert_eq!(a.next_report().await, Received::Unreachable(2));
+    assert_eq!(a.next_report().await, Received::Unreachable(2));
     let _served = b.serve(bind_to(address.port()));
-    assert_eq!(b.hear_message().await, (1, proposal));
+    assert_eq!(b.next_message().await, (1, proposal));
     assert_eq!(a.metrics.network.send_failures(MemberId(2)).get(), 1);
 }
 
 #[test]
 async fn unknown_peer_is_refused_and_its_messages_are_dropped() {
-    let mut a = Member::new(8, 1, SnapshotStore::default());
-    let mut b = Member::new(7, 2, SnapshotStore::default());
-    let (url, _served) = b.serve_somewhere();
-    a.peers.set_members([(MemberId(2), vec![url])]);
+    let mut a = Member::with(8, 1, SnapshotStore::default());
+    let mut b = Member::new(2);
+    let _served = a.connect(&b);
     a.peers.send(MemberId(2), heartbeat(1));
-    assert_eq!(a.hear().await, Received::Unreachable(2));
-    a.peers.send_snapshot(
-        MemberId(2),
-        raft(raftpb::MessageType::MsgSnap, 1),
-        Arc::new(Snapshot(Vec::new())),
-    );
+    assert_eq!(a.next_report().await, Received::Unreachable(2));
+    a.send_snapshot(raft(raftpb::MessageType::MsgSnap, 1), Vec::new());
     loop {
-        match a.hear().await {
+        match a.next_report().await {
             Received::Sent(2, false) => break,
-            heard => assert_eq!(heard, Received::Unreachable(2)),
+            report => assert_eq!(report, Received::Unreachable(2)),
         }
     }
-    assert!(b.heard.try_recv().is_err());
+    assert!(b.reports.try_recv().is_err());
     assert_eq!(*b.snapshots.given_up.lock().unwrap(), 0);
 }
 
 #[test]
 async fn removed_member_is_notified_and_its_messages_are_dropped() {
-    let mut a = Member::new(7, 1, SnapshotStore::default());
-    let mut b = Member::new(7, 2, SnapshotStore::default());
+    let [mut a, mut b] = [1, 2].map(Member::new);
     b.peers.set_removed(&[MemberId(1)]);
-    let (url, _served) = b.serve_somewhere();
-    a.peers.set_members([(MemberId(2), vec![url])]);
+    let stopwatch = Stopwatch::start();
+    let _served = a.connect(&b);
     a.peers.send(MemberId(2), heartbeat(1));
-    assert_eq!(a.hear().await, Received::Removed);
-    assert!(b.heard.try_recv().is_err());
+    assert_eq!(a.next_report().await, Received::Removed);
+    assert!(b.reports.try_recv().is_err());
     // It continues to try, with growing pauses for each of its two streams.
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    let messages = std::iter::from_fn(|| a.heard.try_recv().ok());
-    assert!(messages.filter(|heard| *heard == Received::Removed).count() < 20);
+    for _ in 0..20 {
+        while a.next_report().await != Received::Removed {}
+    }
+    stopwatch.assert_at_least(Duration::from_secs(1), "twenty more attempts");
 }
 
 #[test]
 async fn silent_removed_member_is_notified() {
-    let mut a = Member::new(7, 1, SnapshotStore::default());
-    let mut b = Member::new(7, 2, SnapshotStore::default());
-    let (url, _served) = b.serve_somewhere();
-    a.peers.set_members([(MemberId(2), vec![url.clone()])]);
+    let [mut a, mut b] = [1, 2].map(Member::new);
+    let served = b.serve(loopback());
+    let url = served.url();
+    a.set_peer(url.clone());
     a.peers.send(MemberId(2), heartbeat(1));
-    assert_eq!(b.hear_message().await.0, 1);
+    assert_eq!(b.next_message().await.0, 1);
     // Reported on the open, idle stream.
     b.peers.set_removed(&[MemberId(3), MemberId(1)]);
-    assert_eq!(a.hear().await, Received::Removed);
+    assert_eq!(a.next_report().await, Received::Removed);
     // Also reported on the first stream of a member that connects later.
-    let mut late = Member::new(7, 3, SnapshotStore::default());
-    late.peers.set_members([(MemberId(2), vec![url])]);
-    assert_eq!(late.hear().await, Received::Removed);
-    assert!(b.heard.try_recv().is_err());
+    let mut late = Member::new(3);
+    late.set_peer(url);
+    assert_eq!(late.next_report().await, Received::Removed);
+    assert!(b.reports.try_recv().is_err());
 }
 
 #[test]
 async fn snapshot_is_announced_after_it_is_complete() {
-    let mut a = Member::new(7, 1, SnapshotStore::default());
-    let mut b = Member::new(7, 2, SnapshotStore::default());
-    let (url, _served) = b.serve_somewhere();
-    a.peers.set_members([(MemberId(2), vec![url])]);
-    let row = |n: u32| (Bytes::from(n.to_be_bytes().to_vec()), Bytes::from(vec![n as u8; 1_000]));
-    let rows: Vec<_> = (0..2_000).map(row).collect();
+    let [mut a, mut b] = [1, 2].map(Member::new);
+    let _served = a.connect(&b);
+    let rows = rows(2_000, 1_000);
     let announce = raft(raftpb::MessageType::MsgSnap, 9);
-    a.peers.send_snapshot(MemberId(2), announce.clone(), Arc::new(Snapshot(rows.clone())));
-    assert_eq!(b.hear_message().await, (1, announce));
-    assert_eq!(a.hear().await, Received::Sent(2, true));
-    let kept = b.snapshots.kept.lock().unwrap();
-    let received: Vec<_> = kept[0]
-        .iter()
-        .filter_map(|chunk| match &chunk.chunk {
-            Some(Chunk::Rows(rows)) => Some((rows.rows[0].key.clone(), rows.rows[0].value.clone())),
-            _ => None,
-        })
-        .collect();
-    assert!(received == rows);
+    a.send_snapshot(announce.clone(), rows.clone());
+    assert_eq!(b.next_message().await, (1, announce));
+    assert_eq!(a.next_report().await, Received::Sent(2, true));
+    assert!(b.received_snapshots() == [rows]);
 }
 
 /// Forwards connections to `to`. The first `cuts` of them end after `bytes` received bytes.
@@ -380,28 +390,18 @@ async fn cutting(to: std::net::SocketAddr, cuts: usize, bytes: u64) -> (String, 
 
 #[test]
 async fn interrupted_snapshot_resumes() {
-    let mut a = Member::new(7, 1, SnapshotStore::default());
-    let mut b = Member::new(7, 2, SnapshotStore::default());
-    let port = loopback();
-    let address = port.socket_address().unwrap();
-    let _served = b.serve(port);
+    let [mut a, mut b] = [1, 2].map(Member::new);
+    let served = b.serve(loopback());
+    let address = served.address();
     let (url, passed) = cutting(address, 3, 500_000).await;
-    a.peers.set_members([(MemberId(2), vec![url])]);
-    let row = |n: u32| (Bytes::from(n.to_be_bytes().to_vec()), Bytes::from(vec![n as u8; 1_000]));
-    let rows: Vec<_> = (0..2_000).map(row).collect();
+    a.set_peer(url);
+    let rows = rows(2_000, 1_000);
     let announce = raft(raftpb::MessageType::MsgSnap, 9);
-    a.peers.send_snapshot(MemberId(2), announce.clone(), Arc::new(Snapshot(rows)));
-    assert_eq!(b.hear_message().await, (1, announce));
-    assert_eq!(a.hear().await, Received::Sent(2, true));
-    {
-        let kept = b.snapshots.kept.lock().unwrap();
-        let numbers = kept[0].iter().filter_map(|chunk| match &chunk.chunk {
-            Some(Chunk::Rows(rows)) => Some(rows.rows[0].key.clone()),
-            _ => None,
-        });
-        assert!(numbers.eq((0..2_000_u32).map(|n| Bytes::from(n.to_be_bytes().to_vec()))));
-        assert_eq!((kept.len(), *b.snapshots.given_up.lock().unwrap()), (1, 0));
-    }
+    a.send_snapshot(announce.clone(), rows.clone());
+    assert_eq!(b.next_message().await, (1, announce));
+    assert_eq!(a.next_report().await, Received::Sent(2, true));
+    assert!(b.received_snapshots() == [rows]);
+    assert_eq!(*b.snapshots.given_up.lock().unwrap(), 0);
     // Two megabytes, plus the data in flight at the three cuts.
     let passed = passed.load(Ordering::Relaxed);
     assert!((2_000_000..3_500_000).contains(&passed), "{passed}");
@@ -409,38 +409,34 @@ async fn interrupted_snapshot_resumes() {
 
 #[test]
 async fn new_snapshot_replaces_interrupted_one() {
-    let mut b = Member::new(7, 2, SnapshotStore::default());
-    let port = loopback();
-    let address = port.socket_address().unwrap();
-    let _served = b.serve(port);
+    let mut b = Member::new(2);
+    let served = b.serve(loopback());
+    let address = served.address();
     let (cut_url, _) = cutting(address, usize::MAX, 100_000).await;
-    let mut lost = Member::new(7, 1, SnapshotStore::default());
-    lost.peers.set_members([(MemberId(2), vec![cut_url])]);
-    let row = |n: u32| (Bytes::from(n.to_be_bytes().to_vec()), Bytes::from(vec![n as u8; 90_000]));
-    let rows: Vec<_> = (0..50).map(row).collect();
+    let mut lost = Member::new(1);
+    lost.set_peer(cut_url);
+    let rows = rows(50, 90_000);
     // Each attempt adds at most one chunk. When the second one has arrived after the header, the
     // sender knows of the first; then a new leader appears.
     let is_far = || b.snapshots.furthest.load(Ordering::Relaxed) >= 3;
     while !is_far() {
         let announce = raft(raftpb::MessageType::MsgSnap, 8);
-        lost.peers.send_snapshot(MemberId(2), announce, Arc::new(Snapshot(rows.clone())));
-        while !is_far() && lost.heard.is_empty() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        lost.send_snapshot(announce, rows.clone());
+        wait_for_async("progress or a report", async || is_far() || !lost.reports.is_empty()).await;
         // Too many attempts in a row without progress: the transfer is given up.
-        lost.heard.try_recv().ok();
+        lost.reports.try_recv().ok();
     }
-    let mut new = Member::new(7, 3, SnapshotStore::default());
-    new.peers.set_members([(MemberId(2), vec![format!("http://{address}")])]);
+    let mut new = Member::new(3);
+    new.set_peer(format!("http://{address}"));
     let announce = raft(raftpb::MessageType::MsgSnap, 9);
     loop {
-        new.peers.send_snapshot(MemberId(2), announce.clone(), Arc::new(Snapshot(Vec::new())));
-        if new.hear().await == Received::Sent(2, true) {
+        new.send_snapshot(announce.clone(), Vec::new());
+        if new.next_report().await == Received::Sent(2, true) {
             break;
         }
     }
-    assert_eq!(b.hear_message().await, (3, announce));
-    assert_eq!(lost.hear().await, Received::Sent(2, false));
+    assert_eq!(b.next_message().await, (3, announce));
+    assert_eq!(lost.next_report().await, Received::Sent(2, false));
 }
 
 #[test]
@@ -448,28 +444,27 @@ async fn incomplete_or_unstorable_snapshot_is_not_announced() {
     let broken = || SnapshotStore { breaks_off: true, ..SnapshotStore::default() };
     let full = || SnapshotStore { is_full: true, ..SnapshotStore::default() };
     for (from, to) in [(broken(), SnapshotStore::default()), (SnapshotStore::default(), full())] {
-        let mut a = Member::new(7, 1, from);
-        let mut b = Member::new(7, 2, to);
-        let (url, _served) = b.serve_somewhere();
-        a.peers.set_members([(MemberId(2), vec![url])]);
+        let mut a = Member::with(7, 1, from);
+        let mut b = Member::with(7, 2, to);
+        let _served = a.connect(&b);
         let announce = raft(raftpb::MessageType::MsgSnap, 9);
-        a.peers.send_snapshot(MemberId(2), announce, Arc::new(Snapshot(Vec::new())));
-        assert_eq!(a.hear().await, Received::Sent(2, false));
-        assert!(b.heard.try_recv().is_err());
+        a.send_snapshot(announce, Vec::new());
+        assert_eq!(a.next_report().await, Received::Sent(2, false));
+        assert!(b.reports.try_recv().is_err());
         assert_eq!(*b.snapshots.given_up.lock().unwrap(), 1);
     }
 }
 
 #[test]
 async fn full_queue_drops_and_reports_messages() {
-    let mut a = Member::new(7, 1, SnapshotStore::default());
+    let mut a = Member::new(1);
     // A port that accepts connections and never answers.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", silent.local_addr().unwrap());
-    a.peers.set_members([(MemberId(2), vec![url])]);
+    a.set_peer(url);
     for term in 0..2_000 {
         a.peers.send(MemberId(2), heartbeat(term));
     }
-    assert_eq!(a.hear().await, Received::Unreachable(2));
+    assert_eq!(a.next_report().await, Received::Unreachable(2));
     assert_eq!(a.metrics.network.send_failures(MemberId(2)).get(), 2_000 - 1_024);
 }

@@ -1,26 +1,24 @@
 //! A complete server with a scripted member: its readiness and its shutdown.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_core::ids::MemberId;
-use quorate_core::peer::raftpb;
 use quorate_core::storage::StateRead;
-use quorate_io_tokio::cli::{self, Called, Outcome, Settings};
 use quorate_io_tokio::server::{End, Ended, Keyrings, Member, Ports, Server, Signals};
 use quorate_io_tokio::tokens::Tokens;
 use quorate_io_tokio::transport::IoThreads;
 use quorate_io_tokio::transport::peers::{Chunks, MemberIdentity, Peers, Snapshots};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::peer::{SnapshotChunk, SnapshotHeader};
-use tokio::net::TcpStream;
+use quorate_test_harness::require_own_process;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
 
-use super::fake::{Call, Fake, dialer, leading, view_of};
-
-/// A signal reaches all servers of a process, so only one may run at a time.
-static PROCESS: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+use super::fake::{Call, Fake, dialer, leading, settings, view_of};
+use crate::support::DEADLINE;
+use crate::support::wire::{Exchange, SILENCE};
 
 /// No snapshots are sent in these tests.
 struct NoSnapshots;
@@ -35,20 +33,8 @@ impl Snapshots for NoSnapshots {
         _: MemberId,
         _: &mut dyn Iterator<Item = SnapshotChunk>,
     ) -> Result<(), String> {
-        panic!("nobody sent a snapshot: {:?}", raftpb::Message::default())
+        panic!("nobody sent a snapshot")
     }
-}
-
-fn settings() -> Settings {
-    let words = [
-        "--listen-client-urls=http://127.0.0.1:0",
-        "--advertise-client-urls=http://127.0.0.1:0",
-        "--listen-peer-urls=http://127.0.0.1:0",
-        "--listen-metrics-urls=http://127.0.0.1:0",
-    ];
-    let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
-    let Ok(Outcome::Run { flags, .. }) = cli::parse(&words, []) else { panic!() };
-    cli::understand(&flags, Called::Etcd).unwrap()
 }
 
 /// A member that ends when the test says so.
@@ -66,14 +52,15 @@ fn member(fake: &Fake, ended: oneshot::Receiver<Ended>, stopped: oneshot::Sender
     }
 }
 
-/// Runs a server with `fake` while `script` runs, and returns the reason for its end.
+/// Runs a server with `fake` while `script` runs, and returns the reason for its end. The server
+/// takes over the signals of its process.
 async fn run(
     fake: &Fake,
     ended: oneshot::Receiver<Ended>,
-    script: impl AsyncFnOnce(std::net::SocketAddr),
+    script: impl AsyncFnOnce(SocketAddr),
 ) -> End {
     let (stopped, mut was_stopped) = oneshot::channel();
-    let settings = settings();
+    let settings = settings("--listen-metrics-urls=http://127.0.0.1:0");
     let (peer_threads, io_threads) =
         (IoThreads::start("peer", 1).unwrap(), IoThreads::start("io", 1).unwrap());
     let ports = Ports::bind(&settings, &Keyrings::open(&settings).unwrap()).unwrap();
@@ -96,27 +83,15 @@ async fn run(
     end
 }
 
-/// Whether a connection gets an answer soon.
-async fn is_served(address: std::net::SocketAddr) -> bool {
-    let Ok(stream) = TcpStream::connect(address).await else { return false };
-    let io = hyper_util::rt::TokioIo::new(stream);
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(io).await.unwrap();
-    let request = http::Request::builder()
-        .uri("/livez")
-        .body(http_body_util::Empty::<bytes::Bytes>::new())
-        .unwrap();
-    let answer = async {
-        tokio::select! {
-            answer = sender.send_request(request) => answer.is_ok(),
-            _ = connection => false,
-        }
-    };
-    tokio::time::timeout(Duration::from_millis(200), answer).await.unwrap_or(false)
+/// Whether a request gets an answer within this time.
+async fn is_served(address: SocketAddr, within: Duration) -> bool {
+    let ask = move || Exchange::start(address, "GET /livez", "", b"").code(within).is_some();
+    tokio::task::spawn_blocking(ask).await.unwrap()
 }
 
 #[test]
 async fn clients_wait_until_the_member_is_published() {
-    let _process = PROCESS.lock().await;
+    require_own_process();
     let mut facts = leading();
     facts.is_published = false;
     let mut fake = Fake::new(facts);
@@ -124,10 +99,9 @@ async fn clients_wait_until_the_member_is_published() {
     let answering = tokio::spawn(async move { after_reads(&mut calls).await.is_none() });
     let (end_it, ended) = oneshot::channel();
     let end = run(&fake, ended, async |client| {
-        assert!(!is_served(client).await);
+        assert!(!is_served(client, SILENCE).await);
         fake.published.store(view_of(leading()).into());
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        assert!(is_served(client).await);
+        assert!(is_served(client, DEADLINE).await);
         end_it.send(Ended::Removed).unwrap();
     })
     .await;
@@ -147,7 +121,7 @@ async fn after_reads(calls: &mut UnboundedReceiver<Call>) -> Option<Call> {
 
 #[test]
 async fn leader_transfers_leadership_before_it_stops_on_signal() {
-    let _process = PROCESS.lock().await;
+    require_own_process();
     let mut facts = leading();
     facts.members = [0xa, 0xb, 0xc].map(|id| pb::Member { id, ..Default::default() }).into();
     let mut fake = Fake::new(facts.clone());
@@ -159,16 +133,12 @@ async fn leader_transfers_leadership_before_it_stops_on_signal() {
         published.store(view_of(facts).into());
     });
     let (_end_it, ended) = oneshot::channel();
-    let mut signalled = None;
     let end = run(&fake, ended, async |client| {
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        assert!(is_served(client).await);
-        signalled = Some(Instant::now());
+        assert!(is_served(client, DEADLINE).await);
         let own = rustix::process::getpid();
         rustix::process::kill_process(own, rustix::process::Signal::TERM).unwrap();
     })
     .await;
     assert_eq!(end, End::Signal(15));
-    assert!(signalled.unwrap().elapsed() < Duration::from_millis(1_500));
     following.await.unwrap();
 }

@@ -26,23 +26,20 @@ use quorate_proto::etcdserverpb::watch_client::WatchClient;
 use quorate_proto::health::HealthCheckRequest;
 use quorate_proto::health::health_client::HealthClient;
 use quorate_proto::mvccpb::KeyValue;
+use quorate_test_harness::require_own_process;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
 use tonic::body::Body;
 use tonic::codec::CompressionEncoding;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Endpoint;
 
-use super::fake::{Call, Fake, Served, leading, loopback, serve, view_of};
-
-fn served(fake: &Fake) -> Served {
-    serve(loopback(), fake.services(), fake.pages(Surface::Client))
-}
-
-async fn dial(served: &Served) -> Channel {
-    Channel::from_shared(served.url()).unwrap().connect().await.unwrap()
-}
+use super::fake::{
+    Call, Fake, Served, assert_no_leader, leaderless, leading, requiring_leader, view_of,
+};
+use crate::support::wire::ask;
+use crate::support::{in_time, let_pass_async};
 
 /// Answers each put with its key, and refuses the key `bad`.
 fn answer_puts(mut fake: Fake) -> tokio::task::JoinHandle<()> {
@@ -72,9 +69,9 @@ fn put(key: impl Into<bytes::Bytes>) -> pb::PutRequest {
 async fn responses_and_refusals_reach_callers_and_are_counted() {
     let fake = Fake::new(leading());
     let metrics = fake.metrics.clone();
-    let served = served(&fake);
+    let served = fake.serve();
     let answering = answer_puts(fake);
-    let client = KvClient::new(dial(&served).await).send_compressed(CompressionEncoding::Gzip);
+    let client = KvClient::new(served.dial().await).send_compressed(CompressionEncoding::Gzip);
     let calls = (0..100).map(|n| {
         let mut client = client.clone();
         tokio::spawn(async move {
@@ -91,7 +88,7 @@ async fn responses_and_refusals_reach_callers_and_are_counted() {
         (status.code(), status.message()),
         (Code::NotFound, "etcdserver: requested lease not found")
     );
-    let mut plain = KvClient::new(dial(&served).await);
+    let mut plain = KvClient::new(served.dial().await);
     let status = plain.put(put(vec![0; 5_000])).await.unwrap_err();
     assert_eq!(
         (status.code(), status.message()),
@@ -112,15 +109,14 @@ async fn responses_and_refusals_reach_callers_and_are_counted() {
 
 #[test]
 async fn preconditions_check_api_version_and_leader() {
-    let mut facts = leading();
+    let mut facts = leaderless();
     facts.cluster_version = "".into();
-    facts.role.leader = None;
     let fake = Fake::new(facts.clone());
-    let served = served(&fake);
-    let mut client = MaintenanceClient::new(dial(&served).await);
+    let served = fake.serve();
+    let mut client = MaintenanceClient::new(served.dial().await);
     let status = client.status(pb::StatusRequest {}).await.unwrap_err();
     assert_eq!(status.message(), "etcdserver: not capable");
-    let mut health = HealthClient::new(dial(&served).await);
+    let mut health = HealthClient::new(served.dial().await);
     let status = health.check(HealthCheckRequest::default()).await.unwrap_err();
     assert_eq!(status.message(), "etcdserver: not capable");
 
@@ -128,10 +124,8 @@ async fn preconditions_check_api_version_and_leader() {
     fake.publish(facts).await;
     let found = client.status(pb::StatusRequest {}).await.unwrap().into_inner();
     assert_eq!((found.version.as_str(), found.leader), ("3.7.4", 0));
-    let mut request = tonic::Request::new(pb::StatusRequest {});
-    request.metadata_mut().insert("hasleader", "true".parse().unwrap());
-    let status = client.status(request).await.unwrap_err();
-    assert_eq!((status.code(), status.message()), (Code::Unavailable, "etcdserver: no leader"));
+    let request = requiring_leader(pb::StatusRequest {});
+    assert_no_leader(client.status(request).await);
     let found = health.check(HealthCheckRequest::default()).await.unwrap().into_inner();
     assert_eq!(found.status, 1);
     let unknown = HealthCheckRequest { service: "x".to_owned() };
@@ -142,8 +136,8 @@ async fn preconditions_check_api_version_and_leader() {
 async fn clients_are_counted_by_api_version() {
     use tonic::metadata::{AsciiMetadataValue, MetadataMap};
     let fake = Fake::new(leading());
-    let served = served(&fake);
-    let mut client = MaintenanceClient::new(dial(&served).await);
+    let served = fake.serve();
+    let mut client = MaintenanceClient::new(served.dial().await);
     let mut call = async |version: Option<&[u8]>| {
         let mut headers = http::HeaderMap::new();
         if let Some(version) = version {
@@ -162,7 +156,7 @@ async fn clients_are_counted_by_api_version() {
     let status = call(Some(b"3.\xff")).await.unwrap_err();
     let expected = (Code::InvalidArgument, "etcdserver: invalid client api version");
     assert_eq!((status.code(), status.message()), expected);
-    let text = fake.metrics.text(&view_of(leading()));
+    let text = fake.metrics_text();
     for version in ["3.7", "3.7\u{e9}", "unknown"] {
         let line = format!(
             "etcd_server_client_requests_total{{client_api_version=\"{version}\",\
@@ -178,8 +172,8 @@ async fn learner_serves_status_and_local_reads() {
     let learner = pb::Member { id: 0xa, is_learner: true, ..Default::default() };
     facts.members = [learner].into();
     let fake = Fake::new(facts);
-    let served = served(&fake);
-    let channel = dial(&served).await;
+    let served = fake.serve();
+    let channel = served.dial().await;
     let mut kv = KvClient::new(channel.clone());
     let range =
         |serializable| pb::RangeRequest { key: "k".into(), serializable, ..Default::default() };
@@ -200,8 +194,8 @@ async fn learner_serves_status_and_local_reads() {
 #[test]
 async fn watch_survives_half_close() {
     let mut fake = Fake::new(leading());
-    let served = served(&fake);
-    let mut client = WatchClient::new(dial(&served).await);
+    let served = fake.serve();
+    let mut client = WatchClient::new(served.dial().await);
     let (messages, sent) = mpsc::channel(1);
     let create = pb::WatchCreateRequest { key: "k".into(), ..Default::default() };
     let message = pb::WatchRequest {
@@ -210,10 +204,10 @@ async fn watch_survives_half_close() {
     messages.send(message.clone()).await.unwrap();
     drop(messages);
     let mut frames = client.watch(ReceiverStream::new(sent)).await.unwrap().into_inner();
-    let Some(Call::Open(stream, 4_096, out)) = fake.calls.recv().await else { panic!() };
-    let Some(Call::Watch(on, received)) = fake.calls.recv().await else { panic!() };
+    let Call::Open(stream, 4_096, out) = fake.next_call().await else { panic!() };
+    let Call::Watch(on, received) = fake.next_call().await else { panic!() };
     assert_eq!((on, received), (stream, message));
-    tokio::time::sleep(Duration::from_millis(50)).await;
+    let_pass_async(Duration::from_millis(50)).await;
     for watch_id in 0..300 {
         out.send(pb::WatchResponse { watch_id, ..Default::default() }).await.unwrap();
         if watch_id % 100 == 99 {
@@ -223,16 +217,15 @@ async fn watch_survives_half_close() {
         }
     }
     drop(frames);
-    let closed = tokio::time::timeout(Duration::from_secs(5), fake.calls.recv()).await;
-    assert!(matches!(closed, Ok(Some(Call::Close(on))) if on == stream));
+    assert!(matches!(fake.next_call().await, Call::Close(on) if on == stream));
 }
 
 #[test]
 async fn watch_of_disconnected_client_is_counted_once() {
     let mut fake = Fake::new(leading());
-    let served = served(&fake);
+    let served = fake.serve();
     let failures = |fake: &Fake| {
-        let text = fake.metrics.text(&view_of(leading()));
+        let text = fake.metrics_text();
         let of_watches = text.lines().find(|line| {
             line.starts_with("etcd_network_server_stream_failures_total") && line.contains("watch")
         });
@@ -247,12 +240,11 @@ async fn watch_of_disconnected_client_is_counted_once() {
             client.watch(tokio_stream::pending()).await.unwrap().into_inner()
         });
         let frames = frames.await.unwrap();
-        let Some(Call::Open(stream, _, _out)) = fake.calls.recv().await else { panic!() };
+        let Call::Open(stream, _, _out) = fake.next_call().await else { panic!() };
         assert_eq!(failures(&fake), gone - 1);
         drop(frames);
         runtime.shutdown_background();
-        let closed = tokio::time::timeout(Duration::from_secs(5), fake.calls.recv()).await;
-        assert!(matches!(closed, Ok(Some(Call::Close(on))) if on == stream));
+        assert!(matches!(fake.next_call().await, Call::Close(on) if on == stream));
         assert_eq!(failures(&fake), gone, "of client {gone}");
     }
 }
@@ -263,7 +255,7 @@ async fn end_of(
     path: &'static str,
     message: impl prost::Message + 'static,
 ) -> (Code, String) {
-    let mut grpc = tonic::client::Grpc::new(dial(served).await);
+    let mut grpc = tonic::client::Grpc::new(served.dial().await);
     grpc.ready().await.unwrap();
     let path = http::uri::PathAndQuery::from_static(path);
     let codec = tonic_prost::ProstCodec::<_, pb::WatchResponse>::default();
@@ -278,7 +270,7 @@ async fn end_of(
 #[test]
 async fn watch_ends_with_error_on_undecodable_message() {
     let fake = Fake::new(leading());
-    let served = served(&fake);
+    let served = fake.serve();
     let path = "/etcdserverpb.Watch/Watch";
     assert_eq!(end_of(&served, path, put("x")).await.0, Code::Internal);
     let large = (
@@ -291,7 +283,7 @@ async fn watch_ends_with_error_on_undecodable_message() {
 #[test]
 async fn unknown_services_and_methods_get_etcds_errors() {
     let fake = Fake::new(leading());
-    let served = served(&fake);
+    let served = fake.serve();
     for (path, words) in [
         ("/etcdserverpb.KV/Nothing", "unknown method Nothing for service etcdserverpb.KV"),
         ("/nobody.Nothing/Put", "unknown service nobody.Nothing"),
@@ -306,41 +298,32 @@ async fn unknown_services_and_methods_get_etcds_errors() {
 #[test]
 async fn watch_that_requires_leader_ends_without_one() {
     let mut fake = Fake::new(leading());
-    let served = served(&fake);
-    let mut client = WatchClient::new(dial(&served).await);
-    let mut request = tonic::Request::new(tokio_stream::pending());
-    request.metadata_mut().insert("hasleader", "true".parse().unwrap());
+    let served = fake.serve();
+    let mut client = WatchClient::new(served.dial().await);
+    let request = requiring_leader(tokio_stream::pending());
     let mut frames = client.watch(request).await.unwrap().into_inner();
-    let Some(Call::Open(_, _, _out)) = fake.calls.recv().await else { panic!() };
-    let mut facts = leading();
-    facts.role.leader = None;
-    fake.publish(facts).await;
-    let status = frames.message().await.unwrap_err();
-    assert_eq!((status.code(), status.message()), (Code::Unavailable, "etcdserver: no leader"));
-    let closed = tokio::time::timeout(Duration::from_secs(5), fake.calls.recv()).await;
-    assert!(matches!(closed, Ok(Some(Call::Close(_)))));
+    let Call::Open(_, _, _out) = fake.next_call().await else { panic!() };
+    fake.publish(leaderless()).await;
+    assert_no_leader(frames.message().await);
+    assert!(matches!(fake.next_call().await, Call::Close(_)));
 }
 
 #[test]
 async fn keep_alives_that_need_a_leader_end_without_one() {
     let fake = Fake::new(leading());
-    let served = served(&fake);
-    let mut client = LeaseClient::new(dial(&served).await);
-    let mut request = tonic::Request::new(tokio_stream::pending());
-    request.metadata_mut().insert("hasleader", "true".parse().unwrap());
+    let served = fake.serve();
+    let mut client = LeaseClient::new(served.dial().await);
+    let request = requiring_leader(tokio_stream::pending());
     let mut answers = client.lease_keep_alive(request).await.unwrap().into_inner();
-    let mut facts = leading();
-    facts.role.leader = None;
-    fake.publish(facts).await;
-    let status = answers.message().await.unwrap_err();
-    assert_eq!((status.code(), status.message()), (Code::Unavailable, "etcdserver: no leader"));
+    fake.publish(leaderless()).await;
+    assert_no_leader(answers.message().await);
 }
 
 #[test]
 async fn keep_alives_are_answered_in_order_and_end_with_the_client() {
     let mut fake = Fake::new(leading());
-    let served = served(&fake);
-    let mut client = LeaseClient::new(dial(&served).await);
+    let served = fake.serve();
+    let mut client = LeaseClient::new(served.dial().await);
     let beats = tokio_stream::iter((1..=3).map(|id| pb::LeaseKeepAliveRequest { id }));
     let answering = tokio::spawn(async move {
         while let Some(call) = fake.calls.recv().await {
@@ -361,28 +344,15 @@ async fn keep_alives_are_answered_in_order_and_end_with_the_client() {
 
 /// Makes an HTTP/1 request, and returns the status code and body.
 async fn get(served: &Served, method: &str, path: &str) -> (u16, String) {
-    let stream = tokio::net::TcpStream::connect(&served.authority).await.unwrap();
-    let io = hyper_util::rt::TokioIo::new(stream);
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(io).await.unwrap();
-    let driving = tokio::spawn(connection);
-    let request = http::Request::builder()
-        .method(method)
-        .uri(path)
-        .header("host", &served.authority)
-        .body(http_body_util::Empty::<bytes::Bytes>::new())
-        .unwrap();
-    let response = sender.send_request(request).await.unwrap();
-    let code = response.status().as_u16();
-    let body = response.into_body().collect().await.unwrap().to_bytes();
-    driving.abort();
-    (code, String::from_utf8(body.to_vec()).unwrap())
+    let (server, request) = (served.address(), format!("{method} {path}"));
+    tokio::task::spawn_blocking(move || ask(server, &request, "", b"")).await.unwrap()
 }
 
 #[test]
 async fn pages_are_served_on_the_same_port() {
     let fake = Fake::new(leading());
     let metrics = fake.metrics.clone();
-    let served = served(&fake);
+    let served = fake.serve();
     let answering = answer_puts(fake);
     let good = r#"{"health":"true","reason":""}"#;
     for (method, path, code, body) in [
@@ -403,20 +373,19 @@ async fn pages_are_served_on_the_same_port() {
 
 #[test]
 async fn draining_sends_goaway_and_finishes_running_calls() {
+    require_own_process();
     let mut fake = Fake::new(leading());
-    let served = served(&fake);
-    let mut client = KvClient::new(dial(&served).await);
+    let served = fake.serve();
+    let mut client = KvClient::new(served.dial().await);
     let calling = tokio::spawn(async move { client.put(put("k")).await });
-    let Some(Call::Request(_, answer)) = fake.calls.recv().await else { panic!() };
+    let Call::Request(_, answer) = fake.next_call().await else { panic!() };
     let connections = served.connections.clone();
-    let started = std::time::Instant::now();
-    let draining = tokio::spawn(async move { connections.drain(Duration::from_secs(20)).await });
-    tokio::time::sleep(Duration::from_millis(20)).await;
+    let draining = tokio::spawn(async move { connections.drain(Duration::from_secs(3_600)).await });
+    let_pass_async(Duration::from_millis(20)).await;
     assert!(!draining.is_finished());
     answer.send(Ok(Response::Put(pb::PutResponse::default()))).unwrap();
     assert_eq!(calling.await.unwrap().unwrap().into_inner(), pb::PutResponse::default());
-    draining.await.unwrap();
-    assert!(started.elapsed() < Duration::from_secs(10), "the connection did not close");
+    in_time("the end of the connection", draining).await.unwrap();
     let refused = tokio::net::TcpStream::connect(&served.authority).await;
     assert!(refused.is_err(), "the port still accepts");
 }
@@ -456,13 +425,25 @@ impl AsyncWrite for CountingStream {
     }
 }
 
+/// Blocks the thread until the result is dropped.
+async fn block_thread(threads: &IoThreads) -> std::sync::mpsc::Sender<()> {
+    let (blocked, is_blocked) = tokio::sync::oneshot::channel();
+    let (release, released) = std::sync::mpsc::channel();
+    threads.next().spawn(async move {
+        blocked.send(()).unwrap();
+        released.recv().ok();
+    });
+    is_blocked.await.unwrap();
+    release
+}
+
 #[test]
 async fn responses_ready_together_are_sent_together() {
     const CALLS: usize = 64;
     let mut fake = Fake::new(leading());
     let traffic = Traffic::default();
     let port = Arc::new(Port {
-        grpc: fake.services(),
+        grpc: Some(fake.services()),
         gateway: None,
         etcd: None,
         console: None,
@@ -493,25 +474,22 @@ async fn responses_ready_together_are_sent_together() {
         .collect();
     let mut answers = Vec::new();
     while answers.len() < CALLS {
-        let Some(Call::Request(Request::Put(put), answer)) = fake.calls.recv().await else {
-            panic!()
-        };
+        let Call::Request(Request::Put(put), answer) = fake.next_call().await else { panic!() };
         answers.push((put, answer));
     }
     let before = sends.load(Ordering::Relaxed);
-    // Blocks the thread until all of them are ready.
-    let (held, is_held) = tokio::sync::oneshot::channel();
-    threads.next().spawn(async {
-        held.send(()).unwrap();
-        std::thread::sleep(Duration::from_millis(200));
-    });
-    is_held.await.unwrap();
+    let blocked = block_thread(&threads).await;
     for (put, answer) in answers {
         // Larger than the data that HTTP/2 buffers itself.
         let prev_kv = KeyValue { value: put.key, ..Default::default() };
         let response = pb::PutResponse { prev_kv: Some(prev_kv), header: None };
         answer.send(Ok(Response::Put(response))).unwrap();
     }
+    // The state takes the answers together with the first facts, or earlier.
+    for facts in [leaderless(), leading()] {
+        fake.publish(facts).await;
+    }
+    drop(blocked);
     for call in calls {
         assert_eq!(call.await.unwrap().into_inner().prev_kv.unwrap().value.len(), 300);
     }
@@ -546,7 +524,7 @@ async fn sent_back(services: &Services, frames: &[&[u8]]) -> (HeaderMap, Vec<u8>
 #[test]
 async fn fragmented_and_unfragmented_messages_get_the_same_response() {
     let fake = Fake::new(leading());
-    let services = fake.services().unwrap();
+    let services = fake.services();
     let answering = answer_puts(fake);
     let message = |compressed: u8, bytes: &[u8]| {
         let length = (bytes.len() as u32).to_be_bytes();

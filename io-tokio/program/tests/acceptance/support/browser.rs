@@ -8,7 +8,6 @@ use std::collections::VecDeque;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 use std::{env, fs};
 
 use base64::Engine as _;
@@ -19,12 +18,8 @@ use tempfile::TempDir;
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::tungstenite::{self, Message, WebSocket, client::client_with_config};
 
-use super::{find_program, wait_for};
+use super::{DEADLINE, assert_eventually, find_program, wait_for_some};
 
-/// Timeout for the browser's start, and for its answers.
-const ANSWER_MAX: Duration = Duration::from_secs(60);
-/// Timeout for an expected change of the page.
-const SHOWN_WITHIN: Duration = Duration::from_secs(60);
 /// Screenshots are large.
 const MESSAGE_BYTES_MAX: usize = 256 << 20;
 /// Possible names of the program.
@@ -35,9 +30,9 @@ pub(crate) struct Browser {
     child: Child,
     socket: WebSocket<TcpStream>,
     session: String,
-    asked: u64,
+    calls: u64,
     /// Events that were received but not processed.
-    told: VecDeque<Value>,
+    events: VecDeque<Value>,
     _dir: TempDir,
 }
 
@@ -60,50 +55,51 @@ impl Browser {
             .stderr(Stdio::null())
             .spawn()
             .expect("the browser runs");
-        let (port, path) = whereabouts(dir.path());
+        let (port, path) = debug_endpoint(dir.path());
         let stream = TcpStream::connect(("127.0.0.1", port)).expect("the browser listens");
-        stream.set_read_timeout(Some(ANSWER_MAX)).expect("a time above zero");
+        stream.set_read_timeout(Some(DEADLINE)).expect("a time above zero");
         let config = WebSocketConfig::default()
             .max_message_size(Some(MESSAGE_BYTES_MAX))
             .max_frame_size(Some(MESSAGE_BYTES_MAX));
         let url = format!("ws://127.0.0.1:{port}{path}");
         let (socket, _) = client_with_config(url, stream, Some(config)).expect("a websocket");
-        let told = VecDeque::new();
-        let mut browser = Self { child, socket, session: String::new(), asked: 0, told, _dir: dir };
+        let events = VecDeque::new();
+        let mut browser =
+            Self { child, socket, session: String::new(), calls: 0, events, _dir: dir };
         browser.attach();
         browser
     }
 
     fn attach(&mut self) {
-        let page = self.ask("Target.createTarget", json!({ "url": "about:blank" }));
+        let page = self.call("Target.createTarget", json!({ "url": "about:blank" }));
         let wanted = json!({ "targetId": page["targetId"], "flatten": true });
-        let session = self.ask("Target.attachToTarget", wanted);
+        let session = self.call("Target.attachToTarget", wanted);
         session["sessionId"].as_str().expect("a session").clone_into(&mut self.session);
         for domain in ["Page", "Runtime", "Log"] {
-            self.ask(&format!("{domain}.enable"), json!({}));
+            self.call(&format!("{domain}.enable"), json!({}));
         }
     }
 
     /// Calls a method of the protocol.
-    fn ask(&mut self, method: &str, params: Value) -> Value {
-        self.asked += 1;
-        let mut message = json!({ "id": self.asked, "method": method, "params": params });
+    fn call(&mut self, method: &str, params: Value) -> Value {
+        self.calls += 1;
+        let mut message = json!({ "id": self.calls, "method": method, "params": params });
         if !self.session.is_empty() {
             message["sessionId"] = json!(self.session);
         }
         self.socket.send(Message::text(message.to_string())).expect("the browser listens");
         loop {
-            let told = self.hear();
-            if told["id"] != json!(self.asked) {
-                self.told.push_back(told);
+            let event = self.receive();
+            if event["id"] != json!(self.calls) {
+                self.events.push_back(event);
                 continue;
             }
-            assert!(told["error"].is_null(), "{method}: {}", told["error"]);
-            return told["result"].clone();
+            assert!(event["error"].is_null(), "{method}: {}", event["error"]);
+            return event["result"].clone();
         }
     }
 
-    fn hear(&mut self) -> Value {
+    fn receive(&mut self) -> Value {
         match self.socket.read() {
             Ok(Message::Text(text)) => serde_json::from_str(&text).expect("JSON"),
             Ok(_) => Value::Null,
@@ -114,7 +110,7 @@ impl Browser {
 
     /// Opens a page.
     pub(crate) fn open(&mut self, url: &str) {
-        let answer = self.ask("Page.navigate", json!({ "url": url }));
+        let answer = self.call("Page.navigate", json!({ "url": url }));
         assert!(answer["errorText"].is_null(), "{url}: {answer}");
         self.wait_until("the page to be there", "document.readyState === 'complete'");
     }
@@ -123,21 +119,16 @@ impl Browser {
     pub(crate) fn eval(&mut self, expression: &str) -> Value {
         let wanted =
             json!({ "expression": expression, "awaitPromise": true, "returnByValue": true });
-        let answer = self.ask("Runtime.evaluate", wanted);
+        let answer = self.call("Runtime.evaluate", wanted);
         assert!(answer["exceptionDetails"].is_null(), "{expression}: {answer}");
         answer["result"]["value"].clone()
     }
 
     /// Waits until a JavaScript expression is true on the page.
     pub(crate) fn wait_until(&mut self, what: &str, expression: &str) {
-        let deadline = std::time::Instant::now() + SHOWN_WITHIN;
-        while self.eval(&format!("Boolean({expression})")) != json!(true) {
-            if std::time::Instant::now() > deadline {
-                let text = self.eval("document.body.innerText");
-                panic!("{what}: not within {SHOWN_WITHIN:?}; the page says {text}");
-            }
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        let what = json!(format!("waiting for {what}; the page says: "));
+        let shown = format!("({expression}) ? null : {what} + document.body?.innerText");
+        assert_eventually(&Value::Null, || self.eval(&shown));
     }
 
     /// Waits until the visible text of the selected element contains this text.
@@ -166,13 +157,13 @@ impl Browser {
     pub(crate) fn fill(&mut self, selector: &str, text: &str) {
         let field = format!("document.querySelector({})", json!(selector));
         self.eval(&format!("({field}.focus(), {field}.select())"));
-        self.ask("Input.insertText", json!({ "text": text }));
+        self.call("Input.insertText", json!({ "text": text }));
     }
 
     /// Sets the preferred colour scheme, dark or light.
     pub(crate) fn prefer(&mut self, scheme: &str) {
         let feature = json!({ "name": "prefers-color-scheme", "value": scheme });
-        self.ask("Emulation.setEmulatedMedia", json!({ "features": [feature] }));
+        self.call("Emulation.setEmulatedMedia", json!({ "features": [feature] }));
     }
 
     /// Sets the size of the page in points, at a device scale of two.
@@ -180,31 +171,35 @@ impl Browser {
         let size = json!({
             "width": width, "height": height, "deviceScaleFactor": 2, "mobile": false
         });
-        self.ask("Emulation.setDeviceMetricsOverride", size);
+        self.call("Emulation.setDeviceMetricsOverride", size);
     }
 
     /// A screenshot of the page, as PNG.
     pub(crate) fn picture(&mut self) -> Vec<u8> {
-        let picture = self.ask("Page.captureScreenshot", json!({ "format": "png" }));
+        let picture = self.call("Page.captureScreenshot", json!({ "format": "png" }));
         let text = picture["data"].as_str().expect("a picture");
         BASE64_STANDARD.decode(text).expect("base64")
     }
 
     /// Errors on the pages since the last call: exceptions, and violations of security policies.
     /// Refused API calls do not count.
-    pub(crate) fn complaints(&mut self) -> Vec<String> {
+    pub(crate) fn page_errors(&mut self) -> Vec<String> {
         // All earlier events have arrived when this call returns.
         self.eval("0");
-        let told = std::mem::take(&mut self.told);
-        let is_error = |told: &Value| match told["method"].as_str() {
+        let events = std::mem::take(&mut self.events);
+        let is_error = |event: &Value| match event["method"].as_str() {
             Some("Runtime.exceptionThrown") => true,
             Some("Log.entryAdded") => {
-                let entry = &told["params"]["entry"];
+                let entry = &event["params"]["entry"];
                 entry["level"] == "error" && entry["source"] != "network"
             }
             _ => false,
         };
-        told.iter().filter(|told| is_error(told)).map(|told| told["params"].to_string()).collect()
+        events
+            .iter()
+            .filter(|event| is_error(event))
+            .map(|event| event["params"].to_string())
+            .collect()
     }
 }
 
@@ -217,15 +212,12 @@ impl Drop for Browser {
 }
 
 /// Port and path of the browser's debugging endpoint.
-fn whereabouts(dir: &Path) -> (u16, String) {
-    let mut found = None;
-    wait_for("the browser to start", || {
-        let text = fs::read_to_string(dir.join("DevToolsActivePort")).unwrap_or_default();
-        found = text.split_once('\n').map(|(port, path)| (port.to_owned(), path.to_owned()));
-        found.as_ref().is_some_and(|(_, path)| !path.is_empty())
-    });
-    let (port, path) = found.expect("waited for");
-    (port.parse().expect("a port"), path.trim_end().to_owned())
+fn debug_endpoint(dir: &Path) -> (u16, String) {
+    wait_for_some("the browser to start", || {
+        let text = fs::read_to_string(dir.join("DevToolsActivePort")).ok()?;
+        let (port, path) = text.trim_end().split_once('\n')?;
+        Some((port.parse().expect("a port"), path.to_owned()))
+    })
 }
 
 /// Saves a screenshot for the documentation if `QUORATE_ACCEPT_PICTURES=1` is set.

@@ -3,11 +3,15 @@
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
+use std::time::Duration;
 
 use serde_json::Value;
 
 use super::following::Following;
-use super::{Cluster, find_client};
+use super::{Cluster, DEADLINE, find_client};
+
+/// Timeout of a command that may fail, for example because its member is down.
+const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Path of etcdctl 3.7, built next to etcd or set by a variable.
 pub(crate) fn find_newest() -> PathBuf {
@@ -47,41 +51,45 @@ impl Ctl {
         Self { env, ..self.clone() }
     }
 
-    fn command(&self, args: &[&str]) -> Command {
+    fn command(&self, args: &[&str], timeout: Duration) -> Command {
         let mut command = Command::new(&self.program);
         command.env("ETCDCTL_API", "3").env("ETCDCTL_ENDPOINTS", &self.endpoints);
         command.envs(self.env.iter().cloned());
-        command.args(["--command-timeout=10s", "--dial-timeout=5s"]).args(args);
+        command.arg(format!("--command-timeout={timeout:?}"));
+        command.arg(format!("--dial-timeout={:?}", timeout / 2)).args(args);
         command
     }
 
     /// Runs a command.
     pub(crate) fn output(&self, args: &[&str]) -> Output {
-        self.command(args).stdin(Stdio::null()).output().expect("etcdctl runs")
+        self.output_with_input(args, "")
     }
 
     /// Runs a command, which must succeed, and returns its output.
     pub(crate) fn run(&self, args: &[&str]) -> String {
-        printed(args, &self.output(args))
+        self.run_with_input(args, "")
     }
 
     /// Like `run`, with this input.
     pub(crate) fn run_with_input(&self, args: &[&str], input: &str) -> String {
-        printed(args, &self.output_with_input(args, input))
+        printed(args, &self.execute(args, input, DEADLINE))
     }
 
     /// Returns the output, or the last line of the error.
     pub(crate) fn try_with_input(&self, args: &[&str], input: &str) -> Result<String, String> {
         let output = self.output_with_input(args, input);
-        if output.status.success() {
-            return Ok(printed(args, &output));
+        match output.status.success() {
+            true => Ok(printed(args, &output)),
+            false => Err(error_output(args, &output)),
         }
-        let text = String::from_utf8_lossy(&output.stderr).into_owned();
-        Err(text.lines().last().unwrap_or_default().to_string())
     }
 
     pub(crate) fn output_with_input(&self, args: &[&str], input: &str) -> Output {
-        let mut command = self.command(args);
+        self.execute(args, input, SHORT_TIMEOUT)
+    }
+
+    fn execute(&self, args: &[&str], input: &str, timeout: Duration) -> Output {
+        let mut command = self.command(args, timeout);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().expect("etcdctl runs");
         let mut stdin = child.stdin.take().expect("a piped stdin");
@@ -110,7 +118,7 @@ impl Ctl {
 
     /// Starts a command whose output is read line by line.
     pub(crate) fn follow(&self, args: &[&str]) -> Following {
-        Following::start(self.command(args))
+        Following::start(self.command(args, DEADLINE))
     }
 
     /// Watches a key. Returns when the watch has begun.

@@ -11,7 +11,7 @@ use domain::base::{Message, MessageBuilder, Name, Ttl};
 use domain::rdata::Srv;
 
 /// Interval at which it checks whether to stop.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Ports by name of the record.
 type Records = Mutex<BTreeMap<String, Vec<u16>>>;
@@ -27,15 +27,15 @@ impl NameServer {
     /// Starts a server without records.
     pub(crate) fn start() -> Self {
         let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
-        socket.set_read_timeout(Some(LOOK_INTERVAL)).expect("a socket");
+        socket.set_read_timeout(Some(POLL_INTERVAL)).expect("a socket");
         let addr = socket.local_addr().expect("a bound socket");
         let (records, is_over) = (Arc::<Records>::default(), Arc::<AtomicBool>::default());
         let (known, is_done) = (records.clone(), is_over.clone());
         std::thread::spawn(move || {
-            let mut asked = [0; 4096];
+            let mut query = [0; 4096];
             while !is_done.load(Ordering::Relaxed) {
-                let Ok((bytes, from)) = socket.recv_from(&mut asked) else { continue };
-                let answer = answer(&asked[..bytes], &known);
+                let Ok((bytes, from)) = socket.recv_from(&mut query) else { continue };
+                let answer = answer(&query[..bytes], &known);
                 socket.send_to(&answer, from).expect("loopback");
             }
         });
@@ -59,15 +59,15 @@ impl Drop for NameServer {
     }
 }
 
-fn answer(asked: &[u8], records: &Records) -> Vec<u8> {
-    let asked = Message::from_octets(asked).expect("a message");
-    let question = asked.sole_question().expect("a question");
+fn answer(query: &[u8], records: &Records) -> Vec<u8> {
+    let query = Message::from_octets(query).expect("a message");
+    let question = query.sole_question().expect("a question");
     let name = question.qname().to_string();
     let known = records.lock().expect("no panic");
     let ports = known.get(&name).filter(|ports| !ports.is_empty());
     let rcode = if ports.is_some() { Rcode::NOERROR } else { Rcode::NXDOMAIN };
     let mut answer =
-        MessageBuilder::new_vec().start_answer(&asked, rcode).expect("room for an answer");
+        MessageBuilder::new_vec().start_answer(&query, rcode).expect("room for an answer");
     let localhost: Name<Vec<u8>> = "localhost".parse().expect("a name");
     for port in ports.into_iter().flatten() {
         let record = Srv::new(0, 0, *port, localhost.clone());

@@ -10,8 +10,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process_group};
 
-/// Timeout for the next line.
-const LINE_WITHIN: Duration = Duration::from_secs(30);
+use super::{DEADLINE, assert_eventually};
 
 /// A running program. When dropped, it is killed with all its children.
 pub(crate) struct Following {
@@ -41,13 +40,13 @@ impl Following {
         Self { stdin: child.stdin.take(), child, lines, error_output, is_over: false }
     }
 
-    /// The next line of output; `None` if there is none in time, or the program has ended.
-    pub(crate) fn next_line(&self, within: Duration) -> Option<String> {
-        match self.lines.recv_timeout(within) {
+    /// The next line of output; `None` if the program has ended.
+    pub(crate) fn next_line(&self) -> Option<String> {
+        match self.lines.recv_timeout(DEADLINE) {
             Ok(line) => Some(line),
             Err(RecvTimeoutError::Disconnected) => None,
             Err(RecvTimeoutError::Timeout) => {
-                panic!("no line within {within:?}; its stderr: {}", self.error_output())
+                panic!("no line within {DEADLINE:?}; its stderr: {}", self.error_output())
             }
         }
     }
@@ -56,7 +55,7 @@ impl Following {
     pub(crate) fn next_lines(&self, count: usize) -> Vec<String> {
         let mut got = Vec::new();
         while got.len() < count {
-            let Some(line) = self.next_line(LINE_WITHIN) else {
+            let Some(line) = self.next_line() else {
                 panic!("it ended after the lines {got:?}; its stderr: {}", self.error_output());
             };
             got.push(line);
@@ -84,6 +83,25 @@ impl Following {
         // Reading at an offset does not move the position for writing.
         self.error_output.read_exact_at(&mut text, 0).expect("a file can be read");
         String::from_utf8_lossy(&text).into_owned()
+    }
+
+    /// Waits until it has written this text to stderr.
+    #[track_caller]
+    pub(crate) fn wait_for_log(&self, text: &str) {
+        assert_eventually(&None, || Some(self.error_output()).filter(|log| !log.contains(text)));
+    }
+
+    /// Asks it to stop, which it must do with success.
+    #[track_caller]
+    pub(crate) fn stop(&mut self) {
+        self.signal(Signal::TERM);
+        self.assert_success();
+    }
+
+    /// Waits for its end, which must be a success.
+    #[track_caller]
+    pub(crate) fn assert_success(&mut self) {
+        assert!(self.wait().success(), "{}", self.error_output());
     }
 
     /// Sends a signal to it and all its children.

@@ -30,9 +30,9 @@ pub(crate) fn module(wanted: &str, changes: &Changes) -> PathBuf {
     let name = format!("{}-{:x}", wanted.replace('/', "-"), hasher.finish());
     let copy = target().join("accept-go").join(name);
     if !copy.is_dir() {
-        let told = run(Command::new("go").args(["mod", "download", "-json", wanted]));
-        let told: Value = serde_json::from_slice(&told).expect("JSON, as was asked for");
-        copy_of(Path::new(told["Dir"].as_str().expect("where the module is")), changes, &copy);
+        let found = run(Command::new("go").args(["mod", "download", "-json", wanted]));
+        let found: Value = serde_json::from_slice(&found).expect("JSON, as was asked for");
+        copy_of(Path::new(found["Dir"].as_str().expect("where the module is")), changes, &copy);
     }
     copy
 }
@@ -53,11 +53,11 @@ fn copy_of(original: &Path, changes: &Changes, copy: &Path) {
     fs::rename(part, copy).expect("a folder of ours");
 }
 
-/// Builds a package's tests at the lowest priority: it takes minutes, and other tests measure time.
+/// Builds a package's tests, which takes minutes.
 pub(crate) fn build(module: &Path, package: &str) -> PathBuf {
     let program = module.join(format!("{}.test", package.replace('/', "-")));
-    let mut command = Command::new("nice");
-    command.args(["-n", "19", "go", "test", "-mod=mod", "-tags=e2e", "-vet=off", "-c", "-o"]);
+    let mut command = Command::new("go");
+    command.args(["test", "-mod=mod", "-tags=e2e", "-vet=off", "-c", "-o"]);
     run(command.arg(&program).arg(format!("./{package}")).current_dir(module));
     program
 }
@@ -65,8 +65,7 @@ pub(crate) fn build(module: &Path, package: &str) -> PathBuf {
 /// Runs a command, which must succeed, and returns its output.
 pub(crate) fn run(command: &mut Command) -> Vec<u8> {
     let output = command.stdin(Stdio::null()).output().expect("the program runs");
-    let (stdout, stderr) = (&output.stdout, String::from_utf8_lossy(&output.stderr));
-    let told = || format!("{}{stderr}", String::from_utf8_lossy(stdout));
-    assert!(output.status.success(), "{command:?}: {}", told());
+    let [stdout, stderr] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+    assert!(output.status.success(), "{command:?}: {stdout}{stderr}");
     output.stdout
 }

@@ -11,7 +11,9 @@
 //! - Only child processes of these tests receive signals, and none outlives its test.
 
 pub(crate) mod api;
+pub(crate) mod background;
 pub(crate) mod browser;
+pub(crate) mod builds;
 mod cluster;
 pub(crate) mod ctl;
 pub(crate) mod dns;
@@ -20,6 +22,7 @@ pub(crate) mod following;
 pub(crate) mod go;
 pub(crate) mod held;
 pub(crate) mod history;
+pub(crate) mod http2;
 pub(crate) mod lines;
 pub(crate) mod load;
 pub(crate) mod locks;
@@ -104,10 +107,14 @@ pub(crate) fn find_optional_client(name: &str) -> PathBuf {
 }
 
 fn find_program(name: &str) -> Option<PathBuf> {
+    look_for(|| search_path(name))
+}
+
+fn search_path(name: &str) -> Option<PathBuf> {
     let dirs = env::var_os("PATH").unwrap_or_default();
     // Debian has servers there, but only on root's path.
     let dirs = env::split_paths(&dirs).chain(["/usr/sbin".into()]);
-    look_for(|| dirs.map(|dir| dir.join(name)).find(|path| path.is_file()))
+    dirs.map(|dir| dir.join(name)).find(|path| path.is_file())
 }
 
 /// Like `find_client`, for a program at this path.

@@ -13,17 +13,13 @@
 //! - The program fails with a message at the first step that does not succeed.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::sync::OnceLock;
-use std::time::Duration;
+use std::process::Command;
 
 use quorate_test_harness::missing;
 
+pub(crate) use super::builds::{go_client, rust_client};
 use super::following::Following;
-use super::{Cluster, find_client, find_optional_client, python};
-
-/// Timeout of a step.
-const STEP_WITHIN: Duration = Duration::from_secs(60);
+use super::{Cluster, find_optional_client, python};
 
 /// Steps of the Go client: bursts of calls, which must not end any stream.
 pub(crate) const BURSTS: [&str; 6] = [
@@ -49,18 +45,18 @@ pub(crate) fn assert_steps_with(
 ) {
     program.arg(cluster.endpoints()).args(steps);
     let mut client = Following::start(program);
-    let mut held = Vec::new();
-    while let Some(line) = client.next_line(STEP_WITHIN) {
+    let mut succeeded = Vec::new();
+    while let Some(line) = client.next_line() {
         if let Some(wanted) = line.strip_prefix("? ") {
             fulfil(wanted, cluster);
             client.enter("done");
         } else {
-            held.push(line);
+            succeeded.push(line);
         }
     }
     let status = client.wait();
     let error_output = client.error_output();
-    assert_eq!(held, steps, "{error_output}");
+    assert_eq!(succeeded, steps, "{error_output}");
     assert!(status.success(), "{status}: {error_output}");
 }
 
@@ -87,37 +83,6 @@ pub(crate) fn script(name: &str) -> PathBuf {
 /// Folder for builds and installations of clients.
 pub(crate) fn target() -> PathBuf {
     workspace().join("target")
-}
-
-/// The Go test program, built once for all tests.
-pub(crate) fn go_client() -> &'static PathBuf {
-    static CLIENT: OnceLock<PathBuf> = OnceLock::new();
-    find_optional_client("go");
-    CLIENT.get_or_init(|| {
-        let program = target().join("accept-go/round");
-        super::go::run(Command::new("go").args(["vet", "."]).current_dir(script("go")));
-        let mut command = Command::new("go");
-        command.args(["build", "-mod=readonly", "-o"]).arg(&program).arg(".");
-        let status = command.current_dir(script("go")).stdin(Stdio::null()).status();
-        assert!(status.expect("go runs").success(), "the client does not build");
-        program
-    })
-}
-
-/// The Rust test program, built once for all tests.
-pub(crate) fn rust_client() -> &'static PathBuf {
-    static CLIENT: OnceLock<PathBuf> = OnceLock::new();
-    find_client("protoc");
-    CLIENT.get_or_init(|| {
-        let target = target().join("etcd-client");
-        let mut command = Command::new(env!("CARGO"));
-        command.args(["build", "--quiet", "--locked", "--manifest-path"]);
-        command.arg(script("etcd_client/Cargo.toml"));
-        command.arg("--target-dir").arg(&target).stdin(Stdio::null());
-        let status = command.status().expect("cargo runs");
-        assert!(status.success(), "the client does not build");
-        target.join("debug/accept-etcd-client")
-    })
 }
 
 /// The Node.js test program.

@@ -4,10 +4,10 @@ use std::io::{BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// Timeout for an expected answer.
-const ANSWER_MAX: Duration = Duration::from_secs(20);
+use super::DEADLINE;
+
 /// Time without data that proves that none will come.
-const SILENCE: Duration = Duration::from_millis(500);
+pub(crate) const SILENCE: Duration = Duration::from_millis(500);
 
 /// A request and its answer.
 pub(crate) struct Exchange {
@@ -59,6 +59,11 @@ impl Exchange {
         self.stream.get_ref().set_read_timeout(Some(time)).expect("a time above zero");
     }
 
+    /// The status code of the answer, which must arrive.
+    pub(crate) fn status(&mut self) -> u16 {
+        self.code(DEADLINE).expect("an answer")
+    }
+
     /// The status code; `None` if there is no answer in time.
     pub(crate) fn code(&mut self, wait_max: Duration) -> Option<u16> {
         self.wait_at_most(wait_max);
@@ -83,7 +88,7 @@ impl Exchange {
     pub(crate) fn body(&mut self) -> String {
         let (_, rest) = self.head.split_once("\r\ncontent-length: ").expect("a known length");
         let (length, _) = rest.split_once("\r\n").expect("headers end in line breaks");
-        self.wait_at_most(ANSWER_MAX);
+        self.wait_at_most(DEADLINE);
         self.take(length.parse().expect("a number"))
     }
 
@@ -102,7 +107,7 @@ impl Exchange {
             read => assert!(read.expect("the server goes on") > 0, "the server hung up"),
         }
         let length = usize::from_str_radix(length.trim_end(), 16).expect("a chunk's length");
-        self.wait_at_most(ANSWER_MAX);
+        self.wait_at_most(DEADLINE);
         let mut chunk = self.take(length + 2);
         chunk.truncate(length);
         if length == 0 { Next::End } else { Next::Chunk(chunk) }
@@ -110,7 +115,7 @@ impl Exchange {
 
     /// The next chunk, which must arrive.
     pub(crate) fn chunk(&mut self) -> String {
-        match self.next(ANSWER_MAX) {
+        match self.next(DEADLINE) {
             Next::Chunk(chunk) => chunk,
             other => panic!("{other:?} instead of a chunk"),
         }
@@ -124,41 +129,17 @@ fn is_silence(kind: ErrorKind) -> bool {
 /// Sends a request. Returns status code and body; `~` marks the end of a stream that stays open.
 pub(crate) fn ask(server: SocketAddr, request: &str, headers: &str, body: &[u8]) -> (u16, String) {
     let mut exchange = Exchange::start(server, request, headers, body);
-    let code = exchange.code(ANSWER_MAX).expect("an answer");
+    let code = exchange.status();
     if !exchange.is_chunked() {
         return (code, exchange.body());
     }
+    let may_stay_open = request.ends_with("watch") || request.ends_with("observe");
     let mut text = String::new();
     loop {
-        match exchange.next(SILENCE) {
+        match exchange.next(if may_stay_open && !text.is_empty() { SILENCE } else { DEADLINE }) {
             Next::Chunk(chunk) => text.push_str(&chunk),
             Next::End => return (code, text),
             Next::Silence => return (code, text + "~"),
-        }
-    }
-}
-
-/// Sends a request, and formats the answer like the transcript: `< code body`, or `< code`, lines
-/// of `+ chunk`, `.` or `~`.
-pub(crate) fn transcribe(server: SocketAddr, request: &str, body: &str) -> Vec<String> {
-    let mut exchange = Exchange::start(server, request, "", body.as_bytes());
-    // A stream without messages sends no headers.
-    let Some(code) = exchange.code(Duration::from_secs(2)) else { return vec!["~".into()] };
-    if !exchange.is_chunked() {
-        return vec![format!("< {code} {}", exchange.body().trim_end())];
-    }
-    let mut lines = vec![format!("< {code}")];
-    loop {
-        match exchange.next(SILENCE) {
-            Next::Chunk(chunk) => {
-                let line = chunk.strip_suffix('\n').expect("a chunk is a line");
-                lines.push(format!("+ {line}"));
-            }
-            Next::End => lines.push(".".into()),
-            Next::Silence => lines.push("~".into()),
-        }
-        if lines.last().is_some_and(|line| line == "." || line == "~") {
-            return lines;
         }
     }
 }

@@ -1,15 +1,15 @@
 //! Three members whose leader receives attacks, or requests of careless clients.
 //!
 //! During each attack, another client writes and reads, at the leader and at another member: every
-//! call must be answered. There must be no election, and the leader's memory is limited. Latencies
-//! are printed, but not checked (`docs/exposure.md`).
+//! call must be answered. There must be no election, and the leader's memory is limited
+//! (`docs/exposure.md`).
 
 use std::convert::Infallible;
 use std::future::pending;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
@@ -20,246 +20,155 @@ use hyper::client::conn::http2::{SendRequest, handshake};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message as _;
 use quorate_proto::etcdserverpb::RangeRequest;
-use quorate_test_harness::missing;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tempfile::TempDir;
+use tokio::task::JoinSet;
 
 use super::frames::{
     CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, PING, RST_STREAM, Raw, SETTINGS, bomb,
     frame, head_of_a_call,
 };
-use super::{Exposed, insist, settle};
+use super::{Exposed, OTHERWISE, insist, require_open_files, runtime};
 use crate::support::api::Api;
-use crate::support::pki::{Authority, CertificateSpec};
+use crate::support::files::MIB;
+use crate::support::secured::Pki;
 use crate::support::wire::Exchange;
-use crate::support::{is_quick, require_long_run};
+use crate::support::{free_addr, in_time, let_pass, wait_for, wait_for_async};
 
-pub(crate) const MIB: u64 = 1 << 20;
-/// Memory growth for other reasons during an attack: tables of the store, segments of the log, and
-/// what the allocator keeps.
-pub(crate) const OTHERWISE: u64 = 64 * MIB;
+/// The initial window of HTTP/2.
+const WINDOW: u32 = 65_535;
+/// Number of incomplete connections: more than a member lets wait at a time.
+const INCOMPLETE: u64 = 2_000;
+/// A flood has this many batches on each connection, and a batch of calls this many calls.
+const BATCHES: u32 = 150;
+const BATCH_CALLS: u32 = 40;
 
-/// Raises the limit of open files. The test cannot run with a lower one.
-fn require_open_files(descriptors: u64) {
-    let limit = getrlimit(Resource::Nofile);
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
-    let is_enough = getrlimit(Resource::Nofile).current.is_none_or(|most| most >= descriptors);
-    if !is_enough {
-        missing(format!("this process may not open {descriptors} files"));
-    }
-}
-
-/// Opens connections that send only these bytes, and holds them for a while.
-fn hold(server: SocketAddr, count: usize, words: &[u8], while_held: Duration) {
-    let held: Vec<Raw> = (0..count).map(|_| Raw::say(server, words)).collect();
-    std::thread::sleep(while_held);
-    drop(held);
+/// Opens connections that send only these bytes.
+fn open_incomplete(server: SocketAddr, bytes: &[u8]) -> Vec<Raw> {
+    (0..INCOMPLETE).map(|_| Raw::connect(server, bytes)).collect()
 }
 
 /// Incomplete connections cost little, each and in total.
 #[test]
 fn incomplete_connections_block_no_client() {
-    let _turn = take_turn();
-    require_open_files(4_096);
-    let dir = TempDir::with_prefix("exposed").unwrap();
-    let authority = Authority::new(dir.path(), "ca");
-    let issued = authority.issue("member", &CertificateSpec::default());
-    let flag = |name: &str, path: &std::path::Path| format!("{name}={}", path.display());
-    let flags = [flag("cert-file", &issued.cert), flag("key-file", &issued.key)];
-    let (exposed, secure) = Exposed::start_secure(&flags);
-    let secure = secure[exposed.leader];
-    let count = if is_quick() { 500 } else { 2_000 };
-    let a_while = Duration::from_secs(3);
-
+    require_open_files();
+    let (pki, mut tls_ports) = (Pki::new(), Vec::new());
+    let exposed = Exposed::start_with(3, |member| {
+        let tls = free_addr();
+        tls_ports.push(tls);
+        let urls = format!("http://{},https://{tls}", member.client);
+        member.replace_flag("listen-client-urls", &urls);
+        member.replace_flag("cert-file", pki.member.cert.to_str().unwrap());
+        member.replace_flag("key-file", pki.member.key.to_str().unwrap());
+    });
     // A TLS record that announces a longer ClientHello than it contains.
     let hello = [22, 3, 1, 2, 0, 1, 0, 1, 252, 3, 3];
-    exposed.withstand("half handshakes", OTHERWISE, |_| hold(secure, count, &hello, a_while));
-    exposed.withstand("half prefaces", OTHERWISE, |target| {
-        hold(target, count, b"PRI * HTTP/2.0\r\n", a_while);
-    });
-    exposed.withstand("headers that trickle", OTHERWISE, |target| {
-        let head = b"POST /v3/kv/put HTTP/1.1\r\nhost: x\r\nx-slow: ";
-        let mut held: Vec<Raw> = (0..count).map(|_| Raw::say(target, head)).collect();
+    let tls = tls_ports[exposed.leader];
+    exposed.withstand("half handshakes", OTHERWISE, |_| open_incomplete(tls, &hello));
+    exposed.withstand("half prefaces", OTHERWISE, |it| open_incomplete(it, b"PRI * HTTP/2.0\r\n"));
+    // A connection of HTTP/1 has its buffers from its first byte on.
+    let buffers = INCOMPLETE * (40 << 10);
+    exposed.withstand("headers that trickle", buffers, |target| {
+        let mut held = open_incomplete(target, b"POST /v3/kv/put HTTP/1.1\r\nhost: x\r\nx-slow: ");
         for _ in 0..3 {
+            let_pass(Duration::from_millis(100));
             held.iter_mut().for_each(|raw| _ = raw.write(b"y"));
-            std::thread::sleep(Duration::from_secs(1));
         }
+        held
     });
-    exposed.withstand("half bodies", OTHERWISE, |target| {
-        let half =
-            b"POST /v3/kv/put HTTP/1.1\r\nhost: x\r\ncontent-length: 1000000\r\n\r\n{\"key\":";
-        hold(target, count, half, a_while);
-    });
+    let half = b"POST /v3/kv/put HTTP/1.1\r\nhost: x\r\ncontent-length: 1000000\r\n\r\n{\"key\":";
+    exposed.withstand("half bodies", buffers, |target| open_incomplete(target, half));
 }
-
-/// Runs one attack at a time, because each measures its effect on others.
-static TURN: Mutex<()> = Mutex::new(());
-
-/// Waits for the test's turn, which ends when this is dropped.
-pub(crate) fn take_turn() -> MutexGuard<'static, ()> {
-    TURN.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Maximum memory of an idle connection, in bytes.
-const IDLE_CONNECTION_BYTES: u64 = 24 << 10;
 
 #[test]
 fn ten_thousand_idle_connections_are_tolerated() {
-    let _turn = take_turn();
-    require_open_files(12_288);
+    const COUNT: u64 = 10_000;
+    const CONNECTION_BYTES_MAX: u64 = 24 << 10;
+    require_open_files();
     let exposed = Exposed::start();
-    let count = 10_000;
-    let bound = count * IDLE_CONNECTION_BYTES + OTHERWISE;
-    let most = exposed.withstand("idle connections", bound, |target| {
-        let held: Vec<Raw> = (0..count).map(|_| Raw::http2(target, 65_535)).collect();
-        std::thread::sleep(Duration::from_secs(3));
-        // New clients can still connect.
-        let api = Api::new(target);
-        insist(|| api.status());
-        drop(held);
-    });
+    let bound = COUNT * CONNECTION_BYTES_MAX + OTHERWISE;
+    let open = |target| (0..COUNT).map(|_| Raw::http2(target, WINDOW)).collect::<Vec<_>>();
+    let first = exposed.withstand("idle connections", bound, open);
+    wait_for("closed connections", || exposed.leader().metric("process_open_fds") < 200.0);
     // Their memory is free again for the next ones.
-    settle();
-    // The process takes memory again that it gave back to the system.
-    let given_back = most.saturating_sub(exposed.rss_bytes());
-    exposed.withstand("idle connections again", given_back + 24 * MIB, |target| {
-        let held: Vec<Raw> = (0..count).map(|_| Raw::http2(target, 65_535)).collect();
-        std::thread::sleep(Duration::from_secs(1));
-        drop(held);
-    });
+    let second = exposed.withstand("idle connections again", bound, open);
+    assert!(second <= first + 24 * MIB, "{second} bytes after {first}");
 }
 
-/// Floods each of these connections from its own thread for a while.
-fn flood(server: SocketAddr, window: u32, words: impl Fn(&mut Raw, Instant) + Sync) {
-    let until = Instant::now() + Duration::from_secs(if is_quick() { 2 } else { 4 });
+/// Floods four connections at a time, each from its own thread. A connection gets `opening`, then
+/// numbered batches of frames until the server closes it.
+fn flood(connect: impl Fn() -> Raw + Sync, opening: &[u8], batch: impl Fn(u32) -> Vec<u8> + Sync) {
+    let attack = || {
+        let mut raw = connect();
+        raw.write(opening);
+        let is_accepted = |number| {
+            // The attacker reads the answers at first, and then lets them pile up.
+            if number < BATCHES / 2 {
+                raw.skim();
+            }
+            raw.write(&batch(number))
+        };
+        if (0..BATCHES).all(is_accepted) {
+            raw.finish();
+        }
+    };
     std::thread::scope(|scope| {
         for _ in 0..4 {
-            scope.spawn(|| {
-                // A disconnected attacker connects again.
-                while Instant::now() < until {
-                    words(&mut Raw::http2(server, window), until);
-                }
-            });
+            scope.spawn(attack);
         }
     });
 }
 
-/// Repeats the same bytes until it is disconnected.
-fn repeat(raw: &mut Raw, until: Instant, words: &[u8]) {
-    while Instant::now() < until && raw.write(words) {
-        raw.skim();
-    }
+/// The frames of the calls with the stream IDs that belong to this batch.
+fn batch_of_calls(batch: u32, call: impl Fn(u32) -> Vec<u8>) -> Vec<u8> {
+    (0..BATCH_CALLS).flat_map(|number| call(2 * (batch * BATCH_CALLS + number) + 1)).collect()
 }
 
 #[test]
 fn frame_floods_are_tolerated() {
-    let _turn = take_turn();
     let exposed = Exposed::start();
+    let withstand = |what, growth_max, opening: &[u8], batch: &(dyn Fn(u32) -> Vec<u8> + Sync)| {
+        exposed.withstand(what, growth_max, |it| flood(|| Raw::http2(it, WINDOW), opening, batch));
+    };
     let head = head_of_a_call();
-    exposed.withstand("pings", OTHERWISE, |target| {
-        let pings = frame(PING, 0, 0, &[7; 8]).repeat(500);
-        flood(target, 65_535, |raw, until| repeat(raw, until, &pings));
-    });
-    exposed.withstand("settings", OTHERWISE, |target| {
-        let settings = frame(SETTINGS, 0, 0, &[]).repeat(500);
-        flood(target, 65_535, |raw, until| repeat(raw, until, &settings));
-    });
-    exposed.withstand("calls taken back", OTHERWISE, |target| {
-        flood(target, 65_535, |raw, until| {
-            for first in (1..).step_by(400) {
-                let call = |stream| {
-                    let begun = frame(HEADERS, END_HEADERS, stream, &head);
-                    [begun, frame(RST_STREAM, 0, stream, &[0, 0, 0, 8])].concat()
-                };
-                let calls: Vec<u8> = (first..first + 400).step_by(2).flat_map(call).collect();
-                if Instant::now() > until || !raw.write(&calls) {
-                    break;
-                }
-                raw.skim();
-            }
-        });
-    });
-    exposed.withstand("empty data", OTHERWISE, |target| {
-        let empty = frame(DATA, 0, 1, &[]).repeat(1_000);
-        flood(target, 65_535, |raw, until| {
-            raw.write(&frame(HEADERS, END_HEADERS, 1, &head));
-            repeat(raw, until, &empty);
-        });
-    });
+    let begin = |stream| frame(HEADERS, END_HEADERS, stream, &head);
+    withstand("pings", OTHERWISE, &[], &|_| frame(PING, 0, 0, &[7; 8]).repeat(500));
+    withstand("settings", OTHERWISE, &[], &|_| frame(SETTINGS, 0, 0, &[]).repeat(500));
+    let cancel = |stream| [begin(stream), frame(RST_STREAM, 0, stream, &[0, 0, 0, 8])].concat();
+    withstand("cancelled calls", OTHERWISE, &[], &|batch| batch_of_calls(batch, cancel));
+    withstand("empty data", OTHERWISE, &begin(1), &|_| frame(DATA, 0, 1, &[]).repeat(1_000));
     // As much as the windows of four connections allow, and the overhead of keeping it.
     let unread = 4 * 12 * MIB + OTHERWISE;
-    exposed.withstand("data byte by byte", unread, |target| {
-        let byte = |stream| frame(DATA, 0, stream, &[0]);
-        let bytes = [byte(1), byte(3)].concat().repeat(500);
-        flood(target, 65_535, |raw, until| {
-            for stream in [1, 3] {
-                raw.write(&frame(HEADERS, END_HEADERS, stream, &head));
-            }
-            repeat(raw, until, &bytes);
-        });
-    });
-    exposed.withstand("data for calls that are over", unread, |target| {
-        let late = frame(DATA, 0, 1, &[0; 300]).repeat(100);
-        flood(target, 65_535, |raw, until| {
-            raw.write(&frame(HEADERS, END_HEADERS | END_STREAM, 1, &head));
-            // The answers are not read.
-            while Instant::now() < until && raw.write(&late) {}
-        });
-    });
-    exposed.withstand("calls that begin", 4 * 16_384 * (6 << 10) + OTHERWISE, |target| {
-        flood(target, 65_535, |raw, until| {
-            for first in (1..).step_by(400) {
-                let call = |stream| frame(HEADERS, END_HEADERS, stream, &head);
-                let calls: Vec<u8> = (first..first + 400).step_by(2).flat_map(call).collect();
-                if Instant::now() > until || !raw.write(&calls) {
-                    break;
-                }
-                raw.skim();
-            }
-        });
-    });
+    let bytes = [1, 3].map(|stream| frame(DATA, 0, stream, &[0])).concat().repeat(500);
+    withstand("data byte by byte", unread, &[1, 3].map(begin).concat(), &|_| bytes.clone());
+    let ended = frame(HEADERS, END_HEADERS | END_STREAM, 1, &head);
+    withstand("data after the end", unread, &ended, &|_| frame(DATA, 0, 1, &[0; 300]).repeat(100));
+    let open_calls = 4 * u64::from(BATCHES * BATCH_CALLS) * (6 << 10) + OTHERWISE;
+    withstand("calls that begin", open_calls, &[], &|batch| batch_of_calls(batch, begin));
 }
 
 #[test]
 fn header_floods_are_tolerated() {
-    let _turn = take_turn();
     let exposed = Exposed::start();
     exposed.withstand("headers without an end", OTHERWISE, |target| {
+        let begin = frame(HEADERS, 0, 1, &head_of_a_call());
         let more = frame(CONTINUATION, 0, 1, &b"\x00\x01a\x01b".repeat(1_000));
-        flood(target, 65_535, |raw, until| {
-            raw.write(&frame(HEADERS, 0, 1, &head_of_a_call()));
-            repeat(raw, until, &more);
-        });
-        let mut raw = Raw::http2(target, 65_535);
-        raw.write(&frame(HEADERS, 0, 1, &head_of_a_call()));
-        let much = more.repeat(256);
-        raw.write(&much);
-        assert!(raw.is_left_within(Duration::from_secs(10)), "a head without an end");
+        flood(|| Raw::http2(target, WINDOW), &begin, |_| more.repeat(2));
+        let mut raw = Raw::http2(target, WINDOW);
+        raw.write(&[begin, more.repeat(256)].concat());
+        assert!(raw.is_closed_by_server());
     });
     exposed.withstand("headers that unfold", OTHERWISE, |target| {
-        let block = bomb();
-        flood(target, 65_535, |raw, until| {
-            for stream in (1..).step_by(2) {
-                let call = frame(HEADERS, END_HEADERS | END_STREAM, stream, &block);
-                if Instant::now() > until || !raw.write(&call) {
-                    break;
-                }
-                raw.skim();
-            }
-        });
+        let call = |batch| frame(HEADERS, END_HEADERS | END_STREAM, 2 * batch + 1, &bomb());
+        flood(|| Raw::http2(target, WINDOW), &[], call);
     });
     exposed.withstand("headers of HTTP/1 without an end", OTHERWISE, |target| {
-        flood(target, 65_535, |_, until| {
-            let mut raw = Raw::say(target, b"GET /health HTTP/1.1\r\nhost: x\r\n");
-            let header = [b"x-long: ".as_slice(), &[b'x'; 1_000], b"\r\n"].concat();
-            while Instant::now() < until && raw.write(&header) {}
-        });
+        let header = [b"x-long: ".as_slice(), &[b'x'; 1_000], b"\r\n"].concat();
+        let begin = b"GET /health HTTP/1.1\r\nhost: x\r\n";
+        flood(|| Raw::connect(target, b""), begin, |_| header.repeat(200));
     });
 }
 
 #[test]
 fn oversized_requests_are_refused() {
-    let _turn = take_turn();
     let exposed = Exposed::start();
     exposed.withstand("too large requests", OTHERWISE + 64 * MIB, |target| {
         std::thread::scope(|scope| {
@@ -276,7 +185,7 @@ fn oversized_requests_are_refused() {
         for _ in 0..4 {
             let body = format!("{{\"key\":\"YQ==\",\"value\":\"{}\"}}", "A".repeat(16 << 20));
             let mut exchange = Exchange::start(target, "POST /v3/kv/put", "", body.as_bytes());
-            assert_eq!(exchange.code(Duration::from_secs(20)), Some(429));
+            assert_eq!(exchange.status(), 429);
         }
     });
 }
@@ -289,8 +198,9 @@ const VALUE_BYTES: usize = 100 << 10;
 const REPLIES: u64 = 2 * 256 * MIB;
 
 fn fill(api: &Api) {
-    for number in 0..STORED / VALUE_BYTES as u64 {
-        api.put(&format!("all/{number:06}"), vec![number as u8; VALUE_BYTES]).unwrap();
+    let pair = |number: u64| (format!("all/{number:06}"), vec![number as u8; VALUE_BYTES]);
+    for numbers in (0..STORED / VALUE_BYTES as u64).collect::<Vec<_>>().chunks(10) {
+        api.put_all(numbers.iter().copied().map(pair)).unwrap();
     }
 }
 
@@ -353,109 +263,74 @@ const PARTS: u64 = 256 * MIB;
 /// beginning.
 const ARRIVING: u64 = PARTS * 3 / 2;
 
-/// Makes calls with incomplete messages. Returns how many were refused in time.
-fn send_halves(target: SocketAddr, within: Duration) -> u64 {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let refused = Arc::new(AtomicU64::new(0));
-    let half = Bytes::from([&[0], &ANNOUNCED.to_be_bytes()[..], &vec![7; SENT]].concat());
-    runtime.block_on(async {
-        for _ in 0..HALVES[0] {
-            let calls = connect(target).await;
-            for _ in 0..HALVES[1] {
-                let (calls, refused) = (calls.clone(), refused.clone());
-                let begun = stream::iter([Ok(Frame::data(half.clone()))]);
-                let body = StreamBody::new(begun.chain(stream::once(pending())));
-                tokio::spawn(async move {
-                    let body = BoxBody::new(body);
-                    let code = call(calls, "/etcdserverpb.KV/Put", body, &AtomicU64::new(0)).await;
-                    // 8: RESOURCE_EXHAUSTED
-                    refused.fetch_add(u64::from(code.as_deref() == Some("8")), Ordering::Relaxed);
-                });
-            }
-        }
-        tokio::time::sleep(within).await;
-    });
-    refused.load(Ordering::Relaxed)
-}
-
 #[test]
 fn unfinished_messages_share_a_memory_limit() {
-    let _turn = take_turn();
-    let exposed = Exposed::start_without_spare_memory();
-    exposed.withstand("halves of messages", ARRIVING + OTHERWISE, |target| {
-        let refused = send_halves(target, Duration::from_secs(10));
-        let count = (HALVES[0] * HALVES[1]) as u64;
-        let kept = PARTS / SENT as u64;
-        eprintln!("{refused} of {count} refused");
-        assert!((count - kept - 1..count).contains(&refused), "{refused} of {count}");
-    });
-}
-
-/// Makes a thousand concurrent calls for all keys. Returns how many were answered completely in
-/// time, and the number of received bytes.
-fn list_everything(target: SocketAddr, path: &'static str, within: Duration) -> [u64; 2] {
-    let runtime =
-        tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-    let counts = Arc::new([AtomicU64::new(0), AtomicU64::new(0)]);
-    runtime.block_on(async {
-        for _ in 0..20 {
-            let calls = connect(target).await;
-            for _ in 0..50 {
-                let (calls, counts) = (calls.clone(), counts.clone());
-                tokio::spawn(async move {
-                    if list(calls, path, &counts[1]).await.as_deref() == Some("0") {
-                        counts[0].fetch_add(1, Ordering::Relaxed);
-                    }
-                });
+    // The allocator returns freed memory at once, so a member occupies only what it holds.
+    let exposed =
+        Exposed::start_with(3, |it| it.env.push(("MIMALLOC_PURGE_DELAY".into(), "0".into())));
+    let half = Bytes::from([&[0], &ANNOUNCED.to_be_bytes()[..], &vec![7; SENT]].concat());
+    let send = async |target| {
+        let mut puts = JoinSet::new();
+        for _ in 0..HALVES[0] {
+            for calls in vec![connect(target).await; HALVES[1]] {
+                let begun = stream::iter([Ok(Frame::data(half.clone()))]);
+                let body = BoxBody::new(StreamBody::new(begun.chain(stream::once(pending()))));
+                let path = "/etcdserverpb.KV/Put";
+                puts.spawn(async move { call(calls, path, body, &AtomicU64::new(0)).await });
             }
         }
-        tokio::time::sleep(within).await;
-    });
-    runtime.shutdown_background();
-    [0, 1].map(|it| counts[it].load(Ordering::Relaxed))
+        while puts.len() > PARTS as usize / SENT + 1 {
+            let code = in_time("a refusal", puts.join_next()).await.unwrap().unwrap();
+            assert_eq!(code.as_deref(), Some("8"), "RESOURCE_EXHAUSTED");
+        }
+        while puts.try_join_next().is_some() {}
+        assert!(!puts.is_empty(), "the messages that fit are kept");
+        puts
+    };
+    let runtime = runtime();
+    exposed.withstand("half messages", ARRIVING + OTHERWISE, |it| runtime.block_on(send(it)));
 }
 
-/// Requests all keys, and does not read the answers for a while.
-fn list_and_take_nothing(target: SocketAddr, while_held: Duration) {
+/// Makes a thousand concurrent calls for all keys, until more has arrived than the member may hold.
+async fn list_everything(target: SocketAddr, path: &'static str) {
+    let (bytes, mut lists) = (Arc::new(AtomicU64::new(0)), JoinSet::new());
+    for _ in 0..20 {
+        for calls in vec![connect(target).await; 50] {
+            let bytes = bytes.clone();
+            lists.spawn(async move { list(calls, path, &bytes).await });
+        }
+    }
+    for copies in 1..=(REPLIES + OTHERWISE) / STORED {
+        wait_for_async(path, async || bytes.load(Ordering::Relaxed) > copies * STORED).await;
+    }
+    // Ranges are answered one by one, streams concurrently.
+    let ended = std::iter::from_fn(|| lists.try_join_next()).map(Result::unwrap);
+    let whole = ended.filter(|code| code.as_deref() == Some("0")).count() as u64;
+    assert!(whole * (STORED - MIB) <= bytes.load(Ordering::Relaxed), "{whole} are complete");
+}
+
+/// Requests all keys on connections that accept no answer. A client that reads still gets its own.
+fn list_and_take_nothing(target: SocketAddr) -> [Raw; 12] {
     let mut call = frame(HEADERS, END_HEADERS, 1, &head_of_a_call());
     call.extend(frame(DATA, END_STREAM, 1, &everything()));
-    let held: Vec<Raw> = (0..12)
-        .map(|_| {
-            let mut raw = Raw::http2(target, 0);
-            raw.write(&call);
-            raw
-        })
-        .collect();
-    std::thread::sleep(while_held);
-    // A client that reads still gets its answer.
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let mut held = [(); 12].map(|()| Raw::http2(target, 0));
+    held.iter_mut().for_each(|raw| assert!(raw.write(&call)));
+    // Connections are accepted in order, so the member has those calls before the next one.
+    insist(|| Api::new(target).status());
     let bytes = AtomicU64::new(0);
-    let ended = runtime.block_on(async {
-        let listing = list(connect(target).await, "/etcdserverpb.KV/Range", &bytes);
-        tokio::time::timeout(Duration::from_secs(90), listing).await
-    });
-    assert_eq!(ended.unwrap().as_deref(), Some("0"));
+    let listing = async { list(connect(target).await, "/etcdserverpb.KV/Range", &bytes).await };
+    assert_eq!(runtime().block_on(in_time("all keys", listing)).as_deref(), Some("0"));
     assert!(bytes.into_inner() > STORED - MIB);
-    drop(held);
+    held
 }
 
 #[test]
 fn thousand_full_ranges_use_bounded_memory() {
-    // The limits are tight, and on a busy machine there may be an election.
-    require_long_run();
-    let _turn = take_turn();
     let exposed = Exposed::start();
-    fill(&Api::new(exposed.target()));
-    let within = Duration::from_secs(20);
+    fill(&exposed.leader().api());
+    let bound = REPLIES + OTHERWISE;
     for path in ["/etcdserverpb.KV/Range", "/etcdserverpb.KV/RangeStream"] {
-        exposed.withstand(path, REPLIES + OTHERWISE, |target| {
-            let [whole, bytes] = list_everything(target, path, within);
-            eprintln!("{path}: {whole} of 1000 whole, {} MiB within {within:?}", bytes / MIB);
-            // Ranges are answered one by one, streams concurrently.
-            assert!(whole * (STORED - MIB) <= bytes && bytes > STORED, "{whole}, {bytes} bytes");
-        });
+        exposed.withstand(path, bound, |it| runtime().block_on(list_everything(it, path)));
     }
-    exposed.withstand("lists nobody takes", REPLIES + OTHERWISE, |target| {
-        list_and_take_nothing(target, Duration::from_secs(2));
-    });
+    exposed.withstand("lists nobody takes", bound, list_and_take_nothing);
 }

@@ -1,8 +1,10 @@
 //! Hand-made HTTP/2 frames that no regular client sends.
 
-use std::io::{ErrorKind, Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
-use std::time::{Duration, Instant};
+use std::io::{ErrorKind, Write as _};
+use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::time::Duration;
+
+use crate::support::DEADLINE;
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
@@ -58,9 +60,9 @@ pub(crate) struct Raw(TcpStream);
 
 impl Raw {
     /// Connects, and sends these bytes.
-    pub(crate) fn say(server: SocketAddr, words: &[u8]) -> Self {
+    pub(crate) fn connect(server: SocketAddr, bytes: &[u8]) -> Self {
         let mut raw = Self(TcpStream::connect(server).expect("the server listens"));
-        raw.write(words);
+        raw.write(bytes);
         raw
     }
 
@@ -68,7 +70,7 @@ impl Raw {
     pub(crate) fn http2(server: SocketAddr, window: u32) -> Self {
         let mut setting = vec![0, 4];
         setting.extend(window.to_be_bytes());
-        Self::say(server, &[PREFACE, &frame(SETTINGS, 0, 0, &setting)].concat())
+        Self::connect(server, &[PREFACE, &frame(SETTINGS, 0, 0, &setting)].concat())
     }
 
     /// Sends bytes. Returns false if the server has closed the connection, or accepts no more for a
@@ -81,28 +83,25 @@ impl Raw {
 
     /// Discards received data, so that the server can continue to send.
     pub(crate) fn skim(&mut self) {
-        let wait = Some(Duration::from_millis(1));
-        self.0.set_read_timeout(wait).expect("a time above zero");
-        let mut bytes = [0; 64 << 10];
-        while matches!(self.0.read(&mut bytes), Ok(read) if read > 0) {}
+        self.discard(Duration::from_millis(1));
     }
 
-    /// Whether the server closes the connection in time.
-    pub(crate) fn is_left_within(&mut self, within: Duration) -> bool {
-        let deadline = Instant::now() + within;
-        let mut bytes = [0; 64 << 10];
-        while Instant::now() < deadline {
-            let wait = Some(Duration::from_millis(100));
-            self.0.set_read_timeout(wait).expect("a time above zero");
-            match self.0.read(&mut bytes) {
-                Ok(0) => return true,
-                Ok(_) => {}
-                Err(error) => match error.kind() {
-                    ErrorKind::WouldBlock | ErrorKind::TimedOut => {}
-                    _ => return true,
-                },
-            }
-        }
-        false
+    /// Waits until the server has read everything that was sent, or has closed the connection.
+    pub(crate) fn finish(mut self) {
+        // The server may have closed it already.
+        let _ = self.0.shutdown(Shutdown::Write);
+        assert!(self.is_closed_by_server(), "the server keeps a connection that has ended");
+    }
+
+    /// Waits until the server closes the connection. Returns false after the deadline.
+    pub(crate) fn is_closed_by_server(&mut self) -> bool {
+        !self.discard(DEADLINE)
+    }
+
+    /// Reads until the connection is closed (false), or nothing arrives for this long (true).
+    fn discard(&mut self, silence: Duration) -> bool {
+        self.0.set_read_timeout(Some(silence)).expect("a time above zero");
+        let error = std::io::copy(&mut self.0, &mut std::io::sink()).err();
+        error.is_some_and(|it| matches!(it.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut))
     }
 }

@@ -8,6 +8,7 @@
 
 mod service;
 mod shared;
+mod support;
 mod survival;
 
 use std::fs::read;
@@ -18,7 +19,7 @@ use etcd_client::{Certificate, Client, ConnectOptions, Identity, TlsOptions};
 type Outcome = Result<(), Box<dyn std::error::Error>>;
 
 /// Timeout of a step.
-const STEP_MAX: Duration = Duration::from_secs(60);
+const STEP_MAX: Duration = Duration::from_secs(180);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Outcome {

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use etcd_client::{Client, LockOptions, ProclaimOptions, ResignOptions};
+use etcd_client::{Client, GetOptions, LockOptions, ProclaimOptions, ResignOptions};
 
 use super::Outcome;
+use crate::support::pause;
 
-/// Time in which a call certainly arrives and waits.
+/// Time after which an impatient client gives up.
 const SHORTLY: Duration = Duration::from_millis(300);
 
 pub async fn locks(client: &mut Client) -> Outcome {
@@ -21,7 +22,7 @@ pub async fn locks(client: &mut Client) -> Outcome {
     let waiting = tokio::spawn(async move {
         other.lock("lock", Some(LockOptions::new().with_lease(second))).await
     });
-    tokio::time::sleep(SHORTLY).await;
+    wait_for_rival(client, "lock/").await?;
     assert!(!waiting.is_finished());
     client.unlock(held).await?;
     let next = waiting.await??;
@@ -54,7 +55,7 @@ pub async fn elections(client: &mut Client) -> Outcome {
 
     let mut other = client.clone();
     let waiting = tokio::spawn(async move { other.campaign("office", "second", second).await });
-    tokio::time::sleep(SHORTLY).await;
+    wait_for_rival(client, "office/").await?;
     assert!(!waiting.is_finished());
     client.resign(Some(ResignOptions::new().with_leader(office))).await?;
     waiting.await??;
@@ -64,6 +65,17 @@ pub async fn elections(client: &mut Client) -> Outcome {
     client.lease_revoke(second).await?;
     assert!(error_text(client).await.contains("election: no leader"));
     Ok(())
+}
+
+/// Waits until a second key stands in line below this prefix.
+async fn wait_for_rival(client: &mut Client, prefix: &str) -> Outcome {
+    loop {
+        let count = client.get(prefix, Some(GetOptions::new().with_prefix())).await?.count();
+        pause().await;
+        if count == 2 {
+            return Ok(());
+        }
+    }
 }
 
 /// The error of a leader request without a leader.

@@ -1,13 +1,9 @@
 //! A watch that resumes at another member when its own dies.
 
-use std::time::Duration;
-
 use etcd_client::{Client, Compare, CompareOp, Txn, TxnOp, WatchOptions, WatchStream};
 
 use super::Outcome;
-
-/// Pause between two attempts.
-const PAUSE: Duration = Duration::from_millis(100);
+use crate::support::pause;
 
 pub async fn a_watch_outlives_its_member(urls: &[String]) -> Outcome {
     let mut client = Client::connect(urls, None).await?;
@@ -41,7 +37,7 @@ async fn create(client: &mut Client, key: &str) {
     let is_new = Compare::create_revision(key, CompareOp::Equal, 0);
     let txn = Txn::new().when([is_new]).and_then([TxnOp::put(key, "v", None)]);
     while client.txn(txn.clone()).await.is_err() {
-        tokio::time::sleep(PAUSE).await;
+        pause().await;
     }
 }
 
@@ -63,7 +59,7 @@ impl Survivor {
             }
             self.stream = None;
             self.urls.rotate_left(1);
-            tokio::time::sleep(PAUSE).await;
+            pause().await;
         }
     }
 

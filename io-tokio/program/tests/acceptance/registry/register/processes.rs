@@ -7,7 +7,7 @@ use quorate_test_harness::ignore;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::ADDRESS;
-use crate::registry::{Tools, WEB, WITHIN, expect_log};
+use crate::registry::{Tools, WEB};
 use crate::support::following::Following;
 use crate::support::{Cluster, assert_eventually, find_client, find_optional_client, wait_for};
 
@@ -68,6 +68,12 @@ impl Host {
         Pid::from_raw(read().trim().parse().unwrap()).unwrap()
     }
 
+    /// Sends the signal with this name or number to `register` alone.
+    fn signal_register(&self, name: &str) {
+        let line = format!("kill -{name} {}", self.pid("register"));
+        assert!(Command::new("sh").args(["-c", &line]).status().unwrap().success());
+    }
+
     /// Waits until this is the only new line of the log.
     fn expect(&self, line: &str) {
         assert_eventually(&format!("{line}\n"), || self.tools.read("log"));
@@ -101,8 +107,7 @@ fn signals_reach_the_server_and_spare_its_start_script() {
         let host = Host::new();
         let register = host.register("", script);
         for name in ["HUP", "USR1", "USR2", "WINCH", "ALRM", "TTIN", "40"] {
-            let line = format!("kill -{name} {}", host.pid("register"));
-            assert!(Command::new("sh").args(["-c", &line]).status().unwrap().success());
+            host.signal_register(name);
             host.expect(name);
         }
         register.signal(Signal::QUIT);
@@ -183,13 +188,13 @@ fn stop_signal_follows_the_withdrawal() {
 
 #[test]
 fn stop_signal_passes_wrappers_and_sigterm_follows_for_the_rest() {
-    let server = "import os, signal, sys, time
+    let server = "import os, signal, sys
 def stop(*_):
     print('stopped', file=open('log', 'a'), flush=True)
     sys.exit(7)
 signal.signal(signal.SIGINT, stop)
 print(os.getpid(), file=open('server.pid', 'w'), flush=True)
-time.sleep(600)";
+signal.pause()";
     let python = find_client("python3");
     for (script, code) in
         [("\"$PYTHON\" s.py; exit $?", 7), ("\"$PYTHON\" s.py & exec sleep 600", 143)]
@@ -245,10 +250,10 @@ fn daemon_is_killed_after_the_timeout_and_with_either_process_of_register() {
 fn instance_without_a_command_is_withdrawn_on_sigquit_and_survives_sigusr1() {
     let host = Host::new();
     let mut register = host.tools.start(&format!("register {WEB} {ADDRESS} --ttl 600"), &[]);
-    expect_log(&register, "registered");
+    register.wait_for_log("registered");
     register.signal(Signal::USR1);
     register.signal(Signal::QUIT);
-    assert!(register.wait().success());
+    register.assert_success();
     assert_eq!(host.tools.run("ctl services"), "");
 }
 
@@ -279,10 +284,8 @@ fn first_process_ignores_ctrl_z_and_stops_the_helpers_that_it_inherits() {
     let register = host.start(command);
     host.pid("server");
     host.pid("command");
-    for name in ["TSTP", "40"] {
-        let line = format!("kill -{name} {}", host.pid("register"));
-        assert!(Command::new("sh").args(["-c", &line]).status().unwrap().success());
-    }
+    host.signal_register("TSTP");
+    host.signal_register("40");
     host.expect("40");
     kill_process(host.pid("register"), Signal::TERM).unwrap();
     host.expect("TERM with 0 instances");
@@ -296,14 +299,7 @@ fn first_process_reaps_orphans_and_checks_keep_their_status() {
     host.tools.write("note", "read -r id rest </proc/self/stat; echo $id >>$1");
     let script = "(sh note orphans &); sh server; exit $?";
     let mut command = unshare();
-    command.args([
-        QUORATE,
-        "register",
-        WEB,
-        ADDRESS,
-        "--check-interval=1ms",
-        "--check-timeout=60s",
-    ]);
+    command.args([QUORATE, "register", WEB, ADDRESS, "--check-interval=1ms", "--check-timeout=1h"]);
     command.args(["--check=cmd:sh note orphans &", "--check=cmd:true", "--", "sh", "-c", script]);
     let register = host.start(command);
     wait_for("many checks", || host.tools.read("orphans").lines().count() > 50);

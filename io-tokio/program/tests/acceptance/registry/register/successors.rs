@@ -3,7 +3,7 @@
 use rustix::process::Signal;
 
 use super::ADDRESS;
-use crate::registry::{Tools, WEB, both, expect_log, key};
+use crate::registry::{Tools, WEB, both, key};
 use crate::support::Cluster;
 use crate::support::following::Following;
 
@@ -11,13 +11,8 @@ use crate::support::following::Following;
 fn start(tools: &Tools, weight: u16, ttl: u32) -> Following {
     let line = format!("register {WEB} {ADDRESS} --weight {weight} --ttl {ttl}");
     let register = tools.start(&line, &[]);
-    expect_log(&register, "registered");
+    register.wait_for_log("registered");
     register
-}
-
-fn stop(mut register: Following) {
-    register.signal(Signal::TERM);
-    assert!(register.wait().success());
 }
 
 /// The weights that the key has had, with `-` for a deletion.
@@ -34,9 +29,9 @@ fn history(tools: &Tools) -> String {
 fn successor_keeps_the_key_when_its_predecessor_withdraws() {
     for cluster in both() {
         let tools = Tools::new(&cluster);
-        let (old, _new) = (start(&tools, 1, 30), start(&tools, 2, 600));
-        expect_log(&old, "another process holds the key");
-        stop(old);
+        let (mut old, _new) = (start(&tools, 1, 30), start(&tools, 2, 600));
+        old.wait_for_log("another process holds the key");
+        old.stop();
         assert_eq!(history(&tools), "12");
     }
 }
@@ -45,9 +40,9 @@ fn successor_keeps_the_key_when_its_predecessor_withdraws() {
 fn predecessor_returns_before_its_next_round_when_the_successor_withdraws() {
     let cluster = Cluster::start(1);
     let tools = Tools::new(&cluster);
-    let (old, new) = (start(&tools, 1, 600), start(&tools, 2, 600));
-    stop(new);
-    expect_log(&old, "\"again\":true");
+    let (old, mut new) = (start(&tools, 1, 600), start(&tools, 2, 600));
+    new.stop();
+    old.wait_for_log("\"again\":true");
     assert_eq!(history(&tools), "12-1");
 }
 
@@ -56,8 +51,8 @@ fn predecessor_returns_before_the_lease_of_a_killed_successor_expires() {
     let cluster = Cluster::start(1);
     let tools = Tools::new(&cluster);
     let (old, new) = (start(&tools, 1, 9), start(&tools, 2, 20));
-    expect_log(&old, "another process holds the key");
+    old.wait_for_log("another process holds the key");
     new.signal(Signal::KILL);
-    expect_log(&old, "\"again\":true");
+    old.wait_for_log("\"again\":true");
     assert_eq!(history(&tools), "121");
 }

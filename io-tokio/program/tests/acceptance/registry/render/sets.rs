@@ -2,11 +2,9 @@
 
 use std::fs;
 use std::os::unix::process::ExitStatusExt as _;
-use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::super::{Tools, WITHIN, expect_log, repeating};
-use super::{expect_file, hidden_files, without_cluster};
-use crate::support::api::Api;
+use super::super::{Tools, repeating};
+use super::{counter, expect_file, hidden_files, without_cluster};
 use crate::support::go::run;
 use crate::support::{Cluster, wait_for};
 
@@ -31,7 +29,7 @@ fn files_are_checked_together_and_reloaded_once() {
     let tools = three_files();
     let commands = ["--check", "cat \"$@\" a b c >>checked", "--reload", "cat \"$@\" >>loaded"];
     for _ in 0..2 {
-        run(&mut tools.command(SET, &commands));
+        tools.run_with(SET, &commands);
         assert_eq!([tools.read("checked"), tools.read("loaded")], ["a2b1c2a1b1c1", "a2b1c2"]);
         assert_eq!(hidden_files(&tools), [""; 0]);
     }
@@ -40,12 +38,7 @@ fn files_are_checked_together_and_reloaded_once() {
 #[test]
 fn files_come_from_one_revision() {
     let cluster = Cluster::start(1);
-    let (tools, api) = (Tools::new(&cluster), Api::new(cluster.members[0].client));
-    let count = AtomicU64::new(0);
-    let put = || {
-        let value = count.fetch_add(1, Ordering::SeqCst).to_string();
-        api.put_all(["a", "b"].map(|key| (key.into(), value.clone().into())).into_iter()).unwrap();
-    };
+    let (tools, mut put) = (Tools::new(&cluster), counter(&cluster, &["a", "b"]));
     put();
     tools.write("a.j2", "{{ key('a') }}");
     tools.write("b.j2", "{{ key('b') }}");
@@ -88,7 +81,7 @@ fn change_that_was_killed_is_undone_and_repeated() {
         tools.fail(SET, &["--command-timeout=200ms"]);
         assert_eq!(texts(&tools), "a1b1c1");
         tools.write("b.j2", "b1");
-        run(&mut tools.command(SET, &["--reload", "cat a b c >>loaded"]));
+        tools.run_with(SET, &["--reload", "cat a b c >>loaded"]);
         assert_eq!((tools.read("loaded"), hidden_files(&tools)), ("a2b1c2".into(), vec![]));
     }
 }
@@ -100,7 +93,7 @@ fn killed_change_is_found_from_any_of_its_files() {
         tools.output(SET, &["--reload", "kill -9 $PPID"]);
         tools.write("d", "b1");
         let line = format!("render {pairs} --once --reload");
-        run(&mut tools.command(&line, &["cat c >>loaded"]));
+        tools.run_with(&line, &["cat c >>loaded"]);
         assert_eq!(tools.read("loaded"), "c2", "{pairs}");
         // Nothing is left that would undo the finished change.
         tools.write("b.j2", "{% wrong %}");
@@ -160,7 +153,7 @@ fn repeated_commands_run_in_order_until_one_fails() {
     assert!(said.contains("\"false\" of --check failed"), "{said}");
     let flags = ["check=printf 1,", "reload=printf 3", "check=printf 2", "reload=printf 4"];
     let flags = flags.map(|it| format!("--{it} >>log"));
-    run(&mut tools.command(SET, &flags.each_ref().map(String::as_str)));
+    tools.run_with(SET, &flags.each_ref().map(String::as_str));
     assert_eq!(tools.read("log"), "1,234");
 }
 
@@ -181,7 +174,7 @@ fn missed_reload_is_made_up_for_by_the_next_process() {
         assert!(!tools.output("render t out --once --reload", &[reload]).status.success());
         assert_eq!(tools.read("out"), "new");
         for _ in 0..2 {
-            run(&mut tools.command("render t out --once --reload", &["cat out >>loaded"]));
+            tools.run_with("render t out --once --reload", &["cat out >>loaded"]);
             assert_eq!(tools.read("loaded"), "new", "{old:?} {reload}");
         }
     }
@@ -193,7 +186,7 @@ fn processes_for_the_same_files_take_turns() {
     let reload = "mkdir busy && grep -q a2 a && rmdir busy && echo >>reloads";
     let processes = [(); 8].map(|()| tools.start(SET, &["--reload", reload]));
     for mut process in processes {
-        assert!(process.wait().success(), "{}", process.error_output());
+        process.assert_success();
     }
     assert_eq!((texts(&tools), hidden_files(&tools)), ("a2b1c2".into(), vec![]));
 }
@@ -205,7 +198,7 @@ fn files_of_separate_processes_that_only_fit_together_are_loaded() {
         tools.write(&format!("{name}.j2"), "2");
         let line = format!("render {name}.j2 {name} --reload");
         let render = tools.start(&line, &["cmp -s cert key && cp cert loaded"]);
-        expect_log(&render, "the old file is back");
+        render.wait_for_log("the old file is back");
         render
     };
     tools.write("cert", "1");

@@ -7,7 +7,7 @@ use std::process::Stdio;
 
 use rustix::process::Signal;
 
-use super::super::{Tools, expect_log};
+use super::super::Tools;
 use super::{expect_file, without_cluster};
 use crate::support::go::run;
 use crate::support::round::workspace;
@@ -76,7 +76,7 @@ fn template_is_used_only_when_its_writer_has_finished() {
     };
     let mut file = begin("old ");
     let render = tools.start("render t out --wait 10ms", &[]);
-    expect_log(&render, "waiting for the program that writes the template");
+    render.wait_for_log("waiting for the program that writes the template");
     file.write_all(b"{{ key('k') | default(0) }}").unwrap();
     drop(file);
     expect_file(&tools, "out", "old 0");
@@ -119,7 +119,7 @@ fn nginx_accepts_the_manuals_template_with_and_without_instances() {
     tools.write("cfg", &format!("pid pid; error_log stderr; events {{}} http {{ {http} }}"));
     let test = format!("{} -e stderr -p \"$PWD\" -c cfg -t", nginx.display());
     let expect = |line: &str| {
-        run(&mut tools.command("render t web.conf --once --reload", &[&test]));
+        tools.run_with("render t web.conf --once --reload", &[&test]);
         assert!(tools.read("web.conf").contains(line), "{}", tools.read("web.conf"));
     };
     expect(" down;");
