@@ -96,6 +96,7 @@ pub mod server;
 pub mod spans;
 #[doc(hidden)]
 pub mod srv;
+mod test_points;
 #[doc(hidden)]
 pub mod status;
 #[doc(hidden)]

@@ -59,6 +59,7 @@ use crate::logging::repeat_interval;
 use crate::memory;
 use crate::metrics::Metrics;
 use crate::recording::{Recorder, record};
+use crate::test_points;
 use crate::transport::peers::{self, Chunks, Peers, SharedCheck, Snapshots};
 use crate::transport::{Dialer, IoThreads};
 
@@ -82,7 +83,8 @@ pub(crate) struct Opening {
 
 impl Opening {
     fn log_settings(&self) -> wal::Settings {
-        let segment_bytes = self.segment_bytes.unwrap_or(wal::SEGMENT_BYTES);
+        let usual = if test_points::is_set("short-start") { 4 << 20 } else { wal::SEGMENT_BYTES };
+        let segment_bytes = self.segment_bytes.unwrap_or(usual);
         wal::Settings { segment_bytes, ..wal::Settings::default() }
     }
 
@@ -424,7 +426,7 @@ fn configure(
     config.token_ttl = settings.token_ttl;
     config.is_reconfig_strict = settings.is_reconfig_strict;
     config.log_bytes_max = MemoryBudget::new(settings.memory_limit, 0).log;
-    config.stands_first = opening.stands_first;
+    config.stands_first = opening.stands_first || test_points::is_set("stand-first");
     config.has_backup = settings.backup.is_some();
     config.learner_serves_watches = settings.learner_serves_watches;
     config

@@ -9,9 +9,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::support::ctl::Ctl;
-use crate::support::{Cluster, assert_eventually};
+use crate::support::{Cluster, DEADLINE, assert_eventually};
 
-const SOON: Duration = Duration::from_secs(5);
 const QUIET: Duration = Duration::from_millis(300);
 
 macro_rules! on_one_and_three {
@@ -45,7 +44,7 @@ on_one_and_three!(
 );
 
 fn with_cluster(size: usize, behaviour: fn(&Ctl, &Cluster)) {
-    let cluster = Cluster::start(size);
+    let cluster = Cluster::start_steady(size, &[]);
     let ctl = Ctl::find(&cluster);
     behaviour(&ctl, &cluster);
 }
@@ -68,7 +67,7 @@ fn put_is_read_back(ctl: &Ctl, _: &Cluster) {
     assert_eq!(ctl.run(&["get", "a", "--print-value-only"]), "1\n");
     assert_eq!(ctl.run(&["get", "a", "--hex"]), "\\x61\n\\x31\n");
     assert_eq!(ctl.run(&["get", "absent"]), "");
-    assert_eventually(SOON, &"a\n1\n".to_string(), || ctl.run(&["get", "a", "--consistency=s"]));
+    assert_eventually(&"a\n1\n".to_string(), || ctl.run(&["get", "a", "--consistency=s"]));
     assert_eq!(ctl.run_with_input(&["put", "piped"], "from stdin"), "OK\n");
     assert_eq!(ctl.run(&["get", "piped", "--consistency=l"]), "piped\nfrom stdin\n");
     assert_eq!(ctl.run(&["put", "--", "-dash", "v"]), "OK\n");
@@ -341,8 +340,8 @@ fn lease_is_kept_alive_and_revoked(ctl: &Ctl, _: &Cluster) {
     let begins = format!("lease {lease} granted with TTL(600s), remaining(");
     let rest = alive.strip_prefix(&begins).unwrap_or_else(|| panic!("{alive}"));
     let (remaining, keys) = rest.split_once("s)").expect("seconds remaining");
-    let remaining: u32 = remaining.parse().expect("a number of seconds");
-    assert!((590..=600).contains(&remaining), "{alive}");
+    let remaining: u64 = remaining.parse().expect("a number of seconds");
+    assert!((600 - DEADLINE.as_secs()..=600).contains(&remaining), "{alive}");
     let orders = [", attached keys([l1 l2])\n", ", attached keys([l2 l1])\n"];
     assert!(orders.contains(&keys), "{alive}");
     let kept = ctl.run(&["lease", "keep-alive", "--once", &lease]);
@@ -350,7 +349,7 @@ fn lease_is_kept_alive_and_revoked(ctl: &Ctl, _: &Cluster) {
     let other = grant(ctl, 300);
     let mut both = [lease.clone(), other];
     both.sort();
-    assert_eventually(SOON, &("found 2 leases".to_string(), both.to_vec()), || {
+    assert_eventually(&("found 2 leases".to_string(), both.to_vec()), || {
         let printed = ctl.run(&["lease", "list"]);
         let mut lines = printed.lines().map(String::from);
         let head = lines.next().unwrap_or_default();
@@ -373,14 +372,15 @@ fn lease_is_kept_alive_and_revoked(ctl: &Ctl, _: &Cluster) {
 }
 
 fn lease_expires(ctl: &Ctl, _: &Cluster) {
-    let lease = grant(ctl, 2);
+    // A steady cluster has no shorter leases.
+    let lease = grant(ctl, 15);
     assert_eq!(ctl.run(&["put", "k", "v", &format!("--lease={lease}")]), "OK\n");
     let watch = ctl.follow(&["watch", "k", "--rev=2"]);
     assert_eq!(watch.next_lines(3), ["PUT", "k", "v"]);
     assert_eq!(watch.next_lines(3), ["DELETE", "k", ""]);
     assert_eq!(ctl.run(&["get", "k"]), "");
     let expired = format!("lease {lease} already expired\n");
-    assert_eventually(SOON, &expired, || ctl.run(&["lease", "timetolive", &lease]));
+    assert_eventually(&expired, || ctl.run(&["lease", "timetolive", &lease]));
 }
 
 fn members_report_their_status(ctl: &Ctl, cluster: &Cluster) {
@@ -427,7 +427,7 @@ fn members_report_their_status(ctl: &Ctl, cluster: &Cluster) {
 /// The hash of the members' history, once all agree on a revision.
 fn hash_at(ctl: &Ctl, size: usize, revision: i64) -> (u64, i64) {
     let mut hashes = Vec::new();
-    assert_eventually(SOON, &vec![revision; size], || {
+    assert_eventually(&vec![revision; size], || {
         let answer = ctl.json(&["endpoint", "hashkv"]);
         let all = answer.as_array().expect("one per endpoint").clone();
         hashes = all.iter().map(|one| one["HashKV"].clone()).collect();
