@@ -96,9 +96,9 @@ pub mod server;
 pub mod spans;
 #[doc(hidden)]
 pub mod srv;
-mod test_points;
 #[doc(hidden)]
 pub mod status;
+mod test_points;
 #[doc(hidden)]
 pub mod tls;
 #[doc(hidden)]

@@ -11,12 +11,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hyper_util::service::TowerToHyperService;
 use prost::Message;
-use quorate_io_tokio::cli::Address;
+use quorate_io_tokio::address::Address;
 use quorate_io_tokio::http::Pages;
 use quorate_io_tokio::metrics::Traffic;
+use quorate_io_tokio::server::Port;
 use quorate_io_tokio::transport::IoThreads;
 use quorate_io_tokio::transport::bind::bind;
-use quorate_io_tokio::transport::listen::{Connections, Http2, Port};
+use quorate_io_tokio::transport::listen::{Connections, Http2};
 use quorate_proto::etcdserverpb::kv_server::{Kv, KvServer};
 use quorate_proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest,

@@ -131,6 +131,11 @@ impl Default for Config {
 }
 
 impl Config {
+    /// The defaults for that member of that cluster.
+    pub fn of(member: MemberId, cluster: ClusterId) -> Self {
+        Self { member, cluster, ..Self::default() }
+    }
+
     /// Ticks of raft's clock in one election timeout.
     pub fn election_ticks(&self) -> usize {
         let ticks = self.election_timeout.as_nanos() / self.heartbeat_interval.as_nanos().max(1);

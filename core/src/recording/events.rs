@@ -377,6 +377,7 @@ impl Action {
 
     /// Returns the input; `None` for a drain or a timeout. `snapshot` is the store's content.
     pub fn input(self, snapshot: &Arc<dyn StateRead>) -> Result<Option<StateInput>, Unreadable> {
+        let relayed = StateInput::FromReplica;
         Ok(Some(match self {
             Self::Drain(_) | Self::Timeout(()) => return Ok(None),
             Self::Request(Call { token, who, request }) => {
@@ -399,38 +400,27 @@ impl Action {
             Self::StreamClosed(stream) => StateInput::StreamClosed { stream: StreamId(stream) },
             Self::Committed(Entries { entries }) => {
                 let entries = entries.into_iter().map(Entry::try_from);
-                StateInput::FromReplica(ToState::Committed {
-                    entries: entries.collect::<Result<_, _>>()?,
-                })
+                relayed(ToState::Committed { entries: entries.collect::<Result<_, _>>()? })
             }
-            Self::BarrierReached(Pair { first, second }) => {
-                StateInput::FromReplica(ToState::BarrierReached {
-                    context: BarrierId(first),
-                    index: LogIndex(second),
-                })
-            }
+            Self::BarrierReached(Pair { first, second }) => relayed(ToState::BarrierReached {
+                context: BarrierId(first),
+                index: LogIndex(second),
+            }),
             Self::BarrierLost(context) => {
-                StateInput::FromReplica(ToState::BarrierLost { context: BarrierId(context) })
+                relayed(ToState::BarrierLost { context: BarrierId(context) })
             }
             Self::ProposalDropped(Pair { first, second }) => {
-                StateInput::FromReplica(ToState::ProposalDropped {
-                    id: RequestId(first),
-                    in_term: Term(second),
-                })
+                relayed(ToState::ProposalDropped { id: RequestId(first), in_term: Term(second) })
             }
-            Self::Role(role) => StateInput::FromReplica(ToState::Role(role.into())),
-            Self::Followers(followers) => {
-                StateInput::FromReplica(ToState::Followers(followers.into()))
-            }
-            Self::CommitIndex(index) => {
-                StateInput::FromReplica(ToState::CommitIndex { index: LogIndex(index) })
-            }
+            Self::Role(role) => relayed(ToState::Role(role.into())),
+            Self::Followers(followers) => relayed(ToState::Followers(followers.into())),
+            Self::CommitIndex(index) => relayed(ToState::CommitIndex { index: LogIndex(index) }),
             Self::Stored(number) => StateInput::Stored { number, snapshot: Arc::clone(snapshot) },
             Self::FilesRewritten(()) => {
                 StateInput::FilesRewritten { snapshot: Arc::clone(snapshot) }
             }
             Self::Synced(number) => StateInput::Synced { number },
-            Self::TakeSnapshot(()) => StateInput::FromReplica(ToState::TakeSnapshot),
+            Self::TakeSnapshot(()) => relayed(ToState::TakeSnapshot),
             Self::Peer(FromPeer { from, message }) => {
                 let message = message.message.ok_or(Unreadable::Unknown)?;
                 StateInput::from_peer(MemberId(from), message).map_err(|_| Unreadable::Unknown)?

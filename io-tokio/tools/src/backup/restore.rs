@@ -8,8 +8,9 @@ use quorate_core::backup::{History, Point, Route, Timeline, Wanted};
 use quorate_core::storage::{StateRead, Table, Write};
 use quorate_io_tokio::backup::now_ms;
 use quorate_io_tokio::bolt::as_etcds;
-use quorate_io_tokio::cli::{Called, show_bytes};
-use quorate_io_tokio::disk::overlay::Overlay;
+use quorate_io_tokio::cli::Called;
+use quorate_io_tokio::overlay::Overlay;
+use quorate_io_tokio::units::show_bytes;
 
 use super::archive::Archive;
 use super::explain::{self, show};

@@ -14,7 +14,7 @@
 use clap::Args;
 use quorate_core::backup::{Catalog, Contents, Fault, Point, Span, Wanted};
 use quorate_io_tokio::backup::now_ms;
-use quorate_io_tokio::cli::show_bytes;
+use quorate_io_tokio::units::show_bytes;
 use serde_json::{Value, json};
 
 use super::archive::Archive;

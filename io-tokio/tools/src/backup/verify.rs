@@ -9,7 +9,7 @@ use quorate_core::backup::{Body, BucketRead as _, Fault, History, Name, Timeline
 use quorate_core::mvcc::Mvcc;
 use quorate_core::schema::meta;
 use quorate_core::storage::{StateRead, Table, Write};
-use quorate_io_tokio::disk::overlay::Overlay;
+use quorate_io_tokio::overlay::Overlay;
 use quorate_proto::etcdserverpb::{HashKvRequest, HashKvResponse};
 
 use super::archive::{Archive, POLL_INTERVAL};

@@ -21,7 +21,7 @@ pub(crate) use session::{ClusterArgs, Globals, Session};
 
 /// The text by which clients recognise a refusal.
 pub(crate) const fn text_of(refusal: Refusal) -> &'static str {
-    quorate_io_tokio::grpc::status::code_and_text(refusal).1
+    quorate_io_tokio::status::code_and_text(refusal).1
 }
 
 /// Whether a smaller transaction might be accepted. gRPC has a limit and a text of its own.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, Args, Command, Parser};
-use quorate_io_tokio::cli::parse_duration_with_days;
+use quorate_io_tokio::units::parse_duration_with_days;
 
 use super::quote::quote;
 

@@ -29,9 +29,9 @@ pub(crate) mod signals;
 use std::io::{IsTerminal as _, Write as _};
 use std::process::ExitCode;
 
-use quorate_io_tokio::cli::LogLevel;
 use quorate_io_tokio::client::{CallError, OpenError};
 use quorate_io_tokio::logging;
+use quorate_io_tokio::logging::LogLevel;
 
 /// Most keystrokes, input lines and watch requests that wait for a tool. Their senders wait, too.
 pub(crate) const INPUTS_MAX: usize = 4;

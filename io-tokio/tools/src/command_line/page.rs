@@ -5,7 +5,8 @@ use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{Response, StatusCode};
 use http_body_util::Full;
 use quorate_io_tokio::metrics::Traffic;
-use quorate_io_tokio::transport::listen::{Http2, NoGrpc, Port};
+use quorate_io_tokio::server::Port;
+use quorate_io_tokio::transport::listen::{Http2, NoGrpc};
 
 pub(crate) const TEXT: &str = "text/plain; version=0.0.4";
 pub(crate) const JSON: &str = "application/json";

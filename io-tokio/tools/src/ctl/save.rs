@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use quorate_io_tokio::cli::show_bytes;
 use quorate_io_tokio::logging;
+use quorate_io_tokio::units::show_bytes;
 use quorate_proto::etcdserverpb::SnapshotRequest;
 
 use crate::client::{Client, Session, format_status};

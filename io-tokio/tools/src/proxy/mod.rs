@@ -31,14 +31,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
-use quorate_io_tokio::cli::{Flags, LogLevel, Url, secure_clients};
+use quorate_io_tokio::address::Url;
+use quorate_io_tokio::cli::{Flags, secure_clients};
 use quorate_io_tokio::client::Limits;
 use quorate_io_tokio::client::connector::{Connector, Secure};
+use quorate_io_tokio::logging::LogLevel;
 use quorate_io_tokio::metrics::Traffic;
-use quorate_io_tokio::server::raise_descriptors;
+use quorate_io_tokio::process::raise_descriptors;
+use quorate_io_tokio::server::Port;
 use quorate_io_tokio::tls::{Keyring, Source, common_name_in};
 use quorate_io_tokio::transport::bind::bind;
-use quorate_io_tokio::transport::listen::{Connections, Http2, Port};
+use quorate_io_tokio::transport::listen::{Connections, Http2};
 use quorate_io_tokio::transport::{ConnectionKind, ConnectionPolicy, DialTimeouts, IoThreads};
 use tracing::{info, warn};
 

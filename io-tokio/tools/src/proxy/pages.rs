@@ -17,7 +17,7 @@ use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::Full;
 use hyper::body::Incoming;
-use quorate_io_tokio::transport::listen::HttpResponder;
+use quorate_io_tokio::server::HttpResponder;
 use quorate_proto::etcdserverpb::RangeRequest;
 use serde_json::json;
 

@@ -24,7 +24,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches};
-use quorate_io_tokio::cli::LogLevel;
+use quorate_io_tokio::logging::LogLevel;
 
 use crate::client::Session;
 use crate::command_line::{self, Failure, flags};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use quorate_io_tokio::cli::LogLevel;
 use quorate_io_tokio::client::connector::{Connector, Secure};
 use quorate_io_tokio::logging;
+use quorate_io_tokio::logging::LogLevel;
 use quorate_io_tokio::transport::DialTimeouts;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

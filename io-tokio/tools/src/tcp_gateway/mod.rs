@@ -29,8 +29,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
-use quorate_io_tokio::cli::{Address, LogLevel, Url};
+use quorate_io_tokio::address::{Address, Url};
 use quorate_io_tokio::logging::LastLogged;
+use quorate_io_tokio::logging::LogLevel;
 use quorate_io_tokio::srv::Target;
 use quorate_io_tokio::tls::Source;
 use quorate_io_tokio::transport;

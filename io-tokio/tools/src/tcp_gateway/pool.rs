@@ -5,7 +5,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use quorate_io_tokio::cli::Address;
+use quorate_io_tokio::address::Address;
 use quorate_io_tokio::srv::Target;
 use rand::RngExt as _;
 
@@ -81,7 +81,7 @@ impl Pool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_io_tokio::cli::Url;
+    use quorate_io_tokio::address::Url;
 
     fn pool(targets: &[(u16, u16)]) -> Pool {
         let target = |&(priority, weight): &(u16, u16)| {

@@ -22,13 +22,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_core::check_known;
 use quorate_core::error::StorageFault;
+use quorate_core::member::Config;
 use quorate_core::schema::{adopted_row, stored_metadata};
 use quorate_core::storage::{LogContents, LogRead as _, SnapshotMetadata, StateRead};
-use quorate_core::{Config, check_known};
-use quorate_io_tokio::disk::overlay::Overlay;
 use quorate_io_tokio::disk::recovery::InitialData;
 use quorate_io_tokio::disk::{MemberIdentity, fault, sync_folder, unfinished, wal};
+use quorate_io_tokio::overlay::Overlay;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use super::{Failure, source};
@@ -109,7 +110,7 @@ fn read(member: &Path, wal_dir: &Path, timeout: Duration) -> Result<InitialData,
         })?;
     }
     let MemberIdentity { member, cluster } = identity;
-    source::check_rows(&Config { member, cluster, ..Config::default() }, &rows)?;
+    source::check_rows(&Config::of(member, cluster), &rows)?;
     Ok(InitialData { identity, rows, metadata, entries, hard_state })
 }
 

@@ -15,13 +15,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_core::ids::LogIndex;
+use quorate_core::member::{Config, Replica};
 use quorate_core::mvcc::check_key_metadata;
 use quorate_core::schema::stored_metadata;
 use quorate_core::storage::{LogRead as _, SnapshotMetadata, StateRead, Table};
 use quorate_core::time::Time;
-use quorate_core::{Config, Replica};
-use quorate_io_tokio::cli::show_bytes;
 use quorate_io_tokio::disk::{DataDir, MemberIdentity, wal};
+use quorate_io_tokio::units::show_bytes;
 
 use super::directory::Readable;
 use super::status::hash_rows;
@@ -102,7 +102,7 @@ fn check_log(
         contents.metadata.index,
         contents.hard_state.commit.max(metadata.index)
     );
-    let config = Config { member, cluster, ..Config::default() };
+    let config = Config::of(member, cluster);
     source::check_rows(&config, &rows)?;
     Replica::open(&config, metadata, contents, Time::default())?;
     Ok(())

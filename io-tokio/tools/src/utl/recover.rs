@@ -8,10 +8,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::Config;
+use quorate_core::member::Config;
 use quorate_core::schema::stored_metadata;
 use quorate_core::storage::{LogContents, LogRead as _, SnapshotMetadata, StateRead};
-use quorate_io_tokio::bootstrap::force_new_cluster::{self, Plan};
+use quorate_io_tokio::bootstrap::force_new_cluster::Plan;
 use quorate_io_tokio::disk::store::Store;
 use quorate_io_tokio::disk::{MemberIdentity, StateWrite as _, wal};
 
@@ -48,8 +48,8 @@ fn plan(
     (metadata, snapshot): &(SnapshotMetadata, Arc<dyn StateRead>),
     log: &LogContents,
 ) -> Result<Plan, Failure> {
-    let config = Config { member: identity.member, cluster: identity.cluster, ..Config::default() };
-    force_new_cluster::plan(&config, (metadata, Arc::clone(snapshot)), log).map_err(Failure::new)
+    let config = Config::of(identity.member, identity.cluster);
+    Plan::of(&config, (metadata, Arc::clone(snapshot)), log).map_err(Failure::new)
 }
 
 const BEFORE: &str = "\

@@ -18,20 +18,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::Config;
 use quorate_core::config::Peer;
 use quorate_core::error::StorageFault;
 use quorate_core::ids::{LogIndex, Term};
+use quorate_core::member::Config;
 use quorate_core::membership::MemberRecord;
 use quorate_core::mvcc::{RevisionKey, RowKey};
 use quorate_core::schema::{encode_metadata, meta};
 use quorate_core::storage::{HardState, SnapshotMetadata, StateRead, Table, Write};
 use quorate_io_tokio::bolt::BoltFile;
-use quorate_io_tokio::bootstrap::{self, Bootstrap};
+use quorate_io_tokio::bootstrap::Bootstrap;
+use quorate_io_tokio::cli::settings::Settings;
 use quorate_io_tokio::cli::{self, Called, Outcome};
-use quorate_io_tokio::disk::overlay::Overlay;
 use quorate_io_tokio::disk::recovery::InitialData;
 use quorate_io_tokio::disk::{MemberIdentity, unfinished};
+use quorate_io_tokio::overlay::Overlay;
 use quorate_proto::raftpb::ConfState;
 
 use super::cli::{Destination, Restore};
@@ -60,7 +61,7 @@ pub(super) fn restore(
     };
     let rows = member.rows(Arc::new(Overlay::new(Arc::new(file), raised)))?;
     let Bootstrap { member: id, cluster, .. } = member.cluster;
-    source::check_rows(&Config { member: id, cluster, ..Config::default() }, &rows)?;
+    source::check_rows(&Config::of(id, cluster), &rows)?;
     eprintln!("restored snapshot {} to {}", flags.file.display(), member.create(rows)?);
     Ok(String::new())
 }
@@ -127,11 +128,11 @@ fn check_cluster(flags: &Destination) -> Result<Bootstrap, Failure> {
         format!("--initial-advertise-peer-urls={}", flags.initial_advertise_peer_urls),
     ];
     let understood = cli::parse(&words, []).and_then(|outcome| match outcome {
-        Outcome::Run { flags, .. } => cli::understand(&flags, Called::Etcd),
+        Outcome::Run { flags, .. } => Settings::of(&flags, Called::Etcd),
         _ => Err(cli::CliError { code: 1, text: "no settings".to_owned() }),
     });
     let settings = understood.map_err(|error| Failure::new(error.text))?;
-    bootstrap::found(&settings).map_err(|error| Failure::new(error.to_string()))
+    Bootstrap::of(&settings).map_err(|error| Failure::new(error.to_string()))
 }
 
 /// Returns the directories of data and log, which must not hold anything yet.

@@ -8,11 +8,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::Config;
+use quorate_core::member::Config;
 use quorate_core::schema::stored_metadata;
 use quorate_core::storage::{LogRead as _, StateRead};
 use quorate_io_tokio::bolt::BoltSnapshot;
-use quorate_io_tokio::bootstrap::replay::replay;
+use quorate_io_tokio::bootstrap::replay::Replayed;
 use quorate_io_tokio::disk::{MemberIdentity, wal};
 
 use super::{Failure, directory};
@@ -29,10 +29,11 @@ pub(super) fn save(
     let (dir, rows) = (&readable.dir, readable.rows()?);
     let stored = stored_metadata(&*rows)?;
     let (MemberIdentity { member, cluster }, log, _) = wal::read(dir.wal(), &stored)?;
-    let config = Config { member, cluster, ..Config::default() };
-    let replayed = replay(&config, (&stored, rows), &log.load(&stored)?).map_err(Failure::new)?;
+    let config = Config::of(member, cluster);
+    let replayed =
+        Replayed::of(&config, (&stored, rows), &log.load(&stored)?).map_err(Failure::new)?;
     save_rows(path, &replayed.rows)?;
-    let ((index, term), revision) = (replayed.last, replayed.view.kv.revision());
+    let ((index, term), revision) = (replayed.last, replayed.view.kv().revision());
     eprintln!("saved member {member} at term {term}, entry {index}, revision {revision}");
     Ok(format!("Snapshot saved at {}\n", path.display()))
 }

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_core::CLUSTER_VERSION;
 use quorate_core::error::StorageFault;
+use quorate_core::member::{Config, State};
 use quorate_core::schema::meta;
 use quorate_core::storage::{StateRead, Table};
 use quorate_core::time::Time;
-use quorate_core::{CLUSTER_VERSION, Config, State};
 use quorate_io_tokio::bolt::BoltFile;
 use quorate_io_tokio::version;
 use serde::Deserialize;

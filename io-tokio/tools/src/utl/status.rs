@@ -12,7 +12,7 @@ use quorate_core::mvcc::{Mvcc, RowKey};
 use quorate_core::schema::{meta, record};
 use quorate_core::storage::{StateRead, Table};
 use quorate_io_tokio::bolt::BoltFile;
-use quorate_io_tokio::cli::show_bytes;
+use quorate_io_tokio::units::show_bytes;
 use serde::Serialize;
 
 use super::print::Report;

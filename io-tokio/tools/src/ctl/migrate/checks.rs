@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorate_core::membership::check_etcd_version;
-use quorate_io_tokio::cli::Url;
+use quorate_io_tokio::address::Url;
 
 use super::hashes::Keys;
 use super::survey::{Seen, Survey};

@@ -16,7 +16,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_core::Config;
+use quorate_core::member::Config;
 use quorate_io_tokio::cli;
 use quorate_io_tokio::http::ClusterFlags;
 use quorate_proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
@@ -193,7 +193,9 @@ pub(super) async fn check_leases(survey: &Survey, session: &Session) -> Result<(
         } else if let Some(timeout) = member.flags.number(TIMEOUT) {
             // Learners grant no leases.
             let election_timeout = Duration::from_millis(timeout);
-            let ttl = Config { election_timeout, ..Config::default() }.lease_ttl_min();
+            let mut config = Config::default();
+            config.election_timeout = election_timeout;
+            let ttl = config.lease_ttl_min();
             shortest.push((member, ttl.unsigned_abs()));
         }
     }

@@ -15,7 +15,7 @@ use std::ffi::OsString;
 use std::num::NonZeroUsize;
 
 use clap::{Args, ValueEnum};
-use quorate_io_tokio::cli::show_bytes;
+use quorate_io_tokio::units::show_bytes;
 use quorate_proto::etcdserverpb::{
     MemberAddRequest, MemberPromoteRequest, MemberRemoveRequest, MoveLeaderRequest,
 };

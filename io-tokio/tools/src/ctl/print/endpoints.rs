@@ -1,7 +1,7 @@
 //! Prints health, status and hashes of endpoints.
 
-use quorate_io_tokio::cli::show_bytes;
 use quorate_io_tokio::gateway::go_text;
+use quorate_io_tokio::units::show_bytes;
 use quorate_proto::etcdserverpb::{HashKvResponse, StatusResponse};
 
 use super::{Answer, Fields, KeyStyle, Reply};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_io_tokio::cli::{show_bytes, show_duration};
+use quorate_io_tokio::units::{show_bytes, show_duration};
 
 use super::sample::{MemberSample, MemberStatus, Sample};
 use crate::command_line::format::Table;

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use futures_util::future::join_all;
-use quorate_io_tokio::server::raise_descriptors;
+use quorate_io_tokio::process::raise_descriptors;
 
 use super::datacenters::{ReaderArgs, Registries, follow_each};
 use super::dns::{Rules, Zones};

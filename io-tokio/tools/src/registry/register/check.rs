@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::Uri;
-use quorate_io_tokio::cli::Url;
+use quorate_io_tokio::address::Url;
 use quorate_io_tokio::tls::{Keyring, Security, Source};
 use quorate_io_tokio::transport::Dialer;
 use quorate_proto::health::HealthCheckRequest;
