@@ -3,45 +3,30 @@
 use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
-use std::path::Path;
-use std::time::Duration;
+use std::path::{Path, PathBuf};
 
-use quorate_proto::etcdserverpb as pb;
-use quorate_proto::etcdserverpb::auth_client::AuthClient;
-use quorate_proto::etcdserverpb::kv_client::KvClient;
-use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
-use rustix::process::Signal;
+use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 
-use crate::support::offline::{BlockingClient, Contents, Tool, files, text};
-use crate::support::{self, Cluster, Member, Options, reference_etcd};
-
-const END_MAX: Duration = Duration::from_secs(20);
+use crate::support::files::{files, tree};
+use crate::support::offline::{BlockingClient, Contents, Tool, ctl, ctl_all, text};
+use crate::support::{self, Cluster, reference_etcd};
 
 /// A real etcd cluster of this size, with some contents.
-fn etcd(etcd_program: &Path, size: usize) -> Cluster {
-    let mut cluster = Cluster::prepare(size, &Options::default());
-    cluster.members.iter_mut().for_each(|member| member.program = etcd_program.to_owned());
-    cluster.members.iter_mut().for_each(Member::spawn);
-    cluster.members.iter_mut().for_each(Member::wait_until_ready);
+fn etcd(size: usize) -> Cluster {
+    let cluster = Cluster::start_program(&reference_etcd::find(), size, &["--bcrypt-cost=4"]);
     BlockingClient::new(cluster.members[0].client).fill();
     cluster
-}
-
-fn stop(member: &mut Member) {
-    member.signal(Signal::TERM);
-    member.wait_for_exit();
 }
 
 /// Restarts all members as Quorate, each with its own data.
 fn start_as_ours(cluster: &mut Cluster) {
     cluster.members.iter_mut().for_each(|member| member.program = support::program());
-    cluster.members.iter_mut().for_each(Member::spawn);
-    cluster.members.iter_mut().for_each(Member::wait_until_ready);
+    cluster.start_prepared();
 }
 
 /// Compares the current contents with the earlier ones, up to the revision at that time.
-fn check_kept(asked: &BlockingClient, before: &Contents, more: usize) {
-    let now = asked.contents();
+fn check_kept(client: &BlockingClient, before: &Contents, more: usize) {
+    let now = client.contents();
     assert_eq!(now.revision, before.revision + more as i64);
     assert_eq!(now.kvs.len(), before.kvs.len() + more);
     assert_eq!(now.hashes[..before.hashes.len()], before.hashes);
@@ -51,80 +36,72 @@ fn check_kept(asked: &BlockingClient, before: &Contents, more: usize) {
 /// The owner and the mode of everything below a folder.
 type Access = BTreeSet<(bool, u32, u32, u32)>;
 
-fn access(path: &Path) -> Access {
-    let found = fs::symlink_metadata(path).expect("our own file");
-    let mut all = Access::from([(found.is_dir(), found.uid(), found.gid(), found.mode())]);
-    if found.is_dir() {
-        let entries = fs::read_dir(path).expect("a folder");
-        all.extend(entries.flat_map(|entry| access(&entry.expect("an entry").path())));
-    }
-    all
+fn access(folder: &Path) -> Access {
+    let found = tree(folder).into_iter().map(|it| fs::symlink_metadata(it).expect("our own file"));
+    found.map(|it| (it.is_dir(), it.uid(), it.gid(), it.mode())).collect()
+}
+
+/// The names and bytes of all files below a folder.
+fn read_all(folder: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+    let name = |path: &Path| path.strip_prefix(folder).expect("a path below it").to_owned();
+    files(folder).iter().map(|path| (name(path), fs::read(path).expect("a file"))).collect()
 }
 
 /// Gives everything below a folder to this user, if the test may, and to a group of readers.
-fn give(path: &Path, owner: u32) {
-    let is_folder = path.is_dir();
-    let mode = if is_folder { 0o750 } else { 0o640 };
-    fs::set_permissions(path, Permissions::from_mode(mode)).expect("our own file");
-    // Only root can do this.
-    let _ = chown(path, Some(owner), Some(owner));
-    if is_folder {
-        let entries = fs::read_dir(path).expect("a folder");
-        entries.for_each(|entry| give(&entry.expect("an entry").path(), owner));
+fn give(folder: &Path, owner: u32) {
+    for path in tree(folder) {
+        let mode = if path.is_dir() { 0o750 } else { 0o640 };
+        fs::set_permissions(&path, Permissions::from_mode(mode)).expect("our own file");
+        // Only root can do this.
+        let _ = chown(path, Some(owner), Some(owner));
     }
 }
 
 #[test]
 fn stopped_member_is_adopted_in_place() {
-    let etcd_program = reference_etcd::find();
-    let mut cluster = etcd(&etcd_program, 1);
-    let asked = BlockingClient::new(cluster.members[0].client);
-    let (before, members) = (asked.contents(), asked.members());
+    let mut cluster = etcd(1);
+    let client = BlockingClient::new(cluster.members[0].client);
+    let (before, members) = (client.contents(), client.members());
     let data_dir = text(&cluster.members[0].data_dir).to_owned();
     let (_, error_output) = Tool::ours().fail(&["adopt", &data_dir, "--timeout=100ms"]);
     assert!(error_output.contains("in use by another process"), "{error_output}");
-    stop(&mut cluster.members[0]);
+    cluster.members[0].stop();
 
     let source = cluster.members[0].data_dir.join("member");
-    let bytes = |folder: &Path| files(folder).into_iter().map(|(_, it)| it).collect::<Vec<_>>();
-    let original = bytes(&source);
+    let original = read_all(&source);
     cluster.members[0].program = support::program();
-    cluster.members[0].spawn();
-    assert!(!cluster.members[0].wait_for_exit().success());
-    assert!(cluster.members[0].log().contains("`quorate utl adopt` makes it Quorate's"));
+    assert!(cluster.members[0].fail_to_start().contains("`quorate utl adopt` makes it Quorate's"));
     give(&cluster.members[0].data_dir, 12_345);
     let expected = access(&source);
     Tool::ours().run(&["adopt", &data_dir]);
     assert_eq!(access(&source), expected);
     let kept = cluster.members[0].data_dir.join("member.etcd");
-    assert!(bytes(&kept) == original, "the original was changed");
+    assert!(read_all(&kept) == original, "the original was changed");
     Tool::ours().run(&["check", &data_dir]);
     start_as_ours(&mut cluster);
-    check_kept(&asked, &before, 0);
-    assert_eq!(asked.members(), members);
-    asked.put("and it goes on");
-    check_kept(&asked, &before, 1);
+    check_kept(&client, &before, 0);
+    assert_eq!(client.members(), members);
+    client.put("and it goes on");
+    check_kept(&client, &before, 1);
 
-    cluster.members[0].kill();
-    cluster.members[0].start();
-    check_kept(&asked, &before, 1);
+    cluster.members[0].restart();
+    check_kept(&client, &before, 1);
     let (_, error_output) = Tool::ours().fail(&["adopt", &data_dir]);
     assert!(error_output.contains("in Quorate's format already"), "{error_output}");
 }
 
 #[test]
 fn entries_that_only_the_log_has_are_adopted() {
-    let etcd_program = reference_etcd::find();
-    let mut cluster = etcd(&etcd_program, 1);
-    let asked = BlockingClient::new(cluster.members[0].client);
-    let (before, members) = (asked.contents(), asked.members());
-    (0..20).for_each(|number| asked.put(&format!("late/{number}")));
+    let mut cluster = etcd(1);
+    let client = BlockingClient::new(cluster.members[0].client);
+    let (before, members) = (client.contents(), client.members());
+    (0..20).for_each(|number| client.put(&format!("late/{number}")));
     cluster.members[0].kill();
 
     let (from, to) = (cluster.members[0].data_dir.clone(), cluster.dir().join("adopted"));
     let wal = cluster.dir().join("log");
-    std::fs::rename(from.join("member/wal"), &wal).expect("a free name");
-    let original = files(&from);
+    fs::rename(from.join("member/wal"), &wal).expect("a free name");
+    let original = read_all(&from);
     let adopt = ["adopt", text(&from), "--wal-dir", text(&wal), "--data-dir", text(&to)];
     give(&from, 12_345);
     let expected = access(&from);
@@ -138,32 +115,31 @@ fn entries_that_only_the_log_has_are_adopted() {
     let owner = fs::metadata(&prepared).expect("our own folder").uid();
     Tool::ours().run(&[&adopt[..5], &[text(&prepared)]].concat());
     assert!(access(&prepared).iter().all(|(_, uid, ..)| *uid == owner));
-    assert!(files(&from) == original, "the original was changed");
+    assert!(read_all(&from) == original, "the original was changed");
     let (_, error_output) = Tool::ours().fail(&adopt);
     assert!(error_output.contains("holds a member already"), "{error_output}");
-    std::fs::rename(&from, cluster.dir().join("etcds")).expect("a free name");
-    std::fs::rename(&to, &from).expect("a free name");
+    fs::rename(&from, cluster.dir().join("etcds")).expect("a free name");
+    fs::rename(&to, &from).expect("a free name");
     start_as_ours(&mut cluster);
-    check_kept(&asked, &before, 20);
-    assert_eq!(asked.members(), members);
+    check_kept(&client, &before, 20);
+    assert_eq!(client.members(), members);
 }
 
 #[test]
 fn three_member_cluster_is_adopted() {
-    let etcd_program = reference_etcd::find();
-    let mut cluster = etcd(&etcd_program, 3);
-    let asked: Vec<BlockingClient> =
+    let mut cluster = etcd(3);
+    let clients: Vec<BlockingClient> =
         cluster.members.iter().map(|m| BlockingClient::new(m.client)).collect();
-    let (before, members) = (asked[0].contents(), asked[0].members());
-    (0..20).for_each(|number| asked[1].put(&format!("late/{number}")));
-    stop(&mut cluster.members[0]);
+    let (before, members) = (clients[0].contents(), clients[0].members());
+    (0..20).for_each(|number| clients[1].put(&format!("late/{number}")));
+    cluster.members[0].stop();
     cluster.members[1].kill();
     cluster.members[2].kill();
     for member in &cluster.members {
         Tool::ours().run(&["adopt", text(&member.data_dir)]);
     }
     start_as_ours(&mut cluster);
-    for one in &asked {
+    for one in &clients {
         check_kept(one, &before, 20);
         assert_eq!(one.members(), members);
     }
@@ -171,67 +147,37 @@ fn three_member_cluster_is_adopted() {
 
 #[test]
 fn users_and_permissions_are_adopted() {
-    let etcd_program = reference_etcd::find();
     for has_snapshot in [false, true] {
-        adopt_with_users(&etcd_program, has_snapshot);
+        adopt_with_users(has_snapshot);
     }
 }
 
-fn adopt_with_users(etcd_program: &Path, has_snapshot: bool) {
-    let mut cluster = etcd(etcd_program, 1);
+fn adopt_with_users(has_snapshot: bool) {
+    let mut cluster = etcd(1);
+    let url = cluster.endpoints();
+    ctl_all(&url, &["user add root:secret", "user grant-role root root", "auth enable"]);
     let member = &mut cluster.members[0];
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.expect("a runtime");
-    runtime.block_on(async {
-        let mut auth = AuthClient::new(support::api::channel(member.client));
-        let (name, password) = ("root".to_owned(), "secret".to_owned());
-        let user = pb::AuthUserAddRequest { name, password, ..Default::default() };
-        auth.user_add(user).await.expect("a user");
-        let (user, role) = ("root".to_owned(), "root".to_owned());
-        let grant = pb::AuthUserGrantRoleRequest { user, role };
-        auth.user_grant_role(grant).await.expect("a role");
-        auth.auth_enable(pb::AuthEnableRequest {}).await.expect("authentication");
-    });
     member.kill();
     // Some entries are only in the log, others are in the database, too.
     if has_snapshot {
         member.start();
-        stop(member);
+        member.stop();
     }
     Tool::ours().run(&["adopt", text(&member.data_dir)]);
     start_as_ours(&mut cluster);
-    let client = cluster.members[0].client;
-    runtime.block_on(async {
-        let channel = support::api::channel(client);
-        let mut kv = KvClient::new(channel.clone());
-        let put = pb::PutRequest { key: "k".into(), ..Default::default() };
-        let refused = kv.put(put.clone()).await.expect_err("nobody may");
-        assert_eq!(refused.message(), "etcdserver: user name is empty");
-        let mut auth = AuthClient::new(channel);
-        let (name, password) = ("root".to_owned(), "secret".to_owned());
-        let ask = pb::AuthenticateRequest { name, password };
-        let token = auth.authenticate(ask).await.expect("a token").into_inner().token;
-        let mut call = tonic::Request::new(put);
-        call.metadata_mut().insert("token", token.parse().expect("letters"));
-        kv.put(call).await.expect("root may");
-        let status = auth.auth_status(pb::AuthStatusRequest {}).await.expect("an answer");
-        assert_eq!(status.into_inner().auth_revision, 3);
-    });
+    let refused = cluster.members[0].api().put("k", Vec::new()).expect_err("nobody may");
+    assert_eq!(refused.message(), "etcdserver: user name is empty");
+    ctl_all(&url, &["put k v --user=root:secret"]);
+    let status = ctl(&url, "auth status --user=root:secret").expect("an answer");
+    assert!(status.ends_with("AuthRevision: 3\n"), "{status}");
 }
 
 #[test]
 fn data_that_would_be_served_differently_is_refused() {
-    let etcd_program = reference_etcd::find();
-    let mut cluster = etcd(&etcd_program, 1);
+    let mut cluster = etcd(1);
     let member = &mut cluster.members[0];
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.expect("a runtime").block_on(async {
-        let mut maintenance = MaintenanceClient::new(support::api::channel(member.client));
-        let action = pb::downgrade_request::DowngradeAction::Enable as i32;
-        let downgrade = pb::DowngradeRequest { action, version: "3.6".to_owned() };
-        maintenance.downgrade(downgrade).await.expect("a downgrade");
-    });
-    stop(member);
+    member.api().downgrade(DowngradeAction::Enable, "3.6").expect("a downgrade");
+    member.stop();
     let (code, error_output) = Tool::ours().fail(&["adopt", text(&member.data_dir)]);
     assert_eq!(code, 1);
     assert!(error_output.contains("a downgrade is in progress"), "{error_output}");

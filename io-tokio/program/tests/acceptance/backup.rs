@@ -11,20 +11,18 @@ mod times;
 mod upkeep;
 
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
+use tempfile::TempDir;
 
-use crate::support::api::Api;
-use crate::support::ctl::Ctl;
-use crate::support::offline::{Tool, text};
+use crate::support::files::{copy_folder, noise};
+use crate::support::offline::{Tool, ctl_all, outcome, restore_flags, text};
 use crate::support::s3::{KEYS, S3};
-use crate::support::{Cluster, Member, Options, program, require_quorate, wait_for, wire};
-
-/// Time in which a busy machine gets a change into the bucket. A new S3 server takes no write for
-/// its first 15 seconds.
-const WITHIN: Duration = Duration::from_secs(120);
+use crate::support::{
+    Cluster, Member, Options, let_pass, program, require_quorate, wait_for, wait_for_some,
+};
 
 /// Runs `quorate` with the keys of the S3 server. Returns its output, or all that it has printed if
 /// it fails.
@@ -33,12 +31,7 @@ fn quorate(words: &[&str]) -> Result<String, String> {
 }
 
 fn quorate_with(variables: &[(&str, &str)], words: &[&str]) -> Result<String, String> {
-    let mut command = Command::new(program());
-    command.env_clear().envs(variables.iter().copied()).args(words).stdin(Stdio::null());
-    let output = command.output().unwrap();
-    let [out, error] = [output.stdout, output.stderr].map(|it| String::from_utf8(it).unwrap());
-    assert!(!error.contains("panicked"), "{words:?}: {error}");
-    if output.status.success() { Ok(out) } else { Err(out + &error) }
+    outcome(Command::new(program()).env_clear().envs(variables.iter().copied()).args(words))
 }
 
 /// A backup, as the commands name it.
@@ -49,8 +42,18 @@ struct Backup {
 }
 
 impl Backup {
+    fn at(url: String) -> Self {
+        Self { url, flags: Vec::new() }
+    }
+
     fn in_folder(folder: &Path) -> Self {
-        Self { url: format!("file://{}", folder.display()), flags: Vec::new() }
+        Self::at(format!("file://{}", folder.display()))
+    }
+
+    fn temporary() -> (TempDir, Self) {
+        let folder = tempfile::tempdir().unwrap();
+        let backup = Self::in_folder(folder.path());
+        (folder, backup)
     }
 
     fn run(&self, command: &str, more: &[&str]) -> Result<String, String> {
@@ -62,14 +65,17 @@ impl Backup {
     /// Starts a cluster that writes it, and waits for its first base.
     fn start(&self, size: usize, more: &[&str]) -> Cluster {
         require_quorate();
-        let mut flags = vec![format!("--backup-url={}", self.url)];
-        flags.extend(self.flags.iter().cloned().chain(more.iter().map(ToString::to_string)));
-        let mut cluster = Cluster::prepare(size, &Options { flags });
+        // The tests of larger clusters need elections.
+        let mut options = if size == 1 { Options::steady(&[]) } else { Options::calm(&[]) };
+        options.flags.push(format!("--backup-url={}", self.url));
+        options
+            .flags
+            .extend(self.flags.iter().cloned().chain(more.iter().map(|it| it.to_string())));
+        let mut cluster = Cluster::prepare(size, &options);
         for member in &mut cluster.members {
             member.env.extend(KEYS.map(|(name, value)| (name.into(), value.into())));
-            member.spawn();
         }
-        cluster.members.iter_mut().for_each(Member::wait_until_ready);
+        cluster.start_prepared();
         let has_base = |member: &Member| member.log().contains("the backup has a new base");
         wait_for("a base", || cluster.members.iter().any(has_base));
         cluster
@@ -86,32 +92,31 @@ impl Backup {
     }
 
     fn wait_until_it_has(&self, revision: i64) {
-        let has_it = || self.spans().last().is_some_and(|(_, last)| *last >= revision);
-        wait_for("the backup to catch up", has_it);
+        wait_for("the backup to catch up", || {
+            // Each question starts a process, and a leader uploads about once a second.
+            let_pass(Duration::from_millis(200));
+            self.spans().last().is_some_and(|(_, last)| *last >= revision)
+        });
     }
 
     /// Puts a key, and waits until the backup has it.
     fn put(&self, member: &Member, key: &str, value: &str) -> i64 {
-        let revision = Api::new(member.client).put(key, value.into()).unwrap();
+        let revision = member.api().put(key, value.into()).unwrap();
         self.wait_until_it_has(revision);
         revision
     }
 
     /// Restores all members of a new cluster by the same command, and starts them.
     fn restore(&self, size: usize, more: &[&str]) -> Result<Cluster, String> {
-        let flags = ["--heartbeat-interval=50", "--election-timeout=500"].map(String::from).into();
-        let mut cluster = Cluster::prepare(size, &Options { flags });
+        // A restored member that is alone listens for three election timeouts before it leads.
+        let mut cluster = Cluster::prepare(size, &Options::default());
         cluster.members.iter().try_for_each(|member| self.restore_member(member, more))?;
-        cluster.members.iter_mut().for_each(Member::spawn);
-        cluster.members.iter_mut().for_each(Member::wait_until_ready);
+        cluster.start_prepared();
         Ok(cluster)
     }
 
     fn restore_member(&self, member: &Member, more: &[&str]) -> Result<(), String> {
-        let names = ["name", "data-dir", "initial-cluster", "initial-cluster-token"];
-        let names = names.into_iter().chain(["initial-advertise-peer-urls"]);
-        let flags: Vec<_> =
-            names.map(|it| format!("--{it}={}", member.flag(it).unwrap())).collect();
+        let flags = restore_flags(member);
         let words: Vec<&str> =
             flags.iter().map(String::as_str).chain(more.iter().copied()).collect();
         self.run("restore", &words).map(drop).inspect_err(|_| {
@@ -126,45 +131,34 @@ impl Backup {
 }
 
 fn contents(cluster: &Cluster) -> String {
-    let all = Api::new(cluster.members[0].client).range_all(false).unwrap().kvs;
+    let all = cluster.members[0].api().range_all(false).unwrap().kvs;
     let pairs =
         all.iter().map(|kv| format!("{}={}", kv.key.escape_ascii(), kv.value.escape_ascii()));
     pairs.collect::<Vec<_>>().join(" ")
 }
 
-fn metric(member: &Member, name: &str) -> f64 {
-    let (_, page) = wire::get(member.client, "/metrics");
-    let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    value.unwrap().parse().unwrap()
-}
-
 #[test]
 fn restore_raises_revisions_and_begins_a_timeline() {
-    let folder = tempfile::tempdir().unwrap();
-    let backup = Backup::in_folder(folder.path());
+    let (_folder, backup) = Backup::temporary();
     let mut old = backup.start(1, &[]);
-    let ctl = Ctl::find(&old);
-    for command in ["put gone 0", "put a 1", "put a 2", "del gone"] {
-        ctl.run(&command.split(' ').collect::<Vec<_>>());
-    }
+    ctl_all(&old.endpoints(), &["put gone 0", "put a 1", "put a 2", "del gone"]);
     // A member that stops does not wait for the next cut.
-    let last = Api::new(old.members[0].client).put("b", b"3".into()).unwrap();
-    old.members[0].signal(rustix::process::Signal::TERM);
-    old.members[0].wait_for_exit();
+    let last = old.members[0].api().put("b", b"3".into()).unwrap();
+    old.members[0].stop();
     old.members[0].start();
     backup.wait_until_it_has(last);
     assert_eq!(backup.spans(), [(1, last)]);
     let objects = || backup.run("status", &[]).unwrap().lines().next().unwrap().to_owned();
     wait_for("an idle cluster to write nothing", || {
         let before = objects();
-        std::thread::sleep(Duration::from_secs(2));
+        let_pass(Duration::from_secs(2));
         objects() == before
     });
     drop(old);
 
     let mut new = backup.restore(3, &[]).unwrap();
     assert_eq!(contents(&new), "a=2 b=3");
-    let api = Api::new(new.members[0].client);
+    let api = new.members[0].api();
     assert!(api.get_at("a", last).unwrap_err().message().contains("compacted"));
     for member in &mut new.members {
         member.kill();
@@ -172,7 +166,10 @@ fn restore_raises_revisions_and_begins_a_timeline() {
         member.spawn();
     }
     new.members.iter_mut().for_each(Member::wait_until_ready);
-    assert!(backup.put(&new.members[0], "c", "4") > last + 86_400 * 1_000_000);
+    let api = new.members[0].api();
+    let revision = wait_for_some("a put", || api.put("c", b"4".into()).ok());
+    assert!(revision > last + 86_400 * 1_000_000);
+    backup.wait_until_it_has(revision);
     assert_eq!(backup.run("status", &[]).unwrap().matches("timeline ").count(), 2);
     assert_eq!(backup.restored(&[]).unwrap(), "a=2 b=3 c=4");
     assert_eq!(backup.restored(&["--rev=3"]).unwrap(), "a=1 gone=0");
@@ -189,17 +186,16 @@ fn etcd_starts_from_a_snapshot_of_the_backup() {
     let file = folder.path().join("snapshot.db");
     backup.run("restore", &["--at", &time, "--snapshot", text(&file)]).unwrap();
     let mut etcd = Cluster::prepare(1, &Options::default());
-    Tool::etcdutl().restore(&file, &etcd.members[0], &etcd.members, &[]);
+    Tool::etcdutl().restore(&file, &etcd.members[0], &[]);
     etcd.members[0].program = crate::support::reference_etcd::find();
     etcd.members[0].start();
     assert_eq!(contents(&etcd), "a=1");
-    assert!(Api::new(etcd.members[0].client).put("b", Vec::new()).unwrap() > 1_000_000);
+    assert!(etcd.members[0].api().put("b", Vec::new()).unwrap() > 1_000_000);
 }
 
 #[test]
 fn cluster_that_began_empty_does_not_hide_the_lost_one() {
-    let folder = tempfile::tempdir().unwrap();
-    let backup = Backup::in_folder(folder.path());
+    let (_folder, backup) = Backup::temporary();
     let lost = backup.start(1, &[]);
     backup.put(&lost.members[0], "a", "1");
     drop(lost);
@@ -212,15 +208,12 @@ fn cluster_that_began_empty_does_not_hide_the_lost_one() {
 
 #[test]
 fn entries_that_a_cluster_has_lost_are_not_mixed_in() {
-    let folder = tempfile::tempdir().unwrap();
-    let backup = Backup::in_folder(folder.path());
+    let (_folder, backup) = Backup::temporary();
     let mut cluster = backup.start(1, &[]);
     let (copy, member) = (cluster.dir().join("copy"), &mut cluster.members[0]);
     backup.put(member, "kept", "1");
     member.kill();
-    assert!(
-        Command::new("cp").arg("-a").arg(&member.data_dir).arg(&copy).status().unwrap().success()
-    );
+    copy_folder(&member.data_dir, &copy);
     member.start();
     for key in ["lost1", "lost2", "lost3"] {
         backup.put(member, key, "2");
@@ -229,7 +222,7 @@ fn entries_that_a_cluster_has_lost_are_not_mixed_in() {
     std::fs::remove_dir_all(&member.data_dir).unwrap();
     std::fs::rename(copy, &member.data_dir).unwrap();
     member.start();
-    let revision = Api::new(member.client).put("new", b"3".into()).unwrap();
+    let revision = member.api().put("new", b"3".into()).unwrap();
     wait_for("the new branch", || backup.spans().last().is_some_and(|it| it.1 == revision));
     // Only the operator knows whether the copy has replaced the cluster.
     let question = backup.restored(&[]).unwrap_err();
@@ -240,23 +233,20 @@ fn entries_that_a_cluster_has_lost_are_not_mixed_in() {
 
 #[test]
 fn old_objects_expire_in_a_folder() {
-    let folder = tempfile::tempdir().unwrap();
-    new_base_replaces_old_objects(&Backup::in_folder(folder.path()));
+    new_base_replaces_old_objects(&Backup::temporary().1);
 }
 
 #[test]
 fn old_objects_expire_on_s3() {
     let s3 = S3::start();
-    new_base_replaces_old_objects(&Backup { url: s3.url("backups"), flags: Vec::new() });
+    new_base_replaces_old_objects(&Backup::at(s3.url("backups")));
 }
 
 fn new_base_replaces_old_objects(backup: &Backup) {
     let cluster = backup.start(1, &["--backup-retention=4s"]);
-    let (member, api) = (&cluster.members[0], Api::new(cluster.members[0].client));
-    for _ in 0..40 {
-        let mut noise = vec![0; 1 << 20];
-        rand::fill(&mut noise[..]);
-        api.compact(api.put("large", noise).unwrap()).unwrap();
+    let (member, api) = (&cluster.members[0], cluster.members[0].api());
+    for seed in 0..40 {
+        api.compact(api.put("large", noise(seed, 1 << 20)).unwrap()).unwrap();
     }
     wait_for("the first base to expire", || {
         backup.put(member, "large", "small");

@@ -12,7 +12,6 @@
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use quorate_core::rng::sample;
 use quorate_proto::etcdserverpb as pb;
@@ -21,18 +20,18 @@ use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
-use rustix::process::Signal;
-use tokio::runtime::Runtime;
-use tonic::Status;
+use tonic::transport::Channel;
+use tonic::{Response, Status};
 
-use crate::support::api::{Api, channel, leader_of};
-use crate::support::{Cluster, Member, Options, READY, number_from, require_quorate, wait_for};
+use crate::support::api::{Api, leader_of};
+use crate::support::files::{copy_folder, files};
+use crate::support::{
+    Cluster, DEADLINE, Member, READY, number_from, require_quorate, wait_for_some, wal,
+};
 
 const BLOCK_BYTES: u64 = 4_096;
-/// A repair by the peers takes some seconds on a busy machine.
-const SOON: Duration = Duration::from_secs(60);
-/// More than a segment of the log holds, and several of the store.
-const FILLING_BYTES: usize = 68_000_000;
+/// Several segments of the log, and of the store.
+const FILLING_BYTES: usize = 36_000_000;
 const FILLER_BYTES: usize = 12_000;
 /// Number of runs with the same cluster, for one member of three.
 const RUNS_PER_CLUSTER: u64 = 40;
@@ -66,8 +65,18 @@ struct Answers {
     members: Vec<pb::Member>,
 }
 
+impl Answers {
+    fn summary(&self) -> String {
+        let Self { keys, keys_before, history, leases, users, roles, members } = self;
+        let counts = [keys.len(), keys_before.len(), leases.len()];
+        format!(
+            "{counts:?} keys, earlier keys and leases; {history:x} {users:?} {roles:?} {members:?}"
+        )
+    }
+}
+
 /// Reads a member's own data, at a revision and at one some changes earlier.
-fn ask(runtime: &Runtime, member: &Member, revision: i64) -> Result<Answers, Status> {
+fn ask(member: &Member, revision: i64) -> Result<Answers, Status> {
     let everything = |revision| pb::RangeRequest {
         key: b"\0"[..].into(),
         range_end: b"\0"[..].into(),
@@ -75,8 +84,7 @@ fn ask(runtime: &Runtime, member: &Member, revision: i64) -> Result<Answers, Sta
         revision,
         ..Default::default()
     };
-    let asked = async {
-        let channel = channel(member.client);
+    member.api().call(DEADLINE, async |channel: Channel| {
         let mut kv = KvClient::new(channel.clone()).max_decoding_message_size(1 << 30);
         let mut leases = LeaseClient::new(channel.clone());
         let mut auth = AuthClient::new(channel.clone());
@@ -94,19 +102,14 @@ fn ask(runtime: &Runtime, member: &Member, revision: i64) -> Result<Answers, Sta
             members: cluster.member_list(members).await?.into_inner().members,
         };
         answers.leases.sort_by_key(|lease| lease.id);
-        Ok(answers)
-    };
-    runtime.block_on(async {
-        let late = |_| Err(Status::deadline_exceeded("no answer"));
-        tokio::time::timeout(Duration::from_secs(10), asked).await.unwrap_or_else(late)
+        Ok(Response::new(answers))
     })
 }
 
 /// Writes to every table, and several segments of data.
-fn fill(runtime: &Runtime, member: &Member) {
-    let api = Api::new(member.client);
-    let write = async {
-        let channel = channel(member.client);
+fn fill(member: &Member) {
+    let api = member.api();
+    let write = async |channel: Channel| {
         let mut auth = AuthClient::new(channel.clone());
         let mut leases = LeaseClient::new(channel.clone());
         let mut kv = KvClient::new(channel);
@@ -121,12 +124,12 @@ fn fill(runtime: &Runtime, member: &Member) {
             let key = format!("leased {id}").into();
             kv.put(pb::PutRequest { key, lease: id, ..Default::default() }).await?;
         }
-        Ok::<_, Status>(())
+        Ok(Response::new(()))
     };
-    runtime.block_on(write).expect("writes");
+    api.call(DEADLINE, write).expect("writes");
     let per_batch = 1_200_000 / FILLER_BYTES;
     for batch in 0..FILLING_BYTES / FILLER_BYTES / per_batch {
-        let value = |n: usize| noise((batch * per_batch + n) as u64);
+        let value = |n: usize| filler((batch * per_batch + n) as u64);
         let pairs = (0..per_batch).map(|n| (format!("filler {n}"), value(n)));
         api.put_all(pairs).expect("a transaction");
     }
@@ -144,7 +147,7 @@ fn write_some(api: &Api, round: u64) {
 }
 
 /// Bytes that compress in every other transaction.
-fn noise(seed: u64) -> Vec<u8> {
+fn filler(seed: u64) -> Vec<u8> {
     let period = if (seed / 100).is_multiple_of(2) { 500 } else { u64::MAX };
     let word = |n: u64| sample(seed, 9, 0, n % period).to_le_bytes();
     (0..FILLER_BYTES as u64 / 8).flat_map(word).collect()
@@ -152,28 +155,6 @@ fn noise(seed: u64) -> Vec<u8> {
 
 fn revision_of(api: &Api) -> i64 {
     api.get_at("none", 0).expect("a range").header.expect("a header").revision
-}
-
-fn copy(from: &Path, to: &Path) {
-    let _ = fs::remove_dir_all(to);
-    fs::create_dir_all(to).expect("a folder");
-    for entry in fs::read_dir(from).expect("a folder") {
-        let path = entry.expect("an entry").path();
-        let target = to.join(path.file_name().expect("a name"));
-        if path.is_dir() {
-            copy(&path, &target);
-        } else {
-            fs::copy(&path, target).expect("a copy");
-        }
-    }
-}
-
-fn files(folder: &Path, found: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(folder).expect("a folder") {
-        let path = entry.expect("an entry").path();
-        if path.is_dir() { files(&path, found) } else { found.push(path) }
-    }
-    found.sort();
 }
 
 /// The kind of a file: all kinds are changed equally often.
@@ -191,8 +172,7 @@ fn kind(path: &Path) -> String {
 
 /// Changes something below `member/`, and describes the change. `before` has the earlier contents.
 fn damage(member: &Path, before: &Path, numbers: &mut Numbers) -> Option<String> {
-    let mut all = Vec::new();
-    files(member, &mut all);
+    let mut all = files(member);
     // Files that the store has set aside are never read.
     let counts = |path: &PathBuf| !path.starts_with(member.join("store/damaged"));
     all.retain(|path| counts(path) && fs::metadata(path).is_ok_and(|it| it.len() > 0));
@@ -237,65 +217,27 @@ enum End {
 
 /// Starts a member with changed data. It must finally give the expected answers, or report the
 /// damage. Until then it may refuse to answer, but never answer incorrectly.
-fn start_and_check(
-    runtime: &Runtime,
-    member: &mut Member,
-    expected: &Answers,
-    revision: i64,
-) -> Result<End, String> {
+fn start_and_check(member: &mut Member, expected: &Answers, revision: i64, run: &str) -> End {
     member.spawn();
-    let deadline = Instant::now() + SOON;
-    loop {
-        if member.has_ended() {
-            let log = member.log();
-            let is_last_word = |line: &&str| line.contains("\"level\":\"fatal\"");
-            let last = log.lines().rfind(is_last_word).unwrap_or_default();
-            let names_place = last.contains(&*member.data_dir.to_string_lossy());
-            return match names_place {
-                true => {
-                    eprintln!("{last}");
-                    Ok(End::Refused)
-                }
-                false => Err(format!("it ended without naming the place: {last}")),
-            };
-        }
-        if Instant::now() > deadline {
-            return Err("it neither serves nor ends".into());
-        }
-        if !member.log().contains(READY) {
-            std::thread::sleep(Duration::from_millis(10));
-            continue;
-        }
-        match ask(runtime, member, revision) {
-            Ok(answers) if answers == *expected => break,
-            Ok(answers) => return Err(explain(&answers, expected)),
-            Err(_) => std::thread::sleep(Duration::from_millis(50)),
-        }
-    }
+    let answers =
+        wait_for_some(&format!("{run}: answers or an end"), || match member.has_ended() {
+            true => Some(None),
+            false => member.log().contains(READY).then(|| ask(member, revision).ok())?.map(Some),
+        });
     let log = member.log();
-    let is_repaired = ["set aside", "has replaced"].iter().any(|words| log.contains(words));
-    Ok(if is_repaired { End::Repaired } else { End::AllData })
-}
-
-fn explain(found: &Answers, expected: &Answers) -> String {
-    format!(
-        "{} of {} keys ({} of {} before), history {:x} for {:x}, {} of {} leases, {:?} for {:?}, \
-         {:?} for {:?}, {:?} for {:?}",
-        found.keys.len(),
-        expected.keys.len(),
-        found.keys_before.len(),
-        expected.keys_before.len(),
-        found.history,
-        expected.history,
-        found.leases.len(),
-        expected.leases.len(),
-        found.users,
-        expected.users,
-        found.roles,
-        expected.roles,
-        found.members,
-        expected.members,
-    )
+    let end = if let Some(answers) = answers {
+        assert!(answers == *expected, "{run}: {} for {}", answers.summary(), expected.summary());
+        let is_repaired = ["set aside", "has replaced"].iter().any(|words| log.contains(words));
+        if is_repaired { End::Repaired } else { End::AllData }
+    } else {
+        let last =
+            log.lines().rfind(|line| line.contains("\"level\":\"fatal\"")).unwrap_or_default();
+        let names_place = last.contains(&*member.data_dir.to_string_lossy());
+        assert!(names_place, "{run}: it ended without naming the place: {last}");
+        End::Refused
+    };
+    eprintln!("{run}: {end:?}");
+    end
 }
 
 fn seeds(share: u64) -> impl Iterator<Item = Numbers> {
@@ -304,105 +246,93 @@ fn seeds(share: u64) -> impl Iterator<Item = Numbers> {
     (first..first + count).map(move |seed| Numbers { seed: seed * 2 + share, drawn: 0 })
 }
 
-fn end(member: &mut Member, numbers: &mut Numbers) {
-    if numbers.below(2) == 0 {
-        return member.kill();
-    }
-    member.signal(Signal::TERM);
-    wait_for("stopped", || member.has_ended());
-}
-
-fn runtime() -> Runtime {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime")
-}
-
 fn start(size: usize, is_log_cut: bool) -> Cluster {
-    let flags = ["--snapshot-count=50", "--snapshot-catchup-entries=10"].map(String::from);
-    let flags = if is_log_cut { flags.to_vec() } else { Vec::new() };
-    Cluster::start_with(size, &Options { flags })
+    require_quorate();
+    let flags = ["--snapshot-count=50", "--snapshot-catchup-entries=10"];
+    Cluster::start_steady(size, if is_log_cut { &flags } else { &[] })
 }
 
 /// A single member, whose log begins with the first entry or was compacted.
 #[test]
 fn single_member_has_all_data_or_reports_the_damage() {
-    require_quorate();
-    let (runtime, mut ends) = (runtime(), Vec::new());
+    let mut ends = Vec::new();
     let runs: Vec<_> = seeds(0).collect();
     let half = runs.len().div_ceil(2);
     let mut runs = runs.into_iter();
     for is_log_cut in [true, false] {
         let mut cluster = start(1, is_log_cut);
         let member = &mut cluster.members[0];
-        fill(&runtime, member);
-        let revision = revision_of(&Api::new(member.client));
-        let expected = ask(&runtime, member, revision).expect("answers");
+        fill(member);
+        if is_log_cut {
+            wal::write_until_cut(member, 100);
+        }
+        let revision = revision_of(&member.api());
+        let expected = ask(member, revision).expect("answers");
         let (data, root) = (member.data_dir.join("member"), member.data_dir.with_extension("kept"));
         member.kill();
-        copy(&data, &root.join("killed"));
+        fs::create_dir(&root).expect("a folder");
+        copy_folder(&data, &root.join("killed"));
         member.start();
-        member.signal(Signal::TERM);
-        wait_for("stopped", || member.has_ended());
-        copy(&data, &root.join("stopped"));
+        member.stop();
+        copy_folder(&data, &root.join("stopped"));
         for mut numbers in runs.by_ref().take(half) {
             let (now, before) = match numbers.below(2) {
                 0 => (root.join("killed"), root.join("stopped")),
                 _ => (root.join("stopped"), root.join("killed")),
             };
-            copy(&now, &data);
+            copy_folder(&now, &data);
             let Some(what) = damage(&data, &before, &mut numbers) else { continue };
-            let outcome = start_and_check(&runtime, member, &expected, revision);
-            let seed = numbers.seed / 2;
-            let outcome = outcome.unwrap_or_else(|why| panic!("seed {seed}, {what}: {why}"));
-            eprintln!("seed {seed}: {outcome:?}: {what}");
-            ends.push(outcome);
+            let run = format!("seed {}, {what}", numbers.seed / 2);
+            ends.push(start_and_check(member, &expected, revision, &run));
             member.kill();
         }
     }
-    tell(&ends);
+    print_counts(&ends);
 }
 
 /// One member of three: only a damaged log can keep it from serving all data.
 #[test]
 fn member_with_peers_recovers_all_data() {
-    require_quorate();
-    let (runtime, mut ends) = (runtime(), Vec::new());
+    let mut ends = Vec::new();
     let runs: Vec<_> = seeds(1).collect();
     for runs in runs.chunks(RUNS_PER_CLUSTER as usize) {
         let mut cluster = start(3, true);
         let victim = (leader_of(&cluster) + 1) % 3;
         let other = (victim + 1) % 3;
-        fill(&runtime, &cluster.members[victim]);
+        fill(&cluster.members[victim]);
         let kept = cluster.members[victim].data_dir.with_extension("kept");
+        fs::create_dir(&kept).expect("a folder");
         for (number, run) in runs.iter().enumerate() {
             let mut numbers = Numbers { seed: run.seed, drawn: 0 };
             let data = cluster.members[victim].data_dir.join("member");
-            end(&mut cluster.members[victim], &mut numbers);
-            copy(&data, &kept.join("now"));
-            let api = Api::new(cluster.members[other].client);
+            if numbers.below(2) == 1 {
+                cluster.members[victim].stop();
+            }
+            cluster.members[victim].kill();
+            copy_folder(&data, &kept.join("now"));
+            let api = cluster.members[other].api();
             write_some(&api, number as u64);
             let revision = revision_of(&api);
-            let expected = ask(&runtime, &cluster.members[other], revision).expect("answers");
+            let expected = ask(&cluster.members[other], revision).expect("answers");
             let damaged = damage(&data, &kept.join("before"), &mut numbers);
             let what = damaged.unwrap_or_else(|| "nothing".into());
             let member = &mut cluster.members[victim];
-            let outcome = start_and_check(&runtime, member, &expected, revision);
-            let seed = numbers.seed / 2;
-            let outcome = outcome.unwrap_or_else(|why| panic!("seed {seed}, {what}: {why}"));
-            eprintln!("seed {seed}: {outcome:?}: {what}");
+            let run = format!("seed {}, {what}", numbers.seed / 2);
+            let outcome = start_and_check(member, &expected, revision, &run);
             ends.push(outcome);
             if outcome == End::Refused {
                 // It never ran, so it may continue with its previous data.
-                copy(&kept.join("now"), &data);
+                copy_folder(&kept.join("now"), &data);
                 member.start();
             }
             let _ = fs::remove_dir_all(kept.join("before"));
             fs::rename(kept.join("now"), kept.join("before")).expect("a name");
         }
     }
-    tell(&ends);
+    print_counts(&ends);
 }
 
-fn tell(ends: &[End]) {
+fn print_counts(ends: &[End]) {
     let count = |end| ends.iter().filter(|it| **it == end).count();
     eprintln!(
         "{} runs: {} with all data, {} repaired, {} refused",

@@ -5,7 +5,6 @@ use std::fs::{self, File};
 use std::ops::ControlFlow;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::output::Batch;
@@ -16,40 +15,33 @@ use quorate_proto::mvccpb::KeyValue;
 use tonic::Code;
 
 use crate::support::api::{Api, leader_of};
-use crate::support::{Cluster, Member, Options, require_quorate, wait_for};
+use crate::support::files::{files, noise};
+use crate::support::{Cluster, Member, require_quorate, wait_for, wal};
 
-const SOON: Duration = Duration::from_secs(30);
 const KEYS: usize = 300;
 /// Members that compact their logs early, so that old entries must come from a peer.
 const CUT_EARLY: [&str; 2] = ["--snapshot-count=50", "--snapshot-catchup-entries=10"];
 
-/// Late enough that a busy machine has stored all of a test's writes before the first scrub.
-const SCRUB: &str = "--corrupt-check-time=30s";
-const NOTICED_WITHIN: Duration = Duration::from_secs(90);
-
 fn start(size: usize, flags: &[&str]) -> Cluster {
-    let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
-    Cluster::start_with(size, &Options { flags })
+    require_quorate();
+    Cluster::start_steady(size, flags)
 }
 
-/// Incompressible bytes, different for each key.
-fn noise(seed: u64, bytes: usize) -> Vec<u8> {
-    let word = |n: u64| quorate_core::rng::sample(seed, 9, 0, n).to_le_bytes();
-    (0..bytes as u64 / 8).flat_map(word).collect()
-}
-
-fn fill(api: &Api) {
-    for n in 0..KEYS {
-        api.put(&format!("key {n:04}"), noise(n as u64, 4_096)).expect("a put");
-    }
-}
-
-/// Writes the data fast, so that they are stored and damaged before the first scrub.
-fn fill_quickly(api: &Api) {
+/// Writes all keys, and waits until their records are in segments, not only in buffers.
+fn fill(member: &Member) {
+    let api = member.api();
     for first in (0..KEYS).step_by(100) {
         let pair = |n: usize| (format!("key {n:04}"), noise(n as u64, 4_096));
         api.put_all((first..first + 100).map(pair)).expect("a transaction");
     }
+    api.defragment().expect("an answer");
+    assert!(!segments(member).is_empty());
+}
+
+/// Like `fill`, and waits until only the store has the keys. The member needs [`CUT_EARLY`].
+fn fill_and_cut(member: &Member) {
+    fill(member);
+    wal::write_until_cut(member, member.api().status().expect("a status").raft_applied_index);
 }
 
 /// Compares everything that a member has with what was written.
@@ -66,7 +58,7 @@ fn assert_right(api: &Api) {
 
 /// Waits until a member serves all data, and checks them.
 fn assert_repaired(member: &Member) {
-    let api = Api::new(member.client);
+    let api = member.api();
     wait_for("repaired", || match api.range_all(true) {
         Ok(all) => all.kvs.iter().filter(|kv| kv.key.starts_with(b"key ")).count() == KEYS,
         Err(refused) => {
@@ -84,8 +76,7 @@ fn assert_repaired(member: &Member) {
 
 /// All large segments of a member, including replaced ones that are still in use.
 fn segments(member: &Member) -> Vec<PathBuf> {
-    let mut files = Vec::new();
-    collect(&member.data_dir.join("member/store"), &mut files);
+    let mut files = files(&member.data_dir.join("member/store"));
     let length = |path: &PathBuf| fs::metadata(path).map_or(0, |it| it.len());
     let is_segment = |path: &PathBuf| path.extension().is_some_and(|it| it == "segment");
     files.retain(|path| is_segment(path) && length(path) > 200_000);
@@ -99,13 +90,6 @@ fn damage(member: &Member, part: f64) {
     segments.iter().for_each(|path| flip(path, part));
 }
 
-fn collect(folder: &Path, files: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(folder).expect("a folder") {
-        let path = entry.expect("an entry").path();
-        if path.is_dir() { collect(&path, files) } else { files.push(path) }
-    }
-}
-
 /// Changes bytes at this position in a file, given as a fraction of its length.
 fn flip(path: &Path, part: f64) {
     let file = File::options().read(true).write(true).open(path).expect("a file");
@@ -117,26 +101,12 @@ fn flip(path: &Path, part: f64) {
     file.sync_all().expect("a sync");
 }
 
-/// Waits until the records are in segments, not only in buffers.
-fn settle(member: &Member, api: &Api) {
-    api.defragment().expect("an answer");
-    wait_for("defragmented", || member.log().contains("finished defragment"));
-    assert!(!segments(member).is_empty());
-}
-
-fn logged(member: &Member, what: &str) {
-    wait_for(what, || member.log().contains(what));
-}
-
 #[test]
 fn store_damaged_while_down_is_repaired_by_leader() {
-    require_quorate();
     let mut cluster = start(3, &CUT_EARLY);
     let victim = (leader_of(&cluster) + 1) % 3;
-    let api = Api::new(cluster.members[victim].client);
-    fill(&api);
-    settle(&cluster.members[victim], &api);
     let member = &mut cluster.members[victim];
+    fill_and_cut(member);
     member.kill();
     damage(member, 0.5);
     member.start();
@@ -145,22 +115,17 @@ fn store_damaged_while_down_is_repaired_by_leader() {
     assert!(member.log().contains("has replaced this member's"));
     // There is no alarm. The member accepts writes again, and stays repaired after a restart.
     assert!(!member.log().contains("\"alarm\":\"CORRUPT\""));
-    let api = Api::new(member.client);
-    api.put("after", vec![1]).expect("a put");
-    member.kill();
-    member.start();
+    member.api().put("after", vec![1]).expect("a put");
+    member.restart();
     assert!(!member.log().contains("damaged"));
-    assert_right(&Api::new(member.client));
+    assert_right(&member.api());
 }
 
 #[test]
 fn young_store_is_rebuilt_from_log() {
-    require_quorate();
     let mut cluster = start(1, &[]);
-    let api = Api::new(cluster.members[0].client);
-    fill(&api);
-    settle(&cluster.members[0], &api);
     let member = &mut cluster.members[0];
+    fill(member);
     member.kill();
     damage(member, 0.3);
     member.start();
@@ -171,16 +136,15 @@ fn young_store_is_rebuilt_from_log() {
 /// A start needs only the key metadata of these records.
 #[test]
 fn damaged_old_record_of_single_member_is_rebuilt_from_log() {
-    require_quorate();
     let mut cluster = start(1, &[]);
     let member = &mut cluster.members[0];
-    let api = Api::new(member.client);
-    fill_quickly(&api);
+    let api = member.api();
+    fill(member);
     for first in (0..3_000).step_by(100) {
         let pairs = (first..first + 100).map(|n| (format!("later {n}"), vec![1]));
         api.put_all(pairs).expect("a transaction");
     }
-    settle(member, &api);
+    api.defragment().expect("an answer");
     member.kill();
     damage(member, 0.3);
     member.start();
@@ -190,10 +154,9 @@ fn damaged_old_record_of_single_member_is_rebuilt_from_log() {
 
 #[test]
 fn store_that_the_system_fails_to_read_is_not_set_aside() {
-    require_quorate();
     let mut cluster = start(1, &[]);
     let member = &mut cluster.members[0];
-    let api = Api::new(member.client);
+    let api = member.api();
     api.put("k", vec![1]).expect("a put");
     api.defragment().expect("an answer");
     member.kill();
@@ -203,65 +166,56 @@ fn store_that_the_system_fails_to_read_is_not_set_aside() {
     // Unlike a permission, a folder in its place also fails the reads of root.
     fs::remove_file(&segment).expect("a segment");
     fs::create_dir_all(segment.join("a name that makes the folder longer")).expect("a folder");
-    member.spawn();
-    assert!(!member.wait_for_exit().success());
-    let log = member.log();
+    let log = member.fail_to_start();
     assert!(log.contains("Is a directory") && !log.contains("damaged"), "{log}");
     fs::remove_dir_all(&segment).expect("a folder");
     fs::write(&segment, content).expect("a segment");
     member.start();
-    assert_eq!(Api::new(member.client).get_at("k", 0).expect("a range").count, 1);
+    assert_eq!(member.api().get_at("k", 0).expect("a range").count, 1);
     assert!(!store.join("damaged").exists());
 }
 
 #[test]
 fn single_member_with_unrepairable_store_refuses_to_start() {
-    require_quorate();
     let mut cluster = start(1, &CUT_EARLY);
-    let api = Api::new(cluster.members[0].client);
-    fill(&api);
-    settle(&cluster.members[0], &api);
     let member = &mut cluster.members[0];
+    fill_and_cut(member);
     member.kill();
     damage(member, 0.5);
-    member.spawn();
-    assert!(!member.wait_for_exit().success());
-    let log = member.log();
+    let log = member.fail_to_start();
     assert!(log.contains("the checksum of a block") && log.contains("restore a snapshot"), "{log}");
     // Nothing was deleted, so a repair is still possible.
     assert!(!segments(member).is_empty());
 }
 
+/// Damages the store of a running member, which is that many places behind the leader.
+fn damage_while_running(places: usize) -> (Cluster, usize) {
+    let cluster = start(3, &[CUT_EARLY[0], CUT_EARLY[1], "--corrupt-check-time=1s"]);
+    let victim = (leader_of(&cluster) + places) % 3;
+    let member = &cluster.members[victim];
+    fill_and_cut(member);
+    let scrub = member.hold("scrub");
+    scrub.wait_until_reached();
+    damage(member, 0.5);
+    drop(scrub);
+    // No client reads the data.
+    member.wait_for_log("the scrub found damage");
+    member.wait_for_log("data is corrupt");
+    member.wait_for_log("has replaced this member's");
+    assert_repaired(member);
+    member.api().put("after", vec![1]).expect("a put");
+    (cluster, victim)
+}
+
 #[test]
 fn store_damaged_while_running_is_detected_and_repaired() {
-    require_quorate();
-    let cluster = start(3, &[CUT_EARLY[0], CUT_EARLY[1], SCRUB]);
-    let victim = (leader_of(&cluster) + 1) % 3;
-    let (member, api) = (&cluster.members[victim], Api::new(cluster.members[victim].client));
-    fill_quickly(&api);
-    settle(member, &api);
-    damage(member, 0.5);
-    // No client reads the data: the scrub finds the damage.
-    wait_for("noticed", || member.log().contains("data is corrupt"));
-    assert_repaired(member);
-    assert!(member.log().contains("has replaced this member's"));
-    api.put("after", vec![1]).expect("a put");
+    damage_while_running(1);
 }
 
 #[test]
 fn leader_with_damaged_store_steps_down_and_is_repaired() {
-    require_quorate();
-    let cluster = start(3, &[CUT_EARLY[0], CUT_EARLY[1], SCRUB]);
-    let victim = leader_of(&cluster);
-    let (member, api) = (&cluster.members[victim], Api::new(cluster.members[victim].client));
-    fill_quickly(&api);
-    settle(member, &api);
-    damage(member, 0.7);
-    wait_for("noticed", || member.log().contains("data is corrupt"));
-    logged(member, "has replaced this member's");
-    assert_repaired(member);
+    let (cluster, victim) = damage_while_running(0);
     assert_ne!(leader_of(&cluster), victim);
-    api.put("after", vec![1]).expect("a put");
 }
 
 /// Changes rows in a stopped member's store.
@@ -290,24 +244,21 @@ fn forge(rows: &dyn StateRead) -> Vec<Write> {
 
 #[test]
 fn diverged_member_is_fenced_and_repaired_and_alarm_is_cleared() {
-    require_quorate();
     let mut cluster = start(3, &[]);
     let leader = leader_of(&cluster);
     let victim = (leader + 1) % 3;
-    let apis: Vec<Api> = cluster.members.iter().map(|it| Api::new(it.client)).collect();
-    fill(&apis[leader]);
-    apis[leader].put("counter", vec![0]).expect("a put");
-    settle(&cluster.members[victim], &apis[victim]);
+    cluster.members[victim].api().put("counter", vec![0]).expect("a put");
+    fill(&cluster.members[victim]);
     cluster.members[victim].kill();
     edit(&cluster.members[victim], forge);
     cluster.members[victim].start();
-    let apis: Vec<Api> = cluster.members.iter().map(|it| Api::new(it.client)).collect();
+    let apis: Vec<Api> = cluster.members.iter().map(Member::api).collect();
     assert_right(&apis[victim]);
     // The next version is derived from the wrong one, so from here on its digest differs.
     apis[leader].put("counter", vec![1]).expect("a put");
     let member = &cluster.members[victim];
-    logged(member, "it differs from the majority's after entry");
-    logged(member, "has replaced this member's");
+    member.wait_for_log("it differs from the majority's after entry");
+    member.wait_for_log("has replaced this member's");
     let id = apis[victim].status().expect("a status").header.expect("a header").member_id;
     for other in &cluster.members {
         wait_for("the alarm was raised", || {
@@ -334,42 +285,33 @@ fn diverged_member_is_fenced_and_repaired_and_alarm_is_cleared() {
 
 #[test]
 fn store_of_late_rollback_is_repaired_without_alarm() {
-    require_quorate();
     let mut cluster = start(3, &[]);
     let victim = (leader_of(&cluster) + 1) % 3;
     let member = &mut cluster.members[victim];
-    logged(member, "changed its store layout");
-    let api = Api::new(member.client);
-    fill_quickly(&api);
-    settle(member, &api);
+    member.wait_for_log("changed its store layout");
+    fill(member);
     member.kill();
     // What the first release leaves, which passes over the change of layout in the log.
     let remove = |name: &'static str| Write { table: Table::Meta, key: name.into(), value: None };
     edit(member, |_| ["quorate.layout", "quorate.checksum"].map(remove).into());
     member.start();
-    logged(member, "without changing to store layout");
+    member.wait_for_log("without changing to store layout");
     assert_repaired(member);
-    Api::new(member.client).put("after", vec![1]).expect("a put");
+    member.api().put("after", vec![1]).expect("a put");
     assert!(cluster.members.iter().all(|member| !member.log().contains("CORRUPT")));
 }
 
 #[test]
 fn member_with_damaged_log_refuses_to_start() {
-    require_quorate();
     let mut cluster = start(3, &[]);
     let victim = (leader_of(&cluster) + 1) % 3;
-    fill(&Api::new(cluster.members[victim].client));
     let member = &mut cluster.members[victim];
+    fill(member);
     member.kill();
-    let mut files = Vec::new();
-    collect(&member.data_dir.join("member/wal"), &mut files);
-    files.sort();
     // The first segment is preallocated, and its data are at the beginning.
-    flip(&files[0], 0.003);
-    member.spawn();
-    assert!(!member.wait_for_exit().success());
-    let log = member.log();
+    flip(&wal::segments(&member.data_dir)[0], 0.003);
+    let log = member.fail_to_start();
     assert!(log.contains("is damaged at offset") && log.contains("add it again"), "{log}");
     // The other members continue.
-    Api::new(cluster.members[(victim + 1) % 3].client).put("after", vec![1]).expect("a put");
+    cluster.members[(victim + 1) % 3].api().put("after", vec![1]).expect("a put");
 }

@@ -1,35 +1,31 @@
 //! Folders, mounts and copies of data directories, as operators make them.
 
 use std::fs;
+use std::io::ErrorKind;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use quorate_test_harness::missing;
-use rustix::process::Signal;
 
-use crate::support::api::Api;
+use crate::support::files::tree;
 use crate::support::offline::{Tool, text};
 use crate::support::{Cluster, Member, Options, program, require_quorate, wal};
 
-const TIMEOUT: Duration = Duration::from_secs(30);
-
 fn put(member: &Member, key: &str) {
-    Api::new(member.client).put(key, b"value".to_vec()).unwrap();
+    member.api().put(key, b"value".to_vec()).unwrap();
 }
 
 fn has(member: &Member, key: &str) -> bool {
-    Api::new(member.client).get_at(key, 0).unwrap().count == 1
+    member.api().get_at(key, 0).unwrap().count == 1
 }
 
-fn assert_survives_restart(member: &mut Member) {
-    member.start();
+fn assert_survives_restart(cluster: &mut Cluster) {
+    cluster.start_prepared();
+    let member = &mut cluster.members[0];
     put(member, "key");
-    member.kill();
-    member.start();
+    member.restart();
     assert!(has(member, "key"));
-    member.kill();
 }
 
 /// Writes a script that runs the server's program in a namespace with these mounts.
@@ -52,7 +48,7 @@ fn with_mounts(dir: &Path, mounts: &str) -> PathBuf {
 fn wal_dir_may_exist_and_files_of_others_stay() {
     require_quorate();
     for name in ["blue.wal", "empty", "used/", "link"] {
-        let mut cluster = Cluster::prepare(1, &Options::default());
+        let mut cluster = Cluster::prepare(1, &Options::steady(&[]));
         let dir = cluster.dir().to_owned();
         let others = ["blue.tmp/notes", "used/lost+found/1", "used/notes.tmp", "m0/lost+found/1"];
         for path in others.map(|path| dir.join(path)) {
@@ -62,7 +58,7 @@ fn wal_dir_may_exist_and_files_of_others_stay() {
         fs::create_dir(dir.join("empty")).unwrap();
         symlink("empty", dir.join("link")).unwrap();
         cluster.members[0].replace_flag("wal-dir", &format!("{}/{name}", dir.display()));
-        assert_survives_restart(&mut cluster.members[0]);
+        assert_survives_restart(&mut cluster);
         assert!(others.iter().all(|path| dir.join(path).is_file()), "{name}");
         assert!(dir.join("link").is_symlink());
     }
@@ -71,7 +67,7 @@ fn wal_dir_may_exist_and_files_of_others_stay() {
 #[test]
 fn folders_may_be_mount_points_in_a_read_only_parent() {
     require_quorate();
-    let mut cluster = Cluster::prepare(1, &Options::default());
+    let mut cluster = Cluster::prepare(1, &Options::steady(&[]));
     for folder in ["disks/data", "disks/log", "root/data", "root/log"] {
         fs::create_dir_all(cluster.dir().join(folder)).unwrap();
     }
@@ -82,49 +78,46 @@ fn folders_may_be_mount_points_in_a_read_only_parent() {
     member.program = script;
     member.replace_flag("data-dir", "data/");
     member.replace_flag("wal-dir", "log");
-    assert_survives_restart(member);
+    assert_survives_restart(&mut cluster);
 }
 
 #[test]
 fn empty_wal_dir_does_not_replace_a_lost_log() {
     require_quorate();
-    let mut cluster = Cluster::prepare(1, &Options::default());
-    let (log, member) = (cluster.dir().join("log"), &mut cluster.members[0]);
-    member.replace_flag("wal-dir", text(&log));
-    member.start();
+    let mut cluster = Cluster::prepare(1, &Options::steady(&[]));
+    let log = cluster.dir().join("log");
+    cluster.members[0].replace_flag("wal-dir", text(&log));
+    cluster.start_prepared();
+    let member = &mut cluster.members[0];
     put(member, "key");
-    member.signal(Signal::TERM);
-    member.wait_for_exit();
+    member.stop();
     fs::rename(&log, log.with_extension("unmounted")).unwrap();
     fs::create_dir(&log).unwrap();
-    member.spawn();
-    assert!(!member.wait_for_exit().success());
+    member.fail_to_start();
     assert_eq!(fs::read_dir(&log).unwrap().count(), 0, "{}", member.log());
 }
 
 #[test]
 fn restore_leaves_the_neighbours_of_wal_dir_alone() {
     require_quorate();
-    let mut cluster = Cluster::start(1);
+    let mut cluster = Cluster::start_steady(1, &[]);
     cluster.members[0].kill();
     let path = |name: &str| text(&cluster.dir().join(name)).to_owned();
     Tool::ours().run(&["snapshot", "save", &path("db"), "--data-dir", &path("m0")]);
     let others = ["blue.tmp", "blue.draft", "blue.draft0"].map(path);
     others.iter().for_each(|folder| fs::create_dir(folder).unwrap());
     let places = ["--data-dir", &path("new"), "--wal-dir", &path("blue.wal")];
-    let mut restore = Command::new(program());
-    restore.args(["utl", "snapshot", "restore", &path("db")]).args(places);
-    assert!(restore.output().unwrap().status.success());
+    Tool::of_server().run(&[&["snapshot", "restore", &path("db")][..], &places].concat());
     assert!(others.iter().all(|folder| Path::new(folder).is_dir()));
 }
 
 #[test]
 fn tools_read_a_read_only_volume() {
     require_quorate();
-    let mut cluster = Cluster::start(1);
+    let mut cluster = Cluster::start_steady(1, &[]);
     let member = &mut cluster.members[0];
     put(member, "in a table");
-    Api::new(member.client).defragment().unwrap();
+    member.api().defragment().unwrap();
     put(member, "in the log");
     member.kill();
     fs::create_dir(cluster.dir().join("tmp")).unwrap();
@@ -151,10 +144,10 @@ fn tools_read_a_read_only_volume() {
 #[test]
 fn copy_of_a_running_member_starts_in_any_order_of_files() {
     for is_reversed in [false, true] {
-        let mut cluster = Cluster::start(1);
+        let mut cluster = Cluster::start_steady(1, &[]);
         let (copy, member) = (cluster.dir().join("copy"), &mut cluster.members[0]);
         put(member, "before");
-        let mut paths = paths_below(&member.data_dir);
+        let mut paths = tree(&member.data_dir);
         paths.sort_by(|a, b| if is_reversed { b.cmp(a) } else { a.cmp(b) });
         for path in paths {
             let target = copy.join(path.strip_prefix(&member.data_dir).unwrap());
@@ -163,27 +156,23 @@ fn copy_of_a_running_member_starts_in_any_order_of_files() {
                 continue;
             }
             fs::create_dir_all(target.parent().unwrap()).unwrap();
-            fs::copy(&path, target).unwrap();
+            // The member removes files that it has replaced.
+            let error = fs::copy(&path, target).err().filter(|it| it.kind() != ErrorKind::NotFound);
+            assert!(error.is_none(), "{error:?}");
             put(member, "meanwhile");
         }
         member.kill();
         fs::remove_dir_all(&member.data_dir).unwrap();
         fs::rename(copy, &member.data_dir).unwrap();
-        assert_survives_restart(member);
-        member.start();
-        assert!(has(member, "before"));
+        assert_survives_restart(&mut cluster);
+        assert!(has(&cluster.members[0], "before"));
     }
-}
-
-fn paths_below(folder: &Path) -> Vec<PathBuf> {
-    let paths = fs::read_dir(folder).into_iter().flatten().map(|entry| entry.unwrap().path());
-    paths.flat_map(|path| [paths_below(&path), vec![path]].concat()).collect()
 }
 
 #[test]
 fn original_that_lost_synced_records_is_refused() {
     require_quorate();
-    let mut cluster = Cluster::start(1);
+    let mut cluster = Cluster::start_steady(1, &[]);
     let member = &mut cluster.members[0];
     let segment = wal::segments(&member.data_dir).remove(0);
     let early = segment.with_extension("early");
@@ -191,7 +180,5 @@ fn original_that_lost_synced_records_is_refused() {
     put(member, "key");
     member.kill();
     fs::rename(early, segment).unwrap();
-    member.spawn();
-    assert!(!member.wait_for_exit().success());
-    assert!(member.log().contains("records that were synced"));
+    assert!(member.fail_to_start().contains("records that were synced"));
 }

@@ -9,29 +9,24 @@ mod load;
 pub(crate) mod matrix;
 
 use std::path::Path;
-use std::time::Duration;
 
 use quorate_core::auth::{Credential, Identified};
 use quorate_core::storage::{LogRead as _, SnapshotMetadata};
 use quorate_core::time::Time;
 use quorate_io_tokio::bolt::BoltFile;
 use quorate_io_tokio::disk::wal;
-use rustix::process::Signal;
 
 use self::follower::{Follower, listing};
-use crate::support::{Cluster, Options, reference_etcd};
+use crate::support::{Cluster, DEADLINE, reference_etcd};
 
 #[path = "../../../../core/tests/etcd_entries/follower.rs"]
 mod follower;
 
-const END_MAX: Duration = Duration::from_secs(20);
-/// Time in which etcd finishes a compaction.
-const COMPACTION: Duration = Duration::from_secs(2);
 /// Number of random loads.
 const SEEDS: u64 = 3;
 
 fn check_replayed(data_dir: &Path, tokens: &[(&str, String)]) {
-    let file = BoltFile::open(&data_dir.join("member/snap/db"), END_MAX).expect("a database");
+    let file = BoltFile::open(&data_dir.join("member/snap/db"), DEADLINE).expect("a database");
     let (_, log, _) =
         wal::read(&data_dir.join("member/wal"), &SnapshotMetadata::default()).expect("a log");
     let contents = log.load(&SnapshotMetadata::default()).expect("the whole log");
@@ -61,15 +56,15 @@ fn check_load(
     flags: &[&str],
     load: impl FnOnce(&Cluster) -> Vec<(&'static str, String)>,
 ) {
-    let flags = flags.iter().chain(&["--bcrypt-cost=4"]).map(|flag| (*flag).to_owned());
-    let mut cluster = Cluster::prepare(1, &Options { flags: flags.collect() });
-    cluster.members[0].program = etcd.into();
-    cluster.members[0].spawn();
-    cluster.members[0].wait_until_ready();
+    let mut cluster = Cluster::start_program(etcd, 1, &[flags, &["--bcrypt-cost=4"]].concat());
     let tokens = load(&cluster);
-    std::thread::sleep(COMPACTION);
-    cluster.members[0].signal(Signal::TERM);
-    cluster.members[0].wait_for_exit();
+    // etcd removes compacted rows in the background.
+    let compacted = cluster.members[0].metric("etcd_debugging_mvcc_compact_revision");
+    if compacted > 0.0 {
+        let line = format!("finished scheduled compaction\",\"compact-revision\":{compacted},");
+        cluster.members[0].wait_for_log(&line);
+    }
+    cluster.members[0].stop();
     check_replayed(&cluster.members[0].data_dir, &tokens);
 }
 

@@ -3,12 +3,11 @@
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::ExitStatusExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use rustix::process::Signal;
 
-use crate::support::api::Api;
 use crate::support::offline::{Tool, text};
 use crate::support::{Cluster, Member, program, reference_etcd, require_quorate};
 
@@ -23,27 +22,23 @@ fn interrupt(blocks: u32, words: &[&str]) {
 }
 
 /// A stopped member of this program that has one key.
-fn stopped(program: PathBuf) -> Cluster {
+fn stopped(program: &Path) -> Cluster {
     require_quorate();
-    let mut cluster = Cluster::prepare(1, &Default::default());
+    let mut cluster = Cluster::start_program(program, 1, &[]);
     let member = &mut cluster.members[0];
-    member.program = program;
-    member.start();
-    Api::new(member.client).put("k", b"kept".into()).unwrap();
-    member.signal(Signal::TERM);
-    member.wait_for_exit();
+    member.api().put("k", b"kept".into()).unwrap();
+    member.stop();
     cluster
 }
 
 fn assert_refuses(member: &mut Member) {
-    member.spawn();
-    assert!(!member.wait_for_exit().success());
-    assert!(member.log().contains("run that command again"), "{}", member.log());
+    let log = member.fail_to_start();
+    assert!(log.contains("run that command again"), "{log}");
 }
 
 fn assert_serves_the_key(member: &mut Member) {
     member.start();
-    assert_eq!(Api::new(member.client).get_at("k", 0).unwrap().kvs[0].value, "kept");
+    assert_eq!(member.api().get_at("k", 0).unwrap().kvs[0].value, "kept");
     member.kill();
 }
 
@@ -54,7 +49,7 @@ fn volume(path: &Path) {
 
 #[test]
 fn interrupted_restore_is_refused_by_servers_and_can_be_repeated() {
-    let mut cluster = stopped(program());
+    let mut cluster = stopped(&program());
     let [file, data, log, empty] = ["db", "data", "log", "empty"].map(|it| cluster.dir().join(it));
     let member = &mut cluster.members[0];
     Tool::ours().run(&["snapshot", "save", text(&file), "--data-dir", text(&member.data_dir)]);
@@ -86,7 +81,7 @@ fn interrupted_restore_is_refused_by_servers_and_can_be_repeated() {
 
 #[test]
 fn interrupted_adoption_is_refused_by_servers_and_can_be_repeated() {
-    let mut cluster = stopped(reference_etcd::find());
+    let mut cluster = stopped(&reference_etcd::find());
     let (old, new) = (cluster.members[0].data_dir.clone(), cluster.dir().join("new"));
     let member = &mut cluster.members[0];
     let adopt = ["adopt", text(&old), "--data-dir", text(&new)];
@@ -110,7 +105,7 @@ fn interrupted_adoption_is_refused_by_servers_and_can_be_repeated() {
 
 #[test]
 fn unfinished_snapshot_is_replaced_unless_another_command_writes_it() {
-    let cluster = stopped(program());
+    let cluster = stopped(&program());
     let [file, part] = ["db", "db.part"].map(|name| cluster.dir().join(name));
     let save = ["snapshot", "save", text(&file), "--data-dir", text(&cluster.members[0].data_dir)];
     fs::write(&part, vec![1; 1 << 20]).unwrap();

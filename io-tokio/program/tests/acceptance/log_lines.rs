@@ -6,20 +6,15 @@ use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
-use std::time::Duration;
 
-use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::support::api::leader_of;
 use crate::support::ctl::Ctl;
-use crate::support::{Cluster, Member, Options, free_addr, reference_etcd, wait_for};
-
-const SOON: Duration = Duration::from_secs(30);
+use crate::support::{Cluster, Member, Options, free_addr, program, reference_etcd, wait_for};
 
 /// Members whose peer URLs lead elsewhere are learners: nobody needs them for a majority.
-const FLAGS: [&str; 3] =
-    ["--strict-reconfig-check=false", "--max-learners=9", "--election-timeout=500"];
+const FLAGS: [&str; 2] = ["--strict-reconfig-check=false", "--max-learners=9"];
 
 /// Lines that come by themselves, some seconds after their cause.
 const LATE: [&str; 4] = [
@@ -43,10 +38,10 @@ fn start_slow_clock() -> SocketAddr {
 
 fn answer(mut stream: TcpStream) {
     let mut lines = BufReader::new(stream.try_clone().expect("a second handle")).lines();
-    let asked = lines.next().and_then(Result::ok).unwrap_or_default();
+    let request = lines.next().and_then(Result::ok).unwrap_or_default();
     // The rest of the request.
     while lines.next().and_then(Result::ok).is_some_and(|line| !line.is_empty()) {}
-    let (code, body) = match asked.contains(" /raft/probing ") {
+    let (code, body) = match request.contains(" /raft/probing ") {
         true => ("200 OK", "{\"OK\":true,\"Now\":\"2000-01-02T03:04:05.678Z\"}\n"),
         false => ("404 Not Found", ""),
     };
@@ -64,14 +59,11 @@ struct Scenario {
 }
 
 impl Scenario {
-    fn prepare(server: Option<&Path>) -> Self {
-        let options = Options { flags: FLAGS.map(str::to_owned).to_vec() };
-        let mut cluster = Cluster::prepare(3, &options);
-        let mut other = Cluster::prepare(1, &options);
+    fn prepare(server: &Path) -> Self {
+        let [mut cluster, mut other] =
+            [3, 1].map(|it| Cluster::prepare(it, &Options::calm(&FLAGS)));
         for member in cluster.members.iter_mut().chain(&mut other.members) {
-            if let Some(server) = server {
-                member.program = server.to_owned();
-            }
+            member.program = server.to_owned();
         }
         let ctl = Ctl::newest(&cluster);
         Self { cluster, other, ctl }
@@ -125,33 +117,28 @@ impl Scenario {
         self.add("down", free_addr());
         self.add("other", self.other.members[0].peer);
         let follower = (leader_of(&self.cluster) + 1) % 3;
-        stop(&mut self.cluster.members[follower]);
+        self.cluster.members[follower].stop();
         self.cluster.members[follower].start();
-        let logs = || {
-            let all = self.cluster.members.iter().chain(&self.other.members).chain(&others);
-            all.map(|it| fs::read_to_string(&it.log_path).expect("a log")).collect::<String>()
-        };
         for late in LATE {
-            wait_for(late, || logs().contains(late));
+            wait_for(late, || self.logs(&others).contains(late));
         }
         // The leader hands over, so it goes first.
         let leader = leader_of(&self.cluster);
-        stop(&mut self.cluster.members[leader]);
-        stop(&mut self.cluster.members[(leader + 1) % 3]);
-        stop(&mut self.cluster.members[(leader + 2) % 3]);
-        stop(&mut self.other.members[0]);
-        let all = self.cluster.members.iter().chain(&self.other.members).chain(&others);
+        self.cluster.members[leader].stop();
+        self.cluster.members[(leader + 1) % 3].stop();
+        self.cluster.members[(leader + 2) % 3].stop();
+        self.other.members[0].stop();
+        self.logs(&others)
+    }
+
+    fn logs(&self, others: &[Member]) -> String {
+        let all = self.cluster.members.iter().chain(&self.other.members).chain(others);
         all.map(|it| fs::read_to_string(&it.log_path).expect("a log")).collect()
     }
 }
 
-fn stop(member: &mut Member) {
-    member.signal(Signal::TERM);
-    member.wait_for_exit();
-}
-
 /// Replaces what differs between any two clusters.
-fn level(message: &str) -> String {
+fn normalize(message: &str) -> String {
     let mut words: Vec<&str> = message.split(' ').collect();
     for place in 0..words.len() {
         let is_hex = words[place].chars().all(|it| it.is_ascii_hexdigit());
@@ -186,7 +173,7 @@ fn shape(line: &Value) -> Shape {
 fn shapes(log: &str) -> BTreeMap<String, Vec<Shape>> {
     let mut all: BTreeMap<String, Vec<Shape>> = BTreeMap::new();
     for line in log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()) {
-        let message = level(line["msg"].as_str().expect("a message"));
+        let message = normalize(line["msg"].as_str().expect("a message"));
         all.entry(message).or_default().push(shape(&line));
     }
     all
@@ -194,9 +181,7 @@ fn shapes(log: &str) -> BTreeMap<String, Vec<Shape>> {
 
 #[test]
 fn well_known_log_lines_match_etcd() {
-    let etcd_program = reference_etcd::find();
-    let etcd = Scenario::prepare(Some(&etcd_program));
-    let ours = Scenario::prepare(None);
+    let [etcd, ours] = [reference_etcd::find(), program()].map(|it| Scenario::prepare(&it));
     let (theirs, ours) = std::thread::scope(|scope| {
         let theirs = scope.spawn(|| shapes(&etcd.run()));
         let ours = shapes(&ours.run());
@@ -224,15 +209,11 @@ fn well_known_log_lines_match_etcd() {
 /// Members of different clusters refuse each other, also if one runs etcd.
 #[test]
 fn etcd_of_another_cluster_is_recognized() {
-    let etcd_program = reference_etcd::find();
-    let mut other = Cluster::prepare(1, &Options::default());
-    other.members[0].program = etcd_program;
-    other.members[0].start();
+    let other = Cluster::start_program(&reference_etcd::find(), 1, &[]);
     let mut cluster = Cluster::prepare(1, &Options::default());
     let (member, other) = (&mut cluster.members[0], &other.members[0]);
     let both = format!("{}=http://{},other=http://{}", member.name, member.peer, other.peer);
     member.replace_flag("initial-cluster", &both);
     member.spawn();
-    let words = "\"error\":\"cluster ID mismatch\",\"advice\":";
-    wait_for(words, || member.log().contains(words));
+    member.wait_for_log("\"error\":\"cluster ID mismatch\",\"advice\":");
 }

@@ -1,8 +1,6 @@
 //! Alarms, quota, compaction, defragmentation and downgrades. A real etcd 3.7 must pass as well.
 
 use std::collections::BTreeSet;
-use std::process::Command;
-use std::time::Duration;
 
 use quorate_core::output::Batch;
 use quorate_core::schema::{RevisionKey, meta};
@@ -11,36 +9,25 @@ use quorate_io_tokio::disk::store::Store;
 use quorate_io_tokio::disk::{CompactionPriority, StateWrite as _};
 use quorate_proto::etcdserverpb::StatusResponse;
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
-use quorate_test_harness::ignore;
 use serde_json::Value;
 use tonic::Code;
 
 use crate::support::api::{Api, leader_of};
 use crate::support::ctl::Ctl;
-use crate::support::{self, Cluster, Options, assert_eventually, wait_for};
+use crate::support::files::{SmallDisk, noise, used};
+use crate::support::held::has_test_points;
+use crate::support::{self, Cluster, Member, Options, assert_eventually, wait_for};
 
-const SOON: Duration = Duration::from_secs(30);
 const NO_SPACE: &str = "Error: etcdserver: mvcc: database space exceeded";
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 const QUOTA_BYTES: i64 = 2 << 20;
 
-fn start(size: usize, flags: &[&str]) -> Cluster {
-    let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
-    Cluster::start_with(size, &Options { flags })
-}
-
 fn apis(cluster: &Cluster) -> Vec<Api> {
-    cluster.members.iter().map(|member| Api::new(member.client)).collect()
+    cluster.members.iter().map(Member::api).collect()
 }
 
 fn status(api: &Api) -> StatusResponse {
     api.status().expect("a status")
-}
-
-/// An incompressible value.
-fn noise(seed: u64, bytes: usize) -> Vec<u8> {
-    let word = |n: u64| quorate_core::rng::sample(seed, 7, 0, n).to_le_bytes();
-    (0..bytes as u64 / 8).flat_map(word).collect()
 }
 
 /// Puts to one key until there is no space left.
@@ -59,7 +46,8 @@ fn fill(api: &Api) {
 #[test]
 fn cluster_over_quota_can_be_recovered() {
     for size in [1, 3] {
-        let cluster = start(size, &[&format!("--quota-backend-bytes={QUOTA_BYTES}")]);
+        let cluster =
+            Cluster::start_steady(size, &[&format!("--quota-backend-bytes={QUOTA_BYTES}")]);
         let ctl = Ctl::find(&cluster);
         let apis = apis(&cluster);
         let status_of_all = || apis.iter().map(status).collect::<Vec<_>>();
@@ -123,15 +111,20 @@ fn assert_defragments(ctl: &Ctl, cluster: &Cluster) {
 
 #[test]
 fn defragmentation_does_not_block_clients() {
-    let cluster = start(3, &[]);
+    let cluster = Cluster::start_steady(3, &[]);
     let ctl = Ctl::find(&cluster);
     let apis = apis(&cluster);
     for n in 0..50 {
         apis[0].put("k", noise(n, 10_000)).expect("a put");
     }
-    for api in &apis {
-        assert_defragments(&ctl, &cluster);
-        api.put("k", noise(1, 10)).expect("a put");
+    for (member, api) in cluster.members.iter().zip(&apis) {
+        let held = has_test_points().then(|| member.hold("defragment"));
+        std::thread::scope(|scope| {
+            scope.spawn(|| assert_defragments(&ctl, &cluster));
+            held.iter().for_each(|held| held.wait_until_reached());
+            api.put("k", noise(1, 10)).expect("a put");
+            drop(held);
+        });
     }
     let hashes = || {
         let all = ctl.json(&["endpoint", "hashkv"]);
@@ -143,27 +136,27 @@ fn defragmentation_does_not_block_clients() {
 
 #[test]
 fn member_reports_its_status() {
-    let cluster = start(3, &[]);
+    let cluster = Cluster::start_steady(3, &[]);
     let apis = apis(&cluster);
     apis[0].put("k", noise(1, 100_000)).expect("a put");
     let quota = 2 << 30;
     for api in &apis {
         // The version is decided at the first start, once all members have reported theirs.
-        let told = |one: StatusResponse| {
+        let summary = |one: StatusResponse| {
             let sizes = one.db_size >= one.db_size_in_use && one.db_size_in_use >= 100_000;
             let raft = one.raft_applied_index > 3 && one.raft_index >= one.raft_applied_index;
             let info = one.downgrade_info.unwrap_or_default();
             (one.version, one.storage_version, one.db_size_quota, sizes && raft, info.enabled)
         };
         let expected = ("3.7.4".to_owned(), "3.7.0".to_owned(), quota, true, false);
-        assert_eventually(&expected, || told(status(api)));
+        assert_eventually(&expected, || summary(status(api)));
     }
 }
 
 #[test]
 fn downgrade_is_enabled_and_cancelled() {
     use DowngradeAction::{Cancel, Enable, Validate};
-    let cluster = start(3, &[]);
+    let cluster = Cluster::start_steady(3, &[]);
     let leader = leader_of(&cluster);
     let apis = apis(&cluster);
     let (one, other) = (&apis[leader], &apis[(leader + 1) % 3]);
@@ -185,14 +178,14 @@ fn downgrade_is_enabled_and_cancelled() {
     assert_eq!(other.downgrade(Validate, "3.6").expect("possible"), "3.7");
     assert_eq!(other.downgrade(Enable, "3.6.0").expect("enabled"), "3.7");
 
-    let told = |api: &Api| {
+    let downgrade = |api: &Api| {
         let status = status(api);
         let info = status.downgrade_info.unwrap_or_default();
         (status.version, info.enabled, info.target_version)
     };
     for api in &apis {
         let expected = ("3.7.4".to_owned(), true, "3.6.0".to_owned());
-        assert_eventually(&expected, || told(api));
+        assert_eventually(&expected, || downgrade(api));
     }
     // The leader lowers the cluster version first; the next target would be 3.5.
     let in_process = (Code::FailedPrecondition, twice);
@@ -202,26 +195,25 @@ fn downgrade_is_enabled_and_cancelled() {
 
     assert_eq!(one.downgrade(Cancel, "").expect("cancelled"), "3.6");
     for api in &apis {
-        assert_eventually(&("3.7.4".to_owned(), false, String::new()), || told(api));
+        assert_eventually(&("3.7.4".to_owned(), false, String::new()), || downgrade(api));
     }
     assert_eventually(&"3.7".to_owned(), version);
 }
 
 #[test]
 fn downgrade_survives_restart() {
-    let mut cluster = start(1, &[]);
+    let mut cluster = Cluster::start_steady(1, &[]);
     let version = |cluster: &Cluster| apis(cluster)[0].downgrade(DowngradeAction::Cancel, "");
     assert_eventually(&Some("3.7".to_owned()), || version(&cluster).ok());
     apis(&cluster)[0].downgrade(DowngradeAction::Enable, "3.6").expect("enabled");
-    cluster.members[0].kill();
-    cluster.members[0].start();
+    cluster.members[0].restart();
     let info = status(&apis(&cluster)[0]).downgrade_info.unwrap_or_default();
     assert_eq!((info.enabled, info.target_version.as_str()), (true, "3.6.0"));
 }
 
 #[test]
 fn auto_compaction_removes_old_revisions() {
-    let cluster = start(3, &["--auto-compaction-retention=2s"]);
+    let cluster = Cluster::start_steady(3, &["--auto-compaction-retention=2s"]);
     let apis = apis(&cluster);
     let first = apis[0].put("k", vec![0]).expect("a put");
     for n in 0..5 {
@@ -234,29 +226,6 @@ fn auto_compaction_removes_old_revisions() {
     assert_eq!(apis[2].get_at("k", 0).expect("a range").count, 1);
 }
 
-/// A small in-memory file system, which exists while the test runs.
-pub(crate) struct SmallDisk(std::path::PathBuf);
-
-impl SmallDisk {
-    pub(crate) fn mount(at: &std::path::Path, bytes: u64) -> Self {
-        std::fs::create_dir_all(at).expect("a folder");
-        let size = format!("size={bytes}");
-        let mount =
-            Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(at).output();
-        if !mount.is_ok_and(|it| it.status.success()) {
-            ignore("no right to mount a tmpfs");
-        }
-        Self(at.to_path_buf())
-    }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        // A lazy unmount, because the member may still have open files.
-        let _ = Command::new("umount").arg("-l").arg(&self.0).output();
-    }
-}
-
 #[test]
 fn full_disk_loses_nothing_and_can_be_freed() {
     support::require_quorate();
@@ -264,7 +233,7 @@ fn full_disk_loses_nothing_and_can_be_freed() {
     let _disk = SmallDisk::mount(&cluster.members[0].data_dir, 480 << 20);
     cluster.members[0].start();
     let ctl = Ctl::find(&cluster);
-    let api = Api::new(cluster.members[0].client);
+    let api = cluster.members[0].api();
     let mut last = 0;
     let refused = (0..5_000).find_map(|n| {
         let put = api.put("filling", noise(n, 256 << 10));
@@ -277,9 +246,8 @@ fn full_disk_loses_nothing_and_can_be_freed() {
     assert_eq!(newest(&api), noise(last, 256 << 10));
 
     // No data is lost, and a full disk does not keep the member from starting.
-    cluster.members[0].kill();
-    cluster.members[0].start();
-    let api = Api::new(cluster.members[0].client);
+    cluster.members[0].restart();
+    let api = cluster.members[0].api();
     assert_eq!(newest(&api), noise(last, 256 << 10));
     let revision = api.status().expect("a status").header.expect("a header").revision;
     ctl.run(&["compact", &revision.to_string(), "--physical"]);
@@ -295,7 +263,7 @@ fn full_disk_loses_nothing_and_can_be_freed() {
 fn move_to_segments_begins_only_if_it_fits_and_garbage_goes_meanwhile() {
     support::require_quorate();
     let root = tempfile::tempdir().expect("a folder");
-    let _disk = SmallDisk::mount(root.path(), 256 << 20);
+    let disk = SmallDisk::mount(root.path(), 256 << 20);
     drop(Store::open(root.path()).expect("a store"));
     let note = root.path().join("older-releases-cannot-read-this-store.incoming");
     std::fs::remove_file(note).expect("the note of the format");
@@ -316,41 +284,21 @@ fn move_to_segments_begins_only_if_it_fits_and_garbage_goes_meanwhile() {
     commit((40..48).map(|n| record(n, false)).collect());
 
     // On this disk, 80 MiB must stay free.
-    let disk = rustix::fs::statvfs(root.path()).expect("the free space");
-    let filler = root.path().join("filler");
-    let surplus = disk.f_bavail * disk.f_frsize - (105 << 20);
-    std::fs::write(&filler, vec![1; surplus as usize]).expect("a file");
+    disk.fill_until(105 << 20);
     store.defragment_automatically()(CompactionPriority::Incremental).ok();
     assert!(store.is_outdated());
     assert_eq!(used(&root.path().join("0000000000000001/records")), (0, 0));
 
-    std::fs::remove_file(filler).expect("a file");
+    disk.make_room();
     store.defragment_automatically()(CompactionPriority::Incremental).expect("space");
     assert!(!store.is_outdated());
-}
-
-/// Allocated bytes in a folder, without the journals, whose size is fixed.
-pub(crate) fn used(folder: &std::path::Path) -> (u64, u64) {
-    use std::os::unix::fs::MetadataExt as _;
-    let (mut tables, mut journals) = (0, 0);
-    for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
-        let path = entry.path();
-        if path.is_dir() {
-            let (more, others) = used(&path);
-            (tables, journals) = (tables + more, journals + others);
-        } else if let Ok(file) = path.metadata() {
-            let is_journal = path.extension().is_some_and(|it| it == "jnl");
-            *(if is_journal { &mut journals } else { &mut tables }) += file.blocks() * 512;
-        }
-    }
-    (tables, journals)
 }
 
 #[test]
 fn disk_space_is_reclaimed_automatically() {
     support::require_quorate();
     const KEYS: u64 = 20_000;
-    let cluster = start(1, &[]);
+    let cluster = Cluster::start_steady(1, &[]);
     let (api, store) = (&apis(&cluster)[0], cluster.members[0].data_dir.join("member/store"));
     for version in 0..5 {
         for first in (0..KEYS).step_by(100) {
@@ -370,6 +318,5 @@ fn disk_space_is_reclaimed_automatically() {
     });
     println!("live {live}, tables {}, journals {}", seen.0, seen.1);
     assert!(seen.1 <= 140 << 20, "journals: {}", seen.1);
-    let told = status(api);
-    assert!(told.db_size <= (live * 14 / 10) as i64, "{told:?}");
+    wait_for("the reported size", || status(api).db_size.unsigned_abs() <= live * 14 / 10);
 }

@@ -3,27 +3,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
+use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use crate::support::ctl::Ctl;
 use crate::support::wire::get;
-use crate::support::{self, Cluster, Options, python, reference_etcd, wait_for};
+use crate::support::{Cluster, program, python, reference_etcd, wait_for};
 
 /// The metrics of a page: type, and the label sets of all series, by name.
 type Shape = BTreeMap<String, (String, BTreeSet<Vec<String>>)>;
 
 /// The metrics page of the first of three members, after calls of all kinds.
-fn told(program: Option<&std::path::Path>) -> String {
-    let flags = vec!["--metrics=extensive".to_owned()];
-    let mut cluster = Cluster::prepare(3, &Options { flags });
-    for member in &mut cluster.members {
-        if let Some(program) = program {
-            member.program = program.to_owned();
-        }
-        member.spawn();
-    }
-    cluster.members.iter_mut().for_each(support::Member::wait_until_ready);
+fn page_after_calls(server: &Path) -> String {
+    let cluster = Cluster::start_program(server, 3, &["--metrics=extensive"]);
     let ctl = Ctl::find(&cluster).at(cluster.members[0].url());
     for words in [
         &["put", "a", "1"][..],
@@ -41,7 +33,7 @@ fn told(program: Option<&std::path::Path>) -> String {
     let first = cluster.members[0].client;
     let page = |path: &str| get(first, path);
     for path in ["/health", "/livez", "/readyz"] {
-        assert_eq!(page(path).0, 200, "{path}");
+        wait_for(path, || page(path).0 == 200);
     }
     // Every member counts what it applies.
     for member in &cluster.members {
@@ -103,7 +95,7 @@ fn left_out() -> Vec<String> {
 #[test]
 fn all_metrics_of_etcd_are_exported() {
     let etcd = reference_etcd::find();
-    let (their_page, our_page) = (told(Some(&etcd)), told(None));
+    let (their_page, our_page) = (page_after_calls(&etcd), page_after_calls(&program()));
     let (theirs, ours) = (shape(&their_page), shape(&our_page));
     let left_out = left_out();
     let is_left_out = |name: &str| {
@@ -120,7 +112,7 @@ fn all_metrics_of_etcd_are_exported() {
             Some(own) if own.0 != *kind => {
                 wrong.push(format!("{name}: a {}, should be a {kind}", own.0));
             }
-            Some(_) if is_left_out(name) => wrong.push(format!("{name}: told, yet listed")),
+            Some(_) if is_left_out(name) => wrong.push(format!("{name}: exported, yet listed")),
             Some(own) => {
                 let lacking: Vec<_> = labels.difference(&own.1).collect();
                 if !lacking.is_empty() {
@@ -143,7 +135,7 @@ fn all_metrics_of_etcd_are_exported() {
 #[test]
 fn prometheus_parser_accepts_the_page() {
     let python = python::find("prometheus_client");
-    let text = told(None);
+    let text = page_after_calls(&program());
     let script = "import sys\n\
         from prometheus_client.parser import text_string_to_metric_families as read\n\
         print(sum(len(family.samples) for family in read(sys.stdin.read())))";

@@ -3,26 +3,25 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::Duration;
 
-use crate::members::{END_MAX, admit, change, id_of};
-use crate::support::api::{Api, agreed_state, leader_of};
+use crate::members::{admit, change, id_of};
+use crate::support::api::{agreed_state, leader_of};
 use crate::support::ctl::Ctl;
-use crate::support::offline::{Tool, text};
+use crate::support::files::copy_folder;
+use crate::support::offline::{Tool, ctl_all, text};
 use crate::support::{
-    Cluster, Member, Options, program, reference_etcd, require_quorate, wait_for,
+    Cluster, Member, Options, program, reference_etcd, require_quorate, wait_for, wait_for_some,
 };
 
-const SOON: Duration = Duration::from_secs(30);
 const OTHER_HISTORY: &str = "has another history under cluster ID";
 
 fn keys(member: &Member) -> usize {
-    Api::new(member.client).range_all(false).unwrap().kvs.len()
+    let api = member.api();
+    wait_for_some("a read", || api.range_all(false).ok()).kvs.len()
 }
 
 fn put(member: &Member, key: &str) {
-    let api = Api::new(member.client);
+    let api = member.api();
     wait_for("a write", || api.put(key, b"1".to_vec()).is_ok());
 }
 
@@ -33,21 +32,15 @@ fn wipe(member: &mut Member) {
 
 /// Starts a member that must end by itself with these words, and never serve.
 fn assert_refuses(member: &mut Member, words: &str) {
-    member.spawn();
-    wait_for("the member to end", || member.has_ended());
-    let log = member.log();
-    assert!(log.contains(words) && !log.contains("ready to serve client requests"), "{log}");
+    let log = member.fail_to_start();
+    assert!(log.contains(words), "{log}");
 }
 
 /// Three members of that program with one key. Each one's flags name only those before it.
 fn grown_cluster(server: PathBuf) -> (Cluster, Ctl) {
-    let mut options = Options::default();
-    options.flags.push("--strict-reconfig-check=false".into());
-    let mut cluster = Cluster::prepare(1, &options);
     require_quorate();
+    let mut cluster = Cluster::start_program(&server, 1, &["--strict-reconfig-check=false"]);
     let ctl = Ctl::find(&cluster);
-    cluster.members[0].program.clone_from(&server);
-    cluster.members[0].start();
     for number in 1..3 {
         let mut new = cluster.prepare_joiner(number);
         new.program.clone_from(&server);
@@ -86,7 +79,7 @@ fn wiped_first_member_waits_beside_etcd() {
     first.program = program();
     for _ in 0..2 {
         first.spawn();
-        wait_for("its advice", || first.log().contains("runs etcd, which sends no snapshot"));
+        first.wait_for_log("runs etcd, which sends no snapshot");
         assert!(!first.log().contains("became leader"));
         first.kill();
     }
@@ -109,7 +102,7 @@ fn first_member_that_founded_a_second_cluster_stops_permanently() {
     assert_refuses(first, "remove the file");
     fs::remove_file(first.data_dir.join("member/other-history")).unwrap();
     first.start();
-    assert_eq!(Api::new(first.client).get_at("stray", 0).unwrap().count, 1, "its data was kept");
+    assert_eq!(first.api().get_at("stray", 0).unwrap().count, 1, "its data was kept");
 }
 
 #[test]
@@ -134,8 +127,7 @@ fn missing_state_existing_is_named_in_the_log() {
 }
 
 fn save(member: &Member, file: &Path) {
-    let save = ["ctl", "--endpoints", &member.url(), "snapshot", "save"];
-    assert!(Command::new(program()).args(save).arg(file).output().unwrap().status.success());
+    ctl_all(&member.url(), &[&format!("snapshot save {}", text(file))]);
 }
 
 /// Three members that were never started, and the snapshot of another cluster with one key.
@@ -151,9 +143,9 @@ fn cluster_to_restore() -> (Cluster, PathBuf) {
 fn empty_members_get_the_data_of_a_restored_one() {
     require_quorate();
     let (mut cluster, file) = cluster_to_restore();
-    Tool::ours().restore(&file, &cluster.members[0], &cluster.members, &[]);
+    Tool::ours().restore(&file, &cluster.members[0], &[]);
     cluster.members[0].spawn();
-    wait_for("its peer port", || cluster.members[0].log().contains("serving peer traffic"));
+    cluster.members[0].wait_for_log("serving peer traffic");
     cluster.members[1..].iter_mut().for_each(Member::spawn);
     cluster.members.iter_mut().for_each(Member::wait_until_ready);
     assert_eq!(agreed_state(&cluster, 0).0.len(), 1);
@@ -167,7 +159,7 @@ fn restored_member_keeps_its_data_beside_a_running_cluster() {
     cluster.members[1..].iter_mut().for_each(Member::wait_until_ready);
     // First the others began empty. Then the snapshot is of their own history.
     for _ in 0..2 {
-        Tool::ours().restore(&file, &cluster.members[0], &cluster.members, &[]);
+        Tool::ours().restore(&file, &cluster.members[0], &[]);
         assert_refuses(&mut cluster.members[0], OTHER_HISTORY);
         let aside = cluster.dir().join("aside");
         fs::rename(&cluster.members[0].data_dir, &aside).unwrap();
@@ -198,7 +190,7 @@ fn new_and_restored_clusters_begin_with_both_programs() {
                 false => (&Tool::ours(), program()),
             };
             if is_restored {
-                utl.restore(&file, &cluster.members[number], &cluster.members, &[]);
+                utl.restore(&file, &cluster.members[number], &[]);
             }
             cluster.members[number].program = server;
         }
@@ -212,13 +204,11 @@ fn new_and_restored_clusters_begin_with_both_programs() {
 #[test]
 fn member_that_starts_from_an_old_copy_catches_up_under_the_same_leader() {
     require_quorate();
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_steady(3, &[]);
     let (leader, copy) = (leader_of(&cluster), cluster.dir().join("copy"));
     let follower = &mut cluster.members[(leader + 1) % 3];
     follower.kill();
-    assert!(
-        Command::new("cp").arg("-a").arg(&follower.data_dir).arg(&copy).status().unwrap().success()
-    );
+    copy_folder(&follower.data_dir, &copy);
     follower.start();
     (0..5).for_each(|key| put(follower, &key.to_string()));
     wipe(follower);

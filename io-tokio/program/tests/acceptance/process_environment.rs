@@ -8,19 +8,15 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use rustix::fs::{CWD, Mode, OFlags, mkfifoat};
 use rustix::process::Signal;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::support::api::Api;
 use crate::support::{
-    Cluster, Member, Options, READY, free_addr, program, require_quorate, wait_for, wire,
+    Cluster, DEADLINE, Options, READY, free_addr, program, require_quorate, wait_for, wire,
 };
-
-const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A named pipe, which is read only on demand.
 struct Pipe(File);
@@ -54,14 +50,8 @@ fn member_with_full_pipe() -> (Cluster, Pipe) {
     pipe.fill();
     member.replace_flag("log-outputs", &format!("{},stderr", path.display()));
     member.replace_flag("host-whitelist", &format!("{},test,localhost,x", member.client.ip()));
-    member.start();
+    cluster.start_prepared();
     (cluster, pipe)
-}
-
-fn dropped_lines(member: &Member) -> u64 {
-    let (_, page) = wire::get(member.client, "/metrics");
-    let value = page.lines().find_map(|line| line.strip_prefix("quorate_log_dropped_lines_total "));
-    value.expect("the metric").parse::<f64>().unwrap() as u64
 }
 
 #[test]
@@ -69,14 +59,14 @@ fn blocked_log_output_drops_and_counts_lines() {
     require_quorate();
     let (cluster, mut pipe) = member_with_full_pipe();
     let member = &cluster.members[0];
-    assert_eq!(dropped_lines(member), 0);
+    let dropped = || member.metric("quorate_log_dropped_lines_total");
+    assert_eq!(dropped(), 0.0);
     let request = format!("GET /version HTTP/1.1\r\nHost: {}\r\n\r\n", "h".repeat(50_000));
     for _ in 0..30 {
-        assert_eq!(wire::Exchange::raw(member.client, &request, b"").code(TIMEOUT), Some(421));
+        assert_eq!(wire::Exchange::raw(member.client, &request, b"").code(DEADLINE), Some(421));
     }
-    Api::new(member.client).put("key", Vec::new()).unwrap();
-    let dropped = dropped_lines(member);
-    assert!(dropped >= 10, "{dropped}");
+    member.api().put("key", Vec::new()).unwrap();
+    assert!(dropped() >= 10.0, "{}", dropped());
     let logged = || member.log().matches("DNS rebinding").count();
     wait_for("all lines in the other output", || logged() == 30);
     pipe.read_until("dropped log lines");
@@ -87,8 +77,12 @@ fn last_lines_reach_an_output_that_is_read_late() {
     require_quorate();
     let (mut cluster, mut pipe) = member_with_full_pipe();
     let member = &mut cluster.members[0];
+    // The member gives up an output that takes nothing for a second.
+    let flush = member.hold("log-flush");
     member.signal(Signal::TERM);
-    wait_for("the last line", || member.log().contains("closed etcd server"));
+    flush.wait_until_reached();
+    pipe.read_until("\n");
+    drop(flush);
     pipe.read_until("closed etcd server");
     assert_eq!(member.wait_for_exit().signal(), Some(Signal::TERM.as_raw()));
 }
@@ -97,8 +91,7 @@ fn last_lines_reach_an_output_that_is_read_late() {
 fn member_ends_although_its_log_is_never_read() {
     require_quorate();
     let (mut cluster, _pipe) = member_with_full_pipe();
-    cluster.members[0].signal(Signal::TERM);
-    cluster.members[0].wait_for_exit();
+    cluster.members[0].stop();
 }
 
 #[test]
@@ -113,12 +106,12 @@ fn log_output_may_be_a_file_url() {
 #[test]
 fn signals_have_the_effect_that_they_have_on_etcd() {
     use Signal as S;
-    let mut cluster = Cluster::start(1);
+    let mut cluster = Cluster::start_steady(1, &[]);
     let member = &mut cluster.members[0];
     let timers = [S::ALARM, S::VTALARM, S::PROF, S::XCPU];
     for signal in [S::USR1, S::USR2, S::PIPE, S::IO, S::POWER, S::XFSZ].into_iter().chain(timers) {
         member.signal(signal);
-        let put = Api::new(member.client).put("key", Vec::new());
+        let put = member.api().put("key", Vec::new());
         assert!(put.is_ok() && !member.has_ended(), "{signal:?}");
     }
     member.signal(Signal::QUIT);
@@ -152,7 +145,7 @@ async fn http1_proxy(listener: TcpListener, target: SocketAddr) {
 #[test]
 async fn member_behind_an_http1_proxy_is_named_in_the_log() {
     require_quorate();
-    const TOLD: &str = "remote peer is behind a proxy that speaks only HTTP/1.1";
+    const WARNING: &str = "remote peer is behind a proxy that speaks only HTTP/1.1";
     let mut cluster = Cluster::prepare(2, &Options::default());
     let (proxy, target) = (free_addr(), cluster.members[1].peer);
     let all = format!("m0={},m1=http://{proxy}", cluster.members[0].peer_url());
@@ -162,15 +155,14 @@ async fn member_behind_an_http1_proxy_is_named_in_the_log() {
         member.spawn();
     }
     // The first failure, which alone is logged, has another cause.
-    wait_for("a failure", || cluster.members[0].log().contains("peer became inactive"));
+    cluster.members[0].wait_for_log("peer became inactive");
     tokio::spawn(http1_proxy(TcpListener::bind(proxy).await.unwrap(), target));
     let waiting = move || {
-        wait_for(TOLD, || cluster.members[0].log().contains(TOLD));
-        assert!(!cluster.members[1].log().contains(TOLD));
+        cluster.members[0].wait_for_log(WARNING);
+        assert!(!cluster.members[1].log().contains(WARNING));
         // Another kind of proxy takes HTTP/2, and passes calls on over HTTP/1.1.
         wire::ask(target, "POST /call", "Content-Type: application/grpc\r\n", b"");
-        let is_told = || cluster.members[1].log().contains("not work through an HTTP/1.1 proxy");
-        wait_for("a line about the call", is_told);
+        cluster.members[1].wait_for_log("not work through an HTTP/1.1 proxy");
     };
     tokio::task::spawn_blocking(waiting).await.unwrap();
 }

@@ -1,6 +1,7 @@
 //! Ranges sent in chunks. A real etcd must pass as well.
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::etcdserverpb::{
@@ -9,8 +10,8 @@ use quorate_proto::etcdserverpb::{
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::support::api::{Api, channel};
-use crate::support::{Cluster, Options};
+use crate::support::Cluster;
+use crate::support::api::channel;
 
 /// `--max-request-bytes`, which is the target size of chunks.
 const REQUEST_BYTES_MAX: usize = 10_000;
@@ -50,7 +51,7 @@ async fn stream(
 /// A member with 200 keys of 100 bytes each and one large key, and its client.
 async fn member() -> (Cluster, KvClient<Channel>) {
     let flag = format!("--max-request-bytes={REQUEST_BYTES_MAX}");
-    let cluster = Cluster::start_with(1, &Options { flags: vec![flag] });
+    let cluster = Cluster::start_steady(1, &[&flag]);
     let mut kv = KvClient::new(channel(cluster.members[0].client));
     for first in (0..200).step_by(50) {
         put_all(&mut kv, first..first + 50, 100).await;
@@ -136,16 +137,17 @@ async fn ranges_that_cannot_be_chunked_are_refused() {
 /// happen halfway.
 #[test]
 async fn stream_keeps_its_revision_and_ends_on_compaction() {
-    let (cluster, mut kv) = member().await;
-    let write = |number: usize| {
-        let client = cluster.members[0].client;
-        let put = move || Api::new(client).put(&format!("big{number:03}"), vec![b'v'; 9_000]);
-        tokio::task::spawn_blocking(move || put().expect("a put"))
+    let (_cluster, mut kv) = member().await;
+    let writer = kv.clone();
+    let write = async |number: usize| {
+        let (key, value) = (format!("big{number:03}").into(), vec![b'v'; 9_000].into());
+        let answer = writer.clone().put(PutRequest { key, value, ..Default::default() }).await;
+        answer.expect("a put").into_inner().header.expect("a header").revision
     };
     // More than all windows and buffers on the way to a paused reader can hold.
     let mut revision = 0;
-    for number in 0..900 {
-        revision = write(number).await.expect("a task");
+    for first in (0..900).step_by(50) {
+        revision = join_all((first..first + 50).map(&write)).await.into_iter().fold(0, i64::max);
     }
     let request = RangeRequest { key: Bytes::from_static(b"big"), ..all() };
     for is_compacted in [false, true] {
@@ -153,7 +155,7 @@ async fn stream_keeps_its_revision_and_ends_on_compaction() {
         let mut kvs = Vec::new();
         let first = messages.message().await.expect("a message").expect("a message");
         kvs.extend(first.range_response.expect("a response").kvs);
-        let newest = write(999).await.expect("a task");
+        let newest = write(999).await;
         if is_compacted {
             let request = CompactionRequest { revision: newest, physical: true };
             kv.compact(request).await.expect("a compaction");

@@ -3,7 +3,6 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
@@ -15,29 +14,68 @@ use quorate_io_sim::world::recording::{Difference, End, Origin, Recording, Segme
 use quorate_sim_tests::recorded::{Checker, Verdict};
 use rustix::process::Signal;
 
-use crate::support::api::{Api, agreed_state, leader_of};
+use crate::support::api::{agreed_state, leader_of};
+use crate::support::files::files;
+use crate::support::held::{Held, require_test_points};
 use crate::support::load::Load;
-use crate::support::{Cluster, Options, wait_for};
+use crate::support::offline::{ctl, ctl_all};
+use crate::support::{Cluster, Member, Options, assert_eventually, wait_for, wal};
 
 const SECRET: &[u8] = b"a value that nobody may read";
-/// A member has written what it recorded after this time, even on a busy machine.
-const WRITTEN_WITHIN: Duration = Duration::from_millis(1_500);
 
-fn folder(cluster: &Cluster, member: usize) -> PathBuf {
-    cluster.dir().join(format!("recording-{member}"))
+fn folder(member: &Member) -> PathBuf {
+    member.data_dir.with_extension("recording")
+}
+
+/// The file of a segment: its `inputs` or its `checkpoint`.
+fn file(folder: &Path, segment: usize, kind: &str) -> PathBuf {
+    folder.join(format!("{segment:016}.{kind}"))
 }
 
 /// Starts members that record, each to its own folder.
-fn start(size: usize, flags: &[&str]) -> Cluster {
-    let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
-    let mut cluster = Cluster::prepare(size, &Options { flags });
-    for member in 0..size {
-        let folder = folder(&cluster, member);
-        cluster.members[member].replace_flag("record", &folder.display().to_string());
-        cluster.members[member].spawn();
+fn start(size: usize, options: &Options) -> Cluster {
+    let mut cluster = Cluster::prepare(size, options);
+    for member in &mut cluster.members {
+        member.replace_flag("record", &folder(member).display().to_string());
     }
-    cluster.members.iter_mut().for_each(|member| member.wait_until_ready());
+    require_test_points();
+    cluster.start_prepared();
+    cluster.members.iter().for_each(wait_for_checkpoint);
     cluster
+}
+
+/// Lets the recorder write all that it has got so far, and holds it there.
+fn flush(member: &Member) -> Held {
+    let taking = member.hold("recorder-take");
+    taking.wait_until_reached();
+    let written = member.hold("recorder-written");
+    drop(taking);
+    written.wait_until_reached();
+    written
+}
+
+/// The copy of the store for the newest segment, once it is complete.
+fn newest_checkpoint(member: &Member) -> Option<PathBuf> {
+    let is_inputs = |path: &PathBuf| path.extension().is_some_and(|it| it == "inputs");
+    let inputs = files(&folder(member)).into_iter().rfind(is_inputs)?;
+    Some(inputs.with_extension("checkpoint")).filter(|path| path.exists())
+}
+
+fn wait_for_checkpoint(member: &Member) {
+    drop(flush(member));
+    wait_for("a copy of the store", || newest_checkpoint(member).is_some());
+}
+
+/// Kills all members once their files have everything that happened so far.
+fn kill_when_recorded(cluster: &mut Cluster) {
+    let hold = |member: &Member| {
+        // A member records the end of a call only after its answer, so another call follows.
+        member.api().put("end", Vec::new()).ok();
+        wait_for_checkpoint(member);
+        flush(member)
+    };
+    let _recorders: Vec<Held> = cluster.members.iter().map(hold).collect();
+    cluster.members.iter_mut().for_each(Member::kill);
 }
 
 /// Replays a recording under the oracles.
@@ -75,68 +113,76 @@ fn members_are_replayed_without_their_values() {
 
 /// Whether any file of a recording has these bytes.
 fn contains(folder: &Path, bytes: &[u8]) -> bool {
-    let files = fs::read_dir(folder).expect("a recording");
-    let mut files = files.map(|file| fs::read(file.expect("a file").path()).expect("a file"));
+    let mut files = files(folder).into_iter().filter_map(|path| fs::read(path).ok());
     files.any(|file| file.windows(bytes.len()).any(|part| part == bytes))
 }
 
 #[test]
 fn hashing_removes_earlier_parts_with_values_and_keeps_others() {
-    let mut cluster = start(1, &[]);
-    let folder = folder(&cluster, 0);
+    let mut cluster = start(1, &Options::steady(&[]));
+    let folder = folder(&cluster.members[0]);
     let member = &mut cluster.members[0];
-    Api::new(member.client).put("key", SECRET.to_vec()).expect("a put");
+    member.api().put("key", SECRET.to_vec()).expect("a put");
     wait_for("the recorded value", || contains(&folder, SECRET));
     fs::write(folder.join("notes"), "the operator's").expect("a file");
     member.replace_flag("record-hash-values", "true");
-    for part in [2, 3] {
-        member.kill();
-        member.start();
-        let copy = folder.join(format!("{part:016}.checkpoint"));
-        wait_for("a copy of the store", || copy.exists());
+    for _ in 0..2 {
+        member.restart();
+        wait_for_checkpoint(member);
         assert!(!contains(&folder, SECRET));
     }
     assert_eq!(replayed(&folder).len(), 2);
     assert!(contains(&folder, b"the operator's"));
 }
 
-fn replay_after_kills_snapshots_and_expired_leases(hashes_values: bool) {
-    let hashes = format!("--record-hash-values={hashes_values}");
-    let mut cluster = start(3, &["--snapshot-count=200", "--snapshot-catchup-entries=50", &hashes]);
-    let addrs: Vec<_> = cluster.members.iter().map(|member| member.client).collect();
-    let leader = leader_of(&cluster);
-    let api = Api::new(addrs[leader]);
-    let lease = api.grant(2).expect("a lease");
-    let load = Load::start(&addrs, 16, Duration::from_millis(2));
-    let sleeper = (leader + 1) % 3;
+/// Under load, lets a lease expire, freezes a follower until it needs a snapshot, and restarts the
+/// leader. Returns the numbers of that leader and that follower.
+fn disturb(cluster: &mut Cluster) -> (usize, usize) {
+    let leader = leader_of(cluster);
+    let (sleeper, third) = ((leader + 1) % 3, (leader + 2) % 3);
+    let (api, url) = (cluster.members[leader].api(), cluster.members[leader].url());
+    wait_for("a lease", || api.grant(2).is_ok());
     cluster.members[sleeper].signal(Signal::STOP);
-    wait_for("many writes", || api.status().is_ok_and(|status| status.raft_applied_index > 5_000));
+    let load = Load::start(&cluster.clients(), 16, Duration::from_millis(2));
+    load.wait_for_acks(5_000);
+    [leader, third]
+        .iter()
+        .for_each(|number| wal::write_until_cut(&cluster.members[*number], 5_000));
     cluster.members[sleeper].signal(Signal::CONT);
     let pairs = (0..50).map(|n| (format!("txn/{n}"), SECRET.to_vec()));
-    api.put_all(pairs).expect("a transaction");
-    api.compact(1_000).expect("a compaction");
+    wait_for("a transaction", || api.put_all(pairs.clone()).is_ok());
+    wait_for("a compaction", || api.compact(1_000).is_ok() || api.get_at("last", 2).is_err());
     api.changes_until(2_000).expect_err("the history begins later");
-    // Nothing renews the lease until it has ended.
-    std::thread::sleep(Duration::from_secs(5));
-    assert_eq!(api.renew(lease).expect("an answer"), 0);
-    let slept = Api::new(addrs[sleeper]);
-    wait_for("the stopped member to follow", || {
-        slept.status().is_ok_and(|status| status.raft_applied_index > 5_000)
-    });
+    assert_eventually(&Ok("found 0 leases\n".into()), || ctl(&url, "lease list"));
+    cluster.members[sleeper].wait_for_log("applied snapshot");
+    cluster.members.iter().for_each(wait_for_checkpoint);
     cluster.members[leader].kill();
-    std::thread::sleep(Duration::from_secs(3));
-    cluster.members[leader].start();
-    std::thread::sleep(Duration::from_secs(1));
+    load.wait_for_acks(500);
+    // A snapshot would end the restart's segment, which cannot be replayed without its checkpoint.
+    [sleeper, third].iter().for_each(|number| cluster.members[*number].signal(Signal::STOP));
+    let last = newest_checkpoint(&cluster.members[leader]);
+    cluster.members[leader].spawn();
+    wait_for("its checkpoint", || newest_checkpoint(&cluster.members[leader]) > last);
+    [sleeper, third].iter().for_each(|number| cluster.members[*number].signal(Signal::CONT));
+    cluster.members[leader].wait_until_ready();
+    load.wait_for_acks(200);
     load.stop();
+    (leader, sleeper)
+}
+
+fn replay_after_kills_snapshots_and_expired_leases(hashes_values: bool) {
+    let hashes = format!("--record-hash-values={hashes_values}");
+    let flags = ["--snapshot-count=200", "--snapshot-catchup-entries=50", &hashes];
+    let mut cluster = start(3, &Options::calm(&flags));
+    let (leader, sleeper) = disturb(&mut cluster);
     agreed_state(&cluster, leader);
     // A member may have caught up by a snapshot: its last segment gets an entry, too.
-    Api::new(addrs[leader]).put("last", Vec::new()).expect("a put");
+    wait_for("a put", || cluster.members[leader].api().put("last", Vec::new()).is_ok());
     agreed_state(&cluster, leader);
-    std::thread::sleep(WRITTEN_WITHIN);
-    cluster.members.iter_mut().for_each(|member| member.kill());
+    kill_when_recorded(&mut cluster);
 
     for member in 0..3 {
-        let folder = folder(&cluster, member);
+        let folder = folder(&cluster.members[member]);
         assert_eq!(contains(&folder, SECRET), !hashes_values);
         let (segments, verdict) = replay_folder(&folder);
         assert!(verdict.failure.is_none(), "{:?}", verdict.failure);
@@ -152,9 +198,9 @@ fn replay_after_kills_snapshots_and_expired_leases(hashes_values: bool) {
         assert!(segments.len() >= least, "a restart and a snapshot each begin another segment");
     }
     // Without its beginning, the rest is replayed from the snapshot that was installed.
-    let folder = folder(&cluster, sleeper);
+    let folder = folder(&cluster.members[sleeper]);
     for kind in ["inputs", "checkpoint"] {
-        fs::remove_file(folder.join(format!("{:016}.{kind}", 1))).expect("a first segment");
+        fs::remove_file(file(&folder, 1, kind)).expect("a first segment");
     }
     let rest = replayed(&folder);
     assert!(rest.iter().all(|it| it.origin == Origin::Checkpoint && is_whole(it)), "{rest:#?}");
@@ -162,21 +208,19 @@ fn replay_after_kills_snapshots_and_expired_leases(hashes_values: bool) {
 
 #[test]
 fn long_recording_is_replayed_from_any_checkpoint() {
-    let mut cluster = start(1, &["--record-max-bytes=268435456"]);
-    let api = Api::new(cluster.members[0].client);
-    let folder = folder(&cluster, 0);
-    let has = |segment: u64| folder.join(format!("{segment:016}.checkpoint")).exists();
-    for n in 0..500 {
-        if has(2) && n % 10 == 0 {
-            break;
-        }
+    let mut cluster = start(1, &Options::steady(&["--record-max-bytes=268435456"]));
+    let api = cluster.members[0].api();
+    let folder = folder(&cluster.members[0]);
+    for n in (0..).take_while(|_| !file(&folder, 2, "inputs").exists()) {
+        assert!(n < 500, "the first segment never ends");
         api.put(&format!("k{}", n % 7), vec![n as u8; 1_000_000]).expect("a put");
+        // A recorder that falls far behind leaves a gap.
+        drop(flush(&cluster.members[0]));
     }
     for n in 0..100 {
         api.put(&format!("after/{n}"), b"v".to_vec()).expect("a put");
     }
-    std::thread::sleep(WRITTEN_WITHIN);
-    cluster.members[0].kill();
+    kill_when_recorded(&mut cluster);
     let segments = replayed(&folder);
     assert!(segments.iter().all(|it| it.origin == Origin::Start && is_whole(it)), "{segments:#?}");
     assert!(segments.len() > 1);
@@ -185,7 +229,7 @@ fn long_recording_is_replayed_from_any_checkpoint() {
         split(segments.len()).iter().flat_map(|it| replay_recording(it).0).collect();
     assert!(apart.iter().all(is_whole) && apart[1].origin == Origin::Checkpoint, "{apart:#?}");
     assert!(apart.iter().map(|it| it.applied).eq(segments.iter().map(|it| it.applied)));
-    fs::remove_file(folder.join(format!("{:016}.inputs", 1))).expect("a first segment");
+    fs::remove_file(file(&folder, 1, "inputs")).expect("a first segment");
     let rest = replayed(&folder);
     assert_eq!((rest.len(), &rest[0].origin), (segments.len() - 1, &Origin::Checkpoint));
     assert!(rest.iter().all(is_whole), "{rest:#?}");
@@ -193,23 +237,13 @@ fn long_recording_is_replayed_from_any_checkpoint() {
     assert_eq!(all, rest);
 }
 
-/// Returns the command `quorate ctl` for the first member.
-fn ctl(cluster: &Cluster, words: &str) -> Command {
-    let endpoint = format!("--endpoints={}", cluster.members[0].client);
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    command.args(["ctl", &endpoint]).args(words.split(' '));
-    command
-}
-
 #[test]
 fn oracles_accept_permission_errors() {
-    let mut cluster = start(1, &["--bcrypt-cost=4"]);
-    let run = |cluster: &Cluster, words: &str| {
-        ctl(cluster, words).output().expect("the program runs").status.success()
-    };
+    let mut cluster = start(1, &Options::steady(&["--bcrypt-cost=4"]));
+    let url = cluster.endpoints();
     let users = "user add root:r;user grant-role root root;user add u:p;role add app;\
                  role grant-permission app readwrite a c;user grant-role u app;auth enable";
-    assert!(users.split(';').all(|words| run(&cluster, words)));
+    ctl_all(&url, &users.split(';').collect::<Vec<_>>());
     // The second run begins with users in its store.
     for _ in 0..2 {
         for (words, is_served) in [
@@ -219,14 +253,13 @@ fn oracles_accept_permission_errors() {
             ("--user=u:p put z v", false),
             ("--user=u:p put b v --prev-kv", true),
         ] {
-            assert_eq!(run(&cluster, words), is_served, "{words}");
+            assert_eq!(ctl(&url, words).is_ok(), is_served, "{words}");
         }
-        std::thread::sleep(WRITTEN_WITHIN);
-        cluster.members[0].kill();
+        kill_when_recorded(&mut cluster);
         cluster.members[0].start();
     }
-    cluster.members[0].kill();
-    let (_, verdict) = replay_folder(&folder(&cluster, 0));
+    kill_when_recorded(&mut cluster);
+    let (_, verdict) = replay_folder(&folder(&cluster.members[0]));
     assert!(verdict.failure.is_none() && verdict.checked > 16, "{:?}", verdict.failure);
 }
 
@@ -241,20 +274,19 @@ fn a_planted_bug_of_the_server_is_reproduced() {
 
     // The transaction compares the value of a key that does not exist.
     const BUG: &str = "missing-value-is-empty";
-    let mut cluster = start(1, &[]);
-    cluster.members[0].kill();
+    let mut cluster = start(1, &Options::steady(&[]));
     cluster.members[0].env.push(("QUORATE_PLANTED".into(), BUG.into()));
-    cluster.members[0].start();
+    cluster.members[0].restart();
     let load = Load::start(&[cluster.members[0].client], 4, Duration::from_millis(2));
-    std::thread::sleep(Duration::from_secs(1));
-    let mut client = ctl(&cluster, "txn").stdin(Stdio::piped()).spawn().expect("the program runs");
+    load.wait_for_acks(500);
+    let mut client = crate::support::offline::ctl_command(&cluster.endpoints(), "txn");
+    let mut client = client.stdin(Stdio::piped()).spawn().expect("the program runs");
     let txn = b"value(\"lock\") != \"held\"\n\nput lock held\n\n\n";
     client.stdin.take().expect("a pipe").write_all(txn).expect("a transaction");
     assert!(client.wait().expect("our child").success());
     load.stop();
-    std::thread::sleep(WRITTEN_WITHIN);
-    cluster.members[0].kill();
-    let folder = folder(&cluster, 0);
+    kill_when_recorded(&mut cluster);
+    let folder = folder(&cluster.members[0]);
 
     choose(BUG);
     let (segments, verdict) = replay_folder(&folder);
@@ -293,8 +325,8 @@ fn falsify(file: &Bytes) -> Vec<u8> {
 
 #[test]
 fn differences_and_damage_are_located() {
-    let mut cluster = start(1, &[]);
-    let api = Api::new(cluster.members[0].client);
+    let mut cluster = start(1, &Options::steady(&[]));
+    let api = cluster.members[0].api();
     for n in 0..20 {
         api.put(&format!("k{n}"), b"v".to_vec()).expect("a put");
     }
@@ -302,10 +334,9 @@ fn differences_and_damage_are_located() {
     let before = applied();
     api.put("k", b"secret".to_vec()).expect("a put");
     let around = before + 1..=applied();
-    std::thread::sleep(WRITTEN_WITHIN);
-    cluster.members[0].kill();
-    let folder = folder(&cluster, 0);
-    let path = folder.join(format!("{:016}.inputs", 1));
+    kill_when_recorded(&mut cluster);
+    let folder = folder(&cluster.members[0]);
+    let path = file(&folder, 1, "inputs");
     let file = Bytes::from(fs::read(&path).expect("a recording"));
     let end = |file: &[u8]| {
         fs::write(&path, file).expect("a file of ours");

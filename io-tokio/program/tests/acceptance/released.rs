@@ -17,6 +17,7 @@
 //! QUORATE_ACCEPT_SERVER=path   test this server. Simulators are expected beside it: quorate-sim
 //!                              beside quorate, old-quorate-sim beside old-quorate
 //! QUORATE_WRITE_RELEASED=1     renew the lists from that server, which is a new release
+//! QUORATE_KILL_MOMENTS=200     the number of moments at which a first start is killed
 //! ```
 //!
 //! A server cannot list its nested keys and its pages: add new ones by hand. After they are
@@ -31,9 +32,13 @@ mod session;
 
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::support::{Cluster, Member, Options, is_quick, program, require_quorate, wait_for};
+use crate::support::held::has_test_points;
+use crate::support::offline::ctl_command;
+use crate::support::{
+    Cluster, Member, Options, let_pass, number_from, program, require_quorate, wait_for,
+};
 
 /// Unpacks an archive of `released/`.
 fn unpack(archive: &str, to: &Path) {
@@ -44,9 +49,8 @@ fn unpack(archive: &str, to: &Path) {
 
 /// The output of the member's own client.
 fn ctl(member: &Member, user: &str, words: &str) -> String {
-    let mut command = Command::new(program());
-    command.args(["ctl", "--endpoints", &member.url(), "--user", user]);
-    let output = command.args(words.split(' ')).output().expect("a client");
+    let output =
+        ctl_command(&member.url(), words).args(["--user", user]).output().expect("a client");
     let printed = [output.stdout, output.stderr].concat();
     String::from_utf8(printed).expect("text").trim().replace(&member.url(), "")
 }
@@ -60,7 +64,7 @@ fn prepare_released() -> Cluster {
 }
 
 fn prepare_from(archive: &str) -> Cluster {
-    let cluster = Cluster::prepare(1, &Options::default());
+    let cluster = Cluster::prepare(1, &Options::steady(&[]));
     unpack(archive, cluster.dir());
     std::fs::rename(cluster.dir().join("data"), &cluster.members[0].data_dir).expect("a name");
     cluster
@@ -85,32 +89,40 @@ fn assert_whole_with_layout_2(member: &Member) {
     assert_eq!(ctl(member, "alice:pa", "get k1"), "k1\nv41");
 }
 
-/// Each start reads what the one before wrote, and is killed a little later in its work.
+fn moments() -> u64 {
+    number_from("QUORATE_KILL_MOMENTS", 8)
+}
+
+/// The first start is killed between the steps of the move, or some milliseconds into it.
 #[test]
 fn data_of_both_layouts_moves_to_segments_and_stays_whole_although_killed() {
-    const SOON: Duration = Duration::from_secs(30);
     require_quorate();
     let releases: [(_, fn(&Member)); 2] =
         [("0701b81.tar.gz", assert_whole), ("398ebc1.tar.gz", assert_whole_with_layout_2)];
     for (archive, assert_whole) in releases {
-        for moment in 0..if is_quick() { 1 } else { 50 } {
+        let steps = ["defragment", "records-copied", "defragment-step"].map(|point| (point, None));
+        let moments = (0..moments() / 4).map(|it| ("defragment", Some(Duration::from_millis(it))));
+        for (point, moment) in steps.into_iter().chain(moments) {
             let mut cluster = prepare_from(archive);
             let member = &mut cluster.members[0];
+            let mut held = has_test_points().then(|| member.hold(point));
             member.start();
             assert_whole(member);
-            let (store, begun) = (member.data_dir.join("member/store"), Instant::now());
-            while !store.join("older-releases-cannot-read-this-store.incoming").exists() {
-                assert!(begun.elapsed() < SOON, "the store keeps its format");
-                std::thread::sleep(Duration::from_micros(200));
+            let store = member.data_dir.join("member/store");
+            let note = store.join("older-releases-cannot-read-this-store.incoming");
+            wait_for("the new format", || note.exists());
+            held.iter().for_each(|held| held.wait_until_reached());
+            if let Some(moment) = moment {
+                held = None;
+                let_pass(moment);
             }
-            std::thread::sleep(Duration::from_millis(moment));
             member.kill();
+            drop(held);
             member.start();
             assert_whole(member);
             let records = store.join("0000000000000001/records");
             wait_for("segments", || records.read_dir().is_ok_and(|it| it.count() > 0));
-            member.kill();
-            member.start();
+            member.restart();
             assert_whole(member);
         }
     }
@@ -165,14 +177,12 @@ fn data_opens_whole_after_a_start_that_was_killed() {
     /// A start takes less, so the last ones are killed while they serve.
     const LATEST: Duration = Duration::from_millis(500);
     require_quorate();
-    let moments = if is_quick() { 8 } else { 200 };
-    for moment in 0..moments {
+    for moment in 0..moments() {
         let mut cluster = prepare_released();
         let member = &mut cluster.members[0];
         member.spawn();
-        std::thread::sleep(LATEST * moment / moments);
-        member.kill();
-        member.start();
+        let_pass(LATEST * moment as u32 / moments() as u32);
+        member.restart();
         assert_whole(member);
     }
 }

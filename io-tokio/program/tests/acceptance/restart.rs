@@ -2,50 +2,42 @@
 //! request.
 
 use std::fs;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::support::api::{Api, leader_of};
-use crate::support::history;
+use crate::support::api::leader_of;
 use crate::support::load::Load;
 use crate::support::{
-    self, Cluster, ELECTION_TIMEOUT, Options, READY, is_quick, is_quorate, wait_for, wal,
+    Cluster, ELECTION_TIMEOUT, Member, Options, READY, Stopwatch, history, is_quorate, let_pass,
+    require_quorate, wait_for, wait_for_some, wal,
 };
 
-/// Times of kills after the start of the load, in milliseconds; deliberately irregular.
-const MOMENTS: [u64; 8] = [213, 871, 97, 1_409, 37, 640, 1_103, 311];
+/// Numbers of acknowledged writes between kills; deliberately irregular.
+const WRITES: [usize; 8] = [213, 871, 97, 409, 1, 640, 37, 311];
 
 #[test]
 fn acknowledged_writes_survive_kills() {
-    let mut cluster = Cluster::start(1);
-    let addrs = [cluster.members[0].client];
-    let load = Load::start(&addrs, 16, Duration::from_millis(2));
-    let deaths = if is_quick() { 3 } else { MOMENTS.len() };
-    for moment in &MOMENTS[..deaths] {
-        std::thread::sleep(Duration::from_millis(*moment));
-        cluster.members[0].kill();
-        cluster.members[0].start();
-        let restarted = load.recorder.now();
-        wait_for("a write after the restart", || {
-            load.recorder.first_ack_since(restarted).is_some()
-        });
+    let mut cluster = Cluster::start_steady(1, &[]);
+    let load = Load::start(&cluster.clients(), 16, Duration::from_millis(2));
+    for writes in WRITES {
+        load.wait_for_acks(writes);
+        cluster.members[0].restart();
     }
+    load.wait_for_acks(1);
     let operations = load.stop();
-    let api = Api::new(addrs[0]);
+    let api = cluster.members[0].api();
     let state = api.range_all(false).expect("the member serves");
     let revision = state.header.expect("a header").revision;
     let changes = api.changes_until(revision).expect("the history can be watched");
     assert_eq!(history::find_faults(&operations, &changes), Vec::<String>::new());
     history::check_order(&operations, &changes);
-    let acknowledged = operations.iter().filter(|one| one.call.revision().is_some()).count();
-    assert!(acknowledged > 200, "too few answers to prove anything: {acknowledged}");
 }
 
 /// A member with some keys, killed.
 fn dead_member_with_keys(keys: usize) -> Cluster {
-    let mut cluster = Cluster::start(1);
-    let api = Api::new(cluster.members[0].client);
+    let mut cluster = Cluster::start_steady(1, &[]);
+    let api = cluster.members[0].api();
     for number in 0..keys {
         api.put(&format!("key/{number}"), vec![b'v'; 700]).expect("a put");
     }
@@ -54,7 +46,7 @@ fn dead_member_with_keys(keys: usize) -> Cluster {
 }
 
 fn key_count(cluster: &Cluster) -> i64 {
-    Api::new(cluster.members[0].client).range_all(false).expect("the member serves").count
+    cluster.members[0].api().range_all(false).expect("the member serves").count
 }
 
 #[test]
@@ -77,10 +69,8 @@ fn torn_last_record_is_truncated() {
     fs::write(&segment, bytes).expect("a segment");
     cluster.members[0].start();
     assert_eq!(key_count(&cluster), 40);
-    let api = Api::new(cluster.members[0].client);
-    api.put("after", b"v".to_vec()).expect("the log goes on");
-    cluster.members[0].kill();
-    cluster.members[0].start();
+    cluster.members[0].api().put("after", b"v".to_vec()).expect("the log goes on");
+    cluster.members[0].restart();
     assert_eq!(key_count(&cluster), 41);
 }
 
@@ -95,11 +85,7 @@ fn flipped_byte_inside_the_log_is_refused() {
     bytes[victim.start + 300] ^= 0x10;
     fs::write(&segment, bytes).expect("a segment");
 
-    cluster.members[0].spawn();
-    let status = cluster.members[0].wait_for_exit();
-    assert!(!status.success(), "{status}");
-    let log = cluster.members[0].log();
-    assert!(!log.contains(support::READY), "it serves from a damaged log");
+    let log = cluster.members[0].fail_to_start();
     if is_quorate() {
         let name = segment.file_name().expect("a name").to_string_lossy().into_owned();
         let names_the_place = |line: &str| {
@@ -134,60 +120,53 @@ fn member_that_waits_for_its_directory_exits_on_signal() {
 #[test]
 fn clients_are_not_served_before_a_leader_is_known() {
     let mut cluster = Cluster::start(3);
-    for member in &mut cluster.members {
-        member.kill();
-    }
+    cluster.members.iter_mut().for_each(Member::kill);
     cluster.members[0].spawn();
-    std::thread::sleep(2 * ELECTION_TIMEOUT);
-    assert!(!cluster.members[0].log().contains(support::READY), "it serves alone");
+    let_pass(2 * ELECTION_TIMEOUT);
+    assert!(!cluster.members[0].log().contains(READY), "it serves alone");
     cluster.members[1].spawn();
     cluster.members[0].wait_until_ready();
-    assert_ne!(Api::new(cluster.members[0].client).status().expect("a status").leader, 0);
+    assert_ne!(cluster.members[0].api().status().expect("a status").leader, 0);
 }
 
 #[test]
 fn leader_transfers_leadership_before_it_stops() {
-    let mut cluster = Cluster::start(3);
+    /// Members accept no longer one. An election before it has passed follows from a transfer.
+    const LONGEST_ELECTION_TIMEOUT: Duration = Duration::from_secs(50);
+    let timeout = format!("--election-timeout={}", LONGEST_ELECTION_TIMEOUT.as_millis());
+    let mut cluster = Cluster::start_with(3, &Options::with_flags(&[&timeout]));
     let leader = leader_of(&cluster);
-    let other = Api::new(cluster.members[(leader + 1) % 3].client);
+    let other = cluster.members[(leader + 1) % 3].api();
+    let since_last_write = Stopwatch::start();
     other.put("k", b"v".to_vec()).expect("a put");
     let before = other.status().expect("a status");
-
-    let asked = Instant::now();
-    cluster.members[leader].signal(Signal::TERM);
-    let mut after = before.clone();
-    wait_for("another leader", || {
-        after = other.status().expect("a status");
-        after.leader != 0 && after.leader != before.leader
+    cluster.members[leader].stop();
+    let after = wait_for_some("another leader", || {
+        other.status().ok().filter(|now| ![0, before.leader].contains(&now.leader))
     });
-    let handed_over = asked.elapsed();
-    cluster.members[leader].wait_for_exit();
-    let gone = asked.elapsed();
-    println!("another leader after {handed_over:?}, gone after {gone:?}");
     assert_eq!(after.raft_term, before.raft_term + 1);
-    assert!(handed_over <= Duration::from_millis(500), "handed over after {handed_over:?}");
-    assert!(gone <= Duration::from_millis(1_500), "gone after {gone:?}");
+    assert!(!since_last_write.has_reached(LONGEST_ELECTION_TIMEOUT), "no transfer took place");
 }
 
 /// The first write has an entry for each member, and then the hard state.
 #[test]
 fn cluster_forms_after_its_first_write_was_torn() {
-    crate::support::require_quorate();
+    require_quorate();
     for (size, kept) in [(1, 1), (2, 1), (2, 2)] {
         let mut cluster = Cluster::start(size);
-        cluster.members.iter_mut().for_each(|member| member.kill());
+        cluster.members.iter_mut().for_each(Member::kill);
         for member in &mut cluster.members {
-            let path = &crate::support::wal::segments(&member.data_dir)[0];
-            let log = std::fs::read(path).unwrap();
-            let mut entries = crate::support::wal::frames(&log);
+            let path = &wal::segments(&member.data_dir)[0];
+            let log = fs::read(path).unwrap();
+            let mut entries = wal::frames(&log);
             entries.retain(|frame| log[frame.clone()].windows(8).any(|it| it == b"peerURLs"));
-            std::fs::write(path, &log[..entries[kept - 1].end]).unwrap();
-            std::fs::remove_dir_all(member.data_dir.join("member/store")).unwrap();
+            fs::write(path, &log[..entries[kept - 1].end]).unwrap();
+            fs::remove_dir_all(member.data_dir.join("member/store")).unwrap();
             for note in ["synced", "in-use"] {
-                std::fs::remove_file(path.with_file_name(note)).unwrap();
+                fs::remove_file(path.with_file_name(note)).unwrap();
             }
             member.spawn();
         }
-        cluster.members.iter_mut().for_each(|member| member.wait_until_ready());
+        cluster.members.iter_mut().for_each(Member::wait_until_ready);
     }
 }

@@ -3,71 +3,81 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use quorate_proto::authpb::Permission;
 use quorate_proto::etcdserverpb as pb;
-use quorate_proto::etcdserverpb::auth_client::AuthClient;
-use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
-use rustix::process::Signal;
 
-use crate::support::api::Api;
-use crate::support::offline::{BlockingClient, Contents, Tool, text};
+use crate::support::api::{Api, channel};
+use crate::support::files::SmallDisk;
+use crate::support::offline::{BlockingClient, Contents, Tool, ctl, ctl_all, text};
 use crate::support::secured::flag;
-use crate::support::{self, Cluster, Options, reference_etcd};
-
-const END_MAX: std::time::Duration = std::time::Duration::from_secs(20);
+use crate::support::{self, Cluster, Options, reference_etcd, wait_for_async};
 
 /// A Quorate member with contents, and its snapshot.
 fn saved() -> (Cluster, Contents, PathBuf) {
-    let cluster = Cluster::start(1);
-    let asked = BlockingClient::new(cluster.members[0].client);
-    asked.fill();
+    let cluster = Cluster::start_steady(1, &[]);
+    let client = BlockingClient::new(cluster.members[0].client);
+    client.fill();
     let file = cluster.dir().join("ours.db");
-    asked.save(&file);
-    let contents = asked.contents();
+    client.save(&file);
+    let contents = client.contents();
     (cluster, contents, file)
 }
 
-/// A new single-member cluster restored from `file`, and its contents.
-fn restored(by: &Tool, program: Option<&Path>, file: &Path, more: &[&str]) -> (Cluster, Contents) {
-    let mut cluster = Cluster::prepare(1, &Options::default());
-    by.restore(file, &cluster.members[0], &cluster.members, more);
-    let member = &mut cluster.members[0];
-    if let Some(program) = program {
-        member.program = program.to_owned();
+/// A server, and its tool for restores.
+struct Product {
+    server: PathBuf,
+    tool: Tool,
+}
+
+impl Product {
+    fn ours() -> Self {
+        Self { server: support::program(), tool: Tool::ours() }
     }
-    member.start();
-    let asked = BlockingClient::new(member.client);
-    let (peer, (_, members)) = (format!("http://{}", member.peer), asked.members());
-    assert_eq!(members.len(), 1);
-    assert_eq!(members[0].1, [peer]);
-    let contents = asked.contents();
-    (cluster, contents)
+
+    fn etcd() -> Self {
+        Self { server: reference_etcd::find(), tool: Tool::etcdutl() }
+    }
+
+    /// Restores a new single member from `file`, and starts it.
+    fn restore(&self, file: &Path, more: &[&str]) -> Cluster {
+        let mut cluster = Cluster::prepare(1, &Options::default());
+        self.tool.restore(file, &cluster.members[0], more);
+        cluster.members[0].program.clone_from(&self.server);
+        cluster.start_prepared();
+        cluster
+    }
+
+    /// Like `restore`, and reads the member's contents.
+    fn restored(&self, file: &Path, more: &[&str]) -> (Cluster, Contents) {
+        let cluster = self.restore(file, more);
+        let client = BlockingClient::new(cluster.members[0].client);
+        let peer_urls: Vec<_> = client.members().1.into_iter().map(|(_, urls)| urls).collect();
+        assert_eq!(peer_urls, [[cluster.members[0].peer_url()]]);
+        (cluster, client.contents())
+    }
 }
 
 #[test]
 fn snapshot_round_trips_through_etcd() {
-    let (etcd_program, etcdutl) = (reference_etcd::find(), Tool::etcdutl());
+    let reference = Product::etcd();
     let (_ours, before, file) = saved();
-    let (etcd, there) = restored(&etcdutl, Some(&etcd_program), &file, &[]);
+    let (etcd, there) = reference.restored(&file, &[]);
     assert_eq!(there, before);
 
-    let asked = BlockingClient::new(etcd.members[0].client);
-    asked.put("written by etcd");
+    let client = BlockingClient::new(etcd.members[0].client);
+    client.put("written by etcd");
     let back = etcd.dir().join("etcds.db");
-    asked.save(&back);
-    let there = asked.contents();
-    let (ours, here) = restored(&Tool::ours(), None, &back, &[]);
-    assert_eq!(here, there);
-    assert_eq!(ours.members.len(), 1);
+    client.save(&back);
+    let there = client.contents();
+    assert_eq!(Product::ours().restored(&back, &[]).1, there);
 }
 
 /// Two of these records fill a leaf, and 123 leaves a branch.
 #[test]
 fn etcd_compacts_snapshots_whose_last_branch_is_nearly_empty_or_full() {
-    let (etcd_program, etcdutl) = (reference_etcd::find(), Tool::etcdutl());
-    let ours = Cluster::start(1);
-    let (api, file) = (Api::new(ours.members[0].client), ours.dir().join("ours.db"));
+    let reference = Product::etcd();
+    let ours = Cluster::start_steady(1, &[]);
+    let (api, file) = (ours.members[0].api(), ours.dir().join("ours.db"));
     let put = |key: String| api.put(&key, vec![b'v'; 1_900]).expect("a put");
     let mut written = 0;
     for leaves in [123, 124, 125, 245, 246, 247] {
@@ -79,36 +89,27 @@ fn etcd_compacts_snapshots_whose_last_branch_is_nearly_empty_or_full() {
         put(format!("last {leaves}"));
         let revision = put(format!("last {leaves}"));
         BlockingClient::new(ours.members[0].client).save(&file);
-        let mut etcd = Cluster::prepare(1, &Options::default());
-        etcdutl.restore(&file, &etcd.members[0], &etcd.members, &[]);
-        etcd.members[0].program = etcd_program.clone();
-        etcd.members[0].start();
-        let compacted = block_on(async {
-            let mut kv = KvClient::new(support::api::channel(etcd.members[0].client));
-            kv.compact(pb::CompactionRequest { revision, physical: true }).await
-        });
+        let etcd = reference.restore(&file, &[]);
+        let compacted = etcd.members[0].api().compact_physically(revision);
         compacted.unwrap_or_else(|status| panic!("{leaves} leaves: {status}"));
         let keys = |api: &Api| api.range_all(false).expect("all keys").kvs;
-        assert!(keys(&Api::new(etcd.members[0].client)) == keys(&api), "{leaves} leaves");
+        assert!(keys(&etcd.members[0].api()) == keys(&api), "{leaves} leaves");
     }
 }
 
 #[test]
 fn stopped_member_is_exported_to_etcd_with_all_log_entries() {
-    let (etcd_program, etcdutl) = (reference_etcd::find(), Tool::etcdutl());
-    let mut etcd = Cluster::prepare(1, &Options::default());
+    let reference = Product::etcd();
+    let mut etcd = Cluster::start_program(&reference.server, 1, &[]);
     let member = &mut etcd.members[0];
-    member.program = etcd_program.clone();
-    member.start();
-    let asked = BlockingClient::new(member.client);
-    asked.fill();
-    member.signal(Signal::TERM);
-    member.wait_for_exit();
+    let client = BlockingClient::new(member.client);
+    client.fill();
+    member.stop();
     // From now on, entries are only in the log, also after adoption.
     member.replace_flag("backend-batch-interval", "1h");
     member.start();
-    (0..20).for_each(|number| asked.put(&format!("late/{number}")));
-    let before = asked.contents();
+    (0..20).for_each(|number| client.put(&format!("late/{number}")));
+    let before = client.contents();
     member.kill();
     let (_, remarks) = Tool::ours().run(&["adopt", text(&member.data_dir)]);
     assert!(!remarks.contains(" 0 more in the log"), "{remarks}");
@@ -118,133 +119,55 @@ fn stopped_member_is_exported_to_etcd_with_all_log_entries() {
     let save = ["snapshot", "save", text(&file), &data_dir];
     let (said, _) = Tool::ours().run(&save);
     assert_eq!(said, format!("Snapshot saved at {}\n", file.display()));
-    let (_, there) = restored(&etcdutl, Some(&etcd_program), &file, &[]);
+    let (_, there) = reference.restored(&file, &[]);
     assert_eq!(there, before);
 
     // The member itself goes on, and is not saved while it runs.
     etcd.members[0].program = support::program();
     etcd.members[0].start();
-    assert_eq!(asked.contents(), before);
-    asked.put("written by Quorate");
-    let before = asked.contents();
+    assert_eq!(client.contents(), before);
+    client.put("written by Quorate");
+    let before = client.contents();
     let (_, error_output) = Tool::ours().fail(&[&save[..], &["--timeout=100ms"]].concat());
     assert!(error_output.contains("stop the server that runs here first"), "{error_output}");
     etcd.members[0].kill();
     Tool::ours().run(&save);
-    let (_, there) = restored(&etcdutl, Some(&etcd_program), &file, &[]);
+    let (_, there) = reference.restored(&file, &[]);
     assert_eq!(there, before);
 }
 
-/// A server on which only root's token has permissions.
-struct Guarded {
-    runtime: tokio::runtime::Runtime,
-    channel: tonic::transport::Channel,
-}
-
-impl Guarded {
-    fn new(cluster: &Cluster) -> Self {
-        let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-        let server = cluster.members[0].client;
-        let channel = runtime.block_on(async { support::api::channel(server) });
-        Self { runtime, channel }
-    }
-
-    fn set_up(&self) {
-        let mut auth = AuthClient::new(self.channel.clone());
-        self.runtime.block_on(async {
-            for (name, password) in [("root", "rpw"), ("alice", "apw")] {
-                let (name, password) = (name.to_owned(), password.to_owned());
-                let add = pb::AuthUserAddRequest { name, password, ..Default::default() };
-                auth.user_add(add).await.expect("a user");
-            }
-            let name = "app".to_owned();
-            auth.role_add(pb::AuthRoleAddRequest { name }).await.expect("a role");
-            let (name, key) = ("app".to_owned(), "a".into());
-            let perm = Some(Permission { perm_type: 2, key, range_end: "b".into() });
-            let permit = pb::AuthRoleGrantPermissionRequest { name, perm };
-            auth.role_grant_permission(permit).await.expect("a permission");
-            for (user, role) in [("root", "root"), ("alice", "app")] {
-                let (user, role) = (user.to_owned(), role.to_owned());
-                let grant = pb::AuthUserGrantRoleRequest { user, role };
-                auth.user_grant_role(grant).await.expect("a grant");
-            }
-            auth.auth_enable(pb::AuthEnableRequest {}).await.expect("users");
-        });
-    }
-
-    fn as_root<T>(&self, message: T) -> tonic::Request<T> {
-        let (name, password) = ("root".to_owned(), "rpw".to_owned());
-        let ask = pb::AuthenticateRequest { name, password };
-        let mut auth = AuthClient::new(self.channel.clone());
-        let answer = self.runtime.block_on(auth.authenticate(ask)).expect("a token");
-        let mut call = tonic::Request::new(message);
-        let token = answer.into_inner().token.parse().expect("letters");
-        call.metadata_mut().insert("token", token);
-        call
-    }
-
-    fn save(&self, file: &Path) {
-        let call = self.as_root(pb::SnapshotRequest {});
-        let mut maintenance = MaintenanceClient::new(self.channel.clone());
-        let bytes = self.runtime.block_on(async {
-            let mut pieces = maintenance.snapshot(call).await.expect("a snapshot").into_inner();
-            let mut bytes = Vec::new();
-            while let Some(piece) = pieces.message().await.expect("a piece") {
-                bytes.extend_from_slice(&piece.blob);
-            }
-            bytes
-        });
-        fs::write(file, bytes).expect("room");
-    }
-
-    /// Everything about users and roles, and a check that other users are refused.
-    fn told(&self) -> String {
-        let mut auth = AuthClient::new(self.channel.clone());
-        let status = self.runtime.block_on(auth.auth_status(pb::AuthStatusRequest {}));
-        let status = status.expect("an answer").into_inner();
-        let call = self.as_root(pb::AuthUserListRequest {});
-        let users = self.runtime.block_on(auth.user_list(call)).expect("root may").into_inner();
-        let call = self.as_root(pb::AuthRoleGetRequest { role: "app".to_owned() });
-        let role = self.runtime.block_on(auth.role_get(call)).expect("root may").into_inner();
-        let call = self.as_root(pb::AuthUserGetRequest { name: "alice".to_owned() });
-        let alice = self.runtime.block_on(auth.user_get(call)).expect("root may").into_inner();
-        let put = pb::PutRequest { key: "a".into(), ..Default::default() };
-        let refused = self.runtime.block_on(KvClient::new(self.channel.clone()).put(put));
-        let refused = refused.expect_err("nobody may").message().to_owned();
-        let (revision, users) = (status.auth_revision, users.users);
-        format!("{revision} {users:?} {:?} {:?} {refused}", role.perm, alice.roles)
-    }
+/// Everything about users and roles, and the refusal that a client without a login gets.
+fn users(cluster: &Cluster) -> (Vec<String>, String) {
+    let ask = |words| ctl(&cluster.endpoints(), &format!("{words} --user=root:rpw")).expect(words);
+    let answers = ["auth status", "user list", "role get app", "user get alice"].map(ask);
+    let refused = cluster.members[0].api().put("a", Vec::new()).expect_err("nobody may");
+    (answers.into(), refused.message().to_owned())
 }
 
 #[test]
 fn users_round_trip_through_etcd() {
-    let (etcd_program, etcdutl) = (reference_etcd::find(), Tool::etcdutl());
-    let ours = Cluster::start(1);
-    let before = Guarded::new(&ours);
-    before.set_up();
-    let there = ours.dir().join("ours.db");
-    before.save(&there);
-    let mut etcd = Cluster::prepare(1, &Options::default());
-    etcdutl.restore(&there, &etcd.members[0], &etcd.members, &[]);
-    etcd.members[0].program = etcd_program;
-    etcd.members[0].start();
-    let between = Guarded::new(&etcd);
-    assert_eq!(between.told(), before.told());
-    let back = etcd.dir().join("etcds.db");
-    between.save(&back);
-    let mut again = Cluster::prepare(1, &Options::default());
-    Tool::ours().restore(&back, &again.members[0], &again.members, &[]);
-    again.members[0].start();
-    assert_eq!(Guarded::new(&again).told(), before.told());
+    let products = [Product::etcd(), Product::ours()];
+    let mut cluster = Cluster::start_steady(1, &["--bcrypt-cost=4"]);
+    let set_up = "user add root:rpw;user add alice:apw;role add app;\
+                  role grant-permission app readwrite a b;user grant-role root root;\
+                  user grant-role alice app;auth enable";
+    ctl_all(&cluster.endpoints(), &set_up.split(';').collect::<Vec<_>>());
+    let before = users(&cluster);
+    for product in products {
+        let file = cluster.dir().join("saved.db");
+        ctl_all(&cluster.endpoints(), &[&format!("snapshot save {} --user=root:rpw", text(&file))]);
+        cluster = product.restore(&file, &[]);
+        assert_eq!(users(&cluster), before);
+    }
 }
 
 #[test]
 fn revisions_are_bumped_as_by_etcdutl() {
-    let (etcd_program, etcdutl) = (reference_etcd::find(), Tool::etcdutl());
+    let reference = Product::etcd();
     let (_cluster, before, file) = saved();
     let lift = ["--bump-revision=1000", "--mark-compacted"];
-    let (_etcd, there) = restored(&etcdutl, Some(&etcd_program), &file, &lift);
-    let (_ours, here) = restored(&Tool::ours(), None, &file, &lift);
+    let (_etcd, there) = reference.restored(&file, &lift);
+    let (_ours, here) = Product::ours().restored(&file, &lift);
     assert_eq!(here, there);
     assert_eq!(here.revision, before.revision + 1_000);
     assert_eq!(here.kvs, before.kvs);
@@ -289,22 +212,18 @@ fn snapshot_saved_during_a_downgrade_is_restored_as_by_etcd() {
     use pb::downgrade_request::DowngradeAction::{Cancel, Enable};
     let (cluster, before, file) = saved();
     let has_version = |api: &Api, version: &str| {
-        let told = || api.status().expect("a status").storage_version;
-        support::wait_for(version, || told() == version);
+        support::wait_for(version, || api.status().expect("a status").storage_version == version);
     };
-    let api = Api::new(cluster.members[0].client);
+    let api = cluster.members[0].api();
     api.downgrade(Enable, "3.6").expect("a downgrade");
     has_version(&api, "3.6.0");
-    let endpoint = format!("--endpoints={}", cluster.endpoints());
-    let mut save = std::process::Command::new(env!("CARGO_BIN_EXE_quorate"));
-    let saved = save.args(["ctl", &endpoint, "snapshot", "save", text(&file)]).output();
-    assert!(saved.expect("the tool runs").status.success());
-    for (tool, program) in [(Tool::ours(), None), (Tool::etcdutl(), Some(reference_etcd::find()))] {
-        let (restored, contents) = restored(&tool, program.as_deref(), &file, &[]);
+    ctl_all(&cluster.endpoints(), &[&format!("snapshot save {}", text(&file))]);
+    for product in [Product::ours(), Product::etcd()] {
+        let (restored, contents) = product.restored(&file, &[]);
         assert_eq!(contents, before);
-        let api = Api::new(restored.members[0].client);
+        let api = restored.members[0].api();
         let downgrade = api.status().expect("a status").downgrade_info;
-        assert!(downgrade.is_some_and(|it| it.enabled), "{program:?}");
+        assert!(downgrade.is_some_and(|it| it.enabled), "{:?}", product.server);
         api.downgrade(Cancel, "").expect("the downgrade's end");
         has_version(&api, "3.7.0");
     }
@@ -314,7 +233,7 @@ fn snapshot_saved_during_a_downgrade_is_restored_as_by_etcd() {
 fn restore_on_a_full_disk_leaves_nothing_behind() {
     let (cluster, _, file) = saved();
     let target = cluster.dir().join("small");
-    let _disk = crate::maintenance::SmallDisk::mount(&target, 8 << 20);
+    let _disk = SmallDisk::mount(&target, 8 << 20);
     let restore = ["snapshot", "restore", text(&file), "--data-dir", text(&target)];
     let (_, error) = Tool::ours().fail(&restore);
     assert!(error.contains("No space left on device"), "{error}");
@@ -326,18 +245,17 @@ fn three_members_restore_one_snapshot() {
     let (_before, before, file) = saved();
     let mut cluster = Cluster::prepare(3, &Options::default());
     for member in &cluster.members {
-        Tool::ours().restore(&file, member, &cluster.members, &[]);
+        Tool::ours().restore(&file, member, &[]);
         let again = ["snapshot", "restore", text(&file), "--data-dir", text(&member.data_dir)];
         let (code, error_output) = Tool::ours().fail(&again);
         assert_eq!(code, 1);
         assert!(error_output.contains("not empty or could not be read"), "{error_output}");
     }
-    cluster.members.iter_mut().for_each(support::Member::spawn);
-    cluster.members.iter_mut().for_each(support::Member::wait_until_ready);
+    cluster.start_prepared();
     for member in &cluster.members {
-        let asked = BlockingClient::new(member.client);
-        assert_eq!(asked.contents(), before);
-        assert_eq!(asked.members().1.len(), 3);
+        let client = BlockingClient::new(member.client);
+        assert_eq!(client.contents(), before);
+        assert_eq!(client.members().1.len(), 3);
     }
     BlockingClient::new(cluster.members[1].client).put("and it goes on");
 }
@@ -369,7 +287,7 @@ fn damaged_snapshots_are_refused_and_leave_nothing_behind() {
     refuse(&database[..database.len() - 4_096], &["--skip-hash-check"]);
 
     fs::write(&bad, database).expect("a file");
-    let (_again, _) = restored(&Tool::ours(), None, &bad, &["--skip-hash-check"]);
+    Product::ours().restored(&bad, &["--skip-hash-check"]);
 }
 
 #[test]
@@ -379,8 +297,7 @@ fn data_of_stopped_member_is_checked() {
     let data_dir = text(&member.data_dir).to_owned();
     let check = ["check", &data_dir, "--timeout=100ms"];
     assert!(Tool::ours().fail(&check).1.contains("is held by another process"));
-    member.signal(Signal::TERM);
-    member.wait_for_exit();
+    member.stop();
 
     let (verdict, remarks) = Tool::ours().run(&check);
     assert!(verdict.ends_with(" is sound\n"), "{verdict}");
@@ -402,64 +319,46 @@ fn data_of_stopped_member_is_checked() {
     assert!(error_output.contains("is damaged at offset"), "{error_output}");
 }
 
-fn block_on<T>(work: impl Future<Output = T>) -> T {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.expect("a runtime").block_on(work)
-}
-
 /// A slow client gets the state at the time of its request.
 #[test]
 fn snapshot_is_stable_during_download() {
-    let (cluster, before, _) = saved();
-    let (addr, file) = (cluster.members[0].client, cluster.dir().join("slow.db"));
-    let asked = BlockingClient::new(addr);
-    block_on(async {
-        let mut client = MaintenanceClient::new(support::api::channel(addr));
-        let answer = client.snapshot(pb::SnapshotRequest {}).await.expect("a snapshot");
+    let (cluster, before, file) = saved();
+    let writer = cluster.members[0].api();
+    let content = cluster.members[0].api().call(support::DEADLINE, async |channel| {
+        let answer = MaintenanceClient::new(channel).snapshot(pb::SnapshotRequest {}).await?;
         let mut messages = answer.into_inner();
-        let first = messages.message().await.expect("a message").expect("one at least");
-        let mut content = first.blob.to_vec();
-        std::thread::spawn(move || (0..50).for_each(|number| asked.put(&format!("late/{number}"))))
-            .join()
-            .expect("puts");
-        while let Some(message) = messages.message().await.expect("a message") {
+        let mut content = messages.message().await?.expect("one at least").blob.to_vec();
+        let write = move || (0..50).all(|n| writer.put(&format!("late/{n}"), Vec::new()).is_ok());
+        assert!(std::thread::spawn(write).join().expect("puts"));
+        while let Some(message) = messages.message().await? {
             content.extend_from_slice(&message.blob);
         }
-        fs::write(&file, content).expect("a file");
+        Ok(tonic::Response::new(content))
     });
+    fs::write(&file, content.expect("a snapshot")).expect("a file");
     let (printed, _) = Tool::ours().run(&["snapshot", "status", text(&file), "-w", "json"]);
     assert!(printed.contains(&format!("\"revision\":{},", before.revision)), "{printed}");
 }
 
 /// With the maximum number of slow downloads, the next one is refused until one of them ends.
 #[test]
-fn concurrent_downloads_are_limited() {
-    let cluster = Cluster::start(1);
+async fn concurrent_downloads_are_limited() {
+    let cluster = Cluster::start_steady(1, &[]);
     let addr = cluster.members[0].client;
-    block_on(async {
-        let channel = support::api::channel(addr);
-        let mut kv = KvClient::new(channel.clone());
-        // More than a connection buffers.
-        for number in 0..8 {
-            let key = format!("large/{number}").into();
-            let value = vec![number; 1 << 20].into();
-            kv.put(pb::PutRequest { key, value, ..Default::default() }).await.expect("a put");
+    // A connection buffers less than this.
+    let put = move |n: u8| Api::new(addr).put(&format!("large/{n}"), vec![n; 1 << 20]).is_ok();
+    assert!(std::thread::spawn(move || (0..8).all(put)).join().expect("puts"));
+    let mut client = MaintenanceClient::new(channel(addr));
+    let mut idle = Vec::new();
+    let refused = loop {
+        match client.snapshot(pb::SnapshotRequest {}).await {
+            Ok(answer) => idle.push(answer),
+            Err(status) => break status,
         }
-        let mut client = MaintenanceClient::new(channel);
-        let mut idle = Vec::new();
-        let refused = loop {
-            match client.snapshot(pb::SnapshotRequest {}).await {
-                Ok(answer) => idle.push(answer),
-                Err(status) => break status,
-            }
-        };
-        assert_eq!(refused.message(), "etcdserver: too many requests");
-        assert_eq!(idle.len(), 64);
-        drop(idle.pop());
-        let deadline = std::time::Instant::now() + END_MAX;
-        while let Err(status) = client.snapshot(pb::SnapshotRequest {}).await {
-            assert!(std::time::Instant::now() < deadline, "{status}");
-            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-        }
-    });
+    };
+    assert_eq!(refused.message(), "etcdserver: too many requests");
+    assert_eq!(idle.len(), 64);
+    drop(idle.pop());
+    let is_served = async || client.snapshot(pb::SnapshotRequest {}).await.is_ok();
+    wait_for_async("another download", is_served).await;
 }

@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::time::{Duration, Instant};
 
 use hyper::server::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -20,12 +19,10 @@ use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
 use tonic::{Request, Response, Status};
 
 use crate::support::wire::ask;
-use crate::support::{Cluster, Options, free_addr};
+use crate::support::{Cluster, DEADLINE, free_addr, wait_for_some};
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 const CALLER: &str = "00f067aa0ba902b7";
-/// Timeout for spans, which are sent in batches every few seconds.
-const SENT_WITHIN: Duration = Duration::from_secs(40);
 
 /// A collector that forwards what it receives.
 struct Collector(Sender<ExportTraceServiceRequest>);
@@ -59,7 +56,7 @@ fn collect(at: SocketAddr) -> Receiver<ExportTraceServiceRequest> {
 }
 
 /// Attributes as text, in order.
-fn told(attributes: &[KeyValue]) -> Vec<String> {
+fn texts(attributes: &[KeyValue]) -> Vec<String> {
     let text = |attribute: &KeyValue| {
         let value = attribute.value.as_ref().and_then(|value| value.value.clone());
         let value = match value {
@@ -70,9 +67,9 @@ fn told(attributes: &[KeyValue]) -> Vec<String> {
         };
         format!("{}={value}", attribute.key)
     };
-    let mut told: Vec<String> = attributes.iter().map(text).collect();
-    told.sort_unstable();
-    told
+    let mut texts: Vec<String> = attributes.iter().map(text).collect();
+    texts.sort_unstable();
+    texts
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -81,15 +78,13 @@ fn hex(bytes: &[u8]) -> String {
 
 /// Spans of this trace by name, once there are `count` of them.
 fn spans(received: &Receiver<ExportTraceServiceRequest>, count: usize) -> Vec<Span> {
-    let deadline = Instant::now() + SENT_WITHIN;
     let mut spans: Vec<Span> = Vec::new();
     while spans.len() < count {
-        let left = deadline.saturating_duration_since(Instant::now());
-        let batch = received.recv_timeout(left).expect("a batch of spans");
+        let batch = received.recv_timeout(DEADLINE).expect("a batch of spans");
         for of_resource in batch.resource_spans {
             let resource = of_resource.resource.expect("a resource");
             assert_eq!(
-                told(&resource.attributes),
+                texts(&resource.attributes),
                 ["service.instance.id=one", "service.name=etcd"]
             );
             spans.extend(of_resource.scope_spans.into_iter().flat_map(|scope| scope.spans));
@@ -104,11 +99,11 @@ fn trace_of_caller_is_continued_to_collector() {
     let place = free_addr();
     let received = collect(place);
     let flags = [
-        "--enable-distributed-tracing".to_owned(),
-        format!("--distributed-tracing-address={place}"),
-        "--distributed-tracing-instance-id=one".to_owned(),
+        "--enable-distributed-tracing",
+        &format!("--distributed-tracing-address={place}"),
+        "--distributed-tracing-instance-id=one",
     ];
-    let cluster = Cluster::start_with(1, &Options { flags: flags.to_vec() });
+    let cluster = Cluster::start_steady(1, &flags);
     let server = cluster.members[0].client;
     let parent =
         |sampled: &str| format!("grpc-metadata-traceparent: 00-{TRACE}-{CALLER}-{sampled}\r\n");
@@ -139,28 +134,27 @@ fn trace_of_caller_is_continued_to_collector() {
         let method = format!("rpc.method={method}");
         [method, format!("rpc.response.status_code={code}"), "rpc.system.name=grpc".to_owned()]
     };
-    assert_eq!(told(&spans[0].attributes), expected(put, "OK"));
-    let mut codes = [told(&spans[1].attributes), told(&spans[2].attributes)];
+    assert_eq!(texts(&spans[0].attributes), expected(put, "OK"));
+    let mut codes = [texts(&spans[1].attributes), texts(&spans[2].attributes)];
     codes.sort();
     assert_eq!(codes, [expected(range, "INVALID_ARGUMENT"), expected(range, "OK")]);
-    assert_eq!(told(&spans[3].attributes), ["key=foo"]);
+    assert_eq!(texts(&spans[3].attributes), ["key=foo"]);
     assert_eq!(spans[3].parent_span_id, spans[0].span_id);
-    let asked = spans[4..].iter().map(|span| told(&span.attributes));
-    let asked = asked.flatten().filter(|text| text.starts_with("range_begin=f"));
-    assert_eq!(asked.count(), 1);
+    let attributes = spans[4..].iter().map(|span| texts(&span.attributes));
+    assert_eq!(attributes.flatten().filter(|text| text.starts_with("range_begin=f")).count(), 1);
 }
 
 #[test]
 fn slow_calls_are_logged_without_values() {
     let dir = tempfile::TempDir::new().expect("a directory");
     let path = dir.path().join("etcd.log");
-    let flags = vec![
-        "--warning-apply-duration=1ns".to_owned(),
-        "--warning-unary-request-duration=1ns".to_owned(),
-        format!("--log-outputs=stderr,{}", path.display()),
-        "--enable-log-rotation".to_owned(),
+    let flags = [
+        "--warning-apply-duration=1ns",
+        "--warning-unary-request-duration=1ns",
+        &format!("--log-outputs=stderr,{}", path.display()),
+        "--enable-log-rotation",
     ];
-    let cluster = Cluster::start_with(1, &Options { flags });
+    let cluster = Cluster::start_steady(1, &flags);
     let server = cluster.members[0].client;
     let put = br#"{"key":"Zm9v","value":"c2VjcmV0"}"#;
     assert_eq!(ask(server, "POST /v3/kv/put", "", put).0, 200);
@@ -168,7 +162,9 @@ fn slow_calls_are_logged_without_values() {
     let txn = br#"{"success":[{"request_range":{"key":"Zm9v"}}]}"#;
     assert_eq!(ask(server, "POST /v3/kv/txn", "", txn).0, 200);
     assert_eq!(ask(server, "POST /v3/kv/deleterange", "", br#"{"key":"Zm9v"}"#).0, 200);
-    let log = std::fs::read_to_string(&path).expect("a log");
+    let is_complete = |log: &String| log.contains("KV/DeleteRange") && log.ends_with('\n');
+    let log =
+        wait_for_some("the last line", || std::fs::read_to_string(&path).ok().filter(is_complete));
     let lines: Vec<serde_json::Value> =
         log.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
     let said = |message: &str, name: &str, value: &str| {

@@ -9,7 +9,7 @@ use quorate_core::auth::AuthInfo;
 use quorate_core::error::{Refusal, StorageFault};
 use quorate_core::ids::{LogIndex, MemberId, RequestId, StreamId, Term, Token};
 use quorate_core::output::{Batch, Persist};
-use quorate_core::peer::PeerMessage;
+use quorate_core::peer::{Message, PeerMessage};
 use quorate_core::storage::{Entry, EntryKind, SnapshotMetadata, StateRead, Table};
 use quorate_core::time::{Time, Wake};
 use quorate_core::{
@@ -24,9 +24,29 @@ use quorate_io_tokio::transport::IoThreads;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::peer::snapshot_chunk::Chunk;
 use quorate_proto::peer::{SnapshotChunk, SnapshotEnd, SnapshotHeader};
-use quorate_proto::raftpb;
+use quorate_proto::raftpb::{self, MessageType};
+use tokio::task::JoinHandle;
 
-type Events = Arc<Mutex<Vec<String>>>;
+use crate::DEADLINE;
+use crate::wait::wait_for_async;
+
+/// What the machines and the disks have done, in order.
+#[derive(Clone, Default)]
+struct Events(Arc<Mutex<Vec<String>>>);
+
+impl Events {
+    fn add(&self, event: impl Into<String>) {
+        self.0.lock().unwrap().push(event.into());
+    }
+
+    async fn wait_for(&self, event: &str) {
+        wait_for_async(event, async || self.0.lock().unwrap().iter().any(|it| it == event)).await;
+    }
+
+    fn take(&self) -> Vec<String> {
+        std::mem::take(&mut self.0.lock().unwrap())
+    }
+}
 
 /// A replica that commits an entry as soon as it is persisted, and installs on a `MsgSnap`.
 #[derive(Default)]
@@ -36,6 +56,7 @@ struct EchoReplica {
     sent: Vec<(u64, Vec<Entry>)>,
     last: u64,
     number: u64,
+    events: Events,
 }
 
 impl Machine for EchoReplica {
@@ -56,8 +77,10 @@ impl Machine for EchoReplica {
             }
             ReplicaInput::Peer { message, .. } => {
                 let kind = message.r#type();
-                assert_ne!(kind, raftpb::MessageType::MsgHup, "this one panics on purpose");
-                let Some(about) = message.snapshot.and_then(|it| it.metadata) else { return };
+                assert_ne!(kind, MessageType::MsgHup, "this one panics on purpose");
+                let Some(about) = message.snapshot.and_then(|it| it.metadata) else {
+                    return self.events.add("message from a peer");
+                };
                 let metadata =
                     SnapshotMetadata { index: LogIndex(about.index), ..Default::default() };
                 self.number += 1;
@@ -75,6 +98,7 @@ impl Machine for EchoReplica {
     fn poll_output(&mut self) -> Option<ReplicaOutput> {
         if !self.proposed.is_empty() {
             self.number += 1;
+            self.events.add(format!("proposed {}", self.last));
             let entries = std::mem::take(&mut self.proposed);
             self.sent.push((self.number, entries.clone()));
             let number = self.number;
@@ -108,7 +132,7 @@ impl KvStore {
     fn new(events: &Events) -> Self {
         let outputs = vec![StateOutput::Publish(a_view(0))];
         let (ticks, late) = (Arc::default(), Vec::new());
-        Self { outputs, events: Arc::clone(events), epoch: 0, ticks, late }
+        Self { outputs, events: events.clone(), epoch: 0, ticks, late }
     }
 
     fn apply(&mut self, entry: &Entry) {
@@ -126,10 +150,6 @@ impl KvStore {
             self.outputs.push(StateOutput::Respond { token, result });
         }
         self.outputs.push(StateOutput::Publish(a_view(entry.index.get())));
-    }
-
-    fn tell(&self, event: String) {
-        self.events.lock().unwrap().push(event);
     }
 }
 
@@ -151,7 +171,7 @@ impl Machine for KvStore {
             }
             StateInput::Request { token, .. } => {
                 self.late.push(token);
-                self.tell("a request to be answered late".into());
+                self.events.add("a request to be answered late");
             }
             StateInput::Read { token } => {
                 self.outputs.push(StateOutput::ReadReady { token, result: Ok(a_view(99)) });
@@ -166,14 +186,14 @@ impl Machine for KvStore {
                     self.outputs.push(StateOutput::Stream { stream, frame });
                 }
             }
-            StateInput::StreamReady { frames, .. } => self.tell(format!("credit {frames}")),
-            StateInput::StreamClosed { stream: StreamId(_) } => self.tell("closed".into()),
+            StateInput::StreamReady { frames, .. } => self.events.add(format!("credit {frames}")),
+            StateInput::StreamClosed { stream: StreamId(_) } => self.events.add("closed"),
             StateInput::Committed { entries } => entries.iter().for_each(|e| self.apply(e)),
-            StateInput::Stored { number, .. } => self.tell(format!("stored {number}")),
-            StateInput::Synced { number } => self.tell(format!("synced {number}")),
+            StateInput::Stored { number, .. } => self.events.add(format!("stored {number}")),
+            StateInput::Synced { number } => self.events.add(format!("synced {number}")),
             StateInput::Installed { .. } => {
                 self.epoch += 1;
-                self.tell("installed".into());
+                self.events.add("installed");
             }
             _ => {}
         }
@@ -203,13 +223,14 @@ struct GatedLog {
 impl LogWrite for GatedLog {
     fn append(&mut self, batches: &[Persist]) -> Result<AppendCost, StorageFault> {
         if let Some(permits) = &self.permits {
+            self.events.add("waiting for a permit");
             permits.recv().unwrap();
         }
         if self.fails {
             return Err(StorageFault::new("the disk is gone"));
         }
         let entries: usize = batches.iter().map(|batch| batch.entries.len()).sum();
-        self.events.lock().unwrap().push(format!("append {} of {entries}", batches.len()));
+        self.events.add(format!("append {} of {entries}", batches.len()));
         Ok(AppendCost::default())
     }
 
@@ -220,7 +241,7 @@ impl LogWrite for GatedLog {
 
 impl Drop for GatedLog {
     fn drop(&mut self) {
-        self.events.lock().unwrap().push("log closed".into());
+        self.events.add("log closed");
     }
 }
 
@@ -228,6 +249,8 @@ impl Drop for GatedLog {
 struct ReportingStore {
     store: Store,
     events: Events,
+    /// Makes the store's loop sync after an installation, even if it has synced just before.
+    is_swap_unsynced: bool,
 }
 
 impl StateWrite for ReportingStore {
@@ -236,12 +259,13 @@ impl StateWrite for ReportingStore {
     }
 
     fn sync(&mut self) -> Result<(), StorageFault> {
-        self.events.lock().unwrap().push("store synced".into());
+        self.events.add("store synced");
+        self.is_swap_unsynced = false;
         self.store.sync()
     }
 
     fn unsynced(&self) -> u64 {
-        self.store.unsynced()
+        self.store.unsynced() + u64::from(self.is_swap_unsynced)
     }
 
     fn snapshot(&self) -> Arc<dyn StateRead> {
@@ -249,7 +273,8 @@ impl StateWrite for ReportingStore {
     }
 
     fn install(&mut self, metadata: &SnapshotMetadata) -> Result<Arc<dyn StateRead>, StorageFault> {
-        self.events.lock().unwrap().push(format!("swapped {}", metadata.index));
+        self.events.add(format!("swapped {}", metadata.index));
+        self.is_swap_unsynced = true;
         Ok(self.store.snapshot())
     }
 
@@ -285,18 +310,18 @@ struct Fixture {
     _root: tempfile::TempDir,
 }
 
-fn bench(is_gated: bool, fails: bool) -> Fixture {
+fn start(is_gated: bool, fails: bool) -> Fixture {
     let root = tempfile::tempdir().unwrap();
     let store = Store::open(root.path()).unwrap();
     let events = Events::default();
     let (permits, gate) = channel();
     let incoming = store.incoming();
-    let log = GatedLog { permits: is_gated.then_some(gate), events: Arc::clone(&events), fails };
+    let log = GatedLog { permits: is_gated.then_some(gate), events: events.clone(), fails };
     let parts = Parts {
-        replica: EchoReplica::default(),
+        replica: EchoReplica { events: events.clone(), ..EchoReplica::default() },
         state: KvStore::new(&events),
         log: Box::new(log),
-        store: Box::new(ReportingStore { store, events: Arc::clone(&events) }),
+        store: Box::new(ReportingStore { store, events: events.clone(), is_swap_unsynced: false }),
         incoming,
         transport: Arc::new(Nowhere),
         observer: Arc::new(Unobserved),
@@ -309,174 +334,152 @@ fn bench(is_gated: bool, fails: bool) -> Fixture {
 }
 
 impl Fixture {
-    async fn wait_for(&self, event: &str) {
-        let is_there = || self.events.lock().unwrap().iter().any(|it| it == event);
-        for _ in 0..5_000 {
-            if is_there() {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
-        panic!("{event} never came: {:?}", self.events.lock().unwrap());
+    fn call(&self, request: Request) -> JoinHandle<Result<Response, Refusal>> {
+        let core = self.running.core.clone();
+        tokio::spawn(async move { core.request(Ok(AuthInfo::default()), request).await })
     }
 
-    fn taken(&self) -> Vec<String> {
-        std::mem::take(&mut self.events.lock().unwrap())
+    fn put(&self) -> JoinHandle<Result<Response, Refusal>> {
+        self.call(Request::Put(pb::PutRequest::default()))
+    }
+
+    /// Puts, and waits until the store has written the batch of this number.
+    async fn put_and_store(&self, number: u64) {
+        assert_eq!(self.put().await.unwrap(), Ok(Response::Put(pb::PutResponse::default())));
+        self.events.wait_for(&format!("stored {number}")).await;
+    }
+
+    fn deliver(&self, kind: MessageType, snapshot: Option<raftpb::Snapshot>) {
+        let message = raftpb::Message { r#type: kind as i32, snapshot, ..Default::default() };
+        self.running.core.deliver(MemberId(2), Message::Raft(Box::new(message)));
+    }
+
+    fn receive_snapshot(&self) {
+        let mut announce = raftpb::Message { snapshot: Some(snapshot()), ..Default::default() };
+        announce.set_type(MessageType::MsgSnap);
+        let header = SnapshotHeader { announce: Some(announce), ..Default::default() };
+        let snapshot = [Chunk::Header(header), Chunk::End(SnapshotEnd::default())];
+        let chunks = snapshot.map(|chunk| SnapshotChunk { chunk: Some(chunk) });
+        self.running.core.receive_snapshot(MemberId(2), chunks.into_iter()).unwrap();
     }
 }
 
-fn put() -> Request {
-    Request::Put(pb::PutRequest::default())
+/// Describes a snapshot at index 50.
+fn snapshot() -> raftpb::Snapshot {
+    let metadata = raftpb::SnapshotMetadata { index: 50, ..Default::default() };
+    raftpb::Snapshot { metadata: Some(metadata), ..Default::default() }
 }
 
 #[test]
 async fn proposals_made_during_a_sync_share_the_next_one() {
-    let bench = bench(true, false);
-    let core = bench.running.core.clone();
-    let call = |core: &driver::CoreHandle| {
-        let core = core.clone();
-        tokio::spawn(async move { core.request(Ok(AuthInfo::default()), put()).await })
-    };
-    let first = call(&core);
-    tokio::time::sleep(Duration::from_millis(50)).await;
-    let more: Vec<_> = (0..64).map(|_| call(&core)).collect();
-    tokio::time::sleep(Duration::from_millis(100)).await;
-    assert_eq!(bench.taken(), Vec::<String>::new(), "everything waits for the first sync");
-    bench.permits.send(()).unwrap();
-    assert!(first.await.unwrap().is_ok());
-    bench.permits.send(()).unwrap();
-    for call in more {
+    let member = start(true, false);
+    let mut calls = vec![member.put()];
+    member.events.wait_for("waiting for a permit").await;
+    calls.extend((0..64).map(|_| member.put()));
+    member.events.wait_for("proposed 65").await;
+    // The replica's loop takes this in a later turn, so it has passed all entries on by then.
+    member.deliver(MessageType::MsgHeartbeat, None);
+    member.events.wait_for("message from a peer").await;
+    assert!(!calls.iter().any(JoinHandle::is_finished), "everything waits for the first sync");
+    (0..2).for_each(|_| member.permits.send(()).unwrap());
+    member.events.wait_for("stored 65").await;
+    for call in calls {
         assert!(call.await.unwrap().is_ok());
     }
-    let appends: Vec<_> = bench.taken().into_iter().filter(|it| it.starts_with("append")).collect();
+    let appends: Vec<_> =
+        member.events.take().into_iter().filter(|it| it.starts_with("append")).collect();
     assert_eq!(appends[0], "append 1 of 1");
     assert_eq!(appends.len(), 2, "one sync for all 64: {appends:?}");
     assert!(appends[1].ends_with("of 64"), "{appends:?}");
-    assert_eq!(core.look(|facts| facts.applied), LogIndex(65));
+    assert_eq!(member.running.core.look(|facts| facts.applied), LogIndex(65));
 }
 
 #[test]
 async fn loops_stop_in_order_with_everything_synced() {
-    let bench = bench(false, false);
-    let core = bench.running.core.clone();
-    core.request(Ok(AuthInfo::default()), put()).await.unwrap();
+    let member = start(false, false);
+    let core = member.running.core.clone();
+    member.put_and_store(1).await;
     assert_eq!(core.read().await.unwrap().facts.applied, LogIndex(99));
-    bench.wait_for("stored 1").await;
-    let unanswered = {
-        let core = core.clone();
-        tokio::spawn(async move {
-            core.request(Ok(AuthInfo::default()), Request::LeaseLeases(Default::default())).await
-        })
-    };
-    bench.wait_for("a request to be answered late").await;
-    bench.taken();
-    let (events, running) = (Arc::clone(&bench.events), bench.running);
-    tokio::task::spawn_blocking(move || running.stop(Duration::from_secs(10)))
-        .await
-        .unwrap()
-        .unwrap();
-    assert_eq!(*events.lock().unwrap(), ["log closed", "store synced"]);
+    let unanswered = member.call(Request::LeaseLeases(Default::default()));
+    member.events.wait_for("a request to be answered late").await;
+    tokio::task::spawn_blocking(|| member.running.stop(DEADLINE)).await.unwrap().unwrap();
+    // An idle store also syncs by itself.
+    let mut events = member.events.take();
+    events.dedup();
+    assert_eq!(events[events.len() - 2..], ["log closed", "store synced"]);
     assert_eq!(unanswered.await.unwrap(), Err(Refusal::Stopped));
-    assert_eq!(core.request(Ok(AuthInfo::default()), put()).await, Err(Refusal::Stopped));
+    let put = Request::Put(pb::PutRequest::default());
+    assert_eq!(core.request(Ok(AuthInfo::default()), put).await, Err(Refusal::Stopped));
     assert!(core.open_stream(1).is_err());
 }
 
 #[test]
 async fn hung_log_is_named_on_shutdown() {
-    let bench = bench(true, false);
-    let core = bench.running.core.clone();
-    let call = tokio::spawn(async move { core.request(Ok(AuthInfo::default()), put()).await });
-    tokio::time::sleep(Duration::from_millis(50)).await;
-    let running = bench.running;
-    let stop = move || running.stop(Duration::from_millis(200));
+    let member = start(true, false);
+    let call = member.put();
+    member.events.wait_for("waiting for a permit").await;
+    let stop = || member.running.stop(Duration::from_secs(3));
     assert_eq!(tokio::task::spawn_blocking(stop).await.unwrap(), Err("log"));
     call.abort();
-    drop(bench.permits);
 }
 
 #[test]
 async fn faults_and_panics_are_reported() {
-    let failing = bench(false, true);
-    let core = failing.running.core.clone();
-    let call = tokio::spawn(async move { core.request(Ok(AuthInfo::default()), put()).await });
+    let failing = start(false, true);
+    let call = failing.put();
     let fatal = failing.running.fatal().await;
     assert_eq!(fatal, Fatal::Halted(StorageFault::new("the disk is gone")));
     assert_eq!(fatal.to_string(), "the disk is gone");
     call.abort();
 
-    let panicking = bench(false, false);
-    let hup = raftpb::Message::default();
-    let message = quorate_core::peer::Message::Raft(Box::new(hup));
-    panicking.running.core.deliver(MemberId(2), message);
+    let panicking = start(false, false);
+    panicking.deliver(MessageType::MsgHup, None);
     assert_eq!(panicking.running.fatal().await, Fatal::Panicked("replica"));
 }
 
 #[test]
 async fn state_gets_snapshot_before_later_entries() {
-    let bench = bench(false, false);
-    let core = bench.running.core.clone();
-    core.request(Ok(AuthInfo::default()), put()).await.unwrap();
-    bench.wait_for("stored 1").await;
-    bench.taken();
-    let header = SnapshotHeader { announce: Some(announcement()), ..Default::default() };
-    let snapshot = [Chunk::Header(header), Chunk::End(SnapshotEnd::default())];
-    let chunks = snapshot.map(|chunk| SnapshotChunk { chunk: Some(chunk) });
-    core.receive_snapshot(MemberId(2), chunks.into_iter()).unwrap();
-    bench.wait_for("installed").await;
-    assert_eq!(bench.taken(), ["swapped 50", "append 1 of 0", "installed"]);
+    let member = start(false, false);
+    member.put_and_store(1).await;
+    member.events.take();
+    member.receive_snapshot();
+    member.events.wait_for("installed").await;
+    let events: Vec<_> =
+        member.events.take().into_iter().filter(|it| !it.contains("synced")).collect();
+    assert_eq!(events, ["swapped 50", "append 1 of 0", "installed"]);
 }
 
 /// The log would be cut up to that entry.
 #[test]
 async fn batch_replaced_by_snapshot_is_never_reported_as_synced() {
-    let bench = bench(false, false);
-    let core = bench.running.core.clone();
-    for synced in [None, Some("synced 2"), None] {
-        core.request(Ok(AuthInfo::default()), put()).await.unwrap();
-        if let Some(event) = synced {
-            bench.wait_for(event).await;
-        }
-    }
-    bench.wait_for("stored 3").await;
-    let header = SnapshotHeader { announce: Some(announcement()), ..Default::default() };
-    let snapshot = [Chunk::Header(header), Chunk::End(SnapshotEnd::default())];
-    let chunks = snapshot.map(|chunk| SnapshotChunk { chunk: Some(chunk) });
-    core.receive_snapshot(MemberId(2), chunks.into_iter()).unwrap();
-    bench.wait_for("synced 0").await;
-    assert!(!bench.taken().iter().any(|event| event == "synced 3"));
-}
-
-/// Announces a snapshot at index 50.
-fn announcement() -> raftpb::Message {
-    let metadata = raftpb::SnapshotMetadata { index: 50, ..Default::default() };
-    let snapshot = raftpb::Snapshot { metadata: Some(metadata), ..Default::default() };
-    let mut announce = raftpb::Message { snapshot: Some(snapshot), ..Default::default() };
-    announce.set_type(raftpb::MessageType::MsgSnap);
-    announce
+    let member = start(false, false);
+    member.put_and_store(1).await;
+    member.put_and_store(2).await;
+    // The store rests after this sync, so the next batch is still unsynced when it is replaced.
+    member.events.wait_for("synced 2").await;
+    member.put_and_store(3).await;
+    member.receive_snapshot();
+    member.events.wait_for("synced 0").await;
+    let mut later = member.events.take().into_iter().skip_while(|event| event != "installed");
+    assert!(!later.any(|event| event == "synced 3"));
 }
 
 #[test]
 async fn announcement_without_snapshot_installs_nothing() {
-    let bench = bench(false, false);
-    let core = bench.running.core.clone();
-    core.deliver(MemberId(2), quorate_core::peer::Message::Raft(Box::new(announcement())));
-    core.request(Ok(AuthInfo::default()), put()).await.unwrap();
-    bench.wait_for("stored 1").await;
-    assert!(!bench.taken().iter().any(|event| event.starts_with("swapped")));
+    let member = start(false, false);
+    member.deliver(MessageType::MsgSnap, Some(snapshot()));
+    member.put_and_store(1).await;
+    assert!(!member.events.take().iter().any(|event| event.starts_with("swapped")));
 }
 
 #[test]
 async fn late_response_to_abandoned_call_is_dropped() {
-    let bench = bench(false, false);
-    let core = bench.running.core.clone();
-    let call = core.request(Ok(AuthInfo::default()), Request::LeaseLeases(Default::default()));
-    assert!(tokio::time::timeout(Duration::from_millis(50), call).await.is_err());
-    bench.wait_for("a request to be answered late").await;
-    assert_eq!(
-        core.request(Ok(AuthInfo::default()), put()).await,
-        Ok(Response::Put(pb::PutResponse::default()))
-    );
-    bench.wait_for("stored 1").await;
+    let member = start(false, false);
+    let call = member.call(Request::LeaseLeases(Default::default()));
+    member.events.wait_for("a request to be answered late").await;
+    call.abort();
+    assert!(call.await.unwrap_err().is_cancelled());
+    member.put_and_store(1).await;
 }
 
 fn frames(count: i64) -> pb::WatchRequest {
@@ -487,22 +490,22 @@ fn frames(count: i64) -> pb::WatchRequest {
 
 #[test]
 async fn streams_carry_frames_in_order_give_credit_and_close() {
-    let bench = bench(false, false);
-    let mut stream = bench.running.core.open_stream(1 << 20).unwrap();
+    let member = start(false, false);
+    let mut stream = member.running.core.open_stream(1 << 20).unwrap();
     let count = queue_limits::STREAM_CREDIT_FRAMES as i64;
     stream.entry().send(Ok(AuthInfo::default()), frames(count)).unwrap();
     for watch_id in 0..count {
         assert_eq!(stream.recv().await.unwrap().watch_id, watch_id);
     }
-    bench.wait_for(&format!("credit {count}")).await;
+    member.events.wait_for(&format!("credit {count}")).await;
     drop(stream);
-    bench.wait_for("closed").await;
+    member.events.wait_for("closed").await;
 
-    let mut lazy = bench.running.core.open_stream(1 << 20).unwrap();
-    bench.taken();
+    let mut lazy = member.running.core.open_stream(1 << 20).unwrap();
+    member.events.take();
     let many = frames(queue_limits::STREAM_FRAMES_MAX as i64 + 1);
     lazy.entry().send(Ok(AuthInfo::default()), many).unwrap();
-    bench.wait_for("closed").await;
+    member.events.wait_for("closed").await;
     for watch_id in 0..queue_limits::STREAM_FRAMES_MAX as i64 {
         assert_eq!(lazy.recv().await.unwrap().watch_id, watch_id);
     }

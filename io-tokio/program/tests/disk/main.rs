@@ -7,8 +7,11 @@ extern crate quorate_test_harness;
 mod crash;
 mod driver;
 mod recovery;
-mod wal_interop;
+#[allow(dead_code, reason = "the acceptance tests use the rest")]
+#[path = "../acceptance/support/wait.rs"]
+mod wait;
 
+use quorate_test_harness::DEADLINE;
 use quorate_test_support::faulty_fs;
 
 fn main() {

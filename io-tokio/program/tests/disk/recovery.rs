@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_core::error::StorageFault;
 use quorate_core::ids::{ClusterId, LogIndex, MemberId, Term};
@@ -18,6 +18,7 @@ use quorate_proto::raftpb;
 use quorate_test_harness::ignore;
 
 use crate::faulty_fs::{Faults, FaultyFs, Loss, Rng, Synced};
+use crate::wait::{Stopwatch, let_pass, wait_for_some};
 
 const ME: MemberIdentity = MemberIdentity { member: MemberId(1), cluster: ClusterId(2) };
 
@@ -312,25 +313,15 @@ fn damage_found_by_merge_is_reported_with_its_file() {
         written.and_then(|_| member.store.release())
     };
     release(&mut member, 1).unwrap();
-    let deadline = Instant::now() + Duration::from_secs(30);
-    let table = loop {
-        match std::fs::read_dir(&tables).unwrap().next() {
-            Some(table) => break table.unwrap().path(),
-            None => assert!(Instant::now() < deadline, "nothing was written out"),
-        }
-        std::thread::sleep(Duration::from_millis(5));
-    };
+    let table =
+        wait_for_some("a file", || Some(std::fs::read_dir(&tables).ok()?.next()?.ok()?.path()));
+    // The file has its name before its content.
+    wait_for_some("its content", || table.metadata().ok().filter(|it| it.len() > 60));
     let whole = std::fs::read(&table).unwrap();
     // Written in place, because fjall has the file open.
     let file = std::fs::File::options().write(true).open(&table).unwrap();
     std::os::unix::fs::FileExt::write_all_at(&file, &[whole[60] ^ 0x40], 60).unwrap();
-    let fault = loop {
-        if let Err(fault) = release(&mut member, 2) {
-            break fault;
-        }
-        assert!(Instant::now() < deadline, "nothing was merged");
-        std::thread::sleep(Duration::from_millis(20));
-    };
+    let fault = wait_for_some("a merge", || release(&mut member, 2).err());
     let named = format!("{} is damaged", table.display());
     assert!(fault.is_damage && fault.what.contains(&named), "{fault}");
     assert!(fault.what.contains("Checksum") || fault.what.contains("Header"), "{fault}");
@@ -484,7 +475,7 @@ fn faults_are_injected_as_the_environment_says() {
         let hang = Arc::clone(&hang);
         std::thread::spawn(move || hang.before_sync())
     };
-    std::thread::sleep(Duration::from_millis(100));
+    let_pass(Duration::from_millis(100));
     assert!(!hanging.is_finished());
     let fail = faults::parse(Some(&format!("fail-file:{}", file.display()))).unwrap();
     assert_eq!(fail.before_sync().unwrap_err().raw_os_error(), Some(5));
@@ -492,9 +483,9 @@ fn faults_are_injected_as_the_environment_says() {
     hanging.join().unwrap().unwrap();
     fail.before_sync().unwrap();
     let slow = faults::parse(Some("slow:30")).unwrap();
-    let start = Instant::now();
+    let start = Stopwatch::start();
     slow.before_sync().unwrap();
-    assert!(start.elapsed() >= Duration::from_millis(30));
+    start.assert_at_least(Duration::from_millis(30), "a slow sync");
     faults::parse(None).unwrap().before_sync().unwrap();
     for wrong in ["slow:fast", "hang", "burn:x"] {
         assert!(faults::parse(Some(wrong)).unwrap_err().contains(wrong));

@@ -8,8 +8,7 @@ use std::process::Command;
 use rustix::thread::{CapabilitySet, remove_capability_from_bounding_set};
 
 use super::mock_s3::MockS3;
-use super::{Backup, WITHIN, quorate_with};
-use crate::support::api::Api;
+use super::{Backup, quorate_with};
 use crate::support::offline::text;
 use crate::support::pki::{Authority, CertificateSpec, replace};
 use crate::support::s3::KEYS;
@@ -18,7 +17,7 @@ use crate::support::{Cluster, Options, free_addr, program, require_quorate, wait
 /// A bucket with the backup of a cluster that has stopped.
 fn filled() -> (MockS3, Backup) {
     let s3 = MockS3::start();
-    let backup = Backup { url: s3.url(""), flags: Vec::new() };
+    let backup = Backup::at(s3.url(""));
     let cluster = backup.start(1, &[]);
     for value in 1..=6 {
         backup.put(&cluster.members[0], "a", &value.to_string());
@@ -61,7 +60,7 @@ fn tools_do_not_wait_for_wrong_credentials_or_addresses() {
 #[test]
 fn uploads_have_a_checksum_and_ask_for_encryption() {
     let s3 = MockS3::start();
-    let backup = Backup { url: s3.url("&sse=aws:kms&sse-kms-key-id=alias/k"), flags: Vec::new() };
+    let backup = Backup::at(s3.url("&sse=aws:kms&sse-kms-key-id=alias/k"));
     backup.put(&backup.start(1, &["--backup-retention=7d"]).members[0], "a", "1");
     let (puts, others): (Vec<_>, _) =
         s3.take_requests().into_iter().partition(|it| it.head.starts_with("PUT "));
@@ -74,7 +73,7 @@ fn uploads_have_a_checksum_and_ask_for_encryption() {
 #[test]
 fn old_objects_expire_without_multi_object_delete() {
     let s3 = MockS3::start();
-    super::new_base_replaces_old_objects(&Backup { url: s3.url(""), flags: Vec::new() });
+    super::new_base_replaces_old_objects(&Backup::at(s3.url("")));
 }
 
 #[test]
@@ -109,7 +108,7 @@ fn proxy_variables_are_obeyed() {
 fn member_follows_a_renewed_file_of_credentials() {
     require_quorate();
     let s3 = MockS3::start();
-    let options = Options { flags: vec![format!("--backup-url={}", s3.url(""))] };
+    let options = Options::steady(&[&format!("--backup-url={}", s3.url(""))]);
     let mut cluster = Cluster::prepare(1, &options);
     let file = cluster.dir().join("credentials");
     let renew = |id: &'static str| {
@@ -118,17 +117,16 @@ fn member_follows_a_renewed_file_of_credentials() {
         s3.refuse(move |head| (!head.contains(id)).then_some((400, "ExpiredToken")));
     };
     renew("FIRST");
-    let member = &mut cluster.members[0];
     let variables = [
         ("AWS_ACCESS_KEY_ID", ""),
         ("AWS_SHARED_CREDENTIALS_FILE", text(&file)),
         ("AWS_PROFILE", "backup"),
     ];
-    member.env.extend(variables.map(|(name, value)| (name.into(), value.into())));
-    member.start();
+    cluster.members[0].env.extend(variables.map(|(name, value)| (name.into(), value.into())));
+    cluster.start_prepared();
     let wait_for_upload = |id: &str| {
         s3.take_requests();
-        Api::new(member.client).put("a", b"1".into()).unwrap();
+        cluster.members[0].api().put("a", b"1".into()).unwrap();
         let words = ["PUT ", id, "x-amz-security-token: t"];
         let is_signed = |head: &str| words.iter().all(|word| head.contains(word));
         wait_for(id, || s3.take_requests().iter().any(|it| is_signed(&it.head)));
@@ -159,8 +157,7 @@ fn folder_is_private_and_foreign_files_are_passed_over() {
     // The programs that this thread starts obey modes even as root.
     let _ = remove_capability_from_bounding_set(CapabilitySet::DAC_OVERRIDE);
     let _ = remove_capability_from_bounding_set(CapabilitySet::DAC_READ_SEARCH);
-    let volume = tempfile::tempdir().unwrap();
-    let backup = Backup::in_folder(volume.path());
+    let (volume, backup) = Backup::temporary();
     let mut cluster = backup.start(1, &[]);
     backup.put(&cluster.members[0], "a", "1");
     cluster.members[0].kill();

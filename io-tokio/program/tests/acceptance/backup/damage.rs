@@ -88,8 +88,7 @@ fn key_finds_each_damage() {
 
 #[test]
 fn leader_closes_the_gap_of_a_lost_object() {
-    let folder = tempfile::tempdir().unwrap();
-    let backup = Backup::in_folder(folder.path());
+    let (folder, backup) = Backup::temporary();
     let cluster = backup.start(1, &["--backup-retention=20s"]);
     backup.put(&cluster.members[0], "a", "1");
     backup.put(&cluster.members[0], "b", "2");

@@ -1,29 +1,29 @@
 //! Leaders are killed, the bucket stops, and all disks are lost, under load.
+//!
+//! ```text
+//! QUORATE_BACKUP_SAMPLES=200   states that are restored and compared; a multiple of 9 is taken
+//! QUORATE_BACKUP_OUTAGE=60     seconds for which the bucket is away, at least
+//! ```
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::symlink;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_proto::etcdserverpb::auth_client::AuthClient;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::{authpb, etcdserverpb as pb};
-use rand::seq::SliceRandom as _;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
-use super::{Backup, WITHIN, metric};
+use super::Backup;
 use crate::support::api::{Api, leader_of};
 use crate::support::history::Call;
 use crate::support::load::Load;
 use crate::support::s3::S3;
-use crate::support::{Cluster, Member, is_quick, require_long_run, wait_for};
+use crate::support::{Cluster, DEADLINE, Member, number_from, wait_for, wait_for_some};
 
-const CALL_MAX: Duration = Duration::from_secs(3);
 /// The answers after an attempt that took effect unseen.
 const DONE_ALREADY: [Code; 3] = [Code::FailedPrecondition, Code::NotFound, Code::OutOfRange];
 
@@ -42,20 +42,15 @@ struct Caller(Vec<Api>);
 
 impl Caller {
     fn of(cluster: &Cluster) -> Self {
-        Self(cluster.members.iter().map(|member| Api::new(member.client)).collect())
+        Self(cluster.members.iter().map(Member::api).collect())
     }
 
     fn call<T: Default>(&self, call: impl AsyncFn(Channel) -> Result<Response<T>, Status>) -> T {
-        let since = Instant::now();
-        for api in self.0.iter().cycle() {
-            match api.call(CALL_MAX, &call) {
-                Ok(answer) => return answer,
-                Err(status) if DONE_ALREADY.contains(&status.code()) => break,
-                Err(status) => assert!(since.elapsed() < WITHIN, "{status}"),
-            }
-            sleep(Duration::from_millis(20));
-        }
-        T::default()
+        let mut apis = self.0.iter().cycle();
+        wait_for_some("an answer", || match apis.next()?.call(DEADLINE, &call) {
+            Ok(answer) => Some(answer),
+            Err(status) => DONE_ALREADY.contains(&status.code()).then(T::default),
+        })
     }
 
     fn put(&self, key: String, lease: i64) -> i64 {
@@ -63,8 +58,8 @@ impl Caller {
         self.call(async |it| KvClient::new(it).put(put.clone()).await).header.unwrap().revision
     }
 
-    /// Changes leases, users and the compaction, which nobody else does. The first put parts that
-    /// from the revision of the last sample.
+    /// Changes leases, users and the compaction, which nobody else does. Puts first, so that these
+    /// changes get a later revision than the last sample.
     fn change(&self, round: i64) {
         let revision = self.put("round".into(), 0);
         let grant = pb::LeaseGrantRequest { id: round, ttl: 3_600 };
@@ -105,68 +100,79 @@ impl Caller {
     }
 }
 
-fn kill_leader(cluster: &mut Cluster, calm: Duration) {
-    sleep(calm);
-    let leader = leader_of(cluster);
-    cluster.members[leader].kill();
-    sleep(Duration::from_secs(2));
-    cluster.members[leader].start();
-    sleep(calm);
-}
-
-/// Kills a leader before, during and after an outage of the bucket.
-fn disturb(cluster: &mut Cluster, set_away: &dyn Fn(bool)) {
-    let (calm, outage) = if is_quick() { (1, 6) } else { (5, 60) };
-    let (calm, outage) = (Duration::from_secs(calm), Duration::from_secs(outage));
-    kill_leader(cluster, calm);
-    set_away(true);
-    let since = Instant::now();
-    sleep(outage / 3);
-    kill_leader(cluster, calm);
-    sleep(outage.saturating_sub(since.elapsed()));
-    let lag = cluster.members.iter().map(|it| metric(it, "quorate_backup_lag_seconds"));
-    assert!(lag.fold(0.0, f64::max) > 1.0, "the metric shows the outage");
-    set_away(false);
-    kill_leader(cluster, calm);
+/// Kills a leader before, during and after an outage of the bucket. Returns samples from the time
+/// before each kill, from the time without that member, and from the time after its return.
+fn disturb(cluster: &mut Cluster, load: &Load, set_away: &dyn Fn(bool)) -> Vec<Sample> {
+    let (caller, mut samples) = (Caller::of(cluster), Vec::new());
+    let mut take_samples = || {
+        for _ in 0..number_from("QUORATE_BACKUP_SAMPLES", 18).div_ceil(9) {
+            caller.change(samples.len() as i64 + 1);
+            load.wait_for_acks(rand::random_range(0..100));
+            samples.push(caller.sample());
+        }
+    };
+    for is_away in [false, true, false] {
+        set_away(is_away);
+        take_samples();
+        let leader = leader_of(cluster);
+        cluster.members[leader].kill();
+        take_samples();
+        cluster.members[leader].start();
+        take_samples();
+        let outage = number_from("QUORATE_BACKUP_OUTAGE", 3) as f64;
+        let shows_outage = |it: &Member| it.metric("quorate_backup_lag_seconds") > outage;
+        if is_away {
+            wait_for("the outage in the metric", || cluster.members.iter().any(shows_outage));
+        }
+    }
+    samples
 }
 
 fn restores_equal_the_cluster(backup: &Backup, set_away: &dyn Fn(bool)) {
     let mut cluster = backup.start(3, &[]);
-    let addrs: Vec<_> = cluster.members.iter().map(|member| member.client).collect();
-    let load = Load::start(&addrs, 8, Duration::from_millis(if is_quick() { 20 } else { 2 }));
-    let (caller, is_over) = (Caller::of(&cluster), AtomicBool::new(false));
-    let mut samples: Vec<Sample> = std::thread::scope(|scope| {
-        let sample = |round| {
-            caller.change(round);
-            sleep(Duration::from_millis(rand::random_range(0..200)));
-            caller.sample()
-        };
-        let rounds = (1..).take_while(|_| !is_over.load(Ordering::Relaxed));
-        let sampler = scope.spawn(move || rounds.map(sample).collect());
-        let outcome = catch_unwind(AssertUnwindSafe(|| disturb(&mut cluster, set_away)));
-        is_over.store(true, Ordering::Relaxed);
-        outcome.unwrap();
-        sampler.join().unwrap()
-    });
-    let writes = load.stop().len();
-    let last = caller.put("round".into(), 0);
-    wait_for("all backlogs to be uploaded", || backup.spans() == [(1, last)]);
+    let load = Load::start(&cluster.clients(), 8, Duration::from_millis(20));
+    let samples = disturb(&mut cluster, &load, set_away);
+    load.stop();
+    let last = Caller::of(&cluster).put("round".into(), 0);
+    backup.wait_until_it_has(last);
+    let is_whole = || matches!(backup.spans()[..], [(1, end)] if end >= last);
+    wait_for("all backlogs to be uploaded", is_whole);
     backup.run("verify", &["--live", "--endpoints", &cluster.endpoints()]).unwrap();
     drop(cluster);
-    let count = if is_quick() { samples.len().min(8) } else { 200 };
-    println!("{writes} calls, {last} revisions; {count} of {} samples are restored", samples.len());
     let check = |sample: &Sample| {
         let revision = format!("--rev={}", sample.revision);
         let restored = backup.restore(1, &[&revision, "--keep-revisions"]).unwrap();
         assert_eq!(Caller::of(&restored).sample(), *sample);
     };
-    samples.shuffle(&mut rand::rng());
     // A start mostly waits for its election.
     std::thread::scope(|scope| {
-        for share in samples[..count].chunks(count.div_ceil(4)) {
+        for share in samples.chunks(samples.len().div_ceil(4)) {
             scope.spawn(|| share.iter().for_each(check));
         }
     });
+}
+
+/// All members die while they write and upload. The core's tests of the backup check how soon a
+/// leader uploads, which limits the loss.
+fn loss_of_all_disks_costs_only_the_last_writes(backup: &Backup) {
+    let mut cluster = backup.start(3, &[]);
+    let load = Load::start(&cluster.clients(), 16, Duration::from_millis(1));
+    load.wait_for_acks(200);
+    let uploaded = Caller::of(&cluster).put("uploaded".into(), 0);
+    backup.wait_until_it_has(uploaded);
+    load.wait_for_acks(rand::random_range(0..1_000));
+    cluster.members.iter_mut().for_each(Member::kill);
+    let operations = load.stop();
+    let restored = backup.restore(3, &["--keep-revisions"]).unwrap();
+    let revision = Caller::of(&restored).sample().revision;
+    assert!(revision >= uploaded);
+    let changes = restored.members[0].api().changes_until(revision).unwrap();
+    for call in operations.iter().map(|it| &it.call) {
+        if let (Call::Put(put, _), Some(at)) = (call, call.revision().filter(|at| *at <= revision))
+        {
+            assert_eq!(changes[&at][0].kv.as_ref().unwrap().value, put.value, "revision {at}");
+        }
+    }
 }
 
 #[test]
@@ -189,8 +195,9 @@ fn s3_has_every_revision_despite_failures() {
     let flags = vec![format!("--backup-key-file={}", key.path().display())];
     let backup = Backup { url: s3.url("backups/a/b"), flags };
     restores_equal_the_cluster(&backup, &|is_away| s3.set_away(is_away));
+    loss_of_all_disks_costs_only_the_last_writes(&Backup::at(s3.url("backups/lost")));
 
-    let elsewhere = |path| Backup { url: s3.url(path), flags: Vec::new() }.run("status", &[]);
+    let elsewhere = |path| Backup::at(s3.url(path)).run("status", &[]);
     assert!(elsewhere("backups/c").unwrap_err().contains("has no backup"));
     assert!(elsewhere("none/a/b").unwrap_err().contains("the bucket does not exist"));
     let wrong = [("AWS_ACCESS_KEY_ID", "tester"), ("AWS_SECRET_ACCESS_KEY", "wrong")];
@@ -199,28 +206,6 @@ fn s3_has_every_revision_despite_failures() {
 }
 
 #[test]
-fn loss_of_all_disks_costs_at_most_two_seconds() {
-    require_long_run();
-    let (s3, folder) = (S3::start(), tempfile::tempdir().unwrap());
-    for round in 0..10 {
-        let backup = match round % 2 {
-            0 => Backup::in_folder(&folder.path().join(round.to_string())),
-            _ => Backup { url: s3.url(&format!("backups/{round}")), flags: Vec::new() },
-        };
-        let mut cluster = backup.start(3, &[]);
-        let addrs: Vec<_> = cluster.members.iter().map(|member| member.client).collect();
-        let load = Load::start(&addrs, 16, Duration::from_millis(1));
-        sleep(Duration::from_millis(rand::random_range(3_000..5_000)));
-        cluster.members.iter_mut().for_each(Member::kill);
-        let (killed_at, operations) = (load.recorder.now(), load.stop());
-        drop(cluster);
-        let restored = backup.restore(3, &["--keep-revisions"]).unwrap();
-        let revision = Caller::of(&restored).sample().revision;
-        let is_lost =
-            |call: &Call| matches!(call, Call::Put(..)) && call.revision() > Some(revision);
-        let first = operations.iter().filter(|it| is_lost(&it.call)).map(|it| it.returned).min();
-        let lost = Duration::from_nanos(killed_at.saturating_sub(first.unwrap_or(killed_at)));
-        println!("{}: the writes of the last {lost:?} are lost", backup.url);
-        assert!(revision > 100 && lost <= Duration::from_secs(2));
-    }
+fn folder_is_restored_after_the_loss_of_all_disks() {
+    loss_of_all_disks_costs_only_the_last_writes(&Backup::temporary().1);
 }

@@ -1,19 +1,15 @@
 //! `history`, `diff` and `undo`: from a live store, also etcd's, and from the backup.
 
-use super::{Backup, contents, quorate};
-use crate::support::api::Api;
-use crate::support::{Cluster, Options, find_client, reference_etcd, require_quorate};
+use super::{Backup, contents};
+use crate::support::offline::{self, ctl_all};
+use crate::support::{Cluster, find_client, let_pass, reference_etcd, require_quorate};
 
-/// Runs `quorate ctl` with these words.
 pub(super) fn ctl(cluster: &Cluster, words: &str) -> Result<String, String> {
-    let endpoints = cluster.endpoints();
-    quorate(
-        &["ctl", "--endpoints", &endpoints].into_iter().chain(words.split(' ')).collect::<Vec<_>>(),
-    )
+    offline::ctl(&cluster.endpoints(), words)
 }
 
 fn run_all(cluster: &Cluster, commands: &[&str]) {
-    commands.iter().for_each(|words| drop(ctl(cluster, words).unwrap()));
+    ctl_all(&cluster.endpoints(), commands);
 }
 
 fn on_both(flags: &[&str], test: fn(&Cluster)) {
@@ -50,12 +46,11 @@ fn history_and_diff_show_what_is_not_compacted() {
 #[test]
 fn history_waits_for_an_old_etcd() {
     require_quorate();
-    let mut cluster = Cluster::prepare(1, &Options::default());
-    cluster.members[0].program = find_client("etcd");
-    cluster.members[0].start();
+    let cluster = Cluster::start_program(&find_client("etcd"), 1, &[]);
     run_all(&cluster, &["put a 1", "put a 2", "put other 0"]);
     for pause in 0..12 {
-        std::thread::sleep(std::time::Duration::from_millis(9 * pause));
+        // The calls arrive at different moments of etcd's cycle of 100 ms.
+        let_pass(std::time::Duration::from_millis(9 * pause));
         assert_eq!(ctl(&cluster, "history a").unwrap().lines().count(), 2);
     }
 }
@@ -63,7 +58,7 @@ fn history_waits_for_an_old_etcd() {
 #[test]
 fn undo_keeps_later_changes_and_ended_leases_apart() {
     on_both(&[], |cluster| {
-        let api = Api::new(cluster.members[0].client);
+        let api = cluster.members[0].api();
         let [lives, ends] = [(); 2].map(|()| format!("{:x}", api.grant(600).unwrap()));
         let leased = [format!("put d 4 --lease {lives}"), format!("put e 5 --lease {ends}")];
         run_all(cluster, &["put a 1", "put b 2", "put c 3", &leased[0], &leased[1]]);
@@ -92,7 +87,7 @@ fn undo_keeps_later_changes_and_ended_leases_apart() {
 #[test]
 fn large_undo_fits_the_servers_limits() {
     on_both(&["--max-txn-ops=50", "--max-request-bytes=200000"], |cluster| {
-        let api = Api::new(cluster.members[0].client);
+        let api = cluster.members[0].api();
         for batch in 0..30 {
             let value = vec![b'v'; if batch < 5 { 5_000 } else { 9 }];
             let key = |number| (format!("/registry/pods/shop/{batch}-{number}"), value.clone());
@@ -110,8 +105,8 @@ fn large_undo_fits_the_servers_limits() {
 #[test]
 fn undo_never_overwrites_a_write_that_it_has_not_seen() {
     require_quorate();
-    let cluster = Cluster::start(1);
-    let api = Api::new(cluster.members[0].client);
+    let cluster = Cluster::start_steady(1, &[]);
+    let api = cluster.members[0].api();
     for batch in 0..20 {
         api.put_all((0..100).map(|it| (format!("k{batch:02}{it:02}"), b"old".into()))).unwrap();
     }
@@ -130,8 +125,7 @@ fn undo_never_overwrites_a_write_that_it_has_not_seen() {
 
 #[test]
 fn backup_knows_who_deleted_a_key_and_puts_it_back() {
-    let folder = tempfile::tempdir().unwrap();
-    let backup = Backup::in_folder(folder.path());
+    let (_folder, backup) = Backup::temporary();
     let cluster = backup.start(1, &["--bcrypt-cost=4"]);
     run_all(&cluster, &["put k/a 1", "put k/b 2", "user add root:pw", "user grant-role root root"]);
     run_all(

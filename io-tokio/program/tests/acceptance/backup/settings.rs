@@ -4,7 +4,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 use std::sync::mpsc;
 
-use super::{Backup, quorate, quorate_with};
+use super::{Backup, quorate_with};
 use crate::support::offline::text;
 use crate::support::{Cluster, Options, require_quorate};
 
@@ -24,9 +24,8 @@ fn member_refuses_wrong_settings() {
         let member = &mut cluster.members[0];
         let sources = ["AWS_ACCESS_KEY_ID", "AWS_SHARED_CREDENTIALS_FILE", "HOME"];
         member.env.extend(sources.map(|name| (name.into(), String::new())));
-        member.spawn();
-        assert!(!member.wait_for_exit().success());
-        assert!(member.log().contains(advice), "{flags}: {}", member.log());
+        let log = member.fail_to_start();
+        assert!(log.contains(advice), "{flags}: {log}");
     }
 }
 
@@ -43,7 +42,7 @@ fn commands_say_what_is_wrong() {
     let cluster = backup.start(1, &[]);
     backup.put(&cluster.members[0], "a", "1");
     let unrelated = Cluster::start(1);
-    quorate(&["ctl", "put", "a", "2", "--endpoints", &unrelated.endpoints()]).unwrap();
+    unrelated.members[0].api().put("a", b"2".into()).unwrap();
     for (refusal, advice) in [
         (plain.run("status", &[]), "is encrypted; set --backup-key-file"),
         (plain.restored(&[&other]), "has another key"),
@@ -63,8 +62,7 @@ fn commands_say_what_is_wrong() {
 
 #[test]
 fn clock_that_is_behind_the_backup_raises_no_revisions() {
-    let folder = tempfile::tempdir().unwrap();
-    let backup = Backup::in_folder(folder.path());
+    let (folder, backup) = Backup::temporary();
     backup.put(&backup.start(1, &[]).members[0], "a", "1");
     let timeline = std::fs::read_dir(&folder).unwrap().next().unwrap().unwrap().path();
     let zeros = "0".repeat(16);

@@ -1,17 +1,14 @@
 //! Several clusters write to one URL, and commands take the one that is meant, or ask.
 
-use std::path::Path;
 use std::process::Command;
 
-use rustix::process::Signal;
-
-use super::{Backup, WITHIN, contents, metric, quorate};
-use crate::support::api::Api;
-use crate::support::offline::text;
+use super::{Backup, contents, quorate};
+use crate::support::files::copy_folder;
+use crate::support::offline::{ctl, text};
 use crate::support::{Cluster, Member, Options, wait_for};
 
 fn put(member: &Member, key: &str, value: &str) -> i64 {
-    Api::new(member.client).put(key, value.into()).unwrap()
+    member.api().put(key, value.into()).unwrap()
 }
 
 /// Waits until the backup has this cluster's state in its own timeline.
@@ -31,20 +28,14 @@ fn offered(backup: &Backup) -> Vec<String> {
     states
 }
 
-fn copy(from: &Path, to: &Path) {
-    assert!(Command::new("cp").arg("-a").arg(from).arg(to).status().unwrap().success());
-}
-
 #[test]
 fn staging_copy_is_not_taken_for_production() {
-    let folder = tempfile::tempdir().unwrap();
-    let backup = Backup::in_folder(folder.path());
+    let (_folder, backup) = Backup::temporary();
     let production = backup.start(1, &[]);
     backup.put(&production.members[0], "who", "production");
     let mut staging = backup.restore(1, &["--keep-revisions"]).unwrap();
-    staging.members[0].kill();
     staging.members[0].replace_flag("backup-url", &backup.url);
-    staging.members[0].start();
+    staging.members[0].restart();
     let revision = put(&production.members[0], "order", "1").to_string();
     wait_until_verified(&backup, &production);
     put(&staging.members[0], "who", "staging");
@@ -60,15 +51,14 @@ fn staging_copy_is_not_taken_for_production() {
 #[test]
 fn each_copy_of_a_directory_writes_a_timeline_of_its_own() {
     for how in ["--force-new-cluster", "recover", "unchanged"] {
-        let folder = tempfile::tempdir().unwrap();
-        let backup = Backup::in_folder(folder.path());
+        let (_folder, backup) = Backup::temporary();
         let mut original = backup.start(1, &[]);
         backup.put(&original.members[0], "who", "original");
-        let mut flags = vec![format!("--backup-url={}", backup.url)];
-        flags.extend(how.starts_with("--").then(|| how.to_owned()));
-        let mut clone = Cluster::prepare(1, &Options { flags });
+        let mut options = Options::steady(&[&format!("--backup-url={}", backup.url)]);
+        options.flags.extend(how.starts_with("--").then(|| how.to_owned()));
+        let mut clone = Cluster::prepare(1, &options);
         original.members[0].kill();
-        copy(&original.members[0].data_dir, &clone.members[0].data_dir);
+        copy_folder(&original.members[0].data_dir, &clone.members[0].data_dir);
         if how == "recover" {
             quorate(&["utl", "recover", text(&clone.members[0].data_dir)]).unwrap();
         }
@@ -85,14 +75,13 @@ fn each_copy_of_a_directory_writes_a_timeline_of_its_own() {
 
 #[test]
 fn recovered_member_succeeds_its_lost_cluster() {
-    let folder = tempfile::tempdir().unwrap();
-    let backup = Backup::in_folder(folder.path());
+    let (_folder, backup) = Backup::temporary();
     let mut cluster = backup.start(1, &[]);
     backup.put(&cluster.members[0], "a", "1");
     backup.put(&cluster.members[0], "a", "2");
     let (survivor, member) = (cluster.dir().join("survivor"), &mut cluster.members[0]);
     member.kill();
-    copy(&member.data_dir, &survivor);
+    copy_folder(&member.data_dir, &survivor);
     member.start();
     backup.put(member, "lost", "0");
     member.kill();
@@ -112,8 +101,7 @@ fn recovered_member_succeeds_its_lost_cluster() {
 
 #[test]
 fn revisions_never_repeat_although_restored_clusters_write_no_backup() {
-    let folder = tempfile::tempdir().unwrap();
-    let backup = Backup::in_folder(folder.path());
+    let (folder, backup) = Backup::temporary();
     let mut served = {
         let lost = backup.start(1, &[]);
         backup.put(&lost.members[0], "a", "1");
@@ -143,12 +131,11 @@ fn leader_warns_if_its_predecessor_had_another_folder_or_key() {
         ("backup-key-file", text(&key), Some("the same --backup-key-file")),
         ("backup-url", &elsewhere, Some("on storage that they share")),
     ] {
-        member.signal(Signal::TERM);
-        member.wait_for_exit();
+        member.stop();
         member.replace_flag(flag, value);
         member.start();
-        wait_for("a span", || metric(member, "quorate_backup_newest_revision") > 0.0);
-        let is_missing = metric(member, "quorate_backup_predecessor_missing") > 0.0;
+        wait_for("a span", || member.metric("quorate_backup_newest_revision") > 0.0);
+        let is_missing = member.metric("quorate_backup_predecessor_missing") > 0.0;
         assert_eq!(is_missing, warning.is_some(), "{flag}");
         wait_for("the warning", || warning.is_none_or(|it| member.log().contains(it)));
     }
@@ -156,8 +143,7 @@ fn leader_warns_if_its_predecessor_had_another_folder_or_key() {
 
 #[test]
 fn members_that_got_different_states_begin_at_different_revisions() {
-    let folder = tempfile::tempdir().unwrap();
-    let backup = Backup::in_folder(folder.path());
+    let (_folder, backup) = Backup::temporary();
     let lost = backup.start(1, &[]);
     backup.put(&lost.members[0], "a", "1");
     backup.put(&lost.members[0], "a", "2");
@@ -178,13 +164,12 @@ fn members_that_got_different_states_begin_at_different_revisions() {
 
 #[test]
 fn member_that_got_another_state_of_one_revision_takes_that_of_the_majority() {
-    let folder = tempfile::tempdir().unwrap();
-    let backup = Backup::in_folder(folder.path());
+    let (_folder, backup) = Backup::temporary();
     let lost = backup.start(1, &[]);
     backup.put(&lost.members[0], "a", "1");
     let mut cluster = Cluster::prepare(3, &Options::default());
     backup.restore_member(&cluster.members[0], &["--keep-revisions"]).unwrap();
-    super::past::ctl(&lost, "role add later").unwrap();
+    ctl(&lost.endpoints(), "role add later").unwrap();
     wait_until_verified(&backup, &lost);
     for member in &mut cluster.members[1..] {
         backup.restore_member(member, &["--keep-revisions"]).unwrap();
@@ -192,7 +177,7 @@ fn member_that_got_another_state_of_one_revision_takes_that_of_the_majority() {
     }
     cluster.members[1..].iter_mut().for_each(Member::wait_until_ready);
     cluster.members[0].spawn();
-    let roles = || quorate(&["ctl", "role", "list", "--endpoints", &cluster.members[0].url()]);
+    let roles = || ctl(&cluster.members[0].url(), "role list");
     wait_for("the repair", || roles().is_ok_and(|it| it == "later\n"));
 }
 
@@ -207,10 +192,9 @@ fn live_check_follows_a_new_key_and_fails_once_the_backup_is_off() {
     backup.flags.push(format!("--backup-key-file={}", text(&key)));
     for (url, key) in [(backup.url.as_str(), text(&key)), ("", "")] {
         let member = &mut cluster.members[0];
-        member.kill();
         member.replace_flag("backup-url", url);
         member.replace_flag("backup-key-file", key);
-        member.start();
+        member.restart();
         if !url.is_empty() {
             wait_until_verified(&backup, &cluster);
         }
@@ -225,8 +209,8 @@ fn restore_drops_old_alarms_and_replaces_no_link_or_pipe() {
     let backup = Backup::in_folder(&dir.path().join("backup"));
     let full = backup.start(1, &["--quota-backend-bytes=500000"]);
     backup.put(&full.members[0], "a", "1");
-    Api::new(full.members[0].client).put("large", vec![0; 1 << 20]).unwrap_err();
-    let alarms = |cluster| super::past::ctl(cluster, "alarm list").unwrap();
+    full.members[0].api().put("large", vec![0; 1 << 20]).unwrap_err();
+    let alarms = |cluster: &Cluster| ctl(&cluster.endpoints(), "alarm list").unwrap();
     wait_for("the alarm", || alarms(&full).contains("NOSPACE"));
     wait_until_verified(&backup, &full);
     let restored = backup.restore(1, &[]).unwrap();

@@ -4,14 +4,12 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use rustix::process::Signal;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::mock_s3::MockS3;
-use super::{Backup, WITHIN, contents, metric};
-use crate::support::api::Api;
-use crate::support::wait_for;
+use super::{Backup, contents};
+use crate::support::{let_pass, wait_for};
 
 /// Adds the seconds in the link that `CLOCK_ERROR` names to the time of day.
 const WRONG_CLOCK: &str = r#"
@@ -46,9 +44,9 @@ fn refuse_uploads(s3: &MockS3) {
 #[test]
 fn idle_cluster_is_told_from_a_stopped_backup() {
     let s3 = MockS3::start();
-    let backup = Backup { url: s3.url(""), flags: Vec::new() };
+    let backup = Backup::at(s3.url(""));
     let cluster = backup.start(1, &[]);
-    let (member, api) = (&cluster.members[0], Api::new(cluster.members[0].client));
+    let (member, api) = (&cluster.members[0], cluster.members[0].api());
     backup.put(member, "color", "old");
     let idle = at(changed_at(&backup, "color") + Duration::from_secs(7));
     wait_for("a heartbeat", || backup.run("restore", &["--dry-run", &idle]).is_ok());
@@ -56,7 +54,7 @@ fn idle_cluster_is_told_from_a_stopped_backup() {
 
     refuse_uploads(&s3);
     api.put("color", b"good".into()).unwrap();
-    let age = || metric(member, "quorate_backup_heartbeat_age_seconds");
+    let age = || member.metric("quorate_backup_heartbeat_age_seconds");
     wait_for("the heartbeat to be overdue", || age() > 6.0);
     let late = at(OffsetDateTime::now_utc());
     let undo = ["color", &late, "--do", "--endpoints", &cluster.endpoints()];
@@ -72,7 +70,7 @@ fn idle_cluster_is_told_from_a_stopped_backup() {
 #[test]
 fn orderly_stop_uploads_what_is_left_or_warns() {
     let s3 = MockS3::start();
-    let backup = Backup { url: s3.url(""), flags: Vec::new() };
+    let backup = Backup::at(s3.url(""));
     let mut cluster = backup.start(1, &[]);
     let member = &mut cluster.members[0];
     for (value, is_refused) in [("uploaded", false), ("refused", true)] {
@@ -82,13 +80,12 @@ fn orderly_stop_uploads_what_is_left_or_warns() {
         } else {
             // The last upload is slow.
             s3.refuse(|head| {
-                std::thread::sleep(Duration::from_millis(400) * head.contains(".segment").into());
+                let_pass(Duration::from_millis(400) * head.contains(".segment").into());
                 None
             });
         }
-        Api::new(member.client).put("a", value.into()).unwrap();
-        member.signal(Signal::TERM);
-        member.wait_for_exit();
+        member.api().put("a", value.into()).unwrap();
+        member.stop();
         assert_eq!(member.log().contains("the backup lacks its last changes"), is_refused);
         assert_eq!(backup.restored(&["--rev=2"]).unwrap(), "a=uploaded");
     }
@@ -112,11 +109,10 @@ fn times_that_a_clock_has_skipped_or_repeated_are_refused() {
     let mut cluster = backup.start(1, &[]);
     let member = &mut cluster.members[0];
     let began = OffsetDateTime::now_utc();
-    member.kill();
     for (name, path) in [("LD_PRELOAD", &library), ("CLOCK_ERROR", &error)] {
         member.env.push((name.into(), path.display().to_string()));
     }
-    member.start();
+    member.restart();
     let put_with_error = |value, seconds| {
         set_clock_error(&error, seconds);
         backup.put(member, "k", value);

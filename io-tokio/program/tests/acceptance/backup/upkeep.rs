@@ -4,32 +4,25 @@ use std::fs;
 
 use super::damage::objects;
 use super::mock_s3::MockS3;
-use super::{Backup, WITHIN, metric, quorate};
-use crate::support::api::Api;
+use super::{Backup, quorate};
 use crate::support::{Cluster, wait_for};
 
 fn ask_for_base(cluster: &Cluster, more: &[&str]) -> Result<String, String> {
     quorate(&[&["backup", "base", "--endpoints", &cluster.endpoints()], more].concat())
 }
 
-/// A new leader surveys its timeline at once.
-fn restart(cluster: &mut Cluster) {
-    cluster.members[0].kill();
-    cluster.members[0].start();
-}
-
 #[test]
 fn damaged_base_is_found_shown_and_replaced() {
-    let folder = tempfile::tempdir().unwrap();
-    let backup = Backup::in_folder(folder.path());
+    let (folder, backup) = Backup::temporary();
     let mut cluster = backup.start(1, &[]);
     backup.put(&cluster.members[0], "a", "1");
     let base = objects(folder.path(), "base").pop().unwrap();
     fs::write(&base, "cut").unwrap();
-    restart(&mut cluster);
+    // A new leader surveys its timeline at once.
+    cluster.members[0].restart();
     wait_for("a sound base", || backup.run("restore", &["--dry-run"]).is_ok());
     assert_eq!(backup.restored(&[]).unwrap(), "a=1");
-    assert_eq!(metric(&cluster.members[0], "quorate_backup_faults"), 1.0);
+    assert_eq!(cluster.members[0].metric("quorate_backup_faults"), 1.0);
     let name = base.file_name().unwrap().to_str().unwrap();
     assert!(cluster.members[0].log().contains(name));
     wait_for("status to name it", || backup.run("status", &[]).unwrap().contains(name));
@@ -37,8 +30,7 @@ fn damaged_base_is_found_shown_and_replaced() {
 
 #[test]
 fn merged_segments_keep_every_revision() {
-    let folder = tempfile::tempdir().unwrap();
-    let backup = Backup::in_folder(folder.path());
+    let (folder, backup) = Backup::temporary();
     let mut cluster = backup.start(1, &[]);
     let values = ["1", "2", "3", "4", "5"];
     let revisions = values.map(|value| backup.put(&cluster.members[0], "a", value));
@@ -46,7 +38,7 @@ fn merged_segments_keep_every_revision() {
     ask_for_base(&cluster, &[]).unwrap();
     let count = || objects(folder.path(), "segment").len();
     wait_for("a merged segment", || count() > parts.len());
-    restart(&mut cluster);
+    cluster.members[0].restart();
     let is_gone = |revision: i64| {
         let name = format!("-{revision}-");
         parts.iter().any(|it| it.to_str().unwrap().contains(&name) && !it.exists())
@@ -60,7 +52,7 @@ fn merged_segments_keep_every_revision() {
 #[test]
 fn expired_objects_are_deleted_while_uploads_fail() {
     let s3 = MockS3::start();
-    let backup = Backup { url: s3.url(""), flags: Vec::new() };
+    let backup = Backup::at(s3.url(""));
     let mut cluster = backup.start(1, &[]);
     backup.put(&cluster.members[0], "a", "1");
     backup.put(&cluster.members[0], "a", "2");
@@ -71,18 +63,17 @@ fn expired_objects_are_deleted_while_uploads_fail() {
         (is_full && head.starts_with("PUT")).then_some((400, "QuotaExceeded"))
     });
     cluster.members[0].replace_flag("backup-retention", "4s");
-    restart(&mut cluster);
+    cluster.members[0].restart();
     backup.put(&cluster.members[0], "a", "3");
     assert_eq!(backup.restored(&[]).unwrap(), "a=3");
 }
 
 #[test]
 fn only_root_asks_for_a_base_and_is_not_blamed_for_an_expiry() {
-    let folder = tempfile::tempdir().unwrap();
-    let backup = Backup::in_folder(folder.path());
+    let (folder, backup) = Backup::temporary();
     let cluster = backup.start(1, &["--bcrypt-cost=4"]);
     let ctl = |words: &str| super::past::ctl(&cluster, words).unwrap();
-    let lease = Api::new(cluster.members[0].client).grant(600).unwrap();
+    let lease = cluster.members[0].api().grant(600).unwrap();
     for words in ["user add root:pw", "user grant-role root root", "user add ann:pw", "auth enable"]
     {
         ctl(words);
@@ -93,10 +84,10 @@ fn only_root_asks_for_a_base_and_is_not_blamed_for_an_expiry() {
 
     ctl(&format!("put revoked 1 --lease {lease:x} --user root:pw"));
     ctl(&format!("lease revoke {lease:x} --user root:pw"));
-    wait_for("a key with a short lease", || {
-        let lease = ctl("lease grant 2 --user root:pw").split(' ').nth(1).unwrap().to_owned();
-        super::past::ctl(&cluster, &format!("put expired 1 --lease {lease} --user root:pw")).is_ok()
-    });
+    let lease = ctl("lease grant 1 --user root:pw").split(' ').nth(1).unwrap().to_owned();
+    ctl(&format!("put expired 1 --lease {lease} --user root:pw"));
+    let expired = || cluster.members[0].metric("etcd_debugging_server_lease_expired_total");
+    wait_for("the lease to end", || expired() > 0.0);
     let deletion = |key| {
         let history = backup.run("history", &[key]).unwrap();
         history.lines().find(|line| line.contains("delete")).map(|line| line.contains("root"))

@@ -15,10 +15,8 @@ use super::lists;
 use super::running::Running;
 use crate::support::api::{Api, channel};
 use crate::support::wire::{Exchange, get};
-use crate::support::{Cluster, Options, free_addr, program, require_quorate, wait_for};
+use crate::support::{Cluster, DEADLINE, Options, free_addr, program, require_quorate, wait_for};
 
-/// Timeout of an answer.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// Time without an answer that proves that a stream sends nothing.
 const SILENCE: Duration = Duration::from_millis(500);
 
@@ -58,8 +56,7 @@ fn metrics(page: &str) -> BTreeSet<String> {
 #[test]
 fn released_metrics_exist() {
     require_quorate();
-    let flags = vec!["--metrics=extensive".to_owned()];
-    let cluster = Cluster::start_with(3, &Options { flags });
+    let cluster = Cluster::start_steady(3, &["--metrics=extensive"]);
     let first = cluster.members[0].client;
     let api = Api::new(first);
     api.put("a", b"1".to_vec()).expect("a put");
@@ -139,7 +136,7 @@ fn grpc_methods_respond_as_released() {
         let mut found = BTreeSet::new();
         for method in methods {
             let is_silent = listed.contains(&format!("{method} silent"));
-            let within = if is_silent { SILENCE } else { ANSWER_WITHIN };
+            let within = if is_silent { SILENCE } else { DEADLINE };
             found.insert(format!("{method} {}", call(channel(server), &method, within).await));
         }
         found
@@ -158,7 +155,7 @@ fn status(server: SocketAddr, request: &str) -> String {
         body.len()
     );
     let mut exchange = Exchange::raw(server, &head, body.as_bytes());
-    let code = exchange.code(ANSWER_WITHIN).expect("an answer");
+    let code = exchange.code(DEADLINE).expect("an answer");
     if code < 400 || exchange.is_chunked() {
         return code.to_string();
     }
@@ -173,7 +170,7 @@ fn http_pages_respond_as_released() {
     require_quorate();
     let metrics = free_addr();
     let flags = [&format!("--listen-metrics-urls=http://{metrics}"), "--console", "--enable-pprof"];
-    let cluster = Cluster::start_with(1, &Options { flags: flags.map(str::to_owned).to_vec() });
+    let cluster = Cluster::start_with(1, &Options::with_flags(&flags));
     let member = &cluster.members[0];
     let (_running, proxy) = proxy(member.client);
     let ports =
@@ -186,8 +183,8 @@ fn http_pages_respond_as_released() {
             actual += &format!("{line}\n");
             continue;
         };
-        let (port, asked) = request.split_once(' ').expect("a port and a request");
-        actual += &format!("{} {request}\n", status(ports[port], asked));
+        let (port, call) = request.split_once(' ').expect("a port and a request");
+        actual += &format!("{} {request}\n", status(ports[port], call));
     }
     if lists::is_writing() {
         std::fs::write(lists::path("pages.txt"), &actual).expect("a folder of this repository");

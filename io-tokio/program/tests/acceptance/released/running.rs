@@ -5,12 +5,10 @@ use std::io::Write as _;
 use std::os::unix::fs::FileExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, ChildStdin, Command, Stdio};
-use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process_group};
 
-/// Timeout for an expected output.
-const OUTPUT_WITHIN: Duration = Duration::from_secs(15);
+use crate::support::wait_for_some;
 
 /// A running program. When dropped, it is killed with all its children.
 pub(super) struct Running {
@@ -48,20 +46,13 @@ impl Running {
     }
 
     /// Waits until it has printed this text, or anything if the text is empty. Returns the whole
-    /// output if it ends before, or if the time is over.
+    /// output if it ends before.
     pub(super) fn wait_for(&mut self, text: &str) -> Result<(), String> {
-        let deadline = Instant::now() + OUTPUT_WITHIN;
-        loop {
-            let has_ended = self.has_ended();
-            let output = self.output();
-            if has_ended || Instant::now() > deadline {
-                return Err(output);
-            }
-            if output.contains(text) && !output.is_empty() {
-                return Ok(());
-            }
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        wait_for_some(&format!("the output {text:?}"), || {
+            let (has_ended, output) = (self.has_ended(), self.output());
+            let is_printed = output.contains(text) && !output.is_empty();
+            if has_ended { Some(Err(output)) } else { is_printed.then_some(Ok(())) }
+        })
     }
 }
 

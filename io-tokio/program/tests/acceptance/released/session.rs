@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::fs::symlink;
 use std::process::{Command, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_test_harness::{ignore, missing};
 
@@ -24,12 +24,12 @@ use super::{lists, unpack};
 use crate::support::dns::NameServer;
 use crate::support::lines::{self, Line, Names};
 use crate::support::secured::Pki;
-use crate::support::{Cluster, Options, free_addr, program, require_quorate};
+use crate::support::{
+    Cluster, Options, assert_eventually, free_addr, let_pass, program, require_quorate,
+};
 
-/// Timeout of a repeated command.
-const ANSWER_WITHIN: Duration = Duration::from_secs(15);
-/// Time in which a failed command ends after its message.
-const END_WITHIN: Duration = Duration::from_millis(100);
+/// Time that a failing command gets to end after its message. A longer one finds more failures.
+const FAILURE_DELAY: Duration = Duration::from_millis(100);
 /// Beginnings of lines with a command.
 const STEPS: [&str; 5] = ["> ", "$ ", "? ", "& ", "~ "];
 /// Beginning of the answer of a command that must not fail.
@@ -54,8 +54,8 @@ struct Session {
 impl Session {
     /// A session with a member that is not started.
     fn new() -> Self {
-        let flags = vec!["--bcrypt-cost=4".to_owned()];
-        let (cluster, dns) = (Cluster::prepare(1, &Options { flags }), NameServer::start());
+        let cluster = Cluster::prepare(1, &Options::with_flags(&["--bcrypt-cost=4"]));
+        let dns = NameServer::start();
         let member = &cluster.members[0];
         dns.put("_etcd-client-blue._tcp.example.test", &[member.client.port()]);
         dns.put("_etcd-server-blue._tcp.example.test", &[member.client.port()]);
@@ -95,7 +95,7 @@ impl Session {
     fn stop_all(&mut self) -> String {
         if !self.running.is_empty() {
             // Those that fail say so before they end.
-            std::thread::sleep(END_WITHIN);
+            let_pass(FAILURE_DELAY);
         }
         let ended = |running: &mut Running| running.has_ended().then(|| running.output());
         let ended: Vec<String> = self.running.iter_mut().filter_map(ended).collect();
@@ -105,7 +105,6 @@ impl Session {
 
     /// Runs a command, and returns what is compared: nothing, if it only has to succeed.
     fn take(&mut self, how: &str, text: &str) -> String {
-        let deadline = Instant::now() + ANSWER_WITHIN;
         let mut line = lines::parse(text).remove(0);
         let words = self.fill(&line);
         if matches!(how, "&" | "~") {
@@ -115,12 +114,12 @@ impl Session {
             return printed.map_or_else(|output| FAILED.to_owned() + &output, |()| String::new());
         }
         let mut output = self.run(&line, &words);
-        while how == "?" && (!output.status.success() || output.stdout.is_empty()) {
-            if deadline < Instant::now() {
-                return FAILED.to_owned() + &String::from_utf8_lossy(&output.stderr);
-            }
-            std::thread::sleep(Duration::from_millis(20));
-            output = self.run(&line, &words);
+        let has_answer = |output: &Output| output.status.success() && !output.stdout.is_empty();
+        if how == "?" && !has_answer(&output) {
+            assert_eventually(&None, || {
+                output = self.run(&line, &words);
+                (!has_answer(&output)).then(|| format!("{text}: {output:?}"))
+            });
         }
         self.learn(text, &output);
         // How numbers are compared depends on the command of `ctl`.
@@ -250,7 +249,7 @@ fn used(file: &str, listed: &BTreeSet<String>) -> BTreeSet<String> {
 fn tool_commands_respond_as_released() {
     require_quorate();
     let mut session = Session::new();
-    session.cluster.members[0].start();
+    session.cluster.start_prepared();
     unpack("etcd.tar.gz", session.cluster.dir());
     check("session.txt", &mut session);
 }

@@ -15,8 +15,8 @@ use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::mvccpb::KeyValue;
 use tonic::transport::Channel;
 
-use super::Member;
 use super::api::channel;
+use super::{DEADLINE, Member};
 
 /// An offline tool.
 pub(crate) struct Tool {
@@ -66,23 +66,45 @@ impl Tool {
         (output.status.code().expect("it ends by itself"), error_output)
     }
 
-    /// Restores `file` for a member that was never started, as part of a cluster with `all`
-    /// members.
-    pub(crate) fn restore(&self, file: &Path, member: &Member, all: &[Member], more: &[&str]) {
-        let everyone: Vec<String> =
-            all.iter().map(|member| format!("{}=http://{}", member.name, member.peer)).collect();
-        let flags = [
-            format!("--name={}", member.name),
-            format!("--data-dir={}", member.data_dir.display()),
-            format!("--initial-cluster={}", everyone.join(",")),
-            "--initial-cluster-token=accept".to_owned(),
-            format!("--initial-advertise-peer-urls=http://{}", member.peer),
-        ];
-        let mut args = vec!["snapshot", "restore", text(file)];
-        args.extend(flags.iter().map(String::as_str));
-        args.extend(more);
-        self.run(&args);
+    /// Restores `file` for a member that was never started.
+    pub(crate) fn restore(&self, file: &Path, member: &Member, more: &[&str]) {
+        let flags = restore_flags(member);
+        let flags = flags.each_ref().map(String::as_str);
+        self.run(&[&["snapshot", "restore", text(file)], &flags[..], more].concat());
     }
+}
+
+/// The flags of a member that a restore needs as well.
+pub(crate) fn restore_flags(member: &Member) -> [String; 5] {
+    ["name", "data-dir", "initial-cluster", "initial-cluster-token", "initial-advertise-peer-urls"]
+        .map(|name| format!("--{name}={}", member.flag(name).expect("every member has it")))
+}
+
+/// `quorate ctl` with these words. Its calls wait until the [`DEADLINE`].
+pub(crate) fn ctl_command(endpoints: &str, words: &str) -> Command {
+    let tool = if super::is_quorate() { Tool::of_server() } else { Tool::ours() };
+    let timeouts = ["dial", "command"].map(|it| format!("--{it}-timeout={DEADLINE:?}"));
+    let mut command = Command::new(tool.program);
+    command.args(["ctl", "--endpoints", endpoints]).args(timeouts).args(words.split(' '));
+    command
+}
+
+/// Runs `quorate ctl` with these words.
+pub(crate) fn ctl(endpoints: &str, words: &str) -> Result<String, String> {
+    outcome(&mut ctl_command(endpoints, words))
+}
+
+/// Runs `quorate ctl` for each of these commands, which must succeed.
+pub(crate) fn ctl_all(endpoints: &str, commands: &[&str]) {
+    commands.iter().for_each(|words| drop(ctl(endpoints, words).expect(words)));
+}
+
+/// Runs a program. Returns its output, or all that it has printed if it fails.
+pub(crate) fn outcome(command: &mut Command) -> Result<String, String> {
+    let output = command.stdin(Stdio::null()).output().expect("the program runs");
+    let [out, error] = [output.stdout, output.stderr].map(|it| String::from_utf8(it).unwrap());
+    assert!(!error.contains("panicked"), "{command:?}: {error}");
+    if output.status.success() { Ok(out) } else { Err(out + &error) }
 }
 
 /// A path as text.
@@ -190,9 +212,9 @@ impl BlockingClient {
         let mut leases = Vec::new();
         for lease in listed {
             let ask = pb::LeaseTimeToLiveRequest { id: lease.id, keys: true };
-            let mut told = client.lease_time_to_live(ask).await?.into_inner();
-            told.keys.sort();
-            leases.push((told.id, told.granted_ttl, told.keys));
+            let mut lease = client.lease_time_to_live(ask).await?.into_inner();
+            lease.keys.sort();
+            leases.push((lease.id, lease.granted_ttl, lease.keys));
         }
         leases.sort();
         Ok(Contents { revision, kvs: found.kvs, hashes, leases })
@@ -221,20 +243,4 @@ impl BlockingClient {
             fs::write(to, file).expect("a file");
         });
     }
-}
-
-/// All files in a folder, with their contents.
-pub(crate) fn files(folder: &Path) -> Vec<(PathBuf, Vec<u8>)> {
-    let mut found = Vec::new();
-    for entry in fs::read_dir(folder).expect("a folder") {
-        let path = entry.expect("an entry").path();
-        if path.is_dir() {
-            found.extend(files(&path));
-        } else {
-            let content = fs::read(&path).expect("a file");
-            found.push((path, content));
-        }
-    }
-    found.sort();
-    found
 }

@@ -5,7 +5,6 @@ use std::io::Write as _;
 use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
@@ -15,7 +14,6 @@ use super::{free_addr, wait_for};
 /// The variables of the only user.
 pub(crate) const KEYS: [(&str, &str); 2] =
     [("AWS_ACCESS_KEY_ID", "tester"), ("AWS_SECRET_ACCESS_KEY", "only-for-tests")];
-const READY_WITHIN: Duration = Duration::from_secs(90);
 
 /// The server, which has the bucket `backups`.
 pub(crate) struct S3 {

@@ -14,7 +14,7 @@
 use std::io::{BufRead, BufReader, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_core::storage::Table;
 use quorate_io_tokio::disk::store::Store;
@@ -24,6 +24,7 @@ use super::member;
 use super::model::Model;
 use super::reports::{PREFIX, Report};
 use crate::faulty_fs::{Faults, FaultyFs, Loss, Moment, Rng, Synced};
+use crate::wait::Stopwatch;
 
 /// Variable for the process under test: its folder, its seed, and the size of its log segments.
 pub(crate) const LIFE_ENV: &str = "QUORATE_CRASH_LIFE";
@@ -219,16 +220,16 @@ fn durable_data_survives_every_crash() {
     let mut cycles = Cycles::begin();
     let count = number_from("QUORATE_CRASH_CYCLES", 60);
     let first = number_from("QUORATE_CRASH_SEED", 1);
-    let begun = Instant::now();
+    let begun = Stopwatch::start();
     for seed in first..first + count {
         if let Err(why) = cycles.cycle(seed) {
             panic!("cycle of seed {seed}, of those from {first} on: {why}\n{:?}", cycles.stats);
         }
         if cycles.stats.cycles.is_multiple_of(500) {
-            eprintln!("{:?} {:?}", begun.elapsed(), cycles.stats);
+            eprintln!("{begun} {:?}", cycles.stats);
         }
     }
-    println!("{:?} {:?}", begun.elapsed(), cycles.stats);
+    println!("{begun} {:?}", cycles.stats);
 }
 
 /// A process renames a file and dies before the new name is synced. The next one uses the new name
@@ -256,7 +257,7 @@ fn store_syncs_its_directories_on_open() {
     disk.freeze_at(Moment::FolderSync(Table::ALL.len() as u64));
     std::thread::scope(|scope| {
         let opening = scope.spawn(|| Store::open(&folder).map(drop));
-        let is_reached = disk.wait_until_frozen(Duration::from_secs(20));
+        let is_reached = disk.wait_until_frozen(crate::DEADLINE);
         disk.unfreeze();
         // The call that was blocked has failed by now.
         let _ = opening.join().unwrap();
