@@ -1,20 +1,33 @@
 //! Runs the core of Quorate in a deterministic, fault-injecting simulation.
 //!
 //! ```
-//! use quorate_io_sim::world::toy::{Planted, Toy};
-//! use quorate_io_sim::world::{Plan, Shape, Wanted, run};
+//! use quorate_core::time::Time;
+//! use quorate_io_sim::world::factory::Core;
+//! use quorate_io_sim::world::observe::{Observation, Observer, Violation};
+//! use quorate_io_sim::world::{Schedule, Wanted};
 //!
-//! // A seed decides all calls and faults, so it always gives the same trace.
-//! let trace = |seed| {
-//!     let plan = Plan::draw(seed, Shape { seconds: 2, ..Shape::R3 });
-//!     run(plan, Toy(Planted::Nothing), (), Wanted::default()).recording.hash
-//! };
-//! assert_eq!(trace(17), trace(17));
-//! assert_ne!(trace(17), trace(18));
+//! /// Checks that members have the same state after the same entry.
+//! #[derive(Default)]
+//! struct Digests(std::collections::BTreeMap<u64, u64>);
+//!
+//! impl Observer for Digests {
+//!     fn observe(&mut self, _: Time, seen: &Observation) -> Result<(), Violation> {
+//!         if let Observation::Applied { index, digest, .. } = *seen {
+//!             assert_eq!(*self.0.entry(index.get()).or_insert(digest), digest);
+//!         }
+//!         Ok(())
+//!     }
+//! }
+//!
+//! // The seed decides all calls and faults, here of three real members in five seconds.
+//! let schedule = Schedule::draw(2, Some(3), Some(5));
+//! let report = schedule.run(Core::default(), Digests::default(), Wanted::default());
+//! assert_eq!(report.violation, None);
+//! assert!(report.observer.0.len() > 10);
 //! ```
 //!
-//! This runs toy members and checks nothing about them. The crate `quorate-sim-tests` supplies the
-//! real members and their oracles.
+//! The simulator itself checks that the cluster recovers after the faults. The crate
+//! `quorate-sim-tests` has the oracles for all other promises.
 //!
 //! - [`world`]: the simulator with its own event queue; nearly all seeds run here;
 //! - `on_madsim`: the same members on madsim's executor, time and network, and a cluster for tests
@@ -24,6 +37,7 @@
 
 #[cfg(madsim)]
 pub mod on_madsim;
+mod released;
 #[doc(hidden)]
 pub mod renamed;
 #[cfg(feature = "shell")]

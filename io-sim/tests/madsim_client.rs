@@ -13,7 +13,7 @@ use quorate_io_sim::on_madsim::client::{
     LeaseTimeToLiveOptions, PutOptions, SortOrder, SortTarget, Txn, TxnOp, TxnOpResponse,
     WatchOptions,
 };
-use quorate_io_sim::on_madsim::{Client, Cluster, Options};
+use quorate_io_sim::on_madsim::{Client, Cluster, ClusterSetup};
 
 /// Runs a test on its own node, with a cluster that has a leader.
 fn beside_a_cluster<F>(test: impl FnOnce(Cluster, Client) -> F)
@@ -21,7 +21,7 @@ where
     F: Future<Output = ()> + Send + 'static,
 {
     Runtime::new().block_on(async {
-        let cluster = Cluster::start(&Options::default());
+        let cluster = Cluster::start_with(&ClusterSetup::default());
         cluster.wait_for_leader().await;
         let client = Client::connect(cluster.endpoints(), None).await.unwrap();
         let handle = Handle::current();

@@ -17,7 +17,7 @@ use std::time::Duration;
 use madsim::runtime::{Handle, NodeHandle, Runtime};
 use madsim::time::sleep;
 use quorate_io_sim::on_madsim::client::{GetOptions, GetResponse};
-use quorate_io_sim::on_madsim::{Client, Cluster, Options};
+use quorate_io_sim::on_madsim::{Client, Cluster, ClusterSetup};
 use runner::{DONE, JOBS, LEADER};
 
 const RUNNERS: u8 = 3;
@@ -95,7 +95,7 @@ async fn wait_until_done(client: &mut Client) -> GetResponse {
 
 /// Runs the whole test. Returns the runner of every job, so that two runs can be compared.
 async fn every_job_is_done_once() -> Vec<(String, String)> {
-    let cluster = Cluster::start(&Options::default());
+    let cluster = Cluster::start_with(&ClusterSetup::default());
     cluster.wait_for_leader().await;
     let runners = start_runners(&cluster);
     let handle = Handle::current();

@@ -7,7 +7,7 @@ use quorate_io_sim::world::run::Divergence;
 use quorate_io_sim::world::trace::Line;
 use quorate_io_sim::world::{Plan, Report, Schedule, Wanted};
 
-use crate::scenario::{Members, Subject};
+use crate::scenario::{CoreMembers, Scenario};
 use crate::timeline::{EventLog, Summary, reword};
 
 thread_local! {
@@ -109,28 +109,28 @@ impl Failure {
 pub fn replay(text: &str) {
     let read = Schedule::read(text);
     let schedule = read.unwrap_or_else(|error| panic!("cannot read the schedule: {error}"));
-    if let (_, Some(failure)) = check_schedule::<Members>(&schedule, false, 0) {
+    if let (_, Some(failure)) = check_schedule::<CoreMembers>(&schedule, false, 0) {
         panic!("seed {}: {}", failure.seed, failure.text);
     }
 }
 
 /// Like [`check_schedule`], with the setup of the plan's seed.
-pub fn check<S: Subject>(
+pub fn check<S: Scenario>(
     plan: &Plan,
     once: bool,
     lines: usize,
-) -> (Report<S::Judges>, Option<Failure>) {
+) -> (Report<S::Oracles>, Option<Failure>) {
     check_schedule::<S>(&plan.clone().into(), once, lines)
 }
 
 /// Runs a schedule once, or twice to compare the traces. Keeps the last `lines` lines of the trace.
-pub fn check_schedule<S: Subject>(
+pub fn check_schedule<S: Scenario>(
     schedule: &Schedule,
     once: bool,
     lines: usize,
-) -> (Report<S::Judges>, Option<Failure>) {
+) -> (Report<S::Oracles>, Option<Failure>) {
     let (plan, wanted) = (&schedule.plan, Wanted { lines, ..Wanted::default() });
-    let first = schedule.clone().run(S::build(), S::judges(plan), wanted);
+    let first = schedule.clone().run(S::factory(), S::oracles(plan), wanted);
     if let Some(violation) = &first.violation {
         let failure = describe(plan.seed, violation, first.ended_at);
         return (first, Some(failure));
@@ -139,9 +139,9 @@ pub fn check_schedule<S: Subject>(
         return (first, None);
     }
     // Oracles only observe: a run with the same trace would get the same verdicts.
-    let second = schedule.clone().run(S::build(), (), Wanted::default());
+    let second = schedule.clone().run(S::factory(), (), Wanted::default());
     let failure = first.recording.divergence(&second.recording).map(|steps| {
-        let divergence = schedule.find_divergence(steps, || (S::build(), ()));
+        let divergence = schedule.find_divergence(steps, || (S::factory(), ()));
         let text = describe_divergence(&divergence);
         Failure { seed: plan.seed, found: Found::Difference, oracle: "", text }
     });
@@ -171,15 +171,15 @@ impl Account {
 }
 
 /// Like [`observe_schedule`], with the setup of the plan's seed.
-pub fn observe<S: Subject>(plan: &Plan, lines: usize) -> Account {
+pub fn observe<S: Scenario>(plan: &Plan, lines: usize) -> Account {
     observe_schedule::<S>(&plan.clone().into(), lines)
 }
 
 /// Runs a schedule once and records its events.
-pub fn observe_schedule<S: Subject>(schedule: &Schedule, lines: usize) -> Account {
+pub fn observe_schedule<S: Scenario>(schedule: &Schedule, lines: usize) -> Account {
     let (plan, wanted) = (&schedule.plan, Wanted { lines, ..Wanted::default() });
-    let observer = (EventLog::of(schedule), S::judges(plan));
-    let report = schedule.clone().run(S::build(), observer, wanted);
+    let observer = (EventLog::of(schedule), S::oracles(plan));
+    let report = schedule.clone().run(S::factory(), observer, wanted);
     let ended_at = report.ended_at;
     let failure = report.violation.map(|violation| describe(plan.seed, &violation, ended_at));
     Account { lines: report.recording.lines, ended_at, events: report.observer.0, failure }

@@ -3,11 +3,11 @@
 //! ```
 //! use quorate_io_sim::world::Plan;
 //! use quorate_sim_tests::failure::check;
-//! use quorate_sim_tests::scenario::{Members, shape};
+//! use quorate_sim_tests::scenario::{CoreMembers, shape};
 //!
 //! // Seed 17 on three members for two simulated seconds, once, under all oracles.
 //! let plan = Plan::draw(17, shape(3, 2));
-//! let (report, failure) = check::<Members>(&plan, true, 0);
+//! let (report, failure) = check::<CoreMembers>(&plan, true, 0);
 //! assert!(failure.is_none(), "{failure:?}");
 //! assert!(report.answered > 0);
 //! ```
@@ -44,6 +44,7 @@ pub mod oracle;
 pub mod planted;
 #[doc(hidden)]
 pub mod recorded;
+mod released;
 pub mod scenario;
 #[cfg(madsim)]
 #[doc(hidden)]

@@ -4,11 +4,11 @@ mod cli;
 
 use std::process::ExitCode;
 
-use quorate_sim_tests::scenario::Members;
+use quorate_sim_tests::scenario::CoreMembers;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    cli::main::<Members>()
+    cli::main::<CoreMembers>()
 }

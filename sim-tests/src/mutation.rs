@@ -13,14 +13,17 @@ use std::marker::PhantomData;
 use std::mem::{Discriminant, discriminant};
 
 use quorate_core::ids::MemberId;
-use quorate_core::output::Note;
+use quorate_core::member::Note;
 use quorate_core::time::Time;
 use quorate_io_sim::world::observe::{Observation, Observer, Violation};
 use quorate_io_sim::world::plan::{Fault, TimedFault};
 use quorate_io_sim::world::rng::{Purpose, Rng};
+use quorate_io_sim::world::shell_observation::ShellObservation;
 use quorate_io_sim::world::{Plan, Schedule};
 
-use crate::scenario::Subject;
+#[allow(deprecated)]
+pub use crate::released::Probed;
+use crate::scenario::Scenario;
 
 const MILLISECOND: u64 = 1_000_000;
 const SECOND: u64 = 1_000 * MILLISECOND;
@@ -29,7 +32,13 @@ const RARE: u64 = 100;
 /// Seconds for which faults go on after the probe.
 const SECONDS_AFTER: u64 = 4;
 
-type Kind = (Discriminant<Observation>, Option<Discriminant<Note>>);
+/// The kind of an event of a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Kind {
+    Observation(Discriminant<Observation>),
+    Note(Discriminant<Note>),
+}
+
 type Probe = [Kind; 2];
 
 /// The time and the member at which a probe was first reached.
@@ -45,47 +54,61 @@ pub struct Probes {
     until: u64,
 }
 
-impl Observer for Probes {
-    fn observe(&mut self, at: Time, seen: &Observation) -> Result<(), Violation> {
-        let (member, note) = match seen {
-            _ if at.0 >= self.until => return Ok(()),
-            Observation::Noted { member, note } => (member, Some(discriminant(note))),
-            Observation::Started { member, .. }
-            | Observation::Stopped { member, .. }
-            | Observation::Resumed { member }
-            | Observation::Installed { member, .. }
-            | Observation::Misbehaved { member, .. }
-            | Observation::Persisting { member, snapshot: Some(_), .. } => (member, None),
-            _ => return Ok(()),
-        };
-        let kind = (discriminant(seen), note);
-        if let Some((then, before)) = self.last.insert(*member, (at, kind))
+impl Probes {
+    /// Probes for the faults of this plan.
+    pub(crate) fn of(plan: &Plan) -> Self {
+        Self { until: plan.shape.seconds.saturating_mul(SECOND), ..Self::default() }
+    }
+
+    fn push(&mut self, at: Time, member: MemberId, kind: Kind) {
+        if at.0 < self.until
+            && let Some((then, before)) = self.last.insert(member, (at, kind))
             && at.0 - then.0 < SECOND
         {
-            self.reached.entry([before, kind]).or_insert(Moment(at, *member));
+            self.reached.entry([before, kind]).or_insert(Moment(at, member));
+        }
+    }
+}
+
+impl Observer for Probes {
+    fn observe(&mut self, at: Time, seen: &Observation) -> Result<(), Violation> {
+        if let Observation::Started { member, .. }
+        | Observation::Stopped { member, .. }
+        | Observation::Resumed { member }
+        | Observation::Installed { member, .. }
+        | Observation::Misbehaved { member, .. }
+        | Observation::Persisting { member, snapshot: Some(_), .. } = seen
+        {
+            self.push(at, *member, Kind::Observation(discriminant(seen)));
+        }
+        Ok(())
+    }
+
+    fn observe_shell(&mut self, at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
+        if let ShellObservation::Noted { member, note } = *seen {
+            self.push(at, member, Kind::Note(discriminant(note)));
         }
         Ok(())
     }
 }
 
-/// A subject whose runs also note their probes.
-pub struct Probed<S>(PhantomData<S>);
+/// A scenario whose runs also note their probes.
+pub struct WithProbes<S>(PhantomData<S>);
 
-impl<S: Subject> Subject for Probed<S> {
-    type Build = S::Build;
-    type Judges = (Probes, S::Judges);
+impl<S: Scenario> Scenario for WithProbes<S> {
+    type Factory = S::Factory;
+    type Oracles = (Probes, S::Oracles);
 
-    fn build() -> Self::Build {
-        S::build()
+    fn factory() -> Self::Factory {
+        S::factory()
     }
 
-    fn judges(plan: &Plan) -> Self::Judges {
-        let until = plan.shape.seconds.saturating_mul(SECOND);
-        (Probes { until, ..Probes::default() }, S::judges(plan))
+    fn oracles(plan: &Plan) -> Self::Oracles {
+        (Probes::of(plan), S::oracles(plan))
     }
 
-    fn fit(plan: Plan) -> Plan {
-        S::fit(plan)
+    fn restrict(plan: Plan) -> Plan {
+        S::restrict(plan)
     }
 }
 
@@ -152,10 +175,10 @@ fn draw_fault(node: u64, rng: &mut Rng) -> Fault {
 mod tests {
     use super::*;
     use crate::failure::check_schedule;
-    use crate::scenario::Members;
+    use crate::scenario::CoreMembers;
 
     fn probes(schedule: &Schedule) -> Probes {
-        let (report, failure) = check_schedule::<Probed<Members>>(schedule, true, 0);
+        let (report, failure) = check_schedule::<WithProbes<CoreMembers>>(schedule, true, 0);
         assert!(failure.is_none(), "{failure:?}");
         report.observer.0
     }

@@ -14,14 +14,14 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use quorate_core::ApplyRules;
 use quorate_core::error::{Refusal, StorageFault};
 use quorate_core::ids::MemberId;
+use quorate_core::member::ApplyRules;
 use quorate_core::membership::MemberRecord;
 use quorate_core::storage::Table;
 use quorate_core::time::Time;
 use quorate_io_sim::world::observe::{Observation, Observer as _, Violation};
-use quorate_io_sim::world::recording::{Listener, Start};
+use quorate_io_sim::world::recording::{Opening, ReplayObserver};
 
 use crate::failure::{Failure, describe};
 use crate::history::{Call, History, Operation, Outcome, Recorder, Traffic, Truth};
@@ -110,9 +110,9 @@ impl Checker {
     }
 }
 
-impl Listener for Checker {
-    fn begin(&mut self, start: &Start<'_>) {
-        let Start { config, store, .. } = start;
+impl ReplayObserver for Checker {
+    fn open(&mut self, start: &Opening<'_>) {
+        let Opening { config, store, .. } = start;
         let rows = store.0.iter().filter(|((table, _), _)| *table == Table::Members);
         let stored =
             rows.filter_map(|(_, row)| MemberRecord::load(row).ok()).map(|it| (it.id, it.name));
@@ -129,11 +129,11 @@ impl Listener for Checker {
         self.start = (start.is_exact && self.observations_max > 0).then(|| load(start));
     }
 
-    fn is_listening(&self) -> bool {
+    fn is_observing(&self) -> bool {
         self.start.is_some() || self.wants_picture && self.verdict.failure.is_none()
     }
 
-    fn observe(&mut self, at: Time, seen: Observation) {
+    fn push(&mut self, at: Time, seen: Observation) {
         if let Observation::Committed { entries, .. } = &seen {
             self.entries += entries.len() as u64;
         }
@@ -152,7 +152,7 @@ impl Listener for Checker {
 }
 
 /// Reads the store into models.
-fn load(Start { config, store, .. }: &Start<'_>) -> Result<(Model, Judged), StorageFault> {
+fn load(Opening { config, store, .. }: &Opening<'_>) -> Result<(Model, Judged), StorageFault> {
     // Other members may admit larger transactions than this one.
     let settings = Settings { lease_ttl_min: config.lease_ttl_min(), txn_ops_max: usize::MAX };
     let rules = if config.log_is_from_etcd { ApplyRules::Etcd } else { ApplyRules::First };
@@ -220,9 +220,10 @@ fn end_refused_streams(history: &mut History) {
 mod tests {
     use prost::Message as _;
     use quorate_core::ids::{LogIndex, RequestId, StreamId, Term};
+    use quorate_core::member::Config;
     use quorate_core::schema::{RevisionKey, record};
     use quorate_core::storage::{Entry, Rows, Table};
-    use quorate_core::{Config, Request, Response};
+    use quorate_core::{Request, Response};
     use quorate_io_sim::world::observe::{self, CallId, ClientId};
     use quorate_proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
     use quorate_proto::mvccpb::{Event, KeyValue};
@@ -253,9 +254,9 @@ mod tests {
     fn verdict(observations_max: usize, previous: i64, watched: &[i64]) -> Verdict {
         let row = (Table::Key, RevisionKey::first_of(900).encode());
         let store = Rows([(row, record::encode_put(kv(900)).0)].into());
-        let (config, now) = (Config::default(), Time::ZERO);
+
         let mut checker = Checker::new(observations_max, false);
-        checker.begin(&Start { config: &config, store: &store, now, unix_ms: 0, is_exact: true });
+        checker.open(&Opening::new(Config::default(), &store));
         let put = pb::PutRequest { key: "k".into(), prev_kv: true, ..<_>::default() };
         let entry = |id| {
             let request = pb::InternalRaftRequest { id, put: Some(put.clone()), ..<_>::default() };
@@ -281,8 +282,8 @@ mod tests {
             Observation::Frame { client, stream, frame: created },
             Observation::Frame { client, stream, frame: pb::WatchResponse { events, ..frame } },
         ] {
-            if checker.is_listening() {
-                checker.observe(now, seen);
+            if checker.is_observing() {
+                checker.push(Time::ZERO, seen);
             }
         }
         checker.finish()

@@ -7,7 +7,7 @@ use quorate_io_sim::on_madsim::trial;
 use quorate_io_sim::world::observe::Violation;
 use quorate_io_sim::world::{Plan, Wanted, run};
 
-use crate::scenario::{Members, Subject, shape};
+use crate::scenario::{CoreMembers, Scenario, shape};
 
 /// The results of both runs.
 #[derive(Clone, Debug)]
@@ -37,13 +37,14 @@ pub fn plan(seed: u64, nodes: u64, seconds: u64) -> Plan {
 /// Runs a plan once on madsim.
 #[must_use]
 pub fn try_out(plan: &Plan) -> trial::Report {
-    trial::run(plan, Box::new(Members::judges(plan)))
+    trial::run(plan, Box::new(CoreMembers::oracles(plan)))
 }
 
 /// Runs a plan in the world and on madsim.
 #[must_use]
 pub fn ask_both(plan: &Plan) -> Opinions {
-    let world = run(plan.clone(), Members::build(), Members::judges(plan), Wanted::default());
+    let world =
+        run(plan.clone(), CoreMembers::factory(), CoreMembers::oracles(plan), Wanted::default());
     let (violation, world_answered) = (world.violation, world.answered);
     Opinions { world: violation, world_answered, trial: try_out(plan) }
 }

@@ -10,7 +10,7 @@ use quorate_io_sim::world::observe::{
 use quorate_io_sim::world::plan::{Fault, TimedFault};
 use quorate_io_sim::world::{Plan, Shape, Wanted, run};
 use quorate_sim_tests::oracle::Oracles;
-use quorate_sim_tests::scenario::{Members, Subject};
+use quorate_sim_tests::scenario::{CoreMembers, Scenario};
 
 const HANGS_AT: Time = Time(5_000_000_000);
 const SHAPE: Shape = Shape { seconds: 10, compact_every_ms: 0, ..Shape::R3 };
@@ -78,8 +78,8 @@ impl Watch {
 }
 
 fn watch(plan: &Plan) -> Watch {
-    let observer: (Oracles, Watch) = (Members::judges(plan), Watch::default());
-    let report = run(plan.clone(), Members::build(), observer, Wanted::default());
+    let observer: (Oracles, Watch) = (CoreMembers::oracles(plan), Watch::default());
+    let report = run(plan.clone(), CoreMembers::factory(), observer, Wanted::default());
     assert_eq!(report.violation, None, "seed {}", plan.seed);
     report.observer.1
 }

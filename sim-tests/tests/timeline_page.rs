@@ -9,7 +9,7 @@ use std::process::Command;
 
 use quorate_io_sim::world::{Plan, Shape};
 use quorate_sim_tests::failure::{Failure, Found, observe};
-use quorate_sim_tests::scenario::Members;
+use quorate_sim_tests::scenario::CoreMembers;
 use quorate_sim_tests::timeline::draw;
 
 /// The browser, under any of its names.
@@ -53,7 +53,7 @@ fn folder(name: &str) -> PathBuf {
 /// The page of a short run with a made-up failure, in a folder of its own.
 fn page(name: &str) -> (PathBuf, PathBuf) {
     let plan = Plan::draw(3, Shape { seconds: 2, lease_ttl: 3, watchers: 5, ..Shape::R3 });
-    let mut account = observe::<Members>(&plan, usize::MAX);
+    let mut account = observe::<CoreMembers>(&plan, usize::MAX);
     let text = "Correctness, linear: <b>wrong</b> </script> & more".to_string();
     account.failure = Some(Failure { seed: 3, found: Found::Wrong, oracle: "linear", text });
     let folder = folder(name);

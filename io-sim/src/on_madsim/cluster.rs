@@ -1,7 +1,7 @@
 //! A Quorate cluster inside a madsim simulation.
 //!
 //! ```text
-//!   Cluster::start(Options::default())     three madsim nodes: 10.79.0.1, .2, .3
+//!   Cluster::start_with(&ClusterSetup::default())   three madsim nodes: 10.79.0.1, .2, .3
 //!     |-- endpoints()  -> Client::connect
 //!     |-- node(n)      -> for madsim's Handle and NetSim
 //!     `-- kill, restart, pause, partition, heal ...: faults by member number
@@ -18,23 +18,23 @@ use std::time::Duration;
 use madsim::net::NetSim;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::task::NodeId;
-use quorate_core::Config;
 use quorate_core::config::Peer;
 use quorate_core::ids::{ClusterId, MemberId};
+use quorate_core::member::Config;
 
 use super::host::{ObserverHandle, SharedHost};
 use super::member::{self, MemberSetup};
 use super::wire::{CLIENT_PORT, PEER_PORT};
-use crate::world::clock::Clock;
-use crate::world::disk::Pace;
-use crate::world::rng::{Purpose, Rng};
+use crate::world::disk::Disk;
+use crate::world::member_config::draw_clock;
 
 /// Interval between two checks for a leader.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// Options of a cluster.
+/// The size and configuration of a cluster.
 #[derive(Clone, Debug)]
-pub struct Options {
+#[non_exhaustive]
+pub struct ClusterSetup {
     /// Number of members.
     pub members: usize,
     /// The first member's address; the others follow.
@@ -45,7 +45,7 @@ pub struct Options {
     pub config: Config,
 }
 
-impl Default for Options {
+impl Default for ClusterSetup {
     /// Three members with etcd's defaults.
     fn default() -> Self {
         Self {
@@ -76,21 +76,25 @@ impl Cluster {
     /// # Panics
     /// If it is called outside a madsim runtime.
     #[must_use]
-    pub fn start(options: &Options) -> Self {
+    pub fn start_with(setup: &ClusterSetup) -> Self {
         let seed = Handle::current().seed();
-        Self::start_watched(options, seed, &ObserverHandle::default())
+        Self::start_watched(setup, seed, &ObserverHandle::default())
     }
 
-    pub(super) fn start_watched(options: &Options, seed: u64, observer: &ObserverHandle) -> Self {
+    pub(super) fn start_watched(
+        setup: &ClusterSetup,
+        seed: u64,
+        observer: &ObserverHandle,
+    ) -> Self {
         let handle = Handle::current();
-        let first = u32::from(options.first_ip);
-        let ips = (first..).take(options.members).map(Ipv4Addr::from);
+        let first = u32::from(setup.first_ip);
+        let ips = (first..).take(setup.members).map(Ipv4Addr::from);
         let address = |ip| SocketAddr::new(IpAddr::V4(ip), PEER_PORT);
         let ids = (1..).map(MemberId);
         let peers: BTreeMap<_, _> = ids.zip(ips.clone().map(address)).collect();
         let peers = Arc::new(peers);
         let cluster_members = ips.enumerate().map(|(number, ip)| {
-            let host = new_host(options, seed, number, &peers, observer);
+            let host = new_host(setup, seed, number, &peers, observer);
             let post = MemberSetup {
                 host: host.clone(),
                 peers: peers.clone(),
@@ -193,7 +197,7 @@ impl Cluster {
 }
 
 fn new_host(
-    options: &Options,
+    setup: &ClusterSetup,
     seed: u64,
     number: usize,
     peers: &BTreeMap<MemberId, SocketAddr>,
@@ -206,18 +210,10 @@ fn new_host(
         peer_urls: vec![format!("http://{address}")],
     };
     let client_url = format!("http://{}:{CLIENT_PORT}", peers[&own].ip());
-    let config = Config {
-        member: own,
-        cluster: ClusterId(0xc1),
-        name: format!("m{own}"),
-        client_urls: vec![client_url],
-        bootstrap: peers.iter().map(peer).collect(),
-        seed,
-        ..options.config.clone()
-    };
-    let mut rng = Rng::new(seed, Purpose::Clock, number as u64);
-    let most = i64::from(options.drift_ppm);
-    let drift = rng.below(2 * u64::from(options.drift_ppm) + 1) as i64 - most;
-    let clock = Clock::new(rng.below(3_600_000_000_000), drift as i32);
-    SharedHost::new(config, clock, Pace::new(seed, number as u64), observer.clone())
+    let mut config = setup.config.clone();
+    (config.member, config.cluster, config.seed) = (own, ClusterId(0xc1), seed);
+    (config.name, config.client_urls) = (format!("m{own}"), vec![client_url]);
+    config.bootstrap = peers.iter().map(peer).collect();
+    let clock = draw_clock(seed, number, setup.drift_ppm.into());
+    SharedHost::new(config, clock, Disk::new(seed, number), observer.clone())
 }

@@ -10,13 +10,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_core::error::StorageFault;
 use quorate_core::ids::{LogIndex, MemberId};
+use quorate_core::member::{Config, Note, Replica, ReplicaInput, State};
 use quorate_core::storage::{LogContents, SnapshotMetadata};
 use quorate_core::time::Time;
-use quorate_core::{Config, Replica, ReplicaInput, Role, State, View};
+use quorate_core::{Role, View};
 
 use crate::world::clock::Clock;
-use crate::world::disk::{Log, Pace, Store};
+use crate::world::disk::Disk;
 use crate::world::observe::{Observation, Observer, Stop, Violation};
+use crate::world::shell_observation::ShellObservation;
+use crate::world::turns::PlannedCrash;
 
 /// Time since the start of the simulation, in nanoseconds, equal on all hosts.
 pub(super) fn now() -> u64 {
@@ -33,23 +36,12 @@ pub(super) struct Opened {
     pub(super) run: u64,
 }
 
-/// A power failure after this many more outputs, with its duration.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct PlannedCrash {
-    pub(super) outputs: u64,
-    pub(super) rest: u64,
-}
-
 /// A member's disk, clock and identity, which survive a power failure.
 pub(super) struct Host {
     pub(super) config: Config,
     pub(super) clock: Clock,
-    pub(super) log: Log,
-    pub(super) store: Store,
-    pub(super) pace: Pace,
+    pub(super) disk: Disk,
     pub(super) planned_crash: Option<PlannedCrash>,
-    /// Downtime after a failed sync; `None` unless the simulation makes one fail.
-    pub(super) failing: Option<u64>,
     /// Duration of each turn of the state machine, and until when this applies.
     pub(super) lag: (u64, u64),
     /// Inputs for the replica from outside, such as a transfer of leadership.
@@ -59,8 +51,6 @@ pub(super) struct Host {
     /// Number of starts so far.
     run: u64,
     is_up: bool,
-    /// Index up to which the store is durable.
-    pub(super) stored: LogIndex,
     pub(super) role: Role,
     pub(super) applied: (LogIndex, u64),
     pub(super) view: Option<View>,
@@ -72,21 +62,19 @@ pub(super) struct Host {
 pub(super) struct SharedHost(Arc<Mutex<Host>>);
 
 impl SharedHost {
-    pub(super) fn new(config: Config, clock: Clock, pace: Pace, observer: ObserverHandle) -> Self {
+    pub(super) fn new(config: Config, clock: Clock, disk: Disk, observer: ObserverHandle) -> Self {
         Self(Arc::new(Mutex::new(Host {
             config,
             clock,
-            log: Log::default(),
-            store: Store::default(),
-            pace,
+            disk,
             planned_crash: None,
-            failing: None,
+
             lag: (0, 0),
             requests: Vec::new(),
             resting: None,
             run: 0,
             is_up: false,
-            stored: LogIndex(0),
+
             role: Role::default(),
             applied: (LogIndex(0), 0),
             view: None,
@@ -125,11 +113,11 @@ impl Host {
         self.lose_power(self.run, Stop::Crash);
         let local = self.clock.local(now);
         self.config.boot = (self.config.boot + 1).max(now / 1_000_000);
-        let state = State::open(&self.config, Arc::new(self.store.snapshot()), local)?;
+        let state = State::open(&self.config, Arc::new(self.disk.store.snapshot()), local)?;
         let stored = state.snapshot_metadata();
-        let log = self.log.load(&stored).map_err(StorageFault::new)?;
+        let log = self.disk.log.load(&stored).map_err(StorageFault::new)?;
         let replica = Replica::open(&self.config, stored.clone(), log.clone(), local)?;
-        self.stored = stored.index;
+        self.disk.stored = stored.index;
         self.run += 1;
         self.is_up = true;
         let run = self.run;
@@ -144,8 +132,7 @@ impl Host {
         self.is_up = false;
         (self.planned_crash, self.role, self.view) = (None, Role::default(), None);
         self.requests.clear();
-        let installed = self.log.crash(self.pace.rng());
-        self.store.crash(self.pace.rng(), installed);
+        self.disk.lose_power();
         let member = self.id();
         self.observer.tell(|| Observation::Stopped { member, why });
     }
@@ -173,30 +160,45 @@ impl ObserverHandle {
 
     /// Reports an event that happened now.
     pub(super) fn tell(&self, seen: impl FnOnce() -> Observation) {
-        let Some(told) = &self.0 else { return };
-        let mut told = told.lock().unwrap_or_else(PoisonError::into_inner);
-        if told.violation.is_none() && !told.is_closed {
-            told.violation = told.observer.observe(Time(now()), &seen()).err();
+        self.check(|observer, at| observer.observe(at, &seen()));
+    }
+
+    /// Reports a member's log message for its operator.
+    pub(super) fn tell_note(&self, member: MemberId, note: &Note) {
+        let seen = ShellObservation::Noted { member, note };
+        self.check(|observer, at| observer.observe_shell(at, &seen));
+        self.tell_if_any(crate::released::noted(member, note));
+    }
+
+    pub(super) fn tell_if_any(&self, seen: Option<Observation>) {
+        seen.into_iter().for_each(|seen| self.tell(|| seen));
+    }
+
+    fn check(&self, observe: impl FnOnce(&mut dyn Observer, Time) -> Result<(), Violation>) {
+        let Some(state) = &self.0 else { return };
+        let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
+        if state.violation.is_none() && !state.is_closed {
+            state.violation = observe(&mut *state.observer, Time(now())).err();
         }
     }
 
     /// Ends the run with a violation that the simulation itself found.
     pub(super) fn object(&self, violation: Violation) {
-        let Some(told) = &self.0 else { panic!("{}: {}", violation.oracle, violation.what) };
-        let mut told = told.lock().unwrap_or_else(PoisonError::into_inner);
-        told.violation.get_or_insert(violation);
+        let Some(state) = &self.0 else { panic!("{}: {}", violation.oracle, violation.what) };
+        let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
+        state.violation.get_or_insert(violation);
     }
 
     /// Stops all further reports.
     pub(super) fn close(&self) {
-        if let Some(told) = &self.0 {
-            told.lock().unwrap_or_else(PoisonError::into_inner).is_closed = true;
+        if let Some(state) = &self.0 {
+            state.lock().unwrap_or_else(PoisonError::into_inner).is_closed = true;
         }
     }
 
     /// The first violation.
     pub(super) fn violation(&self) -> Option<Violation> {
-        let told = self.0.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner);
-        told.violation.clone()
+        let state = self.0.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner);
+        state.violation.clone()
     }
 }

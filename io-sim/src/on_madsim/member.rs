@@ -17,26 +17,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use madsim::net::{Endpoint, NetSim};
+use quorate_core::Machine;
 use quorate_core::ids::{LogIndex, MemberId, StreamId, Token};
-use quorate_core::output::Note;
+use quorate_core::member::{Note, Replica, ReplicaInput, State, StateInput, ToReplica};
 use quorate_core::storage::{SnapshotMetadata, StateRead};
 use quorate_core::time::{Time, Wake};
-use quorate_core::{Machine, Replica, ReplicaInput, State, StateInput};
 use quorate_proto::etcdserverpb as pb;
 use tokio::sync::{mpsc, oneshot};
 
 use super::host::{ObserverHandle, Opened, SharedHost, now};
 use super::wire::{ARRIVALS_MAX, Answer, Arrival, Ask, listen};
+use crate::world::disk::DiskOperation;
 use crate::world::observe::{CallId, Observation, Operation, Stop, Verdict, Violation};
 use crate::world::proposals::Proposals;
-use crate::world::table::Content;
+use crate::world::turns::{ConfStateIndex, PlannedCrash, TURN_INPUTS_MAX, enqueue};
 
-/// Maximum number of inputs a state machine takes in one turn.
-const TURN_INPUTS_MAX: usize = 32;
 /// Maximum number of arrivals processed at once.
 const ARRIVALS_AT_ONCE_MAX: usize = 256;
-/// Maximum number of peers' messages in the inbox; more are lost.
-const INBOX_MAX: usize = 8_192;
 
 /// The parameters with which a madsim node runs a member.
 #[derive(Clone)]
@@ -61,14 +58,6 @@ pub(super) enum Reading {
     Members,
 }
 
-/// Times at which the current disk operations complete.
-#[derive(Default)]
-pub(super) struct Due {
-    pub(super) log: Option<u64>,
-    pub(super) store: Option<u64>,
-    pub(super) sync: Option<u64>,
-}
-
 /// A member from its start until it loses power.
 pub(super) struct Member {
     pub(super) id: MemberId,
@@ -83,11 +72,8 @@ pub(super) struct Member {
     pub(super) state_inbox: VecDeque<StateInput>,
     /// Time until which the state machine is busy.
     state_rests_until: u64,
-    pub(super) due: Due,
-    /// The newest snapshot taken here.
-    pub(super) pinned: Option<(SnapshotMetadata, Arc<dyn StateRead>)>,
-    /// Snapshots received and not installed yet.
-    pub(super) staged: BTreeMap<LogIndex, Content>,
+    /// Times at which the current disk operations complete.
+    pub(super) due: BTreeMap<DiskOperation, u64>,
     /// Outgoing snapshots, and the times after which they count as lost.
     pub(super) snapshots: BTreeMap<MemberId, u64>,
     pub(super) calls: BTreeMap<Token, Waiting>,
@@ -95,9 +81,7 @@ pub(super) struct Member {
     last_number: u64,
     /// Matches proposals to the calls that they carry.
     pub(super) proposals: Proposals,
-    /// Index of the replica's current configuration, and whether it was not reported yet.
-    pub(super) conf_state_index: LogIndex,
-    pub(super) has_new_conf_state: bool,
+    pub(super) conf_state_index: ConfStateIndex,
 }
 
 impl Drop for Member {
@@ -157,7 +141,8 @@ impl Member {
                 return None;
             }
         };
-        let conf_state_index = stored.index;
+        let mut conf_state_index = ConfStateIndex::default();
+        conf_state_index.raise(stored.index);
         observer.tell(|| Observation::Started { member: id, boot: run - 1, log, stored });
         Some(Self {
             id,
@@ -171,16 +156,13 @@ impl Member {
             replica_inbox: VecDeque::new(),
             state_inbox: VecDeque::new(),
             state_rests_until: 0,
-            due: Due::default(),
-            pinned: None,
-            staged: BTreeMap::new(),
+            due: BTreeMap::new(),
             snapshots: BTreeMap::new(),
             calls: BTreeMap::new(),
             streams: BTreeMap::new(),
             last_number: 0,
             proposals: Proposals::default(),
             conf_state_index,
-            has_new_conf_state: true,
         })
     }
 
@@ -208,10 +190,7 @@ impl Member {
     }
 
     pub(super) fn give_replica(&mut self, input: ReplicaInput) {
-        let is_spare = matches!(input, ReplicaInput::Peer { .. });
-        if !is_spare || self.replica_inbox.len() < INBOX_MAX {
-            self.replica_inbox.push_back(input);
-        }
+        enqueue(&mut self.replica_inbox, input);
     }
 
     pub(super) fn give_state(&mut self, input: StateInput) {
@@ -241,9 +220,7 @@ impl Member {
         }
         for _ in 0..TURN_INPUTS_MAX {
             let Some(input) = self.replica_inbox.pop_front() else { break };
-            if let ReplicaInput::Changed { index, .. } = input {
-                self.note_conf_state(index);
-            }
+            self.conf_state_index.follow(&input);
             self.replica.handle(local, input);
         }
         if is_due {
@@ -253,7 +230,10 @@ impl Member {
             self.survive()?;
             self.execute_replica(output)?;
         }
-        self.tell_conf_state();
+        if let Some(index) = self.conf_state_index.take_news() {
+            let (member, conf_state) = (self.id, self.replica.conf_state());
+            self.observer.tell(|| Observation::ConfState { member, index, conf_state });
+        }
         Ok(true)
     }
 
@@ -291,14 +271,8 @@ impl Member {
 
     /// Counts an output. Returns an error if the planned power failure comes now.
     fn survive(&mut self) -> Result<(), Ending> {
-        match &mut self.host.lock().planned_crash {
-            Some(planned_crash) if planned_crash.outputs == 0 => {
-                return Err(Ending::Crash(planned_crash.rest));
-            }
-            Some(planned_crash) => planned_crash.outputs -= 1,
-            None => {}
-        }
-        Ok(())
+        let rest = self.host.lock().planned_crash.as_mut().and_then(PlannedCrash::count_output);
+        rest.map_or(Ok(()), |rest| Err(Ending::Crash(rest)))
     }
 
     /// The time of the next action, if nothing arrives earlier.
@@ -306,9 +280,9 @@ impl Member {
         let host = self.host.lock();
         let wakes = [self.replica.poll_timeout(), self.state.poll_timeout()];
         let wakes = wakes.into_iter().flatten().map(|wake| host.clock.world(wake.at));
-        let disk = [self.due.log, self.due.store, self.due.sync];
+
         let rest = (!self.state_inbox.is_empty()).then_some(self.state_rests_until);
-        let others = disk.into_iter().flatten().chain(rest).chain(self.snapshots.values().copied());
+        let others = self.due.values().chain(self.snapshots.values()).copied().chain(rest);
         wakes.chain(others).min().unwrap_or(now() + 1_000_000_000)
     }
 
@@ -363,7 +337,7 @@ impl Member {
         self.calls.insert(token, Waiting { call, reply, read: Some(read) });
         let view = self.host.lock().view.clone();
         match view {
-            Some(view) if view.facts.suffices(is_now) => return self.read(token, &view),
+            Some(view) if view.facts().suffices(is_now) => return self.read(token, &view),
             // A member without a view cannot answer yet.
             None if is_now => {
                 self.calls.remove(&token);
@@ -371,11 +345,6 @@ impl Member {
             _ => self.give_state(StateInput::Read { token }),
         }
         Ok(())
-    }
-
-    /// Reports a log message for the operator.
-    pub(super) fn note(&self, note: Note) {
-        self.observer.tell(|| Observation::Noted { member: self.id, note });
     }
 }
 

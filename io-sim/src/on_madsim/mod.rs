@@ -30,4 +30,8 @@ pub mod trial;
 mod wire;
 
 pub use client::Client;
-pub use cluster::{Cluster, Options};
+pub use cluster::{Cluster, ClusterSetup};
+
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::released::Options;

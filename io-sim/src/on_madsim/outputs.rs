@@ -1,82 +1,77 @@
 //! Executes the outputs of the state machines, and completes disk operations.
 
-use std::sync::Arc;
-
+use quorate_core::View;
 use quorate_core::error::StorageFault;
-use quorate_core::ids::{LogIndex, MemberId, RequestId, Term};
-use quorate_core::output::{Batch, Persist};
-use quorate_core::peer::{Class as MessageClass, Message};
-use quorate_core::storage::{EntryKind, SnapshotMetadata};
-use quorate_core::{ReplicaInput, ReplicaOutput, StateInput, StateOutput, View};
+use quorate_core::ids::{LogIndex, MemberId};
+use quorate_core::member::{
+    ReplicaInput, ReplicaOutput, StateInput, StateOutput, ToReplica, ToState,
+};
+use quorate_core::peer::Message;
 use quorate_proto::peer::PeerMessage;
+use quorate_proto::raftpb;
 
 use super::host::now;
 use super::member::{Ending, Member};
 use super::wire::{Body, Packet, post};
-use crate::world::disk::Medium;
-use crate::world::disk::store::Synced;
+use crate::world::disk::DiskAction;
 use crate::world::observe::{Observation, Outcome, Sent, Verdict, Violation};
 use crate::world::table::Content;
 
 /// Time in nanoseconds after which an unconfirmed snapshot counts as lost.
 const SNAPSHOT_TIMEOUT: u64 = 2_000_000_000;
-/// Maximum number of received snapshots that wait for their installation; more are refused.
-const STAGED_MAX: usize = 8;
-
-/// A violation of the contract between the state machines and their shell.
-fn wrong(oracle: &'static str, what: String) -> Ending {
-    Ending::Wrong(Violation { verdict: Verdict::Correctness, oracle, what })
-}
 
 impl Member {
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn execute_replica(&mut self, output: ReplicaOutput) -> Result<(), Ending> {
         let member = self.id;
         match output {
-            ReplicaOutput::Send { to, message } => {
-                self.observer.tell(|| Observation::Sent(Sent::of(member, to, &message)));
-                self.send(to, PeerMessage { message: Some(Message::Raft(message)) });
+            ReplicaOutput::ToState(message) => {
+                if let ToState::Role(role) = message {
+                    self.host.lock().role = role;
+                }
+                self.observer.tell_if_any(Observation::of_message(member, &message));
+                self.give_state(StateInput::FromReplica(message));
             }
-            ReplicaOutput::Persist(persist) => self.persist(persist)?,
-            ReplicaOutput::Committed { entries } => {
-                self.observer.tell(|| Observation::Committed { member, entries: entries.clone() });
-                self.give_state(StateInput::Committed { entries });
+            ReplicaOutput::Send { to, message } => self.send_raft(to, message, None),
+            ReplicaOutput::SendSnapshot { to, announcement, snapshot } => {
+                let content = Content::copied(&*snapshot.into_rows());
+                self.snapshots.insert(to, now() + SNAPSHOT_TIMEOUT);
+                self.send_raft(to, announcement, Some(content.map_err(|it| self.halt(it))?));
             }
-            ReplicaOutput::CommitIndex { index } => {
-                self.observer.tell(|| Observation::CommitIndex { member, index });
-                self.give_state(StateInput::CommitIndex { index });
+            ReplicaOutput::Persist(batch) => {
+                if let Some(metadata) = &batch.snapshot {
+                    self.conf_state_index.raise(metadata.index);
+                }
+                let actions = self.host.lock().disk.persist(member, now(), batch);
+                self.act_for_disk(actions)?;
             }
-            ReplicaOutput::BarrierReached { context, index } => {
-                self.give_state(StateInput::BarrierReached { context, index });
+            ReplicaOutput::Cut { metadata } => {
+                let action = self.host.lock().disk.cut(member, metadata);
+                self.act_for_disk([action])?;
             }
-            ReplicaOutput::BarrierLost { context } => {
-                self.give_state(StateInput::BarrierLost { context });
-            }
-            ReplicaOutput::ProposalDropped { id, in_term } => {
-                self.give_state(StateInput::ProposalDropped { id, in_term });
-            }
-            ReplicaOutput::Role(role) => {
-                self.host.lock().role = role;
-                self.observer.tell(|| Observation::Role { member, role });
-                self.give_state(StateInput::Role(role));
-            }
-            ReplicaOutput::Followers(followers) => {
-                self.give_state(StateInput::Followers(followers));
-            }
-            ReplicaOutput::TakeSnapshot => self.give_state(StateInput::TakeSnapshot),
-            ReplicaOutput::Cut { metadata } => self.cut_log(metadata)?,
             ReplicaOutput::Misbehaved { from, how } => {
                 self.observer.tell(|| Observation::Misbehaved { member, from, how });
             }
-            ReplicaOutput::Note(note) => self.note(note),
+            ReplicaOutput::Note(note) => self.observer.tell_note(member, &note),
             ReplicaOutput::Removed => return Err(Ending::Removed),
             ReplicaOutput::Halt(fault) => return Err(self.halt(fault)),
+            _ => {}
         }
         Ok(())
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn execute_state(&mut self, output: StateOutput) -> Result<(), Ending> {
         let member = self.id;
         match output {
+            StateOutput::ToReplica(message) => {
+                self.observer.tell_if_any(self.proposals.observe(member, &message));
+                if let ToReplica::Applied { index, digest } = message {
+                    self.host.lock().applied = (index, digest);
+                    self.observer.tell(|| Observation::Applied { member, index, digest });
+                }
+                self.give_replica(ReplicaInput::FromState(message));
+            }
             StateOutput::Respond { token, result } => {
                 let Some(waiting) = self.calls.remove(&token) else { return Ok(()) };
                 let call = waiting.call;
@@ -101,64 +96,26 @@ impl Member {
                 }
             }
             StateOutput::Publish(view) => self.publish(view),
-            StateOutput::Propose { id, data, kind, in_term, may_forward } => {
-                self.tell_proposed(id, in_term, kind, &data);
-                self.give_replica(ReplicaInput::Propose { id, data, kind, in_term, may_forward });
-            }
-            StateOutput::Changed { index, is_accepted } => {
-                self.give_replica(ReplicaInput::Changed { index, is_accepted });
-            }
-            StateOutput::TransferLeader { to, why } => {
-                self.give_replica(ReplicaInput::TransferLeader { to, why });
-            }
-            StateOutput::Published { members } => {
-                self.give_replica(ReplicaInput::Published { members });
-            }
-            StateOutput::PauseReplication { to, in_term } => {
-                self.give_replica(ReplicaInput::PauseReplication { to, in_term });
-            }
-            StateOutput::WantSnapshot => self.give_replica(ReplicaInput::WantSnapshot),
-            StateOutput::Barrier { context } => {
-                self.give_replica(ReplicaInput::Barrier { context });
-            }
-            StateOutput::Applied { index, digest } => {
-                self.host.lock().applied = (index, digest);
-                self.observer.tell(|| Observation::Applied { member, index, digest });
-                self.give_replica(ReplicaInput::Applied { index });
-            }
-            StateOutput::Store(batch) => self.store(batch),
-            StateOutput::SnapshotTaken { metadata, snapshot } => {
-                self.pinned = Some((metadata.clone(), snapshot));
-                self.give_replica(ReplicaInput::SnapshotTaken { metadata });
-            }
-            StateOutput::Synced { metadata } => {
-                self.give_replica(ReplicaInput::Synced { metadata })
+            StateOutput::Store(batch) => {
+                let action = self.host.lock().disk.write(now(), batch);
+                self.act_for_disk(action)?;
             }
             StateOutput::Send { to, message } => {
-                self.tell_change_request(&message);
-                self.send(to, message);
+                self.observer.tell_if_any(self.proposals.observe_sent(member, &message));
+                self.send(to, message, None);
             }
-            StateOutput::Note(note) => self.note(note),
+            StateOutput::Note(note) => self.observer.tell_note(member, &note),
             StateOutput::Halt(fault) => return Err(self.halt(fault)),
+            // There is no bucket here.
+            StateOutput::Backup { .. } => {}
+            _ => {}
         }
         Ok(())
     }
 
-    /// A membership change that is forwarded to the leader counts as proposed.
-    fn tell_change_request(&mut self, message: &PeerMessage) {
-        if let Some(Message::ChangeRequest(change)) = &message.message {
-            self.tell_proposed(
-                RequestId(change.id),
-                Term(change.term),
-                EntryKind::ConfChange,
-                &change.change,
-            );
-        }
-    }
-
     /// A member halts because of its storage. This is correct only if a fault was injected.
     pub(super) fn halt(&self, fault: StorageFault) -> Ending {
-        match self.host.lock().failing {
+        match self.host.lock().disk.failing {
             Some(rest) => Ending::Halt(fault.what, rest),
             None => {
                 let what = format!(
@@ -170,67 +127,26 @@ impl Member {
         }
     }
 
-    fn tell_proposed(&mut self, id: RequestId, term: Term, kind: EntryKind, data: &bytes::Bytes) {
-        let member = self.id;
-        let call = self.proposals.take(member, id, kind, data);
-        self.observer.tell(|| Observation::Proposed { member, id, term, call, data: data.clone() });
-    }
-
-    /// Publishes a member's view.
     fn publish(&mut self, view: View) {
-        let facts = &view.facts;
-        let mut host = self.host.lock();
-        let before = host.view.as_ref().map(|before| &before.facts.members);
+        let (facts, mut host) = (view.facts(), self.host.lock());
+        let before = host.view.as_ref().map(|before| &before.facts().members);
         if before != Some(&facts.members) && !facts.members.is_empty() {
-            let (member, index) = (self.id, facts.applied);
-            let list = facts.members.iter().map(|it| (MemberId(it.id), it.is_learner)).collect();
-            self.observer.tell(|| Observation::Members { member, index, list });
+            self.observer.tell(|| Observation::of_members(self.id, facts));
         }
         host.view = Some(view);
     }
 
-    /// The replica uses the configuration of that entry, or of a later one.
-    pub(super) fn note_conf_state(&mut self, index: LogIndex) {
-        self.conf_state_index = self.conf_state_index.max(index);
-        self.has_new_conf_state = true;
+    fn send_raft(&mut self, to: MemberId, message: Box<raftpb::Message>, rows: Option<Content>) {
+        self.observer.tell(|| Observation::Sent(Sent::of(self.id, to, &message)));
+        self.send(to, PeerMessage { message: Some(Message::Raft(message)) }, rows);
     }
 
-    /// Reports the replica's `ConfState`, if it may have changed.
-    pub(super) fn tell_conf_state(&mut self) {
-        if std::mem::take(&mut self.has_new_conf_state) {
-            let (member, index) = (self.id, self.conf_state_index);
-            self.observer.tell(|| Observation::ConfState {
-                member,
-                index,
-                conf_state: self.replica.conf_state(),
-            });
-        }
-    }
-
-    /// Sends a message to another member. A `MsgSnap` is sent only with its snapshot.
-    fn send(&mut self, to: MemberId, message: PeerMessage) {
-        let (Some(&address), Some(body)) = (self.peers.get(&to), &message.message) else {
+    fn send(&mut self, to: MemberId, message: PeerMessage, snapshot: Option<Content>) {
+        let Some(&address) = self.peers.get(&to) else {
             return self.give_replica(ReplicaInput::Unreachable { to });
-        };
-        let snapshot = match body {
-            Message::Raft(raft) if MessageClass::of(body) == MessageClass::Snapshot => {
-                let meta = raft.snapshot.as_ref().and_then(|it| it.metadata.as_ref());
-                let Some(content) = meta.and_then(|meta| self.snapshot_at(LogIndex(meta.index)))
-                else {
-                    return self.give_replica(ReplicaInput::SnapshotSent { to, delivered: false });
-                };
-                self.snapshots.insert(to, now() + SNAPSHOT_TIMEOUT);
-                Some(content)
-            }
-            _ => None,
         };
         let packet = Packet { from: self.id, body: Body::Message(message, snapshot) };
         post(&self.endpoint, address, packet);
-    }
-
-    fn snapshot_at(&self, index: LogIndex) -> Option<Content> {
-        let (metadata, snapshot) = self.pinned.as_ref()?;
-        (metadata.index == index).then(|| Content::copied(snapshot.as_ref()).ok())?
     }
 
     /// Reports snapshots that were not confirmed in time as failed.
@@ -257,7 +173,8 @@ impl Member {
         if let (Some(Message::Raft(raft)), Some(content)) = (&message, snapshot) {
             let meta = raft.snapshot.as_ref().and_then(|it| it.metadata.as_ref());
             let Some(index) = meta.map(|meta| LogIndex(meta.index)) else { return };
-            let is_kept = self.stage(index, content);
+            let applied = self.host.lock().applied.0;
+            let is_kept = self.host.lock().disk.stage(applied, index, content);
             if let Some(&address) = self.peers.get(&from) {
                 let packet = Packet { from: self.id, body: Body::Snapshot { is_kept } };
                 post(&self.endpoint, address, packet);
@@ -273,149 +190,31 @@ impl Member {
         }
     }
 
-    /// Keeps a received snapshot until the replica installs it. Returns false if there are too
-    /// many.
-    fn stage(&mut self, index: LogIndex, content: Content) -> bool {
-        let applied = self.host.lock().applied.0;
-        self.staged.retain(|index, _| *index > applied);
-        let has_room = self.staged.len() < STAGED_MAX;
-        if has_room {
-            self.staged.insert(index, content);
-        }
-        has_room
-    }
-
-    fn persist(&mut self, persist: Persist) -> Result<(), Ending> {
-        let member = self.id;
-        self.observer.tell(|| Observation::Persisting {
-            member,
-            number: persist.number,
-            hard_state: persist.hard_state,
-            entries: persist.entries.clone(),
-            snapshot: persist.snapshot.clone(),
-        });
-        let mut snapshot = None;
-        if let Some(metadata) = &persist.snapshot {
-            self.note_conf_state(metadata.index);
-            snapshot = self.staged.remove(&metadata.index);
-            if snapshot.is_none() {
-                let what = format!("installs a snapshot at {} that never arrived", metadata.index);
-                return Err(wrong("snapshot", what));
-            }
-        }
-        self.host.lock().log.write(persist, snapshot);
-        self.begin_log();
-        Ok(())
-    }
-
-    fn begin_log(&mut self) {
-        let host = &mut *self.host.lock();
-        if host.log.begin() {
-            self.due.log = host.pace.synced_at(now(), Medium::Log);
-        }
-    }
-
     /// Processes all disk operations that have completed.
     pub(super) fn settle_disk(&mut self) -> Result<(), Ending> {
         let now = now();
-        let is_over = |at: &mut u64| *at <= now;
-        if self.due.log.take_if(is_over).is_some() {
-            self.log_done()?;
-        }
-        if self.due.store.take_if(is_over).is_some() {
-            self.store_done();
-        }
-        if self.due.sync.take_if(is_over).is_some() {
-            self.store_synced();
+        let completed: Vec<_> = self.due.extract_if(.., |_, at| *at <= now).collect();
+        for (operation, _) in completed {
+            let actions = self.host.lock().disk.complete(self.id, now, operation);
+            self.act_for_disk(actions)?;
         }
         Ok(())
     }
 
-    fn log_done(&mut self) -> Result<(), Ending> {
-        let member = self.id;
-        let done = {
-            let host = &mut *self.host.lock();
-            if let Some(rest) = host.failing
-                && host.pace.take_failure()
-            {
-                return Err(Ending::Halt(String::from("fsync of the log failed"), rest));
+    fn act_for_disk(&mut self, all: impl IntoIterator<Item = DiskAction>) -> Result<(), Ending> {
+        for action in all {
+            match action {
+                DiskAction::Tell(seen) => self.observer.tell(|| seen),
+                DiskAction::ToReplica(input) => self.give_replica(input),
+                DiskAction::ToState(input) => self.give_state(input),
+                DiskAction::Complete(operation, at) => _ = self.due.insert(operation, at),
+                DiskAction::Halt(what, rest) => return Err(Ending::Halt(what, rest)),
+                DiskAction::Object(oracle, what) => {
+                    let verdict = Verdict::Correctness;
+                    return Err(Ending::Wrong(Violation { verdict, oracle, what }));
+                }
             }
-            host.log.complete()
-        };
-        let Some(done) = done else { return Ok(()) };
-        if let Some((metadata, content)) = done.installed {
-            {
-                let host = &mut *self.host.lock();
-                host.store.install(content.clone());
-                host.stored = metadata.index;
-            }
-            self.staged.retain(|index, _| *index > metadata.index);
-            self.observer.tell(|| Observation::Installed { member, metadata });
-            self.give_state(StateInput::Installed { snapshot: Arc::new(content) });
         }
-        let number = done.number;
-        self.observer.tell(|| Observation::Persisted { member, number });
-        self.give_replica(ReplicaInput::Persisted { number });
-        self.begin_log();
         Ok(())
-    }
-
-    fn cut_log(&mut self, metadata: SnapshotMetadata) -> Result<(), Ending> {
-        let host = &mut *self.host.lock();
-        if metadata.index > host.stored {
-            let (member, stored) = (self.id, host.stored);
-            let what = format!("{member} cuts its log at {}, stored is {stored}", metadata.index);
-            return Err(wrong("log-cut", what));
-        }
-        self.observer.tell(|| Observation::Cut { member: self.id, metadata: metadata.clone() });
-        host.log.cut(metadata);
-        Ok(())
-    }
-
-    fn store(&mut self, batch: Batch) {
-        self.host.lock().store.push(batch);
-        self.begin_store();
-    }
-
-    fn begin_store(&mut self) {
-        let host = &mut *self.host.lock();
-        if host.store.begin() {
-            self.due.store = host.pace.written_at(now(), Medium::Store);
-        }
-    }
-
-    fn store_done(&mut self) {
-        let done = self.host.lock().store.complete();
-        if let Some(done) = done {
-            let snapshot = Arc::new(done.snapshot);
-            self.give_state(StateInput::Stored { number: done.number, snapshot });
-            if done.sync {
-                self.begin_store_sync();
-            }
-        }
-        self.begin_store();
-    }
-
-    fn begin_store_sync(&mut self) {
-        let host = &mut *self.host.lock();
-        if host.store.begin_sync() {
-            self.due.sync = host.pace.synced_at(now(), Medium::Store);
-        }
-    }
-
-    fn store_synced(&mut self) {
-        let (last, is_owing) = {
-            let host = &mut *self.host.lock();
-            let last = host.store.complete_sync();
-            host.stored = last.map_or(host.stored, |last| last.index);
-            (last, host.store.owes_sync())
-        };
-        if let Some(Synced { number, index }) = last {
-            self.observer.tell(|| Observation::Synced { member: self.id, index });
-            self.give_state(StateInput::Synced { number });
-        }
-        if is_owing {
-            self.begin_store_sync();
-        }
     }
 }

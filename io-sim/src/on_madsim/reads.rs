@@ -3,13 +3,15 @@
 use quorate_core::error::Refusal;
 use quorate_core::history::ReadError;
 use quorate_core::ids::{Revision, Token};
-use quorate_core::{Config, Request, Response, View, txn};
+use quorate_core::member::Config;
+use quorate_core::{Request, Response, View, txn};
 use quorate_proto::etcdserverpb as pb;
 use tokio::sync::oneshot;
 
 use super::member::{Ending, Member, Reading, Waiting};
 use super::wire::Answer;
-use crate::world::observe::{Operation, Outcome};
+use crate::world::factory::Core;
+use crate::world::observe::Outcome;
 
 impl Waiting {
     /// Sends the outcome, if the client still waits for it.
@@ -27,14 +29,14 @@ impl Member {
             Some(Reading::Members) => {
                 // The member list has no revision.
                 let header = Some(view.header(Revision(0)));
-                let members = view.facts.members.to_vec();
+                let members = view.facts().members.to_vec();
                 let list = pb::MemberListResponse { header, members };
                 let _ = waiting.reply.send(Answer::Members(list));
                 return Ok(());
             }
             None => return Ok(()),
         };
-        let outcome = match read(view, &operation) {
+        let outcome = match operation.read(&Core, view) {
             Ok(outcome) => outcome,
             Err(ReadError::Refused(refusal)) => Outcome::Refused(refusal),
             Err(ReadError::Fault(fault)) => return Err(self.halt(fault)),
@@ -47,9 +49,9 @@ impl Member {
     pub(super) fn tell_status(&self, reply: oneshot::Sender<Answer>) {
         let view = self.host.lock().view.clone();
         let Some(view) = view else { return };
-        let facts = &view.facts;
+        let facts = view.facts();
         let status = pb::StatusResponse {
-            header: Some(view.header(view.kv.revision())),
+            header: Some(view.header(view.kv().revision())),
             leader: facts.role.leader.map_or(0, |leader| leader.get()),
             raft_term: facts.role.term.get(),
             raft_index: facts.committed.get(),
@@ -57,23 +59,5 @@ impl Member {
             ..pb::StatusResponse::default()
         };
         let _ = reply.send(Answer::Status(status));
-    }
-}
-
-fn read(view: &View, operation: &Operation) -> Result<Outcome, ReadError> {
-    let header = Some(view.header(view.kv.revision()));
-    match operation {
-        Operation::Range(range) => {
-            txn::check_range(range)?;
-            let response = txn::read_range(&view.kv, range)?;
-            Ok(Outcome::Range(pb::RangeResponse { header, ..response }))
-        }
-        Operation::Request(Request::Txn(request)) => {
-            txn::check_txn(request, Config::default().txn_ops_max)?;
-            let response = txn::read_txn(&view.kv, request)?;
-            Ok(Outcome::Response(Response::Txn(pb::TxnResponse { header, ..response })))
-        }
-        // No other request is read from a view.
-        Operation::Request(_) => Err(ReadError::Refused(Refusal::NotCapable)),
     }
 }

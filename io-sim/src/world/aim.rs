@@ -1,22 +1,23 @@
 //! Faults that strike a member at a moment of change. Faults at random times seldom do: such a
 //! moment lasts a millisecond.
 
-use quorate_core::output::Note;
+use quorate_core::ids::MemberId;
 use quorate_core::storage::EntryKind;
 
 use super::disk::Medium;
 use super::driver::{MILLISECOND, Phase, SECOND, World};
-use super::node::{Build, PlannedCrash};
+use super::factory::Factory;
 use super::observe::{Observation, Observer};
 use super::plan::Setup;
 use super::rng::{Rng, per_mille};
+use super::turns::PlannedCrash;
 
 /// Moments that are frequent enough to be drawn for any seed.
-const MOMENTS: u64 = 7;
+const MOMENTS: u64 = Moment::NeedsRepair as u64;
 const WAYS: u64 = 4;
 /// A member loses power while it waits for its repair.
 pub(super) const AT_REPAIR: Setup =
-    Setup::Aim { moment: 7, chance: 1 << 31, way: 3, rest: 3 * SECOND };
+    Setup::Aim { moment: Moment::NeedsRepair as u64, chance: 1 << 31, way: 3, rest: 3 * SECOND };
 
 /// The aimed faults of a seed: half of all have none.
 pub(super) fn draw(rng: &mut Rng) -> Vec<Setup> {
@@ -30,36 +31,52 @@ pub(super) fn draw(rng: &mut Rng) -> Vec<Setup> {
     (0..count).map(aim).collect()
 }
 
-/// The member that is at a moment of change, and the number of that moment in [`Setup::Aim`].
-fn moment_of(seen: &Observation) -> Option<(quorate_core::ids::MemberId, u64)> {
-    Some(match seen {
-        Observation::Role { member, role } if role.is_leader => (*member, 0),
-        Observation::Persisting { member, snapshot: Some(_), .. } => (*member, 1),
-        Observation::Installed { member, .. } => (*member, 2),
-        Observation::Persisting { member, entries, .. }
-            if entries.iter().any(|entry| entry.kind != EntryKind::Normal) =>
-        {
-            (*member, 3)
-        }
-        Observation::ConfState { member, .. } => (*member, 4),
-        Observation::Started { member, .. } => (*member, 5),
-        Observation::Cut { member, .. } => (*member, 6),
-        Observation::Noted { member, note: Note::Fenced { .. } } => (*member, 7),
-        _ => return None,
-    })
+/// A moment of change, with its number in [`Setup::Aim`].
+#[derive(Clone, Copy)]
+pub(super) enum Moment {
+    Elected = 0,
+    WritesSnapshot = 1,
+    InstalledSnapshot = 2,
+    WritesChange = 3,
+    AppliedChange = 4,
+    Started = 5,
+    CutsLog = 6,
+    NeedsRepair = 7,
 }
 
-impl<B: Build, O: Observer> World<B, O> {
-    /// Lets the faults strike that are aimed at this event. It may be in the middle of a turn, so
+impl Moment {
+    /// The member that is at a moment of change, and that moment.
+    pub(super) fn of(seen: &Observation) -> Option<(MemberId, Self)> {
+        let (member, moment) = match seen {
+            Observation::Role { member, role } if role.is_leader => (member, Self::Elected),
+            Observation::Persisting { member, snapshot: Some(_), .. } => {
+                (member, Self::WritesSnapshot)
+            }
+            Observation::Installed { member, .. } => (member, Self::InstalledSnapshot),
+            Observation::Persisting { member, entries, .. }
+                if entries.iter().any(|entry| entry.kind != EntryKind::Normal) =>
+            {
+                (member, Self::WritesChange)
+            }
+            Observation::ConfState { member, .. } => (member, Self::AppliedChange),
+            Observation::Started { member, .. } => (member, Self::Started),
+            Observation::Cut { member, .. } => (member, Self::CutsLog),
+            _ => return None,
+        };
+        Some((*member, moment))
+    }
+}
+
+impl<F: Factory, O: Observer> World<F, O> {
+    /// Lets the faults strike that are aimed at this moment. It may be in the middle of a turn, so
     /// they only take effect with the member's next step.
-    pub(super) fn aim_at(&mut self, seen: &Observation) {
-        let Some((member, now_at)) = moment_of(seen).filter(|_| self.phase == Phase::Faults) else {
+    pub(super) fn aim(&mut self, member: MemberId, reached: Moment) {
+        let Some(node) = self.machine_of(member).filter(|_| self.phase == Phase::Faults) else {
             return;
         };
-        let Some(node) = self.machine_of(member) else { return };
         for place in 0..self.setup.len() {
             let Setup::Aim { moment, chance, way, rest } = self.setup[place] else { continue };
-            if moment != now_at || !self.aim_rng.hits(chance as u32) {
+            if moment != reached as u64 || !self.aim_rng.hits(chance as u32) {
                 continue;
             }
             let rest = self.aim_rng.between(MILLISECOND, rest);
@@ -78,7 +95,7 @@ impl<B: Build, O: Observer> World<B, O> {
                 }
                 _ => {
                     let until = self.now().saturating_add(rest).min(self.plan.healing());
-                    self.nodes[node].pace.stall(Medium::Store, until);
+                    self.nodes[node].disk.pace.stall(Medium::Store, until);
                 }
             }
         }

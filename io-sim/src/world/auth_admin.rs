@@ -16,13 +16,14 @@ use std::collections::VecDeque;
 
 use quorate_core::auth::{AuthInfo, Credential, Identified, permission_check};
 use quorate_core::error::Refusal;
-use quorate_core::{Request, StateInput, View};
+use quorate_core::member::StateInput;
+use quorate_core::{Request, View};
 use quorate_proto::authpb::{Permission, UserAddOptions, permission::Type};
 use quorate_proto::etcdserverpb as pb;
 
 use super::client::{CallPurpose, request};
 use super::driver::{Event, MILLISECOND, Phase, World};
-use super::node::Build;
+use super::factory::Factory;
 use super::observe::{CallId, Observation, Observer, Operation, Outcome, ShownCredential};
 use super::plan::AuthChange;
 use super::queue::Class;
@@ -115,7 +116,7 @@ impl AuthChange {
     }
 }
 
-impl<B: Build, O: Observer> World<B, O> {
+impl<F: Factory, O: Observer> World<F, O> {
     /// The plan's next auth change is due.
     pub(super) fn begin_order(&mut self, number: usize) {
         if let Some(next) = self.plan.auth_changes.get(number + 1) {
@@ -198,8 +199,8 @@ impl<B: Build, O: Observer> World<B, O> {
             ShownCredential::Token(token) => Credential::Token(token),
             ShownCredential::CommonName(name) => Credential::CommonName(name),
         };
-        let (index, now) = (view.facts.applied, self.nodes[node].clock.local(self.now()));
-        let who = match view.facts.auth.identify(credential, index, now) {
+        let (index, now) = (view.facts().applied, self.nodes[node].clock.local(self.now()));
+        let who = match view.facts().auth.identify(credential, index, now) {
             Ok(Identified::NotYet(_)) => return None,
             Ok(Identified::As { who, is_renewal_due }) => {
                 if let (true, Credential::Token(token)) = (is_renewal_due, credential) {
@@ -215,15 +216,15 @@ impl<B: Build, O: Observer> World<B, O> {
     }
 }
 
-impl<B: Build, O: Observer> World<B, O> {
+impl<F: Factory, O: Observer> World<F, O> {
     /// Reports the password with which the production shell compares that of a login.
     pub(super) fn tell_password(&mut self, node: usize, request: &Request) {
         let Request::Auth(auth) = request else { return };
         let (Some(login), Some(view)) = (&auth.authenticate, &self.nodes[node].view) else {
             return;
         };
-        let Ok(hash) = view.facts.auth.auth_store.password_hash(&login.name) else { return };
-        let (user, index) = (login.name.clone(), view.facts.applied);
+        let Ok(hash) = view.facts().auth.auth_store.password_hash(&login.name) else { return };
+        let (user, index) = (login.name.clone(), view.facts().applied);
         let member = self.nodes[node].id();
         self.tell(&Observation::Password { member, index, user, hash });
     }
@@ -231,7 +232,7 @@ impl<B: Build, O: Observer> World<B, O> {
 
 /// Checks the permissions for a read, as the production shell does.
 pub(super) fn check_read(view: &View, who: &AuthInfo, what: &Operation) -> Result<(), Refusal> {
-    let book = &view.facts.auth.auth_store;
+    let book = &view.facts().auth.auth_store;
     match what {
         Operation::Range(range) => permission_check::check_range(book, who, range),
         Operation::Request(Request::Txn(txn)) => permission_check::check_read_txn(book, who, txn),

@@ -19,8 +19,8 @@ use quorate_core::time::{Duration, Time};
 
 use super::bucket::{Access, Answer, BucketObservation, Objects};
 use super::driver::{Event, MILLISECOND, Phase, SECOND, World};
+use super::factory::Factory;
 use super::forks::Forks;
-use super::node::Build;
 use super::observe::{Observer, Verdict};
 use super::plan::{Plan, Setup};
 use super::queue::Class;
@@ -195,10 +195,6 @@ impl Backups {
         this
     }
 
-    pub(super) fn is_on(&self) -> bool {
-        self.settings.is_some()
-    }
-
     /// The longest that a base takes without faults. With tiny parts this can be minutes.
     pub(super) fn base_time_max(&self) -> u64 {
         let parts = self.settings.map_or(0, |it| self.base_bytes_max / it.segment_bytes.max(1));
@@ -214,7 +210,7 @@ impl Backups {
     }
 }
 
-impl<B: Build, O: Observer> World<B, O> {
+impl<F: Factory, O: Observer> World<F, O> {
     /// The time of day on a machine.
     pub(super) fn time_of_day_ms(&self, node: usize) -> u64 {
         let Backups { jumps_ms, skews_ms, .. } = &self.backups;
@@ -223,15 +219,17 @@ impl<B: Build, O: Observer> World<B, O> {
         (EPOCH_MS + self.now() / MILLISECOND).saturating_add_signed(error)
     }
 
-    /// After a turn of the state: passes its changes and its role on.
-    pub(super) fn show_to_backup(&mut self, node: usize, changes: Vec<Change>) {
+    /// Passes the changes and the role of a member's state on.
+    pub(super) fn show_to_backup(
+        &mut self,
+        node: usize,
+        mut changes: Vec<Change>,
+        leads: Option<Leadership>,
+    ) {
+        let time_ms = self.time_of_day_ms(node);
+        changes.iter_mut().for_each(|change| change.time_ms = time_ms);
         let (now, member) = (self.queue.now(), &mut self.nodes[node]);
-        let Some(machines) = &member.machines else { return };
         let Some(settings) = self.backups.settings else { return };
-        let leads = self.build.leadership(&machines.state);
-        if changes.is_empty() && leads == member.backup.as_ref().and_then(|it| it.leads) {
-            return;
-        }
         let running = member.backup.get_or_insert_with(|| {
             if self.backups.rng.below(8) == 0 {
                 member.backlog.damage(0, |_| true);
@@ -429,7 +427,7 @@ impl<B: Build, O: Observer> World<B, O> {
 
     fn directory_of(&self, node: usize) -> Directory {
         let member = &self.nodes[node];
-        Directory { config: member.config.clone(), store: member.store.snapshot() }
+        Directory { config: member.config.clone(), store: member.disk.store.snapshot() }
     }
 
     /// Checks that a member has nothing left to back up.
@@ -454,7 +452,7 @@ impl<B: Build, O: Observer> World<B, O> {
         // Later than the time of any clock in the run.
         let jumps_ms: u64 = self.backups.jumps_ms.iter().map(|it| it.2.unsigned_abs()).sum();
         let now_ms = EPOCH_MS + self.now() / MILLISECOND + 2 * HOUR_MS.unsigned_abs() + jumps_ms;
-        let mut forks = Forks::new(&self.build, settings, objects.clone(), now_ms);
+        let mut forks = Forks::new(&self.factory, settings, objects.clone(), now_ms);
         let mut seen = Vec::new();
         if let Some((directory, timeline)) = self.backups.survivor.take() {
             seen.extend(forks.recover_as_released(directory, timeline));

@@ -13,13 +13,13 @@ use bytes::Bytes;
 use prost::Message as _;
 use prost::encoding::{bytes::encode as encode_field, uint64::encode as encode_number};
 use quorate_core::ids::{MemberId, RequestId};
+use quorate_core::member::{ApplyRules, ReplicaInput, StateInput, ToReplica};
 use quorate_core::storage::EntryKind;
-use quorate_core::{ApplyRules, ReplicaInput, StateInput};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::{self, MessageType};
 
 use super::driver::{Event, Phase, SECOND, World};
-use super::node::Build;
+use super::factory::Factory;
 use super::observe::{Observation, Observer, Verdict};
 use super::plan::Setup;
 use super::queue::Class;
@@ -106,7 +106,7 @@ fn entry_of_etcd(id: RequestId) -> Bytes {
     [read, field(100, header.encode_to_vec())].concat().into()
 }
 
-impl<B: Build, O: Observer> World<B, O> {
+impl<F: Factory, O: Observer> World<F, O> {
     /// When a machine learns that no member runs etcd any more.
     fn learns_at(&self, node: usize) -> u64 {
         let mut rng = Rng::new(self.plan.seed, Purpose::Etcd, 2 + node as u64);
@@ -152,7 +152,7 @@ impl<B: Build, O: Observer> World<B, O> {
         let now = self.now();
         self.queue.push(now + SECOND, Class::Machine, Event::Etcd);
         let Some(leader) = self.leader() else { return };
-        let rules = self.nodes[leader].view.as_ref().map(|view| view.facts.apply_rules);
+        let rules = self.nodes[leader].view.as_ref().map(|view| view.facts().apply_rules);
         let is_faulty = self.phase == Phase::Faults;
         match (self.etcd.joins, self.etcd.has_joined, rules) {
             (Some((at, _)), false, Some(ApplyRules::NEWEST)) if at <= now && is_faulty => {
@@ -168,7 +168,13 @@ impl<B: Build, O: Observer> World<B, O> {
                 let id = RequestId((ETCD.get() << 48) + now / SECOND);
                 let data = entry_of_etcd(id);
                 let (kind, in_term) = (EntryKind::Normal, self.nodes[leader].role.term);
-                let propose = ReplicaInput::Propose { id, data, kind, in_term, may_forward: false };
+                let propose = ReplicaInput::FromState(ToReplica::Propose {
+                    id,
+                    data,
+                    kind,
+                    in_term,
+                    may_forward: false,
+                });
                 self.give_replica(leader, propose);
             }
             _ => {}

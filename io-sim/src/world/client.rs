@@ -25,8 +25,9 @@ use quorate_core::auth::{AuthInfo, Credential, Identified};
 use quorate_core::error::Refusal;
 use quorate_core::history::ReadError;
 use quorate_core::ids::{StreamId, Token};
+use quorate_core::member::StateInput;
 use quorate_core::txn::check_encoded_txn;
-use quorate_core::{Request, Response, StateInput, View};
+use quorate_core::{Request, View};
 use quorate_proto::etcdserverpb as pb;
 
 pub(super) use self::locker::draw_locks;
@@ -34,8 +35,8 @@ use super::auth_admin::{AuthAdmin, check_read, user_name};
 use super::beside_etcd::Etcd;
 use super::describe::Describe;
 use super::driver::{Event, MILLISECOND, SECOND, World};
+use super::factory::Factory;
 use super::network::{Fate, Place};
-use super::node::Build;
 use super::observe::{
     CallId, ClientId, Observation, Observer, Operation, Outcome, ShownCredential,
 };
@@ -216,7 +217,7 @@ impl Clients {
     }
 }
 
-impl<B: Build, O: Observer> World<B, O> {
+impl<F: Factory, O: Observer> World<F, O> {
     pub(super) fn wake_client(&mut self, client: usize) {
         if let Some(watcher) = self.clients.watcher_of(client) {
             self.wake_watcher(client, watcher);
@@ -362,7 +363,7 @@ impl<B: Build, O: Observer> World<B, O> {
         if !self.nodes[node].is_up() || self.nodes[node].restored_at.is_some() {
             return self.refuse_connection(node, client, &message);
         }
-        let is_fenced = self.nodes[node].view.as_ref().is_some_and(|view| view.facts.is_fenced);
+        let is_fenced = self.nodes[node].view.as_ref().is_some_and(|view| view.facts().is_fenced);
         if let ToMember::Call(call, Operation::Request(Request::Txn(txn))) = &message
             && let ops_max = self.nodes[node].config.txn_ops_max
             && let Err(refusal) = check_encoded_txn(&txn.encode_to_vec(), ops_max)
@@ -411,7 +412,11 @@ impl<B: Build, O: Observer> World<B, O> {
             return Ok(AuthInfo { user: name.into(), revision: u64::MAX });
         };
         let now = self.nodes[node].clock.local(self.now());
-        match view.facts.auth.identify(Credential::CommonName(&name), view.facts.applied, now)? {
+        match view.facts().auth.identify(
+            Credential::CommonName(&name),
+            view.facts().applied,
+            now,
+        )? {
             // A stream keeps its name while authentication is off.
             Identified::As { who, .. } => Ok(AuthInfo { user: name.into(), ..who }),
             Identified::NotYet(_) => Err(Refusal::TimeoutWaitAppliedIndex),
@@ -436,7 +441,7 @@ impl<B: Build, O: Observer> World<B, O> {
     fn take_read(&mut self, node: usize, call: CallId, operation: &Operation) {
         let is_serializable = operation.is_serializable() != Some(false);
         match self.nodes[node].view.clone() {
-            Some(view) if view.facts.suffices(is_serializable) => self.read(node, call, &view),
+            Some(view) if view.facts().suffices(is_serializable) => self.read(node, call, &view),
             None if is_serializable => {}
             _ => self.give_state(node, StateInput::Read { token: Token(call.0) }),
         }
@@ -449,15 +454,8 @@ impl<B: Build, O: Observer> World<B, O> {
             return self.answer(node, call, Outcome::Unknown);
         };
         let checked = who.and_then(|who| check_read(view, &who, &read));
-        let outcome = match (checked, &read) {
-            (Err(refusal), _) => Err(ReadError::Refused(refusal)),
-            (Ok(()), Operation::Range(range)) => self.build.range(view, range).map(Outcome::Range),
-            (Ok(()), Operation::Request(Request::Txn(txn))) => {
-                let response = self.build.read_txn(view, txn);
-                response.map(|response| Outcome::Response(Response::Txn(response)))
-            }
-            (Ok(()), Operation::Request(_)) => return,
-        };
+        let outcome =
+            checked.map_err(ReadError::Refused).and_then(|()| read.read(&self.factory, view));
         let outcome = match outcome {
             Ok(outcome) => outcome,
             Err(ReadError::Refused(refusal)) => Outcome::Refused(refusal),

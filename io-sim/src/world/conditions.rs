@@ -5,19 +5,19 @@
 
 use std::sync::Arc;
 
-use quorate_core::StateInput;
 use quorate_core::disk_budget::Work;
 use quorate_core::input::Memory;
+use quorate_core::member::StateInput;
 use quorate_core::time::Time;
 
 use super::driver::{Ending, Event, Phase, World};
-use super::node::Build;
+use super::factory::Factory;
 use super::observe::{Observer, Verdict};
 use super::plan::Fault;
 use super::queue::Class;
 use super::rng::{Purpose, Rng};
 
-impl<B: Build, O: Observer> World<B, O> {
+impl<F: Factory, O: Observer> World<F, O> {
     /// Applies a fault to a running member. Returns false if it is down.
     pub(super) fn change_conditions(&mut self, node: usize, fault: Fault) -> bool {
         if !self.nodes[node].is_up() {
@@ -40,7 +40,7 @@ impl<B: Build, O: Observer> World<B, O> {
         true
     }
 
-    fn end_after(&mut self, node: usize, rest: u64, ending: Ending) {
+    pub(super) fn end_after(&mut self, node: usize, rest: u64, ending: Ending) {
         let (at, boot) = (self.now().saturating_add(rest), self.nodes[node].boot);
         self.queue.push(at, Class::Fault, Event::Ends(node, boot, ending));
     }
@@ -76,7 +76,7 @@ impl<B: Build, O: Observer> World<B, O> {
 
     /// Rewrites the store's files, if their copy fits.
     fn defragment(&mut self, node: usize, work: Work) -> bool {
-        let snapshot = self.nodes[node].store.snapshot();
+        let snapshot = self.nodes[node].disk.store.snapshot();
         let fits = self.write_work(node, work, snapshot.bytes());
         if fits {
             self.nodes[node].files_bytes = snapshot.bytes();
@@ -93,7 +93,7 @@ impl<B: Build, O: Observer> World<B, O> {
         }
         let now = Time(self.now());
         let member = &mut self.nodes[node];
-        let in_use = member.store.snapshot().bytes();
+        let in_use = member.disk.store.snapshot().bytes();
         if member.space.begins_defragmentation(now, member.files_bytes, in_use) {
             let is_complete = self.defragment(node, Work::AutomaticDefragmentation);
             self.nodes[node].space.end_defragmentation(now, is_complete);
@@ -111,7 +111,7 @@ impl<B: Build, O: Observer> World<B, O> {
         if !member.is_up() {
             return;
         }
-        let in_use = member.store.snapshot().bytes();
+        let in_use = member.disk.store.snapshot().bytes();
         member.files_bytes = member.files_bytes.max(in_use);
         let (allocated, is_disk_low) = (member.files_bytes, member.space.is_low());
         self.give_state(node, StateInput::DbSize { allocated, in_use, is_disk_low });

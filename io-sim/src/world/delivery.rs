@@ -5,23 +5,20 @@
 //! A snapshot is copied when it is sent. Its transfer takes time and may fail; then it waits at the
 //! receiver until the replica installs it. The sender learns the result.
 
-use quorate_core::ReplicaInput;
-use quorate_core::StateInput;
 use quorate_core::disk_budget::Work;
 use quorate_core::ids::{LogIndex, MemberId};
+use quorate_core::member::{ReplicaInput, StateInput};
 use quorate_core::peer::{Class as MessageClass, Message};
 use quorate_proto::peer::PeerMessage;
 use quorate_proto::raftpb;
 
 use super::driver::{Event, MILLISECOND, Phase, SECOND, World};
+use super::factory::Factory;
 use super::network::{Fate, Place};
-use super::node::{Build, Node};
+use super::node::Node;
 use super::observe::Observer;
 use super::queue::Class;
 use super::table::Content;
-
-/// Maximum number of received snapshots that wait for their installation; more are refused.
-const STAGED_MAX: usize = 8;
 
 /// A message on its way; members are given by number.
 #[derive(Clone)]
@@ -36,11 +33,17 @@ pub(super) struct MessageInFlight {
     is_copy: bool,
 }
 
-impl<B: Build, O: Observer> World<B, O> {
-    /// Sends a message to another member.
-    pub(super) fn send(&mut self, from: usize, to: MemberId, message: PeerMessage) {
+impl<F: Factory, O: Observer> World<F, O> {
+    /// Sends a message to another member. A `MsgSnap` is sent only with its snapshot.
+    pub(super) fn send(
+        &mut self,
+        from: usize,
+        to: MemberId,
+        message: PeerMessage,
+        snapshot: Option<Content>,
+    ) {
         let sender = &self.nodes[from].identity;
-        let is_reached = |node: &Node<B>| node.id() == to && sender.routes_to(to, &node.identity);
+        let is_reached = |node: &Node<F>| node.id() == to && sender.routes_to(to, &node.identity);
         let Some(to) = self.nodes.iter().position(is_reached) else {
             if message.message.as_ref().map(MessageClass::of) == Some(MessageClass::Snapshot) {
                 self.learn(from, MILLISECOND, ReplicaInput::SnapshotSent { to, delivered: false });
@@ -50,10 +53,6 @@ impl<B: Build, O: Observer> World<B, O> {
         let Some(body) = &message.message else { return };
         let class = MessageClass::of(body);
         let (now, places) = (self.queue.now(), (Place::Member(from), Place::Member(to)));
-        let snapshot = match body {
-            Message::Raft(raft) if class == MessageClass::Snapshot => self.snapshot_for(from, raft),
-            _ => None,
-        };
         if class == MessageClass::Snapshot && snapshot.is_none() {
             return self.fail_snapshot(from, to);
         }
@@ -89,13 +88,6 @@ impl<B: Build, O: Observer> World<B, O> {
     fn learn(&mut self, node: usize, rest: u64, input: ReplicaInput) {
         let event = Event::Learn(node, self.nodes[node].boot, input);
         self.queue.push(self.queue.now() + rest, Class::Network, event);
-    }
-
-    /// The snapshot that belongs to a `MsgSnap` message.
-    fn snapshot_for(&self, from: usize, raft: &raftpb::Message) -> Option<Content> {
-        let index = raft.snapshot.as_ref()?.metadata.as_ref()?.index;
-        let (metadata, snapshot) = self.nodes[from].pinned.as_ref()?;
-        (metadata.index == LogIndex(index)).then(|| Content::copied(snapshot.as_ref()).ok())?
     }
 
     fn fail_snapshot(&mut self, from: usize, to: usize) {
@@ -192,13 +184,8 @@ impl<B: Build, O: Observer> World<B, O> {
         {
             return false;
         }
-        let Node { staged, applied, .. } = &mut self.nodes[node];
-        staged.retain(|index, _| *index > applied.0);
-        let has_room = staged.len() < STAGED_MAX;
-        if has_room {
-            staged.insert(LogIndex(meta.index), content);
-        }
-        has_room
+        let Node { disk, applied, .. } = &mut self.nodes[node];
+        disk.stage(applied.0, LogIndex(meta.index), content)
     }
 }
 

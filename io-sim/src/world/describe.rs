@@ -7,9 +7,11 @@
 //!
 //! `quorate-sim show` draws its timeline from these lines.
 
+use quorate_core::member::{
+    ReplicaInput, ReplicaOutput, StateInput, StateOutput, ToReplica, ToState,
+};
 use quorate_core::peer::Message;
 use quorate_core::storage::Entry;
-use quorate_core::{ReplicaInput, ReplicaOutput, StateInput, StateOutput};
 use quorate_proto::peer::PeerMessage;
 use quorate_proto::raftpb;
 
@@ -73,16 +75,40 @@ impl Describe for PeerMessage {
     }
 }
 
+impl Describe for ToReplica {
+    fn describe(&self) -> String {
+        match self {
+            Self::Propose { id, data, .. } => format!("propose {:x} {}B", id.0, data.len()),
+            Self::Barrier { context } => format!("barrier {:x}", context.0),
+            Self::Applied { index, digest } => format!("applied {index} ={digest:016x}"),
+            Self::Synced { metadata } => format!("synced {}", metadata.index),
+            Self::SnapshotTaken { metadata, .. } => format!("snapshot-taken {}", metadata.index),
+            other => short(other),
+        }
+    }
+}
+
+impl Describe for ToState {
+    fn describe(&self) -> String {
+        match self {
+            Self::Committed { entries } => format!("committed {}", span(entries)),
+            Self::CommitIndex { index } => format!("commit-index {index}"),
+            Self::BarrierReached { context, index } => format!("barrier {:x} {index}", context.0),
+            Self::Role(role) => {
+                let leader = role.leader.map_or_else(|| "nobody".into(), |id| id.to_string());
+                format!("role t{} led by {leader}", role.term)
+            }
+            other => short(other),
+        }
+    }
+}
+
 impl Describe for ReplicaInput {
     fn describe(&self) -> String {
         match self {
-            Self::Propose { id, data, .. } => format!("<propose {:x} {}B", id.0, data.len()),
-            Self::Barrier { context } => format!("<barrier {:x}", context.0),
+            Self::FromState(message) => format!("<{}", message.describe()),
             Self::Peer { from, message } => format!("<{from} {}", message.describe()),
             Self::Persisted { number } => format!("<persisted {number}"),
-            Self::Applied { index } => format!("<applied {index}"),
-            Self::Synced { metadata } => format!("<synced {}", metadata.index),
-            Self::SnapshotTaken { metadata } => format!("<snapshot-taken {}", metadata.index),
             other => format!("<{}", short(other)),
         }
     }
@@ -91,16 +117,11 @@ impl Describe for ReplicaInput {
 impl Describe for ReplicaOutput {
     fn describe(&self) -> String {
         match self {
-            Self::Send { to, message } => format!(">{to} {}", message.describe()),
-            Self::Persist(persist) => {
-                format!(">sync {} {}", persist.number, span(&persist.entries))
+            Self::ToState(message) => format!(">{}", message.describe()),
+            Self::Send { to, message } | Self::SendSnapshot { to, announcement: message, .. } => {
+                format!(">{to} {}", message.describe())
             }
-            Self::Committed { entries } => format!(">committed {}", span(entries)),
-            Self::CommitIndex { index } => format!(">commit-index {index}"),
-            Self::Role(role) => {
-                let leader = role.leader.map_or_else(|| "nobody".into(), |id| id.to_string());
-                format!(">role t{} led by {leader}", role.term)
-            }
+            Self::Persist(batch) => format!(">sync {} {}", batch.number, span(&batch.entries)),
             Self::Misbehaved { from, how } => format!(">misbehaved {from}: {how}"),
             other => format!(">{}", short(other)),
         }
@@ -110,6 +131,7 @@ impl Describe for ReplicaOutput {
 impl Describe for StateInput {
     fn describe(&self) -> String {
         match self {
+            Self::FromReplica(message) => format!("<{}", message.describe()),
             Self::Request { token, request, .. } => format!("<#{token} {}", short(request)),
             Self::Read { token } => format!("<#{token} read"),
             Self::StreamOpened { stream, .. } => format!("<stream {stream} opened"),
@@ -118,17 +140,8 @@ impl Describe for StateInput {
             }
             Self::StreamReady { stream, frames } => format!("<stream {stream} +{frames}"),
             Self::StreamClosed { stream } => format!("<stream {stream} closed"),
-            Self::Committed { entries } => format!("<committed {}", span(entries)),
-            Self::BarrierReached { context, index } => format!("<barrier {:x} {index}", context.0),
-            Self::BarrierLost { context } => format!("<barrier {:x} lost", context.0),
-            Self::ProposalDropped { id, in_term } => format!("<dropped {:x} t{}", id.0, in_term.0),
-            Self::Role(role) => format!("<role t{} leads:{}", role.term, role.is_leader),
-            Self::CommitIndex { index } => format!("<commit-index {index}"),
             Self::Stored { number, .. } => format!("<stored {number}"),
-            Self::FilesRewritten { .. } => String::from("<files-rewritten"),
             Self::Synced { number } => format!("<synced {number}"),
-            Self::Installed { .. } => String::from("<installed"),
-            Self::TakeSnapshot => String::from("<take-snapshot"),
             Self::Ask { from, ask } => format!("<{from} ask {}", ask.id),
             Self::Answer { from, answer } => format!("<{from} answer {}", answer.id),
             Self::ChangeRequest { from, change_request } => {
@@ -138,15 +151,14 @@ impl Describe for StateInput {
                 format!("<{from} refuses {:x} {}", refusal.id, refusal.refused)
             }
             Self::Report { from, report } => format!("<{from} report {}", report.version),
-            Self::TokenUsed { .. } => String::from("<token used"),
             Self::Correction { from, correction } => {
                 format!("<{from} correction at {}", correction.index)
             }
             Self::Damaged { fault } => format!("<damaged: {}", fault.what),
-            Self::Followers(followers) => format!("<followers {}", short(followers)),
             Self::DbSize { allocated, .. } => format!("<db-size {allocated}"),
             Self::Memory(memory) => format!("<memory {memory:?}"),
             Self::EtcdMembers { members } => format!("<etcd members {}", short(members)),
+            other => format!("<{}", other.name()),
         }
     }
 }
@@ -154,27 +166,20 @@ impl Describe for StateInput {
 impl Describe for StateOutput {
     fn describe(&self) -> String {
         match self {
+            Self::ToReplica(message) => format!(">{}", message.describe()),
             Self::Respond { token, result } => format!(">#{token} {}", short(result)),
             Self::ReadReady { token, result } => match result {
-                Ok(view) => format!(">#{token} view at {}", view.facts.applied),
+                Ok(view) => format!(">#{token} view at {}", view.facts().applied),
                 Err(refusal) => format!(">#{token} {refusal:?}"),
             },
             Self::Stream { stream, frame } => format!(">stream {stream} {}", short(frame)),
-            Self::Publish(view) => format!(">publish {}", view.facts.applied),
-            Self::Propose { id, data, .. } => format!(">propose {:x} {}B", id.0, data.len()),
-            Self::WantSnapshot => String::from(">want-snapshot"),
-            Self::PauseReplication { to, .. } => format!(">pause {}", short(to)),
-            Self::Published { members } => format!(">published {}", short(members)),
-            Self::Barrier { context } => format!(">barrier {:x}", context.0),
-            Self::Changed { index, is_accepted } => format!(">changed {index} {is_accepted}"),
-            Self::TransferLeader { to, .. } => format!(">transfer-leader {}", short(to)),
-            Self::Applied { index, digest } => format!(">applied {index} ={digest:016x}"),
+            Self::Publish(view) => format!(">publish {}", view.facts().applied),
             Self::Store(batch) => format!(">store {} {} rows", batch.index, batch.writes.len()),
-            Self::SnapshotTaken { metadata, .. } => format!(">snapshot-taken {}", metadata.index),
-            Self::Synced { metadata } => format!(">synced {}", metadata.index),
+            Self::Backup { changes, .. } => format!(">backup {} entries", changes.len()),
             Self::Send { to, message } => format!(">{to} {}", message.describe()),
             Self::Note(note) => format!(">{}", short(note)),
             Self::Halt(fault) => format!(">halt {fault}"),
+            _ => String::from(">other"),
         }
     }
 }

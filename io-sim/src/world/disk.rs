@@ -15,10 +15,12 @@
 //! Not included: bytes and sectors. A record is complete or lost; the log's own format handles
 //! damaged bytes.
 
+mod drive;
 pub mod log;
 pub(super) mod space;
 pub mod store;
 
+pub(crate) use drive::{Disk, DiskAction, DiskOperation};
 pub use log::Log;
 pub use store::Store;
 

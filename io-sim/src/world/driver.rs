@@ -1,27 +1,29 @@
 //! The event loop, and the path of every event and output.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 
+use quorate_core::Machine;
 use quorate_core::config::Peer;
 use quorate_core::error::StorageFault;
 use quorate_core::ids::{LogIndex, MemberId, StreamId};
+use quorate_core::member::{Note, ReplicaInput, StateInput, StateOutput, ToState};
 use quorate_core::time::Time;
-use quorate_core::{Machine, ReplicaInput, StateInput};
 use quorate_proto::raftpb::MessageType;
 
+use super::aim::Moment;
 use super::backups::Backups;
 use super::beside_etcd::Etcd;
 use super::client::Clients;
 use super::describe::Describe;
 pub(super) use super::event::{Ending, Event, Phase};
+use super::factory::Factory;
 use super::last_requests::LastRequest;
 use super::liveness_checks::CompactionGrace;
 use super::losses::Loss;
 use super::member_config::new_node;
 use super::membership::MemberList;
 use super::network::{Network, Place};
-use super::node::{Build, Node, Part};
+use super::node::{Node, Part};
 use super::observe::{CallId, Observation, Observer, Stop, Verdict, Violation};
 use super::plan::{Plan, Schedule, Setup};
 use super::queue::{Class, Queue};
@@ -29,19 +31,15 @@ use super::recorded::Replay;
 use super::releases::rules_known;
 use super::rng::{Purpose, Rng};
 use super::shell_observation::ShellObservation;
-use super::table::Content;
 use super::trace::{Line, Trace, Wanted};
+use super::turns::{PlannedCrash, TURN_INPUTS_MAX, enqueue};
 
 pub(super) const MILLISECOND: u64 = 1_000_000;
 pub(super) const SECOND: u64 = 1_000 * MILLISECOND;
-/// Maximum number of inputs a state machine takes in one turn.
-const TURN_INPUTS_MAX: usize = 32;
-/// Maximum number of peers' messages in a member's inbox; more are lost.
-const INBOX_MAX: usize = 8_192;
 
 /// The simulator: members, network and clients, driven by one event queue.
-pub struct World<B: Build, O> {
-    pub(super) build: B,
+pub struct World<F: Factory, O> {
+    pub(super) factory: F,
     pub(super) plan: Plan,
     pub(super) setup: Vec<Setup>,
     /// Decides about aimed faults.
@@ -50,7 +48,7 @@ pub struct World<B: Build, O> {
     pub(super) queue: Queue<Event>,
     /// State machines whose turn is now.
     ready: VecDeque<(usize, Part)>,
-    pub(super) nodes: Vec<Node<B>>,
+    pub(super) nodes: Vec<Node<F>>,
     pub(super) network: Network,
     pub(super) clients: Clients,
     pub(super) backups: Backups,
@@ -76,13 +74,13 @@ pub struct World<B: Build, O> {
     current: usize,
 }
 
-impl<B: Build, O: Observer> World<B, O> {
+impl<F: Factory, O: Observer> World<F, O> {
     /// A simulation at time 0, with all members about to start.
-    pub fn new(plan: Plan, build: B, observer: O, wanted: Wanted) -> Self {
-        Self::of(plan.into(), build, observer, wanted)
+    pub fn new(plan: Plan, factory: F, observer: O, wanted: Wanted) -> Self {
+        Self::of(plan.into(), factory, observer, wanted)
     }
 
-    pub(super) fn of(schedule: Schedule, build: B, observer: O, wanted: Wanted) -> Self {
+    pub(super) fn of(schedule: Schedule, factory: F, observer: O, wanted: Wanted) -> Self {
         let Schedule { plan, setup } = schedule;
         let shape = plan.shape;
         let machines = plan.machines();
@@ -91,7 +89,7 @@ impl<B: Build, O: Observer> World<B, O> {
         let nodes: Vec<_> = (0..machines).map(|n| new_node(&plan, n)).collect();
         let member_list = MemberList::of((1..=shape.nodes).map(MemberId));
         let mut world = Self {
-            build,
+            factory,
             observer,
             queue: Queue::default(),
             ready: VecDeque::new(),
@@ -180,10 +178,8 @@ impl<B: Build, O: Observer> World<B, O> {
             Event::Planned(n) => self.begin_call(n),
             Event::Ends(node, boot, ending) => self.end(node, boot, ending),
             Event::Start(node) => self.start(node),
-            Event::LogDone(node, boot) if !self.is_stale(node, boot) => self.log_done(node),
-            Event::StoreDone(node, boot) if !self.is_stale(node, boot) => self.store_done(node),
-            Event::StoreSynced(node, boot) if !self.is_stale(node, boot) => {
-                self.store_synced(node);
+            Event::Disk(node, boot, operation) if !self.is_stale(node, boot) => {
+                self.complete_on_disk(node, operation);
             }
             Event::Arrive(transit) => self.arrive(transit, None),
             Event::ArriveSnapshot(snapshot) => self.arrive(snapshot.0, Some(snapshot.1)),
@@ -245,13 +241,24 @@ impl<B: Build, O: Observer> World<B, O> {
         {
             self.violation = Some(violation);
         }
-        self.aim_at(seen);
+        if let Some((member, moment)) = Moment::of(seen) {
+            self.aim(member, moment);
+        }
     }
 
     /// Passes an event of a member's shell to the observer.
     pub(super) fn tell_shell(&mut self, seen: &ShellObservation<'_>) {
         if self.violation.is_none() {
             self.violation = self.observer.observe_shell(Time(self.now()), seen).err();
+        }
+    }
+
+    /// Passes a member's note to the observer.
+    pub(super) fn tell_note(&mut self, member: MemberId, note: &Note) {
+        self.tell_shell(&ShellObservation::Noted { member, note });
+        crate::released::noted(member, note).inspect(|seen| self.tell(seen));
+        if matches!(note, Note::Fenced { .. }) {
+            self.aim(member, Moment::NeedsRepair);
         }
     }
 
@@ -276,10 +283,7 @@ impl<B: Build, O: Observer> World<B, O> {
 
     /// Puts an input in the replica's inbox.
     pub(super) fn give_replica(&mut self, node: usize, input: ReplicaInput) {
-        let inbox = &mut self.nodes[node].replica_inbox;
-        if inbox.len() < INBOX_MAX || !matches!(input, ReplicaInput::Peer { .. }) {
-            inbox.push_back(input);
-        }
+        enqueue(&mut self.nodes[node].replica_inbox, input);
         self.wake(node, Part::Replica);
     }
 
@@ -333,7 +337,7 @@ impl<B: Build, O: Observer> World<B, O> {
             self.note(Some(node), || input.describe());
             self.note_replica_input(node, local, &input);
             let Some(machines) = &mut self.nodes[node].machines else { return };
-            machines.replica.handle(local, input);
+            self.factory.handle_replica(&mut machines.replica, local, input);
         }
         if let Some(machines) = &mut self.nodes[node].machines
             && machines.replica.poll_timeout().is_some_and(|wake| wake.at <= local)
@@ -356,15 +360,12 @@ impl<B: Build, O: Observer> World<B, O> {
     }
 
     fn note_replica_input(&mut self, node: usize, clock: Time, input: &ReplicaInput) {
-        match input {
-            ReplicaInput::Changed { index, .. } => self.nodes[node].note_conf_state(*index),
-            ReplicaInput::Peer { from, message } => {
-                let accepts = message.r#type() == MessageType::MsgAppResp && !message.reject;
-                let acknowledged = LogIndex(if accepts { message.index } else { 0 });
-                let (member, from) = (self.nodes[node].id(), *from);
-                self.tell_shell(&ShellObservation::Heard { member, from, clock, acknowledged });
-            }
-            _ => {}
+        self.nodes[node].conf_state_index.follow(input);
+        if let ReplicaInput::Peer { from, message } = input {
+            let accepts = message.r#type() == MessageType::MsgAppResp && !message.reject;
+            let acknowledged = LogIndex(if accepts { message.index } else { 0 });
+            let (member, from) = (self.nodes[node].id(), *from);
+            self.tell_shell(&ShellObservation::Heard { member, from, clock, acknowledged });
         }
     }
 
@@ -374,10 +375,10 @@ impl<B: Build, O: Observer> World<B, O> {
             StateInput::Request { token, request, .. } => {
                 self.nodes[node].proposals.note(CallId(token.get()), request.clone());
             }
-            StateInput::Role(role) => {
+            StateInput::FromReplica(ToState::Role(role)) => {
                 self.tell_shell(&ShellObservation::LeaderKnown { member, leader: role.leader });
             }
-            StateInput::Followers(followers) => {
+            StateInput::FromReplica(ToState::Followers(followers)) => {
                 self.tell_shell(&ShellObservation::FollowersKnown { member, followers });
             }
             StateInput::EtcdMembers { members } => {
@@ -390,7 +391,7 @@ impl<B: Build, O: Observer> World<B, O> {
     }
 
     /// Does something with the replay of a member's recording, if it has one.
-    fn replay(&mut self, node: usize, work: impl FnOnce(&mut Replay<B>) -> Result<(), String>) {
+    fn replay(&mut self, node: usize, work: impl FnOnce(&mut Replay<F>) -> Result<(), String>) {
         let machines = self.nodes[node].machines.as_mut();
         if let Some(Err(what)) = machines.and_then(|it| it.replay.as_mut()).map(work) {
             let what = format!("the recording of member {}: {what}", self.nodes[node].id());
@@ -402,17 +403,14 @@ impl<B: Build, O: Observer> World<B, O> {
         let now = self.queue.now();
         let local = self.nodes[node].clock.local(now);
         self.trace.begin(now, node, Part::State as u8);
-        let (times, mut changes) = ((local, self.time_of_day_ms(node)), Vec::new());
+
         for _ in 0..TURN_INPUTS_MAX {
             let Some(input) = self.nodes[node].state_inbox.pop_front() else { break };
             self.trace.take(&input);
             self.note(Some(node), || input.describe());
             self.note_state_input(node, local, &input);
             let Some(machines) = &mut self.nodes[node].machines else { return };
-            match self.backups.is_on() {
-                true => self.build.handle_showing(&mut machines.state, times, input, &mut changes),
-                false => machines.state.handle(local, input),
-            }
+            self.factory.handle_state(&mut machines.state, local, input);
         }
         if let Some(machines) = &mut self.nodes[node].machines
             && machines.state.poll_timeout().is_some_and(|wake| wake.at <= local)
@@ -422,30 +420,28 @@ impl<B: Build, O: Observer> World<B, O> {
             machines.replay.iter_mut().for_each(|replay| replay.handle_timeout(local));
         }
         while let Some(machines) = &mut self.nodes[node].machines
-            && let Some(output) = machines.state.poll_output()
+            && let Some(output) = self.factory.poll_state(&mut machines.state)
         {
             machines.replay.iter_mut().for_each(|replay| replay.note(&output));
             self.trace.take(&output);
             self.note(Some(node), || output.describe());
-            if !self.survives(node) {
+            // A planned crash comes at the same output with and without a backup.
+            if !matches!(output, StateOutput::Backup { .. }) && !self.survives(node) {
                 break;
             }
             self.execute_state(node, output);
         }
         self.replay(node, Replay::compare);
-        self.show_to_backup(node, changes);
+
         self.trace.end();
     }
 
     /// Whether the next output is executed: false if the member has crashed, or crashes now.
     fn survives(&mut self, node: usize) -> bool {
-        match &mut self.nodes[node].planned_crash {
-            Some(planned_crash) if planned_crash.outputs == 0 => {
-                let rest = planned_crash.rest;
-                self.crash(node, rest, Stop::Crash);
-            }
-            Some(planned_crash) => planned_crash.outputs -= 1,
-            None => {}
+        if let Some(rest) =
+            self.nodes[node].planned_crash.as_mut().and_then(PlannedCrash::count_output)
+        {
+            self.crash(node, rest, Stop::Crash);
         }
         self.nodes[node].is_up()
     }
@@ -485,7 +481,7 @@ impl<B: Build, O: Observer> World<B, O> {
 
     /// Opens a member on its disk. `known` are the members that `Start` has found.
     pub(super) fn open(&mut self, node: usize, known: Vec<Peer>) {
-        self.nodes[node].failing = None;
+        self.nodes[node].disk.failing = None;
         if std::mem::take(&mut self.nodes[node].is_heard) {
             self.reset_links(node);
         }
@@ -493,13 +489,13 @@ impl<B: Build, O: Observer> World<B, O> {
         self.nodes[node].config.etcd_members = self.etcd_known(node);
         let Node { config, boot, .. } = &mut self.nodes[node];
         config.rules_known = rules_known(&self.setup, config, *boot);
-        let opened = self.nodes[node].open(&self.build, &self.setup, now);
+        let opened = self.nodes[node].open(&self.factory, &self.setup, now);
         let (member, boot) = (self.nodes[node].id(), self.nodes[node].boot);
         self.note(Some(node), || format!("= start as {member}"));
         self.note_clock(node);
         match opened {
             Ok((log, stored)) => {
-                self.nodes[node].note_conf_state(stored.index);
+                self.nodes[node].conf_state_index.raise(stored.index);
                 self.begin_checks(node, &log, known);
                 self.tell(&Observation::Started { member, boot, log, stored });
                 let has_etcd_members = !self.nodes[node].config.etcd_members.is_empty();
@@ -563,9 +559,4 @@ impl<B: Build, O: Observer> World<B, O> {
             self.give_state(node, input);
         }
     }
-}
-
-/// A snapshot for readers.
-pub(super) fn shared(content: Content) -> Arc<dyn quorate_core::storage::StateRead> {
-    Arc::new(content)
 }

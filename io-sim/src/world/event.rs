@@ -1,10 +1,11 @@
 //! The events of the simulator's queue, and the phases of a run.
 
-use quorate_core::ReplicaInput;
+use quorate_core::member::ReplicaInput;
 
 use super::backups::BackupEvent;
 use super::client::{ToClient, ToMember};
 use super::delivery::MessageInFlight;
+use super::disk::DiskOperation;
 use super::node::Part;
 use super::table::Content;
 
@@ -18,12 +19,8 @@ pub(super) enum Event {
     Ends(usize, u64, Ending),
     /// A member is started.
     Start(usize),
-    /// The log's sync is complete.
-    LogDone(usize, u64),
-    /// The store executed a group of batches.
-    StoreDone(usize, u64),
-    /// The store's sync is complete.
-    StoreSynced(usize, u64),
+    /// An operation of a disk is complete.
+    Disk(usize, u64, DiskOperation),
     /// A message between members arrives.
     Arrive(MessageInFlight),
     /// A complete snapshot arrives.

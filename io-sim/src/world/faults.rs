@@ -1,17 +1,17 @@
 //! Starts and ends timed faults.
 
 use quorate_core::input::Memory;
-use quorate_core::{ReplicaInput, StateInput};
+use quorate_core::member::{ReplicaInput, StateInput};
 
-use super::disk::Medium;
 use super::driver::{Ending, Event, Phase, World};
+use super::factory::Factory;
 use super::network::Place;
-use super::node::{Build, PlannedCrash};
 use super::observe::{Observation, Observer, Stop};
 use super::plan::Fault;
 use super::queue::Class;
+use super::turns::PlannedCrash;
 
-impl<B: Build, O: Observer> World<B, O> {
+impl<F: Factory, O: Observer> World<F, O> {
     /// The plan's next fault strikes.
     pub(super) fn inject_fault(&mut self, number: usize) {
         if let Some(next) = self.plan.faults.get(number + 1) {
@@ -135,8 +135,7 @@ impl<B: Build, O: Observer> World<B, O> {
         let member = self.nodes[node].id();
         self.tell(&Observation::Paused { member, is_frozen: frozen == 1 });
         let still = if frozen == 1 { rest } else { 0 };
-        let ends = Event::Ends(node, self.nodes[node].boot, Ending::Pause(still));
-        self.queue.push(until, Class::Fault, ends);
+        self.end_after(node, rest, Ending::Pause(still));
         true
     }
 
@@ -173,38 +172,14 @@ impl<B: Build, O: Observer> World<B, O> {
     }
 
     fn harm_disk(&mut self, node: usize, fault: Fault) -> bool {
-        let now = self.now();
-        // Operations that a stall delays complete at its end, even if faults end earlier.
-        let heals = self.plan.healing();
-        let member = &mut self.nodes[node];
-        if member.machines.is_none() {
+        if !self.nodes[node].is_up() {
             return false;
         }
-        let boot = member.boot;
+        self.nodes[node].disk.harm(fault, self.queue.now(), self.plan.healing());
         match fault {
-            Fault::SlowDisk { percent, rest, .. } => {
-                member.pace.slow_down(percent.max(100));
-                let ends = Event::Ends(node, boot, Ending::SlowDisk);
-                self.queue.push(now.saturating_add(rest), Class::Fault, ends);
-            }
-            Fault::StallDisk { rest, .. } => {
-                let until = now.saturating_add(rest).min(heals);
-                member.pace.stall(Medium::Log, until);
-                member.pace.stall(Medium::Store, until);
-            }
-            Fault::StallStore { rest, .. } => {
-                member.pace.stall(Medium::Store, now.saturating_add(rest).min(heals));
-            }
-            Fault::HangDisk { rest, .. } => {
-                member.pace.hang();
-                let ends = Event::Ends(node, boot, Ending::HungDisk(rest));
-                self.queue.push(now.saturating_add(rest), Class::Fault, ends);
-            }
-            Fault::FailSync { rest, .. } => {
-                member.pace.fail_next_sync();
-                member.failing = Some(rest);
-            }
-            _ => return false,
+            Fault::SlowDisk { rest, .. } => self.end_after(node, rest, Ending::SlowDisk),
+            Fault::HangDisk { rest, .. } => self.end_after(node, rest, Ending::HungDisk(rest)),
+            _ => {}
         }
         true
     }
@@ -214,7 +189,7 @@ impl<B: Build, O: Observer> World<B, O> {
         let now = self.now();
         let is_same_run = self.nodes[node].boot == boot && self.nodes[node].is_up();
         match ending {
-            Ending::SlowDisk => self.nodes[node].pace.slow_down(100),
+            Ending::SlowDisk => self.nodes[node].disk.pace.slow_down(100),
             Ending::Pause(still) if is_same_run && !self.is_healed(node) => {
                 self.nodes[node].clock.stood_still(now, still);
                 self.note_clock(node);
@@ -227,8 +202,8 @@ impl<B: Build, O: Observer> World<B, O> {
             // Applies even if the member was restarted in the meantime: what hung in this run stays
             // lost.
             Ending::HungDisk(rest) => {
-                let was_hung = self.nodes[node].pace.is_hung();
-                self.nodes[node].pace.heal();
+                let was_hung = self.nodes[node].disk.pace.is_hung();
+                self.nodes[node].disk.pace.heal();
                 if was_hung {
                     self.crash(node, rest / 10, Stop::Crash);
                 }

@@ -18,8 +18,8 @@ use quorate_core::storage::{Table, Write};
 use quorate_core::time::Duration;
 
 use super::bucket::{BucketObservation, Objects};
+use super::factory::Factory;
 use super::mistakes::give_to_new_cluster;
-use super::node::Build;
 use super::plan::Setup;
 use super::restores::{Cluster, restore};
 use super::single::{Directory, Single};
@@ -34,30 +34,35 @@ const IDLE_MS: u64 = 16_000;
 const OUTAGE_MS: u64 = 10_000;
 
 /// The clusters after the run.
-pub(super) struct Forks<'a, B: Build> {
-    build: &'a B,
+pub(super) struct Forks<'a, F: Factory> {
+    factory: &'a F,
     settings: Settings,
     objects: Objects,
     now_ms: u64,
     /// Each with its member, which stays when it has stopped.
-    clusters: Vec<(Cluster, Single<'a, B>)>,
+    clusters: Vec<(Cluster, Single<'a, F>)>,
     /// The words of the forks that were made.
     pub(super) fired: Vec<&'static str>,
     /// Why a fork that must succeed has failed.
     pub(super) failure: Option<String>,
 }
 
-impl<'a, B: Build> Forks<'a, B> {
-    pub(super) fn new(build: &'a B, settings: Settings, objects: Objects, now_ms: u64) -> Self {
+impl<'a, F: Factory> Forks<'a, F> {
+    pub(super) fn new(factory: &'a F, settings: Settings, objects: Objects, now_ms: u64) -> Self {
         // Nothing expires, so each state of these clusters must stay.
         let settings = Settings { retention: Duration::from_secs(86_400), ..settings };
         let (clusters, fired) = (Vec::new(), Vec::new());
-        Self { build, settings, objects, now_ms, clusters, fired, failure: None }
+        Self { factory, settings, objects, now_ms, clusters, fired, failure: None }
     }
 
-    fn open(&self, directory: Directory, has_backup: bool) -> Option<Single<'a, B>> {
+    fn open(&self, directory: Directory, has_backup: bool) -> Option<Single<'a, F>> {
         let settings = Settings { seed: sample(self.now_ms, 0, 0, 0), ..self.settings };
-        Single::open(self.build, directory, has_backup.then(|| Backup::new(settings)), self.now_ms)
+        Single::open(
+            self.factory,
+            directory,
+            has_backup.then(|| Backup::new(settings)),
+            self.now_ms,
+        )
     }
 
     /// Recovers from an old directory as an earlier release does, in a copy of the bucket.
@@ -160,7 +165,7 @@ impl<'a, B: Build> Forks<'a, B> {
     }
 
     /// Lets a new cluster lead, and all that run write.
-    fn begin(&mut self, cluster: Cluster, mut single: Single<'a, B>) {
+    fn begin(&mut self, cluster: Cluster, mut single: Single<'a, F>) {
         single.lead();
         self.clusters.push((cluster, single));
         for round in 0..=WRITES {
@@ -171,7 +176,7 @@ impl<'a, B: Build> Forks<'a, B> {
                 if round > 0 {
                     single.put(format!("{number} at {}", self.now_ms));
                 }
-                let revision = single.view.as_ref().map_or(0, |view| view.kv.revision().get());
+                let revision = single.view.as_ref().map_or(0, |view| view.kv().revision().get());
                 cluster.states.push((self.now_ms, revision, single.directory.store.clone()));
             }
             self.pass(2_000);

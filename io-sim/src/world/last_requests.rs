@@ -9,7 +9,7 @@ use quorate_proto::etcdserverpb as pb;
 
 use super::client::CallPurpose;
 use super::driver::World;
-use super::node::Build;
+use super::factory::Factory;
 use super::observe::{Observer, Operation, Outcome};
 
 /// What an operator wants.
@@ -29,13 +29,13 @@ pub(super) struct LastRequest {
     is_answered: bool,
 }
 
-impl<B: Build, O: Observer> World<B, O> {
+impl<F: Factory, O: Observer> World<F, O> {
     /// Makes the requests that are not under way. Returns an error until all are answered.
     pub(super) fn finish_last_requests(&mut self) -> Result<(), String> {
         let Some(leader) = self.leader() else { return Err(String::from("there is no leader")) };
         if self.last_requests.is_empty() {
             let view = self.nodes[leader].view.as_ref();
-            let newest = view.map_or(0, |view| view.kv.revision().get());
+            let newest = view.map_or(0, |view| view.kv().revision().get());
             let all = [Wanted::Update, Wanted::Compact(newest - 1), Wanted::Compact(newest)];
             let new = |wanted| LastRequest { wanted, is_under_way: false, is_answered: false };
             self.last_requests.extend(all.map(new));

@@ -19,9 +19,9 @@ use quorate_core::tight_limits::{TightLimit, TightLimits};
 
 use super::client::{Watcher, Worker};
 use super::driver::{Event, MILLISECOND, Phase, World};
+use super::factory::Factory;
 use super::liveness_checks;
 use super::network::Place;
-use super::node::Build;
 use super::observe::{Observation, Observer, Outcome, Stop, Verdict};
 use super::queue::Class;
 use super::upkeep::{records_until, superfluous};
@@ -29,7 +29,7 @@ use super::upkeep::{records_until, superfluous};
 /// Interval between two checks.
 const LOOK_EVERY: u64 = 100 * MILLISECOND;
 
-impl<B: Build, O: Observer> World<B, O> {
+impl<F: Factory, O: Observer> World<F, O> {
     pub(super) fn is_inside(&self, node: usize) -> bool {
         self.lost >> node & 1 == 0
     }
@@ -88,11 +88,11 @@ impl<B: Build, O: Observer> World<B, O> {
     fn heal_member(&mut self, node: usize) {
         let now = self.now();
         let member = &mut self.nodes[node];
-        let was_hung = member.pace.is_hung();
-        member.pace.heal();
+        let was_hung = member.disk.pace.is_hung();
+        member.disk.pace.heal();
         member.lag = (0, 0);
         member.planned_crash = None;
-        member.failing = None;
+        member.disk.failing = None;
         // A paused member resumes now, not at the planned end of its pause.
         for turn in &mut member.turns {
             turn.is_due &= turn.busy_until <= now;
@@ -209,7 +209,7 @@ impl<B: Build, O: Observer> World<B, O> {
     /// what a start, a snapshot or a repair left.
     fn check_same_rows(&self) -> Result<(), String> {
         let views = self.inside().filter_map(|node| self.nodes[node].view.as_ref());
-        let hashes: Vec<_> = views.map(|view| view.kv.hash_stored().ok()).collect();
+        let hashes: Vec<_> = views.map(|view| view.kv().hash_stored().ok()).collect();
         let is_equal = hashes.windows(2).all(|pair| pair[0] == pair[1]);
         is_equal.then_some(()).ok_or_else(|| format!("members store different rows: {hashes:?}"))
     }
@@ -234,7 +234,7 @@ impl<B: Build, O: Observer> World<B, O> {
     /// Whether any member still has a lease.
     fn has_leases(&self) -> bool {
         let views = self.inside().filter_map(|node| self.nodes[node].view.as_ref());
-        views.into_iter().any(|view| view.facts.leases > 0)
+        views.into_iter().any(|view| view.facts().leases > 0)
     }
 
     /// Checks that all members are equal and that removed members have stopped.
@@ -268,12 +268,13 @@ impl<B: Build, O: Observer> World<B, O> {
         let limits = TightLimits(self.plan.fault_profile.pinch);
         if limits.bound(TightLimit::CompactedKeys, COMPACT_KEYS_MAX) < COMPACT_KEYS_MAX {
             let views = self.inside().filter_map(|node| self.nodes[node].view.as_ref());
-            let removed = views.map(|view| view.facts.counters.rows_compacted).sum();
+            let removed = views.map(|view| view.facts().counters.rows_compacted).sum();
             self.compaction_grace.note(self.now(), removed);
         }
         for node in self.inside() {
-            let compacted = self.nodes[node].view.as_ref().map_or(0, |it| it.kv.compacted().get());
-            let records = records_until(&self.nodes[node].store.snapshot(), compacted);
+            let compacted =
+                self.nodes[node].view.as_ref().map_or(0, |it| it.kv().compacted().get());
+            let records = records_until(&self.nodes[node].disk.store.snapshot(), compacted);
             if let Some((row, _)) = superfluous(compacted, &records) {
                 let (member, revision) = (self.nodes[node].id(), row.at.main);
                 return Err(format!(

@@ -14,15 +14,17 @@
 //!
 //! A sole member may refuse to start without its rows. Then its operator puts the old disk back.
 
+use quorate_core::View;
 use quorate_core::error::StorageFault;
 use quorate_core::ids::{LogIndex, MemberId};
+use quorate_core::member::MemberKind;
+use quorate_core::member::StateInput;
 use quorate_core::start::is_kept_when_replaced;
 use quorate_core::storage::{StateRead as _, Table, Write};
-use quorate_core::{StateInput, View};
 use quorate_proto::etcdserverpb as pb;
 
 use super::driver::{MILLISECOND, Phase, World};
-use super::node::Build;
+use super::factory::Factory;
 use super::observe::{Observation, Observer, Stop, Verdict};
 use super::plan::{Fault, Replacement};
 use super::shell_observation::ShellObservation;
@@ -43,7 +45,7 @@ pub(super) struct Loss {
     is_log_lost: bool,
 }
 
-impl<B: Build, O: Observer> World<B, O> {
+impl<F: Factory, O: Observer> World<F, O> {
     /// False if the member may not lose anything now, or had nothing to lose.
     pub(super) fn inflict_loss(&mut self, node: usize, fault: Fault) -> bool {
         match fault {
@@ -61,14 +63,14 @@ impl<B: Build, O: Observer> World<B, O> {
     }
 
     fn replace_disk(&mut self, node: usize, how: Replacement, orderly: bool, rest: u64) -> bool {
-        let store = self.nodes[node].store.snapshot();
-        let is_sound = self.nodes[node].view.as_ref().is_some_and(|view| !view.facts.is_fenced);
+        let store = self.nodes[node].disk.store.snapshot();
+        let is_sound = self.nodes[node].view.as_ref().is_some_and(|view| !view.facts().is_fenced);
         let may_restore = is_sound && self.has_first_members() && store.revision() > 1;
         let is_impossible = how == Replacement::Restored && !may_restore;
         if is_impossible || !self.may_lose(node) || !self.is_known_to_all(node) {
             return false;
         }
-        let upto = self.nodes[node].log.last();
+        let upto = self.nodes[node].disk.log.last();
         self.stop(node, Stop::Crash, orderly);
         self.lose_disk(node, upto);
         self.choose_flags(node, how);
@@ -104,7 +106,7 @@ impl<B: Build, O: Observer> World<B, O> {
         }
         let upto = self.nodes[node].applied.0;
         self.crash(node, rest, Stop::Crash);
-        let lost = self.nodes[node].store.lose(table, how, share);
+        let lost = self.nodes[node].disk.store.lose(table, how, share);
         if lost == 0 {
             return false;
         }
@@ -130,7 +132,7 @@ impl<B: Build, O: Observer> World<B, O> {
     pub(super) fn is_beyond_repair(&self, node: usize) -> bool {
         let member = &self.nodes[node];
         let is_alone = |members: &[pb::Member]| {
-            members.iter().all(|it| it.is_learner || it.id == member.id().get())
+            members.iter().all(|it| !MemberKind::of(it).votes() || it.id == member.id().get())
         };
         member.repairs >= REPAIRS_MAX
             || is_alone(&member.known)
@@ -145,7 +147,7 @@ impl<B: Build, O: Observer> World<B, O> {
         }
         self.crash(node, 100 * MILLISECOND, Stop::Crash);
         let (table, key) = (Table::Meta, bytes::Bytes::from_static(b"quorate.digest"));
-        let store = &mut self.nodes[node].store;
+        let store = &mut self.nodes[node].disk.store;
         let Ok(Some(digest)) = store.durable().get(table, &key) else { return };
         let value = Some(digest.iter().map(|byte| !byte).collect());
         store.alter(Write { table, key, value });
@@ -160,8 +162,8 @@ impl<B: Build, O: Observer> World<B, O> {
     pub(super) fn check_fenced(&mut self, node: usize, view: &View) {
         let member = &self.nodes[node];
         if member.view.is_none()
-            && !view.facts.is_fenced
-            && is_kept_when_replaced(member.store.durable())
+            && !view.facts().is_fenced
+            && is_kept_when_replaced(member.disk.store.durable())
         {
             let what = format!("member {} starts to serve data that differs", member.id());
             self.object(Verdict::Correctness, "agreement", what);
@@ -182,8 +184,11 @@ impl<B: Build, O: Observer> World<B, O> {
     /// published.
     fn is_known_to_all(&self, node: usize) -> bool {
         let id = self.nodes[node].id();
-        let others =
-            self.member_list.members.iter().filter(|it| !it.is_learner && it.id != id.get());
+        let others = self
+            .member_list
+            .members
+            .iter()
+            .filter(|it| MemberKind::of(it).votes() && it.id != id.get());
         let is_published = |it: &pb::Member| it.id == id.get() && !it.client_ur_ls.is_empty();
         let mut machines = others.map(|it| self.machine_of(MemberId(it.id)));
         machines.all(|at| at.is_some_and(|at| self.nodes[at].known.iter().any(is_published)))
@@ -203,7 +208,7 @@ impl<B: Build, O: Observer> World<B, O> {
     pub(super) fn restore_rows(&mut self, node: usize) -> bool {
         let id = self.nodes[node].id();
         let is_sole = self.member_list.members.iter().all(|member| member.id == id.get());
-        if !is_sole || !self.nodes[node].store.restore() {
+        if !is_sole || !self.nodes[node].disk.store.restore() {
             return false;
         }
         self.count_fired("rows-restored");

@@ -1,31 +1,37 @@
 //! The configuration of members, as the plan defines it.
 
-use quorate_core::Config;
 use quorate_core::config::{AutoCompaction, Peer};
 use quorate_core::ids::{ClusterId, MemberId};
+use quorate_core::member::Config;
 use quorate_core::tight_limits::TightLimits;
 use quorate_core::time::Duration;
 
 use super::clock::Clock;
-use super::disk::Pace;
+use super::disk::Disk;
 use super::driver::SECOND;
-use super::node::{Build, Node};
+use super::factory::Factory;
+use super::node::Node;
 use super::plan::Plan;
 use super::rng::{Purpose, Rng};
+#[allow(deprecated)]
+pub use crate::released::new_config;
 
 /// Member number `number` with its disk and clock, never started.
-pub(super) fn new_node<B: Build>(plan: &Plan, number: usize) -> Node<B> {
-    let mut rng = Rng::new(plan.seed, Purpose::Clock, number as u64);
-    let most = plan.fault_profile.drift_ppm;
-    let drift = rng.below(2 * most + 1) as i64 - most as i64;
-    let clock = Clock::new(rng.below(3_600 * SECOND), drift as i32);
-    let pace = Pace::new(plan.seed, number as u64);
+pub(super) fn new_node<F: Factory>(plan: &Plan, number: usize) -> Node<F> {
+    let clock = draw_clock(plan.seed, number, plan.fault_profile.drift_ppm);
     let rng = Rng::new(plan.seed, Purpose::Step, number as u64);
-    Node::new(new_config(plan, number), clock, pace, rng)
+    Node::new(config_of(plan, number), clock, Disk::new(plan.seed, number), rng)
+}
+
+/// The clock of machine number `number`, which drifts by at most `drift_ppm`.
+pub(crate) fn draw_clock(seed: u64, number: usize, drift_ppm: u64) -> Clock {
+    let mut rng = Rng::new(seed, Purpose::Clock, number as u64);
+    let drift = rng.below(2 * drift_ppm + 1) as i64 - drift_ppm as i64;
+    Clock::new(rng.below(3_600 * SECOND), drift as i32)
 }
 
 /// The configuration of member number `number`.
-pub fn new_config(plan: &Plan, number: usize) -> Config {
+pub fn config_of(plan: &Plan, number: usize) -> Config {
     let (shape, fault_profile) = (&plan.shape, &plan.fault_profile);
     let snapshot_count = match fault_profile.snapshot_count {
         0 => shape.snapshot_count,
@@ -39,36 +45,31 @@ pub fn new_config(plan: &Plan, number: usize) -> Config {
         peer_urls: vec![format!("http://m{}:2380", n + 1)],
     };
     let own = peer(number as u64);
-    let defaults = Config::default();
-    let is_spare = number as u64 >= shape.nodes;
-    Config {
-        member: if is_spare { MemberId(0) } else { own.id },
-        cluster: ClusterId(0xc1),
-        client_urls: vec![format!("http://{}:2379", own.name)],
-        name: own.name,
-        bootstrap: (0..shape.nodes).map(peer).collect(),
-        seed: plan.seed,
-        heartbeat_interval: Duration::from_millis(shape.heartbeat_ms),
-        election_timeout: Duration::from_millis(shape.election_ms),
-        snapshot_count,
-        snapshot_catchup_entries: catchup_entries,
-        lease_checkpoint_interval: Duration::from_millis(fault_profile.checkpoint_ms.max(1)),
-        watch_progress_interval: Duration::from_millis(fault_profile.progress_ms),
-        token_ttl: match shape.token_ms {
-            0 => defaults.token_ttl,
-            ms => Duration::from_millis(ms),
-        },
-        auto_compaction: match shape.auto_compact_ms {
-            0 => AutoCompaction::Off,
-            ms => AutoCompaction::Periodic(Duration::from_millis(ms)),
-        },
-        quota_backend_bytes: match shape.quota_bytes {
-            0 => defaults.quota_backend_bytes,
-            bytes => bytes,
-        },
-        // Until `Start` or other members say that it has never served.
-        has_served: true,
-        tight_limits: TightLimits(fault_profile.pinch),
-        ..defaults
+    let mut config = Config::default();
+    config.member = if number as u64 >= shape.nodes { MemberId(0) } else { own.id };
+    config.cluster = ClusterId(0xc1);
+    config.client_urls = vec![format!("http://{}:2379", own.name)];
+    config.name = own.name;
+    config.bootstrap = (0..shape.nodes).map(peer).collect();
+    config.seed = plan.seed;
+    config.heartbeat_interval = Duration::from_millis(shape.heartbeat_ms);
+    config.election_timeout = Duration::from_millis(shape.election_ms);
+    config.snapshot_count = snapshot_count;
+    config.snapshot_catchup_entries = catchup_entries;
+    config.lease_checkpoint_interval = Duration::from_millis(fault_profile.checkpoint_ms.max(1));
+    config.watch_progress_interval = Duration::from_millis(fault_profile.progress_ms);
+    if shape.token_ms > 0 {
+        config.token_ttl = Duration::from_millis(shape.token_ms);
     }
+    if shape.auto_compact_ms > 0 {
+        config.auto_compaction =
+            AutoCompaction::Periodic(Duration::from_millis(shape.auto_compact_ms));
+    }
+    if shape.quota_bytes > 0 {
+        config.quota_backend_bytes = shape.quota_bytes;
+    }
+    // Until `Start` or other members say that it has never served.
+    config.has_served = true;
+    config.tight_limits = TightLimits(fault_profile.pinch);
+    config
 }

@@ -15,11 +15,12 @@ use std::sync::Arc;
 
 use quorate_core::View;
 use quorate_core::ids::{LogIndex, MemberId};
+use quorate_core::member::MemberKind;
 use quorate_proto::etcdserverpb as pb;
 
 use super::driver::{Event, Phase, World};
+use super::factory::Factory;
 use super::network::Place;
-use super::node::Build;
 use super::observe::{Observation, Observer, Stop};
 use super::operator::{Wanted, machine_at};
 use super::queue::Class;
@@ -49,7 +50,7 @@ impl MemberList {
 
     /// The member list in a member's view.
     pub(super) fn shown(view: &View) -> Self {
-        let facts = &view.facts;
+        let facts = view.facts();
         Self {
             applied: facts.applied,
             members: facts.members.to_vec(),
@@ -79,28 +80,26 @@ impl MemberList {
     }
 
     fn voters(&self) -> BTreeSet<MemberId> {
-        let voters = self.members.iter().filter(|member| !member.is_learner);
+        let voters = self.members.iter().filter(|member| MemberKind::of(member).votes());
         voters.map(|member| MemberId(member.id)).collect()
     }
 }
 
-impl<B: Build, O: Observer> World<B, O> {
+impl<F: Factory, O: Observer> World<F, O> {
     /// Publishes a member's view, and updates the newest member list.
     pub(super) fn publish(&mut self, node: usize, view: View) {
         self.check_fenced(node, &view);
-        let facts = &view.facts;
+        let facts = view.facts();
         let before = self.nodes[node].view.as_ref();
-        let is_new = before.is_none_or(|before| before.facts.members != facts.members);
-        if is_new || before.is_some_and(|before| before.history() != view.history()) {
+        let is_new = before.is_none_or(|before| before.facts().members != facts.members);
+        if is_new || before.is_some_and(|before| before.facts().history != facts.history) {
             self.follow_view(node, &view);
         }
         // A member that waits for a snapshot knows only where to request it.
         if is_new && !facts.members.is_empty() && !facts.is_fenced {
             self.nodes[node].known = Arc::clone(&facts.members);
-            let list = facts.members.iter().map(|it| (MemberId(it.id), it.is_learner)).collect();
-            let (member, index) = (self.nodes[node].id(), facts.applied);
-            self.tell(&Observation::Members { member, index, list });
-            if index >= self.member_list.applied {
+            self.tell(&Observation::of_members(self.nodes[node].id(), facts));
+            if facts.applied >= self.member_list.applied {
                 self.member_list.renew(MemberList::shown(&view));
                 let member_list = &self.member_list;
                 self.clients.operator.unconfirmed.retain(|unsure| !unsure.is_done(member_list));
@@ -129,16 +128,16 @@ impl<B: Build, O: Observer> World<B, O> {
 
     /// Reports a member's `ConfState` to the observer, if it may have changed.
     pub(super) fn tell_conf_state(&mut self, node: usize) {
-        let Some(index) = self.nodes[node].take_conf_state_news() else { return };
+        let Some(index) = self.nodes[node].conf_state_index.take_news() else { return };
         let Some(machines) = &self.nodes[node].machines else { return };
-        let conf_state = self.build.conf_state(&machines.replica);
+        let conf_state = self.factory.conf_state(&machines.replica);
         let member = self.nodes[node].id();
         self.tell(&Observation::ConfState { member, index, conf_state });
     }
 
     /// The machine that runs, or will run, this member.
     pub(super) fn machine_of(&self, id: MemberId) -> Option<usize> {
-        let is_it = |node: &super::node::Node<B>| node.id() == id;
+        let is_it = |node: &super::node::Node<F>| node.id() == id;
         let awaits = |unsure: &Wanted| match unsure {
             Wanted::Add { id: wanted, machine, .. } if *wanted == id => Some(*machine),
             _ => None,
@@ -173,7 +172,7 @@ impl<B: Build, O: Observer> World<B, O> {
     fn all_know_members(&self, lost: u64) -> bool {
         let left = self.nodes.iter().enumerate().filter(|(at, _)| lost >> at & 1 == 0);
         left.map(|(_, node)| node).filter(|node| self.member_list.contains(node.id())).all(|node| {
-            let applied = node.view.as_ref().map(|view| view.facts.applied);
+            let applied = node.view.as_ref().map(|view| view.facts().applied);
             node.is_up() && applied >= Some(self.member_list.applied)
         })
     }
@@ -196,7 +195,7 @@ impl<B: Build, O: Observer> World<B, O> {
     pub(super) fn turns_away(&mut self, at: usize, from: usize) -> bool {
         let id = self.nodes[from].id();
         let view = self.nodes[at].view.as_ref();
-        let is_removed = view.is_some_and(|view| view.facts.removed.contains(&id));
+        let is_removed = view.is_some_and(|view| view.facts().removed.contains(&id));
         let now = self.queue.now();
         if is_removed && !self.network.is_cut(now, Place::Member(at), Place::Member(from)) {
             let event = Event::Removed(from, self.nodes[from].boot);
@@ -233,7 +232,7 @@ impl<B: Build, O: Observer> World<B, O> {
         let Some(view) = self.ask_around() else { return };
         for node in 0..self.nodes.len() {
             let is_late = !self.nodes[node].is_up() && self.nodes[node].applied.0 == LogIndex(0);
-            if is_late && view.facts.removed.contains(&self.nodes[node].id()) {
+            if is_late && view.facts().removed.contains(&self.nodes[node].id()) {
                 self.retire(node);
             }
             let machine = &self.nodes[node];
@@ -241,12 +240,12 @@ impl<B: Build, O: Observer> World<B, O> {
             // An old list may show the member that the machine ran before it lost its disk.
             let is_new = |it: &&pb::Member| !machine.has_been(MemberId(it.id));
             let at_url = |it: &&pb::Member| it.peer_ur_ls.first() == Some(url);
-            let listed = view.facts.members.iter().filter(is_new).find(at_url);
+            let listed = view.facts().members.iter().filter(is_new).find(at_url);
             if let Some(member) = listed
                 && self.lost >> node & 1 == 0
             {
                 let id = MemberId(member.id);
-                self.nodes[node].become_member(id, &view.facts.members);
+                self.nodes[node].become_member(id, &view.facts().members);
                 self.queue.push(self.queue.now(), Class::Machine, Event::Start(node));
             }
         }
@@ -258,7 +257,7 @@ impl<B: Build, O: Observer> World<B, O> {
         let reaches = |node: &usize| {
             let (client, member) = (Place::Client(operator), Place::Member(*node));
             let shown = self.nodes[*node].view.as_ref();
-            shown.is_none_or(|view| !view.facts.is_fenced)
+            shown.is_none_or(|view| !view.facts().is_fenced)
                 && self.nodes[*node].is_up()
                 && !self.network.is_cut(now, client, member)
         };

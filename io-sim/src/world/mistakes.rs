@@ -7,21 +7,22 @@
 
 use std::sync::Arc;
 
+use quorate_core::Machine;
 use quorate_core::config::Peer;
 use quorate_core::ids::{ClusterId, LogIndex, MemberId, Term};
+use quorate_core::member::{ApplyRules, Config, StateInput, StateOutput, ToState};
 use quorate_core::membership::MemberRecord;
 use quorate_core::schema::{OWN_META, encode_metadata, history_id, origin};
 use quorate_core::storage::{
     HardState, LogContents, SnapshotMetadata, StateRead as _, Table, Write,
 };
 use quorate_core::time::Time;
-use quorate_core::{ApplyRules, Config, Machine, StateInput, StateOutput};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::ConfState;
 
 use super::driver::{Event, MILLISECOND, SECOND, World};
-use super::member_config::new_config;
-use super::node::Build;
+use super::factory::Factory;
+use super::member_config::config_of;
 use super::observe::{Observation, Observer, Stop, Verdict};
 use super::plan::Replacement;
 use super::queue::Class;
@@ -64,7 +65,7 @@ pub(super) fn give_to_new_cluster(store: &mut Content, peers: Vec<Peer>) -> Snap
     metadata
 }
 
-impl<B: Build, O: Observer> World<B, O> {
+impl<F: Factory, O: Observer> World<F, O> {
     /// Changes the flags of a member that gets an empty disk.
     pub(super) fn choose_flags(&mut self, node: usize, replacement: Replacement) {
         let (member, cluster) = (self.nodes[node].id(), self.nodes[node].config.cluster);
@@ -88,7 +89,7 @@ impl<B: Build, O: Observer> World<B, O> {
         let is_misleading = flags.peers.len() == 1 || flags.cluster == OTHER_CLUSTER;
         let knows_better = |other: usize| {
             let view = self.nodes[other].view.as_ref();
-            let mut members = view.iter().flat_map(|view| view.facts.members.iter());
+            let mut members = view.iter().flat_map(|view| view.facts().members.iter());
             self.dials(other, node)
                 && members.any(|it| it.id == member.id().get() && !it.client_ur_ls.is_empty())
         };
@@ -103,7 +104,7 @@ impl<B: Build, O: Observer> World<B, O> {
 
     /// Gives a member that has an empty disk these rows, as `utl snapshot restore` does.
     pub(super) fn restore(&mut self, node: usize, mut store: Content) {
-        let peers = new_config(&self.plan, 0).bootstrap;
+        let peers = config_of(&self.plan, 0).bootstrap;
         let metadata = give_to_new_cluster(&mut store, peers);
         let hard_state = HardState { term: Term(1), vote: 1, commit: metadata.index };
         let log = LogContents { metadata, hard_state, entries: Vec::new() };
@@ -134,9 +135,9 @@ impl<B: Build, O: Observer> World<B, O> {
         if !member.is_up() || member.old_copy.is_some() {
             return false;
         }
-        let log = member.log.load(&member.log.beginning());
+        let log = member.disk.log.load(&member.disk.log.beginning());
         let Some(log) = log.ok().filter(LogContents::has_data) else { return false };
-        let store = member.store.durable().clone();
+        let store = member.disk.store.durable().clone();
         member.old_copy = Some(OldCopy { log, store, members, stopped_in: None });
         self.queue.push(self.now() + COPY_AGE, Class::Fault, Event::StopForCopy(node, rest));
         true
@@ -156,7 +157,7 @@ impl<B: Build, O: Observer> World<B, O> {
     pub(super) fn put_old_copy_back(&mut self, node: usize) {
         let copy = self.nodes[node].old_copy.take_if(|copy| copy.stopped_in.is_some());
         let Some(OldCopy { log, store, members, stopped_in }) = copy else { return };
-        let (member, upto) = (self.nodes[node].id(), self.nodes[node].log.last());
+        let (member, upto) = (self.nodes[node].id(), self.nodes[node].disk.log.last());
         let has_all = |id: u64| {
             let other = self.machine_of(MemberId(id)).map(|at| &self.nodes[at]);
             other.is_some_and(|it| {
@@ -178,11 +179,11 @@ impl<B: Build, O: Observer> World<B, O> {
 
     /// Checks that an older release does not open a store with a newer layout.
     fn check_layout_refused(&mut self, node: usize, older: &Config) {
-        let store = self.nodes[node].store.snapshot();
+        let store = self.nodes[node].disk.store.snapshot();
         let layout = store.get(Table::Meta, b"quorate.layout").ok().flatten();
         let is_newer =
             layout.is_some_and(|it| it[..] > older.rules_known.number().to_be_bytes()[..]);
-        if is_newer && self.build.open_state(older, Arc::new(store), Time::ZERO).is_ok() {
+        if is_newer && self.factory.open_state(older, Arc::new(store), Time::ZERO).is_ok() {
             let what = format!("member {} opens a layout that it does not know", older.member);
             self.object(Verdict::Correctness, "version", what);
         }
@@ -194,7 +195,7 @@ impl<B: Build, O: Observer> World<B, O> {
         let member = &self.nodes[node];
         let upto = member.applied.0;
         let is_newer = member.view.as_ref().is_some_and(|view| {
-            view.facts.apply_rules > ApplyRules::First && !view.facts.is_fenced
+            view.facts().apply_rules > ApplyRules::First && !view.facts().is_fenced
         });
         let may_refill = !member.config.log_is_from_etcd && !member.config.newcomers_need_snapshot;
         if !is_newer || !may_refill || !self.may_lose(node) {
@@ -202,21 +203,22 @@ impl<B: Build, O: Observer> World<B, O> {
         }
         self.crash(node, rest, Stop::Crash);
         let now = self.now();
-        let config = Config { rules_known: ApplyRules::First, ..self.nodes[node].config.clone() };
+        let mut config = self.nodes[node].config.clone();
+        config.rules_known = ApplyRules::First;
         self.check_layout_refused(node, &config);
         let member = &mut self.nodes[node];
-        let Ok(log) = member.log.load(&SnapshotMetadata::default()) else { return false };
+        let Ok(log) = member.disk.log.load(&SnapshotMetadata::default()) else { return false };
         let (now, empty) = (member.clock.local(now), Arc::new(Content::default()));
-        let Ok(mut state) = self.build.open_state(&config, empty, now) else { return false };
+        let Ok(mut state) = self.factory.open_state(&config, empty, now) else { return false };
         let entries = log.entries.into_iter().take_while(|entry| entry.index <= upto).collect();
-        state.handle(now, StateInput::Committed { entries });
+        state.handle(now, StateInput::FromReplica(ToState::Committed { entries }));
         let mut rows = Vec::new();
         while let Some(output) = state.poll_output() {
             if let StateOutput::Store(batch) = output {
                 rows.extend(batch.writes);
             }
         }
-        member.store.replace(&rows);
+        member.disk.store.replace(&rows);
         self.note(Some(node), || String::from("= store filled by the first release"));
         self.count_fired("late-rollback");
         self.lose_store(node, upto);

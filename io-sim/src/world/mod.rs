@@ -41,6 +41,7 @@ pub mod disk;
 #[doc(hidden)]
 pub mod driver;
 mod event;
+pub mod factory;
 mod faults;
 mod forks;
 mod last_requests;
@@ -81,10 +82,13 @@ pub mod table;
 pub mod times;
 pub mod toy;
 pub mod trace;
+pub(crate) mod turns;
 mod upkeep;
 mod wrong_requests;
 
-pub use node::Build;
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::released::Build;
 pub use plan::{Plan, Schedule, Shape};
 pub use run::{Report, find_divergence, run};
 pub use trace::Wanted;

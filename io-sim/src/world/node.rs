@@ -9,32 +9,31 @@
 //! by one. How long a turn takes, and so how much gathers, is drawn; a lag of applying or a pause
 //! is nothing but a very long turn.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+#[allow(deprecated)]
+pub use crate::released::Build;
+
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use quorate_core::backup::{Change, Leadership};
 use quorate_core::config::Peer;
 use quorate_core::error::StorageFault;
-use quorate_core::history::ReadError;
 use quorate_core::ids::{LogIndex, MemberId};
+use quorate_core::member::{Config, ReplicaInput, StateInput};
 use quorate_core::membership::MemberRecord;
 use quorate_core::output::Persist;
 use quorate_core::schema::is_adopted;
 use quorate_core::start::{HistoryId, check_rules_followed};
-use quorate_core::storage::{LogContents, SnapshotMetadata, StateRead, Table};
+use quorate_core::storage::{LogContents, SnapshotMetadata, Table};
 use quorate_core::time::Time;
-use quorate_core::{
-    Config, Machine, ReplicaInput, ReplicaOutput, Role, StateInput, StateOutput, View,
-    has_other_voters, rows_awaiting_snapshot,
-};
+use quorate_core::{Role, View, has_other_voters, rows_awaiting_snapshot};
 use quorate_proto::etcdserverpb as pb;
-use quorate_proto::raftpb::ConfState;
 
 use super::backups::RunningBackup;
 use super::bucket::Objects;
 use super::clock::Clock;
 use super::disk::space::Space;
-use super::disk::{Log, Pace, Store};
+use super::disk::{Disk, Log, Store};
+use super::factory::Factory;
 use super::mistakes::OldCopy;
 use super::plan::Setup;
 use super::proposals::Proposals;
@@ -42,77 +41,7 @@ use super::recorded::Replay;
 use super::rng::Rng;
 use super::start::Identity;
 use super::table::Content;
-
-/// The two machines under test, and how to open and read them: the one seam between the world
-/// and what it tests.
-pub trait Build {
-    /// Consensus over bytes.
-    type Replica: Machine<Input = ReplicaInput, Output = ReplicaOutput>;
-    /// The state machine that applies committed entries.
-    type State: Machine<Input = StateInput, Output = StateOutput>;
-
-    /// Opens the state on what the store holds.
-    fn open_state(
-        &self,
-        config: &Config,
-        snapshot: Arc<dyn StateRead>,
-        now: Time,
-    ) -> Result<Self::State, StorageFault>;
-
-    /// The position up to which a newly opened state is durable.
-    fn snapshot_metadata(&self, state: &Self::State) -> SnapshotMetadata;
-
-    /// Opens the replica on what the log holds.
-    fn open_replica(
-        &self,
-        config: &Config,
-        stored: SnapshotMetadata,
-        log: LogContents,
-        now: Time,
-    ) -> Result<Self::Replica, StorageFault>;
-
-    /// Gives the state an input, and adds the changes that a backup needs to `changes`.
-    #[doc(hidden)]
-    fn handle_showing(
-        &self,
-        state: &mut Self::State,
-        (now, _time_ms): (Time, u64),
-        input: StateInput,
-        _changes: &mut Vec<Change>,
-    ) {
-        state.handle(now, input);
-    }
-
-    /// The timeline of [`leadership`](Self::leadership).
-    #[doc(hidden)]
-    fn leads_timeline(&self, state: &Self::State) -> Option<u64> {
-        self.leadership(state).map(|it| it.timeline)
-    }
-
-    /// The state's right to write the backup; never one for a state without backups.
-    #[doc(hidden)]
-    fn leadership(&self, _state: &Self::State) -> Option<Leadership> {
-        None
-    }
-
-    /// Lets the replica stand for the first election at once.
-    #[doc(hidden)]
-    fn stand_first(&self, _replica: &mut Self::Replica) {}
-
-    /// Whom raft counts.
-    fn conf_state(&self, replica: &Self::Replica) -> ConfState;
-
-    /// Answers a range from a view.
-    fn range(
-        &self,
-        view: &View,
-        request: &pb::RangeRequest,
-    ) -> Result<pb::RangeResponse, ReadError>;
-
-    /// Answers a transaction that only reads from a view.
-    fn read_txn(&self, view: &View, request: &pb::TxnRequest)
-    -> Result<pb::TxnResponse, ReadError>;
-}
+use super::turns::{ConfStateIndex, PlannedCrash};
 
 /// Which of the two.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -135,30 +64,19 @@ pub(super) struct Turn {
 }
 
 /// The machines of a member that is up.
-pub(super) struct Machines<B: Build> {
-    pub(super) replica: B::Replica,
-    pub(super) state: B::State,
-    pub(super) replay: Option<Replay<B>>,
-}
-
-/// Why and how long a member will be down.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct PlannedCrash {
-    /// Outputs it still executes.
-    pub(super) outputs: u64,
-    /// How long it is down.
-    pub(super) rest: u64,
+pub(super) struct Machines<F: Factory> {
+    pub(super) replica: F::Replica,
+    pub(super) state: F::State,
+    pub(super) replay: Option<Replay<F>>,
 }
 
 /// A simulated member: its two state machines, clock and disk.
-pub(super) struct Node<B: Build> {
+pub(super) struct Node<F: Factory> {
     pub(super) config: Config,
-    pub(super) machines: Option<Machines<B>>,
+    pub(super) machines: Option<Machines<F>>,
     pub(super) boot: u64,
     pub(super) clock: Clock,
-    pub(super) log: Log,
-    pub(super) store: Store,
-    pub(super) pace: Pace,
+    pub(super) disk: Disk,
     pub(super) rng: Rng,
     pub(super) replica_inbox: VecDeque<ReplicaInput>,
     pub(super) state_inbox: VecDeque<StateInput>,
@@ -168,8 +86,6 @@ pub(super) struct Node<B: Build> {
     /// A step of the state takes so long, until then.
     pub(super) lag: (u64, u64),
     pub(super) planned_crash: Option<PlannedCrash>,
-    /// Halts for a reason that the world knows, and rests so long.
-    pub(super) failing: Option<u64>,
     /// Stays as it is, whatever it is.
     pub(super) is_lost: bool,
     /// A machine that is no member yet, or no longer, has none; it may wait to become the one with
@@ -198,16 +114,10 @@ pub(super) struct Node<B: Build> {
     /// Whether messages that it sent before it stopped still arrive.
     pub(super) is_heard: bool,
     pub(super) view: Option<View>,
-    /// The newest snapshot taken here.
-    pub(super) pinned: Option<(SnapshotMetadata, Arc<dyn StateRead>)>,
-    /// Snapshots received here and not installed yet, by index.
-    pub(super) staged: BTreeMap<LogIndex, Content>,
     /// Which calls of this run are in which proposals.
     pub(super) proposals: Proposals,
     /// Frames passed on and not yet credited, by stream: to quick clients, to slow ones.
     pub(super) credit: [Vec<(u64, usize)>; 2],
-    /// The last entry that is durable in the store.
-    pub(super) stored: LogIndex,
     /// Its backup machine, while it runs.
     pub(super) backup: Option<RunningBackup>,
     /// The backup's backlog on its disk.
@@ -218,22 +128,19 @@ pub(super) struct Node<B: Build> {
     pub(super) files_bytes: u64,
     /// Repairs that the member has completed since its start.
     pub(super) repairs: u32,
-    /// The entry as of which the replica has its group, and whether that is news.
-    conf_state_index: (LogIndex, bool),
+    pub(super) conf_state_index: ConfStateIndex,
 }
 
-impl<B: Build> Node<B> {
+impl<F: Factory> Node<F> {
     /// A member that was never started.
-    pub(super) fn new(config: Config, clock: Clock, pace: Pace, rng: Rng) -> Self {
+    pub(super) fn new(config: Config, clock: Clock, disk: Disk, rng: Rng) -> Self {
         let (identity, been) = (Identity::new(&config), BTreeSet::from([config.member]));
         Self {
             config,
             machines: None,
             boot: 0,
             clock,
-            log: Log::default(),
-            store: Store::default(),
-            pace,
+            disk,
             rng,
             replica_inbox: VecDeque::new(),
             state_inbox: VecDeque::new(),
@@ -241,7 +148,7 @@ impl<B: Build> Node<B> {
             paused_until: 0,
             lag: (0, 0),
             planned_crash: None,
-            failing: None,
+
             is_lost: false,
             awaits: None,
             awaits_next: None,
@@ -258,28 +165,17 @@ impl<B: Build> Node<B> {
             known: Arc::default(),
             is_heard: false,
             view: None,
-            pinned: None,
-            staged: BTreeMap::new(),
+
             proposals: Proposals::default(),
             credit: [Vec::new(), Vec::new()],
-            stored: LogIndex(0),
+
             backup: None,
             backlog: Objects::default(),
             space: Space::default(),
             files_bytes: 0,
             repairs: 0,
-            conf_state_index: (LogIndex(0), false),
+            conf_state_index: ConfStateIndex::default(),
         }
-    }
-
-    /// The replica has the group as of that entry, or of a later one.
-    pub(super) fn note_conf_state(&mut self, index: LogIndex) {
-        self.conf_state_index = (self.conf_state_index.0.max(index), true);
-    }
-
-    /// Returns the entry whose configuration the replica uses, if that changed since the last call.
-    pub(super) fn take_conf_state_news(&mut self) -> Option<LogIndex> {
-        std::mem::take(&mut self.conf_state_index.1).then_some(self.conf_state_index.0)
     }
 
     /// Its id.
@@ -352,11 +248,11 @@ impl<B: Build> Node<B> {
         let LogContents { metadata, hard_state, entries } = log;
         let snapshot = (metadata.index > LogIndex(0)).then_some(metadata);
         let persist = Persist { number: 1, hard_state: Some(hard_state), entries, snapshot };
-        self.log.write(persist, Some(store.clone()));
-        self.log.begin();
-        self.log.complete();
-        self.log.crash(self.pace.rng());
-        self.store.crash(self.pace.rng(), Some(store));
+        self.disk.log.write(persist, Some(store.clone()));
+        self.disk.log.begin();
+        self.disk.log.complete();
+        self.disk.log.crash(self.disk.pace.rng());
+        self.disk.store.crash(self.disk.pace.rng(), Some(store));
         self.identity.has_log = true;
         self.log_is_from_etcd = Some(self.config.log_is_from_etcd);
     }
@@ -364,8 +260,8 @@ impl<B: Build> Node<B> {
     /// Whether log and store hold nothing.
     pub(super) fn is_blank(&mut self) -> bool {
         let is_empty = |log: LogContents| log.without_torn_beginning() == LogContents::default();
-        self.store.durable().rows() == 0
-            && self.log.load(&SnapshotMetadata::default()).is_ok_and(is_empty)
+        self.disk.store.durable().rows() == 0
+            && self.disk.log.load(&SnapshotMetadata::default()).is_ok_and(is_empty)
     }
 
     /// The history of a store that was restored, as its state finds it.
@@ -379,12 +275,12 @@ impl<B: Build> Node<B> {
         (self.identity.has_log, self.identity.is_first_log) = (false, false);
         (self.restored_at, self.old_copy) = (None, None);
         self.log_is_from_etcd = None;
-        (self.log, self.store) = (Log::default(), Store::default());
+        (self.disk.log, self.disk.store) = (Log::default(), Store::default());
         self.backlog = Objects::default();
-        self.pace.heal();
-        (self.applied, self.stored) = ((LogIndex(0), 0), LogIndex(0));
+        self.disk.pace.heal();
+        (self.applied, self.disk.stored) = ((LogIndex(0), 0), LogIndex(0));
         (self.acknowledged, self.known) = (LogIndex(0), Arc::default());
-        self.failing = None;
+        self.disk.failing = None;
     }
 
     /// Whether it runs.
@@ -395,7 +291,7 @@ impl<B: Build> Node<B> {
     /// Opens both machines on what the disk holds. Returns what was found.
     pub(super) fn open(
         &mut self,
-        build: &B,
+        factory: &F,
         setup: &[Setup],
         now: u64,
     ) -> Result<(LogContents, SnapshotMetadata), StorageFault> {
@@ -404,36 +300,41 @@ impl<B: Build> Node<B> {
         let begins_beside_etcd = !self.config.etcd_members.is_empty();
         self.config.log_is_from_etcd = *self.log_is_from_etcd.get_or_insert(begins_beside_etcd);
         self.config.has_served = !self.identity.is_first_log;
-        let (mut state, mut log) = match self.open_disk(build, local) {
-            Err(fault) if self.store.lacks_rows() => {
+        self.config.has_backup = setup.iter().any(|it| matches!(it, Setup::Backup { .. }));
+        let (mut state, mut log) = match self.open_disk(factory, local) {
+            Err(fault) if self.disk.store.lacks_rows() => {
                 self.replace_store(fault)?;
-                self.open_disk(build, local)?
+                self.open_disk(factory, local)?
             }
             opened => opened?,
         };
         if let Err(fault) =
-            check_rules_followed(self.store.durable(), &log, self.config.rules_known)
+            check_rules_followed(self.disk.store.durable(), &log, self.config.rules_known)
         {
             self.replace_store(fault)?;
-            (state, log) = self.open_disk(build, local)?;
+            (state, log) = self.open_disk(factory, local)?;
         }
-        let stored = build.snapshot_metadata(&state);
-        self.config.newcomers_need_snapshot = is_adopted(&self.store.snapshot())?;
-        let mut replica = build.open_replica(&self.config, stored.clone(), log.clone(), local)?;
-        if self.boot == 0 && setup.contains(&Setup::StandsFirst { node: self.id().get() - 1 }) {
-            build.stand_first(&mut replica);
-        }
-        let replay = || Replay::open(build, &self.config, self.store.snapshot(), local);
+        let stored = factory.snapshot_metadata(&state);
+        self.config.newcomers_need_snapshot = is_adopted(&self.disk.store.snapshot())?;
+        let stands_first = Setup::StandsFirst { node: self.id().get() - 1 };
+        self.config.stands_first = self.boot == 0 && setup.contains(&stands_first);
+        let replica = factory.open_replica(&self.config, stored.clone(), log.clone(), local)?;
+        let replay = || Replay::open(factory, &self.config, self.disk.store.snapshot(), local);
         let replay = setup.contains(&Setup::Recorded {}).then(replay).transpose();
         self.machines =
             Some(Machines { replica, state, replay: replay.map_err(StorageFault::new)? });
-        self.stored = stored.index;
+        self.disk.stored = stored.index;
         Ok((log, stored))
     }
 
-    fn open_disk(&mut self, build: &B, now: Time) -> Result<(B::State, LogContents), StorageFault> {
-        let state = build.open_state(&self.config, Arc::new(self.store.snapshot()), now)?;
-        let log = self.log.load(&build.snapshot_metadata(&state)).map_err(StorageFault::new)?;
+    fn open_disk(
+        &mut self,
+        factory: &F,
+        now: Time,
+    ) -> Result<(F::State, LogContents), StorageFault> {
+        let state = factory.open_state(&self.config, Arc::new(self.disk.store.snapshot()), now)?;
+        let log =
+            self.disk.log.load(&factory.snapshot_metadata(&state)).map_err(StorageFault::new)?;
         Ok((state, log.without_torn_beginning()))
     }
 
@@ -441,7 +342,7 @@ impl<B: Build> Node<B> {
     /// the log, if that goes back to the beginning, or by a snapshot from the leader. Refused where
     /// there is neither.
     fn replace_store(&mut self, found: StorageFault) -> Result<(), StorageFault> {
-        let metadata = self.log.beginning();
+        let metadata = self.disk.log.beginning();
         let record = |peer: &Peer| MemberRecord {
             id: peer.id.get(),
             peer_urls: peer.peer_urls.clone(),
@@ -450,13 +351,13 @@ impl<B: Build> Node<B> {
         let named: Vec<_> = self.identity.flags.peers.iter().map(record).collect();
         let mut rows = rows_awaiting_snapshot(&metadata, &named);
         if metadata.index > LogIndex(0) {
-            rows.extend(self.store.rescue(Table::Members));
-            let log = self.log.load(&metadata).map_err(StorageFault::new)?;
+            rows.extend(self.disk.store.rescue(Table::Members));
+            let log = self.disk.log.load(&metadata).map_err(StorageFault::new)?;
             if !has_other_voters(&log, self.config.member) {
                 return Err(found);
             }
         }
-        self.store.replace(&rows);
+        self.disk.store.replace(&rows);
         Ok(())
     }
 
@@ -472,14 +373,12 @@ impl<B: Build> Node<B> {
         self.planned_crash = None;
         self.role = Role::default();
         self.view = None;
-        self.pinned = None;
-        self.staged.clear();
+
         self.proposals = Proposals::default();
         self.credit = [Vec::new(), Vec::new()];
-        self.conf_state_index = (LogIndex(0), false);
+        self.conf_state_index = ConfStateIndex::default();
         self.repairs = 0;
-        let installed = self.log.crash(self.pace.rng());
-        self.store.crash(self.pace.rng(), installed);
+        self.disk.lose_power();
     }
 
     /// How long a turn keeps a machine busy.

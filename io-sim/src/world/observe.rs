@@ -28,16 +28,17 @@ use quorate_core::auth::AuthInfo;
 use quorate_core::error::{Misbehaviour, Refusal, StorageFault};
 use quorate_core::history::ReadError;
 use quorate_core::ids::{LogIndex, MemberId, RequestId, StreamId, Term};
+use quorate_core::member::{Facts, ToState};
 use quorate_core::mvcc::KvHash;
-use quorate_core::output::Note;
 use quorate_core::schema::RowKey;
 use quorate_core::storage::{Entry, HardState, LogContents, SnapshotMetadata};
 use quorate_core::time::Time;
-use quorate_core::{Request, Response, Role, txn};
+use quorate_core::{Request, Response, Role, View, txn};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::{self, ConfState, MessageType};
 
 use super::bucket::BucketObservation;
+use super::factory::Factory;
 use super::shell_observation::ShellObservation;
 
 /// A client, numbered from 0.
@@ -67,6 +68,17 @@ impl Operation {
                 Some(txn::is_serializable(txn))
             }
             Self::Request(_) => None,
+        }
+    }
+
+    /// Answers a read-only operation from a view.
+    pub(crate) fn read(&self, factory: &impl Factory, view: &View) -> Result<Outcome, ReadError> {
+        match self {
+            Self::Range(range) => factory.range(view, range).map(Outcome::Range),
+            Self::Request(Request::Txn(txn)) => {
+                factory.read_txn(view, txn).map(|it| Outcome::Response(Response::Txn(it)))
+            }
+            Self::Request(_) => Err(ReadError::Refused(Refusal::NotCapable)),
         }
     }
 }
@@ -445,11 +457,13 @@ pub enum Observation {
         how: Misbehaviour,
     },
     /// A member wrote a log message for its operator.
+    #[doc(hidden)]
+    #[deprecated(note = "use `ShellObservation::Noted`")]
     Noted {
         /// The member.
         member: MemberId,
         /// The message.
-        note: Note,
+        note: crate::released::Note,
     },
     /// Faults are over within a quorum, and stay outside it. The cluster must work from now on.
     Healed {
@@ -461,6 +475,24 @@ pub enum Observation {
         /// The members of the quorum, all up.
         quorum: Vec<MemberId>,
     },
+}
+
+impl Observation {
+    /// The observation of a message to a member's state, if oracles need one.
+    pub(crate) fn of_message(member: MemberId, message: &ToState) -> Option<Self> {
+        Some(match message {
+            ToState::Committed { entries } => Self::Committed { member, entries: entries.clone() },
+            ToState::CommitIndex { index } => Self::CommitIndex { member, index: *index },
+            ToState::Role(role) => Self::Role { member, role: *role },
+            _ => return None,
+        })
+    }
+
+    /// The observation of the member list in a member's facts.
+    pub(crate) fn of_members(member: MemberId, facts: &Facts) -> Self {
+        let list = facts.members.iter().map(|it| (MemberId(it.id), it.is_learner)).collect();
+        Self::Members { member, index: facts.applied, list }
+    }
 }
 
 /// The kind of a violation.

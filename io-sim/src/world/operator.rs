@@ -15,13 +15,14 @@ use std::collections::{BTreeSet, VecDeque};
 use quorate_core::error::Refusal;
 use quorate_core::ids::MemberId;
 use quorate_core::input::MemberAddition;
+use quorate_core::member::MemberKind;
 use quorate_core::{Request, View};
 use quorate_proto::etcdserverpb as pb;
 
 use super::client::CallPurpose;
 use super::driver::{Event, MILLISECOND, Phase, World};
+use super::factory::Factory;
 use super::membership::MemberList;
-use super::node::Build;
 use super::observe::{Observer, Operation, Outcome};
 use super::plan::{MemberChange, Setup};
 use super::queue::Class;
@@ -68,7 +69,7 @@ impl Wanted {
             Self::Add { id, url, .. } => {
                 member_list.has_url(url) || member_list.removed.contains(id)
             }
-            Self::Promote(id) => find(id).is_none_or(|member| !member.is_learner),
+            Self::Promote(id) => find(id).is_none_or(|it| MemberKind::of(it).votes()),
             Self::Remove(id) => find(id).is_none(),
             Self::Update(id, url) => find(id).is_none_or(|it| it.peer_ur_ls.contains(url)),
             Self::MoveLeader(_) => true,
@@ -157,7 +158,7 @@ pub(super) fn is_unconfirmed(outcome: &Outcome) -> bool {
     }
 }
 
-impl<B: Build, O: Observer> World<B, O> {
+impl<F: Factory, O: Observer> World<F, O> {
     /// The plan's next membership change is due.
     pub(super) fn begin_member_change(&mut self, number: usize) {
         if let Some(next) = self.plan.member_changes.get(number + 1) {
@@ -209,7 +210,7 @@ impl<B: Build, O: Observer> World<B, O> {
         let operator = &mut self.clients.operator;
         let Some(wanted_change) = &operator.wanted_change else { return };
         let is_shown = match wanted_change {
-            Wanted::MoveLeader(to) => view.facts.role.leader == Some(*to),
+            Wanted::MoveLeader(to) => view.facts().role.leader == Some(*to),
             other => other.is_done(&MemberList::shown(view)),
         };
         if is_shown || operator.tries >= TRIES_MAX {
@@ -259,7 +260,7 @@ impl<B: Build, O: Observer> World<B, O> {
 
     /// Converts a planned change to a request, if it is possible.
     fn resolve(&mut self, member_change: MemberChange, view: &View) -> Option<Wanted> {
-        let members = &view.facts.members;
+        let members = &view.facts().members;
         let pick = |place: u64| {
             let count = members.len().max(1) as u64;
             members.get((place % count) as usize).map(|member| MemberId(member.id))
@@ -268,12 +269,13 @@ impl<B: Build, O: Observer> World<B, O> {
         match member_change {
             MemberChange::Add { learner } => self.resolve_addition(learner == 1),
             MemberChange::Promote {} => {
-                let learner = members.iter().find(|member| member.is_learner)?;
+                let learner =
+                    members.iter().find(|it| MemberKind::of(it) == MemberKind::Learner)?;
                 Some(Wanted::Promote(MemberId(learner.id)))
             }
             MemberChange::Remove { place } if may_shrink => pick(place).map(Wanted::Remove),
             MemberChange::RemoveLeader {} if may_shrink => {
-                view.facts.role.leader.map(Wanted::Remove)
+                view.facts().role.leader.map(Wanted::Remove)
             }
             MemberChange::RemoveSilent {} if may_shrink => {
                 let is_down = |id: &MemberId| {

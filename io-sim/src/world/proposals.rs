@@ -8,12 +8,15 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_core::Request;
-use quorate_core::ids::{MemberId, RequestId};
+use quorate_core::ids::{MemberId, RequestId, Term};
+use quorate_core::member::ToReplica;
+use quorate_core::peer::Message;
 use quorate_core::storage::EntryKind;
 use quorate_proto::etcdserverpb::InternalRaftRequest;
+use quorate_proto::peer::PeerMessage;
 use quorate_proto::raftpb::{ConfChange, ConfChangeType as Kind};
 
-use super::observe::CallId;
+use super::observe::{CallId, Observation};
 
 /// The proposals of one run of a member, and the calls that it may still propose.
 #[derive(Default)]
@@ -40,9 +43,28 @@ impl Proposals {
         self.late.extend(target(&request).is_some().then_some(request));
     }
 
+    /// Reports a proposal among the state's messages to the replica.
+    pub(crate) fn observe(&mut self, member: MemberId, message: &ToReplica) -> Option<Observation> {
+        let ToReplica::Propose { id, data, kind, in_term, .. } = message else { return None };
+        let call = self.take(member, *id, *kind, data);
+        Some(Observation::Proposed { member, id: *id, term: *in_term, call, data: data.clone() })
+    }
+
+    /// Reports a membership change that is forwarded to the leader, which counts as proposed.
+    pub(crate) fn observe_sent(
+        &mut self,
+        member: MemberId,
+        message: &PeerMessage,
+    ) -> Option<Observation> {
+        let Some(Message::ChangeRequest(request)) = &message.message else { return None };
+        let (id, term, data) = (RequestId(request.id), Term(request.term), request.change.clone());
+        let call = self.take(member, id, EntryKind::ConfChange, &data);
+        Some(Observation::Proposed { member, id, term, call, data })
+    }
+
     /// `member` made or forwarded a proposal. Returns its call, if this is the first proposal and
     /// the call is certain.
-    pub(crate) fn take(
+    fn take(
         &mut self,
         member: MemberId,
         id: RequestId,

@@ -4,37 +4,39 @@
 use std::sync::Arc;
 
 use prost::Message as _;
+use quorate_core::member::{Config, StateInput, StateOutput};
+use quorate_core::recording::events::{Action, Event};
 use quorate_core::recording::{
-    Action, ConfigRecord, Content, Event, Outline, Records, Substitutes, hash_values, header,
-    record_head,
+    ConfigRecord, Content, Outline, Records, Substitutes, hash_values, header, record_head,
 };
 use quorate_core::storage::StateRead;
 use quorate_core::time::Time;
-use quorate_core::{Config, Machine, Request, StateInput, StateOutput};
+use quorate_core::{Machine, Request};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::node::Build;
+use super::factory::Factory;
 use super::table;
 
 /// The second state of a running member.
-pub(super) struct Replay<B: Build> {
-    state: B::State,
+pub(super) struct Replay<F: Factory> {
+    state: F::State,
     /// The outputs of the member, and those of the replay.
     outlines: [Outline; 2],
     substitutes: Substitutes,
 }
 
-impl<B: Build> Replay<B> {
+impl<F: Factory> Replay<F> {
     /// Opens it on the member's store, with the configuration that a recording has.
     pub(super) fn open(
-        build: &B,
+        factory: &F,
         config: &Config,
         store: table::Content,
         now: Time,
     ) -> Result<Self, String> {
         let record = ConfigRecord::from(config).encode_to_vec();
         let config = ConfigRecord::decode(&record[..]).map_err(|error| error.to_string())?.into();
-        let state = build.open_state(&config, Arc::new(store), now).map_err(|fault| fault.what)?;
+        let state =
+            factory.open_state(&config, Arc::new(store), now).map_err(|fault| fault.what)?;
         Ok(Self { state, outlines: Default::default(), substitutes: Substitutes::default() })
     }
 
@@ -87,13 +89,13 @@ impl<B: Build> Replay<B> {
 
     /// Notes an output of the member.
     pub(super) fn note(&mut self, output: &StateOutput) {
-        self.outlines[0].add(output);
+        self.outlines[0].push(output);
     }
 
     /// Takes the outputs of the replay, and compares them with the member's.
     pub(super) fn compare(&mut self) -> Result<(), String> {
         while let Some(output) = self.state.poll_output() {
-            self.outlines[1].add(&output);
+            self.outlines[1].push(&output);
         }
         let is_equal = self.outlines[0] == self.outlines[1];
         is_equal.then_some(()).ok_or_else(|| "its replay gives other outputs".into())

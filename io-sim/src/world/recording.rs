@@ -23,10 +23,9 @@ use std::io;
 use std::path::Path;
 
 use bytes::Bytes;
-use quorate_core::Config;
-use quorate_core::recording::{
-    Applied, Beginning, Event, Reason, Records, Substitutes, Unreadable,
-};
+use quorate_core::member::Config;
+use quorate_core::recording::events::{Beginning, Event};
+use quorate_core::recording::{Applied, Reason, Records, Substitutes, Unreadable};
 use quorate_core::storage::Rows;
 use quorate_core::time::Time;
 
@@ -34,11 +33,15 @@ use super::observe::Observation;
 use files::Segment;
 use member::ReplayedMember;
 
+#[allow(deprecated)]
+pub use crate::released::{Listener, Start};
+
 /// A state that was opened, or whose store was replaced.
 #[derive(Debug)]
-pub struct Start<'a> {
+#[non_exhaustive]
+pub struct Opening<'a> {
     /// The member's configuration.
-    pub config: &'a Config,
+    pub config: Config,
     /// The store.
     pub store: &'a Rows,
     /// The time on the member's clock.
@@ -49,16 +52,23 @@ pub struct Start<'a> {
     pub is_exact: bool,
 }
 
-/// Is told what happens in a replay.
-pub trait Listener {
-    /// Observations from now on do not continue those before.
-    fn begin(&mut self, start: &Start<'_>);
+impl<'a> Opening<'a> {
+    /// A member's start at time 0.
+    pub fn new(config: Config, store: &'a Rows) -> Self {
+        Self { config, store, now: Time::ZERO, unix_ms: 0, is_exact: true }
+    }
+}
 
-    /// Whether observations are wanted. Once they are not, none is until the next start.
-    fn is_listening(&self) -> bool;
+/// Is told what happens in a replay.
+pub trait ReplayObserver {
+    /// Observations from now on do not continue those before.
+    fn open(&mut self, opening: &Opening<'_>);
+
+    /// Whether observations are wanted. Once they are not, none is until the next opening.
+    fn is_observing(&self) -> bool;
 
     /// Something happened, at this time on the member's clock.
-    fn observe(&mut self, at: Time, seen: Observation);
+    fn push(&mut self, at: Time, seen: Observation);
 }
 
 /// How the state came to a segment.
@@ -148,13 +158,13 @@ impl Recording {
 
     /// Replays the segments, and reports each. Ends after the first difference. Keeps the last
     /// `lines` inputs and outputs of each segment.
-    pub fn replay(
+    pub fn replay_with(
         &self,
         lines: usize,
-        listener: &mut dyn Listener,
+        observer: &mut dyn ReplayObserver,
         report: &mut dyn FnMut(SegmentReport),
     ) -> io::Result<()> {
-        let mut replay = Replay { member: None, substitutes: None, lines, listener };
+        let mut replay = Replay { member: None, substitutes: None, lines, observer };
         for segment in &self.0 {
             let done = replay.segment(segment)?;
             let is_different = matches!(done.end, End::Different(_));
@@ -176,7 +186,7 @@ struct Replay<'a> {
     /// `None` if the member's values are not hashed.
     substitutes: Option<Substitutes>,
     lines: usize,
-    listener: &'a mut dyn Listener,
+    observer: &'a mut dyn ReplayObserver,
 }
 
 impl Replay<'_> {
@@ -216,7 +226,7 @@ impl Replay<'_> {
         member.keep_lines(self.lines);
         for record in records {
             let record = record.and_then(|record| files::fill(record, &mut self.substitutes));
-            match record.and_then(|record| feed(member, record, self.listener, &mut done.events)) {
+            match record.and_then(|record| feed(member, record, self.observer, &mut done.events)) {
                 Ok(None) => {}
                 Ok(Some(difference)) => done.end = End::Different(difference),
                 Err(error) => done.end = End::Unreadable(error),
@@ -241,18 +251,18 @@ impl Replay<'_> {
             self.substitutes = begin.has_hashed_values.then(Substitutes::default);
         }
         let store = segment.checkpoint(&mut self.substitutes)?;
-        let (config, now) = (Config::from(begin.config.clone()), Time(begin.now));
-        let is_exact = begin.reason() == Reason::Started
+        let mut opening = Opening::new(begin.config.clone().into(), &store);
+        (opening.now, opening.unix_ms) = (Time(begin.now), begin.unix_ms);
+        opening.is_exact = begin.reason() == Reason::Started
             || running.as_ref().is_some_and(ReplayedMember::is_exact);
-        let unix_ms = begin.unix_ms;
-        self.listener.begin(&Start { config: &config, store: &store, now, unix_ms, is_exact });
+        self.observer.open(&opening);
         self.member = Some(match running {
             Some(mut running) => {
-                running.install(begin, store, self.listener);
+                running.install(begin, store, self.observer);
                 running
             }
             None => {
-                let opened = ReplayedMember::open(begin, store, self.listener);
+                let opened = ReplayedMember::open(begin, store, self.observer);
                 opened.map_err(|fault| fault.what)?
             }
         });
@@ -271,13 +281,13 @@ fn open(file: Bytes) -> Result<(Beginning, Records), Unreadable> {
 fn feed(
     member: &mut ReplayedMember,
     mut record: Bytes,
-    listener: &mut dyn Listener,
+    observer: &mut dyn ReplayObserver,
     events: &mut u64,
 ) -> Result<Option<Difference>, Unreadable> {
     while !record.is_empty() {
         let event: Event = files::decode_next(&mut record)?;
         *events += 1;
-        let difference = member.feed(event, listener)?;
+        let difference = member.feed(event, observer)?;
         if difference.is_some() {
             return Ok(difference);
         }

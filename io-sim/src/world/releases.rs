@@ -2,8 +2,8 @@
 //! from their second start on. In others, members report an older version after some of their
 //! starts, as if their operators could not decide.
 
+use quorate_core::member::{ApplyRules, Config};
 use quorate_core::peer::Message;
-use quorate_core::{ApplyRules, Config};
 use quorate_proto::peer::PeerMessage;
 
 use super::plan::{Plan, Setup};

@@ -9,8 +9,8 @@ use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::driver::World;
+use super::factory::Factory;
 use super::network::Counts;
-use super::node::Build;
 use super::observe::{Observer, Verdict, Violation};
 use super::plan::{Plan, Schedule};
 use super::trace::{Recording, Wanted};
@@ -37,8 +37,13 @@ pub struct Report<O> {
 }
 
 /// Runs a plan once, with the setup of its seed. See [`Schedule::run`].
-pub fn run<B: Build, O: Observer>(plan: Plan, build: B, observer: O, wanted: Wanted) -> Report<O> {
-    Schedule::from(plan).run(build, observer, wanted)
+pub fn run<F: Factory, O: Observer>(
+    plan: Plan,
+    factory: F,
+    observer: O,
+    wanted: Wanted,
+) -> Report<O> {
+    Schedule::from(plan).run(factory, observer, wanted)
 }
 
 /// The message of a panic.
@@ -48,7 +53,7 @@ pub(crate) fn message_of(panic: &(dyn std::any::Any + Send)) -> String {
     text.unwrap_or("a panic without a message").to_string()
 }
 
-impl<B: Build, O: Observer> World<B, O> {
+impl<F: Factory, O: Observer> World<F, O> {
     fn into_report(self, violation: Option<Violation>) -> Report<O> {
         let ended_at = self.now();
         let (events, network) = self.counts();
@@ -75,18 +80,23 @@ pub struct Divergence {
 }
 
 /// Runs a plan twice more to find the first step that differs.
-pub fn find_divergence<B: Build, O: Observer>(
+pub fn find_divergence<F: Factory, O: Observer>(
     plan: &Plan,
     steps: Range<u64>,
-    make: impl FnMut() -> (B, O),
+    make: impl FnMut() -> (F, O),
 ) -> Divergence {
     Schedule::from(plan.clone()).find_divergence(steps, make)
 }
 
 impl Schedule {
     /// Runs it once. If a member panics, the run ends with a violation.
-    pub fn run<B: Build, O: Observer>(self, build: B, observer: O, wanted: Wanted) -> Report<O> {
-        let mut world = World::of(self, build, observer, wanted);
+    pub fn run<F: Factory, O: Observer>(
+        self,
+        factory: F,
+        observer: O,
+        wanted: Wanted,
+    ) -> Report<O> {
+        let mut world = World::of(self, factory, observer, wanted);
         let ended = catch_unwind(AssertUnwindSafe(|| world.run()));
         let violation = match ended {
             Ok(result) => result.err(),
@@ -100,15 +110,15 @@ impl Schedule {
     }
 
     /// Runs it twice more to find the first step that differs.
-    pub fn find_divergence<B: Build, O: Observer>(
+    pub fn find_divergence<F: Factory, O: Observer>(
         &self,
         steps: Range<u64>,
-        mut make: impl FnMut() -> (B, O),
+        mut make: impl FnMut() -> (F, O),
     ) -> Divergence {
         let wanted = Wanted { lines: 0, steps: steps.clone() };
         let mut again = || {
-            let (build, observer) = make();
-            self.clone().run(build, observer, wanted.clone()).recording
+            let (factory, observer) = make();
+            self.clone().run(factory, observer, wanted.clone()).recording
         };
         let (first, second) = (again(), again());
         let versions = match first.first_difference(&second) {

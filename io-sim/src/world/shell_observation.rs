@@ -1,10 +1,11 @@
 //! Events in a member's shell besides [`Observation`](super::observe::Observation)s: views,
-//! messages between the two machines, and the results of locks and elections.
+//! notes, messages between the two machines, and the results of locks and elections.
 
 use bytes::Bytes;
 use quorate_core::View;
 use quorate_core::ids::{LogIndex, MemberId};
 use quorate_core::input::Followers;
+use quorate_core::member::Note;
 use quorate_core::time::Time;
 use quorate_proto::raftpb::ConfChange;
 
@@ -16,6 +17,13 @@ pub enum ShellObservation<'a> {
     /// A member published a view. Its shell answers `MemberList`, `Status` and the questions about
     /// users and roles from that.
     Published(&'a View),
+    /// A member wrote a log message for its operator.
+    Noted {
+        /// The member.
+        member: MemberId,
+        /// The message.
+        note: &'a Note,
+    },
     /// A member's replica took a message.
     Heard {
         /// The member.

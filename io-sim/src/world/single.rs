@@ -5,18 +5,19 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_core::auth::AuthInfo;
-use quorate_core::backup::{Backup, Cause, Input, Notice, Origin, Output};
+use quorate_core::backup::{Backup, Cause, Change, Input, Leadership, Notice, Origin, Output};
 use quorate_core::ids::{LogIndex, MemberId, Term, Token};
 use quorate_core::input::{Request, Role};
+use quorate_core::member::{Config, StateInput, StateOutput, ToReplica, ToState};
 use quorate_core::membership::force_new_cluster;
 use quorate_core::storage::Entry;
 use quorate_core::time::{Duration, Time};
-use quorate_core::{Config, Machine as _, StateInput, StateOutput, View};
+use quorate_core::{Machine as _, View};
 use quorate_proto::etcdserverpb::{InternalRaftRequest, Member, PutRequest, RequestHeader};
 use quorate_proto::membershippb::{Attributes, ClusterMemberAttrSetRequest};
 
 use super::bucket::{Access, Answer, Objects};
-use super::node::Build;
+use super::factory::Factory;
 use super::table::Content;
 
 /// The token of a request that a member makes itself.
@@ -30,10 +31,10 @@ pub(super) struct Directory {
 }
 
 /// The member, while it runs.
-pub(super) struct Single<'a, B: Build> {
-    build: &'a B,
+pub(super) struct Single<'a, F: Factory> {
+    factory: &'a F,
     pub(super) directory: Directory,
-    state: B::State,
+    state: F::State,
     pub(super) view: Option<View>,
     /// Its last entry.
     pub(super) last: (LogIndex, Term),
@@ -55,23 +56,23 @@ pub(super) fn branch_request(origin: &Origin, view: &View, id: MemberId) -> Opti
 }
 
 fn member_in(view: &View, id: MemberId) -> Option<&Member> {
-    view.facts.members.iter().find(|it| it.id == id.get())
+    view.facts().members.iter().find(|it| it.id == id.get())
 }
 
-impl<'a, B: Build> Single<'a, B> {
+impl<'a, F: Factory> Single<'a, F> {
     /// Opens a directory at this time of day.
     pub(super) fn open(
-        build: &'a B,
+        factory: &'a F,
         mut directory: Directory,
         backup: Option<Backup>,
         now_ms: u64,
     ) -> Option<Self> {
         directory.config.etcd_members = Default::default();
         let (snapshot, now) = (Arc::new(directory.store.clone()), Time::ZERO);
-        let state = build.open_state(&directory.config, snapshot, now).ok()?;
-        let last = build.snapshot_metadata(&state);
+        let state = factory.open_state(&directory.config, snapshot, now).ok()?;
+        let last = factory.snapshot_metadata(&state);
         let mut this = Self {
-            build,
+            factory,
             directory,
             state,
             view: None,
@@ -90,9 +91,9 @@ impl<'a, B: Build> Single<'a, B> {
     /// Does what `--force-new-cluster` does. `None` if it is no member.
     pub(super) fn recover(&mut self, random: u64) -> Option<()> {
         let (view, id) = (self.view.clone()?, self.directory.config.member);
-        self.commit(force_new_cluster(id, &view.facts.members, self.last)?);
+        self.commit(force_new_cluster(id, &view.facts().members, self.last)?);
         if self.released_timeline.is_none() {
-            let (parent, revision) = (view.facts().timeline, view.kv.revision().get());
+            let (parent, revision) = (view.facts().timeline, view.kv().revision().get());
             let origin = Origin::branch(Cause::Recovery, parent, revision, self.now_ms, random);
             self.commit(vec![origin.entry(member_in(&view, id)?, self.last)]);
         }
@@ -103,11 +104,11 @@ impl<'a, B: Build> Single<'a, B> {
     pub(super) fn lead(&mut self) {
         let Config { member, name, client_urls, .. } = self.directory.config.clone();
         self.last.1 = Term(self.last.1.get() + 1);
-        self.give(StateInput::Role(Role {
+        self.give(StateInput::FromReplica(ToState::Role(Role {
             term: self.last.1,
             leader: Some(member),
             is_leader: true,
-        }));
+        })));
         self.append(Bytes::new());
         let member_attributes = Some(Attributes { name, client_urls });
         let set = ClusterMemberAttrSetRequest { member_id: member.get(), member_attributes };
@@ -136,17 +137,18 @@ impl<'a, B: Build> Single<'a, B> {
     fn commit(&mut self, entries: Vec<Entry>) {
         if let Some(last) = entries.last() {
             self.last = (last.index, last.term);
-            self.give(StateInput::Committed { entries });
+            self.give(StateInput::FromReplica(ToState::Committed { entries }));
         }
     }
 
     fn give(&mut self, input: StateInput) {
-        let mut changes = Vec::new();
-        self.build.handle_showing(&mut self.state, (self.now, self.now_ms), input, &mut changes);
+        self.factory.handle_state(&mut self.state, self.now, input);
         self.take_outputs();
-        let (Some(backup), leads) = (&mut self.backup, self.build.leadership(&self.state)) else {
-            return;
-        };
+    }
+
+    fn show_to_backup(&mut self, mut changes: Vec<Change>, leads: Option<Leadership>) {
+        let Some(backup) = &mut self.backup else { return };
+        changes.iter_mut().for_each(|change| change.time_ms = self.now_ms);
         if let Some(timeline) = self.released_timeline {
             backup.handle(self.now, Input::Applied { changes, leads: leads.map(|_| timeline) });
         } else {
@@ -156,15 +158,16 @@ impl<'a, B: Build> Single<'a, B> {
     }
 
     fn take_outputs(&mut self) {
-        while let Some(output) = self.state.poll_output() {
+        while let Some(output) = self.factory.poll_state(&mut self.state) {
             match output {
                 StateOutput::Store(batch) => {
                     self.directory.store.apply(&batch.writes);
                     let (number, snapshot) = (batch.number, Arc::new(self.directory.store.clone()));
                     self.state.handle(self.now, StateInput::Stored { number, snapshot });
                 }
+                StateOutput::Backup { changes, leads } => self.show_to_backup(changes, leads),
                 StateOutput::Publish(view) => self.view = Some(view),
-                StateOutput::Propose { data, .. } => self.proposed.push(data),
+                StateOutput::ToReplica(ToReplica::Propose { data, .. }) => self.proposed.push(data),
                 _ => {}
             }
         }

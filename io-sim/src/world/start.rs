@@ -9,6 +9,7 @@ use std::sync::Arc;
 use quorate_core::address_book::AddressBook;
 use quorate_core::config::Peer;
 use quorate_core::ids::{LogIndex, MemberId};
+use quorate_core::member::{Config, ReplicaInput};
 use quorate_core::membership::MemberRecord;
 use quorate_core::start::{
     Answer, BlankLog, Decision, Flags, Greeting, HistoryCheck, HistoryId, HistoryInput,
@@ -16,12 +17,12 @@ use quorate_core::start::{
 };
 use quorate_core::storage::LogContents;
 use quorate_core::time::Wake;
-use quorate_core::{Config, Machine, ReplicaInput, View};
+use quorate_core::{Machine, View};
 use quorate_proto::etcdserverpb as pb;
 
 use super::driver::{Event, MILLISECOND, World};
+use super::factory::Factory;
 use super::network::Place;
-use super::node::Build;
 use super::observe::{Observer, Verdict};
 use super::queue::Class;
 
@@ -87,7 +88,7 @@ impl Identity {
     }
 }
 
-impl<B: Build, O: Observer> World<B, O> {
+impl<F: Factory, O: Observer> World<F, O> {
     /// Starts a process. One that has no entries decides first what it becomes.
     pub(super) fn start(&mut self, node: usize) {
         let member = &self.nodes[node];
@@ -190,7 +191,7 @@ impl<B: Build, O: Observer> World<B, O> {
         member.identity.book = AddressBook::new(member.config.member);
         member.identity.book.set_members(first.iter().map(|it| (it.id, it.peer_urls.clone())));
         let peers = if known.is_empty() { member.identity.flags.peers.clone() } else { known };
-        let opened = Opened::new(&member.config, log, member.restored_history(), peers);
+        let opened = Opened::of(&member.config, log, member.restored_history(), peers);
         member.identity.check = Some(HistoryCheck::new(opened, member.clock.local(now)));
         self.hear_greetings(node);
         self.connect_anew(node);
@@ -201,9 +202,9 @@ impl<B: Build, O: Observer> World<B, O> {
     pub(super) fn follow_view(&mut self, node: usize, view: &View) {
         let book = &mut self.nodes[node].identity.book;
         let own_urls = book.own_urls().to_vec();
-        book.set_removed(&view.facts.removed);
-        if !view.facts.members.is_empty() {
-            let members = view.facts.members.iter();
+        book.set_removed(&view.facts().removed);
+        if !view.facts().members.is_empty() {
+            let members = view.facts().members.iter();
             book.set_members(members.map(|it| (MemberId(it.id), it.peer_ur_ls.clone())));
         }
         if book.own_urls() != own_urls {
@@ -217,8 +218,7 @@ impl<B: Build, O: Observer> World<B, O> {
         let now = self.nodes[node].clock.local(self.now());
         let Some(mut check) = self.nodes[node].identity.check.take() else { return };
         if let Some(view) = &self.nodes[node].view {
-            let (facts, history) = (Arc::clone(&view.facts), view.history());
-            check.handle(now, HistoryInput::Viewed { facts, history });
+            check.observe(Arc::clone(view.facts()));
         }
         input.into_iter().for_each(|input| check.handle(now, input));
         check.handle_timeout(now);
@@ -331,11 +331,11 @@ impl<B: Build, O: Observer> World<B, O> {
             client_urls: member.client_ur_ls.clone(),
         };
         Ok(Answer {
-            cluster: view.facts.cluster,
-            members: view.facts.members.iter().map(record).collect(),
+            cluster: view.facts().cluster,
+            members: view.facts().members.iter().map(record).collect(),
             own_urls: self.nodes[node].identity.urls.clone(),
-            applied: view.facts.applied,
-            history: Some(view.history()),
+            applied: view.facts().applied,
+            history: Some(view.facts().history),
             revision: None,
         })
     }

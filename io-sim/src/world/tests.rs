@@ -6,7 +6,7 @@ use quorate_core::time::Time;
 use super::observe::{CallId, Observation, Observer, Outcome, Verdict, Violation};
 use super::plan::{Fault, TimedFault};
 use super::run::Report;
-use super::toy::{Planted, Toy};
+use super::toy::{Planted, ToyFactory};
 use super::{Plan, Shape, Wanted, find_divergence, run};
 
 const SHAPE: Shape = Shape { seconds: 20, rate: 60, snapshot_count: 50, ..Shape::R3 };
@@ -88,7 +88,7 @@ fn plan(seed: u64, shape: Shape) -> Plan {
 }
 
 fn run_toy(plan: &Plan, planted: Planted) -> Report<EventCounter> {
-    run(plan.clone(), Toy(planted), EventCounter::default(), Wanted::default())
+    run(plan.clone(), ToyFactory(planted), EventCounter::default(), Wanted::default())
 }
 
 #[test]
@@ -143,7 +143,7 @@ fn divergence_of_two_runs_is_located() {
     let odd = || Planted::another_each_run();
     let (first, second) = (run_toy(&plan, odd()), run_toy(&plan, odd()));
     let steps = first.recording.divergence(&second.recording).unwrap();
-    let divergence = find_divergence(&plan, steps, || (Toy(odd()), EventCounter::default()));
+    let divergence = find_divergence(&plan, steps, || (ToyFactory(odd()), EventCounter::default()));
     let [first, second] = divergence.versions;
     assert_ne!(first, second);
     assert!(first.iter().any(|line| line.contains(">propose")), "{first:?}");

@@ -7,18 +7,19 @@ mod state;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use quorate_core::error::{Refusal, StorageFault};
-use quorate_core::history::ReadError;
+use quorate_core::error::StorageFault;
+use quorate_core::member::Config;
 use quorate_core::storage::{LogContents, SnapshotMetadata, StateRead};
 use quorate_core::time::Time;
-use quorate_core::{Config, View};
-use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::ConfState;
 
-use crate::world::Build;
+use super::factory::Factory;
+use replica::Replica;
+use state::State;
 
-pub use replica::ToyReplica;
-pub use state::ToyState;
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::released::{Toy, ToyReplica, ToyState};
 
 /// A bug to build in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,22 +46,22 @@ impl Planted {
 }
 
 /// Opens the toy's state machines.
-pub struct Toy(pub Planted);
+pub(crate) struct ToyFactory(pub(crate) Planted);
 
-impl Build for Toy {
-    type Replica = ToyReplica;
-    type State = ToyState;
+impl Factory for ToyFactory {
+    type Replica = Replica;
+    type State = State;
 
     fn open_state(
         &self,
         config: &Config,
         snapshot: Arc<dyn StateRead>,
         _: Time,
-    ) -> Result<ToyState, StorageFault> {
-        ToyState::open(config, snapshot, self.0)
+    ) -> Result<State, StorageFault> {
+        State::open(config, snapshot, self.0)
     }
 
-    fn snapshot_metadata(&self, state: &ToyState) -> SnapshotMetadata {
+    fn snapshot_metadata(&self, state: &State) -> SnapshotMetadata {
         state.snapshot_metadata()
     }
 
@@ -70,19 +71,11 @@ impl Build for Toy {
         stored: SnapshotMetadata,
         log: LogContents,
         now: Time,
-    ) -> Result<ToyReplica, StorageFault> {
-        ToyReplica::open(config, stored, log, now, self.0)
+    ) -> Result<Replica, StorageFault> {
+        Replica::open(config, stored, log, now, self.0)
     }
 
-    fn conf_state(&self, replica: &ToyReplica) -> ConfState {
+    fn conf_state(&self, replica: &Replica) -> ConfState {
         replica.conf_state()
-    }
-
-    fn range(&self, _: &View, _: &pb::RangeRequest) -> Result<pb::RangeResponse, ReadError> {
-        Err(ReadError::Refused(Refusal::NotCapable))
-    }
-
-    fn read_txn(&self, _: &View, _: &pb::TxnRequest) -> Result<pb::TxnResponse, ReadError> {
-        Err(ReadError::Refused(Refusal::NotCapable))
     }
 }

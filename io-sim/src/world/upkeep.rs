@@ -16,12 +16,12 @@ use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 
 use super::client::CallPurpose;
 use super::driver::{Event, MILLISECOND, Phase, World};
-use super::node::Build;
+use super::factory::Factory;
 use super::observe::{CallId, Observation, Observer, Operation};
 use super::queue::Class;
 use super::table::Content;
 
-impl<B: Build, O: Observer> World<B, O> {
+impl<F: Factory, O: Observer> World<F, O> {
     /// Does the work that is due, and schedules the next time.
     pub(super) fn keep_up(&mut self) {
         if self.phase == Phase::Done {
@@ -53,8 +53,8 @@ impl<B: Build, O: Observer> World<B, O> {
 
     fn clear_alarms(&mut self) {
         let view = self.leader().and_then(|leader| self.nodes[leader].view.as_ref());
-        let raised = view.map(|view| view.facts.alarms.clone()).unwrap_or_default();
-        let revision = view.map_or(0, |view| view.kv.revision().get());
+        let raised = view.map(|view| view.facts().alarms.clone()).unwrap_or_default();
+        let revision = view.map_or(0, |view| view.kv().revision().get());
         // As the manual says for a store that has reached its quota.
         let has_quota = self.plan.shape.quota_bytes > 0;
         if has_quota && raised.iter().any(|it| it.alarm == pb::AlarmType::Nospace as i32) {
@@ -83,12 +83,12 @@ impl<B: Build, O: Observer> World<B, O> {
     fn compare_hashes(&mut self) {
         let views = |node: usize| {
             let view = self.nodes[node].view.clone()?;
-            (!view.facts.is_fenced).then_some((self.nodes[node].id(), view))
+            (!view.facts().is_fenced).then_some((self.nodes[node].id(), view))
         };
         let views: Vec<_> = (0..self.nodes.len()).filter_map(views).collect();
-        let common = views.iter().map(|(_, view)| view.kv.revision().get()).min().unwrap_or(0);
+        let common = views.iter().map(|(_, view)| view.kv().revision().get()).min().unwrap_or(0);
         for (member, view) in &views {
-            for revision in [common, view.kv.compacted().get()] {
+            for revision in [common, view.kv().compacted().get()] {
                 if revision > 0 {
                     self.hash(*member, view, revision);
                 }
@@ -107,19 +107,19 @@ impl<B: Build, O: Observer> World<B, O> {
             max_mod_revision: revision - 1,
             ..pb::RangeRequest::default()
         };
-        self.build.range(view, &all).is_ok_and(|found| !found.kvs.is_empty())
+        self.factory.range(view, &all).is_ok_and(|found| !found.kvs.is_empty())
     }
 
     fn hash(&mut self, member: MemberId, view: &View, revision: i64) {
-        let compacted = view.kv.compacted();
-        match view.kv.hash(revision) {
+        let compacted = view.kv().compacted();
+        match view.kv().hash(revision) {
             // A compaction to exactly that revision leaves its own hash, which also covers a
             // deletion there, as in etcd.
             Ok(hash) if hash.compact_revision == compacted && self.has_keys(view, revision) => {
                 self.tell(&Observation::Hashed { member, hash });
             }
             Err(ReadError::Refused(refusal)) => {
-                let kept = (compacted.get(), view.kv.revision().get());
+                let kept = (compacted.get(), view.kv().revision().get());
                 self.tell(&Observation::HashRefused { member, revision, kept, refusal });
             }
             _ => {}
@@ -132,7 +132,7 @@ impl<B: Build, O: Observer> World<B, O> {
         let Some(revision) = self.clients.calls.get(&call).and_then(|open| open.compacts) else {
             return;
         };
-        let records = records_until(self.nodes[node].store.durable(), revision);
+        let records = records_until(self.nodes[node].disk.store.durable(), revision);
         let member = self.nodes[node].id();
         self.tell(&Observation::Compacted { member, call, revision, records });
     }

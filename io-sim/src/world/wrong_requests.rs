@@ -2,6 +2,7 @@
 
 use quorate_core::ids::MemberId;
 use quorate_core::input::MemberAddition;
+use quorate_core::member::MemberKind;
 use quorate_core::{Request, View};
 use quorate_proto::authpb::Permission;
 use quorate_proto::etcdserverpb as pb;
@@ -14,15 +15,17 @@ const NOBODY: u64 = 0xdead;
 
 /// A wrong request for the cluster in this view. `call` is its number.
 pub(super) fn draw(view: &View, call: u64, rng: &mut Rng) -> Option<Request> {
-    let members = &view.facts.members;
+    let members = &view.facts().members;
     let mut pick = || members.get(rng.below(members.len().max(1) as u64) as usize);
     let (one, other) = (pick()?, pick()?);
-    let has_users = view.facts.auth.auth_store.is_enabled();
+    let has_users = view.facts().auth.auth_store.is_enabled();
     let update = |id, peer_ur_ls| Request::MemberUpdate(pb::MemberUpdateRequest { id, peer_ur_ls });
     // A removed member is as unknown as one that never was.
-    let unknown = view.facts.removed.first().map_or(NOBODY, |id| id.get());
+    let unknown = view.facts().removed.first().map_or(NOBODY, |id| id.get());
     Some(match rng.below(if has_users { 12 } else { 8 }) {
-        0 if !one.is_learner => Request::MemberPromote(pb::MemberPromoteRequest { id: one.id }),
+        0 if MemberKind::of(one).votes() => {
+            Request::MemberPromote(pb::MemberPromoteRequest { id: one.id })
+        }
         0 | 1 => Request::MemberPromote(pb::MemberPromoteRequest { id: unknown }),
         2 => Request::MemberRemove(pb::MemberRemoveRequest { id: unknown }),
         3 if one != other => update(one.id, [&one.peer_ur_ls[..], &other.peer_ur_ls].concat()),

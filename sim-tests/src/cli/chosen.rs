@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use quorate_io_sim::world::{Plan, Schedule, Shape};
-use quorate_sim_tests::scenario::{Subject, shape};
+use quorate_sim_tests::scenario::{Scenario, shape};
 
 /// The flags that change what a seed means.
 #[derive(Debug, Default, Args)]
@@ -23,14 +23,14 @@ pub(super) struct Sizes {
 
 impl Sizes {
     /// The schedule of a seed.
-    pub(super) fn draw<S: Subject>(&self, seed: u64) -> Schedule {
+    pub(super) fn draw<S: Scenario>(&self, seed: u64) -> Schedule {
         let (nodes, seconds) = (Shape::R3.nodes, Shape::R3.seconds);
         let usual = shape(self.nodes.unwrap_or(nodes), self.seconds.unwrap_or(seconds));
         let drawn = match self.calm {
             true => Schedule::new(Plan::calm(seed, usual), Vec::new()),
             false => Schedule::draw(seed, self.nodes, self.seconds),
         };
-        Schedule::new(S::fit(drawn.plan), drawn.setup)
+        Schedule::new(S::restrict(drawn.plan), drawn.setup)
     }
 
     /// These flags as they were given, each after a space.
@@ -58,7 +58,7 @@ pub(super) struct Chosen {
 
 impl Chosen {
     /// Draws the schedule from the seed, or reads its file.
-    pub(super) fn load<S: Subject>(&self) -> Result<Schedule, io::Error> {
+    pub(super) fn load<S: Scenario>(&self) -> Result<Schedule, io::Error> {
         let Some(path) = &self.schedule else {
             return Ok(self.sizes.draw::<S>(self.seed.unwrap_or_default()));
         };

@@ -19,8 +19,8 @@ use super::failures::{Failures, Group};
 use super::reports::{Case, Result as Outcome};
 use super::{invocation, say};
 use quorate_sim_tests::failure::{Failure, Found, check_schedule, observe_schedule};
-use quorate_sim_tests::mutation::{Probed, Rarities, mutate};
-use quorate_sim_tests::scenario::Subject;
+use quorate_sim_tests::mutation::{Rarities, WithProbes, mutate};
+use quorate_sim_tests::scenario::Scenario;
 
 /// Examples below the flags of `run --help`.
 const EXAMPLES: &str = "\
@@ -80,7 +80,7 @@ pub(super) struct RunArgs {
 
 impl RunArgs {
     /// The schedule of a failure, and the command that replays it. A mutation gets a file for that.
-    fn keep<S: Subject>(&self, group: &Group) -> Result<(Schedule, String), std::io::Error> {
+    fn keep<S: Scenario>(&self, group: &Group) -> Result<(Schedule, String), std::io::Error> {
         let (program, seed) = (invocation::program(), group.first.seed);
         let Some(mutation) = group.mutation.clone() else {
             let command = format!("{program} replay {seed}{}", self.sizes.flags());
@@ -189,7 +189,7 @@ fn say_probes(hits: &[u64]) {
 const HOUR: u64 = 3_600_000_000_000;
 
 /// Runs the seeds until one fails, or all, then prints the totals and the failures.
-pub(super) fn run<S: Subject>(args: &RunArgs) -> Result<Found, std::io::Error> {
+pub(super) fn run<S: Scenario>(args: &RunArgs) -> Result<Found, std::io::Error> {
     let count = if args.minutes.is_some() { u64::MAX } else { args.seeds };
     let seeds = (args.start..args.start.saturating_add(count))
         .filter(|seed| seed % args.shard.1 == args.shard.0);
@@ -238,7 +238,7 @@ pub(super) fn run<S: Subject>(args: &RunArgs) -> Result<Found, std::io::Error> {
 impl Sum {
     /// The result for people and other programs. Runs the first seed of each failure once more to
     /// record what led to it.
-    fn outcome<S: Subject>(&self, args: &RunArgs, wall: Duration) -> std::io::Result<Outcome<'_>> {
+    fn outcome<S: Scenario>(&self, args: &RunArgs, wall: Duration) -> std::io::Result<Outcome<'_>> {
         let cases = self.failures.in_order().into_iter().map(|(signature, group)| {
             let Failure { seed, found, text, .. } = &group.first;
             let (schedule, command) = args.keep::<S>(group)?;
@@ -293,11 +293,11 @@ fn progress_line(sum: &Sum, total: Option<u64>) -> String {
 }
 
 /// Runs a seed and its mutations. Returns whether one has a failure that is not known.
-fn explore<S: Subject>(args: &RunArgs, seed: u64, sum: &Mutex<Sum>) -> bool {
+fn explore<S: Scenario>(args: &RunArgs, seed: u64, sum: &Mutex<Sum>) -> bool {
     // Each shard repeats the same share of its seeds.
     let once = args.once || seed / args.shard.1 % args.repeat_every != 0;
     let schedule = args.sizes.draw::<S>(seed);
-    let (report, failure) = check_schedule::<Probed<S>>(&schedule, once, 0);
+    let (report, failure) = check_schedule::<WithProbes<S>>(&schedule, once, 0);
     lock(sum).add(&report, if once || report.violation.is_some() { 1 } else { 2 });
     if let Some(failure) = failure {
         return lock(sum).failures.add(failure, None);
@@ -305,7 +305,7 @@ fn explore<S: Subject>(args: &RunArgs, seed: u64, sum: &Mutex<Sum>) -> bool {
     let Some(moment) = lock(sum).rarities.add(&report.observer.0) else { return false };
     for number in 0..args.mutations {
         let mutation = mutate(&schedule, moment, number);
-        let (_, failure) = check_schedule::<Probed<S>>(&mutation, true, 0);
+        let (_, failure) = check_schedule::<WithProbes<S>>(&mutation, true, 0);
         lock(sum).mutations += 1;
         if let Some(failure) = failure {
             return lock(sum).failures.add(failure, Some(mutation));

@@ -9,7 +9,7 @@ use clap::Args;
 use quorate_core::planted::{choose, count_all, number, take_counts};
 use quorate_sim_tests::failure::{Failure, Found, check_schedule};
 use quorate_sim_tests::planted::{BUGS, Bug, SEEDS_MAX, StrikeList};
-use quorate_sim_tests::scenario::Subject;
+use quorate_sim_tests::scenario::Scenario;
 
 use super::chosen::Sizes;
 use super::each_minute::EachMinute;
@@ -44,7 +44,7 @@ pub(super) struct SearchArgs {
 }
 
 /// Runs each seed once without any bug, and notes how often it hits each.
-pub(super) fn list_hits<S: Subject>(args: &HitsArgs) -> Result<Found, io::Error> {
+pub(super) fn list_hits<S: Scenario>(args: &HitsArgs) -> Result<Found, io::Error> {
     let mut file = OpenOptions::new().append(true).create(true).open(&args.file)?;
     let list = StrikeList::parse(&std::fs::read_to_string(&args.file)?);
     let is_due = |seed: &u64| seed % args.shard.1 == args.shard.0 && !list.contains(*seed);
@@ -72,7 +72,7 @@ pub(super) fn list_hits<S: Subject>(args: &HitsArgs) -> Result<Found, io::Error>
 }
 
 /// Turns a bug on, and runs the seeds that hit it until one fails.
-pub(super) fn search<S: Subject>(args: &SearchArgs) -> Result<Found, io::Error> {
+pub(super) fn search<S: Scenario>(args: &SearchArgs) -> Result<Found, io::Error> {
     let list = StrikeList::parse(&std::fs::read_to_string(&args.file)?);
     let bug = Bug::named(&args.bug)?;
     let mut seeds = list.seeds_of(bug.name, args.until);
@@ -108,6 +108,6 @@ pub(super) fn search<S: Subject>(args: &SearchArgs) -> Result<Found, io::Error> 
     Ok(failure.found)
 }
 
-fn run<S: Subject>(seed: u64) -> Option<Failure> {
+fn run<S: Scenario>(seed: u64) -> Option<Failure> {
     check_schedule::<S>(&Sizes::default().draw::<S>(seed), true, 0).1
 }

@@ -29,7 +29,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 
 use quorate_sim_tests::failure::{Found, remember_panics};
-use quorate_sim_tests::scenario::Subject;
+use quorate_sim_tests::scenario::Scenario;
 
 /// Shown below the commands.
 const EXIT_CODES: &str = "\
@@ -85,7 +85,7 @@ enum Command {
 }
 
 /// Parses the arguments, runs the command and returns its exit code.
-pub(crate) fn main<S: Subject>() -> ExitCode {
+pub(crate) fn main<S: Scenario>() -> ExitCode {
     remember_panics();
     let Cli { planted, command } = Cli::parse();
     let found = planted::enable(planted).and_then(|()| match command {

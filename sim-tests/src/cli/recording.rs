@@ -50,7 +50,7 @@ impl RecordingArgs {
         let names = OnceLock::new();
         let replay = |stretch: &Recording, is_last: bool| -> io::Result<Verdict> {
             let mut checker = Checker::new(self.checked_events, is_last && page.is_some());
-            stretch.replay(lines, &mut checker, &mut |segment| {
+            stretch.replay_with(lines, &mut checker, &mut |segment| {
                 is_different.fetch_or(!is_equal(&segment), Ordering::Relaxed);
                 say(&describe(&segment).join("\n"));
             })?;

@@ -11,7 +11,7 @@ use super::chosen::Chosen;
 use super::recording::RecordingArgs;
 use super::{columns, say};
 use quorate_sim_tests::failure::{Found, check_schedule, observe_schedule};
-use quorate_sim_tests::scenario::Subject;
+use quorate_sim_tests::scenario::Scenario;
 
 #[derive(Debug, Args)]
 #[command(mut_arg("seed", |seed| seed.required_unless_present("recording")))]
@@ -35,7 +35,7 @@ pub(super) struct ReplayArgs {
 }
 
 /// Runs the plan and prints faults, trace and result.
-pub(super) fn replay<S: Subject>(args: &ReplayArgs) -> Result<Found, io::Error> {
+pub(super) fn replay<S: Scenario>(args: &ReplayArgs) -> Result<Found, io::Error> {
     let lines = if args.trace { args.lines } else { 0 };
     if args.recording.is_given() {
         return args.recording.run(lines, None);

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use quorate_sim_tests::failure::{Found, observe_schedule};
-use quorate_sim_tests::scenario::Subject;
+use quorate_sim_tests::scenario::Scenario;
 use quorate_sim_tests::timeline::draw;
 
 use super::chosen::Chosen;
@@ -25,7 +25,7 @@ pub(super) struct ShowArgs {
 }
 
 /// Runs a plan or a recording once, and writes its timeline.
-pub(super) fn show<S: Subject>(args: &ShowArgs) -> Result<Found, io::Error> {
+pub(super) fn show<S: Scenario>(args: &ShowArgs) -> Result<Found, io::Error> {
     if args.recording.is_given() {
         let page = args.write.as_deref().unwrap_or(Path::new("recording.html"));
         return args.recording.run(0, Some(page));

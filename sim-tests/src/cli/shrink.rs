@@ -8,7 +8,7 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use quorate_io_sim::world::Schedule;
 use quorate_sim_tests::failure::{Failure, Found, check_schedule, observe_schedule};
-use quorate_sim_tests::scenario::Subject;
+use quorate_sim_tests::scenario::Scenario;
 use quorate_sim_tests::shrink::shrink_schedule;
 
 use super::chosen::Chosen;
@@ -32,7 +32,7 @@ pub(super) struct ShrinkArgs {
 }
 
 /// Shrinks the plan, saves the schedule and prints a test. Returns the original kind of failure.
-pub(super) fn shrink<S: Subject>(args: &ShrinkArgs) -> Result<Found, io::Error> {
+pub(super) fn shrink<S: Scenario>(args: &ShrinkArgs) -> Result<Found, io::Error> {
     let schedule = args.chosen.load::<S>()?;
     let Some(first) = check_schedule::<S>(&schedule, false, 0).1 else {
         say(&format!("seed {} does not fail: nothing to shrink", schedule.plan.seed));

@@ -1,117 +1,65 @@
 //! Members that note what they are sent.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use prost::Message;
 use quorate_core::error::StorageFault;
 use quorate_core::history::ReadError;
+use quorate_core::input::Memory;
+use quorate_core::member::{Config, Replica, ReplicaInput, State, StateInput, ToReplica, ToState};
 use quorate_core::storage::{Entry, EntryKind, LogContents, SnapshotMetadata, StateRead};
-use quorate_core::time::{Time, Wake};
-use quorate_core::{Config, Machine, Replica, ReplicaInput, Request, State, StateInput, View};
-use quorate_io_sim::world::Build;
+use quorate_core::time::Time;
+use quorate_core::{Machine, Request, View};
+use quorate_io_sim::world::factory::{Core, Factory};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::ConfState;
 
-use super::Seen;
 use super::fields::Fields;
-use super::inputs::{name_of_replica_input, name_of_state_input, notable};
-use crate::scenario::Members;
 
-/// Opens the members of `core`, and listens.
-pub(super) struct Listener {
-    notes: Notes,
+const DISK_LOW: &str = "DbSize with a full disk";
+const OUT: &str = "Memory that is used up";
+
+/// The names of all inputs, and of values that matter as much.
+pub(super) const NAMES: [&[&str]; 5] =
+    [ReplicaInput::NAMES, StateInput::NAMES, ToReplica::NAMES, ToState::NAMES, &[DISK_LOW, OUT]];
+
+/// Opens the members of `core`, and notes their inputs.
+pub(super) struct Listener<'a> {
+    pub(super) fields: &'a Fields,
+    /// What came, by name: `DbSize`, `PutRequest.key`, `PutRequest.lease < 0`.
+    pub(super) seen: &'a RefCell<BTreeSet<String>>,
 }
 
-/// Where inputs are noted.
-#[derive(Clone)]
-struct Notes {
-    fields: Arc<Fields>,
-    seen: Seen,
-}
-
-/// A state machine that notes its inputs.
-pub(super) struct Noting<M> {
-    machine: M,
-    notes: Notes,
-}
-
-/// An input that can be noted.
-trait Note {
-    fn note(&self, fields: &Fields, seen: &mut BTreeSet<String>);
-}
-
-impl Listener {
-    pub(super) fn new(seen: &Seen) -> Self {
-        let (fields, seen) = (Arc::new(Fields::new()), Arc::clone(seen));
-        Self { notes: Notes { fields, seen } }
-    }
-}
-
-impl Notes {
-    fn note(&self, input: &impl Note) {
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        input.note(&self.fields, &mut seen);
-    }
-}
-
-impl<M: Machine<Input: Note>> Machine for Noting<M> {
-    type Input = M::Input;
-    type Output = M::Output;
-
-    fn handle(&mut self, now: Time, input: M::Input) {
-        self.notes.note(&input);
-        self.machine.handle(now, input);
-    }
-
-    fn handle_timeout(&mut self, now: Time) {
-        self.machine.handle_timeout(now);
-    }
-
-    fn poll_output(&mut self) -> Option<M::Output> {
-        self.machine.poll_output()
-    }
-
-    fn poll_timeout(&self) -> Option<Wake> {
-        self.machine.poll_timeout()
-    }
-}
-
-impl Note for ReplicaInput {
-    fn note(&self, fields: &Fields, seen: &mut BTreeSet<String>) {
-        seen.insert(name_of_replica_input(self).to_owned());
-        if let Self::Peer { message, .. } = self {
-            fields.note("raftpb.Message", message.as_ref(), seen);
-        }
-    }
-}
-
-impl Note for StateInput {
-    fn note(&self, fields: &Fields, seen: &mut BTreeSet<String>) {
-        seen.insert(name_of_state_input(self).to_owned());
-        seen.extend(notable(self).map(String::from));
-        match self {
-            Self::Request { request, .. } => note_request(request, fields, seen),
-            Self::StreamMessage { message, .. } => {
-                fields.note("etcdserverpb.WatchRequest", message, seen);
-            }
-            Self::Committed { entries } => {
+fn note_state_input(input: &StateInput, fields: &Fields, seen: &mut BTreeSet<String>) {
+    seen.insert(input.name().to_owned());
+    match input {
+        StateInput::FromReplica(message) => {
+            seen.insert(message.name().to_owned());
+            if let ToState::Committed { entries } = message {
                 entries.iter().for_each(|entry| note_entry(entry, fields, seen));
             }
-            Self::Ask { ask, .. } => fields.note("quoratepeer.Ask", ask, seen),
-            Self::Answer { answer, .. } => fields.note("quoratepeer.Answer", answer, seen),
-            Self::ChangeRequest { change_request, .. } => {
-                fields.note("quoratepeer.ChangeRequest", change_request, seen);
-            }
-            Self::ChangeRefusal { refusal, .. } => {
-                fields.note("quoratepeer.ChangeRefusal", refusal, seen);
-            }
-            Self::Report { report, .. } => fields.note("quoratepeer.Report", report, seen),
-            Self::Correction { correction, .. } => {
-                fields.note("quoratepeer.Correction", correction, seen);
-            }
-            _ => {}
         }
+        StateInput::DbSize { is_disk_low: true, .. } => _ = seen.insert(DISK_LOW.to_owned()),
+        StateInput::Memory(Memory::Out) => _ = seen.insert(OUT.to_owned()),
+        StateInput::Request { request, .. } => note_request(request, fields, seen),
+        StateInput::StreamMessage { message, .. } => {
+            fields.note("etcdserverpb.WatchRequest", message, seen);
+        }
+        StateInput::Ask { ask, .. } => fields.note("quoratepeer.Ask", ask, seen),
+        StateInput::Answer { answer, .. } => fields.note("quoratepeer.Answer", answer, seen),
+        StateInput::ChangeRequest { change_request, .. } => {
+            fields.note("quoratepeer.ChangeRequest", change_request, seen);
+        }
+        StateInput::ChangeRefusal { refusal, .. } => {
+            fields.note("quoratepeer.ChangeRefusal", refusal, seen);
+        }
+        StateInput::Report { report, .. } => fields.note("quoratepeer.Report", report, seen),
+        StateInput::Correction { correction, .. } => {
+            fields.note("quoratepeer.Correction", correction, seen);
+        }
+        _ => {}
     }
 }
 
@@ -157,9 +105,9 @@ fn note_request(request: &Request, fields: &Fields, seen: &mut BTreeSet<String>)
     }
 }
 
-impl Build for Listener {
-    type Replica = Noting<Replica>;
-    type State = Noting<State>;
+impl Factory for Listener<'_> {
+    type Replica = Replica;
+    type State = State;
 
     fn open_state(
         &self,
@@ -167,12 +115,11 @@ impl Build for Listener {
         snapshot: Arc<dyn StateRead>,
         now: Time,
     ) -> Result<Self::State, StorageFault> {
-        let machine = Members.open_state(config, snapshot, now)?;
-        Ok(Noting { machine, notes: self.notes.clone() })
+        Core::default().open_state(config, snapshot, now)
     }
 
     fn snapshot_metadata(&self, state: &Self::State) -> SnapshotMetadata {
-        Members.snapshot_metadata(&state.machine)
+        state.snapshot_metadata()
     }
 
     fn open_replica(
@@ -182,12 +129,29 @@ impl Build for Listener {
         log: LogContents,
         now: Time,
     ) -> Result<Self::Replica, StorageFault> {
-        let machine = Members.open_replica(config, stored, log, now)?;
-        Ok(Noting { machine, notes: self.notes.clone() })
+        Replica::open(config, stored, log, now)
     }
 
     fn conf_state(&self, replica: &Self::Replica) -> ConfState {
-        Members.conf_state(&replica.machine)
+        replica.conf_state()
+    }
+
+    fn handle_replica(&self, replica: &mut Replica, now: Time, input: ReplicaInput) {
+        let seen = &mut *self.seen.borrow_mut();
+        seen.insert(input.name().to_owned());
+        match &input {
+            ReplicaInput::FromState(message) => _ = seen.insert(message.name().to_owned()),
+            ReplicaInput::Peer { message, .. } => {
+                self.fields.note("raftpb.Message", &**message, seen)
+            }
+            _ => {}
+        }
+        replica.handle(now, input);
+    }
+
+    fn handle_state(&self, state: &mut State, now: Time, input: StateInput) {
+        note_state_input(&input, self.fields, &mut self.seen.borrow_mut());
+        state.handle(now, input);
     }
 
     fn range(
@@ -195,8 +159,8 @@ impl Build for Listener {
         view: &View,
         request: &pb::RangeRequest,
     ) -> Result<pb::RangeResponse, ReadError> {
-        self.notes.note(request);
-        Members.range(view, request)
+        self.fields.note("etcdserverpb.RangeRequest", request, &mut self.seen.borrow_mut());
+        Core::default().range(view, request)
     }
 
     fn read_txn(
@@ -204,19 +168,7 @@ impl Build for Listener {
         view: &View,
         request: &pb::TxnRequest,
     ) -> Result<pb::TxnResponse, ReadError> {
-        self.notes.note(request);
-        Members.read_txn(view, request)
-    }
-}
-
-impl Note for pb::RangeRequest {
-    fn note(&self, fields: &Fields, seen: &mut BTreeSet<String>) {
-        fields.note("etcdserverpb.RangeRequest", self, seen);
-    }
-}
-
-impl Note for pb::TxnRequest {
-    fn note(&self, fields: &Fields, seen: &mut BTreeSet<String>) {
-        fields.note("etcdserverpb.TxnRequest", self, seen);
+        self.fields.note("etcdserverpb.TxnRequest", request, &mut self.seen.borrow_mut());
+        Core::default().read_txn(view, request)
     }
 }

@@ -9,24 +9,22 @@
 //! The lists follow from the types and from the messages' descriptors, so that a new input or field
 //! is missing here until the simulator sends it.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
 
-use quorate_io_sim::world::{Plan, Wanted, run};
+use quorate_io_sim::world::plan::Setup;
+use quorate_io_sim::world::{Plan, Schedule, Wanted};
 
 use crate::scenario::shape;
 
 mod fields;
-mod inputs;
+
 mod listener;
 mod reasons;
 
 use fields::Fields;
-use listener::Listener;
+use listener::{Listener, NAMES};
 use reasons::REASONS;
-
-/// What came, by name: `DbSize`, `PutRequest.key`, `PutRequest.lease < 0`.
-type Seen = Arc<Mutex<BTreeSet<String>>>;
 
 /// The result of a comparison, sorted by name.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -39,19 +37,15 @@ pub struct Gaps {
 
 /// Runs these seeds once each, and compares what came with what can come.
 pub fn survey(seeds: std::ops::Range<u64>, nodes: u64, seconds: u64) -> Gaps {
-    let seen = Seen::default();
+    let (fields, seen) = (Fields::new(), RefCell::default());
     for seed in seeds {
-        let plan = Plan::draw(seed, shape(nodes, seconds));
-        run(plan, Listener::new(&seen), (), Wanted::default());
+        let mut schedule = Schedule::from(Plan::draw(seed, shape(nodes, seconds)));
+        // A backup costs time, and sends a member no input of its own.
+        schedule.setup.retain(|it| !matches!(it, Setup::Backup { .. }));
+        schedule.run(Listener { fields: &fields, seen: &seen }, (), Wanted::default());
     }
-    let seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
-    compare(&all(), &seen, REASONS)
-}
-
-/// Everything that can come.
-fn all() -> BTreeSet<String> {
-    let inputs = inputs::NAMES.iter().map(ToString::to_string);
-    inputs.chain(Fields::new().names()).collect()
+    let all = NAMES.concat().into_iter().map(String::from).chain(fields.names()).collect();
+    compare(&all, &seen.into_inner(), REASONS)
 }
 
 fn compare(

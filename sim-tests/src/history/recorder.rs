@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use prost::Message;
-use quorate_core::ApplyRules;
 use quorate_core::error::Refusal;
 use quorate_core::ids::{MemberId, RequestId, StreamId};
+use quorate_core::member::ApplyRules;
 use quorate_core::storage::{Entry, EntryKind};
 use quorate_core::time::Time;
 use quorate_io_sim::world::observe::{self, CallId, Observation, Observer, Violation};

@@ -12,9 +12,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quorate_core::ApplyRules;
 use quorate_core::auth::{AuthInfo, AuthStore};
 use quorate_core::error::{Refusal, StorageFault};
+use quorate_core::member::ApplyRules;
 use quorate_core::schema::meta;
 use quorate_core::storage::{Rows, StateRead as _, Table};
 use quorate_proto::authpb::{self, Permission, permission::Type};
@@ -58,7 +58,8 @@ impl Default for Auth {
 
 impl Auth {
     /// Nobody, in a cluster that applies entries by these rules.
-    pub fn with_rules(rules: ApplyRules) -> Self {
+    pub fn with_rules(rules: impl Into<ApplyRules>) -> Self {
+        let rules = rules.into();
         Self { rules, ..Self::default() }
     }
 
@@ -234,7 +235,7 @@ impl Auth {
     }
 
     /// The rules by which the cluster applies the next entry.
-    pub fn rules(&self) -> ApplyRules {
+    pub(crate) fn apply_rules(&self) -> ApplyRules {
         self.rules
     }
 

@@ -1,7 +1,7 @@
 //! Checks alarms and permissions of log entries before they are applied.
 
-use quorate_core::ApplyRules;
 use quorate_core::error::{Refusal, StorageFault};
+use quorate_core::member::ApplyRules;
 use quorate_core::storage::{Entry, Rows};
 use quorate_proto::etcdserverpb::InternalRaftRequest;
 
@@ -24,13 +24,17 @@ pub struct Judged {
 
 impl Judged {
     /// Nothing yet, in a cluster that applies entries by these rules.
-    pub fn with_rules(rules: ApplyRules) -> Self {
+    pub fn with_rules(rules: impl Into<ApplyRules>) -> Self {
         Self { auth: Auth::with_rules(rules), ..Self::default() }
     }
 
     /// Reads a member's store, whose keys are `keys`. `rules` hold if it names none.
-    pub fn load(store: &Rows, keys: Model, rules: ApplyRules) -> Result<Self, StorageFault> {
-        let (alarms, auth) = (Alarms::load(store), Auth::load(store, rules)?);
+    pub fn load(
+        store: &Rows,
+        keys: Model,
+        rules: impl Into<ApplyRules>,
+    ) -> Result<Self, StorageFault> {
+        let (alarms, auth) = (Alarms::load(store), Auth::load(store, rules.into())?);
         let grants = Grants::load(store)?;
         Ok(Self { alarms, auth, grants, before: Vec::new(), keys: Some(keys) })
     }
@@ -57,11 +61,11 @@ impl Judged {
         entry: &Entry,
         request: &mut InternalRaftRequest,
     ) -> Result<(), Refusal> {
-        if self.auth.rules() >= ApplyRules::GrantIndexes {
+        if self.auth.apply_rules() >= ApplyRules::GrantIndexes {
             self.grants.strip(entry, request);
         }
         self.take(request)?;
-        self.grants.apply(entry.index.get(), request, self.auth.rules());
+        self.grants.apply(entry.index.get(), request, self.auth.apply_rules());
         Ok(())
     }
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use prost::Message as _;
-use quorate_core::ApplyRules;
 use quorate_core::error::StorageFault;
+use quorate_core::member::ApplyRules;
 use quorate_core::storage::{Entry, Rows, Table};
 use quorate_proto::etcdserverpb::{GrantIndexes, InternalRaftRequest};
 use quorate_proto::leasepb::Lease;

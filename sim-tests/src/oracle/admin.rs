@@ -17,8 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::ids::MemberId;
 use quorate_core::input::Followers;
+use quorate_core::member::Note;
 use quorate_core::membership::force_new_cluster;
-use quorate_core::output::Note;
 use quorate_core::time::{Duration, Time};
 use quorate_core::{Request, View};
 use quorate_io_sim::world::observe::{CallId, Observation, Observer, Operation, Violation};
@@ -74,10 +74,6 @@ impl Observer for Admin {
                 return clusters.try_for_each(check_recovery).map_err(|what| wrong(NAME, what));
             }
             Observation::Stopped { member, .. } => drop(self.members.remove(member)),
-            Observation::Noted { member, note: Note::DiskLow { is_low } } => {
-                self.member(*member).is_disk_low = *is_low;
-                self.widen_calls(*member);
-            }
             Observation::Installed { member, .. } => self.member(*member).shown = None,
             Observation::Applied { member, index, .. } => self.member(*member).applied = index.0,
             Observation::CommitIndex { member, index } => self.member(*member).committed = index.0,
@@ -105,6 +101,11 @@ impl Observer for Admin {
     fn observe_shell(&mut self, at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
         let checked = match *seen {
             ShellObservation::Published(view) => self.check_view(view),
+            ShellObservation::Noted { member, note: Note::DiskLow { is_low } } => {
+                self.member(member).is_disk_low = *is_low;
+                self.widen_calls(member);
+                Ok(())
+            }
             ShellObservation::Heard { member, from, clock, acknowledged } => {
                 let heard = self.member(member).heard.entry(from).or_default();
                 *heard = (heard.0.max(clock), heard.1.max(acknowledged.0));
@@ -181,7 +182,7 @@ impl Admin {
     }
 
     fn check_view(&mut self, view: &View) -> Result<(), String> {
-        let facts = &view.facts;
+        let facts = view.facts();
         let (since, cluster) = self.clusters.at(facts.applied.0);
         let running = self.members.entry(facts.member).or_default();
         if facts.is_fenced || running.shown.replace(since) == Some(since) {

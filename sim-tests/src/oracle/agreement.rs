@@ -12,8 +12,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::ids::MemberId;
+use quorate_core::member::Note;
 use quorate_core::mvcc::KvHash;
-use quorate_core::output::Note;
 use quorate_core::time::Time;
 use quorate_io_sim::world::observe::{Observation, Observer, Violation};
 use quorate_io_sim::world::shell_observation::ShellObservation;
@@ -71,10 +71,18 @@ impl Observer for Agreement {
             Observation::RowsLost { member } | Observation::DiskReplaced { member } => {
                 self.damaged.insert(*member);
             }
-            Observation::Noted { member, note: Note::Repaired } => {
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn observe_shell(&mut self, _at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
+        match seen {
+            ShellObservation::DigestAltered { member } => self.altered = Some(*member),
+            ShellObservation::Noted { member, note: Note::Repaired } => {
                 self.damaged.remove(member);
             }
-            Observation::Noted { member, note: Note::Fenced { why } }
+            ShellObservation::Noted { member, note: Note::Fenced { why } }
                 if !self.damaged.contains(member)
                     && !self.may_differ(*member)
                     && !why.starts_with(DAMAGE) =>
@@ -83,13 +91,6 @@ impl Observer for Agreement {
                 return Err(wrong(NAME, what));
             }
             _ => {}
-        }
-        Ok(())
-    }
-
-    fn observe_shell(&mut self, _at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
-        if let ShellObservation::DigestAltered { member } = seen {
-            self.altered = Some(*member);
         }
         Ok(())
     }
@@ -245,14 +246,17 @@ mod tests {
 
     #[test]
     fn corruption_needs_a_reason() {
-        let noted = |note| Observation::Noted { member: MemberId(1), note };
-        let fenced = |why: &str| noted(Note::Fenced { why: why.to_owned() });
+        let member = MemberId(1);
+        let tell = |oracle: &mut Agreement, note| {
+            oracle.observe_shell(Time::ZERO, &ShellObservation::Noted { member, note: &note })
+        };
+        let fenced = |why: &str| Note::Fenced { why: why.to_owned() };
         let mut oracle = Agreement::default();
-        let lost = Observation::RowsLost { member: MemberId(1) };
-        for seen in [fenced(DAMAGE), lost, fenced("no rows"), noted(Note::Repaired)] {
-            assert_eq!(oracle.observe(Time::ZERO, &seen), Ok(()));
-        }
-        let violation = oracle.observe(Time::ZERO, &fenced("no rows")).unwrap_err();
+        assert_eq!(tell(&mut oracle, fenced(DAMAGE)), Ok(()));
+        assert_eq!(oracle.observe(Time::ZERO, &Observation::RowsLost { member }), Ok(()));
+        assert_eq!(tell(&mut oracle, fenced("no rows")), Ok(()));
+        assert_eq!(tell(&mut oracle, Note::Repaired), Ok(()));
+        let violation = tell(&mut oracle, fenced("no rows")).unwrap_err();
         assert_eq!(violation.what, "member 1 finds its undamaged state corrupt: no rows");
     }
 

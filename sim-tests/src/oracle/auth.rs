@@ -25,9 +25,10 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_core::error::Refusal;
 use quorate_core::ids::MemberId;
+use quorate_core::member::ApplyRules;
 use quorate_core::storage::{Entry, EntryKind};
 use quorate_core::time::Time;
-use quorate_core::{ApplyRules, Request, Response};
+use quorate_core::{Request, Response};
 use quorate_io_sim::world::observe::{
     CallId, Observation, Observer, Operation, Outcome, ShownCredential, Violation,
 };
@@ -154,12 +155,12 @@ impl Observer for Rights {
 
     fn observe_shell(&mut self, _at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
         let ShellObservation::Published(view) = seen else { return Ok(()) };
-        let (member, index) = (view.facts.member, view.facts.applied);
+        let (member, index) = (view.facts().member, view.facts().applied);
         let due = at((&self.first, &self.rights), index.0);
         let state = (due.revision, due.is_enabled);
-        if view.facts.is_fenced
+        if view.facts().is_fenced
             || self.shown.insert(member, state) == Some(state)
-            || due.is_shown_by(&view.facts.auth.auth_store)
+            || due.is_shown_by(&view.facts().auth.auth_store)
         {
             return Ok(());
         }

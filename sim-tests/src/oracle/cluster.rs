@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use prost::Message;
+use quorate_core::member::Facts;
 use quorate_core::storage::{Entry, EntryKind};
-use quorate_core::view::Facts;
 use quorate_proto::etcdserverpb::InternalRaftRequest;
 
 use super::member_list::{MemberList, parse_change};

@@ -16,8 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_core::ApplyRules;
 use quorate_core::ids::{MemberId, RequestId};
+use quorate_core::member::ApplyRules;
 use quorate_core::storage::{Entry, EntryKind};
 use quorate_core::time::Time;
 use quorate_io_sim::world::observe::{CallId, Observation, Observer, Violation};

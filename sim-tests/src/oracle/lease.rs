@@ -31,9 +31,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
 use quorate_core::ids::{LogIndex, MemberId, Term};
+use quorate_core::member::ApplyRules;
 use quorate_core::storage::{Entry, EntryKind};
 use quorate_core::time::{Duration, Time};
-use quorate_core::{ApplyRules, Request, Response, Role};
+use quorate_core::{Request, Response, Role};
 use quorate_io_sim::world::observe::{
     CallId, Observation, Observer, Operation, Outcome, Violation,
 };
@@ -342,7 +343,7 @@ impl Lease {
         {
             self.first_of_term = Some(entry.index);
         }
-        if self.entry_check.auth().rules() < ApplyRules::GrantIndexes {
+        if self.entry_check.auth().apply_rules() < ApplyRules::GrantIndexes {
             self.unnamed_until = self.unnamed_until.max(entry.index);
         }
         if entry.kind != EntryKind::Normal || entry.data.is_empty() {

@@ -1,27 +1,33 @@
 //! The state machines under simulation, their oracles, and the shape of the cluster.
 
+use quorate_io_sim::world::factory::Factory;
 use quorate_io_sim::world::observe::Observer;
-use quorate_io_sim::world::{Build, Plan, Shape};
+use quorate_io_sim::world::{Plan, Shape};
 
 mod members;
 
-pub use members::Members;
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::released::{Members, Subject};
+pub use members::CoreMembers;
 
 /// State machines and the oracles that check them.
-pub trait Subject {
+pub trait Scenario {
     /// Opens the state machines.
-    type Build: Build;
+    type Factory: Factory;
     /// The oracles.
-    type Judges: Observer;
+    type Oracles: Observer;
 
-    /// Returns the builder of the state machines.
-    fn build() -> Self::Build;
+    /// Returns the factory of the state machines.
+    fn factory() -> Self::Factory;
 
     /// Creates the oracles for one run of a plan.
-    fn judges(plan: &Plan) -> Self::Judges;
+    fn oracles(plan: &Plan) -> Self::Oracles;
 
     /// Removes from the plan what these state machines do not support.
-    fn fit(plan: Plan) -> Plan;
+    fn restrict(plan: Plan) -> Plan {
+        plan
+    }
 }
 
 /// The reference scenario with another number of members or another duration.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use prost::Message;
 use quorate_core::ids::{MemberId, RequestId, StreamId};
-use quorate_core::output::Note;
+use quorate_core::member::Note;
 use quorate_core::storage::{Entry, EntryKind, LogContents};
 use quorate_core::time::Time;
 use quorate_core::{Request, Role};
@@ -13,6 +13,7 @@ use quorate_io_sim::world::Shape;
 use quorate_io_sim::world::observe::{
     CallId, ClientId, Observation, Observer, Operation, Outcome, Stop, Violation,
 };
+use quorate_io_sim::world::shell_observation::ShellObservation;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::raftpb::ConfState;
@@ -408,12 +409,6 @@ impl EventLog {
                 event.subjects.insert(Subject::Revision(*revision as u64));
                 return;
             }
-            Observation::Noted { member, note: Note::CompactionFinished { revision } } => {
-                let what = format!("has removed the history up to revision {revision}");
-                let event = self.member(at, Kind::Minor, *member, what);
-                event.subjects.insert(Subject::Compaction(revision.get() as u64));
-                return;
-            }
             Observation::Misbehaved { member, from, how } => {
                 (Kind::Minor, member, format!("refuses a message of member {from}: {how}"))
             }
@@ -536,6 +531,17 @@ impl Observer for EventLog {
             | Observation::Frame { .. }
             | Observation::StreamEnded { .. } => self.stream_event(at, seen),
             other => self.member_event(at, other),
+        }
+        Ok(())
+    }
+
+    fn observe_shell(&mut self, at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
+        if let ShellObservation::Noted { member, note: Note::CompactionFinished { revision } } =
+            seen
+        {
+            let what = format!("has removed the history up to revision {revision}");
+            let event = self.member(at, Kind::Minor, *member, what);
+            event.subjects.insert(Subject::Compaction(revision.get() as u64));
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ use quorate_io_sim::world::Shape;
 
 use super::*;
 use crate::failure::{Failure, Found, observe};
-use crate::scenario::Members;
+use crate::scenario::CoreMembers;
 
 fn line(at: u64, node: Option<usize>, text: &str) -> Line {
     Line { at: at * 1_000, node, text: text.to_string() }
@@ -67,7 +67,7 @@ fn data_of(page: &str) -> serde_json::Value {
 #[test]
 fn a_real_run_has_leaders_arrows_writes_and_answers() {
     let plan = Plan::draw(3, Shape { seconds: 5, ..Shape::R3 });
-    let mut account = observe::<Members>(&plan, usize::MAX);
+    let mut account = observe::<CoreMembers>(&plan, usize::MAX);
     assert!(account.failure.is_none(), "{:?}", account.failure);
     let text = "an objection with </script> in it".to_string();
     account.failure =

@@ -7,14 +7,14 @@ use madsim::net::NetSim;
 use madsim::runtime::Handle;
 use madsim::task::{NodeId, spawn};
 use madsim::time::sleep;
-use quorate_core::ReplicaInput;
 use quorate_core::ids::MemberId;
+use quorate_core::member::ReplicaInput;
 
 use super::{Phase, Trial};
-use crate::on_madsim::host::{PlannedCrash, now};
-use crate::world::disk::Medium;
+use crate::on_madsim::host::now;
 use crate::world::observe::Observation;
 use crate::world::plan::Fault;
+use crate::world::turns::PlannedCrash;
 
 /// Interval between checks for members that stopped by themselves.
 const REVIVE_EVERY: Duration = Duration::from_millis(5);
@@ -213,40 +213,18 @@ pub(super) fn cut_link(trial: &Arc<Trial>, from: NodeId, to: NodeId, rest: u64) 
 }
 
 fn harm_disk(trial: &Arc<Trial>, member: usize, fault: Fault) -> bool {
-    let now = now();
-    // Operations that a stall delays complete at its end, even if faults end earlier.
-    let heals = trial.plan.healing();
     let shared = trial.cluster.cluster_members[member].host.clone();
-    let mut host = shared.lock();
-    if !host.is_up() {
+    if !shared.lock().is_up() {
         return false;
     }
-    match fault {
-        Fault::SlowDisk { percent, rest, .. } => {
-            host.pace.slow_down(percent.max(100));
-            let shared = shared.clone();
-            spawn(async move {
-                sleep(Duration::from_nanos(rest)).await;
-                shared.lock().pace.slow_down(100);
-            });
-        }
-        Fault::StallDisk { rest, .. } => {
-            let until = now.saturating_add(rest).min(heals);
-            host.pace.stall(Medium::Log, until);
-            host.pace.stall(Medium::Store, until);
-        }
-        Fault::StallStore { rest, .. } => {
-            host.pace.stall(Medium::Store, now.saturating_add(rest).min(heals));
-        }
-        Fault::HangDisk { rest, .. } => {
-            host.pace.hang();
-            spawn(replace_disk(trial.clone(), member, rest));
-        }
-        Fault::FailSync { rest, .. } => {
-            host.pace.fail_next_sync();
-            host.failing = Some(rest);
-        }
-        _ => return false,
+    shared.lock().disk.harm(fault, now(), trial.plan.healing());
+    if let Fault::SlowDisk { rest, .. } = fault {
+        spawn(async move {
+            sleep(Duration::from_nanos(rest)).await;
+            shared.lock().disk.pace.slow_down(100);
+        });
+    } else if let Fault::HangDisk { rest, .. } = fault {
+        spawn(replace_disk(trial.clone(), member, rest));
     }
     true
 }
@@ -255,7 +233,7 @@ fn harm_disk(trial: &Arc<Trial>, member: usize, fault: Fault) -> bool {
 async fn replace_disk(trial: Arc<Trial>, member: usize, rest: u64) {
     sleep(Duration::from_nanos(rest)).await;
     let was_hung = {
-        let pace = &mut trial.cluster.cluster_members[member].host.lock().pace;
+        let pace = &mut trial.cluster.cluster_members[member].host.lock().disk.pace;
         let was_hung = pace.is_hung();
         pace.heal();
         was_hung

@@ -101,9 +101,10 @@ fn heal(trial: &Arc<Trial>) {
 fn heal_member(trial: &Trial, member: usize) {
     let (id, must_start) = {
         let host = &mut *trial.cluster.cluster_members[member].host.lock();
-        let was_hung = host.pace.is_hung();
-        host.pace.heal();
-        (host.lag, host.planned_crash, host.failing, host.resting) = ((0, 0), None, None, None);
+        let was_hung = host.disk.pace.is_hung();
+        host.disk.pace.heal();
+        (host.lag, host.planned_crash, host.disk.failing, host.resting) =
+            ((0, 0), None, None, None);
         (host.id(), was_hung || !host.is_up())
     };
     trial.observer.tell(|| Observation::Resumed { member: id });
@@ -164,7 +165,7 @@ fn check_settled(trial: &Trial) -> Result<(), String> {
 fn has_leases(trial: &Trial) -> bool {
     let leases = |member: usize| {
         let host = trial.cluster.cluster_members[member].host.lock();
-        host.view.as_ref().map_or(0, |view| view.facts.leases)
+        host.view.as_ref().map_or(0, |view| view.facts().leases)
     };
     trial.inside().any(|member| leases(member) > 0)
 }

@@ -27,11 +27,11 @@ use std::time::Duration;
 use madsim::runtime::{Handle, NodeHandle, Runtime};
 use madsim::task::NodeId;
 
-use super::cluster::{Cluster, Options};
+use super::cluster::{Cluster, ClusterSetup};
 use super::host::{ObserverHandle, now};
 use super::wire::CLIENT_PORT;
 use crate::world::client::watcher::Watcher;
-use crate::world::member_config::new_config;
+use crate::world::member_config::config_of;
 use crate::world::observe::{CallId, ClientId, Observation, Observer, Outcome, Verdict, Violation};
 use crate::world::plan::{ClientCall, Plan, Shape};
 use crate::world::run::message_of;
@@ -132,11 +132,11 @@ struct Trial {
 }
 
 async fn conduct(plan: Plan, observer: ObserverHandle, course: Arc<Mutex<TrialState>>) {
-    let config = new_config(&plan, 0);
+    let config = config_of(&plan, 0);
     let members = plan.shape.nodes as usize;
     let drift_ppm = plan.fault_profile.drift_ppm as u32;
-    let options = Options { members, drift_ppm, config, ..Options::default() };
-    let cluster = Cluster::start_watched(&options, plan.seed, &observer);
+    let setup = ClusterSetup { members, drift_ppm, config, ..ClusterSetup::default() };
+    let cluster = Cluster::start_watched(&setup, plan.seed, &observer);
     let handle = Handle::current();
     let crowd = handle.create_node().name("clients");
     let crowd = crowd.ip(Ipv4Addr::new(10, 80, 0, 1).into()).build();

@@ -25,7 +25,7 @@ use quorate_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
 
 use super::{CallId, CallPurpose, ClientId, Observation, Observer, Operation, Outcome, World};
 use crate::world::driver::Phase;
-use crate::world::node::Build;
+use crate::world::factory::Factory;
 use crate::world::operator::is_unconfirmed;
 use crate::world::plan::Setup;
 use crate::world::rng::{Purpose, Rng, per_mille};
@@ -202,7 +202,7 @@ impl Locker {
     }
 }
 
-impl<B: Build, O: Observer> World<B, O> {
+impl<F: Factory, O: Observer> World<F, O> {
     fn locker(&mut self, client: usize) -> Option<&mut Locker> {
         let number = self.clients.lease_client_of(client)?;
         self.clients.lease_clients[number].locker.as_mut()

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::world::auth_admin::user_name;
 use crate::world::driver::Phase;
-use crate::world::node::Build;
+use crate::world::factory::Factory;
 
 /// Maximum number of side watches on one stream.
 const SIDES_MAX: usize = 3;
@@ -267,7 +267,7 @@ impl Watcher {
     }
 }
 
-impl<B: Build, O: Observer> World<B, O> {
+impl<F: Factory, O: Observer> World<F, O> {
     /// A periodic check of the watcher's stream; opens one if there is none.
     pub(super) fn wake_watcher(&mut self, client: usize, number: usize) {
         let rest = self.clients.rng[client].between(500, 3_000) * MILLISECOND;

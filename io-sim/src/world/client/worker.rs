@@ -13,7 +13,7 @@ use super::{
 };
 use crate::world::auth_admin::user_name;
 use crate::world::driver::Phase;
-use crate::world::node::Build;
+use crate::world::factory::Factory;
 use crate::world::plan::{ClientCall, Setup};
 
 /// Maximum number of retries of a refused call.
@@ -211,7 +211,7 @@ pub(crate) fn is_worth_a_retry(refusal: Refusal) -> bool {
     matches!(refusal, Refusal::NoLeader | Refusal::NotLeader | Refusal::RequestTooManyRequests)
 }
 
-impl<B: Build, O: Observer> World<B, O> {
+impl<F: Factory, O: Observer> World<F, O> {
     /// The plan's next call is due.
     pub(in crate::world) fn begin_call(&mut self, number: usize) {
         if let Some(next) = self.plan.client_calls.get(number + 1) {

@@ -5,18 +5,18 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
+use quorate_core::Machine as _;
 use quorate_core::error::StorageFault;
 use quorate_core::ids::RequestId;
+use quorate_core::member::{Config, State, StateInput, StateOutput, ToReplica};
 use quorate_core::output::Batch;
-use quorate_core::recording::{
-    Action, Applied, Beginning, Drain, Event, Outline, Reason, Unreadable,
-};
+use quorate_core::recording::events::{Action, Beginning, Event};
+use quorate_core::recording::{Applied, Drain, Outline, Reason, Unreadable};
 use quorate_core::storage::{Rows, StateRead, Table};
 use quorate_core::time::Time;
-use quorate_core::{Config, Machine as _, State, StateInput, StateOutput};
 
 use super::observations::Observations;
-use super::{Difference, Listener};
+use super::{Difference, ReplayObserver};
 use crate::world::describe::Describe as _;
 
 /// A state that is fed a recording.
@@ -47,7 +47,7 @@ impl ReplayedMember {
     pub(super) fn open(
         begin: &Beginning,
         rows: Rows,
-        listener: &mut dyn Listener,
+        observer: &mut dyn ReplayObserver,
     ) -> Result<Self, StorageFault> {
         let store = Arc::new(SharedRows(RwLock::new(rows)));
         let now = Time(begin.now);
@@ -74,33 +74,38 @@ impl ReplayedMember {
             this.state.continue_after(RequestId(begin.last_proposal));
             for event in &begin.context {
                 // All of these were known when they were written.
-                let _ = this.feed(event.clone(), listener);
+                let _ = this.feed(event.clone(), observer);
             }
         }
         Ok(this)
     }
 
     /// Replaces the store by a leader's snapshot.
-    pub(super) fn install(&mut self, begin: &Beginning, rows: Rows, listener: &mut dyn Listener) {
+    pub(super) fn install(
+        &mut self,
+        begin: &Beginning,
+        rows: Rows,
+        observer: &mut dyn ReplayObserver,
+    ) {
         self.now = Time(begin.now);
         self.observations.start_over();
         self.epoch += 1;
         self.batches.clear();
         *self.store.write() = rows;
         let snapshot: Arc<dyn StateRead> = self.store.clone();
-        self.handle(StateInput::Installed { snapshot }, listener);
+        self.handle(StateInput::Installed { snapshot }, observer);
     }
 
     /// Feeds an event. Returns a difference between what was recorded and what happened.
     pub(super) fn feed(
         &mut self,
         event: Event,
-        listener: &mut dyn Listener,
+        observer: &mut dyn ReplayObserver,
     ) -> Result<Option<Difference>, Unreadable> {
         self.now.0 += event.after;
         let action = event.action.ok_or(Unreadable::Unknown)?;
         let action = match action {
-            Action::Drain(drain) => return Ok(self.drain(drain, listener)),
+            Action::Drain(drain) => return Ok(self.drain(drain, observer)),
             Action::Timeout(()) => {
                 self.note(|| "<timeout".to_owned());
                 self.state.handle_timeout(self.now);
@@ -117,17 +122,17 @@ impl ReplayedMember {
         };
         let snapshot: Arc<dyn StateRead> = self.store.clone();
         if let Some(input) = action.input(&snapshot)? {
-            self.handle(input, listener);
+            self.handle(input, observer);
         }
         Ok(None)
     }
 
-    fn handle(&mut self, input: StateInput, listener: &mut dyn Listener) {
+    fn handle(&mut self, input: StateInput, observer: &mut dyn ReplayObserver) {
         self.note(|| input.describe());
-        if listener.is_listening()
+        if observer.is_observing()
             && let Some(seen) = self.observations.of_input(&input)
         {
-            listener.observe(self.now, seen);
+            observer.push(self.now, seen);
         }
         self.state.handle(self.now, input);
     }
@@ -144,14 +149,14 @@ impl ReplayedMember {
     }
 
     /// Takes all outputs, and compares them with those that were recorded.
-    fn drain(&mut self, recorded: Drain, listener: &mut dyn Listener) -> Option<Difference> {
+    fn drain(&mut self, recorded: Drain, observer: &mut dyn ReplayObserver) -> Option<Difference> {
         let mut applied = None;
         while let Some(output) = self.state.poll_output() {
             self.note(|| output.describe());
             if let Some(outline) = &mut self.outline {
-                outline.add(&output);
+                outline.push(&output);
             }
-            if let StateOutput::Applied { index, digest } = output {
+            if let StateOutput::ToReplica(ToReplica::Applied { index, digest }) = output {
                 let digest = if self.has_digests { digest } else { 0 };
                 applied = Some(Applied { index: index.get(), digest });
             }
@@ -159,9 +164,9 @@ impl ReplayedMember {
                 StateOutput::Store(batch) if batch.epoch == self.epoch => {
                     self.batches.push_back(batch);
                 }
-                output if listener.is_listening() => {
+                output if observer.is_observing() => {
                     if let Some(seen) = self.observations.of_output(output) {
-                        listener.observe(self.now, seen);
+                        observer.push(self.now, seen);
                     }
                 }
                 _ => {}

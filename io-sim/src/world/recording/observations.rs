@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::ids::{MemberId, StreamId, Token};
-use quorate_core::{StateInput, StateOutput};
+use quorate_core::member::{StateInput, StateOutput, ToReplica};
 
 use crate::world::observe::{CallId, ClientId, Observation, Operation, Outcome};
 use crate::world::proposals::Proposals;
@@ -40,11 +40,7 @@ impl Observations {
     pub(super) fn of_input(&mut self, input: &StateInput) -> Option<Observation> {
         let member = self.member;
         Some(match input {
-            StateInput::Committed { entries } => {
-                Observation::Committed { member, entries: entries.clone() }
-            }
-            StateInput::Role(role) => Observation::Role { member, role: *role },
-            StateInput::CommitIndex { index } => Observation::CommitIndex { member, index: *index },
+            StateInput::FromReplica(message) => Observation::of_message(member, message)?,
             StateInput::Request { token, request, .. } if self.is_exact => {
                 self.calls_made += 1;
                 let call = CallId(self.calls_made);
@@ -85,12 +81,12 @@ impl Observations {
             StateOutput::Stream { stream, frame } => {
                 Observation::Frame { client: WATCHER, stream: *self.streams.get(&stream)?, frame }
             }
-            StateOutput::Propose { id, data, kind, in_term, .. } => {
-                let call = Some(self.proposals.take(member, id, kind, &data)?);
-                Observation::Proposed { member, id, term: in_term, call, data }
-            }
-            StateOutput::Applied { index, digest } => {
+            StateOutput::ToReplica(ToReplica::Applied { index, digest }) => {
                 Observation::Applied { member, index, digest }
+            }
+            StateOutput::ToReplica(message) => {
+                let has_call = |it: &_| matches!(it, Observation::Proposed { call: Some(_), .. });
+                self.proposals.observe(member, &message).filter(has_call)?
             }
             _ => return None,
         })

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, VecDeque};
 
 use quorate_core::error::StorageFault;
 use quorate_core::ids::{LogIndex, MemberId, Term};
+use quorate_core::member::{Config, ReplicaInput, ReplicaOutput, ToReplica, ToState};
 use quorate_core::output::Persist;
 use quorate_core::storage::{Entry, HardState, LogContents, SnapshotMetadata};
 use quorate_core::time::{Duration, Time, Wake};
-use quorate_core::{Config, Machine, ReplicaInput, ReplicaOutput, Role};
+use quorate_core::{Machine, Role};
 use quorate_proto::raftpb;
 use quorate_proto::raftpb::MessageType as Kind;
 
@@ -16,7 +17,7 @@ use super::Planted;
 pub(super) const TERM: u64 = 1;
 
 /// A replica whose leader never changes.
-pub struct ToyReplica {
+pub(crate) struct Replica {
     me: MemberId,
     peers: Vec<MemberId>,
     planted: Planted,
@@ -37,7 +38,7 @@ pub struct ToyReplica {
     tick_at: Time,
 }
 
-impl ToyReplica {
+impl Replica {
     pub(super) fn open(
         config: &Config,
         stored: SnapshotMetadata,
@@ -66,7 +67,7 @@ impl ToyReplica {
         };
         let role =
             Role { term: Term(TERM), leader: Some(replica.leader()), is_leader: replica.leads() };
-        replica.outputs.push_back(ReplicaOutput::Role(role));
+        replica.outputs.push_back(ReplicaOutput::ToState(ToState::Role(role)));
         replica.hand_over();
         Ok(replica)
     }
@@ -89,17 +90,19 @@ impl ToyReplica {
         self.metadata.index.0 + self.entries.len() as u64
     }
 
+    fn tell_state(&mut self, message: ToState) {
+        self.outputs.push_back(ReplicaOutput::ToState(message));
+    }
+
+    fn message(&self, to: MemberId, kind: Kind) -> Box<raftpb::Message> {
+        let (to, from, commit, r#type) = (to.0, self.me.0, self.commit, kind.into());
+        Box::new(raftpb::Message { r#type, to, from, term: TERM, commit, ..<_>::default() })
+    }
+
     fn send(&mut self, to: MemberId, kind: Kind, fill: impl FnOnce(&mut raftpb::Message)) {
-        let mut message = raftpb::Message {
-            to: to.0,
-            from: self.me.0,
-            term: TERM,
-            commit: self.commit,
-            ..raftpb::Message::default()
-        };
-        message.set_type(kind);
+        let mut message = self.message(to, kind);
         fill(&mut message);
-        self.outputs.push_back(ReplicaOutput::Send { to, message: Box::new(message) });
+        self.outputs.push_back(ReplicaOutput::Send { to, message });
     }
 
     fn persist(&mut self, entries: Vec<Entry>, snapshot: Option<SnapshotMetadata>) {
@@ -130,8 +133,8 @@ impl ToyReplica {
         let take = (upto - self.handed) as usize;
         let entries = self.entries.iter().skip(skip).take(take).cloned().collect();
         self.handed = upto;
-        self.outputs.push_back(ReplicaOutput::CommitIndex { index: LogIndex(upto) });
-        self.outputs.push_back(ReplicaOutput::Committed { entries });
+        self.tell_state(ToState::CommitIndex { index: LogIndex(upto) });
+        self.tell_state(ToState::Committed { entries });
     }
 
     fn advance(&mut self) {
@@ -148,7 +151,7 @@ impl ToyReplica {
             let next = *self.next.entry(to).or_insert(self.persisted + 1);
             if next <= self.metadata.index.0 {
                 if !std::mem::replace(&mut self.wants_snapshot, true) {
-                    self.outputs.push_back(ReplicaOutput::TakeSnapshot);
+                    self.tell_state(ToState::TakeSnapshot);
                 }
                 continue;
             }
@@ -219,6 +222,43 @@ impl ToyReplica {
         self.persist(Vec::new(), Some(metadata));
     }
 
+    fn handle_state(&mut self, message: ToReplica) {
+        match message {
+            ToReplica::Propose { data, .. } if self.leads() => self.append(data),
+            ToReplica::Propose { data, .. } => {
+                let entry = raftpb::Entry { data, ..raftpb::Entry::default() };
+                self.send(self.leader(), Kind::MsgProp, |message| message.entries = vec![entry]);
+            }
+            ToReplica::Barrier { context } if self.leads() => {
+                self.tell_state(ToState::BarrierReached { context, index: LogIndex(self.commit) });
+            }
+            ToReplica::Barrier { context } => self.tell_state(ToState::BarrierLost { context }),
+            ToReplica::Synced { metadata } if metadata.index.0 > self.metadata.index.0 + 20 => {
+                let gone = (metadata.index.0 - self.metadata.index.0) as usize;
+                self.entries.drain(..gone);
+                self.metadata = metadata.clone();
+                self.outputs.push_back(ReplicaOutput::Cut { metadata });
+            }
+            ToReplica::SnapshotTaken { metadata, snapshot } => {
+                self.wants_snapshot = false;
+                let index = metadata.index.0;
+                let announced = raftpb::SnapshotMetadata { index, term: TERM, ..<_>::default() };
+                let head = raftpb::Snapshot { metadata: Some(announced), ..<_>::default() };
+                for (&to, _) in self.next.iter().filter(|it| *it.1 <= self.metadata.index.0) {
+                    let mut announcement = self.message(to, Kind::MsgSnap);
+                    announcement.snapshot = Some(head.clone());
+                    let snapshot = snapshot.clone();
+                    self.outputs.push_back(ReplicaOutput::SendSnapshot {
+                        to,
+                        announcement,
+                        snapshot,
+                    });
+                }
+            }
+            _ => {}
+        }
+    }
+
     fn handle_peer(&mut self, from: MemberId, message: raftpb::Message) {
         if message.to != self.me.0 {
             return;
@@ -247,24 +287,13 @@ pub(super) fn snapshot_metadata(index: u64) -> SnapshotMetadata {
     SnapshotMetadata { index: LogIndex(index), term: Term(TERM), ..SnapshotMetadata::default() }
 }
 
-impl Machine for ToyReplica {
+impl Machine for Replica {
     type Input = ReplicaInput;
     type Output = ReplicaOutput;
 
     fn handle(&mut self, _: Time, input: ReplicaInput) {
         match input {
-            ReplicaInput::Propose { data, .. } if self.leads() => self.append(data),
-            ReplicaInput::Propose { data, .. } => {
-                let entry = raftpb::Entry { data, ..raftpb::Entry::default() };
-                self.send(self.leader(), Kind::MsgProp, |message| message.entries = vec![entry]);
-            }
-            ReplicaInput::Barrier { context } if self.leads() => {
-                let index = LogIndex(self.commit);
-                self.outputs.push_back(ReplicaOutput::BarrierReached { context, index });
-            }
-            ReplicaInput::Barrier { context } => {
-                self.outputs.push_back(ReplicaOutput::BarrierLost { context });
-            }
+            ReplicaInput::FromState(message) => self.handle_state(message),
             ReplicaInput::Peer { from, message } => self.handle_peer(from, *message),
             ReplicaInput::Persisted { number } => {
                 while let Some((_, last)) = self.writing.pop_front_if(|first| first.0 <= number) {
@@ -276,27 +305,6 @@ impl Machine for ToyReplica {
                     self.acknowledge(self.persisted)
                 }
                 self.hand_over();
-            }
-            ReplicaInput::Synced { metadata } if metadata.index.0 > self.metadata.index.0 + 20 => {
-                let gone = (metadata.index.0 - self.metadata.index.0) as usize;
-                self.entries.drain(..gone);
-                self.metadata = metadata.clone();
-                self.outputs.push_back(ReplicaOutput::Cut { metadata });
-            }
-            ReplicaInput::SnapshotTaken { metadata } => {
-                self.wants_snapshot = false;
-                for to in self.peers.clone() {
-                    if self.next.get(&to).is_some_and(|next| *next <= self.metadata.index.0) {
-                        let announced = raftpb::SnapshotMetadata {
-                            index: metadata.index.0,
-                            term: metadata.term.0,
-                            ..raftpb::SnapshotMetadata::default()
-                        };
-                        let snapshot =
-                            raftpb::Snapshot { metadata: Some(announced), ..Default::default() };
-                        self.send(to, Kind::MsgSnap, |m| m.snapshot = Some(snapshot));
-                    }
-                }
             }
             _ => {}
         }

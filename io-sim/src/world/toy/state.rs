@@ -9,11 +9,12 @@ use prost::Message as _;
 use quorate_core::error::{Refusal, StorageFault};
 use quorate_core::history::KeyRange;
 use quorate_core::ids::{LogIndex, RequestId, StreamId, Term, Token};
+use quorate_core::member::{Config, StateInput, StateOutput, ToReplica, ToState};
 use quorate_core::output::Batch;
 use quorate_core::rng::sample;
 use quorate_core::storage::{Entry, EntryKind, SnapshotMetadata, StateRead, Table, Write};
 use quorate_core::time::{Time, Wake};
-use quorate_core::{Config, Machine, Request, Response, StateInput, StateOutput};
+use quorate_core::{Machine, Request, Response};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::mvccpb;
@@ -22,7 +23,7 @@ use super::Planted;
 use super::replica::snapshot_metadata;
 
 /// A state machine that supports only puts and watches.
-pub struct ToyState {
+pub(crate) struct State {
     config: Config,
     planted: Planted,
     applied: u64,
@@ -44,7 +45,7 @@ fn number(snapshot: &dyn StateRead, key: &[u8]) -> Result<u64, StorageFault> {
     }))
 }
 
-impl ToyState {
+impl State {
     pub(super) fn open(
         config: &Config,
         snapshot: Arc<dyn StateRead>,
@@ -85,6 +86,10 @@ impl ToyState {
         snapshot_metadata(self.applied)
     }
 
+    fn tell_replica(&mut self, message: ToReplica) {
+        self.outputs.push_back(StateOutput::ToReplica(message));
+    }
+
     fn revision(&self) -> i64 {
         1 + self.history.len() as i64
     }
@@ -107,7 +112,7 @@ impl ToyState {
         self.pending.insert(id, token);
         let entry = pb::InternalRaftRequest { id, put: Some(put), ..Default::default() };
         let data = Bytes::from(entry.encode_to_vec());
-        self.outputs.push_back(StateOutput::Propose {
+        self.tell_replica(ToReplica::Propose {
             id: RequestId(id),
             data,
             kind: EntryKind::Normal,
@@ -158,7 +163,7 @@ impl ToyState {
     fn conclude(&mut self, index: LogIndex, kv: Option<&mvccpb::KeyValue>) {
         let own = if self.planted == Planted::OwnDigest { self.config.member.0 } else { 0 };
         let digest = self.digest ^ own;
-        self.outputs.push_back(StateOutput::Applied { index, digest });
+        self.tell_replica(ToReplica::Applied { index, digest });
         let row = |table, key: &[u8], value: &[u8]| Write {
             table,
             key: Bytes::copy_from_slice(key),
@@ -225,7 +230,7 @@ impl ToyState {
     }
 }
 
-impl Machine for ToyState {
+impl Machine for State {
     type Input = StateInput;
     type Output = StateOutput;
 
@@ -236,7 +241,9 @@ impl Machine for ToyState {
                 let result = Err(Refusal::NotCapable);
                 self.outputs.push_back(StateOutput::ReadReady { token, result });
             }
-            StateInput::Committed { entries } => entries.iter().for_each(|e| self.apply(e)),
+            StateInput::FromReplica(ToState::Committed { entries }) => {
+                entries.iter().for_each(|e| self.apply(e))
+            }
             StateInput::StreamOpened { stream, .. } => {
                 self.streams.insert(stream, None);
             }
@@ -246,7 +253,7 @@ impl Machine for ToyState {
             }
             StateInput::Stored { number, snapshot } => self.snapshot = (number, snapshot),
             StateInput::Synced { number } => {
-                self.outputs.push_back(StateOutput::Synced { metadata: snapshot_metadata(number) });
+                self.tell_replica(ToReplica::Synced { metadata: snapshot_metadata(number) });
             }
             StateInput::Installed { snapshot } => {
                 self.epoch += 1;
@@ -259,9 +266,9 @@ impl Machine for ToyState {
                     self.stream(stream, on.cloned().collect());
                 }
             }
-            StateInput::TakeSnapshot => {
-                let (index, snapshot) = (self.snapshot.0, self.snapshot.1.clone());
-                self.outputs.push_back(StateOutput::SnapshotTaken {
+            StateInput::FromReplica(ToState::TakeSnapshot) => {
+                let (index, snapshot) = (self.snapshot.0, self.snapshot.1.clone().into());
+                self.tell_replica(ToReplica::SnapshotTaken {
                     metadata: snapshot_metadata(index),
                     snapshot,
                 });

@@ -2,8 +2,8 @@ use prost::Message;
 use quorate_core::Response;
 use quorate_core::error::Refusal;
 use quorate_core::ids::{LogIndex, Term};
+use quorate_core::member::Facts;
 use quorate_core::storage::{Entry, EntryKind};
-use quorate_core::view::Facts;
 use quorate_io_sim::world::observe::Outcome;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::ConfChangeType as Kind;
@@ -85,7 +85,11 @@ fn silent_follower_and_lost_name_are_found() {
     assert!(admin.check_followers(LEADER, Time(1_000_000_000), &followers).is_err());
     let cluster = admin.clusters.at(4).1;
     let mut members = cluster.members.shown();
-    let facts = |members: &[pb::Member]| Facts { members: members.into(), ..Facts::default() };
+    let facts = |members: &[pb::Member]| {
+        let mut facts = Facts::default();
+        facts.members = members.into();
+        facts
+    };
     assert_eq!(cluster.difference(&facts(&members)), None);
     members[0].name.clear();
     assert!(cluster.difference(&facts(&members)).is_some());
