@@ -25,7 +25,7 @@ use quorate_core::auth::{AuthInfo, Credential, Identified};
 use quorate_core::error::Refusal;
 use quorate_core::history::ReadError;
 use quorate_core::ids::{StreamId, Token};
-use quorate_core::member::StateInput;
+use quorate_core::member::{Call, StateInput};
 use quorate_core::txn::check_encoded_txn;
 use quorate_core::{Request, View};
 use quorate_proto::etcdserverpb as pb;
@@ -61,6 +61,22 @@ pub(super) enum ToMember {
     Watch(StreamId, pb::WatchRequest),
     /// The end of a stream.
     Close(StreamId),
+}
+
+impl ToMember {
+    /// The kind of call that this message begins, by which a member decides whether it serves it.
+    fn kind(&self) -> Option<Call> {
+        Some(match self {
+            Self::Call(_, Operation::Range(_)) => Call::Range,
+            Self::Call(_, Operation::Request(request)) => match request {
+                Request::Auth(auth) if auth.authenticate.is_some() => Call::Authenticate,
+                Request::LeaseTimeToLive(_) => Call::LeaseTimeToLive,
+                _ => Call::Other,
+            },
+            Self::Open(..) => Call::Watch,
+            Self::Watch(..) | Self::Close(_) => return None,
+        })
+    }
 }
 
 /// From a member to a client.
@@ -361,9 +377,18 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
         // Production serves no client before it has a leader.
         if !self.nodes[node].is_up() || self.nodes[node].restored_at.is_some() {
-            return self.refuse_connection(node, client, &message);
+            return self.turn_down(node, client, &message, Outcome::Unknown);
         }
-        let is_fenced = self.nodes[node].view.as_ref().is_some_and(|view| view.facts().is_fenced);
+        if let (Some(view), Some(kind)) = (&self.nodes[node].view, message.kind())
+            && let Err(refusal) = view.facts().check_call(kind)
+        {
+            self.count_fired(if refusal == Refusal::Corrupt {
+                "refused-fenced"
+            } else {
+                "refused-learner"
+            });
+            return self.turn_down(node, client, &message, Outcome::Refused(refusal));
+        }
         if let ToMember::Call(call, Operation::Request(Request::Txn(txn))) = &message
             && let ops_max = self.nodes[node].config.txn_ops_max
             && let Err(refusal) = check_encoded_txn(&txn.encode_to_vec(), ops_max)
@@ -371,10 +396,6 @@ impl<F: Factory, O: Observer> World<F, O> {
             return self.answer(node, *call, Outcome::Refused(refusal));
         }
         match message {
-            // The production shell also checks this before the call.
-            ToMember::Call(call, _) if is_fenced => {
-                self.answer(node, call, Outcome::Refused(Refusal::Corrupt));
-            }
             ToMember::Call(call, operation) if operation.is_serializable().is_some() => {
                 self.take_read(node, call, &operation);
             }
@@ -423,10 +444,11 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
-    fn refuse_connection(&mut self, node: usize, client: usize, message: &ToMember) {
+    /// Ends a call with this outcome, or breaks a stream.
+    fn turn_down(&mut self, node: usize, client: usize, message: &ToMember, outcome: Outcome) {
         match message {
             ToMember::Call(call, _) => {
-                self.send_down(node, client, ToClient::Answer(*call, Outcome::Unknown));
+                self.send_down(node, client, ToClient::Answer(*call, outcome));
             }
             ToMember::Open(stream, _) | ToMember::Watch(stream, _) => self.break_stream(*stream),
             ToMember::Close(_) => {}
@@ -440,9 +462,14 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// Before its first view, a member refuses reads that need no barrier.
     fn take_read(&mut self, node: usize, call: CallId, operation: &Operation) {
         let is_serializable = operation.is_serializable() != Some(false);
-        match self.nodes[node].view.clone() {
-            Some(view) if view.facts().suffices(is_serializable) => self.read(node, call, &view),
-            None if is_serializable => {}
+        let view = self.nodes[node].view.clone();
+        let refusal = view.as_ref().and_then(|view| view.facts().check_full_service().err());
+        match (view, refusal) {
+            (Some(view), _) if view.facts().suffices(is_serializable) => {
+                self.read(node, call, &view)
+            }
+            (_, Some(refusal)) => self.answer(node, call, Outcome::Refused(refusal)),
+            (None, _) if is_serializable => {}
             _ => self.give_state(node, StateInput::Read { token: Token(call.0) }),
         }
     }

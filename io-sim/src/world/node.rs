@@ -300,6 +300,7 @@ impl<F: Factory> Node<F> {
         let begins_beside_etcd = !self.config.etcd_members.is_empty();
         self.config.log_is_from_etcd = *self.log_is_from_etcd.get_or_insert(begins_beside_etcd);
         self.config.has_served = !self.identity.is_first_log;
+        self.config.learner_serves_watches = setup.contains(&Setup::LearnersServeWatches {});
         self.config.has_backup = setup.iter().any(|it| matches!(it, Setup::Backup { .. }));
         let (mut state, mut log) = match self.open_disk(factory, local) {
             Err(fault) if self.disk.store.lacks_rows() => {

@@ -127,6 +127,8 @@ pub(super) struct Operator {
     wanted_change: Option<Wanted>,
     tries: u32,
     is_waiting: bool,
+    /// Whether an earlier request for the wanted change may still take effect.
+    is_repetition: bool,
     node: usize,
     /// Number of IDs and URLs assigned so far.
     given: u64,
@@ -228,7 +230,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
         let wanted_change = wanted_change.clone();
         let changes_voters = !matches!(wanted_change, Wanted::MoveLeader(_) | Wanted::Update(..));
-        if changes_voters && !operator.unconfirmed.contains(&wanted_change) {
+        operator.is_repetition = operator.unconfirmed.contains(&wanted_change);
+        if changes_voters && !operator.is_repetition {
             operator.unconfirmed.push(wanted_change.clone());
         }
         operator.is_waiting = true;
@@ -246,9 +249,10 @@ impl<F: Factory, O: Observer> World<F, O> {
         if !is_answered {
             operator.node = node;
         }
-        if !is_unconfirmed(outcome)
-            && let Some(wanted_change) = &operator.wanted_change
-        {
+        // A learner's refusal says nothing about earlier requests.
+        let is_by_learner = *outcome == Outcome::Refused(Refusal::NotSupportedForLearner);
+        let may_happen = is_unconfirmed(outcome) || is_by_learner && operator.is_repetition;
+        if !may_happen && let Some(wanted_change) = &operator.wanted_change {
             operator.unconfirmed.retain(|unsure| unsure != wanted_change);
         }
         if is_answered {

@@ -38,6 +38,7 @@ fn phrase(setup: &Setup) -> String {
         Setup::Recorded {} => "members record their inputs".into(),
         Setup::StandsFirst { node } => format!("member {} stands first", node.saturating_add(1)),
         Setup::RoundRobin {} => "lease clients call the members in turn".into(),
+        Setup::LearnersServeWatches {} => "learners serve watches".into(),
         Setup::Backup { retention, .. } => format!("a backup keeps {retention} s"),
         Setup::BucketFaults { .. } => "requests to the bucket go wrong".into(),
         Setup::BucketOutage { from, rest } => {

@@ -155,6 +155,8 @@ worded_enum! {
             /// 1: it writes a backup to the same bucket.
             has_backup,
         }
+        /// Learners serve watches and logins.
+        LearnersServeWatches "learners-serve-watches" {}
     }
 }
 
@@ -249,6 +251,8 @@ impl Schedule {
         ]
         .into_iter();
         setup.extend(others.filter(|(one_in, _)| rng.below(*one_in) == 0).map(|(_, it)| it));
+        let serves_watches = plan.shape.spares > 0 && rng.below(2) == 0;
+        setup.extend(serves_watches.then_some(Setup::LearnersServeWatches {}));
     }
 
     /// Writes it as text.

@@ -64,6 +64,9 @@ impl OpenCall {
         match (&self.request, outcome) {
             (_, Outcome::Unknown) => true,
             (_, Outcome::Refused(Refusal::Unhealthy)) if self.may_be_paused => true,
+            (_, Outcome::Refused(Refusal::NotSupportedForLearner)) => {
+                all.any(|cluster| cluster.members.list().any(|it| it == (self.member.0, true)))
+            }
             (Request::Downgrade(_), Outcome::Refused(Refusal::ClusterVersionUnavailable)) => {
                 all.any(|cluster| cluster.version.is_none())
             }

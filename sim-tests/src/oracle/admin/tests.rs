@@ -57,6 +57,7 @@ fn refusals_need_a_reason() {
     assert!(explains(&[1, 2], &remove, Outcome::Refused(Refusal::Unhealthy)));
     assert!(!explains(&[1, 2, 3], &remove, Outcome::Refused(Refusal::Unhealthy)));
     assert!(!explains(&[1, 2], &remove, Outcome::Refused(Refusal::MemberNotFound)));
+    assert!(!explains(&[1, 2], &remove, Outcome::Refused(Refusal::NotSupportedForLearner)));
     let to = |target_id| Request::MoveLeader(pb::MoveLeaderRequest { target_id });
     assert!(explains(&[1], &to(4), Outcome::Refused(Refusal::BadLeaderTransferee)));
     assert!(!explains(&[1], &to(2), Outcome::Refused(Refusal::BadLeaderTransferee)));
