@@ -17,11 +17,12 @@ use quorate_core::backup::{
 };
 use quorate_core::time::{Duration, Time};
 
+use super::actors::{Action, Site};
 use super::bucket::{Access, Answer, BucketObservation, Objects};
-use super::driver::{Event, MILLISECOND, Phase, SECOND, World};
+use super::driver::{Event, MILLISECOND, SECOND};
 use super::factory::Factory;
 use super::forks::Forks;
-use super::observe::{Observer, Verdict};
+use super::node::Node;
 use super::plan::{Plan, Setup};
 use super::queue::Class;
 use super::rng::{Purpose, Rng, per_mille};
@@ -84,6 +85,10 @@ pub(super) struct Backups {
     base_bytes_max: u64,
     /// Chances for each job: to fail, to lose its answer, to take seconds.
     chances: [u32; 3],
+    /// When faults end.
+    healing: u64,
+    /// The actions of the present step.
+    actions: Vec<Action>,
 }
 
 /// The backup of a plan's seed, and the random numbers that are left for its run.
@@ -163,6 +168,8 @@ impl Backups {
             survivor: None,
             base_bytes_max: 0,
             chances: [0; 3],
+            healing: plan.healing(),
+            actions: Vec::new(),
         };
         for setup in setup {
             match *setup {
@@ -208,33 +215,32 @@ impl Backups {
         }
         if self.rng.hits(loses) { Answer::Lost } else { Answer::Honest }
     }
-}
 
-impl<F: Factory, O: Observer> World<F, O> {
     /// The time of day on a machine.
-    pub(super) fn time_of_day_ms(&self, node: usize) -> u64 {
-        let Backups { jumps_ms, skews_ms, .. } = &self.backups;
-        let jumps = jumps_ms.iter().filter(|(of, at, _)| *of == node && *at <= self.now());
+    fn time_of_day_ms(&self, now: u64, node: usize) -> u64 {
+        let Self { jumps_ms, skews_ms, .. } = self;
+        let jumps = jumps_ms.iter().filter(|(of, at, _)| *of == node && *at <= now);
         let error = skews_ms[node] + jumps.map(|(_, _, ms)| ms).sum::<i64>();
-        (EPOCH_MS + self.now() / MILLISECOND).saturating_add_signed(error)
+        (EPOCH_MS + now / MILLISECOND).saturating_add_signed(error)
     }
 
     /// Passes the changes and the role of a member's state on.
-    pub(super) fn show_to_backup(
+    pub(super) fn show<F: Factory>(
         &mut self,
+        site: &mut Site<'_, F>,
         node: usize,
         mut changes: Vec<Change>,
         leads: Option<Leadership>,
-    ) {
-        let time_ms = self.time_of_day_ms(node);
+    ) -> Vec<Action> {
+        let time_ms = self.time_of_day_ms(site.now, node);
         changes.iter_mut().for_each(|change| change.time_ms = time_ms);
-        let (now, member) = (self.queue.now(), &mut self.nodes[node]);
-        let Some(settings) = self.backups.settings else { return };
+        let (now, member) = (site.now, &mut site.nodes[node]);
+        let Some(settings) = self.settings else { return Vec::new() };
         let running = member.backup.get_or_insert_with(|| {
-            if self.backups.rng.below(8) == 0 {
+            if self.rng.below(8) == 0 {
                 member.backlog.damage(0, |_| true);
             }
-            let machine = Backup::new(Settings { seed: self.backups.rng.bits(), ..settings });
+            let machine = Backup::new(Settings { seed: self.rng.bits(), ..settings });
             let times = Times::default();
             RunningBackup { machine, leads: None, leads_since: 0, applied: 0, armed: None, times }
         });
@@ -243,79 +249,94 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
         if leads.is_some_and(|it| it.origin.cause() == Cause::Copy) {
             let what = format!("member {} has left its timeline without a copy", member.id());
-            return self.object(Verdict::Correctness, "restore", what);
+            return vec![Action::Object("restore", what)];
         }
-        self.give_backup(node, |running, local| {
+        self.give(site, node, |running, local| {
             running.applied = changes.last().map_or(running.applied, |it| it.index);
             running.machine.handle_news(local, changes, leads);
         });
+        std::mem::take(&mut self.actions)
     }
 
-    pub(super) fn step_backup(&mut self, node: usize, boot: u64, event: BackupEvent) {
-        let is_alive = self.nodes[node].boot == boot;
-        let resumes_at = self.nodes[node].paused_until.min(self.plan.healing());
+    pub(super) fn step<F: Factory>(
+        &mut self,
+        site: &mut Site<'_, F>,
+        node: usize,
+        boot: u64,
+        event: BackupEvent,
+    ) -> Vec<Action> {
+        let is_alive = site.nodes[node].boot == boot;
+        let resumes_at = site.nodes[node].paused_until.min(self.healing);
         let handle = |input| |it: &mut RunningBackup, local| it.machine.handle(local, input);
         match event {
             BackupEvent::Run(job) if is_alive || job.worker() != Worker::Backlog => {
-                let done = Box::new(BackupEvent::Done(self.run_job(node, job)));
-                let at = self.now() + self.draw_delay();
-                self.queue.push(at, Class::Disk, Event::Backup(node, boot, done));
+                let done = Box::new(BackupEvent::Done(self.run_job(site, node, job)));
+                let at = site.now + self.draw_delay(site.has_faults);
+                self.actions.push(Action::Schedule(
+                    at,
+                    Class::Disk,
+                    Event::Backup(node, boot, done),
+                ));
             }
             _ if !is_alive => {}
-            _ if self.now() <= resumes_at => {
+            _ if site.now <= resumes_at => {
                 let event = Event::Backup(node, boot, event.into());
-                self.queue.push(resumes_at + 1, Class::Machine, event);
+                self.actions.push(Action::Schedule(resumes_at + 1, Class::Machine, event));
             }
             BackupEvent::Done(done) => {
-                if self.nodes[node].backlog.len() > 0 && self.nodes[node].space.is_low() {
-                    self.give_backup(node, handle(Input::NoSpace));
+                if site.nodes[node].backlog.len() > 0 && site.nodes[node].space.is_low() {
+                    self.give(site, node, handle(Input::NoSpace));
                 }
-                self.give_backup(node, handle(Input::Done(done)));
+                self.give(site, node, handle(Input::Done(done)));
             }
-            _ => self.give_backup(node, |it, local| it.machine.handle_timeout(local)),
+            _ => self.give(site, node, |it, local| it.machine.handle_timeout(local)),
         }
+        std::mem::take(&mut self.actions)
     }
 
-    fn draw_delay(&mut self) -> u64 {
-        let Backups { rng, chances: [_, _, is_slow], .. } = &mut self.backups;
-        let is_slow = self.phase == Phase::Faults && rng.hits(*is_slow);
+    fn draw_delay(&mut self, has_faults: bool) -> u64 {
+        let Self { rng, chances: [_, _, is_slow], .. } = self;
+        let is_slow = has_faults && rng.hits(*is_slow);
         MILLISECOND + rng.below(if is_slow { 3 * SECOND } else { DELAY_MAX })
     }
 
-    fn run_job(&mut self, node: usize, job: Job) -> Done {
-        let (now, worker) = (self.now(), job.worker());
-        let is_faulty = self.phase == Phase::Faults && worker != Worker::Backlog;
-        let answer = if is_faulty { self.backups.answer(now) } else { Answer::Honest };
+    fn run_job<F: Factory>(&mut self, site: &mut Site<'_, F>, node: usize, job: Job) -> Done {
+        let (now, worker) = (site.now, job.worker());
+        let is_faulty = site.has_faults && worker != Worker::Backlog;
+        let answer = if is_faulty { self.answer(now) } else { Answer::Honest };
         match answer {
             Answer::Honest => {}
-            Answer::Failure => self.count_fired("bucket-failed"),
-            Answer::Lost => self.count_fired("bucket-answer-lost"),
+            Answer::Failure => self.actions.push(Action::Count("bucket-failed")),
+            Answer::Lost => self.actions.push(Action::Count("bucket-answer-lost")),
         }
         if is_faulty {
-            self.harm_object();
+            self.harm_object(now);
         }
-        self.follow_quota();
-        let is_full = worker == Worker::Backlog && self.nodes[node].space.is_low();
+        self.follow_quota(site);
+        let is_full = worker == Worker::Backlog && site.nodes[node].space.is_low();
         let on_disk = if is_full { Answer::Failure } else { Answer::Honest };
-        let (objects, now_ms) = (&self.backups.objects, EPOCH_MS + now / MILLISECOND);
+        let (objects, now_ms) = (&self.objects, EPOCH_MS + now / MILLISECOND);
         let before = job.deletes_from_bucket().then(|| objects.clone());
-        let backlog = Access { objects: &self.nodes[node].backlog, now_ms, answer: on_disk };
+        let backlog = Access { objects: &site.nodes[node].backlog, now_ms, answer: on_disk };
         let bucket = Access { objects, now_ms, answer };
-        let done = job.run(&bucket, &backlog, self.time_of_day_ms(node));
-        if let (Some(before), Some(Settings { retention, .. })) = (before, self.backups.settings) {
+        let done = job.run(&bucket, &backlog, self.time_of_day_ms(site.now, node));
+        if let (Some(before), Some(Settings { retention, .. })) = (before, self.settings) {
             let after = objects.clone();
             if before.is_full() && !after.is_full() {
-                self.count_fired("bucket-freed");
+                self.actions.push(Action::Count("bucket-freed"));
             }
-            self.tell_bucket(&BucketObservation::Deleted { before, after, retention });
+            self.actions.push(Action::TellBucket(BucketObservation::Deleted {
+                before,
+                after,
+                retention,
+            }));
         }
         done
     }
 
     /// Loses or damages an object, if that is due.
-    fn harm_object(&mut self) {
-        let now = self.now();
-        let Backups { objects, rng, harms, harm_found_by, .. } = &mut self.backups;
+    fn harm_object(&mut self, now: u64) {
+        let Self { objects, rng, harms, harm_found_by, .. } = self;
         let is_due = |it: &mut Setup| match *it {
             Setup::BucketLoss { at } | Setup::BucketDamage { at, .. } => at <= now,
             _ => false,
@@ -333,111 +354,133 @@ impl<F: Factory, O: Observer> World<F, O> {
             _ => (objects.lose(rng.below(4) as usize), "bucket-lost-object"),
         };
         if is_done {
-            *harm_found_by = self.plan.healing() + SEARCH_FOR_LOSS;
-            self.count_fired(word);
+            *harm_found_by = self.healing + SEARCH_FOR_LOSS;
+            self.actions.push(Action::Count(word));
         }
     }
 
     /// Begins or ends the quota, if that is due.
-    fn follow_quota(&mut self) {
-        let (now, Some(quota)) = (self.now(), &self.backups.quota) else { return };
-        self.backups.objects.set_quota(quota.contains(&now));
+    fn follow_quota<F: Factory>(&mut self, site: &Site<'_, F>) {
+        let (now, Some(quota)) = (site.now, &self.quota) else { return };
+        self.objects.set_quota(quota.contains(&now));
         if now < quota.end {
             return;
         }
-        self.backups.quota = None;
-        self.count_fired("bucket-quota");
-        let (Some(node), Some(settings)) = (self.leader(), self.backups.settings) else { return };
-        let Some(RunningBackup { leads: Some(leads), leads_since, .. }) = &self.nodes[node].backup
+        self.quota = None;
+        self.actions.push(Action::Count("bucket-quota"));
+        let (Some(node), Some(settings)) = (site.leader, self.settings) else { return };
+        let Some(RunningBackup { leads: Some(leads), leads_since, .. }) = &site.nodes[node].backup
         else {
             return;
         };
         // A new leader knows how old the newest object of a full bucket is only from then on.
-        let since = self.plan.healing().max(*leads_since);
+        let since = self.healing.max(*leads_since);
         let age_ms = settings.retention.as_millis() as u64 + EXPIRY_MS;
         if (now - since) / MILLISECOND >= age_ms {
-            let by_leader = self.time_of_day_ms(node).saturating_sub(age_ms);
+            let by_leader = self.time_of_day_ms(site.now, node).saturating_sub(age_ms);
             let cutoff_ms = by_leader.min(EPOCH_MS + since / MILLISECOND);
-            let (objects, timeline) = (self.backups.objects.clone(), leads.timeline);
-            self.tell_bucket(&BucketObservation::Full { objects, timeline, cutoff_ms });
+            let (objects, timeline) = (self.objects.clone(), leads.timeline);
+            self.actions.push(Action::TellBucket(BucketObservation::Full {
+                objects,
+                timeline,
+                cutoff_ms,
+            }));
         }
     }
 
     /// Tells the machine the time, calls it, and executes its outputs.
-    fn give_backup(&mut self, node: usize, call: impl FnOnce(&mut RunningBackup, Time)) {
-        let (now, boot) = (self.now(), self.nodes[node].boot);
-        let Some(mut running) = self.nodes[node].backup.take() else { return };
-        let (local, now_ms) = (self.nodes[node].clock.local(now), self.time_of_day_ms(node));
+    fn give<F: Factory>(
+        &mut self,
+        site: &mut Site<'_, F>,
+        node: usize,
+        call: impl FnOnce(&mut RunningBackup, Time),
+    ) {
+        let (now, boot) = (site.now, site.nodes[node].boot);
+        let Some(mut running) = site.nodes[node].backup.take() else { return };
+        let (local, now_ms) =
+            (site.nodes[node].clock.local(now), self.time_of_day_ms(site.now, node));
         running.machine.set_time_of_day(local, now_ms);
         let is_healthy = running.times.is_healthy(&running.machine, local, now_ms);
         let before = running.applied;
         call(&mut running, local);
         let leads = running.leads.map(|it| (it, is_healthy && running.leads_since < now));
         let entries = [before, running.applied];
-        running.times.note(&mut self.backups.stretches, local, now_ms, entries, leads);
+        running.times.note(&mut self.stretches, local, now_ms, entries, leads);
         while let Some(output) = running.machine.poll_output() {
-            self.execute_backup(node, &mut running, local, output);
+            self.execute(site, node, &mut running, local, output);
         }
         while let Some(notice) = running.machine.poll_notice() {
-            match (notice, &self.nodes[node].view) {
-                (Notice::Damaged(fault), _) if self.backups.harm_found_by == 0 => {
+            match (notice, &site.nodes[node].view) {
+                (Notice::Damaged(fault), _) if self.harm_found_by == 0 => {
                     let what = format!("the bucket has harmed no object, but {fault}");
-                    self.object(Verdict::Correctness, "retention", what);
+                    self.actions.push(Action::Object("retention", what));
                 }
-                (Notice::Damaged(_), _) => self.count_fired("backup-found-damage"),
+                (Notice::Damaged(_), _) => self.actions.push(Action::Count("backup-found-damage")),
                 (Notice::Branch(origin), Some(view)) => {
-                    let request = branch_request(&origin, view, self.nodes[node].id());
-                    request.into_iter().for_each(|it| self.give_state(node, it));
-                    self.count_fired("backup-found-successor");
+                    let request = branch_request(&origin, view, site.nodes[node].id());
+                    self.actions.extend(request.map(|it| Action::ToState(node, it)));
+                    self.actions.push(Action::Count("backup-found-successor"));
                 }
                 _ => {}
             }
         }
         running.armed = running.armed.filter(|at| *at > now);
         if let Some(wake) = running.machine.poll_timeout() {
-            let at = self.nodes[node].clock.world(wake.at).max(now + 1);
+            let at = site.nodes[node].clock.world(wake.at).max(now + 1);
             if running.armed.is_none_or(|armed| at < armed) {
                 running.armed = Some(at);
                 let timer = Event::Backup(node, boot, Box::new(BackupEvent::Timer));
-                self.queue.push(at, Class::Machine, timer);
+                self.actions.push(Action::Schedule(at, Class::Machine, timer));
             }
         }
-        self.nodes[node].backup = Some(running);
+        site.nodes[node].backup = Some(running);
     }
 
-    fn execute_backup(&mut self, node: usize, it: &mut RunningBackup, local: Time, output: Output) {
-        match (output, self.nodes[node].view.clone()) {
+    fn execute<F: Factory>(
+        &mut self,
+        site: &mut Site<'_, F>,
+        node: usize,
+        it: &mut RunningBackup,
+        local: Time,
+        output: Output,
+    ) {
+        match (output, site.nodes[node].view.clone()) {
             (Output::Job(job), _) => {
-                let (at, run) = (self.now() + self.draw_delay(), BackupEvent::Run(job).into());
-                self.queue.push(at, Class::Disk, Event::Backup(node, self.nodes[node].boot, run));
+                let (at, run) =
+                    (site.now + self.draw_delay(site.has_faults), BackupEvent::Run(job).into());
+                self.actions.push(Action::Schedule(
+                    at,
+                    Class::Disk,
+                    Event::Backup(node, site.nodes[node].boot, run),
+                ));
             }
             (Output::TakeSnapshot, Some(view)) => {
                 it.machine.handle(local, Input::Snapshot(view));
-                let directory = self.directory_of(node);
+                let directory = site.nodes[node].directory();
                 let bytes = directory.store.bytes();
-                self.backups.base_bytes_max = self.backups.base_bytes_max.max(bytes);
-                if let Some(leads) = it.leads.filter(|_| self.phase == Phase::Faults) {
-                    self.backups.survivor = Some((directory, leads.timeline));
+                self.base_bytes_max = self.base_bytes_max.max(bytes);
+                if let Some(leads) = it.leads.filter(|_| site.has_faults) {
+                    self.survivor = Some((directory, leads.timeline));
                 }
             }
-            (Output::Event(Logged::Gap { .. }), _) => self.count_fired("backup-gap"),
+            (Output::Event(Logged::Gap { .. }), _) => {
+                self.actions.push(Action::Count("backup-gap"))
+            }
             _ => {}
         }
     }
 
-    fn directory_of(&self, node: usize) -> Directory {
-        let member = &self.nodes[node];
-        Directory { config: member.config.clone(), store: member.disk.store.snapshot() }
-    }
-
     /// Checks that a member has nothing left to back up.
-    pub(super) fn check_backed_up(&self, node: usize) -> Result<(), String> {
-        let quota_end = self.backups.quota.as_ref().map_or(0, |it| it.end + SECOND);
-        if self.now() < self.backups.harm_found_by.max(quota_end) {
+    pub(super) fn check_backed_up<F: Factory>(
+        &self,
+        now: u64,
+        member: &Node<F>,
+    ) -> Result<(), String> {
+        let quota_end = self.quota.as_ref().map_or(0, |it| it.end + SECOND);
+        if now < self.harm_found_by.max(quota_end) {
             return Err("the bucket has a fault that a leader may not have met yet".into());
         }
-        let member = &self.nodes[node];
-        let status = |it: &RunningBackup| it.machine.status(member.clock.local(self.now()));
+        let status = |it: &RunningBackup| it.machine.status(member.clock.local(now));
         match member.backup.as_ref().map(status).and_then(|status| status.lag) {
             Some(lag) => Err(format!("the backup of member {} lags by {lag:?}", member.id())),
             None => Ok(()),
@@ -445,39 +488,42 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// Shows the bucket at the end of a run, if a member writes backups, and after its forks.
-    pub(super) fn tell_final_bucket(&mut self, applied: u64) {
-        let Some(settings) = self.backups.settings else { return };
-        let objects = self.backups.objects.clone();
+    pub(super) fn finish<F: Factory>(
+        &mut self,
+        site: &mut Site<'_, F>,
+        factory: &F,
+        setup: &[Setup],
+        applied: u64,
+    ) -> Vec<Action> {
+        let Some(settings) = self.settings else { return Vec::new() };
+        let objects = self.objects.clone();
         objects.set_quota(false);
         // Later than the time of any clock in the run.
-        let jumps_ms: u64 = self.backups.jumps_ms.iter().map(|it| it.2.unsigned_abs()).sum();
-        let now_ms = EPOCH_MS + self.now() / MILLISECOND + 2 * HOUR_MS.unsigned_abs() + jumps_ms;
-        let mut forks = Forks::new(&self.factory, settings, objects.clone(), now_ms);
+        let jumps_ms: u64 = self.jumps_ms.iter().map(|it| it.2.unsigned_abs()).sum();
+        let now_ms = EPOCH_MS + site.now / MILLISECOND + 2 * HOUR_MS.unsigned_abs() + jumps_ms;
+        let mut forks = Forks::new(factory, settings, objects.clone(), now_ms);
         let mut seen = Vec::new();
-        if let Some((directory, timeline)) = self.backups.survivor.take() {
+        if let Some((directory, timeline)) = self.survivor.take() {
             seen.extend(forks.recover_as_released(directory, timeline));
         }
-        if let Some(node) = self.leader()
-            && let Some(leads) = self.nodes[node].backup.as_ref().and_then(|it| it.leads)
+        if let Some(node) = site.leader
+            && let Some(leads) = site.nodes[node].backup.as_ref().and_then(|it| it.leads)
         {
-            let stretches = std::mem::take(&mut self.backups.stretches);
-            let (timeline, is_harmed) = (leads.timeline, self.backups.harm_found_by > 0);
+            let stretches = std::mem::take(&mut self.stretches);
+            let (timeline, is_harmed) = (leads.timeline, self.harm_found_by > 0);
             let last = BucketObservation::Final { objects: objects.clone(), applied };
             seen.insert(0, last);
             seen.push(BucketObservation::Times { objects, timeline, stretches, is_harmed });
-            seen.extend(forks.run(self.directory_of(node), applied, &self.setup));
+            seen.extend(forks.run(site.nodes[node].directory(), applied, setup));
         }
-        let has_jumped = self.backups.jumps_ms.iter().any(|(_, at, _)| *at <= self.now());
+        let has_jumped = self.jumps_ms.iter().any(|(_, at, _)| *at <= site.now);
         let Forks { fired, failure, .. } = forks;
         let fired = fired.into_iter().chain(has_jumped.then_some("time-jump"));
-        fired.for_each(|word| self.count_fired(word));
-        seen.iter().for_each(|seen| self.tell_bucket(seen));
-        failure.into_iter().for_each(|what| self.object(Verdict::Correctness, "restore", what));
-    }
-
-    fn tell_bucket(&mut self, seen: &BucketObservation) {
-        if self.violation.is_none() {
-            self.violation = self.observer.observe_bucket(Time(self.now()), seen).err();
-        }
+        let failure = failure.map(|what| Action::Object("restore", what));
+        fired
+            .map(Action::Count)
+            .chain(seen.into_iter().map(Action::TellBucket))
+            .chain(failure)
+            .collect()
     }
 }

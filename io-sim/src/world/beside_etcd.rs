@@ -18,10 +18,12 @@ use quorate_core::storage::EntryKind;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::{self, MessageType};
 
-use super::driver::{Event, Phase, SECOND, World};
+use super::actors::{Action, Site};
+use super::driver::{Event, SECOND};
 use super::factory::Factory;
-use super::observe::{Observation, Observer, Verdict};
-use super::plan::Setup;
+use super::node::Node;
+use super::observe::Observation;
+use super::plan::{Plan, Setup};
 use super::queue::Class;
 use super::rng::{Purpose, Rng, per_mille};
 
@@ -41,6 +43,10 @@ pub(super) fn draw(seed: u64) -> Option<Setup> {
 /// The part of etcd in a run.
 #[derive(Default)]
 pub(super) struct Etcd {
+    seed: u64,
+    machines: usize,
+    /// When faults end.
+    healing: u64,
     /// When its member is gone; 0 before it has come, and no end while it waits for its rules.
     gone_at: u64,
     /// When a member that joins comes, and how long it stays at least.
@@ -51,8 +57,9 @@ pub(super) struct Etcd {
 }
 
 impl Etcd {
-    pub(super) fn new(setup: &[Setup]) -> Self {
-        let mut this = Self::default();
+    pub(super) fn new(plan: &Plan, setup: &[Setup]) -> Self {
+        let (seed, machines, healing) = (plan.seed, plan.machines(), plan.healing());
+        let mut this = Self { seed, machines, healing, ..Self::default() };
         for setup in setup {
             match *setup {
                 Setup::FromEtcd { until } => this.gone_at = until,
@@ -75,6 +82,120 @@ impl Etcd {
             u64::MAX if self.has_joined => Err("etcd has joined, but the rules stay newer".into()),
             _ => Ok(()),
         }
+    }
+
+    /// When a machine learns that no member runs etcd any more.
+    fn learns_at(&self, node: usize) -> u64 {
+        let mut rng = Rng::new(self.seed, Purpose::Etcd, 2 + node as u64);
+        let delay = if self.gone_at == 0 { 0 } else { rng.below(LEARNED_WITHIN) };
+        // A member without data waits for as long as etcd leads.
+        let end = if self.stand_in.is_some() { self.healing } else { u64::MAX };
+        self.gone_at.saturating_add(delay).min(end)
+    }
+
+    /// The members that run etcd, as far as the member `id` on a machine knows.
+    pub(super) fn known_to(&self, now: u64, node: usize, id: MemberId) -> Vec<MemberId> {
+        let stand_in = self.stand_in.filter(|stand_in| *stand_in != id);
+        [ETCD].into_iter().chain(stand_in).filter(|_| now < self.learns_at(node)).collect()
+    }
+
+    /// The actions at the beginning of a run.
+    pub(super) fn begin(&self) -> Vec<Action> {
+        let mut actions = Vec::new();
+        if self.gone_at > 0 {
+            actions.push(Action::Tell(Observation::BeganAsEtcd));
+            actions.extend(self.schedule_end());
+        }
+        actions.extend(self.takes_part().then_some(Action::Schedule(
+            SECOND,
+            Class::Machine,
+            Event::Etcd,
+        )));
+        actions
+    }
+
+    fn schedule_end(&self) -> impl Iterator<Item = Action> {
+        let news =
+            |node| Action::Schedule(self.learns_at(node), Class::Machine, Event::EtcdNews(node));
+        (0..self.machines).map(news)
+    }
+
+    /// Tells a running member who runs etcd.
+    pub(super) fn news<F: Factory>(&self, now: u64, node: usize, member: &Node<F>) -> Vec<Action> {
+        let members = self.known_to(now, node, member.id());
+        let to_replica =
+            Action::ToReplica(node, ReplicaInput::EtcdMembers { members: members.clone() });
+        let to_state = Action::ToState(node, StateInput::EtcdMembers { members });
+        if member.is_up() { vec![to_replica, to_state] } else { Vec::new() }
+    }
+
+    /// Each second the member of etcd joins, proposes an entry or leaves, if that is due.
+    pub(super) fn turn<F: Factory>(&mut self, site: &Site<'_, F>) -> Vec<Action> {
+        let Site { now, has_faults, leader, ref nodes } = *site;
+        let mut actions = vec![Action::Schedule(now + SECOND, Class::Machine, Event::Etcd)];
+        let Some(leader) = leader else { return actions };
+        let rules = nodes[leader].view.as_ref().map(|view| view.facts().apply_rules);
+        match (self.joins, self.has_joined, rules) {
+            (Some((at, _)), false, Some(ApplyRules::NEWEST)) if at <= now && has_faults => {
+                (self.has_joined, self.gone_at) = (true, u64::MAX);
+                actions.push(Action::Count("etcd-joined"));
+                actions.extend((0..).zip(&**nodes).flat_map(|(node, it)| self.news(now, node, it)));
+            }
+            (Some((_, rest)), true, Some(ApplyRules::Etcd)) if self.gone_at == u64::MAX => {
+                self.gone_at = now.saturating_add(rest).min(u64::MAX - 1);
+                actions.extend(self.schedule_end());
+            }
+            (_, _, Some(ApplyRules::Etcd)) if now < self.gone_at && has_faults => {
+                let id = RequestId((ETCD.get() << 48) + now / SECOND);
+                let (data, kind, in_term) =
+                    (entry_of_etcd(id), EntryKind::Normal, nodes[leader].role.term);
+                let propose = ToReplica::Propose { id, data, kind, in_term, may_forward: false };
+                actions.push(Action::ToReplica(leader, ReplicaInput::FromState(propose)));
+            }
+            _ => {}
+        }
+        actions
+    }
+
+    /// Checks a message of the member `id`, if that knows that the receiver runs etcd.
+    pub(super) fn check(
+        &self,
+        now: u64,
+        node: usize,
+        id: MemberId,
+        sent: &raftpb::Message,
+    ) -> Option<Action> {
+        let is_request = sent.request_snapshot != 0 || sent.blank_boot != 0;
+        let to = MemberId(sent.to);
+        let is_harmful = is_request
+            && sent.r#type() == MessageType::MsgAppResp
+            && self.known_to(now, node, id).contains(&to);
+        let harm = "which etcd takes for a rejection";
+        let what = || format!("member {id} asks member {to} for a snapshot, {harm}");
+        is_harmful.then(|| Action::Object("etcd", what()))
+    }
+
+    /// Makes a proposal of the stand-in look like one of etcd, which names no term. Returns false
+    /// if it is lost instead: unlike etcd, the stand-in repeats what an earlier leader has missed.
+    pub(super) fn disguise<F: Factory>(
+        &self,
+        now: u64,
+        at: usize,
+        receiver: &Node<F>,
+        message: &mut raftpb::Message,
+    ) -> bool {
+        let from = MemberId(message.from);
+        if message.r#type() != MessageType::MsgProp || Some(from) != self.stand_in {
+            return true;
+        }
+        if !self.known_to(now, at, receiver.id()).contains(&from) {
+            let is_news = |input| matches!(input, &ReplicaInput::EtcdMembers { .. });
+            return !receiver.replica_inbox.iter().any(is_news);
+        }
+        let term = std::mem::take(&mut message.term);
+        receiver.role.is_leader
+            && receiver.role.term.get() == term
+            && receiver.replica_inbox.is_empty()
     }
 }
 
@@ -104,113 +225,4 @@ fn entry_of_etcd(id: RequestId) -> Bytes {
         _ => field(1202, [&field(1, vec![0xff])[..], b"\x08\x01\x0dabcd\x0b\x0c"].concat()),
     };
     [read, field(100, header.encode_to_vec())].concat().into()
-}
-
-impl<F: Factory, O: Observer> World<F, O> {
-    /// When a machine learns that no member runs etcd any more.
-    fn learns_at(&self, node: usize) -> u64 {
-        let mut rng = Rng::new(self.plan.seed, Purpose::Etcd, 2 + node as u64);
-        let delay = if self.etcd.gone_at == 0 { 0 } else { rng.below(LEARNED_WITHIN) };
-        // A member without data waits for as long as etcd leads.
-        let end = if self.etcd.stand_in.is_some() { self.plan.healing() } else { u64::MAX };
-        self.etcd.gone_at.saturating_add(delay).min(end)
-    }
-
-    /// The members that run etcd, as far as a machine knows.
-    pub(super) fn etcd_known(&self, node: usize) -> Vec<MemberId> {
-        let stand_in = self.etcd.stand_in.filter(|id| *id != self.nodes[node].id());
-        let is_there = self.now() < self.learns_at(node);
-        [ETCD].into_iter().chain(stand_in).filter(|_| is_there).collect()
-    }
-
-    pub(super) fn schedule_etcd(&mut self) {
-        if self.etcd.gone_at > 0 {
-            self.tell(&Observation::BeganAsEtcd);
-            self.schedule_end_of_etcd();
-        }
-        if self.etcd.takes_part() {
-            self.queue.push(SECOND, Class::Machine, Event::Etcd);
-        }
-    }
-
-    fn schedule_end_of_etcd(&mut self) {
-        for node in 0..self.nodes.len() {
-            self.queue.push(self.learns_at(node), Class::Machine, Event::EtcdNews(node));
-        }
-    }
-
-    pub(super) fn learn_of_etcd(&mut self, node: usize) {
-        if self.nodes[node].is_up() {
-            let members = self.etcd_known(node);
-            self.give_replica(node, ReplicaInput::EtcdMembers { members: members.clone() });
-            self.give_state(node, StateInput::EtcdMembers { members });
-        }
-    }
-
-    /// Each second the member of etcd joins, proposes an entry or leaves, if that is due.
-    pub(super) fn turn_etcd(&mut self) {
-        let now = self.now();
-        self.queue.push(now + SECOND, Class::Machine, Event::Etcd);
-        let Some(leader) = self.leader() else { return };
-        let rules = self.nodes[leader].view.as_ref().map(|view| view.facts().apply_rules);
-        let is_faulty = self.phase == Phase::Faults;
-        match (self.etcd.joins, self.etcd.has_joined, rules) {
-            (Some((at, _)), false, Some(ApplyRules::NEWEST)) if at <= now && is_faulty => {
-                (self.etcd.has_joined, self.etcd.gone_at) = (true, u64::MAX);
-                self.count_fired("etcd-joined");
-                (0..self.nodes.len()).for_each(|node| self.learn_of_etcd(node));
-            }
-            (Some((_, rest)), true, Some(ApplyRules::Etcd)) if self.etcd.gone_at == u64::MAX => {
-                self.etcd.gone_at = now.saturating_add(rest).min(u64::MAX - 1);
-                self.schedule_end_of_etcd();
-            }
-            (_, _, Some(ApplyRules::Etcd)) if now < self.etcd.gone_at && is_faulty => {
-                let id = RequestId((ETCD.get() << 48) + now / SECOND);
-                let data = entry_of_etcd(id);
-                let (kind, in_term) = (EntryKind::Normal, self.nodes[leader].role.term);
-                let propose = ReplicaInput::FromState(ToReplica::Propose {
-                    id,
-                    data,
-                    kind,
-                    in_term,
-                    may_forward: false,
-                });
-                self.give_replica(leader, propose);
-            }
-            _ => {}
-        }
-    }
-
-    /// Checks a message that a member's replica sends, if it knows that its receiver runs etcd.
-    pub(super) fn check_for_etcd(&mut self, node: usize, message: &raftpb::Message) {
-        let is_request = message.request_snapshot != 0 || message.blank_boot != 0;
-        if is_request
-            && message.r#type() == MessageType::MsgAppResp
-            && self.etcd_known(node).contains(&MemberId(message.to))
-        {
-            let what = format!(
-                "member {} asks member {:x} for a snapshot, which etcd takes for a rejection",
-                self.nodes[node].id(),
-                message.to
-            );
-            self.object(Verdict::Correctness, "etcd", what);
-        }
-    }
-
-    /// Makes a proposal of the stand-in look like one of etcd, which names no term. Returns false
-    /// if it is lost instead: unlike etcd, the stand-in repeats what an earlier leader has missed.
-    pub(super) fn speak_as_etcd(&self, at: usize, message: &mut raftpb::Message) -> bool {
-        let (receiver, from) = (&self.nodes[at], MemberId(message.from));
-        if message.r#type() != MessageType::MsgProp || Some(from) != self.etcd.stand_in {
-            return true;
-        }
-        if !self.etcd_known(at).contains(&from) {
-            let is_news = |input| matches!(input, &ReplicaInput::EtcdMembers { .. });
-            return !receiver.replica_inbox.iter().any(is_news);
-        }
-        let term = std::mem::take(&mut message.term);
-        receiver.role.is_leader
-            && receiver.role.term.get() == term
-            && receiver.replica_inbox.is_empty()
-    }
 }

@@ -182,12 +182,12 @@ impl Clients {
             .enumerate()
             .map(|(n, rng)| LeaseClient::new(rng, n, shape).with_locker(Locker::new(setup, n)))
             .collect();
-        let new_worker = |n| Worker::new(n, shape).beside_etcd(Etcd::new(setup).takes_part());
+        let new_worker = |n| Worker::new(n, shape).beside_etcd(Etcd::new(plan, setup).takes_part());
         Self {
             workers: (0..workers).map(new_worker).collect(),
             watchers,
             lease_clients,
-            operator: Operator::default(),
+            operator: Operator::new(plan, setup),
             auth_admin: AuthAdmin::default(),
             has_auth_admin,
             rng,
@@ -321,7 +321,11 @@ impl<F: Factory, O: Observer> World<F, O> {
         match open.purpose {
             CallPurpose::Lease => self.lease_concluded(client, &outcome),
             CallPurpose::Lock => self.lock_concluded(client, outcome),
-            CallPurpose::MemberChange => self.member_change_concluded(&outcome),
+            CallPurpose::MemberChange => {
+                let next = self.next_node(self.clients.operator.node);
+                let action = self.clients.operator.conclude(&outcome, next);
+                self.perform(action);
+            }
             CallPurpose::AuthChange => self.order_concluded(client, &outcome),
             CallPurpose::LogIn => self.log_in_concluded(client, &outcome),
             CallPurpose::Last(number) => self.last_request_concluded(number, &outcome),
@@ -330,15 +334,30 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
-    /// Sends a message to a member. Returns the connection, or `None` if the message is lost.
-    fn send_up(&mut self, client: usize, node: usize, message: ToMember) -> Option<u32> {
-        let (a, b) = (Place::Client(client), Place::Member(node));
-        let Fate::Arrives { at, connection, .. } = self.network.send(self.now(), a, b, 1) else {
+    /// Sends the message that `event` makes for a connection. Returns that connection, or `None` if
+    /// the message is lost.
+    fn transmit(
+        &mut self,
+        from: Place,
+        to: Place,
+        event: impl FnOnce(u32) -> Event,
+    ) -> Option<u32> {
+        let Fate::Arrives { at, connection, .. } = self.network.send(self.now(), from, to, 1)
+        else {
             return None;
         };
-        let event = Event::Up(client, node, connection, message);
-        self.queue.push(at, Class::Network, event);
+        self.queue.push(at, Class::Network, event(connection));
         Some(connection)
+    }
+
+    fn send_up(&mut self, client: usize, node: usize, message: ToMember) -> Option<u32> {
+        let event = |connection| Event::Up(client, node, connection, message);
+        self.transmit(Place::Client(client), Place::Member(node), event)
+    }
+
+    fn send_down(&mut self, node: usize, client: usize, message: ToClient) -> Option<u32> {
+        let event = |connection| Event::Down(node, client, connection, message);
+        self.transmit(Place::Member(node), Place::Client(client), event)
     }
 
     /// Sends a client's message on its stream. A lost message ends the stream.
@@ -354,17 +373,6 @@ impl<F: Factory, O: Observer> World<F, O> {
         if sent.is_none() || before.is_some() && before != sent {
             self.break_stream(stream);
         }
-    }
-
-    /// Sends a message to a client. Returns the connection, or `None` if the message is lost.
-    fn send_down(&mut self, node: usize, client: usize, message: ToClient) -> Option<u32> {
-        let (a, b) = (Place::Member(node), Place::Client(client));
-        let Fate::Arrives { at, connection, .. } = self.network.send(self.now(), a, b, 1) else {
-            return None;
-        };
-        let event = Event::Down(node, client, connection, message);
-        self.queue.push(at, Class::Network, event);
-        Some(connection)
     }
 
     pub(super) fn arrive_up(&mut self, client: usize, node: usize, over: u32, message: ToMember) {
@@ -483,14 +491,11 @@ impl<F: Factory, O: Observer> World<F, O> {
         let checked = who.and_then(|who| check_read(view, &who, &read));
         let outcome =
             checked.map_err(ReadError::Refused).and_then(|()| read.read(&self.factory, view));
-        let outcome = match outcome {
-            Ok(outcome) => outcome,
-            Err(ReadError::Refused(refusal)) => Outcome::Refused(refusal),
-            Err(ReadError::Fault(fault)) => {
-                return self.halt(node, fault.what);
-            }
-        };
-        self.answer(node, call, outcome);
+        match outcome {
+            Ok(outcome) => self.answer(node, call, outcome),
+            Err(ReadError::Refused(refusal)) => self.answer(node, call, Outcome::Refused(refusal)),
+            Err(ReadError::Fault(fault)) => self.halt(node, fault.what),
+        }
     }
 
     /// Sends an answer, if the client still waits for it.
@@ -583,12 +588,10 @@ impl<F: Factory, O: Observer> World<F, O> {
             ToClient::Answer(call, outcome) if is_here => self.conclude(call, outcome),
             ToClient::Answer(..) => {}
             ToClient::Frame { stream, .. } if !is_here => self.break_stream(stream),
-            ToClient::Frame { stream, frame } => {
-                let is_open = self.clients.streams.get(&stream).is_some_and(|s| !s.is_broken);
-                if is_open {
-                    self.take_frame(client, stream, frame);
-                }
+            ToClient::Frame { stream, frame } if self.is_whole(stream) => {
+                self.take_frame(client, stream, frame)
             }
+            ToClient::Frame { .. } => {}
             ToClient::Broken(stream) => self.stream_broke(client, stream),
         }
     }

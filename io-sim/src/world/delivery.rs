@@ -166,7 +166,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         match StateInput::from_peer(from, message) {
             Ok(input) => self.give_state(at, input),
             Err(mut message) => {
-                if self.speak_as_etcd(at, &mut message) {
+                if self.etcd.disguise(self.now(), at, &self.nodes[at], &mut message) {
                     self.give_replica(at, ReplicaInput::Peer { from, message });
                 }
             }

@@ -97,7 +97,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             network,
             clients,
             backups: Backups::new(&plan, &setup),
-            etcd: Etcd::new(&setup),
+            etcd: Etcd::new(&plan, &setup),
             altered_in: Vec::new(),
             trace: Trace::new(wanted),
             phase: Phase::Faults,
@@ -145,7 +145,7 @@ impl<F: Factory, O: Observer> World<F, O> {
                 self.queue.push(at, Class::Fault, Event::AlterDigest(node as usize));
             }
         }
-        self.schedule_etcd();
+        self.perform(self.etcd.begin());
         self.queue.push(self.plan.healing(), Class::Fault, Event::Heal);
     }
 
@@ -211,7 +211,9 @@ impl<F: Factory, O: Observer> World<F, O> {
             }
             Event::Identify(node) => self.turn_identity(node),
             Event::StopForCopy(node, rest) => self.stop_for_copy(node, rest),
-            Event::EtcdNews(node) => self.learn_of_etcd(node),
+            Event::EtcdNews(node) => {
+                self.perform(self.etcd.news(self.now(), node, &self.nodes[node]))
+            }
             Event::Etcd => self.turn_etcd(),
             Event::AlterDigest(node) => self.alter_digest(node),
             Event::Backup(node, boot, event) => self.step_backup(node, boot, *event),
@@ -486,7 +488,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             self.reset_links(node);
         }
         let now = self.queue.now();
-        self.nodes[node].config.etcd_members = self.etcd_known(node);
+        self.nodes[node].config.etcd_members = self.etcd.known_to(now, node, self.nodes[node].id());
         let Node { config, boot, .. } = &mut self.nodes[node];
         config.rules_known = rules_known(&self.setup, config, *boot);
         let opened = self.nodes[node].open(&self.factory, &self.setup, now);

@@ -189,8 +189,12 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Whether a lagging backup still has time: until `due`, plus the time to write one base.
     fn awaits_backup(&self, due: u64) -> bool {
-        self.now() < due + self.backups.base_time_max()
-            && self.inside().any(|node| self.check_backed_up(node).is_err())
+        self.now() < due + self.backups.base_time_max() && self.check_backed_up().is_err()
+    }
+
+    fn check_backed_up(&self) -> Result<(), String> {
+        self.inside()
+            .try_for_each(|node| self.backups.check_backed_up(self.now(), &self.nodes[node]))
     }
 
     fn check_at_rest(&mut self) -> Result<(), String> {
@@ -202,7 +206,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         if lockers.any(|locker| locker.is_waiting()) {
             return Err("a client waits in a queue, although all leases have ended".into());
         }
-        self.inside().try_for_each(|node| self.check_backed_up(node))
+        self.check_backed_up()
     }
 
     /// Checks that all members store the same rows. A digest covers what entries wrote, but not
@@ -291,7 +295,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             self.conclude(call, Outcome::Unknown);
         }
         let first = self.inside().next();
-        self.tell_final_bucket(first.map_or(0, |node| self.nodes[node].applied.0.get()));
+        self.finish_backups(first.map_or(0, |node| self.nodes[node].applied.0.get()));
         let quorum = self.quorum();
         self.tell(&Observation::Finished { quorum });
         self.phase = Phase::Done;

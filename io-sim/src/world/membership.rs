@@ -22,7 +22,7 @@ use super::driver::{Event, Phase, World};
 use super::factory::Factory;
 use super::network::Place;
 use super::observe::{Observation, Observer, Stop};
-use super::operator::{Wanted, machine_at};
+use super::operator::machine_at;
 use super::queue::Class;
 use super::shell_observation::ShellObservation;
 
@@ -137,13 +137,7 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// The machine that runs, or will run, this member.
     pub(super) fn machine_of(&self, id: MemberId) -> Option<usize> {
-        let is_it = |node: &super::node::Node<F>| node.id() == id;
-        let awaits = |unsure: &Wanted| match unsure {
-            Wanted::Add { id: wanted, machine, .. } if *wanted == id => Some(*machine),
-            _ => None,
-        };
-        let living = self.nodes.iter().position(is_it);
-        living.or_else(|| self.clients.operator.unconfirmed.iter().find_map(awaits))
+        self.clients.operator.machine_of(&self.nodes, id)
     }
 
     /// Whether the quorum survives the loss of these machines (a bit mask) in every possible

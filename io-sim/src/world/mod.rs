@@ -11,7 +11,7 @@
 //! ```
 //!
 //! Reading order: [`plan`], `node`, `driver`, `start`, `outputs`, `faults`, `losses`,
-//! `mistakes`, `client`, `operator`, `membership`, `liveness_phase`, [`run`](mod@run).
+//! `mistakes`, `client`, `actors`, `operator`, `membership`, `liveness_phase`, [`run`](mod@run).
 //!
 //! Invariants:
 //! - the same plan gives the same trace: random numbers are drawn by key, and the queue defines the
@@ -25,6 +25,7 @@
 // Deprecated aliases.
 pub use crate::renamed::in_world::*;
 
+mod actors;
 mod aim;
 mod auth_admin;
 mod backups;

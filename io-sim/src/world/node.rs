@@ -39,6 +39,7 @@ use super::plan::Setup;
 use super::proposals::Proposals;
 use super::recorded::Replay;
 use super::rng::Rng;
+use super::single::Directory;
 use super::start::Identity;
 use super::table::Content;
 use super::turns::{ConfStateIndex, PlannedCrash};
@@ -281,6 +282,11 @@ impl<F: Factory> Node<F> {
         (self.applied, self.disk.stored) = ((LogIndex(0), 0), LogIndex(0));
         (self.acknowledged, self.known) = (LogIndex(0), Arc::default());
         self.disk.failing = None;
+    }
+
+    /// Its configuration and its store.
+    pub(super) fn directory(&self) -> Directory {
+        Directory { config: self.config.clone(), store: self.disk.store.snapshot() }
     }
 
     /// Whether it runs.

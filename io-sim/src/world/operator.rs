@@ -19,13 +19,13 @@ use quorate_core::member::MemberKind;
 use quorate_core::{Request, View};
 use quorate_proto::etcdserverpb as pb;
 
-use super::client::CallPurpose;
-use super::driver::{Event, MILLISECOND, Phase, World};
+use super::actors::Action;
 use super::factory::Factory;
 use super::membership::MemberList;
-use super::observe::{Observer, Operation, Outcome};
-use super::plan::{MemberChange, Setup};
-use super::queue::Class;
+use super::node::Node;
+use super::observe::Outcome;
+use super::plan::{MemberChange, Plan, Setup};
+use super::rng::Rng;
 use super::wrong_requests;
 
 /// Maximum number of attempts for a change.
@@ -123,23 +123,22 @@ impl Wanted {
 /// The client that makes membership changes.
 #[derive(Default)]
 pub(super) struct Operator {
+    /// Whether it also makes requests that must be refused.
+    pub(super) errs: bool,
+    /// The IDs of new members follow this one.
+    ids_after: u64,
     queued_changes: VecDeque<MemberChange>,
     wanted_change: Option<Wanted>,
     tries: u32,
-    is_waiting: bool,
+    pub(super) is_waiting: bool,
     /// Whether an earlier request for the wanted change may still take effect.
     is_repetition: bool,
-    node: usize,
+    /// The machine that it calls.
+    pub(super) node: usize,
     /// Number of IDs and URLs assigned so far.
     given: u64,
     /// Requested changes that are in no member list yet, and may still take effect.
     pub(super) unconfirmed: Vec<Wanted>,
-}
-
-impl Operator {
-    fn drop_change(&mut self) {
-        (self.wanted_change, self.tries) = (None, 0);
-    }
 }
 
 /// Whether the change may still take effect after this outcome.
@@ -160,183 +159,169 @@ pub(super) fn is_unconfirmed(outcome: &Outcome) -> bool {
     }
 }
 
-impl<F: Factory, O: Observer> World<F, O> {
-    /// The plan's next membership change is due.
-    pub(super) fn begin_member_change(&mut self, number: usize) {
-        if let Some(next) = self.plan.member_changes.get(number + 1) {
-            self.queue.push(next.at, Class::Client, Event::MemberChange(number + 1));
-        }
-        let member_change = self.plan.member_changes[number].member_change;
-        self.clients.operator.queued_changes.push_back(member_change);
+impl Operator {
+    pub(super) fn new(plan: &Plan, setup: &[Setup]) -> Self {
+        let errs = setup.contains(&Setup::WrongRequests {});
+        Self { errs, ids_after: plan.shape.nodes + 10, ..Self::default() }
     }
 
-    /// Reads the member list, and requests the next change.
-    pub(super) fn wake_operator(&mut self) {
-        let errs = self.setup.contains(&Setup::WrongRequests {});
-        if self.phase != Phase::Faults || self.plan.member_changes.is_empty() && !errs {
-            return;
-        }
-        let client = self.clients.operator_number();
-        let rest = self.clients.rng[client].between(100, 1_500) * MILLISECOND;
-        self.queue.push(self.now() + rest, Class::Client, Event::Wake(client));
-        self.start_newcomers();
-        self.dial_around();
-        if self.clients.operator.is_waiting {
-            return;
-        }
-        let Some(view) = self.ask_around() else { return };
-        self.settle_change(&view);
-        if self.clients.operator.wanted_change.is_none()
-            && let Some(member_change) = self.clients.operator.queued_changes.pop_front()
-        {
-            self.clients.operator.wanted_change = self.resolve(member_change, &view);
-        }
-        if errs && self.clients.operator.wanted_change.is_none() {
-            return self.ask_wrongly(client, &view);
-        }
-        self.ask_for_change(client);
+    /// Takes a planned change, which it makes after the earlier ones.
+    pub(super) fn queue(&mut self, change: MemberChange) {
+        self.queued_changes.push_back(change);
     }
 
-    fn ask_wrongly(&mut self, client: usize, view: &View) {
-        let call = self.next_call();
-        let Some(request) = wrong_requests::draw(view, call, &mut self.clients.rng[client]) else {
-            return;
-        };
-        self.clients.operator.is_waiting = true;
-        let node = self.clients.operator.node;
-        self.call(client, node, CallPurpose::MemberChange, Operation::Request(request));
-    }
-
-    /// Ends a change that the list shows, or that failed too often.
-    fn settle_change(&mut self, view: &View) {
-        let operator = &mut self.clients.operator;
-        let Some(wanted_change) = &operator.wanted_change else { return };
-        let is_shown = match wanted_change {
+    /// Ends a change that the view shows or that failed too often, and chooses the next one. The
+    /// quorum survives the loss of any one machine in the bit mask `dispensable`.
+    pub(super) fn choose<F: Factory>(
+        &mut self,
+        view: &View,
+        nodes: &mut [Node<F>],
+        newest: &MemberList,
+        dispensable: u64,
+    ) -> Option<Action> {
+        let is_shown = self.wanted_change.as_ref().map(|wanted| match wanted {
             Wanted::MoveLeader(to) => view.facts().role.leader == Some(*to),
             other => other.is_done(&MemberList::shown(view)),
+        });
+        if is_shown == Some(false) && self.tries < TRIES_MAX {
+            return None;
+        }
+        self.drop_change();
+        let change = self.queued_changes.pop_front()?;
+        self.wanted_change = self.resolve(change, view, nodes, newest);
+        let (MemberChange::Replace { .. }, Some(Wanted::Remove(id))) =
+            (change, &self.wanted_change)
+        else {
+            return None;
         };
-        if is_shown || operator.tries >= TRIES_MAX {
-            operator.drop_change();
+        // The machine is lost with its disk. Its member is removed, and a new one is added.
+        let lost = nodes.iter().position(|node| node.id() == *id);
+        let lost = lost.filter(|node| dispensable >> node & 1 == 1);
+        match lost {
+            Some(_) => self.queued_changes.push_front(MemberChange::Add { learner: 0 }),
+            None => self.drop_change(),
         }
+        lost.map(Action::Lose)
     }
 
-    fn ask_for_change(&mut self, client: usize) {
-        let operator = &mut self.clients.operator;
-        let Some(wanted_change) = &mut operator.wanted_change else { return };
-        operator.tries += 1;
-        if let Wanted::Add { id, .. } = wanted_change {
-            operator.given += 1;
-            *id = MemberId(self.plan.shape.nodes + 10 + operator.given);
-        }
-        let wanted_change = wanted_change.clone();
-        let changes_voters = !matches!(wanted_change, Wanted::MoveLeader(_) | Wanted::Update(..));
-        operator.is_repetition = operator.unconfirmed.contains(&wanted_change);
-        if changes_voters && !operator.is_repetition {
-            operator.unconfirmed.push(wanted_change.clone());
-        }
-        operator.is_waiting = true;
-        let node = operator.node;
-        self.next_call();
-        let operation = Operation::Request(wanted_change.request());
-        self.call(client, node, CallPurpose::MemberChange, operation);
+    /// Requests the wanted change, or else something wrong. Takes a number for the call.
+    pub(super) fn request(
+        &mut self,
+        view: &View,
+        last_call: &mut u64,
+        rng: &mut Rng,
+    ) -> Option<Action> {
+        *last_call += u64::from(self.wanted_change.is_some() || self.errs);
+        let request = match &mut self.wanted_change {
+            None if self.errs => wrong_requests::draw(view, *last_call, rng)?,
+            None => return None,
+            Some(wanted) => {
+                self.tries += 1;
+                if let Wanted::Add { id, .. } = wanted {
+                    self.given += 1;
+                    *id = MemberId(self.ids_after + self.given);
+                }
+                let changes_voters = !matches!(wanted, Wanted::MoveLeader(_) | Wanted::Update(..));
+                self.is_repetition = self.unconfirmed.contains(wanted);
+                if changes_voters && !self.is_repetition {
+                    self.unconfirmed.push(wanted.clone());
+                }
+                wanted.request()
+            }
+        };
+        self.is_waiting = true;
+        Some(Action::Call(self.node, request))
     }
 
-    pub(super) fn member_change_concluded(&mut self, outcome: &Outcome) {
-        let node = self.next_node(self.clients.operator.node);
-        let operator = &mut self.clients.operator;
-        operator.is_waiting = false;
-        let is_answered = matches!(outcome, Outcome::Response(_));
-        if !is_answered {
-            operator.node = node;
-        }
+    /// Takes the outcome of its call. Without an answer, it goes on with the machine `next`.
+    pub(super) fn conclude(&mut self, outcome: &Outcome, next: usize) -> Option<Action> {
+        self.is_waiting = false;
         // A learner's refusal says nothing about earlier requests.
         let is_by_learner = *outcome == Outcome::Refused(Refusal::NotSupportedForLearner);
-        let may_happen = is_unconfirmed(outcome) || is_by_learner && operator.is_repetition;
-        if !may_happen && let Some(wanted_change) = &operator.wanted_change {
-            operator.unconfirmed.retain(|unsure| unsure != wanted_change);
+        let may_happen = is_unconfirmed(outcome) || is_by_learner && self.is_repetition;
+        if !may_happen && let Some(wanted) = &self.wanted_change {
+            self.unconfirmed.retain(|other| other != wanted);
         }
-        if is_answered {
-            let word = operator.wanted_change.as_ref().map_or("no-member-change", Wanted::word);
-            operator.drop_change();
-            self.count_fired(word);
+        if !matches!(outcome, Outcome::Response(_)) {
+            self.node = next;
+            return None;
         }
+        let word = self.wanted_change.as_ref().map_or("no-member-change", Wanted::word);
+        self.drop_change();
+        Some(Action::Count(word))
+    }
+
+    /// The machine that runs, or will run, this member.
+    pub(super) fn machine_of<F: Factory>(&self, nodes: &[Node<F>], id: MemberId) -> Option<usize> {
+        let awaits = |unconfirmed: &Wanted| match unconfirmed {
+            Wanted::Add { id: wanted, machine, .. } if *wanted == id => Some(*machine),
+            _ => None,
+        };
+        let living = nodes.iter().position(|node| node.id() == id);
+        living.or_else(|| self.unconfirmed.iter().find_map(awaits))
+    }
+
+    fn drop_change(&mut self) {
+        (self.wanted_change, self.tries) = (None, 0);
     }
 
     /// Converts a planned change to a request, if it is possible.
-    fn resolve(&mut self, member_change: MemberChange, view: &View) -> Option<Wanted> {
+    fn resolve<F: Factory>(
+        &mut self,
+        change: MemberChange,
+        view: &View,
+        nodes: &mut [Node<F>],
+        newest: &MemberList,
+    ) -> Option<Wanted> {
         let members = &view.facts().members;
-        let pick = |place: u64| {
-            let count = members.len().max(1) as u64;
-            members.get((place % count) as usize).map(|member| MemberId(member.id))
-        };
-        let may_shrink = members.len() > MEMBERS_MIN;
-        match member_change {
-            MemberChange::Add { learner } => self.resolve_addition(learner == 1),
+        let mut ids = members.iter().map(|member| MemberId(member.id));
+        let pick = |place: u64| ids.clone().nth(place as usize % members.len().max(1));
+        let remove = |id: Option<_>| id.filter(|_| members.len() > MEMBERS_MIN).map(Wanted::Remove);
+        match change {
+            MemberChange::Add { learner } => self.resolve_addition(learner == 1, nodes, newest),
             MemberChange::Promote {} => {
                 let learner =
                     members.iter().find(|it| MemberKind::of(it) == MemberKind::Learner)?;
                 Some(Wanted::Promote(MemberId(learner.id)))
             }
-            MemberChange::Remove { place } if may_shrink => pick(place).map(Wanted::Remove),
-            MemberChange::RemoveLeader {} if may_shrink => {
-                view.facts().role.leader.map(Wanted::Remove)
-            }
-            MemberChange::RemoveSilent {} if may_shrink => {
-                let is_down = |id: &MemberId| {
-                    self.machine_of(*id).is_none_or(|node| !self.nodes[node].is_up())
-                };
-                let mut ids = members.iter().map(|member| MemberId(member.id));
-                ids.find(is_down).map(Wanted::Remove)
-            }
-            MemberChange::Replace { place } => pick(place).and_then(|id| self.replace(id)),
+            MemberChange::Remove { place } => remove(pick(place)),
+            MemberChange::RemoveLeader {} => remove(view.facts().role.leader),
+            MemberChange::RemoveSilent {} => remove(
+                ids.find(|id| self.machine_of(nodes, *id).is_none_or(|at| !nodes[at].is_up())),
+            ),
+            MemberChange::Replace { place } => pick(place).map(Wanted::Remove),
             MemberChange::Update { place } => {
-                self.clients.operator.given += 1;
-                let url = format!("http://moved-{}:2380", self.clients.operator.given);
+                self.given += 1;
+                let (id, url) = (pick(place)?, format!("http://moved-{}:2380", self.given));
                 // The machine is reached at its old URL, too.
-                let id = pick(place)?;
-                let node = self.nodes.iter_mut().find(|node| node.id() == id)?;
-                node.identity.urls.push(url.clone());
+                nodes.iter_mut().find(|node| node.id() == id)?.identity.urls.push(url.clone());
                 Some(Wanted::Update(id, url))
             }
             MemberChange::MoveLeader { place } => pick(place).map(Wanted::MoveLeader),
-            MemberChange::Remove { .. }
-            | MemberChange::RemoveLeader {}
-            | MemberChange::RemoveSilent {} => None,
         }
     }
 
-    fn resolve_addition(&mut self, is_learner: bool) -> Option<Wanted> {
-        let (member_list, unconfirmed) = (&self.member_list, &self.clients.operator.unconfirmed);
+    fn resolve_addition<F: Factory>(
+        &mut self,
+        is_learner: bool,
+        nodes: &mut [Node<F>],
+        newest: &MemberList,
+    ) -> Option<Wanted> {
         let may_come = |url: &String| {
             let is_it =
-                |unsure: &Wanted| matches!(unsure, Wanted::Add { url: it, .. } if it == url);
-            member_list.has_url(url) || unconfirmed.iter().any(is_it)
+                |wanted: &Wanted| matches!(wanted, Wanted::Add { url: it, .. } if it == url);
+            newest.has_url(url) || self.unconfirmed.iter().any(is_it)
         };
-        for node in &mut self.nodes {
+        for node in &mut *nodes {
             node.awaits = node.awaits.take().filter(&may_come);
         }
-        let machine = self.nodes.iter().position(|node| node.is_free())?;
+        let machine = nodes.iter().position(|node| node.is_free())?;
         // Half of all members that replace another one get its URL.
-        let former = self.nodes[machine].former_url.take().filter(|url| !may_come(url));
-        let operator = &mut self.clients.operator;
-        operator.given += 1;
-        let former = former.filter(|_| operator.given.is_multiple_of(2));
-        let url = former.unwrap_or_else(|| url_of(machine, operator.given));
-        self.nodes[machine].awaits = Some(url.clone());
+        let former = nodes[machine].former_url.take().filter(|url| !may_come(url));
+        self.given += 1;
+        let former = former.filter(|_| self.given.is_multiple_of(2));
+        let url = former.unwrap_or_else(|| url_of(machine, self.given));
+        nodes[machine].awaits = Some(url.clone());
         Some(Wanted::Add { id: MemberId(0), machine, url, is_learner })
-    }
-
-    /// Loses a machine with its disk, if the quorum survives. Its member is removed, and a new one
-    /// is added.
-    fn replace(&mut self, id: MemberId) -> Option<Wanted> {
-        let node = self.nodes.iter().position(|node| node.id() == id)?;
-        if !self.quorum_survives(1 << node) {
-            return None;
-        }
-        self.note(None, || format!("! {id} is lost with its disk"));
-        self.count_fired("replaced");
-        self.wipe(node);
-        self.clients.operator.queued_changes.push_front(MemberChange::Add { learner: 0 });
-        Some(Wanted::Remove(id))
     }
 }

@@ -156,7 +156,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             *acknowledged = sent.index.max(*acknowledged);
         }
         self.tell(&Observation::Sent(sent));
-        self.check_for_etcd(node, &message);
+        self.perform(self.etcd.check(self.now(), node, sent.from, &message));
         let content = snapshot.and_then(|it| Content::copied(&*it.into_rows()).ok());
         self.send(node, to, PeerMessage { message: Some(Message::Raft(message)) }, content);
     }

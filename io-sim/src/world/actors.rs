@@ -1,0 +1,141 @@
+//! Connects the world with its actors: the operator, the backups, and the member that runs etcd.
+//!
+//! An actor owns its state. Its methods take what it may know, and return [`Action`]s.
+
+use quorate_core::Request;
+use quorate_core::backup::{Change, Leadership};
+use quorate_core::member::{ReplicaInput, StateInput};
+use quorate_core::time::Time;
+
+use super::backups::BackupEvent;
+use super::bucket::BucketObservation;
+use super::client::CallPurpose;
+use super::driver::{Event, MILLISECOND, Phase, World};
+use super::factory::Factory;
+use super::node::Node;
+use super::observe::{Observation, Observer, Operation, Verdict};
+use super::queue::Class;
+
+/// What the world does for an actor. Members are given by the number of their machine.
+pub(super) enum Action {
+    Schedule(u64, Class, Event),
+    /// Counts a fault or a change of this kind.
+    Count(&'static str),
+    /// Ends the run with a violation: the oracle's name, and the text.
+    Object(&'static str, String),
+    Tell(Observation),
+    TellBucket(BucketObservation),
+    ToReplica(usize, ReplicaInput),
+    ToState(usize, StateInput),
+    /// A machine is lost with its disk.
+    Lose(usize),
+    /// The operator calls a member.
+    Call(usize, Request),
+}
+
+/// The machines at the moment at which an actor acts.
+pub(super) struct Site<'a, F: Factory> {
+    pub(super) now: u64,
+    pub(super) has_faults: bool,
+    pub(super) leader: Option<usize>,
+    pub(super) nodes: &'a mut [Node<F>],
+}
+
+/// The site of a world. A method would borrow the actors, too.
+macro_rules! site {
+    ($world:ident) => {
+        Site {
+            now: $world.now(),
+            has_faults: $world.phase == Phase::Faults,
+            leader: $world.leader(),
+            nodes: &mut $world.nodes,
+        }
+    };
+}
+
+impl<F: Factory, O: Observer> World<F, O> {
+    pub(super) fn perform(&mut self, actions: impl IntoIterator<Item = Action>) {
+        for action in actions {
+            match action {
+                Action::Schedule(at, class, event) => self.queue.push(at, class, event),
+                Action::Count(word) => self.count_fired(word),
+                Action::Object(oracle, what) => self.object(Verdict::Correctness, oracle, what),
+                Action::Tell(seen) => self.tell(&seen),
+                Action::TellBucket(_) if self.violation.is_some() => {}
+                Action::TellBucket(seen) => {
+                    self.violation = self.observer.observe_bucket(Time(self.now()), &seen).err();
+                }
+                Action::ToReplica(node, input) => self.give_replica(node, input),
+                Action::ToState(node, input) => self.give_state(node, input),
+                Action::Lose(node) => {
+                    let id = self.nodes[node].id();
+                    self.note(None, || format!("! {id} is lost with its disk"));
+                    self.count_fired("replaced");
+                    self.wipe(node);
+                }
+                Action::Call(node, request) => {
+                    let (client, purpose) =
+                        (self.clients.operator_number(), CallPurpose::MemberChange);
+                    self.call(client, node, purpose, Operation::Request(request));
+                }
+            }
+        }
+    }
+
+    /// The plan's next membership change is due.
+    pub(super) fn begin_member_change(&mut self, number: usize) {
+        if let Some(next) = self.plan.member_changes.get(number + 1) {
+            self.queue.push(next.at, Class::Client, Event::MemberChange(number + 1));
+        }
+        self.clients.operator.queue(self.plan.member_changes[number].member_change);
+    }
+
+    /// Shows the operator the member list of some member.
+    pub(super) fn wake_operator(&mut self) {
+        let is_idle = self.plan.member_changes.is_empty() && !self.clients.operator.errs;
+        if self.phase != Phase::Faults || is_idle {
+            return;
+        }
+        let client = self.clients.operator_number();
+        let rest = self.clients.rng[client].between(100, 1_500) * MILLISECOND;
+        self.queue.push(self.now() + rest, Class::Client, Event::Wake(client));
+        self.start_newcomers();
+        self.dial_around();
+        if self.clients.operator.is_waiting {
+            return;
+        }
+        let Some(view) = self.ask_around() else { return };
+        let all = (0..self.nodes.len()).map(|node| 1 << node);
+        let dispensable = all.filter(|set| self.quorum_survives(*set)).sum();
+        let clients = &mut self.clients;
+        let loss = clients.operator.choose(&view, &mut self.nodes, &self.member_list, dispensable);
+        let call =
+            clients.operator.request(&view, &mut clients.last_call, &mut clients.rng[client]);
+        self.perform(loss.into_iter().chain(call));
+    }
+
+    pub(super) fn turn_etcd(&mut self) {
+        let actions = self.etcd.turn(&site!(self));
+        self.perform(actions);
+    }
+
+    pub(super) fn show_to_backup(
+        &mut self,
+        node: usize,
+        changes: Vec<Change>,
+        leads: Option<Leadership>,
+    ) {
+        let actions = self.backups.show(&mut site!(self), node, changes, leads);
+        self.perform(actions);
+    }
+
+    pub(super) fn step_backup(&mut self, node: usize, boot: u64, event: BackupEvent) {
+        let actions = self.backups.step(&mut site!(self), node, boot, event);
+        self.perform(actions);
+    }
+
+    pub(super) fn finish_backups(&mut self, applied: u64) {
+        let actions = self.backups.finish(&mut site!(self), &self.factory, &self.setup, applied);
+        self.perform(actions);
+    }
+}
