@@ -1,5 +1,6 @@
 //! The schedule a command works on: drawn from a seed, or read from a file.
 
+use std::ffi::OsString;
 use std::io;
 use std::path::PathBuf;
 
@@ -57,6 +58,15 @@ pub(super) struct Chosen {
 }
 
 impl Chosen {
+    /// The name of a page about the schedule: that of its file, or else of its seed.
+    pub(super) fn page_name(&self) -> PathBuf {
+        let stem = self.schedule.as_ref().and_then(|path| path.file_stem());
+        let seed = format!("seed_{}", self.seed.unwrap_or_default());
+        let mut name = stem.map_or(seed.into(), OsString::from);
+        name.push(".html");
+        name.into()
+    }
+
     /// Draws the schedule from the seed, or reads its file.
     pub(super) fn load<S: Scenario>(&self) -> Result<Schedule, io::Error> {
         let Some(path) = &self.schedule else {

@@ -62,7 +62,8 @@ pub(super) fn enabled() -> Option<&'static Bug> {
     ENABLED.get().copied()
 }
 
-/// Looks for each bug and prints the result. A bug that is not found is a failure.
+/// Looks for each bug and prints the result. A bug that is not found is a failure, unless it is
+/// known to be out of reach and was not asked for by name.
 pub(super) fn find_all(args: &PlantedArgs) -> Result<Found, io::Error> {
     let checkout = Checkout::open(&args.root)?;
     if args.no_run {
@@ -79,7 +80,7 @@ pub(super) fn find_all(args: &PlantedArgs) -> Result<Found, io::Error> {
     };
     let mut is_all_found = true;
     hunt.run(&args.names, &mut |bug, found| {
-        is_all_found &= found.seed.is_some();
+        is_all_found &= found.seed.is_some() || (args.names.is_empty() && bug.is_out_of_reach());
         say(&format!("{}: {}", bug.name, describe(found)));
     })?;
     Ok(if is_all_found { Found::Nothing } else { Found::Wrong })

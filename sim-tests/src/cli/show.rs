@@ -19,7 +19,8 @@ pub(super) struct ShowArgs {
     chosen: Chosen,
     #[command(flatten)]
     recording: RecordingArgs,
-    /// HTML file to write; `seed_N.html` or `recording.html` if not given.
+    /// HTML file to write; if not given, `seed_N.html`, the schedule's name with `.html`, or
+    /// `recording.html`.
     #[arg(long)]
     write: Option<PathBuf>,
 }
@@ -32,8 +33,7 @@ pub(super) fn show<S: Scenario>(args: &ShowArgs) -> Result<Found, io::Error> {
     }
     let schedule = args.chosen.load::<S>()?;
     let (account, plan) = (observe_schedule::<S>(&schedule, usize::MAX), schedule.plan);
-    let path = args.write.clone();
-    let path = path.unwrap_or_else(|| PathBuf::from(format!("seed_{}.html", plan.seed)));
+    let path = args.write.clone().unwrap_or_else(|| args.chosen.page_name());
     std::fs::write(&path, draw(&plan, &account))?;
     if let Some(failure) = &account.failure {
         say(&format!("seed {}: {}", plan.seed, failure.text));

@@ -115,16 +115,17 @@ fn test_of(schedule: &Schedule, failure: &Failure) -> String {
 /// The size of a schedule, in one line.
 fn sizes(Schedule { plan, setup, .. }: &Schedule) -> String {
     let random_fault = plan.fault_profile.fields().filter(|(_, value)| *value > 0).count();
-    format!(
-        "{} faults, {} calls, {} membership changes, {} auth changes, {} s, \
-         {random_fault} fault profile settings, {} lines of setup",
-        plan.faults.len(),
-        plan.client_calls.len(),
-        plan.member_changes.len(),
-        plan.auth_changes.len(),
-        plan.shape.seconds,
-        setup.len(),
-    )
+    let count = |count: usize, noun| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
+    [
+        count(plan.faults.len(), "fault"),
+        count(plan.client_calls.len(), "call"),
+        count(plan.member_changes.len(), "membership change"),
+        count(plan.auth_changes.len(), "auth change"),
+        format!("{} s", plan.shape.seconds),
+        count(random_fault, "fault profile setting"),
+        count(setup.len(), "line") + " of setup",
+    ]
+    .join(", ")
 }
 
 fn progress(runs: u64) -> ProgressBar {

@@ -23,7 +23,16 @@ pub const BUGS: &[Bug] = include!(concat!(env!("OUT_DIR"), "/bugs.rs"));
 /// Former and current name of each bug that was renamed.
 const FORMER_NAMES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/former_names.rs"));
 
+/// Names of the bugs whose file has the field `not found:`.
+const OUT_OF_REACH: &[&str] = include!(concat!(env!("OUT_DIR"), "/out_of_reach.rs"));
+
 impl Bug {
+    /// Whether its file says why the simulator does not find it.
+    #[must_use]
+    pub fn is_out_of_reach(&self) -> bool {
+        OUT_OF_REACH.contains(&self.name)
+    }
+
     /// Finds a bug by its current or former name.
     pub fn named(name: &str) -> io::Result<&'static Self> {
         let renamed = FORMER_NAMES.iter().find(|(former, _)| *former == name);

@@ -164,7 +164,7 @@ fn parse_failure(said: &str) -> Option<(u64, String)> {
     Some((seed.parse().ok()?, signature.join(", ")))
 }
 
-/// Reads the size of the shrunk plan from the output: `after 1 faults, 2 calls, ..`.
+/// Reads the size of the shrunk plan from the output: `after 1 fault, 2 calls, ..`.
 fn parse_sizes(said: &str) -> String {
     let after = said.lines().find_map(|line| line.strip_prefix("after"));
     after.unwrap_or_default().trim().to_owned()
@@ -212,6 +212,6 @@ mod tests {
         let said = "seeds   8\nseed 7: Liveness, raft, at 19.9s: x, y\nquorate-sim replay 7\n";
         assert_eq!(parse_failure(said), Some((7, "Liveness, raft".to_owned())));
         assert_eq!(parse_failure("seeds   8\n"), None);
-        assert_eq!(parse_sizes("before  9 faults\nafter   1 faults, 2 s\n"), "1 faults, 2 s");
+        assert_eq!(parse_sizes("before  9 faults\nafter   1 fault, 2 s\n"), "1 fault, 2 s");
     }
 }
