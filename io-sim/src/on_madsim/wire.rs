@@ -87,7 +87,7 @@ pub(super) async fn listen(arrivals: &mpsc::Sender<Arrival>) -> std::io::Result<
     let peers = Endpoint::bind(SocketAddr::from(([0, 0, 0, 0], PEER_PORT))).await?;
     let clients = Endpoint::bind(SocketAddr::from(([0, 0, 0, 0], CLIENT_PORT))).await?;
     for _ in 0..LISTENERS {
-        spawn(hear(peers.clone(), arrivals.clone()));
+        spawn(receive_from_peers(peers.clone(), arrivals.clone()));
         spawn(welcome(clients.clone(), arrivals.clone()));
     }
     Ok(peers)
@@ -102,7 +102,7 @@ pub(super) fn post(from: &Endpoint, to: SocketAddr, packet: Packet) {
     });
 }
 
-async fn hear(endpoint: Endpoint, arrivals: mpsc::Sender<Arrival>) {
+async fn receive_from_peers(endpoint: Endpoint, arrivals: mpsc::Sender<Arrival>) {
     while let Ok((payload, _)) = endpoint.recv_from_raw(TAG).await {
         let Ok(packet) = payload.downcast::<Packet>() else { continue };
         if arrivals.send(Arrival::Packet(*packet)).await.is_err() {

@@ -70,7 +70,7 @@ pub fn run(plan: Plan, observer: Box<dyn Observer>) -> Result<Report, String> {
     client_log.note(Time::ZERO, &plan.to_string());
     let trial = Trial::new(plan, &keyring, client_log);
     let (violation, lasted) = trial.run();
-    let RunState { client_log, changes, .. } = &*trial.course;
+    let RunState { client_log, changes, .. } = &*trial.run_state;
     Ok(Report {
         violation,
         lines: client_log.take_lines(),
@@ -82,7 +82,7 @@ pub fn run(plan: Plan, observer: Box<dyn Observer>) -> Result<Report, String> {
 
 struct Trial {
     plan: Rc<Plan>,
-    course: Rc<RunState>,
+    run_state: Rc<RunState>,
     grounds: Vec<Rc<Host>>,
 }
 
@@ -91,7 +91,7 @@ impl Trial {
         let plan = Rc::new(plan);
         let ground = |place| Rc::new(Host::new(place, &plan, keyring));
         let grounds = (0..MEMBERS).map(ground).collect();
-        let course = Rc::new(RunState {
+        let run_state = Rc::new(RunState {
             plan: Rc::clone(&plan),
             client_log,
             dialer: Dialer::new(Arc::clone(keyring)).by(Arc::new(TurmoilSockets)),
@@ -100,7 +100,7 @@ impl Trial {
             last_revision: Cell::new(None),
             changes: RefCell::default(),
         });
-        Self { plan, course, grounds }
+        Self { plan, run_state, grounds }
     }
 
     fn run(&self) -> (Option<Violation>, Duration) {
@@ -126,31 +126,31 @@ impl Trial {
                 Ok(false) => {}
                 Err(error) => break Some(crash(&error.to_string())),
             }
-            if let Some(objection) = self.course.client_log.objection() {
+            if let Some(objection) = self.run_state.client_log.objection() {
                 break Some(objection);
             }
         };
-        (violation.or_else(|| self.course.client_log.objection()), sim.elapsed())
+        (violation.or_else(|| self.run_state.client_log.objection()), sim.elapsed())
     }
 
     fn add_clients(&self, sim: &mut Sim<'_>) {
         let mut numbers = 0..CLIENTS;
         let mut next = |count| numbers.by_ref().take(count as usize).collect::<Vec<_>>();
-        let course = || Rc::clone(&self.course);
+        let run_state = || Rc::clone(&self.run_state);
         for number in next(WRITERS) {
-            sim.client(client_address(number), write(course(), number, false));
+            sim.client(client_address(number), write(run_state(), number, false));
         }
         for number in next(IMPATIENT_WRITERS) {
-            sim.client(client_address(number), write(course(), number, true));
+            sim.client(client_address(number), write(run_state(), number, true));
         }
         for (place, number) in next(WATCHERS).into_iter().enumerate() {
-            sim.client(client_address(number), follow(course(), number, place == 0));
+            sim.client(client_address(number), follow(run_state(), number, place == 0));
         }
         for number in next(LEASE_CLIENTS) {
-            sim.client(client_address(number), keep(course(), number));
+            sim.client(client_address(number), keep(run_state(), number));
         }
         for number in next(1) {
-            sim.client(client_address(number), audit(course(), number));
+            sim.client(client_address(number), audit(run_state(), number));
         }
     }
 }
@@ -186,9 +186,9 @@ impl Faults {
         while let Some((_, begins, fault)) = self.due.pop_if(|(at, ..)| *at <= now_ms) {
             let word = if begins { "begins" } else { "ends" };
             let at = Time::ZERO + sim.elapsed();
-            trial.course.client_log.note(at, &format!("{fault:?} {word}"));
+            trial.run_state.client_log.note(at, &format!("{fault:?} {word}"));
             if begins {
-                trial.course.client_log.count(name(fault));
+                trial.run_state.client_log.count(name(fault));
                 begin(sim, trial, fault);
             } else {
                 end(sim, fault);
@@ -205,7 +205,7 @@ impl Faults {
             }
         }
         if now_ms >= HEALS_AT_MS && !std::mem::replace(&mut self.is_healed, true) {
-            trial.course.client_log.note(Time::ZERO + sim.elapsed(), "healed");
+            trial.run_state.client_log.note(Time::ZERO + sim.elapsed(), "healed");
         }
     }
 }

@@ -220,7 +220,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             Event::Upkeep => self.keep_up(),
             Event::GiveUp(call) => self.give_up(call),
             Event::Heal => self.heal(),
-            Event::Look => self.look(),
+            Event::CheckLiveness => self.check_liveness(),
             // Events of an earlier run of the member.
             _ => {}
         }

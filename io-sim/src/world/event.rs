@@ -64,7 +64,7 @@ pub(super) enum Event {
     /// Faults end within the quorum.
     Heal,
     /// Check whether everything due has happened.
-    Look,
+    CheckLiveness,
 }
 
 /// The end of a lasting fault.

@@ -6,10 +6,8 @@ use quorate_core::Role;
 use quorate_core::ids::{LogIndex, MemberId};
 
 use super::client::Watcher;
+use super::driver::{MILLISECOND, SECOND};
 use super::plan::Shape;
-
-const MILLISECOND: u64 = 1_000_000;
-const SECOND: u64 = 1_000 * MILLISECOND;
 
 /// Time in which all clients must be served, and all watchers catch up, in nanoseconds.
 pub(crate) const TIMEOUT: u64 = 60 * SECOND;
@@ -42,22 +40,22 @@ pub(crate) fn check_leader(roles: &[Role], quorum: &[MemberId]) -> Result<(), St
     let leader = first.and_then(|(_, leader)| leader);
     let is_inside = leader.is_some_and(|leader| quorum.contains(&leader));
     let is_led = roles.iter().filter(|role| role.is_leader).count() == 1;
-    let told = || format!("no leader for 10 election timeouts: {roles:?}");
-    (is_agreed && is_inside && is_led).then_some(()).ok_or_else(told)
+    let objection = || format!("no leader for 10 election timeouts: {roles:?}");
+    (is_agreed && is_inside && is_led).then_some(()).ok_or_else(objection)
 }
 
 /// Checks that all keys were put.
 pub(crate) fn check_served(have: usize, shape: &Shape) -> Result<(), String> {
     let want = shape.keys;
-    let told = || format!("only {have} of {want} puts were answered after healing");
-    (have as u64 == want).then_some(()).ok_or_else(told)
+    let objection = || format!("only {have} of {want} puts were answered after healing");
+    (have as u64 == want).then_some(()).ok_or_else(objection)
 }
 
 /// Checks that members are equal, given each member's applied index and digest.
 pub(crate) fn check_equal(applied: &[(LogIndex, u64)]) -> Result<(), String> {
     let is_equal = applied.windows(2).all(|pair| pair[0] == pair[1]);
-    let told = || format!("members differ: (applied, digest) = {applied:?}");
-    is_equal.then_some(()).ok_or_else(told)
+    let objection = || format!("members differ: (applied, digest) = {applied:?}");
+    is_equal.then_some(()).ok_or_else(objection)
 }
 
 /// Checks that a watcher received the last put of each key it watches, given each key's revision.

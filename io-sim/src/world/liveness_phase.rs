@@ -27,7 +27,7 @@ use super::queue::Class;
 use super::upkeep::{records_until, superfluous};
 
 /// Interval between two checks.
-const LOOK_EVERY: u64 = 100 * MILLISECOND;
+const CHECK_EVERY: u64 = 100 * MILLISECOND;
 
 impl<F: Factory, O: Observer> World<F, O> {
     pub(super) fn is_inside(&self, node: usize) -> bool {
@@ -82,7 +82,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.tell(&Observation::Healed { quorum });
         let timeout = self.plan.shape.election_ms * MILLISECOND;
         self.phase = Phase::Electing(now + 10 * timeout);
-        self.queue.push(now + LOOK_EVERY, Class::Fault, Event::Look);
+        self.queue.push(now + CHECK_EVERY, Class::Fault, Event::CheckLiveness);
     }
 
     fn heal_member(&mut self, node: usize) {
@@ -137,7 +137,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// Checks whether everything due has happened.
-    pub(super) fn look(&mut self) {
+    pub(super) fn check_liveness(&mut self) {
         let now = self.now();
         self.start_newcomers();
         self.dial_around();
@@ -184,7 +184,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             },
             Phase::Faults | Phase::Done => return,
         }
-        self.queue.push(now + LOOK_EVERY, Class::Fault, Event::Look);
+        self.queue.push(now + CHECK_EVERY, Class::Fault, Event::CheckLiveness);
     }
 
     /// Whether a lagging backup still has time: until `due`, plus the time to write one base.

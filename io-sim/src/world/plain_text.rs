@@ -25,14 +25,22 @@ macro_rules! worded_enum {
             /// The words of all variants.
             pub const WORDS: &'static [&'static str] = &[$($word,)*];
 
+            /// All variants, in the same order, with every number 0.
+            pub const KINDS: &'static [Self] = &[$(Self::$variant { $($field: 0,)* },)*];
+
+            /// Name and value of each number.
+            pub fn fields(&self) -> Vec<(&'static str, u64)> {
+                match *self {
+                    $(Self::$variant { $($field),* } => vec![$((stringify!($field), $field)),*],)*
+                }
+            }
+
             /// Appends the word and the numbers.
             pub fn write(&self, line: &mut String) {
                 use std::fmt::Write;
                 line.push_str(self.word());
-                match self {
-                    $(Self::$variant { $($field),* } => {
-                        $(write!(line, " {}", $field).expect("a string takes all");)*
-                    })*
+                for (_, number) in self.fields() {
+                    write!(line, " {number}").expect("a string takes all");
                 }
             }
 

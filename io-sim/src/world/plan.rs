@@ -15,8 +15,10 @@ pub use crate::renamed::in_world_plan::*;
 
 use super::plain_text::{worded_enum, worded_struct};
 
-mod calls;
+pub(super) mod calls;
+mod choices;
 mod generate;
+mod load;
 mod mistakes;
 mod schedule;
 mod text;

@@ -88,14 +88,17 @@ mod tests {
         let put = InternalRaftRequest { put: Some(<_>::default()), ..<_>::default() };
         let delete = InternalRaftRequest { delete_range: Some(<_>::default()), ..<_>::default() };
         let mut alarms = Alarms::default();
-        let mut told = |action, kind| {
+        let mut refusals_after = |action, kind| {
             alarms.apply(&alarm(action, kind));
             [&put, &delete].map(|request| alarms.check(request).err())
         };
-        assert_eq!(told(AlarmAction::Activate, AlarmType::Nospace), [Some(Refusal::NoSpace), None]);
+        assert_eq!(
+            refusals_after(AlarmAction::Activate, AlarmType::Nospace),
+            [Some(Refusal::NoSpace), None]
+        );
         let corrupt = [Some(Refusal::Corrupt); 2];
-        assert_eq!(told(AlarmAction::Activate, AlarmType::Corrupt), corrupt);
-        assert_eq!(told(AlarmAction::Deactivate, AlarmType::Nospace), corrupt);
-        assert_eq!(told(AlarmAction::Deactivate, AlarmType::Corrupt), [None, None]);
+        assert_eq!(refusals_after(AlarmAction::Activate, AlarmType::Corrupt), corrupt);
+        assert_eq!(refusals_after(AlarmAction::Deactivate, AlarmType::Nospace), corrupt);
+        assert_eq!(refusals_after(AlarmAction::Deactivate, AlarmType::Corrupt), [None, None]);
     }
 }

@@ -203,7 +203,7 @@ impl Model {
         let outcome = check(call, self.settings.txn_ops_max).and_then(|()| match call {
             Call::Range(range) => Ok((self.range(range, compaction)?, Effect::default())),
             Call::Put(_) | Call::DeleteRange(_) => txn::single(self, call),
-            Call::Txn(txn) => txn::whole(self, txn, compaction),
+            Call::Txn(txn) => txn::execute_outermost(self, txn, compaction),
             Call::Compact(compact) => self.compact(compact),
             Call::LeaseGrant(grant) => self.grant(grant),
             Call::LeaseRevoke(revoke) => self.revoke(revoke),

@@ -192,14 +192,14 @@ fn a_transaction_is_one_revision_and_sees_itself() {
     let txn = pb::TxnRequest { success, ..Default::default() };
     let Ok(Reply::Txn(reply)) = model.apply(&Call::Txn(txn)) else { panic!("not served") };
     assert_eq!(reply.header.unwrap().revision, 7);
-    let told: Vec<(i64, i64)> = reply.responses.iter().map(told).collect();
-    assert_eq!(told, [(6, 0), (7, 0), (7, 1), (7, 1), (0, 1)]);
+    let answers: Vec<(i64, i64)> = reply.responses.iter().map(revision_and_count).collect();
+    assert_eq!(answers, [(6, 0), (7, 0), (7, 1), (7, 1), (0, 1)]);
     let keys: Vec<_> = model.events(7).iter().map(|it| it.kv.clone().unwrap().key).collect();
     assert_eq!(keys, ["p", "a", "n"]);
 }
 
 /// Revision and number of keys in one response of a transaction.
-fn told(response: &ResponseOp) -> (i64, i64) {
+fn revision_and_count(response: &ResponseOp) -> (i64, i64) {
     match response.response.as_ref().unwrap() {
         Answer::ResponseRange(it) => (it.header.unwrap().revision, it.count),
         Answer::ResponsePut(it) => (it.header.unwrap().revision, 0),

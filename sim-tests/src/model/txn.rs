@@ -31,7 +31,11 @@ pub(super) fn single(model: &Model, call: &Call) -> Outcome {
 }
 
 /// A whole transaction.
-pub(super) fn whole(model: &Model, txn: &pb::TxnRequest, compaction: Compaction) -> Outcome {
+pub(super) fn execute_outermost(
+    model: &Model,
+    txn: &pb::TxnRequest,
+    compaction: Compaction,
+) -> Outcome {
     let mut draft = Draft { model, events: Vec::new() };
     draft.check(txn, compaction)?;
     let mut response = draft.run(txn)?;

@@ -156,7 +156,7 @@ pub struct Lease {
     leader_thawed: Time,
     /// The last time at which revokes were held up: by an alarm, or behind one that was slow.
     halted: Option<Time>,
-    next_look: Time,
+    next_check: Time,
 }
 
 impl Lease {
@@ -383,7 +383,7 @@ impl Lease {
             self.note_mistaken(revoke.id, id);
             self.check_revoke(entry.term, revoke.id, id)?;
         }
-        self.look(at, id)
+        self.check_overdue(at, id)
     }
 
     /// Drops the promises of a lease, if proposal `id` may have been meant for an earlier one with
@@ -462,14 +462,14 @@ impl Lease {
     }
 
     /// Entry `id` is committed: everything that its leader had to propose earlier must be done.
-    fn look(&mut self, at: Time, id: u64) -> Result<(), String> {
+    fn check_overdue(&mut self, at: Time, id: u64) -> Result<(), String> {
         let Some(proposal) = self.proposals.get(&id) else { return Ok(()) };
         let Proposal { at: proposed, role, .. } = *proposal;
         let is_leading = self.leadership.is_some_and(|leadership| leadership.term == role.term);
-        if at < self.next_look || !role.is_leader || !is_leading {
+        if at < self.next_check || !role.is_leader || !is_leading {
             return Ok(());
         }
-        self.next_look = at + Duration::from_secs(1);
+        self.next_check = at + Duration::from_secs(1);
         self.check_living(proposed, WORK)
     }
 

@@ -17,7 +17,7 @@ impl Shrinking<'_> {
     /// Halves amounts in faults.
     pub(super) fn simplify_faults(&mut self) {
         for item in 0..self.plan.faults.len() {
-            for place in 0..numbers_of(|line| self.plan.faults[item].fault.write(line)).len() {
+            for place in 0..self.plan.faults[item].fault.fields().len() {
                 while self.accept(self.with_fault(item, place)) {}
             }
         }
@@ -40,7 +40,7 @@ impl Shrinking<'_> {
             if counts[client_call.word()] > often {
                 continue;
             }
-            for place in 0..numbers_of(|line| client_call.write(line)).len() {
+            for place in 0..client_call.fields().len() {
                 if !self.accept(self.with_client_call(item, place, u64::MAX)) {
                     while self.accept(self.with_client_call(item, place, 2)) {}
                 }
@@ -74,7 +74,7 @@ impl Shrinking<'_> {
     fn with_fault(&self, item: usize, place: usize) -> Plan {
         let mut plan = self.plan.clone();
         let fault = &mut plan.faults[item].fault;
-        let mut numbers = numbers_of(|line| fault.write(line));
+        let mut numbers = numbers_of(&fault.fields());
         if numbers[place] >= AMOUNT {
             numbers[place] /= 2;
         }
@@ -86,16 +86,13 @@ impl Shrinking<'_> {
     fn with_client_call(&self, item: usize, place: usize, by: u64) -> Plan {
         let mut plan = self.plan.clone();
         let client_call = &mut plan.client_calls[item].client_call;
-        let mut numbers = numbers_of(|line| client_call.write(line));
+        let mut numbers = numbers_of(&client_call.fields());
         numbers[place] /= by;
         *client_call = ClientCall::read(client_call.word(), &numbers).unwrap_or(*client_call);
         plan
     }
 }
 
-/// The numbers that follow the first word of a written item.
-fn numbers_of(write: impl FnOnce(&mut String)) -> Vec<u64> {
-    let mut line = String::new();
-    write(&mut line);
-    line.split(' ').skip(1).filter_map(|word| word.parse().ok()).collect()
+fn numbers_of(fields: &[(&str, u64)]) -> Vec<u64> {
+    fields.iter().map(|(_, number)| *number).collect()
 }

@@ -35,7 +35,7 @@ pub(crate) fn reword(text: &str) -> String {
     while let Some(first) = rest.chars().next() {
         let value = if is_boundary { composite(rest) } else { None };
         if let Some((value, behind)) = value {
-            reworded += &words(&value);
+            reworded += &in_plain_words(&value);
             rest = behind;
             is_boundary = false;
             continue;
@@ -145,7 +145,7 @@ fn parse_fields(mut text: &str) -> Option<(Fields, &str)> {
     }
 }
 
-fn words(value: &Value) -> String {
+fn in_plain_words(value: &Value) -> String {
     match value {
         // A unit variant or struct. Strings begin with a quote.
         Value::Atom(atom) if atom.starts_with(char::is_uppercase) => spaced(atom),
@@ -153,10 +153,10 @@ fn words(value: &Value) -> String {
         Value::List(items) if items.is_empty() => "none".to_owned(),
         Value::List(items) => listed(items),
         Value::Tuple(name, items) => match (name.as_str(), items.as_slice()) {
-            ("Term", [number]) => format!("term {}", words(number)),
-            ("MemberId", [number]) => format!("member {}", words(number)),
-            (name, [item]) if WRAPPERS.contains(&name) => words(item),
-            (_, [item @ (Value::Tuple(..) | Value::Struct(..))]) => words(item),
+            ("Term", [number]) => format!("term {}", in_plain_words(number)),
+            ("MemberId", [number]) => format!("member {}", in_plain_words(number)),
+            (name, [item]) if WRAPPERS.contains(&name) => in_plain_words(item),
+            (_, [item @ (Value::Tuple(..) | Value::Struct(..))]) => in_plain_words(item),
             (name, items) => format!("{} {}", spaced(name), listed(items)),
         },
         Value::Struct(name, fields) if name == "KeyValue" => key_value(fields),
@@ -165,7 +165,7 @@ fn words(value: &Value) -> String {
 }
 
 fn listed(items: &[Value]) -> String {
-    items.iter().map(words).collect::<Vec<_>>().join(", ")
+    items.iter().map(in_plain_words).collect::<Vec<_>>().join(", ")
 }
 
 /// The type's name and every field that has a value.
@@ -173,7 +173,7 @@ fn structure(name: &str, fields: &[(String, Value)]) -> String {
     let mut text = spaced(name);
     let said = fields.iter().filter(|(name, value)| !is_default(value) && !is_noise(name));
     for (place, (name, value)) in said.enumerate() {
-        let (name, value) = (spaced(name), words(value));
+        let (name, value) = (spaced(name), in_plain_words(value));
         let separator = if place == 0 { " with" } else { "," };
         // `term: Term(7)` is "term 7", not "term term 7".
         let name = if value.starts_with(&name) { "" } else { &name };
@@ -200,7 +200,7 @@ fn is_default(value: &Value) -> bool {
 fn key_value(fields: &[(String, Value)]) -> String {
     let field = |wanted: &str| {
         let found = fields.iter().find(|(name, value)| name == wanted && !is_default(value));
-        found.map(|(_, value)| words(value))
+        found.map(|(_, value)| in_plain_words(value))
     };
     let key = field("key").unwrap_or_default();
     let mut text = key.trim_matches('"').to_owned();

@@ -145,7 +145,7 @@ impl EventLog {
 
     /// An empty log of a run of this schedule.
     pub(crate) fn of(schedule: &quorate_io_sim::world::Schedule) -> Self {
-        Self { setup: super::setup::words(&schedule.setup), ..Self::new(&schedule.plan.shape) }
+        Self { setup: super::setup::sentences(&schedule.setup), ..Self::new(&schedule.plan.shape) }
     }
 
     /// An empty log of the recording of one member.

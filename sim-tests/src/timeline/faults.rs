@@ -19,33 +19,7 @@ pub(super) fn bars(faults: &[TimedFault], end: u64) -> Vec<Bar> {
 
 /// Duration of a fault in nanoseconds.
 fn rest_of(fault: &Fault) -> u64 {
-    match *fault {
-        Fault::Crash { rest, .. }
-        | Fault::CrashLeader { rest, .. }
-        | Fault::CrashAll { rest }
-        | Fault::Pause { rest, .. }
-        | Fault::PauseLeader { rest, .. }
-        | Fault::Cut { rest, .. }
-        | Fault::IsolateLeader { rest, .. }
-        | Fault::Clog { rest, .. }
-        | Fault::CutClients { rest, .. }
-        | Fault::SlowDisk { rest, .. }
-        | Fault::StallDisk { rest, .. }
-        | Fault::HangDisk { rest, .. }
-        | Fault::FailSync { rest, .. }
-        | Fault::LagApply { rest, .. }
-        | Fault::StallStore { rest, .. }
-        | Fault::Misroute { rest, .. }
-        | Fault::ReplaceDisk { rest, .. }
-        | Fault::LoseRows { rest, .. }
-        | Fault::FillDisk { rest, .. }
-        | Fault::Starve { rest, .. } => rest,
-        Fault::Reset { .. }
-        | Fault::TurnClock { .. }
-        | Fault::MoveLeader { .. }
-        | Fault::RewriteFiles { .. }
-        | Fault::Damage { .. } => 0,
-    }
+    fault.fields().into_iter().find(|(name, _)| *name == "rest").map_or(0, |(_, rest)| rest)
 }
 
 /// Whether members show the fault by themselves, as they stop, start or pause.

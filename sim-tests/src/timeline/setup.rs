@@ -15,7 +15,7 @@ const MOMENTS: [&str; 8] = [
 ];
 
 /// One phrase for each part.
-pub(super) fn words(setup: &[Setup]) -> Vec<String> {
+pub(super) fn sentences(setup: &[Setup]) -> Vec<String> {
     setup.iter().map(phrase).collect()
 }
 

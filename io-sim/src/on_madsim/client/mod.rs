@@ -124,14 +124,14 @@ impl Client {
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             let timeout = if is_read { left.min(READ_TIMEOUT) } else { left };
-            let asked = ask_once(self.endpoints[self.current], ask(), timeout).await;
-            let is_again = match &asked {
+            let result = ask_once(self.endpoints[self.current], ask(), timeout).await;
+            let is_again = match &result {
                 Err(failure) => is_read || !failure.may_have_arrived,
                 Ok(Answer::Outcome(Outcome::Refused(refusal))) => is_passing(*refusal, is_read),
                 Ok(_) => false,
             };
             if !is_again || left <= REST {
-                return match asked {
+                return match result {
                     Ok(Answer::Outcome(Outcome::Refused(no))) => Err(Error::Refused(no)),
                     Ok(answer) => Ok(answer),
                     Err(failure) => Err(Error::IoError(failure.error)),

@@ -17,7 +17,7 @@ use crate::on_madsim::client::ask_once;
 use crate::on_madsim::host::now;
 use crate::on_madsim::wire::{Answer, Ask};
 use crate::world::client::request::final_write;
-use crate::world::client::watcher::{Look, Watcher, cancel};
+use crate::world::client::watcher::{NextStep, Watcher, cancel};
 use crate::world::client::worker::{LeaseClient, TRIES_MAX, Worker, is_worth_a_retry};
 use crate::world::observe::{CallId, ClientId, Observation, Operation, Outcome};
 use crate::world::plan::{ClientCall, TimedCall};
@@ -35,8 +35,8 @@ pub(super) fn start(trial: &Arc<Trial>) {
     let (workers, watchers) = (shape.workers as usize, shape.watchers as usize);
     let lease_clients = shape.keepers as usize;
     let rng = |client: usize| Rng::new(trial.plan.seed, Purpose::Choice, client as u64);
-    trial.course().owed = vec![Vec::new(); workers];
-    trial.course().leases = vec![0; lease_clients];
+    trial.state().owed = vec![Vec::new(); workers];
+    trial.state().leases = vec![0; lease_clients];
     for number in 0..workers {
         let caller = Caller { trial: trial.clone(), client: number, rng: rng(number) };
         trial.crowd.spawn(work(caller, Worker::new(number, &shape)));
@@ -46,7 +46,7 @@ pub(super) fn start(trial: &Arc<Trial>) {
             Caller { trial: trial.clone(), client: workers + number, rng: rng(workers + number) };
         let watcher = Watcher::new(&mut caller.rng, number, &shape);
         let watcher = Arc::new(Mutex::new(watcher));
-        trial.course().watchers.push(watcher.clone());
+        trial.state().watchers.push(watcher.clone());
         trial.crowd.spawn(watch(caller, watcher));
     }
     for number in 0..lease_clients {
@@ -82,15 +82,15 @@ impl Caller {
     async fn call(&mut self, member: usize, call: CallId, operation: Operation) -> Outcome {
         let (trial, client) = (self.trial.clone(), self.id());
         let timeout = Duration::from_secs(*self.rng.pick(&TIMEOUT_S));
-        trial.course().open.insert(call, client);
+        trial.state().open.insert(call, client);
         trial.observer.tell(|| Observation::Called {
             client,
             call,
             member: MemberId(member as u64 + 1),
             operation: operation.clone(),
         });
-        let asked = ask_once(trial.address(member), Ask::Call(call, operation), timeout);
-        let outcome = match asked.await {
+        let answer = ask_once(trial.address(member), Ask::Call(call, operation), timeout);
+        let outcome = match answer.await {
             Ok(Answer::Outcome(outcome)) => outcome,
             _ => Outcome::Unknown,
         };
@@ -117,7 +117,7 @@ async fn work(mut caller: Caller, worker: Worker) {
     let mut client_calls: Vec<_> = trial.plan.client_calls.iter().filter(own).copied().collect();
     client_calls.reverse();
     loop {
-        let owed = trial.course().owed[caller.client].pop();
+        let owed = trial.state().owed[caller.client].pop();
         let due = client_calls.last().is_some_and(|planned_call| planned_call.at <= now());
         if let Some(key) = owed {
             retry_last_put(&mut caller, &worker, key).await;
@@ -143,23 +143,23 @@ async fn retry_last_put(caller: &mut Caller, worker: &Shared, key: u64) {
     let member = with(worker, |worker| worker.node);
     let outcome = caller.call(member, call, final_write(key, call.0)).await;
     conclude(caller, worker, member, &outcome).await;
-    let mut course = caller.trial.course();
+    let mut state = caller.trial.state();
     match outcome {
         Outcome::Response(Response::Put(put)) => {
             let revision = put.header.map_or(0, |header| header.revision);
-            course.final_writes.insert(key, revision);
+            state.final_writes.insert(key, revision);
         }
-        _ => course.owed[caller.client].push(key),
+        _ => state.owed[caller.client].push(key),
     }
 }
 
 async fn run_call(caller: &mut Caller, worker: &Shared, client_call: ClientCall) {
     for _ in 0..=TRIES_MAX {
         let call = caller.trial.next_call();
-        let leases = caller.trial.course().leases.clone();
-        let asked =
+        let leases = caller.trial.state().leases.clone();
+        let resolved =
             with(worker, |it| it.resolve(call.0, &leases, client_call).map(|what| (it.node, what)));
-        let Some((member, operation)) = asked else { return };
+        let Some((member, operation)) = resolved else { return };
         let outcome = caller.call(member, call, operation).await;
         conclude(caller, worker, member, &outcome).await;
         match outcome {
@@ -188,7 +188,7 @@ async fn conclude(caller: &mut Caller, worker: &Shared, member: usize, outcome: 
 async fn keep(mut caller: Caller, mut lease_client: LeaseClient, number: usize) {
     let trial = caller.trial.clone();
     sleep(Duration::from_secs(1)).await;
-    while trial.course().phase != Phase::Resting {
+    while trial.state().phase != Phase::Resting {
         let (rest, request) = lease_client.choose(now(), &mut caller.rng);
         let until = now() + rest;
         if let Some(request) = request {
@@ -197,7 +197,7 @@ async fn keep(mut caller: Caller, mut lease_client: LeaseClient, number: usize) 
             if !lease_client.learn(&outcome) {
                 lease_client.node = caller.next_member(member);
             }
-            trial.course().leases[number] = lease_client.lease;
+            trial.state().leases[number] = lease_client.lease;
         }
         sleep(Duration::from_nanos(until.saturating_sub(now()))).await;
     }
@@ -214,8 +214,8 @@ impl Stream {
     async fn send(&self, caller: &Caller, request: RequestUnion) -> bool {
         let (client, stream) = (caller.id(), self.id);
         let message = pb::WatchRequest { request_union: Some(request) };
-        let told = || Observation::StreamSent { client, stream, message: message.clone() };
-        caller.trial.observer.tell(told);
+        let sent = || Observation::StreamSent { client, stream, message: message.clone() };
+        caller.trial.observer.tell(sent);
         self.sender.send(Box::new(message)).await.is_ok()
     }
 }
@@ -232,16 +232,16 @@ async fn watch(mut caller: Caller, watcher: Watching) {
         caller.rest(500, 3_000).await;
         let trial = caller.trial.clone();
         let id = {
-            let mut course = trial.course();
-            course.last_stream += 1;
-            StreamId(course.last_stream)
+            let mut state = trial.state();
+            state.last_stream += 1;
+            StreamId(state.last_stream)
         };
         let (client, member) = (caller.id(), peek(&watcher, |watcher| watcher.node));
-        let told = MemberId(member as u64 + 1);
+        let member_id = MemberId(member as u64 + 1);
         trial.observer.tell(|| Observation::StreamOpened {
             client,
             stream: id,
-            member: told,
+            member: member_id,
             user: None,
         });
         let size = peek(&watcher, |watcher| watcher.frame_bytes_max);
@@ -269,9 +269,9 @@ async fn open(
 async fn follow(caller: &mut Caller, watcher: &Watching, stream: Stream, mut receiver: Receiver) {
     let begin = peek(watcher, Watcher::begin);
     let mut is_open = stream.send(caller, begin).await;
-    let mut look_at = now() + caller.rng.between(500, 3_000) * MILLISECOND;
+    let mut check_at = now() + caller.rng.between(500, 3_000) * MILLISECOND;
     while is_open {
-        let rest = Duration::from_nanos(look_at.saturating_sub(now()));
+        let rest = Duration::from_nanos(check_at.saturating_sub(now()));
         let received = tokio::select! {
             biased;
             received = receiver.recv() => Some(received),
@@ -284,8 +284,8 @@ async fn follow(caller: &mut Caller, watcher: &Watching, stream: Stream, mut rec
             },
             Some(Err(_)) => false,
             None => {
-                look_at = now() + caller.rng.between(500, 3_000) * MILLISECOND;
-                look(caller, watcher, &stream).await
+                check_at = now() + caller.rng.between(500, 3_000) * MILLISECOND;
+                take_next_step(caller, watcher, &stream).await
             }
         };
     }
@@ -311,18 +311,18 @@ async fn take_frame(
 }
 
 /// A periodic check of the stream. Returns false if the watcher leaves it.
-async fn look(caller: &mut Caller, watcher: &Watching, stream: &Stream) -> bool {
+async fn take_next_step(caller: &mut Caller, watcher: &Watching, stream: &Stream) -> bool {
     // Real connections report a lost member; madsim's wait for ever.
     if caller.trial.is_lost(stream.member) {
         return false;
     }
     let keys = caller.trial.plan.shape.keys;
-    let is_winding_up = caller.trial.course().phase != Phase::Faults;
+    let is_winding_up = caller.trial.state().phase != Phase::Faults;
     let rng = &mut caller.rng;
-    let requests = match peek(watcher, |it| it.look(rng, keys, is_winding_up)) {
-        Look::Leave => return false,
-        Look::Send(requests) => requests,
-        Look::Replace(cancel) => {
+    let requests = match peek(watcher, |it| it.next_step(rng, keys, is_winding_up)) {
+        NextStep::Leave => return false,
+        NextStep::Send(requests) => requests,
+        NextStep::Replace(cancel) => {
             let aside = peek(watcher, |it| it.watch_aside(rng, keys));
             std::iter::once(cancel).chain(aside).collect()
         }

@@ -28,11 +28,11 @@ pub(super) fn start(trial: &Arc<Trial>) {
 async fn inject_all(trial: Arc<Trial>) {
     for timed_fault in trial.plan.faults.clone() {
         sleep_until(timed_fault.at).await;
-        if trial.course().phase != Phase::Faults || trial.is_over() {
+        if trial.state().phase != Phase::Faults || trial.is_over() {
             return;
         }
         if inflict(&trial, timed_fault.fault) {
-            *trial.course().fired.entry(timed_fault.fault.word()).or_default() += 1;
+            *trial.state().fired.entry(timed_fault.fault.word()).or_default() += 1;
         }
     }
 }
@@ -167,7 +167,7 @@ fn pause(trial: &Arc<Trial>, member: Option<usize>, rest: u64, frozen: u64) -> b
     spawn(async move {
         sleep(Duration::from_nanos(rest)).await;
         let host = &mut *trial.cluster.cluster_members[number].host.lock();
-        if host.is_up() && host.run() == run && trial.course().phase == Phase::Faults {
+        if host.is_up() && host.run() == run && trial.state().phase == Phase::Faults {
             let still = if frozen == 1 { rest } else { 0 };
             host.clock.stood_still(now(), still);
             trial.observer.tell(|| Observation::Resumed { member: id });
@@ -194,10 +194,10 @@ fn cut(trial: &Arc<Trial>, from: u64, to: u64, both: bool, rest: u64) -> bool {
 /// Cuts a link one way for some time. Of several cuts, the one that ends last counts.
 pub(super) fn cut_link(trial: &Arc<Trial>, from: NodeId, to: NodeId, rest: u64) {
     let until = now().saturating_add(rest);
-    let mut course = trial.course();
-    let before = course.cuts.entry((from, to)).or_default();
+    let mut state = trial.state();
+    let before = state.cuts.entry((from, to)).or_default();
     *before = until.max(*before);
-    drop(course);
+    drop(state);
     NetSim::current().clog_link(from, to);
     if rest == u64::MAX {
         return;
@@ -205,8 +205,8 @@ pub(super) fn cut_link(trial: &Arc<Trial>, from: NodeId, to: NodeId, rest: u64) 
     let trial = trial.clone();
     spawn(async move {
         sleep(Duration::from_nanos(rest)).await;
-        let course = trial.course();
-        if course.phase == Phase::Faults && course.cuts.get(&(from, to)) <= Some(&now()) {
+        let state = trial.state();
+        if state.phase == Phase::Faults && state.cuts.get(&(from, to)) <= Some(&now()) {
             NetSim::current().unclog_link(from, to);
         }
     });

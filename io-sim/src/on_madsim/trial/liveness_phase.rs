@@ -39,7 +39,7 @@ async fn try_conduct(trial: &Arc<Trial>) -> Result<(), Over> {
     begin_serving(trial);
     await_due(trial, now() + liveness_checks::TIMEOUT, "served", || check_served(trial)).await?;
     await_due(trial, now() + liveness_checks::TIMEOUT, "settled", || check_settled(trial)).await?;
-    trial.course().phase = Phase::Resting;
+    trial.state().phase = Phase::Resting;
     let until = now() + liveness_checks::longest_life(&trial.plan.shape);
     let no_leases = || match now() < until && has_leases(trial) {
         true => Err(String::new()),
@@ -47,7 +47,7 @@ async fn try_conduct(trial: &Arc<Trial>) -> Result<(), Over> {
     };
     await_due(trial, u64::MAX, "leases", no_leases).await?;
     await_due(trial, now() + liveness_checks::TIMEOUT, "settled", || check_equal(trial)).await?;
-    let open: Vec<_> = trial.course().open.keys().copied().collect();
+    let open: Vec<_> = trial.state().open.keys().copied().collect();
     open.into_iter().for_each(|call| trial.conclude(call, &Outcome::Unknown));
     trial.observer.tell(|| Observation::Finished { quorum: quorum(trial) });
     Ok(())
@@ -78,7 +78,7 @@ fn quorum(trial: &Trial) -> Vec<MemberId> {
 
 /// Ends all faults within the quorum.
 fn heal(trial: &Arc<Trial>) {
-    trial.course().phase = Phase::Healed;
+    trial.state().phase = Phase::Healed;
     let net = NetSim::current();
     net.update_config(|config| config.packet_loss_rate = 0.0);
     let crowd = trial.crowd.id();
@@ -136,15 +136,15 @@ fn check_leader(trial: &Trial) -> Result<(), String> {
 
 /// Every worker puts some keys; together they put all keys.
 fn begin_serving(trial: &Trial) {
-    let mut course = trial.course();
-    let workers = course.owed.len();
+    let mut state = trial.state();
+    let workers = state.owed.len();
     for key in 0..trial.plan.shape.keys {
-        course.owed[key as usize % workers].push(key);
+        state.owed[key as usize % workers].push(key);
     }
 }
 
 fn check_served(trial: &Trial) -> Result<(), String> {
-    liveness_checks::check_served(trial.course().final_writes.len(), &trial.plan.shape)
+    liveness_checks::check_served(trial.state().final_writes.len(), &trial.plan.shape)
 }
 
 fn check_equal(trial: &Trial) -> Result<(), String> {
@@ -154,10 +154,10 @@ fn check_equal(trial: &Trial) -> Result<(), String> {
 
 fn check_settled(trial: &Trial) -> Result<(), String> {
     check_equal(trial)?;
-    let course = trial.course();
-    course.watchers.iter().enumerate().try_for_each(|(number, watcher)| {
+    let state = trial.state();
+    state.watchers.iter().enumerate().try_for_each(|(number, watcher)| {
         let watcher = watcher.lock().unwrap_or_else(PoisonError::into_inner);
-        liveness_checks::check_watcher(number, &watcher, &course.final_writes)
+        liveness_checks::check_watcher(number, &watcher, &state.final_writes)
     })
 }
 

@@ -67,11 +67,11 @@ pub fn run(plan: &Plan, oracle: Box<dyn Observer + Send>) -> Report {
     config.net.packet_loss_rate = plan.fault_profile.drop as f64 / (1_u64 << 32) as f64;
     let latency = Duration::from_micros(plan.fault_profile.peer_us);
     config.net.send_latency = latency..2 * latency + Duration::from_micros(1);
-    let course = Arc::new(Mutex::new(TrialState::default()));
+    let state = Arc::new(Mutex::new(TrialState::default()));
     let observer = ObserverHandle::to(oracle);
     let runtime = Runtime::with_seed_and_config(plan.seed, config);
     let ended = catch_unwind(AssertUnwindSafe(|| {
-        runtime.block_on(conduct(plan.clone(), observer.clone(), course.clone()));
+        runtime.block_on(conduct(plan.clone(), observer.clone(), state.clone()));
     }));
     let panicked = ended.err().map(|panic| Violation {
         verdict: Verdict::Crash,
@@ -79,12 +79,12 @@ pub fn run(plan: &Plan, oracle: Box<dyn Observer + Send>) -> Report {
         what: message_of(panic.as_ref()),
     });
     let violation = panicked.or_else(|| observer.violation());
-    let course = course.lock().unwrap_or_else(PoisonError::into_inner);
+    let state = state.lock().unwrap_or_else(PoisonError::into_inner);
     Report {
         violation,
-        ended_at: course.ended_at,
-        answered: course.answered,
-        fired: course.fired.clone(),
+        ended_at: state.ended_at,
+        answered: state.answered,
+        fired: state.fired.clone(),
     }
 }
 
@@ -128,10 +128,10 @@ struct Trial {
     /// The node of all clients.
     crowd: NodeHandle,
     observer: ObserverHandle,
-    course: Arc<Mutex<TrialState>>,
+    state: Arc<Mutex<TrialState>>,
 }
 
-async fn conduct(plan: Plan, observer: ObserverHandle, course: Arc<Mutex<TrialState>>) {
+async fn conduct(plan: Plan, observer: ObserverHandle, state: Arc<Mutex<TrialState>>) {
     let config = config_of(&plan, 0);
     let members = plan.shape.nodes as usize;
     let drift_ppm = plan.fault_profile.drift_ppm as u32;
@@ -140,18 +140,18 @@ async fn conduct(plan: Plan, observer: ObserverHandle, course: Arc<Mutex<TrialSt
     let handle = Handle::current();
     let crowd = handle.create_node().name("clients");
     let crowd = crowd.ip(Ipv4Addr::new(10, 80, 0, 1).into()).build();
-    let trial = Arc::new(Trial { plan, cluster, crowd, observer, course });
+    let trial = Arc::new(Trial { plan, cluster, crowd, observer, state });
     clients::start(&trial);
     faults::start(&trial);
     liveness_phase::conduct(&trial).await;
-    trial.course().ended_at = now();
+    trial.state().ended_at = now();
     trial.end().await;
 }
 
 impl Trial {
     /// No caller holds the lock across an await.
-    fn course(&self) -> MutexGuard<'_, TrialState> {
-        self.course.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, TrialState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether there was a violation.
@@ -160,7 +160,7 @@ impl Trial {
     }
 
     fn is_lost(&self, member: usize) -> bool {
-        self.course().phase != Phase::Faults && self.plan.quorum >> member & 1 == 0
+        self.state().phase != Phase::Faults && self.plan.quorum >> member & 1 == 0
     }
 
     /// Members for which faults end.
@@ -175,17 +175,17 @@ impl Trial {
 
     /// The number of the next call.
     fn next_call(&self) -> CallId {
-        let mut course = self.course();
-        course.last_call += 1;
-        CallId(course.last_call)
+        let mut state = self.state();
+        state.last_call += 1;
+        CallId(state.last_call)
     }
 
     /// Ends a call with an outcome, unless it already has one.
     fn conclude(&self, call: CallId, outcome: &Outcome) {
-        let mut course = self.course();
-        let Some(client) = course.open.remove(&call) else { return };
-        course.answered += u64::from(*outcome != Outcome::Unknown);
-        drop(course);
+        let mut state = self.state();
+        let Some(client) = state.open.remove(&call) else { return };
+        state.answered += u64::from(*outcome != Outcome::Unknown);
+        drop(state);
         self.observer.tell(|| Observation::Returned { client, call, outcome: outcome.clone() });
     }
 

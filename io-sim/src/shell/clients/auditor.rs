@@ -31,20 +31,20 @@ const GAUGES: [&str; 2] =
 const CALLS: [&str; 2] = ["grpc_server_started_total", "grpc_server_handled_total"];
 
 /// Runs the audit, with which the run ends.
-pub(in crate::shell) async fn audit(course: Rc<RunState>, number: u32) -> turmoil::Result {
-    let mut auditor = Auditor { caller: Caller::new(&course, number) };
-    course.until(RunState::is_healed).await;
-    course.until(|course| course.at_work.get() == 0).await;
+pub(in crate::shell) async fn audit(run_state: Rc<RunState>, number: u32) -> turmoil::Result {
+    let mut auditor = Auditor { caller: Caller::new(&run_state, number) };
+    run_state.until(RunState::is_healed).await;
+    run_state.until(|run_state| run_state.at_work.get() == 0).await;
     match auditor.write_last().await {
-        Some(revision) => course.last_revision.set(Some(revision)),
+        Some(revision) => run_state.last_revision.set(Some(revision)),
         None => {
-            course.client_log.miss("no member accepts the last write".to_owned());
+            run_state.client_log.miss("no member accepts the last write".to_owned());
             return Ok(());
         }
     }
-    course.until(|course| course.watching.get() == 0).await;
+    run_state.until(|run_state| run_state.watching.get() == 0).await;
     if timeout(DUE, auditor.learn_changes()).await.is_err() {
-        course.client_log.miss("no member reports all changes".to_owned());
+        run_state.client_log.miss("no member reports all changes".to_owned());
     }
     auditor.caller.hang_up();
     for place in 0..MEMBERS {
@@ -56,7 +56,7 @@ pub(in crate::shell) async fn audit(course: Rc<RunState>, number: u32) -> turmoi
             }
         };
         if timeout(DUE, looking).await.is_err() {
-            course
+            run_state
                 .client_log
                 .miss(format!("all clients left, but member {place} still has: {left}"));
         }
@@ -94,7 +94,7 @@ impl Auditor {
             if let Outcome::Range(pb::RangeResponse { header: Some(header), .. }) = now
                 && let Some(changes) = self.read_changes(header.revision).await
             {
-                self.caller.course.changes.replace(changes);
+                self.caller.run_state.changes.replace(changes);
                 return;
             }
             self.caller.hang_up();
@@ -129,10 +129,10 @@ impl Auditor {
 
     /// Streams and calls that a member still has, if any.
     async fn find_left(&self, place: u64) -> Option<String> {
-        let course = &self.caller.course;
-        let url = url(course.plan.is_secure, place, CLIENT_PORT);
+        let run_state = &self.caller.run_state;
+        let url = url(run_state.plan.is_secure, place, CLIENT_PORT);
         let Ok(url) = Url::parse(&url) else { return Some("no URL".to_owned()) };
-        match course.dialer.get(&url, "/metrics", PAGE_BYTES_MAX).await {
+        match run_state.dialer.get(&url, "/metrics", PAGE_BYTES_MAX).await {
             Ok(page) => find_leak(&String::from_utf8_lossy(page.body())),
             Err(why) => Some(why),
         }

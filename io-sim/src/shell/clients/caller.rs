@@ -33,7 +33,7 @@ const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// A client with one connection.
 pub(super) struct Caller {
     pub(super) id: ClientId,
-    pub(super) course: Rc<RunState>,
+    pub(super) run_state: Rc<RunState>,
     pub(super) rng: Rng,
     dialer: Dialer,
     /// The current connection, and the number of its member.
@@ -41,13 +41,13 @@ pub(super) struct Caller {
 }
 
 impl Caller {
-    pub(super) fn new(course: &Rc<RunState>, number: u32) -> Self {
+    pub(super) fn new(run_state: &Rc<RunState>, number: u32) -> Self {
         let timeout = DialTimeouts::of_client(DIAL_MAX, KEEPALIVE_TIME, KEEPALIVE_TIMEOUT);
         Self {
             id: ClientId(number),
-            course: Rc::clone(course),
-            rng: Rng::new(course.plan.seed, Purpose::Client, number.into()),
-            dialer: course.dialer.clone().with_timeout(timeout),
+            run_state: Rc::clone(run_state),
+            rng: Rng::new(run_state.plan.seed, Purpose::Client, number.into()),
+            dialer: run_state.dialer.clone().with_timeout(timeout),
             connection: None,
         }
     }
@@ -65,7 +65,7 @@ impl Caller {
     pub(super) async fn connect_to(&mut self, place: u64) -> Option<(MemberId, Channel)> {
         if self.connection.as_ref().is_none_or(|(at, _)| *at != place) {
             self.hang_up();
-            let url = url(self.course.plan.is_secure, place, CLIENT_PORT);
+            let url = url(self.run_state.plan.is_secure, place, CLIENT_PORT);
             let channel = self.dialer.channel(&url).await.ok()?;
             self.connection = Some((place, channel));
         }
@@ -80,7 +80,7 @@ impl Caller {
     /// Makes a call with a timeout.
     pub(super) async fn call(&mut self, what: Operation, timeout: Duration) -> Outcome {
         let Some((member, channel)) = self.connect().await else { return Outcome::Unknown };
-        let client_log = self.course.client_log.clone();
+        let client_log = self.run_state.client_log.clone();
         let call = client_log.begin(self.id, member, &what);
         let answered = tokio::time::timeout(timeout, send(channel, what)).await;
         let outcome = match answered {

@@ -29,18 +29,18 @@ const TTL_S: (u64, u64) = (4, 9);
 
 /// Renews one lease after another until the faults end. The last lease must survive until it is
 /// revoked.
-pub(in crate::shell) async fn keep(course: Rc<RunState>, number: u32) -> turmoil::Result {
-    let mut renewer = Renewer { caller: Caller::new(&course, number), granted: 0, held: None };
-    while !course.is_healed() {
+pub(in crate::shell) async fn keep(run_state: Rc<RunState>, number: u32) -> turmoil::Result {
+    let mut renewer = Renewer { caller: Caller::new(&run_state, number), granted: 0, held: None };
+    while !run_state.is_healed() {
         renewer.go_on().await;
     }
     if timeout(DUE, renewer.renew_again()).await.is_err() {
-        course.client_log.miss(format!("client {number} cannot keep a lease alive"));
+        run_state.client_log.miss(format!("client {number} cannot keep a lease alive"));
     }
     if timeout(DUE, renewer.give_up()).await.is_err() {
-        course.client_log.miss(format!("client {number} cannot revoke its lease"));
+        run_state.client_log.miss(format!("client {number} cannot revoke its lease"));
     }
-    leave(&course.at_work);
+    leave(&run_state.at_work);
     Ok(())
 }
 
@@ -75,7 +75,7 @@ impl Renewer {
             self.caller.hang_up();
             return sleep(Duration::from_millis(100)).await;
         };
-        while !self.caller.course.is_healed() && self.renew(member, &mut renewals).await {
+        while !self.caller.run_state.is_healed() && self.renew(member, &mut renewals).await {
             let Some(held) = self.held else { return };
             if self.caller.rng.below(4) == 0 {
                 self.look_for_key().await;
@@ -152,7 +152,7 @@ impl Renewer {
         asking: impl Future<Output = Option<(pb::LeaseKeepAliveResponse, T)>>,
     ) -> Option<T> {
         let id = self.held?.id;
-        let (called, client_log) = (now(), self.caller.course.client_log.clone());
+        let (called, client_log) = (now(), self.caller.run_state.client_log.clone());
         let request = Request::LeaseKeepAlive(pb::LeaseKeepAliveRequest { id });
         let call = client_log.begin(self.caller.id, member, &Operation::Request(request));
         let answered = timeout(ANSWER_MAX, asking).await.ok().flatten();
@@ -168,7 +168,7 @@ impl Renewer {
     fn note(&mut self, called: Time, answer: &pb::LeaseKeepAliveResponse) -> bool {
         let Some(mut held) = self.held else { return false };
         if answer.ttl > 0 {
-            self.caller.course.client_log.count("renewals");
+            self.caller.run_state.client_log.count("renewals");
             held.promised = called + Duration::from_secs(answer.ttl.unsigned_abs());
             self.held = Some(held);
             return true;
@@ -183,7 +183,7 @@ impl Renewer {
         if now() < promised {
             let what = format!("lease {id} was promised until {promised:?}, but {why}");
             let verdict = Verdict::Correctness;
-            self.caller.course.client_log.object(Violation { verdict, oracle: "lease", what });
+            self.caller.run_state.client_log.object(Violation { verdict, oracle: "lease", what });
         }
     }
 

@@ -24,16 +24,16 @@ const REQUESTS_MAX: usize = 4;
 
 /// Watches all keys, across failures, until it has received all changes.
 pub(in crate::shell) async fn follow(
-    course: Rc<RunState>,
+    run_state: Rc<RunState>,
     number: u32,
     is_slow: bool,
 ) -> turmoil::Result {
-    let mut watcher = Watcher { caller: Caller::new(&course, number), next: 1, is_slow };
-    while !course.is_healed() {
+    let mut watcher = Watcher { caller: Caller::new(&run_state, number), next: 1, is_slow };
+    while !run_state.is_healed() {
         watcher.watch_once().await;
         sleep(Duration::from_millis(20)).await;
     }
-    course.until(|course| course.last_revision.get().is_some()).await;
+    run_state.until(|run_state| run_state.last_revision.get().is_some()).await;
     let catching_up = async {
         while !watcher.has_seen_all() {
             watcher.watch_once().await;
@@ -41,9 +41,9 @@ pub(in crate::shell) async fn follow(
         }
     };
     if timeout(DUE, catching_up).await.is_err() {
-        course.client_log.miss(format!("watcher {number} waits for revision {}", watcher.next));
+        run_state.client_log.miss(format!("watcher {number} waits for revision {}", watcher.next));
     }
-    leave(&course.watching);
+    leave(&run_state.watching);
     Ok(())
 }
 
@@ -56,7 +56,7 @@ struct Watcher {
 
 impl Watcher {
     fn has_seen_all(&self) -> bool {
-        self.caller.course.last_revision.get().is_some_and(|last| last < self.next)
+        self.caller.run_state.last_revision.get().is_some_and(|last| last < self.next)
     }
 
     /// Follows one stream until it breaks or there are no more changes. The next stream resumes at
@@ -64,7 +64,7 @@ impl Watcher {
     async fn watch_once(&mut self) {
         let Some((member, channel)) = self.caller.connect().await else { return };
         let (requests, sent) = mpsc::channel(REQUESTS_MAX);
-        let (client_log, client) = (self.caller.course.client_log.clone(), self.caller.id);
+        let (client_log, client) = (self.caller.run_state.client_log.clone(), self.caller.id);
         let stream = client_log.open_stream(client, member);
         let create = self.create();
         client_log.sent(client, stream, &create);
@@ -76,7 +76,7 @@ impl Watcher {
             }
         }
         client_log.end_stream(client, stream);
-        if self.caller.rng.below(2) == 0 || self.caller.course.is_healed() {
+        if self.caller.rng.below(2) == 0 || self.caller.run_state.is_healed() {
             self.caller.hang_up();
         }
     }
@@ -86,7 +86,7 @@ impl Watcher {
         stream: quorate_core::ids::StreamId,
         mut frames: tonic::Streaming<pb::WatchResponse>,
     ) {
-        let (client_log, client) = (self.caller.course.client_log.clone(), self.caller.id);
+        let (client_log, client) = (self.caller.run_state.client_log.clone(), self.caller.id);
         while !self.has_seen_all() {
             self.pause().await;
             let Ok(Ok(Some(frame))) = timeout(SILENCE_MAX, frames.message()).await else { return };
@@ -99,15 +99,15 @@ impl Watcher {
                 self.next = last.mod_revision + i64::from(!frame.fragment);
             }
             // Some clients leave in the middle of a stream.
-            if !self.caller.course.is_healed() && self.caller.rng.below(60) == 0 {
+            if !self.caller.run_state.is_healed() && self.caller.rng.below(60) == 0 {
                 return;
             }
         }
     }
 
     async fn pause(&mut self) {
-        if self.is_slow && !self.caller.course.is_healed() && self.caller.rng.below(8) == 0 {
-            self.caller.course.client_log.count("pauses of watchers");
+        if self.is_slow && !self.caller.run_state.is_healed() && self.caller.rng.below(8) == 0 {
+            self.caller.run_state.client_log.count("pauses of watchers");
             let rest_ms = self.caller.rng.below(PAUSE_MS_MAX);
             sleep(Duration::from_millis(rest_ms)).await;
         }

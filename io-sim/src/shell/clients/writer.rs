@@ -23,22 +23,22 @@ const SHORT_REST_MS_MAX: u64 = 60;
 
 /// Writes and reads until the faults end; then every member must serve it.
 pub(in crate::shell) async fn write(
-    course: Rc<RunState>,
+    run_state: Rc<RunState>,
     number: u32,
     is_hasty: bool,
 ) -> turmoil::Result {
-    let mut writer = Writer { caller: Caller::new(&course, number), is_hasty, written: 0 };
-    while !course.is_healed() {
+    let mut writer = Writer { caller: Caller::new(&run_state, number), is_hasty, written: 0 };
+    while !run_state.is_healed() {
         writer.act().await;
         let rest_ms = writer.caller.rng.between(5, 120);
         sleep(Duration::from_millis(rest_ms)).await;
     }
     for place in 0..MEMBERS {
         if timeout(DUE, writer.be_served_by(place)).await.is_err() {
-            course.client_log.miss(format!("member {place} does not serve client {number}"));
+            run_state.client_log.miss(format!("member {place} does not serve client {number}"));
         }
     }
-    leave(&course.at_work);
+    leave(&run_state.at_work);
     Ok(())
 }
 
@@ -103,7 +103,7 @@ impl Writer {
     fn value(&mut self) -> Bytes {
         self.written += 1;
         let mut value = format!("{}-{} ", self.caller.id.0, self.written).into_bytes();
-        value.resize(value.len().max(self.caller.course.plan.value_bytes), b'.');
+        value.resize(value.len().max(self.caller.run_state.plan.value_bytes), b'.');
         Bytes::from(value)
     }
 

@@ -6,6 +6,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request;
 
 use super::request::{Known, delete, op};
+use crate::world::plan::calls::{SORT_TARGETS, SPAN_ALL};
 use crate::world::rng::{Purpose, Rng};
 
 /// Maximum number of operations in all branches.
@@ -80,11 +81,11 @@ impl Composer<'_> {
                 }
             }
             _ => {
-                let span = *self.rng.pick(&[1, 3, 10, 1_000]);
+                let span = *self.rng.pick(&[1, 3, 10, SPAN_ALL]);
                 let mut read = self.known.read(key, span);
                 read.limit = self.rng.below(4) as i64;
                 read.sort_order = self.rng.below(3) as i32;
-                read.sort_target = self.rng.below(5) as i32;
+                read.sort_target = self.rng.below(SORT_TARGETS) as i32;
                 read.count_only = self.rng.below(6) == 0;
                 read.keys_only = self.rng.below(6) == 0;
                 Request::RequestRange(read)

@@ -356,18 +356,19 @@ impl<F: Factory, O: Observer> World<F, O> {
             Some(Done::Leads(own)) => {
                 let (key, created) = (own.key.clone(), own.rev);
                 let value = (!doubtful.contains(&key)).then(|| run.value.clone());
-                let told = Leader { key, created, value, revisions: [run.revision; 2], observer };
+                let leadership =
+                    Leader { key, created, value, revisions: [run.revision; 2], observer };
                 *leader = Some(own);
                 self.count_fired("elected");
-                self.tell_shell(&ShellObservation::Led(&told));
+                self.tell_shell(&ShellObservation::Led(&leadership));
             }
             Some(Done::Found(LeaderResponse { header, kv })) => {
                 let (kv, header) = (kv.unwrap_or_default(), header.unwrap_or_default());
                 let first = if observer.is_some() { kv.mod_revision } else { header.revision };
                 let (created, revisions) = (kv.create_revision, [first, header.revision]);
-                let told =
+                let leadership =
                     Leader { key: kv.key, created, value: Some(kv.value), revisions, observer };
-                self.tell_shell(&ShellObservation::Led(&told));
+                self.tell_shell(&ShellObservation::Led(&leadership));
             }
             Some(Done::Left(key)) if !doubtful.contains(&key) => {
                 self.tell_shell(&ShellObservation::Left { client: id, key: &key });

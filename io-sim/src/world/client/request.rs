@@ -8,6 +8,9 @@ use quorate_proto::etcdserverpb::request_op;
 
 use crate::world::observe::Operation;
 use crate::world::plan::ClientCall;
+use crate::world::plan::calls::{
+    KEEP_LEASE, KEEP_VALUE, KEY_TWICE, OLD_READ, SEND_IGNORED, SORT_TARGETS, SPAN_ALL, SPAN_NONE,
+};
 
 /// Revision offsets from here on are in the future.
 const AHEAD: u64 = 1_000_000;
@@ -133,7 +136,8 @@ impl Known<'_> {
     }
 
     pub(super) fn put(&self, number: u64, lease: u64, flags: u64) -> pb::PutRequest {
-        let [ignore_value, ignore_lease, careless] = [2, 4, 8].map(|bit| flags & bit > 0);
+        let [ignore_value, ignore_lease, careless] =
+            [KEEP_VALUE, KEEP_LEASE, SEND_IGNORED].map(|bit| flags & bit > 0);
         let (mut value, mut lease) = (format!("v{}", self.call), self.lease_of(lease).unwrap_or(0));
         if ignore_value && !careless {
             value.clear();
@@ -176,8 +180,8 @@ impl Known<'_> {
             serializable: flags & 1 > 0,
             count_only: flags & 2 > 0,
             keys_only: flags & 4 > 0,
-            sort_order: (sort / 5) as i32,
-            sort_target: (sort % 5) as i32,
+            sort_order: (sort / SORT_TARGETS) as i32,
+            sort_target: (sort % SORT_TARGETS) as i32,
             min_mod_revision: bound(1, 60),
             max_mod_revision: bound(2, 10),
             min_create_revision: bound(4, 100),
@@ -194,7 +198,7 @@ impl Known<'_> {
         let put =
             |number| op(request_op::Request::RequestPut(self.put(number, lease, put_flags ^ 1)));
         let mut read = self.read(key, 3);
-        if has(32) {
+        if has(OLD_READ) {
             read.revision = self.back(30);
         }
         let read = op(request_op::Request::RequestRange(read));
@@ -205,7 +209,7 @@ impl Known<'_> {
         if has(4) {
             success.push(op(request_op::Request::RequestTxn(self.nested(other, key, has(8)))));
         }
-        if has(16) {
+        if has(KEY_TWICE) {
             success.push(put(key));
         }
         let delete = || op(request_op::Request::RequestDeleteRange(delete(other, 3, true)));
@@ -268,8 +272,8 @@ pub(super) fn op(request: request_op::Request) -> pb::RequestOp {
 pub(in crate::world) fn end(first: u64, span: u64) -> Bytes {
     match span {
         0 | 1 => Bytes::new(),
-        999 => key(0),
-        1_000 => Bytes::from_static(&[0]),
+        SPAN_NONE => key(0),
+        SPAN_ALL => Bytes::from_static(&[0]),
         span => key(first + span),
     }
 }

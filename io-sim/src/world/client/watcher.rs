@@ -39,7 +39,7 @@ pub(crate) struct Watcher {
     /// ID of the main watch, once it is created.
     main: Option<i64>,
     /// Unanswered create requests: `None` for the main watch, the start revision for a side watch.
-    asked: VecDeque<Option<i64>>,
+    unconfirmed: VecDeque<Option<i64>>,
     /// Start revisions of the side watches, by ID.
     sides: BTreeMap<i64, i64>,
     /// Number of checks at which the main watch was still not created.
@@ -70,7 +70,7 @@ impl Watcher {
             from: 0,
             stream: None,
             main: None,
-            asked: VecDeque::new(),
+            unconfirmed: VecDeque::new(),
             sides: BTreeMap::new(),
             waits: 0,
             node: rng.below(nodes) as usize,
@@ -168,7 +168,7 @@ impl Watcher {
     }
 
     fn learn_created(&mut self, frame: &pb::WatchResponse, revision: i64) -> bool {
-        match self.asked.pop_front() {
+        match self.unconfirmed.pop_front() {
             Some(Some(start)) if !frame.canceled => {
                 self.sides.insert(frame.watch_id, start);
             }
@@ -193,7 +193,7 @@ pub(crate) fn cancel(watch_id: i64) -> RequestUnion {
 }
 
 /// The next action of a watcher.
-pub(crate) enum Look {
+pub(crate) enum NextStep {
     /// It leaves for another member.
     Leave,
     /// It sends these messages.
@@ -206,7 +206,7 @@ pub(crate) enum Look {
 impl Watcher {
     /// The first message of a new stream.
     pub(crate) fn begin(&mut self) -> RequestUnion {
-        self.asked.push_back(None);
+        self.unconfirmed.push_back(None);
         let request = self.request();
         self.from = request.start_revision;
         RequestUnion::CreateRequest(request)
@@ -215,28 +215,28 @@ impl Watcher {
     /// Its stream ended: it continues at the next member.
     pub(crate) fn end(&mut self, next: usize) {
         (self.stream, self.main, self.waits) = (None, None, 0);
-        self.asked.clear();
+        self.unconfirmed.clear();
         self.sides.clear();
         self.node = next;
     }
 
     /// A periodic check: sometimes it asks for progress, changes its side watches, or leaves.
-    pub(crate) fn look(&mut self, rng: &mut Rng, keys: u64, is_winding_up: bool) -> Look {
+    pub(crate) fn next_step(&mut self, rng: &mut Rng, keys: u64, is_winding_up: bool) -> NextStep {
         if self.main.is_none() {
             self.waits += 1;
             if self.waits > 2 {
-                return Look::Leave;
+                return NextStep::Leave;
             }
         }
         if is_winding_up {
-            return Look::Send(self.wind_up());
+            return NextStep::Send(self.wind_up());
         }
-        Look::Send(match rng.below(24) {
-            0 => return Look::Leave,
+        NextStep::Send(match rng.below(24) {
+            0 => return NextStep::Leave,
             1 | 2 => vec![progress()],
             3..9 => self.watch_aside(rng, keys).into_iter().collect(),
             9..12 => vec![self.cancel_aside(rng)],
-            12 => return Look::Replace(self.cancel_aside(rng)),
+            12 => return NextStep::Replace(self.cancel_aside(rng)),
             _ => Vec::new(),
         })
     }
@@ -251,11 +251,11 @@ impl Watcher {
 
     /// Creates a side watch, if there is room.
     pub(crate) fn watch_aside(&mut self, rng: &mut Rng, keys: u64) -> Option<RequestUnion> {
-        if self.sides.len() + self.asked.len() >= SIDES_MAX {
+        if self.sides.len() + self.unconfirmed.len() >= SIDES_MAX {
             return None;
         }
         let request = self.side_request(rng, keys);
-        self.asked.push_back(Some(request.start_revision));
+        self.unconfirmed.push_back(Some(request.start_revision));
         Some(RequestUnion::CreateRequest(request))
     }
 
@@ -275,14 +275,14 @@ impl<F: Factory, O: Observer> World<F, O> {
         let watcher = &mut self.clients.watchers[number];
         let Some(stream) = watcher.stream else { return self.open_stream(client, number) };
         let (rng, keys) = (&mut self.clients.rng[client], self.plan.shape.keys);
-        match watcher.look(rng, keys, self.phase != Phase::Faults) {
-            Look::Leave => self.leave(client, stream),
-            Look::Send(requests) => {
+        match watcher.next_step(rng, keys, self.phase != Phase::Faults) {
+            NextStep::Leave => self.leave(client, stream),
+            NextStep::Send(requests) => {
                 for request in requests {
                     self.send_on_stream(client, stream, request);
                 }
             }
-            Look::Replace(cancel) => {
+            NextStep::Replace(cancel) => {
                 self.send_on_stream(client, stream, cancel);
                 let (watcher, rng) =
                     (&mut self.clients.watchers[number], &mut self.clients.rng[client]);

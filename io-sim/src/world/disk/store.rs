@@ -28,7 +28,7 @@ pub struct Store {
     /// Number of batches in the group being executed.
     executing: usize,
     /// The content before rows were lost.
-    whole: Option<Content>,
+    undamaged: Option<Content>,
 }
 
 /// The last durable batch.
@@ -112,7 +112,7 @@ impl Store {
     /// Replaces all content by a snapshot, atomically and durably.
     pub fn install(&mut self, content: Content) {
         self.epoch += 1;
-        self.whole = None;
+        self.undamaged = None;
         self.durable = content.clone();
         self.content = content;
         self.unsynced.clear();
@@ -129,7 +129,7 @@ impl Store {
             self.durable.apply(&batch.writes);
         }
         if let Some(snapshot) = installed {
-            (self.durable, self.whole) = (snapshot, None);
+            (self.durable, self.undamaged) = (snapshot, None);
         }
         self.content = self.durable.clone();
         (self.epoch, self.executing, self.syncing) = (0, 0, None);
@@ -138,12 +138,12 @@ impl Store {
     /// Loses rows of a member that is down, and returns their number. The parameters are those of
     /// [`Fault::LoseRows`](crate::world::plan::Fault::LoseRows).
     pub fn lose(&mut self, table: u64, how: u64, share: u64) -> usize {
-        let whole = self.durable.clone();
+        let undamaged = self.durable.clone();
         let lost = self.durable.lose(table, how, share);
         self.content = self.durable.clone();
         if lost > 0 {
             // The member has run since an earlier loss, which was of rows that it can do without.
-            self.whole = Some(whole);
+            self.undamaged = Some(undamaged);
         }
         lost
     }
@@ -156,7 +156,7 @@ impl Store {
 
     /// Whether rows are missing.
     pub fn lacks_rows(&self) -> bool {
-        self.whole.is_some()
+        self.undamaged.is_some()
     }
 
     /// The remaining rows of a table.
@@ -173,9 +173,9 @@ impl Store {
 
     /// Restores the lost rows. Returns false if there were none.
     pub fn restore(&mut self) -> bool {
-        let Some(whole) = self.whole.take() else { return false };
+        let Some(undamaged) = self.undamaged.take() else { return false };
         self.replace(&[]);
-        (self.durable, self.content) = (whole.clone(), whole);
+        (self.durable, self.content) = (undamaged.clone(), undamaged);
         true
     }
 

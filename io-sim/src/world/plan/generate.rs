@@ -6,27 +6,28 @@
 use quorate_core::storage::Table;
 use quorate_core::tight_limits::TightLimit;
 
+use super::calls::SPAN_ALL;
+use super::choices::Choice;
+use super::load::random_calls;
 use super::varied::is_shortage;
 use super::{
-    AuthChange, ClientCall, Fault, FaultProfile, MemberChange, Plan, Shape, TimedAuthChange,
-    TimedCall, TimedFault, TimedMemberChange,
+    AuthChange, Fault, FaultProfile, MemberChange, Plan, Replacement, Shape, TimedAuthChange,
+    TimedFault, TimedMemberChange,
 };
+use crate::world::driver::{MILLISECOND, SECOND};
 use crate::world::rng::{Purpose, Rng, per_mille};
-
-const MILLISECOND: u64 = 1_000_000;
-const SECOND: u64 = 1_000 * MILLISECOND;
 
 impl Plan {
     /// The plan of a seed.
     pub fn draw(seed: u64, shape: Shape) -> Self {
         let shape = with_few_keys(seed, shape);
-        let mut swarm = Rng::new(seed, Purpose::Swarm, 0);
-        let mut later = Rng::new(seed, Purpose::Swarm, 1);
-        let fault_profile = random_later_faults(random_fault_profile(&mut swarm), &mut later);
+        let mut swarm = Choice::BasicFaults.rng(seed);
+        let mut further = Choice::FurtherFaults.rng(seed);
+        let fault_profile = with_further_faults(random_fault_profile(&mut swarm), &mut further);
         let client_calls = random_calls(seed, &shape);
         let plan = Self { seed, shape, fault_profile, client_calls, ..Self::default() };
         let plan = plan.with_member_changes();
-        let families = Families::draw(&mut swarm, &mut later, plan.machines());
+        let families = Families::draw(&mut swarm, &mut further, plan.machines());
         let quorum = plan.quorum | draw_quorum(shape.nodes, &mut swarm);
         let faults = with_bursts(seed, families.faults(&plan));
         Self { quorum, faults, ..plan }
@@ -38,7 +39,7 @@ impl Plan {
 
     /// In a quarter of all seeds there are users, and an auth admin changes their permissions.
     fn with_auth_changes(self) -> Self {
-        let mut rng = Rng::new(self.seed, Purpose::Swarm, 3);
+        let mut rng = Choice::AuthChanges.rng(self.seed);
         if rng.below(4) > 0 {
             return self;
         }
@@ -49,7 +50,7 @@ impl Plan {
 
     /// In half of all seeds, every fourth limit in the members is tightened.
     fn with_tight_limits(self) -> Self {
-        let mut rng = Rng::new(self.seed, Purpose::Swarm, 4);
+        let mut rng = Choice::TightLimits.rng(self.seed);
         if rng.below(2) > 0 {
             return self;
         }
@@ -64,7 +65,7 @@ impl Plan {
 
     /// In half of all seeds there are spare machines, and an operator changes the membership.
     fn with_member_changes(self) -> Self {
-        let mut rng = Rng::new(self.seed, Purpose::Swarm, 2);
+        let mut rng = Choice::MemberChanges.rng(self.seed);
         let spares = maybe(&mut rng, &[1, 2, 3, 4]);
         if spares == 0 {
             return self;
@@ -92,15 +93,15 @@ impl Plan {
 
 /// In some seeds there are so few keys that often none exists.
 fn with_few_keys(seed: u64, shape: Shape) -> Shape {
-    let mut rng = Rng::new(seed, Purpose::Swarm, 6);
+    let mut rng = Choice::FewKeys.rng(seed);
     if rng.below(12) > 0 { shape } else { Shape { keys: *rng.pick(&[1, 2, 5]), ..shape } }
 }
 
 /// In a third of all seeds, half of the faults strike right after the one before: while the cluster
 /// still deals with that. Disks are not lost so close together.
 fn with_bursts(seed: u64, mut faults: Vec<TimedFault>) -> Vec<TimedFault> {
-    let mut rng = Rng::new(seed, Purpose::Swarm, 7);
-    let has_losses = faults.iter().any(|it| LOSSES.contains(&it.fault.word()));
+    let mut rng = Choice::Bursts.rng(seed);
+    let has_losses = faults.iter().any(|it| is_loss(&it.fault));
     if has_losses || rng.below(3) > 0 {
         return faults;
     }
@@ -142,8 +143,8 @@ fn random_fault_profile(rng: &mut Rng) -> FaultProfile {
     }
 }
 
-/// Faults added later. They have their own random numbers, so that old seeds keep their meaning.
-fn random_later_faults(fault_profile: FaultProfile, rng: &mut Rng) -> FaultProfile {
+/// Refused proposals, and how often snapshots are made and go wrong.
+fn with_further_faults(fault_profile: FaultProfile, rng: &mut Rng) -> FaultProfile {
     let chances = [20, 100, 300].map(|n| u64::from(per_mille(n)));
     FaultProfile {
         refuse: maybe(rng, &[1, 10, 50].map(|n| u64::from(per_mille(n)))),
@@ -169,16 +170,16 @@ fn draw_quorum(nodes: u64, rng: &mut Rng) -> u64 {
 /// Membership changes of each kind, with a random rate per kind. Additions always occur.
 fn random_member_changes(seed: u64, shape: &Shape, swarm: &mut Rng) -> Vec<TimedMemberChange> {
     let mut all = Vec::new();
-    for (place, &word) in MemberChange::WORDS.iter().enumerate() {
+    for (place, &kind) in MemberChange::KINDS.iter().enumerate() {
         let paces = [4, 10, 25];
-        let mean = match word {
-            "add" => *swarm.pick(&paces) * SECOND,
+        let mean = match kind {
+            MemberChange::Add { .. } => *swarm.pick(&paces) * SECOND,
             _ => maybe(swarm, &paces) * SECOND,
         };
         let mut rng = Rng::new(seed, Purpose::Operator, place as u64);
         let mut at = rng.below(2 * mean);
         while mean > 0 && at < shape.seconds * SECOND {
-            all.push(TimedMemberChange { at, member_change: random_member_change(word, &mut rng) });
+            all.push(TimedMemberChange { at, member_change: random_member_change(kind, &mut rng) });
             at += 1 + rng.below(2 * mean);
         }
     }
@@ -186,43 +187,47 @@ fn random_member_changes(seed: u64, shape: &Shape, swarm: &mut Rng) -> Vec<Timed
     all
 }
 
-fn random_member_change(word: &str, rng: &mut Rng) -> MemberChange {
+fn random_member_change(kind: MemberChange, rng: &mut Rng) -> MemberChange {
     let place = rng.below(16);
-    match word {
-        "add" => MemberChange::Add { learner: rng.below(2) },
-        "promote" => MemberChange::Promote {},
-        "remove" => MemberChange::Remove { place },
-        "remove-leader" => MemberChange::RemoveLeader {},
-        "remove-silent" => MemberChange::RemoveSilent {},
-        "replace" => MemberChange::Replace { place },
-        "update" => MemberChange::Update { place },
-        _ => MemberChange::MoveLeader { place },
+    match kind {
+        MemberChange::Add { .. } => MemberChange::Add { learner: rng.below(2) },
+        MemberChange::Promote { .. } => MemberChange::Promote {},
+        MemberChange::Remove { .. } => MemberChange::Remove { place },
+        MemberChange::RemoveLeader { .. } => MemberChange::RemoveLeader {},
+        MemberChange::RemoveSilent { .. } => MemberChange::RemoveSilent {},
+        MemberChange::Replace { .. } => MemberChange::Replace { place },
+        MemberChange::Update { .. } => MemberChange::Update { place },
+        MemberChange::MoveLeader { .. } => MemberChange::MoveLeader { place },
     }
 }
 
 /// Maximum number of roles besides root.
 const ROLES: u64 = 3;
+/// Places of the auth admin's random numbers, far from those of the membership changes.
+const FIRST_PERMISSIONS: u64 = AUTH_CHANGES - 1;
+const AUTH_CHANGES: u64 = 1 << 32;
 
 /// First the initial users, roles and permissions, then auth changes of each kind, with a random
 /// rate per kind.
 fn random_auth_changes(seed: u64, shape: &Shape, swarm: &mut Rng) -> Vec<TimedAuthChange> {
-    let mut rng = Rng::new(seed, Purpose::Operator, u64::from(u32::MAX));
+    let mut rng = Rng::new(seed, Purpose::Operator, FIRST_PERMISSIONS);
     let mut orders = vec![AuthChange::AddUser { user: 0 }, AuthChange::Grant { user: 0, role: 0 }];
     orders.extend((1..=shape.users).map(|user| AuthChange::AddUser { user }));
+    let permit = AuthChange::Permit { role: 0, key: 0, span: 0, kind: 0 };
     for role in 1..=ROLES {
         orders.push(AuthChange::AddRole { role });
-        orders.extend((0..3).map(|_| random_auth_change("permit", shape, &mut rng)));
+        orders.extend((0..3).map(|_| random_auth_change(permit, shape, &mut rng)));
     }
     orders.extend((1..=shape.users).map(|user| AuthChange::Grant { user, role: 1 + user % ROLES }));
     orders.push(AuthChange::Enable {});
     let mut all: Vec<_> =
         orders.into_iter().map(|order| TimedAuthChange { at: 0, order }).collect();
-    for (place, &word) in AuthChange::WORDS.iter().enumerate() {
+    for (place, &kind) in AuthChange::KINDS.iter().enumerate() {
         let mean = maybe(swarm, &[2, 5, 15]) * SECOND;
-        let mut rng = Rng::new(seed, Purpose::Operator, (1 << 32) + place as u64);
+        let mut rng = Rng::new(seed, Purpose::Operator, AUTH_CHANGES + place as u64);
         let mut at = rng.below(2 * mean);
         while mean > 0 && at < shape.seconds * SECOND {
-            all.push(TimedAuthChange { at, order: random_auth_change(word, shape, &mut rng) });
+            all.push(TimedAuthChange { at, order: random_auth_change(kind, shape, &mut rng) });
             // Disabled authentication and deleted users are soon restored.
             let again = match all.last().map(|planned_auth| planned_auth.order) {
                 Some(AuthChange::Disable {}) => Some(AuthChange::Enable {}),
@@ -239,31 +244,41 @@ fn random_auth_changes(seed: u64, shape: &Shape, swarm: &mut Rng) -> Vec<TimedAu
     all
 }
 
-fn random_auth_change(word: &str, shape: &Shape, rng: &mut Rng) -> AuthChange {
+fn random_auth_change(kind: AuthChange, shape: &Shape, rng: &mut Rng) -> AuthChange {
     let (user, role) = (1 + rng.below(shape.users), 1 + rng.below(ROLES));
     // Few distinct ranges, so that a forbidden range was often permitted before, or is next to one
     // that is.
-    let (key, span) = (10 * rng.below(shape.keys.div_ceil(10)), *rng.pick(&[10, 10, 20, 1_000]));
-    match word {
-        "enable" => AuthChange::Enable {},
-        "disable" => AuthChange::Disable {},
-        "add-user" => AuthChange::AddUser { user },
-        "delete-user" => AuthChange::DeleteUser { user },
-        "change-password" => AuthChange::ChangePassword { user },
-        "add-role" => AuthChange::AddRole { role },
-        "delete-role" => AuthChange::DeleteRole { role },
-        "grant-role" => AuthChange::Grant { user, role },
-        "withdraw-role" => AuthChange::Withdraw { user, role },
-        "permit" => AuthChange::Permit { role, key, span, kind: rng.below(3) },
-        _ => AuthChange::Forbid { role, key, span },
+    let (key, span) = (10 * rng.below(shape.keys.div_ceil(10)), *rng.pick(&[10, 10, 20, SPAN_ALL]));
+    match kind {
+        AuthChange::Enable { .. } => AuthChange::Enable {},
+        AuthChange::Disable { .. } => AuthChange::Disable {},
+        AuthChange::AddUser { .. } => AuthChange::AddUser { user },
+        AuthChange::DeleteUser { .. } => AuthChange::DeleteUser { user },
+        AuthChange::ChangePassword { .. } => AuthChange::ChangePassword { user },
+        AuthChange::AddRole { .. } => AuthChange::AddRole { role },
+        AuthChange::DeleteRole { .. } => AuthChange::DeleteRole { role },
+        AuthChange::Grant { .. } => AuthChange::Grant { user, role },
+        AuthChange::Withdraw { .. } => AuthChange::Withdraw { user, role },
+        AuthChange::Permit { .. } => AuthChange::Permit { role, key, span, kind: rng.below(3) },
+        AuthChange::Forbid { .. } => AuthChange::Forbid { role, key, span },
     }
 }
 
-/// Number of fault kinds in the first version.
-const FIRST_WORDS: usize = 17;
+/// Number of kinds, at the start of [`Fault::KINDS`], that [`Choice::BasicFaults`] decides on.
+const BASIC_KINDS: usize = 17;
 /// Faults after which a member needs all data again. They are rarer than others, because otherwise
 /// the cluster would seldom be complete.
-const LOSSES: [&str; 2] = ["replace-disk", "lose-rows"];
+const fn is_loss(fault: &Fault) -> bool {
+    matches!(fault, Fault::ReplaceDisk { .. } | Fault::LoseRows { .. })
+}
+
+const fn needs_others(fault: &Fault) -> bool {
+    use Fault::{Clog, Cut, IsolateLeader, Misroute, MoveLeader, ReplaceDisk, Reset};
+    matches!(
+        fault,
+        Cut { .. } | IsolateLeader { .. } | Clog { .. } | Reset { .. } | Misroute { .. }
+    ) || matches!(fault, MoveLeader { .. } | ReplaceDisk { .. })
+}
 
 /// Mean interval of each kind of fault; 0: never.
 struct Families {
@@ -271,42 +286,32 @@ struct Families {
 }
 
 impl Families {
-    fn draw(rng: &mut Rng, later: &mut Rng, machines: usize) -> Self {
-        let draw = |(place, word): (usize, &&str)| {
-            if is_shortage(word) {
+    fn draw(rng: &mut Rng, further: &mut Rng, machines: usize) -> Self {
+        let draw = |(place, kind): (usize, &Fault)| {
+            if is_shortage(kind) {
                 return 0;
             }
-            let rng = if place < FIRST_WORDS { &mut *rng } else { &mut *later };
-            let mean = match LOSSES.contains(word) {
+            let rng = if place < BASIC_KINDS { &mut *rng } else { &mut *further };
+            let mean = match is_loss(kind) {
                 true if rng.below(8) > 0 => 0,
                 true => *rng.pick(&[5, 10, 20]) * SECOND,
                 false => maybe(rng, &[3, 8, 20, 60]) * SECOND,
             };
-            let needs_others = [
-                "cut",
-                "isolate-leader",
-                "clog",
-                "reset",
-                "move-leader",
-                "misroute",
-                "replace-disk",
-            ];
-            let is_pointless = machines == 1 && needs_others.contains(word);
-            if is_pointless { 0 } else { mean }
+            if machines == 1 && needs_others(kind) { 0 } else { mean }
         };
-        Self { mean_ns: Fault::WORDS.iter().enumerate().map(draw).collect() }
+        Self { mean_ns: Fault::KINDS.iter().enumerate().map(draw).collect() }
     }
 
     fn faults(&self, plan: &Plan) -> Vec<TimedFault> {
         let mut all = Vec::new();
-        for (place, (&word, &mean)) in Fault::WORDS.iter().zip(&self.mean_ns).enumerate() {
+        for (place, (&kind, &mean)) in Fault::KINDS.iter().zip(&self.mean_ns).enumerate() {
             if mean == 0 {
                 continue;
             }
             let mut rng = Rng::new(plan.seed, Purpose::Fault, place as u64);
             let mut at = rng.below(2 * mean);
             while at < plan.healing() {
-                draw_fault(word, at, plan.machines_at(at), &mut rng, &mut all);
+                draw_fault(kind, at, plan.machines_at(at), &mut rng, &mut all);
                 at += 1 + rng.below(2 * mean);
             }
         }
@@ -321,45 +326,51 @@ fn draw_rest(rng: &mut Rng) -> u64 {
     rng.between(1, most) * MILLISECOND
 }
 
-fn draw_fault(word: &str, at: u64, nodes: u64, rng: &mut Rng, all: &mut Vec<TimedFault>) {
+fn draw_fault(kind: Fault, at: u64, nodes: u64, rng: &mut Rng, all: &mut Vec<TimedFault>) {
     let node = rng.below(nodes);
     let rest = draw_rest(rng);
     let outputs_max = 1 << rng.below(6);
     let outputs = rng.below(outputs_max);
     let frozen = rng.below(2);
     let (from, to) = (node, (node + 1 + rng.below(nodes.max(2) - 1)) % nodes);
-    let fault = match word {
-        "crash" => Fault::Crash { node, outputs, rest },
-        "crash-leader" => Fault::CrashLeader { outputs, rest },
-        "crash-all" => Fault::CrashAll { rest: rest.min(3 * SECOND) },
-        "pause" => Fault::Pause { node, rest, frozen },
-        "pause-leader" => Fault::PauseLeader { rest, frozen },
-        "cut" => return draw_cut(at, nodes, rng, all),
-        "isolate-leader" => Fault::IsolateLeader { way: rng.below(3), rest },
-        "clog" => Fault::Clog { from, to, rest },
-        "reset" => Fault::Reset { from, to },
-        "cut-clients" => Fault::CutClients { node, way: rng.below(3), rest },
-        "slow-disk" => Fault::SlowDisk { node, percent: rng.between(200, 10_000), rest },
-        "stall-disk" => Fault::StallDisk { node, rest },
-        "hang-disk" => Fault::HangDisk { node, rest },
-        "fail-sync" => Fault::FailSync { node, rest },
-        "lag-apply" => Fault::LagApply { node, step: rng.between(1, 200) * MILLISECOND, rest },
-        "turn-clock" => {
+    let fault = match kind {
+        Fault::Crash { .. } => Fault::Crash { node, outputs, rest },
+        Fault::CrashLeader { .. } => Fault::CrashLeader { outputs, rest },
+        Fault::CrashAll { .. } => Fault::CrashAll { rest: rest.min(3 * SECOND) },
+        Fault::Pause { .. } => Fault::Pause { node, rest, frozen },
+        Fault::PauseLeader { .. } => Fault::PauseLeader { rest, frozen },
+        Fault::Cut { .. } => return draw_cut(at, nodes, rng, all),
+        Fault::IsolateLeader { .. } => Fault::IsolateLeader { way: rng.below(3), rest },
+        Fault::Clog { .. } => Fault::Clog { from, to, rest },
+        Fault::Reset { .. } => Fault::Reset { from, to },
+        Fault::CutClients { .. } => Fault::CutClients { node, way: rng.below(3), rest },
+        Fault::SlowDisk { .. } => Fault::SlowDisk { node, percent: rng.between(200, 10_000), rest },
+        Fault::StallDisk { .. } => Fault::StallDisk { node, rest },
+        Fault::HangDisk { .. } => Fault::HangDisk { node, rest },
+        Fault::FailSync { .. } => Fault::FailSync { node, rest },
+        Fault::LagApply { .. } => {
+            Fault::LagApply { node, step: rng.between(1, 200) * MILLISECOND, rest }
+        }
+        Fault::TurnClock { .. } => {
             let most = *rng.pick(&[50, 500, 50_000]);
             Fault::TurnClock { node, pace: 1_000_000 - most + rng.below(2 * most + 1) }
         }
-        "stall-store" => Fault::StallStore { node, rest },
-        "misroute" => {
+        Fault::StallStore { .. } => Fault::StallStore { node, rest },
+        Fault::Misroute { .. } => {
             let at = (0..nodes).filter(|at| ![from, to].contains(at)).max().unwrap_or(from);
             Fault::Misroute { from, to, at, rest }
         }
-        "replace-disk" => return draw_replaced_disk(at, nodes, rng, all),
-        "lose-rows" => {
+        Fault::ReplaceDisk { .. } => return draw_replaced_disk(at, nodes, rng, all),
+        Fault::LoseRows { .. } => {
             let (table, how) = (rng.below(Table::ALL.len() as u64), rng.below(4));
             let share = *rng.pick(&[1, 10, 100, 500]);
             Fault::LoseRows { node, table, how, share, rest }
         }
-        _ => Fault::MoveLeader { node },
+        Fault::MoveLeader { .. } => Fault::MoveLeader { node },
+        Fault::FillDisk { .. }
+        | Fault::Starve { .. }
+        | Fault::RewriteFiles { .. }
+        | Fault::Damage { .. } => unreachable!("`varied` draws the shortages"),
     };
     all.push(TimedFault { at, fault });
 }
@@ -369,7 +380,8 @@ fn draw_fault(word: &str, at: u64, nodes: u64, rng: &mut Rng, all: &mut Vec<Time
 fn draw_replaced_disk(at: u64, nodes: u64, rng: &mut Rng, all: &mut Vec<TimedFault>) {
     let mut add_fault = |at, fault| all.push(TimedFault { at, fault });
     let node = rng.below(nodes);
-    let (existing, orderly) = (rng.below(2), rng.below(2));
+    let existing = *rng.pick(&[Replacement::SameFlags, Replacement::Existing]) as u64;
+    let orderly = rng.below(2);
     let rest = match rng.below(2) {
         0 => rng.between(1, 50) * MILLISECOND,
         _ => draw_rest(rng),
@@ -422,176 +434,5 @@ fn draw_cut(at: u64, nodes: u64, rng: &mut Rng, all: &mut Vec<TimedFault>) {
                 cut(at + 2 * n * flap, one, everyone & !one, 1, flap);
             }
         }
-    }
-}
-
-fn random_calls(seed: u64, shape: &Shape) -> Vec<TimedCall> {
-    let mut rng = Rng::new(seed, Purpose::Client, 0);
-    let mut client_calls = Vec::new();
-    let end = shape.seconds * SECOND;
-    let gap = SECOND / shape.rate.max(1);
-    let mut at = 0;
-    while at < end {
-        let worker = rng.below(shape.workers);
-        client_calls.push(TimedCall {
-            at,
-            worker,
-            client_call: random_client_call(shape, &mut rng),
-        });
-        at += 1 + rng.below(2 * gap);
-    }
-    for at in every(shape.compact_every_ms, end) {
-        let back = if rng.below(10) == 0 { YET_TO_COME } else { rng.below(100) };
-        let client_call = ClientCall::Compact { back, physical: rng.below(2) };
-        client_calls.push(TimedCall { at, worker: rng.below(shape.workers), client_call });
-    }
-    for at in every(shape.burst_every_ms, end) {
-        draw_burst(at, shape, &mut rng, &mut client_calls);
-    }
-    let mut rng = Rng::new(seed, Purpose::Client, 1);
-    for at in every(shape.compact_every_ms, end) {
-        draw_close_compactions(at, shape, &mut rng, &mut client_calls);
-    }
-    client_calls.sort_by_key(|planned_call| planned_call.at);
-    client_calls
-}
-
-/// A revision of a client call that lies in the future.
-const YET_TO_COME: u64 = 1_000_001;
-
-fn every(ms: u64, end: u64) -> impl Iterator<Item = u64> {
-    let step = ms * MILLISECOND;
-    (1..).map(move |n| n * step).take_while(move |at| step > 0 && *at < end)
-}
-
-/// Several compactions in a row, each at the newest revision, which a deletion or a put has just
-/// created.
-fn draw_close_compactions(
-    at: u64,
-    shape: &Shape,
-    rng: &mut Rng,
-    client_calls: &mut Vec<TimedCall>,
-) {
-    let at = at - rng.below(shape.compact_every_ms * MILLISECOND);
-    let worker = rng.below(shape.workers);
-    for _ in 0..rng.below(4) {
-        let key = rng.below(shape.keys);
-        let client_call = match rng.below(3) {
-            0 => ClientCall::Put { key, lease: 0, flags: 0 },
-            _ => ClientCall::Delete { key, span: 1, prev: 0 },
-        };
-        let compact = ClientCall::Compact { back: 0, physical: rng.below(2) };
-        client_calls.extend([client_call, compact].map(|client_call| TimedCall {
-            at,
-            worker,
-            client_call,
-        }));
-    }
-}
-
-/// Leases that are granted together, with one or two keys each, and so end together.
-fn draw_burst(at: u64, shape: &Shape, rng: &mut Rng, client_calls: &mut Vec<TimedCall>) {
-    let ttl = rng.between(1, shape.lease_ttl.min(4));
-    for _ in 0..rng.between(5, 30) {
-        let worker = rng.below(shape.workers);
-        let mut add = |client_call| client_calls.push(TimedCall { at, worker, client_call });
-        add(ClientCall::Grant { ttl, id: 0 });
-        for _ in 0..rng.between(1, 3) {
-            add(ClientCall::Put { key: rng.below(shape.keys), lease: shape.keepers + 1, flags: 0 });
-        }
-    }
-}
-
-fn draw_span(rng: &mut Rng) -> u64 {
-    match rng.below(24) {
-        0..12 => 1,
-        12..22 => rng.between(2, 10),
-        22 => 999,
-        _ => 1_000,
-    }
-}
-
-/// Mostly no lease, otherwise mostly one that is renewed.
-fn draw_lease(shape: &Shape, rng: &mut Rng) -> u64 {
-    match rng.below(40) {
-        0..28 => 0,
-        28..34 => rng.below(shape.keepers) + 1,
-        34..39 => shape.keepers + 1,
-        _ => shape.keepers + 2,
-    }
-}
-
-/// Mostly the newest revision, sometimes an old one, rarely a future one.
-fn draw_back(rng: &mut Rng) -> u64 {
-    match rng.below(40) {
-        0..28 => 0,
-        28..36 => rng.below(50),
-        36..39 => rng.below(400),
-        _ => YET_TO_COME,
-    }
-}
-
-fn draw_put_flags(rng: &mut Rng) -> u64 {
-    let ignored = [0, 0, 0, 0, 0, 2, 4, 6];
-    rng.below(2) + rng.pick(&ignored) + if rng.below(30) == 0 { 8 } else { 0 }
-}
-
-fn draw_txn(shape: &Shape, rng: &mut Rng) -> ClientCall {
-    let (key, other) = (rng.below(shape.keys), rng.below(shape.keys));
-    let guard = rng.below(10);
-    if rng.below(4) == 0 {
-        return ClientCall::Read { key, guard, other, back: draw_back(rng), flags: rng.below(2) };
-    }
-    let flags = rng.below(16)
-        + if rng.below(20) == 0 { 16 } else { 0 }
-        + if rng.below(8) == 0 { 32 } else { 0 };
-    let lease = draw_lease(shape, rng);
-    let put_flags = if rng.below(4) == 0 { draw_put_flags(rng) } else { 0 };
-    ClientCall::Txn { key, guard, other, flags, lease, put_flags }
-}
-
-fn draw_range(shape: &Shape, rng: &mut Rng) -> ClientCall {
-    let flags = if rng.below(2) == 0 { 0 } else { rng.below(8) };
-    let sort = if rng.below(2) == 0 { 0 } else { rng.below(16) };
-    ClientCall::Range {
-        key: rng.below(shape.keys),
-        span: draw_span(rng),
-        limit: if rng.below(3) == 0 { rng.between(1, 5) } else { 0 },
-        back: draw_back(rng),
-        flags,
-        sort,
-        bounds: if rng.below(5) == 0 { rng.below(16) } else { 0 },
-    }
-}
-
-fn random_client_call(shape: &Shape, rng: &mut Rng) -> ClientCall {
-    let key = rng.below(shape.keys);
-    if rng.below(1_000) < shape.txn_per_mille {
-        return draw_txn(shape, rng);
-    }
-    match rng.below(100) {
-        0..43 => {
-            let lease = draw_lease(shape, rng);
-            ClientCall::Put { key, lease, flags: draw_put_flags(rng) }
-        }
-        43..53 => {
-            let most = draw_span(rng);
-            let span = if most < 999 { rng.between(1, most) } else { most };
-            // Deletes all keys only rarely: too few would be left to test with.
-            let span = if span == 1_000 && rng.below(4) > 0 { 1 } else { span };
-            ClientCall::Delete { key, span, prev: rng.below(2) }
-        }
-        53..91 => draw_range(shape, rng),
-        91 | 92 => {
-            let taken = 2 + rng.below(shape.keepers + 2);
-            let id = *rng.pick(&[0, 0, 0, 1, 1, taken]);
-            ClientCall::Grant { ttl: rng.below(shape.lease_ttl + 1), id }
-        }
-        93 => ClientCall::Revoke { lease: shape.keepers + 1 },
-        94 => ClientCall::Revoke { lease: rng.between(1, shape.keepers + 2) },
-        95..99 => {
-            ClientCall::TimeToLive { lease: rng.between(1, shape.keepers + 2), keys: rng.below(2) }
-        }
-        _ => ClientCall::Leases {},
     }
 }

@@ -1,11 +1,9 @@
 //! Mistakes of operators, in a third of all seeds. They have their own random numbers, so that the
 //! other calls and faults of a seed stay the same.
 
+use super::choices::Choice;
 use super::{Fault, Plan, TimedFault};
-use crate::world::rng::{Purpose, Rng};
-
-const MILLISECOND: u64 = 1_000_000;
-const SECOND: u64 = 1_000 * MILLISECOND;
+use crate::world::driver::{MILLISECOND, SECOND};
 
 /// What a member finds at its start after [`Fault::ReplaceDisk`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,14 +59,14 @@ impl Replacement {
 impl Plan {
     /// Adds mistakes. The shape's number of machines must be final.
     pub(super) fn with_mistakes(mut self) -> Self {
-        let mut rng = Rng::new(self.seed, Purpose::Swarm, 8);
+        let mut rng = Choice::Mistakes.rng(self.seed);
         if rng.below(3) > 0 || self.machines() == 1 {
             return self;
         }
         let mean = *rng.pick(&[3, 6, 12]) * SECOND;
         // A store can be filled from the log only until that is cut.
         let mut at = rng.between(1_500, 4_000) * MILLISECOND;
-        let mut kinds = &Replacement::ALL[5..];
+        let mut kinds = &[Replacement::OldCopy, Replacement::LateRollback][..];
         while at < self.healing() {
             // The first member is the one whose flags can found a cluster.
             let node = if rng.below(3) == 0 { 0 } else { rng.below(self.machines() as u64) };
@@ -77,7 +75,8 @@ impl Plan {
             let fault = Fault::ReplaceDisk { node, existing, orderly, rest };
             self.faults.push(TimedFault { at, fault });
             at += 1 + rng.below(2 * mean);
-            kinds = &Replacement::ALL[2..6];
+            kinds =
+                &Replacement::ALL[Replacement::GrownList as usize..=Replacement::OldCopy as usize];
         }
         self.faults.sort_by_key(|timed_fault| timed_fault.at);
         self

@@ -8,10 +8,11 @@
 //!
 //! Format 1 has no such lines. Its setup follows from its seed, as it does for a bare [`Plan`].
 
+use super::choices::Choice;
 use super::text::{TITLE, numbers};
 use super::{Plan, PlanError, Shape};
 use crate::world::plain_text::worded_enum;
-use crate::world::rng::{Purpose, Rng};
+use crate::world::rng::Rng;
 use crate::world::{aim, backups, beside_etcd, client, releases};
 
 const OWN_TITLE: &str = "quorate-schedule 2";
@@ -192,7 +193,7 @@ impl Schedule {
     /// A failure needs few calls, and calls are most of a run's cost. So most seeds have a light
     /// load, and a log that is cut as often as under a heavy one.
     pub fn draw(seed: u64, nodes: Option<u64>, seconds: Option<u64>) -> Self {
-        let mut rng = Rng::new(seed, Purpose::Swarm, 9);
+        let mut rng = Choice::Setup.rng(seed);
         let nodes = nodes.unwrap_or(*rng.pick(&[1, 2, 3, 3, 3, 3, 3, 3, 3, 3, 3, 4, 5, 5, 5, 7]));
         let (is_long, usual) = (rng.below(50) == 0, *rng.pick(&[10, 20, 30, 60]));
         let seconds = seconds.unwrap_or(if is_long { 150 } else { usual });

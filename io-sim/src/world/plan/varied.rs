@@ -3,11 +3,14 @@
 //!
 //! They have their own random numbers, so that the other calls and faults of a seed stay the same.
 
-use super::{ClientCall, Fault, Plan, Shape, TimedCall, TimedFault};
-use crate::world::rng::{Purpose, Rng};
+use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 
-const MILLISECOND: u64 = 1_000_000;
-const SECOND: u64 = 1_000 * MILLISECOND;
+use super::calls::{SPAN_ALL, sort};
+use super::choices::Choice;
+use super::{ClientCall, Fault, Plan, Shape, TimedCall, TimedFault};
+use crate::world::driver::{MILLISECOND, SECOND};
+use crate::world::rng::Rng;
+
 /// Largest request that a member accepts, in bytes.
 const REQUEST_BYTES_MAX: u64 = 1_572_864;
 /// Most operations of a transaction.
@@ -15,12 +18,18 @@ const TXN_OPS_MAX: u64 = 128;
 /// Number of keys that [`key`](crate::world::client::request::key) names in order.
 const KEYS_MAX: u64 = 10_000;
 
-/// The faults that only occur here.
-const SHORTAGES: [&str; 4] = ["fill-disk", "starve", "rewrite-files", "damage"];
+/// The faults that only occur here, each from its member and its duration.
+const SHORTAGES: [fn(u64, u64, &mut Rng) -> Fault; 4] = [
+    |node, rest, _| Fault::FillDisk { node, rest },
+    |node, rest, rng| Fault::Starve { node, level: rng.below(2), rest },
+    |node, _, _| Fault::RewriteFiles { node },
+    |node, _, _| Fault::Damage { node },
+];
 
 /// Whether only these seeds draw this kind of fault.
-pub(super) fn is_shortage(word: &str) -> bool {
-    SHORTAGES.contains(&word)
+pub(super) const fn is_shortage(fault: &Fault) -> bool {
+    use Fault::{Damage, FillDisk, RewriteFiles, Starve};
+    matches!(fault, FillDisk { .. } | Starve { .. } | RewriteFiles { .. } | Damage { .. })
 }
 
 /// The plan of a seed, as it grows.
@@ -33,7 +42,7 @@ impl Plan {
     /// In half of all seeds, adds some of the above. The shape's numbers of users and machines must
     /// be final.
     pub(super) fn with_variety(self) -> Self {
-        let mut rng = Rng::new(self.seed, Purpose::Swarm, 5);
+        let mut rng = Choice::Variety.rng(self.seed);
         if rng.below(2) > 0 {
             return self;
         }
@@ -132,27 +141,30 @@ impl Varied {
             let span = 1 << rng.below(9);
             ClientCall::Delete { key, span, prev: rng.below(2) }
         });
+        let by_key = sort(SortOrder::Ascend, SortTarget::Key);
+        let newest_first = sort(SortOrder::Descend, SortTarget::Mod);
         self.add(1_000, |rng| ClientCall::Range {
             key: rng.between(first, last),
-            span: *rng.pick(&[10, 100, 900, 1_000]),
+            span: *rng.pick(&[10, 100, 900, SPAN_ALL]),
             limit: *rng.pick(&[0, 1, 70, 1_000]),
             back: *rng.pick(&[0, 0, 1, 100]),
             flags: rng.below(8),
-            sort: *rng.pick(&[0, 0, 0, 5, 13]),
+            sort: *rng.pick(&[0, 0, 0, by_key, newest_first]),
             bounds: 0,
         });
     }
 
     /// Hundreds of leases that end together, each with a key.
     fn add_many_leases(&mut self) {
-        let Shape { seconds, workers, lease_ttl, keepers, keys, .. } = self.plan.shape;
+        let Shape { seconds, workers, lease_ttl, keys, .. } = self.plan.shape;
+        let lease = self.plan.shape.own_lease();
         let count = *self.rng.pick(&[100, 300, 700]);
         let at = self.rng.below(seconds * SECOND);
         let ttl = self.rng.between(1, lease_ttl);
         for _ in 0..count {
             let (worker, key) = (self.rng.below(workers), self.rng.below(keys));
             let grant = ClientCall::Grant { ttl, id: 0 };
-            let put = ClientCall::Put { key, lease: keepers + 1, flags: 0 };
+            let put = ClientCall::Put { key, lease, flags: 0 };
             let calls = [grant, put].map(|client_call| TimedCall { at, worker, client_call });
             self.plan.client_calls.extend(calls);
         }
@@ -160,7 +172,7 @@ impl Varied {
 
     fn add_shortages(&mut self) {
         let seconds = self.plan.shape.seconds;
-        for word in SHORTAGES {
+        for draw in SHORTAGES {
             if !self.has(3) {
                 continue;
             }
@@ -169,12 +181,7 @@ impl Varied {
             while at < seconds * SECOND {
                 let node = self.rng.below(self.plan.machines_at(at));
                 let rest = self.rng.between(10, 8_000) * MILLISECOND;
-                let fault = match word {
-                    "fill-disk" => Fault::FillDisk { node, rest },
-                    "starve" => Fault::Starve { node, level: self.rng.below(2), rest },
-                    "rewrite-files" => Fault::RewriteFiles { node },
-                    _ => Fault::Damage { node },
-                };
+                let fault = draw(node, rest, &mut self.rng);
                 self.plan.faults.push(TimedFault { at, fault });
                 at += 1 + self.rng.below(2 * mean);
             }

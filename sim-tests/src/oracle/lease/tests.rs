@@ -80,7 +80,7 @@ impl Run {
         self.answer(returned, call, Outcome::Response(Response::LeaseKeepAlive(answer)));
     }
 
-    fn look(&mut self, ms: u64, ttl: i64) {
+    fn read_time_to_live(&mut self, ms: u64, ttl: i64) {
         let ask = pb::LeaseTimeToLiveRequest { id: LEASE, keys: false };
         let call = self.call(ms, Request::LeaseTimeToLive(ask));
         let (id, granted_ttl) = (LEASE, 10);
@@ -133,10 +133,10 @@ impl Run {
 #[test]
 fn a_lease_that_ends_in_time_is_accepted() {
     let mut run = Run::new(0);
-    run.look(2_000, 9);
+    run.read_time_to_live(2_000, 9);
     run.renew(5_000, 5_100);
-    run.look(6_000, 9);
-    run.look(14_000, 1);
+    run.read_time_to_live(6_000, 9);
+    run.read_time_to_live(14_000, 1);
     run.expire(15_100);
     assert_eq!(run.finish(40_000), "fine");
 }
@@ -259,7 +259,7 @@ fn an_expiry_of_a_member_that_does_not_lead_is_found() {
 fn times_to_live_are_plausible() {
     let said = |ms, ttl| {
         let mut run = Run::new(0);
-        run.look(ms, ttl);
+        run.read_time_to_live(ms, ttl);
         run.expire(11_100);
         run.finish(40_000)
     };
@@ -275,7 +275,7 @@ fn forwarded_renewal_may_renew_once_more() {
     let said = |member, looked| {
         let mut run = Run::new(0);
         run.renew_at(2_000, 2_010, member);
-        run.look(looked, 9);
+        run.read_time_to_live(looked, 9);
         run.expire(looked + 10_000);
         run.finish(60_000)
     };
@@ -307,7 +307,7 @@ fn a_late_renewal_counts_for_the_next_lease_with_that_id() {
         run.commit(3_210, RequestId(151), Some(called), |entry| {
             entry.lease_grant = Some(grant.into())
         });
-        run.look(8_000, 9);
+        run.read_time_to_live(8_000, 9);
         run.finish(9_000)
     };
     assert_eq!(said(Outcome::Unknown), "fine");
@@ -349,7 +349,7 @@ fn a_new_leader_grants_what_a_checkpoint_left() {
         run.lead(6_500, OTHER, 3);
         let index = LogIndex(run.entries);
         run.see(7_000, &Observation::Applied { member: OTHER, index, digest: 0 });
-        run.look(7_500, shown);
+        run.read_time_to_live(7_500, shown);
         run.finish(ms)
     };
     assert_eq!(said(3, 12_900), "fine");
@@ -363,7 +363,7 @@ fn a_checkpoint_from_before_a_pause_limits_the_life_but_not_the_time_shown() {
         let mut run = Run::new(0);
         run.see(resumed, &Observation::Resumed { member: LEADER });
         run.commit(6_000, RequestId(110), None, checkpoint_of_3_s);
-        run.look(7_500, 9);
+        run.read_time_to_live(7_500, 9);
         run.finish(ms)
     };
     assert_eq!(said(6_002, 8_000), "fine");

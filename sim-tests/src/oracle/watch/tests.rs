@@ -54,11 +54,11 @@ fn created(revision: i64) -> pb::WatchResponse {
 
 /// The oracle's verdict on a stream with one watch.
 fn said(request: pb::WatchCreateRequest, frames: Vec<pb::WatchResponse>) -> String {
-    told(vec![RequestUnion::CreateRequest(request)], frames)
+    verdict_on(vec![RequestUnion::CreateRequest(request)], frames)
 }
 
 /// The oracle's verdict on any stream.
-fn told(requests: Vec<RequestUnion>, frames: Vec<pb::WatchResponse>) -> String {
+fn verdict_on(requests: Vec<RequestUnion>, frames: Vec<pb::WatchResponse>) -> String {
     let request = |it| Traffic::Request(pb::WatchRequest { request_union: Some(it) });
     let responses = frames.into_iter().map(Traffic::Response);
     let traffic = requests.into_iter().map(request).chain(responses);
@@ -178,11 +178,11 @@ fn nothing_but_another_cancel_comes_after_a_cancel() {
         requests.push(RequestUnion::CreateRequest(create(1)));
         requests
     };
-    assert_eq!(told(asked(2), vec![created(1), cancel(), cancel()]), "fine");
+    assert_eq!(verdict_on(asked(2), vec![created(1), cancel(), cancel()]), "fine");
     let expected = "stream 1: watch 0: cancelled without a request";
-    assert_eq!(told(asked(1), vec![created(1), cancel(), cancel()]), expected);
+    assert_eq!(verdict_on(asked(1), vec![created(1), cancel(), cancel()]), expected);
     let late = vec![created(1), cancel(), frame(2, vec![put("a", 2), put("b", 2)])];
-    assert_eq!(told(asked(1), late), "stream 1: watch 0: a frame after its end");
+    assert_eq!(verdict_on(asked(1), late), "stream 1: watch 0: a frame after its end");
 }
 
 #[test]
@@ -205,15 +205,15 @@ fn ids_and_refusals_are_checked() {
     };
     let made = |watch_id| pb::WatchResponse { watch_id, ..created(1) };
     let refused = || pb::WatchResponse { canceled: true, ..made(-1) };
-    assert_eq!(told(vec![ask(0), ask(7), ask(7)], vec![made(0), made(7), refused()]), "fine");
+    assert_eq!(verdict_on(vec![ask(0), ask(7), ask(7)], vec![made(0), made(7), refused()]), "fine");
     let expected = "stream 1: watch 7 was asked for, watch 8 created";
-    assert_eq!(told(vec![ask(7)], vec![made(8)]), expected);
+    assert_eq!(verdict_on(vec![ask(7)], vec![made(8)]), expected);
     let expected = "stream 1: watch 0 was given the id of an earlier one";
-    assert_eq!(told(vec![ask(0), ask(0)], vec![made(1), made(0)]), expected);
+    assert_eq!(verdict_on(vec![ask(0), ask(0)], vec![made(1), made(0)]), expected);
     let expected = "stream 1: a watch was created although its id is taken";
-    assert_eq!(told(vec![ask(7), ask(7)], vec![made(7), made(7)]), expected);
-    assert_eq!(told(vec![ask(0)], vec![refused()]), "stream 1: refused for no reason: ");
+    assert_eq!(verdict_on(vec![ask(7), ask(7)], vec![made(7), made(7)]), expected);
+    assert_eq!(verdict_on(vec![ask(0)], vec![refused()]), "stream 1: refused for no reason: ");
     let early = RequestUnion::CreateRequest(create(-1));
     let expected = "stream 1: a watch was created although its start revision is compacted";
-    assert_eq!(told(vec![early], vec![made(0)]), expected);
+    assert_eq!(verdict_on(vec![early], vec![made(0)]), expected);
 }
