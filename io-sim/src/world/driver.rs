@@ -34,7 +34,7 @@ use super::shell_observation::ShellObservation;
 use super::trace::{Line, Trace, Wanted};
 use super::turns::{PlannedCrash, TURN_INPUTS_MAX, enqueue};
 
-pub(super) const MILLISECOND: u64 = 1_000_000;
+pub(crate) const MILLISECOND: u64 = 1_000_000;
 pub(super) const SECOND: u64 = 1_000 * MILLISECOND;
 
 /// The simulator: members, network and clients, driven by one event queue.

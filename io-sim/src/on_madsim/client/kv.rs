@@ -5,7 +5,8 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use quorate_proto::etcdserverpb::{request_op, response_op};
 
-use super::types::{KeyValue, Span, answer, prefix_end, spans};
+use super::macros::{answers, getters, options, spans};
+use super::types::{KeyValue, Span, prefix_end};
 use super::{Answer, Ask, CallId, Client, Operation, Outcome, Result, unexpected, unpack};
 
 pub use pb::compare::CompareResult as CompareOp;
@@ -15,39 +16,16 @@ pub use pb::range_request::{SortOrder, SortTarget};
 #[derive(Clone, Debug, Default)]
 pub struct PutOptions(pb::PutRequest);
 
-impl PutOptions {
-    /// The default options.
-    #[must_use]
-    pub fn new() -> Self {
-        Self::default()
-    }
-
-    /// Attaches the key to a lease.
-    #[must_use]
-    pub fn with_lease(mut self, lease: i64) -> Self {
-        self.0.lease = lease;
-        self
-    }
-
-    /// Returns the previous value.
-    #[must_use]
-    pub fn with_prev_key(mut self) -> Self {
-        self.0.prev_kv = true;
-        self
-    }
-
-    /// Keeps the key's current value.
-    #[must_use]
-    pub fn with_ignore_value(mut self) -> Self {
-        self.0.ignore_value = true;
-        self
-    }
-
-    /// Keeps the key's current lease.
-    #[must_use]
-    pub fn with_ignore_lease(mut self) -> Self {
-        self.0.ignore_lease = true;
-        self
+options! {
+    PutOptions.0 {
+        /// Attaches the key to a lease.
+        with_lease(lease: i64) sets lease = lease,
+        /// Returns the previous value.
+        with_prev_key() sets prev_kv = true,
+        /// Keeps the key's current value.
+        with_ignore_value() sets ignore_value = true,
+        /// Keeps the key's current lease.
+        with_ignore_lease() sets ignore_lease = true,
     }
 }
 
@@ -59,53 +37,27 @@ pub struct GetOptions {
 }
 spans!(GetOptions);
 
+options! {
+    GetOptions.request {
+        /// Maximum number of keys to return.
+        with_limit(limit: i64) sets limit = limit,
+        /// Reads the keys at a revision.
+        with_revision(revision: i64) sets revision = revision,
+        /// Reads from any member's state, which may be stale.
+        with_serializable() sets serializable = true,
+        /// Returns keys without values.
+        with_keys_only() sets keys_only = true,
+        /// Returns only the number of keys.
+        with_count_only() sets count_only = true,
+    }
+}
+
 impl GetOptions {
-    /// The default options.
-    #[must_use]
-    pub fn new() -> Self {
-        Self::default()
-    }
-
-    /// Maximum number of keys to return.
-    #[must_use]
-    pub fn with_limit(mut self, limit: i64) -> Self {
-        self.request.limit = limit;
-        self
-    }
-
-    /// Reads the keys at a revision.
-    #[must_use]
-    pub fn with_revision(mut self, revision: i64) -> Self {
-        self.request.revision = revision;
-        self
-    }
-
     /// Sort order.
     #[must_use]
     pub fn with_sort(mut self, target: SortTarget, order: SortOrder) -> Self {
         self.request.sort_target = target.into();
         self.request.sort_order = order.into();
-        self
-    }
-
-    /// Reads from any member's state, which may be stale.
-    #[must_use]
-    pub fn with_serializable(mut self) -> Self {
-        self.request.serializable = true;
-        self
-    }
-
-    /// Returns keys without values.
-    #[must_use]
-    pub fn with_keys_only(mut self) -> Self {
-        self.request.keys_only = true;
-        self
-    }
-
-    /// Returns only the number of keys.
-    #[must_use]
-    pub fn with_count_only(mut self) -> Self {
-        self.request.count_only = true;
         self
     }
 
@@ -118,28 +70,22 @@ impl GetOptions {
 /// Options of a deletion.
 #[derive(Clone, Debug, Default)]
 pub struct DeleteOptions {
-    prev_kv: bool,
+    request: pb::DeleteRangeRequest,
     span: Span,
 }
 spans!(DeleteOptions);
 
+options! {
+    DeleteOptions.request {
+        /// Returns the deleted values.
+        with_prev_key() sets prev_kv = true,
+    }
+}
+
 impl DeleteOptions {
-    /// The default options.
-    #[must_use]
-    pub fn new() -> Self {
-        Self::default()
-    }
-
-    /// Returns the deleted values.
-    #[must_use]
-    pub fn with_prev_key(mut self) -> Self {
-        self.prev_kv = true;
-        self
-    }
-
     fn resolve(self, key: Vec<u8>) -> pb::DeleteRangeRequest {
         let (key, end) = self.span.resolve(key);
-        pb::DeleteRangeRequest { key: key.into(), range_end: end.into(), prev_kv: self.prev_kv }
+        pb::DeleteRangeRequest { key: key.into(), range_end: end.into(), ..self.request }
     }
 }
 
@@ -147,40 +93,24 @@ impl DeleteOptions {
 #[derive(Clone, Debug, Default)]
 pub struct CompactionOptions(pb::CompactionRequest);
 
-impl CompactionOptions {
-    /// The default options.
-    #[must_use]
-    pub fn new() -> Self {
-        Self::default()
-    }
-
-    /// Waits for the physical compaction.
-    #[must_use]
-    pub fn with_physical(mut self) -> Self {
-        self.0.physical = true;
-        self
+options! {
+    CompactionOptions.0 {
+        /// Waits for the physical compaction.
+        with_physical() sets physical = true,
     }
 }
 
-answer! {
+answers! {
     /// Answer to a put.
-    PutResponse, PutResponse
-}
-answer! {
+    PutResponse, PutResponse;
     /// Answer to a read.
-    GetResponse, RangeResponse
-}
-answer! {
+    GetResponse, RangeResponse;
     /// Answer to a deletion.
-    DeleteResponse, DeleteRangeResponse
-}
-answer! {
+    DeleteResponse, DeleteRangeResponse;
     /// Answer to a compaction.
-    CompactionResponse, CompactionResponse
-}
-answer! {
+    CompactionResponse, CompactionResponse;
     /// Answer to a transaction.
-    TxnResponse, TxnResponse
+    TxnResponse, TxnResponse;
 }
 
 impl PutResponse {
@@ -191,23 +121,20 @@ impl PutResponse {
     }
 }
 
+getters! {
+    GetResponse {
+        /// Whether more keys exist than the limit.
+        more: bool,
+        /// Number of keys in the range.
+        count: i64,
+    }
+}
+
 impl GetResponse {
     /// The keys.
     #[must_use]
     pub fn kvs(&self) -> Vec<KeyValue> {
         self.0.kvs.iter().cloned().map(KeyValue).collect()
-    }
-
-    /// Whether more keys exist than the limit.
-    #[must_use]
-    pub const fn more(&self) -> bool {
-        self.0.more
-    }
-
-    /// Number of keys in the range.
-    #[must_use]
-    pub const fn count(&self) -> i64 {
-        self.0.count
     }
 }
 

@@ -3,25 +3,17 @@
 use quorate_core::Request;
 use quorate_proto::etcdserverpb as pb;
 
-use super::types::answer;
+use super::macros::{answers, getters, options};
 use super::{Client, Error, Result, unpack};
 
 /// Options of a grant.
 #[derive(Clone, Debug, Default)]
 pub struct LeaseGrantOptions(pb::LeaseGrantRequest);
 
-impl LeaseGrantOptions {
-    /// The default options.
-    #[must_use]
-    pub fn new() -> Self {
-        Self::default()
-    }
-
-    /// Requests this ID instead of one chosen by the member.
-    #[must_use]
-    pub fn with_id(mut self, id: i64) -> Self {
-        self.0.id = id;
-        self
+options! {
+    LeaseGrantOptions.0 {
+        /// Requests this ID instead of one chosen by the member.
+        with_id(id: i64) sets id = id,
     }
 }
 
@@ -29,63 +21,34 @@ impl LeaseGrantOptions {
 #[derive(Clone, Debug, Default)]
 pub struct LeaseTimeToLiveOptions(pb::LeaseTimeToLiveRequest);
 
-impl LeaseTimeToLiveOptions {
-    /// The default options.
-    #[must_use]
-    pub fn new() -> Self {
-        Self::default()
-    }
-
-    /// Returns the attached keys.
-    #[must_use]
-    pub fn with_keys(mut self) -> Self {
-        self.0.keys = true;
-        self
+options! {
+    LeaseTimeToLiveOptions.0 {
+        /// Returns the attached keys.
+        with_keys() sets keys = true,
     }
 }
 
-answer! {
+answers! {
     /// Answer to a grant.
-    LeaseGrantResponse, LeaseGrantResponse
-}
-answer! {
+    LeaseGrantResponse, LeaseGrantResponse;
     /// Answer to a revocation.
-    LeaseRevokeResponse, LeaseRevokeResponse
-}
-answer! {
+    LeaseRevokeResponse, LeaseRevokeResponse;
     /// Answer to a renewal. A TTL of 0 means that the lease does not exist.
-    LeaseKeepAliveResponse, LeaseKeepAliveResponse
-}
-answer! {
+    LeaseKeepAliveResponse, LeaseKeepAliveResponse;
     /// Status of a lease.
-    LeaseTimeToLiveResponse, LeaseTimeToLiveResponse
-}
-answer! {
+    LeaseTimeToLiveResponse, LeaseTimeToLiveResponse;
     /// All leases.
-    LeaseLeasesResponse, LeaseLeasesResponse
+    LeaseLeasesResponse, LeaseLeasesResponse;
 }
 
-/// Accessors of a lease's ID and TTL.
-macro_rules! lease {
-    ($name:ident) => {
-        impl $name {
-            /// ID of the lease.
-            #[must_use]
-            pub const fn id(&self) -> i64 {
-                self.0.id
-            }
-
-            /// Remaining time in seconds.
-            #[must_use]
-            pub const fn ttl(&self) -> i64 {
-                self.0.ttl
-            }
-        }
-    };
+getters! {
+    [LeaseGrantResponse, LeaseKeepAliveResponse, LeaseTimeToLiveResponse] {
+        /// ID of the lease.
+        id: i64,
+        /// Remaining time in seconds.
+        ttl: i64,
+    }
 }
-lease!(LeaseGrantResponse);
-lease!(LeaseKeepAliveResponse);
-lease!(LeaseTimeToLiveResponse);
 
 impl LeaseTimeToLiveResponse {
     /// Granted TTL in seconds.

@@ -2,16 +2,14 @@
 
 use quorate_proto::etcdserverpb as pb;
 
-use super::types::answer;
+use super::macros::{answers, getters};
 use super::{Answer, Ask, Client, Result, unexpected};
 
-answer! {
+answers! {
     /// The member list.
-    MemberListResponse, MemberListResponse
-}
-answer! {
+    MemberListResponse, MemberListResponse;
     /// Status of a member.
-    StatusResponse, StatusResponse
+    StatusResponse, StatusResponse;
 }
 
 impl MemberListResponse {
@@ -22,23 +20,14 @@ impl MemberListResponse {
     }
 }
 
-impl StatusResponse {
-    /// ID of the leader; 0 if there is none.
-    #[must_use]
-    pub const fn leader(&self) -> u64 {
-        self.0.leader
-    }
-
-    /// The member's term.
-    #[must_use]
-    pub const fn raft_term(&self) -> u64 {
-        self.0.raft_term
-    }
-
-    /// The member's applied index.
-    #[must_use]
-    pub const fn raft_applied_index(&self) -> u64 {
-        self.0.raft_applied_index
+getters! {
+    StatusResponse {
+        /// ID of the leader; 0 if there is none.
+        leader: u64,
+        /// The member's term.
+        raft_term: u64,
+        /// The member's applied index.
+        raft_applied_index: u64,
     }
 }
 
@@ -46,13 +35,16 @@ impl StatusResponse {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Member(pb::Member);
 
-impl Member {
-    /// ID of the member.
-    #[must_use]
-    pub const fn id(&self) -> u64 {
-        self.0.id
+getters! {
+    Member {
+        /// ID of the member.
+        id: u64,
+        /// Whether it is a learner.
+        is_learner: bool,
     }
+}
 
+impl Member {
     /// Name of the member; empty until it has started.
     #[must_use]
     pub fn name(&self) -> &str {
@@ -69,12 +61,6 @@ impl Member {
     #[must_use]
     pub fn client_urls(&self) -> &[String] {
         &self.0.client_ur_ls
-    }
-
-    /// Whether it is a learner.
-    #[must_use]
-    pub const fn is_learner(&self) -> bool {
-        self.0.is_learner
     }
 }
 

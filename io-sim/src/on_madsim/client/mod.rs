@@ -17,6 +17,7 @@
 mod error;
 mod kv;
 mod lease;
+mod macros;
 mod members;
 mod types;
 mod watch;

@@ -8,7 +8,8 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::mvccpb;
 
-use super::types::{KeyValue, Span, answer, spans};
+use super::macros::{answers, getters, options, spans};
+use super::types::{KeyValue, Span};
 use super::{Ask, Client, Error, REST, Result};
 
 pub use mvccpb::event::EventType;
@@ -27,52 +28,26 @@ pub struct WatchOptions {
 }
 spans!(WatchOptions);
 
+options! {
+    WatchOptions.request {
+        /// Start revision, inclusive.
+        with_start_revision(revision: i64) sets start_revision = revision,
+        /// Requests progress notifications while the watch is idle.
+        with_progress_notify() sets progress_notify = true,
+        /// Returns the previous value with each event.
+        with_prev_key() sets prev_kv = true,
+        /// Requests this watch ID instead of one chosen by the member.
+        with_watch_id(watch_id: i64) sets watch_id = watch_id,
+        /// Allows large responses to be split into fragments.
+        with_fragment() sets fragment = true,
+    }
+}
+
 impl WatchOptions {
-    /// The default options.
-    #[must_use]
-    pub fn new() -> Self {
-        Self::default()
-    }
-
-    /// Start revision, inclusive.
-    #[must_use]
-    pub fn with_start_revision(mut self, revision: i64) -> Self {
-        self.request.start_revision = revision;
-        self
-    }
-
-    /// Requests progress notifications while the watch is idle.
-    #[must_use]
-    pub fn with_progress_notify(mut self) -> Self {
-        self.request.progress_notify = true;
-        self
-    }
-
     /// Excludes events of these types.
     #[must_use]
     pub fn with_filters(mut self, filters: impl Into<Vec<WatchFilterType>>) -> Self {
         self.request.filters = filters.into().into_iter().map(Into::into).collect();
-        self
-    }
-
-    /// Returns the previous value with each event.
-    #[must_use]
-    pub fn with_prev_key(mut self) -> Self {
-        self.request.prev_kv = true;
-        self
-    }
-
-    /// Requests this watch ID instead of one chosen by the member.
-    #[must_use]
-    pub fn with_watch_id(mut self, watch_id: i64) -> Self {
-        self.request.watch_id = watch_id;
-        self
-    }
-
-    /// Allows large responses to be split into fragments.
-    #[must_use]
-    pub fn with_fragment(mut self) -> Self {
-        self.request.fragment = true;
         self
     }
 
@@ -84,40 +59,29 @@ impl WatchOptions {
     }
 }
 
-answer! {
+answers! {
     /// A response of a watch stream.
-    WatchResponse, WatchResponse
+    WatchResponse, WatchResponse;
+}
+
+getters! {
+    WatchResponse {
+        /// ID of the watch.
+        watch_id: i64,
+        /// Whether it confirms the creation of the watch.
+        created: bool,
+        /// Whether the watch was cancelled.
+        canceled: bool,
+        /// The lowest revision that can still be watched, if the requested one was compacted.
+        compact_revision: i64,
+    }
 }
 
 impl WatchResponse {
-    /// ID of the watch.
-    #[must_use]
-    pub const fn watch_id(&self) -> i64 {
-        self.0.watch_id
-    }
-
-    /// Whether it confirms the creation of the watch.
-    #[must_use]
-    pub const fn created(&self) -> bool {
-        self.0.created
-    }
-
-    /// Whether the watch was cancelled.
-    #[must_use]
-    pub const fn canceled(&self) -> bool {
-        self.0.canceled
-    }
-
     /// The reason for the cancellation.
     #[must_use]
     pub fn cancel_reason(&self) -> &str {
         &self.0.cancel_reason
-    }
-
-    /// The lowest revision that can still be watched, if the requested one was compacted.
-    #[must_use]
-    pub const fn compact_revision(&self) -> i64 {
-        self.0.compact_revision
     }
 
     /// The events.

@@ -19,11 +19,11 @@ use crate::on_madsim::wire::{Answer, Ask};
 use crate::world::client::request::final_write;
 use crate::world::client::watcher::{NextStep, Watcher, cancel};
 use crate::world::client::worker::{LeaseClient, TRIES_MAX, Worker, is_worth_a_retry};
+use crate::world::driver::MILLISECOND;
 use crate::world::observe::{CallId, ClientId, Observation, Operation, Outcome};
 use crate::world::plan::{ClientCall, TimedCall};
 use crate::world::rng::{Purpose, Rng};
 
-const MILLISECOND: u64 = 1_000_000;
 /// Timeout of a call, in seconds. Each value is equally likely.
 const TIMEOUT_S: [u64; 3] = [1, 3, 8];
 /// Interval at which an idle worker checks for work.
@@ -102,8 +102,8 @@ impl Caller {
 /// A worker, shared by its concurrent calls.
 type Shared = Arc<Mutex<Worker>>;
 
-fn with<T>(worker: &Shared, look: impl FnOnce(&mut Worker) -> T) -> T {
-    look(&mut worker.lock().unwrap_or_else(PoisonError::into_inner))
+fn with<C, T>(client: &Mutex<C>, act: impl FnOnce(&mut C) -> T) -> T {
+    act(&mut client.lock().unwrap_or_else(PoisonError::into_inner))
 }
 
 /// Makes a worker's planned calls when they are due. Puts that must be repeated come first.
@@ -222,10 +222,6 @@ impl Stream {
 
 type Watching = Arc<Mutex<Watcher>>;
 
-fn peek<T>(watcher: &Watching, look: impl FnOnce(&mut Watcher) -> T) -> T {
-    look(&mut watcher.lock().unwrap_or_else(PoisonError::into_inner))
-}
-
 /// Opens one stream after another.
 async fn watch(mut caller: Caller, watcher: Watching) {
     loop {
@@ -236,7 +232,7 @@ async fn watch(mut caller: Caller, watcher: Watching) {
             state.last_stream += 1;
             StreamId(state.last_stream)
         };
-        let (client, member) = (caller.id(), peek(&watcher, |watcher| watcher.node));
+        let (client, member) = (caller.id(), with(&watcher, |watcher| watcher.node));
         let member_id = MemberId(member as u64 + 1);
         trial.observer.tell(|| Observation::StreamOpened {
             client,
@@ -244,13 +240,13 @@ async fn watch(mut caller: Caller, watcher: Watching) {
             member: member_id,
             user: None,
         });
-        let size = peek(&watcher, |watcher| watcher.frame_bytes_max);
+        let size = with(&watcher, |watcher| watcher.frame_bytes_max);
         if let Ok((sender, receiver)) = open(&caller, member, size).await {
             follow(&mut caller, &watcher, Stream { id, member, sender }, receiver).await;
         }
         trial.observer.tell(|| Observation::StreamEnded { client, stream: id });
         let next = caller.next_member(member);
-        peek(&watcher, |watcher| watcher.end(next));
+        with(&watcher, |watcher| watcher.end(next));
     }
 }
 
@@ -267,7 +263,7 @@ async fn open(
 
 /// Follows a stream until it breaks or the watcher leaves.
 async fn follow(caller: &mut Caller, watcher: &Watching, stream: Stream, mut receiver: Receiver) {
-    let begin = peek(watcher, Watcher::begin);
+    let begin = with(watcher, Watcher::begin);
     let mut is_open = stream.send(caller, begin).await;
     let mut check_at = now() + caller.rng.between(500, 3_000) * MILLISECOND;
     while is_open {
@@ -298,7 +294,7 @@ async fn take_frame(
     stream: &Stream,
     frame: pb::WatchResponse,
 ) -> bool {
-    let is_of_no_use = peek(watcher, |watcher| watcher.learn(&frame));
+    let is_of_no_use = with(watcher, |watcher| watcher.learn(&frame));
     let behind = (frame.compact_revision > 0).then_some(frame.watch_id);
     let (client, stream_id) = (caller.id(), stream.id);
     caller.trial.observer.tell(|| Observation::Frame { client, stream: stream_id, frame });
@@ -319,11 +315,11 @@ async fn take_next_step(caller: &mut Caller, watcher: &Watching, stream: &Stream
     let keys = caller.trial.plan.shape.keys;
     let is_winding_up = caller.trial.state().phase != Phase::Faults;
     let rng = &mut caller.rng;
-    let requests = match peek(watcher, |it| it.next_step(rng, keys, is_winding_up)) {
+    let requests = match with(watcher, |it| it.next_step(rng, keys, is_winding_up)) {
         NextStep::Leave => return false,
         NextStep::Send(requests) => requests,
         NextStep::Replace(cancel) => {
-            let aside = peek(watcher, |it| it.watch_aside(rng, keys));
+            let aside = with(watcher, |it| it.watch_aside(rng, keys));
             std::iter::once(cancel).chain(aside).collect()
         }
     };
