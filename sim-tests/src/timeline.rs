@@ -141,32 +141,25 @@ impl Picture {
     }
 }
 
+/// Number of items at the end whose sizes add up to at most `room`.
+fn last_that_fit<T>(items: &[T], room: usize, size: impl Fn(&T) -> usize) -> usize {
+    let fit = items
+        .iter()
+        .rev()
+        .scan(room, |room, item| room.checked_sub(size(item)).map(|rest| *room = rest));
+    fit.count()
+}
+
 /// The last events that fit into `EVENTS_CHARS_MAX`.
 fn last_events(mut events: Vec<Event>) -> Vec<Event> {
-    let mut room = EVENTS_CHARS_MAX;
-    let fits = |event: &Event| {
-        let texts = [&event.who, &event.what, &event.result, &event.full];
-        let size = 80 + texts.map(String::len).iter().sum::<usize>();
-        let is_room = size <= room;
-        room = room.saturating_sub(size);
-        is_room
-    };
-    let count = events.iter().rev().map(fits).take_while(|fits| *fits).count();
-    events.split_off(events.len() - count)
+    let size = |it: &Event| 80 + it.who.len() + it.what.len() + it.result.len() + it.full.len();
+    events.split_off(events.len() - last_that_fit(&events, EVENTS_CHARS_MAX, size))
 }
 
 /// The last lines that fit into `LINES_CHARS_MAX`.
 fn last_lines(lines: &[Line]) -> Vec<(u64, Option<usize>, String)> {
-    let mut room = LINES_CHARS_MAX;
-    let fits = |line: &&Line| {
-        let size = line.text.len() + 20;
-        let is_room = size <= room;
-        room = room.saturating_sub(size);
-        is_room
-    };
-    let mut last: Vec<_> = lines.iter().rev().take_while(fits).collect();
-    last.reverse();
-    last.iter().map(|line| (line.at / 1_000, line.node, line.text.clone())).collect()
+    let first = lines.len() - last_that_fit(lines, LINES_CHARS_MAX, |line| line.text.len() + 20);
+    lines[first..].iter().map(|line| (line.at / 1_000, line.node, line.text.clone())).collect()
 }
 
 #[cfg(test)]

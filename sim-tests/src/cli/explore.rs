@@ -5,7 +5,6 @@ use std::io::IsTerminal;
 use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -16,6 +15,7 @@ use quorate_io_sim::world::{Report, Schedule};
 use super::chosen::Sizes;
 use super::each_minute::EachMinute;
 use super::failures::{Failures, Group};
+use super::parallel::{lock, run_until};
 use super::reports::{Case, Result as Outcome};
 use super::{invocation, say};
 use quorate_sim_tests::failure::{Failure, Found, check_schedule, observe_schedule};
@@ -195,35 +195,25 @@ pub(super) fn run<S: Scenario>(args: &RunArgs) -> Result<Found, std::io::Error> 
         .filter(|seed| seed % args.shard.1 == args.shard.0);
     let total = args.minutes.is_none().then(|| seeds.clone().count() as u64);
     let bar = progress(total);
-    let seeds = Mutex::new(seeds);
     let failures = Failures::new(args.known.as_deref())?;
     let sum = Mutex::new(Sum { failures, ..Sum::default() });
-    let is_over = AtomicBool::new(false);
     let (began, began_cpu) = (Instant::now(), cpu_time());
     let each_minute = EachMinute::start();
-    std::thread::scope(|scope| {
-        for _ in 0..args.jobs.max(1) {
-            scope.spawn(|| {
-                let is_late =
-                    || args.minutes.is_some_and(|it| began.elapsed().as_secs() >= 60 * it);
-                while !is_over.load(Ordering::Relaxed) && !is_late() {
-                    let Some(seed) = lock(&seeds).next() else { break };
-                    let failed = explore::<S>(args, seed, &sum);
-                    is_over.fetch_or(failed && !args.keep_going, Ordering::Relaxed);
-                    bar.inc(1);
-                    if bar.is_hidden() {
-                        each_minute.say(|| progress_line(&lock(&sum), total));
-                    }
-                }
-            });
+    let is_in_time = |_: &u64| args.minutes.is_none_or(|it| began.elapsed().as_secs() < 60 * it);
+    run_until(args.jobs, seeds.take_while(is_in_time), |seed| {
+        let failed = explore::<S>(args, seed, &sum);
+        bar.inc(1);
+        if bar.is_hidden() {
+            each_minute.say(|| progress_line(&lock(&sum), total));
         }
+        failed && !args.keep_going
     });
     bar.finish_and_clear();
     let cpu = match (began_cpu, cpu_time()) {
         (Some(before), Some(after)) => after.saturating_sub(before),
         _ => began.elapsed(),
     };
-    let sum = sum.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
+    let sum = lock(&sum);
     sum.say(cpu);
     let outcome = sum.outcome::<S>(args, began.elapsed())?;
     for (path, text) in [(&args.junit, outcome.junit()), (&args.json, outcome.json())] {
@@ -312,10 +302,6 @@ fn explore<S: Scenario>(args: &RunArgs, seed: u64, sum: &Mutex<Sum>) -> bool {
         }
     }
     false
-}
-
-fn lock<T>(shared: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    shared.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
 /// A progress bar on a terminal, hidden elsewhere. `seeds` is the total, if it is known.

@@ -3,7 +3,7 @@
 use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use clap::Args;
 use quorate_core::planted::{choose, count_all, number, take_counts};
@@ -14,6 +14,7 @@ use quorate_sim_tests::scenario::Scenario;
 use super::chosen::Sizes;
 use super::each_minute::EachMinute;
 use super::explore::parse_shard;
+use super::parallel::{lock, run_until};
 use super::{say, say_error};
 
 #[derive(Debug, Args)]
@@ -79,30 +80,14 @@ pub(super) fn search<S: Scenario>(args: &SearchArgs) -> Result<Found, io::Error>
     seeds.retain(|seed| *seed >= args.from);
     choose(bug.name);
     let each_minute = EachMinute::start();
-    let state = Mutex::new((seeds.iter().enumerate(), None::<Failure>));
-    std::thread::scope(|scope| {
-        for _ in 0..args.jobs.max(1) {
-            scope.spawn(|| {
-                loop {
-                    let next = {
-                        let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
-                        if state.1.is_some() { None } else { state.0.next() }
-                    };
-                    let Some((done, &seed)) = next else { break };
-                    let failure = run::<S>(seed);
-                    let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
-                    each_minute.say(|| format!("{}: {done} of {} seeds", args.bug, seeds.len()));
-                    // Another thread may have found one, and still run a lower seed.
-                    if let Some(failure) = failure
-                        && state.1.as_ref().is_none_or(|first| seed < first.seed)
-                    {
-                        state.1 = Some(failure);
-                    }
-                }
-            });
-        }
+    let failures = Mutex::new(Vec::new());
+    run_until(args.jobs, seeds.iter().enumerate(), |(done, &seed)| {
+        let failure = run::<S>(seed);
+        each_minute.say(|| format!("{}: {done} of {} seeds", args.bug, seeds.len()));
+        failure.map(|failure| lock(&failures).push(failure)).is_some()
     });
-    let (_, first) = state.into_inner().unwrap_or_else(PoisonError::into_inner);
+    // Another thread may have found one while a lower seed still ran.
+    let first = lock(&failures).drain(..).min_by_key(|failure| failure.seed);
     let Some(failure) = first else { return Ok(Found::Nothing) };
     say(&format!("seed {}: {}", failure.seed, failure.text));
     Ok(failure.found)

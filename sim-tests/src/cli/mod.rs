@@ -16,6 +16,7 @@ mod hits;
 mod invocation;
 #[cfg(madsim)]
 mod on_madsim;
+mod parallel;
 mod planted;
 mod recording;
 mod replay;

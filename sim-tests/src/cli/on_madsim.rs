@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use clap::Args;
 use quorate_sim_tests::failure::Found;
 use quorate_sim_tests::second::{Opinions, ask_both, plan};
 
+use super::parallel::{lock, run_until};
 use super::say;
 
 #[derive(Debug, Args)]
@@ -47,26 +47,11 @@ struct Sum {
 
 /// Runs the seeds and prints the totals.
 pub(super) fn explore(args: &OnMadsimArgs) -> Result<Found, io::Error> {
-    let (began, next) = (Instant::now(), AtomicU64::new(args.start));
-    let end = args.start.saturating_add(args.seeds);
-    let sum = Mutex::new(Sum::default());
-    std::thread::scope(|scope| {
-        for _ in 0..args.jobs.max(1) {
-            scope.spawn(|| {
-                loop {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= end {
-                        break;
-                    }
-                    let opinions = ask_both(&plan(seed, args.nodes, args.seconds));
-                    if note(seed, opinions, &sum) && !args.keep_going {
-                        next.store(end, Ordering::Relaxed);
-                    }
-                }
-            });
-        }
+    let (began, sum) = (Instant::now(), Mutex::new(Sum::default()));
+    run_until(args.jobs, args.start..args.start.saturating_add(args.seeds), |seed| {
+        note(seed, ask_both(&plan(seed, args.nodes, args.seconds)), &sum) && !args.keep_going
     });
-    let sum = sum.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
+    let sum = lock(&sum);
     let fired: Vec<_> = sum.fired.iter().map(|(word, n)| format!("{word} {n}")).collect();
     say(&format!("seeds             {}", sum.seeds));
     say(&format!("failed            {}", sum.failed));
@@ -87,7 +72,7 @@ pub(super) fn explore(args: &OnMadsimArgs) -> Result<Found, io::Error> {
 fn note(seed: u64, opinions: Opinions, sum: &Mutex<Sum>) -> bool {
     let (agree, Opinions { world, world_answered, trial }) = (opinions.agree(), opinions);
     let is_sound = agree && world.is_none();
-    let mut sum = sum.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+    let mut sum = lock(sum);
     sum.seeds += 1;
     sum.failed += u64::from(!is_sound);
     sum.parted += u64::from(!agree);

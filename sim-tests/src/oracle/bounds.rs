@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use quorate_core::ids::MemberId;
 use quorate_core::limits::{APPLY_BYTES_MAX, APPLY_GAP_MAX, CATCH_UP_REVISIONS_MAX};
-use quorate_core::storage::Entry;
+use quorate_core::storage::{Entry, SnapshotMetadata};
 use quorate_core::tight_limits::{TightLimit, TightLimits};
 use quorate_core::time::Time;
 use quorate_io_sim::world::observe::{Observation, Observer, Violation};
@@ -60,32 +60,29 @@ impl Queue {
 
 impl Observer for Bounds {
     fn observe(&mut self, _at: Time, seen: &Observation) -> Result<(), Violation> {
-        let checked = match seen {
+        let objection = |what| wrong(NAME, what);
+        match seen {
             Observation::Started { member, .. } => {
                 self.unapplied.remove(member);
                 self.unpersisted.remove(member);
-                Ok(())
             }
-            Observation::Installed { member, metadata } => {
-                self.unapplied.entry(*member).or_default().done(metadata.index.0);
-                Ok(())
-            }
-            Observation::Committed { member, entries } => self.committed(*member, entries),
-            Observation::Applied { member, index, .. } => {
+            Observation::Installed { member, metadata: SnapshotMetadata { index, .. } }
+            | Observation::Applied { member, index, .. } => {
                 self.unapplied.entry(*member).or_default().done(index.0);
-                Ok(())
+            }
+            Observation::Committed { member, entries } => {
+                self.committed(*member, entries).map_err(objection)?
             }
             Observation::Persisting { member, number, entries, .. } => {
-                self.persisting(*member, *number, entries)
+                self.persisting(*member, *number, entries).map_err(objection)?;
             }
             Observation::Persisted { member, number } => {
                 self.unpersisted.entry(*member).or_default().done(*number);
-                Ok(())
             }
-            Observation::Frame { frame, .. } => check_frame(frame),
-            _ => Ok(()),
-        };
-        checked.map_err(|what| wrong(NAME, what))
+            Observation::Frame { frame, .. } => check_frame(frame).map_err(objection)?,
+            _ => {}
+        }
+        Ok(())
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
+use quorate_core::Request;
 use quorate_core::storage::{Entry, EntryKind};
 use quorate_proto::etcdserverpb::Member;
 use quorate_proto::membershippb::ClusterMemberAttrSetRequest;
@@ -125,4 +126,17 @@ impl MemberList {
 pub(super) fn parse_change(entry: &Entry) -> Option<ConfChange> {
     let is_change = entry.kind == EntryKind::ConfChange;
     is_change.then(|| ConfChange::decode(entry.data.clone()).ok())?
+}
+/// The kind of a membership change, its member, and its URLs.
+pub(super) fn change_of(request: &Request) -> Option<(Kind, u64, &[String])> {
+    Some(match request {
+        Request::MemberAdd(add) if add.request.is_learner => {
+            (Kind::ConfChangeAddLearnerNode, add.id.0, &add.request.peer_ur_ls)
+        }
+        Request::MemberAdd(add) => (Kind::ConfChangeAddNode, add.id.0, &add.request.peer_ur_ls),
+        Request::MemberPromote(ask) => (Kind::ConfChangeAddNode, ask.id, &[]),
+        Request::MemberRemove(ask) => (Kind::ConfChangeRemoveNode, ask.id, &[]),
+        Request::MemberUpdate(ask) => (Kind::ConfChangeUpdateNode, ask.id, &ask.peer_ur_ls),
+        _ => return None,
+    })
 }

@@ -29,7 +29,7 @@ use quorate_io_sim::world::observe::{
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::{ConfChange, ConfState};
 
-use super::member_list::{MemberList, parse_change};
+use super::member_list::{MemberList, change_of, parse_change};
 use super::wrong;
 use crate::history;
 
@@ -107,7 +107,7 @@ impl Observer for Membership {
                 self.check_metadata(metadata, || format!("member {member} cuts its log with"))
             }
             Observation::Called { call, operation: Operation::Request(request), .. } => {
-                if is_change(request) {
+                if change_of(request).is_some() {
                     self.asked.insert(*call, request.clone());
                 }
                 Ok(())
@@ -128,16 +128,6 @@ impl Observer for Membership {
         };
         checked.map_err(|what| wrong(NAME, what))
     }
-}
-
-fn is_change(request: &Request) -> bool {
-    matches!(
-        request,
-        Request::MemberAdd(_)
-            | Request::MemberRemove(_)
-            | Request::MemberUpdate(_)
-            | Request::MemberPromote(_)
-    )
 }
 
 impl Membership {
@@ -251,26 +241,25 @@ impl Membership {
             self.refused.extend(request_id);
             self.never_added.extend(added);
         }
-        let (id, shown) = match (&request, outcome) {
-            (Request::MemberAdd(ask), Outcome::Response(Response::MemberAdd(it))) => {
-                (ask.id.0, &it.members)
+        let shown = match (&request, outcome) {
+            (Request::MemberAdd(_), Outcome::Response(Response::MemberAdd(it))) => &it.members,
+            (Request::MemberRemove(_), Outcome::Response(Response::MemberRemove(it))) => {
+                &it.members
             }
-            (Request::MemberRemove(ask), Outcome::Response(Response::MemberRemove(it))) => {
-                (ask.id, &it.members)
+            (Request::MemberUpdate(_), Outcome::Response(Response::MemberUpdate(it))) => {
+                &it.members
             }
-            (Request::MemberUpdate(ask), Outcome::Response(Response::MemberUpdate(it))) => {
-                (ask.id, &it.members)
-            }
-            (Request::MemberPromote(ask), Outcome::Response(Response::MemberPromote(it))) => {
-                (ask.id, &it.members)
+            (Request::MemberPromote(_), Outcome::Response(Response::MemberPromote(it))) => {
+                &it.members
             }
             (_, Outcome::Response(other)) => {
                 return Err(format!("{request:?} was answered as {other:?}"));
             }
             _ => return Ok(()),
         };
+        let wanted = change_of(&request).map(|(kind, id, _)| (kind, id));
         let is_it = |(change, member_list): &(ConfChange, MemberList)| {
-            change.node_id == id && does(change, &request) && shows(shown, member_list)
+            wanted == Some((change.r#type(), change.node_id)) && shows(shown, member_list)
         };
         let is_true = self.member_lists.values().any(is_it);
         is_true.then_some(()).ok_or_else(|| {
@@ -288,22 +277,6 @@ impl Membership {
             return Err(format!("member {member} stops before another one knows of its removal"));
         }
         Ok(())
-    }
-}
-
-/// Whether a change matches the request.
-fn does(change: &ConfChange, request: &Request) -> bool {
-    use quorate_proto::raftpb::ConfChangeType as Kind;
-    match request {
-        Request::MemberAdd(ask) if ask.request.is_learner => {
-            change.r#type() == Kind::ConfChangeAddLearnerNode
-        }
-        Request::MemberAdd(_) | Request::MemberPromote(_) => {
-            change.r#type() == Kind::ConfChangeAddNode
-        }
-        Request::MemberRemove(_) => change.r#type() == Kind::ConfChangeRemoveNode,
-        Request::MemberUpdate(_) => change.r#type() == Kind::ConfChangeUpdateNode,
-        _ => false,
     }
 }
 

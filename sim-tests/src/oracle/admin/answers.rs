@@ -10,10 +10,11 @@ use quorate_io_sim::world::observe::Outcome;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_proto::etcdserverpb::{self as pb, AlarmType};
-use quorate_proto::raftpb::{ConfChange, ConfChangeType as Kind};
+use quorate_proto::raftpb::ConfChange;
 
 use super::safety;
 use crate::oracle::cluster::{Cluster, Clusters, parse_version};
+use crate::oracle::member_list::change_of;
 
 /// A call without an outcome, and all that may decide it.
 #[derive(Debug)]
@@ -35,20 +36,6 @@ pub(super) struct OpenCall {
 pub(super) fn is_administrative(request: &Request) -> bool {
     change_of(request).is_some()
         || matches!(request, Request::Alarm(_) | Request::Downgrade(_) | Request::MoveLeader(_))
-}
-
-/// The kind of a membership change, its member, and its URLs.
-fn change_of(request: &Request) -> Option<(Kind, u64, &[String])> {
-    Some(match request {
-        Request::MemberAdd(add) if add.request.is_learner => {
-            (Kind::ConfChangeAddLearnerNode, add.id.0, &add.request.peer_ur_ls)
-        }
-        Request::MemberAdd(add) => (Kind::ConfChangeAddNode, add.id.0, &add.request.peer_ur_ls),
-        Request::MemberPromote(ask) => (Kind::ConfChangeAddNode, ask.id, &[]),
-        Request::MemberRemove(ask) => (Kind::ConfChangeRemoveNode, ask.id, &[]),
-        Request::MemberUpdate(ask) => (Kind::ConfChangeUpdateNode, ask.id, &ask.peer_ur_ls),
-        _ => return None,
-    })
 }
 
 impl OpenCall {

@@ -47,13 +47,7 @@ fn sent(kind: MessageType, term: u64, to: u64, index: u64) -> Observation {
 }
 
 fn said(all: Vec<Observation>) -> String {
-    let mut oracle = Durability::default();
-    for seen in all {
-        if let Err(violation) = oracle.observe(Time::ZERO, &seen) {
-            return violation.what;
-        }
-    }
-    "fine".to_owned()
+    crate::oracle::verdict(Durability::default(), all)
 }
 
 /// Two entries and a vote are durable, a third entry is being written.

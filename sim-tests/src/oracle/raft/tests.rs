@@ -46,14 +46,7 @@ const fn committed(member: MemberId, entries: Vec<Entry>) -> Observation {
 
 /// The oracle's verdict on these events after the start of all three.
 fn said(then: Vec<Observation>) -> String {
-    let mut oracle = Raft::default();
-    let all = [A, B, C].map(started).into_iter().chain(then);
-    for seen in all {
-        if let Err(violation) = oracle.observe(Time::ZERO, &seen) {
-            return violation.what;
-        }
-    }
-    "fine".to_owned()
+    crate::oracle::verdict(Raft::default(), [A, B, C].map(started).into_iter().chain(then))
 }
 
 /// A leads term 2 and commits entry 2 with B.
