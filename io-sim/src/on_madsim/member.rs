@@ -18,9 +18,8 @@ use std::time::Duration;
 
 use madsim::net::{Endpoint, NetSim};
 use quorate_core::Machine;
-use quorate_core::ids::{LogIndex, MemberId, StreamId, Token};
-use quorate_core::member::{Note, Replica, ReplicaInput, State, StateInput, ToReplica};
-use quorate_core::storage::{SnapshotMetadata, StateRead};
+use quorate_core::ids::{MemberId, StreamId, Token};
+use quorate_core::member::{Replica, ReplicaInput, State, StateInput};
 use quorate_core::time::{Time, Wake};
 use quorate_proto::etcdserverpb as pb;
 use tokio::sync::{mpsc, oneshot};

@@ -1,10 +1,8 @@
 //! Answers reads from a view.
 
-use quorate_core::error::Refusal;
+use quorate_core::View;
 use quorate_core::history::ReadError;
 use quorate_core::ids::{Revision, Token};
-use quorate_core::member::Config;
-use quorate_core::{Request, Response, View, txn};
 use quorate_proto::etcdserverpb as pb;
 use tokio::sync::oneshot;
 

@@ -16,7 +16,7 @@ use crate::world::observe::{Observation, Outcome, Verdict, Violation};
 use crate::world::rng::{Purpose, Rng};
 
 /// Interval between two checks.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const CHECK_EVERY: Duration = Duration::from_millis(50);
 
 /// The trial ended early because of a violation.
 struct Over;
@@ -66,7 +66,7 @@ async fn await_due(
             Err(what) if now() >= until => {
                 trial.observer.object(Violation { verdict: Verdict::Liveness, oracle, what });
             }
-            Err(_) => sleep(LOOK_EVERY).await,
+            Err(_) => sleep(CHECK_EVERY).await,
         }
     }
     Err(Over)
