@@ -25,8 +25,9 @@ use quorate_core::auth::{AuthInfo, Credential, Identified};
 use quorate_core::error::Refusal;
 use quorate_core::history::ReadError;
 use quorate_core::ids::{StreamId, Token};
+use quorate_core::member::{Call, StateInput};
 use quorate_core::txn::check_encoded_txn;
-use quorate_core::{Request, Response, StateInput, View};
+use quorate_core::{Request, View};
 use quorate_proto::etcdserverpb as pb;
 
 pub(super) use self::locker::draw_locks;
@@ -34,8 +35,8 @@ use super::auth_admin::{AuthAdmin, check_read, user_name};
 use super::beside_etcd::Etcd;
 use super::describe::Describe;
 use super::driver::{Event, MILLISECOND, SECOND, World};
+use super::factory::Factory;
 use super::network::{Fate, Place};
-use super::node::Build;
 use super::observe::{
     CallId, ClientId, Observation, Observer, Operation, Outcome, ShownCredential,
 };
@@ -60,6 +61,22 @@ pub(super) enum ToMember {
     Watch(StreamId, pb::WatchRequest),
     /// The end of a stream.
     Close(StreamId),
+}
+
+impl ToMember {
+    /// The kind of call that this message begins, by which a member decides whether it serves it.
+    fn kind(&self) -> Option<Call> {
+        Some(match self {
+            Self::Call(_, Operation::Range(_)) => Call::Range,
+            Self::Call(_, Operation::Request(request)) => match request {
+                Request::Auth(auth) if auth.authenticate.is_some() => Call::Authenticate,
+                Request::LeaseTimeToLive(_) => Call::LeaseTimeToLive,
+                _ => Call::Other,
+            },
+            Self::Open(..) => Call::Watch,
+            Self::Watch(..) | Self::Close(_) => return None,
+        })
+    }
 }
 
 /// From a member to a client.
@@ -165,12 +182,12 @@ impl Clients {
             .enumerate()
             .map(|(n, rng)| LeaseClient::new(rng, n, shape).with_locker(Locker::new(setup, n)))
             .collect();
-        let new_worker = |n| Worker::new(n, shape).beside_etcd(Etcd::new(setup).takes_part());
+        let new_worker = |n| Worker::new(n, shape).beside_etcd(Etcd::new(plan, setup).takes_part());
         Self {
             workers: (0..workers).map(new_worker).collect(),
             watchers,
             lease_clients,
-            operator: Operator::default(),
+            operator: Operator::new(plan, setup),
             auth_admin: AuthAdmin::default(),
             has_auth_admin,
             rng,
@@ -216,7 +233,7 @@ impl Clients {
     }
 }
 
-impl<B: Build, O: Observer> World<B, O> {
+impl<F: Factory, O: Observer> World<F, O> {
     pub(super) fn wake_client(&mut self, client: usize) {
         if let Some(watcher) = self.clients.watcher_of(client) {
             self.wake_watcher(client, watcher);
@@ -304,7 +321,11 @@ impl<B: Build, O: Observer> World<B, O> {
         match open.purpose {
             CallPurpose::Lease => self.lease_concluded(client, &outcome),
             CallPurpose::Lock => self.lock_concluded(client, outcome),
-            CallPurpose::MemberChange => self.member_change_concluded(&outcome),
+            CallPurpose::MemberChange => {
+                let next = self.next_node(self.clients.operator.node);
+                let action = self.clients.operator.conclude(&outcome, next);
+                self.perform(action);
+            }
             CallPurpose::AuthChange => self.order_concluded(client, &outcome),
             CallPurpose::LogIn => self.log_in_concluded(client, &outcome),
             CallPurpose::Last(number) => self.last_request_concluded(number, &outcome),
@@ -313,15 +334,30 @@ impl<B: Build, O: Observer> World<B, O> {
         }
     }
 
-    /// Sends a message to a member. Returns the connection, or `None` if the message is lost.
-    fn send_up(&mut self, client: usize, node: usize, message: ToMember) -> Option<u32> {
-        let (a, b) = (Place::Client(client), Place::Member(node));
-        let Fate::Arrives { at, connection, .. } = self.network.send(self.now(), a, b, 1) else {
+    /// Sends the message that `event` makes for a connection. Returns that connection, or `None` if
+    /// the message is lost.
+    fn transmit(
+        &mut self,
+        from: Place,
+        to: Place,
+        event: impl FnOnce(u32) -> Event,
+    ) -> Option<u32> {
+        let Fate::Arrives { at, connection, .. } = self.network.send(self.now(), from, to, 1)
+        else {
             return None;
         };
-        let event = Event::Up(client, node, connection, message);
-        self.queue.push(at, Class::Network, event);
+        self.queue.push(at, Class::Network, event(connection));
         Some(connection)
+    }
+
+    fn send_up(&mut self, client: usize, node: usize, message: ToMember) -> Option<u32> {
+        let event = |connection| Event::Up(client, node, connection, message);
+        self.transmit(Place::Client(client), Place::Member(node), event)
+    }
+
+    fn send_down(&mut self, node: usize, client: usize, message: ToClient) -> Option<u32> {
+        let event = |connection| Event::Down(node, client, connection, message);
+        self.transmit(Place::Member(node), Place::Client(client), event)
     }
 
     /// Sends a client's message on its stream. A lost message ends the stream.
@@ -339,17 +375,6 @@ impl<B: Build, O: Observer> World<B, O> {
         }
     }
 
-    /// Sends a message to a client. Returns the connection, or `None` if the message is lost.
-    fn send_down(&mut self, node: usize, client: usize, message: ToClient) -> Option<u32> {
-        let (a, b) = (Place::Member(node), Place::Client(client));
-        let Fate::Arrives { at, connection, .. } = self.network.send(self.now(), a, b, 1) else {
-            return None;
-        };
-        let event = Event::Down(node, client, connection, message);
-        self.queue.push(at, Class::Network, event);
-        Some(connection)
-    }
-
     pub(super) fn arrive_up(&mut self, client: usize, node: usize, over: u32, message: ToMember) {
         let (a, b) = (Place::Client(client), Place::Member(node));
         if !self.network.arrive(a, b, over) {
@@ -360,9 +385,18 @@ impl<B: Build, O: Observer> World<B, O> {
         }
         // Production serves no client before it has a leader.
         if !self.nodes[node].is_up() || self.nodes[node].restored_at.is_some() {
-            return self.refuse_connection(node, client, &message);
+            return self.turn_down(node, client, &message, Outcome::Unknown);
         }
-        let is_fenced = self.nodes[node].view.as_ref().is_some_and(|view| view.facts.is_fenced);
+        if let (Some(view), Some(kind)) = (&self.nodes[node].view, message.kind())
+            && let Err(refusal) = view.facts().check_call(kind)
+        {
+            self.count_fired(if refusal == Refusal::Corrupt {
+                "refused-fenced"
+            } else {
+                "refused-learner"
+            });
+            return self.turn_down(node, client, &message, Outcome::Refused(refusal));
+        }
         if let ToMember::Call(call, Operation::Request(Request::Txn(txn))) = &message
             && let ops_max = self.nodes[node].config.txn_ops_max
             && let Err(refusal) = check_encoded_txn(&txn.encode_to_vec(), ops_max)
@@ -370,10 +404,6 @@ impl<B: Build, O: Observer> World<B, O> {
             return self.answer(node, *call, Outcome::Refused(refusal));
         }
         match message {
-            // The production shell also checks this before the call.
-            ToMember::Call(call, _) if is_fenced => {
-                self.answer(node, call, Outcome::Refused(Refusal::Corrupt));
-            }
             ToMember::Call(call, operation) if operation.is_serializable().is_some() => {
                 self.take_read(node, call, &operation);
             }
@@ -411,17 +441,22 @@ impl<B: Build, O: Observer> World<B, O> {
             return Ok(AuthInfo { user: name.into(), revision: u64::MAX });
         };
         let now = self.nodes[node].clock.local(self.now());
-        match view.facts.auth.identify(Credential::CommonName(&name), view.facts.applied, now)? {
+        match view.facts().auth.identify(
+            Credential::CommonName(&name),
+            view.facts().applied,
+            now,
+        )? {
             // A stream keeps its name while authentication is off.
             Identified::As { who, .. } => Ok(AuthInfo { user: name.into(), ..who }),
             Identified::NotYet(_) => Err(Refusal::TimeoutWaitAppliedIndex),
         }
     }
 
-    fn refuse_connection(&mut self, node: usize, client: usize, message: &ToMember) {
+    /// Ends a call with this outcome, or breaks a stream.
+    fn turn_down(&mut self, node: usize, client: usize, message: &ToMember, outcome: Outcome) {
         match message {
             ToMember::Call(call, _) => {
-                self.send_down(node, client, ToClient::Answer(*call, Outcome::Unknown));
+                self.send_down(node, client, ToClient::Answer(*call, outcome));
             }
             ToMember::Open(stream, _) | ToMember::Watch(stream, _) => self.break_stream(*stream),
             ToMember::Close(_) => {}
@@ -435,9 +470,14 @@ impl<B: Build, O: Observer> World<B, O> {
     /// Before its first view, a member refuses reads that need no barrier.
     fn take_read(&mut self, node: usize, call: CallId, operation: &Operation) {
         let is_serializable = operation.is_serializable() != Some(false);
-        match self.nodes[node].view.clone() {
-            Some(view) if view.facts.suffices(is_serializable) => self.read(node, call, &view),
-            None if is_serializable => {}
+        let view = self.nodes[node].view.clone();
+        let refusal = view.as_ref().and_then(|view| view.facts().check_full_service().err());
+        match (view, refusal) {
+            (Some(view), _) if view.facts().suffices(is_serializable) => {
+                self.read(node, call, &view)
+            }
+            (_, Some(refusal)) => self.answer(node, call, Outcome::Refused(refusal)),
+            (None, _) if is_serializable => {}
             _ => self.give_state(node, StateInput::Read { token: Token(call.0) }),
         }
     }
@@ -449,23 +489,13 @@ impl<B: Build, O: Observer> World<B, O> {
             return self.answer(node, call, Outcome::Unknown);
         };
         let checked = who.and_then(|who| check_read(view, &who, &read));
-        let outcome = match (checked, &read) {
-            (Err(refusal), _) => Err(ReadError::Refused(refusal)),
-            (Ok(()), Operation::Range(range)) => self.build.range(view, range).map(Outcome::Range),
-            (Ok(()), Operation::Request(Request::Txn(txn))) => {
-                let response = self.build.read_txn(view, txn);
-                response.map(|response| Outcome::Response(Response::Txn(response)))
-            }
-            (Ok(()), Operation::Request(_)) => return,
-        };
-        let outcome = match outcome {
-            Ok(outcome) => outcome,
-            Err(ReadError::Refused(refusal)) => Outcome::Refused(refusal),
-            Err(ReadError::Fault(fault)) => {
-                return self.halt(node, fault.what);
-            }
-        };
-        self.answer(node, call, outcome);
+        let outcome =
+            checked.map_err(ReadError::Refused).and_then(|()| read.read(&self.factory, view));
+        match outcome {
+            Ok(outcome) => self.answer(node, call, outcome),
+            Err(ReadError::Refused(refusal)) => self.answer(node, call, Outcome::Refused(refusal)),
+            Err(ReadError::Fault(fault)) => self.halt(node, fault.what),
+        }
     }
 
     /// Sends an answer, if the client still waits for it.
@@ -558,12 +588,10 @@ impl<B: Build, O: Observer> World<B, O> {
             ToClient::Answer(call, outcome) if is_here => self.conclude(call, outcome),
             ToClient::Answer(..) => {}
             ToClient::Frame { stream, .. } if !is_here => self.break_stream(stream),
-            ToClient::Frame { stream, frame } => {
-                let is_open = self.clients.streams.get(&stream).is_some_and(|s| !s.is_broken);
-                if is_open {
-                    self.take_frame(client, stream, frame);
-                }
+            ToClient::Frame { stream, frame } if self.is_whole(stream) => {
+                self.take_frame(client, stream, frame)
             }
+            ToClient::Frame { .. } => {}
             ToClient::Broken(stream) => self.stream_broke(client, stream),
         }
     }

@@ -11,7 +11,7 @@
 //! ```
 //!
 //! Reading order: [`plan`], `node`, `driver`, `start`, `outputs`, `faults`, `losses`,
-//! `mistakes`, `client`, `operator`, `membership`, `liveness_phase`, [`run`](mod@run).
+//! `mistakes`, `client`, `actors`, `operator`, `membership`, `liveness_phase`, [`run`](mod@run).
 //!
 //! Invariants:
 //! - the same plan gives the same trace: random numbers are drawn by key, and the queue defines the
@@ -25,6 +25,7 @@
 // Deprecated aliases.
 pub use crate::renamed::in_world::*;
 
+mod actors;
 mod aim;
 mod auth_admin;
 mod backups;
@@ -41,6 +42,7 @@ pub mod disk;
 #[doc(hidden)]
 pub mod driver;
 mod event;
+pub mod factory;
 mod faults;
 mod forks;
 mod last_requests;
@@ -81,10 +83,13 @@ pub mod table;
 pub mod times;
 pub mod toy;
 pub mod trace;
+pub(crate) mod turns;
 mod upkeep;
 mod wrong_requests;
 
-pub use node::Build;
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::released::Build;
 pub use plan::{Plan, Schedule, Shape};
 pub use run::{Report, find_divergence, run};
 pub use trace::Wanted;

@@ -5,7 +5,6 @@ use std::io::IsTerminal;
 use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -16,11 +15,12 @@ use quorate_io_sim::world::{Report, Schedule};
 use super::chosen::Sizes;
 use super::each_minute::EachMinute;
 use super::failures::{Failures, Group};
+use super::parallel::{lock, run_until};
 use super::reports::{Case, Result as Outcome};
 use super::{invocation, say};
 use quorate_sim_tests::failure::{Failure, Found, check_schedule, observe_schedule};
-use quorate_sim_tests::mutation::{Probed, Rarities, mutate};
-use quorate_sim_tests::scenario::Subject;
+use quorate_sim_tests::mutation::{Rarities, WithProbes, mutate};
+use quorate_sim_tests::scenario::Scenario;
 
 /// Examples below the flags of `run --help`.
 const EXAMPLES: &str = "\
@@ -80,7 +80,7 @@ pub(super) struct RunArgs {
 
 impl RunArgs {
     /// The schedule of a failure, and the command that replays it. A mutation gets a file for that.
-    fn keep<S: Subject>(&self, group: &Group) -> Result<(Schedule, String), std::io::Error> {
+    fn keep<S: Scenario>(&self, group: &Group) -> Result<(Schedule, String), std::io::Error> {
         let (program, seed) = (invocation::program(), group.first.seed);
         let Some(mutation) = group.mutation.clone() else {
             let command = format!("{program} replay {seed}{}", self.sizes.flags());
@@ -189,41 +189,31 @@ fn say_probes(hits: &[u64]) {
 const HOUR: u64 = 3_600_000_000_000;
 
 /// Runs the seeds until one fails, or all, then prints the totals and the failures.
-pub(super) fn run<S: Subject>(args: &RunArgs) -> Result<Found, std::io::Error> {
+pub(super) fn run<S: Scenario>(args: &RunArgs) -> Result<Found, std::io::Error> {
     let count = if args.minutes.is_some() { u64::MAX } else { args.seeds };
     let seeds = (args.start..args.start.saturating_add(count))
         .filter(|seed| seed % args.shard.1 == args.shard.0);
     let total = args.minutes.is_none().then(|| seeds.clone().count() as u64);
     let bar = progress(total);
-    let seeds = Mutex::new(seeds);
     let failures = Failures::new(args.known.as_deref())?;
     let sum = Mutex::new(Sum { failures, ..Sum::default() });
-    let is_over = AtomicBool::new(false);
     let (began, began_cpu) = (Instant::now(), cpu_time());
     let each_minute = EachMinute::start();
-    std::thread::scope(|scope| {
-        for _ in 0..args.jobs.max(1) {
-            scope.spawn(|| {
-                let is_late =
-                    || args.minutes.is_some_and(|it| began.elapsed().as_secs() >= 60 * it);
-                while !is_over.load(Ordering::Relaxed) && !is_late() {
-                    let Some(seed) = lock(&seeds).next() else { break };
-                    let failed = explore::<S>(args, seed, &sum);
-                    is_over.fetch_or(failed && !args.keep_going, Ordering::Relaxed);
-                    bar.inc(1);
-                    if bar.is_hidden() {
-                        each_minute.say(|| progress_line(&lock(&sum), total));
-                    }
-                }
-            });
+    let is_in_time = |_: &u64| args.minutes.is_none_or(|it| began.elapsed().as_secs() < 60 * it);
+    run_until(args.jobs, seeds.take_while(is_in_time), |seed| {
+        let failed = explore::<S>(args, seed, &sum);
+        bar.inc(1);
+        if bar.is_hidden() {
+            each_minute.say(|| progress_line(&lock(&sum), total));
         }
+        failed && !args.keep_going
     });
     bar.finish_and_clear();
     let cpu = match (began_cpu, cpu_time()) {
         (Some(before), Some(after)) => after.saturating_sub(before),
         _ => began.elapsed(),
     };
-    let sum = sum.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
+    let sum = lock(&sum);
     sum.say(cpu);
     let outcome = sum.outcome::<S>(args, began.elapsed())?;
     for (path, text) in [(&args.junit, outcome.junit()), (&args.json, outcome.json())] {
@@ -238,7 +228,7 @@ pub(super) fn run<S: Subject>(args: &RunArgs) -> Result<Found, std::io::Error> {
 impl Sum {
     /// The result for people and other programs. Runs the first seed of each failure once more to
     /// record what led to it.
-    fn outcome<S: Subject>(&self, args: &RunArgs, wall: Duration) -> std::io::Result<Outcome<'_>> {
+    fn outcome<S: Scenario>(&self, args: &RunArgs, wall: Duration) -> std::io::Result<Outcome<'_>> {
         let cases = self.failures.in_order().into_iter().map(|(signature, group)| {
             let Failure { seed, found, text, .. } = &group.first;
             let (schedule, command) = args.keep::<S>(group)?;
@@ -293,11 +283,11 @@ fn progress_line(sum: &Sum, total: Option<u64>) -> String {
 }
 
 /// Runs a seed and its mutations. Returns whether one has a failure that is not known.
-fn explore<S: Subject>(args: &RunArgs, seed: u64, sum: &Mutex<Sum>) -> bool {
+fn explore<S: Scenario>(args: &RunArgs, seed: u64, sum: &Mutex<Sum>) -> bool {
     // Each shard repeats the same share of its seeds.
     let once = args.once || seed / args.shard.1 % args.repeat_every != 0;
     let schedule = args.sizes.draw::<S>(seed);
-    let (report, failure) = check_schedule::<Probed<S>>(&schedule, once, 0);
+    let (report, failure) = check_schedule::<WithProbes<S>>(&schedule, once, 0);
     lock(sum).add(&report, if once || report.violation.is_some() { 1 } else { 2 });
     if let Some(failure) = failure {
         return lock(sum).failures.add(failure, None);
@@ -305,17 +295,13 @@ fn explore<S: Subject>(args: &RunArgs, seed: u64, sum: &Mutex<Sum>) -> bool {
     let Some(moment) = lock(sum).rarities.add(&report.observer.0) else { return false };
     for number in 0..args.mutations {
         let mutation = mutate(&schedule, moment, number);
-        let (_, failure) = check_schedule::<Probed<S>>(&mutation, true, 0);
+        let (_, failure) = check_schedule::<WithProbes<S>>(&mutation, true, 0);
         lock(sum).mutations += 1;
         if let Some(failure) = failure {
             return lock(sum).failures.add(failure, Some(mutation));
         }
     }
     false
-}
-
-fn lock<T>(shared: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    shared.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
 /// A progress bar on a terminal, hidden elsewhere. `seeds` is the total, if it is known.

@@ -3,17 +3,18 @@
 use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use clap::Args;
 use quorate_core::planted::{choose, count_all, number, take_counts};
 use quorate_sim_tests::failure::{Failure, Found, check_schedule};
 use quorate_sim_tests::planted::{BUGS, Bug, SEEDS_MAX, StrikeList};
-use quorate_sim_tests::scenario::Subject;
+use quorate_sim_tests::scenario::Scenario;
 
 use super::chosen::Sizes;
 use super::each_minute::EachMinute;
 use super::explore::parse_shard;
+use super::parallel::{lock, run_until};
 use super::{say, say_error};
 
 #[derive(Debug, Args)]
@@ -44,7 +45,7 @@ pub(super) struct SearchArgs {
 }
 
 /// Runs each seed once without any bug, and notes how often it hits each.
-pub(super) fn list_hits<S: Subject>(args: &HitsArgs) -> Result<Found, io::Error> {
+pub(super) fn list_hits<S: Scenario>(args: &HitsArgs) -> Result<Found, io::Error> {
     let mut file = OpenOptions::new().append(true).create(true).open(&args.file)?;
     let list = StrikeList::parse(&std::fs::read_to_string(&args.file)?);
     let is_due = |seed: &u64| seed % args.shard.1 == args.shard.0 && !list.contains(*seed);
@@ -72,42 +73,26 @@ pub(super) fn list_hits<S: Subject>(args: &HitsArgs) -> Result<Found, io::Error>
 }
 
 /// Turns a bug on, and runs the seeds that hit it until one fails.
-pub(super) fn search<S: Subject>(args: &SearchArgs) -> Result<Found, io::Error> {
+pub(super) fn search<S: Scenario>(args: &SearchArgs) -> Result<Found, io::Error> {
     let list = StrikeList::parse(&std::fs::read_to_string(&args.file)?);
     let bug = Bug::named(&args.bug)?;
     let mut seeds = list.seeds_of(bug.name, args.until);
     seeds.retain(|seed| *seed >= args.from);
     choose(bug.name);
     let each_minute = EachMinute::start();
-    let state = Mutex::new((seeds.iter().enumerate(), None::<Failure>));
-    std::thread::scope(|scope| {
-        for _ in 0..args.jobs.max(1) {
-            scope.spawn(|| {
-                loop {
-                    let next = {
-                        let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
-                        if state.1.is_some() { None } else { state.0.next() }
-                    };
-                    let Some((done, &seed)) = next else { break };
-                    let failure = run::<S>(seed);
-                    let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
-                    each_minute.say(|| format!("{}: {done} of {} seeds", args.bug, seeds.len()));
-                    // Another thread may have found one, and still run a lower seed.
-                    if let Some(failure) = failure
-                        && state.1.as_ref().is_none_or(|first| seed < first.seed)
-                    {
-                        state.1 = Some(failure);
-                    }
-                }
-            });
-        }
+    let failures = Mutex::new(Vec::new());
+    run_until(args.jobs, seeds.iter().enumerate(), |(done, &seed)| {
+        let failure = run::<S>(seed);
+        each_minute.say(|| format!("{}: {done} of {} seeds", args.bug, seeds.len()));
+        failure.map(|failure| lock(&failures).push(failure)).is_some()
     });
-    let (_, first) = state.into_inner().unwrap_or_else(PoisonError::into_inner);
+    // Another thread may have found one while a lower seed still ran.
+    let first = lock(&failures).drain(..).min_by_key(|failure| failure.seed);
     let Some(failure) = first else { return Ok(Found::Nothing) };
     say(&format!("seed {}: {}", failure.seed, failure.text));
     Ok(failure.found)
 }
 
-fn run<S: Subject>(seed: u64) -> Option<Failure> {
+fn run<S: Scenario>(seed: u64) -> Option<Failure> {
     check_schedule::<S>(&Sizes::default().draw::<S>(seed), true, 0).1
 }

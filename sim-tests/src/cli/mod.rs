@@ -16,6 +16,7 @@ mod hits;
 mod invocation;
 #[cfg(madsim)]
 mod on_madsim;
+mod parallel;
 mod planted;
 mod recording;
 mod replay;
@@ -29,7 +30,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 
 use quorate_sim_tests::failure::{Found, remember_panics};
-use quorate_sim_tests::scenario::Subject;
+use quorate_sim_tests::scenario::Scenario;
 
 /// Shown below the commands.
 const EXIT_CODES: &str = "\
@@ -85,7 +86,7 @@ enum Command {
 }
 
 /// Parses the arguments, runs the command and returns its exit code.
-pub(crate) fn main<S: Subject>() -> ExitCode {
+pub(crate) fn main<S: Scenario>() -> ExitCode {
     remember_panics();
     let Cli { planted, command } = Cli::parse();
     let found = planted::enable(planted).and_then(|()| match command {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use quorate_sim_tests::failure::{Found, observe_schedule};
-use quorate_sim_tests::scenario::Subject;
+use quorate_sim_tests::scenario::Scenario;
 use quorate_sim_tests::timeline::draw;
 
 use super::chosen::Chosen;
@@ -19,21 +19,21 @@ pub(super) struct ShowArgs {
     chosen: Chosen,
     #[command(flatten)]
     recording: RecordingArgs,
-    /// HTML file to write; `seed_N.html` or `recording.html` if not given.
+    /// HTML file to write; if not given, `seed_N.html`, the schedule's name with `.html`, or
+    /// `recording.html`.
     #[arg(long)]
     write: Option<PathBuf>,
 }
 
 /// Runs a plan or a recording once, and writes its timeline.
-pub(super) fn show<S: Subject>(args: &ShowArgs) -> Result<Found, io::Error> {
+pub(super) fn show<S: Scenario>(args: &ShowArgs) -> Result<Found, io::Error> {
     if args.recording.is_given() {
         let page = args.write.as_deref().unwrap_or(Path::new("recording.html"));
         return args.recording.run(0, Some(page));
     }
     let schedule = args.chosen.load::<S>()?;
     let (account, plan) = (observe_schedule::<S>(&schedule, usize::MAX), schedule.plan);
-    let path = args.write.clone();
-    let path = path.unwrap_or_else(|| PathBuf::from(format!("seed_{}.html", plan.seed)));
+    let path = args.write.clone().unwrap_or_else(|| args.chosen.page_name());
     std::fs::write(&path, draw(&plan, &account))?;
     if let Some(failure) = &account.failure {
         say(&format!("seed {}: {}", plan.seed, failure.text));

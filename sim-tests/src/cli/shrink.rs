@@ -8,7 +8,7 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use quorate_io_sim::world::Schedule;
 use quorate_sim_tests::failure::{Failure, Found, check_schedule, observe_schedule};
-use quorate_sim_tests::scenario::Subject;
+use quorate_sim_tests::scenario::Scenario;
 use quorate_sim_tests::shrink::shrink_schedule;
 
 use super::chosen::Chosen;
@@ -32,7 +32,7 @@ pub(super) struct ShrinkArgs {
 }
 
 /// Shrinks the plan, saves the schedule and prints a test. Returns the original kind of failure.
-pub(super) fn shrink<S: Subject>(args: &ShrinkArgs) -> Result<Found, io::Error> {
+pub(super) fn shrink<S: Scenario>(args: &ShrinkArgs) -> Result<Found, io::Error> {
     let schedule = args.chosen.load::<S>()?;
     let Some(first) = check_schedule::<S>(&schedule, false, 0).1 else {
         say(&format!("seed {} does not fail: nothing to shrink", schedule.plan.seed));
@@ -115,16 +115,17 @@ fn test_of(schedule: &Schedule, failure: &Failure) -> String {
 /// The size of a schedule, in one line.
 fn sizes(Schedule { plan, setup, .. }: &Schedule) -> String {
     let random_fault = plan.fault_profile.fields().filter(|(_, value)| *value > 0).count();
-    format!(
-        "{} faults, {} calls, {} membership changes, {} auth changes, {} s, \
-         {random_fault} fault profile settings, {} lines of setup",
-        plan.faults.len(),
-        plan.client_calls.len(),
-        plan.member_changes.len(),
-        plan.auth_changes.len(),
-        plan.shape.seconds,
-        setup.len(),
-    )
+    let count = |count: usize, noun| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
+    [
+        count(plan.faults.len(), "fault"),
+        count(plan.client_calls.len(), "call"),
+        count(plan.member_changes.len(), "membership change"),
+        count(plan.auth_changes.len(), "auth change"),
+        format!("{} s", plan.shape.seconds),
+        count(random_fault, "fault profile setting"),
+        count(setup.len(), "line") + " of setup",
+    ]
+    .join(", ")
 }
 
 fn progress(runs: u64) -> ProgressBar {

@@ -15,7 +15,7 @@ const MOMENTS: [&str; 8] = [
 ];
 
 /// One phrase for each part.
-pub(super) fn words(setup: &[Setup]) -> Vec<String> {
+pub(super) fn sentences(setup: &[Setup]) -> Vec<String> {
     setup.iter().map(phrase).collect()
 }
 
@@ -38,6 +38,7 @@ fn phrase(setup: &Setup) -> String {
         Setup::Recorded {} => "members record their inputs".into(),
         Setup::StandsFirst { node } => format!("member {} stands first", node.saturating_add(1)),
         Setup::RoundRobin {} => "lease clients call the members in turn".into(),
+        Setup::LearnersServeWatches {} => "learners serve watches".into(),
         Setup::Backup { retention, .. } => format!("a backup keeps {retention} s"),
         Setup::BucketFaults { .. } => "requests to the bucket go wrong".into(),
         Setup::BucketOutage { from, rest } => {

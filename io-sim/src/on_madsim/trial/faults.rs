@@ -7,14 +7,14 @@ use madsim::net::NetSim;
 use madsim::runtime::Handle;
 use madsim::task::{NodeId, spawn};
 use madsim::time::sleep;
-use quorate_core::ReplicaInput;
 use quorate_core::ids::MemberId;
+use quorate_core::member::ReplicaInput;
 
 use super::{Phase, Trial};
-use crate::on_madsim::host::{PlannedCrash, now};
-use crate::world::disk::Medium;
+use crate::on_madsim::host::now;
 use crate::world::observe::Observation;
 use crate::world::plan::Fault;
+use crate::world::turns::PlannedCrash;
 
 /// Interval between checks for members that stopped by themselves.
 const REVIVE_EVERY: Duration = Duration::from_millis(5);
@@ -28,11 +28,11 @@ pub(super) fn start(trial: &Arc<Trial>) {
 async fn inject_all(trial: Arc<Trial>) {
     for timed_fault in trial.plan.faults.clone() {
         sleep_until(timed_fault.at).await;
-        if trial.course().phase != Phase::Faults || trial.is_over() {
+        if trial.state().phase != Phase::Faults || trial.is_over() {
             return;
         }
         if inflict(&trial, timed_fault.fault) {
-            *trial.course().fired.entry(timed_fault.fault.word()).or_default() += 1;
+            *trial.state().fired.entry(timed_fault.fault.word()).or_default() += 1;
         }
     }
 }
@@ -167,7 +167,7 @@ fn pause(trial: &Arc<Trial>, member: Option<usize>, rest: u64, frozen: u64) -> b
     spawn(async move {
         sleep(Duration::from_nanos(rest)).await;
         let host = &mut *trial.cluster.cluster_members[number].host.lock();
-        if host.is_up() && host.run() == run && trial.course().phase == Phase::Faults {
+        if host.is_up() && host.run() == run && trial.state().phase == Phase::Faults {
             let still = if frozen == 1 { rest } else { 0 };
             host.clock.stood_still(now(), still);
             trial.observer.tell(|| Observation::Resumed { member: id });
@@ -194,10 +194,10 @@ fn cut(trial: &Arc<Trial>, from: u64, to: u64, both: bool, rest: u64) -> bool {
 /// Cuts a link one way for some time. Of several cuts, the one that ends last counts.
 pub(super) fn cut_link(trial: &Arc<Trial>, from: NodeId, to: NodeId, rest: u64) {
     let until = now().saturating_add(rest);
-    let mut course = trial.course();
-    let before = course.cuts.entry((from, to)).or_default();
+    let mut state = trial.state();
+    let before = state.cuts.entry((from, to)).or_default();
     *before = until.max(*before);
-    drop(course);
+    drop(state);
     NetSim::current().clog_link(from, to);
     if rest == u64::MAX {
         return;
@@ -205,48 +205,26 @@ pub(super) fn cut_link(trial: &Arc<Trial>, from: NodeId, to: NodeId, rest: u64) 
     let trial = trial.clone();
     spawn(async move {
         sleep(Duration::from_nanos(rest)).await;
-        let course = trial.course();
-        if course.phase == Phase::Faults && course.cuts.get(&(from, to)) <= Some(&now()) {
+        let state = trial.state();
+        if state.phase == Phase::Faults && state.cuts.get(&(from, to)) <= Some(&now()) {
             NetSim::current().unclog_link(from, to);
         }
     });
 }
 
 fn harm_disk(trial: &Arc<Trial>, member: usize, fault: Fault) -> bool {
-    let now = now();
-    // Operations that a stall delays complete at its end, even if faults end earlier.
-    let heals = trial.plan.healing();
     let shared = trial.cluster.cluster_members[member].host.clone();
-    let mut host = shared.lock();
-    if !host.is_up() {
+    if !shared.lock().is_up() {
         return false;
     }
-    match fault {
-        Fault::SlowDisk { percent, rest, .. } => {
-            host.pace.slow_down(percent.max(100));
-            let shared = shared.clone();
-            spawn(async move {
-                sleep(Duration::from_nanos(rest)).await;
-                shared.lock().pace.slow_down(100);
-            });
-        }
-        Fault::StallDisk { rest, .. } => {
-            let until = now.saturating_add(rest).min(heals);
-            host.pace.stall(Medium::Log, until);
-            host.pace.stall(Medium::Store, until);
-        }
-        Fault::StallStore { rest, .. } => {
-            host.pace.stall(Medium::Store, now.saturating_add(rest).min(heals));
-        }
-        Fault::HangDisk { rest, .. } => {
-            host.pace.hang();
-            spawn(replace_disk(trial.clone(), member, rest));
-        }
-        Fault::FailSync { rest, .. } => {
-            host.pace.fail_next_sync();
-            host.failing = Some(rest);
-        }
-        _ => return false,
+    shared.lock().disk.harm(fault, now(), trial.plan.healing());
+    if let Fault::SlowDisk { rest, .. } = fault {
+        spawn(async move {
+            sleep(Duration::from_nanos(rest)).await;
+            shared.lock().disk.pace.slow_down(100);
+        });
+    } else if let Fault::HangDisk { rest, .. } = fault {
+        spawn(replace_disk(trial.clone(), member, rest));
     }
     true
 }
@@ -255,7 +233,7 @@ fn harm_disk(trial: &Arc<Trial>, member: usize, fault: Fault) -> bool {
 async fn replace_disk(trial: Arc<Trial>, member: usize, rest: u64) {
     sleep(Duration::from_nanos(rest)).await;
     let was_hung = {
-        let pace = &mut trial.cluster.cluster_members[member].host.lock().pace;
+        let pace = &mut trial.cluster.cluster_members[member].host.lock().disk.pace;
         let was_hung = pace.is_hung();
         pace.heal();
         was_hung

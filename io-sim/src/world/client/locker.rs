@@ -25,7 +25,7 @@ use quorate_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
 
 use super::{CallId, CallPurpose, ClientId, Observation, Observer, Operation, Outcome, World};
 use crate::world::driver::Phase;
-use crate::world::node::Build;
+use crate::world::factory::Factory;
 use crate::world::operator::is_unconfirmed;
 use crate::world::plan::Setup;
 use crate::world::rng::{Purpose, Rng, per_mille};
@@ -202,7 +202,7 @@ impl Locker {
     }
 }
 
-impl<B: Build, O: Observer> World<B, O> {
+impl<F: Factory, O: Observer> World<F, O> {
     fn locker(&mut self, client: usize) -> Option<&mut Locker> {
         let number = self.clients.lease_client_of(client)?;
         self.clients.lease_clients[number].locker.as_mut()
@@ -356,18 +356,19 @@ impl<B: Build, O: Observer> World<B, O> {
             Some(Done::Leads(own)) => {
                 let (key, created) = (own.key.clone(), own.rev);
                 let value = (!doubtful.contains(&key)).then(|| run.value.clone());
-                let told = Leader { key, created, value, revisions: [run.revision; 2], observer };
+                let leadership =
+                    Leader { key, created, value, revisions: [run.revision; 2], observer };
                 *leader = Some(own);
                 self.count_fired("elected");
-                self.tell_shell(&ShellObservation::Led(&told));
+                self.tell_shell(&ShellObservation::Led(&leadership));
             }
             Some(Done::Found(LeaderResponse { header, kv })) => {
                 let (kv, header) = (kv.unwrap_or_default(), header.unwrap_or_default());
                 let first = if observer.is_some() { kv.mod_revision } else { header.revision };
                 let (created, revisions) = (kv.create_revision, [first, header.revision]);
-                let told =
+                let leadership =
                     Leader { key: kv.key, created, value: Some(kv.value), revisions, observer };
-                self.tell_shell(&ShellObservation::Led(&told));
+                self.tell_shell(&ShellObservation::Led(&leadership));
             }
             Some(Done::Left(key)) if !doubtful.contains(&key) => {
                 self.tell_shell(&ShellObservation::Left { client: id, key: &key });

@@ -10,10 +10,11 @@ use quorate_io_sim::world::observe::Outcome;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_proto::etcdserverpb::{self as pb, AlarmType};
-use quorate_proto::raftpb::{ConfChange, ConfChangeType as Kind};
+use quorate_proto::raftpb::ConfChange;
 
 use super::safety;
 use crate::oracle::cluster::{Cluster, Clusters, parse_version};
+use crate::oracle::member_list::change_of;
 
 /// A call without an outcome, and all that may decide it.
 #[derive(Debug)]
@@ -37,20 +38,6 @@ pub(super) fn is_administrative(request: &Request) -> bool {
         || matches!(request, Request::Alarm(_) | Request::Downgrade(_) | Request::MoveLeader(_))
 }
 
-/// The kind of a membership change, its member, and its URLs.
-fn change_of(request: &Request) -> Option<(Kind, u64, &[String])> {
-    Some(match request {
-        Request::MemberAdd(add) if add.request.is_learner => {
-            (Kind::ConfChangeAddLearnerNode, add.id.0, &add.request.peer_ur_ls)
-        }
-        Request::MemberAdd(add) => (Kind::ConfChangeAddNode, add.id.0, &add.request.peer_ur_ls),
-        Request::MemberPromote(ask) => (Kind::ConfChangeAddNode, ask.id, &[]),
-        Request::MemberRemove(ask) => (Kind::ConfChangeRemoveNode, ask.id, &[]),
-        Request::MemberUpdate(ask) => (Kind::ConfChangeUpdateNode, ask.id, &ask.peer_ur_ls),
-        _ => return None,
-    })
-}
-
 impl OpenCall {
     pub(super) fn new(request: Request, member: MemberId, committed: u64) -> Self {
         let (leaders, followers, may_be_paused) = Default::default();
@@ -64,6 +51,9 @@ impl OpenCall {
         match (&self.request, outcome) {
             (_, Outcome::Unknown) => true,
             (_, Outcome::Refused(Refusal::Unhealthy)) if self.may_be_paused => true,
+            (_, Outcome::Refused(Refusal::NotSupportedForLearner)) => {
+                all.any(|cluster| cluster.members.list().any(|it| it == (self.member.0, true)))
+            }
             (Request::Downgrade(_), Outcome::Refused(Refusal::ClusterVersionUnavailable)) => {
                 all.any(|cluster| cluster.version.is_none())
             }
