@@ -531,7 +531,9 @@ impl Machine for State {
         if self.is_halted {
             return None;
         }
-        let catch_up = self.hub.catch_up_due().filter(|_| !self.integrity.is_fenced());
+        // A timer for work that a fenced member leaves undone would stay due.
+        let is_sound = !self.integrity.is_fenced();
+        let catch_up = self.hub.catch_up_due().filter(|_| is_sound);
         let catch_up = catch_up.map(|at| Wake { at: at.max(self.now), timer: "watch catch-up" });
         let compact = self.compact_at.map(|at| Wake { at, timer: "compaction" });
         let leader = self.role.is_leader;
@@ -546,13 +548,13 @@ impl Machine for State {
             self.parked.first().map(|(at, _)| Wake { at: *at, timer: "renewal" }),
             self.presence(),
             self.integrity.poll_timeout().filter(|_| self.role.leader.is_some()),
-            self.announcer.poll_timeout().filter(|_| self.role.leader.is_some()),
+            self.announcer.poll_timeout().filter(|_| is_sound && self.role.leader.is_some()),
             self.reports.poll_timeout(leader).filter(|_| self.role.leader.is_some()),
             self.disks
                 .poll_timeout(self.has_disk_alarm() || !self.outdated.is_empty())
                 .filter(|_| self.replicated.leases.is_primary()),
             self.compactor.poll_timeout(),
-            self.replicated.leases.poll_timeout().filter(|_| leader),
+            self.replicated.leases.poll_timeout().filter(|_| is_sound && leader),
             self.hub.poll_timeout(),
         ];
         wakes.into_iter().fold(None, Wake::earlier)
