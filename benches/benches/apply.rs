@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 use prost::Message;
+use quorate_core::Machine;
 use quorate_core::ids::{LogIndex, Term};
+use quorate_core::member::{Config, State, StateInput, StateOutput, ToState};
 use quorate_core::rng::{sample, sample_below};
 use quorate_core::storage::{Entry, Rows};
 use quorate_core::time::Time;
-use quorate_core::{Config, Machine, State, StateInput, StateOutput};
 use quorate_proto::etcdserverpb::{InternalRaftRequest, PutRequest, RequestHeader};
 
 const KEYS: u64 = 100_000;
@@ -29,7 +30,7 @@ fn entry(index: u64) -> Entry {
 
 /// One turn: handles entries, drains the outputs, and confirms the store's writes.
 fn turn(state: &mut State, entries: Vec<Entry>) {
-    state.handle(Time(1), StateInput::Committed { entries });
+    state.handle(Time(1), StateInput::FromReplica(ToState::Committed { entries }));
     let mut number = 0;
     while let Some(output) = state.poll_output() {
         if let StateOutput::Store(batch) = &output {

@@ -18,8 +18,9 @@
 //!
 //! The core is two deterministic machines ([`Machine`]). A shell feeds them inputs and the
 //! time, and executes their outputs; [`member`] has all of these. The production shell does so with
-//! sockets and disks, the simulator with a seeded faulty world. `examples/minimal_shell.rs` is a
-//! complete shell in one file. To run a member in your program, use the crate `quorate` instead.
+//! sockets and disks, the simulator with a seeded faulty world. [`in_memory::Shell`] is the minimal
+//! shell, and `examples/minimal_shell.rs` runs three of them. To run a member in your program, use
+//! the crate `quorate` instead.
 //!
 //! ```text
 //!             clients                                  peers
@@ -42,8 +43,8 @@
 //!
 //! # Writing a shell
 //!
-//! [`Stage`](stage::Stage) names the stages of a request in order. Read [`member`]
-//! next, then what your shell needs:
+//! [`Stage`](stage::Stage) names the stages of a request in order. Read [`member`] and the source
+//! of [`in_memory::Shell`] next, then what your shell needs:
 //!
 //! | To | Use |
 //! |---|---|
@@ -119,6 +120,7 @@ pub mod disk_budget;
 pub mod error;
 pub mod history;
 pub mod ids;
+pub mod in_memory;
 pub mod input;
 #[doc(hidden)]
 pub mod lease;

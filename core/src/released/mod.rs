@@ -7,6 +7,8 @@ mod convert;
 mod inputs;
 mod machines;
 pub mod recording;
+#[cfg(test)]
+mod tests;
 mod values;
 
 pub use adapters::{AsReplica, AsState};

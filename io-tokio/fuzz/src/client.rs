@@ -13,11 +13,12 @@ use quorate_core::auth::AuthInfo;
 use quorate_core::history::ReadError;
 use quorate_core::ids::{MemberId, StreamId, Token};
 use quorate_core::input::MemberAddition;
+use quorate_core::member::StateInput;
 use quorate_core::mvcc::{Chunks, Step};
-use quorate_core::{Memory, Request, StateInput, View, txn};
+use quorate_core::{Memory, Request, View, txn};
 use quorate_proto::etcdserverpb as pb;
 
-use crate::member::{Answer, Member};
+use crate::member::Member;
 use crate::procedures::Runner;
 use crate::records::{self, Record};
 
@@ -126,7 +127,7 @@ pub fn run(input: &[u8]) {
     let mut client = Client { member: Member::start(1), runner: Runner::default(), written: 0 };
     for record in records::read(input) {
         client.carry_out(&record);
-        if client.member.has_ended() {
+        if client.member.shell.has_stopped() {
             return;
         }
         client.runner.go_on(&mut client.member);
@@ -159,7 +160,7 @@ impl Client {
             Kind::Range => decoded(&record.body, |range| self.range(&range)),
             Kind::RangeStream => decoded(&record.body, |range| self.range_stream(&range)),
             Kind::HashKv => decoded(&record.body, |hash: pb::HashKvRequest| {
-                sound(member.view().kv.hash(hash.revision));
+                sound(member.view().kv().hash(hash.revision));
             }),
             Kind::Watch => decoded(rest, |message| {
                 member.tell_state(StateInput::StreamMessage {
@@ -202,7 +203,7 @@ impl Client {
             && txn::is_read_only(txn)
         {
             if txn::check_txn(txn, TXN_OPS_MAX).is_ok() {
-                sound(txn::read_txn(&self.member.view().kv, txn));
+                sound(txn::read_txn(self.member.view().kv(), txn));
             }
             return;
         }
@@ -211,7 +212,7 @@ impl Client {
     }
 
     fn look_at(&mut self, token: Token) {
-        if let Some(Answer::Response(Ok(response))) = self.member.take_answer(token) {
+        if let Some(Ok(response)) = self.member.shell.outbox.responses.remove(&token) {
             // Responses can be printed as well as encoded.
             assert!(!format!("{response:?}").is_empty());
         }
@@ -222,12 +223,12 @@ impl Client {
             return;
         }
         if range.serializable {
-            sound(txn::read_range(&self.member.view().kv, range));
+            sound(txn::read_range(self.member.view().kv(), range));
             return;
         }
         let token = self.member.read();
-        if let Some(Answer::View(Ok(view))) = self.member.take_answer(token) {
-            let found = sound(txn::read_range(&view.kv, range));
+        if let Some(Ok(view)) = self.member.shell.outbox.reads.remove(&token) {
+            let found = sound(txn::read_range(view.kv(), range));
             assert!(found.is_none_or(|found| found.kvs.len() as i64 <= found.count));
         }
     }
@@ -237,8 +238,8 @@ impl Client {
             return;
         }
         let view = self.member.view();
-        let Ok(chunks) = Chunks::begin(&view.kv, range, CHUNK_BYTES_AIM) else { return };
-        let whole = sound(txn::read_range(&view.kv, range)).unwrap_or_default();
+        let Ok(chunks) = Chunks::begin(view.kv(), range, CHUNK_BYTES_AIM) else { return };
+        let whole = sound(txn::read_range(view.kv(), range)).unwrap_or_default();
         let streamed = read_all(chunks, &view);
         assert_eq!(streamed, whole.kvs, "a range in chunks is the range");
     }
@@ -250,16 +251,16 @@ impl Client {
         member.settle();
         self.runner.leave_all(member);
         member.wait(ANSWERED_WITHIN, WAKES_MAX);
-        if member.has_ended() {
+        if member.shell.has_stopped() {
             return;
         }
         self.runner.leave_all(member);
-        assert_eq!(member.unanswered(), [""; 0], "calls without an answer");
+        assert_eq!(member.unanswered, [].into(), "calls without an answer");
         let rows = member.content().rows();
         assert!(rows <= OWN_ROWS_MAX + 2 * self.written, "{rows} rows of {}", self.written);
         let before = (member.digest(), everything(&member.view()));
         member.restart();
-        let applied = member.view().facts.applied;
+        let applied = member.view().facts().applied;
         if applied == before.0.0 {
             assert_eq!((member.digest(), everything(&member.view())), before, "after a restart");
         }
@@ -273,14 +274,14 @@ fn everything(view: &View) -> (Vec<quorate_proto::mvccpb::KeyValue>, i64) {
         range_end: vec![0].into(),
         ..pb::RangeRequest::default()
     };
-    let found = sound(txn::read_range(&view.kv, &all)).unwrap_or_default();
-    (found.kvs, view.kv.revision().get())
+    let found = sound(txn::read_range(view.kv(), &all)).unwrap_or_default();
+    (found.kvs, view.kv().revision().get())
 }
 
 fn read_all(mut chunks: Chunks, view: &View) -> Vec<quorate_proto::mvccpb::KeyValue> {
     let mut found = Vec::new();
     loop {
-        match sound(chunks.step(&view.kv)) {
+        match sound(chunks.step(view.kv())) {
             Some(Step::Reading) => {}
             Some(Step::Chunk(chunk)) => found.extend(chunk.kvs),
             Some(Step::Last(chunk)) => {

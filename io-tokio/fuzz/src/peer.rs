@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use prost::Message as _;
 use quorate_core::ids::{MemberId, Term};
-use quorate_core::input::ReplicaInput;
+use quorate_core::in_memory::Packet;
+use quorate_core::member::ReplicaInput;
 use quorate_core::peer::{Message, PeerMessage};
 use quorate_core::storage::{Table, Write};
 use quorate_proto::raftpb::{self, MessageType};
@@ -87,7 +88,7 @@ pub fn run(input: &[u8]) {
     let mut member = Member::start(3);
     for record in records::read(input) {
         carry_out(&mut member, &record);
-        if member.has_ended() {
+        if member.shell.has_stopped() {
             return;
         }
     }
@@ -169,8 +170,8 @@ fn put_right(member: &Member, how: u8, mut message: raftpb::Message) -> raftpb::
 
 /// Answers messages like honest members.
 fn answer_honestly(member: &mut Member, who: u8) {
-    for (to, message) in std::mem::take(&mut member.sent) {
-        let Some(Message::Raft(asked)) = message.message else { continue };
+    for Packet { to, message, .. } in std::mem::take(&mut member.shell.outbox.packets) {
+        let Message::Raft(asked) = message else { continue };
         if who & 1 << to.get().saturating_sub(2).min(7) == 0 {
             continue;
         }
@@ -297,7 +298,7 @@ mod tests {
         let mut message = raftpb::Message { term: 1, ..message };
         message.set_type(kind);
         carry_out(&mut member, &raft(how, &message));
-        member.refused
+        member.shell.outbox.misbehaviours.iter().map(|(_, how)| *how).collect()
     }
 
     #[test]

@@ -5,17 +5,18 @@ use std::time::Duration;
 
 use prost::Message;
 use quorate_core::auth::AuthInfo;
-use quorate_core::concurrency::{self, Answer as Told, Procedure, Step};
+use quorate_core::concurrency::{self, Answer, Procedure, Step};
 use quorate_core::error::Refusal;
 use quorate_core::history::ReadError;
 use quorate_core::ids::{StreamId, Token};
+use quorate_core::member::StateInput;
 use quorate_core::time::Time;
-use quorate_core::{StateInput, View, txn};
+use quorate_core::{View, txn};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 
 use crate::client::Kind;
-use crate::member::{Answer, Member};
+use crate::member::Member;
 
 /// Maximum number of concurrent procedures.
 const PROCEDURES_MAX: usize = 8;
@@ -55,7 +56,7 @@ struct Quiet<R>(R);
 impl<R: Procedure<Refusal>> Procedure<Refusal> for Quiet<R> {
     type Yield = ();
 
-    fn handle(&mut self, answer: Told<Refusal>) -> Step<()> {
+    fn handle(&mut self, answer: Answer<Refusal>) -> Step<()> {
         self.0.handle(answer).map(|_| ())
     }
 }
@@ -91,7 +92,7 @@ struct Observed(concurrency::Observe);
 impl Procedure<Refusal> for Observed {
     type Yield = <concurrency::Observe as Procedure<Refusal>>::Yield;
 
-    fn handle(&mut self, answer: Told<Refusal>) -> Step<Self::Yield> {
+    fn handle(&mut self, answer: Answer<Refusal>) -> Step<Self::Yield> {
         self.0.handle(answer)
     }
 }
@@ -132,7 +133,7 @@ impl Runner {
             // The procedure still waits for its answer.
             return self.running.push_back(running);
         }
-        let step = running.procedure.handle(Told::ClientGone);
+        let step = running.procedure.handle(Answer::ClientGone);
         if !running.is_endless {
             running.take(step, member, &mut self.streams);
         }
@@ -164,28 +165,28 @@ impl Running {
         true
     }
 
-    fn look(&mut self, member: &mut Member) -> Option<Told<Refusal>> {
+    fn look(&mut self, member: &mut Member) -> Option<Answer<Refusal>> {
         match &self.awaits {
-            Awaits::Response(token) => match member.take_answer(*token)? {
-                Answer::Response(answer) => Some(answer.map_or_else(refused, Told::Response)),
-                Answer::View(_) => None,
-            },
-            Awaits::Read(token, range) => match member.take_answer(*token)? {
-                Answer::View(view) => Some(view.map_or_else(refused, |view| read(&view, range))),
-                Answer::Response(_) => None,
-            },
+            Awaits::Response(token) => {
+                let answer = member.shell.outbox.responses.remove(token)?;
+                Some(answer.map_or_else(refused, Answer::Response))
+            }
+            Awaits::Read(token, range) => {
+                let view = member.shell.outbox.reads.remove(token)?;
+                Some(view.map_or_else(refused, |view| read(&view, range)))
+            }
             Awaits::Frame => {
                 let frames = member.take_frames(self.stream?, 1);
-                frames.into_iter().next().map(Told::Frame)
+                frames.into_iter().next().map(Answer::Frame)
             }
-            Awaits::Rest(until) => (member.now >= *until).then_some(Told::Rested),
+            Awaits::Rest(until) => (member.shell.now >= *until).then_some(Answer::Rested),
             Awaits::End => None,
         }
     }
 
     fn take(&mut self, mut step: Step<()>, member: &mut Member, streams: &mut u64) {
         while matches!(step, Step::Yield(())) && self.is_endless {
-            step = self.procedure.handle(Told::Taken);
+            step = self.procedure.handle(Answer::Taken);
         }
         self.awaits = match step {
             Step::Request(request) => Awaits::Response(member.request(request)),
@@ -206,7 +207,7 @@ impl Running {
                 Awaits::Frame
             }
             Step::Listen => Awaits::Frame,
-            Step::Rest(span) => Awaits::Rest(member.now + span.max(Duration::from_millis(1))),
+            Step::Rest(span) => Awaits::Rest(member.shell.now + span.max(Duration::from_millis(1))),
             Step::Yield(()) => {
                 self.close(member);
                 Awaits::End
@@ -221,20 +222,20 @@ impl Running {
     }
 }
 
-fn read(view: &View, range: &pb::RangeRequest) -> Told<Refusal> {
-    match txn::read_range(&view.kv, range) {
+fn read(view: &View, range: &pb::RangeRequest) -> Answer<Refusal> {
+    match txn::read_range(view.kv(), range) {
         Ok(found) => {
-            let header = Some(view.header(view.kv.revision()));
-            Told::Read(pb::RangeResponse { header, ..found })
+            let header = Some(view.header(view.kv().revision()));
+            Answer::Read(pb::RangeResponse { header, ..found })
         }
         Err(ReadError::Refused(refusal)) => refused(refusal),
         Err(ReadError::Fault(fault)) => panic!("{}", fault.what),
     }
 }
 
-fn refused(refusal: Refusal) -> Told<Refusal> {
+fn refused(refusal: Refusal) -> Answer<Refusal> {
     match refusal {
-        Refusal::NoLeader | Refusal::Timeout => Told::Unavailable(refusal),
-        _ => Told::Refused(refusal),
+        Refusal::NoLeader | Refusal::Timeout => Answer::Unavailable(refusal),
+        _ => Answer::Refused(refusal),
     }
 }
