@@ -77,8 +77,7 @@ fn proposal_forwarded_during_a_stalled_transfer_is_proposed_later() {
         leader,
         ReplicaInput::TransferLeader { to: Some(MemberId(successor)), why: "a test" },
     );
-    net.propose(writer, 1, "passed on");
-    net.drain(writer);
+    net.submit(writer, 1, "passed on");
     net.settle();
     let has_it = |net: &mut Net| net.member(leader).data.values().any(|it| it.data == "passed on");
     assert!(!has_it(&mut net));
@@ -251,8 +250,7 @@ fn a_disk_that_never_answers_stops_nothing_else() {
     net.member(1).hangs = true;
     net.seen.clear();
     for _ in 0..100 {
-        net.propose(2, 1, "x");
-        net.drain(2);
+        net.submit(2, 1, "x");
         net.run(1);
     }
     assert_eq!(net.member(2).applied.index, LogIndex(104));
@@ -272,15 +270,13 @@ fn other_members_serve_writes_within_two_election_timeouts_of_a_hang() {
         let (mut net, old) = Net::led(3, |config| config.seed = seed);
         net.member(old).hangs = true;
         let other = 1 + old % 3;
-        net.propose(old, 1, "x");
-        net.drain(old);
+        net.submit(old, 1, "x");
         net.run(1);
         let election_timeout = net.member(old).config.election_timeout;
         let ticks = (2 * election_timeout).as_millis() / TICK.as_millis() - 1;
         net.run(ticks as usize - 1);
         let before = net.member(other).applied.index;
-        net.propose(other, 2, "x");
-        net.drain(other);
+        net.submit(other, 2, "x");
         net.run(1);
         assert_eq!(net.member(other).applied.index, before.next(), "seed {seed}");
     }
@@ -360,8 +356,7 @@ fn the_context_of_a_heartbeat_comes_back_unchanged() {
 fn a_leader_that_runs_etcd_is_never_asked_for_a_snapshot() {
     let (mut net, leader, ours, _) = beside_etcd(true);
     net.tell(ours, ToReplica::WantSnapshot);
-    net.propose(leader, 1, "it goes on");
-    net.drain(leader);
+    net.submit(leader, 1, "it goes on");
     net.run(20);
     let has_asked = |net: &Net| {
         net.seen.iter().any(|(id, output)| match output {
@@ -448,8 +443,7 @@ fn snapshots_sent(offered: usize) -> (Vec<ToReplica>, Vec<Snapshot>) {
     net.cut.insert((leader, to));
     let mut taken = Vec::new();
     for _ in 0..2 {
-        net.propose(leader, 1, "x");
-        net.drain(leader);
+        net.submit(leader, 1, "x");
         net.settle();
         taken.push(snapshot_taken(net.member(leader).applied.clone()));
         if taken.len() == 1 {

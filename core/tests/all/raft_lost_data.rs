@@ -283,8 +283,7 @@ fn a_candidate_with_its_address_in_the_log_proves_that_it_served() {
     let set = ClusterMemberAttrSetRequest { member_id: c, ..Default::default() };
     let cluster_member_attr_set = Some(set.into());
     let published = InternalRaftRequest { cluster_member_attr_set, ..Default::default() };
-    net.propose(a, 1, published.encode_to_vec());
-    net.drain(a);
+    net.submit(a, 1, published.encode_to_vec());
     net.settle();
     net.crash(b);
     write(&mut net, a, 5);

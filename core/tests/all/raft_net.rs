@@ -191,6 +191,12 @@ impl Net {
         self.feed(id, ReplicaInput::FromState(proposal));
     }
 
+    /// Proposes one entry, and executes the outputs.
+    pub(crate) fn submit(&mut self, id: u64, request: u64, data: impl Into<Bytes>) {
+        self.propose(id, request, data);
+        self.drain(id);
+    }
+
     /// Sends a leader one membership change, as if another member had forwarded it.
     pub(crate) fn change(&mut self, leader: u64, kind: raftpb::ConfChangeType, node_id: u64) {
         let from = if leader == 1 { 2 } else { 1 };

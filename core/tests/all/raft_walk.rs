@@ -418,8 +418,7 @@ fn hear_lies(seed: u64, members: u64) -> Heard {
             0 => walk.net.persist(1, 5),
             1 => walk.net.elapse(1, Duration::from_millis(300)),
             2 => {
-                walk.net.propose(1, 1, "x");
-                walk.net.drain(1);
+                walk.net.submit(1, 1, "x");
             }
             3 => walk.net.tell(1, ToReplica::Barrier { context: BarrierId(walk.rng.draws) }),
             _ => {}

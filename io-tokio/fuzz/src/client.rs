@@ -154,7 +154,8 @@ impl Client {
             return;
         }
         let (first, rest) = record.body.split_first().map_or((0, &[][..]), |(it, r)| (*it, r));
-        let stream = StreamId(u64::from(first) % STREAMS_MAX);
+        // The shell numbers the streams of procedures upwards from 1.
+        let stream = StreamId(u64::MAX - u64::from(first) % STREAMS_MAX);
         let member = &mut self.member;
         match kind {
             Kind::Range => decoded(&record.body, |range| self.range(&range)),
@@ -307,19 +308,20 @@ fn number(bytes: &[u8]) -> u16 {
     bytes.iter().take(2).fold(0, |number, byte| number << 8 | u16::from(*byte))
 }
 
+/// Decodes a body from shared bytes, as the services do.
+pub(crate) fn message<M: Message + Default>(body: &[u8]) -> Option<M> {
+    M::decode(bytes::Bytes::copy_from_slice(body)).ok()
+}
+
 /// Decodes a body, and continues if it is valid.
 pub(crate) fn decoded<M: Message + Default>(body: &[u8], go_on: impl FnOnce(M)) {
-    // Decoded from shared bytes, as in the services.
-    if let Ok(message) = M::decode(bytes::Bytes::copy_from_slice(body)) {
+    if let Some(message) = message(body) {
         go_on(message);
     }
 }
 
 /// Decodes a body as a request of this kind.
 pub fn request_of(kind: Kind, body: &[u8]) -> Option<Request> {
-    fn message<M: Message + Default>(body: &[u8]) -> Option<M> {
-        M::decode(bytes::Bytes::copy_from_slice(body)).ok()
-    }
     Some(match kind {
         Kind::Put => Request::Put(message(body)?),
         Kind::DeleteRange => Request::DeleteRange(message(body)?),

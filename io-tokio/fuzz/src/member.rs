@@ -30,7 +30,7 @@ use quorate_core::{Machine, Request, Response, Role, View};
 use quorate_io_sim::world::disk::{Log, Store};
 use quorate_io_sim::world::rng::{Purpose, Rng};
 use quorate_io_sim::world::table::Content;
-use quorate_proto::etcdserverpb::WatchResponse;
+use quorate_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 
 /// Maximum number of turns until the state machines are idle.
 const TURNS_MAX: usize = 100_000;
@@ -196,6 +196,14 @@ impl Member {
         self.last_revisions.retain(|(of, _), _| *of != stream);
         self.shell.outbox.frames.insert(stream, Default::default());
         self.tell_state(StateInput::StreamOpened { stream, frame_bytes_max });
+    }
+
+    /// Opens a stream with one watch.
+    pub fn watch(&mut self, create: WatchCreateRequest) -> StreamId {
+        let stream = self.shell.watch(create);
+        self.shell.outbox.frames.insert(stream, Default::default());
+        self.settle();
+        stream
     }
 
     /// Takes a stream's frames.

@@ -3,33 +3,26 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use prost::Message;
-use quorate_core::auth::AuthInfo;
 use quorate_core::concurrency::{self, Answer, Procedure, Step};
 use quorate_core::error::Refusal;
 use quorate_core::history::ReadError;
 use quorate_core::ids::{StreamId, Token};
-use quorate_core::member::StateInput;
 use quorate_core::time::Time;
 use quorate_core::{View, txn};
 use quorate_proto::etcdserverpb as pb;
-use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 
-use crate::client::Kind;
+use crate::client::{Kind, message};
 use crate::member::Member;
 
 /// Maximum number of concurrent procedures.
 const PROCEDURES_MAX: usize = 8;
 /// Maximum number of steps in one turn.
 const STEPS_MAX: usize = 1_000;
-/// First number of the procedures' watch streams.
-const STREAMS_FROM: u64 = 1_000;
 
 /// All running procedures.
 #[derive(Default)]
 pub(crate) struct Runner {
     running: VecDeque<Running>,
-    streams: u64,
 }
 
 /// A running procedure.
@@ -68,33 +61,16 @@ fn quiet<R: Procedure<Refusal> + 'static>((procedure, step): (R, Step<R::Yield>)
 }
 
 fn begin(kind: Kind, body: &[u8]) -> Option<Begun> {
-    fn message<M: Message + Default>(body: &[u8]) -> Option<M> {
-        M::decode(bytes::Bytes::copy_from_slice(body)).ok()
-    }
     Some(match kind {
         Kind::Lock => quiet(concurrency::Lock::begin(message(body)?)),
         Kind::Unlock => quiet(concurrency::unlock(message(body)?)),
         Kind::Campaign => quiet(concurrency::Campaign::begin(message(body)?)),
         Kind::Proclaim => quiet(concurrency::Proclaim::begin(message(body)?)),
         Kind::Leader => quiet(concurrency::leader(&message(body)?)),
-        Kind::Observe => {
-            let (procedure, step) = concurrency::Observe::begin(&message(body)?);
-            quiet((Observed(procedure), step))
-        }
+        Kind::Observe => quiet(concurrency::Observe::begin(&message(body)?)),
         Kind::Resign => quiet(concurrency::resign(message(body)?)),
         _ => return None,
     })
-}
-
-/// An observer, whose driver has its own type of refusal.
-struct Observed(concurrency::Observe);
-
-impl Procedure<Refusal> for Observed {
-    type Yield = <concurrency::Observe as Procedure<Refusal>>::Yield;
-
-    fn handle(&mut self, answer: Answer<Refusal>) -> Step<Self::Yield> {
-        self.0.handle(answer)
-    }
 }
 
 impl Runner {
@@ -106,7 +82,7 @@ impl Runner {
         }
         let is_endless = kind == Kind::Observe;
         let mut running = Running { procedure, awaits: Awaits::End, stream: None, is_endless };
-        running.take(step, member, &mut self.streams);
+        running.take(step, member);
         self.running.push_back(running);
         true
     }
@@ -116,7 +92,7 @@ impl Runner {
         for _ in 0..STEPS_MAX {
             let mut has_moved = false;
             for running in &mut self.running {
-                has_moved |= running.go_on(member, &mut self.streams);
+                has_moved |= running.go_on(member);
             }
             self.running.retain(|running| !matches!(running.awaits, Awaits::End));
             if !has_moved {
@@ -135,10 +111,10 @@ impl Runner {
         }
         let step = running.procedure.handle(Answer::ClientGone);
         if !running.is_endless {
-            running.take(step, member, &mut self.streams);
+            running.take(step, member);
         }
         for _ in 0..STEPS_MAX {
-            if !running.go_on(member, &mut self.streams) {
+            if !running.go_on(member) {
                 break;
             }
         }
@@ -158,10 +134,10 @@ impl Runner {
 
 impl Running {
     /// Checks whether the awaited event has happened, and takes the next step.
-    fn go_on(&mut self, member: &mut Member, streams: &mut u64) -> bool {
+    fn go_on(&mut self, member: &mut Member) -> bool {
         let Some(answer) = self.look(member) else { return false };
         let step = self.procedure.handle(answer);
-        self.take(step, member, streams);
+        self.take(step, member);
         true
     }
 
@@ -184,7 +160,7 @@ impl Running {
         }
     }
 
-    fn take(&mut self, mut step: Step<()>, member: &mut Member, streams: &mut u64) {
+    fn take(&mut self, mut step: Step<()>, member: &mut Member) {
         while matches!(step, Step::Yield(())) && self.is_endless {
             step = self.procedure.handle(Answer::Taken);
         }
@@ -193,17 +169,7 @@ impl Running {
             Step::Read(range) => Awaits::Read(member.read(), range),
             Step::Watch(create) => {
                 self.close(member);
-                *streams += 1;
-                let stream = StreamId(STREAMS_FROM + *streams);
-                member.open_stream(stream, 1 << 20);
-                let request_union = Some(RequestUnion::CreateRequest(create));
-                let message = pb::WatchRequest { request_union };
-                member.tell_state(StateInput::StreamMessage {
-                    stream,
-                    who: Ok(AuthInfo::default()),
-                    message,
-                });
-                self.stream = Some(stream);
+                self.stream = Some(member.watch(create));
                 Awaits::Frame
             }
             Step::Listen => Awaits::Frame,
