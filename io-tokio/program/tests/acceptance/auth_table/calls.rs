@@ -147,13 +147,8 @@ impl Side {
             ["forbid", role, first, ref end @ ..] => {
                 let (role, key, range_end) = (role.to_owned(), key(first), range_end(end));
                 let request = pb::AuthRoleRevokePermissionRequest { role, key, range_end };
-                ask!(
-                    self,
-                    who,
-                    "Auth/RoleRevokePermission",
-                    AuthRoleRevokePermissionResponse,
-                    request
-                )
+                let path = "/etcdserverpb.Auth/RoleRevokePermission";
+                self.describe::<pb::AuthRoleRevokePermissionResponse>(who, path, &request)
             }
             _ => panic!("role {words:?}?"),
         }

@@ -207,15 +207,11 @@ impl Hosts {
         self.add_learner(host);
         self.list_members(host, "existing");
         self.start(host, program);
-        if self.serves_within(host, DEADLINE) {
-            return;
-        }
-        // Both programs end if the others answer late. A service manager starts them again.
-        if self.member(host).log().contains("cannot fetch cluster info") {
-            self.member(host).kill();
-            self.member(host).spawn();
-        }
-        assert!(self.serves_within(host, DEADLINE), "the new member m{host} does not serve");
+        wait_for("the new member to serve", || {
+            let serves = self.serves_within(host, DEADLINE);
+            assert!(serves || self.member(host).respawn_if_peers_were_late(), "m{host} has ended");
+            serves
+        });
     }
 
     /// Stops etcd, adopts its directory, and starts Quorate with the same flags.

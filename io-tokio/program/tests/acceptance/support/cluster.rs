@@ -34,8 +34,8 @@ impl Options {
         Self::with_flags(&[timeout.as_slice(), flags].concat())
     }
 
-    /// These flags, and an election timeout for tests that lose a leader: a slow disk seldom reaches
-    /// it, and an election still comes soon. Leases last at least 5 s.
+    /// These flags, and an election timeout for tests that lose a leader: a slow disk seldom
+    /// reaches it, and an election still comes soon. Leases last at least 5 s.
     pub(crate) fn calm(flags: &[&str]) -> Self {
         Self::with_flags(&["--election-timeout=3000"]).and(flags)
     }
@@ -87,8 +87,8 @@ impl Cluster {
         cluster
     }
 
-    /// Starts all members of a prepared cluster in the way of `start_with`. Those without data found
-    /// the cluster at once, and do not look for a running one.
+    /// Starts all members of a prepared cluster in the way of `start_with`. Those without data
+    /// found the cluster at once, and do not look for a running one.
     pub(crate) fn start_prepared(&mut self) {
         let new_urls = self.members.iter().map(|it| Held::at(it.points.join("new-urls")));
         let _new_urls: Vec<_> = new_urls.collect();
