@@ -348,7 +348,7 @@ impl State {
         }
         if role.leader != before.leader {
             if before.leader.is_some() {
-                self.refuse_unanswered_reads();
+                self.refuse_unanswered_reads(Refusal::LeaderChanged);
             }
             self.announcer.on_leader();
             self.leader_queries.ask_again();

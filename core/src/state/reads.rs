@@ -115,12 +115,12 @@ impl State {
         }
     }
 
-    /// Refuses reads whose barrier was lost with the leader.
-    pub(super) fn refuse_unanswered_reads(&mut self) {
+    /// Refuses reads that wait for a barrier, which will not be asked for again.
+    pub(super) fn refuse_unanswered_reads(&mut self, refusal: Refusal) {
         while let Some(readers) = self.read_queue.poll_unanswered() {
             self.counters.barriers_failed += readers.len() as u64;
             for reader in readers {
-                self.refuse_reader(reader, Refusal::LeaderChanged);
+                self.refuse_reader(reader, refusal);
             }
         }
     }

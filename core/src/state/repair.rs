@@ -26,7 +26,7 @@ use quorate_proto::etcdserverpb::{AlarmType, alarm_request::AlarmAction};
 use quorate_proto::peer::{Correction, PeerMessage, Report, peer_message::Message};
 
 use super::State;
-use crate::error::StorageFault;
+use crate::error::{Refusal, StorageFault};
 use crate::ids::{LogIndex, MemberId};
 use crate::member::{Note, StateOutput, ToReplica};
 use crate::requests::pending::Waiter;
@@ -151,6 +151,7 @@ impl State {
     /// Asks for the leader's snapshot; also called when a member starts fenced.
     pub(super) fn begin_repair(&mut self, why: String) {
         self.note(Note::Fenced { why });
+        self.refuse_unanswered_reads(Refusal::Corrupt);
         self.compact_at = None;
         self.applied_batch.has_new_view = true;
         self.applied_batch.has_new_facts = true;

@@ -105,6 +105,18 @@ fn unreadable_store_is_replaced_a_limited_number_of_times() {
     assert_eq!(cluster.member(M2).outbox.fault, Some(damage()));
 }
 
+/// The retry of its barrier would stay due, and keep a processor busy.
+#[test]
+fn waiting_read_is_refused_when_the_member_is_fenced() {
+    let mut cluster = start(3, |_| ());
+    cluster.isolate(M2);
+    let token = cluster.member(M2).read();
+    cluster.member(M2).settle();
+    feed(&mut cluster, M2, StateInput::Damaged { fault: StorageFault::damage("a bad block") });
+    let answer = cluster.member(M2).outbox.reads.remove(&token).expect("an answer");
+    assert_eq!(answer.err(), Some(Refusal::Corrupt));
+}
+
 #[test]
 fn sole_member_with_an_unreadable_store_halts() {
     let mut cluster = start(1, |_| ());
