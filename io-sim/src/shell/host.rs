@@ -17,18 +17,17 @@ use std::time::Duration;
 use quorate_core::config::Peer;
 use quorate_core::error::StorageFault;
 use quorate_core::ids::{ClusterId, MemberId};
+use quorate_core::member::{Config, Replica, State};
 use quorate_core::schema::stored_metadata;
 use quorate_core::storage::StateRead;
-use quorate_core::{Config, Replica, State};
-use quorate_io_tokio::cli::{self, Called, Outcome, Settings};
+use quorate_io_tokio::cli::settings::Settings;
+use quorate_io_tokio::cli::{self, Called, Outcome};
 use quorate_io_tokio::clock::Clock;
 use quorate_io_tokio::disk::StateWrite as _;
-use quorate_io_tokio::driver::{self, EventLoop, Fatal, Next, Parts};
-use quorate_io_tokio::logging::DriverLog;
+use quorate_io_tokio::driver::{DriverLog, EventLoop, Fatal, Next, Parts};
 use quorate_io_tokio::metrics::Metrics;
-use quorate_io_tokio::server::{End, Ended, Member, Ports, Server};
+use quorate_io_tokio::server::{End, Ended, Member, MemberServer, Ports};
 use quorate_io_tokio::tls::Keyring;
-use quorate_io_tokio::tokens::Tokens;
 use quorate_io_tokio::transport::peers::{Chunks, MemberIdentity, Peers, Snapshots};
 use quorate_io_tokio::transport::{ConnectionKind, ConnectionPolicy, Dialer, IoThreads};
 use quorate_proto::peer::{SnapshotChunk, SnapshotHeader};
@@ -109,7 +108,7 @@ impl Host {
         let Ok(Outcome::Run { flags, .. }) = cli::parse(&words, []) else {
             return Err("the flags are invalid".to_owned());
         };
-        cli::understand(&flags, Called::Etcd).map_err(|error| error.text)
+        Settings::of(&flags, Called::Etcd).map_err(|error| error.text)
     }
 
     fn config(&self, settings: &Settings) -> Config {
@@ -118,16 +117,13 @@ impl Host {
             name: format!("m{place}"),
             peer_urls: vec![url(self.plan.is_secure, place, PEER_PORT)],
         };
-        Config {
-            member: member_id(self.place),
-            cluster: CLUSTER,
-            name: settings.name.clone(),
-            client_urls: settings.advertise_client.iter().map(ToString::to_string).collect(),
-            bootstrap: (0..MEMBERS).map(peer).collect(),
-            seed: self.plan.seed,
-            boot: self.boots.replace(self.boots.get() + 1),
-            ..Config::default()
-        }
+        let mut config = Config::of(member_id(self.place), CLUSTER);
+        config.name.clone_from(&settings.name);
+        config.client_urls = settings.advertise_client.iter().map(ToString::to_string).collect();
+        config.bootstrap = (0..MEMBERS).map(peer).collect();
+        config.seed = self.plan.seed;
+        config.boot = self.boots.replace(self.boots.get() + 1);
+        config
     }
 }
 
@@ -148,15 +144,7 @@ pub(super) async fn serve(ground: Rc<Host>) -> turmoil::Result {
     let dialer = Dialer::new(Arc::clone(&ground.keyring)).by(Arc::new(TurmoilSockets));
     let member = open(&ground, &settings, &metrics, &dialer).map_err(|fault| fault.what)?;
     let threads = IoThreads::here();
-    let server = Server {
-        settings: &settings,
-        metrics,
-        tokens: Tokens::Simple,
-        spans: None,
-        dialer,
-        peer_threads: &threads,
-        io_threads: &threads,
-    };
+    let server = MemberServer::new(&settings, metrics, dialer, &threads, &threads);
     let signal = async {
         // The sender lives as long as the host.
         let _ = ends.wait_for(|is_over| *is_over).await;
@@ -187,8 +175,8 @@ fn open(
     let peers = Peers::new(own, Arc::clone(metrics), dialer.clone(), Handle::current());
     let peers = Arc::new(peers);
     peers.set_members(config.bootstrap.iter().map(|peer| (peer.id, peer.peer_urls.clone())));
-    let observer = DriverLog::new(&config, peers.names(), metrics, settings.timeout.apply);
-    let (core, loops, fatal) = driver::prepare(Parts {
+    let observer = DriverLog::of(&config, peers.names(), metrics, settings.timeout.apply);
+    let parts = Parts {
         replica,
         state,
         log: Box::new(ground.disk.clone()),
@@ -198,8 +186,8 @@ fn open(
         observer: Arc::new(observer),
         scrub_interval: settings.scrub_interval,
         clock,
-    })?
-    .step_by_step();
+    };
+    let (core, loops, fatal) = parts.prepare()?.step_by_step();
     for (number, looped) in (0..).zip(loops) {
         let place = (config.boot * MEMBERS + ground.place) * 4 + number;
         tokio::spawn(take_turns(looped, Rng::new(config.seed, Purpose::Step, place)));

@@ -3,7 +3,7 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 
-use quorate_io_tokio::cli::Address;
+use quorate_io_tokio::address::Address;
 use quorate_io_tokio::transport::bind::{Accepted, Bound, BoxedIo, ConnectionSource};
 use quorate_io_tokio::transport::{Dialing, SocketSource};
 use turmoil::net::{TcpListener, TcpStream};

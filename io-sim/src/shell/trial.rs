@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::time::Time;
-use quorate_io_tokio::cli::LogLevel;
 use quorate_io_tokio::logging;
+use quorate_io_tokio::logging::LogLevel;
 use quorate_io_tokio::tls::Keyring;
 use quorate_io_tokio::transport::Dialer;
 use rand::SeedableRng as _;

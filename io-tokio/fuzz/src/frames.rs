@@ -18,7 +18,8 @@ use http::{Request, Response};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use quorate_io_tokio::metrics::Traffic;
-use quorate_io_tokio::transport::listen::{self, Http2, HttpResponder, NoGrpc, Port};
+use quorate_io_tokio::server::{HttpResponder, Port};
+use quorate_io_tokio::transport::listen::{self, Http2, NoGrpc};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::sync::watch;
 

@@ -21,8 +21,9 @@ use std::time::Duration;
 use quorate_core::config::Peer;
 use quorate_core::ids::{ClusterId, LogIndex, MemberId, Revision, StreamId, Term, Token};
 use quorate_core::in_memory::{Disk, Shell};
-use quorate_core::member::{Config, Replica, ReplicaInput, ReplicaOutput};
-use quorate_core::member::{State, StateInput, StateOutput, ToState};
+use quorate_core::member::{
+    Config, Replica, ReplicaInput, ReplicaOutput, State, StateInput, StateOutput, ToState,
+};
 use quorate_core::peer::Message;
 use quorate_core::storage::{Entry, SnapshotMetadata};
 use quorate_core::time::Time;

@@ -8,12 +8,11 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_core::error::Refusal;
 use quorate_core::ids::{ClusterId, MemberId};
+use quorate_core::member::{ReplicaInput, ReplicaOutput, StateInput, StateOutput};
 use quorate_core::peer::PeerMessage;
 use quorate_core::storage::{SnapshotMetadata, StateRead};
 use quorate_core::time::{Time, Wake};
-use quorate_core::{
-    Machine, ReplicaInput, ReplicaOutput, Request, Response, StateInput, StateOutput, View,
-};
+use quorate_core::{Machine, Request, Response, View};
 use quorate_io_tokio::clock::Clock;
 use quorate_io_tokio::disk::{DataDir, MemberIdentity, recovery};
 use quorate_io_tokio::driver::{Parts, Running, Transport, Unobserved, start};

@@ -8,42 +8,55 @@
 mod load;
 pub(crate) mod matrix;
 
+use std::ops::ControlFlow;
 use std::path::Path;
 
 use quorate_core::auth::{Credential, Identified};
-use quorate_core::storage::{LogRead as _, SnapshotMetadata};
-use quorate_core::time::Time;
+use quorate_core::ids::MemberId;
+use quorate_core::in_memory;
+use quorate_core::storage::{LogRead as _, SnapshotMetadata, StateRead, Table};
+use quorate_core::time::{Duration, Time};
 use quorate_io_tokio::bolt::BoltFile;
 use quorate_io_tokio::disk::wal;
 
-use self::follower::{Follower, listing};
 use crate::support::{Cluster, DEADLINE, reference_etcd};
-
-#[path = "../../../../core/tests/etcd_entries/follower.rs"]
-mod follower;
 
 /// Number of random loads.
 const SEEDS: u64 = 3;
+
+/// All rows of the tables that entries change, in order.
+fn listing(store: &dyn StateRead) -> Vec<String> {
+    let mut rows = Vec::new();
+    for table in Table::OF_ETCD.into_iter().filter(|table| *table != Table::Meta) {
+        let listed = store.scan(table, &[], &[], &mut |key, value| {
+            rows.push(format!("{} {} {}", table.name(), key.escape_ascii(), value.escape_ascii()));
+            ControlFlow::Continue(())
+        });
+        listed.expect("a store that reads");
+    }
+    rows
+}
 
 fn check_replayed(data_dir: &Path, tokens: &[(&str, String)]) {
     let file = BoltFile::open(&data_dir.join("member/snap/db"), DEADLINE).expect("a database");
     let (_, log, _) =
         wal::read(&data_dir.join("member/wal"), &SnapshotMetadata::default()).expect("a log");
     let contents = log.load(&SnapshotMetadata::default()).expect("the whole log");
-    let mut follower = Follower::new();
-    let committed = contents.hard_state.commit;
-    for entry in contents.entries.into_iter().filter(|entry| entry.index <= committed) {
-        let index = entry.index;
-        follower.apply(entry).unwrap_or_else(|why| panic!("halted at entry {index}: {why}"));
-    }
-    follower.wait();
-    let (expected, found) = (listing(&file), listing(&follower.rows));
-    let differs = |(one, other): &(&str, &str)| one != other;
-    let difference = expected.lines().zip(found.lines()).find(differs);
+    // It is none of etcd's members, so it only applies their entries.
+    let (id, mut cluster) = (MemberId(2), in_memory::Cluster::new(0, |_| ()));
+    cluster.start(id, |it| (it.etcd_members, it.log_is_from_etcd) = (vec![MemberId(1)], true));
+    cluster.crash(id).log = contents;
+    cluster.restart(id).expect("etcd's log opens");
+    // Compactions go on in slices.
+    cluster.advance(Duration::from_secs(2));
+    let follower = cluster.member(id);
+    assert_eq!(follower.outbox.fault, None);
+    let (expected, found) = (listing(&file), listing(&*follower.disk.store));
+    let difference = expected.iter().zip(&found).find(|(one, other)| one != other);
     assert_eq!(difference, None, "the first row that differs: etcd's, and ours");
-    assert_eq!(expected.lines().count(), found.lines().count());
+    assert_eq!(expected.len(), found.len());
     for (user, token) in tokens {
-        let facts = &follower.view().facts;
+        let facts = follower.view().facts();
         let known = facts.auth.identify(Credential::Token(token), facts.applied, Time::ZERO);
         let Ok(Identified::As { who, .. }) = known else { panic!("{token} is {known:?}") };
         assert_eq!(&*who.user, *user);

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
 use prost::Message as _;
+use quorate_core::recording::events::{Action, Event};
 use quorate_core::recording::{
-    Action, Event, FORMAT, RECORD_HEAD_BYTES, Records, Unreadable, header, record_head,
+    FORMAT, RECORD_HEAD_BYTES, Records, Unreadable, header, record_head,
 };
 use quorate_io_sim::world::recording::{Difference, End, Origin, Recording, SegmentReport};
 use quorate_sim_tests::recorded::{Checker, Verdict};

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_io_tokio::cli::Url;
+use quorate_io_tokio::address::Url;
 use quorate_io_tokio::tls::{Keyring, Pair, Security, Source};
 use quorate_io_tokio::transport::Dialer;
 use rcgen::{

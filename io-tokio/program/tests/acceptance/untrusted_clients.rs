@@ -29,7 +29,7 @@ const OTHERWISE: u64 = 64 * MIB;
 /// Raises the limit of open files to what all these tests need together.
 fn require_open_files() {
     const NEEDED: usize = 16_384;
-    if quorate_io_tokio::server::raise_descriptors() < NEEDED {
+    if quorate_io_tokio::process::raise_descriptors() < NEEDED {
         missing(format!("this process may not open {NEEDED} files"));
     }
 }

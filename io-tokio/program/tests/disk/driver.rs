@@ -8,17 +8,18 @@ use std::time::Duration;
 use quorate_core::auth::AuthInfo;
 use quorate_core::error::{Refusal, StorageFault};
 use quorate_core::ids::{LogIndex, MemberId, RequestId, StreamId, Term, Token};
+use quorate_core::member::{
+    ReplicaInput, ReplicaOutput, StateInput, StateOutput, ToReplica, ToState,
+};
 use quorate_core::output::{Batch, Persist};
 use quorate_core::peer::{Message, PeerMessage};
 use quorate_core::storage::{Entry, EntryKind, SnapshotMetadata, StateRead, Table};
 use quorate_core::time::{Time, Wake};
-use quorate_core::{
-    Machine, ReplicaInput, ReplicaOutput, Request, Response, StateInput, StateOutput, View,
-};
+use quorate_core::{Machine, Request, Response, View};
 use quorate_io_tokio::clock::Clock;
 use quorate_io_tokio::disk::store::Store;
 use quorate_io_tokio::disk::{AppendCost, Defragment, LogWrite, Size, StateWrite};
-use quorate_io_tokio::driver::{self, Fatal, Parts, Running, Transport, Unobserved};
+use quorate_io_tokio::driver::{Fatal, Parts, Running, Transport, Unobserved};
 use quorate_io_tokio::queue_limits;
 use quorate_io_tokio::transport::IoThreads;
 use quorate_proto::etcdserverpb as pb;
@@ -65,14 +66,14 @@ impl Machine for EchoReplica {
 
     fn handle(&mut self, _now: Time, input: ReplicaInput) {
         match input {
-            ReplicaInput::Propose { data, .. } => {
+            ReplicaInput::FromState(ToReplica::Propose { data, .. }) => {
                 self.last += 1;
                 let index = LogIndex(self.last);
                 self.proposed.push(Entry { index, term: Term(1), data, ..Entry::default() });
             }
             ReplicaInput::Persisted { number } => {
                 for (_, entries) in self.sent.extract_if(.., |(sent, _)| *sent <= number) {
-                    self.outputs.push_back(ReplicaOutput::Committed { entries });
+                    self.outputs.push_back(ReplicaOutput::ToState(ToState::Committed { entries }));
                 }
             }
             ReplicaInput::Peer { message, .. } => {
@@ -124,8 +125,9 @@ struct KvStore {
 }
 
 fn a_view(applied: u64) -> View {
-    let facts = quorate_core::view::Facts { applied: LogIndex(applied), ..Default::default() };
-    quorate_io_tokio::grpc::reads::view_of(facts)
+    let mut facts = quorate_core::member::Facts::default();
+    facts.applied = LogIndex(applied);
+    quorate_io_tokio::grpc::reads::view_without_keys(facts)
 }
 
 impl KvStore {
@@ -161,13 +163,13 @@ impl Machine for KvStore {
         match input {
             StateInput::Request { token, request: Request::Put(_), .. } => {
                 let data = token.get().to_be_bytes().to_vec().into();
-                self.outputs.push(StateOutput::Propose {
+                self.outputs.push(StateOutput::ToReplica(ToReplica::Propose {
                     id: RequestId(token.get()),
                     data,
                     kind: EntryKind::Normal,
                     in_term: Term(1),
                     may_forward: true,
-                });
+                }));
             }
             StateInput::Request { token, .. } => {
                 self.late.push(token);
@@ -188,7 +190,9 @@ impl Machine for KvStore {
             }
             StateInput::StreamReady { frames, .. } => self.events.add(format!("credit {frames}")),
             StateInput::StreamClosed { stream: StreamId(_) } => self.events.add("closed"),
-            StateInput::Committed { entries } => entries.iter().for_each(|e| self.apply(e)),
+            StateInput::FromReplica(ToState::Committed { entries }) => {
+                entries.iter().for_each(|e| self.apply(e))
+            }
             StateInput::Stored { number, .. } => self.events.add(format!("stored {number}")),
             StateInput::Synced { number } => self.events.add(format!("synced {number}")),
             StateInput::Installed { .. } => {
@@ -329,7 +333,7 @@ fn start(is_gated: bool, fails: bool) -> Fixture {
         clock: Clock::start(),
     };
     let streams = IoThreads::start("test-peer", 1).unwrap();
-    let running = driver::start(parts, streams.next()).unwrap();
+    let running = parts.prepare().unwrap().start(streams.next()).unwrap();
     Fixture { running, _streams: streams, events, permits, _root: root }
 }
 
@@ -391,7 +395,7 @@ async fn proposals_made_during_a_sync_share_the_next_one() {
     assert_eq!(appends[0], "append 1 of 1");
     assert_eq!(appends.len(), 2, "one sync for all 64: {appends:?}");
     assert!(appends[1].ends_with("of 64"), "{appends:?}");
-    assert_eq!(member.running.core.look(|facts| facts.applied), LogIndex(65));
+    assert_eq!(member.running.core.with_facts(|facts| facts.applied), LogIndex(65));
 }
 
 #[test]

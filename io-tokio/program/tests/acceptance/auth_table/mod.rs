@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_io_tokio::gateway::AsBytes;
+use quorate_io_tokio::grpc::AsBytes;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::v3electionpb::LeaderKey;
 use tonic::client::Grpc;

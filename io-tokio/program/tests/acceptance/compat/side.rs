@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use prost::Message;
-use quorate_io_tokio::gateway::AsBytes;
+use quorate_io_tokio::grpc::AsBytes;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 use tonic::Request;

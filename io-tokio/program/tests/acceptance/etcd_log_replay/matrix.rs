@@ -8,7 +8,7 @@ use std::net::TcpListener;
 use bytes::Bytes;
 use prost::Message as _;
 use prost::encoding::{self, WireType, encode_key};
-use quorate_io_tokio::gateway::AsBytes;
+use quorate_io_tokio::grpc::AsBytes;
 use quorate_proto::etcdserverpb::AuthenticateResponse;
 use tonic::client::Grpc;
 use tonic::transport::Channel;

@@ -84,7 +84,9 @@ fn flags_in(section: &str) -> Vec<[&str; 3]> {
 fn markdown(help: &str) -> String {
     let word = |word: &str| {
         let flag = word.trim_end_matches([',', ';', '.', ':']);
-        if word.starts_with("--") { word.replace(flag, &format!("`{flag}`")) } else { word.into() }
+        // A quote ends a whole command.
+        let is_flag = word.starts_with("--") && !flag.ends_with('\'');
+        if is_flag { word.replace(flag, &format!("`{flag}`")) } else { word.into() }
     };
     help.split(' ').map(word).collect::<Vec<String>>().join(" ").replace('|', "\\|")
 }

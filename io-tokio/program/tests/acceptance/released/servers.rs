@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::process::Command;
 
-use quorate_io_tokio::cli::parse_duration;
+use quorate_io_tokio::units::parse_duration;
 use serde_json::{Map, Value, json};
 use tempfile::TempDir;
 

@@ -9,14 +9,13 @@ use futures_util::FutureExt as _;
 use http_body_util::{BodyExt as _, Full};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use quorate_core::view::Facts;
+use quorate_core::member::Facts;
 use quorate_io_tokio::gateway::Gateway;
 use quorate_io_tokio::grpc::{
     HeavyReads, Limits, PartialMessages, Passwords, Replies, ServiceContext, Services,
 };
-use quorate_io_tokio::member;
+use quorate_io_tokio::member::Member;
 use quorate_io_tokio::metrics::Metrics;
-use quorate_io_tokio::server::Member;
 use quorate_io_tokio::tokens::Tokens;
 use quorate_io_tokio::transport::{CertifiedName, IoThreads};
 use quorate_proto::authpb::UserAddOptions;
@@ -66,7 +65,7 @@ fn extensions(name: &Option<CertifiedName>) -> http::Extensions {
 fn open(dir: &TempDir, peer_threads: &IoThreads) -> (Services, Member) {
     let settings = settings(&format!("--data-dir={}", dir.path().display()));
     let metrics = Arc::new(Metrics::new(settings.quota_backend_bytes));
-    let member = member::open(&settings, &metrics, peer_threads, &dialer()).unwrap();
+    let member = Member::open(&settings, &metrics, peer_threads, &dialer()).unwrap();
     let limits = Limits {
         message_bytes_max: settings.message_bytes_max(),
         request_bytes_max: 1 << 20,
@@ -138,7 +137,7 @@ fn certificate_name_is_the_user() {
     drop(entered);
     runtime.block_on(async {
         let leads = |it: &Facts| it.role.leader.is_some() && !it.cluster_version.is_empty();
-        wait_for_async("a leader", async || member.core.look(leads)).await;
+        wait_for_async("a leader", async || member.core.with_facts(leads)).await;
         set_up(&services).await;
         calls_are_authorized_by_name(&services).await;
         gateway_refuses_names(&services).await;

@@ -9,29 +9,30 @@ use arc_swap::ArcSwap;
 use quorate_core::error::Refusal;
 use quorate_core::ids::{ClusterId, LogIndex, MemberId, StreamId, Term, Token};
 use quorate_core::input::Role;
+use quorate_core::member::{Facts, ReplicaInput, ReplicaOutput, StateInput, StateOutput};
 use quorate_core::peer::{PeerMessage, raftpb};
 use quorate_core::storage::{SnapshotMetadata, StateRead};
 use quorate_core::time::{Time, Wake};
-use quorate_core::view::Facts;
-use quorate_core::{
-    Machine, ReplicaInput, ReplicaOutput, Request, Response, StateInput, StateOutput, View,
-};
-use quorate_io_tokio::cli::{self, Address, Called, Outcome, Settings};
+use quorate_core::{Machine, Request, Response, View};
+use quorate_io_tokio::address::Address;
+use quorate_io_tokio::cli::settings::Settings;
+use quorate_io_tokio::cli::{self, Called, Outcome};
 use quorate_io_tokio::clock::Clock;
 use quorate_io_tokio::disk::{DataDir, MemberIdentity, recovery};
-use quorate_io_tokio::driver::{CoreHandle, Parts, Running, Transport, Unobserved, start};
+use quorate_io_tokio::driver::{CoreHandle, Parts, Running, Transport, Unobserved};
 use quorate_io_tokio::gateway::Gateway;
-pub(super) use quorate_io_tokio::grpc::reads::view_of;
+pub(super) use quorate_io_tokio::grpc::reads::view_without_keys;
 use quorate_io_tokio::grpc::{
     HeavyReads, Limits, PartialMessages, Passwords, Replies, ServiceContext, Services,
     SlowThresholds,
 };
 use quorate_io_tokio::http::{Pages, Surface};
 use quorate_io_tokio::metrics::{Metrics, Traffic};
+use quorate_io_tokio::server::Port;
 use quorate_io_tokio::tls::{Keyring, Security};
 use quorate_io_tokio::tokens::Tokens;
 use quorate_io_tokio::transport::bind::{Bound, bind};
-use quorate_io_tokio::transport::listen::{Connections, Grpc, Http2, Port};
+use quorate_io_tokio::transport::listen::{Connections, Grpc, Http2};
 use quorate_io_tokio::transport::{Dialer, IoThreads};
 use quorate_proto::etcdserverpb::{WatchRequest, WatchResponse};
 use tokio::sync::{mpsc, oneshot};
@@ -42,16 +43,12 @@ use crate::support::{DEADLINE, in_time, wait_for_async};
 
 /// Facts of a member that leads a single-member cluster.
 pub(super) fn leading() -> Facts {
-    Facts {
-        member: MemberId(0xa),
-        cluster: ClusterId(0xc),
-        applied: LogIndex(4),
-        committed: LogIndex(4),
-        role: Role { term: Term(2), leader: Some(MemberId(0xa)), is_leader: true },
-        cluster_version: "3.7.0".into(),
-        is_published: true,
-        ..Facts::default()
-    }
+    let mut facts = Facts::default();
+    (facts.member, facts.cluster) = (MemberId(0xa), ClusterId(0xc));
+    (facts.applied, facts.committed) = (LogIndex(4), LogIndex(4));
+    facts.role = Role { term: Term(2), leader: Some(MemberId(0xa)), is_leader: true };
+    (facts.cluster_version, facts.is_published) = ("3.7.0".into(), true);
+    facts
 }
 
 /// A call that reached the state machines.
@@ -212,7 +209,7 @@ pub(super) struct Fake {
 impl Fake {
     pub(super) fn new(facts: Facts) -> Self {
         let (sender, calls) = mpsc::unbounded_channel();
-        let published = Arc::new(ArcSwap::from_pointee(view_of(facts)));
+        let published = Arc::new(ArcSwap::from_pointee(view_without_keys(facts)));
         let folder = tempfile::tempdir().unwrap();
         let dir = DataDir::open(folder.path()).unwrap();
         let identity = MemberIdentity { member: MemberId(0xa), cluster: ClusterId(0xc) };
@@ -241,7 +238,7 @@ impl Fake {
             clock: Clock::start(),
         };
         let streams = IoThreads::start("test-peer", 1).unwrap();
-        let running = start(parts, streams.next()).unwrap();
+        let running = parts.prepare().unwrap().start(streams.next()).unwrap();
         let core = running.core.clone();
         let metrics = Arc::new(Metrics::new(1 << 31));
         Self {
@@ -257,8 +254,8 @@ impl Fake {
 
     /// Publishes new facts, and waits until they are visible.
     pub(super) async fn publish(&self, facts: Facts) {
-        self.published.store(view_of(facts.clone()).into());
-        wait_for_async("the facts", async || self.core.look(|seen| *seen == facts)).await;
+        self.published.store(view_without_keys(facts.clone()).into());
+        wait_for_async("the facts", async || self.core.with_facts(|seen| *seen == facts)).await;
     }
 
     /// The next call that reaches the state machines.
@@ -268,7 +265,7 @@ impl Fake {
 
     /// The page of its metrics.
     pub(super) fn metrics_text(&self) -> String {
-        self.metrics.text(&view_of(leading()))
+        self.metrics.text(&view_without_keys(leading()))
     }
 
     /// Waits until a call of this method is counted as cancelled.
@@ -353,7 +350,7 @@ pub(super) fn settings(flag: &str) -> Settings {
     let mut flags = urls.map(|name| format!("--{name}-urls=http://127.0.0.1:0")).to_vec();
     flags.push(flag.to_owned());
     let Ok(Outcome::Run { flags, .. }) = cli::parse(&flags, []) else { panic!() };
-    cli::understand(&flags, Called::Etcd).unwrap()
+    Settings::of(&flags, Called::Etcd).unwrap()
 }
 
 /// A server on a loopback port, stopped when dropped.

@@ -16,7 +16,9 @@ use quorate_test_support::faulty_fs::Rng;
 use tokio::task::spawn_blocking;
 use tokio_tungstenite::tungstenite::{Message, client};
 
-use super::fake::{Call, Fake, Served, leaderless, leading, loopback, serve, serve_with, view_of};
+use super::fake::{
+    Call, Fake, Served, leaderless, leading, loopback, serve, serve_with, view_without_keys,
+};
 use crate::support::wire::{Exchange, Next, ask};
 use crate::support::{DEADLINE, let_pass_async};
 
@@ -417,6 +419,8 @@ async fn random_requests_get_a_response() {
     hammering.await.unwrap();
     let put = posted(server, "/v3/kv/put", "", r#"{"key":"YQ=="}"#).await;
     assert_eq!(put, (200, "{}".to_owned()));
-    assert!(metrics.text(&view_of(leading())).contains("etcd_server_proposals_pending 0\n"));
+    assert!(
+        metrics.text(&view_without_keys(leading())).contains("etcd_server_proposals_pending 0\n")
+    );
     answering.abort();
 }

@@ -5,9 +5,9 @@ use std::io::{self, Write};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use quorate_io_tokio::cli::{LogFormat, LogLevel};
 use quorate_io_tokio::http::Surface;
 use quorate_io_tokio::logging::Lines;
+use quorate_io_tokio::logging::{LogFormat, LogLevel};
 use quorate_io_tokio::transport::bind::{Accepted, Bound, ConnectionSource};
 use quorate_io_tokio::transport::peers::PeerPort;
 use rustix::io::Errno;

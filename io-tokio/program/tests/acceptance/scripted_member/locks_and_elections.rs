@@ -37,7 +37,7 @@ fn view_with(keys: &[&'static str]) -> View {
         writer.put(&Bytes::from_static(key.as_bytes()), &Bytes::new(), LeaseId(1));
         drop(writer.finish());
     }
-    View::new(store.view(), leading())
+    View::of(store.view(), leading())
 }
 
 type Responder<T> = oneshot::Sender<Result<T, Refusal>>;
@@ -172,7 +172,7 @@ async fn refusals_keep_only_their_text() {
         let call = lock(&served, 7).await;
         next_txn(&mut fake).await.1.send(Err(refusal)).unwrap();
         let status = call.await.unwrap().unwrap_err();
-        let (_, text) = quorate_io_tokio::grpc::status::code_and_text(refusal);
+        let (_, text) = quorate_io_tokio::status::code_and_text(refusal);
         assert_eq!((status.code(), status.message()), (Code::Unknown, text));
     }
     let mut client = ElectionClient::new(served.dial().await);

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use quorate_core::ids::MemberId;
 use quorate_core::storage::StateRead;
-use quorate_io_tokio::server::{End, Ended, Keyrings, Member, Ports, Server, Signals};
-use quorate_io_tokio::tokens::Tokens;
+use quorate_io_tokio::process::Signals;
+use quorate_io_tokio::server::{End, Ended, Keyrings, Member, MemberServer, Ports};
 use quorate_io_tokio::transport::IoThreads;
 use quorate_io_tokio::transport::peers::{Chunks, MemberIdentity, Peers, Snapshots};
 use quorate_proto::etcdserverpb as pb;
@@ -16,7 +16,7 @@ use quorate_test_harness::require_own_process;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
 
-use super::fake::{Call, Fake, dialer, leading, settings, view_of};
+use super::fake::{Call, Fake, dialer, leading, settings, view_without_keys};
 use crate::support::DEADLINE;
 use crate::support::wire::{Exchange, SILENCE};
 
@@ -63,17 +63,10 @@ async fn run(
     let settings = settings("--listen-metrics-urls=http://127.0.0.1:0");
     let (peer_threads, io_threads) =
         (IoThreads::start("peer", 1).unwrap(), IoThreads::start("io", 1).unwrap());
-    let ports = Ports::bind(&settings, &Keyrings::open(&settings).unwrap()).unwrap();
+    let ports = Ports::listen(&settings, &Keyrings::read(&settings).unwrap()).unwrap();
     let client = ports.client_addresses()[0];
-    let server = Server {
-        settings: &settings,
-        metrics: fake.metrics.clone(),
-        tokens: Tokens::Simple,
-        spans: None,
-        dialer: dialer(),
-        peer_threads: &peer_threads,
-        io_threads: &io_threads,
-    };
+    let metrics = fake.metrics.clone();
+    let server = MemberServer::new(&settings, metrics, dialer(), &peer_threads, &io_threads);
     let member = member(fake, ended, stopped);
     let mut signals = Signals::new().unwrap();
     let (end, ()) = tokio::join!(server.run(member, ports, signals.next()), script(client));
@@ -100,7 +93,7 @@ async fn clients_wait_until_the_member_is_published() {
     let (end_it, ended) = oneshot::channel();
     let end = run(&fake, ended, async |client| {
         assert!(!is_served(client, SILENCE).await);
-        fake.published.store(view_of(leading()).into());
+        fake.published.store(view_without_keys(leading()).into());
         assert!(is_served(client, DEADLINE).await);
         end_it.send(Ended::Removed).unwrap();
     })
@@ -130,7 +123,7 @@ async fn leader_transfers_leadership_before_it_stops_on_signal() {
     let following = tokio::spawn(async move {
         let Some(Call::TransferLeadership(None)) = after_reads(&mut calls).await else { panic!() };
         facts.role.is_leader = false;
-        published.store(view_of(facts).into());
+        published.store(view_without_keys(facts).into());
     });
     let (_end_it, ended) = oneshot::channel();
     let end = run(&fake, ended, async |client| {

@@ -16,8 +16,9 @@ use quorate_core::{Request, Response};
 use quorate_io_tokio::grpc::Services;
 use quorate_io_tokio::http::Surface;
 use quorate_io_tokio::metrics::Traffic;
+use quorate_io_tokio::server::Port;
 use quorate_io_tokio::transport::IoThreads;
-use quorate_io_tokio::transport::listen::{self, Http2, Port};
+use quorate_io_tokio::transport::listen::{self, Http2};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
@@ -36,7 +37,7 @@ use tonic::codec::CompressionEncoding;
 use tonic::transport::Endpoint;
 
 use super::fake::{
-    Call, Fake, Served, assert_no_leader, leaderless, leading, requiring_leader, view_of,
+    Call, Fake, Served, assert_no_leader, leaderless, leading, requiring_leader, view_without_keys,
 };
 use crate::support::wire::ask;
 use crate::support::{in_time, let_pass_async};
@@ -94,7 +95,7 @@ async fn responses_and_refusals_reach_callers_and_are_counted() {
         (status.code(), status.message()),
         (Code::ResourceExhausted, "grpc: received message larger than max (5003 vs. 4096)")
     );
-    let text = metrics.text(&view_of(leading()));
+    let text = metrics.text(&view_without_keys(leading()));
     for (code, count) in [("OK", 100), ("NotFound", 1)] {
         let line = format!(
             "grpc_server_handled_total{{grpc_code=\"{code}\",grpc_method=\"Put\",\

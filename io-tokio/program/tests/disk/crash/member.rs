@@ -13,7 +13,6 @@ use quorate_core::output::{Batch, Persist};
 use quorate_core::storage::{
     HardState, LogContents, LogRead as _, SnapshotMetadata, StateRead, Table,
 };
-use quorate_io_tokio::disk::overlay::Overlay;
 use quorate_io_tokio::disk::recovery::{self, Recovered};
 use quorate_io_tokio::disk::snapshot::{SnapshotChunks, SnapshotError};
 use quorate_io_tokio::disk::store::Store;
@@ -21,6 +20,7 @@ use quorate_io_tokio::disk::wal::{self, LogWriter, Settings};
 use quorate_io_tokio::disk::{
     CompactionPriority, DataDir, LogWrite as _, MemberIdentity, StateWrite as _,
 };
+use quorate_io_tokio::overlay::Overlay;
 use quorate_proto::peer::SnapshotHeader;
 use quorate_proto::raftpb;
 
