@@ -29,6 +29,10 @@ use crate::time::{Duration, Time, Wake};
 const LISTENING_MIN: Duration = Duration::from_millis(1_500);
 /// Time for which a member that joins waits for peers that are still starting.
 const STARTING_MAX: Duration = Duration::from_secs(5);
+/// A round that takes this long without an answer has timed out: its peers may only be busy.
+const SLOW_ROUND: Duration = Duration::from_secs(1);
+/// Time for which a member that joins asks such peers again. etcd waits 10 s for each peer.
+const BUSY_MAX: Duration = Duration::from_secs(20);
 /// Time between two rounds of questions.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -116,6 +120,7 @@ pub struct Start {
     flags: Flags,
     log: Option<BlankLog>,
     since: Time,
+    round_since: Time,
     survey: Survey,
     /// When the next round begins; `None` during one, and after the decision.
     next_at: Option<Time>,
@@ -127,7 +132,8 @@ impl Start {
     /// Begins with the flags, and with the log if the disk has one.
     pub fn new(flags: Flags, log: Option<BlankLog>, now: Time) -> Self {
         let (survey, outputs) = (Survey::default(), VecDeque::new());
-        Self { flags, log, since: now, survey, next_at: Some(now), has_warned: false, outputs }
+        let (since, round_since, next_at) = (now, now, Some(now));
+        Self { flags, log, since, round_since, survey, next_at, has_warned: false, outputs }
     }
 
     /// Like [`new`](Self::new) on an empty disk, if all peer URLs and the token were made up for
@@ -139,7 +145,7 @@ impl Start {
     }
 
     fn begin_round(&mut self, now: Time) {
-        self.next_at = None;
+        (self.next_at, self.round_since) = (None, now);
         let Flags { cluster, member, is_new, .. } = self.flags;
         // Only a first start that was cut short can still found its cluster.
         let may_found = |log: BlankLog| is_new && (log.cluster, log.member) == (cluster, member);
@@ -157,7 +163,7 @@ impl Start {
         if !self.survey.is_complete() {
             return;
         }
-        match self.decide(now.since(self.since)) {
+        match self.decide(now) {
             Some(outcome) => self.conclude(outcome),
             None => self.next_at = Some(now + PAUSE),
         }
@@ -179,7 +185,8 @@ impl Start {
     }
 
     /// Returns `None` if another round may tell more.
-    fn decide(&mut self, waited: Duration) -> Option<Result<Decision, StartRefusal>> {
+    fn decide(&mut self, now: Time) -> Option<Result<Decision, StartRefusal>> {
+        let waited = now.since(self.since);
         let Flags { cluster, is_new, election_timeout, .. } = self.flags;
         let answers = || self.survey.answers().map(|(_, answer)| answer);
         let running = || answers().filter(|answer| self.is_running(answer));
@@ -201,7 +208,8 @@ impl Start {
                 true => "its members are still starting".into(),
                 false => self.survey.failures().join("; "),
             };
-            return has_listened.then_some(Err(StartRefusal::NoAnswer(reasons)));
+            let may_be_busy = now.since(self.round_since) >= SLOW_ROUND && waited < BUSY_MAX;
+            return (has_listened && !may_be_busy).then_some(Err(StartRefusal::NoAnswer(reasons)));
         }
         if self.has_grown(has_listened) {
             return None;

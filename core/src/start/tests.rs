@@ -196,6 +196,33 @@ fn member_that_was_not_added_or_was_removed_is_refused() {
 }
 
 #[test]
+fn member_that_joins_asks_a_busy_peer_again_for_twenty_seconds() {
+    let decide = |busy_for: u64| {
+        let (peers, election_timeout) = (peers(&[1, 2]), Duration::from_secs(1));
+        let flags =
+            Flags { cluster: OURS, member: MemberId(1), peers, is_new: false, election_timeout };
+        let mut start = Start::new(flags, None, Time::ZERO);
+        loop {
+            let asked_at = start.poll_timeout().expect("a next round").at;
+            start.handle_timeout(asked_at);
+            let Some(StartOutput::Ask(Question { url, .. })) = start.poll_output() else {
+                panic!()
+            };
+            let now = asked_at + Duration::from_secs(2);
+            let outcome = match now.since(Time::ZERO).as_secs() < busy_for {
+                true => Err("no answer".into()),
+                false => Ok(answer(OURS, &[1, 2], &[2], history(1, 7))),
+            };
+            start.handle(now, StartInput::Answered { url, outcome });
+            if let Some(StartOutput::Decided(decision)) = start.poll_output() {
+                return decision.is_ok();
+            }
+        }
+    };
+    assert_eq!([decide(18), decide(24)], [true, false]);
+}
+
+#[test]
 fn blank_log_keeps_its_owner() {
     let blank = BlankLog { cluster: OTHER, member: MemberId(1), is_first: true };
     for is_new in [true, false] {
