@@ -94,7 +94,7 @@ fn bitnamis_container_starts_restarts_and_joins_again() {
     remove(&ctl, member);
     assert_eq!(look_for_membership(member), REFUSED[0]);
     add(&ctl, member, &[]);
-    member.start_joining();
+    member.start();
 
     // The volume of another cluster, which had the same addresses.
     member.stop();
@@ -103,7 +103,7 @@ fn bitnamis_container_starts_restarts_and_joins_again() {
     assert_eq!(look_for_membership(member), REFUSED[2]);
     remove(&ctl, member);
     add(&ctl, member, &[]);
-    member.start_joining();
+    member.start();
     change(&ctl, &["endpoint", "health", "--cluster"]);
 }
 
@@ -123,7 +123,7 @@ fn kubeadms_pod_starts_restarts_and_joins_again() {
     let start = |member: &mut Member| {
         let probed = free_addr();
         member.replace_flag("listen-metrics-urls", &format!("http://{probed}"));
-        member.start_joining();
+        member.start();
         get(probed, "/livez").0
     };
     assert_eq!(start(&mut cluster.members[0]), 200);
@@ -168,6 +168,6 @@ fn kubesprays_service_starts_restarts_and_joins_again() {
     member.stop();
     remove(&ctl, member);
     add(&ctl, member, &[]);
-    member.start_joining();
+    member.start();
     change(&ctl, &["endpoint", "--cluster", "health"]);
 }

@@ -116,7 +116,7 @@ fn wiped_member_is_refilled_by_running_cluster() {
         let (mut cluster, [a, b, c]) = start_with_state(state);
         put(&cluster.members[a], 0..5);
         replace_disk(&mut cluster.members[c]);
-        cluster.members[c].start_joining();
+        cluster.members[c].start();
         assert_eq!(agreed_state(&cluster, a).0.len(), 5);
         cluster.members[b].kill();
         put(&cluster.members[c], 5..10);

@@ -65,7 +65,7 @@ pub(crate) fn promote(ctl: &Ctl, learner: &Member) {
 /// Adds a member as a learner, starts it, and promotes it.
 pub(crate) fn admit(ctl: &Ctl, cluster: &Cluster, mut new: Member) -> Member {
     add_learner(ctl, cluster, &mut new);
-    new.start_joining();
+    new.start();
     promote(ctl, &new);
     new
 }
@@ -117,7 +117,7 @@ fn learner_joins_and_becomes_voter() {
         "{added}"
     );
     new.join(&cluster.members);
-    new.start_joining();
+    new.start();
     let at_new = ctl.at(new.url());
     let refused = at_new.fail(&["put", "k", "v"]);
     assert!(refused.contains("rpc not supported for learner"), "{refused}");

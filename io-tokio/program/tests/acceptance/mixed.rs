@@ -130,7 +130,7 @@ fn learner_follows_etcd_across_restart() {
     load.wait_for_acks(500);
     let mut learner = cluster.prepare_joiner(1);
     add_learner(&ctl, &cluster, &mut learner);
-    learner.start_joining();
+    learner.start();
     cluster.members.push(learner);
     assert_equal_hashes(&cluster);
     cluster.members[1].kill();

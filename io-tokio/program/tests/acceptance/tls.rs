@@ -11,6 +11,7 @@ use tempfile::TempDir;
 use crate::members::change;
 use crate::support::api::Api;
 use crate::support::ctl::Ctl;
+use crate::support::net::Net;
 use crate::support::pki::{Authority, CertificateSpec, Issued, replace};
 use crate::support::secured::{Pki, as_client, flag, health, shown};
 use crate::support::{self, Cluster, Options, wait_for};
@@ -233,6 +234,7 @@ fn unix_sockets_serve_with_and_without_tls() {
     }
 }
 
+/// In a network of its own, where all interfaces are the test's.
 #[test]
 fn tls_works_over_ipv6() {
     if std::net::TcpListener::bind("[::1]:0").is_err() {
@@ -251,9 +253,11 @@ fn tls_works_over_ipv6() {
         member.replace_flag("initial-advertise-peer-urls", &url(*peer));
         member.replace_flag("initial-cluster", &all.join(","));
     }
-    cluster.start_prepared();
     let ctl = pki.ctl(&cluster);
-    assert_eq!(ctl.at(url(ports[0].0)).run(&["put", "a", "1"]), "OK\n");
-    let by_ipv4 = ctl.at(format!("https://127.0.0.1:{}", ports[1].0));
-    assert_eq!(by_ipv4.run(&["get", "a", "--print-value-only"]), "1\n");
+    Net::build(1).within(0, || {
+        cluster.start_prepared();
+        assert_eq!(ctl.at(url(ports[0].0)).run(&["put", "a", "1"]), "OK\n");
+        let by_ipv4 = ctl.at(format!("https://127.0.0.1:{}", ports[1].0));
+        assert_eq!(by_ipv4.run(&["get", "a", "--print-value-only"]), "1\n");
+    });
 }

@@ -47,7 +47,7 @@ pub(super) fn start(of_etcd: Setting, of_quorate: Setting) -> (Cluster, Ctl) {
 
 fn start_learner(ctl: &Ctl, cluster: &mut Cluster, mut learner: Member) {
     add_learner(ctl, cluster, &mut learner);
-    learner.start_joining();
+    learner.start();
     cluster.members.push(learner);
 }
 

@@ -207,11 +207,7 @@ impl Hosts {
         self.add_learner(host);
         self.list_members(host, "existing");
         self.start(host, program);
-        wait_for("the new member to serve", || {
-            let serves = self.serves_within(host, DEADLINE);
-            assert!(serves || self.member(host).respawn_if_peers_were_late(), "m{host} has ended");
-            serves
-        });
+        assert!(self.serves_within(host, DEADLINE), "m{host} does not serve");
     }
 
     /// Stops etcd, adopts its directory, and starts Quorate with the same flags.

@@ -167,26 +167,6 @@ impl Member {
         self.wait_until_ready();
     }
 
-    /// Like `start`, for a member that joins a cluster. A server gives that up if the others answer
-    /// late, and is then started again, as by a service manager.
-    pub(crate) fn start_joining(&mut self) {
-        self.spawn();
-        holds_in_time(|| {
-            self.respawn_if_peers_were_late();
-            self.log().contains(READY) || !self.has_process()
-        });
-        self.wait_until_ready();
-    }
-
-    /// Starts another process if the last has ended because its peers did not answer in time.
-    pub(crate) fn respawn_if_peers_were_late(&mut self) -> bool {
-        let has_given_up = !self.is_running() && self.log().contains("cannot fetch cluster info");
-        if has_given_up {
-            self.spawn();
-        }
-        has_given_up
-    }
-
     /// Waits until the current process serves.
     pub(crate) fn wait_until_ready(&mut self) {
         let is_decided = holds_in_time(|| self.log().contains(READY) || !self.is_running());
