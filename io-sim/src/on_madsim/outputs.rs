@@ -81,12 +81,14 @@ impl Member {
                 }
                 waiting.conclude(Outcome::of(result).map_err(|fault| self.halt(fault))?);
             }
-            StateOutput::ReadReady { token, result: Ok(view) } => self.read(token, &view)?,
-            StateOutput::ReadReady { token, result: Err(refusal) } => {
-                if let Some(waiting) = self.calls.remove(&token) {
-                    waiting.conclude(Outcome::Refused(refusal));
+            StateOutput::ReadReady { token, result } => match result {
+                Ok(view) => self.read(token, &view)?,
+                Err(refusal) => {
+                    if let Some(waiting) = self.calls.remove(&token) {
+                        waiting.conclude(Outcome::Refused(refusal));
+                    }
                 }
-            }
+            },
             StateOutput::Stream { stream, frame } => {
                 // There are never more frames than credit: if the channel is full, the stream's
                 // task has ended.
