@@ -44,7 +44,7 @@ pub(super) struct Site<'a, F: Factory> {
 /// The site of a world. A method would borrow the actors, too.
 macro_rules! site {
     ($world:ident) => {
-        &mut Site {
+        Site {
             now: $world.now(),
             has_faults: $world.phase == Phase::Faults,
             leader: $world.leader(),
@@ -115,7 +115,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     pub(super) fn turn_etcd(&mut self) {
-        let actions = self.etcd.turn(site!(self));
+        let actions = self.etcd.turn(&site!(self));
         self.perform(actions);
     }
 
@@ -125,17 +125,17 @@ impl<F: Factory, O: Observer> World<F, O> {
         changes: Vec<Change>,
         leads: Option<Leadership>,
     ) {
-        let actions = self.backups.show(site!(self), node, changes, leads);
+        let actions = self.backups.show(&mut site!(self), node, changes, leads);
         self.perform(actions);
     }
 
     pub(super) fn step_backup(&mut self, node: usize, boot: u64, event: BackupEvent) {
-        let actions = self.backups.step(site!(self), node, boot, event);
+        let actions = self.backups.step(&mut site!(self), node, boot, event);
         self.perform(actions);
     }
 
     pub(super) fn finish_backups(&mut self, applied: u64) {
-        let actions = self.backups.finish(site!(self), &self.factory, &self.setup, applied);
+        let actions = self.backups.finish(&mut site!(self), &self.factory, &self.setup, applied);
         self.perform(actions);
     }
 }

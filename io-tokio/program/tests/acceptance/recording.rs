@@ -86,7 +86,7 @@ fn replay_folder(folder: &Path) -> (Vec<SegmentReport>, Verdict) {
 
 fn replay_recording(recording: &Recording) -> (Vec<SegmentReport>, Verdict) {
     let (mut segments, mut checker) = (Vec::new(), Checker::new(usize::MAX, true));
-    recording.replay(20, &mut checker, &mut |segment| segments.push(segment)).expect("a recording");
+    recording.replay_with(20, &mut checker, &mut |segment| segments.push(segment)).expect("a recording");
     (segments, checker.finish())
 }
 
@@ -366,7 +366,7 @@ fn differences_and_damage_are_located() {
     newer[12] += 1;
     fs::write(&path, newer).expect("a file of ours");
     let recording = Recording::open(&folder).expect("a recording");
-    let refused = recording.replay(0, &mut Checker::default(), &mut |_| {});
+    let refused = recording.replay_with(0, &mut Checker::default(), &mut |_| {});
     let refused = refused.expect_err("another format");
     assert!(refused.to_string().contains(&format!("has format {}", FORMAT + 1)), "{refused}");
 }
