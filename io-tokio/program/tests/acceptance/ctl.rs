@@ -18,12 +18,12 @@ use std::time::Duration;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::support::ctl::find_newest;
+use crate::support::ctl::{find_newest, long_timeouts};
 use crate::support::following::Following;
 use crate::support::lines::{self, Line, Names};
 use crate::support::pki::Authority;
 use crate::support::secured::{Pki, flag, shown};
-use crate::support::{self, Cluster, DEADLINE, Options, assert_eventually, reference_etcd};
+use crate::support::{self, Cluster, Options, assert_eventually, reference_etcd, wait_for_some};
 
 /// Minimum number of lines in the table.
 const LINES_MIN: usize = 150;
@@ -85,8 +85,8 @@ impl Side {
 
     /// Reads the values that differ between runs, such as IDs.
     fn read_ids(&mut self) {
-        let listed = self.output(&["member", "list", "-w", "json", "--hex"]);
-        let answer: serde_json::Value = serde_json::from_slice(&listed.stdout).expect("JSON");
+        let listed = self.run(&["member", "list", "-w", "json", "--hex"]);
+        let answer: serde_json::Value = serde_json::from_str(&listed).expect("JSON");
         let text = |value: &serde_json::Value| value.as_str().expect("an id").to_owned();
         self.member = text(&answer["members"][0]["ID"]);
         let mut name = |id: String, meaning| {
@@ -141,7 +141,7 @@ impl Side {
     /// Runs the tool, which must succeed, and returns its output.
     fn run(&self, words: &[&str]) -> String {
         let mut command = self.command_of(words);
-        command.env("ETCDCTL_COMMAND_TIMEOUT", format!("{DEADLINE:?}"));
+        command.envs(long_timeouts());
         String::from_utf8_lossy(&support::go::run(&mut command)).into_owned()
     }
 
@@ -473,6 +473,7 @@ fn rejected_certificates_are_reported() {
     let own = [flag("cert", &pki.client.cert), flag("key", &pki.client.key)];
     let untrusted = Authority::new(pki.dir.path(), "untrusted");
     let elsewhere = format!("--endpoints={}", side.cluster.members[0].client);
+    let get = ["get", "a", "--dial-timeout=10s", "--command-timeout=10s", &elsewhere];
     let cases = [
         (flag("cacert", &untrusted.cert()), "signed by unknown authority"),
         (trusting.clone(), "error reading server preface: "),
@@ -481,7 +482,7 @@ fn rejected_certificates_are_reported() {
     ];
     std::thread::scope(|scope| {
         for (flag, reason) in &cases {
-            scope.spawn(|| side.assert_times_out(&["get", "a", &elsewhere, flag], reason));
+            scope.spawn(|| side.assert_times_out(&[&get[..], &[flag]].concat(), reason));
         }
     });
     for flags in [
@@ -510,7 +511,9 @@ fn check_perf_reports_and_removes_its_keys() {
 #[test]
 fn top_prints_a_single_view() {
     let side = Side::secured(None, 3, None);
-    let text = side.run(&["top", "--once", "--interval=500ms"]);
+    // A view leaves out the members that are slow to answer.
+    let view = || Some(side.run(&["top", "--once", "--interval=500ms"]));
+    let text = wait_for_some("all members", || view().filter(|it| !it.contains("no answer")));
     let (summary, table) = text.split_once('\n').expect("a line on the whole");
     assert!(summary.contains("  members 3/3  leader m"), "{text}");
     for part in ["NAME", "LAG", "WRITES/S", "WATCHES", " m0 ", " m1 ", " m2 "] {

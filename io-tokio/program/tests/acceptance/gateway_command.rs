@@ -7,7 +7,7 @@ use crate::support::dns::NameServer;
 use crate::support::following::Following;
 use crate::support::pki::CertificateSpec;
 use crate::support::secured::{Pki, flag};
-use crate::support::{Cluster, free_addr, wait_for};
+use crate::support::{Cluster, free_addr, wait_for, wait_for_some};
 
 /// A running gateway, stopped when dropped.
 struct Relay {
@@ -81,15 +81,18 @@ fn members_from_srv_records_need_certificate_of_the_domain() {
         flag("trusted-ca-file", &pki.authority.cert()),
     ];
     let get = ["get", "a", "--command-timeout=2s"];
-    let relay = Relay::start(&flags, Some(&server));
-    assert!(relay.has_logged("not example.test") && relay.has_logged("is insecure"));
+    // A gateway logs another reason if the member is slow to show its certificate.
+    let start = || Relay::start(&flags, Some(&server));
+    let relay =
+        wait_for_some("a check", || Some(start()).filter(|it| it.has_logged("not example.test")));
+    assert!(relay.has_logged("is insecure"));
     ctl.at(format!("https://{}", relay.addr)).fail(&get);
 
     let hosts = &["localhost", "127.0.0.1", "example.test"];
     pki.authority
         .issue("member", &CertificateSpec { serial: 20, hosts, ..CertificateSpec::default() });
     wait_for("the new certificate", || {
-        let relay = Relay::start(&flags, Some(&server));
+        let relay = start();
         let by_relay = ctl.at(format!("https://{}", relay.addr));
         by_relay.output(&get).status.success()
     });

@@ -26,11 +26,14 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::support::background::repeat_during;
+use crate::support::ctl::long_timeouts;
 use crate::support::following::Following;
 use crate::support::wire::get;
 use crate::support::{Cluster, DEADLINE, assert_eventually, free_addr, reference_etcd, wait_for};
 
 const WEB: &str = "web.example.test";
+/// The tools give a login only two seconds.
+const CHEAP_PASSWORDS: &str = "--bcrypt-cost=4";
 
 /// Runs the tools with the endpoints of a cluster, in a folder of their own.
 struct Tools {
@@ -67,7 +70,7 @@ impl Tools {
 
     fn run_with(&self, line: &str, more: &[&str]) -> String {
         let mut command = self.command(line, more);
-        command.env("ETCDCTL_COMMAND_TIMEOUT", format!("{DEADLINE:?}"));
+        command.envs(long_timeouts());
         String::from_utf8(crate::support::go::run(&mut command)).unwrap()
     }
 
@@ -126,7 +129,7 @@ fn key(path: &str) -> String {
 
 /// One member of etcd, and one of Quorate.
 fn both() -> [Cluster; 2] {
-    reference_etcd::start_both(&reference_etcd::find(), &[])
+    reference_etcd::start_both(&reference_etcd::find(), &[CHEAP_PASSWORDS.into()])
 }
 
 struct Discover {

@@ -3,7 +3,7 @@
 use domain::base::iana::Rtype;
 use rustix::process::Signal;
 
-use super::{Discover, Tools, WEB, resolve};
+use super::{CHEAP_PASSWORDS, Discover, Tools, WEB, resolve};
 use crate::support::wire::get;
 use crate::support::{Cluster, assert_eventually, free_addr};
 
@@ -27,7 +27,7 @@ fn expect_connected(discover: &Discover, expected: [u64; 2]) {
 
 #[test]
 fn remote_instances_stand_in_for_the_local_ones_even_while_a_cluster_is_away() {
-    let (mut east, mut west) = (Cluster::start(1), Cluster::start(1));
+    let (mut east, mut west) = (Cluster::start(1), Cluster::start_steady(1, &[CHEAP_PASSWORDS]));
     let (near, _far) = tools(&east, &west);
     let mut discover = near.discover(&format!("{FLAGS} --state-file state"));
     expect_connected(&discover, [1, 1]);
@@ -53,7 +53,7 @@ fn remote_instances_stand_in_for_the_local_ones_even_while_a_cluster_is_away() {
 
 #[test]
 fn lists_and_templates_know_the_data_centre() {
-    let (east, mut west) = (Cluster::start(1), Cluster::start(1));
+    let (east, mut west) = (Cluster::start(1), Cluster::start_steady(1, &[CHEAP_PASSWORDS]));
     let (near, far) = tools(&east, &west);
     near.put("web/a", r#"{"host":"192.0.2.1","port":80}"#);
     far.put("db/a", r#"{"host":"192.0.2.3","port":80}"#);
@@ -98,7 +98,7 @@ fn lists_and_templates_know_the_data_centre() {
 
 #[test]
 fn mistakes_about_a_remote_cluster_are_named() {
-    let (east, west) = (Cluster::start(1), Cluster::start(1));
+    let (east, west) = (Cluster::start(1), Cluster::start_steady(1, &[CHEAP_PASSWORDS]));
     let (near, _far) = tools(&east, &west);
     near.write(
         "typo",

@@ -2,13 +2,13 @@
 
 use domain::base::iana::Rtype;
 
-use super::{Tools, WEB};
-use crate::support::{Cluster, require_quorate};
+use super::{CHEAP_PASSWORDS, Tools, WEB};
+use crate::support::{Cluster, Options, require_quorate};
 
 #[test]
 fn learner_serves_watches_and_logins_only_with_the_flag() {
     require_quorate();
-    let mut cluster = Cluster::start(1);
+    let mut cluster = Cluster::start_with(1, &Options::with_flags(&[CHEAP_PASSWORDS]));
     let (mut learner, mut voter) = (cluster.prepare_joiner(1), Tools::new(&cluster));
     voter.run(&format!("ctl member add m1 --learner --peer-urls {}", learner.peer_url()));
     learner.join(&cluster.members);
@@ -21,7 +21,8 @@ fn learner_serves_watches_and_logins_only_with_the_flag() {
     learner.restart();
     voter.run("ctl user add root:old");
     voter.run("ctl auth enable");
-    let mut change = voter.start("ctl user passwd root --interactive=false --user root:old", &[]);
+    let line = "ctl user passwd root --interactive=false --user root:old --dial-timeout 3m";
+    let mut change = voter.start(line, &[]);
     change.enter("new");
     change.assert_success();
     assert!(!replica.output("ctl get a --consistency s --user root:old", &[]).status.success());

@@ -6,7 +6,8 @@ mod successors;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::{Listener, Tools, WEB, both, key};
+use super::{CHEAP_PASSWORDS, Listener, Tools, WEB, both, key};
+use crate::support::ctl::long_timeouts;
 use crate::support::secured::{Pki, shown};
 use crate::support::{Cluster, assert_eventually, free_addr, wait_for};
 
@@ -138,9 +139,12 @@ fn command_is_stopped_after_the_withdrawal_and_its_status_is_returned() {
 #[test]
 fn tools_use_tls_and_obey_permissions() {
     let pki = Pki::new();
-    let cluster = Cluster::start_with(1, &pki.options());
+    let mut options = pki.options();
+    options.flags.push(CHEAP_PASSWORDS.into());
+    let cluster = Cluster::start_with(1, &options);
     let mut tools = Tools::new(&cluster);
     tools.env.extend(shown(&pki.authority.cert(), &pki.client));
+    tools.env.extend(long_timeouts().map(|(name, value)| (name.into(), value)));
     for line in [
         "user add root:r",
         "user add web:w",

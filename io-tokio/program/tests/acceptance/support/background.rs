@@ -4,7 +4,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
-/// Makes a call before some work, again and again during it, and once after it. Returns the results.
+/// Makes a call before some work, repeatedly during it, and once after it. Returns all results.
 pub(crate) fn repeat_during<T: Send>(
     pause: Duration,
     mut call: impl FnMut() -> T + Send,

@@ -20,6 +20,11 @@ pub(crate) fn find_newest() -> PathBuf {
     super::find_at(named.unwrap_or(built), "no etcdctl 3.7: .ci/clients builds it")
 }
 
+/// Variables that let a command of `quorate ctl` or etcdctl wait until the [`DEADLINE`].
+pub(crate) fn long_timeouts() -> [(&'static str, String); 2] {
+    ["ETCDCTL_COMMAND_TIMEOUT", "ETCDCTL_DIAL_TIMEOUT"].map(|name| (name, format!("{DEADLINE:?}")))
+}
+
 /// etcdctl with the endpoints of one cluster.
 #[derive(Clone)]
 pub(crate) struct Ctl {
