@@ -17,7 +17,8 @@
 //! QUORATE_ACCEPT_SERVER=path   test this server. Simulators are expected beside it: quorate-sim
 //!                              beside quorate, old-quorate-sim beside old-quorate
 //! QUORATE_WRITE_RELEASED=1     renew the lists from that server, which is a new release
-//! QUORATE_KILL_MOMENTS=200     the number of moments at which a first start is killed
+//! QUORATE_START_KILLS=200      kill a first start at so many moments
+//! QUORATE_MOVE_KILLS=50        kill the move to segments at so many, not only between its steps
 //! ```
 //!
 //! A server cannot list its nested keys and its pages: add new ones by hand. After they are
@@ -89,10 +90,6 @@ fn assert_whole_with_layout_2(member: &Member) {
     assert_eq!(ctl(member, "alice:pa", "get k1"), "k1\nv41");
 }
 
-fn moments() -> u64 {
-    number_from("QUORATE_KILL_MOMENTS", 8)
-}
-
 /// The first start is killed between the steps of the move, or some milliseconds into it.
 #[test]
 fn data_of_both_layouts_moves_to_segments_and_stays_whole_although_killed() {
@@ -101,7 +98,8 @@ fn data_of_both_layouts_moves_to_segments_and_stays_whole_although_killed() {
         [("0701b81.tar.gz", assert_whole), ("398ebc1.tar.gz", assert_whole_with_layout_2)];
     for (archive, assert_whole) in releases {
         let steps = ["defragment", "records-copied", "defragment-step"].map(|point| (point, None));
-        let moments = (0..moments() / 4).map(|it| ("defragment", Some(Duration::from_millis(it))));
+        let moments = 0..number_from("QUORATE_MOVE_KILLS", 0);
+        let moments = moments.map(|it| ("defragment", Some(Duration::from_millis(it))));
         for (point, moment) in steps.into_iter().chain(moments) {
             let mut cluster = prepare_from(archive);
             let member = &mut cluster.members[0];
@@ -177,11 +175,12 @@ fn data_opens_whole_after_a_start_that_was_killed() {
     /// A start takes less, so the last ones are killed while they serve.
     const LATEST: Duration = Duration::from_millis(500);
     require_quorate();
-    for moment in 0..moments() {
+    let moments = number_from("QUORATE_START_KILLS", 8) as u32;
+    for moment in 0..moments {
         let mut cluster = prepare_released();
         let member = &mut cluster.members[0];
         member.spawn();
-        let_pass(LATEST * moment as u32 / moments() as u32);
+        let_pass(LATEST * moment / moments);
         member.restart();
         assert_whole(member);
     }

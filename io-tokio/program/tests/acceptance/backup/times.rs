@@ -124,9 +124,14 @@ fn times_that_a_clock_has_skipped_or_repeated_are_refused() {
     // The clock goes back to just before that change, and passes its time again.
     let since = (OffsetDateTime::now_utc() - third).whole_seconds();
     put_with_error("again", -since - 3);
+    let beyond = at(OffsetDateTime::now_utc() - Duration::from_secs(3_600 - 7));
     let is_repeated = |it: String| it.contains("use --rev 4") && it.contains("use --rev 5");
     wait_for("the time to come twice", || {
         backup.run("restore", &["--dry-run", &at(third)]).is_err_and(is_repeated)
+    });
+    // Only then does this revision have a later heartbeat than the one before.
+    wait_for("the clock to pass all times that it had", || {
+        backup.run("restore", &["--dry-run", &beyond]).is_ok()
     });
     let last = put_with_error("last", 0);
     assert_eq!(backup.restored(&[&at(first)]).unwrap(), "k=first");
