@@ -19,10 +19,10 @@ fn main() -> io::Result<()> {
              place: {place:?}, oracle: {oracle:?} }},\n"
         );
         out_of_reach.extend(not_found.map(|_| name.clone()));
-former_names.extend(former_name.map(|former| (former, name)));
+        former_names.extend(former_name.map(|former| (former, name)));
     }
     let folder = PathBuf::from(std::env::var_os("OUT_DIR").expect("cargo runs this script"));
     std::fs::write(folder.join("bugs.rs"), format!("&[{bugs}]"))?;
     std::fs::write(folder.join("out_of_reach.rs"), format!("&{out_of_reach:?}"))?;
-std::fs::write(folder.join("former_names.rs"), format!("&{former_names:?}"))
+    std::fs::write(folder.join("former_names.rs"), format!("&{former_names:?}"))
 }

@@ -1,8 +1,8 @@
 //! Named points at which a test of a whole process can hold background work, instead of racing it.
 //!
 //! `QUORATE_TEST_POINTS` names a folder. While a file in it has the name of a point, a thread that
-//! reaches the point creates `NAME.reached` and waits. Without the feature `test-points`, which only
-//! the project's own tests enable, these functions are empty.
+//! reaches the point creates `NAME.reached` and waits. Without the feature `test-points`, which
+//! only the project's own tests enable, these functions are empty.
 
 #[cfg(feature = "test-points")]
 fn file(name: &str) -> Option<std::path::PathBuf> {

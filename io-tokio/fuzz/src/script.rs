@@ -15,7 +15,7 @@ use quorate_core::time::{Time, Wake};
 use quorate_core::{Machine, Request, Response, View};
 use quorate_io_tokio::clock::Clock;
 use quorate_io_tokio::disk::{DataDir, MemberIdentity, recovery};
-use quorate_io_tokio::driver::{Parts, Running, Transport, Unobserved, start};
+use quorate_io_tokio::driver::{Parts, Running, Transport, Unobserved};
 use quorate_io_tokio::grpc::{
     HeavyReads, Limits, PartialMessages, Passwords, Replies, ServiceContext, Services,
     SlowThresholds,
@@ -67,7 +67,8 @@ impl Scripted {
             clock: Clock::start(),
         };
         let streams = IoThreads::start("peer", 1).expect("a thread");
-        let running = start(parts, streams.next()).expect("the loops start");
+        let running =
+            parts.prepare().expect("a view").start(streams.next()).expect("the loops start");
         Self { running, _streams: streams, _folder: folder }
     }
 

@@ -86,7 +86,9 @@ fn replay_folder(folder: &Path) -> (Vec<SegmentReport>, Verdict) {
 
 fn replay_recording(recording: &Recording) -> (Vec<SegmentReport>, Verdict) {
     let (mut segments, mut checker) = (Vec::new(), Checker::new(usize::MAX, true));
-    recording.replay_with(20, &mut checker, &mut |segment| segments.push(segment)).expect("a recording");
+    recording
+        .replay_with(20, &mut checker, &mut |segment| segments.push(segment))
+        .expect("a recording");
     (segments, checker.finish())
 }
 

@@ -403,7 +403,7 @@ async fn loops_stop_in_order_with_everything_synced() {
     let member = start(false, false);
     let core = member.running.core.clone();
     member.put_and_store(1).await;
-    assert_eq!(core.read().await.unwrap().facts.applied, LogIndex(99));
+    assert_eq!(core.read().await.unwrap().facts().applied, LogIndex(99));
     let unanswered = member.call(Request::LeaseLeases(Default::default()));
     member.events.wait_for("a request to be answered late").await;
     tokio::task::spawn_blocking(|| member.running.stop(DEADLINE)).await.unwrap().unwrap();
