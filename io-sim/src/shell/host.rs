@@ -33,13 +33,15 @@ use quorate_io_tokio::transport::{ConnectionKind, ConnectionPolicy, Dialer, IoTh
 use quorate_proto::peer::{SnapshotChunk, SnapshotHeader};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::disk::Disk;
 use super::network::{CLIENT_PORT, PEER_PORT, TurmoilSockets, listen, url};
 use super::plan::{MEMBERS, Plan};
 use crate::world::rng::{Purpose, Rng};
 
+/// Time in which a member stops after a signal, also if it first hands over its leadership.
+const STOP_MAX: Duration = Duration::from_millis(1_500);
 /// The signal that stops a server: SIGTERM.
 const TERMINATE: i32 = 15;
 /// Pause of a state machine's loop between two turns, in milliseconds.
@@ -145,13 +147,16 @@ pub(super) async fn serve(ground: Rc<Host>) -> turmoil::Result {
     let member = open(&ground, &settings, &metrics, &dialer).map_err(|fault| fault.what)?;
     let threads = IoThreads::here();
     let server = MemberServer::new(&settings, metrics, dialer, &threads, &threads);
+    let asked_at = Cell::new(None);
     let signal = async {
         // The sender lives as long as the host.
         let _ = ends.wait_for(|is_over| *is_over).await;
+        asked_at.set(Some(Instant::now()));
         TERMINATE
     };
     match server.run(member, ports, signal).await {
-        End::Signal(_) => Ok(()),
+        End::Signal(_) if asked_at.get().is_some_and(|at| at.elapsed() <= STOP_MAX) => Ok(()),
+        End::Signal(_) => Err(format!("a member took more than {STOP_MAX:?} to stop").into()),
         End::Member(Ended::Removed) => Err("a member was removed".into()),
         End::Member(Ended::Fatal(why)) => Err(why.into()),
     }

@@ -57,7 +57,15 @@ async fn protocol_violation_delays_reconnection() {
 async fn ping_flood_delays_reconnection() {
     let http2 =
         Http2 { keepalive_min_time: Some(Duration::from_secs(5)), ..Http2::with_streams(8) };
-    assert!(last(&PING.repeat(100), http2).await >= PENALTY_DELAY);
+    let lasted = last(&PING.repeat(100), http2).await;
+    assert!((PENALTY_DELAY..2 * PENALTY_DELAY).contains(&lasted), "{lasted:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn client_that_answers_no_ping_is_disconnected_after_interval_and_timeout() {
+    let (keepalive_interval, keepalive_timeout) = (Duration::from_secs(7), Duration::from_secs(3));
+    let http2 = Http2 { keepalive_interval, keepalive_timeout, ..Http2::with_streams(8) };
+    assert_eq!(last(b"", http2).await.as_secs(), 10);
 }
 
 #[tokio::test(start_paused = true)]
