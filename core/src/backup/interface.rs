@@ -32,9 +32,9 @@ pub enum Input {
     /// Like [`Backup::handle_news`](super::Backup::handle_news), for a shell that knows only the
     /// timeline and no time of day. The backup then has no heartbeats.
     Applied {
-        /// From [`State::handle_showing`](crate::member::State::handle_showing).
+        /// The changes in the state's output `Backup`.
         changes: Vec<Change>,
-        /// From [`State::leads_timeline`](crate::member::State::leads_timeline), after these
+        /// The timeline of the leadership in that output, which the member has after these
         /// changes.
         leads: Option<u64>,
     },

@@ -112,7 +112,7 @@ impl Backup {
         }
     }
 
-    /// Takes the changes from [`State::handle_showing`](crate::member::State::handle_showing), and
+    /// Takes the content of the state's output `Backup`: the changes of the applied entries, and
     /// the leadership after them. Changes that did not fit into a queue may be left out. A shell
     /// passes all that it has before a timeout, since a heartbeat says that there were no others.
     pub fn handle_news(&mut self, now: Time, changes: Vec<Change>, leads: Option<Leadership>) {
