@@ -3,6 +3,7 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::iter::from_fn;
+use core::panic::UnwindSafe;
 
 use quorate_proto::raftpb;
 
@@ -18,6 +19,9 @@ use crate::time::{Time, Wake};
 
 #[deprecated(note = "use `quorate_core::member::Replica`")]
 pub struct Replica(member::Replica);
+
+// The released replica had no snapshot, and this one pins only an empty one.
+impl UnwindSafe for Replica {}
 
 impl Replica {
     pub fn open(

@@ -1,6 +1,7 @@
 //! The toy behind the released interface.
 
 use std::iter::from_fn;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
 use quorate_core::error::{Refusal, StorageFault};
@@ -45,6 +46,10 @@ macro_rules! released_machine {
 
 released_machine!(ToyReplica: Replica, ReplicaInput, ReplicaOutput);
 released_machine!(ToyState: State, StateInput, StateOutput);
+
+// The released toy had no snapshot, and this one gets only empty ones.
+impl UnwindSafe for ToyReplica {}
+impl RefUnwindSafe for ToyReplica {}
 
 #[deprecated(note = "use `world::factory::Core`")]
 pub struct Toy(pub Planted);
