@@ -11,10 +11,10 @@ from steps import DEADLINE, ask, host_and_port, run
 TTL = 5
 
 
-def node(name, urls):
+def node(name, urls, ttl=TTL):
     """Connects to the cluster as the database server with this name."""
     hosts = [f"{host}:{port}" for host, port in map(host_and_port, urls)]
-    pace = {"ttl": TTL, "loop_wait": 1, "retry_timeout": 5}
+    pace = {"ttl": ttl, "loop_wait": 1, "retry_timeout": 5}
     place = {"scope": "batman", "namespace": "/service/", "name": name}
     return get_dcs({**place, **pace, "etcd3": {"hosts": hosts}})
 
@@ -70,11 +70,12 @@ def who_is_silent_is_replaced(urls):
 
 
 def who_leads_stays_while_a_member_is_dead(urls):
-    a, b = node("a", urls), node("b", urls)
+    # Nobody renews the lease while a member starts, however long that takes.
+    a, b = node("a", urls, ttl=DEADLINE), node("b", urls)
     assert a.attempt_to_acquire_leader()
     for number in range(len(urls)):
         ask(f"kill {number}")
-        wait_for(lambda: a.update_leader(a.get_cluster(), 1))
+        wait_for(lambda: a.update_leader(leads("a", seen_by=a), 1))
         leads("a", seen_by=b)
         ask(f"start {number}")
 
