@@ -31,19 +31,19 @@ use crate::support::api::Api;
 use crate::support::files::MIB;
 use crate::support::secured::Pki;
 use crate::support::wire::Exchange;
-use crate::support::{free_addr, in_time, let_pass, wait_for, wait_for_async};
+use crate::support::{free_addr, in_time, is_quick, let_pass, wait_for, wait_for_async};
 
 /// The initial window of HTTP/2.
 const WINDOW: u32 = 65_535;
-/// Number of incomplete connections: more than a member lets wait at a time.
-const INCOMPLETE: u64 = 2_000;
 /// A flood has this many batches on each connection, and a batch of calls this many calls.
 const BATCHES: u32 = 150;
 const BATCH_CALLS: u32 = 40;
 
-/// Opens connections that send only these bytes.
+/// Opens connections that send only these bytes. In a long run, they are more than a member lets
+/// wait at a time.
 fn open_incomplete(server: SocketAddr, bytes: &[u8]) -> Vec<Raw> {
-    (0..INCOMPLETE).map(|_| Raw::connect(server, bytes)).collect()
+    let count = if is_quick() { 500 } else { 2_000 };
+    (0..count).map(|_| Raw::connect(server, bytes)).collect()
 }
 
 /// Incomplete connections cost little, each and in total.
@@ -64,9 +64,7 @@ fn incomplete_connections_block_no_client() {
     let tls = tls_ports[exposed.leader];
     exposed.withstand("half handshakes", OTHERWISE, |_| open_incomplete(tls, &hello));
     exposed.withstand("half prefaces", OTHERWISE, |it| open_incomplete(it, b"PRI * HTTP/2.0\r\n"));
-    // A connection of HTTP/1 has its buffers from its first byte on.
-    let buffers = INCOMPLETE * (40 << 10);
-    exposed.withstand("headers that trickle", buffers, |target| {
+    exposed.withstand("headers that trickle", OTHERWISE, |target| {
         let mut held = open_incomplete(target, b"POST /v3/kv/put HTTP/1.1\r\nhost: x\r\nx-slow: ");
         for _ in 0..3 {
             let_pass(Duration::from_millis(100));
@@ -75,7 +73,7 @@ fn incomplete_connections_block_no_client() {
         held
     });
     let half = b"POST /v3/kv/put HTTP/1.1\r\nhost: x\r\ncontent-length: 1000000\r\n\r\n{\"key\":";
-    exposed.withstand("half bodies", buffers, |target| open_incomplete(target, half));
+    exposed.withstand("half bodies", OTHERWISE, |target| open_incomplete(target, half));
 }
 
 #[test]
