@@ -16,7 +16,7 @@ use super::node::Node;
 use super::observe::{Observation, Observer, Operation, Verdict};
 use super::queue::Class;
 
-/// What the world does for an actor. Members are given by the number of their machine.
+/// An actor's request to the world. It names a member by the number of its machine.
 pub(super) enum Action {
     Schedule(u64, Class, Event),
     /// Counts a fault or a change of this kind.

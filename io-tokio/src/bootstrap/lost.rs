@@ -32,7 +32,7 @@ pub(crate) type Losses = watch::Receiver<Option<Loss>>;
 
 /// The check has found that this member must not serve any more.
 pub(crate) struct Diverged {
-    /// What happened, and what to do.
+    /// The cause and the remedy, for the operator.
     pub(crate) advice: String,
     /// Whether the member must not start again either.
     pub(crate) is_lasting: bool,

@@ -1,4 +1,4 @@
-//! What the tests and benchmarks of several packages share.
+//! Keys, certificates and a faulty disk for the tests and benchmarks of several packages.
 
 pub mod faulty_fs;
 pub mod pairs;

@@ -28,7 +28,7 @@ pub(super) const NAMES: [&[&str]; 5] =
 /// Opens the members of `core`, and notes their inputs.
 pub(super) struct Listener<'a> {
     pub(super) fields: &'a Fields,
-    /// What came, by name: `DbSize`, `PutRequest.key`, `PutRequest.lease < 0`.
+    /// The names of all inputs so far: `DbSize`, `PutRequest.key`, `PutRequest.lease < 0`.
     pub(super) seen: &'a RefCell<BTreeSet<String>>,
 }
 

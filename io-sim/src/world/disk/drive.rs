@@ -25,7 +25,7 @@ pub(crate) enum DiskOperation {
     StoreSync,
 }
 
-/// What the simulator has to do for the disk.
+/// A disk's request to the simulator.
 pub(crate) enum DiskAction {
     Tell(Observation),
     ToReplica(ReplicaInput),

@@ -31,7 +31,7 @@ use tokio::task::JoinHandle;
 use crate::DEADLINE;
 use crate::wait::wait_for_async;
 
-/// What the machines and the disks have done, in order.
+/// The actions of the machines and the disks, in order.
 #[derive(Clone, Default)]
 struct Events(Arc<Mutex<Vec<String>>>);
 

@@ -1,4 +1,4 @@
-//! What all tools need to call a cluster, on top of the connections of the server's library.
+//! The client with which all tools call a cluster. It uses the connections of the server's library.
 //!
 //! Invariants
 //! - Nothing here depends on a tool.

@@ -12,7 +12,7 @@ use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore};
 use crate::support::secured::Pki;
 use crate::support::{Cluster, let_pass};
 
-/// Of each kind, the attacker keeps this many connections. Together they are more than the member
+/// The attacker keeps this many connections of each kind. Together they are more than the member
 /// lets wait.
 const KEPT: usize = 700;
 
