@@ -359,6 +359,7 @@ mod tests {
     use quorate_proto::etcdserverpb::ResponseHeader;
 
     use super::*;
+    use crate::oracle::tests::put;
 
     fn kv(value: &str, mod_revision: i64) -> KeyValue {
         KeyValue {
@@ -373,12 +374,7 @@ mod tests {
 
     #[test]
     fn requests_say_what_they_ask_for() {
-        let put = pb::PutRequest {
-            key: "k".into(),
-            value: "v".into(),
-            lease: 7,
-            ..pb::PutRequest::default()
-        };
+        let put = pb::PutRequest { lease: 7, ..put("k", "v") };
         let range = pb::RangeRequest {
             key: "a".into(),
             range_end: "c".into(),

@@ -90,10 +90,7 @@ mod tests {
 
     use super::*;
     use crate::history::Call;
-
-    fn put(key: &'static str, value: &'static str) -> pb::PutRequest {
-        pb::PutRequest { key: key.into(), value: value.into(), ..Default::default() }
-    }
+    use crate::oracle::tests::put;
 
     /// The numbers are those of a real etcd.
     #[test]

@@ -9,14 +9,7 @@ use quorate_proto::etcdserverpb::{
 };
 
 use super::*;
-
-fn put(key: &str, value: &str) -> pb::PutRequest {
-    pb::PutRequest {
-        key: key.to_owned().into(),
-        value: value.to_owned().into(),
-        ..Default::default()
-    }
-}
+use crate::oracle::tests::put;
 
 fn leased(key: &str, lease: i64) -> pb::PutRequest {
     pb::PutRequest { lease, ..put(key, "v") }

@@ -163,42 +163,34 @@ impl Agreement {
 #[cfg(test)]
 mod tests {
     use quorate_core::error::Refusal;
-    use quorate_core::ids::{LogIndex, Revision};
-    use quorate_core::storage::SnapshotMetadata;
+    use quorate_core::ids::Revision;
 
     use super::*;
+    use crate::oracle::tests::{applied, metadata, verdict};
 
-    fn applied(member: u64, index: u64, digest: u64) -> Observation {
-        Observation::Applied { member: MemberId(member), index: LogIndex(index), digest }
+    fn said(events: &[Observation]) -> String {
+        verdict(Agreement::default(), events.to_vec())
     }
 
     #[test]
     fn equal_digests_agree() {
-        let mut oracle = Agreement::default();
-        for seen in [applied(1, 5, 7), applied(2, 5, 7), applied(1, 6, 8), applied(3, 6, 8)] {
-            assert_eq!(oracle.observe(Time::ZERO, &seen), Ok(()));
-        }
+        let seen = [applied(1, 5, 7), applied(2, 5, 7), applied(1, 6, 8), applied(3, 6, 8)];
+        assert_eq!(said(&seen), "fine");
     }
 
     #[test]
     fn an_unknown_digest_is_not_compared() {
-        let mut oracle = Agreement::default();
-        for seen in [applied(1, 5, 0), applied(2, 5, 7), applied(3, 5, 0), applied(1, 5, 7)] {
-            assert_eq!(oracle.observe(Time::ZERO, &seen), Ok(()));
-        }
+        let seen = [applied(1, 5, 0), applied(2, 5, 7), applied(3, 5, 0), applied(1, 5, 7)];
+        assert_eq!(said(&seen), "fine");
     }
 
     #[test]
     fn another_digest_is_found() {
-        let mut oracle = Agreement::default();
-        assert_eq!(oracle.observe(Time::ZERO, &applied(1, 5, 7)), Ok(()));
-        let violation = oracle.observe(Time::ZERO, &applied(2, 5, 9)).unwrap_err();
-        assert_eq!(
-            violation.what,
-            "at entry 5 member 2 has digest 0000000000000009, member 1 had 0000000000000007"
-        );
-        let violation = oracle.observe(Time::ZERO, &applied(1, 5, 9)).unwrap_err();
-        assert!(violation.what.ends_with("when it applied this entry before"), "{violation:?}");
+        let expected =
+            "at entry 5 member 2 has digest 0000000000000009, member 1 had 0000000000000007";
+        assert_eq!(said(&[applied(1, 5, 7), applied(2, 5, 9)]), expected);
+        let what = said(&[applied(1, 5, 7), applied(1, 5, 9)]);
+        assert!(what.ends_with("when it applied this entry before"), "{what}");
     }
 
     #[test]
@@ -208,15 +200,10 @@ mod tests {
             let hash = KvHash { hash, compact_revision, hash_revision };
             Observation::Hashed { member: MemberId(member), hash }
         };
-        let mut oracle = Agreement::default();
-        for seen in [hashed(1, 5, 3), hashed(2, 5, 3), hashed(2, 6, 4)] {
-            assert_eq!(oracle.observe(Time::ZERO, &seen), Ok(()));
-        }
-        let violation = oracle.observe(Time::ZERO, &hashed(1, 7, 4)).unwrap_err();
-        assert_eq!(
-            violation.what,
-            "member 1 has hash 00000007 of revisions 4 to 9, 2 had 00000006"
-        );
+        let seen = [hashed(1, 5, 3), hashed(2, 5, 3), hashed(2, 6, 4)];
+        assert_eq!(said(&seen), "fine");
+        let expected = "member 1 has hash 00000007 of revisions 4 to 9, 2 had 00000006";
+        assert_eq!(said(&[&seen[..], &[hashed(1, 7, 4)]].concat()), expected);
     }
 
     #[test]
@@ -233,15 +220,12 @@ mod tests {
 
     #[test]
     fn two_snapshots_installed_before_the_first_report_are_accepted() {
-        let installed = |index| {
-            let metadata =
-                SnapshotMetadata { index: LogIndex(index), ..SnapshotMetadata::default() };
-            Observation::Installed { member: MemberId(1), metadata }
+        let installed = |index| Observation::Installed {
+            member: MemberId(1),
+            metadata: metadata(index, 0, &[]),
         };
-        let mut oracle = Agreement::default();
-        for seen in [installed(5), installed(9), applied(1, 5, 7), applied(1, 9, 8)] {
-            assert_eq!(oracle.observe(Time::ZERO, &seen), Ok(()));
-        }
+        let seen = [installed(5), installed(9), applied(1, 5, 7), applied(1, 9, 8)];
+        assert_eq!(said(&seen), "fine");
     }
 
     #[test]
@@ -262,9 +246,6 @@ mod tests {
 
     #[test]
     fn applying_backwards_is_found() {
-        let mut oracle = Agreement::default();
-        assert_eq!(oracle.observe(Time::ZERO, &applied(1, 5, 7)), Ok(()));
-        let violation = oracle.observe(Time::ZERO, &applied(1, 4, 6)).unwrap_err();
-        assert_eq!(violation.what, "member 1 applied entry 4 after 5");
+        assert_eq!(said(&[applied(1, 5, 7), applied(1, 4, 6)]), "member 1 applied entry 4 after 5");
     }
 }

@@ -142,51 +142,37 @@ fn check_frame(frame: &pb::WatchResponse) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-    use quorate_core::ids::LogIndex;
-
     use super::*;
+    use crate::oracle::tests::{applied, entry, verdict};
 
     fn committed(index: u64, bytes: usize) -> Observation {
-        let entry =
-            Entry { index: LogIndex(index), data: Bytes::from(vec![0; bytes]), ..Entry::default() };
+        let entry = Entry { data: vec![0; bytes].into(), ..entry(index, 0) };
         Observation::Committed { member: MemberId(1), entries: vec![entry] }
     }
 
     #[test]
     fn applied_entries_free_the_apply_budget() {
-        let mut oracle = Bounds::default();
-        let big = usize::try_from(APPLY_BYTES_MAX).unwrap() + 1;
-        let applied = Observation::Applied { member: MemberId(1), index: LogIndex(1), digest: 0 };
-        for seen in [committed(1, big), applied, committed(2, 1)] {
-            assert_eq!(oracle.observe(Time::ZERO, &seen), Ok(()));
-        }
+        let seen = [committed(1, APPLY_BYTES_MAX as usize + 1), applied(1, 1, 0), committed(2, 1)];
+        assert_eq!(verdict(Bounds::default(), seen), "fine");
     }
 
     #[test]
     fn handing_out_above_the_limit_is_found() {
-        let mut oracle = Bounds::default();
-        let big = usize::try_from(APPLY_BYTES_MAX).unwrap() + 1;
-        assert_eq!(oracle.observe(Time::ZERO, &committed(1, big)), Ok(()));
-        let violation = oracle.observe(Time::ZERO, &committed(2, 1)).unwrap_err();
-        assert_eq!(
-            violation.what,
-            "member 1 commits more entries while 33554433 bytes are not applied"
-        );
+        let seen = [committed(1, APPLY_BYTES_MAX as usize + 1), committed(2, 1)];
+        let expected = "member 1 commits more entries while 33554433 bytes are not applied";
+        assert_eq!(verdict(Bounds::default(), seen), expected);
     }
 
     #[test]
     fn a_tightened_limit_is_the_limit() {
         let tight = |site: TightLimit| TightLimits(1 << site as u32);
         let told = |site, indexes: std::ops::Range<u64>| {
-            let mut oracle = Bounds::new(tight(site));
-            let mut seen = indexes.map(|index| oracle.observe(Time::ZERO, &committed(index, 1)));
-            seen.find_map(Result::err).map(|violation| violation.what)
+            verdict(Bounds::new(tight(site)), indexes.map(|index| committed(index, 1)))
         };
-        assert_eq!(told(TightLimit::ApplyGap, 1..9), None);
-        let found = Some("member 1 has 9 entries to apply, 8 at most".to_owned());
+        assert_eq!(told(TightLimit::ApplyGap, 1..9), "fine");
+        let found = "member 1 has 9 entries to apply, 8 at most";
         assert_eq!(told(TightLimit::ApplyGap, 1..10), found);
-        let found = Some("member 1 commits more entries while 1 bytes are not applied".to_owned());
+        let found = "member 1 commits more entries while 1 bytes are not applied";
         assert_eq!(told(TightLimit::ApplyBytes, 1..3), found);
     }
 

@@ -102,27 +102,13 @@ impl Observer for OneHistory {
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::Role;
-    use quorate_core::storage::{Entry, LogContents, SnapshotMetadata};
-
     use super::*;
+    use crate::oracle::tests::{entry, leads, metadata, persisting, started_at};
 
     const A: MemberId = MemberId(1);
 
     fn founds(members: u64) -> [Observation; 2] {
-        let entry = |index| Entry { index: LogIndex(index), term: FIRST_TERM, ..Entry::default() };
-        let entries = (1..=members).map(entry).collect();
-        let role = Role { is_leader: true, ..Role::default() };
-        [
-            Observation::Persisting {
-                member: A,
-                number: 1,
-                hard_state: None,
-                entries,
-                snapshot: None,
-            },
-            Observation::Role { member: A, role },
-        ]
+        [persisting(A, 1, (1..=members).map(|index| entry(index, 1)).collect()), leads(A, 2)]
     }
 
     /// Checks these events after a cluster of three has begun, and a member has lost its disk.
@@ -143,12 +129,8 @@ mod tests {
     #[test]
     fn restored_member_must_not_continue_the_others_log() {
         let commits_after = |term| {
-            let stored = SnapshotMetadata { term: Term(term), ..SnapshotMetadata::default() };
-            let log = LogContents { metadata: stored.clone(), ..LogContents::default() };
-            after_loss([
-                Observation::Started { member: A, boot: 1, log, stored },
-                Observation::Committed { member: A, entries: Vec::new() },
-            ])
+            let started = started_at(A, metadata(0, term, &[]), <_>::default());
+            after_loss([started, Observation::Committed { member: A, entries: Vec::new() }])
         };
         assert_eq!(commits_after(0), Ok(()));
         assert!(commits_after(1).unwrap_err().contains("applies the others' entries"));

@@ -53,13 +53,6 @@ pub(crate) fn wrong(oracle: &'static str, what: String) -> Violation {
     Violation { verdict: Verdict::Correctness, oracle, what }
 }
 
-/// The first violation that an oracle finds in these events, or "fine".
-#[cfg(test)]
-fn verdict(mut oracle: impl Observer, events: impl IntoIterator<Item = Observation>) -> String {
-    let checked = events.into_iter().try_for_each(|seen| oracle.observe(Time::ZERO, &seen));
-    checked.map_or_else(|violation| violation.what, |()| "fine".to_owned())
-}
-
 /// Checks a recorded history with the oracles that need nothing else.
 pub fn check_history(history: &History, settings: Settings) -> Result<(), Violation> {
     linear::check(history, settings)?;
@@ -174,3 +167,6 @@ fn check_crash(seen: &Observation) -> Result<(), Violation> {
     let what = format!("member {member} panicked: {message}");
     Err(Violation { verdict: Verdict::Crash, oracle: "panic", what })
 }
+
+#[cfg(test)]
+pub(crate) mod tests;

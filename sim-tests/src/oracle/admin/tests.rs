@@ -1,14 +1,12 @@
-use prost::Message;
 use quorate_core::Response;
 use quorate_core::error::Refusal;
-use quorate_core::ids::{LogIndex, Term};
 use quorate_core::member::Facts;
-use quorate_core::storage::{Entry, EntryKind};
 use quorate_io_sim::world::observe::Outcome;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::ConfChangeType as Kind;
 
 use super::*;
+use crate::oracle::tests::change_entry;
 
 const LEADER: MemberId = MemberId(1);
 
@@ -22,8 +20,7 @@ fn cluster(active: &[u64]) -> Admin {
     let mut admin = Admin::new(Duration::from_secs(1));
     let entry = |id| {
         let kind = if id == 4 { Kind::ConfChangeAddLearnerNode } else { Kind::ConfChangeAddNode };
-        let data = change(kind, id).encode_to_vec().into();
-        Entry { index: LogIndex(id), term: Term(1), kind: EntryKind::ConfChange, data }
+        change_entry(id, 1, change(kind, id))
     };
     admin.clusters.commit(&[1, 2, 3, 4].map(entry));
     let active: Vec<_> = active.iter().copied().map(MemberId).collect();

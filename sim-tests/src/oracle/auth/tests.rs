@@ -4,13 +4,13 @@ use bytes::Bytes;
 use quorate_core::Response;
 use quorate_core::auth::AuthInfo;
 use quorate_core::ids::{LogIndex, RequestId, StreamId, Term};
-use quorate_core::storage::SnapshotMetadata;
 use quorate_io_sim::world::observe::ClientId;
 use quorate_proto::authpb::{Permission, permission::Type};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::mvccpb::{Event, KeyValue};
 
 use super::*;
+use crate::oracle::tests::{applied, entry, metadata, put};
 
 const MEMBER: MemberId = MemberId(1);
 const CLIENT: ClientId = ClientId(0);
@@ -83,10 +83,9 @@ impl Run {
         let data = Bytes::from(request.encode_to_vec());
         let (member, term) = (MEMBER, Term(1));
         self.see(&Observation::Proposed { member, id, term, call, data: data.clone() });
-        let (index, kind) = (LogIndex(self.index), EntryKind::Normal);
-        let entries = vec![Entry { term, index, kind, data }];
-        self.see(&Observation::Committed { member: MEMBER, entries });
-        self.see(&Observation::Applied { member: MEMBER, index, digest: 0 });
+        let entries = vec![Entry { data, ..entry(self.index, 1) }];
+        self.see(&Observation::Committed { member, entries });
+        self.see(&applied(1, self.index, 0));
     }
 
     /// A call of u1, authenticated at entry `index`.
@@ -118,10 +117,6 @@ impl Run {
 
 fn range(key: &'static str) -> Operation {
     Operation::Range(pb::RangeRequest { key: key.into(), ..<_>::default() })
-}
-
-fn put(key: &'static str) -> pb::PutRequest {
-    pb::PutRequest { key: key.into(), ..<_>::default() }
 }
 
 fn found() -> Outcome {
@@ -171,8 +166,8 @@ fn writes_must_follow_the_permissions_at_their_entry() {
     ] {
         let mut run = Run::new();
         let who = run.who("u1");
-        let call = run.call(Operation::Request(Request::Put(put(key))), run.index);
-        run.commit(&who, Some(call), |it| it.put = Some(put(key)));
+        let call = run.call(Operation::Request(Request::Put(put(key, ""))), run.index);
+        run.commit(&who, Some(call), |it| it.put = Some(put(key, "")));
         let said = run.end(call, outcome.clone());
         assert_eq!(said == "fine", is_fine, "{key} {outcome:?}: {said}");
     }
@@ -182,9 +177,9 @@ fn writes_must_follow_the_permissions_at_their_entry() {
     {
         let mut run = Run::new();
         let who = run.who("u1");
-        let call = run.call(Operation::Request(Request::Put(put("a1"))), run.index);
+        let call = run.call(Operation::Request(Request::Put(put("a1", ""))), run.index);
         run.permit("c", "d", Type::Read);
-        run.commit(&who, Some(call), |it| it.put = Some(put("a1")));
+        run.commit(&who, Some(call), |it| it.put = Some(put("a1", "")));
         assert_eq!(run.end(call, outcome) == "fine", is_fine);
     }
 }
@@ -196,12 +191,8 @@ fn refusal_at_admission_needs_a_reason() {
     let call = run.call(Operation::Request(compact.clone()), run.index);
     assert_eq!(run.end(call, denied()), "fine");
     let mut run = Run::new();
-    let call = run.call_as(
-        Operation::Request(compact),
-        ShownCredential::CommonName("root".into()),
-        run.index,
-        Ok(run.who("root")),
-    );
+    let shown = ShownCredential::CommonName("root".into());
+    let call = run.call_as(Operation::Request(compact), shown, run.index, Ok(run.who("root")));
     assert!(run.end(call, denied()).contains("PermissionDenied"));
 }
 
@@ -233,8 +224,7 @@ fn token_identifies_its_user_while_it_is_valid() {
     assert_eq!(said(with_token(), 8, invalid.clone()), "fine");
     // A started member knows no earlier tokens.
     let mut run = with_token();
-    let stored = SnapshotMetadata { index: LogIndex(9), ..<_>::default() };
-    let log = Default::default();
+    let (log, stored) = (Default::default(), metadata(9, 0, &[]));
     run.see(&Observation::Started { member: MEMBER, boot: 1, log, stored });
     assert_eq!(said(run, 9, invalid.clone()), "fine");
     // A password change ends the token.
@@ -254,12 +244,8 @@ fn token_identifies_its_user_while_it_is_valid() {
 fn no_credentials_are_needed_while_auth_is_off() {
     let mut run = Run::new();
     run.order(|it| it.auth_disable = Some(pb::AuthDisableRequest {}.into()));
-    let call = run.call_as(
-        range("c1"),
-        ShownCredential::CommonName("u1".into()),
-        run.index,
-        Ok(AuthInfo::default()),
-    );
+    let shown = ShownCredential::CommonName("u1".into());
+    let call = run.call_as(range("c1"), shown, run.index, Ok(AuthInfo::default()));
     assert_eq!(run.end(call, found()), "fine");
     let mut run = Run::new();
     let call =
@@ -275,7 +261,7 @@ fn a_watch_tells_only_what_its_user_may_read() {
     let said = |user: Option<&str>, key: &'static str, reason: &str| {
         let mut run = Run::new();
         for key in ["a1", "c1"] {
-            run.order(|it| it.put = Some(put(key)));
+            run.order(|it| it.put = Some(put(key, "")));
         }
         let (client, stream, user) = (CLIENT, StreamId(4), user.map(str::to_owned));
         run.see(&Observation::StreamOpened { client, stream, member: MEMBER, user });

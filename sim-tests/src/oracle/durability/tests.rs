@@ -3,12 +3,9 @@
 use quorate_core::ids::{LogIndex, Term};
 
 use super::*;
+use crate::oracle::tests::{entry, metadata, started_at, verdict};
 
 const A: MemberId = MemberId(1);
-
-fn entry(index: u64, term: u64) -> Entry {
-    Entry { term: Term(term), index: LogIndex(index), ..Entry::default() }
-}
 
 fn state(term: u64, vote: u64) -> HardState {
     HardState { term: Term(term), vote, commit: LogIndex(0) }
@@ -16,18 +13,12 @@ fn state(term: u64, vote: u64) -> HardState {
 
 fn started(hard_state: HardState, entries: Vec<Entry>, stored: u64) -> Observation {
     let log = LogContents { metadata: SnapshotMetadata::default(), hard_state, entries };
-    let stored = SnapshotMetadata { index: LogIndex(stored), ..Default::default() };
-    Observation::Started { member: A, boot: 0, log, stored }
+    Observation::Started { member: A, boot: 0, log, stored: metadata(stored, 0, &[]) }
 }
 
 fn persisting(number: u64, hard_state: HardState, entries: Vec<Entry>) -> Observation {
-    Observation::Persisting {
-        member: A,
-        number,
-        hard_state: Some(hard_state),
-        entries,
-        snapshot: None,
-    }
+    let hard_state = Some(hard_state);
+    Observation::Persisting { member: A, number, hard_state, entries, snapshot: None }
 }
 
 const fn persisted(number: u64) -> Observation {
@@ -35,19 +26,12 @@ const fn persisted(number: u64) -> Observation {
 }
 
 fn sent(kind: MessageType, term: u64, to: u64, index: u64) -> Observation {
-    Observation::Sent(Sent {
-        from: A,
-        to: MemberId(to),
-        kind,
-        term: Term(term),
-        index: LogIndex(index),
-        commit: LogIndex(0),
-        reject: false,
-    })
+    let (to, term, index) = (MemberId(to), Term(term), LogIndex(index));
+    Observation::Sent(Sent { from: A, to, kind, term, index, commit: LogIndex(0), reject: false })
 }
 
 fn said(all: Vec<Observation>) -> String {
-    crate::oracle::verdict(Durability::default(), all)
+    verdict(Durability::default(), all)
 }
 
 /// Two entries and a vote are durable, a third entry is being written.
@@ -95,20 +79,11 @@ fn older_entries_may_replace_newer_ones_if_they_were_on_their_way() {
 #[test]
 fn snapshot_on_its_way_may_shorten_only_a_conflicting_log() {
     let restart = |term, is_written: bool| {
-        let stored =
-            SnapshotMetadata { index: LogIndex(1), term: Term(term), ..Default::default() };
-        let (member, snapshot) = (A, is_written.then(|| stored.clone()));
-        let log =
-            LogContents { metadata: stored.clone(), hard_state: state(3, 1), entries: vec![] };
+        let stored = metadata(1, term, &[]);
+        let (entries, snapshot) = (vec![], is_written.then(|| stored.clone()));
         right_then(vec![
-            Observation::Persisting {
-                member,
-                number: 3,
-                hard_state: None,
-                entries: vec![],
-                snapshot,
-            },
-            Observation::Started { member, boot: 0, log, stored },
+            Observation::Persisting { member: A, number: 3, hard_state: None, entries, snapshot },
+            started_at(A, stored, state(3, 1)),
         ])
     };
     let short = "member 1 had entries up to 2 on disk, found 1";

@@ -6,11 +6,22 @@ use quorate_core::ids::RequestId;
 use quorate_io_sim::world::observe::ClientId;
 
 use super::*;
+use crate::oracle::tests::{applied, entry, leads};
 
 const LEADER: MemberId = MemberId(1);
 const OTHER: MemberId = MemberId(2);
 const CLIENT: ClientId = ClientId(0);
 const LEASE: i64 = 7;
+const RENEWAL: Request = Request::LeaseKeepAlive(pb::LeaseKeepAliveRequest { id: LEASE });
+
+fn renewed(header: Option<pb::ResponseHeader>, ttl: i64) -> Outcome {
+    let answer = pb::LeaseKeepAliveResponse { header, id: LEASE, ttl };
+    Outcome::Response(Response::LeaseKeepAlive(answer))
+}
+
+fn revoke(entry: &mut pb::InternalRaftRequest) {
+    entry.lease_revoke = Some(pb::LeaseRevokeRequest { id: LEASE }.into());
+}
 
 /// A run of a cluster with a lease of 10 s, in milliseconds.
 struct Run {
@@ -26,12 +37,8 @@ impl Run {
         let pace = Pace { drift_ppm, ..Pace::default() };
         let mut run = Self { oracle: Lease::new(pace), entries: 0, calls: 0, said: None };
         run.lead(0, LEADER, 2);
-        run.see(900, &Observation::Applied { member: LEADER, index: LogIndex(1), digest: 0 });
-        let grant = pb::LeaseGrantRequest { ttl: 10, id: LEASE };
-        let call = run.call(1_000, Request::LeaseGrant(grant));
-        run.commit(1_010, RequestId(100), Some(call), |entry| {
-            entry.lease_grant = Some(grant.into())
-        });
+        run.see(900, &applied(1, 1, 0));
+        let call = run.grant(1_000, RequestId(100));
         let answer = pb::LeaseGrantResponse { id: LEASE, ttl: 10, ..Default::default() };
         run.answer(1_020, call, Outcome::Response(Response::LeaseGrant(answer)));
         run
@@ -46,11 +53,9 @@ impl Run {
 
     /// A member becomes leader and commits the first entry of its term.
     fn lead(&mut self, ms: u64, member: MemberId, term: u64) {
-        let role = Role { term: Term(term), leader: Some(member), is_leader: true };
-        self.see(ms, &Observation::Role { member, role });
+        self.see(ms, &leads(member, term));
         self.entries += 1;
-        let (term, index) = (Term(term), LogIndex(self.entries));
-        let entries = vec![Entry { term, index, ..Entry::default() }];
+        let entries = vec![entry(self.entries, term)];
         self.see(ms, &Observation::Committed { member, entries });
     }
 
@@ -69,15 +74,28 @@ impl Run {
         self.see(ms, &Observation::Returned { client: CLIENT, call, outcome });
     }
 
+    /// A client asks for the lease, and the grant is committed.
+    fn grant(&mut self, ms: u64, id: RequestId) -> CallId {
+        let grant = pb::LeaseGrantRequest { ttl: 10, id: LEASE };
+        let call = self.call(ms, Request::LeaseGrant(grant));
+        self.commit(ms + 10, id, Some(call), |it| it.lease_grant = Some(grant.into()));
+        call
+    }
+
+    /// A client revokes the lease, and has it granted again 100 ms later.
+    fn grant_again(&mut self, ms: u64) {
+        let call = self.call(ms, Request::LeaseRevoke(pb::LeaseRevokeRequest { id: LEASE }));
+        self.commit(ms + 10, RequestId(150), Some(call), revoke);
+        self.grant(ms + 100, RequestId(151));
+    }
+
     fn renew(&mut self, called: u64, returned: u64) {
         self.renew_at(called, returned, LEADER);
     }
 
     fn renew_at(&mut self, called: u64, returned: u64, member: MemberId) {
-        let request = Request::LeaseKeepAlive(pb::LeaseKeepAliveRequest { id: LEASE });
-        let call = self.call_at(called, member, request);
-        let answer = pb::LeaseKeepAliveResponse { header: None, id: LEASE, ttl: 10 };
-        self.answer(returned, call, Outcome::Response(Response::LeaseKeepAlive(answer)));
+        let call = self.call_at(called, member, RENEWAL);
+        self.answer(returned, call, renewed(None, 10));
     }
 
     fn read_time_to_live(&mut self, ms: u64, ttl: i64) {
@@ -110,18 +128,25 @@ impl Run {
         let header = Some(pb::RequestHeader { id: id.0, ..Default::default() });
         let mut request = pb::InternalRaftRequest { header, ..Default::default() };
         fill(&mut request);
-        let data = Bytes::from(request.encode_to_vec());
-        let (member, term) = (LEADER, Term(term));
-        self.see(ms, &Observation::Proposed { member, id, term, call, data: data.clone() });
+        self.commit_data(term, ms, id, call, request.encode_to_vec().into());
+    }
+
+    fn commit_data(
+        &mut self,
+        term: u64,
+        ms: u64,
+        id: RequestId,
+        call: Option<CallId>,
+        data: Bytes,
+    ) {
         self.entries += 1;
-        let (index, kind) = (LogIndex(self.entries), EntryKind::Normal);
-        let entries = vec![Entry { term, index, kind, data }];
+        let entries = vec![Entry { data: data.clone(), ..entry(self.entries, term) }];
+        self.see(ms, &Observation::Proposed { member: LEADER, id, term: Term(term), call, data });
         self.see(ms + 5, &Observation::Committed { member: LEADER, entries });
     }
 
     fn expire(&mut self, ms: u64) {
-        let revoke = pb::LeaseRevokeRequest { id: LEASE };
-        self.commit(ms, RequestId(200), None, |entry| entry.lease_revoke = Some(revoke.into()));
+        self.commit(ms, RequestId(200), None, revoke);
     }
 
     fn finish(mut self, ms: u64) -> String {
@@ -150,11 +175,9 @@ fn early_expiry_is_found_in_either_order() {
     assert_eq!(run.finish(40_000), expected);
 
     let mut run = Run::new(0);
-    let ask = pb::LeaseKeepAliveRequest { id: LEASE };
-    let call = run.call(10_000, Request::LeaseKeepAlive(ask));
+    let call = run.call(10_000, RENEWAL);
     run.expire(11_100);
-    let answer = pb::LeaseKeepAliveResponse { header: None, id: LEASE, ttl: 10 };
-    run.answer(11_200, call, Outcome::Response(Response::LeaseKeepAlive(answer)));
+    run.answer(11_200, call, renewed(None, 10));
     let expected = "lease 7 of 10 s ended 1100 ms after its last renewal's call";
     assert_eq!(run.finish(40_000), expected);
 }
@@ -164,8 +187,7 @@ fn a_new_leader_extends_leases_by_an_election_timeout() {
     let ended = |ms| {
         let mut run = Run::new(0);
         run.lead(3_000, LEADER, 3);
-        let revoke = Some(pb::LeaseRevokeRequest { id: LEASE }.into());
-        run.commit_in(3, ms, RequestId(200), None, |entry| entry.lease_revoke = revoke);
+        run.commit_in(3, ms, RequestId(200), None, revoke);
         run.finish(40_000)
     };
     assert_eq!(ended(14_000), "fine");
@@ -202,11 +224,9 @@ fn only_a_clock_that_stood_still_excuses_the_ttl_of_an_earlier_lease() {
     let said = |member, is_frozen| {
         let mut run = Run::new(0);
         run.see(5_000, &Observation::Paused { member, is_frozen });
-        let request = Request::LeaseKeepAlive(pb::LeaseKeepAliveRequest { id: LEASE });
-        let call = run.call_at(8_000, OTHER, request);
+        let call = run.call_at(8_000, OTHER, RENEWAL);
         run.see(9_000, &Observation::Resumed { member });
-        let answer = pb::LeaseKeepAliveResponse { header: None, id: LEASE, ttl: 5 };
-        run.answer(9_001, call, Outcome::Response(Response::LeaseKeepAlive(answer)));
+        run.answer(9_001, call, renewed(None, 5));
         run.said
     };
     assert_eq!((said(OTHER, true), said(LEADER, true)), (None, None));
@@ -248,9 +268,7 @@ fn lease_that_never_expires_is_found() {
 fn an_expiry_of_a_member_that_does_not_lead_is_found() {
     let mut run = Run::new(0);
     run.lead(12_000, OTHER, 3);
-    let revoke = pb::LeaseRevokeRequest { id: LEASE };
-    let fill = |entry: &mut pb::InternalRaftRequest| entry.lease_revoke = Some(revoke.into());
-    run.commit_in(3, 12_500, RequestId(200), None, fill);
+    run.commit_in(3, 12_500, RequestId(200), None, revoke);
     let expected = "lease 7 expired in term 3 by a member that led in term 2";
     assert_eq!(run.finish(40_000), expected);
 }
@@ -280,33 +298,17 @@ fn forwarded_renewal_may_renew_once_more() {
         run.finish(60_000)
     };
     assert_eq!(said(OTHER, 6_000), "fine");
-    assert_eq!(
-        said(LEADER, 6_000),
-        "lease 7 has 9 s left, 7010 ms after the last possible renewal"
-    );
-    assert_eq!(
-        said(OTHER, 18_000),
-        "lease 7 has 9 s left, 7010 ms after the last possible renewal"
-    );
+    let expected = "lease 7 has 9 s left, 7010 ms after the last possible renewal";
+    assert_eq!([said(LEADER, 6_000), said(OTHER, 18_000)], [expected; 2]);
 }
 
 #[test]
 fn a_late_renewal_counts_for_the_next_lease_with_that_id() {
     let said = |outcome: Outcome| {
         let mut run = Run::new(0);
-        let request = Request::LeaseKeepAlive(pb::LeaseKeepAliveRequest { id: LEASE });
-        let call = run.call(2_000, request);
+        let call = run.call(2_000, RENEWAL);
         run.answer(3_000, call, outcome);
-        let revoke = pb::LeaseRevokeRequest { id: LEASE };
-        let called = run.call(3_100, Request::LeaseRevoke(revoke));
-        run.commit(3_110, RequestId(150), Some(called), |entry| {
-            entry.lease_revoke = Some(revoke.into())
-        });
-        let grant = pb::LeaseGrantRequest { ttl: 10, id: LEASE };
-        let called = run.call(3_200, Request::LeaseGrant(grant));
-        run.commit(3_210, RequestId(151), Some(called), |entry| {
-            entry.lease_grant = Some(grant.into())
-        });
+        run.grant_again(3_100);
         run.read_time_to_live(8_000, 9);
         run.finish(9_000)
     };
@@ -328,8 +330,7 @@ fn revoke_without_permission_does_not_end_a_lease() {
     run.commit(1_200, RequestId(102), None, |it| it.auth_user_grant_role = Some(role.into()));
     let enable = Some(pb::AuthEnableRequest {}.into());
     run.commit(1_300, RequestId(103), None, |it| it.auth_enable = enable);
-    let revoke = pb::LeaseRevokeRequest { id: LEASE };
-    run.commit(2_000, RequestId(104), None, |it| it.lease_revoke = Some(revoke.into()));
+    run.commit(2_000, RequestId(104), None, revoke);
     let again = pb::LeaseGrantRequest { ttl: 5, id: LEASE };
     run.commit(2_100, RequestId(105), None, |it| it.lease_grant = Some(again.into()));
     run.renew(3_000, 3_010);
@@ -347,8 +348,7 @@ fn a_new_leader_grants_what_a_checkpoint_left() {
         let mut run = Run::new(0);
         run.commit(6_000, RequestId(110), None, checkpoint_of_3_s);
         run.lead(6_500, OTHER, 3);
-        let index = LogIndex(run.entries);
-        run.see(7_000, &Observation::Applied { member: OTHER, index, digest: 0 });
+        run.see(7_000, &applied(2, run.entries, 0));
         run.read_time_to_live(7_500, shown);
         run.finish(ms)
     };
@@ -377,10 +377,9 @@ fn a_deposed_leader_may_renew_only_while_the_extension_covers_it() {
     let said = |ms, raft_term| {
         let mut run = Run::new(0);
         run.lead(3_000, OTHER, 3);
-        let call = run.call(ms, Request::LeaseKeepAlive(pb::LeaseKeepAliveRequest { id: LEASE }));
+        let call = run.call(ms, RENEWAL);
         let header = Some(pb::ResponseHeader { raft_term, ..Default::default() });
-        let answer = pb::LeaseKeepAliveResponse { header, id: LEASE, ttl: 10 };
-        run.answer(5_000, call, Outcome::Response(Response::LeaseKeepAlive(answer)));
+        run.answer(5_000, call, renewed(header, 10));
         run.finish(6_000)
     };
     assert_eq!([said(3_900, 2), said(4_500, 3)], ["fine", "fine"]);
@@ -404,27 +403,15 @@ fn late_expiry_may_end_the_next_lease_only_under_older_rules() {
         let (ver, apply_rules) = ("3.7.0".into(), rules.number());
         let set = quorate_proto::membershippb::ClusterVersionSetRequest { ver, apply_rules };
         run.commit(2_000, RequestId(101), None, |it| it.cluster_version_set = Some(set.into()));
-        let index = LogIndex(run.entries);
-        run.see(2_010, &Observation::Applied { member: LEADER, index, digest: 0 });
-        let revoke = pb::LeaseRevokeRequest { id: LEASE };
-        let called = run.call(11_100, Request::LeaseRevoke(revoke));
-        run.commit(11_110, RequestId(102), Some(called), |it| {
-            it.lease_revoke = Some(revoke.into())
-        });
-        let grant = pb::LeaseGrantRequest { ttl: 10, id: LEASE };
-        let called = run.call(11_200, Request::LeaseGrant(grant));
-        run.commit(11_210, RequestId(103), Some(called), |it| it.lease_grant = Some(grant.into()));
+        run.see(2_010, &applied(1, run.entries, 0));
+        run.grant_again(11_100);
         run.renew(11_300, 11_310);
 
-        let (id, lease_revoke) = (RequestId(104), Some(revoke.into()));
-        let expiry = pb::InternalRaftRequest { id: id.0, lease_revoke, ..Default::default() };
+        let mut expiry = pb::InternalRaftRequest { id: 104, ..Default::default() };
+        revoke(&mut expiry);
         let named = pb::GrantIndexes { indexes: indexes.to_vec() };
-        let data = Bytes::from([expiry.encode_to_vec(), named.encode_to_vec()].concat());
-        let (member, term, index) = (LEADER, Term(2), LogIndex(run.entries + 1));
-        let proposed = Observation::Proposed { member, id, term, call: None, data: data.clone() };
-        run.see(11_400, &proposed);
-        let entries = vec![Entry { term, index, kind: EntryKind::Normal, data }];
-        run.see(11_405, &Observation::Committed { member, entries });
+        let data = [expiry.encode_to_vec(), named.encode_to_vec()].concat();
+        run.commit_data(2, 11_400, RequestId(104), None, data.into());
         (run.oracle.lives[&LEASE].is_over, run.finish(12_000))
     };
     assert_eq!(said(ApplyRules::Etcd, &[]), (true, "fine".into()));

@@ -7,15 +7,16 @@ use quorate_proto::etcdserverpb as pb;
 use super::*;
 use crate::history::{Changes, Logged, Reply};
 use crate::model::{Compaction, Model};
+use crate::oracle::tests::{self, described};
 use crate::oracle::wgl::is_linearizable;
 
 fn put(key: &str, value: &str) -> Call {
-    Call::Put(pb::PutRequest {
-        key: key.to_owned().into(),
-        value: value.to_owned().into(),
-        prev_kv: true,
-        ..Default::default()
-    })
+    Call::Put(pb::PutRequest { prev_kv: true, ..tests::put(key, value) })
+}
+
+/// An operation of client 9, which the model has not executed.
+fn extra(call: Call, called: u64, returned: u64, outcome: Outcome) -> Operation {
+    Operation { id: 9, client: 9, member: 1, called, returned: Some(returned), call, outcome }
 }
 
 fn get(key: &str, serializable: bool) -> Call {
@@ -40,20 +41,12 @@ impl Right {
             self.log.push(Logged { index, operation: Some(id), call: call.clone() });
         }
         self.model.commit(verdict.effect);
-        let outcome = match verdict.reply {
-            Ok(reply) => Outcome::Ok(reply),
-            Err(refusal) => Outcome::from_refusal(refusal),
-        };
-        let operation = Operation {
+        let outcome = verdict.reply.map_or_else(Outcome::from_refusal, Outcome::Ok);
+        self.operations.push(Operation {
             id,
             client: id,
-            member: 1,
-            called,
-            returned: Some(returned),
-            call,
-            outcome,
-        };
-        self.operations.push(operation);
+            ..extra(call, called, returned, outcome)
+        });
         self.operations.last_mut().expect("just pushed")
     }
 
@@ -68,6 +61,12 @@ impl Right {
         let truth = Truth::Changes(changes.collect());
         History { operations: self.operations.clone(), watched: Vec::new(), truth }
     }
+
+    /// Asserts the checker's verdict with both forms of the ground truth.
+    #[track_caller]
+    fn assert_said(&self, expected: &str) {
+        assert_eq!([said(&self.with_log()), said(&self.with_changes())], [expected; 2]);
+    }
 }
 
 fn check_history(history: &History) -> Result<(), Violation> {
@@ -75,7 +74,7 @@ fn check_history(history: &History) -> Result<(), Violation> {
 }
 
 fn said(history: &History) -> String {
-    check_history(history).map_or_else(|violation| violation.what, |()| "fine".to_owned())
+    described(check_history(history))
 }
 
 /// Puts a, reads it, puts a again without an answer, and reads that.
@@ -90,9 +89,7 @@ fn small_history() -> Right {
 
 #[test]
 fn correct_history_is_accepted_by_log_and_by_changes() {
-    let right = small_history();
-    assert_eq!(said(&right.with_log()), "fine");
-    assert_eq!(said(&right.with_changes()), "fine");
+    small_history().assert_said("fine");
 }
 
 #[test]
@@ -113,8 +110,7 @@ fn a_stale_read_is_found() {
     right.operations.push(stale);
     let expected = "operation 9 (Range by client 3 on member 1) comes before operation 4 (Put by \
                     client 4 on member 1), which had returned earlier";
-    assert_eq!(said(&right.with_log()), expected);
-    assert_eq!(said(&right.with_changes()), expected);
+    right.assert_said(expected);
 }
 
 #[test]
@@ -158,11 +154,8 @@ fn a_write_applied_twice_is_found() {
 fn a_revision_nobody_made_is_found() {
     let mut history = small_history().with_changes();
     history.operations.remove(2);
-    assert!(
-        said(&history).starts_with("no operation explains revision 3: [Event"),
-        "{}",
-        said(&history)
-    );
+    let what = said(&history);
+    assert!(what.starts_with("no operation explains revision 3: [Event"), "{what}");
     let mut history = small_history().with_log();
     let Truth::Log(log) = &mut history.truth else { panic!() };
     log[1].operation = None;
@@ -196,29 +189,13 @@ fn returning_before_the_call_is_found() {
 fn refusals_must_have_been_right_at_some_state() {
     let future =
         Call::Range(pb::RangeRequest { key: "a".into(), revision: 3, ..Default::default() });
-    let refused = |called, returned| Operation {
-        id: 9,
-        client: 9,
-        member: 1,
-        called,
-        returned: Some(returned),
-        call: future.clone(),
-        outcome: Outcome::Refused(Refusal::FutureRev),
-    };
-    for (called, returned, expected) in [
-        (30, 35, "fine"),
-        (55, 120, "fine"),
-        (
-            90,
-            120,
-            "operation 9 (Range by client 9 on member 1) was refused as FutureRev, which \
-            was never correct",
-        ),
-    ] {
+    let wrong = "operation 9 (Range by client 9 on member 1) was refused as FutureRev, which was \
+                 never correct";
+    for (called, returned, expected) in [(30, 35, "fine"), (55, 120, "fine"), (90, 120, wrong)] {
         let mut right = small_history();
-        right.operations.push(refused(called, returned));
-        assert_eq!(said(&right.with_log()), expected);
-        assert_eq!(said(&right.with_changes()), expected);
+        let refused = Outcome::Refused(Refusal::FutureRev);
+        right.operations.push(extra(future.clone(), called, returned, refused));
+        right.assert_said(expected);
     }
 }
 
@@ -230,50 +207,39 @@ fn the_compacted_past_is_served_only_before_the_compaction() {
     right.call(compact, 110, 120);
     let old = Call::Range(pb::RangeRequest { key: "a".into(), revision: 2, ..Default::default() });
     let verdict = right.model.evaluate(&old, Compaction::Ignored);
-    let served = Operation {
-        id: 9,
-        client: 9,
-        member: 1,
-        called: 115,
-        returned: Some(140),
-        call: old,
-        outcome: Outcome::Ok(verdict.reply.unwrap()),
-    };
-    right.operations.push(served);
-    assert_eq!(said(&right.with_log()), "fine");
-    assert_eq!(said(&right.with_changes()), "fine");
+    right.operations.push(extra(old, 115, 140, Outcome::Ok(verdict.reply.unwrap())));
+    right.assert_said("fine");
     right.operations.last_mut().unwrap().called = 130;
     let expected = "operation 9 (Range by client 9 on member 1) was served revision 2 after 3 was \
                     compacted";
-    assert_eq!(said(&right.with_log()), expected);
-    assert_eq!(said(&right.with_changes()), expected);
+    right.assert_said(expected);
+}
+
+/// Grants lease 7, and puts a key with it.
+fn leased_key() -> Right {
+    let mut right = Right::default();
+    right.call(Call::LeaseGrant(pb::LeaseGrantRequest { ttl: 60, id: 7 }), 1, 2);
+    right.call(Call::Put(pb::PutRequest { lease: 7, prev_kv: true, ..tests::put("a", "1") }), 3, 4);
+    right
 }
 
 #[test]
 fn leases_end_with_and_without_being_asked() {
-    let mut right = Right::default();
-    right.call(Call::LeaseGrant(pb::LeaseGrantRequest { ttl: 60, id: 7 }), 1, 2);
-    let Call::Put(attached) = put("a", "1") else { panic!() };
-    right.call(Call::Put(pb::PutRequest { lease: 7, ..attached }), 3, 4);
+    let mut right = leased_key();
     let revoke = Call::LeaseRevoke(pb::LeaseRevokeRequest { id: 7 });
     right.call(revoke.clone(), 5, 6);
     right.call(revoke, 7, 8);
     assert_eq!(right.operations[3].outcome, Outcome::Refused(Refusal::LeaseNotFound));
-    assert_eq!(said(&right.with_log()), "fine");
-    assert_eq!(said(&right.with_changes()), "fine");
+    right.assert_said("fine");
     right.operations.truncate(2);
     right.log.truncate(3);
     right.log[2].operation = None;
-    assert_eq!(said(&right.with_log()), "fine");
-    assert_eq!(said(&right.with_changes()), "fine");
+    right.assert_said("fine");
 }
 
 #[test]
 fn a_key_may_show_that_its_lease_was_granted() {
-    let mut right = Right::default();
-    right.call(Call::LeaseGrant(pb::LeaseGrantRequest { ttl: 60, id: 7 }), 1, 2);
-    let Call::Put(attached) = put("a", "1") else { panic!() };
-    right.call(Call::Put(pb::PutRequest { lease: 7, ..attached }), 3, 4);
+    let mut right = leased_key();
     for operation in &mut right.operations {
         (operation.returned, operation.outcome) = (None, Outcome::Unknown);
     }
@@ -366,17 +332,14 @@ fn wgl_checker_agrees_on_corrupted_histories() {
 fn lease_responses_must_match_some_state() {
     let mut right = Right::default();
     right.call(Call::LeaseGrant(pb::LeaseGrantRequest { ttl: 10, id: 7 }), 10, 20);
-    let (key, value) = ("a".into(), "1".into());
-    right.call(Call::Put(pb::PutRequest { key, value, lease: 7, ..Default::default() }), 30, 40);
+    right.call(Call::Put(pb::PutRequest { lease: 7, ..tests::put("a", "1") }), 30, 40);
     let looked = |called: u64, granted_ttl, keys: &[&'static str]| {
         let keys = keys.iter().map(|key| (*key).into()).collect();
         let answer = pb::LeaseTimeToLiveResponse { id: 7, granted_ttl, keys, ..Default::default() };
         let call = Call::LeaseTimeToLive(pb::LeaseTimeToLiveRequest { id: 7, keys: true });
-        let (client, member, returned) = (9, 1, Some(called + 1));
         let outcome = Outcome::Ok(Reply::LeaseTimeToLive(answer));
-        let operation = Operation { id: 9, client, member, called, returned, call, outcome };
         let mut history = right.with_log();
-        history.operations.push(operation);
+        history.operations.push(extra(call, called, called + 1, outcome));
         said(&history).contains("which was never correct")
     };
     assert!(!looked(50, 10, &["a"]), "as it is");

@@ -6,6 +6,7 @@ use quorate_io_sim::world::observe::Operation;
 use quorate_proto::etcdserverpb as pb;
 
 use super::*;
+use crate::oracle::tests::applied;
 
 const A: MemberId = MemberId(1);
 const B: MemberId = MemberId(2);
@@ -30,10 +31,6 @@ fn called(call: u64) -> Observation {
 
 fn returned(call: u64, outcome: Outcome) -> Observation {
     Observation::Returned { client: ClientId(4), call: CallId(call), outcome }
-}
-
-const fn applied(member: MemberId, index: u64, digest: u64) -> Observation {
-    Observation::Applied { member, index: LogIndex(index), digest }
 }
 
 /// The oracle's verdict on events, given with their time in seconds.
@@ -62,8 +59,8 @@ fn a_cluster_that_works_again_is_accepted() {
             (13, returned(1, Outcome::Unknown)),
             (14, called(2)),
             (15, returned(2, put)),
-            (16, applied(A, 7, 1)),
-            (16, applied(B, 7, 1)),
+            (16, applied(1, 7, 1)),
+            (16, applied(2, 7, 1)),
             (20, finished()),
         ]),
         "fine"
@@ -131,7 +128,7 @@ fn a_client_that_a_newcomer_serves_is_served() {
 #[test]
 fn members_that_differ_at_the_end_are_found() {
     assert_eq!(
-        said(vec![(1, applied(A, 7, 1)), (1, applied(B, 6, 2)), (2, finished())]),
+        said(vec![(1, applied(1, 7, 1)), (1, applied(2, 6, 2)), (2, finished())]),
         "members differ at the end: 1 at 7 with 0000000000000001, 2 at 6 with 0000000000000002"
     );
 }

@@ -1,20 +1,18 @@
 use bytes::Bytes;
-use prost::Message;
 use quorate_core::error::Refusal;
 use quorate_core::ids::LogIndex;
 use quorate_core::input::MemberAddition;
-use quorate_core::storage::{EntryKind, HardState};
+use quorate_core::storage::HardState;
 use quorate_io_sim::world::observe::ClientId;
 use quorate_proto::raftpb::ConfChangeType as Kind;
 
 use super::*;
+use crate::oracle::tests::{applied, change_entry, metadata, verdict};
 
 /// The request ID of each change is the index of its entry.
 fn change(index: u64, kind: Kind, member: u64, context: &str) -> Entry {
     let context = Bytes::copy_from_slice(context.as_bytes());
-    let change = ConfChange { id: index, r#type: kind.into(), node_id: member, context };
-    let data = change.encode_to_vec().into();
-    Entry { term: Term(2), index: LogIndex(index), kind: EntryKind::ConfChange, data }
+    change_entry(index, 2, ConfChange { id: index, r#type: kind.into(), node_id: member, context })
 }
 
 /// Two voters, then a learner that is promoted; then the first voter is removed.
@@ -62,16 +60,9 @@ fn added(ids: &[(u64, bool)]) -> Outcome {
     Outcome::Response(Response::MemberAdd(pb::MemberAddResponse { members, ..Default::default() }))
 }
 
-fn applied(member: u64, index: u64) -> Observation {
-    Observation::Applied { member: MemberId(member), index: LogIndex(index), digest: 0 }
-}
-
 /// The oracle's verdict on these events after the log.
 fn said(seen: &[Observation]) -> String {
-    let mut oracle = Membership::default();
-    let all = [&[committed()], seen].concat();
-    let checked = all.iter().try_for_each(|seen| oracle.observe(Time::ZERO, seen));
-    checked.err().map_or_else(String::new, |violation| violation.what)
+    verdict(Membership::default(), [&[committed()], seen].concat())
 }
 
 #[test]
@@ -84,11 +75,11 @@ fn membership_that_follows_the_log_is_accepted() {
         members(3, &[(1, false), (2, false), (3, true)]),
         conf_state(4, &[1, 2, 3], &[]),
         conf_state(9, &[2, 3], &[]),
-        applied(2, 9),
+        applied(2, 9, 0),
         stop,
     ];
-    assert_eq!(said(&seen), "");
-    assert_eq!(said(&answered(addition(3), added(&[(1, false), (2, false), (3, true)]))), "");
+    assert_eq!(said(&seen), "fine");
+    assert_eq!(said(&answered(addition(3), added(&[(1, false), (2, false), (3, true)]))), "fine");
 }
 
 #[test]
@@ -107,8 +98,7 @@ fn a_promotion_on_one_side_only_is_found() {
 
 #[test]
 fn a_snapshot_with_another_membership_is_found() {
-    let conf_state = ConfState { voters: vec![1, 2, 3], ..ConfState::default() };
-    let metadata = SnapshotMetadata { index: LogIndex(5), term: Term(2), conf_state };
+    let metadata = metadata(5, 2, &[1, 2, 3]);
     assert_eq!(
         said(&[Observation::Installed { member: MemberId(3), metadata }]),
         "at entry 5 the snapshot for member 3 has voters [1, 2, 3] and learners [], \
@@ -137,7 +127,7 @@ fn a_refused_change_that_is_made_is_found() {
     };
     let entries = vec![change(6, Kind::ConfChangeRemoveNode, 2, "")];
     let made = [Observation::Committed { member: MemberId(2), entries }];
-    assert_eq!(said(&[&asked(7), &made[..]].concat()), "", "another's");
+    assert_eq!(said(&[&asked(7), &made[..]].concat()), "fine", "another's");
     let early = said(&[&asked(6), &made[..]].concat());
     assert!(early.ends_with("was made although it was refused"), "{early}");
     let late = said(&[&made[..], &asked(6)].concat());
@@ -161,13 +151,14 @@ fn a_refused_addition_that_happens_is_found() {
 fn a_change_that_is_made_twice_is_found() {
     let moved = |index: u64, request_id: u64| {
         let context = Bytes::from("{\"id\":2,\"peerURLs\":[\"http://moved\"]}");
-        let kind = Kind::ConfChangeUpdateNode.into();
-        let data = ConfChange { id: request_id, r#type: kind, node_id: 2, context }.encode_to_vec();
-        let kind = EntryKind::ConfChange;
-        let entry = Entry { term: Term(2), index: LogIndex(index), kind, data: data.into() };
-        Observation::Committed { member: MemberId(2), entries: vec![entry] }
+        let r#type = Kind::ConfChangeUpdateNode.into();
+        let change = ConfChange { id: request_id, r#type, node_id: 2, context };
+        Observation::Committed {
+            member: MemberId(2),
+            entries: vec![change_entry(index, 2, change)],
+        }
     };
-    assert_eq!(said(&[moved(6, 6), moved(7, 7)]), "");
+    assert_eq!(said(&[moved(6, 6), moved(7, 7)]), "fine");
     let twice = said(&[moved(6, 6), moved(7, 6)]);
     assert!(twice.ends_with("was made twice"), "{twice}");
 }
@@ -182,7 +173,7 @@ fn stopping_without_being_removed_is_found() {
 fn stopping_before_another_member_knows_is_found() {
     let stop = Observation::Stopped { member: MemberId(1), why: Stop::Removed };
     let expected = "member 1 stops before another one knows of its removal";
-    assert_eq!(said(&[applied(1, 9), applied(2, 4), stop]), expected);
+    assert_eq!(said(&[applied(1, 9, 0), applied(2, 4, 0), stop]), expected);
 }
 
 #[test]
@@ -190,24 +181,23 @@ fn forgotten_removed_member_is_found() {
     let started = |commit: u64, stored: u64| {
         let hard_state = HardState { commit: LogIndex(commit), ..HardState::default() };
         let log = LogContents { hard_state, ..LogContents::default() };
-        let stored = SnapshotMetadata { index: LogIndex(stored), ..SnapshotMetadata::default() };
-        Observation::Started { member: MemberId(2), boot: 1, log, stored }
+        Observation::Started { member: MemberId(2), boot: 1, log, stored: metadata(stored, 0, &[]) }
     };
     let entries = vec![change(6, Kind::ConfChangeRemoveNode, 3, "")];
     let handed = Observation::Committed { member: MemberId(2), entries };
     let counted = conf_state(6, &[2], &[]);
-    assert_eq!(said(&[conf_state(5, &[2, 3], &[]), started(4, 0)]), "", "it came with a snapshot");
-    let received = Observation::Persisting {
-        member: MemberId(2),
-        number: 1,
-        hard_state: None,
-        entries: Vec::new(),
-        snapshot: Some(SnapshotMetadata { index: LogIndex(6), ..SnapshotMetadata::default() }),
-    };
+    assert_eq!(
+        said(&[conf_state(5, &[2, 3], &[]), started(4, 0)]),
+        "fine",
+        "it came with a snapshot"
+    );
+    let (member, entries, snapshot) = (MemberId(2), vec![], Some(metadata(6, 0, &[])));
+    let received =
+        Observation::Persisting { member, number: 1, hard_state: None, entries, snapshot };
     let fenced = [handed.clone(), received, counted.clone(), started(5, 0)];
-    assert_eq!(said(&fenced), "", "a fenced member commits entries that its snapshot covers");
-    assert_eq!(said(&[handed.clone(), counted.clone(), started(6, 0)]), "");
-    assert_eq!(said(&[handed.clone(), counted.clone(), started(0, 6)]), "");
+    assert_eq!(said(&fenced), "fine", "a fenced member commits entries that its snapshot covers");
+    assert_eq!(said(&[handed.clone(), counted.clone(), started(6, 0)]), "fine");
+    assert_eq!(said(&[handed.clone(), counted.clone(), started(0, 6)]), "fine");
     assert_eq!(
         said(&[handed, counted, started(5, 2)]),
         "member 2 used the configuration of entry 6, but after its start knows only that \

@@ -1,39 +1,22 @@
 //! Three members: a correct run, then each violation.
 
 use bytes::Bytes;
-use quorate_core::Role;
-use quorate_core::ids::LogIndex;
-use quorate_core::storage::{HardState, LogContents, SnapshotMetadata};
+use quorate_core::storage::HardState;
 
 use super::*;
+use crate::oracle::tests::{self, change_entry, leads, metadata, persisting, started_at, verdict};
 
 const A: MemberId = MemberId(1);
 const B: MemberId = MemberId(2);
 const C: MemberId = MemberId(3);
 
 fn entry(index: u64, term: u64) -> Entry {
-    Entry {
-        term: Term(term),
-        index: LogIndex(index),
-        kind: EntryKind::Normal,
-        data: Bytes::from(format!("{index}/{term}")),
-    }
+    Entry { data: Bytes::from(format!("{index}/{term}")), ..tests::entry(index, term) }
 }
 
-fn started(member: MemberId) -> Observation {
-    let conf_state = raftpb::ConfState { voters: vec![1, 2, 3], ..Default::default() };
-    let metadata = SnapshotMetadata { index: LogIndex(1), term: Term(1), conf_state };
-    let log = LogContents { metadata: metadata.clone(), ..Default::default() };
-    Observation::Started { member, boot: 0, log, stored: metadata }
-}
-
-fn leads(member: MemberId, term: u64) -> Observation {
-    let role = Role { term: Term(term), leader: Some(member), is_leader: true };
-    Observation::Role { member, role }
-}
-
-fn persisting(member: MemberId, number: u64, entries: Vec<Entry>) -> Observation {
-    Observation::Persisting { member, number, hard_state: None, entries, snapshot: None }
+/// An entry that adds the member whose ID is its index.
+fn addition(index: u64, term: u64) -> Entry {
+    change_entry(index, term, raftpb::ConfChange { node_id: index, ..Default::default() })
 }
 
 const fn persisted(member: MemberId, number: u64) -> Observation {
@@ -46,7 +29,8 @@ const fn committed(member: MemberId, entries: Vec<Entry>) -> Observation {
 
 /// The oracle's verdict on these events after the start of all three.
 fn said(then: Vec<Observation>) -> String {
-    crate::oracle::verdict(Raft::default(), [A, B, C].map(started).into_iter().chain(then))
+    let started = |member| started_at(member, metadata(1, 1, &[1, 2, 3]), HardState::default());
+    verdict(Raft::default(), [A, B, C].map(started).into_iter().chain(then))
 }
 
 /// A leads term 2 and commits entry 2 with B.
@@ -194,14 +178,9 @@ fn entries_handed_out_twice_or_with_a_gap_are_found() {
 
 #[test]
 fn the_quorum_is_that_of_the_newest_voters() {
-    let change = raftpb::ConfChange {
-        r#type: Kind::ConfChangeRemoveNode as i32,
-        node_id: 3,
-        ..Default::default()
-    };
-    let remove =
-        Entry { kind: EntryKind::ConfChange, data: change.encode_to_vec().into(), ..entry(3, 2) };
-    let again = Entry { index: LogIndex(4), ..remove.clone() };
+    let r#type = Kind::ConfChangeRemoveNode.into();
+    let change = raftpb::ConfChange { r#type, node_id: 3, ..Default::default() };
+    let [remove, again] = [3, 4].map(|index| change_entry(index, 2, change.clone()));
     let on = |member, number, entry: &Entry| {
         [persisting(member, number, vec![entry.clone()]), persisted(member, number)]
     };
@@ -220,55 +199,32 @@ fn the_quorum_is_that_of_the_newest_voters() {
 
 #[test]
 fn a_group_begins_with_what_all_have() {
-    let add = |index: u64| {
-        let change = raftpb::ConfChange { node_id: index, ..Default::default() };
-        let data = change.encode_to_vec().into();
-        Entry { kind: EntryKind::ConfChange, data, ..entry(index, 1) }
+    let first = || vec![addition(1, 1), addition(2, 1)];
+    let begin = |member| {
+        let empty = started_at(member, metadata(0, 0, &[]), HardState::default());
+        [empty, persisting(member, 1, first()), persisted(member, 1)]
     };
-    let first: Vec<Entry> = (1..=2).map(add).collect();
-    let empty = |member| Observation::Started {
-        member,
-        boot: 0,
-        log: LogContents::default(),
-        stored: SnapshotMetadata::default(),
-    };
-    let mut oracle = Raft::default();
-    let mut told = |seen: Vec<Observation>| {
-        let checked = seen.iter().try_for_each(|seen| oracle.observe(Time::ZERO, seen));
-        checked.map_err(|violation| violation.what)
-    };
-    let begin =
-        |member| [empty(member), persisting(member, 1, first.clone()), persisted(member, 1)];
-    assert_eq!(told(begin(A).to_vec()), Ok(()));
-    assert_eq!(told(first.iter().map(|it| committed(A, vec![it.clone()])).collect()), Ok(()));
-    assert_eq!(told(begin(B).to_vec()), Ok(()));
-    assert_eq!(
-        told(vec![
-            persisting(A, 2, vec![entry(3, 2)]),
-            persisted(A, 2),
-            committed(A, vec![entry(3, 2)]),
-        ]),
-        Err("member 1 has entry 3 of term 2 committed, durable on [1] of voters {1, 2}".to_owned())
-    );
+    let mut seen = begin(A).to_vec();
+    seen.extend(first().into_iter().map(|entry| committed(A, vec![entry])));
+    seen.extend(begin(B));
+    assert_eq!(verdict(Raft::default(), seen.clone()), "fine");
+    let third = || vec![entry(3, 2)];
+    seen.extend([persisting(A, 2, third()), persisted(A, 2), committed(A, third())]);
+    let expected = "member 1 has entry 3 of term 2 committed, durable on [1] of voters {1, 2}";
+    assert_eq!(verdict(Raft::default(), seen), expected);
 }
 
 /// A crash lost the term and its entries, and no other member knew of them.
 #[test]
 fn a_sole_voter_may_begin_a_term_again_that_it_lost() {
-    let alone = |voters: Vec<u64>, kept: u64| {
-        let conf_state = raftpb::ConfState { voters, ..Default::default() };
-        let metadata = SnapshotMetadata { index: LogIndex(1), term: Term(1), conf_state };
-        let hard_state = HardState { term: Term(kept), ..Default::default() };
-        let log = LogContents { metadata: metadata.clone(), hard_state, ..Default::default() };
-        Observation::Started { member: A, boot: 0, log, stored: metadata }
-    };
     let again = |voters: &[u64], kept| {
-        let mut oracle = Raft::default();
+        let lead = |term, entry| {
+            let hard_state = HardState { term: Term(term), ..Default::default() };
+            let started = started_at(A, metadata(1, 1, voters), hard_state);
+            [started, leads(A, 2), persisting(A, 1, vec![entry])]
+        };
         let other = Entry { data: Bytes::from_static(b"other"), ..entry(2, 2) };
-        let mut all = vec![alone(voters.to_vec(), 1), leads(A, 2)];
-        all.push(persisting(A, 1, vec![entry(2, 2)]));
-        all.extend([alone(voters.to_vec(), kept), leads(A, 2), persisting(A, 1, vec![other])]);
-        all.iter().try_for_each(|seen| oracle.observe(Time::ZERO, seen)).is_ok()
+        verdict(Raft::default(), [lead(1, entry(2, 2)), lead(kept, other)].concat()) == "fine"
     };
     assert!(again(&[1], 1));
     assert!(!again(&[1], 2), "it kept the term");
@@ -300,15 +256,10 @@ fn a_proposal_in_a_term_it_was_not_put_up_for_is_found() {
 
 #[test]
 fn a_change_behind_one_that_is_not_committed_is_found() {
-    let change = |index, term| {
-        let data = raftpb::ConfChange { node_id: index, ..Default::default() };
-        let (kind, data) = (EntryKind::ConfChange, data.encode_to_vec().into());
-        Entry { kind, data, ..entry(index, term) }
-    };
     let wrong = "member 1 writes membership change 4 while change 3 is not committed";
-    let one = persisting(A, 2, vec![change(3, 2)]);
-    assert_eq!(right_then(vec![one.clone(), persisting(A, 3, vec![change(4, 2)])]), wrong);
-    assert_eq!(right_then(vec![persisting(A, 2, vec![change(3, 2), change(4, 2)])]), wrong);
-    let other = persisting(A, 3, vec![entry(3, 3), change(4, 3)]);
+    let one = persisting(A, 2, vec![addition(3, 2)]);
+    assert_eq!(right_then(vec![one.clone(), persisting(A, 3, vec![addition(4, 2)])]), wrong);
+    assert_eq!(right_then(vec![persisting(A, 2, vec![addition(3, 2), addition(4, 2)])]), wrong);
+    let other = persisting(A, 3, vec![entry(3, 3), addition(4, 3)]);
     assert_eq!(right_then(vec![one, leads(B, 3), other]), "fine", "it is replaced (seed 11643)");
 }

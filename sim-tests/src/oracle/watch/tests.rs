@@ -4,16 +4,11 @@ use quorate_proto::mvccpb::KeyValue;
 
 use super::*;
 use crate::history::{Changes, Watched};
+use crate::oracle::tests::described;
 
 fn put(key: &str, revision: i64) -> Event {
-    let kv = KeyValue {
-        key: key.to_owned().into(),
-        create_revision: revision,
-        mod_revision: revision,
-        version: 1,
-        value: "v".into(),
-        lease: 0,
-    };
+    let deleted = delete(key, revision).kv.unwrap();
+    let kv = KeyValue { create_revision: revision, version: 1, value: "v".into(), ..deleted };
     Event { r#type: EventType::Put as i32, kv: Some(kv), prev_kv: None }
 }
 
@@ -35,12 +30,8 @@ fn changes() -> Vec<Changes> {
 
 /// A watch of the keys from a to d, from a revision on.
 fn create(start_revision: i64) -> pb::WatchCreateRequest {
-    pb::WatchCreateRequest {
-        key: "a".into(),
-        range_end: "d".into(),
-        start_revision,
-        ..Default::default()
-    }
+    let (key, range_end) = ("a".into(), "d".into());
+    pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() }
 }
 
 fn frame(revision: i64, events: Vec<Event>) -> pb::WatchResponse {
@@ -64,7 +55,7 @@ fn verdict_on(requests: Vec<RequestUnion>, frames: Vec<pb::WatchResponse>) -> St
     let traffic = requests.into_iter().map(request).chain(responses);
     let watched = traffic.map(|what| Watched { at: 0, stream: 1, what }).collect();
     let history = History { watched, truth: Truth::Changes(changes()), ..History::default() };
-    check(&history).map_or_else(|violation| violation.what, |()| "fine".to_owned())
+    described(check(&history))
 }
 
 fn all(from: i64) -> Vec<pb::WatchResponse> {
