@@ -56,6 +56,12 @@ pub(crate) fn put(key: Bytes, value: &Bytes) -> Op {
     Op::Put(PutRequest { key, value: value.clone(), ..PutRequest::default() })
 }
 
+/// A transaction of these puts.
+pub(crate) fn all_of(puts: impl Iterator<Item = PutRequest>) -> TxnRequest {
+    let success = puts.map(|put| RequestOp { request: Some(Request::RequestPut(put)) }).collect();
+    TxnRequest { success, ..TxnRequest::default() }
+}
+
 /// A read of one existing key.
 pub(crate) fn get(key: Bytes, serializable: bool) -> Op {
     Op::Range(RangeRequest { key, serializable, ..RangeRequest::default() }, Some(1))
@@ -63,19 +69,13 @@ pub(crate) fn get(key: Bytes, serializable: bool) -> Op {
 
 /// Reads of `length` keys from a random one on.
 pub(crate) fn ranges(keys: Keys, length: u64) -> Arc<Lines> {
-    let first = starts(&keys, length);
+    let starts = keys.count().saturating_sub(length).max(1);
     Arc::new(move |turn| {
-        let number = spread(turn) % first;
+        let number = spread(turn) % starts;
         let (key, range_end) = (keys.name(number), keys.name(number + length));
         let request = RangeRequest { key, range_end, ..RangeRequest::default() };
         (0, Op::Range(request, Some(length as usize)))
     })
-}
-
-/// Number of keys with which a range of this length can begin.
-const fn starts(keys: &Keys, length: u64) -> u64 {
-    let first = keys.count().saturating_sub(length);
-    if first == 0 { 1 } else { first }
 }
 
 /// The contents to write: keys from `first` to before `last`, and the size of their values.
@@ -102,11 +102,9 @@ impl Fill {
             let first = self.first + turn * batch;
             let put = |number| {
                 let value = noise(number, self.value_bytes);
-                let put = PutRequest { key: self.keys.name(number), value, ..<_>::default() };
-                RequestOp { request: Some(Request::RequestPut(put)) }
+                PutRequest { key: self.keys.name(number), value, ..PutRequest::default() }
             };
-            let success = (first..self.last.min(first + batch)).map(put).collect();
-            (0, Op::Txn(TxnRequest { success, ..TxnRequest::default() }))
+            (0, Op::Txn(all_of((first..self.last.min(first + batch)).map(put))))
         });
         ask_all(cluster, total, FILLERS, calls)
     }

@@ -114,8 +114,7 @@ impl Kv for Echo {
 /// the same line as the compared servers when it is ready.
 pub(crate) fn serve(url: &str, journal_dir: Option<&Path>) -> Outcome<()> {
     let addr: SocketAddr = url.strip_prefix("http://").unwrap_or(url).parse()?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async {
+    crate::block_on(async {
         if let Some(dir) = journal_dir {
             return serve_baseline(Journal::open(dir)?, addr).await;
         }

@@ -61,6 +61,11 @@ fn main() -> Outcome<()> {
     }
 }
 
+/// Runs `work` on a new runtime. Its tasks end with it.
+fn block_on<T>(work: impl Future<Output = Outcome<T>>) -> Outcome<T> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(work)
+}
+
 /// Raises the limit of open files to the maximum, also for the servers.
 fn raise_descriptors() -> Outcome<()> {
     let limit = getrlimit(Resource::Nofile);

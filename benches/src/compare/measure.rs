@@ -1,7 +1,6 @@
 //! Measures a run from outside: the servers through `/proc/<pid>`, latencies at the clients.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use quorate_tools::bench::{BenchRun, RunLimits, Stats};
@@ -58,20 +57,13 @@ pub(crate) fn peak_rss<T: Send>(
     cluster: &Cluster,
     work: impl FnOnce() -> Outcome<T> + Send,
 ) -> Outcome<(T, u64)> {
-    let (is_over, peak) = (AtomicBool::new(false), AtomicU64::new(0));
     std::thread::scope(|scope| {
-        let sampling = scope.spawn(|| {
-            while !is_over.load(Ordering::Relaxed) {
-                if let Ok(kib) = cluster.rss_kib() {
-                    peak.fetch_max(kib, Ordering::Relaxed);
-                }
-                std::thread::sleep(SAMPLE_INTERVAL);
-            }
-        });
-        let result = work();
-        is_over.store(true, Ordering::Relaxed);
-        sampling.join().map_err(|_| "looking at memory failed")?;
-        Ok((result?, peak.load(Ordering::Relaxed)))
+        let (mut peak, working) = (cluster.rss_kib()?, scope.spawn(work));
+        while !working.is_finished() {
+            peak = peak.max(cluster.rss_kib()?);
+            std::thread::sleep(SAMPLE_INTERVAL);
+        }
+        Ok((working.join().map_err(|_| "the work panicked")??, peak))
     })
 }
 

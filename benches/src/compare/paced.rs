@@ -6,7 +6,6 @@ use quorate_tools::bench::{Keys, Load, RunLimits};
 
 use crate::Outcome;
 use crate::data;
-use crate::measure::{mib, peak_rss};
 use crate::servers::Cluster;
 use crate::sizes::VALUE_BYTES;
 use crate::table::median;
@@ -68,55 +67,4 @@ pub(crate) fn during(
         let took = working.join().map_err(|_| "the work panicked")??;
         Ok((Waits::middle(&waits), took))
     })
-}
-
-/// Latencies with and without a disturbance, measured in turns.
-pub(crate) struct Turns(Vec<(Waits, Waits)>);
-
-impl Turns {
-    pub(crate) fn take(
-        rounds: u32,
-        mut without: impl FnMut() -> Outcome<Waits>,
-        mut with: impl FnMut() -> Outcome<Waits>,
-    ) -> Outcome<Self> {
-        (0..rounds).map(|_| Ok((without()?, with()?))).collect::<Outcome<_>>().map(Self)
-    }
-
-    /// Like `take`, and also measures the cluster's memory in MiB: the minimum without the
-    /// disturbance, and how much higher the maximum with it is.
-    pub(crate) fn take_with_memory(
-        cluster: &Cluster,
-        rounds: u32,
-        without: impl Fn() -> Outcome<Waits> + Sync,
-        with: impl Fn() -> Outcome<Waits> + Sync,
-    ) -> Outcome<(Self, f64, f64)> {
-        let (mut least, mut most) = (u64::MAX, 0);
-        let turns = Self::take(
-            rounds,
-            || {
-                let (waits, peak) = peak_rss(cluster, &without)?;
-                least = least.min(peak);
-                Ok(waits)
-            },
-            || {
-                let (waits, peak) = peak_rss(cluster, &with)?;
-                most = most.max(peak);
-                Ok(waits)
-            },
-        )?;
-        Ok((turns, mib(least), mib(most.saturating_sub(least))))
-    }
-
-    pub(crate) fn describe(&self, what: &str) -> String {
-        let (without, with): (Vec<_>, Vec<_>) = self.0.iter().copied().unzip();
-        let (without, with) = (Waits::middle(&without), Waits::middle(&with));
-        format!(
-            "{what:28} put p50 {:7.0} -> {:7.0} us   p99 {:7.0} -> {:7.0} us   {:.2}x",
-            without.p50,
-            with.p50,
-            without.p99,
-            with.p99,
-            with.p99 / without.p99
-        )
-    }
 }

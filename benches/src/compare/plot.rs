@@ -10,7 +10,7 @@ use crate::Outcome;
 use crate::cli::Flavour;
 use crate::figure::{Figure, Metric};
 use crate::row::Row;
-use crate::table::{Line, median};
+use crate::table::Line;
 
 const BAR_HEIGHT: u32 = 34;
 const WIDTH: u32 = 900;
@@ -51,7 +51,7 @@ pub(crate) fn draw_all(lines: &[Line], figures: &[Figure], out: &Path) -> Outcom
                 .iter()
                 .filter(|line| (line.members, line.metric) == (count, metric))
                 .filter(|line| line.row != Row::Load)
-                .filter_map(|line| Some((line, line.to_etcd()?)))
+                .filter_map(|line| Some((line, line.ratio_to(Flavour::Etcd)?)))
                 .collect();
             if !bars.is_empty() {
                 let path = out.join(format!("ratio-{}-{count}.svg", metric.name()));
@@ -61,7 +61,7 @@ pub(crate) fn draw_all(lines: &[Line], figures: &[Figure], out: &Path) -> Outcom
         }
         for kind in ["get", "put"] {
             let path = out.join(format!("load-{kind}-{count}.svg"));
-            drawn += usize::from(draw_load(figures, count, kind, &path)?);
+            drawn += usize::from(draw_load(lines, count, kind, &path)?);
         }
         let path = out.join(format!("memory-{count}.svg"));
         drawn += usize::from(draw_memory(figures, count, &path)?);
@@ -117,27 +117,21 @@ type Curve = (Flavour, Vec<(f64, f64)>);
 
 /// Plots median latency and p99 over operations per second, for each server. Returns whether there
 /// was any data.
-fn draw_load(figures: &[Figure], members: u8, kind: &str, path: &Path) -> Outcome<bool> {
-    let of = |flavour: Flavour, metric: Metric| -> Vec<(f64, f64)> {
-        let is_meant = |it: &&Figure| {
-            it.row == Row::Load
-                && (it.members, it.flavour) == (members, flavour)
-                && it.case.starts_with(kind)
+fn draw_load(lines: &[Line], members: u8, kind: &str, path: &Path) -> Outcome<bool> {
+    let is_meant = |it: &&Line| (it.row, it.members) == (Row::Load, members);
+    let mut lines: Vec<_> = lines.iter().filter(is_meant).collect();
+    lines.sort_by_key(|line| number_in(&line.case));
+    let curve = |flavour: Flavour, metric: Metric| {
+        let point = |rate: &&Line| {
+            let latency = lines.iter().find(|it| it.case == rate.case && it.metric == metric)?;
+            Some((rate.median(flavour)?, latency.median(flavour)? / 1e3))
         };
-        let mut cases: Vec<&str> =
-            figures.iter().filter(is_meant).map(|it| it.case.as_str()).collect();
-        cases.dedup();
-        cases.sort_by_key(|case| number_in(case));
-        cases.dedup();
-        let middle = |case: &str, metric: Metric| {
-            let is_meant = |it: &&Figure| is_meant(it) && it.case == case && it.metric == metric;
-            median(figures.iter().filter(is_meant).map(|it| it.value).collect())
-        };
-        let point = |case: &str| Some((middle(case, Metric::Rate)?, middle(case, metric)? / 1e3));
-        cases.into_iter().filter_map(point).collect()
+        let rates =
+            lines.iter().filter(|it| it.metric == Metric::Rate && it.case.starts_with(kind));
+        (flavour, rates.filter_map(point).collect())
     };
     let curves = |metric| -> Vec<Curve> {
-        Flavour::value_variants().iter().copied().map(|it| (it, of(it, metric))).collect()
+        Flavour::value_variants().iter().map(|flavour| curve(*flavour, metric)).collect()
     };
     let (p50, p99) = (curves(Metric::P50), curves(Metric::P99));
     if p50.iter().all(|(_, points)| points.is_empty()) {

@@ -15,9 +15,9 @@ use quorate_tools::bench::{Connection, Target};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::Outcome;
 use crate::cli::{Args, Flavour};
 use crate::measure::{parse_cpu_ticks, parse_rss_kib, parse_written_bytes};
+use crate::{Outcome, block_on};
 
 /// The line that a server logs when it serves.
 pub(crate) const READY: &str = "ready to serve client requests";
@@ -92,6 +92,15 @@ fn read_version(flavour: Flavour, path: &Path) -> Outcome<String> {
     Ok(format!("{line}  ({})", path.display()))
 }
 
+/// What each member of a cluster has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Setup {
+    Usual,
+    FaultyDisk,
+    /// A second client port, with TLS and a self-signed certificate.
+    TlsPort,
+}
+
 /// Running members of one cluster. When dropped, they are killed and their folders removed.
 pub(crate) struct Cluster {
     /// The first field, so that the processes end before their disks and folders.
@@ -99,6 +108,8 @@ pub(crate) struct Cluster {
     pub(crate) flavour: Flavour,
     /// The first address is that of the initial leader.
     pub(crate) client_addrs: Vec<SocketAddr>,
+    /// The ports of [`Setup::TlsPort`], in the same order.
+    pub(crate) tls_addrs: Vec<SocketAddr>,
     /// The members' simulated disks, if they have any, in the order of the addresses.
     pub(crate) disks: Vec<FaultyFs>,
     commands: Vec<Command>,
@@ -107,65 +118,46 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     /// Starts members in empty folders below `dir`, and waits until all serve.
-    pub(crate) fn start(program: &Program, members: u8, dir: &Path) -> Outcome<Self> {
-        Self::prepare(program, members, dir)?.launch()
-    }
-
-    /// Like `start`, with a simulated disk for each member.
-    pub(crate) fn start_on_faulty_disks(
-        program: &Program,
-        members: u8,
-        dir: &Path,
-    ) -> Outcome<Self> {
-        let mut cluster = Self::prepare(program, members, dir)?;
-        for number in 0..cluster.commands.len() {
-            let folder = data_dir(cluster.dir.path(), number);
-            fs::create_dir(&folder)?;
-            let disk = FaultyFs::mount(&folder)?;
-            cluster.disks.push(disk);
-        }
-        cluster.launch()
-    }
-
-    fn prepare(program: &Program, members: u8, dir: &Path) -> Outcome<Self> {
-        let members = if program.flavour.is_floor() { 1 } else { usize::from(members) };
-        let dir = TempDir::with_prefix_in(program.flavour.name(), dir)?;
-        let ports = free_ports(2 * members)?;
-        let (clients, peers) = ports.split_at(members);
-        let mut cluster = Self {
-            flavour: program.flavour,
-            client_addrs: clients.to_vec(),
-            disks: Vec::new(),
-            commands: Vec::new(),
-            children: Vec::new(),
-            dir,
-        };
-        for number in 0..members {
+    pub(crate) fn start(program: &Program, members: u8, dir: &Path, setup: Setup) -> Outcome<Self> {
+        let flavour = program.flavour;
+        let members = if flavour.is_floor() { 1 } else { usize::from(members) };
+        let dir = TempDir::with_prefix_in(flavour.name(), dir)?;
+        let mut client_addrs = free_ports(3 * members)?;
+        let tls_addrs = client_addrs.split_off(2 * members);
+        let peers = client_addrs.split_off(members);
+        let (mut commands, mut disks) = (Vec::new(), Vec::new());
+        for (number, (client, tls)) in client_addrs.iter().zip(&tls_addrs).enumerate() {
             let mut command = Command::new(&program.path);
-            if program.flavour.is_floor() {
-                command.arg("echo-server");
-                command.arg(format!("--listen-client-urls=http://{}", clients[0]));
-                if program.flavour == Flavour::Baseline {
-                    command.arg("--baseline").arg(cluster.dir.path());
+            let listen = format!("--listen-client-urls=http://{client}");
+            match flavour {
+                Flavour::Floor => command.args(["echo-server", &listen]),
+                Flavour::Baseline => {
+                    command.args(["echo-server", &listen, "--baseline"]).arg(dir.path())
                 }
-            } else {
-                command.args(member_flags(number, clients, peers, cluster.dir.path()));
+                _ => command.args(member_flags(number, &client_addrs, &peers, dir.path())),
+            };
+            if setup == Setup::TlsPort {
+                // A repeated flag replaces the earlier one.
+                command.args([&format!("{listen},https://{tls}"), "--auto-tls"]);
+            } else if setup == Setup::FaultyDisk {
+                let folder = data_dir(dir.path(), number);
+                fs::create_dir(&folder)?;
+                disks.push(FaultyFs::mount(&folder)?);
             }
-            cluster.commands.push(command);
+            commands.push(command);
+        }
+        let children = Vec::new();
+        let mut cluster = Self { children, flavour, client_addrs, tls_addrs, disks, commands, dir };
+        cluster.run()?;
+        if members > 1 {
+            let leader = cluster.leader()?;
+            cluster.client_addrs.swap(0, leader);
+            cluster.tls_addrs.swap(0, leader);
+            if !cluster.disks.is_empty() {
+                cluster.disks.swap(0, leader);
+            }
         }
         Ok(cluster)
-    }
-
-    fn launch(mut self) -> Outcome<Self> {
-        self.run()?;
-        if self.commands.len() > 1 {
-            let leader = self.leader()?;
-            self.client_addrs.swap(0, leader);
-            if !self.disks.is_empty() {
-                self.disks.swap(0, leader);
-            }
-        }
-        Ok(self)
     }
 
     /// Starts all processes, and waits until they serve.
@@ -206,9 +198,7 @@ impl Cluster {
         number: usize,
         calls: impl AsyncFnOnce(Connection) -> Outcome<T>,
     ) -> Outcome<T> {
-        let target = self.target()?;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        runtime.block_on(async { calls(target.line(number).await?).await })
+        block_on(async { calls(self.target()?.line(number).await?).await })
     }
 
     /// User and system time of all members so far.
@@ -293,10 +283,8 @@ impl Cluster {
 
     /// Index of the current leader's address.
     pub(crate) fn leader(&self) -> Outcome<usize> {
-        let target = self.target()?;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         for number in 0..self.client_addrs.len() {
-            if runtime.block_on(target.leads(number))? {
+            if block_on(async { Ok(self.target()?.leads(number).await?) })? {
                 return Ok(number);
             }
         }

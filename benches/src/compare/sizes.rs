@@ -11,6 +11,11 @@ pub(crate) const RANGE_KEYS: u64 = 1_000;
 /// Number of keys on a page of the list.
 pub(crate) const PAGE_KEYS: usize = 500;
 
+/// A size of values, as in the names of cases.
+pub(crate) fn format_bytes(bytes: usize) -> String {
+    if bytes < 1 << 10 { format!("{bytes} B") } else { format!("{} KiB", bytes >> 10) }
+}
+
 /// Sizes of all workloads.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sizes {

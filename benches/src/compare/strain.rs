@@ -16,14 +16,18 @@ mod exposed;
 mod stuck;
 
 use std::io::Write as _;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::ValueEnum;
 
-use crate::Outcome;
 use crate::cli::{Args, StrainArgs};
-use crate::servers::{self, Cluster};
+use crate::measure::{mib, peak_rss};
+use crate::paced::{Waits, paced};
+use crate::servers::{self, Cluster, Setup};
+use crate::{Outcome, block_on};
+
+/// Time for which difficult clients run before puts are measured.
+const SETTLING: Duration = Duration::from_secs(2);
 
 /// A kind of difficult clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -33,54 +37,91 @@ pub(crate) enum Strain {
     Exposed,
 }
 
-/// Runs the requested kinds against every server, and prints a line for each.
+/// Runs the requested kinds against every server that stores keys, and prints a line for each.
 pub(crate) fn run(args: &Args, strain: &StrainArgs) -> Outcome<()> {
     let mut out = std::io::stdout();
     std::fs::create_dir_all(args.out_dir())?;
-    for program in servers::find_programs(args)? {
+    for program in servers::find_programs(args)?.iter().filter(|it| !it.flavour.is_floor()) {
         writeln!(out, "{:8} {}", program.flavour.name(), program.version)?;
         for &members in &args.members {
             for which in &strain.only {
-                let cluster = Cluster::start(&program, members, &args.out_dir())?;
-                for line in which.run(&cluster, strain)? {
-                    writeln!(out, "  {line}")?;
-                }
+                let start = |setup| Cluster::start(program, members, &args.out_dir(), setup);
+                let lines = match which {
+                    Strain::Behind => behind::run(&start(Setup::Usual)?, strain),
+                    Strain::Stuck => stuck::run(&start(Setup::Usual)?, strain),
+                    Strain::Exposed => exposed::run(&start(Setup::TlsPort)?, strain),
+                };
+                lines?.iter().try_for_each(|line| writeln!(out, "  {line}"))?;
             }
         }
     }
     Ok(())
 }
 
-impl Strain {
-    fn run(self, cluster: &Cluster, args: &StrainArgs) -> Outcome<Vec<String>> {
-        match self {
-            Self::Behind => behind::run(cluster, args),
-            Self::Stuck => stuck::run(cluster, args),
-            Self::Exposed => exposed::run(cluster, args),
-        }
-    }
+/// The effect of difficult clients.
+struct Effect {
+    /// The latencies of puts without and with them, as text.
+    latencies: String,
+    /// The least memory without them and its growth with them, as text.
+    memory: String,
+    growth_mib: f64,
 }
 
-async fn until(is_over: &AtomicBool) {
-    while !is_over.load(Ordering::Relaxed) {
-        tokio::time::sleep(Duration::from_millis(10)).await;
+/// Measures puts without and with `clients`, in turns. The clients run until they are dropped, and
+/// the puts beside them begin when `settle` returns.
+fn measure(
+    cluster: &Cluster,
+    args: &StrainArgs,
+    what: &str,
+    clients: impl AsyncFn() -> Outcome<()> + Sync,
+    settle: impl Fn() + Sync,
+) -> Outcome<Effect> {
+    let puts = || paced(cluster, args.seconds);
+    let settled_puts = || {
+        settle();
+        puts()
+    };
+    let (mut without, mut with, mut least, mut most) = (Vec::new(), Vec::new(), u64::MAX, 0);
+    for _ in 0..args.rounds {
+        let (calm, calm_kib) = peak_rss(cluster, puts)?;
+        let (strained, strained_kib) = peak_rss(cluster, || beside(&clients, settled_puts))?;
+        without.push(calm);
+        with.push(strained);
+        (least, most) = (least.min(calm_kib), most.max(strained_kib));
     }
+    let (without, with) = (Waits::middle(&without), Waits::middle(&with));
+    let latencies = format!(
+        "{what:28} put p50 {:7.0} -> {:7.0} us   p99 {:7.0} -> {:7.0} us   {:.2}x",
+        without.p50,
+        with.p50,
+        without.p99,
+        with.p99,
+        with.p99 / without.p99
+    );
+    let growth_mib = mib(most.saturating_sub(least));
+    let memory = format!("memory {:.0} MiB and {growth_mib:.0} more", mib(least));
+    Ok(Effect { latencies, memory, growth_mib })
 }
 
-/// Runs `client` on a thread of the lowest priority while `work` runs, then tells it to end.
+/// Runs `clients` on a thread of the lowest priority while `work` runs.
 fn beside<T>(
-    client: impl AsyncFnOnce(&AtomicBool) -> Outcome<()> + Send,
+    clients: impl AsyncFnOnce() -> Outcome<()> + Send,
     work: impl FnOnce() -> Outcome<T>,
 ) -> Outcome<T> {
-    let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        let difficult = scope.spawn(|| -> Outcome<()> {
+        let (working, over) = tokio::sync::oneshot::channel::<()>();
+        let difficult = scope.spawn(|| {
             rustix::process::nice(19)?;
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            runtime.block_on(client(&is_over))
+            block_on(async {
+                tokio::select! {
+                    biased;
+                    _ = over => Ok(()),
+                    ended = clients() => ended,
+                }
+            })
         });
         let result = work();
-        is_over.store(true, Ordering::Relaxed);
+        drop(working);
         difficult.join().map_err(|_| "the difficult client panicked")??;
         result
     })

@@ -15,10 +15,8 @@ pub(crate) struct Line {
     pub(crate) row: Row,
     pub(crate) case: String,
     pub(crate) metric: Metric,
-    pub(crate) quorate: Option<f64>,
-    pub(crate) etcd: Option<f64>,
-    pub(crate) floor: Option<f64>,
-    pub(crate) baseline: Option<f64>,
+    /// In the order of the variants of [`Flavour`].
+    medians: [Option<f64>; 4],
 }
 
 impl Line {
@@ -27,26 +25,18 @@ impl Line {
             let is_meant = |it: &&Figure| is_same(it, first) && it.flavour == flavour;
             median(figures.iter().filter(is_meant).map(|it| it.value).collect())
         };
-        Self {
-            members: first.members,
-            row: first.row,
-            case: first.case.clone(),
-            metric: first.metric,
-            quorate: median_for(Flavour::Quorate),
-            etcd: median_for(Flavour::Etcd),
-            floor: median_for(Flavour::Floor),
-            baseline: median_for(Flavour::Baseline),
-        }
+        let Figure { members, row, metric, .. } = *first;
+        let medians = std::array::from_fn(|at| median_for(Flavour::value_variants()[at]));
+        Self { members, row, case: first.case.clone(), metric, medians }
     }
 
-    /// Quorate's figure divided by etcd's.
-    pub(crate) fn to_etcd(&self) -> Option<f64> {
-        ratio(self.quorate, self.etcd)
+    pub(crate) fn median(&self, flavour: Flavour) -> Option<f64> {
+        self.medians[flavour as usize]
     }
 
-    /// Quorate's figure divided by that of its HTTP server with constant answers.
-    fn to_baseline(&self) -> Option<f64> {
-        ratio(self.quorate, self.baseline)
+    /// Quorate's figure divided by that of another server.
+    pub(crate) fn ratio_to(&self, other: Flavour) -> Option<f64> {
+        Some(self.median(Flavour::Quorate)? / self.median(other).filter(|it| *it != 0.0)?)
     }
 
     /// The target.
@@ -56,7 +46,7 @@ impl Line {
 
     /// Whether the target is reached; `None` if there is none or a figure is missing.
     pub(crate) fn is_met(&self) -> Option<bool> {
-        self.must()?.is_met(self.quorate, self.to_etcd())
+        self.must()?.is_met(self.median(Flavour::Quorate), self.ratio_to(Flavour::Etcd))
     }
 }
 
@@ -64,13 +54,6 @@ impl Line {
 fn is_same(one: &Figure, other: &Figure) -> bool {
     (one.members, one.row, one.metric) == (other.members, other.row, other.metric)
         && one.case == other.case
-}
-
-fn ratio(ours: Option<f64>, theirs: Option<f64>) -> Option<f64> {
-    match (ours?, theirs?) {
-        (_, 0.0) => None,
-        (ours, theirs) => Some(ours / theirs),
-    }
 }
 
 pub(crate) fn median(mut values: Vec<f64>) -> Option<f64> {
@@ -131,17 +114,10 @@ fn push_line(text: &mut String, line: &Line) {
         };
         format!("{:9} {word}", must.describe())
     });
-    let written = format!(
-        "  {:33} {:22} {:>10} {:>10} {:>10} {:>10} {:>8} {:>8}  {must}",
-        line.case,
-        line.metric.title(),
-        figure(line.quorate),
-        figure(line.etcd),
-        figure(line.floor),
-        figure(line.baseline),
-        times(line.to_etcd()),
-        times(line.to_baseline()),
-    );
+    let (case, title) = (&line.case, line.metric.title());
+    let medians = line.medians.map(|median| format!("{:>10}", figure(median))).join(" ");
+    let [etcd, baseline] = [Flavour::Etcd, Flavour::Baseline].map(|it| times(line.ratio_to(it)));
+    let written = format!("  {case:33} {title:22} {medians} {etcd:>8} {baseline:>8}  {must}");
     let _ = writeln!(text, "{}", written.trim_end());
 }
 
@@ -243,9 +219,9 @@ mod tests {
         let lines = summarize(&figures());
         let metrics: Vec<Metric> = lines.iter().map(|line| line.metric).collect();
         assert_eq!(metrics, [Metric::Cpu, Metric::Rate]);
-        assert!((lines[0].to_etcd().unwrap() - 0.2).abs() < 1e-9);
-        assert_eq!(lines[1].quorate, Some(25_000.0));
-        assert_eq!((lines[1].baseline, lines[1].to_baseline()), (None, None));
+        assert!((lines[0].ratio_to(Flavour::Etcd).unwrap() - 0.2).abs() < 1e-9);
+        assert_eq!(lines[1].medians, [Some(25_000.0), Some(20_000.0), None, None]);
+        assert_eq!(lines[1].ratio_to(Flavour::Baseline), None);
         assert_eq!((lines[0].is_met(), lines[1].is_met()), (Some(true), Some(false)));
     }
 

@@ -2,16 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use quorate_proto::etcdserverpb::request_op::Request as Op;
-use quorate_proto::etcdserverpb::{
-    LeaseGrantRequest, LeaseLeasesRequest, PutRequest, RequestOp, TxnRequest,
-};
+use quorate_proto::etcdserverpb::{LeaseGrantRequest, LeaseLeasesRequest, PutRequest};
 use quorate_tools::bench::Connection;
 use tokio::task::JoinSet;
 
 use super::Run;
 use crate::Outcome;
+use crate::data::all_of;
 use crate::figure::Metric;
 use crate::paced::{Waits, calm, paced};
 use crate::row::Row;
@@ -37,7 +34,7 @@ pub(super) fn run(run: &mut Run<'_>) -> Outcome<()> {
     let (started, mut meanwhile, mut left) = (Instant::now(), Vec::new(), usize::MAX);
     while started.elapsed() < ENDED_WITHIN && left > 0 {
         meanwhile.push(paced(&cluster, sizes.measured)?);
-        left = cluster.ask(async |connection| count(&connection).await)?;
+        left = cluster.ask(count)?;
     }
     let case = format!("{leases} ending at once");
     if left > 0 {
@@ -64,7 +61,7 @@ async fn grant_all(connection: &Connection, leases: i64, end: Instant) -> Outcom
                 lease.lease_grant(LeaseGrantRequest { id, ttl }).await?;
             }
             for batch in own.chunks(BATCH as usize) {
-                kv.txn(attach(batch)).await?;
+                kv.txn(all_of(batch.iter().map(attach))).await?;
             }
             Ok::<_, tonic::Status>(())
         });
@@ -75,15 +72,10 @@ async fn grant_all(connection: &Connection, leases: i64, end: Instant) -> Outcom
     Ok(())
 }
 
-fn attach(leases: &[i64]) -> TxnRequest {
-    let put = |&lease: &i64| {
-        let key = Bytes::from(format!("leased/{lease:010}"));
-        let put = PutRequest { key, lease, ..PutRequest::default() };
-        RequestOp { request: Some(Op::RequestPut(put)) }
-    };
-    TxnRequest { success: leases.iter().map(put).collect(), ..TxnRequest::default() }
+fn attach(&lease: &i64) -> PutRequest {
+    PutRequest { key: format!("leased/{lease:010}").into(), lease, ..PutRequest::default() }
 }
 
-async fn count(connection: &Connection) -> Outcome<usize> {
+async fn count(connection: Connection) -> Outcome<usize> {
     Ok(connection.lease().lease_leases(LeaseLeasesRequest {}).await?.into_inner().leases.len())
 }

@@ -31,7 +31,7 @@ use crate::data::{connection_count, drive_calls};
 use crate::figure::{Figure, Metric};
 use crate::measure::{SETTLED_AFTER, Seen, mib, window};
 use crate::row::Row;
-use crate::servers::{Cluster, Program};
+use crate::servers::{Cluster, Program, Setup};
 use crate::sizes::Sizes;
 
 /// Measurements on one server, from its start to its end.
@@ -124,8 +124,12 @@ impl Run<'_> {
     }
 
     fn start(&self) -> Outcome<Cluster> {
+        self.start_with(Setup::Usual)
+    }
+
+    fn start_with(&self, setup: Setup) -> Outcome<Cluster> {
         self.show("starts");
-        Cluster::start(self.program, self.members, &self.args.out_dir())
+        Cluster::start(self.program, self.members, &self.args.out_dir(), setup)
     }
 
     fn show(&self, what: &str) {

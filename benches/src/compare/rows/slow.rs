@@ -15,7 +15,7 @@ use crate::figure::Metric;
 use crate::measure::{SETTLED_AFTER, Seen, window};
 use crate::paced::during;
 use crate::row::Row;
-use crate::servers::Cluster;
+use crate::servers::{Cluster, Setup};
 use crate::sizes::VALUE_BYTES;
 use crate::table::median;
 
@@ -26,8 +26,7 @@ const GET_CLIENTS: usize = 4;
 const CONNECTIONS: usize = 4;
 
 pub(super) fn run(run: &mut Run<'_>) -> Outcome<()> {
-    run.show("starts");
-    let cluster = Cluster::start_on_faulty_disks(run.program, run.members, &run.args.out_dir())?;
+    let cluster = run.start_with(Setup::FaultyDisk)?;
     let keys = data::keys(run.sizes().keys);
     Fill::all(keys.clone(), VALUE_BYTES).run(&cluster)?;
     let puts = data::puts(keys.clone(), VALUE_BYTES);

@@ -8,6 +8,7 @@ use crate::Outcome;
 use crate::data;
 use crate::figure::Metric;
 use crate::row::Row;
+use crate::sizes::format_bytes;
 
 /// Sizes of values, and numbers of clients.
 const CASES: [(usize, usize); 5] =
@@ -22,7 +23,7 @@ const WRITTEN_AFTER: Duration = Duration::from_secs(4);
 
 pub(super) fn run(run: &mut Run<'_>) -> Outcome<()> {
     for (value_bytes, clients) in CASES {
-        let (cluster, name) = (run.start()?, name(value_bytes));
+        let (cluster, name) = (run.start()?, format!("put of {}", format_bytes(value_bytes)));
         let puts = data::puts(data::keys(KEYS), value_bytes);
         let load = run.load(clients, &cluster);
         run.measure_calls(Row::LargeValues, &name, &cluster, &load, Arc::clone(&puts))?;
@@ -42,11 +43,4 @@ pub(super) fn run(run: &mut Run<'_>) -> Outcome<()> {
         }
     }
     Ok(())
-}
-
-fn name(value_bytes: usize) -> String {
-    match value_bytes {
-        1_024.. => format!("put of {} KiB", value_bytes >> 10),
-        _ => format!("put of {value_bytes} B"),
-    }
 }

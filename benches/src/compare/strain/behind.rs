@@ -1,16 +1,15 @@
 //! A watcher that starts far behind and reads as fast as it can, again and again.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use quorate_proto::etcdserverpb::WatchCreateRequest;
 use quorate_tools::bench::watch::{Watching, watch_of};
 
-use super::beside;
+use super::{Effect, measure};
 use crate::Outcome;
 use crate::cli::StrainArgs;
 use crate::data::make_revisions;
-use crate::paced::{Turns, paced};
 use crate::servers::Cluster;
 
 /// A watch of all keys from the first revision.
@@ -23,25 +22,19 @@ pub(super) fn run(cluster: &Cluster, args: &StrainArgs) -> Outcome<Vec<String>> 
     make_revisions(cluster, args.revisions)?;
     let target = cluster.target()?;
     let events = AtomicU64::new(0);
-    let lag = async |is_over: &AtomicBool| {
+    let lag = async || {
         let connection = target.line(0).await?;
-        while !is_over.load(Ordering::Relaxed) {
+        loop {
             let mut watching = Watching::open(&connection, everything()).await?;
-            let mut seen = 0;
-            while seen < args.revisions && !is_over.load(Ordering::Relaxed) {
-                seen += watching.next().await?.events.len() as u64;
+            let end = events.load(Ordering::Relaxed) + args.revisions;
+            while events.load(Ordering::Relaxed) < end {
+                events.fetch_add(watching.next().await?.events.len() as u64, Ordering::Relaxed);
             }
-            events.fetch_add(seen, Ordering::Relaxed);
         }
-        Ok(())
     };
-    let turns = Turns::take(
-        args.rounds,
-        || paced(cluster, args.seconds),
-        || beside(lag, || paced(cluster, args.seconds)),
-    )?;
+    let what = format!("{} revisions behind", args.revisions);
+    let Effect { latencies, .. } = measure(cluster, args, &what, lag, || ())?;
     let seconds = args.seconds.as_secs_f64() * f64::from(args.rounds);
     let shown = events.load(Ordering::Relaxed) as f64 / seconds;
-    let what = format!("{} revisions behind", args.revisions);
-    Ok(vec![format!("{}   {shown:.0} events/s shown", turns.describe(&what))])
+    Ok(vec![format!("{latencies}   {shown:.0} events/s shown")])
 }

@@ -2,8 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use quorate_proto::etcdserverpb::{PutRequest, StatusRequest};
@@ -11,19 +10,18 @@ use quorate_tools::bench::Target;
 use quorate_tools::bench::work::Unread;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::task::JoinSet;
+use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore};
 
-use super::{beside, until};
+use super::{Effect, SETTLING, measure};
 use crate::Outcome;
 use crate::cli::StrainArgs;
 use crate::data::{self, Fill};
-use crate::paced::{Turns, paced};
 use crate::servers::Cluster;
 
-/// Time for which an attack runs before puts are measured.
-const SETTLING: Duration = Duration::from_secs(2);
 /// Number of flooding connections.
 const FLOODS: usize = 8;
+/// Number of clients that begin one TLS handshake after another.
+const HANDSHAKERS: usize = 64;
 /// Number of lists per connection.
 const LISTS: usize = 50;
 /// Size of an oversized request, in bytes.
@@ -50,6 +48,8 @@ enum Attack {
     Oversized,
     /// This many clients request all keys, again and again.
     Lists(usize),
+    /// Clients begin a TLS handshake and leave when the server has computed its part, repeatedly.
+    Handshakes,
 }
 
 pub(super) fn run(cluster: &Cluster, args: &StrainArgs) -> Outcome<Vec<String>> {
@@ -64,11 +64,19 @@ pub(super) fn run(cluster: &Cluster, args: &StrainArgs) -> Outcome<Vec<String>> 
         (format!("endless headers on {FLOODS}"), Attack::Flood(UNENDED_HEAD, MORE_HEAD)),
         (format!("{} MiB requests on {FLOODS}", OVERSIZED >> 20), Attack::Oversized),
         (format!("{} lists of {} MiB", args.lists, args.list_mib), Attack::Lists(args.lists)),
+        (format!("TLS handshakes on {HANDSHAKERS}"), Attack::Handshakes),
     ];
     let before = terms(cluster)?;
     let mut lines = Vec::new();
     for (what, attack) in attacks {
-        lines.push(measure(cluster, args, &what, attack)?);
+        let answered = Arc::new(AtomicU64::new(0));
+        let clients = async || attack.carry_out(cluster, &answered).await;
+        let Effect { latencies, memory, .. } =
+            measure(cluster, args, &what, clients, || std::thread::sleep(SETTLING))?;
+        lines.push(match answered.load(Ordering::Relaxed) {
+            0 => format!("{latencies}   {memory}"),
+            count => format!("{latencies}   {memory}   {count} answered"),
+        });
     }
     let elections = if terms(cluster)? == before { "no" } else { "AN" };
     lines.push(format!("{elections} election"));
@@ -85,59 +93,27 @@ fn terms(cluster: &Cluster) -> Outcome<Vec<u64>> {
     (0..cluster.client_addrs.len()).map(term).collect()
 }
 
-fn measure(cluster: &Cluster, args: &StrainArgs, what: &str, attack: Attack) -> Outcome<String> {
-    let answered = AtomicU64::new(0);
-    let attack = async |is_over: &AtomicBool| attack.carry_out(cluster, is_over, &answered).await;
-    let (turns, before, more) = Turns::take_with_memory(
-        cluster,
-        args.rounds,
-        || paced(cluster, args.seconds),
-        || {
-            beside(attack, || {
-                std::thread::sleep(SETTLING);
-                paced(cluster, args.seconds)
-            })
-        },
-    )?;
-    let answered = match answered.load(Ordering::Relaxed) {
-        0 => String::new(),
-        count => format!("   {count} answered"),
-    };
-    let memory = format!("memory {before:.0} MiB and {more:.0} more");
-    Ok(format!("{}   {memory}{answered}", turns.describe(what)))
-}
-
 impl Attack {
-    /// Runs the attack until `is_over`, and counts the successful answers.
-    async fn carry_out(
-        self,
-        cluster: &Cluster,
-        is_over: &AtomicBool,
-        answered: &AtomicU64,
-    ) -> Outcome<()> {
+    /// Runs the attack until the runtime ends, and counts the successful answers.
+    async fn carry_out(self, cluster: &Cluster, answered: &Arc<AtomicU64>) -> Outcome<()> {
         let (addr, target) = (cluster.client_addrs[0], cluster.target()?);
-        // Requests in progress at the end are dropped with the set.
-        let mut attackers = JoinSet::new();
-        let (answers, mut received) = tokio::sync::mpsc::unbounded_channel();
+        let mut held = Vec::new();
         match self {
             Self::Hold(count, bytes) => {
                 for _ in 0..count {
                     let mut stream = TcpStream::connect(addr).await?;
                     stream.write_all(bytes).await?;
-                    attackers.spawn(async move {
-                        std::future::pending::<()>().await;
-                        drop(stream);
-                    });
+                    held.push(stream);
                 }
             }
             Self::Flood(opening, more) => {
                 for _ in 0..FLOODS {
-                    attackers.spawn(flood(addr, opening, more));
+                    tokio::spawn(flood(addr, opening, more));
                 }
             }
             Self::Oversized => {
                 for _ in 0..FLOODS {
-                    attackers.spawn(ask_for_too_much(target.clone()));
+                    tokio::spawn(ask_for_too_much(target.clone()));
                 }
             }
             Self::Lists(count) => {
@@ -147,19 +123,42 @@ impl Attack {
                     if number % LISTS == LISTS - 1 {
                         connection = target.line(0).await?;
                     }
-                    let (list, connection, answers) =
-                        (list.clone(), connection.clone(), answers.clone());
-                    attackers.spawn(async move {
-                        while list.call(&connection).await.is_ok() && answers.send(()).is_ok() {}
+                    let (list, connection, answered) =
+                        (list.clone(), connection.clone(), answered.clone());
+                    tokio::spawn(async move {
+                        while list.call(&connection).await.is_ok() {
+                            answered.fetch_add(1, Ordering::Relaxed);
+                        }
                     });
                 }
             }
+            Self::Handshakes => {
+                let (addr, hello) = (cluster.tls_addrs[0], client_hello()?);
+                for _ in 0..HANDSHAKERS {
+                    tokio::spawn(begin_handshakes(addr, hello.clone(), answered.clone()));
+                }
+            }
         }
-        until(is_over).await;
-        while received.try_recv().is_ok() {
+        std::future::pending().await
+    }
+}
+
+/// The first message of a TLS client. Repeating it costs the client no computation.
+fn client_hello() -> Outcome<Vec<u8>> {
+    let config = ClientConfig::builder().with_root_certificates(RootCertStore::empty());
+    let (config, mut hello) = (Arc::new(config.with_no_client_auth()), Vec::new());
+    ClientConnection::new(config, "localhost".try_into()?)?.write_tls(&mut hello)?;
+    Ok(hello)
+}
+
+async fn begin_handshakes(addr: SocketAddr, hello: Vec<u8>, answered: Arc<AtomicU64>) {
+    loop {
+        let Ok(mut stream) = TcpStream::connect(addr).await else { continue };
+        // A handshake's answer begins like its request, unlike an alert. The unread rest makes
+        // the close a reset, which frees the client's port at once.
+        if stream.write_all(&hello).await.is_ok() && stream.read_u8().await.ok() == Some(hello[0]) {
             answered.fetch_add(1, Ordering::Relaxed);
         }
-        Ok(())
     }
 }
 

@@ -7,15 +7,12 @@ use quorate_tools::bench::Target;
 use quorate_tools::bench::watch::Watching;
 
 use super::behind::everything;
-use super::{beside, until};
+use super::{Effect, SETTLING, measure};
 use crate::Outcome;
 use crate::cli::StrainArgs;
 use crate::data::make_revisions;
-use crate::paced::{Turns, paced};
 use crate::servers::Cluster;
 
-/// Time in which the streams fill up before puts are measured.
-const SETTLING: Duration = Duration::from_secs(2);
 /// Number of streams per connection.
 const STREAMS: usize = 10;
 
@@ -23,33 +20,23 @@ pub(super) fn run(cluster: &Cluster, args: &StrainArgs) -> Outcome<Vec<String>> 
     make_revisions(cluster, args.revisions)?;
     let target = cluster.target()?;
     let are_stuck = AtomicBool::new(false);
-    let stay = async |is_over: &AtomicBool| {
+    let stay = async || {
         let opened = open_all(&target, args.watchers).await;
         // By then, the server has read and sent what it buffers for each of them.
         tokio::time::sleep(SETTLING).await;
         are_stuck.store(true, Ordering::Relaxed);
         let _held = opened?;
-        until(is_over).await;
-        Ok(())
+        std::future::pending().await
     };
-    let (turns, before, more) = Turns::take_with_memory(
-        cluster,
-        args.rounds,
-        || paced(cluster, args.seconds),
-        || {
-            are_stuck.store(false, Ordering::Relaxed);
-            beside(stay, || {
-                while !are_stuck.load(Ordering::Relaxed) {
-                    std::thread::sleep(Duration::from_millis(10));
-                }
-                paced(cluster, args.seconds)
-            })
-        },
-    )?;
-    let each = more * 1024.0 / args.watchers as f64;
+    let settle = || {
+        while !are_stuck.swap(false, Ordering::Relaxed) {
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    };
     let what = format!("{} stuck watchers", args.watchers);
-    let memory = format!("memory {before:.0} MiB and {more:.0} more, {each:.0} KiB each");
-    Ok(vec![format!("{}   {memory}", turns.describe(&what))])
+    let Effect { latencies, memory, growth_mib } = measure(cluster, args, &what, stay, settle)?;
+    let each = growth_mib * 1024.0 / args.watchers as f64;
+    Ok(vec![format!("{latencies}   {memory}, {each:.0} KiB each")])
 }
 
 async fn open_all(target: &Target, watchers: usize) -> Outcome<Vec<Watching>> {
