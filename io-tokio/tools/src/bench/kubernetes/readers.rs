@@ -14,10 +14,9 @@ use super::acknowledged::Revisions;
 use super::{ControlPlane, DISORDER, PREFIX, PREFIX_END};
 use crate::bench::watch::{Watching, watch_of};
 use crate::bench::{BenchRun, Connection, Stats, Target};
-use crate::client::key_after;
+use crate::client::{PAGE_KEYS, Pages, key_after};
 
-/// Objects in a page of a list, and in one without values.
-const PAGE_KEYS: i64 = 500;
+/// Objects in a page without values.
 const KEYS_ONLY_PAGE_KEYS: i64 = 10_000;
 /// Interval of pages, and of new leases for events.
 const TICK: Duration = Duration::from_secs(1);
@@ -130,25 +129,22 @@ impl<'a> Reader<'a> {
     /// Reads the pods page by page, for ever. After a compaction it goes on at a newer revision.
     pub(super) async fn list(mut self, pages: &RefCell<Stats>, bench_run: &BenchRun) {
         let shape = self.plane.shape;
-        let (first, range_end) = (shape.key(shape.nodes), shape.key(shape.objects()));
-        let start = RangeRequest { key: first, range_end, limit: PAGE_KEYS, ..Default::default() };
-        let (mut request, mut ticks) = (start.clone(), ticks(TICK));
+        let from = |key| Pages::new((key, shape.key(shape.objects())), 0, PAGE_KEYS);
+        let mut ticks = interval(TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            ticks.tick().await;
-            let called = Instant::now();
-            match self.range(request.clone()).await {
-                Ok(page) => {
-                    pages.borrow_mut().succeed(called.elapsed(), bench_run.begun().elapsed());
-                    if request.revision == 0 {
-                        request.revision = page.header.map_or(0, |header| header.revision);
+            let mut list = from(shape.key(shape.nodes));
+            while let Some(request) = list.request().cloned() {
+                ticks.tick().await;
+                let called = Instant::now();
+                match self.range(request.clone()).await {
+                    Ok(page) => {
+                        pages.borrow_mut().succeed(called.elapsed(), bench_run.begun().elapsed());
+                        list.advance(&page);
                     }
-                    match page.kvs.last().filter(|_| page.more) {
-                        Some(last) => request.key = key_after(&last.key),
-                        None => request = start.clone(),
-                    }
+                    Err(status) if status.code() == Code::OutOfRange => list = from(request.key),
+                    Err(status) => pages.borrow_mut().fail(&status),
                 }
-                Err(status) if status.code() == Code::OutOfRange => request.revision = 0,
-                Err(status) => pages.borrow_mut().fail(&status),
             }
         }
     }
@@ -183,10 +179,4 @@ impl<'a> Reader<'a> {
             }
         }
     }
-}
-
-fn ticks(period: Duration) -> tokio::time::Interval {
-    let mut ticks = interval(period);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    ticks
 }

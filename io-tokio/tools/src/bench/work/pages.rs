@@ -3,14 +3,13 @@
 
 use bytes::Bytes;
 use quorate_io_tokio::client::{CallService, Direct};
-use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use tonic::Status;
 
 use super::check_count;
 use crate::bench::Connection;
 use crate::bench::drive::{Step, Work};
-use crate::client::key_after;
+use crate::client;
 
 /// A client that lists a range over and over.
 pub struct Pages {
@@ -18,8 +17,8 @@ pub struct Pages {
     range: (Bytes, Bytes),
     keys: usize,
     page: usize,
-    /// The next page: its first key, the revision, and the number of remaining keys.
-    next: Option<(Bytes, i64, usize)>,
+    /// The unfinished list, and the number of its remaining keys.
+    next: Option<(client::Pages, usize)>,
 }
 
 impl Pages {
@@ -29,19 +28,13 @@ impl Pages {
     }
 
     async fn turn_over(&mut self) -> Result<(), Status> {
-        let first = || (self.range.0.clone(), 0, self.keys);
-        let (key, revision, left) = self.next.take().unwrap_or_else(first);
-        let (range_end, limit) = (self.range.1.clone(), self.page as i64);
-        let request = RangeRequest { key, range_end, limit, revision, ..RangeRequest::default() };
-        let answer = self.kv.range(request).await?.into_inner();
+        let first = || (client::Pages::new(self.range.clone(), 0, self.page as i64), self.keys);
+        let (mut list, left) = self.next.take().unwrap_or_else(first);
+        let request = list.request().expect("a finished list is not kept");
+        let answer = self.kv.range(request.clone()).await?.into_inner();
         check_count(answer.count as usize, left)?;
-        check_count(answer.kvs.len(), left.min(self.page))?;
-        let last = answer.kvs.last().filter(|_| answer.more);
-        let revision = match revision {
-            0 => answer.header.map_or(0, |header| header.revision),
-            revision => revision,
-        };
-        self.next = last.map(|last| (key_after(&last.key), revision, left - answer.kvs.len()));
+        check_count(list.advance(&answer).len(), left.min(self.page))?;
+        self.next = list.request().is_some().then_some((list, left - answer.kvs.len()));
         Ok(())
     }
 }
