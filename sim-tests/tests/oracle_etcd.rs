@@ -44,14 +44,12 @@ impl Drop for Etcd {
 
 impl Etcd {
     fn start() -> Self {
-        let port = || {
-            let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
-            listener.local_addr().expect("it is bound").port()
-        };
+        // Both ports are bound at once, so that they differ.
+        let ports = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("loopback has ports"));
+        let [endpoint, peer] =
+            ports.map(|it| format!("http://{}", it.local_addr().expect("bound")));
         let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("oracle-etcd");
         let _ = std::fs::remove_dir_all(&folder);
-        let (endpoint, peer) =
-            (format!("http://127.0.0.1:{}", port()), format!("http://127.0.0.1:{}", port()));
         let child = Command::new("etcd")
             .arg("--data-dir")
             .arg(&folder)
@@ -74,9 +72,8 @@ impl Etcd {
         u64::try_from(self.started.elapsed().as_nanos()).expect("the test ends within centuries")
     }
 
-    /// Runs `etcdctl`. Returns its protobuf output if it succeeded.
-    fn ctl(&self, arguments: &[&str], input: &str) -> Option<Vec<u8>> {
-        let mut child = Command::new("etcdctl")
+    fn spawn_ctl(&self, arguments: &[&str]) -> Child {
+        Command::new("etcdctl")
             .env("ETCDCTL_API", "3")
             .args(["--endpoints", &self.endpoint, "-w", "protobuf"])
             .args(arguments)
@@ -84,7 +81,12 @@ impl Etcd {
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()
-            .expect("etcdctl is installed");
+            .expect("etcdctl is installed")
+    }
+
+    /// Runs `etcdctl`. Returns its protobuf output if it succeeded.
+    fn ctl(&self, arguments: &[&str], input: &str) -> Option<Vec<u8>> {
+        let mut child = self.spawn_ctl(arguments);
         let mut stdin = child.stdin.take().expect("it is piped");
         stdin.write_all(input.as_bytes()).expect("etcdctl reads");
         drop(stdin);
@@ -104,19 +106,12 @@ impl Etcd {
 
     /// All changes so far, from a watch of all keys.
     fn changes(&self, newest: i64) -> Vec<Changes> {
-        let mut watch = Command::new("etcdctl")
-            .env("ETCDCTL_API", "3")
-            .args(["--endpoints", &self.endpoint, "-w", "protobuf"])
-            .args(["watch", "--rev", "1", "--prefix", ""])
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("etcdctl is installed");
+        let mut watch = self.spawn_ctl(&["watch", "--rev", "1", "--prefix", ""]);
         std::thread::sleep(Duration::from_secs(2));
         watch.kill().expect("it is our child");
         let printed = watch.wait_with_output().expect("it is our child").stdout;
         // Concatenated protobuf messages decode as one merged message.
-        let told = pb::WatchResponse::decode(printed.as_slice()).expect("etcdctl prints frames");
+        let merged = pb::WatchResponse::decode(printed.as_slice()).expect("etcdctl prints frames");
         let revision = |event: &quorate_proto::mvccpb::Event| {
             event.kv.as_ref().expect("every event has a key").mod_revision
         };
@@ -124,7 +119,7 @@ impl Etcd {
             revision: revision(&events[0]),
             events: events.to_vec(),
         };
-        let changes = told.events.chunk_by(|a, b| revision(a) == revision(b)).map(of_revision);
+        let changes = merged.events.chunk_by(|a, b| revision(a) == revision(b)).map(of_revision);
         let changes: Vec<Changes> = changes.collect();
         assert_eq!(changes.last().map(|it| it.revision), Some(newest));
         changes
