@@ -8,7 +8,8 @@
 //!
 //! A start uses it to read the key metadata, or all records of a store without it: reading rows
 //! (verifying, decompressing) takes longer than processing them. The state keeps this snapshot
-//! until something newer is stored. If no threads can be started, the scan runs without them.
+//! until something newer is stored. A scan reads its first rows itself, so a small table costs no
+//! threads and no pieces. If no threads can be started, the whole scan runs without them.
 //!
 //! Deliberately absent: pieces of equal size. If the keys are distributed unevenly, one reader
 //! works while the others wait, and the scan takes as long as with one.
@@ -24,6 +25,8 @@ use bytes::{Bytes, BytesMut};
 use quorate_core::error::StorageFault;
 use quorate_core::storage::{IsUpcoming, RecordsKey, StateRead, Table, leading_number};
 
+/// Rows that a scan reads itself. A few keys can span all pieces, as the IDs of leases do.
+const DIRECT_ROWS: usize = 2_048;
 /// Maximum number of reader threads.
 const READERS_MAX: usize = 4;
 /// Maximum number of batches that a reader is ahead of the scan.
@@ -41,13 +44,14 @@ const PIECES_MAX: u64 = 8_192;
 pub struct ReadAhead {
     snapshot: Arc<dyn StateRead>,
     readers: usize,
+    direct_rows: usize,
 }
 
 impl ReadAhead {
     /// Wraps `snapshot`, with one reader per CPU, up to four.
     pub fn new(snapshot: Arc<dyn StateRead>) -> Self {
         let readers = thread::available_parallelism().map_or(1, usize::from).min(READERS_MAX);
-        Self { snapshot, readers }
+        Self { snapshot, readers, direct_rows: DIRECT_ROWS }
     }
 }
 
@@ -71,6 +75,16 @@ impl StateRead for ReadAhead {
         until: &[u8],
         visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
     ) -> Result<(), StorageFault> {
+        let (mut rows, mut rest) = (0, None);
+        self.snapshot.scan(table, from, until, &mut |key, value| {
+            if rows == self.direct_rows {
+                rest = Some(key.to_vec());
+                return ControlFlow::Break(());
+            }
+            rows += 1;
+            visit(key, value)
+        })?;
+        let Some(from) = rest.as_deref() else { return Ok(()) };
         let range = Range { snapshot: &*self.snapshot, table, from, until };
         let pieces = range.pieces();
         thread::scope(|scope| {
@@ -286,13 +300,19 @@ impl Batch {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicU32, Ordering};
+
     use quorate_core::storage::{Rows, Write};
 
     use super::*;
 
     const COUNT: u32 = 5_000;
 
-    /// A snapshot with a fixed number of readers, whatever the number of CPUs.
+    /// Reads all but two rows ahead, with a fixed number of readers, whatever the number of CPUs.
+    fn ahead(snapshot: impl StateRead + 'static) -> ReadAhead {
+        ReadAhead { snapshot: Arc::new(snapshot), readers: 3, direct_rows: 2 }
+    }
+
     fn snapshot() -> ReadAhead {
         let mut rows = Rows::default();
         for table in [Table::Key, Table::Lease] {
@@ -302,7 +322,7 @@ mod tests {
             };
             rows.write(&(0..COUNT).map(write).collect::<Vec<_>>());
         }
-        ReadAhead { snapshot: Arc::new(rows), readers: 3 }
+        ahead(rows)
     }
 
     /// The keys of a scan that stops after `most` of them.
@@ -340,7 +360,7 @@ mod tests {
         };
         let mut rows = Rows::default();
         rows.write(&keys.iter().map(write).collect::<Vec<_>>());
-        (ReadAhead { snapshot: Arc::new(rows), readers: 3 }, keys)
+        (ahead(rows), keys)
     }
 
     fn keys_of(snapshot: &dyn StateRead, from: &[u8], until: &[u8]) -> Vec<Bytes> {
@@ -386,38 +406,59 @@ mod tests {
 
     #[test]
     fn scan_stops_when_the_visitor_stops() {
-        assert_eq!(scan(&snapshot(), 0, &[], 3), [0, 1, 2]);
+        for most in 1..=4 {
+            assert_eq!(scan(&snapshot(), 0, &[], most), [0, 1, 2, 3][..most]);
+        }
+    }
+
+    /// Counts scans, and fails those that reach the end of their range if it is torn.
+    struct Observed {
+        rows: Arc<dyn StateRead>,
+        scans: AtomicU32,
+        is_torn: bool,
+    }
+
+    impl StateRead for Observed {
+        fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StorageFault> {
+            self.rows.get(table, key)
+        }
+
+        fn scan(
+            &self,
+            table: Table,
+            from: &[u8],
+            until: &[u8],
+            visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
+        ) -> Result<(), StorageFault> {
+            self.scans.fetch_add(1, Ordering::Relaxed);
+            let mut flow = ControlFlow::Continue(());
+            self.rows.scan(table, from, until, &mut |key, value| {
+                flow = visit(key, value);
+                flow
+            })?;
+            if self.is_torn && flow.is_continue() { Err(StorageFault::new("torn")) } else { Ok(()) }
+        }
+    }
+
+    #[test]
+    fn few_keys_that_lie_far_apart_take_one_scan() {
+        let (ReadAhead { snapshot: rows, .. }, keys) = numbered([1, 1 << 40, 1 << 62]);
+        let observed = Arc::new(Observed { rows, scans: 0.into(), is_torn: false });
+        assert_eq!(keys_of(&ReadAhead::new(observed.clone()), &[], &[]), keys);
+        assert_eq!(observed.scans.load(Ordering::Relaxed), 1);
     }
 
     #[test]
     fn fault_is_reported_after_the_preceding_rows() {
-        struct Torn(Rows);
-
-        impl StateRead for Torn {
-            fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StorageFault> {
-                self.0.get(table, key)
-            }
-
-            fn scan(
-                &self,
-                table: Table,
-                from: &[u8],
-                until: &[u8],
-                visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-            ) -> Result<(), StorageFault> {
-                self.0.scan(table, from, until, visit)?;
-                Err(StorageFault::new("torn"))
-            }
+        for count in [0, 5] {
+            let (ReadAhead { snapshot: rows, .. }, keys) = numbered(0..count);
+            let snapshot = ahead(Observed { rows, scans: 0.into(), is_torn: true });
+            let mut seen = 0;
+            let scanned = snapshot.scan(Table::Key, &[], &[], &mut |_, _| {
+                seen += 1;
+                ControlFlow::Continue(())
+            });
+            assert_eq!((scanned.unwrap_err().what.as_str(), seen), ("torn", keys.len()));
         }
-
-        let mut rows = Rows::default();
-        rows.write(&[Write { table: Table::Key, key: "a".into(), value: Some("1".into()) }]);
-        let snapshot = ReadAhead { snapshot: Arc::new(Torn(rows)), readers: 2 };
-        let mut seen = 0;
-        let scanned = snapshot.scan(Table::Key, &[], &[], &mut |_, _| {
-            seen += 1;
-            ControlFlow::Continue(())
-        });
-        assert_eq!((scanned.unwrap_err().what.as_str(), seen), ("torn", 1));
     }
 }
