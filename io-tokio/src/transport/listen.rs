@@ -295,10 +295,12 @@ impl Connections {
             threads.next().spawn(async move {
                 let _permit = permit;
                 let from = arrived.from();
+                // Boxed, so that the task does not keep the memory of a handshake.
+                let entry = Box::pin(policy.let_in(arrived.open(), from, pending, &set.permits));
                 let known = tokio::select! {
                     biased;
                     _ = stop.wait_for(|is_over| *is_over) => return,
-                    known = policy.let_in(arrived.open(), from, pending, &set.permits) => known,
+                    known = entry => known,
                 };
                 if let Some(KnownConnection { io, head, other_side }) = known {
                     // Errors of a connection concern only its client.
@@ -350,10 +352,11 @@ async fn serve_known(
         found = tokio::time::timeout(SILENCE_MAX, sniff(&mut io, &mut head)) => found??,
     };
     let io = FilteredIo::new(io, head);
+    // Boxed, so that a connection takes only the memory of its own protocol.
     match is_http2 {
-        true => serve_http2(io, other_side, port, stop).await,
+        true => Box::pin(serve_http2(io, other_side, port, stop)).await,
         false if !port.options().has_http1 => Ok(()),
-        false => serve_http1(io, other_side, port, stop).await,
+        false => Box::pin(serve_http1(io, other_side, port, stop)).await,
     }
 }
 
