@@ -8,6 +8,7 @@
 //! let peer = Peer { id, name: "m1".into(), peer_urls: vec!["http://m1:2380".into()] };
 //! let mut config = Config::default();
 //! (config.member, config.bootstrap) = (id, vec![peer]);
+//! config.boot = 1_800_000_000_000; // The wall clock, in milliseconds.
 //! let mut replica = Replica::open(&config, Default::default(), LogContents::default(), Time(0))?;
 //!
 //! // The replica writes nothing itself: it asks its shell to persist the cluster's first entry.

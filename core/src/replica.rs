@@ -101,6 +101,7 @@ impl Replica {
         log: LogContents,
         now: Time,
     ) -> Result<Self, StorageFault> {
+        config.check()?;
         let mut node = Node::open(config, &stored, log)?;
         let is_from_etcd = config.log_is_from_etcd || !config.etcd_members.is_empty();
         if config.newcomers_need_snapshot || is_from_etcd {

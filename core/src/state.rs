@@ -176,6 +176,7 @@ impl State {
         snapshot: Arc<dyn StateRead>,
         now: Time,
     ) -> Result<Self, StorageFault> {
+        config.check()?;
         let replicated = ReplicatedState::open(config, Arc::clone(&snapshot))?;
         let Progress { metadata, digest } = &replicated.progress;
         let integrity =

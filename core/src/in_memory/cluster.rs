@@ -37,10 +37,13 @@ pub struct Cluster<R = Replica, S = State> {
     route: Route,
     /// Packets in flight, by their time of arrival.
     network: BTreeMap<Time, Vec<Packet>>,
+    /// The highest token or stream of any crashed member. A restart continues after it.
+    calls: u64,
 }
 
 impl Cluster {
     /// Starts a new cluster of the members 1 to `size`. `adjust` may change each one's settings.
+    /// Settings that a member refuses cause a panic, here and in [`start`](Cluster::start).
     pub fn new(size: u64, adjust: impl Fn(&mut Config)) -> Self {
         Self::with_machines(size, adjust, Shell::open)
     }
@@ -53,9 +56,10 @@ where
 {
     /// Like [`new`](Cluster::new), with other machines, or with wrappers that observe the machines.
     pub fn with_machines(size: u64, adjust: impl Fn(&mut Config), open: Open<R, S>) -> Self {
-        let (now, configs, running, crashed, isolated, network) = Default::default();
+        let (now, configs, running, crashed, isolated, network, calls) = Default::default();
         let route = Box::new(|_: &Packet| Some(Duration::ZERO));
-        let mut cluster = Self { now, open, configs, running, crashed, isolated, route, network };
+        let mut cluster =
+            Self { now, open, configs, running, crashed, isolated, route, network, calls };
         let peer =
             |id| Peer { id, name: format!("m{id}"), peer_urls: vec![format!("http://m{id}:2380")] };
         let peers: Vec<Peer> = (1..=size).map(MemberId).map(peer).collect();
@@ -81,7 +85,11 @@ where
 
     /// Stops a member at once, if it runs. Returns its disk, which a test may change.
     pub fn crash(&mut self, id: MemberId) -> &mut Disk {
-        self.crashed.extend(self.running.remove(&id).map(|member| (id, member.disk)));
+        self.assert_known(id);
+        if let Some(member) = self.running.remove(&id) {
+            self.calls = self.calls.max(member.calls);
+            self.crashed.insert(id, member.disk);
+        }
         self.crashed.entry(id).or_default()
     }
 
@@ -92,6 +100,7 @@ where
         // The IDs of proposals count up from this number, and must differ between runs.
         config.boot += 1 << 20;
         let mut member = open(config, disk, now)?;
+        member.calls = self.calls;
         member.settle();
         self.running.insert(id, member);
         Ok(())
@@ -104,6 +113,7 @@ where
 
     /// Loses all messages from and to a member.
     pub fn isolate(&mut self, id: MemberId) {
+        self.assert_known(id);
         self.isolated.insert(id);
     }
 
@@ -174,7 +184,7 @@ where
 
     /// Makes a request at a member, and lets time pass until it is answered.
     pub fn call(&mut self, id: MemberId, request: Request) -> Result<Response, Refusal> {
-        let token = self.running.get_mut(&id).ok_or(Refusal::Stopped)?.request(request);
+        let token = self.callee(id)?.request(request);
         self.await_answer(id, |outbox| outbox.responses.remove(&token))
     }
 
@@ -186,10 +196,24 @@ where
 
     /// Reads a key linearizably: the value is that of the last acknowledged write, or a newer one.
     pub fn get(&mut self, id: MemberId, key: &str) -> Result<Option<Bytes>, Refusal> {
-        let token = self.running.get_mut(&id).ok_or(Refusal::Stopped)?.read();
+        let member = self.callee(id)?;
+        if key.is_empty() {
+            return Err(Refusal::EmptyKey);
+        }
+        let token = member.read();
         let view = self.await_answer(id, |outbox| outbox.reads.remove(&token))?;
         let found = view.kv().get(key.as_bytes()).map_err(|_| Refusal::Corrupt)?;
         Ok(found.map(|record| record.value))
+    }
+
+    /// A mistyped ID must not turn a test's fault into nothing.
+    fn assert_known(&self, id: MemberId) {
+        assert!(self.configs.contains_key(&id), "member {id} was never started");
+    }
+
+    fn callee(&mut self, id: MemberId) -> Result<&mut Shell<R, S>, Refusal> {
+        self.assert_known(id);
+        self.running.get_mut(&id).filter(|it| !it.has_stopped()).ok_or(Refusal::Stopped)
     }
 
     fn await_answer<T>(
@@ -199,7 +223,10 @@ where
     ) -> Result<T, Refusal> {
         // A member that runs reports a timeout itself, long before this limit.
         let limit = 4 * self.config(id).request_timeout();
-        let answer = self.advance_until(limit, |cluster| take(&mut cluster.member(id).outbox));
+        let answer = self.advance_until(limit, |cluster| {
+            let member = cluster.member(id);
+            take(&mut member.outbox).or(member.has_stopped().then_some(Err(Refusal::Stopped)))
+        });
         answer.unwrap_or(Err(Refusal::Stopped))
     }
 

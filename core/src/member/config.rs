@@ -1,14 +1,19 @@
 //! A member's configuration, fixed while it is open.
 
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::ApplyRules;
 use crate::config::{AutoCompaction, Peer};
+use crate::error::StorageFault;
 use crate::ids::{ClusterId, MemberId};
 use crate::limits::ANSWER_BYTES_MAX;
 use crate::tight_limits::TightLimits;
 use crate::time::Duration;
+
+/// Bound of the timers of consensus, far below the point at which their multiples overflow.
+const TIMER_MAX: Duration = Duration::from_secs(365 * 86_400);
 
 /// A member's identity, timing and limits. Shared by both machines.
 #[derive(Clone, Debug)]
@@ -26,7 +31,11 @@ pub struct Config {
     pub bootstrap: Vec<Peer>,
     /// Seed of this member's random numbers: random in production, the simulator's in tests.
     pub seed: u64,
-    /// Differs at each start of this member: wall-clock milliseconds at start.
+    /// The wall-clock milliseconds at this start. Set it at every start of a member.
+    ///
+    /// The IDs of proposals count up from 256 times this number, and must never repeat: an old
+    /// entry would answer a new request, whose write is then lost. A shell without a wall clock
+    /// must therefore raise this number by more than one for each 256 proposals of the last run.
     pub boot: u64,
     /// One tick of raft's clock.
     pub heartbeat_interval: Duration,
@@ -134,6 +143,20 @@ impl Config {
     /// The defaults for that member of that cluster.
     pub fn of(member: MemberId, cluster: ClusterId) -> Self {
         Self { member, cluster, ..Self::default() }
+    }
+
+    /// Refuses timers that would always be due, or would overflow.
+    pub(crate) fn check(&self) -> Result<(), StorageFault> {
+        let timers = [
+            ("heartbeat_interval", self.heartbeat_interval),
+            ("election_timeout", self.election_timeout),
+        ];
+        match timers.into_iter().find(|(_, time)| time.is_zero() || *time > TIMER_MAX) {
+            Some((name, time)) => Err(StorageFault::new(format!(
+                "the setting {name} is {time:?}, but must be above zero and at most a year"
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// Ticks of raft's clock in one election timeout.

@@ -99,7 +99,7 @@ fn other_inputs_round_trip() {
     let cancel = pb::WatchCancelRequest { watch_id: 7 };
     let union = pb::watch_request::RequestUnion::CancelRequest(cancel);
     let message = pb::WatchRequest { request_union: Some(union) };
-    check([
+    let inputs = [
         StateInput::Read { token: Token(7) },
         StateInput::StreamOpened { stream, frame_bytes_max: usize::MAX },
         StateInput::StreamMessage { stream, who: Err(Refusal::NoLeader), message },
@@ -133,7 +133,20 @@ fn other_inputs_round_trip() {
         StateInput::Memory(Memory::Short),
         StateInput::Memory(Memory::Out),
         StateInput::EtcdMembers { members },
-    ]);
+    ];
+    // A variant whose tag is missing from the list in `Event` compiles, but is lost.
+    let name = |input: &StateInput| match input {
+        StateInput::FromReplica(message) => message.name(),
+        other => other.name(),
+    };
+    let tested: Vec<_> = inputs.iter().map(name).collect();
+    let all = StateInput::NAMES.iter().chain(ToState::NAMES);
+    let others: Vec<_> = all.copied().filter(|name| !tested.contains(name)).collect();
+    assert!(
+        others.iter().all(|it| ["Request", "FromReplica", "Installed"].contains(it)),
+        "{others:?}"
+    );
+    check(inputs);
     assert_eq!(Action::of(&StateInput::Installed { snapshot }), None);
 }
 

@@ -35,7 +35,7 @@ impl Hub {
         let member = self.header.member.get();
         let random = sample(self.seed, Domain::Watch as u64, member, stream.get());
         let tenth = u64::try_from(self.progress_interval.as_nanos() / 10).unwrap_or(u64::MAX);
-        self.progress_interval + Duration::from_nanos(sample_below(tenth, random))
+        self.progress_interval.saturating_add(Duration::from_nanos(sample_below(tenth, random)))
     }
 
     /// Starts the stream's timer if a watch wants notifications.

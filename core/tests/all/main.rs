@@ -7,6 +7,7 @@
 mod concurrency_property;
 mod concurrency_scripts;
 mod etcd_entries;
+mod in_memory;
 mod lease_property;
 mod lease_scripts;
 mod member_outputs;
