@@ -62,7 +62,7 @@ impl Kind {
         }
     }
 
-    /// Whether the caller gets a new token before each call.
+    /// Whether the caller has a token from after the last change of users, roles or authentication.
     fn is_fresh(who: &str) -> bool {
         !["-", "wrong", "gone", "ended", "expired"].contains(&who)
     }
@@ -173,10 +173,13 @@ struct Comparison {
     sides: [Side; 2],
     differences: Vec<String>,
     cells: usize,
+    /// Users whose tokens are still fresh.
+    logged_in: BTreeSet<String>,
 }
 
 impl Comparison {
-    fn ask(&mut self, row: &str) {
+    /// Returns whether etcd has done it.
+    fn ask(&mut self, row: &str) -> bool {
         let [etcd, ours] = answer_both(&mut self.sides, row);
         if std::env::var_os("QUORATE_AUTH_TABLE_TELL").is_some() {
             eprintln!("{row}\n    {etcd}");
@@ -186,6 +189,18 @@ impl Comparison {
         if etcd != ours && !is_silence {
             self.differences.push(format!("{row}\n  etcd: {etcd}\n  ours: {ours}"));
         }
+        let is_done = etcd.starts_with("OK");
+        if is_done && ["> user ", "> role ", "> auth "].iter().any(|it| row.contains(it)) {
+            self.logged_in.clear();
+        }
+        is_done
+    }
+
+    /// A login is slower than most calls, so it is repeated only when its token may be invalid.
+    fn log_in(&mut self, who: &str) {
+        if !self.logged_in.contains(who) && self.ask(&format!("-> login {who} pw")) {
+            self.logged_in.insert(who.to_owned());
+        }
     }
 
     /// Makes the call of one row as one user.
@@ -193,13 +208,12 @@ impl Comparison {
         let fill = |words: &str| words.replace("{me}", who).replace("{n}", &count.to_string());
         for step in &row.before {
             if step.starts_with("root> ") {
-                // The previous step may have invalidated a signed token.
-                self.ask("-> login root pw");
+                self.log_in("root");
             }
             self.ask(&fill(step));
         }
         if Kind::is_fresh(who) {
-            self.ask(&format!("-> login {who} pw"));
+            self.log_in(who);
         }
         self.ask(&format!("{who}> {}", fill(row.asks)));
         for side in &self.sides {
@@ -212,7 +226,7 @@ impl Comparison {
 fn compare(kind: Kind) {
     let etcd_program = reference_etcd::find();
     let dir = tempfile::TempDir::new().expect("a directory");
-    let mut flags = vec!["--bcrypt-cost=4".to_owned()];
+    let mut flags = vec!["--bcrypt-cost=4".to_owned(), "--auth-token-ttl=3600".to_owned()];
     if kind == Kind::Signed {
         let secret = dir.path().join("secret");
         std::fs::write(&secret, SECRET).expect("room");
@@ -221,7 +235,8 @@ fn compare(kind: Kind) {
     }
     let both = reference_etcd::start_both(&etcd_program, &flags);
     let sides = both.each_ref().map(|cluster| Side::new(cluster.members[0].client));
-    let mut all = Comparison { sides, differences: Vec::new(), cells: 0 };
+    let mut all =
+        Comparison { sides, differences: Vec::new(), cells: 0, logged_in: BTreeSet::new() };
     for row in begin() {
         all.ask(&row);
     }

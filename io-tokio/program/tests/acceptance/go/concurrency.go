@@ -72,7 +72,7 @@ func elections(ctx context.Context, c *clientv3.Client) {
 
 // aLostSession has lost its lease: it reports that, and its lock is free.
 func aLostSession(ctx context.Context, c *clientv3.Client) {
-	lost := must(concurrency.NewSession(c, concurrency.WithTTL(2)))
+	lost := must(concurrency.NewSession(c, concurrency.WithTTL(6)))
 	check(concurrency.NewMutex(lost, "lost").Lock(ctx))
 	lost.Orphan()
 	next := must(concurrency.NewSession(c))

@@ -90,7 +90,7 @@ async function leases(client) {
   await lease.revoke();
   assert.equal(await client.get("l").exists(), false);
 
-  const short = client.lease(1, { autoKeepAlive: false });
+  const short = client.lease(6, { autoKeepAlive: false });
   const { header } = await short.put("s").value("v");
   const from = Number(header.revision) + 1;
   const watcher = client.watch().key("s").startRevision(String(from)).watcher();
@@ -98,9 +98,9 @@ async function leases(client) {
   await watcher.cancel();
   await assert.rejects(short.keepaliveOnce(), EtcdLeaseInvalidError);
 
-  const kept = client.lease(2);
+  const kept = client.lease(9);
   await kept.put("k").value("v");
-  await sleep(4000);
+  await sleep(11000);
   assert.equal(await client.get("k").string(), "v");
   await client.leaseClient.leaseRevoke({ ID: await kept.grant() });
   const [error] = await once(kept, "lost");

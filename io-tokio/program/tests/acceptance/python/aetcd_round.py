@@ -89,7 +89,7 @@ async def leases(client):
     assert (await lease.refresh()).TTL == 600
     await lease.revoke()
     assert await client.get(b"l") is None
-    short = await client.lease(1)
+    short = await client.lease(6)
     revision = (await client.put(b"s", b"v", lease=short)).header.revision
     gone = await client.watch_once(b"s", timeout=DEADLINE, start_revision=revision + 1)
     assert gone.kind == "DELETE"

@@ -117,7 +117,7 @@ def leases(client):
     assert [answer.TTL for answer in lease.refresh()] == [600]
     lease.revoke()
     assert client.get("l") == (None, None)
-    short = client.lease(1)
+    short = client.lease(6)
     client.put("s", "v", lease=short)
     deadline = time.monotonic() + DEADLINE
     while client.get("s")[0] is not None:
@@ -140,7 +140,7 @@ def state(client):
 def locks(client):
     # If the lock is taken, this client fails with a TypeError: it uses tenacity in a way that no
     # version for current Pythons supports. Calls that do not wait work.
-    first, second = client.lock("lock", ttl=60), client.lock("lock", ttl=2)
+    first, second = client.lock("lock", ttl=60), client.lock("lock", ttl=6)
     assert first.acquire() is True
     assert (first.is_acquired(), second.is_acquired()) == (True, False)
     assert [answer.TTL for answer in first.refresh()] == [60]

@@ -97,7 +97,7 @@ def leases(client):
     assert lease.refresh() == 600
     assert lease.revoke() is True
     assert client.get("l") == []
-    short = client.lease(1)
+    short = client.lease(6)
     client.put("s", "v", lease=short)
     [(_, meta)] = client.get("s", metadata=True)
     revision = int(meta["mod_revision"])

@@ -8,7 +8,7 @@ from patroni.dcs import get_dcs
 from steps import DEADLINE, ask, host_and_port, run
 
 # TTL of a silent leader, in seconds.
-TTL = 5
+TTL = 10
 
 
 def node(name, urls, ttl=TTL):
