@@ -101,3 +101,19 @@ fn the_whole_workspace_is_looked_at() {
         assert!(files.contains(&root.join(file)), "{file}");
     }
 }
+
+#[test]
+fn tuned_profile_undoes_each_exception_of_the_release_profile() {
+    let manifest = std::fs::read_to_string(root().join("Cargo.toml")).expect("people write text");
+    let table = |name: &str| {
+        let lines = manifest.lines().skip_while(|line| *line != name).skip(1);
+        lines.take_while(|line| !line.starts_with('[')).collect::<Vec<_>>()
+    };
+    let (release, tuned) = (table("[profile.release.package]"), table("[profile.tuned]"));
+    let keys: Vec<_> = release.iter().filter_map(|line| line.split_once(" = ")).collect();
+    assert!(!keys.is_empty());
+    for (key, _) in keys {
+        let best = if key.ends_with(".opt-level") { 3 } else { 1 };
+        assert!(tuned.contains(&format!("package.{key} = {best}").as_str()), "{key}");
+    }
+}
