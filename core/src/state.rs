@@ -181,7 +181,6 @@ impl State {
         let Progress { metadata, digest } = &replicated.progress;
         let integrity =
             Integrity::load(snapshot.as_ref(), DigestHistory::from((metadata.index, *digest)))?;
-        let timeout = config.request_timeout();
         let hub = Hub::new(watch::HubConfig {
             cluster: config.cluster,
             member: config.member,
@@ -206,7 +205,7 @@ impl State {
             membership_changes: Changes::default(),
             transfers: Transfers::new(),
             followers: Followers::default(),
-            read_queue: ReadQueue::new(timeout),
+            read_queue: ReadQueue::new(config.request_timeout()),
             confirmed: None,
             single_member: SingleMember::default(),
             lease_askers: BTreeMap::new(),

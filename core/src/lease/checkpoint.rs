@@ -33,7 +33,8 @@ impl Checkpoints {
     /// Starts without leases.
     pub(super) fn new(interval: Duration) -> Self {
         Self {
-            interval,
+            // A checkpoint that is due again at once would never let its pass end.
+            interval: interval.max(Duration::from_nanos(1)),
             due: BTreeSet::new(),
             times: BTreeMap::new(),
             in_flight: BTreeMap::new(),
