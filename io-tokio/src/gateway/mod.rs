@@ -140,11 +140,12 @@ impl Gateway {
         if route.is_client_streaming {
             let messages =
                 input::messages(input::pieces(body), route.takes, converter, bytes_max, arrival);
-            return self.call(route, metadata, messages).await;
+            return Box::pin(self.call(route, metadata, messages)).await;
         }
         let text = input::read_all(body, bytes_max, arrival).await?;
         let message = converter.read(route.takes, text).await?;
-        self.call(route, metadata, stream::iter([message])).await
+        // Boxed, so that a body that never arrives does not hold the memory of a call.
+        Box::pin(self.call(route, metadata, stream::iter([message]))).await
     }
 
     /// The converter for the messages of a call with this metadata.

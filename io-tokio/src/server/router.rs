@@ -86,6 +86,7 @@ impl<G: Grpc, P: HttpResponder> Router for Port<G, P> {
 }
 
 impl<G, P: HttpResponder> Port<G, P> {
+    /// The answers are boxed: each HTTP/1 connection has room for this future from its start.
     async fn route(&self, request: Request<Incoming>) -> Response<Body> {
         if let Some(page) = redirection(&request) {
             // A client that still sends its body would not see the answer.
@@ -96,12 +97,12 @@ impl<G, P: HttpResponder> Port<G, P> {
         }
         let path = request.uri().path();
         if let Some(etcd) = self.etcd.as_ref().filter(|_| EtcdPages::owns(path)) {
-            return etcd.answer(request).await;
+            return Box::pin(etcd.answer(request)).await;
         }
         match (&self.gateway, &self.console, &self.pages) {
-            (Some(gateway), ..) if Gateway::owns(path) => gateway.answer(request).await,
-            (_, Some(console), _) if Console::owns(path) => console.answer(request).await,
-            (.., Some(pages)) => pages.answer(request).await.map(Body::new),
+            (Some(gateway), ..) if Gateway::owns(path) => Box::pin(gateway.answer(request)).await,
+            (_, Some(console), _) if Console::owns(path) => Box::pin(console.answer(request)).await,
+            (.., Some(pages)) => Box::pin(pages.answer(request)).await.map(Body::new),
             (.., None) => {
                 let mut answer = Response::new(Body::empty());
                 *answer.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
