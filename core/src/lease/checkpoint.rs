@@ -15,6 +15,9 @@ use crate::time::{Duration, Time, Wake};
 /// Minimum time between two entries with checkpoints.
 const ENTRY_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Shortest time between two checkpoints of a lease. With none, a pass would never end.
+const INTERVAL_MIN: Duration = Duration::from_millis(1);
+
 /// When leases are to be checkpointed.
 #[derive(Debug)]
 pub(super) struct Checkpoints {
@@ -33,8 +36,7 @@ impl Checkpoints {
     /// Starts without leases.
     pub(super) fn new(interval: Duration) -> Self {
         Self {
-            // A checkpoint that is due again at once would never let its pass end.
-            interval: interval.max(Duration::from_nanos(1)),
+            interval: interval.max(INTERVAL_MIN),
             due: BTreeSet::new(),
             times: BTreeMap::new(),
             in_flight: BTreeMap::new(),

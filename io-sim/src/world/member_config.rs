@@ -56,7 +56,7 @@ pub fn config_of(plan: &Plan, number: usize) -> Config {
     config.election_timeout = Duration::from_millis(shape.election_ms);
     config.snapshot_count = snapshot_count;
     config.snapshot_catchup_entries = catchup_entries;
-    config.lease_checkpoint_interval = Duration::from_millis(fault_profile.checkpoint_ms.max(1));
+    config.lease_checkpoint_interval = Duration::from_millis(fault_profile.checkpoint_ms);
     config.watch_progress_interval = Duration::from_millis(fault_profile.progress_ms);
     if shape.token_ms > 0 {
         config.token_ttl = Duration::from_millis(shape.token_ms);
