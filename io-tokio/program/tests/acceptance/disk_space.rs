@@ -237,20 +237,21 @@ fn background_merge_waits_for_space() {
         store.write(Batch { writes: keys.iter().map(row).collect(), ..Batch::default() })?;
         store.sync()
     };
-    write(&mut store, &Vec::from_iter(1..=29)).expect("a write");
-    // This row stays in the buffer, so the defragmentation waits until all rows are in files.
+    let is_table = |path: &Path| path.parent().is_some_and(|it| it.ends_with("tables"));
+    let is_large = |path: &Path| path.metadata().is_ok_and(|it| it.len() > 2_200_000);
+    let write_file = |store: &mut Store, keys: &[u8]| {
+        let before = files(folder);
+        write(store, keys).expect("a write");
+        let is_new = |it: &PathBuf| is_table(it) && is_large(it) && !before.contains(it);
+        wait_for("a new file", || files(folder).iter().any(is_new));
+    };
+    write_file(&mut store, &Vec::from_iter(1..=29));
+    // This row stays in a new buffer, so the defragmentation waits until all rows are in files.
     write(&mut store, &[30]).expect("a write");
     store.defragment()(CompactionPriority::AtOnce).expect("there is room");
     store.release().expect("a write");
-    let is_table = |path: &Path| path.parent().is_some_and(|it| it.ends_with("tables"));
-    let is_large = |path: &Path| path.metadata().is_ok_and(|it| it.len() > 2_200_000);
     // Each write leaves a file that overlaps the large one. The store merges four such files.
-    for _ in 0..3 {
-        let before = files(folder);
-        write(&mut store, &[1, 30]).expect("a write");
-        let is_new = |it: &PathBuf| is_table(it) && is_large(it) && !before.contains(it);
-        wait_for("a new file", || files(folder).iter().any(is_new));
-    }
+    (0..3).for_each(|_| write_file(&mut store, &[1, 30]));
     disk.fill_until(15 * MIB);
     write(&mut store, &[1, 30]).expect("a write");
     wait_for("a merge", || disk.free_bytes() < 8 * MIB);
