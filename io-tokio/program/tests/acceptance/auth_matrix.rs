@@ -189,6 +189,8 @@ impl Comparison {
         if etcd != ours && !is_silence {
             self.differences.push(format!("{row}\n  etcd: {etcd}\n  ours: {ours}"));
         }
+        // Both servers would agree, whatever the caller's permissions.
+        assert!(!etcd.contains("space exceeded"), "{row}: an earlier row has left its alarm");
         let is_done = etcd.starts_with("OK");
         if is_done && ["> user ", "> role ", "> auth "].iter().any(|it| row.contains(it)) {
             self.logged_in.clear();
