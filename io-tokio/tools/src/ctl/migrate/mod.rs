@@ -193,7 +193,12 @@ async fn act(
             session.send(within, &MemberPromoteRequest { id }).await?;
         }
         Step::Remove(id) => {
-            session.send(within, &MemberRemoveRequest { id }).await?;
+            // The removed member itself may stop before it has answered.
+            let others = survey.voters().filter(|it| it.id != id && it.status.is_some());
+            let other = others.max_by_key(|it| it.is_leader());
+            let other = other.ok_or_else(|| refused("no other member answers".into()))?;
+            let client = session.client().await?.at(&other.url);
+            client.send_once(within, &MemberRemoveRequest { id }).await?;
         }
         Step::MoveLeader { ref from, to: target_id } => {
             let client = session.client().await?.at(from);
