@@ -92,7 +92,7 @@ fn read_version(flavour: Flavour, path: &Path) -> Outcome<String> {
     Ok(format!("{line}  ({})", path.display()))
 }
 
-/// What each member of a cluster has.
+/// The special equipment of a cluster's members.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Setup {
     Usual,
