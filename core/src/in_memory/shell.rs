@@ -37,7 +37,7 @@ pub struct Shell<R = Replica, S = State> {
 
 impl Shell {
     /// Opens a member. The state comes first, because it knows how far the store has got.
-    /// The disk must be this member's own, and [`Config::boot`] must be new.
+    /// The disk must be this member's own, and [`Config::boot`] must have risen by its rule.
     pub fn open(config: &Config, disk: Disk, now: Time) -> Result<Self, StorageFault> {
         let state = State::open(config, disk.store.clone(), now)?;
         let replica = Replica::open(config, state.snapshot_metadata(), disk.log.clone(), now)?;
