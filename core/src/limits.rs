@@ -34,8 +34,9 @@ pub const STREAM_MESSAGES_BYTES_MAX: usize = 4 << 20;
 pub const RECENT_REVISIONS_MAX: usize = 1_000;
 /// Bytes of keys and values in those revisions.
 pub const RECENT_BYTES_MAX: usize = 4 << 20;
-/// Bytes of keys and values after which a catch-up slice reads no further revision.
-pub const CATCH_UP_BYTES_MAX: usize = 256 << 10;
+/// Bytes of keys and values after which a catch-up slice reads no further revision. A stream that
+/// is not read holds three slices beyond [`STREAM_BYTES_MAX`]: one in its queue, and two in HTTP/2.
+pub const CATCH_UP_BYTES_MAX: usize = 128 << 10;
 /// Like [`CATCH_UP_BYTES_MAX`], while other requests are served: a write may wait for a slice.
 pub const CATCH_UP_SMALL_BYTES_MAX: usize = 32 << 10;
 /// Records in a catch-up slice while other requests are served.

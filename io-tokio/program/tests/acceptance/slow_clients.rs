@@ -9,7 +9,7 @@ use crate::support::api::{Api, WatchStream, channel, watch_all};
 use crate::support::{Cluster, Member, let_pass};
 
 /// Maximum memory for a stream whose client does not read: its buffer, one more slice of events,
-/// and the same frame twice while it is sent, decoded and encoded.
+/// and two encoded frames that wait to be sent.
 const STREAM_BYTES_MAX: u64 = 5 << 18;
 /// Maximum memory for a range stream: a chunk, and the previous one encoded; at most four megabytes
 /// each.
@@ -21,9 +21,12 @@ const PUTS: usize = 1_500;
 const LIVE_PUTS: usize = 150;
 
 fn filled() -> Cluster {
-    let cluster = Cluster::start_steady(1, &[]);
+    let mut cluster = Cluster::start_steady(1, &[]);
     let pair = |number: usize| (format!("k{number:05}"), vec![number as u8; VALUE_BYTES]);
     cluster.members[0].api().put_each((0..PUTS).map(pair));
+    // Memory that the puts have freed would hide what the streams take.
+    cluster.members[0].return_freed_memory();
+    cluster.members[0].restart();
     cluster
 }
 

@@ -219,6 +219,11 @@ impl Member {
         self.start();
     }
 
+    /// Makes its next process return freed memory at once, so that it occupies only what it holds.
+    pub(crate) fn return_freed_memory(&mut self) {
+        self.env.push(("MIMALLOC_PURGE_DELAY".into(), "0".into()));
+    }
+
     /// A new client of it, without TLS.
     pub(crate) fn api(&self) -> Api {
         Api::new(self.client)

@@ -31,7 +31,7 @@ use crate::support::api::Api;
 use crate::support::files::MIB;
 use crate::support::secured::Pki;
 use crate::support::wire::Exchange;
-use crate::support::{free_addr, in_time, is_quick, let_pass, wait_for, wait_for_async};
+use crate::support::{Member, free_addr, in_time, is_quick, let_pass, wait_for, wait_for_async};
 
 /// The initial window of HTTP/2.
 const WINDOW: u32 = 65_535;
@@ -263,9 +263,7 @@ const ARRIVING: u64 = PARTS * 3 / 2;
 
 #[test]
 fn unfinished_messages_share_a_memory_limit() {
-    // The allocator returns freed memory at once, so a member occupies only what it holds.
-    let exposed =
-        Exposed::start_with(3, |it| it.env.push(("MIMALLOC_PURGE_DELAY".into(), "0".into())));
+    let exposed = Exposed::start_with(3, Member::return_freed_memory);
     let half = Bytes::from([&[0], &ANNOUNCED.to_be_bytes()[..], &vec![7; SENT]].concat());
     let send = async |target| {
         let mut puts = JoinSet::new();
