@@ -137,9 +137,10 @@ fn no_answer_is_empty_during_a_partition_and_all_return() {
 #[test]
 fn withdrawn_instances_leave_at_once_and_killed_ones_after_a_bounded_time() {
     for cluster in both() {
-        let tools = Tools::new(&cluster);
         for (flags, ttl, signal) in [("", 60, Signal::TERM), ("--preserve-for 2s", 2, Signal::KILL)]
         {
+            // A state file of the last round would show the instances before they have registered.
+            let tools = Tools::new(&cluster);
             let discover = tools.discover(flags);
             let registers = [1, 2, 3]
                 .map(|n| tools.start(&format!("register {WEB} 192.0.2.{n} --ttl {ttl}"), &[]));
