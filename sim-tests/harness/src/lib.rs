@@ -88,7 +88,9 @@ pub fn require_own_process() {
         return;
     }
     let mut command = Command::new(env::current_exe().expect("this program has a path"));
-    command.args(["--exact", "--color=never", current_test()]).env(OWN_PROCESS, "1");
+    // Idle workers of the harness would be ending while the test looks at its process.
+    command.args(["--test-threads=1", "--exact", "--color=never", current_test()]);
+    command.env(OWN_PROCESS, "1");
     let output = command.output().expect("this program can be started");
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(output.status.success() && text.contains(" 1 passed;"), "{}: {text}", output.status);

@@ -189,8 +189,6 @@ async fn cluster_leaves_no_trace_in_its_process() {
     require_own_process();
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: Some(1_000), ..limit }).unwrap();
-    // The C library installs handlers of its own with the first thread.
-    std::thread::spawn(|| ()).join().unwrap();
     let before = process_state();
     let mut cluster = Cluster::start(3).await.unwrap();
     cluster.restart(1).await.unwrap();
