@@ -341,11 +341,11 @@ impl Running {
     /// applied ones in the store, and waiting calls fail because the server is stopping. Blocking.
     /// If a loop does not end in time, because its disk hangs, returns the name of that loop.
     pub fn stop(self, timeout: Duration) -> Result<(), &'static str> {
-        let deadline = Instant::now() + timeout;
+        let begun = Instant::now();
         for RunningLoop { name, started, stop } in self.loops {
             stop();
             while !started.is_finished() {
-                if Instant::now() >= deadline {
+                if begun.elapsed() >= timeout {
                     return Err(name);
                 }
                 thread::sleep(Duration::from_millis(1));

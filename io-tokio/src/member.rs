@@ -63,7 +63,7 @@ use crate::test_points;
 use crate::transport::peers::{self, Chunks, Peers, SharedCheck, Snapshots};
 use crate::transport::{Dialer, IoThreads};
 
-/// How long the loops may take to stop.
+/// How long the loops may take to stop, if the process ends with them.
 const STOP_MAX: Duration = Duration::from_millis(900);
 
 /// How a member is opened, beyond its settings.
@@ -71,6 +71,9 @@ const STOP_MAX: Duration = Duration::from_millis(900);
 pub(crate) struct Opening {
     /// Time for which to wait for a data directory that is in use; `None` for no limit.
     pub(crate) lock_timeout: Option<Duration>,
+    /// Whether the process outlives the member. A loop that was left behind would then go on
+    /// writing to a directory that is no longer locked.
+    pub(crate) is_embedded: bool,
     /// Size of the log's files, if not the usual one.
     pub(crate) segment_bytes: Option<u64>,
     /// See [`Config::stands_first`].
@@ -177,13 +180,14 @@ pub(crate) fn open_at(
     let stopped = runtime.spawn(async move { others.run(&check, losses, checked).await });
     let ended = Box::pin(until_end(running.fatal(), stopped, OtherHistory::within(dir.member())));
     let backup = backup.transpose().map_err(|error| format!("cannot start a thread: {error}"))?;
-    let stop = Box::new(move || close(running, backup, dir));
+    let within = if opening.is_embedded { Duration::MAX } else { STOP_MAX };
+    let stop = Box::new(move || close(running, backup, dir, within));
     Ok(Member { core, peers, inbound, ended, stop })
 }
 
 /// Stops the loops, then the backup of their last changes. The lock is let go of last.
-fn close(running: Running, backup: Option<backup::Running>, dir: DataDir) {
-    if let Err(name) = running.stop(STOP_MAX) {
+fn close(running: Running, backup: Option<backup::Running>, dir: DataDir, within: Duration) {
+    if let Err(name) = running.stop(within) {
         warn!(thread = name, "a loop did not stop in time");
     }
     drop((backup, dir));

@@ -135,6 +135,7 @@ impl Builder {
         Ok(Launch {
             opening: Opening {
                 lock_timeout: Some(LOCK_TIMEOUT),
+                is_embedded: true,
                 segment_bytes: reserved.folder.as_ref().map(|_| temporary::SEGMENT_BYTES),
                 ..Opening::default()
             },

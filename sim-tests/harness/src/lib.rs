@@ -17,6 +17,7 @@
 
 mod capture;
 
+use std::ffi::OsStr;
 use std::fmt::Display;
 use std::fs::File;
 use std::io::Write as _;
@@ -84,13 +85,18 @@ pub fn missing(reason: impl Display) -> ! {
 /// in a test that sends signals to its process, inspects it, or expects that a closed socket or
 /// file is free: a process that another test starts holds a copy of each for a moment.
 pub fn require_own_process() {
+    require_own_process_with(&[]);
+}
+
+/// Like [`require_own_process`], and that process has these environment variables.
+pub fn require_own_process_with(variables: &[(&str, &OsStr)]) {
     if env::var_os(OWN_PROCESS).is_some() {
         return;
     }
     let mut command = Command::new(env::current_exe().expect("this program has a path"));
     // Idle workers of the harness would be ending while the test looks at its process.
     command.args(["--test-threads=1", "--exact", "--color=never", current_test()]);
-    command.env(OWN_PROCESS, "1");
+    command.env(OWN_PROCESS, "1").envs(variables.iter().copied());
     let output = command.output().expect("this program can be started");
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(output.status.success() && text.contains(" 1 passed;"), "{}: {text}", output.status);

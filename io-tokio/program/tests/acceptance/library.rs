@@ -1,21 +1,24 @@
 //! The library: members and clusters inside this process.
 
-use std::fs;
 use std::net::TcpListener;
+use std::path::PathBuf;
+use std::pin::pin;
 use std::time::Duration;
+use std::{env, fs};
 
 use log::LevelFilter;
 use quorate::{Builder, Cluster, Error, Server, Stopped};
 use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::{MemberRemoveRequest, PutRequest, RangeRequest};
-use quorate_test_harness::require_own_process;
+use quorate_test_harness::{require_own_process, require_own_process_with};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tempfile::TempDir;
 use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::support::assert_eventually;
+use crate::support::held::Held;
 
 async fn connect(endpoint: &str) -> Result<Channel, tonic::transport::Error> {
     Endpoint::from_shared(endpoint.to_owned()).unwrap().connect().await
@@ -55,6 +58,27 @@ async fn data_directory_outlives_its_member_and_is_locked() {
     drop(server);
     assert!(connect(&endpoint).await.is_err());
     builder.start().await.unwrap();
+}
+
+#[test]
+async fn member_with_a_slow_disk_keeps_its_directory_until_it_has_stopped() {
+    const POINTS: &str = "QUORATE_TEST_POINTS";
+    let folder = TempDir::new().unwrap();
+    require_own_process_with(&[(POINTS, folder.path().as_os_str())]);
+    let builder = Server::builder().data_dir(folder.path());
+    let server = builder.clone().start().await.unwrap();
+    put(&server.endpoints()[0], "kept").await.unwrap();
+    let store = Held::at(PathBuf::from(env::var_os(POINTS).unwrap()).join("measure-disk"));
+    store.wait_until_reached();
+
+    // The program would give up on its store in less than this time.
+    let mut shutdown = pin!(server.shutdown());
+    let early = timeout(Duration::from_secs(3), &mut shutdown).await;
+    drop(store);
+    assert!(early.is_err(), "{early:?}");
+    assert_eq!(shutdown.await, Stopped::Requested);
+    let server = builder.start().await.unwrap();
+    assert_eq!(get(&server.endpoints()[0], false).await, "kept");
 }
 
 #[test]

@@ -12,7 +12,7 @@ use super::wait_for;
 pub(crate) struct Held(PathBuf);
 
 impl Held {
-    pub(super) fn at(file: PathBuf) -> Self {
+    pub(crate) fn at(file: PathBuf) -> Self {
         // An earlier hold of the same point may have left it.
         fs::remove_file(file.with_extension("reached")).ok();
         fs::write(&file, "").expect("a folder of ours");
