@@ -203,6 +203,12 @@ impl ConnectionPolicy {
     }
 }
 
+/// Whether the client closed the connection. A client that has unread bytes closes with a reset.
+fn has_left(error: &io::Error) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+    matches!(error.kind(), UnexpectedEof | ConnectionReset | BrokenPipe)
+}
+
 /// A connection that is being admitted.
 struct Handshake<'a> {
     policy: &'a ConnectionPolicy,
@@ -273,11 +279,11 @@ impl Handshake<'_> {
             acceptor.read_tls(&mut &*head)?;
         }
         let hello = self.pending.wait_for(LazyConfigAcceptor::new(acceptor, io)).await;
-        let hello =
-            hello.ok_or(HandshakeError::Left(NO_ROOM))?.map_err(|error| match error.kind() {
-                io::ErrorKind::UnexpectedEof => HandshakeError::Left(CLOSED),
-                _ => HandshakeError::Refused { server_name: String::new(), why: explain(&error) },
-            })?;
+        let hello = hello.ok_or(HandshakeError::Left(NO_ROOM))?;
+        let hello = hello.map_err(|error| match has_left(&error) {
+            true => HandshakeError::Left(CLOSED),
+            false => HandshakeError::Refused { server_name: String::new(), why: explain(&error) },
+        })?;
         let server_name = hello.client_hello().server_name().unwrap_or_default().to_owned();
         let refused =
             |why: String| HandshakeError::Refused { server_name: server_name.clone(), why };
@@ -292,11 +298,9 @@ impl Handshake<'_> {
         };
         let accepted = self.pending.wait_for(accepting).await;
         let accepted = accepted.ok_or(HandshakeError::Left(NO_ROOM))?;
-        let stream = accepted.map_err(|error| match error.kind() {
-            io::ErrorKind::UnexpectedEof => {
-                HandshakeError::Left("the client closed it during the TLS handshake")
-            }
-            _ => refused(explain(&error)),
+        let stream = accepted.map_err(|error| match has_left(&error) {
+            true => HandshakeError::Left("the client closed it during the TLS handshake"),
+            false => refused(explain(&error)),
         })?;
         let leaf = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
         let leaf = leaf.map(|leaf| leaf.clone().into_owned());

@@ -10,7 +10,7 @@ use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore};
 
 use crate::support::secured::Pki;
-use crate::support::{Cluster, let_pass};
+use crate::support::{Cluster, let_pass, require_quorate, wait_for_some};
 
 /// The attacker keeps this many connections of each kind. Together they are more than the member
 /// lets wait.
@@ -49,6 +49,28 @@ fn half_open_handshakes_starve_no_client() {
         assert_eq!(watch.next_lines(3), ["PUT", "a", value.as_str()]);
     }
     assert_eq!(ctl.run(&["put", "a", "calm"]), "OK\n");
+}
+
+/// A client that closes with unread bytes sends a reset, as a killed member does.
+#[test]
+fn client_that_leaves_during_its_handshake_is_not_logged_as_rejected() {
+    require_quorate();
+    let pki = Pki::new();
+    let cluster = Cluster::start_with(1, &pki.options().and(&["--log-level=debug"]));
+    let (member, hello) = (&cluster.members[0], client_hello());
+    for bytes in [&hello[..40], &hello] {
+        let mut stream = TcpStream::connect(member.client).unwrap();
+        stream.write_all(bytes).unwrap();
+        if bytes == hello {
+            stream.peek(&mut [0]).unwrap();
+        }
+        let from = format!("\"remote-addr\":\"{}\"", stream.local_addr().unwrap());
+        drop(stream);
+        let is_about_it = |line: &&str| line.contains(&from) && line.ends_with('}');
+        let line =
+            wait_for_some(&from, || member.log().lines().find(is_about_it).map(String::from));
+        assert!(line.contains("closed a connection before its first request"), "{line}");
+    }
 }
 
 /// The first message of a TLS client.
