@@ -24,6 +24,8 @@ const SHELLS: [&str; 7] = ["sh", "ash", "bash", "busybox", "dash", "ksh", "zsh"]
 const USER_SWITCHES: [&str; 2] = ["su", "runuser"];
 /// Time in which a start script may end by itself, after the server that got a stop signal.
 const SCRIPT_GRACE: Duration = Duration::from_secs(1);
+/// Time in which the reader of a pipe may end by itself, after the last writer.
+const READER_GRACE: Duration = Duration::from_secs(5);
 
 /// The status of a process.
 struct Status {
@@ -176,12 +178,25 @@ pub(super) async fn terminate_next() {
         // A reader may have inherited its own pipe as an output.
         signalled = tree.find(|_| true, |_| false);
     }
+    let readers = tree.find(is_reader, |_| false);
     send(&signalled, Signal::TERM);
     while signalled.iter().any(|it| test_kill_process(*it).is_ok()) {
         sleep(END_INTERVAL).await;
     }
-    // A reader gets time for the last lines.
     sleep(END_INTERVAL).await;
+    let _ = timeout(READER_GRACE, wait_for_last_lines(&readers)).await;
+}
+
+/// Waits for the end of those readers whose writers are gone. A busy disk may hold them up.
+async fn wait_for_last_lines(readers: &[Pid]) {
+    let is_any_left = || {
+        let tree = Tree::read();
+        let alone = tree.find(|it| !it.is_zombie && !it.is_reader(&tree.all), |_| false);
+        alone.iter().any(|it| readers.contains(it))
+    };
+    while !readers.is_empty() && is_any_left() {
+        sleep(END_INTERVAL).await;
+    }
 }
 
 /// Sends a signal to each descendant, once. Most of them are in `group`.
@@ -233,15 +248,22 @@ fn send(processes: &[Pid], signal: Signal) {
     }
 }
 
-/// Kills all descendants of this subreaper, and reaps them.
-pub(super) async fn kill_all() {
+/// Kills all descendants of this subreaper, and reaps them. Returns the raw status of `command`,
+/// which may be dying of an earlier signal.
+pub(super) async fn kill_all(command: Option<Pid>) -> Option<i32> {
+    let mut found = None;
     let kill = async {
         while let Ok(ended) = wait(WaitOptions::NOHANG) {
-            if ended.is_none() {
-                send(&descendants(), Signal::KILL);
-                sleep(KILL_INTERVAL).await;
+            match ended {
+                Some((id, status)) if Some(id) == command => found = Some(status.as_raw()),
+                Some(_) => {}
+                None => {
+                    send(&descendants(), Signal::KILL);
+                    sleep(KILL_INTERVAL).await;
+                }
             }
         }
     };
     let _ = timeout(KILL_TIMEOUT, kill).await;
+    found
 }

@@ -134,7 +134,7 @@ impl Service {
         let _ = supervisor.wait().await;
         if self.is_supervisor_killed {
             warn!("the command's supervisor was killed; killing all processes of the command");
-            processes::kill_all().await;
+            processes::kill_all(None).await;
         }
         // The kernel kills what outlives the first process, such as a helper of an entry script.
         let stop_helpers = async {

@@ -99,8 +99,8 @@ async fn run(socket: &str, words: &[OsString]) -> io::Result<()> {
             },
         }
     }
-    kill_all().await;
-    let killed = command.map(|_| child::code_of_signal(Signal::KILL.as_raw()));
+    let status = kill_all(command).await.unwrap_or(Signal::KILL.as_raw());
+    let killed = command.map(|_| child::exit_code(ExitStatus::from_raw(status)));
     let _ = register.write_all(&[killed.as_slice(), &[0]].concat()).await;
     Ok(())
 }

@@ -130,7 +130,8 @@ fn server_gets_one_sigterm_and_is_awaited_however_it_was_started() {
 
 #[test]
 fn reader_of_the_log_outlives_the_server() {
-    for script in ["exec > >(cat >out); exec sh server", "sh server | cat >out"] {
+    let slow = "sh server | { cat >held; sleep 0.3; cat held >out; }";
+    for script in ["exec > >(cat >out); exec sh server", "sh server | cat >out", slow] {
         let host = Host::new();
         host.tools.write("server", &format!("trap \"echo last\" EXIT{SERVER}"));
         let register = host.register("", &format!("exec bash -c '{script}'"));
