@@ -10,7 +10,8 @@
 //!
 //! Invariants
 //! - No client is served before this member's attributes are committed and it knows a leader.
-//! - A shutdown takes less than one and a half seconds, unless the log is not read.
+//! - A shutdown takes less than one and a half seconds, unless the log is not read. An embedded
+//!   member also waits for its disk.
 //!
 //! See etcd v3.7.1 `server/embed/etcd.go`
 
@@ -156,7 +157,7 @@ impl<'a> MemberServer<'a> {
         };
         if how == Some(Stop::Orderly) {
             lifecycle_log::log_end(self.settings, "closing");
-            hand_over(&core).await;
+            hand_over(&core, self.settings.election_timeout).await;
         }
         if how != Some(Stop::Abrupt) {
             connections.drain(DRAIN_MAX).await;
@@ -351,7 +352,7 @@ async fn follow_removal(core: &CoreHandle, connections: &Connections) {
 }
 
 /// Transfers leadership, if this member leads and another voter exists.
-async fn hand_over(core: &CoreHandle) {
+async fn hand_over(core: &CoreHandle, election_timeout: Duration) {
     let leader = || core.with_facts(|facts| facts.role.leader).unwrap_or(MemberId(0));
     let (own, before) = (core.with_facts(|facts| facts.member), leader());
     if !core.with_facts(|facts| facts.role.is_leader) {
@@ -375,7 +376,10 @@ async fn hand_over(core: &CoreHandle) {
     let since = Instant::now();
     core.transfer_leadership(None);
     let given = core.until(|facts| !facts.role.is_leader);
-    match tokio::time::timeout(TRANSFER_MAX, given).await {
+    // Raft itself gives a transfer up after an election timeout.
+    let is_patient = crate::test_points::is_set("patient-handover");
+    let within = if is_patient { election_timeout } else { TRANSFER_MAX };
+    match tokio::time::timeout(within, given).await {
         Ok(()) => info!(
             "local-member-id" = %own, "old-leader-member-id" = %before,
             "new-leader-member-id" = %leader(), took = show_duration(since.elapsed()),

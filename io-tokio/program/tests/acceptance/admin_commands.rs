@@ -36,6 +36,7 @@ type Step = (&'static str, Part);
 use Part::{All, Columns, Json, Lines, Until};
 
 use crate::members::move_leader;
+use crate::support::api::let_all_catch_up;
 use crate::support::ctl::Ctl;
 use crate::support::{self, Cluster, Options, assert_eventually, let_pass, reference_etcd};
 
@@ -180,6 +181,9 @@ impl Fixture {
             self.wait_for_storage(line.trim_matches(['(', ')']));
             return String::new();
         }
+        if line.starts_with("endpoint hashkv") {
+            let_all_catch_up(&self.cluster);
+        }
         let words = self.placeholders();
         let actual = |word: &str| {
             let word = word.to_owned();
@@ -214,8 +218,10 @@ impl Fixture {
             if let Ok(decimal) = decimal {
                 output = output.replace(&decimal, &name);
             }
-            // Some messages pad IDs to 16 digits, and one ID in 16 is shorter.
-            output = output.replace(&format!("  {name}"), &format!(" {name}"));
+            // Some messages pad IDs to 16 digits, and an ID may be shorter by several.
+            while output.contains(&format!("  {name}")) {
+                output = output.replace(&format!("  {name}"), &format!(" {name}"));
+            }
         }
         part.ordered(&output)
     }

@@ -13,7 +13,13 @@ use crate::support::{self, Cluster, reference_etcd};
 
 /// A real etcd cluster of this size, with some contents.
 fn etcd(size: usize) -> Cluster {
-    let cluster = Cluster::start_program(&reference_etcd::find(), size, &["--bcrypt-cost=4"]);
+    etcd_with(size, &[])
+}
+
+/// Like `etcd`, with more flags.
+fn etcd_with(size: usize, flags: &[&str]) -> Cluster {
+    let flags = [&["--bcrypt-cost=4"], flags].concat();
+    let cluster = Cluster::start_program(&reference_etcd::find(), size, &flags);
     BlockingClient::new(cluster.members[0].client).fill();
     cluster
 }
@@ -92,7 +98,8 @@ fn stopped_member_is_adopted_in_place() {
 
 #[test]
 fn entries_that_only_the_log_has_are_adopted() {
-    let mut cluster = etcd(1);
+    // etcd would otherwise commit its database every 100 ms, perhaps just before the kill.
+    let mut cluster = etcd_with(1, &["--backend-batch-interval=1h"]);
     let client = BlockingClient::new(cluster.members[0].client);
     let (before, members) = (client.contents(), client.members());
     (0..20).for_each(|number| client.put(&format!("late/{number}")));
@@ -127,7 +134,8 @@ fn entries_that_only_the_log_has_are_adopted() {
 
 #[test]
 fn three_member_cluster_is_adopted() {
-    let mut cluster = etcd(3);
+    // No call is repeated, so a slow disk must not cause an election.
+    let mut cluster = etcd_with(3, &["--election-timeout=3000"]);
     let clients: Vec<BlockingClient> =
         cluster.members.iter().map(|m| BlockingClient::new(m.client)).collect();
     let (before, members) = (clients[0].contents(), clients[0].members());

@@ -17,6 +17,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::support::ctl::long_timeouts;
 use crate::support::files::{copy_folder, noise};
 use crate::support::offline::{Tool, ctl_all, outcome, restore_flags, text};
 use crate::support::s3::{KEYS, S3};
@@ -31,7 +32,13 @@ fn quorate(words: &[&str]) -> Result<String, String> {
 }
 
 fn quorate_with(variables: &[(&str, &str)], words: &[&str]) -> Result<String, String> {
-    outcome(Command::new(program()).env_clear().envs(variables.iter().copied()).args(words))
+    let mut command = Command::new(program());
+    command.env_clear().envs(variables.iter().copied()).args(words);
+    // The tools give a login only two seconds, and a call five.
+    if words.contains(&"--endpoints") {
+        command.envs(long_timeouts());
+    }
+    outcome(&mut command)
 }
 
 /// A backup, as the commands name it.

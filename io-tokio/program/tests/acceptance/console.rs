@@ -187,7 +187,8 @@ fn see_overview(browser: &mut Browser, cluster: &mut Cluster) {
 #[test]
 fn etcd_leader_is_shown_with_its_program_and_version() {
     let mut browser = Browser::start();
-    let (mut cluster, ctl) = crate::mixed::start_etcds(1);
+    // etcd must stay the leader.
+    let (mut cluster, ctl) = crate::mixed::start_etcds_with(1, &Options::steady(&[]));
     let (mut new, console) = (cluster.prepare_joiner(1), free_addr());
     new.replace_flag("console", "true");
     new.replace_flag("listen-metrics-urls", &format!("http://{console}"));

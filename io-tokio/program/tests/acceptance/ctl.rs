@@ -183,6 +183,10 @@ impl Side {
             };
             command.arg(word);
         }
+        // A login waits for the disk. Some other lines wait for the default timeouts to end.
+        if line.text.contains("--user") || line.text.contains("ETCDCTL_USER") {
+            command.envs(long_timeouts());
+        }
         command.envs(line.env.iter().cloned());
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().expect("the tool runs");

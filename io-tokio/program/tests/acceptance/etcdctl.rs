@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use crate::support::api::let_all_catch_up;
 use crate::support::ctl::Ctl;
 use crate::support::{Cluster, DEADLINE, assert_eventually};
 
@@ -385,6 +386,7 @@ fn lease_expires(ctl: &Ctl, _: &Cluster) {
 
 fn members_report_their_status(ctl: &Ctl, cluster: &Cluster) {
     put(ctl, "a", "1");
+    let_all_catch_up(cluster);
     let size = cluster.members.len();
     let list = ctl.json(&["member", "list"]);
     let mut found: Vec<(String, Value)> = Vec::new();

@@ -58,8 +58,9 @@ fn http_uses_separate_listeners_if_configured() {
     cluster.start_prepared();
     let member = &cluster.members[0];
     let grpc = member.client;
-    let log = member.log();
-    assert!(log.contains("\"traffic\":\"grpc\"") && log.contains("\"traffic\":\"http\""), "{log}");
+    // These lines follow the first one that says that the member is ready.
+    member.wait_for_log("\"traffic\":\"grpc\"");
+    member.wait_for_log("\"traffic\":\"http\"");
     assert_eq!(get(http, "/version").0, 200);
     assert_eq!(get(http, "/health").0, 200);
     let put = br#"{"key":"Zm9v","value":"YmFy"}"#;

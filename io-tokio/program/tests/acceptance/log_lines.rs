@@ -9,7 +9,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::support::api::leader_of;
+use crate::support::api::{leader_of, let_all_catch_up};
 use crate::support::ctl::Ctl;
 use crate::support::{Cluster, Member, Options, free_addr, program, reference_etcd, wait_for};
 
@@ -91,6 +91,8 @@ impl Scenario {
         wait_for("the outsider to give up", || outsider.has_ended());
         let mut new = self.joiner(3);
         let id = self.add(&new.name, new.peer);
+        // A new etcd ends if it asks a member that does not know it yet.
+        let_all_catch_up(&self.cluster);
         new.start();
         let run = |args: &[&str]| self.ctl.output(args).status.success();
         wait_for("the learner to catch up", || run(&["member", "promote", &id]));
@@ -124,6 +126,7 @@ impl Scenario {
         }
         // The leader hands over, so it goes first.
         let leader = leader_of(&self.cluster);
+        self.cluster.members[leader].hand_over_patiently();
         self.cluster.members[leader].stop();
         self.cluster.members[(leader + 1) % 3].stop();
         self.cluster.members[(leader + 2) % 3].stop();

@@ -12,7 +12,7 @@ use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use serde_json::Value;
 use tonic::Code;
 
-use crate::support::api::{Api, leader_of};
+use crate::support::api::{Api, leader_of, let_all_catch_up};
 use crate::support::ctl::Ctl;
 use crate::support::files::{SmallDisk, noise, used};
 use crate::support::held::has_test_points;
@@ -87,6 +87,7 @@ fn cluster_over_quota_can_be_recovered() {
         wait_for("the space comes back", || {
             status_of_all().iter().all(|one| one.db_size < QUOTA_BYTES / 4)
         });
+        let_all_catch_up(&cluster);
         assert!(status_of_all().iter().all(|one| one.errors.is_empty()));
     }
 }

@@ -275,6 +275,7 @@ fn log_explains_leader_changes_and_missing_quorum() {
     }
     cluster.start_prepared();
     let old = leader_of(&cluster);
+    cluster.members[old].hand_over_patiently();
     cluster.members[old].stop();
     cluster.members[old].wait_for_log("handed leadership to m");
     assert!(cluster.members[old].log().contains(": this member is shutting down"));

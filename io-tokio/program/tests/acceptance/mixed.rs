@@ -36,7 +36,7 @@ pub(crate) fn start_etcds(size: usize) -> (Cluster, Ctl) {
     start_etcds_with(size, &Options::default())
 }
 
-fn start_etcds_with(size: usize, options: &Options) -> (Cluster, Ctl) {
+pub(crate) fn start_etcds_with(size: usize, options: &Options) -> (Cluster, Ctl) {
     let etcd_program = reference_etcd::find();
     let mut cluster = Cluster::prepare(size, options);
     cluster.members.iter_mut().for_each(|member| member.program.clone_from(&etcd_program));

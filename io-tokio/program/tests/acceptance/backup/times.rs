@@ -122,10 +122,14 @@ fn times_that_a_clock_has_skipped_or_repeated_are_refused() {
     put_with_error("ahead", 7_200);
     let third = put_with_error("third", -3_600);
     // The clock goes back to just before that change, and passes its time again.
-    let since = (OffsetDateTime::now_utc() - third).whole_seconds();
-    put_with_error("again", -since - 3);
+    wait_for("a put that a slow disk does not delay beyond that time", || {
+        let since = (OffsetDateTime::now_utc() - third).whole_seconds();
+        put_with_error("again", -since - 3) < third
+    });
+    let again = member.api().get_at("k", 0).unwrap().kvs[0].mod_revision;
+    let offer = format!("use --rev {again}");
     let beyond = at(OffsetDateTime::now_utc() - Duration::from_secs(3_600 - 7));
-    let is_repeated = |it: String| it.contains("use --rev 4") && it.contains("use --rev 5");
+    let is_repeated = |it: String| it.contains("use --rev 4") && it.contains(&offer);
     wait_for("the time to come twice", || {
         backup.run("restore", &["--dry-run", &at(third)]).is_err_and(is_repeated)
     });
@@ -137,5 +141,5 @@ fn times_that_a_clock_has_skipped_or_repeated_are_refused() {
     assert_eq!(backup.restored(&[&at(first)]).unwrap(), "k=first");
     assert_eq!(backup.restored(&[&at(last)]).unwrap(), "k=last");
     let skipped = backup.restored(&[&at(began - Duration::from_secs(1_800))]).unwrap_err();
-    assert!(skipped.contains("a clock jumped") && skipped.contains("use --rev 5"), "{skipped}");
+    assert!(skipped.contains("a clock jumped") && skipped.contains(&offer), "{skipped}");
 }

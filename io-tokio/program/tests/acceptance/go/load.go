@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"crypto/tls"
 	"fmt"
 	"os"
 	"sync"
@@ -42,14 +41,12 @@ func aSteadyLoad(_ context.Context, client *clientv3.Client) {
 // anew runs do on a new connection, with the current files.
 func anew(do func(*clientv3.Client)) {
 	// While the files are replaced, key and certificate do not match for a moment.
-	for {
-		_, err := tls.LoadX509KeyPair(os.Getenv("CERT_FILE"), os.Getenv("KEY_FILE"))
-		if err == nil {
-			break
-		}
+	config, err := tlsConfig()
+	for err != nil {
 		time.Sleep(time.Millisecond)
+		config, err = tlsConfig()
 	}
-	client := connect(os.Args[1])
+	client := connectWith(os.Args[1], config)
 	defer client.Close()
 	do(client)
 }

@@ -66,11 +66,15 @@ func main() {
 }
 
 func connect(urls string) *clientv3.Client {
+	return connectWith(urls, must(tlsConfig()))
+}
+
+func connectWith(urls string, config *tls.Config) *clientv3.Client {
 	client, err := clientv3.New(clientv3.Config{
 		Endpoints:   strings.Split(urls, ","),
 		DialTimeout: stepMax,
 		Logger:      zap.NewNop(),
-		TLS:         tlsConfig(),
+		TLS:         config,
 		Username:    os.Getenv("USER_NAME"),
 		Password:    os.Getenv("USER_PASSWORD"),
 	})
@@ -79,15 +83,15 @@ func connect(urls string) *clientv3.Client {
 }
 
 // tlsConfig is nil without TLS.
-func tlsConfig() *tls.Config {
+func tlsConfig() (*tls.Config, error) {
 	authority := os.Getenv("CA_FILE")
 	if authority == "" {
-		return nil
+		return nil, nil
 	}
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM(must(os.ReadFile(authority)))
-	pair := must(tls.LoadX509KeyPair(os.Getenv("CERT_FILE"), os.Getenv("KEY_FILE")))
-	return &tls.Config{RootCAs: pool, Certificates: []tls.Certificate{pair}}
+	pair, err := tls.LoadX509KeyPair(os.Getenv("CERT_FILE"), os.Getenv("KEY_FILE"))
+	return &tls.Config{RootCAs: pool, Certificates: []tls.Certificate{pair}}, err
 }
 
 func ask(request string) {

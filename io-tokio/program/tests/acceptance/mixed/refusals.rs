@@ -1,6 +1,6 @@
 //! Mixed clusters that cannot work are refused, with the reason, before a member of Quorate votes.
 
-use std::fs::{self, File};
+use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -114,9 +114,12 @@ fn with_older_version(etcd: &Path, dir: &Path) -> (PathBuf, String) {
         _ => "3.6.10".to_owned(),
     };
     let copy = dir.join("older-etcd");
-    let mut sed = Command::new("sed");
+    // The shell opens the copy. A process that another test starts would inherit a file of ours,
+    // and a program that is open for writing cannot be run.
+    let mut sed = Command::new("sh");
+    sed.args(["-c", r#"exec sed "$0" "$1" >"$2""#]);
     sed.env("LC_ALL", "C").arg(format!("s/{}/{older}/g", version.replace('.', "[.]"))).arg(etcd);
-    assert!(sed.stdout(File::create(&copy).unwrap()).status().expect("sed runs").success());
+    assert!(sed.arg(&copy).status().expect("sed runs").success());
     fs::set_permissions(&copy, fs::Permissions::from_mode(0o755)).unwrap();
     (copy, older)
 }

@@ -59,6 +59,9 @@ fn lists_and_templates_know_the_data_centre() {
     far.put("db/a", r#"{"host":"192.0.2.3","port":80}"#);
     let discover = near.discover(FLAGS);
     expect_connected(&discover, [1, 1]);
+    // A login waits for the disk, and a remote cluster inherits no timeout.
+    let usual = near.read("west.env");
+    near.write("west.env", &format!("{usual}ETCDCTL_DIAL_TIMEOUT=3m\n"));
     let [db, web] = ["db.example.test, a, 192.0.2.3", "web.example.test, a, 192.0.2.1"];
     let served = format!("{db}:80, 10, 100, , west\n{web}:80, 10, 100, , east\n");
     assert_eq!(near.run(&format!("ctl services {FLAGS}")), served);
@@ -81,6 +84,7 @@ fn lists_and_templates_know_the_data_centre() {
     near.write("t", &calls.map(hosts).concat());
     near.run(&format!("render t once --once {FLAGS}"));
     assert_eq!(near.read("once"), "192.0.2.1@east 192.0.2.2@west ");
+    near.write("west.env", &usual);
     let _render = near.start(&format!("render t out {FLAGS}"), &[]);
     let expect = |text: &str| assert_eventually(&text.to_owned(), || near.read("out"));
     expect("192.0.2.1@east 192.0.2.2@west ");

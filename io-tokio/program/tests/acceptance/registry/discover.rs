@@ -43,7 +43,10 @@ fn no_query_fails_without_members_or_after_a_restart_without_them() {
     );
     assert!(answers.iter().all(|answer| *answer == ["192.0.2.7"]));
     let has_instance = |it| std::fs::read(it).is_ok_and(|it| it.windows(3).any(|it| it == b"192"));
-    wait_for("the state file", || files(tools.dir.path()).into_iter().any(has_instance));
+    // A temporary file has another name until it is synced.
+    let is_saved = |it: &std::path::PathBuf| it.to_string_lossy().contains("/services-");
+    let saved = || files(tools.dir.path()).into_iter().filter(is_saved);
+    wait_for("the state file", || saved().any(has_instance));
     // SIGKILL leaves it no time to save.
     drop(discover);
     let discover = tools.discover("");

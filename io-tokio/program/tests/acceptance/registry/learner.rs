@@ -5,6 +5,9 @@ use domain::base::iana::Rtype;
 use super::{CHEAP_PASSWORDS, Tools, WEB};
 use crate::support::{Cluster, Options, require_quorate};
 
+/// A login waits for the disks of both members, and by default gets only two seconds.
+const SLOW_LOGIN: &[&str] = &["--dial-timeout=3m"];
+
 #[test]
 fn learner_serves_watches_and_logins_only_with_the_flag() {
     require_quorate();
@@ -29,14 +32,16 @@ fn learner_serves_watches_and_logins_only_with_the_flag() {
     for tools in [&mut voter, &mut replica] {
         tools.log_in("root:new");
     }
-    let (discover, watch) = (replica.discover(""), replica.start("ctl watch k --rev 1", &[]));
+    let discover = replica.discover("");
+    let watch = replica.start("ctl watch k --rev 1", SLOW_LOGIN);
     discover.expect_metric("connected", 1);
     voter.put("web/b", r#"{"host":"192.0.2.2"}"#);
     voter.run("ctl put k v");
     discover.expect(WEB, Rtype::A, &["192.0.2.1", "192.0.2.2"]);
     assert_eq!(watch.next_lines(3), ["PUT", "k", "v"]);
     for line in ["ctl put k w", "ctl get k", "ctl lease grant 5"] {
-        assert!(replica.fail(line, &[]).contains("rpc not supported for learner"), "{line}");
+        let said = replica.fail(line, SLOW_LOGIN);
+        assert!(said.contains("rpc not supported for learner"), "{line}: {said}");
     }
     cluster.members[0].kill();
     discover.expect_metric("connected", 0);

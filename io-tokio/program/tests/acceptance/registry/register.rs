@@ -42,10 +42,8 @@ fn instance_returns_after_any_loss() {
             assert_eventually(&Some(value.clone()), || serde_json::from_str(&read()).ok());
         };
         expect_value();
-        assert_eq!(
-            tools.run("ctl services"),
-            format!("{WEB}, 192-0-2-7-8080, {ADDRESS}, 10, 7, zone=a=b\n")
-        );
+        let listed = format!("{WEB}, 192-0-2-7-8080, {ADDRESS}, 10, 7, zone=a=b\n");
+        assert_eventually(&listed, || tools.run("ctl services"));
         let lease = tools.run("ctl lease list").lines().last().unwrap().to_owned();
         for loss in [format!("lease revoke {lease}"), format!("del {key}"), format!("put {key} x")]
         {

@@ -298,8 +298,9 @@ async fn large_headers_and_slow_bodies_block_no_client() {
     let put = posted(server, "/v3/kv/put", "", r#"{"key":"YQ=="}"#).await;
     assert_eq!(put, (200, "{}".to_owned()));
     let large = spawn_blocking(move || {
-        let head = format!("POST /v3/kv/put HTTP/1.1\r\nx: {}\r\n\r\n", "x".repeat(1 << 20));
-        Exchange::raw(server, &head, b"").status()
+        // The server may refuse the header before all of it is sent.
+        let header = format!("x: {}\r\n\r\n", "x".repeat(1 << 20));
+        Exchange::raw(server, "POST /v3/kv/put HTTP/1.1\r\n", header.as_bytes()).status()
     });
     assert_eq!(large.await.unwrap(), 431);
     for byte in br#":"YQ=="}"# {

@@ -420,11 +420,12 @@ async fn new_snapshot_replaces_interrupted_one() {
     // sender knows of the first; then a new leader appears.
     let is_far = || b.snapshots.furthest.load(Ordering::Relaxed) >= 3;
     while !is_far() {
+        // A transfer is given up after too many attempts without progress. The report of the last
+        // transfer must stay, because its final attempt may be the one that got far.
+        lost.reports.try_recv().ok();
         let announce = raft(raftpb::MessageType::MsgSnap, 8);
         lost.send_snapshot(announce, rows.clone());
         wait_for_async("progress or a report", async || is_far() || !lost.reports.is_empty()).await;
-        // Too many attempts in a row without progress: the transfer is given up.
-        lost.reports.try_recv().ok();
     }
     let mut new = Member::new(3);
     new.set_peer(format!("http://{address}"));

@@ -303,6 +303,13 @@ pub(crate) fn agreed_state(cluster: &Cluster, first: usize) -> (Vec<KeyValue>, i
     state.expect("a cluster has members")
 }
 
+/// Waits until every member has applied all that is committed, also if it made no revision.
+pub(crate) fn let_all_catch_up(cluster: &Cluster) {
+    for member in &cluster.members {
+        wait_for("a linearizable read", || member.api().get_at("any", 0).is_ok());
+    }
+}
+
 /// Like `agreed_state`, and returns all changes that led to that state.
 pub(crate) fn agreed_changes(cluster: &Cluster) -> Changes {
     let (_, revision) = agreed_state(cluster, 0);

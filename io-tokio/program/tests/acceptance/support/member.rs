@@ -224,6 +224,12 @@ impl Member {
         self.env.push(("MIMALLOC_PURGE_DELAY".into(), "0".into()));
     }
 
+    /// Makes it wait for its successor at a shutdown as long as Raft does. The successor syncs its
+    /// vote first, and a busy disk may take longer for that than a shutdown allows.
+    pub(crate) fn hand_over_patiently(&self) {
+        fs::write(self.points.join("patient-handover"), "").expect("a folder of ours");
+    }
+
     /// A new client of it, without TLS.
     pub(crate) fn api(&self) -> Api {
         Api::new(self.client)

@@ -172,7 +172,8 @@ impl Cycles {
         let count = |report: &Report| {
             if matches!(report, Report::Found(_)) {
                 self.disk.freeze_at(moment);
-                go_ahead.write_all(b"\n").unwrap();
+                // A freeze during the opening may have got the process killed already.
+                go_ahead.write_all(b"\n").ok();
             }
         };
         words.inspect(count).collect()

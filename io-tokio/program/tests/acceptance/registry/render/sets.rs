@@ -197,13 +197,15 @@ fn files_of_separate_processes_that_only_fit_together_are_loaded() {
     let start = |name: &str| {
         tools.write(&format!("{name}.j2"), "2");
         let line = format!("render {name}.j2 {name} --reload");
-        let render = tools.start(&line, &["cmp -s cert key && cp cert loaded"]);
+        let render = tools.start(&line, &["test -e go && cmp -s cert key && cp cert loaded"]);
         render.wait_for_log("the old file is back");
         render
     };
     tools.write("cert", "1");
     tools.write("key", "1");
     let _processes = ["cert", "key"].map(start);
+    // The first attempt of the second process must fail even if it meets a retry of the first.
+    tools.write("go", "");
     for name in ["loaded", "cert", "key"] {
         expect_file(&tools, name, "2");
     }
