@@ -131,6 +131,9 @@ pub mod member;
 #[doc(hidden)]
 pub mod membership;
 pub mod memory_budget;
+#[cfg(planted)]
+#[doc(hidden)]
+pub mod mutants;
 pub mod mvcc;
 pub mod output;
 pub mod peer;

@@ -1,5 +1,5 @@
-//! The command line: `quorate-sim run`, `replay`, `shrink`, `show`, `coverage` and
-//! `planted`.
+//! The command line: `quorate-sim run`, `replay`, `shrink`, `show`, `coverage`, `planted` and
+//! `mutants`.
 //!
 //! A failure prints the command that reproduces it, and sets the exit code: 0 no failure, 1 a wrong
 //! answer, 2 invalid arguments, 3 something did not happen in time, 4 a panic, 5 two runs of one
@@ -14,6 +14,7 @@ mod failures;
 #[cfg(planted)]
 mod hits;
 mod invocation;
+mod mutants;
 #[cfg(madsim)]
 mod on_madsim;
 mod parallel;
@@ -72,6 +73,11 @@ enum Command {
     Coverage(coverage::CoverageArgs),
     /// Check the simulator: build in known bugs, and count the seeds until each is found.
     Planted(planted::PlantedArgs),
+    /// Check the simulator: make random small changes to the core, and count those it notices.
+    Mutants(mutants::MutantsArgs),
+    /// Run one seed with mutants, and print the result as JSON.
+    #[cfg(planted)]
+    Trial(mutants::trial::TrialArgs),
     /// Run each seed once, and list how often it hits each planted bug.
     #[cfg(planted)]
     #[command(alias = "strikes")]
@@ -96,6 +102,9 @@ pub(crate) fn main<S: Scenario>() -> ExitCode {
         Command::Show(args) => show::show::<S>(&args),
         Command::Coverage(args) => coverage::list(&args),
         Command::Planted(args) => planted::find_all(&args),
+        Command::Mutants(args) => mutants::measure(&args),
+        #[cfg(planted)]
+        Command::Trial(args) => mutants::trial::run(&args),
         #[cfg(planted)]
         Command::Hits(args) => hits::list_hits::<S>(&args),
         #[cfg(planted)]

@@ -12,6 +12,9 @@ use super::page;
 /// Folder of the bugs' files.
 const BUGS_FOLDER: &str = "sim-tests/planted";
 
+/// The program in cargo's target folder.
+const BINARY: &str = "ci/quorate-sim";
+
 /// A checkout of Quorate, and the planted bugs in it.
 #[derive(Debug)]
 pub struct Checkout {
@@ -83,8 +86,16 @@ impl Checkout {
 
     /// Brings the copy with all bugs up to date, and returns its folder.
     pub fn write_copy(&self) -> io::Result<PathBuf> {
-        let mut with_bugs = self.apply_bugs()?;
-        let copy = self.target().join("source");
+        self.write_changed("source", self.apply_bugs()?)
+    }
+
+    /// Brings a copy in which some files have another text up to date, and returns its folder.
+    fn write_changed(
+        &self,
+        name: &str,
+        mut texts: BTreeMap<PathBuf, String>,
+    ) -> io::Result<PathBuf> {
+        let copy = self.target().join(name);
         fs::create_dir_all(&copy)?;
         // Another process must not build from a file that is half written.
         let lock = File::create(self.target().join("source.lock"))?;
@@ -94,7 +105,7 @@ impl Checkout {
             fs::remove_file(copy.join(removed))?;
         }
         for path in paths {
-            let content = match with_bugs.remove(&path) {
+            let content = match texts.remove(&path) {
                 Some(text) => text.into_bytes(),
                 None => fs::read(self.root.join(&path)).map_err(|error| about(&path, &error))?,
             };
@@ -105,18 +116,42 @@ impl Checkout {
 
     /// Builds `quorate-sim` with all bugs, and returns its path.
     pub fn build(&self) -> io::Result<PathBuf> {
-        let status = Command::new("cargo")
-            .current_dir(self.write_copy()?)
-            .env("RUSTFLAGS", "--cfg planted")
-            .env("CARGO_TARGET_DIR", self.target())
-            .args(["build", "--locked", "--profile", "ci", "-p", "quorate-sim-tests"])
-            .args(["--bin", "quorate-sim"])
-            .status()
-            .map_err(|error| about(Path::new("cargo"), &error))?;
+        let status = self.cargo(&self.write_copy()?).status().map_err(|it| about_cargo(&it))?;
         if !status.success() {
             return Err(io::Error::other("cannot build the simulator with the planted bugs"));
         }
-        Ok(self.target().join("ci/quorate-sim"))
+        Ok(self.target().join(BINARY))
+    }
+
+    /// Builds `quorate-sim` in a copy of this name, in which some files have another text. Returns
+    /// the path of the program, or the compiler's messages, one on each line.
+    pub fn build_changed(
+        &self,
+        name: &str,
+        texts: BTreeMap<PathBuf, String>,
+    ) -> io::Result<Result<PathBuf, String>> {
+        let mut cargo = self.cargo(&self.write_changed(name, texts)?);
+        let output = cargo.args(["--message-format=short", "--color=never"]).output();
+        let output = output.map_err(|it| about_cargo(&it))?;
+        if !output.status.success() {
+            return Ok(Err(String::from_utf8_lossy(&output.stderr).into_owned()));
+        }
+        // The next build of any copy replaces cargo's file.
+        let binary = self.target().join(format!("quorate-sim-{name}"));
+        fs::copy(self.target().join(BINARY), &binary).map_err(|error| about(&binary, &error))?;
+        Ok(Ok(binary))
+    }
+
+    /// The command that builds a copy. All copies share the builds of their dependencies.
+    fn cargo(&self, copy: &Path) -> Command {
+        let mut cargo = Command::new("cargo");
+        cargo
+            .current_dir(copy)
+            .env("RUSTFLAGS", "--cfg planted")
+            .env("CARGO_TARGET_DIR", self.target())
+            .args(["build", "--locked", "--profile", "ci", "-p", "quorate-sim-tests"])
+            .args(["--bin", "quorate-sim"]);
+        cargo
     }
 }
 
@@ -153,6 +188,10 @@ fn write_if_changed(path: &Path, content: &[u8]) -> io::Result<()> {
     }
     path.parent().map_or(Ok(()), fs::create_dir_all)?;
     fs::write(path, content).map_err(|error| about(path, &error))
+}
+
+fn about_cargo(error: &io::Error) -> io::Error {
+    about(Path::new("cargo"), error)
 }
 
 fn about(path: &Path, error: &dyn std::fmt::Display) -> io::Error {
