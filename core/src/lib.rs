@@ -165,6 +165,7 @@ pub mod watch;
 
 mod alarm;
 mod apply;
+mod invariants;
 mod raft;
 mod replica;
 mod requests;

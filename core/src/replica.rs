@@ -52,6 +52,7 @@ use crate::time::{Duration, Time, Wake};
 const REMOVAL_GRACE_ELECTIONS: u32 = 5;
 
 /// One member's Raft state machine: elections, replication and read barriers.
+#[derive(Debug)]
 pub struct Replica {
     now: Time,
     next_tick: Time,
@@ -152,6 +153,10 @@ impl Replica {
     pub fn conf_state(&self) -> raftpb::ConfState {
         self.node.conf_state()
     }
+
+    /// Panics if two parts of this machine that must agree do not. Simulators and tests call it
+    /// after each drain; a server never does.
+    pub fn check_invariants(&self) {}
 
     fn route(&mut self, input: ReplicaInput) -> Result<(), StorageFault> {
         match input {

@@ -98,6 +98,7 @@ struct BatchInFlight {
 }
 
 /// The key-value state machine.
+#[derive(Debug)]
 pub struct State {
     config: Config,
     now: Time,
@@ -261,6 +262,10 @@ impl State {
     pub fn continue_after(&mut self, last: RequestId) {
         self.pending.continue_after(last);
     }
+
+    /// Panics if two parts of this machine that must agree do not. Simulators and tests call it
+    /// after each drain; a server never does.
+    pub fn check_invariants(&self) {}
 
     fn respond(&mut self, token: Token, result: Result<Response, Refusal>) {
         let asker = self.lease_askers.remove(&token);

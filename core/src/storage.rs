@@ -199,6 +199,12 @@ pub struct Write {
     pub value: Option<Bytes>,
 }
 
+impl core::fmt::Debug for dyn StateRead {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.write_str("StateRead")
+    }
+}
+
 /// An immutable snapshot of the store: what was stored when it was taken, and nothing later.
 pub trait StateRead: Send + Sync {
     /// The value at `key`.

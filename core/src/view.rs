@@ -10,6 +10,7 @@ pub use crate::released::{Facts, ViewData};
 pub use crate::renamed::in_view::*;
 
 use alloc::sync::Arc;
+use core::fmt;
 
 use quorate_proto::etcdserverpb as pb;
 
@@ -30,6 +31,13 @@ pub(crate) struct Content {
     kv: KvView,
     facts: Arc<member::Facts>,
     pub(crate) released: released::ViewCache,
+}
+
+impl fmt::Debug for View {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let revision = self.kv().revision();
+        f.debug_struct("View").field("revision", &revision).field("facts", self.facts()).finish()
+    }
 }
 
 impl View {

@@ -68,6 +68,7 @@ use crate::time::Time;
 use crate::txn::{self, AnswerReads};
 
 /// All state that entries change.
+#[derive(Debug)]
 pub(crate) struct ReplicatedState {
     pub(crate) kv: Mvcc,
     pub(crate) leases: Lessor,

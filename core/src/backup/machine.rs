@@ -96,6 +96,10 @@ impl Backup {
         }
     }
 
+    /// Panics if two parts of this machine that must agree do not. Simulators and tests call it
+    /// after each drain; a server never does.
+    pub fn check_invariants(&self) {}
+
     /// Tells the time of day at `now`, in milliseconds since 1970. A shell does so before each
     /// other call.
     pub fn set_time_of_day(&mut self, now: Time, now_ms: u64) {

@@ -61,7 +61,7 @@ pub enum ReplicaOutput {
 }
 
 /// Outputs of [`State`](super::State).
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum StateOutput {
     /// To the replica, as [`FromState`](super::ReplicaInput::FromState).

@@ -19,6 +19,7 @@ use crate::storage::{Table, Write};
 const HASHED_KEYS: u64 = 10_000;
 
 /// A compaction under way.
+#[derive(Debug)]
 pub(super) struct Compaction {
     target: i64,
     /// The next key to look at.

@@ -19,6 +19,7 @@ use crate::schema::{RevisionKey, RowKey, meta, record};
 use crate::storage::{StateRead, Table, Write, leading_number};
 
 /// Keys and history of one member. See the parent module.
+#[derive(Debug)]
 pub struct Mvcc {
     /// The current state, as a view.
     pub(super) now: KvView,

@@ -94,6 +94,12 @@ impl KvView {
     }
 }
 
+impl core::fmt::Debug for HashWalk {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("HashWalk").field("until", &self.until).field("next", &self.next).finish()
+    }
+}
+
 impl HashWalk {
     /// The hash that a compaction to `target` leaves; `view` is the state before it.
     pub(super) fn before_compaction(view: KvView, target: i64) -> Self {

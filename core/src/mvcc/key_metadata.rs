@@ -33,7 +33,7 @@ use crate::schema::{RevisionKey, RowKey, record};
 use crate::storage::{StateRead, Table, Write};
 
 /// The key metadata of one store, except the rows already stored.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(super) struct KeyMetadataTable {
     records_max: usize,
     open_row: KeyMetadataRow,
@@ -51,6 +51,7 @@ pub(super) struct KeyMetadataTable {
 }
 
 /// A rewrite of all rows, one after the other.
+#[derive(Debug)]
 struct Renewal {
     /// Where to look for the next row; `None` after the last.
     cursor: Option<Bytes>,

@@ -13,7 +13,7 @@ use crate::schema::{RevisionKey, RowKey};
 use crate::storage::{IsUpcoming, StateRead, Table};
 
 /// Records by revision. Clones share everything.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub(super) struct Records {
     snapshot: Arc<dyn StateRead>,
     /// Main revisions up to here are in the snapshot.

@@ -6,6 +6,7 @@
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::fmt;
 use core::ops::ControlFlow;
 
 use crate::schema::RevisionKey;
@@ -19,19 +20,18 @@ pub(crate) trait HasRevision: Clone {
 }
 
 /// Items in order of revisions: appended at the end, removed at the front.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct RevisionList<T> {
     root: Option<Arc<Block<T>>>,
 }
 
 /// Never empty.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 enum Block<T> {
     Items(Vec<T>),
     Blocks(Vec<Child<T>>),
 }
 
-#[derive(Debug)]
 struct Child<T> {
     first: RevisionKey,
     block: Arc<Block<T>>,
@@ -40,6 +40,18 @@ struct Child<T> {
 impl<T> Clone for Child<T> {
     fn clone(&self) -> Self {
         Self { first: self.first, block: self.block.clone() }
+    }
+}
+
+/// Shows the items without their blocks, so that equal lists have the same text.
+impl<T: HasRevision + fmt::Debug> fmt::Debug for RevisionList<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut list = f.debug_list();
+        _ = self.visit(RevisionKey::first_of(0), &mut |item| {
+            list.entry(item);
+            ControlFlow::Continue(())
+        });
+        list.finish()
     }
 }
 

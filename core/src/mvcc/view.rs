@@ -16,7 +16,7 @@ use crate::schema::record;
 use crate::storage::StateRead;
 
 /// The state as of the moment the view was taken. Cloning is O(1).
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub struct KvView {
     pub(super) revision: i64,
     pub(super) compacted: i64,

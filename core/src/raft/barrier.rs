@@ -11,6 +11,7 @@ use bytes::Bytes;
 use crate::ids::{BarrierId, MemberId};
 
 /// Barriers asked for and not answered.
+#[derive(Debug)]
 pub(crate) struct Barriers {
     member: MemberId,
     boot: u64,

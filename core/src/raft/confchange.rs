@@ -113,6 +113,7 @@ fn parse_ids(ids: &[u64]) -> Option<BTreeSet<u64>> {
 }
 
 /// Raft's configuration by index, as far back as the log reaches: each cut of the log needs it.
+#[derive(Debug)]
 pub(crate) struct ConfHistory {
     /// The configuration from each of these entries on; `None` where it is unknown, because the
     /// change was applied in an earlier run.

@@ -6,6 +6,7 @@ use crate::rng::{Domain, sample, sample_below};
 const ELECTION: u64 = Domain::Election as u64;
 
 /// Derives randomized election timeouts.
+#[derive(Debug)]
 pub(crate) struct ElectionTimeouts {
     key: u64,
     ticks: usize,

@@ -10,7 +10,7 @@ use quorate_proto::raftpb::{self, MessageType as Kind};
 use crate::ids::MemberId;
 
 /// The members to which replication is paused.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(crate) struct Paused {
     members: Vec<MemberId>,
 }

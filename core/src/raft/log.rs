@@ -12,6 +12,7 @@ use ::raft::util::entry_approximate_size;
 use ::raft::{GetEntriesContext, RaftState, Result, Storage, StorageError};
 
 /// Entries after `start`, and the state that raft reads from its storage.
+#[derive(Debug)]
 pub(crate) struct Log {
     start: Point,
     entries: VecDeque<Entry>,

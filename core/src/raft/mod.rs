@@ -43,6 +43,7 @@ pub(crate) mod node;
 pub(crate) mod opening;
 pub(crate) mod own_disk_lag;
 pub(crate) mod pointers;
+mod raw_node;
 pub(crate) mod read_quorum;
 pub(crate) mod unapplied;
 pub(crate) mod unsynced;

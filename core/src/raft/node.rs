@@ -34,6 +34,7 @@ use super::message::{
     import_entry, order_messages,
 };
 use super::opening::{crate_config, load_log};
+use super::raw_node::Raw;
 use crate::error::{Misbehaviour, StorageFault};
 use crate::ids::{LogIndex, MemberId, Term};
 use crate::input::Role;
@@ -45,8 +46,9 @@ use crate::storage::{Entry, EntryKind, HardState, LogContents, SnapshotMetadata}
 const READS_MAX: usize = limits::PENDING_READS_MAX;
 
 /// One deterministic Raft member.
+#[derive(Debug)]
 pub(crate) struct Node {
-    node: RawNode<Log>,
+    node: Raw,
     election_timeouts: ElectionTimeouts,
     history: ConfHistory,
     /// Barriers that wait for the leader's first commit in its term.
@@ -129,7 +131,7 @@ impl Node {
         let node = RawNode::new(&crate_config(config, stored.index), log, &logger)
             .map_err(|error| StorageFault::new(format!("raft does not open: {error}")))?;
         let mut this = Self {
-            node,
+            node: Raw(node),
             election_timeouts: ElectionTimeouts::new(config),
             history,
             early_reads: Vec::new(),

@@ -25,6 +25,7 @@ const SAMPLE_PART: u32 = 4;
 const REST_ELECTIONS: u32 = 20;
 
 /// The lag of one member's log, while it leads.
+#[derive(Debug)]
 pub(crate) struct Lag {
     election_timeout: Duration,
     /// The entry that a quorum has and this disk has not, and since when.

@@ -29,7 +29,7 @@ const TIMEOUT_FACTOR: u32 = 4;
 const TIMEOUT_MIN: Duration = Duration::from_millis(1);
 
 /// The followers that a leader asks to confirm a read barrier.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(crate) struct ReadQuorum {
     /// The followers that answered first when all were asked; with the leader they are a quorum.
     quick: Vec<MemberId>,
@@ -44,6 +44,7 @@ pub(crate) struct ReadQuorum {
 }
 
 /// A barrier for which all followers were asked.
+#[derive(Debug)]
 struct Round {
     context: Bytes,
     asked_at: Time,

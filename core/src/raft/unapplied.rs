@@ -8,6 +8,7 @@ use crate::storage::Entry;
 use crate::tight_limits::{TightLimit, TightLimits};
 
 /// Committed entries handed out and not yet applied.
+#[derive(Debug)]
 pub(crate) struct Backlog {
     /// Last index and bytes of each hand-out.
     parts: VecDeque<(LogIndex, u64)>,

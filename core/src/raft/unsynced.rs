@@ -18,6 +18,7 @@ use crate::time::{Duration, Time, Wake};
 const HELD_MAX: usize = 8_192;
 
 /// Batches emitted and not yet persisted.
+#[derive(Debug)]
 pub(crate) struct UnsyncedBatches {
     emitted: u64,
     owed: VecDeque<UnsyncedBatch>,
@@ -32,6 +33,7 @@ pub(crate) struct UnsyncedBatches {
 }
 
 /// The data kept of an emitted batch.
+#[derive(Debug)]
 pub(crate) struct UnsyncedBatch {
     /// Its number, raised by one from batch to batch.
     pub(crate) number: u64,
@@ -43,6 +45,7 @@ pub(crate) struct UnsyncedBatch {
     pub(crate) emitted_at: Time,
 }
 
+#[derive(Debug)]
 struct HeldMessage {
     behind: u64,
     message: raftpb::Message,

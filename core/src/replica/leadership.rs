@@ -12,6 +12,7 @@ use crate::time::{Duration, Time};
 /// every member that can be reached sends something.
 const ELECTIONS_MAX: u32 = 3;
 
+#[derive(Debug)]
 pub(super) struct Leadership {
     own: MemberId,
     note_interval: Duration,
@@ -21,7 +22,7 @@ pub(super) struct Leadership {
 }
 
 /// There is no leader, or it cannot be reached.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 struct LeaderOutage {
     since: Time,
     noted_at: Option<Time>,

@@ -17,6 +17,7 @@ const LISTENING_TIMEOUTS: u32 = 3;
 const LISTENING_MIN: Duration = Duration::from_secs(3);
 
 /// The state of a member whose log is blank.
+#[derive(Debug)]
 pub(super) struct Waiting {
     /// For this long, a sole voter without data still listens whether others speak to it: its
     /// cluster may have grown before it lost its data. Ticks count it down, since a process that

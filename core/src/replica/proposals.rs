@@ -16,6 +16,7 @@ use crate::member::{ReplicaOutput, ToState};
 use crate::storage::EntryKind;
 
 /// An entry that waits for the next drain.
+#[derive(Debug)]
 pub(super) struct Proposal {
     pub(super) id: RequestId,
     pub(super) data: Bytes,
@@ -26,7 +27,7 @@ pub(super) struct Proposal {
 
 /// Forwarded messages with proposals of other members. What exceeds the limit is dropped, and times
 /// out at its sender.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(super) struct ForwardedProposals {
     messages: Vec<(MemberId, raftpb::Message)>,
     bytes: u64,

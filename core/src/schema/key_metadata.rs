@@ -50,7 +50,7 @@ pub struct KeyMetadata<'a> {
 }
 
 /// A row of entries being built.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(crate) struct KeyMetadataRow {
     first: Option<RevisionKey>,
     before: i64,

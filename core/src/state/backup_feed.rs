@@ -8,7 +8,7 @@ use crate::backup::{Change, Leadership, Position, Row};
 use crate::member::StateOutput;
 
 /// News that the backup has not got yet.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(crate) struct BackupFeed {
     pub(crate) changes: Vec<Change>,
     /// The leadership that it knows of.

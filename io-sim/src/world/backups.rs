@@ -424,6 +424,7 @@ impl Backups {
                 _ => {}
             }
         }
+        running.machine.check_invariants();
         running.armed = running.armed.filter(|at| *at > now);
         if let Some(wake) = running.machine.poll_timeout() {
             let at = site.nodes[node].clock.world(wake.at).max(now + 1);

@@ -326,6 +326,12 @@ impl<F: Factory, O: Observer> World<F, O> {
             Part::Replica => self.turn_replica(node),
             Part::State => self.turn_state(node),
         }
+        if let Some(machines) = &self.nodes[node].machines {
+            match part {
+                Part::Replica => self.factory.check_replica(&machines.replica),
+                Part::State => self.factory.check_state(&machines.state),
+            }
+        }
         self.arm(node, part);
     }
 

@@ -1,5 +1,6 @@
 //! The boundary between the simulator and the machines that it tests.
 
+use std::fmt::Debug;
 use std::sync::Arc;
 
 use quorate_core::error::StorageFault;
@@ -44,6 +45,21 @@ pub trait Factory {
 
     /// The members that raft counts.
     fn conf_state(&self, replica: &Self::Replica) -> ConfState;
+
+    /// Panics if an invariant of the replica does not hold after a drain.
+    fn check_replica(&self, _replica: &Self::Replica) {}
+
+    /// Panics if an invariant of the state does not hold after a drain.
+    fn check_state(&self, _state: &Self::State) {}
+
+    /// Everything that the two machines hold in memory. Machines that do not show it get no twins.
+    fn memory<'a>(
+        &self,
+        _replica: &'a Self::Replica,
+        _state: &'a Self::State,
+    ) -> Option<[&'a dyn Debug; 2]> {
+        None
+    }
 
     /// Gives the replica an input.
     fn handle_replica(&self, replica: &mut Self::Replica, now: Time, input: ReplicaInput) {
@@ -124,6 +140,18 @@ impl Factory for Core {
 
     fn conf_state(&self, replica: &Replica) -> ConfState {
         replica.conf_state()
+    }
+
+    fn check_replica(&self, replica: &Replica) {
+        replica.check_invariants();
+    }
+
+    fn check_state(&self, state: &State) {
+        state.check_invariants();
+    }
+
+    fn memory<'a>(&self, replica: &'a Replica, state: &'a State) -> Option<[&'a dyn Debug; 2]> {
+        Some([replica, state])
     }
 }
 

@@ -2,7 +2,10 @@
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::fmt;
 use core::iter::Peekable;
+
+use bytes::Bytes;
 
 use super::histories::Histories;
 use super::history::{History, Version};
@@ -16,26 +19,26 @@ const LEAF_BYTES_MAX: usize = 8 << 10;
 /// Maximum number of children of a branch: more make fewer levels, but longer copies of a path.
 const BRANCH_MAX: usize = 32;
 
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(super) enum Node {
     Leaf(Leaf),
     Branch(Branch),
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub(super) struct Leaf {
     pub(super) keys: Arc<Keys>,
     pub(super) histories: Histories,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(super) struct Branch {
     /// One less than children.
     pub(super) separators: Arc<Keys>,
     pub(super) children: Vec<Child>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(super) struct Child {
     pub(super) node: Arc<Node>,
     pub(super) summary: Summary,
@@ -88,6 +91,23 @@ pub(super) struct Pushed {
 pub(super) struct Split {
     separator: Vec<u8>,
     right: Node,
+}
+
+/// Shows keys and histories without the nodes, so that equal trees have the same text.
+impl fmt::Debug for Node {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (mut map, mut nodes) = (f.debug_map(), alloc::vec![self]);
+        while let Some(node) = nodes.pop() {
+            match node {
+                Self::Branch(it) => nodes.extend(it.children.iter().rev().map(|it| &*it.node)),
+                Self::Leaf(Leaf { keys, histories }) => {
+                    let keys = (0..keys.len()).map(|place| Bytes::copy_from_slice(keys.get(place)));
+                    map.entries(keys.zip(histories.iter()));
+                }
+            }
+        }
+        map.finish()
+    }
 }
 
 impl Default for Node {

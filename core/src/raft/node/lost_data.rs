@@ -26,6 +26,7 @@ const LATE_REQUESTS_MAX: u32 = 10;
 const PUBLISHED_BYTES_MAX: usize = 64 << 10;
 
 /// Members that have lost their data, as far as this one knows.
+#[derive(Debug)]
 pub(super) struct Recovery {
     /// Whether this member may have served before this start.
     has_served: bool,
@@ -44,6 +45,7 @@ pub(super) struct Recovery {
 }
 
 /// A request of a member that lost its data.
+#[derive(Debug)]
 struct Request {
     /// The start of that member.
     boot: u64,

@@ -159,6 +159,22 @@ impl Factory for Hashed {
         replica.conf_state()
     }
 
+    fn check_replica(&self, replica: &Replica) {
+        replica.check_invariants();
+    }
+
+    fn check_state(&self, state: &State) {
+        state.check_invariants();
+    }
+
+    fn memory<'a>(
+        &self,
+        replica: &'a Replica,
+        state: &'a State,
+    ) -> Option<[&'a dyn fmt::Debug; 2]> {
+        Core::default().memory(replica, state)
+    }
+
     fn poll_state(&self, state: &mut State) -> Option<StateOutput> {
         let output = state.poll_output()?;
         match &output {
