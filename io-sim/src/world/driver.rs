@@ -33,6 +33,7 @@ use super::rng::{Purpose, Rng};
 use super::shell_observation::ShellObservation;
 use super::trace::{Line, Trace, Wanted};
 use super::turns::{PlannedCrash, TURN_INPUTS_MAX, enqueue};
+use super::twin::Twins;
 
 pub(crate) const MILLISECOND: u64 = 1_000_000;
 pub(super) const SECOND: u64 = 1_000 * MILLISECOND;
@@ -69,9 +70,10 @@ pub struct World<F: Factory, O> {
     pub(super) violation: Option<Violation>,
     /// Number of faults that struck, by kind.
     pub(super) fired: BTreeMap<&'static str, u64>,
+    pub(super) twins: Twins,
     events: u64,
     /// The member that had the last turn.
-    current: usize,
+    pub(super) current: usize,
 }
 
 impl<F: Factory, O: Observer> World<F, O> {
@@ -108,6 +110,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             last_requests: Vec::new(),
             violation: None,
             fired: BTreeMap::new(),
+            twins: Twins::default(),
             events: 0,
             current: 0,
             aim_rng: Rng::new(plan.seed, Purpose::Fault, u64::MAX),
@@ -322,10 +325,12 @@ impl<F: Factory, O: Observer> World<F, O> {
         let turn = &mut self.nodes[node].turns[part as usize];
         turn.is_due = false;
         turn.busy_until = turn.busy_until.max(now + busy);
+        self.nodes[node].is_in_turn = true;
         match part {
             Part::Replica => self.turn_replica(node),
             Part::State => self.turn_state(node),
         }
+        self.nodes[node].is_in_turn = false;
         if let Some(machines) = &self.nodes[node].machines {
             match part {
                 Part::Replica => self.factory.check_replica(&machines.replica),
@@ -369,6 +374,7 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     fn note_replica_input(&mut self, node: usize, clock: Time, input: &ReplicaInput) {
         self.nodes[node].conf_state_index.follow(input);
+        self.twins.note_replica(node, input);
         if let ReplicaInput::Peer { from, message } = input {
             let accepts = message.r#type() == MessageType::MsgAppResp && !message.reject;
             let acknowledged = LogIndex(if accepts { message.index } else { 0 });
@@ -395,6 +401,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             }
             _ => {}
         }
+        self.twins.note(node, input);
         self.replay(node, |replay| replay.handle(clock, input));
     }
 
@@ -537,6 +544,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
         self.note(Some(node), || format!("= stop {why:?}"));
         let member = self.nodes[node].id();
+        self.twin_before_stop(node);
         self.nodes[node].lose_power();
         self.nodes[node].is_heard = is_heard;
         if !is_heard {

@@ -298,6 +298,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.finish_backups(first.map_or(0, |node| self.nodes[node].applied.0.get()));
         let quorum = self.quorum();
         self.tell(&Observation::Finished { quorum });
+        self.twins_at_end();
         self.phase = Phase::Done;
     }
 }

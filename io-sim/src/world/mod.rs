@@ -84,6 +84,7 @@ pub mod times;
 pub mod toy;
 pub mod trace;
 pub(crate) mod turns;
+mod twin;
 mod upkeep;
 mod wrong_requests;
 

@@ -76,6 +76,7 @@ pub(super) struct Node<F: Factory> {
     pub(super) config: Config,
     pub(super) machines: Option<Machines<F>>,
     pub(super) boot: u64,
+    pub(super) is_in_turn: bool,
     pub(super) clock: Clock,
     pub(super) disk: Disk,
     pub(super) rng: Rng,
@@ -140,6 +141,7 @@ impl<F: Factory> Node<F> {
             config,
             machines: None,
             boot: 0,
+            is_in_turn: false,
             clock,
             disk,
             rng,
@@ -287,6 +289,10 @@ impl<F: Factory> Node<F> {
     /// Its configuration and its store.
     pub(super) fn directory(&self) -> Directory {
         Directory { config: self.config.clone(), store: self.disk.store.snapshot() }
+    }
+
+    pub(super) fn is_quiet(&self) -> bool {
+        self.is_up() && !self.is_in_turn && self.replica_inbox.is_empty() && self.state_inbox.is_empty() && self.disk.log.is_idle() && self.disk.store.is_idle()
     }
 
     /// Whether it runs.

@@ -141,6 +141,15 @@ impl Log {
         self.durable.snapshots.first().cloned().unwrap_or_default()
     }
 
+    pub(crate) fn is_idle(&self) -> bool {
+        self.last.written == self.last.reported
+    }
+
+    /// Like [`load`](Self::load), from a copy.
+    pub(crate) fn copy(&self, stored: &SnapshotMetadata) -> Result<LogContents, String> {
+        self.durable.clone().load(stored)
+    }
+
     /// Opens the log together with a store at `stored`, and returns its contents. A log that ends
     /// before that position starts over there, because new entries would leave a gap.
     pub fn load(&mut self, stored: &SnapshotMetadata) -> Result<LogContents, String> {

@@ -154,6 +154,10 @@ impl Store {
         self.content = self.durable.clone();
     }
 
+    pub(crate) fn is_idle(&self) -> bool {
+        self.queue.is_empty() && self.syncing.is_none()
+    }
+
     /// Whether rows are missing.
     pub fn lacks_rows(&self) -> bool {
         self.undamaged.is_some()

@@ -1,0 +1,199 @@
+//! A restart changes nothing: a running member is compared with a twin that opens a copy of its
+//! disk.
+//!
+//! ```text
+//!   running member --.                        .--> what they believe and hold   (fields.rs)
+//!                     >-- the same inputs ---<---> the duties that they ask for (pair.rs)
+//!   disk --> twin ---'                        '--> what they serve and refuse
+//! ```
+//!
+//! A member that has forgotten a duty or kept something, and a twin that has lost a fact, then
+//! differ. The check knows no feature: it compares every field that `Debug` shows, and repeats the
+//! newest input of every kind. `meant.rs` lists the differences that are meant.
+//!
+//! Machines cannot be copied, so the check takes those that the run needs no longer: of a member
+//! that is about to stop at a quiet moment, and at the end. It therefore changes no run.
+
+mod fields;
+mod meant;
+mod pair;
+mod replicas;
+mod stand;
+
+use std::collections::BTreeSet;
+use std::mem::discriminant;
+use std::sync::Arc;
+
+use quorate_core::ids::StreamId;
+use quorate_core::member::{ReplicaInput, StateInput, ToState};
+use quorate_core::time::Duration;
+
+use super::driver::{MILLISECOND, World};
+use super::factory::Factory;
+use super::liveness_checks::longest_life;
+use super::node::Machines;
+use super::observe::{Observer, Verdict};
+use super::rng::{Purpose, Rng};
+use pair::Pair;
+use stand::Stand;
+
+/// Maximum number of twins before the end of a run, and at its end.
+const TWINS_MAX: usize = 2;
+
+/// What the twins of a run need to know.
+#[derive(Default)]
+pub(super) struct Twins {
+    /// For each machine, in its present run.
+    inputs: Vec<Inputs>,
+    opened: usize,
+}
+
+/// The inputs of a member that its twin gets, too.
+#[derive(Default)]
+struct Inputs {
+    /// The newest input of the state of each kind, oldest first.
+    newest: Vec<StateInput>,
+    streams: BTreeSet<StreamId>,
+    /// The same for the replica.
+    of_replica: Vec<ReplicaInput>,
+}
+
+impl Twins {
+    fn inputs_of(&mut self, node: usize) -> &mut Inputs {
+        if self.inputs.len() <= node {
+            self.inputs.resize_with(node + 1, Inputs::default);
+        }
+        &mut self.inputs[node]
+    }
+
+    /// Notes an input of a member's replica, unless only the running member could get it.
+    pub(super) fn note_replica(&mut self, node: usize, input: &ReplicaInput) {
+        use ReplicaInput::{FromState, Peer, Persisted, SnapshotSent, TransferLeader, Unreachable};
+        if !matches!(
+            input,
+            FromState(_) | Peer { .. } | Persisted { .. } | SnapshotSent { .. } | Unreachable { .. } | TransferLeader { .. }
+        ) {
+            let newest = &mut self.inputs_of(node).of_replica;
+            newest.retain(|it| discriminant(it) != discriminant(input));
+            newest.push(input.clone());
+        }
+    }
+
+    /// Notes an input of a member's state.
+    pub(super) fn note(&mut self, node: usize, input: &StateInput) {
+        let Inputs { newest, streams, .. } = self.inputs_of(node);
+        match input {
+            StateInput::StreamOpened { stream, .. } => _ = streams.insert(*stream),
+            StateInput::StreamClosed { stream } => _ = streams.remove(stream),
+            StateInput::Installed { .. } => {
+                newest.retain(|it| !matches!(it, StateInput::Damaged { .. }));
+            }
+            _ if is_about_one_run(input) => {}
+            _ => {
+                newest.retain(|it| !replaces(input, it));
+                newest.push(input.clone());
+            }
+        }
+    }
+}
+
+/// Whether an input continues something that only the running member has begun.
+fn is_about_one_run(input: &StateInput) -> bool {
+    use StateInput::*;
+    use ToState::{BarrierLost, BarrierReached, Committed, ProposalDropped, TakeSnapshot};
+    matches!(
+        input,
+        FromReplica(Committed { .. } | ProposalDropped { .. } | TakeSnapshot)
+            | FromReplica(BarrierReached { .. } | BarrierLost { .. })
+            | Stored { .. } | Synced { .. } | FilesRewritten { .. }
+            | Answer { .. } | ChangeRefusal { .. } | Correction { .. }
+            | StreamMessage { .. } | StreamReady { .. } | TokenUsed { .. }
+    )
+}
+
+/// Whether two inputs are of one kind.
+fn replaces(new: &StateInput, old: &StateInput) -> bool {
+    use StateInput::{FromReplica, Report, Request};
+    match (new, old) {
+        (FromReplica(a), FromReplica(b)) => discriminant(a) == discriminant(b),
+        (Request { request: a, .. }, Request { request: b, .. }) => {
+            discriminant(a) == discriminant(b)
+        }
+        (Report { from: a, .. }, Report { from: b, .. }) => a == b,
+        _ => discriminant(new) == discriminant(old),
+    }
+}
+
+impl<F: Factory, O: Observer> World<F, O> {
+    /// A member is about to stop. Some of those that are quiet meet their twin first.
+    pub(super) fn twin_before_stop(&mut self, node: usize) {
+        let mut rng = Rng::new(self.plan.seed, Purpose::Step, !self.now());
+        // The first stops of a run would get all twins otherwise.
+        let is_chosen = rng.below(self.plan.healing()) < self.now();
+        if is_chosen && self.twins.opened < TWINS_MAX {
+            self.compare_with_twin(node, &mut rng);
+        }
+        *self.twins.inputs_of(node) = Inputs::default();
+    }
+
+    /// The run is over: the leader and another member meet their twins.
+    pub(super) fn twins_at_end(&mut self) {
+        let mut rng = Rng::new(self.plan.seed, Purpose::Step, !self.now());
+        let mut nodes: Vec<usize> = (0..self.nodes.len()).collect();
+        nodes.sort_by_cached_key(|node| (!self.nodes[*node].role.is_leader, rng.bits()));
+        self.twins.opened = 0;
+        for node in nodes {
+            if self.twins.opened < TWINS_MAX {
+                self.compare_with_twin(node, &mut rng);
+            }
+        }
+    }
+
+    fn compare_with_twin(&mut self, node: usize, rng: &mut Rng) {
+        let member = &mut self.nodes[node];
+        let is_settled = |it: &mut Machines<F>| {
+            self.factory.memory(&it.replica, &it.state).is_some()
+                && self.factory.snapshot_metadata(&it.state).index == member.disk.log.last()
+        };
+        if self.violation.is_some() || !member.is_quiet() {
+            return;
+        }
+        let Some(machines) = member.machines.take_if(is_settled) else { return };
+        self.twins.opened += 1;
+        self.current = node;
+        self.count_fired("twin");
+        if let Err(what) = self.try_twin(node, machines, rng) {
+            let what = format!("member {} and its twin differ {what}", self.nodes[node].id());
+            self.object(Verdict::Correctness, "twin", what);
+        }
+    }
+
+    fn try_twin(&mut self, node: usize, running: Machines<F>, rng: &mut Rng) -> Result<(), String> {
+        let (factory, member) = (&self.factory, &self.nodes[node]);
+        let inputs = std::mem::take(self.twins.inputs_of(node));
+        let (now, store) = (member.clock.local(self.queue.now()), member.disk.store.snapshot());
+        let mut config = member.config.clone();
+        config.boot += 1 << 20;
+        let refused = |what: String| format!("in their start: the twin fails with {what}");
+        let state = factory.open_state(&config, Arc::new(store.clone()), now);
+        let state = state.map_err(|fault| refused(fault.what))?;
+        let stored = factory.snapshot_metadata(&state);
+        let log = member.disk.log.copy(&stored).map_err(refused)?;
+        let replica = factory.open_replica(&config, stored.clone(), log, now);
+        let replica = replica.map_err(|fault| refused(fault.what))?;
+
+        let stand = |replica, state, view| Stand::new(factory, replica, state, store.clone(), view);
+        let sides =
+            [stand(running.replica, running.state, member.view.clone()), stand(replica, state, None)];
+        let shape = &self.plan.shape;
+        let longest_wait = longest_life(shape) + 2 * shape.auto_compact_ms * MILLISECOND;
+        let mut pair = Pair::new(sides, config, now, stored, member.role);
+        pair.begin(&inputs)?;
+        if rng.below(2) == 0 {
+            pair.elect()?;
+        }
+        pair.rest(rng.below(2) as usize, Duration::from_nanos(longest_wait))?;
+        pair.compare_memory()?;
+        pair.compare_service(&inputs)
+    }
+}

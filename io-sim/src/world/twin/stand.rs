@@ -1,0 +1,117 @@
+//! A member outside its cluster: its state runs on a store that is written at once.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use quorate_core::error::Refusal;
+use quorate_core::ids::MemberId;
+use quorate_core::member::{ReplicaInput, StateInput, StateOutput, ToReplica};
+use quorate_core::peer::Message;
+use quorate_core::time::Time;
+use quorate_core::{Machine as _, View};
+
+use crate::world::factory::Factory;
+use crate::world::observe::Outcome;
+use crate::world::table::Content;
+
+/// One side of a comparison.
+pub(super) struct Stand<'a, F: Factory> {
+    pub(super) factory: &'a F,
+    pub(super) replica: F::Replica,
+    pub(super) state: F::State,
+    store: Content,
+    pub(super) view: Option<View>,
+    /// Proposals and barriers that wait for an answer.
+    pub(super) asked: Vec<ToReplica>,
+    pub(super) deeds: Deeds,
+}
+
+/// What a state has done outside itself.
+#[derive(Debug, Default)]
+pub(super) struct Deeds {
+    pub(super) answers: Vec<Outcome>,
+    pub(super) reads: Vec<Result<i64, Refusal>>,
+    /// Receiver and kind of its messages.
+    pub(super) sent: BTreeSet<(MemberId, String)>,
+    pub(super) batches: u64,
+    pub(super) has_halted: bool,
+}
+
+impl<'a, F: Factory> Stand<'a, F> {
+    pub(super) fn new(
+        factory: &'a F,
+        replica: F::Replica,
+        state: F::State,
+        store: Content,
+        view: Option<View>,
+    ) -> Self {
+        Self { factory, replica, state, store, view, asked: Vec::new(), deeds: Deeds::default() }
+    }
+
+    pub(super) fn give(&mut self, now: Time, input: StateInput) {
+        self.state.handle(now, input);
+        self.drain(now);
+    }
+
+    /// Fires the timers that are due.
+    pub(super) fn wake(&mut self, now: Time) {
+        if self.state.poll_timeout().is_some_and(|wake| wake.at <= now) {
+            self.state.handle_timeout(now);
+            self.drain(now);
+        }
+    }
+
+    pub(super) fn drain(&mut self, now: Time) {
+        while let Some(output) = self.state.poll_output() {
+            self.execute(now, output);
+        }
+    }
+
+    fn execute(&mut self, now: Time, output: StateOutput) {
+        match output {
+            StateOutput::Store(batch) => {
+                self.deeds.batches += 1;
+                self.store.apply(&batch.writes);
+                let (number, snapshot) = (batch.number, Arc::new(self.store.clone()));
+                self.state.handle(now, StateInput::Stored { number, snapshot });
+                if batch.sync {
+                    self.state.handle(now, StateInput::Synced { number });
+                }
+            }
+            StateOutput::ToReplica(it @ (ToReplica::Propose { .. } | ToReplica::Barrier { .. })) => {
+                self.asked.push(it);
+            }
+            // The replica stays at the entry at which the twin was opened.
+            StateOutput::ToReplica(it @ (ToReplica::Published { .. } | ToReplica::WantSnapshot)) => {
+                self.replica.handle(now, ReplicaInput::FromState(it));
+            }
+            StateOutput::Respond { result, .. } => {
+                self.deeds.answers.push(Outcome::of(result).unwrap_or(Outcome::Unknown));
+            }
+            StateOutput::ReadReady { result, .. } => {
+                self.deeds.reads.push(result.map(|view| view.kv().revision().get()));
+            }
+            StateOutput::Send { to, message } => {
+                self.deeds.sent.extend(message.message.map(|it| (to, kind_of(&it))));
+            }
+            StateOutput::Publish(view) => self.view = Some(view),
+            StateOutput::Halt(_) => self.deeds.has_halted = true,
+            _ => {}
+        }
+    }
+}
+
+/// The name of a message's variant.
+fn kind_of(message: &Message) -> String {
+    /// Takes the first piece of a text, and refuses the others, which saves formatting them.
+    struct First(String);
+    impl std::fmt::Write for First {
+        fn write_str(&mut self, piece: &str) -> std::fmt::Result {
+            self.0 = piece.to_owned();
+            Err(std::fmt::Error)
+        }
+    }
+    let mut first = First(String::new());
+    _ = std::fmt::write(&mut first, format_args!("{message:?}"));
+    first.0
+}
