@@ -6,13 +6,15 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::cell::Cell;
+use core::fmt;
 
 use ::raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 use ::raft::util::entry_approximate_size;
 use ::raft::{GetEntriesContext, RaftState, Result, Storage, StorageError};
 
+use super::message::{export_entry, export_snapshot};
+
 /// Entries after `start`, and the state that raft reads from its storage.
-#[derive(Debug)]
 pub(crate) struct Log {
     start: Point,
     entries: VecDeque<Entry>,
@@ -25,6 +27,23 @@ pub(crate) struct Log {
     commits_max: usize,
     /// Whether followers get a snapshot in place of the first entry.
     pub(crate) withholds_first: bool,
+}
+
+/// Leaves out the initial state, which only the start reads. The crate's own types print slowly.
+impl fmt::Debug for Log {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Log")
+            .field("start", &self.start)
+            .field("entries", &self.entries.iter().map(export_entry).collect::<Vec<_>>())
+            .field("bytes", &self.bytes)
+            .field("applied", &self.applied)
+            .field("unapplied_bytes", &self.unapplied_bytes)
+            .field("snapshot", &self.snapshot.as_ref().map(export_snapshot))
+            .field("snapshot_wanted", &self.snapshot_wanted.get())
+            .field("commits_max", &self.commits_max)
+            .field("withholds_first", &self.withholds_first)
+            .finish()
+    }
 }
 
 /// An entry's index and term.

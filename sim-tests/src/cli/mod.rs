@@ -1,5 +1,5 @@
-//! The command line: `quorate-sim run`, `replay`, `shrink`, `show`, `coverage`, `planted` and
-//! `mutants`.
+//! The command line: `quorate-sim run`, `replay`, `shrink`, `show`, `orders`, `coverage`, `planted`
+//! and `mutants`.
 //!
 //! A failure prints the command that reproduces it, and sets the exit code: 0 no failure, 1 a wrong
 //! answer, 2 invalid arguments, 3 something did not happen in time, 4 a panic, 5 two runs of one
@@ -17,6 +17,7 @@ mod invocation;
 mod mutants;
 #[cfg(madsim)]
 mod on_madsim;
+mod orders;
 mod parallel;
 mod planted;
 mod recording;
@@ -69,6 +70,8 @@ enum Command {
     Shrink(shrink::ShrinkArgs),
     /// Draw one run or recording as an HTML timeline.
     Show(show::ShowArgs),
+    /// Try every order of a few members' inputs, within bounds.
+    Orders(orders::OrdersArgs),
     /// Check the simulator: list inputs and fields that it never sends.
     Coverage(coverage::CoverageArgs),
     /// Check the simulator: build in known bugs, and count the seeds until each is found.
@@ -100,6 +103,7 @@ pub(crate) fn main<S: Scenario>() -> ExitCode {
         Command::Replay(args) => replay::replay::<S>(&args),
         Command::Shrink(args) => shrink::shrink::<S>(&args),
         Command::Show(args) => show::show::<S>(&args),
+        Command::Orders(args) => Ok(orders::search_all(&args)),
         Command::Coverage(args) => coverage::list(&args),
         Command::Planted(args) => planted::find_all(&args),
         Command::Mutants(args) => mutants::measure(&args),
