@@ -1,14 +1,15 @@
 //! Runs a plan under all oracles and describes its failure.
 
 use std::cell::RefCell;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use quorate_io_sim::world::observe::{Verdict, Violation};
+use quorate_io_sim::world::observe::{Observer, Verdict, Violation};
 use quorate_io_sim::world::run::Divergence;
 use quorate_io_sim::world::trace::Line;
 use quorate_io_sim::world::{Plan, Report, Schedule, Wanted};
 
 use crate::scenario::{CoreMembers, Scenario};
-use crate::timeline::{EventLog, Summary, reword};
+use crate::timeline::{EventLog, Summary, reword, split_contrast};
 
 thread_local! {
     static PANIC: RefCell<String> = const { RefCell::new(String::new()) };
@@ -69,16 +70,21 @@ impl Failure {
         self.text.split_once("s: ").map_or(&self.text, |(_, objection)| objection)
     }
 
+    /// Time of the event that is wrong, in nanoseconds; `None` if two runs differ.
+    #[must_use]
+    pub fn at(&self) -> Option<u64> {
+        let (time, _) = self.text.split_once(", at ")?.1.split_once("s: ")?;
+        let (seconds, fraction) = time.split_once('.')?;
+        format!("{seconds}{fraction:0<9}").parse().ok()
+    }
+
     /// Verdict, oracle and description without numbers and values: equal for seeds that fail in the
     /// same way.
     #[must_use]
     pub fn signature(&self) -> String {
         let kind = self.text.split_once(", at ").map_or("", |(kind, _)| kind);
         let objection = self.objection().lines().next().unwrap_or_default();
-        let objection = match objection.rsplit_once(", should be ") {
-            Some((came, _)) => came.rsplit_once(" is ").map_or(came, |(subject, _)| subject),
-            None => objection,
-        };
+        let objection = split_contrast(objection).map_or(objection, |it| it.subject);
         let mut kept: Vec<String> = Vec::new();
         for word in objection.split_whitespace() {
             let end = word.trim_end_matches(['(', ')', ',', ':', ';']).len();
@@ -130,9 +136,8 @@ pub fn check_schedule<S: Scenario>(
     lines: usize,
 ) -> (Report<S::Oracles>, Option<Failure>) {
     let (plan, wanted) = (&schedule.plan, Wanted { lines, ..Wanted::default() });
-    let first = schedule.clone().run(S::factory(), S::oracles(plan), wanted);
-    if let Some(violation) = &first.violation {
-        let failure = describe(plan.seed, violation, first.ended_at);
+    let mut first = schedule.clone().run(S::factory(), S::oracles(plan), wanted);
+    if let Some(failure) = first_failure(plan.seed, &mut first) {
         return (first, Some(failure));
     }
     if once {
@@ -179,13 +184,24 @@ pub fn observe<S: Scenario>(plan: &Plan, lines: usize) -> Account {
 pub fn observe_schedule<S: Scenario>(schedule: &Schedule, lines: usize) -> Account {
     let (plan, wanted) = (&schedule.plan, Wanted { lines, ..Wanted::default() });
     let observer = (EventLog::of(schedule), S::oracles(plan));
-    let report = schedule.clone().run(S::factory(), observer, wanted);
-    let ended_at = report.ended_at;
-    let failure = report.violation.map(|violation| describe(plan.seed, &violation, ended_at));
+    let mut report = schedule.clone().run(S::factory(), observer, wanted);
+    let (ended_at, failure) = (report.ended_at, first_failure(plan.seed, &mut report));
     Account { lines: report.recording.lines, ended_at, events: report.observer.0, failure }
 }
 
-/// Describes the violation that ended a run at this time.
+/// Describes the first wrong event of a run that a violation has ended, and makes that event the
+/// violation of the report.
+fn first_failure(seed: u64, report: &mut Report<impl Observer>) -> Option<Failure> {
+    let last = describe(seed, report.violation.as_ref()?, report.ended_at);
+    // The panic of an oracle must not hide the violation that is known already.
+    let earlier = catch_unwind(AssertUnwindSafe(|| report.observer.review())).unwrap_or_default();
+    let Some((at, violation)) = earlier.filter(|(at, _)| at.0 < report.ended_at) else {
+        return Some(last);
+    };
+    Some(describe(seed, report.violation.insert(violation), at.0))
+}
+
+/// Describes the violation of an event at this time.
 pub(crate) fn describe(seed: u64, violation: &Violation, at: u64) -> Failure {
     let found = match violation.verdict {
         Verdict::Correctness => Found::Wrong,
@@ -219,7 +235,80 @@ fn describe_divergence(divergence: &Divergence) -> String {
 
 #[cfg(test)]
 mod tests {
+    use quorate_core::time::Time;
+    use quorate_io_sim::world::Shape;
+    use quorate_io_sim::world::observe::{Observation, Outcome};
+    use quorate_io_sim::world::shell_observation::ShellObservation;
+
     use super::*;
+    use crate::oracle::Oracles;
+
+    const SECOND: u64 = 1_000_000_000;
+    const NEVER: u64 = u64::MAX;
+
+    /// Shows the oracles wrong reads and wrong watch events, and ends the run, each from a time on.
+    struct Falsifier {
+        oracles: Oracles,
+        from: [u64; 3],
+    }
+
+    impl Observer for Falsifier {
+        fn observe(&mut self, at: Time, seen: &Observation) -> Result<(), Violation> {
+            let [wrong_reads, wrong_events, ends] = self.from.map(|from| at.0 >= from);
+            let mut seen = seen.clone();
+            match &mut seen {
+                Observation::Returned { outcome: Outcome::Range(it), .. } if wrong_reads => {
+                    it.count += 1;
+                }
+                Observation::Frame { frame, .. } if wrong_events => {
+                    let kvs = frame.events.iter_mut().filter_map(|event| event.kv.as_mut());
+                    kvs.for_each(|kv| kv.version += 1);
+                }
+                _ => {}
+            }
+            self.oracles.observe(at, &seen)?;
+            let what = "the run ends".to_owned();
+            let end = Violation { verdict: Verdict::Liveness, oracle: "end", what };
+            if ends { Err(end) } else { Ok(()) }
+        }
+
+        fn observe_shell(
+            &mut self,
+            at: Time,
+            seen: &ShellObservation<'_>,
+        ) -> Result<(), Violation> {
+            self.oracles.observe_shell(at, seen)
+        }
+
+        fn review(&mut self) -> Option<(Time, Violation)> {
+            self.oracles.review()
+        }
+    }
+
+    /// The oracle and the second of the failure.
+    fn falsified(from: [u64; 3]) -> (&'static str, u64) {
+        let plan = Plan::calm(3, Shape { seconds: 6, lease_ttl: 3, ..Shape::R3 });
+        let falsifier = Falsifier { oracles: CoreMembers::oracles(&plan), from };
+        let schedule = Schedule::new(plan, Vec::new());
+        let mut report = schedule.run(CoreMembers::factory(), falsifier, Wanted::default());
+        let failure = first_failure(3, &mut report).expect("the run fails");
+        assert_eq!(report.violation.map(|it| it.oracle), Some(failure.oracle));
+        (failure.oracle, failure.at().expect("a time") / SECOND)
+    }
+
+    #[test]
+    fn first_wrong_event_is_reported_with_its_own_time() {
+        assert_eq!(falsified([3 * SECOND, 4 * SECOND, NEVER]), ("linear", 3));
+        assert_eq!(falsified([4 * SECOND, 3 * SECOND, NEVER]), ("watch", 3));
+        assert_eq!(falsified([3 * SECOND, NEVER, 5 * SECOND]), ("linear", 3));
+    }
+
+    #[test]
+    fn correct_history_that_is_cut_short_is_accepted() {
+        for end in (1..9).map(|step| step * 700_000_000) {
+            assert_eq!(falsified([NEVER, NEVER, end]).0, "end", "at {end}");
+        }
+    }
 
     fn signature(text: &str) -> String {
         Failure { seed: 1, found: Found::Wrong, oracle: "raft", text: text.to_owned() }.signature()
@@ -236,6 +325,9 @@ mod tests {
                     prev_kv is none, should be k000/1=\"v7\" of revision 5";
         let expected = "Correctness, linear: operation N (Put by client N on member N): prev_kv";
         assert_eq!(signature(text), expected);
+        let text = "Correctness, twin, at 2.5s: member 2 and its twin differ in alarms: none, but \
+                    no space after a restart";
+        assert_eq!(signature(text), "Correctness, twin: member N and its twin differ in alarms");
         let text = "two runs of one plan differ in steps 5..9\n  the first run:";
         assert_eq!(signature(text), "two runs of one plan differ in steps N");
     }

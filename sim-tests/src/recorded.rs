@@ -24,9 +24,9 @@ use quorate_io_sim::world::observe::{Observation, Observer as _, Violation};
 use quorate_io_sim::world::recording::{Opening, ReplayObserver};
 
 use crate::failure::{Failure, describe};
-use crate::history::{Call, History, Operation, Outcome, Recorder, Traffic, Truth};
+use crate::history::{History, Operation, Outcome, Recorder, Traffic, Truth};
 use crate::model::{Judged, Model, Settings};
-use crate::oracle::{linear, watch, wrong};
+use crate::oracle::{Earliest, review_history, wrong};
 use crate::timeline::Names;
 
 /// Number of the last observations that are kept for a picture.
@@ -101,11 +101,12 @@ impl Checker {
     fn end_history(&mut self) {
         let Some(start) = self.start.take() else { return };
         let observations = &self.verdict.excerpt.observations;
-        let checked = start
-            .map_err(|fault| wrong("start", fault.what))
-            .and_then(|(model, entry_check)| check(observations, model, entry_check));
-        let end = observations.back().map_or(0, |(at, _)| at.0);
-        self.verdict.failure = checked.err().map(|violation| describe(0, &violation, end));
+        let end = observations.back().map_or(Time::ZERO, |(at, _)| *at);
+        let wrong_event = match start {
+            Ok((model, entry_check)) => review(observations, &model, entry_check),
+            Err(fault) => Some((end, wrong("start", fault.what))),
+        };
+        self.verdict.failure = wrong_event.map(|(at, violation)| describe(0, &violation, at.0));
         self.verdict.checked += self.entries;
     }
 }
@@ -160,34 +161,32 @@ fn load(Opening { config, store, .. }: &Opening<'_>) -> Result<(Model, Judged), 
     Ok((model.clone(), Judged::load(store, model, rules)?))
 }
 
-fn check(
+/// The first wrong event, and its time.
+fn review(
     observations: &VecDeque<(Time, Observation)>,
-    start: Model,
+    start: &Model,
     entry_check: Judged,
-) -> Result<(), Violation> {
+) -> Option<(Time, Violation)> {
     let mut recorder = Recorder::after(entry_check);
-    observations.iter().try_for_each(|(at, seen)| recorder.observe(*at, seen))?;
+    for (at, seen) in observations {
+        // A recorder objects to nothing.
+        let _ = recorder.observe(*at, seen);
+    }
+    let mut earliest = Earliest::new(recorder.commits().to_vec());
     let mut history = recorder.into_history();
-    forget_unprovable(&mut history);
+    // A leader may have given these answers from entries that this member has not seen yet.
+    history.forget_last_lease_answers();
+    forget_limits(&mut history);
     add_calls_at_others(&mut history);
     end_refused_streams(&mut history);
-    linear::check_from(&history, &start)?;
-    watch::check_from(&history, start)
+    review_history(&history, start, &mut earliest);
+    earliest.finish()
 }
 
-/// Forgets outcomes that the entries of this member need not explain: refusals for its limits, and
-/// answers about leases after its last own entry, which a leader may have given from later ones.
-fn forget_unprovable(History { operations, truth, .. }: &mut History) {
-    let Truth::Log(log) = truth else { return };
-    let last = log.iter().rev().find_map(|entry| entry.operation);
-    let last = operations.iter().find(|operation| Some(operation.id) == last);
-    let last_called = last.map_or(0, |operation| operation.called);
-    for Operation { call, outcome, returned, .. } in operations {
-        let is_late = matches!(call, Call::LeaseKeepAlive(_) | Call::LeaseTimeToLive(_))
-            && *returned >= Some(last_called);
-        let is_limit =
-            matches!(outcome, Outcome::Refused(Refusal::TooManyOps | Refusal::NoRoomForAnswer));
-        if is_late || is_limit {
+/// Forgets refusals for the limits of this member, which its entries need not explain.
+fn forget_limits(history: &mut History) {
+    for Operation { outcome, .. } in &mut history.operations {
+        if matches!(outcome, Outcome::Refused(Refusal::TooManyOps | Refusal::NoRoomForAnswer)) {
             *outcome = Outcome::Unknown;
         }
     }
@@ -301,7 +300,7 @@ mod tests {
     fn a_failure_is_told_with_the_writes_of_other_members() {
         let verdict = verdict(9, 900, &[]);
         let summary = verdict.summary().expect("a failure").to_string();
-        assert!(summary.contains("applies: put k") && summary.starts_with('>'), "{summary}");
+        assert!(summary.contains("applies: put k") && summary.contains("\n>"), "{summary}");
         assert!(verdict.draw("a member".into()).contains("prev_kv is"));
     }
 

@@ -6,11 +6,13 @@
 //!   events of the run --words--> Summary, calls and watch streams
 //! ```
 //!
-//! The page begins with the summary of the failure. It has a lane per member (role, term,
-//! committed and applied index, disk writes, clock error), arrows for messages, a lane per client
-//! and per watch stream, bars for faults, the failure, and all events and trace lines to search. If
-//! the page would become too large, the earliest data is left out: the end of a run matters most.
+//! The page begins with the verdict, the lanes that matter to the failure, and the summary. There
+//! is a lane per member (role, term, committed and applied index, disk writes, clock error), per
+//! client and per watch stream, with arrows for messages and bars for faults. All events and trace
+//! lines can be searched. The page ends soon after the wrong event, and leaves out the earliest
+//! data if it would become too large.
 
+mod contrast;
 mod dumps;
 mod events;
 mod faults;
@@ -26,13 +28,14 @@ use quorate_io_sim::world::Plan;
 use quorate_io_sim::world::trace::Line;
 use serde::Serialize;
 
+pub(crate) use contrast::split_contrast;
 pub(crate) use dumps::reword;
 pub use events::EventLog;
 pub use faults::random_faults;
 pub use labels::Names;
 pub use summary::Summary;
 
-use crate::failure::Account;
+use crate::failure::{Account, Failure};
 use events::Event;
 
 const PAGE: &str = include_str!("timeline/page.html");
@@ -40,6 +43,11 @@ const PAGE: &str = include_str!("timeline/page.html");
 /// Placeholder for the data in the page.
 const PLACE: &str = "/*PICTURE*/null";
 
+/// Time for which the page goes on after the wrong event, in nanoseconds.
+const AFTER_FAILURE: u64 = 1_000_000_000;
+
+/// Number of characters of an event of the summary that fit on one line of the page.
+const EVENT_CHARS_MAX: usize = 116;
 /// Maximum number of characters of trace lines on the page.
 const LINES_CHARS_MAX: usize = 2_000_000;
 /// Maximum number of characters of events on the page.
@@ -119,12 +127,15 @@ struct Arrow {
 #[must_use]
 pub fn draw(plan: &Plan, account: &Account) -> String {
     let Account { lines, ended_at, events, failure } = account;
+    let failed_at = failure.as_ref().and_then(Failure::at);
+    let end = failed_at.map_or(*ended_at, |at| (at + AFTER_FAILURE).min(*ended_at));
+    let lines = &lines[..lines.partition_point(|line| line.at <= end)];
     let mut picture = read::read(lines);
     picture.title = format!("seed {}", plan.seed);
-    picture.end = ended_at / 1_000;
+    picture.end = end / 1_000;
     picture.objection = failure.as_ref().map(|failure| failure.text.clone());
     picture.summary = account.summary(plan);
-    picture.events = last_events(summary::all_events(Some(plan), events, *ended_at));
+    picture.events = last_events(summary::all_events(Some(plan), events, end));
     picture.faults = faults::bars(&plan.faults, picture.end);
     picture.faults.retain(|bar| bar.from <= picture.end);
     let surplus = picture.arrows.len().saturating_sub(ARROWS_MAX);
@@ -134,8 +145,9 @@ pub fn draw(plan: &Plan, account: &Account) -> String {
 }
 
 impl Picture {
-    fn page(&self) -> String {
-        let data = serde_json::to_string(self).expect("plain data is always JSON");
+    fn page(mut self) -> String {
+        self.summary.iter_mut().for_each(|summary| summary.shorten(EVENT_CHARS_MAX));
+        let data = serde_json::to_string(&self).expect("plain data is always JSON");
         // `</script>` would end the script element early.
         PAGE.replace(PLACE, &data.replace("</", "<\\/"))
     }

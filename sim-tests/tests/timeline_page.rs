@@ -12,6 +12,8 @@ use quorate_sim_tests::failure::{Failure, Found, observe};
 use quorate_sim_tests::scenario::CoreMembers;
 use quorate_sim_tests::timeline::draw;
 
+const OBJECTION: &str = "member 5 is <b>wrong</b> </script> & more";
+
 /// The browser, under any of its names.
 fn browser() -> PathBuf {
     let path = std::env::var_os("PATH").unwrap_or_default();
@@ -27,7 +29,7 @@ fn browser() -> PathBuf {
 fn visit(browser: &Path, folder: &Path, page: &Path, more: &[&str]) -> String {
     let profile = format!("--user-data-dir={}", folder.join("profile").display());
     let output = Command::new(browser)
-        .args(["--headless", "--no-sandbox", "--disable-gpu", "--window-size=1500,950", &profile])
+        .args(["--headless", "--no-sandbox", "--disable-gpu", "--window-size=1200,900", &profile])
         .args(["--virtual-time-budget=3000", "--dump-dom"])
         .args(more)
         .arg(format!("file://{}", page.display()))
@@ -50,11 +52,12 @@ fn folder(name: &str) -> PathBuf {
     folder
 }
 
-/// The page of a short run with a made-up failure, in a folder of its own.
+/// The page of a short run of five members with a made-up failure, in a folder of its own.
 fn page(name: &str) -> (PathBuf, PathBuf) {
-    let plan = Plan::draw(3, Shape { seconds: 2, lease_ttl: 3, watchers: 5, ..Shape::R3 });
+    let shape = Shape { nodes: 5, seconds: 4, lease_ttl: 3, watchers: 5, ..Shape::R3 };
+    let plan = Plan::draw(3, shape);
     let mut account = observe::<CoreMembers>(&plan, usize::MAX);
-    let text = "Correctness, linear: <b>wrong</b> </script> & more".to_string();
+    let text = format!("Correctness, linear, at 3.5s: {OBJECTION}");
     account.failure = Some(Failure { seed: 3, found: Found::Wrong, oracle: "linear", text });
     let folder = folder(name);
     let page = folder.join("seed_3.html");
@@ -62,28 +65,32 @@ fn page(name: &str) -> (PathBuf, PathBuf) {
     (folder, page)
 }
 
-/// Notes how many things are drawn at first, and after each of two buttons.
-const PRESS_BUTTONS: &str = "<script>document.body.dataset.counts = [null, 'whole', 'routine'].map(\
-    (id) => { if (id) $(id).click(); draw(); return document.body.dataset.drawn; })</script>";
+/// Returns the DOM of the page after this script has run, too.
+fn visit_with(name: &str, script: &str) -> String {
+    let browser = browser();
+    let (folder, page) = page(name);
+    let mut file = std::fs::File::options().append(true).open(&page).expect("the page");
+    write!(file, "<script>{script}</script>").expect("the script is added");
+    let seen = visit(&browser, &folder, &page, &[]);
+    let _ = std::fs::remove_dir_all(&folder);
+    seen
+}
+
+/// Notes how many things are drawn at first, and after each of three buttons.
+const PRESS_BUTTONS: &str = "document.body.dataset.counts = [null, 'all', 'whole', 'routine'].map(\
+    (id) => { if (id) $(id).click(); draw(); return document.body.dataset.drawn; })";
 
 #[test]
 fn the_picture_of_a_run_opens_in_a_browser() {
-    let browser = browser();
-    let (folder, page) = page("timeline");
-    let mut file = std::fs::File::options().append(true).open(&page).expect("the page");
-    file.write_all(PRESS_BUTTONS.as_bytes()).expect("the script is added");
-    let seen = visit(&browser, &folder, &page, &[]);
+    let seen = visit_with("timeline", PRESS_BUTTONS);
     assert_eq!(between(&seen, "<h1 id=\"title\">", "<"), "seed 3");
+    assert_eq!(between(&seen, "<span id=\"verdict\">", "<"), "Correctness, linear, at 3.500 s");
     let objection = between(&seen, "<span id=\"objection\">", "</span>");
-    assert_eq!(
-        objection,
-        "Correctness, linear: &lt;b&gt;wrong&lt;/b&gt; &lt;/script&gt; &amp; more"
-    );
+    assert_eq!(objection, "member 5 is &lt;b&gt;wrong&lt;/b&gt; &lt;/script&gt; &amp; more");
     let counts = between(&seen, "data-counts=\"", "\"").split(',');
     let counts: Vec<usize> = counts.map(|it| it.parse().expect("a number of things")).collect();
-    let [at_failure, whole, with_heartbeats] = counts[..] else { panic!("{counts:?}") };
-    assert!(whole > 200, "only {whole} things were drawn");
-    assert!(0 < at_failure && at_failure < whole && whole < with_heartbeats, "{counts:?}");
+    assert!(counts.len() == 4 && counts[0] > 0 && counts[2] > 200, "{counts:?}");
+    assert!(counts.is_sorted_by(|fewer, more| fewer < more), "{counts:?}");
     let story = between(&seen, "<ol id=\"story\">", "</ol>");
     assert!((3..=9).contains(&story.matches("<li ").count()), "{story}");
     let found = between(&seen, "<span id=\"found\">", " of ");
@@ -91,7 +98,26 @@ fn the_picture_of_a_run_opens_in_a_browser() {
     assert!(events > 100, "only {events} events");
     let rows = between(&seen, "<div id=\"lines\">", "<script>").matches("<div").count();
     assert!(rows >= events.min(500), "{rows} rows for {events} events");
-    let _ = std::fs::remove_dir_all(&folder);
+}
+
+/// Notes each thing that is wrong with the page as it opens.
+const FIND_FLAWS: &str = "
+    const overlap = (a, b) => a !== b && Math.abs(a.top - b.top) < 11
+        && a.left < b.right && b.left < a.right;
+    const flaws = {
+        noLabels: words.length < 20,
+        noWrongEvent: !wrongBox || !words.some((it) => it.text === target.what),
+        noMember: !words.some((it) => it.text === 'member 5'),
+        cutLabels: words.some((it) => it.left < 0 || it.right > canvas.clientWidth),
+        overlappingLabels: words.some((a) => words.some((b) => overlap(a, b))),
+        scrolls: $('story').getBoundingClientRect().bottom > innerHeight,
+        unfolded: $('below').open,
+    };
+    document.body.dataset.flaws = Object.keys(flaws).filter((name) => flaws[name]);";
+
+#[test]
+fn page_opens_with_the_wrong_event_and_its_member_in_view() {
+    assert_eq!(between(&visit_with("glance", FIND_FLAWS), "data-flaws=\"", "\""), "");
 }
 
 /// Width of a phone, in pixels.

@@ -531,6 +531,12 @@ pub trait Observer {
     fn observe_shell(&mut self, _at: Time, _seen: &ShellObservation<'_>) -> Result<(), Violation> {
         Ok(())
     }
+
+    /// Asked after a violation has ended the run: the first wrong event among those that this
+    /// observer checks only in hindsight, and the time of that event.
+    fn review(&mut self) -> Option<(Time, Violation)> {
+        None
+    }
 }
 
 /// Ignores all events.
@@ -555,5 +561,9 @@ impl<A: Observer, B: Observer> Observer for (A, B) {
     fn observe_shell(&mut self, at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
         self.0.observe_shell(at, seen)?;
         self.1.observe_shell(at, seen)
+    }
+
+    fn review(&mut self) -> Option<(Time, Violation)> {
+        self.0.review().into_iter().chain(self.1.review()).min_by_key(|(at, _)| *at)
     }
 }

@@ -5,7 +5,7 @@ use quorate_io_sim::world::trace::Line;
 /// Width of a column in characters.
 const WIDTH: usize = 44;
 
-/// Returns a heading and one line of text per trace line.
+/// Returns a heading and the text of each trace line.
 pub(super) fn draw(lines: &[Line], nodes: usize) -> Vec<String> {
     let mut drawn = Vec::with_capacity(lines.len() + 1);
     if !lines.is_empty() {
@@ -21,8 +21,12 @@ fn draw_line(line: &Line) -> String {
     match line.node {
         None => format!("{time} {}", line.text),
         Some(node) => {
-            let text: String = line.text.chars().take(WIDTH - 2).collect();
-            format!("{time} {:indent$}{text}", "", indent = node * WIDTH)
+            // The end of a line has indexes and digests, so a long line goes on in its column.
+            let chars: Vec<char> = line.text.chars().collect();
+            let parts: Vec<String> = chars.chunks(WIDTH - 2).map(String::from_iter).collect();
+            let indent = " ".repeat(node * WIDTH);
+            let text = parts.join(&format!("\n{:time$} {indent}", "", time = time.len()));
+            format!("{time} {indent}{text}")
         }
     }
 }
@@ -35,11 +39,11 @@ mod tests {
     fn each_member_has_its_column_and_the_world_the_whole_width() {
         let line = |node, text: &str| Line { at: 1_500_000_000, node, text: text.to_string() };
         let lines =
-            [line(Some(0), "<persisted 1"), line(Some(1), &"x".repeat(90)), line(None, "!")];
+            [line(Some(0), "<persisted 1"), line(Some(1), &"x".repeat(45)), line(None, "!")];
         let drawn = draw(&lines, 2);
         assert_eq!(drawn[0], format!("       seconds m1{}m2", " ".repeat(42)));
         assert_eq!(drawn[1], "   1.500000000 <persisted 1");
-        let column = format!("   1.500000000 {}{}", " ".repeat(44), "x".repeat(42));
+        let column = format!("   1.500000000 {:44}{}\n{:59}xxx", "", "x".repeat(42), "");
         assert_eq!(drawn[2], column);
         assert_eq!(drawn[3], "   1.500000000 !");
     }

@@ -10,7 +10,7 @@ use quorate_io_sim::world::plan::schedule_key;
 use super::chosen::Chosen;
 use super::recording::RecordingArgs;
 use super::{columns, say};
-use quorate_sim_tests::failure::{Found, check_schedule, observe_schedule};
+use quorate_sim_tests::failure::{Failure, Found, check_schedule, observe_schedule};
 use quorate_sim_tests::scenario::Scenario;
 
 #[derive(Debug, Args)]
@@ -20,7 +20,7 @@ pub(super) struct ReplayArgs {
     chosen: Chosen,
     #[command(flatten)]
     recording: RecordingArgs,
-    /// Print the last lines of the trace, one column per member.
+    /// Print the last lines of the trace up to the failure, one column per member.
     #[arg(long)]
     trace: bool,
     /// Number of trace lines to print with `--trace`.
@@ -47,7 +47,13 @@ pub(super) fn replay<S: Scenario>(args: &ReplayArgs) -> Result<Found, io::Error>
     }
     say(&swarm(&schedule));
     let (report, failure) = check_schedule::<S>(&schedule, args.once, lines);
-    for line in columns::draw(&report.recording.lines, plan.shape.nodes as usize) {
+    // The run may have gone on for long after the wrong event.
+    let failed_at = failure.as_ref().and_then(Failure::at);
+    let account = failed_at
+        .map(|_| observe_schedule::<S>(&schedule, if args.trace { usize::MAX } else { 0 }));
+    let trace = account.as_ref().map_or(&report.recording.lines, |account| &account.lines);
+    let end = trace.partition_point(|line| failed_at.is_none_or(|at| line.at <= at));
+    for line in columns::draw(&trace[end.saturating_sub(lines)..end], plan.shape.nodes as usize) {
         say(&line);
     }
     let recording = &report.recording;
@@ -55,7 +61,7 @@ pub(super) fn replay<S: Scenario>(args: &ReplayArgs) -> Result<Found, io::Error>
     match failure {
         Some(failure) => {
             say(&format!("seed {}: {}", plan.seed, failure.text));
-            if let Some(summary) = observe_schedule::<S>(&schedule, 0).summary(plan) {
+            if let Some(summary) = account.and_then(|account| account.summary(plan)) {
                 say(&summary.to_string());
             }
             Ok(failure.found)

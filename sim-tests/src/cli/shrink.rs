@@ -53,7 +53,7 @@ pub(super) fn shrink<S: Scenario>(args: &ShrinkArgs) -> Result<Found, io::Error>
         let failure = failure.filter(|failure| failure.resembles(&first))?;
         bar.set_message(sizes(smaller));
         last = failure;
-        Some(report.ended_at)
+        Some(last.at().unwrap_or(report.ended_at))
     };
     let shrunk = shrink_schedule(schedule.clone(), args.runs, &mut fails);
     bar.finish_and_clear();

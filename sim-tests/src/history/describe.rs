@@ -278,14 +278,37 @@ impl Detail {
 
     fn txn_reply(self, reply: &pb::TxnResponse) -> String {
         let branch = if reply.succeeded { "then" } else { "else" };
-        let replies = self.list(&reply.responses, |response| match &response.response {
+        let replies = self.list(&reply.responses, |response| self.op_reply(response));
+        format!("{branch}: {}", if replies.is_empty() { "nothing" } else { &replies })
+    }
+
+    fn op_reply(self, reply: &pb::ResponseOp) -> String {
+        match &reply.response {
             Some(OpReply::ResponseRange(range)) => self.range_reply(range),
             Some(OpReply::ResponsePut(put)) => self.put_reply(put),
             Some(OpReply::ResponseDeleteRange(delete)) => self.delete_reply(delete),
             Some(OpReply::ResponseTxn(txn)) => format!("({})", self.txn_reply(txn)),
             None => "nothing".to_owned(),
-        });
-        format!("{branch}: {}", if replies.is_empty() { "nothing" } else { &replies })
+        }
+    }
+
+    /// One operation that a transaction has executed, and its response. The path has its place,
+    /// after the places of the transactions that it is nested in.
+    pub(crate) fn txn_part(
+        self,
+        txn: &pb::TxnRequest,
+        reply: &pb::TxnResponse,
+        path: &[usize],
+    ) -> Option<(String, String)> {
+        let (place, inner) = path.split_first()?;
+        let branch = if reply.succeeded { &txn.success } else { &txn.failure };
+        let (op, reply) = (branch.get(*place)?, reply.responses.get(*place)?);
+        match (&op.request, &reply.response) {
+            (Some(Op::RequestTxn(txn)), Some(OpReply::ResponseTxn(reply))) if !inner.is_empty() => {
+                self.txn_part(txn, reply, inner)
+            }
+            _ => Some((self.op(op), self.op_reply(reply))),
+        }
     }
 
     /// A message of a client on a watch stream.

@@ -144,6 +144,24 @@ pub struct History {
     pub truth: Truth,
 }
 
+impl History {
+    /// Prepares a history whose log goes on: forgets the answers about leases after the last call
+    /// that is in the log, because later entries may explain them.
+    pub(crate) fn forget_last_lease_answers(&mut self) {
+        let Truth::Log(log) = &self.truth else { return };
+        let last = log.iter().rev().find_map(|entry| entry.operation);
+        let last = self.operations.iter().find(|operation| Some(operation.id) == last);
+        let last_called = last.map_or(0, |operation| operation.called);
+        for Operation { call, outcome, returned, .. } in &mut self.operations {
+            if matches!(call, Call::LeaseKeepAlive(_) | Call::LeaseTimeToLive(_))
+                && *returned >= Some(last_called)
+            {
+                *outcome = Outcome::Unknown;
+            }
+        }
+    }
+}
+
 impl Default for History {
     fn default() -> Self {
         Self { operations: Vec::new(), watched: Vec::new(), truth: Truth::Changes(Vec::new()) }

@@ -23,6 +23,8 @@ pub struct Recorder {
     operations: BTreeMap<CallId, Operation>,
     proposed: BTreeMap<u64, CallId>,
     log: Vec<Logged>,
+    /// Index of each entry of `log`, and the time of its commit.
+    commits: Vec<(u64, Time)>,
     /// The newest committed entry seen.
     committed: u64,
     entry_check: Judged,
@@ -61,7 +63,9 @@ impl Observer for Recorder {
             Observation::Proposed { id: RequestId(id), call: Some(call), .. } => {
                 self.proposed.insert(*id, *call);
             }
-            Observation::Committed { entries, .. } => entries.iter().for_each(|it| self.commit(it)),
+            Observation::Committed { entries, .. } => {
+                entries.iter().for_each(|it| self.commit(at, it))
+            }
             Observation::StreamSent { stream, message, .. } => {
                 self.traffic(at, *stream, Traffic::Request(message.clone()));
             }
@@ -92,6 +96,11 @@ impl Recorder {
         &self.log
     }
 
+    /// The index of each of these calls, and the time of its commit.
+    pub(crate) fn commits(&self) -> &[(u64, Time)] {
+        &self.commits
+    }
+
     /// Users and roles after an entry.
     pub(crate) fn auth_at(&self, index: u64) -> Auth {
         let known = self.auths.iter().rfind(|(at, _)| *at <= index);
@@ -109,7 +118,7 @@ impl Recorder {
 
     /// Records each entry once, from the first member that commits it; another oracle checks that
     /// all members agree.
-    fn commit(&mut self, entry: &Entry) {
+    fn commit(&mut self, at: Time, entry: &Entry) {
         let is_first = self.committed == 0;
         if !is_first && entry.index.get() != self.committed + 1 {
             return;
@@ -131,6 +140,7 @@ impl Recorder {
         let operation = self.proposed.get(&id).map(|call| call.0);
         if let Some(call) = Call::from_entry(request) {
             self.log.push(Logged { index: entry.index.get(), operation, call });
+            self.commits.push((entry.index.get(), at));
         }
     }
 

@@ -18,7 +18,7 @@ use quorate_core::time::Time;
 use quorate_io_sim::world::observe::{Observation, Observer, Violation};
 use quorate_io_sim::world::shell_observation::ShellObservation;
 
-use super::wrong;
+use super::{Earliest, wrong};
 use crate::history::{History, Truth};
 use crate::model::{Model, Settings};
 
@@ -32,8 +32,8 @@ const HASHES_MAX: usize = 4;
 #[derive(Debug, Default)]
 pub struct Agreement {
     digests: BTreeMap<u64, (u64, MemberId)>,
-    /// Hashes by compacted and last revision.
-    hashes: BTreeMap<(i64, i64), (u32, MemberId)>,
+    /// Hashes by compacted and last revision, with the first member that had each, and when.
+    hashes: BTreeMap<(i64, i64), (u32, MemberId, Time)>,
     /// Applied index of each running member.
     applied: BTreeMap<MemberId, u64>,
     /// Members whose stored data was lost, until they are repaired.
@@ -45,7 +45,7 @@ pub struct Agreement {
 }
 
 impl Observer for Agreement {
-    fn observe(&mut self, _at: Time, seen: &Observation) -> Result<(), Violation> {
+    fn observe(&mut self, at: Time, seen: &Observation) -> Result<(), Violation> {
         match seen {
             Observation::Started { member, stored, .. } => {
                 self.applied.insert(*member, stored.index.0);
@@ -57,7 +57,7 @@ impl Observer for Agreement {
                 self.may_have_spread |= self.altered.is_some_and(|altered| altered != *member);
             }
             Observation::Hashed { member, hash } => {
-                return self.check_hash(*member, *hash).map_err(|what| wrong(NAME, what));
+                return self.check_hash(at, *member, *hash).map_err(|what| wrong(NAME, what));
             }
             Observation::HashRefused { member, revision, kept: (from, until), refusal }
                 if (*from..=*until).contains(revision) =>
@@ -101,33 +101,38 @@ impl Agreement {
         self.may_have_spread || self.altered == Some(member)
     }
 
-    /// Compares the last hashes after the last compactions with those that etcd would have.
-    pub(super) fn check_hashes(
+    /// Compares the last hashes after the last compactions with those that etcd would have. If one
+    /// of them is wrong, notes the first of all wrong hashes.
+    pub(super) fn review_hashes(
         &self,
         history: &History,
         settings: Settings,
-    ) -> Result<(), Violation> {
-        let Truth::Log(log) = &history.truth else { return Ok(()) };
-        let last = self.hashes.iter().map(|(&(from, until), it)| (from, (until, *it)));
-        let last: BTreeMap<i64, _> = last.collect();
+        earliest: &mut Earliest,
+    ) {
+        let Truth::Log(log) = &history.truth else { return };
         let mut model = Model::new(settings);
         log.iter().for_each(|entry| drop(model.apply(&entry.call)));
-        for (from, (until, (hash, member))) in last.into_iter().rev().take(HASHES_MAX) {
-            if let Some(due) = model.hash(from, until).filter(|due| *due != hash) {
-                let what = format!(
-                    "member {member} has hash {hash:08x} of revisions {from} to {until}, should \
-                     be {due:08x}"
-                );
-                return Err(wrong(NAME, what));
+        let objection = |(from, until): (i64, i64)| {
+            let (hash, member, at) = self.hashes[&(from, until)];
+            let due = model.hash(from, until).filter(|due| *due != hash)?;
+            let what = format!(
+                "member {member} has hash {hash:08x} of revisions {from} to {until}, should be \
+                 {due:08x}"
+            );
+            Some((at, what))
+        };
+        let last: BTreeMap<i64, i64> = self.hashes.keys().copied().collect();
+        if last.into_iter().rev().take(HASHES_MAX).any(|range| objection(range).is_some()) {
+            for (at, what) in self.hashes.keys().copied().filter_map(objection) {
+                earliest.note(at, NAME, || what);
             }
         }
-        Ok(())
     }
 
-    fn check_hash(&mut self, member: MemberId, hash: KvHash) -> Result<(), String> {
+    fn check_hash(&mut self, at: Time, member: MemberId, hash: KvHash) -> Result<(), String> {
         let (from, until) = (hash.compact_revision.get(), hash.hash_revision.get());
         let hash = hash.hash;
-        let (first, other) = *self.hashes.entry((from, until)).or_insert((hash, member));
+        let (first, other, _) = *self.hashes.entry((from, until)).or_insert((hash, member, at));
         if first != hash {
             return Err(format!(
                 "member {member} has hash {hash:08x} of revisions {from} to {until}, {other} had \

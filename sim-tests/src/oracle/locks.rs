@@ -16,33 +16,36 @@ use quorate_io_sim::world::observe::{CallId, Observation, Observer, Violation};
 use quorate_io_sim::world::shell_observation::{Leader, ShellObservation};
 use quorate_proto::mvccpb::KeyValue;
 
-use super::wrong;
+use super::{Earliest, wrong};
 use crate::history::{History, Logged, Truth};
 use crate::model::{Model, Settings};
 
 const NAME: &str = "locks";
 
-/// Checks what clients of locks and elections are told, and what they leave behind.
+/// Checks what clients of locks and elections are told, and what they leave behind. Each item of
+/// a list begins with its time.
 #[derive(Debug, Default)]
 pub struct Locks {
     /// Key and revision of each lock that a client got.
-    held: Vec<(Bytes, i64)>,
-    leaders: Vec<Leader>,
+    held: Vec<(Time, Bytes, i64)>,
+    leaders: Vec<(Time, Leader)>,
     /// The revisions of the key and of the value that each observer reported last.
     observed: BTreeMap<CallId, (i64, i64)>,
     /// Keys that must be gone, and the newest committed entry at that time.
-    left: Vec<(u64, Bytes)>,
+    left: Vec<(Time, u64, Bytes)>,
     committed: u64,
     /// Each client's key that waited, the key that it waited for, and where its watch began.
-    waits: Vec<(Bytes, Bytes, i64)>,
+    waits: Vec<(Time, Bytes, Bytes, i64)>,
     /// The key that each resignation names, and the revision that created it.
     resignations: BTreeMap<u64, (Bytes, i64)>,
 }
 
 impl Observer for Locks {
-    fn observe(&mut self, _at: Time, seen: &Observation) -> Result<(), Violation> {
+    fn observe(&mut self, at: Time, seen: &Observation) -> Result<(), Violation> {
         match seen {
-            Observation::Locked { key, revision, .. } => self.held.push((key.clone(), *revision)),
+            Observation::Locked { key, revision, .. } => {
+                self.held.push((at, key.clone(), *revision))
+            }
             Observation::Committed { entries, .. } => {
                 self.committed = self.committed.max(entries.last().map_or(0, |last| last.index.0));
             }
@@ -51,17 +54,17 @@ impl Observer for Locks {
         Ok(())
     }
 
-    fn observe_shell(&mut self, _at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
+    fn observe_shell(&mut self, at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
         match *seen {
-            ShellObservation::Left { key, .. } => self.left.push((self.committed, key.clone())),
+            ShellObservation::Left { key, .. } => self.left.push((at, self.committed, key.clone())),
             ShellObservation::Resigning { call, key, created } => {
                 self.resignations.insert(call.0, (key.clone(), created));
             }
             ShellObservation::Waiting { key, before, from } => {
-                self.waits.push((key.clone(), before.clone(), from));
+                self.waits.push((at, key.clone(), before.clone(), from));
             }
             ShellObservation::Led(leader) => {
-                self.leaders.push(leader.clone());
+                self.leaders.push((at, leader.clone()));
                 let told = (leader.created, leader.revisions[0]);
                 let before = leader.observer.and_then(|call| self.observed.insert(call, told));
                 if before >= Some(told) {
@@ -78,33 +81,38 @@ impl Observer for Locks {
 
 impl Locks {
     /// Checks all locks and elections against the history.
-    pub(super) fn check(&self, history: &History, settings: Settings) -> Result<(), Violation> {
-        let Truth::Log(log) = &history.truth else { return Ok(()) };
+    pub(super) fn review(&self, history: &History, settings: Settings, earliest: &mut Earliest) {
+        let Truth::Log(log) = &history.truth else { return };
         if self.held.is_empty() && self.leaders.is_empty() && self.left.is_empty() {
-            return Ok(());
+            return;
         }
         let (mut model, mut log) = (Model::new(settings), log.iter().peekable());
-        for (index, key) in &self.left {
+        for (at, index, key) in &self.left {
             while let Some(entry) = log.next_if(|entry| entry.index <= *index) {
-                self.apply(&mut model, entry)?;
+                self.apply(&mut model, entry, earliest);
             }
             if !model.live(key, b"", model.revision()).is_empty() {
                 let key = key.escape_ascii();
                 let what =
-                    format!("{key} is still in its queue at entry {index}, without a client");
-                return Err(wrong(NAME, what));
+                    || format!("{key} is still in its queue at entry {index}, without a client");
+                earliest.note(*at, NAME, what);
             }
         }
-        log.try_for_each(|entry| self.apply(&mut model, entry))?;
-        let held = self.held.iter().map(|(key, revision)| check_held(&model, key, *revision));
-        let led = self.leaders.iter().map(|leader| check_leader(&model, leader));
+        log.for_each(|entry| self.apply(&mut model, entry, earliest));
+        let held = self.held.iter().map(|(at, key, held)| (at, check_held(&model, key, *held)));
+        let led = self.leaders.iter().map(|(at, leader)| (at, check_leader(&model, leader)));
+        let waits = self.waits.iter();
         let waits =
-            self.waits.iter().map(|(key, before, from)| check_wait(&model, key, before, *from));
-        held.chain(led).chain(waits).collect::<Result<(), _>>().map_err(|what| wrong(NAME, what))
+            waits.map(|(at, key, before, from)| (at, check_wait(&model, key, before, *from)));
+        for (at, checked) in held.chain(led).chain(waits) {
+            if let Err(what) = checked {
+                earliest.note(*at, NAME, || what);
+            }
+        }
     }
 
     /// Applies an entry. A resignation must leave a key alone that was created again.
-    fn apply(&self, model: &mut Model, entry: &Logged) -> Result<(), Violation> {
+    fn apply(&self, model: &mut Model, entry: &Logged, earliest: &mut Earliest) {
         let resignation = entry.operation.and_then(|call| self.resignations.get(&call));
         let is_led_anew = |model: &Model| {
             resignation.is_some_and(|(key, created)| {
@@ -116,9 +124,8 @@ impl Locks {
         drop(model.apply(&entry.call));
         if was_led_anew && !is_led_anew(model) {
             let what = format!("the resignation in entry {} ends a later leadership", entry.index);
-            return Err(wrong(NAME, what));
+            earliest.note_entry(entry.index, NAME, what);
         }
-        Ok(())
     }
 }
 
@@ -204,7 +211,8 @@ mod tests {
             let delete = pb::DeleteRangeRequest { key: key("lock/a"), ..<_>::default() };
             let entry = Logged { index: 9, operation: Some(7), call: Call::DeleteRange(delete) };
             let resignations = [(7, (key("lock/a"), created))].into();
-            Locks { resignations, ..Locks::default() }.apply(model, &entry).is_ok()
+            let locks = Locks { resignations, ..Locks::default() };
+            Earliest::of(|earliest| locks.apply(model, &entry, earliest)).is_ok()
         };
         assert_eq!([resign(&mut model.clone(), 1), resign(&mut model, 2)], [false, true]);
         let waits = |own, from| check_wait(&model, &key(own), &key("lock/a"), from).is_ok();
@@ -220,8 +228,11 @@ mod tests {
         let call = Call::Put(pb::PutRequest { key: key.clone(), ..<_>::default() });
         let truth = Truth::Log(vec![crate::history::Logged { index: 5, operation: None, call }]);
         let history = History { operations: Vec::new(), watched: Vec::new(), truth };
-        let left_at = |index| Locks { left: vec![(index, key.clone())], ..Locks::default() };
-        assert!(left_at(4).check(&history, Settings::default()).is_ok());
-        assert!(left_at(5).check(&history, Settings::default()).is_err());
+        let left_at = |index| {
+            let locks = Locks { left: vec![(Time::ZERO, index, key.clone())], ..Locks::default() };
+            Earliest::of(|earliest| locks.review(&history, Settings::default(), earliest))
+        };
+        assert!(left_at(4).is_ok());
+        assert!(left_at(5).is_err());
     }
 }

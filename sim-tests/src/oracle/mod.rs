@@ -9,7 +9,8 @@
 //!
 //! An oracle is an [`Observer`]: it receives every event and returns a [`Violation`] with a
 //! one-sentence description as soon as it finds one. The last event, `Finished`, asks for the final
-//! verdict. No oracle answers "unknown".
+//! verdict. No oracle answers "unknown". If a violation ends the run, the history so far is checked
+//! as well, because the violation may only be the effect of an earlier wrong response.
 //!
 //! Invariants:
 //! - an oracle never reads the memory of `core`: it checks only what leaves the members;
@@ -22,7 +23,7 @@ use quorate_io_sim::world::observe::{Observation, Observer, Stop, Verdict, Viola
 use quorate_io_sim::world::shell_observation::ShellObservation;
 
 use crate::history::{History, Recorder};
-use crate::model::Settings;
+use crate::model::{Model, Settings};
 
 mod admin;
 pub mod agreement;
@@ -32,6 +33,7 @@ pub mod bounds;
 mod cluster;
 pub mod compaction;
 pub mod durability;
+mod earliest;
 mod etcd_member;
 mod history;
 pub mod lease;
@@ -48,6 +50,8 @@ pub mod version;
 pub mod watch;
 pub mod wgl;
 
+pub(crate) use earliest::Earliest;
+
 /// A violation of correctness.
 pub(crate) fn wrong(oracle: &'static str, what: String) -> Violation {
     Violation { verdict: Verdict::Correctness, oracle, what }
@@ -55,8 +59,13 @@ pub(crate) fn wrong(oracle: &'static str, what: String) -> Violation {
 
 /// Checks a recorded history with the oracles that need nothing else.
 pub fn check_history(history: &History, settings: Settings) -> Result<(), Violation> {
-    linear::check(history, settings)?;
-    watch::check(history)
+    Earliest::of(|earliest| review_history(history, &Model::new(settings), earliest))
+}
+
+/// Notes the wrong responses and watch events of a history that begins in this state.
+pub(crate) fn review_history(history: &History, start: &Model, earliest: &mut Earliest) {
+    linear::review(history, start, earliest);
+    watch::review(history, start.clone(), earliest);
 }
 
 /// All oracles as one observer.
@@ -81,6 +90,10 @@ pub struct Oracles {
     etcd_member: etcd_member::EtcdMember,
     recorder: Recorder,
     settings: Settings,
+    /// Whether the run came to its end, where the whole history is checked.
+    is_finished: bool,
+    /// The first wrong event of the whole history.
+    first_wrong: Option<(Time, Violation)>,
 }
 
 impl Oracles {
@@ -114,6 +127,19 @@ impl Oracles {
             ..Self::default()
         }
     }
+
+    /// Takes the history, and finds its first wrong event.
+    fn review_history(&mut self) -> Option<(Time, Violation)> {
+        let mut earliest = Earliest::new(self.recorder.commits().to_vec());
+        let mut history = std::mem::take(&mut self.recorder).into_history();
+        if !self.is_finished {
+            history.forget_last_lease_answers();
+        }
+        review_history(&history, &Model::new(self.settings), &mut earliest);
+        self.locks.review(&history, self.settings, &mut earliest);
+        self.agreement.review_hashes(&history, self.settings, &mut earliest);
+        earliest.finish()
+    }
 }
 
 impl Observer for Oracles {
@@ -138,10 +164,9 @@ impl Observer for Oracles {
         self.admin.observe(at, seen)?;
         self.etcd_member.observe(at, seen)?;
         if matches!(seen, Observation::Finished { .. }) {
-            let history = std::mem::take(&mut self.recorder).into_history();
-            check_history(&history, self.settings)?;
-            self.locks.check(&history, self.settings)?;
-            return self.agreement.check_hashes(&history, self.settings);
+            self.is_finished = true;
+            self.first_wrong = self.review_history();
+            return self.first_wrong.clone().map_or(Ok(()), |(_, violation)| Err(violation));
         }
         Ok(())
     }
@@ -158,6 +183,10 @@ impl Observer for Oracles {
 
     fn observe_bucket(&mut self, at: Time, seen: &BucketObservation) -> Result<(), Violation> {
         self.backup.check(at, seen, &self.recorder, self.settings)
+    }
+
+    fn review(&mut self) -> Option<(Time, Violation)> {
+        if self.is_finished { self.first_wrong.take() } else { self.review_history() }
     }
 }
 

@@ -17,12 +17,13 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use quorate_core::time::Time;
 use quorate_io_sim::world::observe::Violation;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::mvccpb::{Event, event::EventType};
 
-use super::wrong;
+use super::Earliest;
 use crate::history::{Call, History, Operation, Outcome, Traffic, Truth};
 use crate::model::{Aside, Compaction, Effect, Model, covers};
 
@@ -30,27 +31,30 @@ const NAME: &str = "watch";
 
 /// Checks all streams of a history.
 pub fn check(history: &History) -> Result<(), Violation> {
-    check_from(history, Model::default())
+    Earliest::of(|earliest| review(history, Model::default(), earliest))
 }
 
-/// Checks all streams of a history that begins in this state.
-pub(crate) fn check_from(history: &History, start: Model) -> Result<(), Violation> {
+/// Notes the first wrong response on any stream of a history that begins in this state.
+pub(super) fn review(history: &History, start: Model, earliest: &mut Earliest) {
     let (truth, compactions) = truth(history, start);
     let truth = Truths { model: &truth, compactions: &compactions };
     let mut streams: BTreeMap<u64, Stream> = BTreeMap::new();
     for watched in &history.watched {
         let stream = streams.entry(watched.stream).or_default();
+        let mut arrival = watched.at;
         let checked = match &watched.what {
             Traffic::Request(request) => {
                 stream.request(request);
                 Ok(())
             }
-            Traffic::Response(response) => stream.response(truth, response),
+            Traffic::Response(response) => stream.response(truth, response, &mut arrival),
             Traffic::Ended => Ok(()),
         };
-        checked.map_err(|what| wrong(NAME, format!("stream {}: {what}", watched.stream)))?;
+        if let Err(what) = checked {
+            let what = || format!("stream {}: {what}", watched.stream);
+            return earliest.note(Time(arrival), NAME, what);
+        }
     }
-    Ok(())
 }
 
 /// The ground truth.
@@ -120,6 +124,8 @@ struct Watch {
     holds_id: bool,
     /// Events of a revision that arrived in fragments so far.
     partial: Vec<Event>,
+    /// The time at which each of these events arrived.
+    arrivals: Vec<u64>,
 }
 
 impl Stream {
@@ -133,7 +139,13 @@ impl Stream {
         }
     }
 
-    fn response(&mut self, truths: Truths, response: &pb::WatchResponse) -> Result<(), String> {
+    /// Checks a response. If a wrong event came in an earlier fragment, `arrival` becomes its time.
+    fn response(
+        &mut self,
+        truths: Truths,
+        response: &pb::WatchResponse,
+        arrival: &mut u64,
+    ) -> Result<(), String> {
         let truth = truths.model;
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         if revision > truth.revision() {
@@ -164,7 +176,7 @@ impl Stream {
         } else if response.events.is_empty() {
             watch.progress(truth, revision)
         } else {
-            watch.events(truths, response, revision)
+            watch.events(truths, response, revision, arrival)
         };
         checked.map_err(|what| format!("watch {id}: {what}"))
     }
@@ -192,7 +204,8 @@ impl Stream {
         let next = if request.start_revision > 0 { request.start_revision } else { revision + 1 };
         let (id, wanted) = (response.watch_id, request.watch_id);
         let (is_over, holds_id) = (false, false);
-        let watch = Watch { request, next, is_over, holds_id, partial: Vec::new() };
+        let watch =
+            Watch { request, next, is_over, holds_id, partial: Vec::new(), arrivals: Vec::new() };
         if self.watches.insert(id, watch).is_some_and(|before| !before.is_over) {
             return Err(format!("watch {id} was created twice"));
         }
@@ -290,22 +303,28 @@ impl Watch {
         truths: Truths,
         response: &pb::WatchResponse,
         revision: i64,
+        arrival: &mut u64,
     ) -> Result<(), String> {
         if response.fragment && !self.request.fragment {
             return Err("a fragment, which was not requested".to_owned());
         }
         self.partial.extend(response.events.iter().cloned());
+        self.arrivals.resize(self.partial.len(), *arrival);
         if response.fragment {
             return Ok(());
         }
         let events = std::mem::take(&mut self.partial);
+        let mut checked = 0;
         for sent in events.chunk_by(|a, b| mod_revision(a) == mod_revision(b)) {
+            *arrival = self.arrivals[checked];
+            checked += sent.len();
             let at = mod_revision(&sent[0]);
             if at > revision {
                 return Err(format!("an event of revision {at} in a frame of {revision}"));
             }
             self.events_of(truths, at, sent)?;
         }
+        self.arrivals.clear();
         Ok(())
     }
 
@@ -346,10 +365,11 @@ impl Watch {
             return self.missing_prev_kv(truth, at, event);
         };
         let key = event.kv.as_ref().map_or(&[][..], |kv| &kv.key);
-        if self.request.prev_kv && truth.kv_at(key, at - 1) == Some(prev) {
+        let due = truth.kv_at(key, at - 1).filter(|_| self.request.prev_kv);
+        if due == Some(prev) {
             return Ok(());
         }
-        Err(format!("revision {at} came with a wrong prev_kv: {prev:?}"))
+        Err(format!("revision {at} came with a wrong prev_kv: it is {prev:?}, should be {due:?}"))
     }
 
     fn missing_prev_kv(&self, truth: &Model, at: i64, event: &Event) -> Result<(), String> {

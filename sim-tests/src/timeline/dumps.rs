@@ -9,12 +9,17 @@
 
 use std::fmt::Write;
 
+use super::contrast::{contrast, narrow_sides};
+
 /// A value in `Debug` output.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Value {
+pub(super) enum Value {
     /// A number, a string or a unit variant, as it is printed.
     Atom(String),
+    /// A list, a set or a map.
     List(Vec<Value>),
+    /// Key and value in a map.
+    Entry(Box<Value>, Box<Value>),
     Tuple(String, Vec<Value>),
     Struct(String, Vec<(String, Value)>),
 }
@@ -26,16 +31,20 @@ const WRAPPERS: [&str; 8] =
 /// Fields that only repeat what the sentence says.
 const NOISE: [&str; 4] = ["header", "cluster_id", "raft_term", "is_leader"];
 
-/// Replaces each `Debug` dump in a text by words.
+/// Words that set the dump behind them against the dump before them. `assert_eq!` has the last.
+const LINKS: [&str; 3] = [", should be ", ", but ", "\n right: "];
+
+/// Replaces each `Debug` dump in a text by words. Two long values that the text sets against each
+/// other are shortened to the part in which they differ.
 #[must_use]
 pub(crate) fn reword(text: &str) -> String {
     let mut reworded = String::with_capacity(text.len());
     let mut rest = text;
     let mut is_boundary = true;
     while let Some(first) = rest.chars().next() {
-        let value = if is_boundary { composite(rest) } else { None };
-        if let Some((value, behind)) = value {
-            reworded += &in_plain_words(&value);
+        let found = is_boundary.then(|| linked(rest).or_else(|| composite(rest))).flatten();
+        if let Some((words, behind)) = found {
+            reworded += &words;
             rest = behind;
             is_boundary = false;
             continue;
@@ -44,11 +53,22 @@ pub(crate) fn reword(text: &str) -> String {
         rest = &rest[first.len_utf8()..];
         is_boundary = !first.is_alphanumeric() && first != '_' && first != '"';
     }
-    reworded
+    narrow_sides(reworded)
 }
 
-/// Parses a value at the start of the text, unless it is a plain word or number of the sentence.
-fn composite(text: &str) -> Option<(Value, &str)> {
+/// Two dumps with a link between them at the start of the text, in words, and the rest.
+fn linked(text: &str) -> Option<(String, &str)> {
+    let (came, rest) = parse(text).filter(|(came, _)| !matches!(came, Value::Atom(_)))?;
+    let link = LINKS.iter().find(|link| rest.starts_with(**link))?;
+    let (due, rest) = parse(&rest[link.len()..])?;
+    if matches!(&due, Value::Atom(word) if word != "None") {
+        return None;
+    }
+    Some((contrast(&came, &due).join(link), rest))
+}
+
+/// The dump at the start of the text in words, and the rest. A plain word or number is no dump.
+fn composite(text: &str) -> Option<(String, &str)> {
     let first = text.chars().next()?;
     let is_bytes = text.starts_with("b\"");
     if !(first.is_uppercase() || first == '[' || is_bytes) {
@@ -56,18 +76,15 @@ fn composite(text: &str) -> Option<(Value, &str)> {
     }
     let (value, rest) = parse(text)?;
     let is_word = matches!(&value, Value::Atom(atom) if !is_bytes && atom != "None");
-    (!is_word).then_some((value, rest))
+    (!is_word).then(|| (in_plain_words(&value), rest))
 }
 
 fn parse(text: &str) -> Option<(Value, &str)> {
     let first = text.chars().next()?;
     match first {
-        '[' => {
-            let (items, rest) = parse_items(&text[1..], ']')?;
-            Some((Value::List(items), rest))
-        }
-        '(' => {
-            let (items, rest) = parse_items(&text[1..], ')')?;
+        '[' | '(' | '{' => {
+            let end = [']', ')', '}']["[({".find(first)?];
+            let (items, rest) = parse_items(&text[1..], end)?;
             Some((Value::List(items), rest))
         }
         '"' => parse_string(text),
@@ -83,7 +100,11 @@ fn parse_items(mut text: &str, end: char) -> Option<(Vec<Value>, &str)> {
         if let Some(rest) = text.strip_prefix(end) {
             return Some((items, rest));
         }
-        let (item, rest) = parse(text)?;
+        let (mut item, mut rest) = parse(text)?;
+        if let Some(behind) = rest.strip_prefix(": ").filter(|_| end == '}') {
+            let (value, behind) = parse(behind)?;
+            (item, rest) = (Value::Entry(item.into(), value.into()), behind);
+        }
         items.push(item);
         text = rest.strip_prefix(", ").unwrap_or(rest);
         if text.len() == rest.len() && !rest.starts_with(end) {
@@ -145,13 +166,14 @@ fn parse_fields(mut text: &str) -> Option<(Fields, &str)> {
     }
 }
 
-fn in_plain_words(value: &Value) -> String {
+pub(super) fn in_plain_words(value: &Value) -> String {
     match value {
         // A unit variant or struct. Strings begin with a quote.
         Value::Atom(atom) if atom.starts_with(char::is_uppercase) => spaced(atom),
         Value::Atom(atom) => atom.clone(),
         Value::List(items) if items.is_empty() => "none".to_owned(),
         Value::List(items) => listed(items),
+        Value::Entry(key, value) => format!("{}: {}", in_plain_words(key), in_plain_words(value)),
         Value::Tuple(name, items) => match (name.as_str(), items.as_slice()) {
             ("Term", [number]) => format!("term {}", in_plain_words(number)),
             ("MemberId", [number]) => format!("member {}", in_plain_words(number)),
@@ -171,7 +193,7 @@ fn listed(items: &[Value]) -> String {
 /// The type's name and every field that has a value.
 fn structure(name: &str, fields: &[(String, Value)]) -> String {
     let mut text = spaced(name);
-    let said = fields.iter().filter(|(name, value)| !is_default(value) && !is_noise(name));
+    let said = fields.iter().filter(|field| is_telling(field));
     for (place, (name, value)) in said.enumerate() {
         let (name, value) = (spaced(name), in_plain_words(value));
         let separator = if place == 0 { " with" } else { "," };
@@ -183,8 +205,9 @@ fn structure(name: &str, fields: &[(String, Value)]) -> String {
     text
 }
 
-fn is_noise(name: &str) -> bool {
-    NOISE.contains(&name)
+/// Whether a field is worth its words.
+pub(super) fn is_telling((name, value): &(String, Value)) -> bool {
+    !is_default(value) && !NOISE.contains(&name.as_str())
 }
 
 fn is_default(value: &Value) -> bool {
@@ -192,7 +215,7 @@ fn is_default(value: &Value) -> bool {
         Value::Atom(atom) => ["0", "\"\"", "None", "false", "0.0"].contains(&atom.as_str()),
         Value::List(items) => items.is_empty(),
         Value::Tuple(_, items) => items.len() == 1 && is_default(&items[0]),
-        Value::Struct(..) => false,
+        Value::Struct(..) | Value::Entry(..) => false,
     }
 }
 

@@ -17,7 +17,7 @@ use quorate_io_sim::world::shell_observation::ShellObservation;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::raftpb::ConfState;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 use super::dumps::spaced;
 use super::labels::{Names, relabel};
@@ -69,18 +69,34 @@ pub(super) struct Event {
     /// Whether the violation is about this event.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_target: bool,
-    #[serde(skip)]
+    #[serde(rename = "members", serialize_with = "serialize_members")]
     pub(super) subjects: BTreeSet<Subject>,
     #[serde(skip)]
     pub(super) keys: Vec<Keys>,
+    /// Request and response of a transaction, of which a violation may name one operation.
+    #[serde(skip)]
+    pub(super) txn: Option<Box<(pb::TxnRequest, pb::TxnResponse)>>,
+}
+
+/// Writes the IDs of the members among the subjects.
+pub(super) fn serialize_members<S: Serializer>(
+    subjects: &BTreeSet<Subject>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(subjects.iter().filter_map(Subject::member))
 }
 
 impl Event {
     pub(super) fn new(at: u64, kind: Kind, who: String, what: String) -> Self {
         let (result, full) = (String::new(), String::new());
         let (subjects, keys) = (BTreeSet::new(), Vec::new());
-        let (to, row, is_target) = (None, None, false);
-        Self { at, to, row, kind, who, what, result, full, is_target, subjects, keys }
+        let (to, row, txn, is_target) = (None, None, None, false);
+        Self { at, to, row, kind, who, what, result, full, is_target, subjects, keys, txn }
+    }
+
+    /// The time of the outcome of a call, or else of the event.
+    pub(super) fn end(&self) -> u64 {
+        self.to.unwrap_or(self.at)
     }
 
     /// Names members and leases as `etcdctl` does.
@@ -153,9 +169,9 @@ impl EventLog {
         Self { ordinary: u32::MAX, is_of_one_member: true, ..Self::default() }
     }
 
-    /// The entry that a member was to apply next.
-    pub(super) fn next_entry(&self, member: u64) -> Option<u64> {
-        self.disks.get(&MemberId(member)).map(|disk| disk.applied + 1)
+    /// The last entry that a member has applied.
+    pub(super) fn applied(&self, member: u64) -> Option<u64> {
+        self.disks.get(&MemberId(member)).map(|disk| disk.applied)
     }
 
     fn client(&self, client: ClientId) -> String {
@@ -212,12 +228,8 @@ impl EventLog {
     fn missed(&self, call: CallId) -> String {
         let Some((place, committed)) = self.calls.get(&call) else { return String::new() };
         let event = &self.events[*place];
-        let member = event.subjects.iter().find_map(|subject| match subject {
-            Subject::Member(member) => Some(*member),
-            _ => None,
-        });
-        let applied = member.and_then(|member| self.disks.get(&MemberId(member)));
-        match applied.map(|disk| disk.applied).filter(|applied| applied < committed) {
+        let member = event.subjects.iter().find_map(Subject::member);
+        match member.and_then(|member| self.applied(member)).filter(|applied| applied < committed) {
             Some(applied) if event.kind == Kind::Read => format!(
                 "; answered at entry {applied}, but entry {committed} was committed before the call"
             ),
@@ -260,6 +272,9 @@ impl EventLog {
         event.result = format!("{short} ({}after {after}{missed})", entry.unwrap_or_default());
         if let Some(Reply::LeaseTimeToLive(lease)) = &reply {
             event.keys.extend(lease.keys.iter().map(|key| Keys(key.clone(), Bytes::new())));
+        }
+        if let (Some(txn), Some(Reply::Txn(response))) = (&mut event.txn, &reply) {
+            txn.1.clone_from(response);
         }
         let revision = reply.map(|reply| Subject::Revision(reply.revision() as u64));
         event.subjects.extend(revision);
@@ -405,6 +420,7 @@ impl EventLog {
                 let who = self.client(*client);
                 let what = format!("holds the lock {} at revision {revision}", key.escape_ascii());
                 let event = self.push(Event::new(at.0 / 1_000, Kind::Read, who, what));
+                (event.row, event.to) = (Some(u64::from(client.0)), Some(event.at));
                 event.keys.push(Keys(key.clone(), Bytes::new()));
                 event.subjects.insert(Subject::Revision(*revision as u64));
                 return;

@@ -39,7 +39,8 @@ pub(super) fn sentence(fault: &Fault, noun: &str) -> String {
     let member = |node: u64| format!("{noun}{}", node + 1);
     let members = |mask: u64| {
         let set = (0..64).filter(|bit| mask >> bit & 1 == 1);
-        set.map(member).collect::<Vec<_>>().join(" and ")
+        let members = set.map(member).collect::<Vec<_>>().join(" and ");
+        if mask == 0 { "nobody".to_owned() } else { members }
     };
     let rest = match rest_of(fault) {
         u64::MAX => "good".to_owned(),

@@ -33,7 +33,7 @@ impl Verdict {
     pub fn draw_with(&self, title: String, names: &Names) -> String {
         let summary = self.summary_with(names);
         let last = self.excerpt.observations.back().map_or(0, |(at, _)| at.0 / 1_000);
-        let end = summary.as_ref().and_then(Summary::target_end).unwrap_or(last);
+        let end = summary.as_ref().map_or(last, Summary::moment);
         let mut events = events(&self.excerpt).events;
         events.retain(|event| event.at <= end);
         events.iter_mut().for_each(|event| event.relabel(names));

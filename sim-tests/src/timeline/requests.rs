@@ -76,6 +76,7 @@ pub(super) fn describe_subjects(operation: &Operation, event: &mut Event) {
         }
         Request::Txn(txn) => {
             collect_keys(txn, &mut event.keys);
+            event.txn = Some(Box::new((txn.clone(), pb::TxnResponse::default())));
             0
         }
         Request::Compact(ask) => {

@@ -1,7 +1,5 @@
 //! What an event or a violation is about: calls, entries, revisions, keys.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 
 /// Something with a number that a sentence can name.
@@ -19,8 +17,15 @@ pub(super) enum Subject {
     Member(u64),
 }
 
-/// Subjects that a sentence names, such as "entry 11 of term 2 on member 2".
-pub(super) fn named_in(text: &str) -> BTreeSet<Subject> {
+impl Subject {
+    /// The ID of a member.
+    pub(super) const fn member(&self) -> Option<u64> {
+        if let Self::Member(id) = self { Some(*id) } else { None }
+    }
+}
+
+/// Subjects that a sentence names, such as "entry 11 of term 2 on member 2", in its order.
+pub(super) fn named_in(text: &str) -> Vec<Subject> {
     let is_between = |char: char| !char.is_alphanumeric();
     let text = text.replace("compaction to ", "compacted ");
     let words: Vec<&str> = text.split(is_between).filter(|word| !word.is_empty()).collect();
@@ -72,9 +77,9 @@ mod tests {
     fn a_sentence_names_its_subjects() {
         let text = "operation 7 (Put by client 2 on member d): entry 11, of term 2, lease: none";
         let expected =
-            [Subject::Call(7), Subject::Entry(11), Subject::Term(2), Subject::Member(13)];
-        assert_eq!(named_in(text), BTreeSet::from(expected));
-        assert_eq!(named_in("since the compaction to 9"), BTreeSet::from([Subject::Compaction(9)]));
+            [Subject::Call(7), Subject::Member(13), Subject::Entry(11), Subject::Term(2)];
+        assert_eq!(named_in(text), expected);
+        assert_eq!(named_in("since the compaction to 9"), [Subject::Compaction(9)]);
     }
 
     #[test]

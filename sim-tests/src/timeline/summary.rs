@@ -1,8 +1,9 @@
 //! Tells a failure in about ten lines: the events that lead to it, what must hold, and what came
 //! instead.
 //!
-//! The violation names calls, entries, revisions, leases or members. Events that concern these, or
-//! the same keys, matter most. Faults and elections fill up the rest.
+//! The last of these events is the wrong one. The violation names calls, entries, revisions, leases
+//! or members. Events that concern these, or the same keys, matter most. Faults and elections fill
+//! up the rest.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,36 +12,54 @@ use quorate_core::storage::EntryKind;
 use quorate_io_sim::world::Plan;
 use serde::Serialize;
 
-use super::events::{Event, EventLog, Kind, Written};
+use super::contrast::{Contrast, excerpt, split_contrast};
+use super::events::{Event, EventLog, Kind, Written, serialize_members};
 use super::faults;
 use super::labels::{Names, relabel};
 use super::subjects::{Keys, Subject, named_in};
 use crate::failure::Failure;
+use crate::history::Detail;
 
 /// Maximum number of events in a summary.
 const EVENTS_MAX: usize = 9;
 
-/// Maximum number of events of the same kind that begin with the same word.
+/// Maximum number of events of the same kind that begin with the same word, and of timed faults.
 const ALIKE_MAX: usize = 3;
 
 /// Weight from which on the violation is about an event, and not just about its member or term.
 const CENTRAL: usize = 300;
 
-/// Oracles that check a run at its end. The others end it with their objection.
-const CHECK_AT_THE_END: [&str; 4] = ["linear", "watch", "locks", "restore"];
+/// Oracles that object to the memory of one member, which no event shows.
+const ABOUT_MEMORY: [&str; 2] = ["panic", "twin"];
+/// Number of that member's last events that a summary has.
+const LAST_EVENTS: usize = 4;
 
-/// Maximum number of characters of a request and of its result in a line of text.
-const LINE_CHARS_MAX: usize = 90;
-/// The same for the event that the violation is about.
-const TARGET_CHARS_MAX: usize = 400;
+/// Stands in the place of a member or client for a fault of the plan.
+const TIMED_FAULT: &str = "fault";
+
+/// Width of a summary as text, in characters.
+const WIDTH: usize = 120;
+/// Width of the column of times or labels, with the space behind it.
+const MARGIN: usize = 14;
+/// Number of characters that an event gets even if the other columns are wide.
+const EVENT_CHARS_MIN: usize = 72;
+
+/// Labels of the facts that describe the whole run, and the characters that each gets as text.
+const SETUP_LABELS: [&str; 2] = ["Setup", "All the time"];
+const SETUP_CHARS_MAX: usize = 200;
 
 /// A failure in words. `Display` writes it as text.
 #[derive(Clone, Debug, Serialize)]
 pub struct Summary {
+    /// The violation, without the values that the facts have.
+    headline: String,
+    /// Time of the wrong event, in microseconds.
+    moment: u64,
+    /// What the violation names.
+    #[serde(rename = "members", serialize_with = "serialize_members")]
+    subjects: BTreeSet<Subject>,
     /// The events that lead to the failure, in order.
     events: Vec<Event>,
-    /// Number of all events.
-    events_all: usize,
     /// Label and text: the setup, faults that strike all the time, the rule, and what was wrong.
     facts: Vec<(&'static str, String)>,
 }
@@ -49,84 +68,168 @@ impl Summary {
     /// Summarizes the failure of a run, which had a plan if it was simulated.
     #[must_use]
     pub fn new(plan: Option<&Plan>, log: &EventLog, failure: &Failure, ended_at: u64) -> Self {
-        let objection = failure.objection();
-        let mut subjects = named_in(objection);
-        if failure.oracle == "panic" {
-            let members = subjects.clone().into_iter().filter_map(|subject| match subject {
-                Subject::Member(member) => log.next_entry(member),
-                _ => None,
-            });
-            subjects.extend(members.map(Subject::Entry));
+        let (objection, oracle) = (failure.objection(), failure.oracle);
+        let failed_at = failure.at().unwrap_or(ended_at);
+        let moment = failed_at / 1_000;
+        let named = named_in(objection);
+        let member = named.iter().find_map(Subject::member);
+        let mut subjects = BTreeSet::from_iter(named);
+        if let Some(applied) = member.and_then(|member| log.applied(member))
+            && ABOUT_MEMORY.contains(&oracle)
+        {
+            // A panic may interrupt the next entry.
+            let entries = applied..=applied + u64::from(oracle == "panic");
+            subjects.extend(entries.map(Subject::Entry));
         }
-        let mut events = all_events(plan, log, ended_at);
-        events.extend(writes(&log.written, &subjects));
+        let mut events = all_events(plan, log, failed_at);
+        events.extend(writes(&log.written, &subjects).into_iter().filter(|it| it.at <= moment));
         events.sort_by_key(|event| event.at);
-        let events_all = events.len();
+        let about_event = !ABOUT_MEMORY.contains(&oracle);
+        let target = match find_target(&events, &subjects, moment).filter(|_| about_event) {
+            Some(place) => {
+                let target = events.remove(place);
+                // What comes after the wrong event is no cause of it, but a call takes some time.
+                if target.to.is_none() {
+                    events.truncate(place);
+                }
+                focus_on(target, objection)
+            }
+            None => objection_event(moment, member, oracle),
+        };
+        let events = choose(events, Event { is_target: true, ..target }, &subjects, oracle);
         let random_faults = plan.map(|plan| faults::random_faults(&plan.fault_profile));
-        let random_faults = random_faults.unwrap_or_default();
-        let mut facts = Vec::new();
-        if !log.setup.is_empty() {
-            facts.push(("Setup", log.setup.join(", ")));
-        }
-        if !random_faults.is_empty() {
-            facts.push(("All the time", random_faults.join(", ")));
-        }
-        let rule = rule(failure.oracle).to_owned();
-        let (due, came) = compare(objection);
-        match due {
-            Some(due) => facts.extend([("Rule", rule), ("Expected", due)]),
-            None => facts.push(("Expected", rule)),
-        }
-        facts.push(("Instead", came.to_owned()));
-        Self { events: choose(events, &subjects, failure.oracle), events_all, facts }
+        let setup = [log.setup.join(", "), random_faults.unwrap_or_default().join(", ")];
+        let mut facts: Vec<_> = SETUP_LABELS.into_iter().zip(setup).collect();
+        facts.retain(|(_, text)| !text.is_empty());
+        facts.extend(compare(objection, oracle));
+        let headline = match split_contrast(objection) {
+            Some(Contrast { subject, .. }) if oracle == "twin" => subject.to_owned(),
+            Some(Contrast { subject, came: Some(_), .. }) => format!("{subject} is wrong"),
+            _ => objection.to_owned(),
+        };
+        Self { headline, moment, subjects, events, facts }
     }
 
     /// Names members and leases as `etcdctl` does.
     pub(super) fn relabel(&mut self, names: &Names) {
+        relabel(&mut self.headline, names);
         self.events.iter_mut().for_each(|event| event.relabel(names));
         self.facts.iter_mut().for_each(|(_, text)| relabel(text, names));
     }
 
-    /// The end of the event that the violation is about.
-    pub(super) fn target_end(&self) -> Option<u64> {
-        self.events.iter().find(|event| event.is_target).map(|event| event.to.unwrap_or(event.at))
+    /// Shortens the events for lines with room for this many characters.
+    pub(super) fn shorten(&mut self, room: usize) {
+        self.events.iter_mut().for_each(|event| shorten(event, &self.subjects, room));
+    }
+
+    /// Time of the wrong event, in microseconds.
+    pub(super) const fn moment(&self) -> u64 {
+        self.moment
     }
 }
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let width = self.events.iter().map(|event| event.who.chars().count()).max().unwrap_or(0);
-        for Event { at, who, what, result, full, is_target, .. } in &self.events {
-            let sign = if *is_target { '>' } else { ' ' };
-            let arrow = if result.is_empty() { "" } else { " -> " };
-            let seconds = format!("{}.{:03}", at / 1_000_000, at / 1_000 % 1_000);
-            if *is_target && !full.is_empty() {
-                let full = shortened(&full.replace('\n', " "), TARGET_CHARS_MAX);
-                writeln!(f, "{sign}{seconds:>8} s  {who:<width$}  {full}")?;
-                continue;
-            }
-            let [what, result] = [what, result].map(|text| shortened(text, LINE_CHARS_MAX));
-            writeln!(f, "{sign}{seconds:>8} s  {who:<width$}  {what}{arrow}{result}")?;
-        }
-        let facts = self
-            .facts
-            .iter()
-            .map(|(label, text)| format!("{label:>12}: {}", shortened(text, TARGET_CHARS_MAX)));
-        f.write_str(&facts.collect::<Vec<_>>().join("\n"))
+        let mut short = self.clone();
+        short.shorten((WIDTH - MARGIN - 2).saturating_sub(width).max(EVENT_CHARS_MIN));
+        let events =
+            short.events.iter().map(|Event { at, who, what, result, is_target, .. }| {
+                let (sign, at) = if *is_target { ('>', self.moment) } else { (' ', *at) };
+                let arrow = if result.is_empty() { "" } else { " -> " };
+                let seconds = format!("{}.{:03}", at / 1_000_000, at / 1_000 % 1_000);
+                let columns = format!("{sign}{seconds:>9} s  {who:<width$}  ");
+                wrap(columns, &format!("{what}{arrow}{result}"))
+            });
+        let facts = self.facts.iter().map(|(label, text)| {
+            let room = if SETUP_LABELS.contains(label) { SETUP_CHARS_MAX } else { usize::MAX };
+            wrap(format!("{label:>12}: "), &excerpt(text, 0, room))
+        });
+        f.write_str(&events.chain(facts).collect::<Vec<_>>().join("\n"))
     }
 }
 
-/// Events that were observed, and timed faults that no member notices by itself.
-pub(super) fn all_events(plan: Option<&Plan>, log: &EventLog, ended_at: u64) -> Vec<Event> {
-    let Some(plan) = plan else { return log.events.clone() };
+/// Writes a text behind the first columns, on as many lines as it needs.
+fn wrap(mut lines: String, text: &str) -> String {
+    let indent = lines.chars().count();
+    let (room, mut used) = (WIDTH.saturating_sub(indent).max(EVENT_CHARS_MIN), 0);
+    for word in text.split_whitespace() {
+        let length = word.chars().count();
+        if used > 0 && used + 1 + length > room {
+            lines += &format!("\n{:indent$}", "");
+            used = 0;
+        } else if used > 0 {
+            lines.push(' ');
+            used += 1;
+        }
+        lines += word;
+        used += length;
+    }
+    lines
+}
+
+/// Gives the wrong call its whole request, or the one operation of it that the violation names.
+fn focus_on(mut call: Event, objection: &str) -> Event {
+    let places = objection.split(": ").filter_map(|part| part.strip_prefix("response "));
+    let path: Vec<usize> = places.filter_map(|place| place.parse().ok()).collect();
+    let part = call.txn.as_ref().and_then(|txn| Detail::SHORT.txn_part(&txn.0, &txn.1, &path));
+    if let Some((request, response)) = part {
+        call.what = format!("transaction, for response {}: {request}", path[0]);
+        call.result = response + split_note(&call.result).1;
+    } else if let Some((request, _)) = call.full.split_once("\n-> ") {
+        call.what = request.to_owned();
+    }
+    call
+}
+
+/// Splits a result before its note, which has the entry, the duration, and what a read has missed.
+fn split_note(result: &str) -> (&str, &str) {
+    result.split_at(result.rfind(" (").unwrap_or(result.len()))
+}
+
+/// Shortens an event to about one line with this much room. The wrong event gets more.
+fn shorten(event: &mut Event, subjects: &BTreeSet<Subject>, room: usize) {
+    let room = if event.is_target { room * 3 / 2 } else { room };
+    if event.kind == Kind::Watch {
+        // The revision that the violation names may be one of many in the response.
+        let full = format!("delivers {}", event.full);
+        let found = [&event.what, &full].into_iter().find_map(|text| {
+            Some((text, subjects.iter().find_map(|subject| find_revision(text, *subject))?))
+        });
+        let (text, focus) = found.unwrap_or((&event.what, 0));
+        event.what = excerpt(text, focus, room);
+    } else if event.result.is_empty() {
+        event.what = excerpt(&event.what, usize::MAX, room);
+    } else {
+        let (response, note) = split_note(&event.result);
+        let shared = room.saturating_sub(" -> ".len() + note.len()).max(room / 2);
+        let left = |other: &str| shared.saturating_sub(other.chars().count());
+        event.what = excerpt(&event.what, 0, left(response).max(shared / 2));
+        event.result = excerpt(response, 0, left(&event.what)) + note;
+    }
+}
+
+/// The place at which the words of a watch response have a change of this revision.
+fn find_revision(text: &str, subject: Subject) -> Option<usize> {
+    let Subject::Revision(revision) = subject else { return None };
+    let words = format!("at revision {revision}");
+    let is_whole = |place: &usize| !text[place + words.len()..].starts_with(char::is_numeric);
+    text.match_indices(&words).map(|(place, _)| place).find(is_whole)
+}
+
+/// Events up to a time that were observed, and timed faults that no member notices by itself.
+pub(super) fn all_events(plan: Option<&Plan>, log: &EventLog, until: u64) -> Vec<Event> {
+    let observed = log.events.iter().filter(|event| event.at <= until / 1_000).cloned();
+    let Some(plan) = plan else { return observed.collect() };
     let noun = if plan.member_changes.is_empty() { "member " } else { "machine " };
-    let timed =
-        plan.faults.iter().filter(|it| it.at <= ended_at && !faults::is_observed(&it.fault));
+    let timed = plan.faults.iter().filter(|it| it.at <= until && !faults::is_observed(&it.fault));
     let timed = timed.map(|timed_fault| {
         let what = faults::sentence(&timed_fault.fault, noun);
-        Event::new(timed_fault.at / 1_000, Kind::Fault, "fault".to_owned(), what)
+        let subjects = named_in(&what).into_iter().filter(|it| it.member().is_some()).collect();
+        let at = timed_fault.at / 1_000;
+        Event { subjects, ..Event::new(at, Kind::Fault, TIMED_FAULT.to_owned(), what) }
     });
-    let mut events: Vec<_> = log.events.iter().cloned().chain(timed).collect();
+    let mut events: Vec<_> = observed.chain(timed).collect();
     events.sort_by_key(|event| event.at);
     events
 }
@@ -160,27 +263,52 @@ fn writes(written: &[Written], subjects: &BTreeSet<Subject>) -> Vec<Event> {
     events.into_iter().map(|(_, event)| event).collect()
 }
 
-/// The events that matter most, in order of time.
-fn choose(mut events: Vec<Event>, subjects: &BTreeSet<Subject>, oracle: &str) -> Vec<Event> {
-    let named = |event: &Event| -> usize {
-        event.subjects.intersection(subjects).map(|subject| weight(*subject)).sum()
+/// The sum of the weights of the subjects that an event shares with the violation.
+fn shared_weight(event: &Event, subjects: &BTreeSet<Subject>) -> usize {
+    event.subjects.intersection(subjects).map(|subject| weight(*subject)).sum()
+}
+
+/// The place of the wrong event: it ends at the moment of the failure, and the violation names it.
+/// To name its member is enough only for a start or a stop.
+fn find_target(events: &[Event], subjects: &BTreeSet<Subject>, moment: u64) -> Option<usize> {
+    let candidates = events.iter().enumerate().filter(|(_, event)| event.end() == moment);
+    let weights = candidates.filter_map(|(place, event)| {
+        let is_start_or_stop = event.kind == Kind::Fault && event.who != TIMED_FAULT;
+        let least = if is_start_or_stop { 0 } else { weight(Subject::Member(0)) };
+        Some((shared_weight(event, subjects), place)).filter(|(weight, _)| *weight > least)
+    });
+    weights.max().map(|(_, place)| place)
+}
+
+/// Stands for the wrong event, if the oracle objects to something that the log does not have.
+fn objection_event(moment: u64, member: Option<u64>, oracle: &str) -> Event {
+    let who = member.map_or_else(|| "cluster".to_owned(), |id| format!("member {id:x}"));
+    let what = match oracle {
+        "panic" => "panics".to_owned(),
+        "twin" => "differs from its twin".to_owned(),
+        _ => format!("fails the check `{oracle}`"),
     };
-    let mut subjects_nearby = BTreeSet::new();
-    let target = events.iter().max_by_key(|event| (named(event), event.at));
-    if let Some(target) = target.filter(|target| named(target) >= CENTRAL).cloned() {
-        let is_checked_later = CHECK_AT_THE_END.contains(&oracle);
-        let end = if is_checked_later { target.to.unwrap_or(target.at) } else { u64::MAX };
-        // Later events are no cause, and neither are other watches.
-        events.retain(|event| {
-            let is_other = target.kind == Kind::Watch && is_other_watch(event, &target);
-            event.at <= end && !is_other
-        });
-        for event in &mut events {
-            event.is_target =
-                (event.row, event.at, &event.what) == (target.row, target.at, &target.what);
-        }
-        subjects_nearby = target.subjects;
-    }
+    let subjects = member.map(Subject::Member).into_iter().collect();
+    Event { subjects, ..Event::new(moment, Kind::Member, who, what) }
+}
+
+/// The wrong event and those that matter most for it, in order of time.
+fn choose(
+    mut events: Vec<Event>,
+    target: Event,
+    subjects: &BTreeSet<Subject>,
+    oracle: &str,
+) -> Vec<Event> {
+    let named = |event: &Event| shared_weight(event, subjects);
+    // Other watches are no cause.
+    events.retain(|event| target.kind != Kind::Watch || !is_other_watch(event, &target));
+    let member = target.subjects.iter().find_map(Subject::member).map(Subject::Member);
+    events.push(target);
+    let is_nearby = |event: &Event| member.is_some_and(|member| event.subjects.contains(&member));
+    let own = (0..events.len()).rev().filter(|place| is_nearby(&events[*place]));
+    let own_count = if ABOUT_MEMORY.contains(&oracle) { 1 + LAST_EVENTS } else { 0 };
+    let last_own: Vec<usize> = own.take(own_count).collect();
+    let is_needed = |place: usize| events[place].is_target || last_own.contains(&place);
     let keys: Vec<Keys> = events
         .iter()
         .filter(|event| named(event) >= CENTRAL)
@@ -190,28 +318,27 @@ fn choose(mut events: Vec<Event>, subjects: &BTreeSet<Subject>, oracle: &str) ->
     let count = events.len().max(1);
     let weights = events.iter().enumerate().map(|(place, event)| {
         let shares_key = event.keys.iter().any(|key| keys.iter().any(|other| key.overlap(other)));
-        let is_nearby = event.subjects.iter().any(|subject| {
-            matches!(subject, Subject::Member(_)) && subjects_nearby.contains(subject)
-        });
         let nearby = match event.kind {
             Kind::Write if shares_key => 300,
             Kind::Read | Kind::Watch if shares_key => 50,
-            Kind::Fault | Kind::Member if is_nearby => 150,
+            Kind::Fault | Kind::Member if is_nearby(event) => 150,
             _ => 0,
         };
         // Among equals, the latest matter most.
-        (named(event) + nearby + importance(event.kind, oracle) + 200 * place / count, place)
+        let weight = named(event) + nearby + importance(event.kind, oracle) + 200 * place / count;
+        (is_needed(place), weight, place)
     });
     let mut weights: Vec<_> = weights.collect();
     weights.sort_unstable_by(|a, b| b.cmp(a));
     let mut alike = BTreeMap::<_, usize>::new();
-    let mut places: Vec<_> = weights.iter().map(|(_, place)| *place).collect();
+    let mut places: Vec<_> = weights.iter().map(|(.., place)| *place).collect();
     places.retain(|place| {
         let event = &events[*place];
-        let count = alike.entry((event.kind, event.what.split(' ').next())).or_default();
+        let word = event.what.split(' ').next().filter(|_| event.who != TIMED_FAULT);
+        let count = alike.entry((event.kind, word)).or_default();
         *count += 1;
         let is_enough = *count > ALIKE_MAX && event.kind != Kind::Auth;
-        event.is_target || !is_enough && (event.kind != Kind::Minor || named(event) >= CENTRAL)
+        is_needed(*place) || !is_enough && (event.kind != Kind::Minor || named(event) >= CENTRAL)
     });
     places.truncate(EVENTS_MAX);
     places.sort_unstable();
@@ -234,7 +361,7 @@ const fn weight(subject: Subject) -> usize {
         Subject::Entry(_) => 500,
         Subject::Revision(_) | Subject::Lease(_) => 400,
         Subject::Stream(_) | Subject::Watch(_) => 200,
-        Subject::Term(_) => 100,
+        Subject::Term(_) => 250,
         Subject::Member(_) => 50,
     }
 }
@@ -252,20 +379,23 @@ fn importance(kind: Kind, oracle: &str) -> usize {
     }
 }
 
-/// What was due, if the violation says it, and what came instead: "the revision is 5, should be 7"
-/// becomes "the revision is 7".
-fn compare(objection: &str) -> (Option<String>, &str) {
-    let Some((came, due)) = objection.rsplit_once(", should be ") else { return (None, objection) };
-    let subject = came.rsplit_once(" is ").map(|(subject, _)| subject);
-    let subject = subject.map(|subject| subject.rsplit(": ").next().unwrap_or(subject));
-    (Some(subject.map_or_else(|| due.to_owned(), |subject| format!("{subject} is {due}"))), came)
-}
-
-fn shortened(text: &str, chars_max: usize) -> String {
-    match text.char_indices().nth(chars_max) {
-        Some((end, _)) => format!("{}..", &text[..end]),
-        None => text.to_owned(),
-    }
+/// The rule, what was due, and what came instead. Both values stand at the same place of a line.
+fn compare(objection: &str, oracle: &str) -> Vec<(&'static str, String)> {
+    let rule = rule(oracle).to_owned();
+    let Some(Contrast { subject, came, due }) = split_contrast(objection) else {
+        return vec![("Expected", rule), ("Instead", objection.to_owned())];
+    };
+    let name = subject.rsplit(": ").next().unwrap_or(subject);
+    let [due, came] = match came {
+        None => [("Expected", due.to_owned()), ("Instead", name.to_owned())],
+        Some(came) if oracle == "twin" => {
+            [("Restarted", due.to_owned()), ("Running", came.to_owned())]
+        }
+        Some(came) => {
+            [("Expected", format!("{name} is {due}")), ("Instead", format!("{name} is {came}"))]
+        }
+    };
+    vec![("Rule", rule), due, came]
 }
 
 /// What an oracle demands, in one sentence.
@@ -296,7 +426,10 @@ fn rule(oracle: &str) -> &'static str {
         }
         "snapshot" => "a member installs only a snapshot that it has received",
         "log-cut" => "a member keeps entries in its log until its store has them",
-        "panic" => "no member panics",
+        "panic" => "no member panics, and the invariants in its code hold",
+        "twin" => "a restart changes nothing: a member equals a twin that starts from its disk",
+        "restore" => "a restore from the backup gives the state that was meant",
+        "retention" => "a backup keeps every state that it has promised, and nothing that expired",
         "halt" | "start" => "a member stops only if its disk fails, and can start again",
         "" => "two runs of one seed are equal",
         _ => "no oracle objects",
@@ -304,52 +437,4 @@ fn rule(oracle: &str) -> &'static str {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn event(at: u64, kind: Kind, subject: Subject, what: &str) -> Event {
-        let mut event = Event::new(at, kind, "client 1".to_owned(), what.to_owned());
-        event.subjects.insert(subject);
-        event
-    }
-
-    #[test]
-    fn the_named_call_writes_to_its_key_and_faults_make_the_summary() {
-        let key = |key: &'static str| Keys(key.into(), "".into());
-        let mut events: Vec<Event> =
-            (0..50).map(|at| event(at, Kind::Read, Subject::Call(at), "get other")).collect();
-        events[10] = event(10, Kind::Write, Subject::Call(10), "put k");
-        events[10].keys.push(key("k"));
-        events[20] = event(20, Kind::Fault, Subject::Member(1), "loses power");
-        events[30].what = "get k".to_owned();
-        events[30].keys.push(key("k"));
-        events[40] = event(40, Kind::Write, Subject::Call(40), "put k later");
-        events[40].keys.push(key("k"));
-        let chosen = choose(events, &BTreeSet::from([Subject::Call(30)]), "linear");
-        let words = ["put k", "loses power", "get k"];
-        let has = |word: &&str| chosen.iter().any(|event| event.what == **word);
-        assert!(words.iter().all(has), "{chosen:?}");
-        assert_eq!(chosen.len(), 2 + ALIKE_MAX, "not more of the same kind");
-        let last = chosen.last().expect("nine events");
-        assert_eq!((last.what.as_str(), last.is_target), ("get k", true));
-    }
-
-    #[test]
-    fn a_restart_between_an_entry_and_the_objection_to_it_is_told() {
-        let events = vec![
-            event(1, Kind::Write, Subject::Entry(10), "put k"),
-            event(2, Kind::Fault, Subject::Member(1), "loses power"),
-        ];
-        let subjects = BTreeSet::from([Subject::Entry(10), Subject::Member(1)]);
-        assert_eq!(choose(events.clone(), &subjects, "agreement").len(), 2);
-        assert_eq!(choose(events, &subjects, "linear").len(), 1);
-    }
-
-    #[test]
-    fn a_violation_says_what_was_due() {
-        let (due, came) = compare("operation 7 (Put): response 0: revision is 5, should be 7");
-        assert_eq!(due.as_deref(), Some("revision is 7"));
-        assert_eq!(came, "operation 7 (Put): response 0: revision is 5");
-        assert_eq!(compare("term 2 has two leaders"), (None, "term 2 has two leaders"));
-    }
-}
+mod tests;

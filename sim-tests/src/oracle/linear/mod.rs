@@ -20,6 +20,8 @@
 //!    the model in some state between the operations that returned before its call and those called
 //!    after its return.
 //!
+//! No pass stops at a wrong operation, so the violation is about the one that returned first.
+//!
 //! Serializable reads may be stale, but never from the future, and always from one revision.
 //!
 //! Cost: O(n log n) in operations for sorting, everything else is linear.
@@ -28,10 +30,11 @@
 
 use std::collections::BTreeMap;
 
+use quorate_core::time::Time;
 use quorate_io_sim::world::observe::Violation;
 
-use super::wrong;
-use crate::history::{Call, History, Operation, Outcome, Truth};
+use super::Earliest;
+use crate::history::{Call, History, Logged, Operation, Outcome, Truth};
 use crate::model::{Model, Settings, check as check_shape};
 
 mod agree;
@@ -55,23 +58,29 @@ pub(crate) struct Step {
 
 /// Checks a history of a cluster with these settings.
 pub fn check(history: &History, settings: Settings) -> Result<(), Violation> {
-    check_from(history, &Model::new(settings))
+    Earliest::of(|earliest| review(history, &Model::new(settings), earliest))
 }
 
-/// Checks a history that begins in this state. One without a log must begin with an empty store.
-pub(crate) fn check_from(history: &History, start: &Model) -> Result<(), Violation> {
+/// Notes what is wrong in a history that begins in this state. One without a log must begin with
+/// an empty store.
+pub(super) fn review(history: &History, start: &Model, earliest: &mut Earliest) {
     let (operations, settings) = (&history.operations, start.settings());
     for operation in operations {
-        check_alone(operation, settings).map_err(|what| wrong(NAME, what))?;
+        if let Err(what) = check_alone(operation, settings) {
+            earliest.note_operation(operation, NAME, || what);
+        }
     }
     let steps = match &history.truth {
-        Truth::Log(_) => from_log(history),
-        Truth::Changes(changes) => rebuild::rebuild(operations, changes, settings),
+        Truth::Log(log) => from_log(operations, log, earliest),
+        Truth::Changes(changes) => match rebuild::rebuild(operations, changes, settings) {
+            Ok(steps) => steps,
+            // Changes have no time.
+            Err(what) => return earliest.note(Time(u64::MAX), NAME, || what),
+        },
     };
-    let steps = steps.map_err(|what| wrong(NAME, what))?;
-    let places = replay::replay(operations, &steps, start).map_err(|what| wrong(NAME, what))?;
-    let windows = times::check(operations, &places).map_err(|what| wrong(NAME, what))?;
-    refused::check(history, &steps, &windows, start).map_err(|what| wrong(NAME, what))
+    let places = replay::replay(operations, &steps, start, earliest);
+    let windows = times::check(operations, places, earliest);
+    refused::check(history, &steps, &windows, start, earliest);
 }
 
 /// Checks an operation independently of all others.
@@ -96,29 +105,29 @@ fn check_alone(operation: &Operation, settings: Settings) -> Result<(), String> 
 }
 
 /// Converts the log's entries to steps.
-fn from_log(history: &History) -> Result<Vec<Step>, String> {
-    let Truth::Log(log) = &history.truth else { return Ok(Vec::new()) };
-    let places = history.operations.iter().enumerate().map(|(place, it)| (it.id, place));
+fn from_log(operations: &[Operation], log: &[Logged], earliest: &mut Earliest) -> Vec<Step> {
+    let places = operations.iter().enumerate().map(|(place, it)| (it.id, place));
     let places: BTreeMap<u64, usize> = places.collect();
     let mut indexes: BTreeMap<usize, u64> = BTreeMap::new();
     let mut steps = Vec::with_capacity(log.len());
-    for entry in log {
-        let operation = entry.operation.and_then(|id| places.get(&id).copied());
+    for Logged { index, operation, call } in log {
+        let mut operation = operation.and_then(|id| places.get(&id).copied());
+        if operation.is_none() && !matches!(call, Call::LeaseRevoke(_) | Call::Compact(_)) {
+            let what = format!("entry {index} is a {} that no client sent", call.name());
+            earliest.note_entry(*index, NAME, what);
+        }
         if let Some(place) = operation
-            && let Some(first) = indexes.insert(place, entry.index)
+            && let Some(first) = indexes.insert(place, *index)
         {
-            let operation = name(&history.operations[place]);
-            let second = entry.index;
-            return Err(format!("{operation} is in the log twice, at {first} and {second}"));
+            let repeated = name(&operations[place]);
+            let what = format!("{repeated} is in the log twice, at {first} and {index}");
+            earliest.note_entry(*index, NAME, what);
+            // The response belongs to the first entry.
+            operation = None;
         }
-        let by_itself = matches!(entry.call, Call::LeaseRevoke(_) | Call::Compact(_));
-        if operation.is_none() && !by_itself {
-            let method = entry.call.name();
-            return Err(format!("entry {} is a {method} that no client sent", entry.index));
-        }
-        steps.push(Step { call: entry.call.clone(), operation });
+        steps.push(Step { call: call.clone(), operation });
     }
-    Ok(steps)
+    steps
 }
 
 /// Describes an operation for an error message.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use quorate_core::error::Refusal;
 
 use super::times::Windows;
-use super::{Step, name};
+use super::{Earliest, NAME, Step, name};
 use crate::history::{Call, History, Operation, Outcome, Reply, Truth};
 use crate::model::{Compaction, Model};
 
@@ -28,11 +28,12 @@ pub(super) fn check(
     steps: &[Step],
     windows: &Windows,
     start: &Model,
-) -> Result<(), String> {
+    earliest: &mut Earliest,
+) {
     let operations = &history.operations;
     let mut waiting = waiting(operations, steps, windows, start);
     if waiting.is_empty() {
-        return Ok(());
+        return;
     }
     let mut model = start.clone();
     let mut open: Vec<Open> = Vec::new();
@@ -43,8 +44,9 @@ pub(super) fn check(
             let is_due = std::mem::take(&mut it.is_new) || it.needs_keys || was_aside;
             !(is_due && is_right(&model, &operations[it.place]))
         });
-        if let Some(late) = open.iter().find(|it| it.last <= state && !is_excused(history, it)) {
-            return Err(describe(&operations[late.place]));
+        for late in open.iter().filter(|it| it.last <= state && !is_excused(history, it)) {
+            let operation = &operations[late.place];
+            earliest.note_operation(operation, NAME, || describe(operation));
         }
         open.retain(|it| it.last > state);
         if let Some(step) = steps.get(state) {
@@ -53,7 +55,6 @@ pub(super) fn check(
             model.commit(verdict.effect);
         }
     }
-    Ok(())
 }
 
 /// Whether the model gives the same answer in this state.

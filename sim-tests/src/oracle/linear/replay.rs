@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_core::error::Refusal;
 
-use super::{Step, agree, name, needs_step};
+use super::{Earliest, NAME, Step, agree, name, needs_step};
 use crate::history::{Call, Operation, Outcome, Reply};
 use crate::model::{Aside, Compaction, Model, Verdict, key_written_twice};
 
@@ -32,20 +32,22 @@ pub(super) fn replay(
     operations: &[Operation],
     steps: &[Step],
     start: &Model,
-) -> Result<Places, String> {
-    let mut replay = Replay::new(operations, steps, start)?;
+    earliest: &mut Earliest,
+) -> Places {
+    let mut replay = Replay::new(operations, steps, start, earliest);
     for (place, step) in steps.iter().enumerate() {
-        replay.take(place, step)?;
+        replay.take(place, step);
     }
-    replay.read_segment(2 * steps.len())?;
-    let late = replay.late.pop_last().and_then(|(_, mut late)| late.pop());
-    if let Some(read) = replay.reads.pop().or(late) {
-        let operation = &operations[read];
-        let (revision, newest) = (revision_of(operation), replay.model.revision());
-        let operation = name(operation);
-        return Err(format!("{operation} saw revision {revision}; the newest is {newest}"));
+    replay.read_segment(2 * steps.len());
+    let Replay { model, places, reads, late, .. } = replay;
+    for place in reads.into_iter().chain(late.into_values().flatten()) {
+        let operation = &operations[place];
+        let (revision, newest) = (revision_of(operation), model.revision());
+        let what =
+            || format!("{} saw revision {revision}; the newest is {newest}", name(operation));
+        earliest.note_operation(operation, NAME, what);
     }
-    Ok(replay.places)
+    places
 }
 
 struct Replay<'a> {
@@ -58,10 +60,16 @@ struct Replay<'a> {
     since: usize,
     /// Compactions that were answered with a later revision.
     late: BTreeMap<i64, Vec<usize>>,
+    earliest: &'a mut Earliest,
 }
 
 impl<'a> Replay<'a> {
-    fn new(operations: &'a [Operation], steps: &[Step], start: &Model) -> Result<Self, String> {
+    fn new(
+        operations: &'a [Operation],
+        steps: &[Step],
+        start: &Model,
+        earliest: &'a mut Earliest,
+    ) -> Self {
         let mut has_step = vec![false; operations.len()];
         for place in steps.iter().filter_map(|step| step.operation) {
             has_step[place] = true;
@@ -74,22 +82,24 @@ impl<'a> Replay<'a> {
             if operation.call.is_read() {
                 reads.push(place);
             } else if needs_step(&operation.call) {
-                let operation = name(operation);
-                return Err(format!("{operation} was acknowledged but never took effect"));
+                let what = || format!("{} was acknowledged but never took effect", name(operation));
+                earliest.note_operation(operation, NAME, what);
             }
         }
         reads.sort_by_key(|place| std::cmp::Reverse(revision_of(&operations[*place])));
         let places = Places { operations: vec![None; operations.len()], compactions: Vec::new() };
         let model = start.clone();
-        Ok(Self { operations, model, places, reads, since: 0, late: BTreeMap::new() })
+        Self { operations, model, places, reads, since: 0, late: BTreeMap::new(), earliest }
     }
 
-    fn take(&mut self, place: usize, step: &Step) -> Result<(), String> {
+    fn take(&mut self, place: usize, step: &Step) {
         let coordinate = 2 * place + 1;
         let verdict = self.model.evaluate(&step.call, Compaction::Checked);
         if let Some(operation) = step.operation {
-            if !self.is_answered_later(operation, &verdict) {
-                compare(&self.operations[operation], &step.call, &verdict)?;
+            if !self.is_answered_later(operation, &verdict)
+                && let Err(what) = compare(&self.operations[operation], &step.call, &verdict)
+            {
+                self.earliest.note_operation(&self.operations[operation], NAME, || what);
             }
             self.places.operations[operation] =
                 Some(Stretch { first: coordinate, last: coordinate });
@@ -98,7 +108,7 @@ impl<'a> Replay<'a> {
             self.places.compactions.push((coordinate, revision));
         }
         if !verdict.effect.events.is_empty() {
-            self.read_segment(coordinate - 1)?;
+            self.read_segment(coordinate - 1);
             self.since = coordinate + 1;
         }
         self.model.commit(verdict.effect);
@@ -106,7 +116,6 @@ impl<'a> Replay<'a> {
             self.places.operations[operation] =
                 self.places.operations[operation].map(|it| Stretch { first: self.since, ..it });
         }
-        Ok(())
     }
 
     /// A physical compaction is answered when its rows are deleted, with the revision at that time.
@@ -125,23 +134,25 @@ impl<'a> Replay<'a> {
     }
 
     /// Checks the reads at the model's revision, whose last state is at `last`.
-    fn read_segment(&mut self, last: usize) -> Result<(), String> {
+    fn read_segment(&mut self, last: usize) {
         while let Some(place) = self.reads.last().copied() {
             let operation = &self.operations[place];
             let revision = revision_of(operation);
             if revision > self.model.revision() {
                 break;
             }
-            if revision < self.model.revision() {
-                let operation = name(operation);
-                return Err(format!("{operation} saw revision {revision}, which never existed"));
-            }
-            let verdict = self.model.evaluate(&operation.call, Compaction::Ignored);
-            compare(operation, &operation.call, &verdict)?;
-            self.places.operations[place] = Some(Stretch { first: self.since, last });
             self.reads.pop();
+            let checked = if revision < self.model.revision() {
+                Err(format!("{} saw revision {revision}, which never existed", name(operation)))
+            } else {
+                let verdict = self.model.evaluate(&operation.call, Compaction::Ignored);
+                compare(operation, &operation.call, &verdict)
+            };
+            match checked {
+                Ok(()) => self.places.operations[place] = Some(Stretch { first: self.since, last }),
+                Err(what) => self.earliest.note_operation(operation, NAME, || what),
+            }
         }
-        Ok(())
     }
 }
 

@@ -5,7 +5,7 @@ use quorate_core::rng::{sample, sample_below};
 use quorate_proto::etcdserverpb as pb;
 
 use super::*;
-use crate::history::{Changes, Logged, Reply};
+use crate::history::{Changes, Reply};
 use crate::model::{Compaction, Model};
 use crate::oracle::tests::{self, described};
 use crate::oracle::wgl::is_linearizable;
@@ -148,6 +148,33 @@ fn a_write_applied_twice_is_found() {
         said(&history),
         "operation 2 (Put by client 2 on member 1) is in the log twice, at 2 and 3"
     );
+}
+
+#[test]
+fn wrong_response_that_returned_first_is_named() {
+    let mut right = small_history();
+    let Outcome::Ok(Reply::Put(late)) = &mut right.call(put("b", "1"), 90, 500).outcome else {
+        panic!()
+    };
+    late.prev_kv = Some(<_>::default());
+    let mut stale = right.operations[1].clone();
+    (stale.id, stale.called, stale.returned) = (9, 110, Some(120));
+    right.operations.push(stale);
+    let what = said(&right.with_log());
+    assert!(what.starts_with("operation 9 (Range by client 1 on member 1) comes before"), "{what}");
+}
+
+#[test]
+fn stale_read_does_not_discredit_an_earlier_refusal() {
+    let mut right = small_history();
+    right.call(Call::Compact(pb::CompactionRequest { revision: 3, physical: false }), 90, 100);
+    let old = Call::Range(pb::RangeRequest { key: "a".into(), revision: 2, ..Default::default() });
+    right.operations.push(extra(old, 110, 120, Outcome::Refused(Refusal::Compacted)));
+    let mut stale = right.operations[1].clone();
+    (stale.id, stale.called, stale.returned) = (10, 130, Some(140));
+    right.operations.push(stale);
+    let what = said(&right.with_log());
+    assert!(what.starts_with("operation 10 "), "{what}");
 }
 
 #[test]

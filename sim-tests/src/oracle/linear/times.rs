@@ -2,8 +2,8 @@
 
 use quorate_proto::etcdserverpb::{self as pb, request_op::Request};
 
-use super::name;
 use super::replay::{Places, Stretch};
+use super::{Earliest, NAME, name};
 use crate::history::{Call, Operation, Outcome, Reply};
 
 /// For each operation, the coordinates between the operations before it and those after it.
@@ -14,28 +14,39 @@ pub(super) type Windows = Vec<Stretch>;
 ///
 /// Positions and times are intervals, so one look at each operation is enough: the greatest lower
 /// end of all operations that returned before its call must not exceed its upper end.
-pub(super) fn check(operations: &[Operation], places: &Places) -> Result<Windows, String> {
-    let windows = windows(operations, places);
+pub(super) fn check(
+    operations: &[Operation],
+    mut places: Places,
+    earliest: &mut Earliest,
+) -> Windows {
+    let all = windows(operations, &places);
+    let mut misplaced = Vec::new();
     for (place, operation) in operations.iter().enumerate() {
         let Some(stretch) = places.operations[place] else { continue };
-        let before = windows[place].first;
-        if before > stretch.last && !operation.call.is_serializable() {
-            let earlier = operations.iter().enumerate().find(|(other, it)| {
-                places.operations[*other].is_some_and(|stretch| stretch.first == before)
-                    && it.returned.is_some_and(|returned| returned < operation.called)
+        let before = if operation.call.is_serializable() { 0 } else { all[place].first };
+        if before > stretch.last {
+            misplaced.push(place);
+            earliest.note_operation(operation, NAME, || {
+                let earlier = operations.iter().enumerate().find(|(other, it)| {
+                    places.operations[*other].is_some_and(|stretch| stretch.first == before)
+                        && it.returned.is_some_and(|returned| returned < operation.called)
+                });
+                let earlier = earlier.map_or_else(String::new, |(_, it)| name(it));
+                format!("{} comes before {earlier}, which had returned earlier", name(operation))
             });
-            let earlier = earlier.map_or_else(String::new, |(_, it)| name(it));
-            let operation = name(operation);
-            return Err(format!("{operation} comes before {earlier}, which had returned earlier"));
         }
-        let stands = if operation.call.is_serializable() {
-            stretch.first
-        } else {
-            stretch.first.max(before)
-        };
-        check_compaction(operation, places, stands)?;
+        if let Err(what) = check_compaction(operation, &places, stretch.first.max(before)) {
+            earliest.note_operation(operation, NAME, || what);
+        }
     }
-    Ok(windows)
+    if misplaced.is_empty() {
+        return all;
+    }
+    // A stale read would close the windows of correct refusals that came before it.
+    for place in misplaced {
+        places.operations[place] = None;
+    }
+    windows(operations, &places)
 }
 
 fn windows(operations: &[Operation], places: &Places) -> Windows {

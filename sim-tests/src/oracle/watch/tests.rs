@@ -111,6 +111,20 @@ fn a_split_revision_is_found() {
 }
 
 #[test]
+fn wrong_event_has_the_time_of_its_fragment() {
+    let create = pb::WatchCreateRequest { fragment: true, ..create(3) };
+    let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let first = pb::WatchResponse { fragment: true, ..frame(5, vec![put("a", 2)]) };
+    let responses = [created(1), first, frame(5, vec![put("c", 5)])].map(Traffic::Response);
+    let traffic = [Traffic::Request(request)].into_iter().chain(responses);
+    let watched = (0..).zip(traffic).map(|(at, what)| Watched { at, stream: 1, what }).collect();
+    let history = History { watched, truth: Truth::Changes(changes()), ..History::default() };
+    let mut earliest = Earliest::default();
+    review(&history, Model::default(), &mut earliest);
+    assert_eq!(earliest.finish().map(|(at, _)| at), Some(Time(2)));
+}
+
+#[test]
 fn progress_ahead_of_events_is_found() {
     let expected = "stream 1: watch 0: progress to 4, but revision 2 was never sent";
     assert_eq!(said(create(1), vec![created(1), frame(4, vec![])]), expected);
