@@ -215,7 +215,7 @@ impl State {
             announcer: Announcer::new(),
             reports: Reports::default(),
             integrity,
-            compactor: AutoCompactor::new(config.auto_compaction, replicated.kv.revision(), now),
+            compactor: AutoCompactor::new(config, replicated.kv.revision(), now),
             snapshot,
             applied_batch: AppliedBatch::default(),
             batches: 0,

@@ -24,7 +24,8 @@ pub enum TightLimit {
     CatchUp,
     /// Slices of history cached for other watchers.
     Windows,
-    /// Keys in a compaction slice, and records whose key metadata shares a row.
+    /// Keys in a compaction slice, and records whose key metadata shares a row. Also the seconds
+    /// between two checks of compaction by revisions.
     CompactedKeys,
     /// Leases revoked in one pass.
     Revokes,

@@ -16,7 +16,7 @@ use quorate_core::ids::MemberId;
 use quorate_core::member::Note;
 use quorate_core::time::Time;
 use quorate_io_sim::world::observe::{Observation, Observer, Violation};
-use quorate_io_sim::world::plan::{Fault, TimedFault};
+use quorate_io_sim::world::plan::{Direction, Fault, Replacement, TimedFault};
 use quorate_io_sim::world::rng::{Purpose, Rng};
 use quorate_io_sim::world::shell_observation::ShellObservation;
 use quorate_io_sim::world::{Plan, Schedule};
@@ -137,7 +137,7 @@ impl Rarities {
 pub fn mutate(schedule: &Schedule, Moment(at, member): Moment, number: u64) -> Schedule {
     let mut mutation = schedule.clone();
     let plan = &mut mutation.plan;
-    let mut rng = Rng::new(plan.seed, Purpose::Fault, (1 << 32) + number);
+    let mut rng = Rng::new(plan.seed, Purpose::Fault, number);
     let machines = plan.shape.nodes + plan.shape.spares;
     for _ in 0..rng.between(1, 3) {
         // The first members run on the machines of their number.
@@ -157,18 +157,20 @@ pub fn mutate(schedule: &Schedule, Moment(at, member): Moment, number: u64) -> S
 
 fn draw_fault(node: u64, rng: &mut Rng) -> Fault {
     let rest = *rng.pick(&[10, 300, 3_000]) * MILLISECOND;
-    let (outputs, way) = (rng.below(8), rng.below(3));
-    match rng.below(10) {
-        0 | 1 => Fault::Crash { node, outputs, rest },
-        2 => Fault::CrashLeader { outputs, rest },
-        3 => Fault::CrashAll { rest },
-        4 => Fault::Pause { node, rest, frozen: way % 2 },
-        5 => Fault::Cut { from: 1 << node, to: !(1 << node), both: way % 2, rest },
-        6 => Fault::IsolateLeader { way, rest },
-        7 => Fault::StallStore { node, rest },
-        8 => Fault::MoveLeader { node },
-        _ => Fault::ReplaceDisk { node, existing: way % 2, orderly: 0, rest },
-    }
+    let (outputs, way, flag) = (rng.below(8), *rng.pick(Direction::ALL) as u64, rng.below(2));
+    let existing = *rng.pick(&[Replacement::SameFlags, Replacement::Existing]) as u64;
+    *rng.pick(&[
+        Fault::Crash { node, outputs, rest },
+        Fault::Crash { node, outputs, rest },
+        Fault::CrashLeader { outputs, rest },
+        Fault::CrashAll { rest },
+        Fault::Pause { node, rest, frozen: flag },
+        Fault::Cut { from: 1 << node, to: !(1 << node), both: flag, rest },
+        Fault::IsolateLeader { way, rest },
+        Fault::StallStore { node, rest },
+        Fault::MoveLeader { node },
+        Fault::ReplaceDisk { node, existing, orderly: 0, rest },
+    ])
 }
 
 #[cfg(test)]

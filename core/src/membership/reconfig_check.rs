@@ -86,6 +86,10 @@ impl Members {
 
     fn check_removal(&self, member: MemberId, on: &ReconfigConditions<'_>) -> Result<(), Refusal> {
         let is_voter = self.members.get(&member).is_some_and(|known| known.kind().votes());
+        // Raft keeps its last voter. That member would go on leading a cluster that has removed it.
+        if is_voter && self.count_voters(|_| true) == 1 {
+            return Err(Refusal::MemberNotEnoughStarted);
+        }
         if !on.is_strict || !is_voter {
             return Ok(());
         }

@@ -14,10 +14,12 @@ use alloc::collections::VecDeque;
 
 use crate::config::AutoCompaction;
 use crate::ids::Revision;
+use crate::member::Config;
+use crate::tight_limits::{TightLimit, TightLimits};
 use crate::time::{Duration, Time, Wake};
 
-/// Time between two checks in revision mode.
-const REVISION_MODE_INTERVAL: Duration = Duration::from_secs(300);
+/// Seconds between two checks in revision mode.
+const REVISION_MODE_SECONDS: usize = 300;
 /// Samples of the revision per interval of the periodic mode.
 const SAMPLES_PER_INTERVAL: u32 = 10;
 /// Shortest time between two checks.
@@ -34,6 +36,7 @@ const SAMPLES_MAX: u128 = 7_200;
 #[derive(Debug)]
 pub(crate) struct AutoCompactor {
     mode: AutoCompaction,
+    tight_limits: TightLimits,
     next_at: Time,
     /// Revisions at past checks, the oldest first.
     samples: VecDeque<Revision>,
@@ -46,9 +49,10 @@ pub(crate) struct AutoCompactor {
 
 impl AutoCompactor {
     /// Takes the first sample: the store is at `revision` now.
-    pub(crate) fn new(mode: AutoCompaction, revision: Revision, now: Time) -> Self {
+    pub(crate) fn new(config: &Config, revision: Revision, now: Time) -> Self {
         let mut this = Self {
-            mode,
+            mode: config.auto_compaction,
+            tight_limits: config.tight_limits,
             next_at: Time::FAR,
             samples: VecDeque::from([revision]),
             cut_at: now,
@@ -66,7 +70,11 @@ impl AutoCompactor {
             AutoCompaction::Periodic(age) => {
                 (age.min(INTERVAL_MAX) / SAMPLES_PER_INTERVAL).max(PACE_MIN)
             }
-            AutoCompaction::Revisions(_) => REVISION_MODE_INTERVAL,
+            AutoCompaction::Revisions(_) => {
+                let seconds =
+                    self.tight_limits.bound(TightLimit::CompactedKeys, REVISION_MODE_SECONDS);
+                Duration::from_secs(seconds as u64)
+            }
         }
     }
 
@@ -130,13 +138,18 @@ mod tests {
 
     const NEVER: Revision = Revision(-1);
 
+    fn in_mode(auto_compaction: AutoCompaction) -> AutoCompactor {
+        let config = Config { auto_compaction, ..Config::default() };
+        AutoCompactor::new(&config, Revision(1), Time::ZERO)
+    }
+
     fn at(minutes: u64) -> Time {
         Time::ZERO + Duration::from_secs(60 * minutes)
     }
 
     fn periodic(minutes: u64) -> AutoCompactor {
         let age = Duration::from_secs(60 * minutes);
-        AutoCompactor::new(AutoCompaction::Periodic(age), Revision(1), Time::ZERO)
+        in_mode(AutoCompaction::Periodic(age))
     }
 
     /// Returns each requested compaction, with one revision a minute; all of them succeed.
@@ -185,7 +198,7 @@ mod tests {
     #[test]
     fn pending_compaction_is_not_requested_again() {
         let second = AutoCompaction::Periodic(Duration::from_secs(1));
-        let mut compactor = AutoCompactor::new(second, Revision(1), Time::ZERO);
+        let mut compactor = in_mode(second);
         let asks = |look: &u32| {
             let (now, revision) = (Time::ZERO + PACE_MIN * *look, Revision((*look).into()));
             compactor.poll(now, revision, NEVER, true).is_some()
@@ -206,7 +219,7 @@ mod tests {
     #[test]
     fn revision_mode_keeps_the_configured_count() {
         let keep = AutoCompaction::Revisions(100);
-        let mut compactor = AutoCompactor::new(keep, Revision(1), Time::ZERO);
+        let mut compactor = in_mode(keep);
         assert_eq!(compactor.poll(at(4), Revision(500), NEVER, true), None);
         assert_eq!(compactor.poll(at(5), Revision(500), NEVER, true), Some(Revision(400)));
         assert_eq!(compactor.poll(at(10), Revision(500), Revision(400), true), None);

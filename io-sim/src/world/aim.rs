@@ -9,15 +9,19 @@ use super::driver::{MILLISECOND, Phase, SECOND, World};
 use super::factory::Factory;
 use super::observe::{Observation, Observer};
 use super::plan::Setup;
+use super::plan::numbers::AimedFault;
 use super::rng::{Rng, per_mille};
 use super::turns::PlannedCrash;
 
 /// Moments that are frequent enough to be drawn for any seed.
 const MOMENTS: u64 = Moment::NeedsRepair as u64;
-const WAYS: u64 = 4;
 /// A member loses power while it waits for its repair.
-pub(super) const AT_REPAIR: Setup =
-    Setup::Aim { moment: Moment::NeedsRepair as u64, chance: 1 << 31, way: 3, rest: 3 * SECOND };
+pub(super) const AT_REPAIR: Setup = Setup::Aim {
+    moment: Moment::NeedsRepair as u64,
+    chance: 1 << 31,
+    way: AimedFault::CutAndCrash as u64,
+    rest: 3 * SECOND,
+};
 
 /// The aimed faults of a seed: half of all have none.
 pub(super) fn draw(rng: &mut Rng) -> Vec<Setup> {
@@ -25,7 +29,7 @@ pub(super) fn draw(rng: &mut Rng) -> Vec<Setup> {
     let aim = |_| Setup::Aim {
         moment: rng.below(MOMENTS),
         chance: per_mille(*rng.pick(&[100, 300, 600])).into(),
-        way: rng.below(WAYS),
+        way: *rng.pick(AimedFault::ALL) as u64,
         rest: *rng.pick(&[20 * MILLISECOND, 500 * MILLISECOND, 3 * SECOND]),
     };
     (0..count).map(aim).collect()
@@ -82,18 +86,18 @@ impl<F: Factory, O: Observer> World<F, O> {
             let rest = self.aim_rng.between(MILLISECOND, rest);
             self.note(Some(node), || format!("! aim {moment} {way} {rest}"));
             self.count_fired("aimed");
-            match way {
-                0 => {
+            match AimedFault::of(way) {
+                AimedFault::Crash => {
                     let outputs = self.aim_rng.below(8);
                     self.nodes[node].planned_crash = Some(PlannedCrash { outputs, rest });
                 }
-                1 => drop(self.cut(1 << node, !(1 << node), true, rest)),
-                3 => {
+                AimedFault::Cut => drop(self.cut(1 << node, !(1 << node), true, rest)),
+                AimedFault::CutAndCrash => {
                     self.cut(1 << node, !(1 << node), true, rest);
                     let (outputs, rest) = (self.aim_rng.below(16), rest / 2);
                     self.nodes[node].planned_crash = Some(PlannedCrash { outputs, rest });
                 }
-                _ => {
+                AimedFault::StallStore => {
                     let until = self.now().saturating_add(rest).min(self.plan.healing());
                     self.nodes[node].disk.pace.stall(Medium::Store, until);
                 }

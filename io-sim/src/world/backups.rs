@@ -15,31 +15,30 @@ use quorate_core::backup::{
     Backup, Cause, Change, Done, Event as Logged, Input, Job, Leadership, Notice, Output, Settings,
     Worker,
 };
-use quorate_core::time::{Duration, Time};
+use quorate_core::time::Time;
 
 use super::actors::{Action, Site};
 use super::bucket::{Access, Answer, BucketObservation, Objects};
 use super::driver::{Event, MILLISECOND, SECOND};
 use super::factory::Factory;
 use super::forks::Forks;
+use super::member_config::backup_settings;
 use super::node::Node;
-use super::plan::{Plan, Setup};
+use super::plan::{Plan, Setup, implied};
 use super::queue::Class;
-use super::rng::{Purpose, Rng, per_mille};
+use super::rng::Rng;
 use super::single::{Directory, branch_request};
 use super::times::{Stretch, Times};
 
 /// The time of day at the start of a run.
 const EPOCH_MS: u64 = 1_800_000_000_000;
-const HOUR_MS: i64 = 3_600_000;
+const HOUR_MS: u64 = 3_600_000;
 /// Time after the last fault in which a leader has listed the bucket, also after a pause.
 const SEARCH_FOR_LOSS: u64 = 30 * SECOND;
 /// Time in which a leader deletes what has expired, with a retention of seconds.
 const EXPIRY_MS: u64 = 12_000;
 /// Without a fault, a job and its answer each take a millisecond plus at most this.
 const DELAY_MAX: u64 = 10 * MILLISECOND;
-/// The bucket counts as one more disk.
-const PLACE: u64 = 1 << 32;
 
 /// A scheduled step.
 pub(super) enum BackupEvent {
@@ -91,73 +90,12 @@ pub(super) struct Backups {
     actions: Vec<Action>,
 }
 
-/// The backup of a plan's seed, and the random numbers that are left for its run.
-pub(super) fn draw(plan: &Plan) -> (Vec<Setup>, Rng) {
-    let mut rng = Rng::new(plan.seed, Purpose::Disk, PLACE);
-    let retention = *rng.pick(&[4, 12, 7_200]);
-    let segment_bytes = *rng.pick(&[1 << 10, 8 << 10, 256 << 10]);
-    let mut setup = vec![Setup::Backup { retention, segment_bytes }];
-    for node in 0..plan.machines() as u64 {
-        let error = match rng.below(20) {
-            0 => *rng.pick(&[-HOUR_MS, HOUR_MS]),
-            _ => rng.below(6_000).cast_signed() - 3_000,
-        };
-        let (error_ms, behind) = (error.unsigned_abs(), u64::from(error < 0));
-        setup.push(Setup::TimeOfDay { node, error_ms, behind });
-    }
-    for _ in 0..rng.below(3) {
-        let from = rng.below(plan.healing());
-        setup.push(Setup::BucketOutage { from, rest: rng.below(20 * SECOND) });
-    }
-    let [fail, lose, slow] = [(); 3].map(|()| per_mille(*rng.pick(&[0, 0, 10, 200])).into());
-    setup.extend((fail + lose + slow > 0).then_some(Setup::BucketFaults { fail, lose, slow }));
-    (setup, rng)
-}
-
-/// Adds what only a schedule of format 2 can say to a run with a backup.
-pub(super) fn add_rarities(plan: &Plan, setup: &mut Vec<Setup>) {
-    let Some(Setup::Backup { retention, .. }) = setup.iter().find(|it| is_part(it)) else { return };
-    // A leader reads and deletes objects four times in each retention time.
-    let looks_often = *retention < 60;
-    let mut rng = Rng::new(plan.seed, Purpose::Disk, PLACE + 1);
-    let end = plan.healing().max(1);
-    for _ in 0..*rng.pick(&[0, 0, 1, 3]) * u64::from(looks_often) {
-        setup.push(Setup::BucketDamage { at: rng.below(end), is_part: rng.below(2) });
-    }
-    if looks_often && rng.below(3) == 0 {
-        setup.push(Setup::BucketQuota { from: rng.below(end) });
-    }
-    for _ in 0..*rng.pick(&[0, 1, 2]) {
-        let (at, seconds, is_back) = (rng.below(end), *rng.pick(&[2, 8, 20, 600]), rng.below(2));
-        // Each machine is corrected at its own time, so one of them leads then.
-        let jump = |node| Setup::TimeJump { node, at: at + node * SECOND, seconds, is_back };
-        setup.extend((0..plan.shape.nodes).map(jump));
-    }
-    for _ in 0..*rng.pick(&[0, 1, 2, 4]) {
-        let (way, behind) = (*rng.pick(&[0, 1, 2, 2]), *rng.pick(&[0, 0, 1, 3]));
-        let (is_beside, has_backup) = (*rng.pick(&[0, 0, 1]), *rng.pick(&[0, 1, 1, 1]));
-        setup.push(Setup::Fork { way, behind, is_beside, has_backup });
-    }
-}
-
-/// Whether only the backup depends on this.
-pub(super) fn is_part(setup: &Setup) -> bool {
-    matches!(
-        setup,
-        Setup::Backup { .. }
-            | Setup::BucketFaults { .. }
-            | Setup::BucketOutage { .. }
-            | Setup::BucketLoss { .. }
-            | Setup::TimeOfDay { .. }
-    )
-}
-
 impl Backups {
     pub(super) fn new(plan: &Plan, setup: &[Setup]) -> Self {
         let mut this = Self {
             objects: Objects::default(),
-            rng: draw(plan).1,
-            settings: None,
+            rng: implied::backup(plan).1,
+            settings: backup_settings(setup),
             skews_ms: vec![0; plan.machines()],
             jumps_ms: Vec::new(),
             stretches: Vec::new(),
@@ -173,10 +111,6 @@ impl Backups {
         };
         for setup in setup {
             match *setup {
-                Setup::Backup { retention, segment_bytes } => {
-                    let retention = Duration::from_secs(retention);
-                    this.settings = Some(Settings { key: 0, retention, segment_bytes, seed: 0 });
-                }
                 Setup::BucketFaults { fail, lose, slow } => {
                     this.chances = [fail, lose, slow].map(|chance| chance as u32);
                 }
@@ -237,7 +171,7 @@ impl Backups {
         let (now, member) = (site.now, &mut site.nodes[node]);
         let Some(settings) = self.settings else { return Vec::new() };
         let running = member.backup.get_or_insert_with(|| {
-            if self.rng.below(8) == 0 {
+            if self.rng.one_in(8) {
                 member.backlog.damage(0, |_| true);
             }
             let machine = Backup::new(Settings { seed: self.rng.bits(), ..settings });
@@ -501,7 +435,7 @@ impl Backups {
         objects.set_quota(false);
         // Later than the time of any clock in the run.
         let jumps_ms: u64 = self.jumps_ms.iter().map(|it| it.2.unsigned_abs()).sum();
-        let now_ms = EPOCH_MS + site.now / MILLISECOND + 2 * HOUR_MS.unsigned_abs() + jumps_ms;
+        let now_ms = EPOCH_MS + site.now / MILLISECOND + 2 * HOUR_MS + jumps_ms;
         let mut forks = Forks::new(factory, settings, objects.clone(), now_ms);
         let mut seen = Vec::new();
         if let Some((directory, timeline)) = self.survivor.take() {

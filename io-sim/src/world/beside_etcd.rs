@@ -25,20 +25,12 @@ use super::node::Node;
 use super::observe::Observation;
 use super::plan::{Plan, Setup};
 use super::queue::Class;
-use super::rng::{Purpose, Rng, per_mille};
+use super::rng::{Purpose, Rng};
 
-const RUNS: u32 = per_mille(120);
-/// When it leaves, and how much later a member may learn of it.
-const GONE_AT: (u64, u64) = (SECOND, 40 * SECOND);
+/// How long after it has left a member may learn of that.
 const LEARNED_WITHIN: u64 = 5 * SECOND;
 /// The member that runs etcd.
 const ETCD: MemberId = MemberId(0xe7cd);
-
-/// The member of etcd in the cluster of a seed, if there is one.
-pub(super) fn draw(seed: u64) -> Option<Setup> {
-    let until = Rng::new(seed, Purpose::Etcd, 1).between(GONE_AT.0, GONE_AT.1);
-    Rng::new(seed, Purpose::Etcd, 0).hits(RUNS).then_some(Setup::FromEtcd { until })
-}
 
 /// The part of etcd in a run.
 #[derive(Default)]

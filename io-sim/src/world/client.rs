@@ -30,7 +30,6 @@ use quorate_core::txn::check_encoded_txn;
 use quorate_core::{Request, View};
 use quorate_proto::etcdserverpb as pb;
 
-pub(super) use self::locker::draw_locks;
 use super::auth_admin::{AuthAdmin, check_read, user_name};
 use super::beside_etcd::Etcd;
 use super::describe::Describe;

@@ -14,6 +14,7 @@ use super::driver::{Ending, Event, Phase, World};
 use super::factory::Factory;
 use super::observe::{Observer, Verdict};
 use super::plan::Fault;
+use super::plan::numbers::MemoryLeft;
 use super::queue::Class;
 use super::rng::{Purpose, Rng};
 
@@ -30,7 +31,10 @@ impl<F: Factory, O: Observer> World<F, O> {
                 self.end_after(node, rest, Ending::FullDisk);
             }
             Fault::Starve { level, rest, .. } => {
-                let memory = if level == 0 { Memory::Short } else { Memory::Out };
+                let memory = match MemoryLeft::of(level) {
+                    MemoryLeft::Little => Memory::Short,
+                    MemoryLeft::None => Memory::Out,
+                };
                 self.give_state(node, StateInput::Memory(memory));
                 self.end_after(node, rest, Ending::LowMemory);
             }

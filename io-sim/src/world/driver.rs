@@ -88,7 +88,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         let machines = plan.machines();
         let clients = Clients::new(&plan, &setup);
         let network = Network::new(plan.seed, machines, clients.count(), plan.fault_profile);
-        let nodes: Vec<_> = (0..machines).map(|n| new_node(&plan, n)).collect();
+        let nodes: Vec<_> = (0..machines).map(|n| new_node(&plan, &setup, n)).collect();
         let member_list = MemberList::of((1..=shape.nodes).map(MemberId));
         let mut world = Self {
             factory,
@@ -117,6 +117,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             setup,
             plan,
         };
+        let config = world.nodes[0].config.clone();
+        world.tell_shell(&ShellObservation::Configured(&config));
         world.schedule_all();
         world
     }

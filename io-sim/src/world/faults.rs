@@ -7,7 +7,8 @@ use super::driver::{Ending, Event, Phase, World};
 use super::factory::Factory;
 use super::network::Place;
 use super::observe::{Observation, Observer, Stop};
-use super::plan::Fault;
+use super::plan::numbers::EXACT_PACE;
+use super::plan::{Direction, Fault};
 use super::queue::Class;
 use super::turns::PlannedCrash;
 
@@ -55,10 +56,10 @@ impl<F: Factory, O: Observer> World<F, O> {
             Fault::IsolateLeader { way, rest } => {
                 let Some(leader) = self.leader() else { return false };
                 let (one, others) = (1 << leader, !(1 << leader));
-                match way {
-                    0 => self.cut(one, others, true, rest),
-                    1 => self.cut(others, one, false, rest),
-                    _ => self.cut(one, others, false, rest),
+                match Direction::of(way) {
+                    Direction::Both => self.cut(one, others, true, rest),
+                    Direction::Inbound => self.cut(others, one, false, rest),
+                    Direction::Outbound => self.cut(one, others, false, rest),
                 }
             }
             Fault::Clog { from, to, rest } => {
@@ -75,13 +76,15 @@ impl<F: Factory, O: Observer> World<F, O> {
                 self.network.misroute(a, b, number(at), now.saturating_add(rest));
                 true
             }
-            Fault::CutClients { node, way, rest } => self.cut_clients(number(node), way, rest),
+            Fault::CutClients { node, way, rest } => {
+                self.cut_clients(number(node), Direction::of(way), rest)
+            }
             Fault::LagApply { node, step, rest } => {
                 self.nodes[number(node)].lag = (step, now.saturating_add(rest));
                 true
             }
             Fault::TurnClock { node, pace } => {
-                let drift = pace as i64 - 1_000_000;
+                let drift = pace as i64 - EXACT_PACE as i64;
                 self.nodes[number(node)].clock.turn(now, drift.clamp(-500_000, 500_000) as i32);
                 self.note_clock(number(node));
                 self.wake_both(number(node));
@@ -157,14 +160,14 @@ impl<F: Factory, O: Observer> World<F, O> {
         is_any
     }
 
-    fn cut_clients(&mut self, node: usize, way: u64, rest: u64) -> bool {
+    fn cut_clients(&mut self, node: usize, way: Direction, rest: u64) -> bool {
         let until = self.now().saturating_add(rest);
         for client in 0..self.clients.count() {
             let (client, member) = (Place::Client(client), Place::Member(node));
-            if way != 2 {
+            if way != Direction::Outbound {
                 self.network.cut(client, member, until);
             }
-            if way != 1 {
+            if way != Direction::Inbound {
                 self.network.cut(member, client, until);
             }
         }

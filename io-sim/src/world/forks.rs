@@ -21,6 +21,7 @@ use super::bucket::{BucketObservation, Objects};
 use super::factory::Factory;
 use super::mistakes::give_to_new_cluster;
 use super::plan::Setup;
+use super::plan::numbers::ForkWay;
 use super::restores::{Cluster, restore};
 use super::single::{Directory, Single};
 use super::table::Content;
@@ -100,7 +101,7 @@ impl<'a, F: Factory> Forks<'a, F> {
                 self.clusters[last].0.stopped_ms = Some(self.now_ms);
                 self.pass(OUTAGE_MS);
             }
-            if let Err(what) = self.fork(last, way, behind as usize, has_backup == 1) {
+            if let Err(what) = self.fork(last, ForkWay::of(way), behind as usize, has_backup == 1) {
                 self.failure = Some(what);
                 return None;
             }
@@ -110,8 +111,14 @@ impl<'a, F: Factory> Forks<'a, F> {
         Some(BucketObservation::Forked { objects: self.objects.clone(), clusters })
     }
 
-    fn fork(&mut self, of: usize, way: u64, behind: usize, has_backup: bool) -> Result<(), String> {
-        let (is_copy, is_restored) = (way == 1, way > 1);
+    fn fork(
+        &mut self,
+        of: usize,
+        way: ForkWay,
+        behind: usize,
+        has_backup: bool,
+    ) -> Result<(), String> {
+        let (is_copy, is_restored) = (way == ForkWay::Copy, way == ForkWay::Restore);
         // A restore takes the last cluster that has written a backup.
         let mut ancestors = std::iter::successors(Some(of), |it| self.clusters[*it].0.parent);
         let of = ancestors.find(|it| !is_restored || self.clusters[*it].0.has_backup).unwrap_or(0);
@@ -126,16 +133,20 @@ impl<'a, F: Factory> Forks<'a, F> {
                 Ok(store) => directory.store = store,
                 // The operator takes the directory instead.
                 Err(_) if self.clusters.iter().any(|(it, _)| it.is_copy) => {
-                    return self.fork(of, 0, behind, has_backup);
+                    return self.fork(of, ForkWay::Recovery, behind, has_backup);
                 }
                 Err(what) => return Err(format!("{wanted:?} of cluster {of} fails: {what}")),
             }
         }
         let mut single = self.open(directory, has_backup).ok_or("a fork does not start")?;
-        if way == 0 {
+        if way == ForkWay::Recovery {
             single.recover(sample(self.now_ms, 1, 0, 0)).ok_or("a leader cannot be recovered")?;
         }
-        self.fired.push(["fork-recovery", "fork-copy", "fork-restore"][way.min(2) as usize]);
+        self.fired.push(match way {
+            ForkWay::Recovery => "fork-recovery",
+            ForkWay::Copy => "fork-copy",
+            ForkWay::Restore => "fork-restore",
+        });
         let parent = Some(of);
         self.begin(Cluster { parent, is_restored, is_copy, has_backup, ..<_>::default() }, single);
         Ok(())
@@ -143,7 +154,7 @@ impl<'a, F: Factory> Forks<'a, F> {
 
     /// Does what `quorate backup restore --timeline` does, for the member of this directory.
     fn restore(&self, old: &Directory, id: u64, wanted: Wanted) -> Result<Content, String> {
-        let (bucket, timeline) = (self.objects.reader(), Timeline { id, key: 0 });
+        let (bucket, timeline) = (self.objects.reader(), Timeline { id, key: self.settings.key });
         let inventory = Inventory::load(&bucket).map_err(|fault| fault.to_string())?;
         let contents = inventory.timelines.get(&timeline).ok_or("its timeline is missing")?;
         let restored = restore(&bucket, contents, wanted, History::Compacted);

@@ -1,5 +1,6 @@
-//! The configuration of members, as the plan defines it.
+//! The configuration of members, as the schedule defines it.
 
+use quorate_core::backup;
 use quorate_core::config::{AutoCompaction, Peer};
 use quorate_core::ids::{ClusterId, MemberId};
 use quorate_core::member::Config;
@@ -11,16 +12,51 @@ use super::disk::Disk;
 use super::driver::SECOND;
 use super::factory::Factory;
 use super::node::Node;
-use super::plan::Plan;
+use super::plan::{Plan, Setup};
 use super::rng::{Purpose, Rng};
 #[allow(deprecated)]
 pub use crate::released::new_config;
 
 /// Member number `number` with its disk and clock, never started.
-pub(super) fn new_node<F: Factory>(plan: &Plan, number: usize) -> Node<F> {
+pub(super) fn new_node<F: Factory>(plan: &Plan, setup: &[Setup], number: usize) -> Node<F> {
     let clock = draw_clock(plan.seed, number, plan.fault_profile.drift_ppm);
     let rng = Rng::new(plan.seed, Purpose::Step, number as u64);
-    Node::new(config_of(plan, number), clock, Disk::new(plan.seed, number), rng)
+    let mut config = config_of(plan, number);
+    setup.iter().for_each(|setup| apply_setting(*setup, &mut config));
+    Node::new(config, clock, Disk::new(plan.seed, number), rng)
+}
+
+/// Applies a part of the setup, if it is a setting that all members have at each start.
+fn apply_setting(setup: Setup, config: &mut Config) {
+    match setup {
+        Setup::KeptRevisions { revisions } => {
+            config.auto_compaction =
+                AutoCompaction::Revisions(revisions.try_into().unwrap_or(i64::MAX));
+        }
+        Setup::NoteInterval { ms } => config.note_interval = Duration::from_millis(ms),
+        Setup::LogBytes { bytes } => config.log_bytes_max = bytes,
+        Setup::RequestBytes { bytes } => config.request_bytes_max = bytes,
+        Setup::AnswerBytes { bytes } => config.answer_bytes_max = bytes as usize,
+        Setup::TxnOps { ops } => config.txn_ops_max = config.txn_ops_max.min(ops as usize),
+        Setup::Learners { count } => config.learners_max = count as usize,
+        Setup::UncheckedReconfig {} => config.is_reconfig_strict = false,
+        Setup::LearnersServeWatches {} => config.learner_serves_watches = true,
+        Setup::Backup { .. } => config.has_backup = true,
+        _ => {}
+    }
+}
+
+/// The settings of the backup, if there is one. Each start of a member draws their seed.
+pub fn backup_settings(setup: &[Setup]) -> Option<backup::Settings> {
+    let key = setup.iter().find_map(|it| match *it {
+        Setup::BackupKey { key } => Some(key as u32),
+        _ => None,
+    });
+    setup.iter().rev().find_map(|it| {
+        let Setup::Backup { retention, segment_bytes } = *it else { return None };
+        let retention = Duration::from_secs(retention);
+        Some(backup::Settings { key: key.unwrap_or(0), retention, segment_bytes, seed: 0 })
+    })
 }
 
 /// The clock of machine number `number`, which drifts by at most `drift_ppm`.
@@ -30,7 +66,7 @@ pub(crate) fn draw_clock(seed: u64, number: usize, drift_ppm: u64) -> Clock {
     Clock::new(rng.below(3_600 * SECOND), drift as i32)
 }
 
-/// The configuration of member number `number`.
+/// The configuration of member number `number`, without the settings of a setup.
 pub fn config_of(plan: &Plan, number: usize) -> Config {
     let (shape, fault_profile) = (&plan.shape, &plan.fault_profile);
     let snapshot_count = match fault_profile.snapshot_count {

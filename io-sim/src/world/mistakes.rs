@@ -78,7 +78,10 @@ impl<F: Factory, O: Observer> World<F, O> {
                 flags.is_new = is_first || replacement == Replacement::ForgottenExisting;
                 flags.cluster = if is_first { cluster } else { OTHER_CLUSTER };
             }
-            _ => {}
+            Replacement::SameFlags
+            | Replacement::Restored
+            | Replacement::OldCopy
+            | Replacement::LateRollback => {}
         }
     }
 

@@ -312,8 +312,6 @@ impl<F: Factory> Node<F> {
         let begins_beside_etcd = !self.config.etcd_members.is_empty();
         self.config.log_is_from_etcd = *self.log_is_from_etcd.get_or_insert(begins_beside_etcd);
         self.config.has_served = !self.identity.is_first_log;
-        self.config.learner_serves_watches = setup.contains(&Setup::LearnersServeWatches {});
-        self.config.has_backup = setup.iter().any(|it| matches!(it, Setup::Backup { .. }));
         let (mut state, mut log) = match self.open_disk(factory, local) {
             Err(fault) if self.disk.store.lacks_rows() => {
                 self.replace_store(fault)?;
@@ -328,7 +326,8 @@ impl<F: Factory> Node<F> {
             (state, log) = self.open_disk(factory, local)?;
         }
         let stored = factory.snapshot_metadata(&state);
-        self.config.newcomers_need_snapshot = is_adopted(&self.disk.store.snapshot())?;
+        self.config.newcomers_need_snapshot = is_adopted(&self.disk.store.snapshot())?
+            || setup.contains(&Setup::NewcomersNeedSnapshot {});
         let stands_first = Setup::StandsFirst { node: self.id().get() - 1 };
         self.config.stands_first = self.boot == 0 && setup.contains(&stands_first);
         let replica = factory.open_replica(&self.config, stored.clone(), log.clone(), local)?;

@@ -148,6 +148,7 @@ pub(super) fn is_unconfirmed(outcome: &Outcome) -> bool {
         Outcome::Refused(refusal) => matches!(
             refusal,
             Refusal::NoLeader
+                | Refusal::NoRoomForAnswer
                 | Refusal::NotLeader
                 | Refusal::LeaderChanged
                 | Refusal::Stopped

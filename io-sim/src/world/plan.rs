@@ -15,17 +15,18 @@ pub use crate::renamed::in_world_plan::*;
 
 use super::plain_text::{worded_enum, worded_struct};
 
-pub(super) mod calls;
-mod choices;
+mod calls;
+mod faults;
 mod generate;
+pub(super) mod implied;
 mod load;
-mod mistakes;
+pub(super) mod numbers;
 mod schedule;
+mod setup;
 mod text;
-mod varied;
 
 pub use calls::ClientCall;
-pub use mistakes::Replacement;
+pub use numbers::{Direction, Replacement};
 pub use schedule::{Schedule, Setup};
 pub use text::{PlanError, schedule_key};
 
@@ -578,7 +579,8 @@ mod tests {
 
     #[test]
     fn another_seed_is_another_plan_and_faults_are_in_order() {
-        let plans: Vec<_> = (0..30).map(|seed| Plan::draw(seed, Shape::R3)).collect();
+        let plans: Vec<_> =
+            (0..80).map(|seed| Plan::draw(seed, Shape { rate: 1, ..Shape::R3 })).collect();
         let mut words = std::collections::BTreeSet::new();
         let mut kinds = std::collections::BTreeSet::new();
         for plan in &plans {

@@ -14,11 +14,11 @@ use quorate_core::rng::{Domain, sample, sample_below};
 pub enum Purpose {
     /// Base latencies and clock rates.
     Topology = 1,
-    /// Which kinds of faults are on, and how strong.
+    /// The parts of a schedule.
     Swarm = 2,
-    /// Which faults strike, and when.
+    /// Faults that are aimed, or added by a mutation.
     Fault = 3,
-    /// The plan's client calls.
+    /// The requests that a call's dice stand for.
     Client = 4,
     /// Faults of messages on a link.
     Link = 5,
@@ -30,7 +30,7 @@ pub enum Purpose {
     Step = 8,
     /// Decisions of a client during the run.
     Choice = 9,
-    /// Decisions of the operator.
+    /// Free for decisions of an operator.
     Operator = 10,
     /// Which members begin with an older release.
     Release = 11,
@@ -74,6 +74,16 @@ impl Rng {
     /// True with the probability `chance` / 2^32. A chance of 0 draws no number.
     pub fn hits(&mut self, chance: u32) -> bool {
         chance > 0 && (self.bits() >> 32) < u64::from(chance)
+    }
+
+    /// True in one of `n` cases.
+    pub(crate) fn one_in(&mut self, n: u64) -> bool {
+        self.below(n) == 0
+    }
+
+    /// 0 or 1, for a field of a schedule that says yes or no.
+    pub(crate) fn flag(&mut self) -> u64 {
+        self.below(2)
     }
 
     /// A random row of the table.

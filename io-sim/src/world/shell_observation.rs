@@ -5,7 +5,7 @@ use bytes::Bytes;
 use quorate_core::View;
 use quorate_core::ids::{LogIndex, MemberId};
 use quorate_core::input::Followers;
-use quorate_core::member::Note;
+use quorate_core::member::{Config, Note};
 use quorate_core::time::Time;
 use quorate_proto::raftpb::ConfChange;
 
@@ -14,6 +14,8 @@ use super::observe::{CallId, ClientId};
 /// An event in a member's shell.
 #[non_exhaustive]
 pub enum ShellObservation<'a> {
+    /// The run begins. All members have the timers and limits of this configuration.
+    Configured(&'a Config),
     /// A member published a view. Its shell answers `MemberList`, `Status` and the questions about
     /// users and roles from that.
     Published(&'a View),

@@ -19,6 +19,8 @@ use quorate_core::error::StorageFault;
 use quorate_core::start::revision_in;
 use quorate_core::storage::{StateRead, Table, Write};
 
+use super::plan::numbers::LostRows;
+
 const ROWS_MAX: usize = 32;
 
 type Row = Arc<(Bytes, Bytes)>;
@@ -142,14 +144,14 @@ impl Content {
 fn chosen_rows(mut rows: Vec<Write>, how: u64, share: u64) -> Vec<Write> {
     let count = rows.len();
     let lost = (count * share as usize).div_ceil(1_000).clamp(1, count.max(1));
-    match how % 4 {
-        0 => drop(rows.drain(..count - lost)),
-        1 => rows.truncate(lost),
-        2 => {
+    match LostRows::of(how) {
+        LostRows::Newest => drop(rows.drain(..count - lost)),
+        LostRows::Oldest => rows.truncate(lost),
+        LostRows::Scattered => {
             let step = count.div_ceil(lost);
             rows = rows.into_iter().skip(step / 2).step_by(step).collect();
         }
-        _ => {}
+        LostRows::All => {}
     }
     rows
 }

@@ -1,4 +1,5 @@
-//! `quorate-sim coverage`: lists what simulated clusters never sent to a member.
+//! `quorate-sim coverage`: lists what simulated clusters never sent to a member, and the
+//! settings that no seed varies.
 
 use std::io;
 
@@ -24,11 +25,11 @@ pub(super) struct CoverageArgs {
 /// Runs the seeds and prints the gaps. Each is a failure.
 pub(super) fn list(args: &CoverageArgs) -> Result<Found, io::Error> {
     let Gaps { missing, outdated } = survey(0..args.seeds, args.nodes, args.seconds);
-    missing.iter().for_each(|name| say(&format!("never sent: {name}")));
-    outdated.iter().for_each(|name| say(&format!("sent, so remove it from reasons.rs: {name}")));
+    missing.iter().for_each(|name| say(&format!("never sent or varied: {name}")));
+    outdated.iter().for_each(|name| say(&format!("covered, so remove it from reasons.rs: {name}")));
     let is_complete = missing.is_empty() && outdated.is_empty();
     if is_complete {
-        say("every input and field was sent, or is listed in reasons.rs");
+        say("every input and field was sent and every setting varied, or is listed in reasons.rs");
     }
     Ok(if is_complete { Found::Nothing } else { Found::Wrong })
 }

@@ -17,6 +17,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::ConfState;
 
 use super::fields::Fields;
+use super::settings::Settings;
 
 const DISK_LOW: &str = "DbSize with a full disk";
 const OUT: &str = "Memory that is used up";
@@ -30,6 +31,7 @@ pub(super) struct Listener<'a> {
     pub(super) fields: &'a Fields,
     /// The names of all inputs so far: `DbSize`, `PutRequest.key`, `PutRequest.lease < 0`.
     pub(super) seen: &'a RefCell<BTreeSet<String>>,
+    pub(super) settings: &'a RefCell<Settings>,
 }
 
 fn note_state_input(input: &StateInput, fields: &Fields, seen: &mut BTreeSet<String>) {
@@ -129,6 +131,7 @@ impl Factory for Listener<'_> {
         log: LogContents,
         now: Time,
     ) -> Result<Self::Replica, StorageFault> {
+        self.settings.borrow_mut().note_config(config);
         Replica::open(config, stored, log, now)
     }
 

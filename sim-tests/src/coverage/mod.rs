@@ -4,32 +4,32 @@
 //!   variants of the inputs        came in some seed    or has a reason in `reasons.rs`
 //!   fields of all messages     <= ---------------------------------------------------
 //!   64-bit numbers of clients     also below zero and near the end of their range
+//!   settings                      had at least two values
 //! ```
 //!
-//! The lists follow from the types and from the messages' descriptors, so that a new input or field
-//! is missing here until the simulator sends it.
+//! The lists follow from the types and from the messages' descriptors, so that a new input, field
+//! or setting is missing here until the simulator sends or varies it.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-use quorate_io_sim::world::plan::Setup;
-use quorate_io_sim::world::{Plan, Schedule, Wanted};
-
-use crate::scenario::shape;
+use quorate_io_sim::world::member_config::backup_settings;
+use quorate_io_sim::world::{Schedule, Wanted};
 
 mod fields;
-
 mod listener;
 mod reasons;
+mod settings;
 
 use fields::Fields;
 use listener::{Listener, NAMES};
 use reasons::REASONS;
+use settings::Settings;
 
 /// The result of a comparison, sorted by name.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Gaps {
-    /// What never came, without a reason.
+    /// What never came or never varied, without a reason.
     pub missing: Vec<String>,
     /// What came although there is a reason why it should not.
     pub outdated: Vec<&'static str>,
@@ -37,15 +37,18 @@ pub struct Gaps {
 
 /// Runs these seeds once each, and compares what came with what can come.
 pub fn survey(seeds: std::ops::Range<u64>, nodes: u64, seconds: u64) -> Gaps {
-    let (fields, seen) = (Fields::new(), RefCell::default());
+    let (fields, seen) = (Fields::new(), RefCell::<BTreeSet<_>>::default());
+    let settings = RefCell::new(Settings::new());
     for seed in seeds {
-        let mut schedule = Schedule::from(Plan::draw(seed, shape(nodes, seconds)));
-        // A backup costs time, and sends a member no input of its own.
-        schedule.setup.retain(|it| !matches!(it, Setup::Backup { .. }));
-        schedule.run(Listener { fields: &fields, seen: &seen }, (), Wanted::default());
+        let schedule = Schedule::draw(seed, Some(nodes), Some(seconds));
+        backup_settings(&schedule.setup).inspect(|it| settings.borrow_mut().note_backup(it));
+        let listener = Listener { fields: &fields, seen: &seen, settings: &settings };
+        schedule.run(listener, (), Wanted::default());
     }
-    let all = NAMES.concat().into_iter().map(String::from).chain(fields.names()).collect();
-    compare(&all, &seen.into_inner(), REASONS)
+    let (mut seen, settings) = (seen.into_inner(), settings.into_inner());
+    seen.extend(settings.varied());
+    let inputs = NAMES.concat().into_iter().map(String::from);
+    compare(&inputs.chain(fields.names()).chain(settings.names()).collect(), &seen, REASONS)
 }
 
 fn compare(

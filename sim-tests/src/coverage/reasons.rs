@@ -1,10 +1,11 @@
-//! Why some inputs and fields never come. The list only shrinks: what does come must leave it.
+//! Why some inputs and fields never come, and some settings never vary. The list only shrinks: what
+//! does come must leave it.
 
 const READ: &str = "the shell answers it from a view";
 const HASHED: &str = "the shell hashes the password before the core sees the request";
 const JOINT: &str = "members never use joint consensus";
 
-/// A variant, a field, or a message with all its fields, and the reason.
+/// A variant, a field, a setting, or a message with all its fields, and the reason.
 pub(super) const REASONS: &[(&str, &str)] = &[
     ("AuthRoleGetRequest", READ),
     ("AuthUserGetRequest", READ),
@@ -17,10 +18,11 @@ pub(super) const REASONS: &[(&str, &str)] = &[
     ("AuthUserAddRequest.password", HASHED),
     ("AuthUserChangePasswordRequest.password", HASHED),
     ("InternalAuthenticateRequest.password", HASHED),
+    ("Backup.seed", "the shell draws it at each start, after the settings were noted"),
+    ("Config.cluster", "members only compare it, and operators' mistakes bring another ID"),
     ("ConfState.auto_leave", JOINT),
     ("ConfState.learners_next", JOINT),
     ("ConfState.voters_outgoing", JOINT),
-    ("Correction", "only a member whose state differs gets one, and no correct member's does"),
     ("DowngradeVersionTestRequest", "etcd has it for its own tests"),
     ("InternalRaftRequest.downgrade_version_test", "etcd has it for its own tests"),
     ("InternalRaftRequest.ID", "the header has the number"),

@@ -69,6 +69,7 @@ impl Outcome {
     pub const fn from_refusal(refusal: Refusal) -> Self {
         match refusal {
             Refusal::NoSpace
+            | Refusal::NoRoomForAnswer
             | Refusal::NoLeader
             | Refusal::NotLeader
             | Refusal::LeaderChanged

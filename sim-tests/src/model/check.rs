@@ -47,9 +47,21 @@ fn check_put(put: &pb::PutRequest) -> Result<(), Refusal> {
     Ok(())
 }
 
+/// Whether some level of a transaction has too many operations. Quorate counts them before it
+/// decodes anything, so it may give that refusal for a request that has other faults, too.
+pub(crate) fn has_too_many_ops(txn: &pb::TxnRequest, budget: usize) -> bool {
+    let Some(rest) = budget.checked_sub(width(txn)) else { return true };
+    txn.success.iter().chain(&txn.failure).any(
+        |op| matches!(&op.request, Some(Request::RequestTxn(it)) if has_too_many_ops(it, rest)),
+    )
+}
+
+fn width(txn: &pb::TxnRequest) -> usize {
+    txn.compare.len().max(txn.success.len()).max(txn.failure.len())
+}
+
 fn check_txn(txn: &pb::TxnRequest, budget: usize) -> Result<(), Refusal> {
-    let width = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
-    let Some(rest) = budget.checked_sub(width) else { return Err(Refusal::TooManyOps) };
+    let Some(rest) = budget.checked_sub(width(txn)) else { return Err(Refusal::TooManyOps) };
     for compare in &txn.compare {
         check_key(&compare.key)?;
     }

@@ -39,8 +39,8 @@ mod range;
 mod stored;
 mod txn;
 
-pub(crate) use check::puts_into_open_deletion;
 pub use check::{LEASE_TTL_MAX, check, key_written_twice};
+pub(crate) use check::{has_too_many_ops, puts_into_open_deletion};
 pub use entry_check::Judged;
 pub use range::{covers, sort_key};
 

@@ -55,6 +55,7 @@ struct Running {
 #[derive(Debug, Default)]
 pub(super) struct Admin {
     election_timeout: Duration,
+    rules: safety::Rules,
     clusters: Clusters,
     members: BTreeMap<MemberId, Running>,
     calls: BTreeMap<CallId, OpenCall>,
@@ -100,6 +101,11 @@ impl Observer for Admin {
 
     fn observe_shell(&mut self, at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
         let checked = match *seen {
+            ShellObservation::Configured(config) => {
+                self.rules.learners_max = config.learners_max;
+                self.rules.is_strict = config.is_reconfig_strict;
+                Ok(())
+            }
             ShellObservation::Published(view) => self.check_view(view),
             ShellObservation::Noted { member, note: Note::DiskLow { is_low } } => {
                 self.member(member).is_disk_low = *is_low;
@@ -159,7 +165,10 @@ impl Admin {
     }
 
     fn open(&mut self, call: CallId, member: MemberId, request: &Request) {
-        self.calls.insert(call, OpenCall::new(request.clone(), member, self.clusters.committed()));
+        self.calls.insert(
+            call,
+            OpenCall::new(request.clone(), member, self.clusters.committed(), self.rules),
+        );
         let running: BTreeSet<_> = self.members.keys().copied().collect();
         running.into_iter().for_each(|member| self.widen_calls(member));
     }
@@ -217,7 +226,11 @@ impl Admin {
     fn check_change(&self, leader: MemberId, change: &ConfChange) -> Result<(), String> {
         let Some(running) = self.members.get(&leader) else { return Ok(()) };
         let mut verdicts = self.clusters.since(running.applied).flat_map(|cluster| {
-            running.followers.1.iter().map(|it| safety::check(change, &cluster.members, it))
+            running
+                .followers
+                .1
+                .iter()
+                .map(|it| safety::check(change, &cluster.members, it, self.rules))
         });
         match verdicts.next() {
             Some(Err(why)) if verdicts.all(|verdict| verdict.is_err()) => Err(format!(

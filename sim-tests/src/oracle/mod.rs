@@ -37,6 +37,7 @@ mod earliest;
 mod etcd_member;
 mod history;
 pub mod lease;
+mod limits;
 pub mod linear;
 pub mod liveness;
 pub mod locks;
@@ -76,6 +77,7 @@ pub struct Oracles {
     durability: durability::Durability,
     agreement: agreement::Agreement,
     bounds: bounds::Bounds,
+    limits: limits::Limits,
     liveness: liveness::Liveness,
     lease: lease::Lease,
     membership: membership::Membership,
@@ -152,6 +154,7 @@ impl Observer for Oracles {
         self.agreement.observe(at, seen)?;
         self.compaction.observe(at, seen)?;
         self.bounds.observe(at, seen)?;
+        self.limits.observe(at, seen)?;
         self.liveness.observe(at, seen)?;
         self.lease.observe(at, seen)?;
         self.membership.observe(at, seen)?;
@@ -172,6 +175,11 @@ impl Observer for Oracles {
     }
 
     fn observe_shell(&mut self, at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
+        if let ShellObservation::Configured(config) = seen {
+            self.settings.txn_ops_max = config.txn_ops_max;
+            self.limits = limits::Limits::new(config);
+        }
+        self.reconfig.observe_shell(at, seen)?;
         self.recorder.observe_shell(at, seen)?;
         self.agreement.observe_shell(at, seen)?;
         self.lease.observe_shell(at, seen)?;

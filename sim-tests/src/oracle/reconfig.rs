@@ -14,6 +14,7 @@ use quorate_core::time::Time;
 use quorate_io_sim::world::observe::{
     CallId, Observation, Observer, Operation, Outcome, Violation,
 };
+use quorate_io_sim::world::shell_observation::ShellObservation;
 use quorate_proto::etcdserverpb::InternalRaftRequest;
 
 use super::member_list::{MemberList, parse_change};
@@ -27,6 +28,8 @@ type Voters = Vec<(u64, bool)>;
 /// Checks the refusals of membership changes for lack of started members.
 #[derive(Debug, Default)]
 pub struct Reconfig {
+    /// Whether members make changes that may cost the quorum. They still keep the last voter.
+    is_unchecked: bool,
     committed: u64,
     member_list: MemberList,
     started: BTreeSet<u64>,
@@ -80,6 +83,13 @@ impl Observer for Reconfig {
         }
         Ok(())
     }
+
+    fn observe_shell(&mut self, _at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
+        if let ShellObservation::Configured(config) = seen {
+            self.is_unchecked = !config.is_reconfig_strict;
+        }
+        Ok(())
+    }
 }
 
 fn is_change(request: &Request) -> bool {
@@ -112,10 +122,15 @@ impl Reconfig {
     }
 
     fn check(&self, request: &Request, since: u64) -> Result<(), String> {
+        let is_reason = |voters: &Voters| match (self.is_unchecked, request) {
+            (false, _) => lacks_started(request, voters),
+            (true, Request::MemberRemove(remove)) => voters.iter().all(|(id, _)| *id == remove.id),
+            (true, _) => false,
+        };
         let first = self.voters.range(..=since).next_back();
         let mut all = first.into_iter().chain(self.voters.range(since + 1..));
         // Before the first entry nobody has started.
-        if first.is_none() || all.any(|(_, voters)| lacks_started(request, voters)) {
+        if first.is_none() || all.any(|(_, voters)| is_reason(voters)) {
             return Ok(());
         }
         let voters = self.voters.values().next_back();

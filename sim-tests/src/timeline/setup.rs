@@ -69,6 +69,10 @@ fn phrase(setup: &Setup) -> String {
             let moment = MOMENTS.get(moment as usize).unwrap_or(&"do nothing");
             format!("some members {fault} when they {moment}")
         }
-        _ => setup.word().into(),
+        _ => {
+            let mut line = String::from("setting ");
+            setup.write(&mut line);
+            line
+        }
     }
 }

@@ -109,7 +109,7 @@ fn a_removal_must_leave_a_quorum() {
 }
 
 #[test]
-fn non_strict_mode_allows_every_change() {
+fn non_strict_mode_refuses_only_the_removal_of_the_last_voter() {
     let members = members_of(3, 1, false);
     let followers = Followers::default();
     let on = ReconfigConditions {
@@ -120,4 +120,6 @@ fn non_strict_mode_allows_every_change() {
     };
     assert_eq!(members.check(&add(false), &on), Ok(()));
     assert_eq!(members.check(&remove(1), &on), Ok(()));
+    let refused = Err(Refusal::MemberNotEnoughStarted);
+    assert_eq!(members_of(1, 1, true).check(&remove(1), &on), refused);
 }

@@ -6,15 +6,19 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request;
 
 use super::request::{Known, delete, op};
-use crate::world::plan::calls::{SORT_TARGETS, SPAN_ALL};
+use crate::world::plan::numbers::{
+    Guard, KEEP_LEASE, KEEP_VALUE, NO_LEASE, PREV_KV, SORT_TARGETS, SPAN_ALL,
+};
 use crate::world::rng::{Purpose, Rng};
 
+/// The place of its random numbers; extreme requests have the next one.
+pub(super) const PLACE: u64 = 0;
 /// Maximum number of operations in all branches.
 const OPS_MAX: u64 = 400;
 /// Keys from here on are deleted, and others are put: a transaction may not do both with one key.
 const DELETED_FROM: u64 = 30;
 /// Number of keys.
-const KEYS: u64 = 40;
+pub(super) const KEYS: u64 = 40;
 
 /// A transaction in progress.
 struct Composer<'a> {
@@ -32,8 +36,8 @@ struct Composer<'a> {
 impl Known<'_> {
     /// A transaction with up to `width` operations in a branch, and `depth` nested levels.
     pub(super) fn compose(&self, dice: u64, width: u64, depth: u64) -> pb::TxnRequest {
-        let mut rng = Rng::new(dice, Purpose::Client, 0);
-        let (puts, only_deletes) = (BTreeSet::new(), rng.below(8) == 0);
+        let mut rng = Rng::new(dice, Purpose::Client, PLACE);
+        let (puts, only_deletes) = (BTreeSet::new(), rng.one_in(8));
         Composer { known: self, rng, width, left: OPS_MAX, puts, only_deletes }.txn(depth)
     }
 }
@@ -42,7 +46,7 @@ impl Composer<'_> {
     fn txn(&mut self, depth: u64) -> pb::TxnRequest {
         let compares = self.rng.below(4);
         let compare = (0..compares).map(|_| {
-            let (guard, key) = (self.rng.below(10), self.rng.below(KEYS));
+            let (guard, key) = (*self.rng.pick(Guard::ALL), self.rng.below(KEYS));
             self.known.guard(guard, key)
         });
         let compare = compare.collect();
@@ -61,21 +65,22 @@ impl Composer<'_> {
         match self.rng.below(8) {
             0 | 1 if depth > 0 => Request::RequestTxn(self.txn(depth - 1)),
             // etcd accepts a range without an end beside puts in it.
-            0 if self.rng.below(if self.known.is_beside_etcd { 3 } else { 30 }) == 0 => {
-                Request::RequestDeleteRange(delete(key, 1_000, self.rng.below(2) == 0))
+            0 if self.rng.one_in(if self.known.is_beside_etcd { 3 } else { 30 }) => {
+                Request::RequestDeleteRange(delete(key, SPAN_ALL, self.rng.one_in(2)))
             }
             0 => {
                 let first = self.rng.between(DELETED_FROM, KEYS - 1);
                 let span = self.rng.between(1, KEYS - first);
-                Request::RequestDeleteRange(delete(first, span, self.rng.below(2) == 0))
+                Request::RequestDeleteRange(delete(first, span, self.rng.one_in(2)))
             }
             1..4 if self.only_deletes => Request::RequestDeleteRange(delete(key, 1, false)),
             1..4 => {
                 let key = key % DELETED_FROM;
                 // Rarely a key is put twice, which must be refused.
-                if self.puts.insert(key) || self.rng.below(100) == 0 {
-                    let flags = *self.rng.pick(&[0, 1, 1, 1, 2, 4]);
-                    Request::RequestPut(self.known.put(key, 0, flags))
+                if self.puts.insert(key) || self.rng.one_in(100) {
+                    let flags =
+                        *self.rng.pick(&[0, PREV_KV, PREV_KV, PREV_KV, KEEP_VALUE, KEEP_LEASE]);
+                    Request::RequestPut(self.known.put(key, NO_LEASE, flags))
                 } else {
                     Request::RequestRange(self.known.read(key, 1))
                 }
@@ -86,8 +91,8 @@ impl Composer<'_> {
                 read.limit = self.rng.below(4) as i64;
                 read.sort_order = self.rng.below(3) as i32;
                 read.sort_target = self.rng.below(SORT_TARGETS) as i32;
-                read.count_only = self.rng.below(6) == 0;
-                read.keys_only = self.rng.below(6) == 0;
+                read.count_only = self.rng.one_in(6);
+                read.keys_only = self.rng.one_in(6);
                 Request::RequestRange(read)
             }
         }

@@ -3,15 +3,26 @@
 use bytes::Bytes;
 use quorate_core::Request as Core;
 use quorate_proto::etcdserverpb as pb;
-use quorate_proto::etcdserverpb::compare::TargetUnion as Union;
+use quorate_proto::etcdserverpb::compare::{CompareTarget, TargetUnion as Union};
 use quorate_proto::etcdserverpb::request_op;
 
+use super::compose::{KEYS, PLACE};
 use super::request::{Known, op};
 use crate::world::observe::Operation;
+use crate::world::plan::numbers::{Guard, NO_LEASE, PREV_KV, SPAN_ALL};
 use crate::world::rng::{Purpose, Rng};
 
 /// Longest TTL that etcd grants, in seconds.
 const TTL_MAX: i64 = 9_000_000_000;
+
+/// What a comparison with a number can concern, and how it holds that number.
+type Target = (CompareTarget, fn(i64) -> Union);
+const TARGETS: [Target; 4] = [
+    (CompareTarget::Version, Union::Version),
+    (CompareTarget::Create, Union::CreateRevision),
+    (CompareTarget::Mod, Union::ModRevision),
+    (CompareTarget::Lease, Union::Lease),
+];
 
 /// Any number, often one at which a comparison or an addition goes wrong.
 pub(super) fn number(rng: &mut Rng, known: i64) -> i64 {
@@ -38,14 +49,14 @@ fn unusual_key(rng: &mut Rng) -> Bytes {
 impl Known<'_> {
     /// A request of any method.
     pub(super) fn extreme(&self, dice: u64) -> Operation {
-        let mut rng = Rng::new(dice, Purpose::Client, 1);
+        let mut rng = Rng::new(dice, Purpose::Client, PLACE + 1);
         let id = number(&mut rng, self.lease);
         let request = match rng.below(12) {
             0..3 => return Operation::Range(self.extreme_range(&mut rng)),
             3 | 4 => {
-                let mut put = self.put(rng.below(40), 0, rng.below(2));
+                let mut put = self.put(rng.below(KEYS), NO_LEASE, *rng.pick(&[0, PREV_KV]));
                 put.lease = id;
-                if rng.below(2) == 0 {
+                if rng.one_in(2) {
                     (put.key, put.lease) = (unusual_key(&mut rng), 0);
                 }
                 Core::Put(put)
@@ -56,7 +67,7 @@ impl Known<'_> {
             9 => Core::LeaseKeepAlive(pb::LeaseKeepAliveRequest { id }),
             10 => Core::LeaseTimeToLive(pb::LeaseTimeToLiveRequest { id, keys: true }),
             _ => {
-                let (revision, physical) = (number(&mut rng, self.revision), rng.below(2) == 0);
+                let (revision, physical) = (number(&mut rng, self.revision), rng.one_in(2));
                 Core::Compact(pb::CompactionRequest { revision, physical })
             }
         };
@@ -64,7 +75,7 @@ impl Known<'_> {
     }
 
     fn extreme_range(&self, rng: &mut Rng) -> pb::RangeRequest {
-        let mut range = self.read(rng.below(40), *rng.pick(&[1, 10, 1_000]));
+        let mut range = self.read(rng.below(KEYS), *rng.pick(&[1, 10, SPAN_ALL]));
         for _ in 0..rng.between(1, 2) {
             let number = number(rng, self.revision);
             match rng.below(8) {
@@ -83,16 +94,14 @@ impl Known<'_> {
     /// Compares with an extreme number, then reads at one.
     fn extreme_txn(&self, rng: &mut Rng) -> pb::TxnRequest {
         let wanted = number(rng, self.revision);
-        let targets = [Union::Version, Union::CreateRevision, Union::ModRevision, Union::Lease];
-        let target = rng.below(targets.len() as u64) as usize;
+        let (target, union) = *rng.pick(&TARGETS);
         let compare = pb::Compare {
             result: rng.below(4) as i32,
-            // The target `VALUE` comes before `LEASE`.
-            target: if target == 3 { 4 } else { target as i32 },
-            target_union: Some(targets[target](wanted)),
-            ..self.guard(1, rng.below(40))
+            target: target.into(),
+            target_union: Some(union(wanted)),
+            ..self.guard(Guard::Exists, rng.below(KEYS))
         };
-        let put = op(request_op::Request::RequestPut(self.put(rng.below(40), 0, 1)));
+        let put = op(request_op::Request::RequestPut(self.put(rng.below(KEYS), NO_LEASE, PREV_KV)));
         let read = op(request_op::Request::RequestRange(self.extreme_range(rng)));
         pb::TxnRequest {
             compare: vec![compare],

@@ -28,11 +28,9 @@ use crate::world::driver::Phase;
 use crate::world::factory::Factory;
 use crate::world::operator::is_unconfirmed;
 use crate::world::plan::Setup;
-use crate::world::rng::{Purpose, Rng, per_mille};
+use crate::world::rng::Rng;
 use crate::world::shell_observation::{Leader, ShellObservation};
 
-/// Part of the runs with locks.
-const RUNS: u32 = per_mille(250);
 /// Names of the locks, and of the election. They come after all other keys, and one begins with
 /// another.
 const LOCKS: [&str; 2] = ["lock", "lock1"];
@@ -85,11 +83,6 @@ pub(in crate::world) struct Locker {
     resigning: Option<LeaderKey>,
     /// Keys that a request without an answer may still write.
     doubtful: BTreeSet<Bytes>,
-}
-
-/// The locks of a seed, if it has any.
-pub(in crate::world) fn draw_locks(seed: u64) -> Option<Setup> {
-    Rng::new(seed, Purpose::Lock, 0).hits(RUNS).then_some(Setup::Locks {})
 }
 
 /// Gives all procedures one type.

@@ -8,12 +8,10 @@ use quorate_proto::etcdserverpb::request_op;
 
 use crate::world::observe::Operation;
 use crate::world::plan::ClientCall;
-use crate::world::plan::calls::{
-    KEEP_LEASE, KEEP_VALUE, KEY_TWICE, OLD_READ, SEND_IGNORED, SORT_TARGETS, SPAN_ALL, SPAN_NONE,
-};
+use crate::world::plan::numbers::*;
 
-/// Revision offsets from here on are in the future.
-const AHEAD: u64 = 1_000_000;
+/// The IDs that workers give to new leases count from here.
+const FIRST_LEASE: i64 = 1_000_000;
 /// Minimum distance to a future revision: no run creates so many revisions unseen by a client.
 const AHEAD_MIN: i64 = 1_000_000;
 /// The ID of a lease that is never granted.
@@ -62,16 +60,16 @@ impl Known<'_> {
             ClientCall::Read { key, guard, other, back, flags } => {
                 let mut reads = [self.read(key, 3), self.read(other, 1)];
                 reads[1].revision = self.back(back);
-                reads.iter_mut().for_each(|read| read.serializable = flags & 1 > 0);
+                reads.iter_mut().for_each(|read| read.serializable = flags & SERIALIZABLE > 0);
                 let [first, second] = reads.map(request_op::Request::RequestRange).map(op);
                 Request::Txn(pb::TxnRequest {
-                    compare: vec![self.guard(guard, key)],
+                    compare: vec![self.guard(Guard::of(guard), key)],
                     success: vec![first.clone(), second.clone()],
                     failure: vec![second, first],
                 })
             }
             ClientCall::Compact { back, physical } => {
-                let revision = if back == 0 { self.revision } else { self.back(back) };
+                let revision = if back == NEWEST { self.revision } else { self.back(back) };
                 if revision <= 0 {
                     return None;
                 }
@@ -80,9 +78,9 @@ impl Known<'_> {
             ClientCall::Grant { ttl, id } => Request::LeaseGrant(pb::LeaseGrantRequest {
                 ttl: ttl as i64,
                 id: match id {
-                    0 => AHEAD as i64 + self.call as i64,
-                    1 => 0,
-                    id => self.lease_of(id - 1)?,
+                    NEW_ID => FIRST_LEASE + self.call as i64,
+                    CHOSEN_ID => 0,
+                    id => self.lease_of(id - CHOSEN_ID)?,
                 },
             }),
             ClientCall::Revoke { lease } => {
@@ -117,11 +115,11 @@ impl Known<'_> {
 
     /// The ID of the lease with this number, if the client knows it.
     fn lease_of(&self, number: u64) -> Option<i64> {
-        let place = (number as usize).checked_sub(1)?;
-        let id = match place.checked_sub(self.leases.len()) {
-            None => self.leases[place],
-            Some(0) => self.lease,
-            Some(_) => NO_SUCH_LEASE,
+        let id = match Lease::of(number, self.leases.len() as u64) {
+            Lease::None => return None,
+            Lease::Renewed(client) => self.leases[client as usize],
+            Lease::Own => self.lease,
+            Lease::Missing => NO_SUCH_LEASE,
         };
         (id != 0).then_some(id)
     }
@@ -129,8 +127,8 @@ impl Known<'_> {
     /// The revision at this offset; 0 for the newest one, and for any before the first.
     fn back(&self, back: u64) -> i64 {
         match back {
-            0 => 0,
-            AHEAD.. => self.revision + AHEAD_MIN,
+            NEWEST => 0,
+            FUTURE.. => self.revision + AHEAD_MIN,
             back => (self.revision - back as i64).max(0),
         }
     }
@@ -149,7 +147,7 @@ impl Known<'_> {
             key: key(number),
             value: value.into(),
             lease,
-            prev_kv: flags & 1 > 0,
+            prev_kv: flags & PREV_KV > 0,
             ignore_value,
             ignore_lease,
         }
@@ -177,15 +175,15 @@ impl Known<'_> {
         Some(pb::RangeRequest {
             limit: limit as i64,
             revision: self.back(back),
-            serializable: flags & 1 > 0,
-            count_only: flags & 2 > 0,
-            keys_only: flags & 4 > 0,
+            serializable: flags & SERIALIZABLE > 0,
+            count_only: flags & COUNT_ONLY > 0,
+            keys_only: flags & KEYS_ONLY > 0,
             sort_order: (sort / SORT_TARGETS) as i32,
             sort_target: (sort % SORT_TARGETS) as i32,
-            min_mod_revision: bound(1, 60),
-            max_mod_revision: bound(2, 10),
-            min_create_revision: bound(4, 100),
-            max_create_revision: bound(8, 20),
+            min_mod_revision: bound(MIN_MOD, 60),
+            max_mod_revision: bound(MAX_MOD, 10),
+            min_create_revision: bound(MIN_CREATE, 100),
+            max_create_revision: bound(MAX_CREATE, 20),
             ..self.read(key, span)
         })
     }
@@ -195,27 +193,32 @@ impl Known<'_> {
             return None;
         };
         let has = |bit: u64| flags & bit > 0;
-        let put =
-            |number| op(request_op::Request::RequestPut(self.put(number, lease, put_flags ^ 1)));
+        let put = |number| {
+            op(request_op::Request::RequestPut(self.put(number, lease, put_flags ^ PREV_KV)))
+        };
         let mut read = self.read(key, 3);
         if has(OLD_READ) {
             read.revision = self.back(30);
         }
         let read = op(request_op::Request::RequestRange(read));
         let mut success = vec![put(key), read.clone()];
-        if has(1) && other != key {
+        if has(PUT_OTHER) && other != key {
             success.push(put(other));
         }
-        if has(4) {
-            success.push(op(request_op::Request::RequestTxn(self.nested(other, key, has(8)))));
+        if has(NESTED) {
+            success.push(op(request_op::Request::RequestTxn(self.nested(
+                other,
+                key,
+                has(NESTED_TWICE),
+            ))));
         }
         if has(KEY_TWICE) {
             success.push(put(key));
         }
         let delete = || op(request_op::Request::RequestDeleteRange(delete(other, 3, true)));
-        let failure = if has(2) { delete() } else { read };
+        let failure = if has(ELSE_DELETE) { delete() } else { read };
         Some(pb::TxnRequest {
-            compare: vec![self.guard(guard, key)],
+            compare: vec![self.guard(Guard::of(guard), key)],
             success,
             failure: vec![failure],
         })
@@ -227,33 +230,37 @@ impl Known<'_> {
         let read = op(request_op::Request::RequestRange(self.read(number, 3)));
         let inner = is_deep.then(|| {
             let (success, failure) = (vec![read.clone()], vec![read.clone(), read.clone()]);
-            let txn = pb::TxnRequest { compare: vec![self.guard(1, seen)], success, failure };
+            let txn =
+                pb::TxnRequest { compare: vec![self.guard(Guard::Exists, seen)], success, failure };
             op(request_op::Request::RequestTxn(txn))
         });
         pb::TxnRequest {
-            compare: vec![self.guard(0, seen)],
+            compare: vec![self.guard(Guard::Missing, seen)],
             success: std::iter::once(read.clone()).chain(inner).collect(),
             failure: vec![read],
         }
     }
 
-    /// A condition on a key, both given by number.
-    pub(super) fn guard(&self, guard: u64, number: u64) -> pb::Compare {
+    /// A condition on the key with this number.
+    pub(super) fn guard(&self, guard: Guard, number: u64) -> pb::Compare {
         use {CompareResult as R, CompareTarget as T, TargetUnion as U};
         let (lease, seen) = self.keys.get(number as usize).copied().unwrap_or_default();
         let (result, target, union) = match guard {
-            0 => (R::Equal, T::Create, U::CreateRevision(0)),
-            1 => (R::Greater, T::Version, U::Version(0)),
-            2 => (R::Equal, T::Mod, U::ModRevision(seen)),
-            3 => (R::NotEqual, T::Version, U::Version(1)),
-            4 => (R::Less, T::Mod, U::ModRevision(self.revision)),
-            5 => (R::Greater, T::Value, U::Value(format!("v{}", self.call / 2).into())),
-            6 => (R::Equal, T::Lease, U::Lease(lease)),
-            7 => (R::NotEqual, T::Lease, U::Lease(0)),
-            8 => (R::Less, T::Value, U::Value("w".into())),
-            _ => (R::Greater, T::Create, U::CreateRevision(self.revision - 100)),
+            Guard::Missing => (R::Equal, T::Create, U::CreateRevision(0)),
+            Guard::Exists => (R::Greater, T::Version, U::Version(0)),
+            Guard::Unchanged => (R::Equal, T::Mod, U::ModRevision(seen)),
+            Guard::NotFirstVersion => (R::NotEqual, T::Version, U::Version(1)),
+            Guard::RangeOlder => (R::Less, T::Mod, U::ModRevision(self.revision)),
+            Guard::ValueGreater => {
+                (R::Greater, T::Value, U::Value(format!("v{}", self.call / 2).into()))
+            }
+            Guard::SameLease => (R::Equal, T::Lease, U::Lease(lease)),
+            Guard::HasLease => (R::NotEqual, T::Lease, U::Lease(0)),
+            Guard::RangeValuesLess => (R::Less, T::Value, U::Value("w".into())),
+            Guard::RangeRecent => (R::Greater, T::Create, U::CreateRevision(self.revision - 100)),
         };
-        let is_range = matches!(guard, 4 | 8 | 9);
+        let is_range =
+            matches!(guard, Guard::RangeOlder | Guard::RangeValuesLess | Guard::RangeRecent);
         pb::Compare {
             key: key(number),
             range_end: if is_range { end(number, 3) } else { Bytes::new() },

@@ -61,7 +61,7 @@ impl Watcher {
         let Shape { keys, nodes, users, .. } = *shape;
         let is_root = users == 0 || !number.is_multiple_of(4);
         let first = rng.below(keys);
-        let span = if rng.below(3) == 0 { keys } else { rng.between(1, 10) };
+        let span = if rng.one_in(3) { keys } else { rng.between(1, 10) };
         let (first, end) = if span == keys { (0, keys) } else { (first, first + span) };
         Self {
             keys: (first, end),
@@ -75,12 +75,12 @@ impl Watcher {
             waits: 0,
             node: rng.below(nodes) as usize,
             user: if is_root { 0 } else { 1 + (number / 4) as u64 % users },
-            is_slow: rng.below(4) == 0,
-            prev_kv: rng.below(2) == 0,
-            progress_notify: rng.below(2) == 0,
-            fragment: rng.below(2) == 0,
+            is_slow: rng.one_in(4),
+            prev_kv: rng.one_in(2),
+            progress_notify: rng.one_in(2),
+            fragment: rng.one_in(2),
             // So small that a transaction, or a part of the history, needs several frames.
-            frame_bytes_max: if rng.below(2) == 0 { 200 } else { super::FRAME_BYTES_MAX },
+            frame_bytes_max: if rng.one_in(2) { 200 } else { super::FRAME_BYTES_MAX },
             chooses_extremes: shape.extremes > 0,
         }
     }
@@ -119,11 +119,11 @@ impl Watcher {
                 _ => key(first + rng.between(1, 6)),
             },
             start_revision,
-            filters: if rng.below(3) == 0 { vec![filter.into()] } else { Vec::new() },
-            watch_id: if rng.below(3) == 0 { rng.between(1, 4) as i64 } else { 0 },
-            progress_notify: rng.below(2) == 0,
-            prev_kv: rng.below(2) == 0,
-            fragment: rng.below(2) == 0,
+            filters: if rng.one_in(3) { vec![filter.into()] } else { Vec::new() },
+            watch_id: if rng.one_in(3) { rng.between(1, 4) as i64 } else { 0 },
+            progress_notify: rng.one_in(2),
+            prev_kv: rng.one_in(2),
+            fragment: rng.one_in(2),
         };
         if self.chooses_extremes { self.exaggerate(request, rng) } else { request }
     }

@@ -150,7 +150,7 @@ impl LeaseClient {
     pub(crate) fn choose(&mut self, now: u64, rng: &mut Rng) -> (u64, Option<Request>) {
         let third = self.ttl as u64 * 1_000 / 3;
         let rest = rng.between(third / 2, third) * MILLISECOND;
-        if rng.below(40) == 0 {
+        if rng.one_in(40) {
             self.idle_until = now + rng.below(3 * self.ttl as u64 * 1_000) * MILLISECOND;
         }
         if now < self.idle_until || std::mem::replace(&mut self.is_waiting, true) {

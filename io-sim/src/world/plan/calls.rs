@@ -1,46 +1,6 @@
 //! The calls of workers.
 
-use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
-
-use super::Shape;
 use crate::world::plain_text::worded_enum;
-
-/// The span of a range that ends before its first key, and so is empty.
-pub(in crate::world) const SPAN_NONE: u64 = 999;
-/// The span of a range without an end.
-pub(in crate::world) const SPAN_ALL: u64 = 1_000;
-/// A revision that lies in the future.
-pub(super) const YET_TO_COME: u64 = 1_000_001;
-
-/// Flags of [`ClientCall::Put`].
-pub(in crate::world) const KEEP_VALUE: u64 = 2;
-pub(in crate::world) const KEEP_LEASE: u64 = 4;
-pub(in crate::world) const SEND_IGNORED: u64 = 8;
-/// Flags of [`ClientCall::Txn`].
-pub(in crate::world) const KEY_TWICE: u64 = 16;
-pub(in crate::world) const OLD_READ: u64 = 32;
-
-/// Number of fields by which a range can be sorted.
-pub(in crate::world) const SORT_TARGETS: u64 = SortTarget::Value as u64 + 1;
-/// Number of valid values of `sort`.
-pub(super) const SORTS: u64 = sort(SortOrder::Descend, SortTarget::Value) + 1;
-
-/// The `sort` of a [`ClientCall::Range`].
-pub(super) const fn sort(order: SortOrder, target: SortTarget) -> u64 {
-    SORT_TARGETS * order as u64 + target as u64
-}
-
-impl Shape {
-    /// The number by which a call names the worker's own newest lease.
-    pub(super) const fn own_lease(&self) -> u64 {
-        self.keepers + 1
-    }
-
-    /// The number by which a call names a lease that does not exist.
-    pub(super) const fn missing_lease(&self) -> u64 {
-        self.keepers + 2
-    }
-}
 
 worded_enum! {
     /// A call of a worker. Keys and leases are given by number: lease 0 is none, then come the

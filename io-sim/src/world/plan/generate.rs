@@ -2,78 +2,75 @@
 //!
 //! Each seed first selects the kinds of faults and their strength: most bugs need a few kinds of
 //! faults often, not all kinds rarely.
+//!
+//! Half of all seeds also have unusual conditions: sizes over orders of magnitude, extreme numbers,
+//! short lifetimes, alarms, and shortages.
 
-use quorate_core::storage::Table;
 use quorate_core::tight_limits::TightLimit;
+use quorate_proto::authpb::permission::Type;
 
-use super::calls::SPAN_ALL;
-use super::choices::Choice;
-use super::load::random_calls;
-use super::varied::is_shortage;
+use super::numbers::SPAN_ALL;
 use super::{
-    AuthChange, Fault, FaultProfile, MemberChange, Plan, Replacement, Shape, TimedAuthChange,
-    TimedFault, TimedMemberChange,
+    AuthChange, ClientCall, FaultProfile, MemberChange, Plan, Shape, TimedAuthChange, TimedCall,
+    TimedMemberChange, faults, load,
 };
-use crate::world::driver::{MILLISECOND, SECOND};
+use crate::world::driver::SECOND;
 use crate::world::rng::{Purpose, Rng, per_mille};
+
+/// The interval of an operator's regular work, in seeds that need it.
+pub(super) const UPKEEP_MS: u64 = 2_000;
+/// The user and the role root.
+const ROOT: u64 = 0;
+/// Maximum number of roles besides root.
+const ROLES: u64 = 3;
+
+/// The parts of a schedule. Each has its own random numbers, so that a change to the way in which
+/// one is drawn leaves the others as they are.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Stream {
+    Size,
+    Shape,
+    FaultProfile,
+    Quorum,
+    Calls,
+    MemberChanges,
+    AuthChanges,
+    Faults,
+    Setup,
+    Settings,
+}
+
+impl Stream {
+    pub(super) fn rng(self, seed: u64) -> Rng {
+        Rng::new(seed, Purpose::Swarm, self as u64)
+    }
+}
 
 impl Plan {
     /// The plan of a seed.
     pub fn draw(seed: u64, shape: Shape) -> Self {
-        let shape = with_few_keys(seed, shape);
-        let mut swarm = Choice::BasicFaults.rng(seed);
-        let mut further = Choice::FurtherFaults.rng(seed);
-        let fault_profile = with_further_faults(random_fault_profile(&mut swarm), &mut further);
-        let client_calls = random_calls(seed, &shape);
-        let plan = Self { seed, shape, fault_profile, client_calls, ..Self::default() };
-        let plan = plan.with_member_changes();
-        let families = Families::draw(&mut swarm, &mut further, plan.machines());
-        let quorum = plan.quorum | draw_quorum(shape.nodes, &mut swarm);
-        let faults = with_bursts(seed, families.faults(&plan));
-        Self { quorum, faults, ..plan }
-            .with_auth_changes()
-            .with_tight_limits()
-            .with_variety()
-            .with_mistakes()
-    }
-
-    /// In a quarter of all seeds there are users, and an auth admin changes their permissions.
-    fn with_auth_changes(self) -> Self {
-        let mut rng = Choice::AuthChanges.rng(self.seed);
-        if rng.below(4) > 0 {
-            return self;
+        let rng = &mut Stream::Shape.rng(seed);
+        let is_unusual = rng.one_in(2);
+        let mut shape = draw_shape(shape, is_unusual, rng);
+        let client_calls = load::draw(&shape, is_unusual, &mut Stream::Calls.rng(seed));
+        let is_bulky = |it: &TimedCall| {
+            matches!(it.client_call, ClientCall::Fill { .. } | ClientCall::Large { .. })
+        };
+        // These keys may be more than a small quota allows for good.
+        if client_calls.iter().any(is_bulky) {
+            shape.quota_bytes = 0;
         }
-        let shape = Shape { users: rng.between(1, 3), ..self.shape };
-        let auth_changes = random_auth_changes(self.seed, &shape, &mut rng);
-        Self { shape, auth_changes, ..self }
-    }
-
-    /// In half of all seeds, every fourth limit in the members is tightened.
-    fn with_tight_limits(self) -> Self {
-        let mut rng = Choice::TightLimits.rng(self.seed);
-        if rng.below(2) > 0 {
-            return self;
-        }
-        let mut pinch = rng.bits() & rng.bits() & ((1 << TightLimit::COUNT) - 1);
-        // At one entry for each round trip of 80 ms, clients that try again outrun the log.
-        let bit = |limit: TightLimit| 1 << limit as u32;
-        if self.fault_profile.peer_us >= 40_000 && pinch & bit(TightLimit::AppendBytes) != 0 {
-            pinch &= !bit(TightLimit::AppendsInFlight);
-        }
-        Self { fault_profile: FaultProfile { pinch, ..self.fault_profile }, ..self }
-    }
-
-    /// In half of all seeds there are spare machines, and an operator changes the membership.
-    fn with_member_changes(self) -> Self {
-        let mut rng = Choice::MemberChanges.rng(self.seed);
-        let spares = maybe(&mut rng, &[1, 2, 3, 4]);
-        if spares == 0 {
-            return self;
-        }
-        let shape = Shape { spares, ..self.shape };
-        let more = rng.below(1 << spares) << shape.nodes;
-        let member_changes = random_member_changes(self.seed, &shape, &mut rng);
-        Self { shape, quorum: self.quorum | more, member_changes, ..self }
+        let plan = Self {
+            seed,
+            shape,
+            fault_profile: draw_fault_profile(&mut Stream::FaultProfile.rng(seed)),
+            quorum: draw_quorum(&shape, &mut Stream::Quorum.rng(seed)),
+            faults: Vec::new(),
+            client_calls,
+            member_changes: draw_member_changes(&shape, &mut Stream::MemberChanges.rng(seed)),
+            auth_changes: draw_auth_changes(&shape, &mut Stream::AuthChanges.rng(seed)),
+        };
+        Self { faults: faults::draw(&plan, is_unusual, &mut Stream::Faults.rng(seed)), ..plan }
     }
 
     /// The plan of a seed without faults, for measurements.
@@ -86,353 +83,177 @@ impl Plan {
             ..FaultProfile::default()
         };
         let quorum = (1 << shape.nodes) - 1;
-        let client_calls = random_calls(seed, &shape);
+        let client_calls = load::draw(&shape, false, &mut Stream::Calls.rng(seed));
         Self { seed, shape, fault_profile, quorum, client_calls, ..Self::default() }
     }
 }
 
-/// In some seeds there are so few keys that often none exists.
-fn with_few_keys(seed: u64, shape: Shape) -> Shape {
-    let mut rng = Choice::FewKeys.rng(seed);
-    if rng.below(12) > 0 { shape } else { Shape { keys: *rng.pick(&[1, 2, 5]), ..shape } }
+/// Random times before the faults end, `mean` nanoseconds apart on average; none if that is 0.
+pub(super) fn draw_times(mean: u64, shape: &Shape, rng: &mut Rng) -> Vec<u64> {
+    let first = Some(rng.below(2 * mean));
+    let times = std::iter::successors(first, |at| Some(at + 1 + rng.below(2 * mean)));
+    times.take_while(|at| mean > 0 && *at < shape.seconds * SECOND).collect()
 }
 
-/// In a third of all seeds, half of the faults strike right after the one before: while the cluster
-/// still deals with that. Disks are not lost so close together.
-fn with_bursts(seed: u64, mut faults: Vec<TimedFault>) -> Vec<TimedFault> {
-    let mut rng = Choice::Bursts.rng(seed);
-    let has_losses = faults.iter().any(|it| is_loss(&it.fault));
-    if has_losses || rng.below(3) > 0 {
-        return faults;
+/// A random row of the table in one of `n` cases, and otherwise 0.
+pub(super) fn sometimes(n: u64, table: &[u64], rng: &mut Rng) -> u64 {
+    if rng.one_in(n) { *rng.pick(table) } else { 0 }
+}
+
+fn draw_shape(mut shape: Shape, is_unusual: bool, rng: &mut Rng) -> Shape {
+    // With so few keys the store is often empty.
+    if rng.one_in(12) {
+        shape.keys = *rng.pick(&[1, 2, 5]);
     }
-    for place in 1..faults.len() {
-        if rng.below(2) == 0 {
-            faults[place].at = faults[place - 1].at + rng.below(50 * MILLISECOND);
-        }
+    if rng.one_in(2) {
+        shape.spares = rng.between(1, 4);
     }
-    faults.sort_by_key(|timed_fault| timed_fault.at);
-    faults
+    if rng.one_in(4) {
+        shape.users = rng.between(1, 3);
+    }
+    if is_unusual {
+        shape.token_ms = sometimes(2, &[1_000, 4_000, 15_000], rng);
+        shape.auto_compact_ms = sometimes(3, &[1_000, 5_000, 20_000], rng);
+        shape.quota_bytes = sometimes(6, &[256, 512, 1_024, 2_048, 4_096], rng) << 10;
+        shape.extremes = rng.flag();
+        shape.upkeep_ms = UPKEEP_MS;
+    }
+    shape
 }
 
-/// A random strength, which is 0 in half of all seeds.
-fn maybe(rng: &mut Rng, table: &[u64]) -> u64 {
-    if rng.below(2) == 0 { 0 } else { *rng.pick(table) }
-}
-
-fn random_fault_profile(rng: &mut Rng) -> FaultProfile {
-    let chances = [1, 5, 20, 100].map(|n| u64::from(per_mille(n)));
-    let rare = [1, 3].map(|n| u64::from(per_mille(n)));
+fn draw_fault_profile(rng: &mut Rng) -> FaultProfile {
+    let chance = |rng: &mut Rng, table| per_mille(sometimes(2, table, rng) as u32).into();
+    let peer_us = *rng.pick(&[100, 250, 1_000, 10_000, 40_000]);
     FaultProfile {
-        peer_us: *rng.pick(&[100, 250, 1_000, 10_000, 40_000]),
+        peer_us,
         client_us: *rng.pick(&[100, 250, 1_000, 10_000]),
-        drop: maybe(rng, &chances),
-        duplicate: maybe(rng, &chances),
-        reorder: maybe(rng, &chances),
-        slow: maybe(rng, &chances),
-        misdeliver: maybe(rng, &[rare[0], rare[1], u64::from(per_mille(20))]),
-        request_lost: maybe(rng, &chances[..3]),
-        reply_lost: maybe(rng, &chances[..3]),
-        reset: maybe(rng, &rare),
-        image_cut: maybe(rng, &[100, 300, 600].map(|n| u64::from(per_mille(n)))),
+        drop: chance(rng, &[1, 5, 20, 100]),
+        duplicate: chance(rng, &[1, 5, 20, 100]),
+        reorder: chance(rng, &[1, 5, 20, 100]),
+        slow: chance(rng, &[1, 5, 20, 100]),
+        misdeliver: chance(rng, &[1, 3, 20]),
+        request_lost: chance(rng, &[1, 5, 20]),
+        reply_lost: chance(rng, &[1, 5, 20]),
+        reset: chance(rng, &[1, 3]),
+        image_cut: chance(rng, &[100, 300, 600]),
         drift_ppm: *rng.pick(&[0, 50, 50, 50, 500, 50_000]),
-        step_us: *rng.pick(&[0, 0, 50, 1_000]),
+        step_us: sometimes(2, &[50, 1_000], rng),
         credit_ms: *rng.pick(&[0, 10, 500, 5_000, 20_000]),
         checkpoint_ms: *rng.pick(&[300_000, 300_000, 2_000, 4_000]),
         progress_ms: *rng.pick(&[600_000, 600_000, 10_000, 1_000]),
-        ..FaultProfile::default()
+        refuse: chance(rng, &[1, 10, 50]),
+        image_twice: chance(rng, &[20, 100, 300]),
+        image_late: chance(rng, &[20, 100, 300]),
+        snapshot_count: sometimes(2, &[100, 20, 5], rng),
+        catchup_entries: sometimes(2, &[21, 4, 1], rng),
+        pinch: if rng.one_in(2) { draw_tight_limits(peer_us, rng) } else { 0 },
     }
 }
 
-/// Refused proposals, and how often snapshots are made and go wrong.
-fn with_further_faults(fault_profile: FaultProfile, rng: &mut Rng) -> FaultProfile {
-    let chances = [20, 100, 300].map(|n| u64::from(per_mille(n)));
-    FaultProfile {
-        refuse: maybe(rng, &[1, 10, 50].map(|n| u64::from(per_mille(n)))),
-        image_twice: maybe(rng, &chances),
-        image_late: maybe(rng, &chances),
-        snapshot_count: *rng.pick(&[0, 0, 0, 100, 20, 5]),
-        catchup_entries: *rng.pick(&[0, 0, 0, 21, 4, 1]),
-        ..fault_profile
-    }
+/// Every fourth limit in the members, as a bit mask.
+fn draw_tight_limits(peer_us: u64, rng: &mut Rng) -> u64 {
+    let limits = rng.bits() & rng.bits() & ((1 << TightLimit::COUNT) - 1);
+    // At one entry for each round trip of 80 ms, clients that try again outrun the log.
+    let is_slow = peer_us >= 40_000 && limits & bit(TightLimit::AppendBytes) != 0;
+    if is_slow { limits & !bit(TightLimit::AppendsInFlight) } else { limits }
 }
 
-/// A random majority.
-fn draw_quorum(nodes: u64, rng: &mut Rng) -> u64 {
-    let least = nodes / 2 + 1;
-    let size = rng.between(least, nodes);
+/// The bit of a limit in [`FaultProfile::pinch`].
+pub(super) const fn bit(limit: TightLimit) -> u64 {
+    1 << limit as u32
+}
+
+/// A random majority of the first members, and any of the spare machines.
+fn draw_quorum(shape: &Shape, rng: &mut Rng) -> u64 {
+    let size = rng.between(shape.nodes / 2 + 1, shape.nodes);
     let mut quorum = 0_u64;
     while u64::from(quorum.count_ones()) < size {
-        quorum |= 1 << rng.below(nodes);
+        quorum |= 1 << rng.below(shape.nodes);
     }
-    quorum
+    quorum | rng.below(1 << shape.spares) << shape.nodes
 }
 
 /// Membership changes of each kind, with a random rate per kind. Additions always occur.
-fn random_member_changes(seed: u64, shape: &Shape, swarm: &mut Rng) -> Vec<TimedMemberChange> {
+fn draw_member_changes(shape: &Shape, rng: &mut Rng) -> Vec<TimedMemberChange> {
     let mut all = Vec::new();
-    for (place, &kind) in MemberChange::KINDS.iter().enumerate() {
-        let paces = [4, 10, 25];
-        let mean = match kind {
-            MemberChange::Add { .. } => *swarm.pick(&paces) * SECOND,
-            _ => maybe(swarm, &paces) * SECOND,
-        };
-        let mut rng = Rng::new(seed, Purpose::Operator, place as u64);
-        let mut at = rng.below(2 * mean);
-        while mean > 0 && at < shape.seconds * SECOND {
-            all.push(TimedMemberChange { at, member_change: random_member_change(kind, &mut rng) });
-            at += 1 + rng.below(2 * mean);
+    if shape.spares == 0 {
+        return all;
+    }
+    for &kind in MemberChange::KINDS {
+        let one_in = if matches!(kind, MemberChange::Add { .. }) { 1 } else { 2 };
+        for at in draw_times(sometimes(one_in, &[4, 10, 25], rng) * SECOND, shape, rng) {
+            all.push(TimedMemberChange { at, member_change: draw_member_change(kind, rng) });
         }
     }
-    all.sort_by_key(|planned_change| planned_change.at);
+    all.sort_by_key(|it| it.at);
     all
 }
 
-fn random_member_change(kind: MemberChange, rng: &mut Rng) -> MemberChange {
+fn draw_member_change(kind: MemberChange, rng: &mut Rng) -> MemberChange {
+    use MemberChange::*;
     let place = rng.below(16);
     match kind {
-        MemberChange::Add { .. } => MemberChange::Add { learner: rng.below(2) },
-        MemberChange::Promote { .. } => MemberChange::Promote {},
-        MemberChange::Remove { .. } => MemberChange::Remove { place },
-        MemberChange::RemoveLeader { .. } => MemberChange::RemoveLeader {},
-        MemberChange::RemoveSilent { .. } => MemberChange::RemoveSilent {},
-        MemberChange::Replace { .. } => MemberChange::Replace { place },
-        MemberChange::Update { .. } => MemberChange::Update { place },
-        MemberChange::MoveLeader { .. } => MemberChange::MoveLeader { place },
+        Add { .. } => Add { learner: rng.flag() },
+        Promote {} | RemoveLeader {} | RemoveSilent {} => kind,
+        Remove { .. } => Remove { place },
+        Replace { .. } => Replace { place },
+        Update { .. } => Update { place },
+        MoveLeader { .. } => MoveLeader { place },
     }
 }
-
-/// Maximum number of roles besides root.
-const ROLES: u64 = 3;
-/// Places of the auth admin's random numbers, far from those of the membership changes.
-const FIRST_PERMISSIONS: u64 = AUTH_CHANGES - 1;
-const AUTH_CHANGES: u64 = 1 << 32;
 
 /// First the initial users, roles and permissions, then auth changes of each kind, with a random
 /// rate per kind.
-fn random_auth_changes(seed: u64, shape: &Shape, swarm: &mut Rng) -> Vec<TimedAuthChange> {
-    let mut rng = Rng::new(seed, Purpose::Operator, FIRST_PERMISSIONS);
-    let mut orders = vec![AuthChange::AddUser { user: 0 }, AuthChange::Grant { user: 0, role: 0 }];
-    orders.extend((1..=shape.users).map(|user| AuthChange::AddUser { user }));
-    let permit = AuthChange::Permit { role: 0, key: 0, span: 0, kind: 0 };
-    for role in 1..=ROLES {
-        orders.push(AuthChange::AddRole { role });
-        orders.extend((0..3).map(|_| random_auth_change(permit, shape, &mut rng)));
+fn draw_auth_changes(shape: &Shape, rng: &mut Rng) -> Vec<TimedAuthChange> {
+    use AuthChange::*;
+    if shape.users == 0 {
+        return Vec::new();
     }
-    orders.extend((1..=shape.users).map(|user| AuthChange::Grant { user, role: 1 + user % ROLES }));
-    orders.push(AuthChange::Enable {});
-    let mut all: Vec<_> =
-        orders.into_iter().map(|order| TimedAuthChange { at: 0, order }).collect();
-    for (place, &kind) in AuthChange::KINDS.iter().enumerate() {
-        let mean = maybe(swarm, &[2, 5, 15]) * SECOND;
-        let mut rng = Rng::new(seed, Purpose::Operator, AUTH_CHANGES + place as u64);
-        let mut at = rng.below(2 * mean);
-        while mean > 0 && at < shape.seconds * SECOND {
-            all.push(TimedAuthChange { at, order: random_auth_change(kind, shape, &mut rng) });
+    let mut first = vec![AddUser { user: ROOT }, Grant { user: ROOT, role: ROOT }];
+    first.extend((1..=shape.users).map(|user| AddUser { user }));
+    for role in 1..=ROLES {
+        first.push(AddRole { role });
+        let permit = Permit { role, key: 0, span: 0, kind: 0 };
+        first.extend((0..3).map(|_| draw_auth_change(permit, shape, rng)));
+    }
+    first.extend((1..=shape.users).map(|user| Grant { user, role: 1 + user % ROLES }));
+    first.push(Enable {});
+    let mut all: Vec<_> = first.into_iter().map(|order| TimedAuthChange { at: 0, order }).collect();
+    for &kind in AuthChange::KINDS {
+        for at in draw_times(sometimes(2, &[2, 5, 15], rng) * SECOND, shape, rng) {
+            let order = draw_auth_change(kind, shape, rng);
+            all.push(TimedAuthChange { at, order });
             // Disabled authentication and deleted users are soon restored.
-            let again = match all.last().map(|planned_auth| planned_auth.order) {
-                Some(AuthChange::Disable {}) => Some(AuthChange::Enable {}),
-                Some(AuthChange::DeleteUser { user }) => Some(AuthChange::AddUser { user }),
-                Some(AuthChange::DeleteRole { role }) => Some(AuthChange::AddRole { role }),
-                _ => None,
+            let order = match order {
+                Disable {} => Enable {},
+                DeleteUser { user } => AddUser { user },
+                DeleteRole { role } => AddRole { role },
+                _ => continue,
             };
-            let rest = rng.below(2 * SECOND);
-            all.extend(again.map(|order| TimedAuthChange { at: at + rest, order }));
-            at += 1 + rng.below(2 * mean);
+            all.push(TimedAuthChange { at: at + rng.below(2 * SECOND), order });
         }
     }
-    all.sort_by_key(|planned_auth| planned_auth.at);
+    all.sort_by_key(|it| it.at);
     all
 }
 
-fn random_auth_change(kind: AuthChange, shape: &Shape, rng: &mut Rng) -> AuthChange {
-    let (user, role) = (1 + rng.below(shape.users), 1 + rng.below(ROLES));
+fn draw_auth_change(kind: AuthChange, shape: &Shape, rng: &mut Rng) -> AuthChange {
+    use AuthChange::*;
+    let (user, role) = (rng.between(1, shape.users), rng.between(1, ROLES));
     // Few distinct ranges, so that a forbidden range was often permitted before, or is next to one
     // that is.
     let (key, span) = (10 * rng.below(shape.keys.div_ceil(10)), *rng.pick(&[10, 10, 20, SPAN_ALL]));
+    let access = *rng.pick(&[Type::Read, Type::Write, Type::Readwrite]);
     match kind {
-        AuthChange::Enable { .. } => AuthChange::Enable {},
-        AuthChange::Disable { .. } => AuthChange::Disable {},
-        AuthChange::AddUser { .. } => AuthChange::AddUser { user },
-        AuthChange::DeleteUser { .. } => AuthChange::DeleteUser { user },
-        AuthChange::ChangePassword { .. } => AuthChange::ChangePassword { user },
-        AuthChange::AddRole { .. } => AuthChange::AddRole { role },
-        AuthChange::DeleteRole { .. } => AuthChange::DeleteRole { role },
-        AuthChange::Grant { .. } => AuthChange::Grant { user, role },
-        AuthChange::Withdraw { .. } => AuthChange::Withdraw { user, role },
-        AuthChange::Permit { .. } => AuthChange::Permit { role, key, span, kind: rng.below(3) },
-        AuthChange::Forbid { .. } => AuthChange::Forbid { role, key, span },
-    }
-}
-
-/// Number of kinds, at the start of [`Fault::KINDS`], that [`Choice::BasicFaults`] decides on.
-const BASIC_KINDS: usize = 17;
-/// Faults after which a member needs all data again. They are rarer than others, because otherwise
-/// the cluster would seldom be complete.
-const fn is_loss(fault: &Fault) -> bool {
-    matches!(fault, Fault::ReplaceDisk { .. } | Fault::LoseRows { .. })
-}
-
-const fn needs_others(fault: &Fault) -> bool {
-    use Fault::{Clog, Cut, IsolateLeader, Misroute, MoveLeader, ReplaceDisk, Reset};
-    matches!(
-        fault,
-        Cut { .. } | IsolateLeader { .. } | Clog { .. } | Reset { .. } | Misroute { .. }
-    ) || matches!(fault, MoveLeader { .. } | ReplaceDisk { .. })
-}
-
-/// Mean interval of each kind of fault; 0: never.
-struct Families {
-    mean_ns: Vec<u64>,
-}
-
-impl Families {
-    fn draw(rng: &mut Rng, further: &mut Rng, machines: usize) -> Self {
-        let draw = |(place, kind): (usize, &Fault)| {
-            if is_shortage(kind) {
-                return 0;
-            }
-            let rng = if place < BASIC_KINDS { &mut *rng } else { &mut *further };
-            let mean = match is_loss(kind) {
-                true if rng.below(8) > 0 => 0,
-                true => *rng.pick(&[5, 10, 20]) * SECOND,
-                false => maybe(rng, &[3, 8, 20, 60]) * SECOND,
-            };
-            if machines == 1 && needs_others(kind) { 0 } else { mean }
-        };
-        Self { mean_ns: Fault::KINDS.iter().enumerate().map(draw).collect() }
-    }
-
-    fn faults(&self, plan: &Plan) -> Vec<TimedFault> {
-        let mut all = Vec::new();
-        for (place, (&kind, &mean)) in Fault::KINDS.iter().zip(&self.mean_ns).enumerate() {
-            if mean == 0 {
-                continue;
-            }
-            let mut rng = Rng::new(plan.seed, Purpose::Fault, place as u64);
-            let mut at = rng.below(2 * mean);
-            while at < plan.healing() {
-                draw_fault(kind, at, plan.machines_at(at), &mut rng, &mut all);
-                at += 1 + rng.below(2 * mean);
-            }
-        }
-        all.sort_by_key(|timed_fault| timed_fault.at);
-        all
-    }
-}
-
-/// Duration of a fault: mostly short, sometimes long enough for any consequence.
-fn draw_rest(rng: &mut Rng) -> u64 {
-    let most = *rng.pick(&[10, 100, 500, 2_000, 2_000, 5_000, 15_000]);
-    rng.between(1, most) * MILLISECOND
-}
-
-fn draw_fault(kind: Fault, at: u64, nodes: u64, rng: &mut Rng, all: &mut Vec<TimedFault>) {
-    let node = rng.below(nodes);
-    let rest = draw_rest(rng);
-    let outputs_max = 1 << rng.below(6);
-    let outputs = rng.below(outputs_max);
-    let frozen = rng.below(2);
-    let (from, to) = (node, (node + 1 + rng.below(nodes.max(2) - 1)) % nodes);
-    let fault = match kind {
-        Fault::Crash { .. } => Fault::Crash { node, outputs, rest },
-        Fault::CrashLeader { .. } => Fault::CrashLeader { outputs, rest },
-        Fault::CrashAll { .. } => Fault::CrashAll { rest: rest.min(3 * SECOND) },
-        Fault::Pause { .. } => Fault::Pause { node, rest, frozen },
-        Fault::PauseLeader { .. } => Fault::PauseLeader { rest, frozen },
-        Fault::Cut { .. } => return draw_cut(at, nodes, rng, all),
-        Fault::IsolateLeader { .. } => Fault::IsolateLeader { way: rng.below(3), rest },
-        Fault::Clog { .. } => Fault::Clog { from, to, rest },
-        Fault::Reset { .. } => Fault::Reset { from, to },
-        Fault::CutClients { .. } => Fault::CutClients { node, way: rng.below(3), rest },
-        Fault::SlowDisk { .. } => Fault::SlowDisk { node, percent: rng.between(200, 10_000), rest },
-        Fault::StallDisk { .. } => Fault::StallDisk { node, rest },
-        Fault::HangDisk { .. } => Fault::HangDisk { node, rest },
-        Fault::FailSync { .. } => Fault::FailSync { node, rest },
-        Fault::LagApply { .. } => {
-            Fault::LagApply { node, step: rng.between(1, 200) * MILLISECOND, rest }
-        }
-        Fault::TurnClock { .. } => {
-            let most = *rng.pick(&[50, 500, 50_000]);
-            Fault::TurnClock { node, pace: 1_000_000 - most + rng.below(2 * most + 1) }
-        }
-        Fault::StallStore { .. } => Fault::StallStore { node, rest },
-        Fault::Misroute { .. } => {
-            let at = (0..nodes).filter(|at| ![from, to].contains(at)).max().unwrap_or(from);
-            Fault::Misroute { from, to, at, rest }
-        }
-        Fault::ReplaceDisk { .. } => return draw_replaced_disk(at, nodes, rng, all),
-        Fault::LoseRows { .. } => {
-            let (table, how) = (rng.below(Table::ALL.len() as u64), rng.below(4));
-            let share = *rng.pick(&[1, 10, 100, 500]);
-            Fault::LoseRows { node, table, how, share, rest }
-        }
-        Fault::MoveLeader { .. } => Fault::MoveLeader { node },
-        Fault::FillDisk { .. }
-        | Fault::Starve { .. }
-        | Fault::RewriteFiles { .. }
-        | Fault::Damage { .. } => unreachable!("`varied` draws the shortages"),
-    };
-    all.push(TimedFault { at, fault });
-}
-
-/// A member that forgets its data matters most while others are behind. So in half of the cases it
-/// meets only members that were cut off before.
-fn draw_replaced_disk(at: u64, nodes: u64, rng: &mut Rng, all: &mut Vec<TimedFault>) {
-    let mut add_fault = |at, fault| all.push(TimedFault { at, fault });
-    let node = rng.below(nodes);
-    let existing = *rng.pick(&[Replacement::SameFlags, Replacement::Existing]) as u64;
-    let orderly = rng.below(2);
-    let rest = match rng.below(2) {
-        0 => rng.between(1, 50) * MILLISECOND,
-        _ => draw_rest(rng),
-    };
-    let before = rng.between(500, 5_000) * MILLISECOND;
-    let after = rng.between(1_000, 8_000) * MILLISECOND;
-    let replace = Fault::ReplaceDisk { node, existing, orderly, rest };
-    let behind: Vec<u64> = (1..=nodes / 2).map(|n| (node + n) % nodes).collect();
-    let set = behind.iter().map(|node| 1 << node).sum();
-    let everyone = (1_u64 << nodes) - 1;
-    let cut_off = |set: u64, rest| Fault::Cut { from: set, to: everyone & !set, both: 1, rest };
-    let at = match rng.below(4) {
-        0 | 1 => return add_fault(at, replace),
-        2 => at,
-        _ if behind.is_empty() => at,
-        // One of those behind led, and still believes that it leads, because its clock stood still.
-        _ => {
-            add_fault(at, Fault::MoveLeader { node: behind[0] });
-            let at = at + 500 * MILLISECOND;
-            let rest = before + rng.below(500) * MILLISECOND;
-            for &node in &behind {
-                add_fault(at, Fault::Pause { node, rest, frozen: 1 });
-            }
-            at
-        }
-    };
-    add_fault(at, cut_off(set, before));
-    add_fault(at + before, replace);
-    add_fault(at + before, cut_off(everyone & !set & !(1 << node), after));
-}
-
-/// A random partition.
-fn draw_cut(at: u64, nodes: u64, rng: &mut Rng, all: &mut Vec<TimedFault>) {
-    let rest = draw_rest(rng);
-    let everyone = (1_u64 << nodes) - 1;
-    let one = 1 << rng.below(nodes);
-    let half = rng.below(everyone);
-    let mut cut = |at, from, to, both, rest| {
-        all.push(TimedFault { at, fault: Fault::Cut { from, to, both, rest } });
-    };
-    match rng.below(6) {
-        0 => cut(at, one, everyone & !one, 1, rest),
-        1 => cut(at, one, everyone & !one, 0, rest),
-        2 => cut(at, everyone & !one, one, 0, rest),
-        3 => cut(at, half, everyone & !half, 1, rest),
-        4 => cut(at, half & !one, everyone & !half & !one, 1, rest),
-        _ => {
-            let flap = (rest / 10).max(MILLISECOND);
-            for n in 0..5 {
-                cut(at + 2 * n * flap, one, everyone & !one, 1, flap);
-            }
-        }
+        Enable {} | Disable {} => kind,
+        AddUser { .. } => AddUser { user },
+        DeleteUser { .. } => DeleteUser { user },
+        ChangePassword { .. } => ChangePassword { user },
+        AddRole { .. } => AddRole { role },
+        DeleteRole { .. } => DeleteRole { role },
+        Grant { .. } => Grant { user, role },
+        Withdraw { .. } => Withdraw { user, role },
+        Permit { .. } => Permit { role, key, span, kind: access as u64 },
+        Forbid { .. } => Forbid { role, key, span },
     }
 }

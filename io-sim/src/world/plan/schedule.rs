@@ -8,12 +8,9 @@
 //!
 //! Format 1 has no such lines. Its setup follows from its seed, as it does for a bare [`Plan`].
 
-use super::choices::Choice;
 use super::text::{TITLE, numbers};
-use super::{Plan, PlanError, Shape};
+use super::{Plan, PlanError, implied};
 use crate::world::plain_text::worded_enum;
-use crate::world::rng::Rng;
-use crate::world::{aim, backups, beside_etcd, client, releases};
 
 const OWN_TITLE: &str = "quorate-schedule 2";
 
@@ -158,6 +155,50 @@ worded_enum! {
         }
         /// Learners serve watches and logins.
         LearnersServeWatches "learners-serve-watches" {}
+        /// The backup's objects are named as those of an encrypted one.
+        BackupKey "backup-key" {
+            /// The ID of the key.
+            key,
+        }
+        /// Members compact by revisions, instead of by age.
+        KeptRevisions "kept-revisions" {
+            /// The number that they keep.
+            revisions,
+        }
+        /// Members repeat their notes about a problem that lasts at another interval.
+        NoteInterval "note-interval" {
+            /// The interval, in milliseconds.
+            ms,
+        }
+        /// Members cut their log early when it has this size.
+        LogBytes "log-bytes" {
+            /// The size.
+            bytes,
+        }
+        /// Members refuse larger requests.
+        RequestBytes "request-bytes" {
+            /// The size.
+            bytes,
+        }
+        /// Members refuse writes with larger answers.
+        AnswerBytes "answer-bytes" {
+            /// The size.
+            bytes,
+        }
+        /// Members refuse transactions with more operations.
+        TxnOps "txn-ops" {
+            /// The number; at most the default.
+            ops,
+        }
+        /// Members refuse more learners.
+        Learners "learners" {
+            /// The number.
+            count,
+        }
+        /// Members make membership changes that may cost the quorum.
+        UncheckedReconfig "unchecked-reconfig" {}
+        /// New members begin with a snapshot, as in a cluster that has adopted etcd's data.
+        NewcomersNeedSnapshot "newcomers-need-snapshot" {}
     }
 }
 
@@ -167,18 +208,14 @@ worded_enum! {
 pub struct Schedule {
     /// Sizes, faults and calls.
     pub plan: Plan,
-    /// Releases, locks, the backup, and aimed faults.
+    /// Releases, settings, locks, the backup, and aimed faults.
     pub setup: Vec<Setup>,
 }
 
 impl From<Plan> for Schedule {
     /// Adds the setup that the plan's seed stands for.
     fn from(plan: Plan) -> Self {
-        let mut setup: Vec<_> = beside_etcd::draw(plan.seed).into_iter().collect();
-        setup.extend(releases::draw(&plan, setup.is_empty()));
-        setup.extend(client::draw_locks(plan.seed));
-        setup.extend(backups::draw(&plan).0);
-        Self { plan, setup }
+        Self { setup: implied::setup(&plan), plan }
     }
 }
 
@@ -186,74 +223,6 @@ impl Schedule {
     /// A schedule with exactly this setup.
     pub fn new(plan: Plan, setup: Vec<Setup>) -> Self {
         Self { plan, setup }
-    }
-
-    /// The schedule of a seed, which also chooses the members and seconds that are not given.
-    ///
-    /// A failure needs few calls, and calls are most of a run's cost. So most seeds have a light
-    /// load, and a log that is cut as often as under a heavy one.
-    pub fn draw(seed: u64, nodes: Option<u64>, seconds: Option<u64>) -> Self {
-        let mut rng = Choice::Setup.rng(seed);
-        let nodes = nodes.unwrap_or(*rng.pick(&[1, 2, 3, 3, 3, 3, 3, 3, 3, 3, 3, 4, 5, 5, 5, 7]));
-        let (is_long, usual) = (rng.below(50) == 0, *rng.pick(&[10, 20, 30, 60]));
-        let seconds = seconds.unwrap_or(if is_long { 150 } else { usual });
-        let shape = match *rng.pick(&[10, 10, 10, 25, 25, 25, 25, Shape::R3.rate]) {
-            rate if rate == Shape::R3.rate => Shape::R3,
-            rate => Shape {
-                rate,
-                watchers: *rng.pick(&[4, 8]),
-                keepers: 4,
-                txn_per_mille: *rng.pick(&[100, 300]),
-                compact_every_ms: *rng.pick(&[3_000, 10_000]),
-                snapshot_count: 5 * rate,
-                catchup_entries: rate,
-                ..Shape::R3
-            },
-        };
-        let mut schedule = Self::from(Plan::draw(seed, Shape { nodes, seconds, ..shape }));
-        // A light load must reach the quota, too. The keys that it keeps must still fit.
-        schedule.plan.shape.quota_bytes /= 8;
-        if rng.below(3) > 0 {
-            schedule.setup.retain(|setup| !backups::is_part(setup));
-        }
-        schedule.setup.extend(aim::draw(&mut rng));
-        schedule.add_rarities(&mut rng);
-        backups::add_rarities(&schedule.plan, &mut schedule.setup);
-        schedule
-    }
-
-    /// Adds what only format 2 can say.
-    fn add_rarities(&mut self, rng: &mut Rng) {
-        let Self { plan, setup } = self;
-        let (node, at) = (rng.below(plan.shape.nodes), rng.below(plan.healing().max(1)));
-        let is_from_etcd = setup.iter().any(|it| matches!(it, Setup::FromEtcd { .. }));
-        let has_older = setup.iter().any(|it| matches!(it, Setup::OlderRelease { .. }));
-        let has_majority = plan.shape.nodes % 2 == 1 && plan.member_changes.is_empty();
-        match rng.below(8) {
-            0..4 if is_from_etcd => setup.push(Setup::EtcdStandIn { node }),
-            _ if is_from_etcd || has_older => {}
-            0 => setup.push(Setup::EtcdJoins { at, rest: rng.below(10_000_000_000) }),
-            1 | 2 if has_majority && plan.shape.nodes > 1 => {
-                // An operator has to clear the alarm of a member that restarts after its repair.
-                plan.shape.upkeep_ms = 2_000;
-                setup.extend([Setup::AlterDigest { node, at }, aim::AT_REPAIR]);
-            }
-            _ => {}
-        }
-        // A leader looks for lost objects four times in each retention time.
-        let looks_often =
-            setup.iter().any(|it| matches!(it, Setup::Backup { retention: ..60, .. }));
-        setup.extend((looks_often && rng.below(3) == 0).then_some(Setup::BucketLoss { at }));
-        let others = [
-            (3, Setup::WrongRequests {}),
-            (12, Setup::Recorded {}),
-            (8, Setup::StandsFirst { node }),
-            (2, Setup::RoundRobin {}),
-        ]
-        .into_iter();
-        setup.extend(others.filter(|(one_in, _)| rng.below(*one_in) == 0).map(|(_, it)| it));
-        let serves_watches = plan.shape.spares > 0 && rng.below(2) == 0;
-        setup.extend(serves_watches.then_some(Setup::LearnersServeWatches {}));
     }
 
     /// Writes it as text.
@@ -294,12 +263,13 @@ impl Schedule {
 mod tests {
     use std::collections::BTreeSet;
 
+    use super::super::Shape;
     use super::*;
 
     #[test]
     fn schedules_of_all_sizes_and_setups_round_trip() {
         let (mut words, mut sizes) = (BTreeSet::new(), BTreeSet::new());
-        for seed in 0..100 {
+        for seed in 0..400 {
             let schedule = Schedule::draw(seed, None, Some(2));
             words.extend(schedule.setup.iter().map(Setup::word));
             sizes.insert(schedule.plan.shape.nodes);
@@ -313,6 +283,20 @@ mod tests {
         let plans = (0..300).map(|seed| Schedule::draw(seed, Some(1), Some(20)).plan);
         let words: BTreeSet<_> = plans.flat_map(|it| it.faults).map(|it| it.fault.word()).collect();
         assert_eq!(words.len(), super::super::Fault::WORDS.len());
+    }
+
+    #[test]
+    fn first_format_implies_a_fixed_setup() {
+        let mut text = String::new();
+        for seed in 0..40 {
+            let plan = Plan { seed, shape: Shape { seconds: 1, ..Shape::R3 }, ..Plan::default() };
+            for setup in Schedule::from(plan).setup {
+                text.push_str("setup ");
+                setup.write(&mut text);
+            }
+        }
+        let add = |hash: u64, byte: u8| hash.wrapping_mul(31).wrapping_add(byte.into());
+        assert_eq!(text.bytes().fold(0, add), 5_946_095_060_193_127_580, "{text}");
     }
 
     #[test]

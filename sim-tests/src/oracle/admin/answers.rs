@@ -12,7 +12,7 @@ use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_proto::etcdserverpb::{self as pb, AlarmType};
 use quorate_proto::raftpb::ConfChange;
 
-use super::safety;
+use super::safety::{self, Rules};
 use crate::oracle::cluster::{Cluster, Clusters, parse_version};
 use crate::oracle::member_list::change_of;
 
@@ -21,6 +21,7 @@ use crate::oracle::member_list::change_of;
 pub(super) struct OpenCall {
     pub(super) request: Request,
     pub(super) member: MemberId,
+    rules: Rules,
     /// The newest committed entry at the call.
     committed: u64,
     /// The oldest entry by which its member or a leader may decide.
@@ -39,9 +40,18 @@ pub(super) fn is_administrative(request: &Request) -> bool {
 }
 
 impl OpenCall {
-    pub(super) fn new(request: Request, member: MemberId, committed: u64) -> Self {
+    pub(super) fn new(request: Request, member: MemberId, committed: u64, rules: Rules) -> Self {
         let (leaders, followers, may_be_paused) = Default::default();
-        Self { request, member, committed, since: committed, leaders, followers, may_be_paused }
+        Self {
+            request,
+            member,
+            rules,
+            committed,
+            since: committed,
+            leaders,
+            followers,
+            may_be_paused,
+        }
     }
 
     pub(super) fn is_explained(&self, outcome: &Outcome, clusters: &Clusters) -> bool {
@@ -98,7 +108,8 @@ impl OpenCall {
             }
             Refusal::TooManyLearners | Refusal::LearnerNotReady | Refusal::Unhealthy => {
                 let change = ConfChange { r#type: kind.into(), node_id: id, ..<_>::default() };
-                let due = |followers| safety::check(&change, &cluster.members, followers);
+                let due =
+                    |followers| safety::check(&change, &cluster.members, followers, self.rules);
                 self.followers.iter().any(|followers| due(followers) == Err(refusal))
             }
             _ => true,

@@ -8,36 +8,54 @@ use quorate_proto::raftpb::{ConfChange, ConfChangeType as Kind};
 
 use crate::oracle::member_list::MemberList;
 
-/// Most learners of a simulated cluster.
-const LEARNERS_MAX: usize = 1;
+/// The settings by which a leader decides.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Rules {
+    pub(super) learners_max: usize,
+    /// Whether changes that may cost the quorum are refused.
+    pub(super) is_strict: bool,
+}
+
+impl Default for Rules {
+    fn default() -> Self {
+        Self { learners_max: 1, is_strict: true }
+    }
+}
 
 /// The refusal that a leader with these followers owes to a change, if any.
-pub(super) fn check(change: &ConfChange, list: &MemberList, of: &Followers) -> Result<(), Refusal> {
+pub(super) fn check(
+    change: &ConfChange,
+    list: &MemberList,
+    of: &Followers,
+    rules: Rules,
+) -> Result<(), Refusal> {
     let (id, members) = (change.node_id, list.shown());
     let (learners, voters): (Vec<_>, Vec<_>) = members.iter().partition(|it| it.is_learner);
     let others: Vec<&Member> = voters.iter().copied().filter(|it| it.id != id).collect();
     let started = others.iter().filter(|it| !it.name.is_empty()).count();
     let active = others.iter().filter(|it| of.active.contains(&MemberId(it.id))).count();
     let demand = |holds: bool, refusal| if holds { Ok(()) } else { Err(refusal) };
+    let if_strict = |holds: bool, refusal| demand(holds || !rules.is_strict, refusal);
     let (quorum_with, quorum_without) = (others.len().div_ceil(2) + 1, others.len() / 2 + 1);
     match change.r#type() {
         Kind::ConfChangeAddNode if learners.iter().any(|it| it.id == id) => {
             let is_ready = [&of.active, &of.in_sync].iter().all(|it| it.contains(&MemberId(id)));
             demand(is_ready, Refusal::LearnerNotReady)?;
-            demand(started + 1 >= quorum_with, Refusal::MemberNotEnoughStarted)
+            if_strict(started + 1 >= quorum_with, Refusal::MemberNotEnoughStarted)
         }
         Kind::ConfChangeAddLearnerNode => {
-            demand(learners.len() < LEARNERS_MAX, Refusal::TooManyLearners)?;
-            demand(others.len() == 1 || active >= quorum_with, Refusal::Unhealthy)
+            demand(learners.len() < rules.learners_max, Refusal::TooManyLearners)?;
+            if_strict(others.len() == 1 || active >= quorum_with, Refusal::Unhealthy)
         }
         // The second member of a cluster may be added before it starts.
         Kind::ConfChangeAddNode if others.len() > 1 => {
-            demand(started >= quorum_with, Refusal::MemberNotEnoughStarted)?;
-            demand(active >= quorum_with, Refusal::Unhealthy)
+            if_strict(started >= quorum_with, Refusal::MemberNotEnoughStarted)?;
+            if_strict(active >= quorum_with, Refusal::Unhealthy)
         }
         Kind::ConfChangeRemoveNode if others.len() < voters.len() => {
-            demand(started >= quorum_without, Refusal::MemberNotEnoughStarted)?;
-            demand(active >= quorum_without, Refusal::Unhealthy)
+            demand(!others.is_empty(), Refusal::MemberNotEnoughStarted)?;
+            if_strict(started >= quorum_without, Refusal::MemberNotEnoughStarted)?;
+            if_strict(active >= quorum_without, Refusal::Unhealthy)
         }
         _ => Ok(()),
     }

@@ -49,6 +49,16 @@ fn unsafe_changes_are_found() {
 }
 
 #[test]
+fn settings_decide_which_changes_are_allowed() {
+    let mut admin = cluster(&[1, 2]);
+    admin.rules = safety::Rules { learners_max: 2, is_strict: false };
+    let allows = |kind, id| admin.check_change(LEADER, &change(kind, id)).is_ok();
+    assert!(allows(Kind::ConfChangeRemoveNode, 2));
+    assert!(allows(Kind::ConfChangeAddLearnerNode, 5));
+    assert!(!allows(Kind::ConfChangeAddNode, 4), "a learner must still have caught up");
+}
+
+#[test]
 fn refusals_need_a_reason() {
     let remove = Request::MemberRemove(pb::MemberRemoveRequest { id: 2 });
     assert!(explains(&[1, 2], &remove, Outcome::Refused(Refusal::Unhealthy)));

@@ -8,7 +8,7 @@ use quorate_core::error::Refusal;
 use super::times::Windows;
 use super::{Earliest, NAME, Step, name};
 use crate::history::{Call, History, Operation, Outcome, Reply, Truth};
-use crate::model::{Compaction, Model};
+use crate::model::{Compaction, Model, has_too_many_ops};
 
 /// An operation that is not explained yet.
 struct Open {
@@ -60,6 +60,10 @@ pub(super) fn check(
 /// Whether the model gives the same answer in this state.
 fn is_right(model: &Model, operation: &Operation) -> bool {
     match &operation.outcome {
+        Outcome::Refused(Refusal::TooManyOps) => {
+            let ops_max = model.settings().txn_ops_max;
+            matches!(&operation.call, Call::Txn(txn) if has_too_many_ops(txn, ops_max))
+        }
         Outcome::Refused(refusal) => {
             model.evaluate(&operation.call, Compaction::Checked).reply == Err(*refusal)
         }

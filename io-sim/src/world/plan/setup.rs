@@ -1,0 +1,176 @@
+//! Draws a whole schedule from a seed: the size of the run, its plan, its setup, and the settings
+//! of its members.
+
+use quorate_core::tight_limits::TightLimit;
+
+use super::faults::is_loss;
+use super::generate::{Stream, UPKEEP_MS, bit, draw_times};
+use super::numbers::{ForkWay, NO, YES};
+use super::{ClientCall, Fault, MemberChange, Plan, Schedule, Setup, Shape, TimedCall, implied};
+use crate::world::aim;
+use crate::world::driver::SECOND;
+use crate::world::rng::Rng;
+
+/// Heartbeat intervals and election timeouts besides etcd's defaults, in milliseconds.
+const TIMINGS: [(u64, u64); 4] = [(50, 500), (100, 500), (150, 1_000), (300, 3_000)];
+
+impl Schedule {
+    /// The schedule of a seed, which also chooses the members and seconds that are not given.
+    pub fn draw(seed: u64, nodes: Option<u64>, seconds: Option<u64>) -> Self {
+        let mut plan = Plan::draw(seed, draw_size(nodes, seconds, &mut Stream::Size.rng(seed)));
+        // A light load must reach the quota, too. The keys that it keeps must still fit.
+        plan.shape.quota_bytes /= 8;
+        let mut setup = implied::releases(&plan);
+        setup.extend(implied::locks(&plan));
+        let mut schedule = Self { plan, setup };
+        let rng = &mut Stream::Setup.rng(seed);
+        schedule.add_differing_member(rng);
+        schedule.add_actors(rng);
+        if rng.one_in(3) {
+            schedule.add_backup(rng);
+        }
+        let rng = &mut Stream::Settings.rng(seed);
+        schedule.add_settings(rng);
+        if schedule.plan.shape.spares > 0 {
+            schedule.add_membership_settings(rng);
+        }
+        schedule
+    }
+
+    /// Adds this in one of `n` seeds.
+    fn add_sometimes(&mut self, n: u64, setup: Setup, rng: &mut Rng) {
+        self.setup.extend(rng.one_in(n).then_some(setup));
+    }
+
+    /// Some seeds have a member that runs etcd, or one whose data silently differs.
+    fn add_differing_member(&mut self, rng: &mut Rng) {
+        let Self { plan, setup } = self;
+        let nodes = plan.shape.nodes;
+        let (node, at) = (rng.below(nodes), rng.below(plan.healing()));
+        let has_majority = nodes > 1 && nodes % 2 == 1 && plan.member_changes.is_empty();
+        if setup.iter().any(|it| matches!(it, Setup::FromEtcd { .. })) {
+            return self.add_sometimes(2, Setup::EtcdStandIn { node }, rng);
+        }
+        if setup.iter().any(|it| matches!(it, Setup::OlderRelease { .. })) {
+            return;
+        }
+        if rng.one_in(8) {
+            setup.push(Setup::EtcdJoins { at, rest: rng.below(10 * SECOND) });
+        } else if has_majority && rng.one_in(3) {
+            // An operator has to clear the alarm of a member that restarts after its repair.
+            plan.shape.upkeep_ms = UPKEEP_MS;
+            setup.extend([Setup::AlterDigest { node, at }, aim::AT_REPAIR]);
+        }
+    }
+
+    fn add_actors(&mut self, rng: &mut Rng) {
+        self.setup.extend(aim::draw(rng));
+        self.add_sometimes(3, Setup::WrongRequests {}, rng);
+        self.add_sometimes(12, Setup::Recorded {}, rng);
+        self.add_sometimes(2, Setup::RoundRobin {}, rng);
+    }
+
+    fn add_backup(&mut self, rng: &mut Rng) {
+        use ForkWay::{Copy, Recovery, Restore};
+        let end = self.plan.healing();
+        self.setup.extend(implied::backup(&self.plan).0);
+        self.add_sometimes(2, Setup::BackupKey { key: rng.between(1, u32::MAX.into()) }, rng);
+        // A leader lists, reads and deletes objects four times in each retention time.
+        if self.setup.iter().any(|it| matches!(it, Setup::Backup { retention: ..60, .. })) {
+            self.add_sometimes(3, Setup::BucketLoss { at: rng.below(end) }, rng);
+            self.add_sometimes(3, Setup::BucketQuota { from: rng.below(end) }, rng);
+            for _ in 0..*rng.pick(&[0, 0, 1, 3]) {
+                self.setup.push(Setup::BucketDamage { at: rng.below(end), is_part: rng.flag() });
+            }
+        }
+        for _ in 0..rng.between(0, 2) {
+            let (at, seconds, is_back) = (rng.below(end), *rng.pick(&[2, 8, 20, 600]), rng.flag());
+            // Each machine is corrected at its own time, so one of them leads then.
+            let jump = |node| Setup::TimeJump { node, at: at + node * SECOND, seconds, is_back };
+            self.setup.extend((0..self.plan.shape.nodes).map(jump));
+        }
+        for _ in 0..*rng.pick(&[0, 1, 2, 4]) {
+            self.setup.push(Setup::Fork {
+                way: *rng.pick(&[Recovery, Copy, Restore, Restore]) as u64,
+                behind: *rng.pick(&[0, 0, 1, 3]),
+                is_beside: *rng.pick(&[NO, NO, YES]),
+                has_backup: *rng.pick(&[NO, YES, YES, YES]),
+            });
+        }
+    }
+
+    /// Each value is one that a run of seconds, with a few dozen keys, reaches.
+    fn add_settings(&mut self, rng: &mut Rng) {
+        let Plan { shape, fault_profile, .. } = &mut self.plan;
+        let (heartbeat_ms, election_ms) = *rng.pick(&TIMINGS);
+        // etcd's rule for tuning: an election timeout is at least ten round trips.
+        if rng.one_in(4) && 1_000 * election_ms >= 10 * 2 * fault_profile.peer_us {
+            (shape.heartbeat_ms, shape.election_ms) = (heartbeat_ms, election_ms);
+        }
+        let node = rng.below(shape.nodes);
+        // Without this tight limit, members look at their revision only every five minutes.
+        let looks_often = fault_profile.pinch & bit(TightLimit::CompactedKeys) != 0;
+        if looks_often && shape.auto_compact_ms == 0 {
+            let revisions = *rng.pick(&[1, 10, 100]);
+            self.add_sometimes(2, Setup::KeptRevisions { revisions }, rng);
+        }
+        self.add_sometimes(8, Setup::StandsFirst { node }, rng);
+        self.add_sometimes(4, Setup::NoteInterval { ms: *rng.pick(&[100, 2_000]) }, rng);
+        self.add_sometimes(6, Setup::LogBytes { bytes: *rng.pick(&[1, 8, 64]) << 10 }, rng);
+        self.add_sometimes(10, Setup::TxnOps { ops: *rng.pick(&[3, 5, 16]) }, rng);
+        self.add_sometimes(10, Setup::AnswerBytes { bytes: *rng.pick(&[1, 2, 4]) << 10 }, rng);
+        if rng.one_in(10) {
+            self.limit_requests(*rng.pick(&[256, 512, 2_048]), rng);
+        }
+    }
+
+    /// Adds the limit, and puts on both sides of it. They have one key, which fits into any quota.
+    fn limit_requests(&mut self, bytes: u64, rng: &mut Rng) {
+        self.setup.push(Setup::RequestBytes { bytes });
+        let Plan { shape, client_calls, .. } = &mut self.plan;
+        for at in draw_times(SECOND, shape, rng) {
+            let client_call = ClientCall::Large { key: 0, bytes: bytes - rng.below(64) };
+            client_calls.push(TimedCall { at, worker: rng.below(shape.workers), client_call });
+        }
+        client_calls.sort_by_key(|it| it.at);
+    }
+
+    fn add_membership_settings(&mut self, rng: &mut Rng) {
+        self.add_sometimes(2, Setup::LearnersServeWatches {}, rng);
+        self.add_sometimes(3, Setup::Learners { count: *rng.pick(&[0, 2, 3]) }, rng);
+        self.add_sometimes(8, Setup::NewcomersNeedSnapshot {}, rng);
+        // Members then let an operator remove the last copies of the data. A cluster outlasts any
+        // change only if each member comes back with all that it had.
+        if rng.one_in(6) {
+            self.setup.push(Setup::UncheckedReconfig {});
+            let Plan { faults, member_changes, .. } = &mut self.plan;
+            faults.retain(|it| !is_loss(it.fault) && !matches!(it.fault, Fault::Damage { .. }));
+            member_changes.retain(|it| !matches!(it.member_change, MemberChange::Replace { .. }));
+        }
+    }
+}
+
+/// A failure needs few calls, and calls are most of a run's cost. So most seeds have a light load,
+/// and a log that is cut as often as under a heavy one.
+fn draw_size(nodes: Option<u64>, seconds: Option<u64>, rng: &mut Rng) -> Shape {
+    let nodes = nodes.unwrap_or(*rng.pick(&[1, 2, 3, 3, 3, 3, 3, 3, 3, 3, 3, 4, 5, 5, 5, 7]));
+    let seconds = seconds.unwrap_or(match rng.one_in(50) {
+        true => 150,
+        false => *rng.pick(&[10, 20, 30, 60]),
+    });
+    let heavy = Shape { nodes, seconds, ..Shape::R3 };
+    if rng.one_in(8) {
+        return heavy;
+    }
+    let rate = *rng.pick(&[10, 10, 10, 25, 25, 25, 25]);
+    Shape {
+        rate,
+        watchers: *rng.pick(&[4, 8]),
+        keepers: 4,
+        txn_per_mille: *rng.pick(&[100, 300]),
+        compact_every_ms: *rng.pick(&[3_000, 10_000]),
+        snapshot_count: 5 * rate,
+        catchup_entries: rate,
+        ..heavy
+    }
+}
