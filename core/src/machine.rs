@@ -8,6 +8,10 @@ use crate::time::{Time, Wake};
 /// Executing them in the order given is always correct: an output that must wait for durable data
 /// is emitted only afterwards. Different kinds may run in parallel; within a kind the order is
 /// kept. Time never runs backwards; a machine treats an earlier `now` as the latest it has seen.
+///
+/// The inputs of one source keep their order; those of different sources may overtake each other.
+/// `handle_timeout` may come before, between or after the inputs of a drain, and the time may
+/// advance between them. The module of a machine names the exceptions to these rules.
 pub trait Machine {
     /// An event for the machine.
     type Input;

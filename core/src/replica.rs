@@ -9,9 +9,9 @@
 //!   applying stop.
 //! - A received snapshot is complete before its message (`MsgSnap`) is handed in as `Peer`. It is
 //!   installed when a [`Persist`] names its metadata, and dropped if none does. `Installed` goes to
-//!   `State` before entries committed later.
+//!   `State` before entries committed later; it may overtake those committed earlier.
 //! - Every `SendSnapshot` is answered by `SnapshotSent`.
-//! - No input from `State` overtakes an earlier `Propose`.
+//! - The inputs from `State` keep their order, and no input overtakes `EtcdMembers`.
 //! - `handle_timeout` is called when the named instant has come, even if inputs are waiting.
 //!
 //! See etcd v3.7.1 `server/etcdserver/raft.go`

@@ -1,5 +1,6 @@
 //! All outputs of a member: one enum for each machine. Executing outputs in the order given is
-//! always correct: an output that must wait for durable data is emitted only afterwards.
+//! always correct: an output that must wait for durable data is emitted only afterwards. The one
+//! exception is a view, which is published before any answer of its drain reaches a client.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

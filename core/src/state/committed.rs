@@ -58,7 +58,8 @@ impl State {
                     }
                     self.handle_outcome(entry, outcome);
                 }
-                Ok(None) => {}
+                // A snapshot has overtaken the entry. The present digest is not that of the entry.
+                Ok(None) => continue,
                 Err(fault) => return self.fence(CorruptionReason::Damaged(fault)),
             }
             let rules = self.replicated.rules;

@@ -29,7 +29,7 @@ use super::wire::{ARRIVALS_MAX, Answer, Arrival, Ask, listen};
 use crate::world::disk::DiskOperation;
 use crate::world::observe::{CallId, Observation, Operation, Stop, Verdict, Violation};
 use crate::world::proposals::Proposals;
-use crate::world::turns::{ConfStateIndex, PlannedCrash, TURN_INPUTS_MAX, enqueue};
+use crate::world::turns::{ConfStateIndex, PlannedCrash, TURN_INPUTS_MAX, has_room};
 
 /// Maximum number of arrivals processed at once.
 const ARRIVALS_AT_ONCE_MAX: usize = 256;
@@ -189,7 +189,9 @@ impl Member {
     }
 
     pub(super) fn give_replica(&mut self, input: ReplicaInput) {
-        enqueue(&mut self.replica_inbox, input);
+        if has_room(self.replica_inbox.len(), &input) {
+            self.replica_inbox.push_back(input);
+        }
     }
 
     pub(super) fn give_state(&mut self, input: StateInput) {

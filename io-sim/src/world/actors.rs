@@ -23,6 +23,8 @@ pub(super) enum Action {
     Count(&'static str),
     /// Ends the run with a violation: the oracle's name, and the text.
     Object(&'static str, String),
+    /// Ends the run, because a member's backup machine spins in that way.
+    Spin(usize, String),
     Tell(Observation),
     TellBucket(BucketObservation),
     ToReplica(usize, ReplicaInput),
@@ -60,6 +62,7 @@ impl<F: Factory, O: Observer> World<F, O> {
                 Action::Schedule(at, class, event) => self.queue.push(at, class, event),
                 Action::Count(word) => self.count_fired(word),
                 Action::Object(oracle, what) => self.object(Verdict::Correctness, oracle, what),
+                Action::Spin(node, how) => self.object_to_spin(node, "backup", &how),
                 Action::Tell(seen) => self.tell(&seen),
                 Action::TellBucket(_) if self.violation.is_some() => {}
                 Action::TellBucket(seen) => {
@@ -130,6 +133,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     pub(super) fn step_backup(&mut self, node: usize, boot: u64, event: BackupEvent) {
+        self.begin_step(node);
         let actions = self.backups.step(&mut site!(self), node, boot, event);
         self.perform(actions);
     }

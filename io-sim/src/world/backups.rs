@@ -28,6 +28,7 @@ use super::plan::{Plan, Setup, implied};
 use super::queue::Class;
 use super::rng::Rng;
 use super::single::{Directory, branch_request};
+use super::spin::Spin;
 use super::times::{Stretch, Times};
 
 /// The time of day at the start of a run.
@@ -58,6 +59,7 @@ pub(super) struct RunningBackup {
     /// The time of the earliest timer under way.
     armed: Option<u64>,
     times: Times,
+    spin: Spin,
 }
 
 /// The bucket, and the faults of this run.
@@ -175,8 +177,8 @@ impl Backups {
                 member.backlog.damage(0, |_| true);
             }
             let machine = Backup::new(Settings { seed: self.rng.bits(), ..settings });
-            let times = Times::default();
-            RunningBackup { machine, leads: None, leads_since: 0, applied: 0, armed: None, times }
+            let (leads, armed, times, spin) = Default::default();
+            RunningBackup { machine, leads, leads_since: 0, applied: 0, armed, times, spin }
         });
         if std::mem::replace(&mut running.leads, leads) != leads {
             running.leads_since = now;
@@ -340,10 +342,14 @@ impl Backups {
         let leads = running.leads.map(|it| (it, is_healthy && running.leads_since < now));
         let entries = [before, running.applied];
         running.times.note(&mut self.stretches, local, now_ms, entries, leads);
-        while let Some(output) = running.machine.poll_output() {
+        while let Some(output) = running.machine.poll_output()
+            && running.spin.count_output()
+        {
             self.execute(site, node, &mut running, local, output);
         }
-        while let Some(notice) = running.machine.poll_notice() {
+        while let Some(notice) = running.machine.poll_notice()
+            && running.spin.count_output()
+        {
             match (notice, &site.nodes[node].view) {
                 (Notice::Damaged(fault), _) if self.harm_found_by == 0 => {
                     let what = format!("the bucket has harmed no object, but {fault}");
@@ -359,6 +365,8 @@ impl Backups {
             }
         }
         running.machine.check_invariants();
+        let how = running.spin.end_turn(local, running.machine.poll_timeout(), 0);
+        self.actions.extend(how.map(|how| Action::Spin(node, how)));
         running.armed = running.armed.filter(|at| *at > now);
         if let Some(wake) = running.machine.poll_timeout() {
             let at = site.nodes[node].clock.world(wake.at).max(now + 1);

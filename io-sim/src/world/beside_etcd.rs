@@ -185,9 +185,10 @@ impl Etcd {
             return !receiver.replica_inbox.iter().any(is_news);
         }
         let term = std::mem::take(&mut message.term);
+        let can_wait = |input: &_| matches!(input, ReplicaInput::FromState(it) if it.can_wait());
         receiver.role.is_leader
             && receiver.role.term.get() == term
-            && receiver.replica_inbox.is_empty()
+            && receiver.replica_inbox.iter().all(can_wait)
     }
 }
 

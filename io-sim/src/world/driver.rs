@@ -1,20 +1,17 @@
-//! The event loop, and the path of every event and output.
+//! The event loop, and the start and stop of members.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use quorate_core::Machine;
 use quorate_core::config::Peer;
 use quorate_core::error::StorageFault;
-use quorate_core::ids::{LogIndex, MemberId, StreamId};
-use quorate_core::member::{Note, ReplicaInput, StateInput, StateOutput, ToState};
+use quorate_core::ids::{MemberId, StreamId};
+use quorate_core::member::{Note, ReplicaInput, StateInput};
 use quorate_core::time::Time;
-use quorate_proto::raftpb::MessageType;
 
 use super::aim::Moment;
 use super::backups::Backups;
 use super::beside_etcd::Etcd;
 use super::client::Clients;
-use super::describe::Describe;
 pub(super) use super::event::{Ending, Event, Phase};
 use super::factory::Factory;
 use super::last_requests::LastRequest;
@@ -24,15 +21,16 @@ use super::member_config::new_node;
 use super::membership::MemberList;
 use super::network::{Network, Place};
 use super::node::{Node, Part};
-use super::observe::{CallId, Observation, Observer, Stop, Verdict, Violation};
+use super::observe::{Observation, Observer, Stop, Verdict, Violation};
+use super::order::Order;
 use super::plan::{Plan, Schedule, Setup};
 use super::queue::{Class, Queue};
-use super::recorded::Replay;
 use super::releases::rules_known;
 use super::rng::{Purpose, Rng};
 use super::shell_observation::ShellObservation;
+use super::spin::Flood;
+use super::steps::Counter;
 use super::trace::{Line, Trace, Wanted};
-use super::turns::{PlannedCrash, TURN_INPUTS_MAX, enqueue};
 use super::twin::Twins;
 
 pub(crate) const MILLISECOND: u64 = 1_000_000;
@@ -48,8 +46,12 @@ pub struct World<F: Factory, O> {
     pub(super) observer: O,
     pub(super) queue: Queue<Event>,
     /// State machines whose turn is now.
-    ready: VecDeque<(usize, Part)>,
+    pub(super) ready: VecDeque<(usize, Part)>,
     pub(super) nodes: Vec<Node<F>>,
+    /// The choices of each machine's shell.
+    pub(super) orders: Vec<Order>,
+    pub(super) flood: Flood,
+    pub(super) steps: Counter,
     pub(super) network: Network,
     pub(super) clients: Clients,
     pub(super) backups: Backups,
@@ -73,7 +75,7 @@ pub struct World<F: Factory, O> {
     pub(super) twins: Twins,
     events: u64,
     /// The member that had the last turn.
-    pub(super) current: usize,
+    current: usize,
 }
 
 impl<F: Factory, O: Observer> World<F, O> {
@@ -96,6 +98,9 @@ impl<F: Factory, O: Observer> World<F, O> {
             queue: Queue::default(),
             ready: VecDeque::new(),
             nodes,
+            orders: (0..machines).map(|node| Order::new(&plan, &setup, node)).collect(),
+            flood: Flood::default(),
+            steps: Counter::new(plan.seed),
             network,
             clients,
             backups: Backups::new(&plan, &setup),
@@ -168,6 +173,11 @@ impl<F: Factory, O: Observer> World<F, O> {
             }
             let Some(event) = self.queue.pop(u64::MAX) else { return Ok(()) };
             self.events += 1;
+            self.steps.begin(self.now(), MemberId(0));
+            self.flood.causes += u64::from(matches!(event, Event::Up(..) | Event::Timer(..)));
+            if !event.follows_output() {
+                self.queue.depth = 0;
+            }
             self.dispatch(event);
         }
     }
@@ -205,6 +215,9 @@ impl<F: Factory, O: Observer> World<F, O> {
                 self.nodes[node].turns[part as usize].armed = 0;
                 self.wake(node, part);
             }
+            Event::Release(node, boot, part) if !self.is_stale(node, boot) => {
+                self.release_inputs(node, part);
+            }
             Event::Credit(node, boot, slow) if !self.is_stale(node, boot) => {
                 self.return_credit(node, slow);
             }
@@ -215,6 +228,7 @@ impl<F: Factory, O: Observer> World<F, O> {
                 self.give_replica(node, ReplicaInput::Removed);
             }
             Event::Identify(node) => self.turn_identity(node),
+            Event::Exchange(node, run, exchange) => self.exchange(node, run, *exchange),
             Event::StopForCopy(node, rest) => self.stop_for_copy(node, rest),
             Event::EtcdNews(node) => {
                 self.perform(self.etcd.news(self.now(), node, &self.nodes[node]))
@@ -241,6 +255,12 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.nodes[self.current].id()
     }
 
+    /// Notes that one of a member's machines is called: a panic or a hang then names the member.
+    pub(super) fn begin_step(&mut self, node: usize) {
+        self.current = node;
+        self.steps.begin(self.now(), self.current());
+    }
+
     /// Passes an event to the observer.
     pub(super) fn tell(&mut self, seen: &Observation) {
         if self.violation.is_none()
@@ -264,9 +284,6 @@ impl<F: Factory, O: Observer> World<F, O> {
     pub(super) fn tell_note(&mut self, member: MemberId, note: &Note) {
         self.tell_shell(&ShellObservation::Noted { member, note });
         crate::released::noted(member, note).inspect(|seen| self.tell(seen));
-        if matches!(note, Note::Fenced { .. }) {
-            self.aim(member, Moment::NeedsRepair);
-        }
     }
 
     /// Ends the run with a violation found by the simulator itself.
@@ -288,216 +305,9 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.note(Some(node), || format!("= clock {} {:+}", clock.local(now).0, clock.drift_ppm()));
     }
 
-    /// Puts an input in the replica's inbox.
-    pub(super) fn give_replica(&mut self, node: usize, input: ReplicaInput) {
-        enqueue(&mut self.nodes[node].replica_inbox, input);
-        self.wake(node, Part::Replica);
-    }
-
-    /// Puts an input in the state's inbox.
-    pub(super) fn give_state(&mut self, node: usize, input: StateInput) {
-        self.nodes[node].state_inbox.push_back(input);
-        self.wake(node, Part::State);
-    }
-
-    /// Schedules a state machine's turn for as soon as it is free.
-    fn wake(&mut self, node: usize, part: Part) {
-        let now = self.queue.now();
-        let member = &mut self.nodes[node];
-        let turn = &mut member.turns[part as usize];
-        if turn.is_due || member.machines.is_none() {
-            return;
-        }
-        turn.is_due = true;
-        if turn.busy_until <= now {
-            self.ready.push_back((node, part));
-        } else {
-            let event = Event::Turn(node, member.boot, part);
-            self.queue.push(turn.busy_until, Class::Machine, event);
-        }
-    }
-
-    fn take_turn(&mut self, node: usize, part: Part) {
-        if !self.nodes[node].is_up() || self.violation.is_some() {
-            return;
-        }
-        let now = self.queue.now();
-        self.current = node;
-        let busy = self.nodes[node].draw_turn(now, part, self.plan.fault_profile.step_us);
-        let turn = &mut self.nodes[node].turns[part as usize];
-        turn.is_due = false;
-        turn.busy_until = turn.busy_until.max(now + busy);
-        self.nodes[node].is_in_turn = true;
-        match part {
-            Part::Replica => self.turn_replica(node),
-            Part::State => self.turn_state(node),
-        }
-        self.nodes[node].is_in_turn = false;
-        if let Some(machines) = &self.nodes[node].machines {
-            match part {
-                Part::Replica => self.factory.check_replica(&machines.replica),
-                Part::State => self.factory.check_state(&machines.state),
-            }
-        }
-        self.arm(node, part);
-    }
-
-    fn turn_replica(&mut self, node: usize) {
-        let now = self.queue.now();
-        let local = self.nodes[node].clock.local(now);
-        self.trace.begin(now, node, Part::Replica as u8);
-        for _ in 0..TURN_INPUTS_MAX {
-            let Some(input) = self.nodes[node].replica_inbox.pop_front() else { break };
-            self.trace.take(&input);
-            self.note(Some(node), || input.describe());
-            self.note_replica_input(node, local, &input);
-            let Some(machines) = &mut self.nodes[node].machines else { return };
-            self.factory.handle_replica(&mut machines.replica, local, input);
-        }
-        if let Some(machines) = &mut self.nodes[node].machines
-            && machines.replica.poll_timeout().is_some_and(|wake| wake.at <= local)
-        {
-            self.trace.take(&u8::MAX);
-            machines.replica.handle_timeout(local);
-        }
-        while let Some(machines) = &mut self.nodes[node].machines
-            && let Some(output) = machines.replica.poll_output()
-        {
-            self.trace.take(&output);
-            self.note(Some(node), || output.describe());
-            if !self.survives(node) {
-                break;
-            }
-            self.execute_replica(node, output);
-        }
-        self.tell_conf_state(node);
-        self.trace.end();
-    }
-
-    fn note_replica_input(&mut self, node: usize, clock: Time, input: &ReplicaInput) {
-        self.nodes[node].conf_state_index.follow(input);
-        self.twins.note_replica(node, input);
-        if let ReplicaInput::Peer { from, message } = input {
-            let accepts = message.r#type() == MessageType::MsgAppResp && !message.reject;
-            let acknowledged = LogIndex(if accepts { message.index } else { 0 });
-            let (member, from) = (self.nodes[node].id(), *from);
-            self.tell_shell(&ShellObservation::Heard { member, from, clock, acknowledged });
-        }
-    }
-
-    fn note_state_input(&mut self, node: usize, clock: Time, input: &StateInput) {
-        let member = self.nodes[node].id();
-        match input {
-            StateInput::Request { token, request, .. } => {
-                self.nodes[node].proposals.note(CallId(token.get()), request.clone());
-            }
-            StateInput::FromReplica(ToState::Role(role)) => {
-                self.tell_shell(&ShellObservation::LeaderKnown { member, leader: role.leader });
-            }
-            StateInput::FromReplica(ToState::Followers(followers)) => {
-                self.tell_shell(&ShellObservation::FollowersKnown { member, followers });
-            }
-            StateInput::EtcdMembers { members } => {
-                let has_etcd_members = !members.is_empty();
-                self.tell_shell(&ShellObservation::EtcdKnown { member, has_etcd_members });
-            }
-            _ => {}
-        }
-        self.twins.note(node, input);
-        self.replay(node, |replay| replay.handle(clock, input));
-    }
-
-    /// Does something with the replay of a member's recording, if it has one.
-    fn replay(&mut self, node: usize, work: impl FnOnce(&mut Replay<F>) -> Result<(), String>) {
-        let machines = self.nodes[node].machines.as_mut();
-        if let Some(Err(what)) = machines.and_then(|it| it.replay.as_mut()).map(work) {
-            let what = format!("the recording of member {}: {what}", self.nodes[node].id());
-            self.object(Verdict::Correctness, "recording", what);
-        }
-    }
-
-    fn turn_state(&mut self, node: usize) {
-        let now = self.queue.now();
-        let local = self.nodes[node].clock.local(now);
-        self.trace.begin(now, node, Part::State as u8);
-
-        for _ in 0..TURN_INPUTS_MAX {
-            let Some(input) = self.nodes[node].state_inbox.pop_front() else { break };
-            self.trace.take(&input);
-            self.note(Some(node), || input.describe());
-            self.note_state_input(node, local, &input);
-            let Some(machines) = &mut self.nodes[node].machines else { return };
-            self.factory.handle_state(&mut machines.state, local, input);
-        }
-        if let Some(machines) = &mut self.nodes[node].machines
-            && machines.state.poll_timeout().is_some_and(|wake| wake.at <= local)
-        {
-            self.trace.take(&u8::MAX);
-            machines.state.handle_timeout(local);
-            machines.replay.iter_mut().for_each(|replay| replay.handle_timeout(local));
-        }
-        while let Some(machines) = &mut self.nodes[node].machines
-            && let Some(output) = self.factory.poll_state(&mut machines.state)
-        {
-            machines.replay.iter_mut().for_each(|replay| replay.note(&output));
-            self.trace.take(&output);
-            self.note(Some(node), || output.describe());
-            // A planned crash comes at the same output with and without a backup.
-            if !matches!(output, StateOutput::Backup { .. }) && !self.survives(node) {
-                break;
-            }
-            self.execute_state(node, output);
-        }
-        self.replay(node, Replay::compare);
-
-        self.trace.end();
-    }
-
-    /// Whether the next output is executed: false if the member has crashed, or crashes now.
-    fn survives(&mut self, node: usize) -> bool {
-        if let Some(rest) =
-            self.nodes[node].planned_crash.as_mut().and_then(PlannedCrash::count_output)
-        {
-            self.crash(node, rest, Stop::Crash);
-        }
-        self.nodes[node].is_up()
-    }
-
-    /// After a turn: schedules the next turn if inputs are left, and the next timer.
-    fn arm(&mut self, node: usize, part: Part) {
-        let member = &self.nodes[node];
-        let Some(machines) = &member.machines else { return };
-        let (timer, is_left) = match part {
-            Part::Replica => (machines.replica.poll_timeout(), !member.replica_inbox.is_empty()),
-            Part::State => (machines.state.poll_timeout(), !member.state_inbox.is_empty()),
-        };
-        if is_left {
-            self.wake(node, part);
-        }
-        let Some(timer) = timer else { return };
-        self.arm_at(node, part, timer.at);
-    }
-
-    fn arm_at(&mut self, node: usize, part: Part, local: Time) {
-        let now = self.queue.now();
-        let member = &mut self.nodes[node];
-        let at = member.clock.world(local).max(now + 1);
-        let turn = &mut member.turns[part as usize];
-        if turn.armed == 0 || at < turn.armed {
-            turn.armed = at;
-            let event = Event::Timer(node, member.boot, part);
-            self.queue.push(at, Class::Machine, event);
-        }
-    }
-
-    /// Wakes both state machines, because the member's clock changed.
-    pub(super) fn wake_both(&mut self, node: usize) {
-        self.wake(node, Part::Replica);
-        self.wake(node, Part::State);
-    }
-
     /// Opens a member on its disk. `known` are the members that `Start` has found.
     pub(super) fn open(&mut self, node: usize, known: Vec<Peer>) {
+        self.begin_step(node);
         self.nodes[node].disk.failing = None;
         if std::mem::take(&mut self.nodes[node].is_heard) {
             self.reset_links(node);

@@ -7,6 +7,7 @@ use super::client::{ToClient, ToMember};
 use super::delivery::MessageInFlight;
 use super::disk::DiskOperation;
 use super::node::Part;
+use super::start::Exchange;
 use super::table::Content;
 
 /// A scheduled event.
@@ -35,6 +36,8 @@ pub(super) enum Event {
     Turn(usize, u64, Part),
     /// A state machine's timer.
     Timer(usize, u64, Part),
+    /// The delay of a state machine's inputs ends.
+    Release(usize, u64, Part),
     /// The shell returns credit for watch frames.
     Credit(usize, u64, bool),
     /// A client acts on its own.
@@ -53,6 +56,8 @@ pub(super) enum Event {
     AlterDigest(usize),
     /// A turn of the machine that decides who a member is, or that checks its history.
     Identify(usize),
+    /// A question, an answer or a greeting arrives, for that run of a member's small machine.
+    Exchange(usize, u64, Box<Exchange>),
     /// A member is stopped for that long, to get an old copy of its directory.
     StopForCopy(usize, u64),
     /// A step of a member's backup.
@@ -65,6 +70,13 @@ pub(super) enum Event {
     Heal,
     /// Check whether everything due has happened.
     CheckLiveness,
+}
+
+impl Event {
+    /// Whether the event is the direct result of a machine's output.
+    pub(super) const fn follows_output(&self) -> bool {
+        matches!(self, Self::Disk(..) | Self::Arrive(_) | Self::ArriveSnapshot(_) | Self::Learn(..))
+    }
 }
 
 /// The end of a lasting fault.

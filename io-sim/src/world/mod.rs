@@ -10,8 +10,9 @@
 //!                `------ observers ---'            oracles check; a trace hash identifies the run
 //! ```
 //!
-//! Reading order: [`plan`], `node`, `driver`, `start`, `outputs`, `faults`, `losses`,
-//! `mistakes`, `client`, `actors`, `operator`, `membership`, `liveness_phase`, [`run`](mod@run).
+//! Reading order: [`plan`], `node`, `driver`, `member_loop`, `order`, `start`, `outputs`, `faults`,
+//! `losses`, `mistakes`, `client`, `actors`, `operator`, `membership`, `liveness_phase`,
+//! [`run`](mod@run).
 //!
 //! Invariants:
 //! - the same plan gives the same trace: random numbers are drawn by key, and the queue defines the
@@ -45,12 +46,14 @@ mod event;
 pub mod factory;
 mod faults;
 mod forks;
+mod inbox;
 mod last_requests;
 pub(crate) mod liveness_checks;
 mod liveness_phase;
 mod losses;
 #[doc(hidden)]
 pub mod member_config;
+mod member_loop;
 mod membership;
 mod mistakes;
 #[doc(hidden)]
@@ -59,6 +62,7 @@ pub mod network;
 pub mod node;
 pub mod observe;
 mod operator;
+mod order;
 mod outputs;
 mod plain_text;
 pub mod plan;
@@ -76,7 +80,9 @@ pub mod rng;
 pub mod run;
 pub mod shell_observation;
 mod single;
+mod spin;
 mod start;
+pub mod steps;
 #[doc(hidden)]
 pub mod table;
 #[doc(hidden)]

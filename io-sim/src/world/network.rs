@@ -180,6 +180,11 @@ impl Network {
         true
     }
 
+    /// The usual time that a message takes on a link.
+    pub(super) fn latency(&self, from: Place, to: Place) -> u64 {
+        self.links[self.place(from, to)].base_ns
+    }
+
     /// Whether a message sent now would be lost.
     pub fn is_cut(&self, now: u64, from: Place, to: Place) -> bool {
         self.links[self.place(from, to)].cut_until > now

@@ -12,7 +12,7 @@
 #[allow(deprecated)]
 pub use crate::released::Build;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_core::config::Peer;
@@ -24,8 +24,8 @@ use quorate_core::output::Persist;
 use quorate_core::schema::is_adopted;
 use quorate_core::start::{HistoryId, check_rules_followed};
 use quorate_core::storage::{LogContents, SnapshotMetadata, Table};
-use quorate_core::time::Time;
-use quorate_core::{Role, View, has_other_voters, rows_awaiting_snapshot};
+use quorate_core::time::{Time, Wake};
+use quorate_core::{Machine as _, Role, View, has_other_voters, rows_awaiting_snapshot};
 use quorate_proto::etcdserverpb as pb;
 
 use super::backups::RunningBackup;
@@ -34,12 +34,14 @@ use super::clock::Clock;
 use super::disk::space::Space;
 use super::disk::{Disk, Log, Store};
 use super::factory::Factory;
+use super::inbox::Inbox;
 use super::mistakes::OldCopy;
 use super::plan::Setup;
 use super::proposals::Proposals;
 use super::recorded::Replay;
 use super::rng::Rng;
 use super::single::Directory;
+use super::spin::Spin;
 use super::start::Identity;
 use super::table::Content;
 use super::turns::{ConfStateIndex, PlannedCrash};
@@ -53,6 +55,15 @@ pub(super) enum Part {
     State = 1,
 }
 
+impl Part {
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Replica => "replica",
+            Self::State => "state",
+        }
+    }
+}
+
 /// When a machine has its turn.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Turn {
@@ -62,6 +73,11 @@ pub(super) struct Turn {
     pub(super) busy_until: u64,
     /// The world's instant of the earliest timer under way; 0 if none is.
     pub(super) armed: u64,
+    /// The machine is being fed or drained.
+    pub(super) is_running: bool,
+    /// The world's instant of the last turn.
+    pub(super) last_at: u64,
+    pub(super) spin: Spin,
 }
 
 /// The machines of a member that is up.
@@ -76,12 +92,11 @@ pub(super) struct Node<F: Factory> {
     pub(super) config: Config,
     pub(super) machines: Option<Machines<F>>,
     pub(super) boot: u64,
-    pub(super) is_in_turn: bool,
     pub(super) clock: Clock,
     pub(super) disk: Disk,
     pub(super) rng: Rng,
-    pub(super) replica_inbox: VecDeque<ReplicaInput>,
-    pub(super) state_inbox: VecDeque<StateInput>,
+    pub(super) replica_inbox: Inbox<ReplicaInput>,
+    pub(super) state_inbox: Inbox<StateInput>,
     pub(super) turns: [Turn; 2],
     /// End of the last of its pauses, which may overlap.
     pub(super) paused_until: u64,
@@ -141,12 +156,11 @@ impl<F: Factory> Node<F> {
             config,
             machines: None,
             boot: 0,
-            is_in_turn: false,
             clock,
             disk,
             rng,
-            replica_inbox: VecDeque::new(),
-            state_inbox: VecDeque::new(),
+            replica_inbox: Inbox::default(),
+            state_inbox: Inbox::default(),
             turns: [Turn::default(); 2],
             paused_until: 0,
             lag: (0, 0),
@@ -291,13 +305,43 @@ impl<F: Factory> Node<F> {
         Directory { config: self.config.clone(), store: self.disk.store.snapshot() }
     }
 
-    pub(super) fn is_quiet(&self) -> bool {
-        self.is_up() && !self.is_in_turn && self.replica_inbox.is_empty() && self.state_inbox.is_empty() && self.disk.log.is_idle() && self.disk.store.is_idle()
-    }
-
     /// Whether it runs.
     pub(super) fn is_up(&self) -> bool {
         self.machines.is_some()
+    }
+
+    /// Whether it runs, and has nothing under way: no turn, no input, and no write to its disk.
+    pub(super) fn is_quiet(&self) -> bool {
+        self.is_up()
+            && self.turns.iter().all(|turn| !turn.is_running && !turn.is_due)
+            && self.replica_inbox.is_empty()
+            && self.state_inbox.is_empty()
+            && self.disk.log.is_idle()
+            && self.disk.store.is_idle()
+    }
+
+    /// Number of inputs that a machine can take now.
+    pub(super) fn ready_inputs(&self, part: Part) -> usize {
+        match part {
+            Part::Replica => self.replica_inbox.ready(),
+            Part::State => self.state_inbox.ready(),
+        }
+    }
+
+    /// The next timer of a machine.
+    pub(super) fn timer(&self, part: Part) -> Option<Wake> {
+        let machines = self.machines.as_ref()?;
+        match part {
+            Part::Replica => machines.replica.poll_timeout(),
+            Part::State => machines.state.poll_timeout(),
+        }
+    }
+
+    /// The most steps that a machine needs for its watchers that are behind. Each step takes one of
+    /// them at least one revision further.
+    pub(super) fn catch_up_steps(&self, part: Part) -> u64 {
+        let Some(view) = self.view.as_ref().filter(|_| part == Part::State) else { return 0 };
+        view.facts().watchers_behind as u64 * view.kv().revision().get().unsigned_abs()
     }
 
     /// Opens both machines on what the disk holds. Returns what was found.
@@ -335,6 +379,7 @@ impl<F: Factory> Node<F> {
         let replay = setup.contains(&Setup::Recorded {}).then(replay).transpose();
         self.machines =
             Some(Machines { replica, state, replay: replay.map_err(StorageFault::new)? });
+        self.turns.iter_mut().for_each(|turn| turn.last_at = now);
         self.disk.stored = stored.index;
         Ok((log, stored))
     }

@@ -13,9 +13,10 @@ use quorate_core::storage::EntryKind;
 use quorate_proto::peer::PeerMessage;
 use quorate_proto::raftpb::{self, MessageType};
 
+use super::aim::Moment;
 use super::client::ToClient;
 use super::disk::{DiskAction, DiskOperation};
-use super::driver::{Event, MILLISECOND, Phase, World};
+use super::driver::{Event, MILLISECOND, Phase, SECOND, World};
 use super::factory::Factory;
 use super::losses::DAMAGE;
 use super::observe::{CallId, Observation, Observer, Outcome, Sent, Stop, Verdict};
@@ -138,6 +139,7 @@ impl<F: Factory, O: Observer> World<F, O> {
                 self.nodes[node].applied = (index, digest);
                 self.tell(&Observation::Applied { member, index, digest });
             }
+            ToReplica::WantSnapshot => self.aim(member, Moment::NeedsRepair),
             _ => {}
         }
         self.give_replica(node, ReplicaInput::FromState(message));
@@ -193,7 +195,14 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     pub(super) fn complete_on_disk(&mut self, node: usize, operation: DiskOperation) {
         let (member, now) = (self.nodes[node].id(), self.now());
-        let actions = self.nodes[node].disk.complete(member, now, operation);
+        let disk = &mut self.nodes[node].disk;
+        let mut actions = disk.complete(member, now, operation);
+        // Production also syncs a store that is idle, or that has much to lose. Frequent syncs
+        // would leave a crash nothing to lose.
+        let order = &mut self.orders[node];
+        if operation == DiskOperation::StoreWrite && order.departs() && order.rng.below(16) == 0 {
+            actions.extend(disk.begin(DiskOperation::StoreSync, now));
+        }
         self.act_for_disk(node, actions);
     }
 
@@ -205,11 +214,21 @@ impl<F: Factory, O: Observer> World<F, O> {
                 DiskAction::ToState(input) => self.give_state(node, input),
                 DiskAction::Complete(operation, at) => {
                     let event = Event::Disk(node, self.nodes[node].boot, operation);
+                    let at = self.orders[node].delay(at, longest_wait(operation));
                     self.queue.push(at, Class::Disk, event);
                 }
                 DiskAction::Halt(what, rest) => self.crash(node, rest, Stop::Halt(what)),
                 DiskAction::Object(oracle, what) => self.object(Verdict::Correctness, oracle, what),
             }
         }
+    }
+}
+
+/// The time for which production's threads let work for the disk wait, to gather more of it.
+const fn longest_wait(operation: DiskOperation) -> u64 {
+    match operation {
+        DiskOperation::LogSync => MILLISECOND,
+        DiskOperation::StoreWrite => 20 * MILLISECOND,
+        DiskOperation::StoreSync => SECOND,
     }
 }

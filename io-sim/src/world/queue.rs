@@ -34,15 +34,19 @@ struct Key {
 /// The queue.
 pub struct Queue<E> {
     heap: BinaryHeap<Reverse<Key>>,
-    slab: Vec<Option<E>>,
+    /// Each event, with the depth at which it was scheduled.
+    slab: Vec<Option<(E, u64)>>,
     free: Vec<u32>,
     sequence: u64,
     now: u64,
+    /// Number of turns that have led to the present one. Events inherit it.
+    pub(super) depth: u64,
 }
 
 impl<E> Default for Queue<E> {
     fn default() -> Self {
-        Self { heap: BinaryHeap::new(), slab: Vec::new(), free: Vec::new(), sequence: 0, now: 0 }
+        let (heap, slab, free) = Default::default();
+        Self { heap, slab, free, sequence: 0, now: 0, depth: 0 }
     }
 }
 
@@ -66,11 +70,11 @@ impl<E> Queue<E> {
     pub fn push(&mut self, at: u64, class: Class, event: E) {
         let slot = match self.free.pop() {
             Some(slot) => {
-                self.slab[slot as usize] = Some(event);
+                self.slab[slot as usize] = Some((event, self.depth));
                 slot
             }
             None => {
-                self.slab.push(Some(event));
+                self.slab.push(Some((event, self.depth)));
                 self.slab.len() as u32 - 1
             }
         };
@@ -87,7 +91,9 @@ impl<E> Queue<E> {
         let Reverse(key) = self.heap.pop()?;
         self.now = key.at;
         self.free.push(key.slot);
-        self.slab[key.slot as usize].take()
+        let (event, depth) = self.slab[key.slot as usize].take()?;
+        self.depth = depth;
+        Some(event)
     }
 }
 

@@ -1,7 +1,11 @@
 //! Drives the machines that decide who a member is and whom it reaches, as production does: `Start`
 //! before the member opens, `HistoryCheck` and the address book while it runs.
 //!
-//! A question is answered at once by the process at its URL, unless the link is cut.
+//! ```text
+//!   Ask --latency--> the process at that URL, as it is then --latency--> Answered
+//! ```
+//!
+//! A question over a link that is cut fails at once, or by a timeout.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,18 +20,33 @@ use quorate_core::start::{
     HistoryOutput, Opened, Question, Start, StartInput, StartOutput, StartRefusal,
 };
 use quorate_core::storage::LogContents;
-use quorate_core::time::Wake;
+use quorate_core::time::{Time, Wake};
 use quorate_core::{Machine, View};
 use quorate_proto::etcdserverpb as pb;
 
-use super::driver::{Event, MILLISECOND, World};
+use super::driver::{Event, MILLISECOND, SECOND, World};
 use super::factory::Factory;
 use super::network::Place;
 use super::observe::{Observer, Verdict};
 use super::queue::Class;
+use super::spin::Spin;
 
 /// Time after which a supervisor starts a process again that has refused.
 const RESTART: u64 = 200 * MILLISECOND;
+/// Time after which production gives a question up.
+const ANSWER_MAX: u64 = 2 * SECOND;
+/// Time after which production connects again.
+const DIAL_INTERVAL: u64 = 500 * MILLISECOND;
+
+/// A message that a member's `Start` or `HistoryCheck` sends or gets.
+pub(super) enum Exchange {
+    /// Its question arrives at this URL.
+    Question(String),
+    /// The outcome of that question returns.
+    Answer(String, Result<Answer, String>),
+    /// The machine of this number connects to it.
+    Greeting(usize),
+}
 
 /// What a machine knows of itself and of its peers.
 pub(super) struct Identity {
@@ -45,6 +64,9 @@ pub(super) struct Identity {
     greeted: BTreeSet<usize>,
     /// The instant of the next turn that is on its way; 0 if none is.
     armed: u64,
+    /// Number of the machines of either kind that have ended. Their answers reach no later one.
+    run: u64,
+    spin: Spin,
 }
 
 impl Identity {
@@ -63,6 +85,8 @@ impl Identity {
             check: None,
             greeted: BTreeSet::new(),
             armed: 0,
+            run: 0,
+            spin: Spin::default(),
         }
     }
 
@@ -75,6 +99,7 @@ impl Identity {
     pub(super) fn end(&mut self) {
         (self.start, self.check, self.armed) = (None, None, 0);
         self.greeted.clear();
+        self.run += 1;
     }
 
     /// Whether that peer's messages are taken.
@@ -109,8 +134,13 @@ impl<F: Factory, O: Observer> World<F, O> {
         let log = BlankLog { cluster: *cluster, member: *id, is_first: identity.is_first_log };
         let log = identity.has_log.then_some(log);
         identity.start = Some(Start::new(identity.flags.clone(), log, member.clock.local(now)));
-        self.hear_greetings(node);
-        // After others that start at this instant.
+        let may_mislead = member.has_lost_disk && identity.flags.is_new;
+        // Wrong flags are used only if connections already wait at the port: see `mistakes`.
+        for from in 0..self.nodes.len() {
+            if may_mislead && self.dials(from, node) {
+                self.greet(node, from);
+            }
+        }
         self.queue.push(now, Class::Machine, Event::Identify(node));
     }
 
@@ -123,34 +153,38 @@ impl<F: Factory, O: Observer> World<F, O> {
         if self.nodes[node].identity.armed <= self.now() {
             self.nodes[node].identity.armed = 0;
         }
-        match self.nodes[node].identity.is_starting() {
-            true => self.turn_start(node),
-            false => self.turn_check(node, None),
+        if self.nodes[node].identity.is_starting() {
+            self.await_greetings(node);
+            self.turn_start(node, None);
+        } else {
+            self.turn_check(node, None);
         }
     }
 
-    fn turn_start(&mut self, node: usize) {
-        self.hear_greetings(node);
+    /// Gives `Start` an input, and executes its outputs.
+    fn turn_start(&mut self, node: usize, input: Option<StartInput>) {
+        self.begin_step(node);
         let now = self.nodes[node].clock.local(self.now());
         let Some(mut start) = self.nodes[node].identity.start.take() else { return };
+        input.into_iter().for_each(|input| start.handle(now, input));
         start.handle_timeout(now);
-        while let Some(output) = start.poll_output() {
+        while let Some(output) = start.poll_output()
+            && self.nodes[node].identity.spin.count_output()
+        {
             match output {
-                StartOutput::Ask(Question { url, .. }) => {
-                    let outcome = self.ask(node, &url);
-                    start.handle(now, StartInput::Answered { url, outcome });
-                }
+                StartOutput::Ask(Question { url, .. }) => self.ask(node, url),
                 StartOutput::Warn(text) => self.note(Some(node), || format!("= {text}")),
                 StartOutput::Decided(_) if self.nodes[node].is_lost => return,
                 StartOutput::Decided(outcome) => return self.follow_decision(node, outcome),
             }
         }
-        self.arm_identify(node, start.poll_timeout());
+        self.arm_identify(node, "start", now, start.poll_timeout());
         self.nodes[node].identity.start = Some(start);
     }
 
     fn follow_decision(&mut self, node: usize, outcome: Result<Decision, StartRefusal>) {
         let member = &mut self.nodes[node];
+        member.identity.end();
         let (id, cluster) = (member.id(), member.config.cluster);
         match outcome {
             Ok(decision) if decision.cluster != cluster => {
@@ -193,7 +227,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         let peers = if known.is_empty() { member.identity.flags.peers.clone() } else { known };
         let opened = Opened::of(&member.config, log, member.restored_history(), peers);
         member.identity.check = Some(HistoryCheck::new(opened, member.clock.local(now)));
-        self.hear_greetings(node);
+        self.await_greetings(node);
         self.connect_anew(node);
         self.turn_check(node, None);
     }
@@ -217,17 +251,17 @@ impl<F: Factory, O: Observer> World<F, O> {
     pub(super) fn turn_check(&mut self, node: usize, input: Option<HistoryInput>) {
         let now = self.nodes[node].clock.local(self.now());
         let Some(mut check) = self.nodes[node].identity.check.take() else { return };
+        self.begin_step(node);
         if let Some(view) = &self.nodes[node].view {
             check.observe(Arc::clone(view.facts()));
         }
         input.into_iter().for_each(|input| check.handle(now, input));
         check.handle_timeout(now);
-        while let Some(output) = check.poll_output() {
+        while let Some(output) = check.poll_output()
+            && self.nodes[node].identity.spin.count_output()
+        {
             match output {
-                HistoryOutput::Ask(Question { url, .. }) => {
-                    let outcome = self.ask(node, &url);
-                    check.handle(now, HistoryInput::Answered { url, outcome });
-                }
+                HistoryOutput::Ask(Question { url, .. }) => self.ask(node, url),
                 HistoryOutput::NeverServed { is_certain } => {
                     self.nodes[node].identity.is_first_log |= is_certain;
                     self.give_replica(node, ReplicaInput::NeverServed);
@@ -237,7 +271,7 @@ impl<F: Factory, O: Observer> World<F, O> {
                 HistoryOutput::Stop { advice, .. } => return self.follow_advice(node, &advice),
             }
         }
-        self.arm_identify(node, check.poll_timeout());
+        self.arm_identify(node, "history check", now, check.poll_timeout());
         self.nodes[node].identity.check = Some(check);
     }
 
@@ -252,7 +286,11 @@ impl<F: Factory, O: Observer> World<F, O> {
         is_admitted
     }
 
-    fn arm_identify(&mut self, node: usize, wake: Option<Wake>) {
+    /// Ends the turn of a machine, and schedules its timer.
+    fn arm_identify(&mut self, node: usize, machine: &str, local: Time, wake: Option<Wake>) {
+        if let Some(how) = self.nodes[node].identity.spin.end_turn(local, wake, 0) {
+            return self.object_to_spin(node, machine, &how);
+        }
         let Some(wake) = wake else { return };
         let at = self.nodes[node].clock.world(wake.at).max(self.now() + 1);
         let armed = &mut self.nodes[node].identity.armed;
@@ -276,11 +314,67 @@ impl<F: Factory, O: Observer> World<F, O> {
             && from_node.identity.routes_to(at_node.id(), &at_node.identity)
     }
 
-    fn hear_greetings(&mut self, node: usize) {
+    /// The members that dial a machine get through, each with its next attempt.
+    fn await_greetings(&mut self, node: usize) {
         for from in 0..self.nodes.len() {
             if self.dials(from, node) {
-                self.greet(node, from);
+                let at = self.arrival_time(node, Some(from), DIAL_INTERVAL);
+                self.schedule_exchange(node, at, Exchange::Greeting(from));
             }
+        }
+    }
+
+    /// The time at which a message between a member and a machine arrives. Now and then it is up
+    /// to `longest` late.
+    fn arrival_time(&mut self, node: usize, other: Option<usize>, longest: u64) -> u64 {
+        let (a, b) = (Place::Member(node), Place::Member(other.unwrap_or(node)));
+        let (latency, order) = (self.network.latency(a, b), &mut self.orders[node]);
+        let at = self.queue.now() + order.rng.between(latency, 2 * latency);
+        order.delay(at, longest)
+    }
+
+    fn schedule_exchange(&mut self, node: usize, at: u64, exchange: Exchange) {
+        let event = Event::Exchange(node, self.nodes[node].identity.run, Box::new(exchange));
+        self.queue.push(at, Class::Network, event);
+    }
+
+    /// The machine to which a URL leads.
+    fn machine_with(&self, url: &String) -> Option<usize> {
+        self.nodes.iter().position(|it| it.identity.urls.contains(url))
+    }
+
+    fn ask(&mut self, node: usize, url: String) {
+        let at = self.arrival_time(node, self.machine_with(&url), ANSWER_MAX / 2);
+        self.schedule_exchange(node, at, Exchange::Question(url));
+    }
+
+    /// A message of a member's `Start` or `HistoryCheck` arrives, or one for it.
+    pub(super) fn exchange(&mut self, node: usize, run: u64, exchange: Exchange) {
+        let is_starting = self.nodes[node].identity.is_starting();
+        match exchange {
+            _ if run != self.nodes[node].identity.run => {}
+            // No program could notice the wrong flags any more, so the operator does not use them.
+            Exchange::Question(_) if is_starting && !self.may_start_blank(node) => {
+                self.nodes[node].identity.end();
+                self.start_after(node, RESTART);
+            }
+            Exchange::Question(url) => {
+                let (other, outcome) = (self.machine_with(&url), self.answer_question(node, &url));
+                let mut at = self.arrival_time(node, other, ANSWER_MAX / 2);
+                let is_cut = other.is_some_and(|other| !self.is_linked(node, other));
+                if is_cut && self.orders[node].rng.below(2) == 0 {
+                    at = self.orders[node].end_of(at, ANSWER_MAX);
+                }
+                self.schedule_exchange(node, at, Exchange::Answer(url, outcome));
+            }
+            Exchange::Answer(url, outcome) if is_starting => {
+                self.turn_start(node, Some(StartInput::Answered { url, outcome }));
+            }
+            Exchange::Answer(url, outcome) => {
+                self.turn_check(node, Some(HistoryInput::Answered { url, outcome }));
+            }
+            Exchange::Greeting(from) if self.dials(from, node) => self.greet(node, from),
+            Exchange::Greeting(_) => {}
         }
     }
 
@@ -315,8 +409,8 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// The answer of the process at that URL.
-    fn ask(&self, node: usize, url: &String) -> Result<Answer, String> {
-        let at = self.nodes.iter().position(|it| it.identity.urls.contains(url));
+    fn answer_question(&self, node: usize, url: &String) -> Result<Answer, String> {
+        let at = self.machine_with(url);
         let other = at.filter(|at| self.is_linked(node, *at)).map(|at| &self.nodes[at]);
         let other = other.filter(|it| it.is_up() || it.identity.is_starting());
         let other = other.ok_or_else(|| String::from("no connection"))?;

@@ -4,10 +4,10 @@ use quorate_core::ids::MemberId;
 use quorate_core::time::Time;
 
 use super::observe::{CallId, Observation, Observer, Outcome, Verdict, Violation};
-use super::plan::{Fault, TimedFault};
+use super::plan::{Fault, Setup, TimedFault};
 use super::run::Report;
 use super::toy::{Planted, ToyFactory};
-use super::{Plan, Shape, Wanted, find_divergence, run};
+use super::{Plan, Schedule, Shape, Wanted, find_divergence, run};
 
 const SHAPE: Shape = Shape { seconds: 20, rate: 60, snapshot_count: 50, ..Shape::R3 };
 
@@ -114,6 +114,20 @@ fn the_toy_survives_every_fault_and_each_run_is_the_same_twice() {
     }
     assert!(installed > 0, "snapshots were installed");
     assert!(frames > 1_000, "{frames}");
+}
+
+#[test]
+fn reordered_inputs_give_another_run_that_is_the_same_twice() {
+    let run_with = |setup: &[Setup]| {
+        let schedule = Schedule::new(Plan::calm(1, Shape { seconds: 5, ..SHAPE }), setup.to_vec());
+        let toy = ToyFactory(Planted::Nothing);
+        let report = schedule.run(toy, EventCounter::default(), Wanted::default());
+        assert_eq!(report.violation, None);
+        report.recording.hash
+    };
+    let reorder = [Setup::Reorder { chance: 1 << 30, rest: 200_000_000 }];
+    assert_eq!(run_with(&reorder), run_with(&reorder));
+    assert_ne!(run_with(&reorder), run_with(&[]));
 }
 
 #[test]

@@ -1,20 +1,16 @@
 //! The rules of a member's turns, which both simulators follow.
 
-use std::collections::VecDeque;
-
 use quorate_core::ids::LogIndex;
 use quorate_core::member::{ReplicaInput, ToReplica};
 
-/// Maximum number of inputs a state machine takes in one turn.
+/// Maximum number of inputs a state machine usually takes in one turn.
 pub(crate) const TURN_INPUTS_MAX: usize = 32;
 /// Maximum number of peers' messages in a member's inbox; more are lost.
 const INBOX_MAX: usize = 8_192;
 
-/// Adds an input to a replica's inbox, unless it is a message and the inbox is full.
-pub(crate) fn enqueue(inbox: &mut VecDeque<ReplicaInput>, input: ReplicaInput) {
-    if inbox.len() < INBOX_MAX || !matches!(input, ReplicaInput::Peer { .. }) {
-        inbox.push_back(input);
-    }
+/// Whether a replica's inbox with so many inputs takes one more: a full one loses messages.
+pub(crate) fn has_room(waiting: usize, input: &ReplicaInput) -> bool {
+    waiting < INBOX_MAX || !matches!(input, ReplicaInput::Peer { .. })
 }
 
 /// A power failure between two outputs.

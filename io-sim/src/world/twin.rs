@@ -160,7 +160,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
         let Some(machines) = member.machines.take_if(is_settled) else { return };
         self.twins.opened += 1;
-        self.current = node;
+        self.begin_step(node);
         self.count_fired("twin");
         if let Err(what) = self.try_twin(node, machines, rng) {
             let what = format!("member {} and its twin differ {what}", self.nodes[node].id());

@@ -58,6 +58,12 @@ pub(super) struct Chosen {
 }
 
 impl Chosen {
+    /// The seed, or else the schedule's file, in words.
+    pub(super) fn name(&self) -> String {
+        let file = || self.schedule.clone().unwrap_or_default().display().to_string();
+        self.seed.map_or_else(file, |seed| format!("seed {seed}"))
+    }
+
     /// The name of a page about the schedule: that of its file, or else of its seed.
     pub(super) fn page_name(&self) -> PathBuf {
         let stem = self.schedule.as_ref().and_then(|path| path.file_stem());

@@ -17,7 +17,8 @@ use super::each_minute::EachMinute;
 use super::failures::{Failures, Group};
 use super::parallel::{lock, run_until};
 use super::reports::{Case, Result as Outcome};
-use super::{invocation, say};
+use super::watchdog::{self, Usage, watch};
+use super::{invocation, say, say_error};
 use quorate_sim_tests::failure::{Failure, Found, check_schedule, observe_schedule};
 use quorate_sim_tests::mutation::{Rarities, WithProbes, mutate};
 use quorate_sim_tests::scenario::Scenario;
@@ -200,8 +201,16 @@ pub(super) fn run<S: Scenario>(args: &RunArgs) -> Result<Found, std::io::Error> 
     let (began, began_cpu) = (Instant::now(), cpu_time());
     let each_minute = EachMinute::start();
     let is_in_time = |_: &u64| args.minutes.is_none_or(|it| began.elapsed().as_secs() < 60 * it);
+    let stuck = |failure, mutation| {
+        bar.finish_and_clear();
+        let mut sum = lock(&sum);
+        sum.seeds += 1;
+        sum.failures.add(failure, mutation);
+        let _ = report::<S>(args, &sum, began.elapsed()).map_err(|it| say_error(&it.to_string()));
+    };
     run_until(args.jobs, seeds.take_while(is_in_time), |seed| {
-        let failed = explore::<S>(args, seed, &sum);
+        let work = || explore::<S>(args, seed, &sum, &stuck);
+        let failed = watch(format!("seed {seed}"), work, |failure, _| stuck(failure, None));
         bar.inc(1);
         if bar.is_hidden() {
             each_minute.say(|| progress_line(&lock(&sum), total));
@@ -215,7 +224,12 @@ pub(super) fn run<S: Scenario>(args: &RunArgs) -> Result<Found, std::io::Error> 
     };
     let sum = lock(&sum);
     sum.say(cpu);
-    let outcome = sum.outcome::<S>(args, began.elapsed())?;
+    report::<S>(args, &sum, began.elapsed())
+}
+
+/// Prints the failures, and writes the files for other programs.
+fn report<S: Scenario>(args: &RunArgs, sum: &Sum, wall: Duration) -> std::io::Result<Found> {
+    let outcome = sum.outcome::<S>(args, wall)?;
     for (path, text) in [(&args.junit, outcome.junit()), (&args.json, outcome.json())] {
         if let Some(path) = path {
             std::fs::write(path, text)?;
@@ -229,11 +243,15 @@ impl Sum {
     /// The result for people and other programs. Runs the first seed of each failure once more to
     /// record what led to it.
     fn outcome<S: Scenario>(&self, args: &RunArgs, wall: Duration) -> std::io::Result<Outcome<'_>> {
-        let cases = self.failures.in_order().into_iter().map(|(signature, group)| {
+        let groups = self.failures.in_order();
+        // A thread that is stuck may still be filling the memory, so the process must end soon.
+        let is_stuck = groups.iter().any(|(_, group)| group.first.oracle == watchdog::ORACLE);
+        let cases = groups.into_iter().map(|(signature, group)| {
             let Failure { seed, found, text, .. } = &group.first;
             let (schedule, command) = args.keep::<S>(group)?;
             let summary = match found {
                 Found::Difference => String::new(),
+                _ if is_stuck => String::new(),
                 _ => {
                     let summary = observe_schedule::<S>(&schedule, 0).summary(&schedule.plan);
                     summary.map_or_else(String::new, |it| it.to_string())
@@ -283,7 +301,12 @@ fn progress_line(sum: &Sum, total: Option<u64>) -> String {
 }
 
 /// Runs a seed and its mutations. Returns whether one has a failure that is not known.
-fn explore<S: Scenario>(args: &RunArgs, seed: u64, sum: &Mutex<Sum>) -> bool {
+fn explore<S: Scenario>(
+    args: &RunArgs,
+    seed: u64,
+    sum: &Mutex<Sum>,
+    stuck: &impl Fn(Failure, Option<Schedule>),
+) -> bool {
     // Each shard repeats the same share of its seeds.
     let once = args.once || seed / args.shard.1 % args.repeat_every != 0;
     let schedule = args.sizes.draw::<S>(seed);
@@ -295,7 +318,9 @@ fn explore<S: Scenario>(args: &RunArgs, seed: u64, sum: &Mutex<Sum>) -> bool {
     let Some(moment) = lock(sum).rarities.add(&report.observer.0) else { return false };
     for number in 0..args.mutations {
         let mutation = mutate(&schedule, moment, number);
-        let (_, failure) = check_schedule::<WithProbes<S>>(&mutation, true, 0);
+        let work = || check_schedule::<WithProbes<S>>(&mutation, true, 0).1;
+        let name = format!("mutation {number} of seed {seed}");
+        let failure = watch(name, work, |failure, _| stuck(failure, Some(mutation.clone())));
         lock(sum).mutations += 1;
         if let Some(failure) = failure {
             return lock(sum).failures.add(failure, Some(mutation));
@@ -321,12 +346,9 @@ fn progress(seeds: Option<u64>) -> ProgressBar {
     }
 }
 
-/// CPU time of this process, from `/proc/self/stat`, which counts in ticks of 10 ms.
+/// CPU time of this process.
 fn cpu_time() -> Option<Duration> {
-    let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
-    let fields: Vec<_> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-    let ticks = fields.get(11)?.parse::<u64>().ok()? + fields.get(12)?.parse::<u64>().ok()?;
-    Some(Duration::from_millis(10 * ticks))
+    Some(Usage::read(&std::fs::File::open("/proc/self/stat").ok()?)?.time)
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use super::chosen::Sizes;
 use super::each_minute::EachMinute;
 use super::explore::parse_shard;
 use super::parallel::{lock, run_until};
+use super::watchdog::{say_failure, watch};
 use super::{say, say_error};
 
 #[derive(Debug, Args)]
@@ -82,7 +83,7 @@ pub(super) fn search<S: Scenario>(args: &SearchArgs) -> Result<Found, io::Error>
     let each_minute = EachMinute::start();
     let failures = Mutex::new(Vec::new());
     run_until(args.jobs, seeds.iter().enumerate(), |(done, &seed)| {
-        let failure = run::<S>(seed);
+        let failure = watch(format!("seed {seed}"), || run::<S>(seed), say_failure);
         each_minute.say(|| format!("{}: {done} of {} seeds", args.bug, seeds.len()));
         failure.map(|failure| lock(&failures).push(failure)).is_some()
     });

@@ -5,6 +5,7 @@
 //! answer, 2 invalid arguments, 3 something did not happen in time, 4 a panic, 5 two runs of one
 //! seed differ.
 
+mod checker;
 mod chosen;
 mod columns;
 mod coverage;
@@ -25,6 +26,7 @@ mod replay;
 mod reports;
 mod show;
 mod shrink;
+mod watchdog;
 
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -33,6 +35,7 @@ use clap::{Parser, Subcommand};
 
 use quorate_sim_tests::failure::{Found, remember_panics};
 use quorate_sim_tests::scenario::Scenario;
+use watchdog::{say_failure, watch};
 
 /// Shown below the commands.
 const EXIT_CODES: &str = "\
@@ -68,6 +71,9 @@ enum Command {
     Replay(replay::ReplayArgs),
     /// Reduce a failing seed or schedule to a small one, save it, and print a test for it.
     Shrink(shrink::ShrinkArgs),
+    /// Run the schedules of the standard input, for `shrink`.
+    #[command(hide = true)]
+    Check,
     /// Draw one run or recording as an HTML timeline.
     Show(show::ShowArgs),
     /// Try every order of a few members' inputs, within bounds.
@@ -100,11 +106,14 @@ pub(crate) fn main<S: Scenario>() -> ExitCode {
     let Cli { planted, command } = Cli::parse();
     let found = planted::enable(planted).and_then(|()| match command {
         Command::Run(args) => explore::run::<S>(&args),
-        Command::Replay(args) => replay::replay::<S>(&args),
+        Command::Replay(args) => {
+            watch(args.chosen.name(), || replay::replay::<S>(&args), say_failure)
+        }
         Command::Shrink(args) => shrink::shrink::<S>(&args),
-        Command::Show(args) => show::show::<S>(&args),
+        Command::Check => checker::serve::<S>(),
+        Command::Show(args) => watch(args.chosen.name(), || show::show::<S>(&args), say_failure),
         Command::Orders(args) => Ok(orders::search_all(&args)),
-        Command::Coverage(args) => coverage::list(&args),
+        Command::Coverage(args) => watch("coverage".into(), || coverage::list(&args), say_failure),
         Command::Planted(args) => planted::find_all(&args),
         Command::Mutants(args) => mutants::measure(&args),
         #[cfg(planted)]

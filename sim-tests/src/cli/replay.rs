@@ -17,7 +17,7 @@ use quorate_sim_tests::scenario::Scenario;
 #[command(mut_arg("seed", |seed| seed.required_unless_present("recording")))]
 pub(super) struct ReplayArgs {
     #[command(flatten)]
-    chosen: Chosen,
+    pub(super) chosen: Chosen,
     #[command(flatten)]
     recording: RecordingArgs,
     /// Print the last lines of the trace up to the failure, one column per member.

@@ -16,7 +16,7 @@ use super::say;
 #[command(mut_arg("seed", |seed| seed.required_unless_present("recording")))]
 pub(super) struct ShowArgs {
     #[command(flatten)]
-    chosen: Chosen,
+    pub(super) chosen: Chosen,
     #[command(flatten)]
     recording: RecordingArgs,
     /// HTML file to write; if not given, `seed_N.html`, the schedule's name with `.html`, or

@@ -7,10 +7,11 @@ use std::time::Instant;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use quorate_io_sim::world::Schedule;
-use quorate_sim_tests::failure::{Failure, Found, check_schedule, observe_schedule};
+use quorate_sim_tests::failure::{Failure, Found, observe_schedule};
 use quorate_sim_tests::scenario::Scenario;
 use quorate_sim_tests::shrink::shrink_schedule;
 
+use super::checker::{Checker, ends_process};
 use super::chosen::Chosen;
 use super::each_minute::EachMinute;
 use super::{invocation, planted, say, say_error};
@@ -34,7 +35,8 @@ pub(super) struct ShrinkArgs {
 /// Shrinks the plan, saves the schedule and prints a test. Returns the original kind of failure.
 pub(super) fn shrink<S: Scenario>(args: &ShrinkArgs) -> Result<Found, io::Error> {
     let schedule = args.chosen.load::<S>()?;
-    let Some(first) = check_schedule::<S>(&schedule, false, 0).1 else {
+    let mut checker = Checker::default();
+    let Some((first, _)) = checker.check(&schedule, false)? else {
         say(&format!("seed {} does not fail: nothing to shrink", schedule.plan.seed));
         return Ok(Found::Nothing);
     };
@@ -42,21 +44,22 @@ pub(super) fn shrink<S: Scenario>(args: &ShrinkArgs) -> Result<Found, io::Error>
     let bar = progress(args.runs);
     let began = Instant::now();
     let each_minute = EachMinute::start();
-    let mut last = first.clone();
+    let (mut last, mut error) = (first.clone(), Ok(()));
     let mut fails = |smaller: &Schedule| {
         bar.inc(1);
         if bar.is_hidden() {
             each_minute
                 .say(|| format!("{} of {} runs: {}", bar.position(), args.runs, bar.message()));
         }
-        let (report, failure) = check_schedule::<S>(smaller, !differs, 0);
-        let failure = failure.filter(|failure| failure.resembles(&first))?;
+        let checked = checker.check(smaller, !differs).map_err(|it| error = Err(it)).ok()?;
+        let (failure, ended_at) = checked.filter(|(failure, _)| failure.resembles(&first))?;
         bar.set_message(sizes(smaller));
         last = failure;
-        Some(last.at().unwrap_or(report.ended_at))
+        Some(last.at().unwrap_or(ended_at))
     };
     let shrunk = shrink_schedule(schedule.clone(), args.runs, &mut fails);
     bar.finish_and_clear();
+    error?;
     let Some((shrunk, setup)) = shrunk else {
         say_error(
             "the failure did not recur; `replay` runs the plan twice and compares the traces",
@@ -69,7 +72,9 @@ pub(super) fn shrink<S: Scenario>(args: &ShrinkArgs) -> Result<Found, io::Error>
     say(&format!("after   {}", sizes(&small)));
     say(&format!("runs    {}, {seconds} s", shrunk.runs));
     say(&format!("seed {}: {}", first.seed, last.text));
-    if let Some(summary) = observe_schedule::<S>(&small, 0).summary(&small.plan) {
+    if !ends_process(&last)
+        && let Some(summary) = observe_schedule::<S>(&small, 0).summary(&small.plan)
+    {
         say(&summary.to_string());
     }
     let path = keep(args, &small, &Failure { seed: first.seed, ..last.clone() })?;

@@ -39,6 +39,9 @@ fn phrase(setup: &Setup) -> String {
         Setup::StandsFirst { node } => format!("member {} stands first", node.saturating_add(1)),
         Setup::RoundRobin {} => "lease clients call the members in turn".into(),
         Setup::LearnersServeWatches {} => "learners serve watches".into(),
+        Setup::Reorder { rest, .. } => {
+            format!("inputs of a member overtake each other by up to {} ms", rest / 1_000_000)
+        }
         Setup::Backup { retention, .. } => format!("a backup keeps {retention} s"),
         Setup::BucketFaults { .. } => "requests to the bucket go wrong".into(),
         Setup::BucketOutage { from, rest } => {

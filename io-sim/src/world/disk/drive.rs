@@ -136,7 +136,7 @@ impl Disk {
     }
 
     /// Begins an operation, if it has work and none of its kind is under way.
-    fn begin(&mut self, operation: DiskOperation, now: u64) -> Option<DiskAction> {
+    pub(crate) fn begin(&mut self, operation: DiskOperation, now: u64) -> Option<DiskAction> {
         let Self { log, store, pace, .. } = self;
         let at = match operation {
             DiskOperation::LogSync if log.begin() => pace.synced_at(now, Medium::Log),

@@ -84,6 +84,11 @@ impl Log {
         true
     }
 
+    /// Whether every batch is synced.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.last.written == self.last.reported
+    }
+
     /// Completes the current sync.
     pub fn complete(&mut self) -> Option<Completed> {
         let (number, upto) = self.last.under_way.take()?;
@@ -139,10 +144,6 @@ impl Log {
     /// The position at which the log begins.
     pub fn beginning(&self) -> SnapshotMetadata {
         self.durable.snapshots.first().cloned().unwrap_or_default()
-    }
-
-    pub(crate) fn is_idle(&self) -> bool {
-        self.last.written == self.last.reported
     }
 
     /// Like [`load`](Self::load), from a copy.

@@ -104,6 +104,11 @@ impl Store {
         Some(last)
     }
 
+    /// Whether every batch is executed, and no sync is running.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.queue.is_empty() && self.syncing.is_none()
+    }
+
     /// Whether a sync was requested and has not begun.
     pub fn owes_sync(&self) -> bool {
         self.syncing.is_none() && self.unsynced.iter().any(|batch| batch.sync)
@@ -152,10 +157,6 @@ impl Store {
     pub(crate) fn alter(&mut self, row: Write) {
         self.durable.apply(&[row]);
         self.content = self.durable.clone();
-    }
-
-    pub(crate) fn is_idle(&self) -> bool {
-        self.queue.is_empty() && self.syncing.is_none()
     }
 
     /// Whether rows are missing.

@@ -199,6 +199,13 @@ worded_enum! {
         UncheckedReconfig "unchecked-reconfig" {}
         /// New members begin with a snapshot, as in a cluster that has adopted etcd's data.
         NewcomersNeedSnapshot "newcomers-need-snapshot" {}
+        /// Shells delay, gather and interleave inputs as freely as their contract allows.
+        Reorder "reorder" {
+            /// The probability that a shell departs from the usual order, each time it can.
+            chance,
+            /// Longest delay of an input.
+            rest,
+        }
     }
 }
 

@@ -8,8 +8,8 @@ use super::generate::{Stream, UPKEEP_MS, bit, draw_times};
 use super::numbers::{ForkWay, NO, YES};
 use super::{ClientCall, Fault, MemberChange, Plan, Schedule, Setup, Shape, TimedCall, implied};
 use crate::world::aim;
-use crate::world::driver::SECOND;
-use crate::world::rng::Rng;
+use crate::world::driver::{MILLISECOND, SECOND};
+use crate::world::rng::{Rng, per_mille};
 
 /// Heartbeat intervals and election timeouts besides etcd's defaults, in milliseconds.
 const TIMINGS: [(u64, u64); 4] = [(50, 500), (100, 500), (150, 1_000), (300, 3_000)];
@@ -34,7 +34,15 @@ impl Schedule {
         if schedule.plan.shape.spares > 0 {
             schedule.add_membership_settings(rng);
         }
+        schedule.add_reordering(rng);
         schedule
+    }
+
+    /// Half of all seeds keep the usual order of inputs.
+    fn add_reordering(&mut self, rng: &mut Rng) {
+        let chance = per_mille(*rng.pick(&[20, 100, 250])).into();
+        let rest = *rng.pick(&[5 * MILLISECOND, 200 * MILLISECOND, 3 * SECOND]);
+        self.add_sometimes(2, Setup::Reorder { chance, rest }, rng);
     }
 
     /// Adds this in one of `n` seeds.

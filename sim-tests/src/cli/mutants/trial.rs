@@ -20,13 +20,14 @@ use quorate_io_sim::world::bucket::BucketObservation;
 use quorate_io_sim::world::factory::{Core, Factory};
 use quorate_io_sim::world::observe::{Observation, Observer, Violation};
 use quorate_proto::raftpb::ConfState;
-use quorate_sim_tests::failure::{Found, check_schedule};
+use quorate_sim_tests::failure::{Failure, Found, check_schedule};
 use quorate_sim_tests::oracle::Oracles;
 use quorate_sim_tests::scenario::{CoreMembers, Scenario};
 
 use super::score::Trial;
 use crate::cli::chosen::Sizes;
 use crate::cli::say;
+use crate::cli::watchdog::watch;
 
 /// Counts the bytes in use, and ends a mutant that fills the memory.
 #[global_allocator]
@@ -52,9 +53,15 @@ pub(crate) struct TrialArgs {
 pub(crate) fn run(args: &TrialArgs) -> io::Result<Found> {
     ALLOCATOR.set_limit(BYTES_MAX).map_err(|()| io::Error::other("too much memory is in use"))?;
     args.mutants.iter().for_each(|mutant| turn_on(usize::from(*mutant)));
-    SEEN.with_borrow_mut(|seen| seen.bytes_before = ALLOCATOR.allocated());
-    let (_, failure) =
-        check_schedule::<Hashed>(&Sizes::default().draw::<Hashed>(args.seed), true, 0);
+    let work = || {
+        SEEN.with_borrow_mut(|seen| seen.bytes_before = ALLOCATOR.allocated());
+        let schedule = Sizes::default().draw::<Hashed>(args.seed);
+        say_result(check_schedule::<Hashed>(&schedule, true, 0).1)
+    };
+    watch(format!("seed {}", args.seed), work, |failure, _| _ = say_result(Some(failure)))
+}
+
+fn say_result(failure: Option<Failure>) -> io::Result<Found> {
     let trial = Trial {
         failure: failure.as_ref().map(|it| (it.oracle.to_owned(), it.text.clone())),
         seen: SEEN.with_borrow(|seen| seen.hasher.finish()),
