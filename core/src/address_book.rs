@@ -90,6 +90,21 @@ impl AddressBook {
         true
     }
 
+    /// Panics if there is a route that must not exist, or a greeting beyond the limits. Simulators
+    /// call it once members and removed members are both set; a server never does.
+    pub fn check_invariants(&self) {
+        let Self { own, members, removed, greetings, .. } = self;
+        let mut routed = members.keys().chain(greetings.iter().map(|(member, _)| member));
+        let stray = routed.find(|member| *member == own || removed.contains(member));
+        assert_eq!(stray, None, "member {own} has a route to itself or to a removed member");
+        assert!(greetings.len() <= GREETINGS_MAX, "{} greetings are kept", greetings.len());
+        for (at, (member, urls)) in greetings.iter().enumerate() {
+            let is_only = greetings[..at].iter().all(|(earlier, _)| earlier != member);
+            assert!(is_only, "an older greeting of {member} is kept: {greetings:?}");
+            assert!(!urls.is_empty() && bounded(urls).eq(urls), "{member} is reached at {urls:?}");
+        }
+    }
+
     /// The URLs with which this member greets others.
     pub fn own_urls(&self) -> &[String] {
         &self.own_urls

@@ -203,6 +203,14 @@ impl DiskBudget {
         self.claims.remove(&id);
     }
 
+    /// Panics if a claim is not one that this budget has given. A server never calls it.
+    pub fn check_invariants(&self) {
+        for (id, claim) in &self.claims {
+            assert!(id.0 < self.next_claim, "the next claim takes the place of {id:?}");
+            assert!(claim.piece <= claim.granted, "the last piece is not counted: {claim:?}");
+        }
+    }
+
     fn check(&self, id: ClaimId, claim: &Claim, disk: Disk, needed: u64) -> Result<(), NoSpace> {
         // A defragmentation may wait for a merge, which therefore must not wait for it.
         let goes_first = matches!(claim.work, Work::StoreMerge | Work::LogLines);

@@ -17,6 +17,7 @@
 //! See etcd v3.7.1 `server/etcdserver/raft.go`
 
 mod from_state;
+mod invariants;
 mod leadership;
 mod lost_data;
 mod proposals;
@@ -154,10 +155,6 @@ impl Replica {
         self.node.conf_state()
     }
 
-    /// Panics if two parts of this machine that must agree do not. Simulators and tests call it
-    /// after each drain; a server never does.
-    pub fn check_invariants(&self) {}
-
     fn route(&mut self, input: ReplicaInput) -> Result<(), StorageFault> {
         match input {
             ReplicaInput::FromState(message) => self.handle_state(message)?,
@@ -254,6 +251,7 @@ impl Replica {
             self.backlog.apply(metadata.index);
             self.stored = metadata.index;
             self.snapshot = metadata.index;
+            self.pinned.handle_cut(metadata.index);
         }
         self.run_stall_watch();
         messages.into_iter().for_each(|message| self.send(message));
@@ -292,6 +290,9 @@ impl Replica {
         self.ask_snapshot();
         self.note_data_lost();
         self.announce_followers();
+        if cfg!(debug_assertions) {
+            self.check_tick();
+        }
     }
 
     fn runs_etcd(&self, member: MemberId) -> bool {
@@ -381,10 +382,15 @@ impl Replica {
     }
 
     fn emit(&mut self, mut work: Work) {
+        if work.snapshot.is_some() {
+            self.heard.retain(|member, _| self.node.has_member(*member));
+        }
         let persist = self.batch(&mut work);
         let is_served = !work.reads.is_empty()
             || work.messages.iter().any(|m| m.r#type() == MessageType::MsgReadIndexResp);
-        self.read_quorum.choose(self.now, &mut work.messages);
+        if self.role.is_leader {
+            self.read_quorum.choose(self.now, &mut work.messages);
+        }
         self.read_quorum.note_waiting(self.now, self.node.reads_waiting(), is_served);
         for message in work.messages {
             if self.paused.withholds(&message) {
@@ -512,6 +518,9 @@ impl Machine for Replica {
         }
         if self.next_tick <= self.now {
             self.on_tick();
+        }
+        if cfg!(debug_assertions) {
+            self.check_timeout();
         }
     }
 

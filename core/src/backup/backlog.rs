@@ -13,12 +13,14 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::ToString;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::fmt;
 
 use super::bucket::{Fault, Object};
-use super::change::Body;
+use super::change::{Body, Change};
 use super::interface::Event;
 use super::job::Work;
 use super::name::{Name, Timeline};
+use crate::invariants::is_affordable;
 use crate::time::{Duration, Time};
 
 /// Time after which a segment that is not uploaded goes to the disk.
@@ -43,8 +45,16 @@ struct Held {
     cut_at: Time,
 }
 
+/// Leaves the body out: the name says which changes it has.
+impl fmt::Debug for Held {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { name, body: _, bytes, since, cut_at } = self;
+        write!(f, "Held {{ name: {name}, bytes: {bytes}, since: {since:?}, cut_at: {cut_at:?} }}")
+    }
+}
+
 /// The segments that wait for the bucket, in memory and on the disk.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(super) struct Backlog {
     segment_bytes: u64,
     held: VecDeque<Held>,
@@ -220,6 +230,51 @@ impl Backlog {
 
     pub(super) fn on_discarded(&mut self) {
         self.is_disk_busy = false;
+    }
+
+    /// The machine wakes at `wake`. `may_upload`: it would begin an upload that is due.
+    pub(super) fn check_invariants(
+        &self,
+        now: Time,
+        wake: Time,
+        may_upload: bool,
+        is_urgent: bool,
+    ) {
+        let Self { held, saved, retry_at, segment_bytes, .. } = self;
+        assert_eq!(self.dropped, None, "a dropped segment is not noted as a gap");
+        assert_eq!(self.events, [], "events of the backlog are not reported");
+        assert!(
+            self.is_disk_busy || self.has_searched && self.discards.is_empty(),
+            "the disk is idle, but is not searched, or keeps {:?}",
+            self.discards
+        );
+        if may_upload && self.has_searched && self.since().is_some() {
+            assert!(
+                retry_at.is_some_and(|at| wake <= at && at <= now + RETRY),
+                "at {now}, segments wait for a retry at {retry_at:?}, and the timer is at {wake}"
+            );
+        }
+        assert!(!self.has_given_up || held.len() <= 1, "after a gap, the backlog keeps {held:?}");
+        if !is_affordable(held.len() + saved.len(), now) {
+            return;
+        }
+        let saved_bytes: u64 = saved.values().map(|(bytes, _)| bytes).sum();
+        assert_eq!(self.saved_bytes, saved_bytes, "the count of saved bytes is not their sum");
+        let (Some(oldest), Some(newest)) = (held.front(), held.back()) else { return };
+        let bytes = self.held_bytes();
+        assert!(bytes - newest.bytes <= MEMORY_MAX * segment_bytes, "memory holds {held:?}");
+        let may_wait = !is_urgent && bytes <= MEMORY_AIM * segment_bytes;
+        assert!(
+            self.is_disk_busy || self.has_given_up || may_wait && wake <= oldest.cut_at + LATE,
+            "the disk is idle, and the timer is at {wake}, but memory holds {held:?}"
+        );
+        let Held { name, body, since, cut_at, .. } = newest;
+        assert!(
+            body.changes.first().map(Change::after) == name.after()
+                && body.changes.last().map(Change::point) == Some(name.last)
+                && since <= cut_at,
+            "the segment {newest:?} does not have the changes that it names"
+        );
     }
 
     fn note_saved(&mut self, name: Name, bytes: u64, since: Time) {

@@ -12,7 +12,7 @@ use crate::error::StorageFault;
 use crate::storage::{StateRead, Table};
 
 /// A base that is being written. A copy makes the same next part, so a part can be sent again.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub(super) struct BaseWriter {
     snapshot: Arc<dyn StateRead>,
     timeline: Timeline,
@@ -78,6 +78,12 @@ impl BaseWriter {
             }
             self.tables.pop();
         }
+        debug_assert!(
+            rows.last().is_none_or(|row| bytes - row.bytes() < bytes_aim)
+                && (bytes >= bytes_aim || self.is_finished())
+                && bytes == rows.iter().map(Row::bytes).sum::<u64>(),
+            "a part that counts {bytes} bytes does not end with the row that reaches {bytes_aim}"
+        );
         let name = self.name(self.number, self.is_finished());
         self.number += 1;
         Ok((name, Body { rows, changes: Vec::new() }))

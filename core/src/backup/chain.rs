@@ -51,6 +51,7 @@ pub(super) enum Step {
 }
 
 /// One leadership's knowledge of its timeline.
+#[derive(Debug)]
 pub(super) struct Chain {
     settings: Settings,
     pub(super) timeline: Timeline,
@@ -242,6 +243,42 @@ impl Chain {
                     self.survey_at = self.survey_at.min(now + RETRY);
                 }
             }
+        }
+    }
+
+    /// The machine wakes at `wake`. `is_idle`: it would begin work that is due.
+    pub(super) fn check_invariants(&self, now: Time, wake: Time, is_idle: bool, is_failing: bool) {
+        let Self { coverage, writer, survey_at, pause_until, sound_from, base, .. } = self;
+        self.tasks.check_invariants(now, &self.settings);
+        assert_eq!(self.events, [], "events of the timeline are not reported");
+        assert!(
+            *survey_at <= now + survey::interval(&self.settings) && *pause_until <= now + PAUSE,
+            "at {now}, a survey is due at {survey_at}, and work rests until {pause_until}"
+        );
+        let is_covered = match coverage {
+            Coverage::Unknown => writer.is_none() && base.is_none() && self.first.is_none(),
+            Coverage::Whole | Coverage::Lost => self.first.is_some() && self.base_bytes > 0,
+            Coverage::Broken => true,
+        };
+        assert!(
+            is_covered
+                && base.is_none_or(|it| it.position.index <= *sound_from)
+                && writer.as_ref().is_none_or(|it| !it.is_finished())
+                && self.failures < FAILURES_MAX,
+            "the coverage and the bases disagree: {self:?}"
+        );
+        let awaits_upload = *coverage == Coverage::Unknown && self.surveyed().is_none();
+        let needs_base = *coverage != Coverage::Unknown && self.is_base_wanted || self.is_broken();
+        let work = [
+            ("the next part of a base", writer.as_ref().map(|_| now)),
+            ("a base", (needs_base && !is_failing).then_some(now)),
+            ("a planned task", (!self.tasks.is_empty()).then_some(now)),
+            ("a sample", self.tasks.sample_at()),
+            ("a survey", (!awaits_upload || is_failing).then_some(*survey_at)),
+        ];
+        for (what, at) in work.into_iter().filter(|_| is_idle) {
+            let due = at.map_or(Time::FAR, |at| at.max(*pause_until));
+            assert!(wake <= due, "{what} is due at {due}, but the timer is at {wake}");
         }
     }
 

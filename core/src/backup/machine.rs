@@ -3,6 +3,8 @@
 //! Other members keep the last seconds of changes in memory. A new leader begins with these, so its
 //! first segment overlaps the last one that the old leader has uploaded, or has on its disk.
 
+mod invariants;
+
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
@@ -37,6 +39,7 @@ const JUMP_MS: u64 = 1_000;
 const PAUSE_MS_MAX: u64 = HEARTBEAT_INTERVAL.as_secs() * 1_000 + 2_000;
 
 /// The machine that writes a member's backup.
+#[derive(Debug)]
 pub struct Backup {
     settings: Settings,
     now: Time,
@@ -95,10 +98,6 @@ impl Backup {
             stop: None,
         }
     }
-
-    /// Panics if two parts of this machine that must agree do not. Simulators and tests call it
-    /// after each drain; a server never does.
-    pub fn check_invariants(&self) {}
 
     /// Tells the time of day at `now`, in milliseconds since 1970. A shell does so before each
     /// other call.

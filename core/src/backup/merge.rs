@@ -20,23 +20,25 @@ use super::change::Body;
 use super::name::{Kind, Name, Point, Position};
 
 /// Bytes of a full segment for each part that a merged one may have: 1,024 parts in a server.
-const BYTES_PER_PART: u64 = 4_096;
+pub(super) const BYTES_PER_PART: u64 = 4_096;
 /// The most bytes of changes in a merged segment, in full segments.
-const MERGED_SEGMENTS: u64 = 2;
+pub(super) const MERGED_SEGMENTS: u64 = 2;
 /// A segment that takes this fraction (1/8) of a full one stays as it is.
-const LARGE_PART: u64 = 8;
+pub(super) const LARGE_PART: u64 = 8;
 
 /// Consecutive segments of a span.
+#[derive(Debug)]
 pub(super) struct Run {
     /// The end of the segment before them.
-    after: Position,
+    pub(super) after: Position,
     pub(super) parts: Vec<Name>,
     bytes_max: u64,
 }
 
 /// A merged segment whose parts are still there.
+#[derive(Debug)]
 pub(super) struct Replaced {
-    merged: Name,
+    pub(super) merged: Name,
     /// In order.
     pub(super) parts: Vec<Name>,
 }

@@ -65,6 +65,7 @@ pub(super) struct Check {
 }
 
 /// The periods of one leadership.
+#[derive(Debug)]
 pub(super) struct Periods {
     pub(super) leadership: Leadership,
     pub(super) present: Heartbeat,
@@ -188,6 +189,40 @@ impl Periods {
                 self.events.extend((!was_failing).then_some(failed));
             }
         }
+    }
+
+    /// The machine wakes at `wake`. `is_idle`: it would begin an upload that is due.
+    pub(super) fn check_invariants(&self, now: Time, wake: Time, is_idle: bool) {
+        let Self { present, heartbeat_at, check_at, leadership, .. } = self;
+        let Heartbeat { name, first, last, term_before, .. } = present;
+        assert_eq!(self.events, [], "events of heartbeats are not reported");
+        assert_eq!(self.notices, [], "findings of a search are not reported");
+        assert!(
+            (name.term, name.index) == (leadership.term, first.position.index)
+                && [leadership.term_before, leadership.term].contains(term_before)
+                && first.position.index <= last.position.index
+                && first.time_ms <= last.time_ms,
+            "{present:?} is no period of {leadership:?}"
+        );
+        let rest = match self.standing {
+            Standing::Unchecked { failures, .. } => {
+                assert!(failures <= Some(CHECKS_MAX), "uploads wait for {failures:?} searches");
+                RETRY
+            }
+            Standing::Writing => CHECK_INTERVAL,
+            Standing::Shared => 4 * RETRY,
+        };
+        let next = if self.is_failing { now + RETRY } else { self.written_at + HEARTBEAT_INTERVAL };
+        assert!(
+            *check_at <= now + rest && *heartbeat_at <= next.max(now),
+            "at {now}, a search or a heartbeat is put off for too long: {self:?}"
+        );
+        let due = match self.standing {
+            _ if !is_idle => now + HEARTBEAT_INTERVAL,
+            Standing::Writing => *check_at.min(heartbeat_at),
+            _ => *check_at,
+        };
+        assert!(wake <= due, "a search or a heartbeat is due at {due}, the timer at {wake}");
     }
 
     pub(super) fn on_checked(&mut self, now: Time, found: Result<Writers, Fault>) {

@@ -22,12 +22,12 @@ use super::heartbeat::HeartbeatName;
 use super::name::{Kind, Name};
 
 /// Objects to delete.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(super) struct Expired {
     /// The parts of the oldest bases that stay.
-    replacements: Vec<Name>,
-    names: Vec<Name>,
-    heartbeats: Vec<HeartbeatName>,
+    pub(super) replacements: Vec<Name>,
+    pub(super) names: Vec<Name>,
+    pub(super) heartbeats: Vec<HeartbeatName>,
 }
 
 /// The time before which objects are old.

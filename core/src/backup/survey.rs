@@ -4,8 +4,11 @@
 //! earlier release has not merged, a survey sees the oldest and the newest. Later ones see more as
 //! those are merged or expire.
 
+mod invariants;
+
 use alloc::vec::Vec;
 
+use self::invariants::Plan;
 use super::bucket::{Bucket, Fault, Folder, Listed, Object};
 use super::catalog::{Catalog, Span};
 use super::heartbeat::{HEARTBEATS_MAX, HeartbeatName};
@@ -178,6 +181,11 @@ impl Survey {
         let is_earlier = |it: &&Span| own.is_some_and(|own| it.last() < own.first());
         let spans = catalog.spans.iter().filter(is_earlier).chain(own);
         tasks.extend(spans.flat_map(runs).map(Task::Merge));
+        if cfg!(debug_assertions) {
+            let (survey, clocks_ms, tasks) = (self, [now_ms, bucket_ms], &tasks[..]);
+            Plan { survey, catalog, own, heartbeats, clocks_ms, gone_until, tasks }
+                .check_invariants();
+        }
         tasks
     }
 

@@ -31,6 +31,7 @@ pub(super) enum Share {
     Older,
 }
 
+#[derive(Debug)]
 pub(super) enum Task {
     /// Reads a recent upload.
     Sample(Name),
@@ -91,7 +92,7 @@ impl Task {
 }
 
 /// The progress of reading a share.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Round {
     until: Option<Name>,
     /// When the next one may begin.
@@ -99,7 +100,7 @@ struct Round {
 }
 
 /// The tasks of one leadership.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(super) struct Tasks {
     planned: VecDeque<Task>,
     pub(super) damage: Vec<Fault>,
@@ -225,6 +226,29 @@ impl Tasks {
             self.unreadable.extend(damage);
         }
         is_damaged
+    }
+
+    pub(super) fn check_invariants(&self, now: Time, settings: &Settings) {
+        let Self { damage, samples, rounds, expire_at, expire_failures, .. } = self;
+        assert_eq!(self.events, [], "events of tasks are not reported");
+        assert_eq!(self.notices, [], "damage is not reported");
+        if let Some((newest, older)) = damage.split_last() {
+            let is_repeated = older.iter().any(|it| it.object() == newest.object());
+            assert!(!is_repeated && damage.len() <= DAMAGE_MAX, "too much is noted: {damage:?}");
+        }
+        let has_frequent_surveys = survey::interval(settings) <= SAMPLE_INTERVAL;
+        assert!(
+            samples.is_none_or(|(_, at, _)| at <= now + SAMPLE_INTERVAL && !has_frequent_surveys),
+            "at {now}, the samples {samples:?} do not come before a survey"
+        );
+        let latest = now + survey::round(settings);
+        let is_timed =
+            |it: &Round| it.next_at <= latest && (it.until.is_none() || it.next_at > Time::ZERO);
+        assert!(rounds.iter().all(is_timed), "at {now}, the rounds of reading are {rounds:?}");
+        assert!(
+            *expire_at <= if *expire_failures == 0 { now } else { latest },
+            "at {now}, expiry rests until {expire_at} after {expire_failures} failures"
+        );
     }
 
     fn on_failed(&mut self, now: Time, settings: &Settings, task: &Task, fault: Fault) {

@@ -199,13 +199,31 @@ impl<E> Contender<E> {
         self.state = State::Over;
         Step::Yield(Err(self.failure.take().unwrap_or(Failure::Misanswered)))
     }
+
+    /// Panics unless the state waits for the answer to this step, and has what it needs for that.
+    fn check_invariants(&self, step: &Step<Outcome<E>>) {
+        let Self { state, key, queue_position, .. } = self;
+        let is_queued = queue_position.is_some() && key.starts_with(&self.prefix);
+        let fits = match (state, step) {
+            (State::Entering, Step::Request(_)) => queue_position.is_none(),
+            (State::Renewing, Step::Request(_)) => is_queued && self.purpose == Purpose::Campaign,
+            (State::Withdrawing, Step::Request(_))
+            | (State::Looking, Step::Read(_))
+            | (State::Waiting, Step::Watch(_) | Step::Listen) => is_queued,
+            (State::Over, Step::Yield(_)) => true,
+            _ => false,
+        };
+        assert!(fits, "the step does not fit {state:?} with {key:?} at {queue_position:?}");
+        let has_failed = self.failure.is_some();
+        assert_eq!(has_failed, *state == State::Withdrawing, "the failure does not fit {state:?}");
+    }
 }
 
 impl<E> Procedure<E> for Contender<E> {
     type Yield = Outcome<E>;
 
     fn handle(&mut self, answer: Answer<E>) -> Step<Outcome<E>> {
-        match (self.state, answer) {
+        let step = match (self.state, answer) {
             (State::Over, _) => self.end(),
             (_, Answer::ClientGone) => self.fail(Failure::Abandoned),
             // If the key was not deleted, it ends with its lease.
@@ -225,7 +243,11 @@ impl<E> Procedure<E> for Contender<E> {
             (State::Waiting, Answer::Frame(frame)) => self.handle_frame(frame),
             (State::Waiting, Answer::WatchLost) => self.look(),
             _ => self.fail(Failure::Misanswered),
+        };
+        if cfg!(debug_assertions) {
+            self.check_invariants(&step);
         }
+        step
     }
 }
 

@@ -87,6 +87,18 @@ impl DefragmentationSchedule {
         Some(if is_new { Scope::Incremental } else { Scope::Full })
     }
 
+    /// Panics if the counts of runs and the pauses disagree. A server never calls it.
+    pub fn check_invariants(&self) {
+        assert!(
+            (self.under_way.is_some() || !self.is_converting)
+                && (self.rests_until.is_some() || self.failures == 0 && self.removed == 0)
+                && (self.conversions == 0) == (self.converts_from == Time::ZERO)
+                && self.repeats <= REPEATS_MAX
+                && self.failures.max(self.conversions) <= RETRIES_MAX,
+            "the runs and the pauses of defragmentations disagree: {self:?}"
+        );
+    }
+
     /// Notes that a run begins because an operator asked for it.
     pub fn on_requested(&mut self) {
         // It may come before the latest removals are final, so it does not count for them.

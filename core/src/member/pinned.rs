@@ -52,6 +52,19 @@ impl Pinned {
         self.0.take_if(|(index, _)| *index < start);
     }
 
+    /// The log begins after `start`, and raft may announce the snapshot `offered`.
+    pub(crate) fn check_invariants(&self, start: LogIndex, offered: Option<LogIndex>) {
+        let pinned = self.0.as_ref().map(|(index, _)| *index);
+        assert!(
+            pinned.is_none_or(|index| index >= start),
+            "the snapshot {pinned:?} is kept, but the log begins after {start}"
+        );
+        assert!(
+            offered.is_none() || offered == pinned,
+            "raft may announce the snapshot {offered:?}, but {pinned:?} is kept"
+        );
+    }
+
     /// The output that sends this message; `None` for the announcement of a snapshot that is gone.
     pub(crate) fn output(&self, to: MemberId, message: Box<Message>) -> Option<ReplicaOutput> {
         if message.r#type() != MessageType::MsgSnap {

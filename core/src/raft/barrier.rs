@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use crate::ids::{BarrierId, MemberId};
+use crate::limits::PENDING_READS_MAX;
 
 /// Barriers asked for and not answered.
 #[derive(Debug)]
@@ -51,6 +52,15 @@ impl Barriers {
     /// Takes out all barriers, because none will be answered.
     pub(crate) fn take_lost(&mut self) -> Vec<BarrierId> {
         core::mem::take(&mut self.waiting).into_values().collect()
+    }
+
+    pub(crate) fn check_invariants(&self) {
+        let Some((&oldest, _)) = self.waiting.first_key_value() else { return };
+        let (count, asked) = (self.waiting.len(), self.asked);
+        assert!(
+            oldest > 0 && oldest + count as u64 == asked + 1 && count <= PENDING_READS_MAX,
+            "{count} barriers wait from number {oldest} on, and {asked} were asked for"
+        );
     }
 
     fn own_counter(&self, context: &[u8]) -> Option<u64> {

@@ -167,6 +167,23 @@ impl ConfHistory {
             self.since = self.since.split_off(&first);
         }
     }
+
+    /// Returns the configuration after the last change.
+    pub(crate) fn newest(&self) -> Option<&raftpb::ConfState> {
+        self.since.last_key_value()?.1.as_ref()
+    }
+
+    /// The log begins after `start`, and entries up to `emitted` are handed out.
+    pub(crate) fn check_invariants(&self, start: LogIndex, emitted: LogIndex) {
+        let mut all = self.since.iter();
+        let first = all.next().filter(|(index, conf)| **index <= start.get() && conf.is_some());
+        assert!(
+            first.is_some()
+                && all.all(|(index, _)| (start.get() + 1..=emitted.get()).contains(index)),
+            "the configurations {:?} are not those of the entries {start} to {emitted}",
+            self.since
+        );
+    }
 }
 
 /// etcd's record of a member, as bootstrap writes it.

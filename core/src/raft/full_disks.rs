@@ -43,4 +43,8 @@ impl Paused {
     pub(crate) fn forget(&mut self) {
         self.members.clear();
     }
+
+    pub(crate) fn check_invariants(&self, is_leader: bool) {
+        assert!(is_leader || self.members.is_empty(), "a follower has paused {:?}", self.members);
+    }
 }

@@ -13,6 +13,8 @@ use ::raft::util::entry_approximate_size;
 use ::raft::{GetEntriesContext, RaftState, Result, Storage, StorageError};
 
 use super::message::{export_entry, export_snapshot};
+use crate::invariants::is_affordable;
+use crate::time::Time;
 
 /// Entries after `start`, and the state that raft reads from its storage.
 pub(crate) struct Log {
@@ -170,6 +172,15 @@ impl Log {
             kept -= size(entry);
             cut = entry.index;
         }
+        debug_assert!(
+            {
+                let bytes = |cut| behind(cut).map(size).sum::<u64>();
+                let fits =
+                    |cut| stored.saturating_sub(cut) <= entries_kept && bytes(cut) <= bytes_max;
+                fits(cut) && (cut == self.start.index || !fits(cut - 1))
+            },
+            "a cut at {cut} does not keep the most entries up to {stored} that the limits allow"
+        );
         cut
     }
 
@@ -187,6 +198,41 @@ impl Log {
     /// Limits how many committed entries raft is given at once.
     pub(crate) fn limit_commits(&mut self, most: usize) {
         self.commits_max = most;
+    }
+
+    /// Returns the index of the snapshot that may be announced.
+    pub(crate) fn offered_snapshot(&self) -> Option<u64> {
+        self.snapshot.as_ref().map(|snapshot| snapshot.get_metadata().index)
+    }
+
+    /// Raft has entries up to `accepted`, and counts those up to `applied` as applied.
+    pub(crate) fn check_invariants(&self, now: Time, applied: u64, accepted: u64) {
+        let start = self.start;
+        assert_eq!(self.last_index(), accepted, "the log does not end where raft's does");
+        assert_eq!(self.applied, applied.max(start.index), "the log's applied index is not raft's");
+        assert_eq!(self.commits_max, usize::MAX, "a limit of one hand-out has outlived it");
+        assert!(!self.snapshot_wanted.get(), "raft's request for a snapshot is not passed on");
+        assert!(
+            self.offered_snapshot().is_none_or(|index| index >= start.index),
+            "the snapshot {:?} is offered, but the log begins after {start:?}",
+            self.offered_snapshot()
+        );
+        if !is_affordable(self.entries.len(), now) {
+            return;
+        }
+        let (mut last, mut bytes, mut unapplied_bytes) = (start, 0, 0);
+        for entry in &self.entries {
+            let this = Point { index: entry.index, term: entry.term };
+            let follows = this.index == last.index + 1 && this.term >= last.term;
+            assert!(follows, "the entry {this:?} follows {last:?} in the log");
+            (last, bytes) = (this, bytes + size(entry));
+            unapplied_bytes += if this.index > self.applied { size(entry) } else { 0 };
+        }
+        assert_eq!(
+            (self.bytes, self.unapplied_bytes),
+            (bytes, unapplied_bytes),
+            "the counts of all and of unapplied bytes are not those of the log's entries"
+        );
     }
 
     fn position(&self, index: u64) -> Option<usize> {

@@ -9,6 +9,7 @@
 //! two readies, as they are here. Proposals are stepped in one message, and `order_messages` merges
 //! appends, with that comparison.
 
+mod invariants;
 mod lost_data;
 mod membership;
 mod snapshots;

@@ -83,6 +83,25 @@ impl Lag {
         Some(lag)
     }
 
+    pub(crate) fn check_invariants(
+        &self,
+        is_leader: bool,
+        committed: LogIndex,
+        persisted: LogIndex,
+    ) {
+        if !is_leader {
+            let is_reset = self.waits.is_none() && self.late.is_zero();
+            return assert!(is_reset, "a follower measures the lag of its log: {self:?}");
+        }
+        let waits_for = self.waits.map_or(persisted, |(index, _)| index);
+        assert!(
+            self.persisted == persisted
+                && (waits_for > persisted) == (committed > persisted)
+                && self.late <= self.lag_max(),
+            "the log is committed up to {committed} and durable up to {persisted}, but {self:?}"
+        );
+    }
+
     fn note(&mut self, lag: Duration) {
         let most = self.lag_max() / SAMPLE_PART;
         self.late = if lag < self.election_timeout / LATE_PART {

@@ -128,6 +128,32 @@ impl ReadQuorum {
         }
         is_late
     }
+
+    /// The replica wakes at `wake`, and `reads` barriers wait. `is_quorum` may decline to answer.
+    pub(crate) fn check_invariants(
+        &self,
+        wake: Time,
+        is_leader: bool,
+        reads: usize,
+        is_quorum: impl Fn(&[MemberId]) -> Option<bool>,
+    ) {
+        let Self { quick, round, waits_since, timeout, .. } = self;
+        let is_reset = quick.is_empty() && round.is_none();
+        assert!(is_leader || is_reset, "a follower chooses whom to ask: {self:?}");
+        assert!(reads > 0 || waits_since.is_none(), "no barrier waits, but {self:?}");
+        if let Some(Round { answered, .. }) = round.as_ref().filter(|it| !it.answered.is_empty()) {
+            assert_ne!(is_quorum(answered), Some(true), "a round outlasts its quorum: {self:?}");
+        }
+        if quick.is_empty() {
+            return;
+        }
+        assert_ne!(is_quorum(quick), Some(false), "the followers {quick:?} are no quorum");
+        assert!(
+            *timeout >= TIMEOUT_MIN
+                && (reads == 0 || waits_since.is_some_and(|since| wake <= since + *timeout)),
+            "{reads} barriers wait, and the timer is at {wake}, but {self:?}"
+        );
+    }
 }
 
 /// Whether a message asks a follower to confirm a barrier.

@@ -3,9 +3,11 @@
 use alloc::collections::VecDeque;
 
 use crate::ids::LogIndex;
+use crate::invariants::is_affordable;
 use crate::limits;
 use crate::storage::Entry;
 use crate::tight_limits::{TightLimit, TightLimits};
+use crate::time::Time;
 
 /// Committed entries handed out and not yet applied.
 #[derive(Debug)]
@@ -47,5 +49,21 @@ impl Backlog {
         }
         let gap = emitted.get().saturating_sub(applied.get());
         self.entries_max.saturating_sub(gap as usize)
+    }
+
+    /// The entries after `applied` up to `emitted` are handed out.
+    pub(crate) fn check_invariants(&self, now: Time, applied: LogIndex, emitted: LogIndex) {
+        let (oldest, newest) = (self.parts.front(), self.parts.back());
+        assert!(
+            oldest.is_none_or(|(last, _)| *last > applied)
+                && newest.map_or(applied, |(last, _)| *last) == emitted
+                && emitted.get() - applied.get() <= self.entries_max as u64
+                && newest.is_none_or(|(_, bytes)| self.bytes < self.bytes_max + bytes),
+            "the entries after {applied} up to {emitted} are handed out, but {self:?}"
+        );
+        if is_affordable(self.parts.len(), now) {
+            let bytes: u64 = self.parts.iter().map(|(_, bytes)| bytes).sum();
+            assert_eq!(self.bytes, bytes, "the count of unapplied bytes is not that of its parts");
+        }
     }
 }

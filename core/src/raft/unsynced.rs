@@ -11,6 +11,8 @@ use alloc::vec::Vec;
 
 use quorate_proto::raftpb::{self, MessageType as Kind};
 
+use crate::ids::LogIndex;
+use crate::invariants::is_affordable;
 use crate::storage::{Entry, EntryKind, SnapshotMetadata};
 use crate::time::{Duration, Time, Wake};
 
@@ -254,6 +256,48 @@ impl UnsyncedBatches {
             Stall::Final => return None,
         };
         Some(Wake { at: from + self.timeout, timer: "log stall" })
+    }
+
+    /// Whether committed entries wait for the disk.
+    pub(crate) fn holds_entries(&self) -> bool {
+        !self.unsettled.is_empty()
+    }
+
+    /// The replica wakes at `wake`, and raft has handed out the entries up to `emitted`.
+    pub(crate) fn check_invariants(&self, now: Time, wake: Time, emitted: LogIndex) {
+        let Self { owed, held, unsettled, stall, timeout, .. } = self;
+        let is_watched = match (self.oldest(), *stall) {
+            (None, stall) => stall == Stall::None,
+            (Some((_, since)), Stall::None) => wake <= since + *timeout,
+            (Some((_, since)), Stall::Noted { at }) => {
+                since + *timeout <= now && wake <= at + *timeout
+            }
+            (Some((_, since)), Stall::Final) => since + *timeout <= now,
+        };
+        assert!(
+            is_watched,
+            "at {now}, the oldest batch is {:?}, the stall {stall:?} and the timer at {wake}",
+            self.oldest()
+        );
+        let last = unsettled.back().and_then(|(_, entries)| entries.last());
+        assert_eq!(last.map_or(emitted, |it| it.index), emitted, "entries have overtaken others");
+        if !is_affordable(owed.len() + held.len() + unsettled.len(), now) {
+            return;
+        }
+        let numbers = self.emitted + 1 - owed.len() as u64..=self.emitted;
+        assert!(
+            owed.iter().map(|batch| batch.number).eq(numbers.clone()),
+            "the unwritten batches are not {numbers:?}: {owed:?}"
+        );
+        let mut awaited = held.iter().map(|it| it.behind).chain(unsettled.iter().map(|it| it.0));
+        let stray = awaited.find(|number| !numbers.contains(number));
+        assert_eq!(stray, None, "a message or an entry waits for a batch outside {numbers:?}");
+        assert!(held.len() <= HELD_MAX, "{} messages wait for the disk", held.len());
+        assert_eq!(
+            owed.iter().rfind(|batch| batch.delays_messages).map(|batch| batch.number),
+            Some(self.delaying_number).filter(|number| numbers.contains(number)),
+            "a leader's messages do not wait for the last batch that delays them"
+        );
     }
 
     fn oldest(&self) -> Option<(u64, Time)> {

@@ -22,6 +22,8 @@ impl Replica {
             ToReplica::SnapshotTaken { metadata, snapshot } => {
                 self.awaits_snapshot = false;
                 self.pinned.replace(metadata.index, snapshot);
+                // A snapshot from the leader may have been installed since this one was taken.
+                self.pinned.handle_cut(self.snapshot);
                 self.node.offer_snapshot(&metadata)?;
             }
             ToReplica::WantSnapshot => {
@@ -98,6 +100,9 @@ impl Replica {
             self.snapshot = metadata.index;
             self.pinned.handle_cut(metadata.index);
             self.outputs.push_back(ReplicaOutput::Cut { metadata });
+        }
+        if cfg!(debug_assertions) {
+            self.node.check_cut(index, &self.cut_rule);
         }
         Ok(())
     }

@@ -10,22 +10,22 @@ use crate::time::{Duration, Time};
 
 /// Election timeouts after which a missing leader is noted: most elections take less. In this time,
 /// every member that can be reached sends something.
-const ELECTIONS_MAX: u32 = 3;
+pub(super) const ELECTIONS_MAX: u32 = 3;
 
 #[derive(Debug)]
 pub(super) struct Leadership {
-    own: MemberId,
-    note_interval: Duration,
+    pub(super) own: MemberId,
+    pub(super) note_interval: Duration,
     /// The successor of this leader, and the reason for the transfer.
-    handover: Option<(MemberId, &'static str)>,
-    absence: Option<LeaderOutage>,
+    pub(super) handover: Option<(MemberId, &'static str)>,
+    pub(super) absence: Option<LeaderOutage>,
 }
 
 /// There is no leader, or it cannot be reached.
 #[derive(Clone, Copy, Debug)]
-struct LeaderOutage {
-    since: Time,
-    noted_at: Option<Time>,
+pub(super) struct LeaderOutage {
+    pub(super) since: Time,
+    pub(super) noted_at: Option<Time>,
 }
 
 impl Leadership {

@@ -25,7 +25,7 @@ pub(super) struct Waiting {
     listening: Duration,
     /// The leader that was asked for a snapshot last, and when.
     asked: Option<(MemberId, Time)>,
-    noted_at: Option<Time>,
+    pub(super) noted_at: Option<Time>,
     note_interval: Duration,
 }
 

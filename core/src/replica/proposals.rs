@@ -49,6 +49,18 @@ impl ForwardedProposals {
         self.bytes = 0;
         core::mem::take(&mut self.messages)
     }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.messages.is_empty()
+    }
+
+    pub(super) fn check_invariants(&self) {
+        let (count, bytes) = (self.messages.len(), self.bytes);
+        assert!(
+            (count == 0) == (bytes == 0) && bytes <= PENDING_BYTES_MAX,
+            "{count} forwarded messages count as {bytes} bytes"
+        );
+    }
 }
 
 impl Replica {

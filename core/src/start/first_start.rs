@@ -144,6 +144,20 @@ impl Start {
         start
     }
 
+    /// Panics unless the machine waits either for answers or for its timer. Simulators call it
+    /// after each drain before the decision; a server never does.
+    pub fn check_invariants(&self) {
+        self.survey.check_invariants(self.flags.member, core::iter::empty());
+        let wake = self.poll_timeout().map(|wake| wake.at);
+        assert!(
+            wake.is_some() == self.survey.is_complete()
+                && wake.is_none_or(|at| at >= self.round_since + PAUSE),
+            "the timer is at {wake:?} after a round that began at {}: {:?}",
+            self.round_since,
+            self.survey
+        );
+    }
+
     fn begin_round(&mut self, now: Time) {
         (self.next_at, self.round_since) = (None, now);
         let Flags { cluster, member, is_new, .. } = self.flags;

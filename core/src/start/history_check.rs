@@ -203,6 +203,33 @@ impl HistoryCheck {
         !is_emptier
     }
 
+    /// Panics if a question is open that no round will settle, or if an answer has outlived its
+    /// peer. Simulators call it after each drain; a server never does.
+    pub fn check_invariants(&self) {
+        let Self { own, facts, survey, shares_history, loss, .. } = self;
+        if self.is_stopped {
+            return;
+        }
+        survey.check_invariants(own.member, shares_history.keys().copied());
+        let foreign = survey.greetings().iter().find(|it| it.cluster != own.cluster);
+        assert_eq!(foreign, None, "a greeting of another cluster is kept");
+        if facts.history != HistoryId::default() {
+            assert_eq!(own.history, facts.history, "the member greets with another history");
+        }
+        let mut peers = survey.greetings().iter().map(|it| &it.from).chain(shares_history.keys());
+        let refused = peers.find(|peer| !self.admits(**peer));
+        let is_open = refused.is_some() || own.may_be_first || loss.is_some();
+        let due = self.idle_since + if loss.is_some() { SHORT_PAUSE } else { PAUSE };
+        let wake = self.poll_timeout().map(|wake| wake.at);
+        assert!(
+            match survey.is_complete() {
+                true => !is_open || wake.is_some_and(|at| at <= due),
+                false => wake.is_none(),
+            },
+            "the timer is at {wake:?}, with the refused peer {refused:?}: {self:?}"
+        );
+    }
+
     /// Whether this member has applied nothing but what its cluster begins with.
     fn is_initial(&self) -> bool {
         self.own.initial_index.is_some_and(|index| self.facts.applied <= index)

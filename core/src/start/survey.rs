@@ -80,6 +80,32 @@ impl Survey {
         Some(target.member)
     }
 
+    /// The asker `own` keeps conclusions about the peers `known`.
+    pub(super) fn check_invariants(
+        &self,
+        own: MemberId,
+        mut known: impl Iterator<Item = MemberId>,
+    ) {
+        let Self { greetings, targets, has_news } = self;
+        let asks = |member| targets.iter().any(|target| target.member == member);
+        assert!(!asks(own), "member {own} asks itself");
+        let stray = known.find(|peer| !asks(*peer));
+        assert_eq!(stray, None, "the answer of a peer that is not asked any more is kept");
+        for (at, Target { url, .. }) in targets.iter().enumerate() {
+            assert!(targets[..at].iter().all(|it| it.url != *url), "{url} is asked twice");
+        }
+        assert!(greetings.len() <= GREETINGS_MAX, "{} greetings are kept", greetings.len());
+        for (at, Greeting { from, peer_urls, .. }) in greetings.iter().enumerate() {
+            let is_only = greetings[..at].iter().all(|earlier| earlier.from != *from);
+            assert!(is_only, "an older greeting of {from} is kept: {greetings:?}");
+            let is_asked = |url: &String| targets.iter().any(|target| target.url == *url);
+            assert!(
+                *has_news || *from == own || peer_urls.iter().all(is_asked),
+                "the greeting of {from} from {peer_urls:?} is neither news nor followed up"
+            );
+        }
+    }
+
     /// Whether no question is open.
     pub(super) fn is_complete(&self) -> bool {
         self.targets.iter().all(|target| target.outcome.is_some())

@@ -236,7 +236,7 @@ impl Net {
             let member = self.member(id);
             let Some(output) = member.replica.as_mut().and_then(|replica| replica.poll_output())
             else {
-                return;
+                return member.replica.iter().for_each(Replica::check_invariants);
             };
             self.seen.push((id, output.clone()));
             self.execute(id, output);

@@ -178,6 +178,7 @@ impl<F: Factory, O: Observer> World<F, O> {
                 StartOutput::Decided(outcome) => return self.follow_decision(node, outcome),
             }
         }
+        start.check_invariants();
         self.arm_identify(node, "start", now, start.poll_timeout());
         self.nodes[node].identity.start = Some(start);
     }
@@ -241,6 +242,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             let members = view.facts().members.iter();
             book.set_members(members.map(|it| (MemberId(it.id), it.peer_ur_ls.clone())));
         }
+        book.check_invariants();
         if book.own_urls() != own_urls {
             self.connect_anew(node);
         }
@@ -271,6 +273,7 @@ impl<F: Factory, O: Observer> World<F, O> {
                 HistoryOutput::Stop { advice, .. } => return self.follow_advice(node, &advice),
             }
         }
+        check.check_invariants();
         self.arm_identify(node, "history check", now, check.poll_timeout());
         self.nodes[node].identity.check = Some(check);
     }
@@ -405,6 +408,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
         receiver.greeted.insert(from);
         receiver.book.handle_greeting(greeting.from, &greeting.peer_urls);
+        receiver.book.check_invariants();
         self.turn_check(at, Some(HistoryInput::Greeted(greeting)));
     }
 

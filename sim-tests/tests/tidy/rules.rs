@@ -61,7 +61,7 @@ const CORE_DEPENDENCIES: [&str; 11] = [
     "xxhash-rust",
 ];
 
-const VOCABULARY: [&str; 17] = [
+const VOCABULARY: [&str; 18] = [
     "member",
     "config",
     "renamed",
@@ -70,6 +70,7 @@ const VOCABULARY: [&str; 17] = [
     "history",
     "ids",
     "input",
+    "invariants",
     "limits",
     "machine",
     "output",

@@ -236,5 +236,6 @@ impl Leader {
             self.machine.handle(now, input);
         }
         self.notices.extend(core::iter::from_fn(|| self.machine.poll_notice()));
+        self.machine.check_invariants();
     }
 }

@@ -80,6 +80,17 @@ impl Recovery {
             requests: BTreeMap::new(),
         }
     }
+
+    pub(super) fn check_invariants(&self, term: u64) {
+        let is_possible = |it: &Request| it.term <= term && it.late <= LATE_REQUESTS_MAX;
+        assert!(
+            (self.has_served || !self.is_proven)
+                && (self.has_met_data || self.lost_in.is_none())
+                && self.boot != 0
+                && self.requests.values().all(is_possible),
+            "the knowledge of lost data contradicts itself in term {term}: {self:?}"
+        );
+    }
 }
 
 impl Node {

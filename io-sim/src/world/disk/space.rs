@@ -71,6 +71,7 @@ impl Space {
     /// Notes the end of that defragmentation.
     pub(in crate::world) fn end_defragmentation(&mut self, now: Time, is_complete: bool) {
         self.schedule.on_end(now, is_complete);
+        self.schedule.check_invariants();
     }
 
     /// Writes as much as a store of `bytes` has, while other programs take space as `others`
@@ -112,6 +113,7 @@ impl Space {
             }
             free -= piece;
         }
+        self.budget.check_invariants();
         self.budget.end(claim);
         Ok(is_complete)
     }
