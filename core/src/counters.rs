@@ -104,6 +104,15 @@ impl Counters {
             }
         }
     }
+
+    pub(crate) fn check_invariants(&self) {
+        let LeaseTtls { buckets, seconds } = &self.lease_ttls;
+        let fits = buckets.iter().sum::<u64>() == self.leases_granted
+            && *seconds >= self.leases_granted
+            && self.puts <= self.events
+            && (self.puts == 0) == (self.put_bytes == 0);
+        assert!(fits, "the counters contradict each other: {self:?}");
+    }
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 //! none, so its program does not contain them.
 
 use crate::rng::{mix, sample_below};
-use crate::time::Time;
+use crate::time::{Duration, Time, Wake};
 
 /// A check of at most this many items runs after every step.
 const ITEMS_PER_STEP: u64 = 8;
@@ -15,4 +15,39 @@ const ITEMS_PER_STEP: u64 = 8;
 pub(crate) fn is_affordable(items: usize, now: Time) -> bool {
     let items = items as u64;
     items <= ITEMS_PER_STEP || sample_below(items, mix(now.0)) < ITEMS_PER_STEP
+}
+
+/// The present, and the instant at which a machine has asked to be woken.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Timer {
+    pub(crate) now: Time,
+    wake: Time,
+}
+
+impl Timer {
+    pub(crate) fn new(now: Time, wake: Option<Wake>) -> Self {
+        Self { now, wake: wake.map_or(Time::FAR, |wake| wake.at) }
+    }
+
+    /// Panics unless the machine is woken when a task is due.
+    #[track_caller]
+    pub(crate) fn check_covers(self, task: &str, due: Time) {
+        let wake = self.wake;
+        assert!(wake <= due.max(self.now), "{task} is due at {due}, but the timer at {wake}");
+    }
+
+    /// Panics unless a task is due within `span`, and the machine is woken for it.
+    #[track_caller]
+    pub(crate) fn check_deadline(self, task: &str, due: Time, span: Duration) {
+        let now = self.now;
+        assert!(due <= now + span, "{task} is due at {due}, more than {span:?} after {now}");
+        self.check_covers(task, due);
+    }
+
+    /// Like `check_deadline`, for a task that each drain carries out if it is due.
+    #[track_caller]
+    pub(crate) fn check_interval(self, task: &str, due: Time, interval: Duration) {
+        assert!(due > self.now, "{task} is due since {due}, but a drain has left it undone");
+        self.check_deadline(task, due, interval);
+    }
 }

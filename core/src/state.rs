@@ -34,6 +34,7 @@ mod committed;
 mod disks;
 mod downgrade;
 mod etcd_members;
+mod invariants;
 mod member_reports;
 mod membership_changes;
 mod outdated_members;
@@ -269,10 +270,6 @@ impl State {
     pub fn continue_after(&mut self, last: RequestId) {
         self.pending.continue_after(last);
     }
-
-    /// Panics if two parts of this machine that must agree do not. Simulators and tests call it
-    /// after each drain; a server never does.
-    pub fn check_invariants(&self) {}
 
     fn respond(&mut self, token: Token, result: Result<Response, Refusal>) {
         let asker = self.lease_askers.remove(&token);

@@ -25,6 +25,7 @@
 mod decode;
 mod dispatch;
 mod history_id;
+mod invariants;
 mod named_grants;
 mod timeline;
 mod unknown_fields;

@@ -208,6 +208,24 @@ impl AuthStore {
         };
         Rights { reads: of(Type::Read), writes: of(Type::Write) }
     }
+
+    pub(crate) fn check_invariants(&self) {
+        let has_root = self.users.get(ROOT).is_some_and(is_root);
+        assert!(!self.is_enabled || has_root, "authentication is on without a root user");
+        assert!(self.users.keys().eq(self.rights.keys()), "users and their rights differ in names");
+        for ((name, user), rights) in self.users.iter().zip(self.rights.values()) {
+            let exist = user.roles.iter().all(|role| role == ROOT || self.roles.contains_key(role));
+            let are_ordered = user.roles.is_sorted_by(|one, two| one < two);
+            assert!(exist && are_ordered, "user {name} has the roles {:?}", user.roles);
+            assert_eq!(*rights, self.rights_of(user), "the rights of {name} differ from the roles");
+            rights.reads.check_invariants();
+            rights.writes.check_invariants();
+        }
+        for (name, role) in &self.roles {
+            let are_ordered = role.key_permission.is_sorted_by_key(|one| &one.key);
+            assert!(are_ordered, "the permissions of role {name} are out of order");
+        }
+    }
 }
 
 pub(super) fn is_root(user: &User) -> bool {

@@ -70,6 +70,12 @@ impl Ranges {
         let Some(last) = after.checked_sub(1).map(|place| &self.0[place]) else { return false };
         last.end.as_ref().is_none_or(|end| span.start < *end) && last.includes(span)
     }
+
+    pub(super) fn check_invariants(&self) {
+        let has_gap = |one: &Span, two: &Span| one.end.as_ref().is_some_and(|end| *end < two.start);
+        let are_merged = self.0.is_sorted_by(has_gap) && !self.0.iter().any(Span::is_empty);
+        assert!(are_merged, "granted ranges are not merged: {self:?}");
+    }
 }
 
 #[cfg(test)]

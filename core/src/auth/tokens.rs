@@ -5,6 +5,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
 
+use super::AuthStore;
 use crate::ids::LogIndex;
 use crate::limits::TOKENS_MAX;
 use crate::time::{Duration, Time};
@@ -94,6 +95,20 @@ impl Tokens {
 
     pub(super) fn forget_all(&mut self) {
         self.by_token = Arc::default();
+    }
+
+    pub(crate) fn check_invariants(&self, auth_store: &AuthStore, now: Time) {
+        assert!(self.by_token.len() <= TOKENS_MAX, "{} tokens are kept", self.by_token.len());
+        for Entry { user, fresh_until, until } in self.by_token.values() {
+            let has_user = auth_store.is_enabled && auth_store.users.contains_key(&**user);
+            assert!(has_user, "a token has outlived its user {user}, or authentication");
+            let is_timed =
+                *fresh_until <= now + self.ttl / SLACK && *until == *fresh_until + self.ttl;
+            assert!(
+                is_timed,
+                "at {now}, a token is fresh until {fresh_until}, valid until {until}"
+            );
+        }
     }
 }
 

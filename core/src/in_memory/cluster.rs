@@ -30,6 +30,8 @@ type Route = Box<dyn FnMut(&Packet) -> Option<Duration>>;
 pub struct Cluster<R = Replica, S = State> {
     now: Time,
     open: Open<R, S>,
+    /// Checks the invariants of a member that has no outputs left.
+    check: fn(&Shell<R, S>),
     configs: BTreeMap<MemberId, Config>,
     running: BTreeMap<MemberId, Shell<R, S>>,
     crashed: BTreeMap<MemberId, Disk>,
@@ -45,7 +47,11 @@ impl Cluster {
     /// Starts a new cluster of the members 1 to `size`. `adjust` may change each one's settings.
     /// Settings that a member refuses cause a panic, here and in [`start`](Cluster::start).
     pub fn new(size: u64, adjust: impl Fn(&mut Config)) -> Self {
-        Self::with_machines(size, adjust, Shell::open)
+        let check = |member: &Shell| {
+            member.replica.check_invariants();
+            member.state.check_invariants();
+        };
+        Self { check, ..Self::with_machines(size, adjust, Shell::open) }
     }
 }
 
@@ -58,8 +64,18 @@ where
     pub fn with_machines(size: u64, adjust: impl Fn(&mut Config), open: Open<R, S>) -> Self {
         let (now, configs, running, crashed, isolated, network, calls) = Default::default();
         let route = Box::new(|_: &Packet| Some(Duration::ZERO));
-        let mut cluster =
-            Self { now, open, configs, running, crashed, isolated, route, network, calls };
+        let mut cluster = Self {
+            now,
+            open,
+            check: |_| (),
+            configs,
+            running,
+            crashed,
+            isolated,
+            route,
+            network,
+            calls,
+        };
         let peer =
             |id| Peer { id, name: format!("m{id}"), peer_urls: vec![format!("http://m{id}:2380")] };
         let peers: Vec<Peer> = (1..=size).map(MemberId).map(peer).collect();
@@ -237,6 +253,9 @@ where
             for member in self.running.values_mut() {
                 member.settle();
                 assert!(member.outbox.view.is_some() || member.has_stopped(), "a view is missing");
+                if !member.has_stopped() {
+                    (self.check)(member);
+                }
                 sent.append(&mut member.outbox.packets);
             }
             if sent.is_empty() && !self.network.contains_key(&self.now) {

@@ -9,6 +9,7 @@ use quorate_proto::etcdserverpb::LeaseCheckpoint;
 use super::expiry::Expiry;
 use super::lessor::{Lessor, encode_row};
 use crate::ids::LeaseId;
+use crate::invariants::Timer;
 use crate::storage::Write;
 use crate::time::{Duration, Time, Wake};
 
@@ -98,6 +99,32 @@ impl Checkpoints {
     fn unschedule(&mut self, id: LeaseId) {
         if let Some(at) = self.times.remove(&id) {
             self.due.remove(&(at, id));
+        }
+    }
+
+    pub(super) fn check_invariants(&self, lessor: &Lessor, expiry: &Expiry, timer: Timer) {
+        let Self { interval, due, times, in_flight, next_entry } = self;
+        assert_eq!(due.len(), times.len(), "the queue of checkpoints differs from its index");
+        for (&id, &at) in times {
+            assert!(lessor.exists(id), "a checkpoint is planned for the missing lease {id}");
+            assert!(due.contains(&(at, id)), "the checkpoint of lease {id} is not queued for {at}");
+            timer.check_deadline(
+                "a checkpoint",
+                at.max(*next_entry),
+                ENTRY_INTERVAL.max(*interval),
+            );
+        }
+        for (&id, all) in in_flight {
+            assert!(lessor.exists(id), "checkpoints of the missing lease {id} are in flight");
+            let has_two_clears = all.iter().zip(all.iter().skip(1)).any(|two| two == (&0, &0));
+            assert!(!all.is_empty() && !has_two_clears, "lease {id} has {all:?} in flight");
+        }
+        for (&id, lease) in &lessor.leases {
+            let ttl = lease.full_ttl();
+            let is_owed =
+                ttl.unsigned_abs() > interval.as_secs() && expiry.deadline(id) > Some(timer.now);
+            let is_planned = || times.contains_key(&id) || in_flight.contains_key(&id);
+            assert!(!is_owed || is_planned(), "lease {id} of {ttl} s gets no checkpoint");
         }
     }
 }

@@ -7,6 +7,7 @@ use super::checkpoint::Checkpoints;
 use super::lessor::{Lease, Lessor};
 use crate::error::Refusal;
 use crate::ids::LeaseId;
+use crate::invariants::Timer;
 use crate::limits::REVOKES_PER_PASS_MAX;
 use crate::time::{Duration, Time, Wake};
 
@@ -171,6 +172,33 @@ impl Expiry {
         let due = [waiting, self.in_flight.first()].into_iter().flatten().map(|(at, _)| *at).min();
         let expiry = due.map(|at| Wake { at: at.max(self.next_pass), timer: "lease expiry" });
         Wake::earlier(expiry, self.checkpoints.wake())
+    }
+
+    pub(super) fn check_invariants(&self, lessor: &Lessor, now: Time) {
+        let Self { deadlines, waiting, in_flight, retries, next_pass, checkpoints } = self;
+        let (timer, leases) = (Timer::new(now, lessor.poll_timeout()), &lessor.leases);
+        assert!(
+            deadlines.keys().eq(leases.keys()),
+            "not all leases, or others, have {deadlines:?}"
+        );
+        let queued = (waiting.len() + in_flight.len(), retries.len());
+        assert_eq!(queued, (leases.len(), in_flight.len()), "the expiry queues miscount leases");
+        assert!(in_flight.len() <= REVOKES_PER_PASS_MAX, "{} revokes are in flight", queued.1);
+        assert!(*next_pass <= now + PASS_INTERVAL, "no lease expires before {next_pass}");
+        for (&id, &deadline) in deadlines {
+            if let Some(&retry) = retries.get(&id) {
+                assert!(deadline <= now, "lease {id} is being revoked, but lasts until {deadline}");
+                assert!(in_flight.contains(&(retry, id)), "the revoke of lease {id} has no retry");
+                let span = lessor.retry_after.max(PASS_INTERVAL);
+                timer.check_deadline("the retry of a revoke", retry.max(*next_pass), span);
+                continue;
+            }
+            assert!(waiting.contains(&(deadline, id)), "lease {id} is not queued for {deadline}");
+            if in_flight.len() < REVOKES_PER_PASS_MAX {
+                timer.check_covers("the expiry of a lease", deadline.max(*next_pass));
+            }
+        }
+        checkpoints.check_invariants(lessor, self, timer);
     }
 }
 

@@ -11,6 +11,7 @@ use quorate_proto::leasepb;
 use super::expiry::{Expiry, Timing};
 use crate::error::{Refusal, StorageFault};
 use crate::ids::{LeaseId, LogIndex};
+use crate::invariants::is_affordable;
 use crate::limits::LEASE_TTL_MAX;
 use crate::schema::grant_indexes;
 use crate::storage::{Table, Write};
@@ -263,6 +264,25 @@ impl Lessor {
         };
         let keys = if with_keys { lease.keys.iter().cloned().collect() } else { Vec::new() };
         Ok(TimeToLive { ttl, granted: lease.ttl, keys })
+    }
+
+    /// Panics if leases, keys, deadlines and timers disagree. The more leases and keys there are,
+    /// the fewer instants have a check.
+    pub fn check_invariants(&self, now: Time) {
+        if !is_affordable(8 * self.leases.len() + 4 * self.keys.len(), now) {
+            return;
+        }
+        for (id, lease) in &self.leases {
+            assert!(lease.ttl >= self.ttl_min, "lease {id} has a TTL of only {}", lease.ttl);
+            for key in &lease.keys {
+                assert_eq!(self.keys.get(key), Some(id), "key {key:?} and its lease disagree");
+            }
+        }
+        let attached: usize = self.leases.values().map(|lease| lease.keys.len()).sum();
+        assert_eq!(attached, self.keys.len(), "keys name leases that do not hold them");
+        if let Some(expiry) = &self.expiry {
+            expiry.check_invariants(self, now);
+        }
     }
 }
 

@@ -37,6 +37,7 @@ use core::ops::ControlFlow;
 use bytes::Bytes;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::membershippb::{ClusterMemberAttrSetRequest, DowngradeInfoSetRequest};
+use quorate_proto::raftpb::ConfState;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use change::{Change, apply_to_conf_state};
@@ -243,6 +244,18 @@ impl Members {
             Write { table: Table::Members, key: key.clone(), value: None },
             Write { table: Table::MembersRemoved, key, value: Some(Bytes::from_static(REMOVED)) },
         ]
+    }
+
+    pub(crate) fn check_invariants(&self, conf_state: &ConfState) {
+        for (id, record) in &self.members {
+            assert_eq!(id.get(), record.id, "a member is listed under another ID");
+            assert!(!self.removed.contains(id), "member {id} is listed as removed, too");
+        }
+        for (counted, is_learner) in [(&conf_state.voters, false), (&conf_state.learners, true)] {
+            let listed = self.members.values().filter(|it| it.is_learner == is_learner);
+            let is_equal = listed.map(|it| &it.id).eq(counted);
+            assert!(is_equal, "raft counts {conf_state:?}, but the members are {:?}", self.members);
+        }
     }
 }
 

@@ -52,6 +52,12 @@ impl Compaction {
     pub(super) fn resumed(target: i64) -> Self {
         Self { target, cursor: Vec::new(), hash: None, queued: None }
     }
+
+    pub(super) fn check_invariants(&self, compacted: i64) {
+        let Self { target, queued, .. } = *self;
+        let is_aimed = queued.unwrap_or(target) == compacted && queued.is_none_or(|it| it > target);
+        assert!(is_aimed, "{compacted} is compacted, but {target} and {queued:?} are under way");
+    }
 }
 
 impl Mvcc {

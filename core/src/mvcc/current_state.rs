@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use core::ops::ControlFlow;
 
 use super::compact::Compaction;
+use super::hash::HASHES_MAX;
 use super::index::{Index, Version, shared};
 use super::key_metadata::KeyMetadataTable;
 use super::records::Records;
@@ -97,6 +98,31 @@ impl Mvcc {
     /// Returns a full row of key metadata, to be stored after the records it describes.
     pub fn poll_key_metadata(&mut self) -> Option<Write> {
         self.metadata_table.poll_row()
+    }
+
+    /// Panics if the index, the records in memory and the compaction disagree. Visits every version
+    /// of every key, and returns their number.
+    pub fn check_invariants(&self) -> u64 {
+        let KvView { revision, compacted, index, records, hashes } = &self.now;
+        let (in_memory, stored) = records.check_invariants();
+        let is_ordered = compacted <= revision && stored <= *revision;
+        assert!(is_ordered, "at revision {revision}, {compacted} is compacted and {stored} stored");
+        let are_ordered = hashes.is_sorted_by_key(|hash| hash.hash_revision);
+        assert!(are_ordered && hashes.len() <= HASHES_MAX, "compactions have left {hashes:?}");
+        self.metadata_table.check_invariants();
+        self.compaction.iter().for_each(|running| running.check_invariants(*compacted));
+
+        let swept = if self.compaction.is_some() { -1 } else { *compacted };
+        let (mut versions, mut unstored) = (0, 0);
+        index.check_invariants(swept, &mut |version| {
+            assert!(version.at.main <= *revision, "{version:?} is after revision {revision}");
+            versions += 1;
+            unstored += u64::from(version.at.main > stored);
+        });
+        // A compaction may remove versions before they are stored.
+        let fits = unstored == in_memory || unstored < in_memory && *compacted > stored;
+        assert!(fits, "{unstored} versions are not stored, but {in_memory} records are in memory");
+        versions
     }
 }
 

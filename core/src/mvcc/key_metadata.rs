@@ -185,6 +185,30 @@ impl KeyMetadataTable {
             self.newest = renewal.newest;
         }
     }
+
+    pub(super) fn check_invariants(&self) {
+        let Self { open_row, count, gone, gone_rows: (first, end), .. } = self;
+        let is_open =
+            open_row.count() < self.records_max && open_row.bytes() < KEY_METADATA_BYTES_MAX;
+        assert!(is_open, "a full row of key metadata with {} entries is open", open_row.count());
+        if let Some(row) = self.full.back() {
+            assert_eq!(
+                self.newest.as_ref(),
+                Some(&row.key),
+                "the newest key metadata is not noted"
+            );
+        }
+        let fits = match &self.renewal {
+            None => first <= end && (*gone == 0) == (first == end) && end - first <= *gone,
+            Some(it) => {
+                (first..=end).contains(&&it.gone_rows_until)
+                    && it.gone <= *gone
+                    && it.count <= *count
+            }
+        };
+        let renewal = &self.renewal;
+        assert!(fits, "rows {first}..{end} list {gone} of {count} records, with {renewal:?}");
+    }
 }
 
 impl Renewal {

@@ -131,6 +131,20 @@ impl<T: HasRevision> RevisionList<T> {
             *root = only.block.clone();
         }
     }
+
+    /// `visit` gets each item, oldest first.
+    pub(crate) fn check_invariants(&self, visit: &mut dyn FnMut(&T)) {
+        let Some(root) = &self.root else { return };
+        let is_needless = matches!(&**root, Block::Blocks(children) if children.len() < 2);
+        assert!(!is_needless, "the root of a revision list has a single child");
+        let mut before = None;
+        root.check_invariants(root.height(), &mut |item| {
+            let at = Some(item.at());
+            assert!(before < at, "{at:?} follows {before:?} in a revision list");
+            before = at;
+            visit(item);
+        });
+    }
 }
 
 impl<T: HasRevision> Block<T> {
@@ -231,6 +245,24 @@ impl<T: HasRevision> Block<T> {
                 !children.is_empty()
             }
         }
+    }
+
+    fn check_invariants(&self, height: usize, visit: &mut dyn FnMut(&T)) {
+        let width = match self {
+            Self::Items(items) => {
+                assert_eq!(height, 0, "a revision list has an uneven height");
+                items.iter().for_each(visit);
+                items.len()
+            }
+            Self::Blocks(children) => {
+                for Child { first, block } in children {
+                    assert_eq!(*first, block.first(), "a block begins elsewhere than is noted");
+                    block.check_invariants(height.wrapping_sub(1), visit);
+                }
+                children.len()
+            }
+        };
+        assert!((1..=BLOCK_MAX).contains(&width), "a block of revisions is {width} wide");
     }
 }
 

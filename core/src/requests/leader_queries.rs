@@ -7,6 +7,7 @@ use quorate_proto::peer::{Ask, ask::Question};
 
 use crate::error::Refusal;
 use crate::ids::Token;
+use crate::invariants::Timer;
 use crate::limits::PENDING_REQUESTS_MAX;
 use crate::member::Config;
 use crate::time::{Duration, Time, Wake};
@@ -99,6 +100,30 @@ impl LeaderQueries {
         };
         let at = self.asked.values().map(next).min()?;
         Some(Wake { at, timer: "question to the leader" })
+    }
+
+    /// Returns the number of queries.
+    pub(crate) fn len(&self) -> usize {
+        self.asked.len()
+    }
+
+    /// `may_ask` is whether another member leads. `visit` gets each query.
+    pub(crate) fn check_invariants(
+        &self,
+        timer: Timer,
+        may_ask: bool,
+        mut visit: impl FnMut(Token, &Question),
+    ) {
+        assert!(self.len() <= PENDING_REQUESTS_MAX, "{} queries wait for the leader", self.len());
+        for (id, LeaderQuery { token, question, asked_at, deadline }) in &self.asked {
+            assert!(*id <= self.ids, "query {id} is ahead of its counter {}", self.ids);
+            timer.check_deadline("the timeout of a query", *deadline, self.timeout);
+            assert_eq!(asked_at.is_some(), may_ask, "a query is sent only if another member leads");
+            if let Some(at) = *asked_at {
+                timer.check_interval("the retry of a query", at + RETRY, RETRY);
+            }
+            visit(*token, question);
+        }
     }
 }
 

@@ -17,6 +17,7 @@ use bytes::Bytes;
 
 use crate::error::Refusal;
 use crate::ids::{LeaseId, REQUEST_SUFFIX_BITS, RequestId, Term, Token};
+use crate::invariants::{Timer, is_affordable};
 use crate::limits::{PENDING_BYTES_MAX, PENDING_REQUESTS_MAX};
 use crate::member::Config;
 use crate::storage::EntryKind;
@@ -238,6 +239,29 @@ impl Pending {
     pub(crate) fn poll_timeout(&self) -> Option<Wake> {
         let (_, proposal) = self.waiting.first_key_value()?;
         Some(Wake { at: proposal.deadline, timer: "request timeout" })
+    }
+
+    /// Proposals that were sent before the term `lost_before` are known to be lost.
+    pub(crate) fn check_invariants(&self, timer: Timer, has_leader: bool, lost_before: Term) {
+        let Self { waiting, unsent, kept_bytes, .. } = self;
+        assert!(waiting.len() <= self.requests_max, "{} proposals wait", waiting.len());
+        assert!(*kept_bytes <= self.bytes_max, "proposals keep {kept_bytes} bytes");
+        assert!(!has_leader || unsent.is_empty(), "a leader is known, but {unsent:?} are unsent");
+        if !is_affordable(waiting.len(), timer.now) {
+            return;
+        }
+        let without_term = waiting.iter().filter(|(_, it)| it.sent_in.is_none()).map(|(id, _)| id);
+        assert!(without_term.eq(unsent), "the unsent proposals are not {unsent:?}: {waiting:?}");
+        let bytes: u64 = waiting.values().map(|it| size(it.data.as_ref())).sum();
+        assert_eq!(bytes, *kept_bytes, "the bytes of kept proposals differ from their count");
+        for Proposal { deadline, waiter, sent_in, data, .. } in waiting.values() {
+            timer.check_deadline("the timeout of a proposal", *deadline, self.timeout);
+            let is_leaders =
+                matches!(waiter, Waiter::Expiry(_) | Waiter::Checkpoint | Waiter::Decision);
+            assert!(!is_leaders || data.is_none(), "{waiter:?} is kept for another leader");
+            let may_enter_log = sent_in.map_or(data.is_some(), |term| term >= lost_before);
+            assert!(may_enter_log, "{waiter:?} waits for a lost proposal of term {sent_in:?}");
+        }
     }
 }
 

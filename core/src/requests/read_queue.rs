@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use crate::error::Refusal;
 use crate::ids::{BarrierId, LogIndex};
+use crate::invariants::Timer;
 use crate::limits::PENDING_READS_MAX;
 use crate::time::{Duration, Time, Wake};
 
@@ -150,6 +151,44 @@ impl<T> ReadQueue<T> {
         });
         let at = batches.chain(self.waiting_until()).min()?;
         Some(Wake { at, timer: "read barrier" })
+    }
+
+    /// Returns the number of waiting reads.
+    pub(crate) const fn len(&self) -> usize {
+        self.size
+    }
+
+    /// `applied` is `None` if no read may be served. `visit` gets each waiting read.
+    pub(crate) fn check_invariants(
+        &self,
+        timer: Timer,
+        has_leader: bool,
+        applied: Option<LogIndex>,
+        mut visit: impl FnMut(&T),
+    ) {
+        let (mut size, mut unanswered) = (self.waiting.len(), 0);
+        for ReadBatch { context, asked_at, deadline, index, waiters } in &self.batches {
+            assert!(!waiters.is_empty(), "no read waits for barrier {context}");
+            assert!(*context <= self.newest(), "barrier {context} is ahead of its counter");
+            timer.check_deadline("the timeout of a read", *deadline, self.timeout);
+            if index.is_none() {
+                unanswered += 1;
+                timer.check_interval("the retry of a barrier", *asked_at + RETRY, RETRY);
+            } else {
+                assert!(*index > applied, "reads wait for {index:?}, but {applied:?} is applied");
+            }
+            size += waiters.len();
+            waiters.iter().for_each(&mut visit);
+        }
+        self.waiting.iter().for_each(visit);
+        assert_eq!(size, self.size, "the waiting reads differ from their count");
+        assert!(size <= PENDING_READS_MAX, "{size} reads wait");
+        let allowed = if has_leader && applied.is_some() { BARRIERS_MAX } else { 0 };
+        assert!(unanswered <= allowed, "{unanswered} barriers are in flight, {allowed} allowed");
+        if !self.waiting.is_empty() {
+            assert_eq!(unanswered, allowed, "reads have no barrier, but more may be in flight");
+            timer.check_deadline("the timeout of a read", self.since + self.timeout, self.timeout);
+        }
     }
 }
 

@@ -206,6 +206,19 @@ impl Checksums {
             self.sum.remove_other(before);
         }
     }
+
+    /// Returns the number of rows, without key metadata.
+    pub(crate) const fn rows(&self) -> u64 {
+        self.sum.records.wrapping_add(self.sum.others)
+    }
+
+    /// `versions` is the number of versions in the key index.
+    pub(crate) fn check_invariants(&self, versions: u64) {
+        assert_eq!(self.sum.records, versions, "the counted records differ from the key index");
+        let hashes = self.rows.values().fold(0, |sum: u64, hash| sum.wrapping_add(*hash));
+        let counted = (self.sum.others, self.sum.other_rows);
+        assert_eq!(counted, (self.rows.len() as u64, hashes), "the checksum differs from its rows");
+    }
 }
 
 const fn is_read_whole(table: Table) -> bool {

@@ -26,4 +26,11 @@ impl AmbiguousRoles {
         let before = core::mem::replace(&mut self.noted, roles);
         self.noted.difference(&before).cloned().map(|role| Note::AmbiguousRole { role }).collect()
     }
+
+    pub(super) fn check_invariants(&self, facts: &Facts) {
+        let (auth_store, rules) = (&facts.auth.auth_store, facts.apply_rules);
+        let is_current = self.checked == (auth_store.revision(), rules)
+            && auth_store.ambiguous_roles(rules).eq(&self.noted);
+        assert!(is_current, "the ambiguous roles are outdated: {self:?}");
+    }
 }

@@ -34,6 +34,11 @@ impl BackupFeed {
             rows: outcome.writes.iter().map(Row::of).collect(),
         });
     }
+
+    pub(super) fn check_invariants(&self, leads: Option<Leadership>) {
+        assert!(self.changes.is_empty(), "the backup is owed {} changes", self.changes.len());
+        assert_eq!(self.leads, leads, "the backup knows of another leadership");
+    }
 }
 
 impl State {

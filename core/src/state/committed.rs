@@ -85,6 +85,7 @@ impl State {
             // leases that are renewed from now on.
             self.replicated.leases.promote(self.now, self.config.election_timeout);
             self.announcer.on_facts();
+            self.answer_own_questions();
         }
         if let Some(is_accepted) = outcome.is_change_accepted {
             let index = entry.index;
@@ -94,6 +95,7 @@ impl State {
         let response = outcome.result.as_ref().and_then(|result| result.as_ref().ok());
         self.counters.note_applied(response, outcome.key_changes.as_ref());
         if outcome.has_new_conf_state {
+            self.forget_removed_members();
             self.require_new_barrier();
         }
         let applied_batch = &mut self.applied_batch;

@@ -27,6 +27,7 @@ use super::State;
 use crate::error::Refusal;
 use crate::ids::MemberId;
 use crate::input::{Followers, Request};
+use crate::invariants::Timer;
 use crate::member::{Note, ToReplica};
 use crate::requests::pending::Waiter;
 use crate::time::{Duration, Time, Wake};
@@ -71,6 +72,26 @@ impl Disks {
 
     fn has_room(&self, member: MemberId, own: MemberId) -> bool {
         if member == own { !self.is_low } else { !self.low.contains(&member) }
+    }
+
+    pub(super) fn check_invariants(&self, state: &State, timer: Timer) {
+        let Self { is_low, low, paused, short_since, is_short, next_at } = self;
+        for id in low.iter().chain(&state.outdated) {
+            assert!(state.may_report(*id), "{id} counts as low or outdated, but is no follower");
+        }
+        let is_any_low = *is_low || !low.is_empty();
+        let has_cause = short_since.map_or(!is_short, |_| is_any_low && state.role.is_leader);
+        assert!(has_cause, "space is short without a cause: {self:?}");
+        assert!(paused.is_empty() || state.role.is_leader, "a follower has paused {paused:?}");
+        if !state.replicated.leases.is_primary() {
+            return;
+        }
+        if is_any_low || !paused.is_empty() || state.has_disk_alarm() {
+            timer.check_interval("the check of low disks", *next_at, INTERVAL);
+        }
+        let none = BTreeSet::new();
+        let meant = state.outdated.union(if short_since.is_none() { low } else { &none });
+        assert!(meant.eq(paused), "{:?} are outdated, and others paused: {self:?}", state.outdated);
     }
 }
 

@@ -21,6 +21,7 @@ use quorate_proto::peer::{Digest, PeerMessage, Report, peer_message::Message};
 
 use super::State;
 use crate::ids::MemberId;
+use crate::invariants::Timer;
 use crate::member::{ApplyRules, StateOutput};
 use crate::membership::MinorVersion;
 use crate::time::{Duration, Time, Wake};
@@ -63,6 +64,19 @@ impl Reports {
     pub(super) fn poll_timeout(&self, is_leader: bool) -> Option<Wake> {
         let at = if is_leader { self.deadline? } else { self.next_at };
         Some(Wake { at, timer: "report" })
+    }
+
+    pub(super) fn check_invariants(&self, state: &State, timer: Timer) {
+        for id in self.abilities.keys() {
+            assert!(state.may_report(*id), "a report is kept of {id}, which is no follower");
+        }
+        if let Some(deadline) = self.deadline {
+            assert!(state.role.is_leader, "a follower waits for reports until {deadline}");
+            timer.check_deadline("the wait for reports", deadline, state.config.election_timeout);
+        }
+        if state.role.leader.is_some() && !state.role.is_leader {
+            timer.check_interval("a report to the leader", self.next_at, INTERVAL);
+        }
     }
 }
 
@@ -109,6 +123,18 @@ impl State {
         self.note_outdated(from, is_outdated);
         if !is_outdated {
             self.compare(from, report);
+        }
+    }
+
+    /// Forgets the reports of members that have left: they send none that could replace these.
+    pub(super) fn forget_removed_members(&mut self) {
+        for &id in self.replicated.members.removed().iter() {
+            self.reports.abilities.remove(&id);
+            self.integrity.comparison.forget(id);
+            self.handle_disk_of(id, false);
+            if self.outdated.remove(&id) {
+                self.disks.hurry(self.now);
+            }
         }
     }
 

@@ -26,6 +26,7 @@ use super::State;
 use crate::error::Refusal;
 use crate::ids::{MemberId, RequestId, Term, Token};
 use crate::input::Request;
+use crate::invariants::Timer;
 use crate::limits::{CHANGES_WAITING_MAX, TRANSFERS_WAITING_MAX};
 use crate::member::{StateOutput, ToReplica};
 use crate::membership::{Change, MemberRecord, ReconfigConditions};
@@ -59,6 +60,14 @@ pub(super) struct Transfer {
     deadline: Time,
 }
 
+impl Transfer {
+    pub(super) fn check_invariants(&self, state: &State, timer: Timer) {
+        assert_ne!(state.role.leader, Some(self.to), "a finished transfer is not answered");
+        let span = 2 * state.config.election_timeout;
+        timer.check_deadline("the timeout of a transfer", self.deadline, span);
+    }
+}
+
 impl Changes {
     /// Queues a change, unless too many wait.
     fn insert(&mut self, change_request: QueuedChange) -> Result<(), QueuedChange> {
@@ -77,6 +86,18 @@ impl Changes {
     /// Forgets all changes when leadership or term changes; the requesters find out themselves.
     pub(super) fn clear(&mut self) {
         *self = Self::default();
+    }
+
+    pub(super) fn check_invariants(&self, state: &State) {
+        let (waiting, proposed) = (self.waiting.len(), self.proposed);
+        assert!(waiting <= CHANGES_WAITING_MAX, "{waiting} membership changes wait");
+        let is_idle = waiting == 0 && proposed.is_none();
+        assert!(is_idle || state.role.is_leader, "a follower keeps membership changes: {self:?}");
+        let may_propose = state.replicated.leases.is_primary()
+            && !state.integrity.is_fenced()
+            && !state.followers.active.is_empty();
+        let is_owed = may_propose && waiting > 0 && proposed.is_none();
+        assert!(!is_owed, "{waiting} membership changes wait, but none is proposed");
     }
 }
 

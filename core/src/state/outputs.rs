@@ -18,7 +18,7 @@ use crate::time::Duration;
 use crate::view::View;
 
 /// Pause between two slices of a compaction, so that other requests are served.
-const COMPACT_PAUSE: Duration = Duration::from_micros(2_500);
+pub(super) const COMPACT_PAUSE: Duration = Duration::from_micros(2_500);
 
 impl State {
     /// Turns everything fed since the last drain into outputs.

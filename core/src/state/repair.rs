@@ -28,6 +28,7 @@ use quorate_proto::peer::{Correction, PeerMessage, Report, peer_message::Message
 use super::State;
 use crate::error::{Refusal, StorageFault};
 use crate::ids::{LogIndex, MemberId};
+use crate::invariants::Timer;
 use crate::member::{Note, StateOutput, ToReplica};
 use crate::requests::pending::Waiter;
 use crate::schema::{fenced_row, meta};
@@ -55,7 +56,7 @@ pub(super) enum CorruptionReason {
 #[derive(Debug)]
 pub(super) struct Integrity {
     pub(super) digest_history: DigestHistory,
-    comparison: Comparison,
+    pub(super) comparison: Comparison,
     corruption: Option<CorruptionReason>,
     repairs: u32,
     /// Until then this member clears its own alarm, because it was repaired.
@@ -101,6 +102,26 @@ impl Integrity {
         let is_due = matches!(self.corruption, Some(CorruptionReason::Differs(_)))
             || self.repaired_until.is_some();
         is_due.then_some(Wake { at: self.next_at, timer: "corruption alarm" })
+    }
+
+    pub(super) fn check_invariants(&self, state: &State, timer: Timer) {
+        let Self { corruption, repairs, repaired_until, .. } = self;
+        let begun = repairs + u32::from(self.is_fenced());
+        assert!(begun <= REPAIRS_MAX, "{begun} repairs were begun in one run");
+        assert!(self.is_fenced() || !self.owes_snapshot, "a sound member owes a snapshot");
+        assert!(*repairs > 0 || repaired_until.is_none(), "a repair was not counted");
+        let has_alarm =
+            matches!(corruption, Some(CorruptionReason::Differs(_))) || repaired_until.is_some();
+        if has_alarm && state.role.leader.is_some() {
+            timer.check_interval("the corruption alarm", self.next_at, RETRY);
+            let is_over = repaired_until.is_some_and(|until| until + RETRY < self.next_at);
+            assert!(!is_over, "a member still clears its alarm after {repaired_until:?}");
+        }
+        self.comparison.check_invariants(|id| state.may_report(id));
+        if !self.is_fenced() {
+            let progress = &state.replicated.progress;
+            self.digest_history.check_invariants((progress.metadata.index, progress.digest));
+        }
     }
 }
 

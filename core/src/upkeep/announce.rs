@@ -4,6 +4,7 @@ use quorate_proto::etcdserverpb::InternalRaftRequest;
 use quorate_proto::membershippb::{Attributes, ClusterMemberAttrSetRequest};
 
 use crate::ids::Term;
+use crate::invariants::Timer;
 use crate::member::Config;
 use crate::membership::Members;
 use crate::time::{Duration, Time, Wake};
@@ -62,6 +63,16 @@ impl Announcer {
 
     pub(crate) fn poll_timeout(&self) -> Option<Wake> {
         self.next_at.map(|at| Wake { at, timer: "announcement" })
+    }
+
+    /// `due` is what this member owes its leader; nothing if it knows no leader.
+    pub(crate) fn check_invariants(&self, timer: Timer, due: Option<&InternalRaftRequest>) {
+        let made = self.made.as_ref().map(|(_, made)| made);
+        assert_eq!(made, due, "the announcement in flight is not the one that is due");
+        if let Some((at, _)) = self.made {
+            assert_eq!(self.next_at, Some(at + RETRY), "an announcement has no retry in time");
+            timer.check_interval("the retry of an announcement", at + RETRY, RETRY);
+        }
     }
 }
 

@@ -14,6 +14,7 @@ use alloc::collections::VecDeque;
 
 use crate::config::AutoCompaction;
 use crate::ids::Revision;
+use crate::invariants::Timer;
 use crate::member::Config;
 use crate::tight_limits::{TightLimit, TightLimits};
 use crate::time::{Duration, Time, Wake};
@@ -127,6 +128,17 @@ impl AutoCompactor {
     pub(crate) fn poll_timeout(&self) -> Option<Wake> {
         (self.mode != AutoCompaction::Off)
             .then_some(Wake { at: self.next_at, timer: "auto-compaction" })
+    }
+
+    pub(crate) fn check_invariants(&self, timer: Timer) {
+        if self.mode == AutoCompaction::Off {
+            return assert_eq!(self.asked, None, "automatic compaction is off, but has asked");
+        }
+        timer.check_deadline("automatic compaction", self.next_at, self.pace());
+        let samples = self.samples.len() as u32;
+        let age = if let AutoCompaction::Periodic(age) = self.mode { age } else { Duration::ZERO };
+        let is_needed = samples > 0 && self.pace() * (samples - 1) <= age;
+        assert!(is_needed, "automatic compaction keeps {samples} samples for the age {age:?}");
     }
 }
 

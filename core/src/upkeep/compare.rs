@@ -73,6 +73,19 @@ impl DigestHistory {
     pub(crate) fn newest(&self) -> impl Iterator<Item = DigestAt> {
         self.samples.back().into_iter().chain(self.recent.back()).copied()
     }
+
+    /// `applied` is the state's present index and digest.
+    pub(crate) fn check_invariants(&self, applied: DigestAt) {
+        let Self { recent, samples } = self;
+        assert_eq!(recent.back(), Some(&applied), "the newest digest is not that of the state");
+        let (first, last) = (recent[0].0.get(), applied.0.get());
+        let is_whole = first + recent.len() as u64 == last + 1 && recent.len() <= RECENT_MAX;
+        assert!(is_whole, "{} digests are kept of the entries {first} to {last}", recent.len());
+        assert!(samples.len() <= SAMPLES_MAX, "{} samples of digests are kept", samples.len());
+        let (due, sampled) = (last - last % SAMPLE_EVERY, samples.back().map(|it| it.0.get()));
+        let is_sampled = sampled.map_or(due < first, |index| index == due);
+        assert!(is_sampled, "the newest sample of digests is of entry {sampled:?}, not {due}");
+    }
 }
 
 fn keep(readings: &mut VecDeque<DigestAt>, reading: DigestAt, most: usize) {
@@ -137,6 +150,11 @@ impl Comparison {
         }
     }
 
+    /// Forgets a member that has left the cluster.
+    pub(crate) fn forget(&mut self, member: MemberId) {
+        self.members.remove(&member);
+    }
+
     /// Finds out which members are wrong. `voters` are all voters, this leader among them.
     pub(crate) fn check(&mut self, now: Time, voters: &[MemberId]) -> Verdict {
         let differing = self.members.iter().filter_map(|(id, it)| Some((*id, it.differs_at?)));
@@ -179,6 +197,17 @@ impl Comparison {
         });
         let share = |word: &DigestAt| others.iter().filter(|it| it.digests.contains(word)).count();
         readings.into_iter().any(|word| share(word) >= quorum)
+    }
+
+    /// `may_report` is whether this member may hold reports of another one.
+    pub(crate) fn check_invariants(&self, may_report: impl Fn(MemberId) -> bool) {
+        for (id, peer) in &self.members {
+            assert!(may_report(*id), "digests are kept of {id}, which is no follower");
+            let is_sound = (1..=DIGESTS_MAX).contains(&peer.digests.len())
+                && peer.digests.iter().rev().nth(1) != peer.digests.back()
+                && peer.differs_at.is_none_or(|(first, newest)| first <= newest);
+            assert!(is_sound, "the digests of {id} are inconsistent: {peer:?}");
+        }
     }
 }
 

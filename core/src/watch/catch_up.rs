@@ -111,7 +111,13 @@ impl Hub {
         let compacted = history.compacted();
         let slice = match self.read_slice(slot, portion, history) {
             Ok(slice) => slice,
-            Err(SliceError::Fault(fault)) => return Err(fault),
+            Err(SliceError::Fault(fault)) => {
+                // The watcher goes on from here when the store is repaired.
+                if let Some(next) = self.watchers.get(slot).map(|watcher| watcher.next) {
+                    self.fall_behind(slot, next);
+                }
+                return Err(fault);
+            }
             Err(SliceError::Compacted) => {
                 self.cancel_compacted(slot, compacted);
                 return Ok(1);

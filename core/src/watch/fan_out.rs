@@ -60,11 +60,16 @@ impl Hub {
         self.recent.push(changes);
         let mut previous = Previous { history, read: Vec::new() };
         previous.read.resize(changes.events.len(), None);
+        let mut result = Ok(());
         for concerned in self.concerned(changes).chunk_by(|a, b| a.0 == b.0) {
-            self.tell(concerned, changes, &mut previous)?;
+            if let Err(fault) = self.tell(concerned, changes, &mut previous) {
+                // The watcher gets this revision when the store is repaired.
+                self.fall_behind(concerned[0].0, changes.revision);
+                result = Err(fault);
+            }
         }
         self.answer_early_progress();
-        Ok(())
+        result
     }
 
     /// Handles a leader's snapshot that replaced the store. Synced watchers have seen everything up

@@ -78,7 +78,7 @@ pub struct Hub {
     /// Number of watchers queued for catching up, over all streams.
     pub(super) behind: usize,
     /// Streams with frames to take.
-    ready: VecDeque<StreamId>,
+    pub(super) ready: VecDeque<StreamId>,
     /// Streams with watchers to catch up and room for their events.
     pub(super) catching_up: VecDeque<StreamId>,
     /// When progress notifications are due.
@@ -342,6 +342,9 @@ impl Hub {
             SyncState::Behind(turn) => {
                 stream.behind.remove(&turn);
                 self.behind -= 1;
+                if self.behind == 0 {
+                    self.history_cache.clear();
+                }
             }
             SyncState::Canceled => {}
         }

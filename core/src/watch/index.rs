@@ -53,4 +53,17 @@ impl Index {
         }
         self.ranges.visit(key, &mut visit);
     }
+
+    /// `visit` gets each watcher, with the keys under which it is found.
+    pub(super) fn check_invariants(&self, visit: &mut dyn FnMut(&KeyRange, Slot)) {
+        for (key, slots) in &self.keys {
+            assert!(!slots.is_empty(), "the index of watchers keeps {key:?} without a watcher");
+            let keys = KeyRange::One(key.clone());
+            slots.iter().for_each(|slot| visit(&keys, *slot));
+        }
+        self.ranges.check_invariants(&mut |start, end, slot| match end {
+            End::Before(end) => visit(&KeyRange::Between(start.clone(), end.clone()), slot),
+            End::Never => visit(&KeyRange::From(start.clone()), slot),
+        });
+    }
 }

@@ -68,6 +68,26 @@ impl Intervals {
     pub(super) fn height(&self) -> u32 {
         height(&self.root)
     }
+
+    /// `visit` gets each watcher with its range.
+    pub(super) fn check_invariants(&self, visit: &mut dyn FnMut(&Bytes, &End, Slot)) {
+        let (mut above, mut next, mut before) = (alloc::vec![], self.root.as_deref(), None);
+        loop {
+            above.extend(core::iter::successors(next, |node| node.left.as_deref()));
+            let Some(node) = above.pop() else { return };
+            let range = (&node.start, &node.end);
+            assert!(before.replace(range) < Some(range), "watched range {range:?} is out of order");
+            assert!(!node.slots.is_empty(), "watched range {range:?} has no watcher");
+            let (left, right) = (height(&node.left), height(&node.right));
+            let is_balanced = node.height == 1 + left.max(right) && left.abs_diff(right) <= 1;
+            assert!(is_balanced, "a range of height {} is above {left} and {right}", node.height);
+            let below = node.left.iter().chain(&node.right).map(|child| &child.reach);
+            let reach = below.fold(&node.end, Ord::max);
+            assert_eq!(node.reach, *reach, "range {range:?} misstates the reach of its subtree");
+            node.slots.iter().for_each(|slot| visit(&node.start, &node.end, *slot));
+            next = node.right.as_deref();
+        }
+    }
 }
 
 fn descend(node: Option<&Node>, key: &[u8], visit: &mut impl FnMut(Slot)) {

@@ -65,6 +65,7 @@ mod history_cache;
 mod hub;
 mod index;
 mod interval_tree;
+mod invariants;
 mod progress;
 mod recent;
 mod responses;

@@ -8,8 +8,10 @@ use quorate_proto::mvccpb::Event;
 
 use crate::history::{Changes, KeyRange};
 use crate::ids::Revision;
+use crate::invariants::is_affordable;
 use crate::limits::{CATCH_UP_BYTES_MAX, RECENT_BYTES_MAX, RECENT_REVISIONS_MAX};
 use crate::tight_limits::{TightLimit, TightLimits};
+use crate::time::Time;
 
 /// Revisions without gaps, the newest last.
 #[derive(Debug)]
@@ -79,6 +81,22 @@ impl Recent {
             reached = changes.revision.next();
         }
         (events, reached, records)
+    }
+
+    /// `revision` is the last one that went through the hub.
+    pub(super) fn check_invariants(&self, revision: Revision, now: Time) {
+        let (count, bytes) = (self.changes.len(), self.bytes);
+        let fits = count <= self.revisions_max && bytes <= RECENT_BYTES_MAX;
+        assert!(fits, "{count} recent revisions of {bytes} bytes are kept");
+        if let Some((first, last)) = self.changes.front().zip(self.changes.back()) {
+            let (first, last) = (first.revision, last.revision);
+            let is_whole = last == revision && last.get() - first.get() + 1 == count as i64;
+            assert!(is_whole, "at {revision}, {count} revisions from {first} to {last} are kept");
+        }
+        if is_affordable(2 * count, now) {
+            let kept: usize = self.changes.iter().map(changes_bytes).sum();
+            assert_eq!(kept, bytes, "the bytes of recent revisions differ from their count");
+        }
     }
 }
 

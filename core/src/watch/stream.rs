@@ -10,7 +10,7 @@ use quorate_proto::etcdserverpb::{WatchRequest, WatchResponse};
 
 use super::responses::frame_bytes;
 use super::watcher::Slot;
-use crate::ids::{Revision, WatchId};
+use crate::ids::{Revision, StreamId, WatchId};
 use crate::limits::{STREAM_BYTES_MAX, STREAM_FRAMES_MAX};
 use crate::tight_limits::{TightLimit, TightLimits};
 use crate::time::Time;
@@ -216,6 +216,21 @@ impl Stream {
         self.next_turn += 1;
         self.behind.insert(turn, slot);
         turn
+    }
+
+    pub(super) fn check_invariants(&self, id: StreamId) {
+        let Self { credit, frames, held, messages, .. } = self;
+        let (granted, made) = (credit + held.len(), self.frames_max + frames.len());
+        assert_eq!(granted, made, "the credit of stream {id} and its frames do not add up");
+        let bytes: usize = held.iter().sum();
+        assert_eq!(bytes, self.held_bytes, "stream {id} miscounts the bytes of its frames");
+        let bytes: usize = messages.waiting.iter().map(Message::bytes).sum();
+        assert_eq!(bytes, messages.bytes, "stream {id} miscounts the bytes of its messages");
+        let has_room = *credit > frames.len() && self.held_bytes < self.bytes_max;
+        assert_eq!(self.has_room(), has_room && !self.is_ended, "stream {id} misjudges its room");
+        let has_queue = messages.waiting.capacity() > 0;
+        assert!(!has_room || !has_queue, "stream {id} has room, but keeps a queue of messages");
+        assert!(!self.is_ended || self.ids.is_empty() && !has_queue, "ended stream {id} goes on");
     }
 }
 

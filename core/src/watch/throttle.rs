@@ -85,6 +85,10 @@ impl CatchUpThrottle {
         self.next = now + PAUSE / turns;
         Some(if self.is_tiny { StepBudget::TINY } else { StepBudget::SMALL })
     }
+
+    pub(super) fn check_invariants(&self, now: Time) {
+        assert!(self.next <= now + PAUSE, "at {now}, catching up pauses until {}", self.next);
+    }
 }
 
 #[cfg(test)]

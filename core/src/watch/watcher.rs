@@ -119,4 +119,19 @@ impl Slots {
     pub(super) fn len(&self) -> usize {
         self.watchers.len() - self.free.len()
     }
+
+    /// How many slots there are, free ones included.
+    pub(super) const fn slots(&self) -> usize {
+        self.watchers.len()
+    }
+
+    pub(super) fn check_invariants(&self) {
+        let vacant = self.watchers.iter().filter(|watcher| watcher.is_none()).count();
+        let are_vacant = self.free.iter().all(|slot| self.get(*slot).is_none());
+        assert!(
+            are_vacant && vacant == self.free.len(),
+            "{vacant} slots are free: {:?}",
+            self.free
+        );
+    }
 }

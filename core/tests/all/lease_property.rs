@@ -26,6 +26,7 @@ fn leases_live_as_long_as_promised_and_never_for_ever() {
         for _ in 0..STEPS {
             world.act();
             world.check_keys();
+            world.lessor.check_invariants(world.now);
         }
         world.settle();
         reported += world.reported;

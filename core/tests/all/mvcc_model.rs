@@ -231,6 +231,7 @@ fn run(seed: u64, steps: usize) {
             15 => kept = Some((kv_store.mvcc.view(), all(kv_store.mvcc.now(), 0))),
             _ => model.mutate(&mut kv_store),
         }
+        kv_store.mvcc.check_invariants();
         let view = kv_store.mvcc.view();
         assert_eq!(view.revision(), Revision(model.revision()));
         assert_eq!(view.compacted(), Revision(model.compacted));

@@ -36,6 +36,7 @@ fn every_watch_gets_exactly_its_events() {
         let mut world = World::new(seed);
         for _ in 0..STEPS {
             world.act();
+            world.hub.check_invariants(world.now);
         }
         world.settle();
         totals.add(&world.totals);

@@ -10,6 +10,7 @@
 //! | `apply a=1 -b` | one revision: puts and deletes; `a=*9` puts nine bytes |
 //! | `miss a=1`, `install` | changes that reach the hub only by a snapshot; the snapshot |
 //! | `compact N`, `term N`, `break` | a compaction; a term; a broken disk |
+//! | `repair` | the disk works again, and a snapshot is installed |
 //! | `stall S`, `ready S N`, `flow S` | the shell keeps frames; sends N; sends all again |
 //! | `served` | a request other than catching up is served |
 //! | `step` | one step of catching up, if it is due |
@@ -77,6 +78,7 @@ impl World {
         for (stream, frame) in self.take_frames() {
             lines.push(format!("{stream}: {}", show(&frame)));
         }
+        self.hub.check_invariants(self.now);
         lines.join("\n")
     }
 
@@ -138,6 +140,10 @@ impl World {
             "compact" => self.memory.compact(words[1].parse().unwrap()),
             "term" => self.hub.set_term(Term(number(1))),
             "break" => self.memory.is_broken = true,
+            "repair" => {
+                self.memory.is_broken = false;
+                self.hub.on_installed(&self.memory);
+            }
             "stall" => assert!(self.stalled.insert(stream())),
             "ready" => self.hub.handle_ready(self.now, stream(), number(2) as usize),
             "flow" => {

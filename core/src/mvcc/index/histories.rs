@@ -84,6 +84,18 @@ impl Histories {
     pub(super) fn append(&mut self, other: &Self) {
         other.iter().for_each(|history| self.push(history.clone()));
     }
+
+    pub(super) fn check_invariants(&self) {
+        let (chunks, len) = (self.chunks.len(), self.len);
+        assert_eq!(chunks, len.div_ceil(CHUNK), "{len} histories have the wrong number of chunks");
+        for unused in (len..chunks * CHUNK).map(|place| &self[place]) {
+            assert_eq!(
+                unused.newest(),
+                History::default().newest(),
+                "an unused slot has a history"
+            );
+        }
+    }
 }
 
 impl Index<usize> for Histories {

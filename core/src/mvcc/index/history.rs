@@ -191,6 +191,28 @@ impl History {
         let ended = !decisive.is_live() || (decisive.at.main == main && ended_before());
         (!ended).then_some(decisive)
     }
+
+    /// No compaction up to `swept` has anything left to remove. `visit` gets each version.
+    pub(super) fn check_invariants(&self, swept: i64, visit: &mut dyn FnMut(&Version)) {
+        let mut last: Option<Version> = None;
+        let mut check = |version: &Version| {
+            let main = version.at.main;
+            let is_needed = match last {
+                Some(last) => main > swept || last.at.main == swept,
+                None => main >= swept || version.is_live(),
+            };
+            assert!(is_needed, "compaction {swept} has left {last:?} and {version:?} of a key");
+            let follows = last.is_none_or(|last| {
+                let is_counted = *version == Version::put(version.at, Some(last));
+                last.at < version.at && if version.is_live() { is_counted } else { last.is_live() }
+            });
+            assert!(follows, "{version:?} cannot follow {last:?} of the same key");
+            last = Some(*version);
+            visit(version);
+        };
+        self.older.check_invariants(&mut check);
+        check(&self.newest);
+    }
 }
 
 #[cfg(test)]

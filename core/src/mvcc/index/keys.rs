@@ -177,6 +177,20 @@ impl Keys {
         self.ends.extend(other.ends.iter().map(|end| base + end));
         self.note_all();
     }
+
+    /// All keys are at or above `from`, and below `until`.
+    pub(super) fn check_invariants(&self, from: &[u8], until: Option<&[u8]>) {
+        let sizes = (self.openings.len(), self.bytes.len());
+        assert_eq!(sizes, (self.len(), self.start(self.len())), "packed keys differ in length");
+        for place in 0..self.len() {
+            let key = self.get(place);
+            let is_ordered = if place == 0 { from <= key } else { self.get(place - 1) < key };
+            assert!(is_ordered && until.is_none_or(|end| key < end), "key {key:?} is out of order");
+            let is_noted = key.starts_with(&self.bytes[..self.shared])
+                && self.openings[place] == leading_number(&key[self.shared..]);
+            assert!(is_noted, "key {key:?} differs from its prefix or its opening");
+        }
+    }
 }
 
 /// Length of the common prefix.

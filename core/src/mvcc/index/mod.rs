@@ -169,4 +169,11 @@ impl Index {
         }
         last
     }
+
+    /// No compaction up to `swept` has anything left to remove. `visit` gets each version.
+    pub(super) fn check_invariants(&self, swept: i64, visit: &mut dyn FnMut(&Version)) {
+        let mut check = |history: &history::History| history.check_invariants(swept, visit);
+        let height = self.root.check_invariants(self.summary, &[], None, &mut check);
+        assert!(height == 0 || self.root.width() > 1, "the key index's root has a single child");
+    }
 }

@@ -224,6 +224,45 @@ impl Node {
             _ => {}
         }
     }
+
+    /// The node has this summary, and only keys from `from` up to `until`. `visit` gets each
+    /// history. Returns the node's height.
+    pub(super) fn check_invariants(
+        &self,
+        summary: Summary,
+        from: &[u8],
+        until: Option<&[u8]>,
+        visit: &mut dyn FnMut(&History),
+    ) -> usize {
+        let (own, width) = (self.summary(), self.width());
+        let covers = summary.live == own.live
+            && summary.newest >= own.newest
+            && summary.is_worn >= own.is_worn;
+        assert!(covers, "a node of the key index has {own:?}, but its parent says {summary:?}");
+        let Branch { separators, children } = match self {
+            Self::Branch(branch) => branch,
+            Self::Leaf(Leaf { keys, histories }) => {
+                let fits = keys.len() == width && width <= LEAF_KEYS_MAX;
+                assert!(fits, "a leaf has {} keys and {width} histories", keys.len());
+                keys.check_invariants(from, until);
+                histories.check_invariants();
+                histories.iter().for_each(visit);
+                return 0;
+            }
+        };
+        let fits = separators.len() + 1 == width && width <= BRANCH_MAX;
+        assert!(fits, "a branch has {} separators and {width} children", separators.len());
+        separators.check_invariants(from, until);
+        let mut height = None;
+        for (place, Child { node, summary }) in children.iter().enumerate() {
+            assert!(node.width() > 0, "the key index has an empty node");
+            let from = if place == 0 { from } else { separators.get(place - 1) };
+            let until = if place + 1 == width { until } else { Some(separators.get(place)) };
+            let below = node.check_invariants(*summary, from, until, visit);
+            assert_eq!(*height.get_or_insert(below), below, "the key index has an uneven height");
+        }
+        height.map_or(0, |below| below + 1)
+    }
 }
 
 impl Pushed {
