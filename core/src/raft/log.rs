@@ -12,7 +12,7 @@ use ::raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 use ::raft::util::entry_approximate_size;
 use ::raft::{GetEntriesContext, RaftState, Result, Storage, StorageError};
 
-use super::message::{export_entry, export_snapshot};
+use super::message::export_snapshot;
 use crate::invariants::is_affordable;
 use crate::time::Time;
 
@@ -31,12 +31,18 @@ pub(crate) struct Log {
     pub(crate) withholds_first: bool,
 }
 
-/// Leaves out the initial state, which only the start reads. The crate's own types print slowly.
+/// Leaves out the initial state, which only the start reads. A hash stands for the entries.
 impl fmt::Debug for Log {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut hasher = xxhash_rust::xxh3::Xxh3Default::new();
+        for entry in &self.entries {
+            hasher.update(&entry.term.to_le_bytes());
+            hasher.update(&entry.data);
+        }
         f.debug_struct("Log")
             .field("start", &self.start)
-            .field("entries", &self.entries.iter().map(export_entry).collect::<Vec<_>>())
+            .field("entries", &self.entries.len())
+            .field("hash", &hasher.digest())
             .field("bytes", &self.bytes)
             .field("applied", &self.applied)
             .field("unapplied_bytes", &self.unapplied_bytes)

@@ -50,12 +50,19 @@ pub struct KeyMetadata<'a> {
 }
 
 /// A row of entries being built.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct KeyMetadataRow {
     first: Option<RevisionKey>,
     before: i64,
     count: usize,
     bytes: Vec<u8>,
+}
+
+/// Leaves out the content, which is large.
+impl core::fmt::Debug for KeyMetadataRow {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("KeyMetadataRow").field("count", &self.count).finish_non_exhaustive()
+    }
 }
 
 impl KeyMetadataRow {

@@ -17,7 +17,6 @@ use crate::tight_limits::{TightLimit, TightLimits};
 const PACE_FIRST: usize = 64;
 
 /// A few slices, and how many records the next one may have.
-#[derive(Debug)]
 pub(super) struct HistoryCache {
     /// The newest slice last.
     slices: VecDeque<HistorySlice>,
@@ -25,6 +24,13 @@ pub(super) struct HistoryCache {
     /// is never in memory at once.
     pace: usize,
     slices_max: usize,
+}
+
+/// Leaves out the content, which is large.
+impl core::fmt::Debug for HistoryCache {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("HistoryCache").field("slices", &self.slices.len()).finish_non_exhaustive()
+    }
 }
 
 /// All changes of consecutive revisions.

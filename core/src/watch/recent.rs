@@ -14,11 +14,17 @@ use crate::tight_limits::{TightLimit, TightLimits};
 use crate::time::Time;
 
 /// Revisions without gaps, the newest last.
-#[derive(Debug)]
 pub(super) struct Recent {
     changes: VecDeque<Changes>,
     bytes: usize,
     revisions_max: usize,
+}
+
+/// Leaves out the content, which is large.
+impl core::fmt::Debug for Recent {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("Recent").field("revisions", &self.changes.len()).finish_non_exhaustive()
+    }
 }
 
 /// Bytes of keys and values in an event.

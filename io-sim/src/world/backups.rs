@@ -29,7 +29,7 @@ use super::queue::Class;
 use super::rng::Rng;
 use super::single::{Directory, branch_request};
 use super::spin::Spin;
-use super::times::{Stretch, Times};
+use super::times::{Stretch, Times, has_fresh_heartbeat};
 
 /// The time of day at the start of a run.
 const EPOCH_MS: u64 = 1_800_000_000_000;
@@ -423,11 +423,16 @@ impl Backups {
         if now < self.harm_found_by.max(quota_end) {
             return Err("the bucket has a fault that a leader may not have met yet".into());
         }
-        let status = |it: &RunningBackup| it.machine.status(member.clock.local(now));
-        match member.backup.as_ref().map(status).and_then(|status| status.lag) {
-            Some(lag) => Err(format!("the backup of member {} lags by {lag:?}", member.id())),
-            None => Ok(()),
+        // Restores check that the bucket has everything when the metrics say so.
+        let Some(RunningBackup { machine, leads, .. }) = &member.backup else { return Ok(()) };
+        let (id, local) = (member.id(), member.clock.local(now));
+        if let Some(lag) = machine.status(local).lag {
+            return Err(format!("the backup of member {id} lags by {lag:?}"));
         }
+        if member.role.is_leader && (leads.is_none() || !has_fresh_heartbeat(machine, local)) {
+            return Err(format!("leader {id} writes no heartbeats to the bucket"));
+        }
+        Ok(())
     }
 
     /// Shows the bucket at the end of a run, if a member writes backups, and after its forks.
@@ -445,7 +450,7 @@ impl Backups {
         let jumps_ms: u64 = self.jumps_ms.iter().map(|it| it.2.unsigned_abs()).sum();
         let now_ms = EPOCH_MS + site.now / MILLISECOND + 2 * HOUR_MS + jumps_ms;
         let mut forks = Forks::new(factory, settings, objects.clone(), now_ms);
-        let mut seen = Vec::new();
+        let mut seen = vec![BucketObservation::Final { objects: objects.clone(), applied }];
         if let Some((directory, timeline)) = self.survivor.take() {
             seen.extend(forks.recover_as_released(directory, timeline));
         }
@@ -454,8 +459,6 @@ impl Backups {
         {
             let stretches = std::mem::take(&mut self.stretches);
             let (timeline, is_harmed) = (leads.timeline, self.harm_found_by > 0);
-            let last = BucketObservation::Final { objects: objects.clone(), applied };
-            seen.insert(0, last);
             seen.push(BucketObservation::Times { objects, timeline, stretches, is_harmed });
             seen.extend(forks.run(site.nodes[node].directory(), applied, setup));
         }

@@ -76,6 +76,11 @@ impl Etcd {
         }
     }
 
+    /// When all machines know that no member runs etcd any more.
+    pub(super) fn forgotten_at(&self) -> u64 {
+        (0..self.machines).map(|node| self.learns_at(node)).max().unwrap_or(0)
+    }
+
     /// When a machine learns that no member runs etcd any more.
     fn learns_at(&self, node: usize) -> u64 {
         let mut rng = Rng::new(self.seed, Purpose::Etcd, 2 + node as u64);

@@ -123,6 +123,8 @@ pub(super) enum CallPurpose {
     Upkeep,
     /// A request of the operator after the faults.
     Last(usize),
+    /// A call in the calm at the end of the run.
+    Calm,
 }
 
 /// A watch stream that its client considers open.
@@ -157,7 +159,7 @@ pub(super) struct Clients {
     pub(super) final_writes: BTreeMap<u64, i64>,
     /// Leases that may outlive the run.
     pub(super) long_leases: BTreeSet<i64>,
-    /// Members that a client has named in a request about alarms.
+    /// Members for which a client has asked to raise the alarm CORRUPT.
     pub(super) alarmed: BTreeSet<u64>,
 }
 
@@ -271,14 +273,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             }
             _ => None,
         };
-        if let Operation::Request(Request::LeaseGrant(grant)) = &operation
-            && grant.ttl > self.plan.shape.lease_ttl as i64
-        {
-            self.clients.long_leases.insert(grant.id);
-        }
-        if let Operation::Request(Request::Alarm(alarm)) = &operation {
-            self.clients.alarmed.insert(alarm.member_id);
-        }
+        self.note_for_operator(&operation);
         let open = OpenCall { client, node, purpose, read, compacts, shown };
         self.clients.calls.insert(call, open);
         self.note(None, || format!("c{client} #{} {}", call.0, operation.describe()));
@@ -328,6 +323,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             CallPurpose::AuthChange => self.order_concluded(client, &outcome),
             CallPurpose::LogIn => self.log_in_concluded(client, &outcome),
             CallPurpose::Last(number) => self.last_request_concluded(number, &outcome),
+            CallPurpose::Calm => self.calm_call_concluded(),
             CallPurpose::Upkeep => {}
             purpose => self.worker_concluded(client, open.node, purpose, &outcome),
         }

@@ -118,6 +118,10 @@ impl<F: Factory, O: Observer> World<F, O> {
         let in_use = member.disk.store.snapshot().bytes();
         member.files_bytes = member.files_bytes.max(in_use);
         let (allocated, is_disk_low) = (member.files_bytes, member.space.is_low());
+        if is_disk_low != member.space.is_filled() {
+            let what = format!("member {} finds its disk low: {is_disk_low}, wrongly", member.id());
+            self.object(Verdict::Correctness, "space", what);
+        }
         self.give_state(node, StateInput::DbSize { allocated, in_use, is_disk_low });
     }
 

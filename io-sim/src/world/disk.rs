@@ -32,6 +32,9 @@ const MICROSECOND: u64 = 1_000;
 const FSYNC_US: [u64; 16] =
     [150, 160, 170, 180, 190, 200, 220, 250, 280, 320, 380, 450, 600, 900, 2_000, 9_000];
 
+/// The longest fsync on a disk of normal speed, in nanoseconds.
+pub(super) const SYNC_MAX: u64 = FSYNC_US[FSYNC_US.len() - 1] * MICROSECOND;
+
 /// A part of the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Medium {

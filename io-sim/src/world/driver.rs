@@ -11,6 +11,7 @@ use quorate_core::time::Time;
 use super::aim::Moment;
 use super::backups::Backups;
 use super::beside_etcd::Etcd;
+use super::calm::Calm;
 use super::client::Clients;
 pub(super) use super::event::{Ending, Event, Phase};
 use super::factory::Factory;
@@ -58,6 +59,7 @@ pub struct World<F: Factory, O> {
     pub(super) etcd: Etcd,
     pub(super) trace: Trace,
     pub(super) phase: Phase,
+    pub(super) calm: Calm,
     pub(super) compaction_grace: CompactionGrace,
     /// The newest known member list.
     pub(super) member_list: MemberList,
@@ -108,6 +110,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             altered_in: Vec::new(),
             trace: Trace::new(wanted),
             phase: Phase::Faults,
+            calm: Calm::default(),
             compaction_grace: CompactionGrace::default(),
             member_list,
             lost: 0,
@@ -358,6 +361,9 @@ impl<F: Factory, O: Observer> World<F, O> {
         let member = self.nodes[node].id();
         self.twin_before_stop(node);
         self.nodes[node].lose_power();
+        if self.nodes[node].disk.store.has_lost_batches {
+            self.tell_shell(&ShellObservation::BatchesLost { member });
+        }
         self.nodes[node].is_heard = is_heard;
         if !is_heard {
             self.reset_links(node);

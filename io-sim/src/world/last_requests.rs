@@ -50,12 +50,7 @@ impl<F: Factory, O: Observer> World<F, O> {
                 Wanted::Compact(revision) => {
                     Request::Compact(pb::CompactionRequest { revision, physical: true })
                 }
-                Wanted::Update => {
-                    let (id, url) =
-                        (self.nodes[leader].id().get(), format!("http://last-{call}:2380"));
-                    self.nodes[leader].identity.urls.push(url.clone());
-                    Request::MemberUpdate(pb::MemberUpdateRequest { id, peer_ur_ls: vec![url] })
-                }
+                Wanted::Update => self.update_of(leader, call),
             };
             let client = self.clients.operator_number();
             self.call(client, leader, CallPurpose::Last(number), Operation::Request(request));
@@ -64,6 +59,13 @@ impl<F: Factory, O: Observer> World<F, O> {
             Some(last) => Err(format!("the operator gets no answer: {:?}", last.wanted)),
             None => Ok(()),
         }
+    }
+
+    /// Gives a machine another peer URL, and returns the request that tells the cluster.
+    pub(super) fn update_of(&mut self, node: usize, call: u64) -> Request {
+        let (id, url) = (self.nodes[node].id().get(), format!("http://last-{call}:2380"));
+        self.nodes[node].identity.urls.push(url.clone());
+        Request::MemberUpdate(pb::MemberUpdateRequest { id, peer_ur_ls: vec![url] })
     }
 
     pub(super) fn last_request_concluded(&mut self, number: usize, outcome: &Outcome) {

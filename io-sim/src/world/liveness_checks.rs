@@ -15,15 +15,15 @@ pub(crate) const TIMEOUT: u64 = 60 * SECOND;
 /// More time for compactions of one record a step: a large history takes them minutes.
 #[derive(Debug, Default)]
 pub(crate) struct CompactionGrace {
-    removed: u64,
+    left: u64,
     until: u64,
 }
 
 impl CompactionGrace {
-    /// Starts the time anew if members have removed records since the last call.
-    pub(crate) fn note(&mut self, now: u64, removed: u64) {
-        if removed != self.removed {
-            *self = Self { removed, until: now + TIMEOUT };
+    /// Starts the time anew if the number of records in unfinished stores has changed.
+    pub(crate) fn note(&mut self, now: u64, left: u64) {
+        if left != self.left {
+            *self = Self { left, until: now + TIMEOUT };
         }
     }
 

@@ -9,12 +9,15 @@
 //! limit has time for as long as it removes records.
 //!
 //! In the last phase no client renews a lease, so all leases must end; the phase ends when none is
-//! left.
+//! left. Then the [calm](super::calm) follows.
+//!
+//! The checks read some facts that members publish. Oracles compare each of those with the log.
 //!
 //! Faults outside the quorum stay for good.
 
 use quorate_core::ids::MemberId;
 use quorate_core::limits::COMPACT_KEYS_MAX;
+use quorate_core::storage::Table;
 use quorate_core::tight_limits::{TightLimit, TightLimits};
 
 use super::client::{Watcher, Worker};
@@ -53,7 +56,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
-    fn quorum(&self) -> Vec<MemberId> {
+    pub(super) fn quorum(&self) -> Vec<MemberId> {
         self.inside().map(|node| self.nodes[node].id()).collect()
     }
 
@@ -172,9 +175,12 @@ impl<F: Factory, O: Observer> World<F, O> {
                 Err(_) => {}
             },
             Phase::Resting(until) if now < until && self.has_leases() => {}
+            Phase::Resting(until)
+                if now < until + liveness_checks::TIMEOUT && self.awaits_calm() => {}
             Phase::Resting(until) if self.awaits_backup(until + liveness_checks::TIMEOUT) => {}
             // The last leases end now: wait until all members have applied that.
             Phase::Resting(until) => match self.check_at_rest() {
+                Ok(()) if self.advance_calm() => self.phase = Phase::Resting(now),
                 Ok(()) => self.conclude_all(),
                 Err(_) if self.compaction_grace.lasts(now) => {}
                 Err(what) if now >= until + liveness_checks::TIMEOUT => {
@@ -202,6 +208,10 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.check_compacted()?;
         self.check_same_rows()?;
         self.etcd.check_served()?;
+        let raised = |node: usize| self.nodes[node].view.as_ref()?.facts().alarms.first().copied();
+        if let Some(alarm) = self.inside().find_map(raised) {
+            return Err(format!("nobody ends the alarm {alarm:?}"));
+        }
         let mut lockers = self.clients.lease_clients.iter().filter_map(|it| it.locker.as_ref());
         if lockers.any(|locker| locker.is_waiting()) {
             return Err("a client waits in a queue, although all leases have ended".into());
@@ -212,10 +222,20 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// Checks that all members store the same rows. A digest covers what entries wrote, but not
     /// what a start, a snapshot or a repair left.
     fn check_same_rows(&self) -> Result<(), String> {
-        let views = self.inside().filter_map(|node| self.nodes[node].view.as_ref());
-        let hashes: Vec<_> = views.map(|view| view.kv().hash_stored().ok()).collect();
-        let is_equal = hashes.windows(2).all(|pair| pair[0] == pair[1]);
-        is_equal.then_some(()).ok_or_else(|| format!("members store different rows: {hashes:?}"))
+        let stores: Vec<_> = self.inside().map(|node| &self.nodes[node]).collect();
+        for pair in stores.windows(2) {
+            let [one, other] = [0, 1].map(|at| pair[at].disk.store.snapshot());
+            // Each member has rows of its own in `meta`.
+            let mut tables = Table::OF_ETCD.into_iter().filter(|table| *table != Table::Meta);
+            if let Some(table) = tables.find(|table| one.rows_of(*table) != other.rows_of(*table)) {
+                let (one, other) = (pair[0].id(), pair[1].id());
+                return Err(format!("members {one} and {other} store different rows in {table:?}"));
+            }
+        }
+        let views = stores.iter().filter_map(|member| member.view.as_ref());
+        let hashes: Vec<_> = views.map(|view| view.kv().hash_stored()).collect();
+        let is_equal = hashes.iter().all(|hash| hash.is_ok() && *hash == hashes[0]);
+        is_equal.then_some(()).ok_or_else(|| format!("equal rows have the hashes {hashes:?}"))
     }
 
     fn check_leader(&self) -> Result<(), String> {
@@ -232,11 +252,12 @@ impl<F: Factory, O: Observer> World<F, O> {
         for worker in 0..workers {
             self.go_on(worker);
         }
+        self.calm.disturbed_at = self.now();
         self.phase = Phase::Serving(self.now() + liveness_checks::TIMEOUT);
     }
 
     /// Whether any member still has a lease.
-    fn has_leases(&self) -> bool {
+    pub(super) fn has_leases(&self) -> bool {
         let views = self.inside().filter_map(|node| self.nodes[node].view.as_ref());
         views.into_iter().any(|view| view.facts().leases > 0)
     }
@@ -269,25 +290,24 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Checks that members have removed the history that was compacted.
     fn check_compacted(&mut self) -> Result<(), String> {
-        let limits = TightLimits(self.plan.fault_profile.pinch);
-        if limits.bound(TightLimit::CompactedKeys, COMPACT_KEYS_MAX) < COMPACT_KEYS_MAX {
-            let views = self.inside().filter_map(|node| self.nodes[node].view.as_ref());
-            let removed = views.map(|view| view.facts().counters.rows_compacted).sum();
-            self.compaction_grace.note(self.now(), removed);
-        }
-        for node in self.inside() {
-            let compacted =
-                self.nodes[node].view.as_ref().map_or(0, |it| it.kv().compacted().get());
-            let records = records_until(&self.nodes[node].disk.store.snapshot(), compacted);
+        let (mut left, mut checked) = (0, Ok(()));
+        for member in self.inside().map(|node| &self.nodes[node]) {
+            let compacted = member.view.as_ref().map_or(0, |it| it.kv().compacted().get());
+            let records = records_until(&member.disk.store.snapshot(), compacted);
             if let Some((row, _)) = superfluous(compacted, &records) {
-                let (member, revision) = (self.nodes[node].id(), row.at.main);
-                return Err(format!(
+                let (member, revision) = (member.id(), row.at.main);
+                left += records.len() as u64;
+                checked = Err(format!(
                     "member {member} still has a record of revision {revision}, which nobody can \
                      read since the compaction to {compacted}"
                 ));
             }
         }
-        Ok(())
+        let limits = TightLimits(self.plan.fault_profile.pinch);
+        if limits.bound(TightLimit::CompactedKeys, COMPACT_KEYS_MAX) < COMPACT_KEYS_MAX {
+            self.compaction_grace.note(self.now(), left);
+        }
+        checked
     }
 
     fn conclude_all(&mut self) {

@@ -184,6 +184,7 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     fn note_state_input(&mut self, node: usize, input: &StateInput) {
         let member = self.nodes[node].id();
+        self.tell_shell(&ShellObservation::Fed { member, input });
         match input {
             StateInput::Request { token, request, .. } => {
                 self.nodes[node].proposals.note(CallId(token.get()), request.clone());
@@ -242,6 +243,9 @@ impl<F: Factory, O: Observer> World<F, O> {
             self.execute_state(node, output);
         }
         self.replay(node, Replay::compare);
+        if self.nodes[node].is_up() {
+            self.tell_shell(&ShellObservation::Drained { member: self.nodes[node].id() });
+        }
     }
 
     /// Whether an output is executed: false if the member crashes now, or if its drain has no end.

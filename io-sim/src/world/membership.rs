@@ -213,11 +213,22 @@ impl<F: Factory, O: Observer> World<F, O> {
                 && self.is_inside(node)
                 && self.nodes[node].is_up()
                 && self.member_list.removed.contains(&self.nodes[node].id())
-                && !self.inside().any(|other| self.dials(node, other))
+                && !self.inside().any(|other| self.dials(node, other) || self.lists(node, other))
             {
                 self.retire(node);
             }
         }
+    }
+
+    /// Whether a member's own list has another machine's member, at a URL that reaches it.
+    fn lists(&self, node: usize, other: usize) -> bool {
+        let (view, other) = (self.nodes[node].view.as_ref(), &self.nodes[other]);
+        let members = view.filter(|view| !view.facts().is_fenced).map(|view| &view.facts().members);
+        let mut listed = members.into_iter().flat_map(|members| members.iter());
+        listed.any(|it| {
+            it.id == other.id().get()
+                && it.peer_ur_ls.first().is_some_and(|url| other.identity.urls.contains(url))
+        })
     }
 
     /// Starts machines whose new member is in the list that some member shows. Gives up a member

@@ -32,6 +32,7 @@ mod auth_admin;
 mod backups;
 mod beside_etcd;
 pub mod bucket;
+mod calm;
 pub(crate) mod client;
 #[doc(hidden)]
 pub mod clock;

@@ -17,6 +17,12 @@ const UNDER_WAY_MAX: u32 = 4_096;
 /// Additional latency in percent of the base latency. Each row is equally likely.
 const JITTER_PERCENT: [u64; 16] = [0, 0, 0, 1, 2, 3, 5, 8, 12, 20, 30, 45, 60, 100, 200, 500];
 
+/// The longest that a message takes without faults, in nanoseconds. A link has at most twice the
+/// plan's latency.
+pub(super) const fn latency_max(base_us: u64) -> u64 {
+    (2 * base_us + 1) * MICROSECOND * (100 + JITTER_PERCENT[JITTER_PERCENT.len() - 1]) / 100
+}
+
 /// Sender or receiver of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {

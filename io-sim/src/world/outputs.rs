@@ -39,11 +39,13 @@ impl<F: Factory, O: Observer> World<F, O> {
             ReplicaOutput::Persist(batch) => {
                 if let Some(metadata) = &batch.snapshot {
                     self.nodes[node].conf_state_index.raise(metadata.index);
+                    self.calm.disturbed_at = now;
                 }
                 let actions = self.nodes[node].disk.persist(member, now, batch);
                 self.act_for_disk(node, actions);
             }
             ReplicaOutput::Cut { metadata } => {
+                self.note_cut(node, metadata.index);
                 let action = self.nodes[node].disk.cut(member, metadata);
                 self.act_for_disk(node, [action]);
             }
@@ -65,6 +67,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn execute_state(&mut self, node: usize, output: StateOutput) {
         let (member, now) = (self.nodes[node].id(), self.now());
+        self.tell_shell(&ShellObservation::Emitted { member, output: &output });
         match output {
             StateOutput::ToReplica(message) => self.forward_to_replica(node, message),
             StateOutput::Respond { token: OWN_TOKEN, .. } => {
@@ -85,6 +88,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             }
             StateOutput::Publish(view) => self.publish(node, view),
             StateOutput::Store(batch) => {
+                self.calm.stored_at = now;
                 let action = self.nodes[node].disk.write(now, batch);
                 self.act_for_disk(node, action);
             }

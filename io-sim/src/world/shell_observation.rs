@@ -5,8 +5,8 @@ use bytes::Bytes;
 use quorate_core::View;
 use quorate_core::ids::{LogIndex, MemberId};
 use quorate_core::input::Followers;
-use quorate_core::member::{Config, Note};
-use quorate_core::time::Time;
+use quorate_core::member::{ApplyRules, Config, Note, StateInput, StateOutput};
+use quorate_core::time::{Duration, Time};
 use quorate_proto::raftpb::ConfChange;
 
 use super::observe::{CallId, ClientId};
@@ -107,6 +107,59 @@ pub enum ShellObservation<'a> {
         /// Its key in the queue.
         key: &'a Bytes,
     },
+    /// A member's state gets an input.
+    Fed {
+        /// The member.
+        member: MemberId,
+        /// The input.
+        input: &'a StateInput,
+    },
+    /// The shell executes an output of a member's state.
+    Emitted {
+        /// The member.
+        member: MemberId,
+        /// The output.
+        output: &'a StateOutput,
+    },
+    /// The shell has executed all outputs that follow from the inputs of a member's state.
+    Drained {
+        /// The member.
+        member: MemberId,
+    },
+    /// A crash has lost batches that a member had given to its store.
+    BatchesLost {
+        /// The member.
+        member: MemberId,
+    },
+    /// The faults and the load are over, and so is every request from that time.
+    Calm {
+        /// The members that work; none if the calm is over.
+        quorum: &'a [MemberId],
+        /// The longest that the messages, syncs and turns of one call can take.
+        within: Duration,
+    },
+    /// A calm cluster has no calls and no leases from now on.
+    AtRest(&'a Rest),
+}
+
+/// What the simulator knows about a cluster at rest.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Rest {
+    /// The members that work.
+    pub quorum: Vec<MemberId>,
+    /// The time in which the last messages and syncs of earlier calls end.
+    pub settles_within: Duration,
+    /// The heartbeat interval on the fastest clock.
+    pub heartbeat_interval: Duration,
+    /// A second on the fastest clock.
+    pub second: Duration,
+    /// Whether automatic compaction has had the time to reach the newest revision.
+    pub compacts_itself: bool,
+    /// The newest rules that the leader has heard of from all members.
+    pub rules_known: ApplyRules,
+    /// Whether all members report the newest version to the leader.
+    pub knows_newest_version: bool,
 }
 
 /// The leader of an election, as a client was told.

@@ -32,6 +32,11 @@ impl Stretch {
     }
 }
 
+/// Whether the metrics of a leader's backup show that its last heartbeat was written in time.
+pub(super) fn has_fresh_heartbeat(machine: &Backup, now: Time) -> bool {
+    machine.health(now).heartbeat_age <= Duration::from_millis(3_200)
+}
+
 /// The memory of one run of a member, for its stretches.
 #[derive(Default)]
 pub(super) struct Times {
@@ -50,7 +55,7 @@ impl Times {
         self.stretch.is_some()
             && (self.last.1 + passed_ms).abs_diff(now_ms) < 500
             && machine.status(now).lag <= Some(Duration::from_secs(1))
-            && machine.health(now).heartbeat_age <= Duration::from_millis(3_200)
+            && has_fresh_heartbeat(machine, now)
     }
 
     /// Notes a step with the last entry before and after it, and the leadership with its health.

@@ -71,7 +71,12 @@ impl Twins {
         use ReplicaInput::{FromState, Peer, Persisted, SnapshotSent, TransferLeader, Unreachable};
         if !matches!(
             input,
-            FromState(_) | Peer { .. } | Persisted { .. } | SnapshotSent { .. } | Unreachable { .. } | TransferLeader { .. }
+            FromState(_)
+                | Peer { .. }
+                | Persisted { .. }
+                | SnapshotSent { .. }
+                | Unreachable { .. }
+                | TransferLeader { .. }
         ) {
             let newest = &mut self.inputs_of(node).of_replica;
             newest.retain(|it| discriminant(it) != discriminant(input));
@@ -105,9 +110,15 @@ fn is_about_one_run(input: &StateInput) -> bool {
         input,
         FromReplica(Committed { .. } | ProposalDropped { .. } | TakeSnapshot)
             | FromReplica(BarrierReached { .. } | BarrierLost { .. })
-            | Stored { .. } | Synced { .. } | FilesRewritten { .. }
-            | Answer { .. } | ChangeRefusal { .. } | Correction { .. }
-            | StreamMessage { .. } | StreamReady { .. } | TokenUsed { .. }
+            | Stored { .. }
+            | Synced { .. }
+            | FilesRewritten { .. }
+            | Answer { .. }
+            | ChangeRefusal { .. }
+            | Correction { .. }
+            | StreamMessage { .. }
+            | StreamReady { .. }
+            | TokenUsed { .. }
     )
 }
 
@@ -183,8 +194,10 @@ impl<F: Factory, O: Observer> World<F, O> {
         let replica = replica.map_err(|fault| refused(fault.what))?;
 
         let stand = |replica, state, view| Stand::new(factory, replica, state, store.clone(), view);
-        let sides =
-            [stand(running.replica, running.state, member.view.clone()), stand(replica, state, None)];
+        let sides = [
+            stand(running.replica, running.state, member.view.clone()),
+            stand(replica, state, None),
+        ];
         let shape = &self.plan.shape;
         let longest_wait = longest_life(shape) + 2 * shape.auto_compact_ms * MILLISECOND;
         let mut pair = Pair::new(sides, config, now, stored, member.role);

@@ -17,7 +17,7 @@ use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use super::client::CallPurpose;
 use super::driver::{Event, MILLISECOND, Phase, World};
 use super::factory::Factory;
-use super::observe::{CallId, Observation, Observer, Operation};
+use super::observe::{CallId, Observation, Observer, Operation, Verdict};
 use super::queue::Class;
 use super::table::Content;
 
@@ -35,7 +35,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
         self.compare_hashes();
         self.clear_alarms();
-        if self.phase.is_last_wait() {
+        if self.phase.is_last_wait() && self.has_leases() && !self.calm.has_begun() {
             let long = self.clients.long_leases.iter().copied().collect::<Vec<_>>();
             for id in long {
                 self.order(Request::LeaseRevoke(pb::LeaseRevokeRequest { id }));
@@ -51,32 +51,58 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.call(client, leader, CallPurpose::Upkeep, Operation::Request(request));
     }
 
+    /// Notes what a client's call may leave for the operator to clean up.
+    pub(super) fn note_for_operator(&mut self, operation: &Operation) {
+        match operation {
+            Operation::Request(Request::LeaseGrant(grant))
+                if grant.ttl > self.plan.shape.lease_ttl.cast_signed() =>
+            {
+                self.clients.long_leases.insert(grant.id);
+            }
+            Operation::Request(Request::Alarm(alarm))
+                if alarm.action() == AlarmAction::Activate
+                    && alarm.alarm() == pb::AlarmType::Corrupt =>
+            {
+                self.clients.alarmed.insert(alarm.member_id);
+            }
+            _ => {}
+        }
+    }
+
     fn clear_alarms(&mut self) {
         let view = self.leader().and_then(|leader| self.nodes[leader].view.as_ref());
-        let raised = view.map(|view| view.facts().alarms.clone()).unwrap_or_default();
-        let revision = view.map_or(0, |view| view.kv().revision().get());
+        let Some(view) = view else { return };
+        let alarms = view.facts().alarms.iter().filter(|alarm| self.needs_operator(alarm));
+        let (raised, revision): (Vec<_>, _) =
+            (alarms.copied().collect(), view.kv().revision().get());
         // As the manual says for a store that has reached its quota.
         let has_quota = self.plan.shape.quota_bytes > 0;
-        if has_quota && raised.iter().any(|it| it.alarm == pb::AlarmType::Nospace as i32) {
+        if has_quota && raised.iter().any(|it| it.alarm() == pb::AlarmType::Nospace) {
             self.order(Request::Compact(pb::CompactionRequest { revision, physical: false }));
         }
-        for &pb::AlarmMember { member_id, alarm } in raised.iter() {
-            if alarm == pb::AlarmType::Corrupt as i32 && self.is_cleared_by_member(member_id) {
-                continue;
-            }
+        for pb::AlarmMember { member_id, alarm } in raised {
             let action = AlarmAction::Deactivate.into();
             self.order(Request::Alarm(pb::AlarmRequest { action, member_id, alarm }));
         }
     }
 
-    /// Whether a member has to clear its own alarm CORRUPT: no client has raised it, and the member
-    /// has not restarted, which makes it forget its repair.
-    fn is_cleared_by_member(&self, member: u64) -> bool {
-        let has_restarted = |node: usize| {
-            self.altered_in.get(node).is_some_and(|boot| *boot != self.nodes[node].boot)
+    /// Whether the manual tells the operator to disarm an alarm. The leader ends the alarm of full
+    /// disks, which has the cluster's ID. A member ends its own alarm CORRUPT after its repair,
+    /// unless it crashes in between or is removed.
+    fn needs_operator(&self, alarm: &pb::AlarmMember) -> bool {
+        if alarm.alarm() != pb::AlarmType::Corrupt {
+            return alarm.member_id != self.nodes[0].config.cluster.get();
+        }
+        let has_forgotten_repair = |node: usize| {
+            let member = &self.nodes[node];
+            self.altered_in.get(node).is_some_and(|boot| *boot != member.boot)
+                && member.repairs == 0
+                && member.view.as_ref().is_some_and(|view| !view.facts().is_fenced)
         };
-        !self.clients.alarmed.contains(&member)
-            && !self.machine_of(MemberId(member)).is_some_and(has_restarted)
+        let member = MemberId(alarm.member_id);
+        self.clients.alarmed.contains(&alarm.member_id)
+            || self.member_list.removed.contains(&member)
+            || self.machine_of(member).is_some_and(has_forgotten_repair)
     }
 
     /// Takes the hash of the history that all running members have, as `HashKV` does.
@@ -89,8 +115,11 @@ impl<F: Factory, O: Observer> World<F, O> {
         let common = views.iter().map(|(_, view)| view.kv().revision().get()).min().unwrap_or(0);
         for (member, view) in &views {
             for revision in [common, view.kv().compacted().get()] {
-                if revision > 0 {
-                    self.hash(*member, view, revision);
+                if revision > 0
+                    && let Err(what) = self.hash(*member, view, revision)
+                {
+                    let what = format!("the hash of member {member} at {revision}: {what}");
+                    self.object(Verdict::Correctness, "agreement", what);
                 }
             }
         }
@@ -98,7 +127,7 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Whether a key is older than a revision at which it exists. If there is none, the hash also
     /// covers what compaction has not removed yet, as in etcd.
-    fn has_keys(&self, view: &View, revision: i64) -> bool {
+    fn has_keys(&self, view: &View, revision: i64) -> Result<bool, String> {
         let all = pb::RangeRequest {
             key: Bytes::from_static(&[0]),
             range_end: Bytes::from_static(&[0]),
@@ -107,23 +136,32 @@ impl<F: Factory, O: Observer> World<F, O> {
             max_mod_revision: revision - 1,
             ..pb::RangeRequest::default()
         };
-        self.factory.range(view, &all).is_ok_and(|found| !found.kvs.is_empty())
+        let found = self.factory.range(view, &all).map_err(|error| format!("{error:?}"))?;
+        Ok(!found.kvs.is_empty())
     }
 
-    fn hash(&mut self, member: MemberId, view: &View, revision: i64) {
+    fn hash(&mut self, member: MemberId, view: &View, revision: i64) -> Result<(), String> {
         let compacted = view.kv().compacted();
         match view.kv().hash(revision) {
             // A compaction to exactly that revision leaves its own hash, which also covers a
             // deletion there, as in etcd.
-            Ok(hash) if hash.compact_revision == compacted && self.has_keys(view, revision) => {
+            Ok(hash) if hash.compact_revision < compacted && revision <= compacted.get() => {}
+            Ok(hash)
+                if (hash.compact_revision, hash.hash_revision.get()) != (compacted, revision) =>
+            {
+                return Err(format!("{hash:?} covers other revisions"));
+            }
+            Ok(hash) if self.has_keys(view, revision)? => {
                 self.tell(&Observation::Hashed { member, hash });
             }
+            Ok(_) => {}
             Err(ReadError::Refused(refusal)) => {
                 let kept = (compacted.get(), view.kv().revision().get());
                 self.tell(&Observation::HashRefused { member, revision, kept, refusal });
             }
-            _ => {}
+            Err(ReadError::Fault(fault)) => return Err(fault.what),
         }
+        Ok(())
     }
 
     /// Reports what is left of the compacted history in the member's store, if it answers a
@@ -161,4 +199,51 @@ pub fn superfluous(revision: i64, records: &[(RowKey, Bytes)]) -> Option<&(RowKe
     let newest: BTreeMap<&Bytes, RowKey> = records.iter().map(|(row, key)| (key, *row)).collect();
     let mut older = records.iter().filter(|(row, _)| row.at.main < revision);
     older.find(|(row, key)| newest[key] != *row || row.is_tombstone)
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::member::Note;
+    use quorate_core::time::Time;
+
+    use super::super::driver::SECOND;
+    use super::super::factory::Core;
+    use super::super::observe::Violation;
+    use super::super::plan::{Fault, TimedFault};
+    use super::super::shell_observation::ShellObservation;
+    use super::super::{Plan, Schedule, Shape, Wanted};
+    use super::*;
+
+    /// Each change of an alarm, and each call about one.
+    struct Alarms(Vec<&'static str>);
+
+    impl Observer for Alarms {
+        fn observe(&mut self, _: Time, seen: &Observation) -> Result<(), Violation> {
+            if let Observation::Called {
+                operation: Operation::Request(Request::Alarm(_)), ..
+            } = seen
+            {
+                self.0.push("call");
+            }
+            Ok(())
+        }
+
+        fn observe_shell(&mut self, _: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
+            if let ShellObservation::Noted { note: Note::Alarm { raised, .. }, .. } = seen {
+                self.0.push(if *raised { "raised" } else { "ended" });
+            }
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn operator_leaves_the_alarm_of_full_disks_to_the_leader() {
+        let shape = Shape { nodes: 1, seconds: 12, upkeep_ms: 2_000, ..Shape::R3 };
+        let fault = Fault::FillDisk { node: 0, rest: 6 * SECOND };
+        let faults = vec![TimedFault { at: 3 * SECOND, fault }];
+        let plan = Plan { faults, client_calls: Vec::new(), ..Plan::calm(1, shape) };
+        let schedule = Schedule { plan, setup: Vec::new() };
+        let report = schedule.run(Core::default(), Alarms(Vec::new()), Wanted::default());
+        assert_eq!((report.violation, report.observer.0), (None, vec!["raised", "ended"]));
+    }
 }

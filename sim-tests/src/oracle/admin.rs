@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::ids::MemberId;
 use quorate_core::input::Followers;
-use quorate_core::member::Note;
+use quorate_core::member::StateInput;
 use quorate_core::membership::force_new_cluster;
 use quorate_core::time::{Duration, Time};
 use quorate_core::{Request, View};
@@ -107,8 +107,8 @@ impl Observer for Admin {
                 Ok(())
             }
             ShellObservation::Published(view) => self.check_view(view),
-            ShellObservation::Noted { member, note: Note::DiskLow { is_low } } => {
-                self.member(member).is_disk_low = *is_low;
+            ShellObservation::Fed { member, input: StateInput::DbSize { is_disk_low, .. } } => {
+                self.member(member).is_disk_low = *is_disk_low;
                 self.widen_calls(member);
                 Ok(())
             }

@@ -6,6 +6,9 @@
 //! They are also those that etcd would have. A member never finds its own state corrupt, unless the
 //! simulator has damaged it.
 //!
+//! A member that has found that it differs serves nothing until it has a snapshot, even after a
+//! crash that has lost none of its writes.
+//!
 //! The first digest that a member reports at an index is the reference. All other members, and the
 //! same one after a restart, must report the same.
 
@@ -42,6 +45,13 @@ pub struct Agreement {
     altered: Option<MemberId>,
     /// Whether another member has got a snapshot since, which may have that digest.
     may_have_spread: bool,
+    /// Members that have found that they differ, and whose store has got all their writes since.
+    differing: BTreeSet<MemberId>,
+    /// The snapshot that each member writes, until its state has it.
+    installing: BTreeMap<MemberId, u64>,
+    /// The first entry at which a member reported no digest.
+    without_digest: Option<(MemberId, u64)>,
+    has_met_etcd: bool,
 }
 
 impl Observer for Agreement {
@@ -49,6 +59,19 @@ impl Observer for Agreement {
         match seen {
             Observation::Started { member, stored, .. } => {
                 self.applied.insert(*member, stored.index.0);
+                self.installing.remove(member);
+                self.differing.retain(|other| other != member || stored.index.0 > 0);
+            }
+            Observation::Persisting { member, snapshot: Some(metadata), .. } => {
+                self.installing.insert(*member, metadata.index.0);
+                self.differing.remove(member);
+            }
+            Observation::BeganAsEtcd => self.has_met_etcd = true,
+            Observation::Finished { .. } if !self.has_met_etcd => {
+                if let Some((member, index)) = self.without_digest {
+                    let what = format!("member {member} has no digest at entry {index}");
+                    return Err(wrong(NAME, what));
+                }
             }
             Observation::Applied { member, index, digest } => {
                 return self.check(*member, index.0, *digest).map_err(|what| wrong(NAME, what));
@@ -70,6 +93,7 @@ impl Observer for Agreement {
             }
             Observation::RowsLost { member } | Observation::DiskReplaced { member } => {
                 self.damaged.insert(*member);
+                self.differing.remove(member);
             }
             _ => {}
         }
@@ -90,6 +114,24 @@ impl Observer for Agreement {
                 let what = format!("member {member} finds its undamaged state corrupt: {why}");
                 return Err(wrong(NAME, what));
             }
+            ShellObservation::Noted { member, note: Note::Fenced { why } }
+                if !why.starts_with(DAMAGE) && !self.installing.contains_key(member) =>
+            {
+                self.differing.insert(*member);
+            }
+            ShellObservation::Noted { member, note: Note::SnapshotApplied { index } } => {
+                self.installing.retain(|other, newest| other != member || *newest > index.0);
+            }
+            ShellObservation::BatchesLost { member } => drop(self.differing.remove(member)),
+            ShellObservation::Published(view)
+                if !view.facts().is_fenced && self.differing.contains(&view.facts().member) =>
+            {
+                let member = view.facts().member;
+                let what =
+                    format!("member {member} has found that its data differs, but serves it");
+                return Err(wrong(NAME, what));
+            }
+            ShellObservation::EtcdKnown { has_etcd_members: true, .. } => self.has_met_etcd = true,
             _ => {}
         }
         Ok(())
@@ -148,6 +190,9 @@ impl Agreement {
             return Err(format!("member {member} applied entry {index} after {before}"));
         }
         // Members of a cluster that etcd began know no digest before a leader's first entry.
+        if digest == 0 {
+            self.without_digest.get_or_insert((member, index));
+        }
         if digest == 0 || self.may_differ(member) {
             return Ok(());
         }
@@ -167,11 +212,17 @@ impl Agreement {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use quorate_core::View;
     use quorate_core::error::Refusal;
     use quorate_core::ids::Revision;
+    use quorate_core::member::Facts;
+    use quorate_core::mvcc::Mvcc;
+    use quorate_core::storage::Rows;
 
     use super::*;
-    use crate::oracle::tests::{applied, metadata, verdict};
+    use crate::oracle::tests::{applied, described, metadata, verdict};
 
     fn said(events: &[Observation]) -> String {
         verdict(Agreement::default(), events.to_vec())
@@ -187,6 +238,28 @@ mod tests {
     fn an_unknown_digest_is_not_compared() {
         let seen = [applied(1, 5, 0), applied(2, 5, 7), applied(3, 5, 0), applied(1, 5, 7)];
         assert_eq!(said(&seen), "fine");
+    }
+
+    #[test]
+    fn missing_digest_is_accepted_only_beside_etcd() {
+        let seen =
+            [Observation::BeganAsEtcd, applied(1, 5, 0), Observation::Finished { quorum: vec![] }];
+        assert_eq!(said(&seen), "fine");
+        assert_eq!(said(&seen[1..]), "member 1 has no digest at entry 5");
+    }
+
+    #[test]
+    fn differing_member_stays_fenced_unless_its_writes_are_lost() {
+        let (member, note) = (MemberId(0), Note::Fenced { why: "it differs".into() });
+        let view =
+            View::of(Mvcc::open(Arc::new(Rows::default())).unwrap().view(), Facts::default());
+        let mut oracle = Agreement { altered: Some(member), ..Agreement::default() };
+        let mut said = |seen| described(oracle.observe_shell(Time::ZERO, &seen));
+        assert_eq!(said(ShellObservation::Noted { member, note: &note }), "fine");
+        let what = "member 0 has found that its data differs, but serves it";
+        assert_eq!(said(ShellObservation::Published(&view)), what);
+        assert_eq!(said(ShellObservation::BatchesLost { member }), "fine");
+        assert_eq!(said(ShellObservation::Published(&view)), "fine");
     }
 
     #[test]

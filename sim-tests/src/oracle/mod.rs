@@ -3,7 +3,8 @@
 //! ```text
 //!   world --Observation--> Oracles --+-- raft, durability, agreement, membership, lease, auth,
 //!                                    |   reconfig, version, compaction, bounds, progress,
-//!                                    |   liveness, history, retention, admin, etcd: at once
+//!                                    |   liveness, history, retention, admin, etcd, facts,
+//!                                    |   prompt, rest: at once
 //!                                    +-- Recorder --at the end--> linear, watch, locks, restore
 //! ```
 //!
@@ -14,6 +15,8 @@
 //!
 //! Invariants:
 //! - an oracle never reads the memory of `core`: it checks only what leaves the members;
+//! - no oracle takes an expected value from the member that it checks, and a fact that lets one
+//!   oracle skip a check is itself checked by another one;
 //! - each oracle has tests with a correct run that it accepts and incorrect ones that it rejects.
 
 use quorate_core::tight_limits::TightLimits;
@@ -35,6 +38,7 @@ pub mod compaction;
 pub mod durability;
 mod earliest;
 mod etcd_member;
+mod facts;
 mod history;
 pub mod lease;
 mod limits;
@@ -45,8 +49,10 @@ mod logs;
 mod member_list;
 pub mod membership;
 pub mod progress;
+mod prompt;
 pub mod raft;
 pub mod reconfig;
+mod rest;
 pub mod version;
 pub mod watch;
 pub mod wgl;
@@ -90,6 +96,9 @@ pub struct Oracles {
     backup: backup::Backup,
     admin: admin::Admin,
     etcd_member: etcd_member::EtcdMember,
+    facts: facts::TrueFacts,
+    prompt: prompt::Prompt,
+    rest: rest::AtRest,
     recorder: Recorder,
     settings: Settings,
     /// Whether the run came to its end, where the whole history is checked.
@@ -166,6 +175,9 @@ impl Observer for Oracles {
         self.backup.observe(at, seen)?;
         self.admin.observe(at, seen)?;
         self.etcd_member.observe(at, seen)?;
+        self.facts.note(seen);
+        self.prompt.observe(at, seen)?;
+        self.rest.observe(at, seen)?;
         if matches!(seen, Observation::Finished { .. }) {
             self.is_finished = true;
             self.first_wrong = self.review_history();
@@ -186,6 +198,9 @@ impl Observer for Oracles {
         self.rights.observe_shell(at, seen)?;
         self.locks.observe_shell(at, seen)?;
         self.admin.observe_shell(at, seen)?;
+        self.facts.check(seen, self.recorder.log(), self.settings)?;
+        self.prompt.observe_shell(at, seen)?;
+        self.rest.observe_shell(at, seen)?;
         self.etcd_member.observe_shell(at, seen)
     }
 

@@ -259,6 +259,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             | CallPurpose::AuthChange
             | CallPurpose::LogIn
             | CallPurpose::Upkeep
+            | CallPurpose::Calm
             | CallPurpose::Last(_) => None,
         };
         let Some(operation) = operation else { return };

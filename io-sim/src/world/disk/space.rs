@@ -50,6 +50,11 @@ impl Space {
         std::mem::replace(&mut self.free, TOTAL_BYTES) < TOTAL_BYTES
     }
 
+    /// Whether other programs have filled the disk.
+    pub(in crate::world) const fn is_filled(&self) -> bool {
+        self.free < RESERVE_BYTES
+    }
+
     /// Measures the disk, and returns whether it is low.
     pub(in crate::world) fn is_low(&mut self) -> bool {
         self.budget.observe(disk(self.free))

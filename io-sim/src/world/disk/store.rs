@@ -29,6 +29,8 @@ pub struct Store {
     executing: usize,
     /// The content before rows were lost.
     undamaged: Option<Content>,
+    /// Whether the last crash has lost a batch.
+    pub(crate) has_lost_batches: bool,
 }
 
 /// The last durable batch.
@@ -130,7 +132,9 @@ impl Store {
         let epoch = self.epoch;
         let after = self.unsynced.drain(..).chain(self.queue.drain(..));
         let after: Vec<_> = after.filter(|batch| batch.epoch == epoch).collect();
-        for batch in &after[..kept(after.len(), rng)] {
+        let kept = kept(after.len(), rng);
+        self.has_lost_batches = kept < after.len();
+        for batch in &after[..kept] {
             self.durable.apply(&batch.writes);
         }
         if let Some(snapshot) = installed {

@@ -32,7 +32,10 @@ pub(super) fn compare(name: &str, running: &dyn Debug, twin: &dyn Debug) -> Resu
             all.push(format!("in {path}: {a}, but {b} after a restart"));
         }
     }
-    if std::env::var_os("TWINS").is_some() { all.iter().for_each(|it| eprintln!("TWIN {it}")); return Ok(()); }
+    if std::env::var_os("TWINS").is_some() {
+        all.iter().for_each(|it| eprintln!("TWIN {it}"));
+        return Ok(());
+    }
     all.into_iter().next().map_or(Ok(()), Err)
 }
 
@@ -127,7 +130,8 @@ pub(super) fn without_defaults(message: &dyn Debug) -> String {
             && !path.starts_with(".header")
     };
     let fields = split("", &format!("{message:?}")).into_iter().filter(is_set);
-    let fields = fields.map(|(path, text)| format!("{} {}", &path[1..], text.trim_end_matches("; ")));
+    let fields =
+        fields.map(|(path, text)| format!("{} {}", &path[1..], text.trim_end_matches("; ")));
     fields.collect::<Vec<_>>().join(", ")
 }
 
@@ -138,7 +142,8 @@ mod tests {
     #[test]
     fn a_text_is_split_by_the_paths_of_its_fields() {
         let text = r#"A { b: [C { d: 1 }, C { d: "}, \" {" }], e: {1: Time(7)}, f: G { .. } }"#;
-        let fields: Vec<_> = split("a", text).into_iter().map(|(k, v)| format!("{k} {v}")).collect();
+        let fields: Vec<_> =
+            split("a", text).into_iter().map(|(k, v)| format!("{k} {v}")).collect();
         let expected =
             ["a A", "a.b [C, C]; ", r#"a.b.d 1; "}, \" {"; "#, "a.e {1: Time()}; ", "a.f G..; "];
         assert_eq!(fields, expected);

@@ -81,6 +81,7 @@ const MEANT: &[&str] = &[
     "recovery.has_met_data",
     "recovery.has_served",
     "recovery.is_proven",
+    "recovery.requests",
     // The twin starts from the store's newest entry, and from the log's last cut that is synced.
     "replica.stored",
     "replica.snapshot",
@@ -105,7 +106,8 @@ mod tests {
 
     #[test]
     fn a_line_covers_whole_names_and_the_fields_inside() {
-        for path in ["state.counters", "view.facts.counters.puts", "replica.node.progress.matched"] {
+        for path in ["state.counters", "view.facts.counters.puts", "replica.node.progress.matched"]
+        {
             assert!(is_meant(path), "{path}");
         }
         for path in ["state.batches_in_flight", "replica.node.progress", "state.config.name"] {

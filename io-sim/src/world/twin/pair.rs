@@ -194,7 +194,8 @@ impl<'a, F: Factory> Pair<'a, F> {
         fields::compare("view", &a, &b)?;
         let [a, b] = [a, b].map(|it| it.map(|view| view.kv().hash_stored()));
         fields::compare("rows", &a, &b)?;
-        let sent = self.sides.each_mut().map(|it| replicas::isolate(it, &self.config, self.opened_at));
+        let sent =
+            self.sides.each_mut().map(|it| replicas::isolate(it, &self.config, self.opened_at));
         let [a, b] = self.sides.each_ref().map(|it| it.factory.memory(&it.replica, &it.state));
         let (Some([replica, state]), Some([twin_replica, twin_state])) = (a, b) else {
             return Ok(());

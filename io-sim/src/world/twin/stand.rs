@@ -78,11 +78,15 @@ impl<'a, F: Factory> Stand<'a, F> {
                     self.state.handle(now, StateInput::Synced { number });
                 }
             }
-            StateOutput::ToReplica(it @ (ToReplica::Propose { .. } | ToReplica::Barrier { .. })) => {
+            StateOutput::ToReplica(
+                it @ (ToReplica::Propose { .. } | ToReplica::Barrier { .. }),
+            ) => {
                 self.asked.push(it);
             }
             // The replica stays at the entry at which the twin was opened.
-            StateOutput::ToReplica(it @ (ToReplica::Published { .. } | ToReplica::WantSnapshot)) => {
+            StateOutput::ToReplica(
+                it @ (ToReplica::Published { .. } | ToReplica::WantSnapshot),
+            ) => {
                 self.replica.handle(now, ReplicaInput::FromState(it));
             }
             StateOutput::Respond { result, .. } => {

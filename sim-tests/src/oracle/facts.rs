@@ -1,0 +1,292 @@
+//! The facts that a member publishes are true: users see them as metrics and status, and the
+//! simulator decides by some of them how long it waits.
+//!
+//! | Facts | Are compared with | When |
+//! |---|---|---|
+//! | revisions, leases, counts of applied entries | the model at that entry | in each view |
+//! | counts of the member's own work | its outputs | in each view |
+//! | role, sizes, disk, memory, streams, watchers | its inputs and outputs | after each drain |
+//!
+//! The last row also finds a member that changes, but publishes no view. `admin` compares members,
+//! alarms and version with the log, and `auth` does the same for users.
+
+mod totals;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use prost::Message as _;
+use quorate_core::error::Refusal;
+use quorate_core::ids::{LogIndex, MemberId, StreamId};
+use quorate_core::input::Memory;
+use quorate_core::member::{Facts, Note, StateInput, StateOutput, ToReplica, ToState};
+use quorate_core::peer::Message;
+use quorate_core::storage::Table;
+use quorate_core::{Response, Role, View};
+use quorate_io_sim::world::observe::{Observation, Violation};
+use quorate_io_sim::world::shell_observation::ShellObservation;
+use quorate_proto::etcdserverpb as pb;
+use quorate_proto::peer::answer::Outcome;
+
+use super::wrong;
+use crate::history::Logged;
+use crate::model::Settings;
+use totals::{COUNTED, TotalsByEntry, counts};
+
+/// A watch stream, as its member's inputs and outputs show it.
+#[derive(Debug, Default)]
+struct Stream {
+    watches: BTreeSet<i64>,
+    /// Frames for which the member has got no credit back. Without any, it holds none back.
+    uncredited: usize,
+}
+
+/// The least that a member must have counted of its own work.
+#[derive(Debug, Default)]
+struct Work {
+    renewed: u64,
+    expired: u64,
+    rows_compacted: u64,
+    barriers_failed: u64,
+}
+
+/// What the simulator knows about one run of a member.
+#[derive(Debug, Default)]
+struct Running {
+    shown: Option<Arc<Facts>>,
+    role: Role,
+    applied: LogIndex,
+    /// The newest commit index that it was told before its last drain, and the newest of all.
+    committed: [LogIndex; 2],
+    sizes: (u64, u64),
+    is_disk_low: bool,
+    memory: Memory,
+    is_fenced: bool,
+    streams: BTreeMap<StreamId, Stream>,
+    work: Work,
+    /// An entry and the counts at it, if the member has applied each entry since.
+    base: Option<(u64, [u64; COUNTED.len()])>,
+}
+
+/// The oracle `facts`.
+#[derive(Debug, Default)]
+pub(super) struct TrueFacts {
+    totals: Option<TotalsByEntry>,
+    members: BTreeMap<MemberId, Running>,
+}
+
+fn equal<T: PartialEq + Debug>(name: &str, shown: T, due: T) -> Result<(), String> {
+    if shown == due { Ok(()) } else { Err(format!("{name} {shown:?}, should be {due:?}")) }
+}
+
+fn at_least<T: PartialOrd + Debug>(name: &str, shown: T, least: T) -> Result<(), String> {
+    if shown >= least { Ok(()) } else { Err(format!("{name} {shown:?}, at least {least:?}")) }
+}
+
+impl TrueFacts {
+    pub(super) fn note(&mut self, seen: &Observation) {
+        if let Observation::Started { member, stored, .. } = seen {
+            let base = Some((stored.index.0, [0; COUNTED.len()]));
+            let running = Running { applied: stored.index, base, ..Running::default() };
+            self.members.insert(*member, running);
+        }
+    }
+
+    /// Checks an event. `log` has the calls that were committed so far.
+    pub(super) fn check(
+        &mut self,
+        seen: &ShellObservation<'_>,
+        log: &[Logged],
+        settings: Settings,
+    ) -> Result<(), Violation> {
+        let (member, checked) = match *seen {
+            ShellObservation::Fed { member, input } => {
+                self.members.entry(member).or_default().note_input(input);
+                return Ok(());
+            }
+            ShellObservation::Emitted { member, output } => {
+                self.members.entry(member).or_default().note_output(output);
+                return Ok(());
+            }
+            ShellObservation::Published(view) => {
+                let totals = self.totals.get_or_insert_with(|| TotalsByEntry::new(settings));
+                totals.follow(log);
+                let member = view.facts().member;
+                (member, self.members.entry(member).or_default().check_view(view, totals))
+            }
+            ShellObservation::Drained { member } => {
+                (member, self.members.entry(member).or_default().check_drained())
+            }
+            _ => return Ok(()),
+        };
+        checked.map_err(|what| wrong("facts", format!("member {member} shows {what}")))
+    }
+}
+
+impl Running {
+    fn note_input(&mut self, input: &StateInput) {
+        match *input {
+            StateInput::FromReplica(ToState::Role(role)) => self.role = role,
+            StateInput::FromReplica(ToState::CommitIndex { index }) => self.committed[1] = index,
+            StateInput::DbSize { allocated, in_use, is_disk_low } => {
+                (self.sizes, self.is_disk_low) = ((allocated, in_use), is_disk_low);
+            }
+            StateInput::Memory(memory) => self.memory = memory,
+            StateInput::StreamOpened { stream, .. } => {
+                self.streams.insert(stream, Stream::default());
+            }
+            StateInput::StreamClosed { stream } => drop(self.streams.remove(&stream)),
+            StateInput::StreamReady { stream, frames } => {
+                if let Some(open) = self.streams.get_mut(&stream) {
+                    open.uncredited = open.uncredited.saturating_sub(frames);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn note_output(&mut self, output: &StateOutput) {
+        match output {
+            StateOutput::Publish(view) => self.shown = Some(Arc::clone(view.facts())),
+            StateOutput::ToReplica(ToReplica::Applied { index, .. }) => self.applied = *index,
+            StateOutput::Note(Note::Fenced { .. }) => self.is_fenced = true,
+            StateOutput::Note(Note::Repaired) => self.is_fenced = false,
+            StateOutput::Note(Note::SnapshotApplied { .. }) => self.base = None,
+            StateOutput::Stream { stream, frame } => {
+                let Some(open) = self.streams.get_mut(stream) else { return };
+                open.uncredited += 1;
+                // A watch that the member ends for a reason stays until its client cancels it.
+                let has_reason = frame.compact_revision > 0 || !frame.cancel_reason.is_empty();
+                if frame.created && !frame.canceled {
+                    open.watches.insert(frame.watch_id);
+                } else if frame.canceled && !frame.created && !has_reason {
+                    open.watches.remove(&frame.watch_id);
+                }
+            }
+            _ => self.note_work(output),
+        }
+    }
+
+    fn note_work(&mut self, output: &StateOutput) {
+        let work = &mut self.work;
+        match output {
+            StateOutput::Store(batch) => {
+                let removed = batch.writes.iter().filter(|it| it.value.is_none());
+                work.rows_compacted += removed.filter(|it| it.table == Table::Key).count() as u64;
+            }
+            StateOutput::ToReplica(ToReplica::Propose { data, may_forward: false, .. }) => {
+                let request = pb::InternalRaftRequest::decode(data.clone());
+                work.expired += u64::from(request.is_ok_and(|it| it.lease_revoke.is_some()));
+            }
+            StateOutput::ReadReady { result: Err(refusal), .. } => {
+                let is_late = matches!(refusal, Refusal::Timeout | Refusal::LeaderChanged);
+                work.barriers_failed += u64::from(is_late);
+            }
+            StateOutput::Send { message, .. } => {
+                if let Some(Message::Answer(answer)) = &message.message
+                    && let Some(Outcome::KeepAlive(renewal)) = &answer.outcome
+                {
+                    work.renewed += u64::from(renewal.ttl > 0);
+                }
+            }
+            // Only a member without peers cannot have got that answer from another leader.
+            StateOutput::Respond { result: Ok(Response::LeaseKeepAlive(renewal)), .. } => {
+                let is_alone = self.shown.as_ref().is_some_and(|it| it.is_single_member);
+                work.renewed += u64::from(is_alone && renewal.ttl > 0);
+            }
+            _ => {}
+        }
+    }
+
+    fn check_view(&mut self, view: &View, totals: &TotalsByEntry) -> Result<(), String> {
+        let (facts, counters) = (view.facts(), &view.facts().counters);
+        equal("is_fenced", facts.is_fenced, self.is_fenced)?;
+        at_least("committed", facts.committed, facts.applied.max(self.committed[0]))?;
+        at_least("leases_renewed", counters.leases_renewed, self.work.renewed)?;
+        at_least("leases_expired", counters.leases_expired, self.work.expired)?;
+        at_least("rows_compacted", counters.rows_compacted, self.work.rows_compacted)?;
+        at_least("barriers_failed", counters.barriers_failed, self.work.barriers_failed)?;
+        if facts.is_fenced {
+            return Ok(());
+        }
+        let index = facts.applied.0;
+        let (due, shown) = (totals.at(index), counts(counters));
+        let (since, base) = *self.base.get_or_insert((index, shown));
+        let before = totals.at(since).counts;
+        let compare = || {
+            equal("revision", view.kv().revision().get(), due.revision)?;
+            equal("the compacted revision", view.kv().compacted().get(), due.compacted)?;
+            equal("leases", facts.leases, due.leases)?;
+            (0..COUNTED.len()).try_for_each(|n| {
+                equal(COUNTED[n], shown[n], (base[n] + due.counts[n]).saturating_sub(before[n]))
+            })
+        };
+        compare().map_err(|what| format!("at entry {index} {what}"))
+    }
+
+    fn check_drained(&mut self) -> Result<(), String> {
+        self.committed[0] = self.committed[1];
+        let Some(facts) = &self.shown else { return Err("no view".into()) };
+        equal("the role", facts.role, self.role)?;
+        equal("the sizes", (facts.db_size, facts.db_size_in_use), self.sizes)?;
+        equal("is_disk_low", facts.is_disk_low, self.is_disk_low)?;
+        equal("memory", facts.memory, self.memory)?;
+        equal("is_fenced", facts.is_fenced, self.is_fenced)?;
+        if facts.is_fenced {
+            return Ok(());
+        }
+        equal("applied", facts.applied, self.applied)?;
+        let follows = self.role.leader.is_some() && !self.role.is_leader;
+        let is_for_disks = |it: &pb::AlarmMember| it.member_id == facts.cluster.get();
+        let is_paused = self.is_disk_low && follows && !facts.alarms.iter().any(is_for_disks);
+        equal("is_paused", facts.is_paused, is_paused)?;
+        if !self.role.is_leader || facts.members.len() != 1 {
+            equal("is_single_member", facts.is_single_member, false)?;
+        }
+        equal("streams", facts.streams, self.streams.len())?;
+        if self.streams.values().all(|stream| stream.uncredited == 0) {
+            equal(
+                "watchers",
+                facts.watchers,
+                self.streams.values().map(|it| it.watches.len()).sum(),
+            )?;
+        }
+        at_least("watchers", facts.watchers, facts.watchers_behind)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::mvcc::Mvcc;
+    use quorate_core::storage::Rows;
+
+    use super::*;
+    use crate::history::Call;
+    use crate::oracle::tests::described;
+
+    #[test]
+    fn facts_that_differ_from_the_model_are_rejected() {
+        let call = Call::LeaseGrant(pb::LeaseGrantRequest { ttl: 5, id: 7 });
+        let log = [Logged { index: 3, operation: None, call }];
+        let said = |index, leases| {
+            let mut facts = Facts::default();
+            (facts.applied, facts.committed, facts.leases) = (LogIndex(index), LogIndex(3), leases);
+            let view = View::of(Mvcc::open(Arc::new(Rows::default())).unwrap().view(), facts);
+            let running = Running { base: Some(<_>::default()), ..Running::default() };
+            let mut oracle = TrueFacts { totals: None, members: [(MemberId(0), running)].into() };
+            described(oracle.check(&ShellObservation::Published(&view), &log, Settings::default()))
+        };
+        assert_eq!(said(2, 0), "fine");
+        assert_eq!(said(3, 0), "member 0 shows at entry 3 leases 0, should be 1");
+        assert_eq!(said(3, 1), "member 0 shows at entry 3 leases_granted 0, should be 1");
+    }
+
+    #[test]
+    fn view_that_misses_an_input_is_rejected() {
+        let mut running = Running { shown: Some(Arc::default()), ..Running::default() };
+        assert_eq!(running.check_drained(), Ok(()));
+        running.note_input(&StateInput::StreamOpened { stream: StreamId(1), frame_bytes_max: 9 });
+        assert_eq!(running.check_drained(), Err("streams 0, should be 1".into()));
+    }
+}

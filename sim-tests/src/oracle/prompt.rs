@@ -1,0 +1,119 @@
+//! A calm cluster answers each call in the time that its messages and syncs take.
+//!
+//! A member that drops a message or forgets a step still answers when a timer makes it try again.
+//! Among faults, nobody can tell that delay from one that a fault has caused.
+
+use std::collections::BTreeMap;
+
+use quorate_core::Request;
+use quorate_core::error::Refusal;
+use quorate_core::ids::MemberId;
+use quorate_core::time::{Duration, Time};
+use quorate_io_sim::world::observe::{
+    CallId, Observation, Observer, Operation, Outcome, Verdict, Violation,
+};
+use quorate_io_sim::world::shell_observation::ShellObservation;
+
+use crate::history;
+
+/// The oracle `prompt`.
+#[derive(Debug, Default)]
+pub(super) struct Prompt {
+    /// The members that work; none until the cluster is calm.
+    quorum: Vec<MemberId>,
+    within: Duration,
+    calls: BTreeMap<CallId, (Time, MemberId)>,
+}
+
+/// Whether a refusal tells the client to try again, or to try another member.
+fn is_transient(refusal: Refusal) -> bool {
+    use Refusal::{Corrupt, NoSpace, NotCapable, RequestTooManyRequests, Unhealthy};
+    matches!(refusal, Corrupt | NotCapable | RequestTooManyRequests | Unhealthy)
+        || refusal != NoSpace
+            && history::Outcome::from_refusal(refusal) == history::Outcome::Unknown
+}
+
+impl Prompt {
+    fn check(&mut self, at: Time, seen: &Observation) -> Result<(), String> {
+        match seen {
+            Observation::Called { operation: Operation::Request(Request::Compact(it)), .. }
+                if it.physical => {}
+            Observation::Called { call, member, .. } if self.quorum.contains(member) => {
+                self.calls.insert(*call, (at, *member));
+            }
+            Observation::Returned { call, outcome, .. } => {
+                let Some((called, member)) = self.calls.remove(call) else { return Ok(()) };
+                let (call, took, most) = (call.0, at.since(called), self.within);
+                if let Outcome::Refused(refusal) = outcome
+                    && is_transient(*refusal)
+                {
+                    return Err(format!("calm member {member} refuses call {call}: {refusal:?}"));
+                }
+                if took > most {
+                    let (took, most) = (took.as_millis(), most.as_millis());
+                    return Err(format!(
+                        "call {call} waits {took} ms for calm member {member}, but its messages \
+                         and syncs take at most {most} ms"
+                    ));
+                }
+            }
+            Observation::Role { member, role } if self.quorum.contains(member) => {
+                return Err(format!("calm member {member} changes to {role:?}"));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+impl Observer for Prompt {
+    fn observe(&mut self, at: Time, seen: &Observation) -> Result<(), Violation> {
+        let late = |what| Violation { verdict: Verdict::Liveness, oracle: "prompt", what };
+        self.check(at, seen).map_err(late)
+    }
+
+    fn observe_shell(&mut self, _at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
+        if let ShellObservation::Calm { quorum, within } = *seen {
+            *self = Self { quorum: quorum.to_vec(), within, calls: BTreeMap::new() };
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_io_sim::world::observe::ClientId;
+
+    use super::*;
+    use crate::oracle::tests::{described, leads, verdict};
+
+    const MEMBER: MemberId = MemberId(1);
+
+    fn calm() -> Prompt {
+        Prompt { quorum: vec![MEMBER], within: Duration::from_millis(200), ..Prompt::default() }
+    }
+
+    #[test]
+    fn late_response_and_transient_refusal_are_rejected() {
+        let said = |ms, refusal| {
+            let (mut oracle, client, call) = (calm(), ClientId(0), CallId(7));
+            let operation = Operation::Range(<_>::default());
+            let called = Observation::Called { client, call, member: MEMBER, operation };
+            assert_eq!(oracle.observe(Time::ZERO, &called), Ok(()));
+            let returned =
+                Observation::Returned { client, call, outcome: Outcome::Refused(refusal) };
+            described(oracle.observe(Time::ZERO + Duration::from_millis(ms), &returned))
+        };
+        assert_eq!(said(200, Refusal::EmptyKey), "fine");
+        let late =
+            "call 7 waits 501 ms for calm member 1, but its messages and syncs take at most 200 ms";
+        assert_eq!(said(501, Refusal::EmptyKey), late);
+        assert_eq!(said(1, Refusal::NoLeader), "calm member 1 refuses call 7: NoLeader");
+    }
+
+    #[test]
+    fn election_is_rejected_only_in_a_calm_cluster() {
+        assert_eq!(verdict(Prompt::default(), [leads(MEMBER, 3)]), "fine");
+        assert!(verdict(calm(), [leads(MEMBER, 3)]).starts_with("calm member 1 changes to"));
+    }
+}
