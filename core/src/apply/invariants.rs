@@ -23,7 +23,8 @@ impl ReplicatedState {
         self.auth.tokens.check_invariants(&self.auth.auth_store, now);
         for lease in self.leases.holdings() {
             let (id, granted) = (lease.id, self.leases.grant_index(lease.id));
-            let is_allowed = rules >= ApplyRules::GrantIndexes || granted == LogIndex(0);
+            // A restored store begins with the first rules, and keeps its rows.
+            let is_allowed = rules != ApplyRules::Etcd || self.is_adopted || granted == LogIndex(0);
             assert!(is_allowed, "lease {id} keeps its grant's index {granted} under {rules:?}");
             for key in lease.keys {
                 // A record that cannot be read is damage, which the next read reports.

@@ -54,7 +54,7 @@ impl State {
 
     /// Settles a fenced member: it publishes its status, but serves nothing.
     fn collect_fenced_outputs(&mut self) {
-        if core::mem::take(&mut self.applied_batch.has_new_view) {
+        if core::mem::take(&mut self.applied_batch.has_new_view) || self.has_new_audience() {
             self.publish();
         }
         self.send_questions();

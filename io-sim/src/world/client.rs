@@ -373,8 +373,10 @@ impl<F: Factory, O: Observer> World<F, O> {
     pub(super) fn arrive_up(&mut self, client: usize, node: usize, over: u32, message: ToMember) {
         let (a, b) = (Place::Client(client), Place::Member(node));
         if !self.network.arrive(a, b, over) {
-            if let ToMember::Open(stream, _) | ToMember::Watch(stream, _) = message {
-                self.break_stream(stream);
+            match message {
+                ToMember::Open(stream, _) | ToMember::Watch(stream, _) => self.break_stream(stream),
+                ToMember::Close(stream) => self.close_at_member(node, stream),
+                ToMember::Call(..) => {}
             }
             return;
         }
@@ -544,6 +546,11 @@ impl<F: Factory, O: Observer> World<F, O> {
         let rest = self.clients.rng[client].between(1, 500) * MILLISECOND;
         let event = Event::Down(node, client, u32::MAX, ToClient::Broken(stream));
         self.queue.push(self.now() + rest, Class::Network, event);
+        self.close_at_member(node, stream);
+    }
+
+    /// A member learns that the connection of a stream has ended.
+    fn close_at_member(&mut self, node: usize, stream: StreamId) {
         if self.nodes[node].is_up() {
             self.give_state(node, StateInput::StreamClosed { stream });
         }

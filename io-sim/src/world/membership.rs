@@ -21,6 +21,7 @@ use quorate_proto::etcdserverpb as pb;
 use super::driver::{Event, Phase, World};
 use super::factory::Factory;
 use super::network::Place;
+use super::node::Node;
 use super::observe::{Observation, Observer, Stop};
 use super::operator::machine_at;
 use super::queue::Class;
@@ -144,7 +145,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// membership.
     pub(super) fn quorum_survives(&self, lost: u64) -> bool {
         let unconfirmed = &self.clients.operator.unconfirmed;
-        let gone = lost | self.lacking();
+        let gone = lost | self.lacking() | self.unsure_of_their_past();
         let has = |id: &&MemberId| self.machine_of(**id).is_some_and(|at| gone >> at & 1 == 0);
         let works =
             |voters: &BTreeSet<MemberId>| 2 * voters.iter().filter(has).count() > voters.len();
@@ -160,6 +161,14 @@ impl<F: Factory, O: Observer> World<F, O> {
             && self.altered_in.is_empty()
             && groups.into_iter().all(|voters| works(&voters))
             && (is_settled || self.member_list.before.iter().all(works))
+    }
+
+    /// Machines without data whose log is not known to be their first, as a bit mask. A silent
+    /// peer may know that such a member has served, so it votes only after a snapshot.
+    fn unsure_of_their_past(&self) -> u64 {
+        let founders = LogIndex(self.plan.shape.nodes);
+        let is_unsure = |it: &Node<F>| !it.identity.is_first_log && it.disk.log.last() <= founders;
+        self.nodes.iter().enumerate().map(|(at, node)| u64::from(is_unsure(node)) << at).sum()
     }
 
     /// Whether every remaining member has applied the newest membership.

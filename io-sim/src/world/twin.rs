@@ -24,7 +24,7 @@ use std::collections::BTreeSet;
 use std::mem::discriminant;
 use std::sync::Arc;
 
-use quorate_core::ids::StreamId;
+use quorate_core::ids::{StreamId, Term};
 use quorate_core::member::{ReplicaInput, StateInput, ToState};
 use quorate_core::time::Duration;
 
@@ -163,8 +163,11 @@ impl<F: Factory, O: Observer> World<F, O> {
     fn compare_with_twin(&mut self, node: usize, rng: &mut Rng) {
         let member = &mut self.nodes[node];
         let is_settled = |it: &mut Machines<F>| {
+            let applied = self.factory.snapshot_metadata(&it.state);
+            // A member without an entry of a leader has its beliefs from peers, which a twin lacks.
             self.factory.memory(&it.replica, &it.state).is_some()
-                && self.factory.snapshot_metadata(&it.state).index == member.disk.log.last()
+                && applied.index == member.disk.log.last()
+                && applied.term > Term(1)
         };
         if self.violation.is_some() || !member.is_quiet() {
             return;

@@ -296,7 +296,9 @@ impl<F: Factory, O: Observer> World<F, O> {
     pub(super) fn leave(&mut self, client: usize, stream: StreamId) {
         if let Some(open) = self.clients.streams.get(&stream) {
             let node = open.node;
-            self.send_up(client, node, ToMember::Close(stream));
+            if self.send_up(client, node, ToMember::Close(stream)).is_none() {
+                self.close_at_member(node, stream);
+            }
         }
         self.stream_broke(client, stream);
     }

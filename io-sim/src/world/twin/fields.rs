@@ -24,19 +24,14 @@ pub(super) fn compare(name: &str, running: &dyn Debug, twin: &dyn Debug) -> Resu
         return Ok(());
     }
     let [running, twin] = texts.each_ref().map(|text| split(name, text));
-    let mut all = Vec::new();
-    // A field that one side lacks has a parent that differs, and comes after that.
+    // A field that one side lacks has a parent that differs.
     for (path, a) in &running {
         if let Some(b) = twin.get(path).filter(|b| *b != a && !is_meant(path)) {
             let [a, b] = excerpts(a, b);
-            all.push(format!("in {path}: {a}, but {b} after a restart"));
+            return Err(format!("in {path}: {a}, but {b} after a restart"));
         }
     }
-    if std::env::var_os("TWINS").is_some() {
-        all.iter().for_each(|it| eprintln!("TWIN {it}"));
-        return Ok(());
-    }
-    all.into_iter().next().map_or(Ok(()), Err)
+    Ok(())
 }
 
 /// The text of each field, without that of the fields inside it.
@@ -59,7 +54,7 @@ fn split(name: &str, text: &str) -> BTreeMap<String, String> {
                 from = at;
                 open.push(None);
             }
-            (b'{', _) if is_field(&text[at..]) && text[..at].ends_with(" {") => {
+            (b'{', _) if text[..at].ends_with(" {") && text[at..].starts_with(' ') => {
                 add(&path, &text[from..at - 2], "");
                 open.push(Some(path.len()));
                 at += enter_field(&mut path, &text[at..]);
@@ -91,10 +86,6 @@ fn quoted_len(rest: &[u8]) -> usize {
         at += 1 + usize::from(rest[at] == b'\\');
     }
     rest.len().min(at + 1)
-}
-
-fn is_field(rest: &str) -> bool {
-    rest.starts_with(' ')
 }
 
 /// Adds the name in ` name: ` to the path, and returns the length of that text.

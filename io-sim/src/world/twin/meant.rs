@@ -34,6 +34,7 @@ const MEANT: &[&str] = &[
     // A new leader gives each lease its whole time again, which also changes their order.
     "service.answers.ttl",
     "expiry.waiting",
+    "expiry.in_flight",
     "checkpoints.due",
     "checkpoints.times",
     // Tokens and the hashes of past compactions are not stored, as in etcd.
@@ -45,6 +46,11 @@ const MEANT: &[&str] = &[
     "compactor.asked",
     "integrity.digest_history",
     "integrity.comparison",
+    // A member that restarts after its repair leaves its alarm to the operator.
+    "integrity.repaired_until",
+    // A fenced member takes no step, so closed streams stay in these queues until its repair.
+    "hub.catching_up",
+    "hub.ready",
     // Caches for watchers, the pace of their catch-up, and free places for them.
     "hub.recent",
     "hub.history_cache",
@@ -60,10 +66,13 @@ const MEANT: &[&str] = &[
     // Only the running member has had a read barrier.
     "state.confirmed",
     "state.single_member",
-    "facts.is_single_member",
+    "is_single_member",
     // One side's proposals are dropped, and a view has the number that waited when it was made.
     "checkpoints.in_flight",
     "facts.pending",
+    "published_facts.pending",
+    // A new leader keeps clients' changes until its replica has reported the followers.
+    "membership_changes.waiting",
     // A lost barrier stays until a later one is answered.
     "barriers.waiting",
     // Only the running replica has met other members, or has led them.
@@ -78,9 +87,12 @@ const MEANT: &[&str] = &[
     "node.campaigned_at",
     "node.forgotten_leader",
     "node.progress.*",
+    "node.receivers",
+    "read_quorum.is_due",
     "recovery.has_met_data",
     "recovery.has_served",
     "recovery.is_proven",
+    "recovery.lost_in",
     "recovery.requests",
     // The twin starts from the store's newest entry, and from the log's last cut that is synced.
     "replica.stored",

@@ -24,17 +24,14 @@ pub(super) struct Sent {
     log_term: u64,
 }
 
-/// Returns the messages that the replica sends then. Returns `None` if it needs no other member to
-/// lead: it then begins a term with each start.
+/// Returns the messages that the replica sends then. Returns `None` if its log grows meanwhile: a
+/// sole voter begins a term with each start, and a leader appends what it held during a handover.
 pub(super) fn isolate<F: Factory>(
     side: &mut Stand<'_, F>,
     config: &Config,
     from: Time,
 ) -> Option<BTreeSet<Sent>> {
     let Stand { factory, replica, .. } = side;
-    if factory.conf_state(replica).voters == [config.member.get()] {
-        return None;
-    }
     let settled = from + ELECTION_TIMEOUTS * config.election_timeout;
     let (mut now, mut sent) = (from, BTreeSet::new());
     while now < settled + 3 * config.election_timeout {
@@ -42,6 +39,7 @@ pub(super) fn isolate<F: Factory>(
         replica.handle_timeout(now);
         while let Some(output) = replica.poll_output() {
             match output {
+                ReplicaOutput::Persist(batch) if !batch.entries.is_empty() => return None,
                 ReplicaOutput::Persist(batch) => {
                     replica.handle(now, ReplicaInput::Persisted { number: batch.number });
                 }

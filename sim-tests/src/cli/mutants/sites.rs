@@ -141,7 +141,7 @@ impl Finder {
             return;
         }
         match condition {
-            Expr::Let(_) => return self.add(Change::DropPattern, condition, 0..0),
+            Expr::Let(_) => self.add(Change::DropPattern, condition, 0..0),
             Expr::Binary(both) if matches!(both.op, BinOp::And(_) | BinOp::Or(_)) => {
                 let neutral = matches!(both.op, BinOp::And(_));
                 self.force(&both.left, &[neutral]);
