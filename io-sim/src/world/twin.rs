@@ -19,6 +19,8 @@ mod meant;
 mod pair;
 mod replicas;
 mod stand;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeSet;
 use std::mem::discriminant;
@@ -39,6 +41,8 @@ use stand::Stand;
 
 /// Maximum number of twins before the end of a run, and at its end.
 const TWINS_MAX: usize = 2;
+/// A twin starts so many milliseconds after the running member, so that their IDs differ.
+const BOOTS_LATER: u64 = 1 << 24;
 
 /// What the twins of a run need to know.
 #[derive(Default)]
@@ -187,7 +191,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         let inputs = std::mem::take(self.twins.inputs_of(node));
         let (now, store) = (member.clock.local(self.queue.now()), member.disk.store.snapshot());
         let mut config = member.config.clone();
-        config.boot += 1 << 20;
+        config.boot += BOOTS_LATER;
         let refused = |what: String| format!("in their start: the twin fails with {what}");
         let state = factory.open_state(&config, Arc::new(store.clone()), now);
         let state = state.map_err(|fault| refused(fault.what))?;

@@ -15,7 +15,7 @@ use quorate_core::time::{Duration, Time};
 use quorate_core::{Machine as _, Role};
 use quorate_proto::etcdserverpb::InternalRaftRequest;
 
-use super::stand::{Deeds, Stand};
+use super::stand::{Effects, Stand};
 use super::{Inputs, fields, replicas};
 use crate::world::factory::Factory;
 
@@ -165,10 +165,10 @@ impl<'a, F: Factory> Pair<'a, F> {
         loop {
             let before = self.last;
             self.proposed = Default::default();
-            self.sides.iter_mut().for_each(|side| side.deeds = Deeds::default());
+            self.sides.iter_mut().for_each(|side| side.effects = Effects::default());
             self.pass(round)?;
             let entries = self.last.get() - before.get();
-            let writes = self.sides.iter().position(|side| side.deeds.batches > entries);
+            let writes = self.sides.iter().position(|side| side.effects.batches > entries);
             let mut others = self.proposed[1 - writer].iter();
             let owed = others.find(|(field, _)| !self.proposed[writer].contains_key(field));
             let what = match (owed, writes) {
@@ -189,7 +189,7 @@ impl<'a, F: Factory> Pair<'a, F> {
     /// Compares what both have published and sent, their rows, and all fields of their machines.
     pub(super) fn compare_memory(&mut self) -> Result<(), String> {
         let [a, b] = &self.sides;
-        fields::compare("deeds", &a.deeds, &b.deeds)?;
+        fields::compare("effects", &a.effects, &b.effects)?;
         let [a, b] = [a, b].map(|it| it.view.as_ref());
         fields::compare("view", &a, &b)?;
         let [a, b] = [a, b].map(|it| it.map(|view| view.kv().hash_stored()));
@@ -214,10 +214,10 @@ impl<'a, F: Factory> Pair<'a, F> {
             if let StateInput::Request { token, .. } | StateInput::Read { token } = &mut call {
                 *token = Token(u64::MAX / 2 + number);
             }
-            self.sides.iter_mut().for_each(|side| side.deeds = Deeds::default());
+            self.sides.iter_mut().for_each(|side| side.effects = Effects::default());
             self.give_both(&call);
             while self.answer(0) || self.answer(1) {}
-            fields::compare("service", &self.sides[0].deeds, &self.sides[1].deeds)?;
+            fields::compare("service", &self.sides[0].effects, &self.sides[1].effects)?;
         }
         self.sides.iter().for_each(|side| side.factory.check_state(&side.state));
         Ok(())

@@ -23,12 +23,12 @@ pub(super) struct Stand<'a, F: Factory> {
     pub(super) view: Option<View>,
     /// Proposals and barriers that wait for an answer.
     pub(super) asked: Vec<ToReplica>,
-    pub(super) deeds: Deeds,
+    pub(super) effects: Effects,
 }
 
 /// What a state has done outside itself.
 #[derive(Debug, Default)]
-pub(super) struct Deeds {
+pub(super) struct Effects {
     pub(super) answers: Vec<Outcome>,
     pub(super) reads: Vec<Result<i64, Refusal>>,
     /// Receiver and kind of its messages.
@@ -45,7 +45,15 @@ impl<'a, F: Factory> Stand<'a, F> {
         store: Content,
         view: Option<View>,
     ) -> Self {
-        Self { factory, replica, state, store, view, asked: Vec::new(), deeds: Deeds::default() }
+        Self {
+            factory,
+            replica,
+            state,
+            store,
+            view,
+            asked: Vec::new(),
+            effects: Effects::default(),
+        }
     }
 
     pub(super) fn give(&mut self, now: Time, input: StateInput) {
@@ -70,7 +78,7 @@ impl<'a, F: Factory> Stand<'a, F> {
     fn execute(&mut self, now: Time, output: StateOutput) {
         match output {
             StateOutput::Store(batch) => {
-                self.deeds.batches += 1;
+                self.effects.batches += 1;
                 self.store.apply(&batch.writes);
                 let (number, snapshot) = (batch.number, Arc::new(self.store.clone()));
                 self.state.handle(now, StateInput::Stored { number, snapshot });
@@ -90,16 +98,16 @@ impl<'a, F: Factory> Stand<'a, F> {
                 self.replica.handle(now, ReplicaInput::FromState(it));
             }
             StateOutput::Respond { result, .. } => {
-                self.deeds.answers.push(Outcome::of(result).unwrap_or(Outcome::Unknown));
+                self.effects.answers.push(Outcome::of(result).unwrap_or(Outcome::Unknown));
             }
             StateOutput::ReadReady { result, .. } => {
-                self.deeds.reads.push(result.map(|view| view.kv().revision().get()));
+                self.effects.reads.push(result.map(|view| view.kv().revision().get()));
             }
             StateOutput::Send { to, message } => {
-                self.deeds.sent.extend(message.message.map(|it| (to, kind_of(&it))));
+                self.effects.sent.extend(message.message.map(|it| (to, kind_of(&it))));
             }
             StateOutput::Publish(view) => self.view = Some(view),
-            StateOutput::Halt(_) => self.deeds.has_halted = true,
+            StateOutput::Halt(_) => self.effects.has_halted = true,
             _ => {}
         }
     }
