@@ -13,7 +13,7 @@ use quorate_sim_tests::oracle::Oracles;
 use quorate_sim_tests::scenario::{CoreMembers, Scenario};
 
 const HANGS_AT: Time = Time(5_000_000_000);
-const SHAPE: Shape = Shape { seconds: 10, compact_every_ms: 0, ..Shape::R3 };
+const SHAPE: Shape = Shape { seconds: 14, compact_every_ms: 0, ..Shape::R3 };
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(SHAPE.election_ms);
 
 /// A write and the time of its answer.

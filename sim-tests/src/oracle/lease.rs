@@ -137,6 +137,8 @@ pub struct Lease {
     entry_check: Judged,
     lives: BTreeMap<i64, Life>,
     numbers: u64,
+    /// Committed grants that no leader has applied yet. A lease's time begins only then.
+    unapplied: Vec<(LogIndex, i64)>,
     asked: BTreeMap<CallId, LeaseCall>,
     grants: BTreeMap<CallId, Time>,
     roles: BTreeMap<MemberId, Role>,
@@ -196,6 +198,9 @@ impl Lease {
         else {
             return;
         };
+        for (_, lease) in self.unapplied.extract_if(.., |(granted, _)| *granted <= index) {
+            self.lives.entry(lease).and_modify(|life| life.renewed = life.renewed.max(at));
+        }
         if leadership.since.is_none() && self.first_of_term.is_some_and(|first| first <= index) {
             leadership.since = Some(at);
         }
@@ -405,6 +410,7 @@ impl Lease {
         // A delayed renewal of an earlier lease with this ID renews this one.
         let renewed = last.map_or(at, |life| life.renewed.max(at));
         self.numbers += 1;
+        self.unapplied.push((index, grant.id));
         let ttl = u64::try_from(grant.ttl).unwrap_or(0).max(self.pace.lease_ttl_min());
         let life = Life {
             ttl: Duration::from_secs(ttl),

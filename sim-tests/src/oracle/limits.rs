@@ -15,6 +15,7 @@ use quorate_core::config::AutoCompaction;
 use quorate_core::error::Refusal;
 use quorate_core::ids::RequestId;
 use quorate_core::member::Config;
+use quorate_core::mvcc::index::Version;
 use quorate_core::time::Time;
 use quorate_core::{Request, Response, txn};
 use quorate_io_sim::world::observe::{
@@ -32,6 +33,8 @@ const NAME: &str = "limits";
 const HEADER_BYTES_MAX: usize = 48;
 /// A comparison that needs the record of a key counts as so many reads.
 const RECORD_READS: usize = 16;
+/// A range lists each key with its version, and holds that list while it reads the records.
+const LISTED_BYTES: usize = size_of::<(&[u8], Version)>();
 
 /// The oracle `limits`.
 #[derive(Debug, Default)]
@@ -139,7 +142,9 @@ impl Limits {
             Outcome::Refused(Refusal::TooManyReads) if fits(reads_max(), 0) => {
                 Err(format!("is refused for its reads, but has at most {}", reads_max()))
             }
-            Outcome::Refused(Refusal::NoRoomForAnswer) if fits(reads_max(), self.put_bytes_max) => {
+            Outcome::Refused(Refusal::NoRoomForAnswer)
+                if fits(reads_max(), LISTED_BYTES + self.put_bytes_max) =>
+            {
                 Err(format!("loses its answer, which has at most {} keys", reads_max()))
             }
             Outcome::Response(Response::Txn(_))

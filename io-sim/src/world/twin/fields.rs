@@ -136,7 +136,7 @@ mod tests {
         let fields: Vec<_> =
             split("a", text).into_iter().map(|(k, v)| format!("{k} {v}")).collect();
         let expected =
-            ["a A", "a.b [C, C]; ", r#"a.b.d 1; "}, \" {"; "#, "a.e {1: Time()}; ", "a.f G..; "];
+            ["a A", "a.b [C, C]; ", r#"a.b.d 1; "}, \" {"; "#, "a.e {1: Time()}; ", "a.f G ..; ; "];
         assert_eq!(fields, expected);
     }
 

@@ -94,6 +94,9 @@ const MEANT: &[&str] = &[
     "recovery.is_proven",
     "recovery.lost_in",
     "recovery.requests",
+    // A member that may not stand keeps its last campaign. The requests for votes are compared.
+    "node.state",
+    "node.votes",
     // The twin starts from the store's newest entry, and from the log's last cut that is synced.
     "replica.stored",
     "replica.snapshot",

@@ -130,7 +130,7 @@ fn a_member_that_keeps_something_differs() {
 }
 
 #[test]
-fn a_member_that_has_forgotten_a_duty_differs() {
+fn a_member_that_has_forgotten_its_work_differs() {
     let what = objection(Mistake::ForgetsToEndLeases).unwrap();
     assert!(what.contains("only the twin proposes lease_revoke.id"), "{what}");
 }
