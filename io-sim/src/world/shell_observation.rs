@@ -142,7 +142,7 @@ pub enum ShellObservation<'a> {
     AtRest(&'a Rest),
 }
 
-/// What the simulator knows about a cluster at rest.
+/// The simulator's knowledge of a cluster at rest.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Rest {

@@ -44,7 +44,7 @@ const TWINS_MAX: usize = 2;
 /// A twin starts so many milliseconds after the running member, so that their IDs differ.
 const BOOTS_LATER: u64 = 1 << 24;
 
-/// What the twins of a run need to know.
+/// The inputs that the twins of a run need, and the number of twins so far.
 #[derive(Default)]
 pub(super) struct Twins {
     /// For each machine, in its present run.

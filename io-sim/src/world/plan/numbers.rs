@@ -89,7 +89,7 @@ numbered_enum! {
 }
 
 impl Replacement {
-    /// What happens to the member, for people.
+    /// The event at the member, in words for people.
     pub const fn describe(self) -> &'static str {
         match self {
             Self::SameFlags => "gets an empty disk and starts as new",

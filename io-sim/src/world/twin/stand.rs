@@ -26,7 +26,7 @@ pub(super) struct Stand<'a, F: Factory> {
     pub(super) effects: Effects,
 }
 
-/// What a state has done outside itself.
+/// The effects of a state outside itself.
 #[derive(Debug, Default)]
 pub(super) struct Effects {
     pub(super) answers: Vec<Outcome>,
