@@ -58,7 +58,7 @@ struct Inputs {
     /// The newest input of the state of each kind, oldest first.
     newest: Vec<StateInput>,
     streams: BTreeSet<StreamId>,
-    /// The same for the replica.
+    /// The replica's newest input of each kind, oldest first.
     of_replica: Vec<ReplicaInput>,
 }
 

@@ -51,7 +51,7 @@ struct Work {
     barriers_failed: u64,
 }
 
-/// What the simulator knows about one run of a member.
+/// The simulator's knowledge of one run of a member.
 #[derive(Debug, Default)]
 struct Running {
     shown: Option<Arc<Facts>>,

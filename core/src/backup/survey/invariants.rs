@@ -1,5 +1,5 @@
-//! What a survey promises of its plan, whatever the bucket holds: each task is allowed, and no task
-//! that is due is left out.
+//! Checks the plan of a survey. Whatever the bucket holds, each task must be allowed, and no task
+//! that is due may be left out.
 
 use alloc::vec::Vec;
 
@@ -58,7 +58,7 @@ impl Plan<'_> {
         assert!(runs.is_empty(), "merges are not of the leader's history: {runs:?}");
     }
 
-    /// Of old bases in a row only the last one stays, and nothing that is old before it.
+    /// Only the last of several consecutive old bases stays. Old objects before that base expire.
     fn check_expired(&self, expired: Option<&Expired>) {
         let cutoff = self.ago_ms(self.survey.settings.retention);
         let is_old = |it: &Object| it.stored_ms < cutoff && it.name.last.time_ms < cutoff;
@@ -107,7 +107,7 @@ impl Plan<'_> {
         }
     }
 
-    /// Of sound segments with one end, the longest replaces the others.
+    /// The longest sound segment replaces the others that have the same end.
     fn check_replaced(&self, replaced: &[&Replaced]) {
         let is_sound = |name: &Name| !self.catalog.faults.iter().any(|it| it.is_about(name));
         for Replaced { merged, parts } in replaced {

@@ -15,7 +15,7 @@ use crate::world::rng::{Purpose, Rng};
 /// Longest TTL that etcd grants, in seconds.
 const TTL_MAX: i64 = 9_000_000_000;
 
-/// What a comparison with a number can concern, and how it holds that number.
+/// A numeric target of a comparison, and the function that wraps its number.
 type Target = (CompareTarget, fn(i64) -> Union);
 const TARGETS: [Target; 4] = [
     (CompareTarget::Version, Union::Version),

@@ -68,7 +68,7 @@ numbered_enum! {
 }
 
 numbered_enum! {
-    /// What a member finds at its start after [`Fault::ReplaceDisk`](super::Fault::ReplaceDisk).
+    /// A member's disk and flags after [`Fault::ReplaceDisk`](super::Fault::ReplaceDisk).
     pub Replacement {
         /// 0: an empty disk, and the flags it had.
         SameFlags,

@@ -28,7 +28,7 @@ const LEFT_OUT: [&str; 10] = [
 pub(super) struct Mutant {
     /// Path and line.
     pub(super) place: String,
-    /// What it does.
+    /// The kind of change, and the source text that it concerns.
     pub(super) change: String,
 }
 

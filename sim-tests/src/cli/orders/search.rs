@@ -44,7 +44,7 @@ pub(super) fn require(holds: bool, text: impl FnOnce() -> String) -> Result<(), 
     if holds { Ok(()) } else { Err(text().into()) }
 }
 
-/// The same 64 bits in every run of the program.
+/// Returns a hash that is the same in every run of the program.
 pub(super) fn fingerprint(value: impl Hash) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
 }
