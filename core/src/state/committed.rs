@@ -66,6 +66,10 @@ impl State {
             if rules != rules_before {
                 self.note(Note::RulesChanged { rules });
             }
+            // Members that met the etcd earlier have other digests of the entries since then.
+            if rules < rules_before {
+                self.integrity.digest_history = Default::default();
+            }
             self.integrity.digest_history.note((entry.index, self.replicated.progress.digest));
             if entry.term > before {
                 self.on_term_applied(entry.term);

@@ -8,7 +8,8 @@
 //! ```
 //!
 //! Digests are chained over what entries write: members that agree once agreed always before, and
-//! members that differ once differ for ever. So they need not be compared at one entry.
+//! members that differ once differ for ever. So they need not be compared at one entry. Only a
+//! leader that is wrong itself needs two other members' digests of one entry.
 //!
 //! Invariants
 //! - No member is called wrong unless a majority of the voters is known to agree.
@@ -28,8 +29,12 @@ const RECENT_MAX: usize = 1_024;
 const SAMPLE_EVERY: u64 = 1_024;
 /// Number of digests kept for longer.
 const SAMPLES_MAX: usize = 64;
+/// A report has the digest of the last entry whose index is a multiple of each of these numbers.
+/// Members report at different times. At any rate of writes, one of these entries is then among the
+/// reports of all members within five seconds.
+const REPORTED_STEPS: [u64; 9] = [65_536, 16_384, 4_096, SAMPLE_EVERY, 256, 64, 16, 4, 1];
 /// Digests kept of each other member, to compare them with each other's.
-const DIGESTS_MAX: usize = 8;
+const DIGESTS_MAX: usize = 4 * REPORTED_STEPS.len();
 /// Time for which it may stay unclear which member is wrong.
 const SPLIT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -68,10 +73,13 @@ impl DigestHistory {
         find(&self.recent).or_else(|| find(&self.samples))
     }
 
-    /// Returns the digests to report: the newest, which a leader that is not far ahead still has,
-    /// and one that all members keep for longer.
+    /// Returns the digests to report, oldest first. A leader that is far ahead still has the
+    /// samples among them.
     pub(crate) fn newest(&self) -> impl Iterator<Item = DigestAt> {
-        self.samples.back().into_iter().chain(self.recent.back()).copied()
+        let last = self.recent.back().map_or(0, |(index, _)| index.get());
+        let mut indexes = Vec::from(REPORTED_STEPS.map(|step| LogIndex(last - last % step)));
+        indexes.dedup();
+        indexes.into_iter().filter_map(|index| Some((index, self.at(index)?)))
     }
 
     /// `applied` is the state's present index and digest.
@@ -247,7 +255,7 @@ mod tests {
             assert_eq!(digest_history.at(LogIndex(index)), expected, "{index}");
         }
         let newest: Vec<_> = digest_history.newest().map(|reading| reading.0.get()).collect();
-        assert_eq!(newest, [97 * 1_024, 100_000]);
+        assert_eq!(newest, [65_536, 98_304, 99_328, 99_840, 99_968, 100_000]);
     }
 
     #[test]
@@ -264,6 +272,24 @@ mod tests {
         let all = [A, B, C];
         assert_eq!(check(&all, &[(B, 5, 9), (C, 6, 8)], 1), Verdict::Open);
         assert_eq!(check(&all, &[(B, 5, 9), (C, 6, 8), (B, 6, 8)], 1), Verdict::Self_);
+    }
+
+    #[test]
+    fn wrong_leader_finds_the_majority_at_any_rate_of_writes() {
+        for per_second in [2, 10, 40, 300, 5_000, 50_000] {
+            let (mut sound, mut comparison) = (DigestHistory::default(), Comparison::default());
+            let mut indexes = 70_001..;
+            // The followers report in turn, half a second apart.
+            let mut verdicts = (0..).zip([B, C].repeat(10)).map(|(turn, from)| {
+                for index in indexes.by_ref().take(per_second / 2) {
+                    sound.note((LogIndex(index), index));
+                }
+                sound.newest().for_each(|reading| comparison.hear(from, reading, Some(0)));
+                comparison.check(Time::ZERO + Duration::from_millis(500 * turn), &[A, B, C])
+            });
+            let verdict = verdicts.find(|it| *it != Verdict::Open);
+            assert_eq!(verdict, Some(Verdict::Self_), "{per_second}");
+        }
     }
 
     #[test]

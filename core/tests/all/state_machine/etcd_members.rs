@@ -100,3 +100,22 @@ fn founder_that_meets_etcd_early_keeps_its_rules() {
         assert_eq!(state.facts().apply_rules, rules);
     }
 }
+
+#[test]
+fn member_that_missed_an_etcd_reports_no_digest_from_before_the_return_to_its_rules() {
+    let mut state = Scripted::led();
+    state.follow(Term(3));
+    state.is_deaf = true;
+    while state.last < 17 {
+        state.commit(Bytes::new());
+    }
+    let (ver, apply_rules) = ("3.7.0".into(), ApplyRules::Etcd.number());
+    let set = quorate_proto::membershippb::ClusterVersionSetRequest { ver, apply_rules };
+    state.commit_request(|it| it.cluster_version_set = Some(set.into()));
+    state.wait(Duration::from_secs(1));
+    let Some(Message::Report(report)) = state.shell.outbox.packets.pop().map(|it| it.message)
+    else {
+        panic!("no report");
+    };
+    assert_eq!(Vec::from_iter(report.digests.iter().map(|it| it.index)), [18]);
+}
