@@ -194,8 +194,9 @@ impl Inventory {
         let rest_of_day = now_ms.saturating_sub(end_ms) % DAY_MS;
         let at_ms = if is_shared { now_ms - rest_of_day } else { now_ms };
         let origins = self.timelines.values().filter_map(Contents::origin);
-        let restores = origins.filter(|it| it.cause() == Cause::Restore);
-        let starts = restores.map(|it| (it.first_revision, it.time_ms)).chain([(0, EPOCH_MS)]);
+        // Any origin counts: a recovery may continue a restored cluster that wrote no backup.
+        let starts = origins.filter(|it| it.time_ms > 0).map(|it| (it.first_revision, it.time_ms));
+        let starts = starts.chain([(0, EPOCH_MS)]);
         let reach = |(revision, since_ms): (i64, u64)| {
             let ms = at_ms.saturating_sub(since_ms).saturating_add(2 * DAY_MS);
             revision.saturating_add(REVISIONS_PER_MS.saturating_mul(ms.cast_signed()))

@@ -51,6 +51,20 @@ fn line_of_succession_is_chosen_from_by_time_and_revision() {
 }
 
 #[test]
+fn later_restore_begins_higher_whatever_began_the_highest_timeline() {
+    for cause in [Cause::Restore, Cause::Recovery, Cause::Copy] {
+        let (bucket, _) = after_ten_writes();
+        let unseen = restored(&bucket, 1, 2);
+        let origin = Origin::branch(cause, 2, unseen.revision, bucket.now_ms(), 3);
+        let mut heir = Leader::branch(3, origin);
+        bucket.run(&mut [&mut heir], 10, true);
+        let first = restored(&bucket, 3, 4).revision;
+        bucket.run(&mut [&mut heir], 1, false);
+        assert_eq!(restored(&bucket, 3, 5).revision, first + 1_000_000, "{cause:?}");
+    }
+}
+
+#[test]
 fn copy_beside_its_original_is_chosen_only_by_asking_it() {
     let (bucket, mut original) = after_ten_writes();
     let mut staging = restored(&bucket, 1, 2);
