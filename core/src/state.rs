@@ -336,7 +336,10 @@ impl State {
                 self.followers = followers;
                 self.announcer.on_facts();
             }
-            ToState::TakeSnapshot => self.run_or_fence(Self::take_snapshot),
+            ToState::TakeSnapshot => {
+                self.integrity.owes_snapshot = true;
+                self.run_or_fence(Self::take_snapshot);
+            }
         }
     }
 
@@ -399,21 +402,15 @@ impl State {
         self.note(Note::SnapshotApplied { index });
         let digest = self.replicated.progress.digest;
         self.tell_replica(ToReplica::Applied { index, digest });
-        if core::mem::take(&mut self.integrity.owes_snapshot) {
-            self.take_snapshot()?;
-        }
-        Ok(())
+        self.take_snapshot()
     }
 
     fn handle_stored(&mut self, number: u64, snapshot: Arc<dyn StateRead>) {
         let covered = self.batches_in_flight.iter().take_while(|batch| batch.number <= number);
         let revision = covered.last().map(|batch| batch.revision);
-        let is_done = |batch: &BatchInFlight| batch.number <= number && batch.sync.is_none();
-        while self.batches_in_flight.front().is_some_and(is_done) {
-            self.batches_in_flight.pop_front();
-        }
+        self.batches_in_flight.retain(|batch| batch.number > number || batch.sync.is_some());
         if let Some(revision) = revision {
-            self.stored_revision = revision;
+            self.stored_revision = self.stored_revision.max(revision);
             self.show(snapshot);
         }
     }
@@ -439,12 +436,14 @@ impl State {
         }
     }
 
+    /// Gives the replica the snapshot that it has asked for. The replica does not ask again, so a
+    /// member that cannot read its store owes that snapshot until its repair.
     fn take_snapshot(&mut self) -> Result<(), StorageFault> {
-        if self.integrity.is_fenced() {
-            self.integrity.owes_snapshot = true;
+        if self.integrity.is_fenced() || !self.integrity.owes_snapshot {
             return Ok(());
         }
         let metadata = Progress::load(self.snapshot.as_ref())?.metadata;
+        self.integrity.owes_snapshot = false;
         let snapshot = Arc::clone(&self.snapshot).into();
         self.tell_replica(ToReplica::SnapshotTaken { metadata, snapshot });
         Ok(())

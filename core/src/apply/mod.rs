@@ -206,10 +206,13 @@ impl ReplicatedState {
         self.check_order(entry)?;
         let (term_before, awaits_first_entry) =
             (self.progress.metadata.term, self.awaits_first_entry());
-        self.progress.metadata.index = entry.index;
+        let index_before = core::mem::replace(&mut self.progress.metadata.index, entry.index);
         self.progress.metadata.term = entry.term;
         let outcome = match entry.kind {
-            EntryKind::Normal => self.apply_normal(now, entry, reads_for)?,
+            EntryKind::Normal => self.apply_normal(now, entry, reads_for).inspect_err(|_| {
+                let applied = &mut self.progress.metadata;
+                (applied.index, applied.term) = (index_before, term_before);
+            })?,
             EntryKind::ConfChange => self.apply_conf_change(entry),
             EntryKind::ConfChangeV2 => self.apply_conf_change_v2(entry),
         };

@@ -203,10 +203,12 @@ impl State {
         assert!(!is_sync_owed, "no sync of the store follows {batch:?}");
 
         let in_flight = &self.batches_in_flight;
-        let sent = in_flight.back().map_or(self.stored_revision, |last| last.revision);
-        assert_eq!(sent, kv.revision(), "the last batch does not have the newest revision");
-        if let Some(first) = in_flight.front() {
-            let is_whole = first.number + in_flight.len() as u64 == self.batches + 1;
+        let sent = in_flight.back().map(|last| last.revision).max(Some(self.stored_revision));
+        assert_eq!(sent, Some(kv.revision()), "the last batch does not have the newest revision");
+        // Only a batch that waits for its sync stays when later ones are stored.
+        let mut unstored = in_flight.iter().skip_while(|batch| batch.sync.is_some());
+        if let Some(first) = unstored.next() {
+            let is_whole = first.number + unstored.count() as u64 == self.batches;
             assert!(
                 is_whole,
                 "{} batches were sent, and {in_flight:?} are in flight",

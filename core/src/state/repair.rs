@@ -63,7 +63,7 @@ pub(super) struct Integrity {
     repaired_until: Option<Time>,
     /// When alarms are checked next.
     next_at: Time,
-    /// Whether the replica asked for a snapshot while the state was fenced.
+    /// Whether the replica waits for a snapshot.
     pub(super) owes_snapshot: bool,
 }
 
