@@ -40,6 +40,8 @@ const SEARCH_FOR_LOSS: u64 = 30 * SECOND;
 const EXPIRY_MS: u64 = 12_000;
 /// Without a fault, a job and its answer each take a millisecond plus at most this.
 const DELAY_MAX: u64 = 10 * MILLISECOND;
+/// A member that pauses after each failure of the bucket meets fewer failures in a second.
+const FAILURES_PER_SECOND_MAX: u32 = 20;
 
 /// A scheduled step.
 pub(super) enum BackupEvent {
@@ -58,6 +60,8 @@ pub(super) struct RunningBackup {
     applied: u64,
     /// The time of the earliest timer under way.
     armed: Option<u64>,
+    /// The second of the bucket's last failure, and the failures in that second.
+    failures: (u64, u32),
     times: Times,
     spin: Spin,
 }
@@ -177,8 +181,8 @@ impl Backups {
                 member.backlog.damage(0, |_| true);
             }
             let machine = Backup::new(Settings { seed: self.rng.bits(), ..settings });
-            let (leads, armed, times, spin) = Default::default();
-            RunningBackup { machine, leads, leads_since: 0, applied: 0, armed, times, spin }
+            let (leads, leads_since, applied, armed, failures, times, spin) = Default::default();
+            RunningBackup { machine, leads, leads_since, applied, armed, failures, times, spin }
         });
         if std::mem::replace(&mut running.leads, leads) != leads {
             running.leads_since = now;
@@ -242,7 +246,7 @@ impl Backups {
         let answer = if is_faulty { self.answer(now) } else { Answer::Honest };
         match answer {
             Answer::Honest => {}
-            Answer::Failure => self.actions.push(Action::Count("bucket-failed")),
+            Answer::Failure => self.count_failure(now, node, &mut site.nodes[node]),
             Answer::Lost => self.actions.push(Action::Count("bucket-answer-lost")),
         }
         if is_faulty {
@@ -268,6 +272,17 @@ impl Backups {
             }));
         }
         done
+    }
+
+    fn count_failure<F: Factory>(&mut self, now: u64, node: usize, member: &mut Node<F>) {
+        self.actions.push(Action::Count("bucket-failed"));
+        let Some(RunningBackup { failures, .. }) = &mut member.backup else { return };
+        let before = if failures.0 == now / SECOND { failures.1 } else { 0 };
+        *failures = (now / SECOND, before + 1);
+        if before == FAILURES_PER_SECOND_MAX {
+            let how = "it makes no pause after failures of the bucket";
+            self.actions.push(Action::Spin(node, how.into()));
+        }
     }
 
     /// Loses or damages an object, if that is due.

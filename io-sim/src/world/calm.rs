@@ -5,7 +5,8 @@
 //! ```
 //!
 //! Retries and timeouts hide a lost message or a forgotten step as long as faults explain every
-//! delay. Here nothing explains a delay, so the oracles `prompt` and `rest` can be exact.
+//! delay. Here nothing explains a delay, so the oracles `prompt` and `rest` can be exact. In some
+//! runs, the first call moves leadership.
 //!
 //! A run skips this part if its network is slow enough to cause elections, if it still has
 //! leases or planned calls, or if its leader keeps so few entries that a follower needs a snapshot.
@@ -50,6 +51,10 @@ enum Stage {
     /// Requests from the time of the faults may still be under way.
     #[default]
     Waiting,
+    /// The call that moves leadership is under way.
+    Moving,
+    /// That call has ended at this time.
+    Moved(u64),
     /// The call of this number is under way.
     Calling(usize),
     /// The last call has ended at this time.
@@ -140,7 +145,11 @@ impl<F: Factory, O: Observer> World<F, O> {
                 now < since.saturating_add(self.longest(config.request_timeout()))
                     && self.is_leader_steady()
             }
-            Stage::Calling(_) => true,
+            Stage::Moving | Stage::Calling(_) => true,
+            // With its next tick, the new leader knows its followers.
+            Stage::Moved(at) => {
+                now < at + self.response_time_max() + self.longest(config.heartbeat_interval)
+            }
             Stage::Called(at) => {
                 let mut views = self.inside().filter_map(|node| self.nodes[node].view.as_ref());
                 self.compaction_time().is_some_and(|time| now < at + time)
@@ -158,7 +167,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// Gives up the calm if a leader that keeps few entries cuts off some that a follower lacks.
     pub(super) fn note_cut(&mut self, node: usize, index: LogIndex) {
         let lacks = |other: usize| other != node && self.nodes[other].acknowledged < index;
-        if matches!(self.calm.stage, Stage::Calling(_) | Stage::Called(_))
+        if !matches!(self.calm.stage, Stage::Waiting | Stage::Silent(_))
             && self.nodes[node].role.is_leader
             && self.inside().any(lacks)
         {
@@ -189,8 +198,11 @@ impl<F: Factory, O: Observer> World<F, O> {
                     (&self.quorum(), Duration::from_nanos(self.response_time_max()));
                 self.note(None, || String::from("! calm"));
                 self.tell_shell(&ShellObservation::Calm { quorum, within });
-                self.call_calmly(0);
+                if self.move_leadership().is_none() {
+                    self.call_calmly(0);
+                }
             }
+            Stage::Moving | Stage::Moved(_) => self.call_calmly(0),
             Stage::Calling(_) | Stage::Called(_) => {
                 (self.calm.stage, self.calm.stored_bytes) =
                     (Stage::Silent(now), self.stored_bytes());
@@ -223,20 +235,46 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Makes the next call, after one has ended.
     pub(super) fn calm_call_concluded(&mut self) {
-        if let Stage::Calling(number) = self.calm.stage {
-            self.call_calmly(number + 1);
+        match self.calm.stage {
+            Stage::Moving => self.calm.stage = Stage::Moved(self.now()),
+            Stage::Calling(number) => self.call_calmly(number + 1),
+            _ => {}
         }
     }
 
-    /// Makes the call of this number at any voter.
-    fn call_calmly(&mut self, number: usize) {
+    /// Any voter that works.
+    fn pick_voter(&mut self) -> usize {
         let votes = |node: &usize| {
             let mut members = self.member_list.members.iter();
             members.any(|it| it.id == self.nodes[*node].id().get() && MemberKind::of(it).votes())
         };
         let voters: Vec<usize> = self.inside().filter(votes).collect();
         let client = self.clients.operator_number();
-        let node = *self.clients.rng[client].pick(&voters);
+        *self.clients.rng[client].pick(&voters)
+    }
+
+    /// Asks for another leader in some runs, if that takes less than an election timeout.
+    fn move_leadership(&mut self) -> Option<()> {
+        let (config, client) = (self.leader_config(), self.clients.operator_number());
+        let is_quick = self.response_time_max() + self.longest(config.heartbeat_interval)
+            < self.shortest(config.election_timeout);
+        let (from, to) = (self.leader()?, self.pick_voter());
+        (is_quick && self.clients.rng[client].one_in(2)).then_some(())?;
+        let request = pb::MoveLeaderRequest { target_id: self.nodes[to].id().get() };
+        self.calm.stage = Stage::Moving;
+        self.next_call();
+        self.call(
+            client,
+            from,
+            CallPurpose::Calm,
+            Operation::Request(Request::MoveLeader(request)),
+        );
+        Some(())
+    }
+
+    /// Makes the call of this number at any voter.
+    fn call_calmly(&mut self, number: usize) {
+        let (node, client) = (self.pick_voter(), self.clients.operator_number());
         let call = self.next_call();
         let Some(operation) = self.calm_operation(number, node, call) else {
             self.calm.stage = Stage::Called(self.now());

@@ -14,11 +14,12 @@
 //!
 //! A sole member may refuse to start without its rows. Then its operator puts the old disk back.
 
+use std::sync::Arc;
+
 use quorate_core::View;
 use quorate_core::error::StorageFault;
 use quorate_core::ids::{LogIndex, MemberId};
-use quorate_core::member::MemberKind;
-use quorate_core::member::StateInput;
+use quorate_core::member::{MemberKind, Note, StateInput};
 use quorate_core::start::is_kept_when_replaced;
 use quorate_core::storage::{StateRead as _, Table, Write};
 use quorate_proto::etcdserverpb as pb;
@@ -26,7 +27,8 @@ use quorate_proto::etcdserverpb as pb;
 use super::driver::{MILLISECOND, Phase, World};
 use super::factory::Factory;
 use super::observe::{Observation, Observer, Stop, Verdict};
-use super::plan::{Fault, Replacement};
+use super::plan::{Fault, Replacement, Setup};
+use super::read_fault::ReadFault;
 use super::shell_observation::ShellObservation;
 
 /// Text of the fault that a member is told of.
@@ -34,6 +36,8 @@ pub(super) const DAMAGE: &str = "a damaged row, for a test";
 
 /// Repairs in one run, after which a member halts.
 const REPAIRS_MAX: u32 = 3;
+/// Most sound reads of a state before the one that fails.
+const SOUND_READS_MAX: u64 = 16;
 
 /// A member that lacks something it had.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,17 +119,45 @@ impl<F: Factory, O: Observer> World<F, O> {
         true
     }
 
-    /// A running member is told of a damaged row. It repairs itself a few times in each run.
+    /// A running member is told of a damaged row, or will read one. It repairs itself a few times
+    /// in each run.
     fn find_damage(&mut self, node: usize) -> bool {
         if !self.may_lose(node) || !self.nodes[node].is_up() {
             return false;
         }
-        let upto = self.nodes[node].applied.0;
-        self.nodes[node].applied = (LogIndex(0), 0);
-        self.loss = Some(Loss { node, upto, is_log_lost: false });
-        let fault = StorageFault::damage(DAMAGE);
-        self.give_state(node, StateInput::Damaged { fault });
+        let member = &mut self.nodes[node];
+        if self.setup.contains(&Setup::ReadFaults {}) {
+            let reads = member.rng.below(SOUND_READS_MAX);
+            member.read_fault.get_or_insert_with(|| ReadFault::after(reads));
+        } else {
+            self.note_damage(node);
+            self.give_state(node, StateInput::Damaged { fault: StorageFault::damage(DAMAGE) });
+        }
         true
+    }
+
+    fn note_damage(&mut self, node: usize) {
+        let (upto, _) = std::mem::take(&mut self.nodes[node].applied);
+        self.loss = Some(Loss { node, upto, is_log_lost: false });
+    }
+
+    /// The fault of a member's reads, if it may strike now.
+    pub(super) fn due_read_fault(&self, node: usize) -> Option<Arc<ReadFault>> {
+        let fault = self.nodes[node].read_fault.as_ref().filter(|it| !it.has_struck())?;
+        (self.phase == Phase::Faults && self.may_lose(node)).then(|| Arc::clone(fault))
+    }
+
+    /// Follows a member from a failed read to its repair.
+    pub(super) fn follow_repair(&mut self, node: usize, note: &Note) {
+        let member = &mut self.nodes[node];
+        match note {
+            Note::Fenced { .. } if member.read_fault.as_ref().is_some_and(|it| it.has_struck()) => {
+                self.count_fired("read-failed");
+                self.note_damage(node);
+            }
+            Note::Repaired => (member.repairs, member.read_fault) = (member.repairs + 1, None),
+            _ => {}
+        }
     }
 
     /// Whether a damaged member has used up its repairs, or knows no other voter to ask.

@@ -161,13 +161,26 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     fn feed_state(&mut self, node: usize, at: &mut u64) {
         let Some(arrival) = self.nodes[node].state_inbox.pop() else { return };
-        let (input, clock) = self.take_input(node, arrival, at);
+        let (mut input, clock) = self.take_input(node, arrival, at);
         self.trace.take(&input);
-        self.note_state_input(node, &input);
+        self.note_state_input(node, clock, &input);
         self.twins.note(node, &input);
         self.replay(node, |replay| replay.handle(clock, &input));
-        let Some(machines) = &mut self.nodes[node].machines else { return };
-        self.factory.handle_state(&mut machines.state, clock, input);
+        self.nodes[node].read_fault.iter().for_each(|fault| fault.wrap(&mut input));
+        self.step_state(node, |factory, state| factory.handle_state(state, clock, input));
+    }
+
+    /// Calls the state of a member that is up. A read of its store may fail meanwhile.
+    fn step_state<T>(
+        &mut self,
+        node: usize,
+        step: impl FnOnce(&F, &mut F::State) -> T,
+    ) -> Option<T> {
+        let Some(fault) = self.due_read_fault(node) else {
+            return Some(step(&self.factory, &mut self.nodes[node].machines.as_mut()?.state));
+        };
+        let state = &mut self.nodes[node].machines.as_mut()?.state;
+        Some(fault.during(|| step(&self.factory, state)))
     }
 
     fn feed_timeout(&mut self, node: usize, part: Part, local: Time) {
@@ -176,15 +189,15 @@ impl<F: Factory, O: Observer> World<F, O> {
         match part {
             Part::Replica => machines.replica.handle_timeout(local),
             Part::State => {
-                machines.state.handle_timeout(local);
                 machines.replay.iter_mut().for_each(|replay| replay.handle_timeout(local));
+                self.step_state(node, |_, state| state.handle_timeout(local));
             }
         }
     }
 
-    fn note_state_input(&mut self, node: usize, input: &StateInput) {
+    fn note_state_input(&mut self, node: usize, clock: Time, input: &StateInput) {
         let member = self.nodes[node].id();
-        self.tell_shell(&ShellObservation::Fed { member, input });
+        self.tell_shell(&ShellObservation::Fed { member, clock, input });
         match input {
             StateInput::Request { token, request, .. } => {
                 self.nodes[node].proposals.note(CallId(token.get()), request.clone());
@@ -230,8 +243,8 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     fn drain_state(&mut self, node: usize) {
-        while let Some(machines) = &mut self.nodes[node].machines
-            && let Some(output) = self.factory.poll_state(&mut machines.state)
+        while let Some(output) = self.step_state(node, F::poll_state).flatten()
+            && let Some(machines) = &mut self.nodes[node].machines
         {
             machines.replay.iter_mut().for_each(|replay| replay.note(&output));
             self.trace.take(&output);
@@ -244,7 +257,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
         self.replay(node, Replay::compare);
         if self.nodes[node].is_up() {
-            self.tell_shell(&ShellObservation::Drained { member: self.nodes[node].id() });
+            let (member, clock) = (self.nodes[node].id(), self.nodes[node].clock.local(self.now()));
+            self.tell_shell(&ShellObservation::Drained { member, clock });
         }
     }
 

@@ -70,6 +70,7 @@ pub mod plan;
 pub(crate) mod proposals;
 #[doc(hidden)]
 pub mod queue;
+mod read_fault;
 mod recorded;
 #[doc(hidden)]
 pub mod recording;

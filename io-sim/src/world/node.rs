@@ -38,6 +38,7 @@ use super::inbox::Inbox;
 use super::mistakes::OldCopy;
 use super::plan::Setup;
 use super::proposals::Proposals;
+use super::read_fault::ReadFault;
 use super::recorded::Replay;
 use super::rng::Rng;
 use super::single::Directory;
@@ -145,6 +146,8 @@ pub(super) struct Node<F: Factory> {
     pub(super) files_bytes: u64,
     /// Repairs that the member has completed since its start.
     pub(super) repairs: u32,
+    /// A read of its state that will fail, or has failed; until the repair.
+    pub(super) read_fault: Option<Arc<ReadFault>>,
     pub(super) conf_state_index: ConfStateIndex,
 }
 
@@ -191,6 +194,7 @@ impl<F: Factory> Node<F> {
             space: Space::default(),
             files_bytes: 0,
             repairs: 0,
+            read_fault: None,
             conf_state_index: ConfStateIndex::default(),
         }
     }
@@ -434,7 +438,7 @@ impl<F: Factory> Node<F> {
         self.proposals = Proposals::default();
         self.credit = [Vec::new(), Vec::new()];
         self.conf_state_index = ConfStateIndex::default();
-        self.repairs = 0;
+        (self.repairs, self.read_fault) = (0, None);
         self.disk.lose_power();
     }
 

@@ -101,7 +101,7 @@ impl<F: Factory, O: Observer> World<F, O> {
                 self.send(node, to, message, None);
             }
             StateOutput::Note(note) => {
-                self.nodes[node].repairs += u32::from(note == Note::Repaired);
+                self.follow_repair(node, &note);
                 self.tell_note(member, &note);
             }
             StateOutput::Halt(fault) => self.halt(node, fault.what),

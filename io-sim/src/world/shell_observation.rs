@@ -111,6 +111,8 @@ pub enum ShellObservation<'a> {
     Fed {
         /// The member.
         member: MemberId,
+        /// Its clock.
+        clock: Time,
         /// The input.
         input: &'a StateInput,
     },
@@ -125,6 +127,8 @@ pub enum ShellObservation<'a> {
     Drained {
         /// The member.
         member: MemberId,
+        /// Its clock.
+        clock: Time,
     },
     /// A crash has lost batches that a member had given to its store.
     BatchesLost {

@@ -173,7 +173,9 @@ impl<F: Factory, O: Observer> World<F, O> {
                 && applied.index == member.disk.log.last()
                 && applied.term > Term(1)
         };
-        if self.violation.is_some() || !member.is_quiet() {
+        // A failed read may leave half an entry in memory, which the repair replaces.
+        let has_failed = member.read_fault.as_ref().is_some_and(|it| it.has_struck());
+        if self.violation.is_some() || !member.is_quiet() || has_failed {
             return;
         }
         let Some(machines) = member.machines.take_if(is_settled) else { return };

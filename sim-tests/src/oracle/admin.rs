@@ -107,7 +107,9 @@ impl Observer for Admin {
                 Ok(())
             }
             ShellObservation::Published(view) => self.check_view(view),
-            ShellObservation::Fed { member, input: StateInput::DbSize { is_disk_low, .. } } => {
+            ShellObservation::Fed {
+                member, input: StateInput::DbSize { is_disk_low, .. }, ..
+            } => {
                 self.member(member).is_disk_low = *is_disk_low;
                 self.widen_calls(member);
                 Ok(())

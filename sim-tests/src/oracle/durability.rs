@@ -4,6 +4,7 @@
 //!   store no older than the last synced one;
 //! - a vote never changes within a term, and the term never decreases;
 //! - a member sends a granted vote or an acknowledged append only when it is durable;
+//! - a member applies a membership change only when the commit of that change is durable;
 //! - the store never contains uncommitted entries;
 //! - a member with a replaced disk does not vote or stand for election before it has every
 //!   committed entry again that it had. It may vote for the other one of two voters, without which
@@ -16,7 +17,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::ids::MemberId;
-use quorate_core::storage::{Entry, HardState, LogContents, SnapshotMetadata};
+use quorate_core::storage::{Entry, EntryKind, HardState, LogContents, SnapshotMetadata};
 use quorate_core::time::Time;
 use quorate_io_sim::world::observe::{Observation, Observer, Sent, Violation};
 use quorate_proto::raftpb::MessageType;
@@ -58,13 +59,13 @@ impl Observer for Durability {
             }
             Observation::Sent(sent) if !sent.reject => self.check_sent(*sent),
             Observation::Synced { member, index } => self.check_synced(*member, index.0),
-            Observation::Committed { entries, .. } => {
+            Observation::Committed { member, entries } => {
                 let last = entries.last().map_or(0, |entry| entry.index.0);
                 self.committed = self.committed.max(last);
                 let known = self.terms.last_key_value().map_or(0, |(index, _)| *index);
                 let news = entries.iter().filter(|entry| entry.index.0 > known);
                 self.terms.extend(news.map(|entry| (entry.index.0, entry.term.0)));
-                Ok(())
+                self.check_changes(*member, entries)
             }
             Observation::Members { member, list, .. } => {
                 let voters = list.iter().filter(|(_, is_learner)| !is_learner).count();
@@ -133,6 +134,17 @@ impl Durability {
             }
             None => Ok(()),
         }
+    }
+
+    fn check_changes(&mut self, member: MemberId, entries: &[Entry]) -> Result<(), String> {
+        let commit = self.logs.of(member).hard_state.commit;
+        let early = entries.iter().find(|it| it.kind != EntryKind::Normal && it.index > commit);
+        early.map_or(Ok(()), |Entry { index, .. }| {
+            Err(format!(
+                "member {member} applies the membership change {index}, but its disk has only \
+                 {commit} as committed"
+            ))
+        })
     }
 
     fn check_vote(&mut self, member: MemberId, next: HardState) -> Result<(), String> {

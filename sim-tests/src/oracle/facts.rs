@@ -5,6 +5,7 @@
 //! |---|---|---|
 //! | revisions, leases, counts of applied entries | the model at that entry | in each view |
 //! | counts of the member's own work | its outputs | in each view |
+//! | the calls that it serves | its kind in the list of members | when that list changes |
 //! | role, sizes, disk, memory, streams, watchers | its inputs and outputs | after each drain |
 //!
 //! The last row also finds a member that changes, but publishes no view. `admin` compares members,
@@ -20,7 +21,7 @@ use prost::Message as _;
 use quorate_core::error::Refusal;
 use quorate_core::ids::{LogIndex, MemberId, StreamId};
 use quorate_core::input::Memory;
-use quorate_core::member::{Facts, Note, StateInput, StateOutput, ToReplica, ToState};
+use quorate_core::member::{Call, Facts, Note, StateInput, StateOutput, ToReplica, ToState};
 use quorate_core::peer::Message;
 use quorate_core::storage::Table;
 use quorate_core::{Response, Role, View};
@@ -55,6 +56,7 @@ struct Work {
 #[derive(Debug, Default)]
 struct Running {
     shown: Option<Arc<Facts>>,
+    listed: Arc<[pb::Member]>,
     role: Role,
     applied: LogIndex,
     /// The newest commit index that it was told before its last drain, and the newest of all.
@@ -74,6 +76,7 @@ struct Running {
 pub(super) struct TrueFacts {
     totals: Option<TotalsByEntry>,
     members: BTreeMap<MemberId, Running>,
+    learner_serves_watches: bool,
 }
 
 fn equal<T: PartialEq + Debug>(name: &str, shown: T, due: T) -> Result<(), String> {
@@ -82,6 +85,23 @@ fn equal<T: PartialEq + Debug>(name: &str, shown: T, due: T) -> Result<(), Strin
 
 fn at_least<T: PartialOrd + Debug>(name: &str, shown: T, least: T) -> Result<(), String> {
     if shown >= least { Ok(()) } else { Err(format!("{name} {shown:?}, at least {least:?}")) }
+}
+
+/// Checks which calls a sound member refuses.
+fn check_service(facts: &Facts, learner_serves_watches: bool) -> Result<(), String> {
+    let is_voter = !facts.members.iter().any(|it| it.id == facts.member.get() && it.is_learner);
+    let calls = [
+        (&[Call::Status, Call::Snapshot, Call::Range][..], true),
+        (&[Call::Watch, Call::Authenticate, Call::LeaseTimeToLive], learner_serves_watches),
+        (&[Call::Other], false),
+    ];
+    for (calls, is_for_learners) in calls {
+        let due = (!is_voter && !is_for_learners).then_some(Refusal::NotSupportedForLearner);
+        calls.iter().try_for_each(|it| {
+            equal("the refusal", (it, facts.check_call(*it).err()), (it, due))
+        })?;
+    }
+    equal("full service", facts.check_full_service().is_ok(), is_voter)
 }
 
 impl TrueFacts {
@@ -101,7 +121,11 @@ impl TrueFacts {
         settings: Settings,
     ) -> Result<(), Violation> {
         let (member, checked) = match *seen {
-            ShellObservation::Fed { member, input } => {
+            ShellObservation::Configured(config) => {
+                self.learner_serves_watches = config.learner_serves_watches;
+                return Ok(());
+            }
+            ShellObservation::Fed { member, input, .. } => {
                 self.members.entry(member).or_default().note_input(input);
                 return Ok(());
             }
@@ -112,10 +136,16 @@ impl TrueFacts {
             ShellObservation::Published(view) => {
                 let totals = self.totals.get_or_insert_with(|| TotalsByEntry::new(settings));
                 totals.follow(log);
-                let member = view.facts().member;
-                (member, self.members.entry(member).or_default().check_view(view, totals))
+                let facts = view.facts();
+                let running = self.members.entry(facts.member).or_default();
+                let listed = std::mem::replace(&mut running.listed, Arc::clone(&facts.members));
+                let mut checked = running.check_view(view, totals);
+                if !Arc::ptr_eq(&listed, &facts.members) && !facts.is_fenced {
+                    checked = checked.and(check_service(facts, self.learner_serves_watches));
+                }
+                (facts.member, checked)
             }
-            ShellObservation::Drained { member } => {
+            ShellObservation::Drained { member, .. } => {
                 (member, self.members.entry(member).or_default().check_drained())
             }
             _ => return Ok(()),
@@ -232,6 +262,7 @@ impl Running {
         equal("the sizes", (facts.db_size, facts.db_size_in_use), self.sizes)?;
         equal("is_disk_low", facts.is_disk_low, self.is_disk_low)?;
         equal("memory", facts.memory, self.memory)?;
+        equal("streams", facts.streams, self.streams.len())?;
         equal("is_fenced", facts.is_fenced, self.is_fenced)?;
         if facts.is_fenced {
             return Ok(());
@@ -244,7 +275,6 @@ impl Running {
         if !self.role.is_leader || facts.members.len() != 1 {
             equal("is_single_member", facts.is_single_member, false)?;
         }
-        equal("streams", facts.streams, self.streams.len())?;
         if self.streams.values().all(|stream| stream.uncredited == 0) {
             equal(
                 "watchers",
@@ -262,24 +292,33 @@ mod tests {
     use quorate_core::storage::Rows;
 
     use super::*;
-    use crate::history::Call;
     use crate::oracle::tests::described;
 
     #[test]
     fn facts_that_differ_from_the_model_are_rejected() {
-        let call = Call::LeaseGrant(pb::LeaseGrantRequest { ttl: 5, id: 7 });
+        let call = crate::history::Call::LeaseGrant(pb::LeaseGrantRequest { ttl: 5, id: 7 });
         let log = [Logged { index: 3, operation: None, call }];
         let said = |index, leases| {
             let mut facts = Facts::default();
             (facts.applied, facts.committed, facts.leases) = (LogIndex(index), LogIndex(3), leases);
             let view = View::of(Mvcc::open(Arc::new(Rows::default())).unwrap().view(), facts);
             let running = Running { base: Some(<_>::default()), ..Running::default() };
-            let mut oracle = TrueFacts { totals: None, members: [(MemberId(0), running)].into() };
+            let members = [(MemberId(0), running)].into();
+            let mut oracle = TrueFacts { members, ..TrueFacts::default() };
             described(oracle.check(&ShellObservation::Published(&view), &log, Settings::default()))
         };
         assert_eq!(said(2, 0), "fine");
         assert_eq!(said(3, 0), "member 0 shows at entry 3 leases 0, should be 1");
         assert_eq!(said(3, 1), "member 0 shows at entry 3 leases_granted 0, should be 1");
+    }
+
+    #[test]
+    fn learner_that_serves_other_calls_than_its_setting_says_is_rejected() {
+        let mut facts = Facts::default();
+        facts.members = [pb::Member { is_learner: true, ..pb::Member::default() }].into();
+        assert_eq!(check_service(&facts, false), Ok(()));
+        let what = "the refusal (Watch, Some(NotSupportedForLearner)), should be (Watch, None)";
+        assert_eq!(check_service(&facts, true), Err(what.into()));
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //!   world --Observation--> Oracles --+-- raft, durability, agreement, membership, lease, auth,
 //!                                    |   reconfig, version, compaction, bounds, progress,
 //!                                    |   liveness, history, retention, admin, etcd, facts,
-//!                                    |   prompt, rest: at once
+//!                                    |   prompt, rest, replies, catch-up: at once
 //!                                    +-- Recorder --at the end--> linear, watch, locks, restore
 //! ```
 //!
@@ -33,6 +33,7 @@ pub mod agreement;
 pub mod auth;
 mod backup;
 pub mod bounds;
+mod catch_up;
 mod cluster;
 pub mod compaction;
 pub mod durability;
@@ -52,6 +53,7 @@ pub mod progress;
 mod prompt;
 pub mod raft;
 pub mod reconfig;
+mod replies;
 mod rest;
 pub mod version;
 pub mod watch;
@@ -99,6 +101,8 @@ pub struct Oracles {
     facts: facts::TrueFacts,
     prompt: prompt::Prompt,
     rest: rest::AtRest,
+    replies: replies::Replies,
+    catch_up: catch_up::CatchUp,
     recorder: Recorder,
     settings: Settings,
     /// Whether the run came to its end, where the whole history is checked.
@@ -178,6 +182,8 @@ impl Observer for Oracles {
         self.facts.note(seen);
         self.prompt.observe(at, seen)?;
         self.rest.observe(at, seen)?;
+        self.replies.observe(at, seen)?;
+        self.catch_up.observe(at, seen)?;
         if matches!(seen, Observation::Finished { .. }) {
             self.is_finished = true;
             self.first_wrong = self.review_history();
@@ -201,6 +207,8 @@ impl Observer for Oracles {
         self.facts.check(seen, self.recorder.log(), self.settings)?;
         self.prompt.observe_shell(at, seen)?;
         self.rest.observe_shell(at, seen)?;
+        self.replies.observe_shell(at, seen)?;
+        self.catch_up.observe_shell(at, seen)?;
         self.etcd_member.observe_shell(at, seen)
     }
 

@@ -23,6 +23,8 @@ pub(super) struct Prompt {
     quorum: Vec<MemberId>,
     within: Duration,
     calls: BTreeMap<CallId, (Time, MemberId)>,
+    /// Whether the last call has asked for another leader.
+    is_moving: bool,
 }
 
 /// Whether a refusal tells the client to try again, or to try another member.
@@ -38,7 +40,8 @@ impl Prompt {
         match seen {
             Observation::Called { operation: Operation::Request(Request::Compact(it)), .. }
                 if it.physical => {}
-            Observation::Called { call, member, .. } if self.quorum.contains(member) => {
+            Observation::Called { call, member, operation, .. } if self.quorum.contains(member) => {
+                self.is_moving = matches!(operation, Operation::Request(Request::MoveLeader(_)));
                 self.calls.insert(*call, (at, *member));
             }
             Observation::Returned { call, outcome, .. } => {
@@ -57,7 +60,9 @@ impl Prompt {
                     ));
                 }
             }
-            Observation::Role { member, role } if self.quorum.contains(member) => {
+            Observation::Role { member, role }
+                if self.quorum.contains(member) && !self.is_moving =>
+            {
                 return Err(format!("calm member {member} changes to {role:?}"));
             }
             _ => {}
@@ -74,7 +79,7 @@ impl Observer for Prompt {
 
     fn observe_shell(&mut self, _at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
         if let ShellObservation::Calm { quorum, within } = *seen {
-            *self = Self { quorum: quorum.to_vec(), within, calls: BTreeMap::new() };
+            *self = Self { quorum: quorum.to_vec(), within, ..Self::default() };
         }
         Ok(())
     }

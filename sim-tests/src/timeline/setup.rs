@@ -39,6 +39,7 @@ fn phrase(setup: &Setup) -> String {
         Setup::StandsFirst { node } => format!("member {} stands first", node.saturating_add(1)),
         Setup::RoundRobin {} => "lease clients call the members in turn".into(),
         Setup::LearnersServeWatches {} => "learners serve watches".into(),
+        Setup::ReadFaults {} => "damage makes a later read fail in the middle of a step".into(),
         Setup::Reorder { rest, .. } => {
             format!("inputs of a member overtake each other by up to {} ms", rest / 1_000_000)
         }

@@ -424,6 +424,14 @@ fn rule(oracle: &str) -> &'static str {
             "soon after the faults end, there is a leader, all clients are served, all members are \
              equal, and compacted history is removed"
         }
+        "prompt" => "a calm cluster responds in the time that its messages and syncs take",
+        "rest" => "a cluster without calls has done its duties, and sends only heartbeats",
+        "replies" => "a member responds to each call once and in time",
+        "catch-up" => "a turn that serves a call catches at most one watch up",
+        "facts" => "the status and the metrics that a member publishes are true",
+        "limits" => "members follow the settings that limit requests, responses and history",
+        "space" => "a member's own work never fills its disk",
+        "spin" | "watchdog" => "each step of a member ends, and a member without work rests",
         "snapshot" => "a member installs only a snapshot that it has received",
         "log-cut" => "a member keeps entries in its log until its store has them",
         "panic" => "no member panics, and the invariants in its code hold",

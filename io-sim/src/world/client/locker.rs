@@ -18,6 +18,7 @@ use quorate_core::{Request, Response};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
+use quorate_proto::mvccpb::event::EventType;
 use quorate_proto::v3electionpb::{
     CampaignRequest, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest, ResignRequest,
 };
@@ -26,6 +27,7 @@ use quorate_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
 use super::{CallId, CallPurpose, ClientId, Observation, Observer, Operation, Outcome, World};
 use crate::world::driver::Phase;
 use crate::world::factory::Factory;
+use crate::world::observe::Verdict;
 use crate::world::operator::is_unconfirmed;
 use crate::world::plan::Setup;
 use crate::world::rng::Rng;
@@ -275,7 +277,14 @@ impl<F: Factory, O: Observer> World<F, O> {
             let from = if from == 0 { header.revision + 1 } else { from };
             self.tell_shell(&ShellObservation::Waiting { key: &key, before: &before, from });
         }
+        let mut events = frame.iter().flat_map(|it| &it.events);
+        let has_ended = events.any(|event| event.r#type() == EventType::Delete);
         self.hand_in(client, frame.map_or(Answer::WatchLost, Answer::Frame));
+        let run = self.locker(client).and_then(|locker| locker.run.as_ref());
+        if has_ended && run.is_some_and(|run| run.stream == Some(on)) {
+            let what = format!("client {client} has seen the end of a key, but still waits for it");
+            self.object(Verdict::Correctness, "locks", what);
+        }
     }
 
     fn hand_in(&mut self, client: usize, answer: Answer<Refusal>) {

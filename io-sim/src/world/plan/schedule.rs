@@ -206,6 +206,8 @@ worded_enum! {
             /// Longest delay of an input.
             rest,
         }
+        /// A member meets a damaged row in the middle of a step, instead of being told of it.
+        ReadFaults "read-faults" {}
     }
 }
 

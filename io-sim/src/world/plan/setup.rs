@@ -35,6 +35,11 @@ impl Schedule {
             schedule.add_membership_settings(rng);
         }
         schedule.add_reordering(rng);
+        let has_damage = schedule.plan.faults.iter().any(|it| is_damage(it.fault));
+        // A replay reads a sound copy of the store.
+        if has_damage && !schedule.setup.contains(&Setup::Recorded {}) {
+            schedule.add_sometimes(2, Setup::ReadFaults {}, rng);
+        }
         schedule
     }
 
@@ -152,10 +157,14 @@ impl Schedule {
         if rng.one_in(6) {
             self.setup.push(Setup::UncheckedReconfig {});
             let Plan { faults, member_changes, .. } = &mut self.plan;
-            faults.retain(|it| !is_loss(it.fault) && !matches!(it.fault, Fault::Damage { .. }));
+            faults.retain(|it| !is_loss(it.fault) && !is_damage(it.fault));
             member_changes.retain(|it| !matches!(it.member_change, MemberChange::Replace { .. }));
         }
     }
+}
+
+const fn is_damage(fault: Fault) -> bool {
+    matches!(fault, Fault::Damage { .. })
 }
 
 /// A failure needs few calls, and calls are most of a run's cost. So most seeds have a light load,

@@ -88,6 +88,7 @@ const MEANT: &[&str] = &[
     "node.forgotten_leader",
     "node.progress.*",
     "node.receivers",
+    "node.requested_snapshot",
     "read_quorum.is_due",
     "recovery.has_met_data",
     "recovery.has_served",

@@ -3,7 +3,7 @@
 use quorate_core::ids::{LogIndex, Term};
 
 use super::*;
-use crate::oracle::tests::{entry, metadata, started_at, verdict};
+use crate::oracle::tests::{change_entry, entry, metadata, started_at, verdict};
 
 const A: MemberId = MemberId(1);
 
@@ -102,6 +102,16 @@ fn lost_entries_are_found() {
         right_then(vec![started(state(2, 3), vec![entry(1, 1), entry(2, 2)], 0)]),
         "member 1 found an older entry 1 than it had on disk"
     );
+}
+
+#[test]
+fn a_membership_change_before_its_durable_commit_is_found() {
+    let entries = vec![change_entry(2, 2, <_>::default())];
+    let applied = Observation::Committed { member: A, entries };
+    let commit = persisting(3, HardState { commit: LogIndex(2), ..state(3, 1) }, vec![]);
+    assert_eq!(right_then(vec![commit.clone(), persisted(3), applied.clone()]), "fine");
+    let what = "member 1 applies the membership change 2, but its disk has only 0 as committed";
+    assert_eq!(right_then(vec![commit, applied]), what);
 }
 
 #[test]

@@ -1,0 +1,121 @@
+//! A member responds to each call exactly once, and sends no message to itself.
+//!
+//! A client cannot tell a call that its member has forgotten from one whose response was lost, so
+//! this oracle reads the inputs and outputs of the member's state.
+//!
+//! | Call | Has its response |
+//! |---|---|
+//! | lease query, downgrade, physical compaction | when the cluster is at rest |
+//! | any other | within the request timeout, on the member's clock |
+
+use std::collections::BTreeMap;
+
+use quorate_core::Request;
+use quorate_core::ids::{MemberId, Token};
+use quorate_core::member::{StateInput, StateOutput};
+use quorate_core::time::{Duration, Time};
+use quorate_io_sim::world::observe::{Observation, Observer, Violation};
+use quorate_io_sim::world::shell_observation::ShellObservation;
+
+use super::wrong;
+
+/// The oracle `replies`.
+#[derive(Debug, Default)]
+pub(super) struct Replies {
+    timeout: Duration,
+    /// The open calls of each running member, with their deadlines.
+    open: BTreeMap<MemberId, Vec<(Token, Time)>>,
+}
+
+/// Whether a request waits for several things in turn, each with a timeout of its own or with none.
+fn has_stages(request: &Request) -> bool {
+    use Request::{Compact, Downgrade, LeaseKeepAlive, LeaseTimeToLive};
+    matches!(request, LeaseKeepAlive(_) | LeaseTimeToLive(_) | Downgrade(_))
+        || matches!(request, Compact(it) if it.physical)
+}
+
+impl Replies {
+    fn note_input(&mut self, member: MemberId, clock: Time, input: &StateInput) {
+        let call = match input {
+            StateInput::Request { token, request, .. } if has_stages(request) => {
+                (*token, Time::FAR)
+            }
+            StateInput::Request { token, .. } | StateInput::Read { token } => {
+                (*token, clock + self.timeout)
+            }
+            _ => return,
+        };
+        self.open.entry(member).or_default().push(call);
+    }
+
+    fn check_output(&mut self, member: MemberId, output: &StateOutput) -> Result<(), String> {
+        match output {
+            StateOutput::Respond { token, .. } | StateOutput::ReadReady { token, .. } => {
+                let open = self.open.entry(member).or_default();
+                let place = open.iter().position(|(other, _)| other == token);
+                let twice = || format!("member {member} responds to call {} again", token.get());
+                open.remove(place.ok_or_else(twice)?);
+                Ok(())
+            }
+            StateOutput::Send { to, message } if *to == member => {
+                Err(format!("member {member} sends {message:?} to itself"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn check_due(&self, member: MemberId, clock: Time) -> Result<(), String> {
+        let mut open = self.open.get(&member).into_iter().flatten();
+        open.find(|(_, deadline)| *deadline <= clock).map_or(Ok(()), |(token, _)| {
+            Err(format!("member {member} has forgotten to respond to call {}", token.get()))
+        })
+    }
+}
+
+impl Observer for Replies {
+    fn observe(&mut self, _at: Time, seen: &Observation) -> Result<(), Violation> {
+        if let Observation::Stopped { member, .. } = seen {
+            self.open.remove(member);
+        }
+        Ok(())
+    }
+
+    fn observe_shell(&mut self, _at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
+        let mut checked = Ok(());
+        match *seen {
+            ShellObservation::Configured(config) => self.timeout = config.request_timeout(),
+            ShellObservation::Fed { member, clock, input } => self.note_input(member, clock, input),
+            ShellObservation::Emitted { member, output } => {
+                checked = self.check_output(member, output);
+            }
+            ShellObservation::Drained { member, clock } => checked = self.check_due(member, clock),
+            ShellObservation::AtRest(rest) => {
+                checked = rest.quorum.iter().try_for_each(|it| self.check_due(*it, Time::FAR));
+            }
+            _ => {}
+        }
+        checked.map_err(|what| wrong("replies", what))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::error::Refusal;
+
+    use super::*;
+
+    #[test]
+    fn forgotten_and_repeated_responses_are_rejected() {
+        let (member, token, timeout) = (MemberId(1), Token(7), Duration::from_secs(5));
+        let mut oracle = Replies { timeout, ..Replies::default() };
+        oracle.note_input(member, Time::ZERO, &StateInput::Read { token });
+        assert_eq!(oracle.check_due(member, Time::ZERO + timeout / 2), Ok(()));
+        let forgotten = "member 1 has forgotten to respond to call 7";
+        assert_eq!(oracle.check_due(member, Time::ZERO + timeout), Err(forgotten.into()));
+        let response = StateOutput::ReadReady { token, result: Err(Refusal::Timeout) };
+        assert_eq!(oracle.check_output(member, &response), Ok(()));
+        assert_eq!(oracle.check_due(member, Time::FAR), Ok(()));
+        let again = "member 1 responds to call 7 again";
+        assert_eq!(oracle.check_output(member, &response), Err(again.into()));
+    }
+}
