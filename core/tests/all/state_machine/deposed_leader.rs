@@ -1,4 +1,4 @@
-//! A deposed leader does not repeat the decisions that it derived from reports.
+//! A deposed leader does not repeat the decisions that it derived from reports, and loses no query.
 
 use quorate_proto::membershippb::DowngradeInfoSetRequest;
 use quorate_proto::peer::Digest;
@@ -58,4 +58,21 @@ fn deposed_leader_raises_no_alarm_for_digests_without_a_majority() {
         }
     };
     assert_not_repeated(differ, |entry| entry.alarm.is_some());
+}
+
+#[test]
+fn lease_query_is_answered_by_a_leader_that_was_elected_again_meanwhile() {
+    let mut state = Scripted::led();
+    state.grant(7, 60);
+    state.is_deaf = true;
+    let query = pb::LeaseTimeToLiveRequest { id: 7, keys: false };
+    assert_eq!(state.ask(Request::LeaseTimeToLive(query)), None);
+    state.term = Term(3);
+    state.tell(ToState::Role(Role { term: Term(3), leader: Some(MemberId(1)), is_leader: true }));
+    let barrier = state.barriers.pop().unwrap();
+    state.reach_barrier(barrier);
+    assert_eq!(state.answer(state.token), None, "it has applied no entry of its new term");
+    state.is_deaf = false;
+    state.commit(Bytes::new());
+    assert!(matches!(state.answer(state.token), Some(Ok(Response::LeaseTimeToLive(_)))));
 }
