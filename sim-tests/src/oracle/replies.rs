@@ -5,7 +5,8 @@
 //!
 //! | Call | Has its response |
 //! |---|---|
-//! | lease query, downgrade, physical compaction | when the cluster is at rest |
+//! | physical compaction | whenever its history is gone, which `liveness` demands |
+//! | lease query, downgrade: they wait for several things in turn | when the cluster is at rest |
 //! | any other | within the request timeout, on the member's clock |
 
 use std::collections::BTreeMap;
@@ -24,25 +25,20 @@ use super::wrong;
 pub(super) struct Replies {
     timeout: Duration,
     /// The open calls of each running member, with their deadlines.
-    open: BTreeMap<MemberId, Vec<(Token, Time)>>,
-}
-
-/// Whether a request waits for several things in turn, each with a timeout of its own or with none.
-fn has_stages(request: &Request) -> bool {
-    use Request::{Compact, Downgrade, LeaseKeepAlive, LeaseTimeToLive};
-    matches!(request, LeaseKeepAlive(_) | LeaseTimeToLive(_) | Downgrade(_))
-        || matches!(request, Compact(it) if it.physical)
+    open: BTreeMap<MemberId, Vec<(Token, Option<Time>)>>,
 }
 
 impl Replies {
     fn note_input(&mut self, member: MemberId, clock: Time, input: &StateInput) {
+        use Request::{Compact, Downgrade, LeaseKeepAlive, LeaseTimeToLive};
+        let in_time = Some(clock + self.timeout);
         let call = match input {
-            StateInput::Request { token, request, .. } if has_stages(request) => {
-                (*token, Time::FAR)
-            }
-            StateInput::Request { token, .. } | StateInput::Read { token } => {
-                (*token, clock + self.timeout)
-            }
+            StateInput::Request { token, request, .. } => match request {
+                Compact(compaction) if compaction.physical => (*token, None),
+                LeaseKeepAlive(_) | LeaseTimeToLive(_) | Downgrade(_) => (*token, Some(Time::FAR)),
+                _ => (*token, in_time),
+            },
+            StateInput::Read { token } => (*token, in_time),
             _ => return,
         };
         self.open.entry(member).or_default().push(call);
@@ -66,9 +62,12 @@ impl Replies {
 
     fn check_due(&self, member: MemberId, clock: Time) -> Result<(), String> {
         let mut open = self.open.get(&member).into_iter().flatten();
-        open.find(|(_, deadline)| *deadline <= clock).map_or(Ok(()), |(token, _)| {
-            Err(format!("member {member} has forgotten to respond to call {}", token.get()))
-        })
+        open.find(|(_, deadline)| deadline.is_some_and(|it| it <= clock)).map_or(
+            Ok(()),
+            |(token, _)| {
+                Err(format!("member {member} has forgotten to respond to call {}", token.get()))
+            },
+        )
     }
 }
 

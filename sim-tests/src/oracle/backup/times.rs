@@ -3,6 +3,7 @@
 //! | Result | Is right if |
 //! |---|---|
 //! | a state | a leader had it then, and no healthy leader had another |
+//! | a state between those of two leaders | a segment was lost, and its copy has other times |
 //! | a state with a warning | it has all that a leader had at the named time, a moment before |
 //! | several states | the time has occurred several times |
 //! | a refusal | no leader was healthy then, or the state of one is not in the bucket |
@@ -62,7 +63,8 @@ pub(super) fn check(
         if !is_right(&answer, &moments, &stretches, time_ms) || loaded.is_stale(&answer, time_ms) {
             return Err(format!("time {time_ms} gives {answer:?}, but leaders had {moments:?}"));
         }
-        if answer.is_ok() && restored.len() < RESTORED_MAX {
+        // A restore also counts the states in damaged objects that it need not read.
+        if answer.is_ok() && moments.len() < 2 && restored.len() < RESTORED_MAX {
             restored.push(loaded.restore(objects, wanted, History::Kept)?);
         }
     }
@@ -116,8 +118,12 @@ fn is_right(answer: &Answer, moments: &[Moment], stretches: &[&Stretch], time_ms
     let mut due = moments.iter().filter(|it| it.is_healthy && it.revision.is_some());
     match answer {
         Ok((point, None)) => {
-            let had_it = |it: &Moment| it.entries.contains(&point.position.index);
-            moments.iter().any(had_it)
+            let index = point.position.index;
+            let had_it = |it: &Moment| it.entries.contains(&index);
+            let is_between = moments.iter().any(|it| *it.entries.end() < index)
+                && moments.iter().any(|it| index < *it.entries.start())
+                && moments.iter().all(|it| it.revision.is_none());
+            (moments.iter().any(had_it) || is_between)
                 && due.all(|it| had_it(it) || it.revision == Some(point.revision))
         }
         Ok((point, Some(until))) => {
@@ -157,6 +163,7 @@ mod tests {
             (&found, &[6], false),
             (&found, &[], false),
             (&found, &[5, 6], false),
+            (&found, &[4, 6], false),
             (&several, &[5, 6], true),
             (&several, &[5], false),
             (&Err(NotFound::Uncovered), &[], true),
@@ -165,5 +172,8 @@ mod tests {
             let moments: Vec<_> = entries.iter().copied().map(moment).collect();
             assert_eq!(is_right(answer, &moments, &[], 0), expected, "{answer:?} {entries:?}");
         }
+        let lost = |index| Moment { revision: None, ..moment(index) };
+        assert!(is_right(&found, &[lost(4), lost(6)], &[], 0));
+        assert!(!is_right(&found, &[lost(6), lost(7)], &[], 0));
     }
 }
