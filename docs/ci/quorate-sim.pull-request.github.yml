@@ -24,7 +24,7 @@ jobs:
           touch .github/known-failures.txt
           # Every pull request has its own seeds, and keeps them when it is pushed again.
           target/ci/quorate-sim run --repeat-every 10 --start "${{ github.event.number }}000000" --minutes 10 \
-            --jobs "$(nproc)" --once --keep-going --known .github/known-failures.txt \
+            --jobs "$(nproc)" --keep-going --known .github/known-failures.txt \
             --junit failure/result.xml --json failure/result.json | tee run.txt
       - name: Tell
         if: always()

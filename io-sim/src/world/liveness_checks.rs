@@ -40,7 +40,15 @@ pub(crate) fn check_leader(roles: &[Role], quorum: &[MemberId]) -> Result<(), St
     let leader = first.and_then(|(_, leader)| leader);
     let is_inside = leader.is_some_and(|leader| quorum.contains(&leader));
     let is_led = roles.iter().filter(|role| role.is_leader).count() == 1;
-    let objection = || format!("no leader for 10 election timeouts: {roles:?}");
+    let stance = |(member, Role { term, leader, is_leader }): (&MemberId, &Role)| match leader {
+        _ if *is_leader => format!("member {member} leads in term {term}"),
+        Some(leader) => format!("member {member} follows {leader} in term {term}"),
+        None => format!("member {member} knows no leader in term {term}"),
+    };
+    let objection = || {
+        let stances = Vec::from_iter(quorum.iter().zip(roles).map(stance)).join(", ");
+        format!("no leader for 10 election timeouts: {stances}")
+    };
     (is_agreed && is_inside && is_led).then_some(()).ok_or_else(objection)
 }
 
@@ -52,10 +60,17 @@ pub(crate) fn check_served(have: usize, shape: &Shape) -> Result<(), String> {
 }
 
 /// Checks that members are equal, given each member's applied index and digest.
-pub(crate) fn check_equal(applied: &[(LogIndex, u64)]) -> Result<(), String> {
-    let is_equal = applied.windows(2).all(|pair| pair[0] == pair[1]);
-    let objection = || format!("members differ: (applied, digest) = {applied:?}");
-    is_equal.then_some(()).ok_or_else(objection)
+pub(crate) fn check_equal(applied: &[(LogIndex, u64)], quorum: &[MemberId]) -> Result<(), String> {
+    let members = || applied.iter().zip(quorum);
+    match members().min().zip(members().max()).filter(|(least, most)| least.0 != most.0) {
+        None => Ok(()),
+        Some((((index, _), one), ((newest, _), other))) if index == newest => {
+            Err(format!("member {one} and member {other} have different digests at entry {index}"))
+        }
+        Some((((index, _), one), ((newest, _), other))) => {
+            Err(format!("member {one} stays at entry {index}, and member {other} has {newest}"))
+        }
+    }
 }
 
 /// Checks that a watcher received the last put of each key it watches, given each key's revision.
@@ -87,6 +102,21 @@ pub(crate) fn longest_life(shape: &Shape) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn objections_name_the_members() {
+        let quorum = [1, 2, 3].map(MemberId);
+        let equal = |applied: [(u64, u64); 3]| {
+            check_equal(&applied.map(|(index, digest)| (LogIndex(index), digest)), &quorum).err()
+        };
+        assert_eq!(equal([(9, 5); 3]), None);
+        let behind = "member 2 stays at entry 4, and member 3 has 9";
+        assert_eq!(equal([(9, 5), (4, 8), (9, 5)]).unwrap(), behind);
+        let differs = "member 1 and member 2 have different digests at entry 9";
+        assert_eq!(equal([(9, 5), (9, 8), (9, 5)]).unwrap(), differs);
+        let alone = "no leader for 10 election timeouts: member 1 knows no leader in term 0";
+        assert_eq!(check_leader(&[Role::default()], &quorum[..1]), Err(alone.into()));
+    }
 
     #[test]
     fn a_compaction_that_stands_still_gets_no_more_time() {

@@ -275,7 +275,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             return Err(format!("member {id} was removed, but still runs"));
         }
         let applied: Vec<_> = self.inside().map(|node| self.nodes[node].applied).collect();
-        liveness_checks::check_equal(&applied)
+        liveness_checks::check_equal(&applied, &self.quorum())
     }
 
     fn check_settled(&self) -> Result<(), String> {

@@ -2,11 +2,13 @@
 
 use std::ffi::OsString;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use quorate_io_sim::world::{Plan, Schedule, Shape};
 use quorate_sim_tests::scenario::{Scenario, shape};
+
+use super::{about, say_error, warnings};
 
 /// The flags that change what a seed means.
 #[derive(Debug, Default, Args)]
@@ -51,7 +53,7 @@ pub(super) struct Chosen {
     #[arg(required_unless_present = "schedule")]
     seed: Option<u64>,
     /// Schedule file to run instead of a seed.
-    #[arg(long, conflicts_with = "seed")]
+    #[arg(long, conflicts_with_all = ["seed", "seconds", "nodes", "calm"])]
     schedule: Option<PathBuf>,
     #[command(flatten)]
     sizes: Sizes,
@@ -78,7 +80,17 @@ impl Chosen {
         let Some(path) = &self.schedule else {
             return Ok(self.sizes.draw::<S>(self.seed.unwrap_or_default()));
         };
-        let named = |error| io::Error::other(format!("{}: {error}", path.display()));
-        Schedule::read(&std::fs::read_to_string(path)?).map_err(named)
+        let text = std::fs::read_to_string(path).map_err(|error| about(path, error))?;
+        let schedule = Schedule::read(&text).map_err(|error| about(path, error))?;
+        for warning in warnings::list(&schedule) {
+            say_error(&format!("warning: {}: {warning}", path.display()));
+        }
+        Ok(schedule)
+    }
+
+    /// Whether the schedule is read from this file.
+    pub(super) fn is_in(&self, path: &Path) -> bool {
+        let own = self.schedule.as_ref().and_then(|own| own.canonicalize().ok());
+        own.is_some() && own == path.canonicalize().ok()
     }
 }

@@ -18,7 +18,7 @@ use super::failures::{Failures, Group};
 use super::parallel::{lock, run_until};
 use super::reports::{Case, Result as Outcome};
 use super::watchdog::{self, Usage, watch};
-use super::{invocation, say, say_error};
+use super::{invocation, say, say_error, write_file};
 use quorate_sim_tests::failure::{Failure, Found, check_schedule, observe_schedule};
 use quorate_sim_tests::mutation::{Rarities, WithProbes, mutate};
 use quorate_sim_tests::scenario::Scenario;
@@ -29,8 +29,8 @@ Examples:
   quorate-sim run --seeds 1000 --jobs 4
       Stop at the first failure, and say what led to it.
   quorate-sim run --minutes 10 --keep-going --known known-failures.txt --junit result.xml
-      List each distinct failure once. Lines of known-failures.txt are the beginnings of the lines
-      that this prints, for example `Correctness, raft`. Such failures do not fail the run.
+      List each distinct failure once. A line of known-failures.txt is the beginning of such a
+      failure's text, for example `Correctness, raft`. Such failures do not fail the run.
 
 Exit codes: 0 no failure, or known ones only; 1 a wrong answer; 2 invalid arguments; 3 something did
 not happen in time; 4 a crash; 5 two runs of one seed differ. The first failure that is not known
@@ -88,7 +88,7 @@ impl RunArgs {
             return Ok((self.sizes.draw::<S>(seed), command));
         };
         let file = format!("mutated_{}.schedule", group.first.name());
-        std::fs::write(&file, mutation.write())?;
+        write_file(file.as_ref(), &mutation.write())?;
         Ok((mutation, format!("{program} replay --schedule {file}")))
     }
 }
@@ -195,8 +195,13 @@ pub(super) fn run<S: Scenario>(args: &RunArgs) -> Result<Found, std::io::Error> 
     let seeds = (args.start..args.start.saturating_add(count))
         .filter(|seed| seed % args.shard.1 == args.shard.0);
     let total = args.minutes.is_none().then(|| seeds.clone().count() as u64);
-    let bar = progress(total);
+    if total == Some(0) || args.minutes == Some(0) {
+        return Err(std::io::Error::other("these flags select no seed, so nothing was run"));
+    }
     let failures = Failures::new(args.known.as_deref())?;
+    // A wrong path shows now, and a run that is killed leaves no result of an earlier one.
+    args.junit.iter().chain(&args.json).try_for_each(|path| write_file(path, ""))?;
+    let bar = progress(total);
     let sum = Mutex::new(Sum { failures, ..Sum::default() });
     let (began, began_cpu) = (Instant::now(), cpu_time());
     let each_minute = EachMinute::start();
@@ -230,12 +235,12 @@ pub(super) fn run<S: Scenario>(args: &RunArgs) -> Result<Found, std::io::Error> 
 /// Prints the failures, and writes the files for other programs.
 fn report<S: Scenario>(args: &RunArgs, sum: &Sum, wall: Duration) -> std::io::Result<Found> {
     let outcome = sum.outcome::<S>(args, wall)?;
+    say_failures(args, &outcome);
     for (path, text) in [(&args.junit, outcome.junit()), (&args.json, outcome.json())] {
         if let Some(path) = path {
-            std::fs::write(path, text)?;
+            write_file(path, &text)?;
         }
     }
-    say_failures(args, &outcome);
     Ok(sum.failures.found())
 }
 
@@ -296,8 +301,9 @@ fn say_failures(args: &RunArgs, outcome: &Outcome<'_>) {
 
 fn progress_line(sum: &Sum, total: Option<u64>) -> String {
     let total = total.map_or_else(String::new, |total| format!(" of {total}"));
-    let failures = sum.failures.in_order().len();
-    format!("{}{total} seeds, {failures} distinct failures", sum.seeds)
+    let firsts = sum.failures.in_order().into_iter().map(|(_, group)| group.first.seed);
+    let firsts: Vec<String> = firsts.map(|seed| format!(", seed {seed}")).collect();
+    format!("{}{total} seeds, {} distinct failures{}", sum.seeds, firsts.len(), firsts.concat())
 }
 
 /// Runs a seed and its mutations. Returns whether one has a failure that is not known.

@@ -7,6 +7,8 @@ use std::path::Path;
 use quorate_io_sim::world::Schedule;
 use quorate_sim_tests::failure::{Failure, Found};
 
+use super::about;
+
 /// Seeds that fail in the same way.
 #[derive(Debug)]
 pub(super) struct Group {
@@ -27,14 +29,23 @@ pub(super) struct Failures {
     groups: BTreeMap<String, Group>,
 }
 
+/// A line of the file of known failures without its comment, and without the seeds that
+/// `--keep-going` prints before a failure.
+fn known_text(line: &str) -> &str {
+    let line = line.split(" #").next().unwrap_or_default().trim();
+    match line.split_once(": ") {
+        _ if line.starts_with('#') => "",
+        Some((seeds, text)) if seeds.contains(" seeds, first ") => text,
+        _ => line,
+    }
+}
+
 impl Failures {
     /// No failures yet. Reads the known ones, if there is a file of them.
     pub(super) fn new(known: Option<&Path>) -> Result<Self, io::Error> {
-        let named = |path: &Path, error| io::Error::other(format!("{}: {error}", path.display()));
-        let text = known.map(|path| std::fs::read_to_string(path).map_err(|it| named(path, it)));
+        let text = known.map(|path| std::fs::read_to_string(path).map_err(|it| about(path, it)));
         let text = text.transpose()?.unwrap_or_default();
-        let lines = text.lines().map(str::trim);
-        let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
+        let lines = text.lines().map(known_text).filter(|line| !line.is_empty());
         Ok(Self { known: lines.map(str::to_owned).collect(), groups: BTreeMap::new() })
     }
 
@@ -101,5 +112,15 @@ mod tests {
         let seen = groups.iter().map(|(_, group)| (group.first.seed, group.seeds, group.is_known));
         assert_eq!(seen.collect::<Vec<_>>(), [(5, 2, true), (9, 1, false)]);
         assert!(Failures::new(Some(Path::new("/nowhere/known"))).is_err());
+    }
+
+    #[test]
+    fn known_failure_may_have_its_seeds_and_a_comment() {
+        for line in
+            ["Crash, halt: N", " Crash, halt: N # issue 5", "2 seeds, first 0: Crash, halt: N"]
+        {
+            assert_eq!(known_text(line), "Crash, halt: N");
+        }
+        assert_eq!(known_text("# Crash"), "");
     }
 }

@@ -26,9 +26,11 @@ mod replay;
 mod reports;
 mod show;
 mod shrink;
+mod warnings;
 mod watchdog;
 
 use std::io::{self, Write};
+use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
@@ -41,10 +43,10 @@ use watchdog::{say_failure, watch};
 const EXIT_CODES: &str = "\
 Exit codes:
   0  no failure
-  1  a wrong answer, or a broken invariant
+  1  a wrong answer, or wrong state
   2  invalid arguments, or an unreadable file
   3  something did not happen in time
-  4  a member crashed
+  4  a member crashed, or broke an invariant in its code
   5  two runs of one seed differ
 
 First steps:
@@ -140,6 +142,15 @@ fn say(line: &str) {
 /// Prints an error to stderr.
 fn say_error(line: &str) {
     let _ = writeln!(io::stderr().lock(), "quorate-sim: {line}");
+}
+
+/// An error that names its file.
+fn about(path: &Path, error: impl std::fmt::Display) -> io::Error {
+    io::Error::other(format!("{}: {error}", path.display()))
+}
+
+fn write_file(path: &Path, text: &str) -> io::Result<()> {
+    std::fs::write(path, text).map_err(|error| about(path, error))
 }
 
 #[cfg(test)]

@@ -66,5 +66,6 @@ fn report(model: &mut impl Model, deviations: u8, covered: &str) -> Found {
         say(&format!("failed: no run ends {covered}"));
         return Found::Wrong;
     }
+    say("  nothing failed");
     Found::Nothing
 }

@@ -76,7 +76,7 @@ impl RecordingArgs {
         let names = names.into_inner().unwrap_or_default();
         say_verdict(&verdict, &title, &names);
         if let Some(page) = page {
-            std::fs::write(page, verdict.draw_with(title, &names))?;
+            super::write_file(page, &verdict.draw_with(title, &names))?;
             say(&format!("open {} in a browser", page.display()));
         }
         Ok(verdict.failure.map_or(found, |failure| failure.found))

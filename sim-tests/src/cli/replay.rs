@@ -9,7 +9,7 @@ use quorate_io_sim::world::plan::schedule_key;
 
 use super::chosen::Chosen;
 use super::recording::RecordingArgs;
-use super::{columns, say};
+use super::{columns, say, write_file};
 use quorate_sim_tests::failure::{Failure, Found, check_schedule, observe_schedule};
 use quorate_sim_tests::scenario::Scenario;
 
@@ -43,7 +43,7 @@ pub(super) fn replay<S: Scenario>(args: &ReplayArgs) -> Result<Found, io::Error>
     let schedule = args.chosen.load::<S>()?;
     let plan = &schedule.plan;
     if let Some(path) = &args.write {
-        std::fs::write(path, schedule.write())?;
+        write_file(path, &schedule.write())?;
     }
     say(&swarm(&schedule));
     let (report, failure) = check_schedule::<S>(&schedule, args.once, lines);

@@ -10,7 +10,7 @@ use quorate_sim_tests::timeline::draw;
 
 use super::chosen::Chosen;
 use super::recording::RecordingArgs;
-use super::say;
+use super::{about, say, write_file};
 
 #[derive(Debug, Args)]
 #[command(mut_arg("seed", |seed| seed.required_unless_present("recording")))]
@@ -31,10 +31,13 @@ pub(super) fn show<S: Scenario>(args: &ShowArgs) -> Result<Found, io::Error> {
         let page = args.write.as_deref().unwrap_or(Path::new("recording.html"));
         return args.recording.run(0, Some(page));
     }
+    let path = args.write.clone().unwrap_or_else(|| args.chosen.page_name());
+    if args.chosen.is_in(&path) {
+        return Err(about(&path, "the page would replace the schedule: give --write another name"));
+    }
     let schedule = args.chosen.load::<S>()?;
     let (account, plan) = (observe_schedule::<S>(&schedule, usize::MAX), schedule.plan);
-    let path = args.write.clone().unwrap_or_else(|| args.chosen.page_name());
-    std::fs::write(&path, draw(&plan, &account))?;
+    write_file(&path, &draw(&plan, &account))?;
     if let Some(failure) = &account.failure {
         say(&format!("seed {}: {}", plan.seed, failure.text));
     }

@@ -1,7 +1,7 @@
 //! `quorate-sim shrink`: reduces a failing plan and saves it.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::Args;
@@ -14,7 +14,7 @@ use quorate_sim_tests::shrink::shrink_schedule;
 use super::checker::{Checker, ends_process};
 use super::chosen::Chosen;
 use super::each_minute::EachMinute;
-use super::{invocation, planted, say, say_error};
+use super::{about, invocation, planted, say, say_error, write_file};
 
 #[derive(Debug, Args)]
 pub(super) struct ShrinkArgs {
@@ -27,7 +27,8 @@ pub(super) struct ShrinkArgs {
     /// current one with `--planted`.
     #[arg(long)]
     folder: Option<PathBuf>,
-    /// File name of the schedule, without extension; `seed_N_ORACLE` if not given.
+    /// File name of the schedule, without extension; if not given, `seed_N_ORACLE`, with a number
+    /// if that file has another schedule.
     #[arg(long)]
     name: Option<String>,
 }
@@ -79,35 +80,55 @@ pub(super) fn shrink<S: Scenario>(args: &ShrinkArgs) -> Result<Found, io::Error>
     }
     let path = keep(args, &small, &Failure { seed: first.seed, ..last.clone() })?;
     if shrunk.is_cut_short {
-        let runs = args.runs;
+        let quoted = |it: Option<&std::ffi::OsStr>| {
+            invocation::quote(
+                &it.filter(|it| !it.is_empty()).unwrap_or(".".as_ref()).to_string_lossy(),
+            )
+        };
         say(&format!(
-            "\nThe limit of {runs} runs ended this; the schedule may become smaller. To go on:\n\
-             {} shrink --schedule {path} --runs {}",
+            "\nThe limit of {} runs ended this; the schedule may become smaller. To go on:\n\
+             {} shrink --schedule {} --folder {} --name {} --runs {}",
+            args.runs,
             invocation::program(),
-            2 * runs,
+            quoted(Some(path.as_os_str())),
+            quoted(path.parent().map(Path::as_os_str)),
+            quoted(path.file_stem()),
+            args.runs.max(1).saturating_mul(2),
         ));
     }
     Ok(last.found)
 }
 
-/// Saves the schedule and prints the test. Returns the schedule's path, quoted for the shell.
-fn keep(args: &ShrinkArgs, schedule: &Schedule, failure: &Failure) -> Result<String, io::Error> {
+/// Saves the schedule and prints the test. Returns the schedule's path.
+fn keep(args: &ShrinkArgs, schedule: &Schedule, failure: &Failure) -> Result<PathBuf, io::Error> {
     // A planted bug is not in the source, so there is nothing to fix and to keep a test for.
     let is_regression = planted::enabled().is_none();
     let default = if is_regression { "sim-tests/regressions" } else { "" };
     let folder = args.folder.clone().unwrap_or_else(|| PathBuf::from(default));
-    std::fs::create_dir_all(&folder)?;
-    let name = args.name.clone().unwrap_or_else(|| failure.name());
-    let path = folder.join(format!("{name}.schedule"));
+    std::fs::create_dir_all(&folder).map_err(|error| about(&folder, error))?;
     let objection = failure.text.lines().next().unwrap_or_default();
-    std::fs::write(&path, format!("# {objection}\n{}", schedule.write()))?;
-    let path = invocation::quote(&path.to_string_lossy());
-    say(&format!("schedule saved to {path}"));
-    say(&format!("see what happened: {} show --schedule {path}", invocation::program()));
+    let text = format!("# {objection}\n{}", schedule.write());
+    let path = match &args.name {
+        Some(name) => folder.join(format!("{name}.schedule")),
+        None => free_path(&folder, &failure.name(), &text),
+    };
+    write_file(&path, &text)?;
+    let quoted = invocation::quote(&path.to_string_lossy());
+    say(&format!("schedule saved to {quoted}"));
+    say(&format!("see what happened: {} show --schedule {quoted}", invocation::program()));
     if is_regression {
         say(&format!("\n{}", test_of(schedule, failure)));
     }
     Ok(path)
+}
+
+/// The first of `NAME.schedule`, `NAME_2.schedule` and so on that has no other text.
+fn free_path(folder: &Path, name: &str, text: &str) -> PathBuf {
+    let names =
+        std::iter::once(name.to_owned()).chain((2..u64::MAX).map(|n| format!("{name}_{n}")));
+    let mut paths = names.map(|name| folder.join(format!("{name}.schedule")));
+    let is_taken = |path: &PathBuf| std::fs::read(path).is_ok_and(|it| it != text.as_bytes());
+    paths.find(|path| !is_taken(path)).expect("a folder has fewer files than there are numbers")
 }
 
 /// A test that fails until the bug is fixed.
@@ -139,5 +160,20 @@ fn progress(runs: u64) -> ProgressBar {
     match style {
         Ok(style) => bar.with_style(style),
         Err(_) => bar,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_schedule_keeps_its_file() {
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("regressions");
+        let taken = folder.join("torn_first_write.schedule");
+        let same = std::fs::read_to_string(&taken).unwrap();
+        assert_eq!(free_path(&folder, "torn_first_write", &same), taken);
+        let next = folder.join("torn_first_write_2.schedule");
+        assert_eq!(free_path(&folder, "torn_first_write", "another"), next);
     }
 }

@@ -132,7 +132,7 @@ impl Detail {
         if range.keys_only {
             words += ", without values";
         }
-        if self.is_full && range.sort_order != 0 {
+        if range.sort_order != 0 || range.sort_target != 0 {
             let target = range.sort_target().as_str_name().to_lowercase();
             words += &format!(", sorted by {target}, {}", range.sort_order().as_str_name());
         }

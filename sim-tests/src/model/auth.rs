@@ -34,6 +34,8 @@ pub struct Who {
     pub revision: u64,
 }
 
+use super::equal;
+
 /// Users, roles and permissions at one moment.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Auth {
@@ -88,30 +90,38 @@ impl Auth {
         Self::load(store, self.rules).is_ok_and(|it| Self { rules: self.rules, ..it } == due)
     }
 
-    /// Whether a member's answers about users, roles and the status fit this state.
-    pub(crate) fn is_shown_by(&self, store: &AuthStore) -> bool {
+    /// Checks a member's answers about users, roles and the status against this state.
+    pub(crate) fn check_shown(&self, store: &AuthStore) -> Result<(), String> {
         let status = store.status();
-        let has_roles = |(user, held): (&String, &BTreeSet<String>)| {
+        equal("`enabled`", status.enabled, self.is_enabled)?;
+        equal("the auth revision", status.auth_revision, self.revision)?;
+        equal("the list of users", store.user_names(), self.users.keys().cloned().collect())?;
+        equal("the list of roles", store.role_names(), self.roles.keys().cloned().collect())?;
+        for (user, held) in &self.users {
+            let due = Ok(held.iter().cloned().collect());
+            equal(&format!("the list of {user}'s roles"), store.roles_of(user), due)?;
             let who = AuthInfo { user: user.as_str().into(), revision: self.revision };
             let sees_all = !self.is_enabled || held.contains(ROOT);
-            let sees_role =
-                |it| store.check_role_seen(&who, it).is_ok() == (sees_all || held.contains(it));
-            let sees_user =
-                |it| store.check_user_seen(&who, it).is_ok() == (sees_all || it == user);
-            store.roles_of(user).is_ok_and(|roles| roles.iter().eq(held))
-                && self.roles.keys().map(String::as_str).all(sees_role)
-                && self.users.keys().map(String::as_str).all(sees_user)
-        };
-        let has_permissions = |(role, held): (&String, &Vec<Permission>)| {
+            let roles = self.roles.keys().map(|it| {
+                (it, store.check_role_seen(&who, it).is_ok(), sees_all || held.contains(it))
+            });
+            let users = self.users.keys();
+            let users = users
+                .map(|it| (it, store.check_user_seen(&who, it).is_ok(), sees_all || it == user));
+            if let Some((name, sees, due)) = roles.chain(users).find(|(_, sees, due)| sees != due) {
+                return equal(&format!("{user}'s right to see {name}"), sees, due);
+            }
+        }
+        for (role, held) in self.roles.iter().filter(|(role, _)| *role != ROOT) {
             let mut due = held.clone();
             due.sort_by(|a, b| a.key.cmp(&b.key));
-            role == ROOT || store.permissions_of(role) == Ok(due)
-        };
-        (status.enabled, status.auth_revision) == (self.is_enabled, self.revision)
-            && store.user_names().iter().eq(self.users.keys())
-            && store.role_names().iter().eq(self.roles.keys())
-            && self.users.iter().all(has_roles)
-            && self.roles.iter().all(has_permissions)
+            equal(
+                &format!("the list of {role}'s permissions"),
+                store.permissions_of(role),
+                Ok(due),
+            )?;
+        }
+        Ok(())
     }
 
     /// The state after a request; `None` if the request does not concern auth.

@@ -319,5 +319,14 @@ fn deletion(key: Bytes, revision: i64) -> Event {
     Event { r#type: EventType::Delete as i32, kv: Some(kv), prev_kv: None }
 }
 
+/// Checks a value against the model's, in the sentence whose two sides a summary sets side by side.
+pub(crate) fn equal<T: PartialEq + std::fmt::Debug>(
+    name: &str,
+    found: T,
+    due: T,
+) -> Result<(), String> {
+    if found == due { Ok(()) } else { Err(format!("{name} is {found:?}, should be {due:?}")) }
+}
+
 #[cfg(test)]
 mod tests;

@@ -158,13 +158,11 @@ impl Observer for Rights {
         let (member, index) = (view.facts().member, view.facts().applied);
         let due = at((&self.first, &self.rights), index.0);
         let state = (due.revision, due.is_enabled);
-        if view.facts().is_fenced
-            || self.shown.insert(member, state) == Some(state)
-            || due.is_shown_by(&view.facts().auth.auth_store)
-        {
+        if view.facts().is_fenced || self.shown.insert(member, state) == Some(state) {
             return Ok(());
         }
-        Err(wrong(NAME, format!("at entry {index} member {member} shows other users than {due:?}")))
+        let checked = due.check_shown(&view.facts().auth.auth_store);
+        checked.map_err(|what| wrong(NAME, format!("member {member} at entry {index}: {what}")))
     }
 }
 

@@ -251,7 +251,7 @@ pub(super) fn spaced(name: &str) -> String {
         }
         text.extend(char.to_lowercase());
     }
-    text.replace('_', " ")
+    text.replace("ur_ls", "URLs").replace('_', " ")
 }
 
 #[cfg(test)]

@@ -149,7 +149,7 @@ fn check_served(trial: &Trial) -> Result<(), String> {
 
 fn check_equal(trial: &Trial) -> Result<(), String> {
     let applied = |member: usize| trial.cluster.cluster_members[member].host.lock().applied;
-    liveness_checks::check_equal(&trial.inside().map(applied).collect::<Vec<_>>())
+    liveness_checks::check_equal(&trial.inside().map(applied).collect::<Vec<_>>(), &quorum(trial))
 }
 
 fn check_settled(trial: &Trial) -> Result<(), String> {

@@ -17,7 +17,10 @@ pub struct PlanError {
 
 impl std::fmt::Display for PlanError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "line {}: {}", self.line, self.what)
+        match self.line {
+            0 => f.write_str(&self.what),
+            line => write!(f, "line {line}: {}", self.what),
+        }
     }
 }
 
@@ -96,7 +99,8 @@ impl Plan {
             } else if line == TITLE {
                 titled = true;
             } else {
-                return Err(PlanError { line: number + 1, what: format!("expected \"{TITLE}\"") });
+                let what = "expected \"quorate-schedule\" and a known format, 1 or 2".into();
+                return Err(PlanError { line: number + 1, what });
             }
         }
         plan.faults.sort_by_key(|timed_fault| timed_fault.at);
@@ -152,21 +156,28 @@ impl Plan {
         let shape = &self.shape;
         let machines = shape.nodes.saturating_add(shape.spares);
         let all = 1_u64.checked_shl(machines as u32).unwrap_or(0).wrapping_sub(1);
-        let within = |value: u64, least: u64, most: u64| (least..=most).contains(&value);
-        let is_sound = within(shape.nodes, 1, 9)
-            && within(shape.spares, 0, 9)
-            && within(shape.users, 0, 1_000)
-            && within(shape.seconds, 0, 1_000_000)
-            && within(shape.workers, 1, 10_000)
-            && within(shape.keys, 1, 100_000)
-            && within(shape.watchers, 0, 100_000)
-            && within(shape.keepers, 0, 100_000)
-            && within(shape.lease_ttl, 1, 1_000)
-            && within(shape.heartbeat_ms, 1, 100_000)
-            && within(shape.election_ms, 1, 100_000)
-            && self.quorum & !all == 0
-            && u64::from(self.quorum.count_ones()) > shape.nodes / 2;
-        is_sound.then_some(()).ok_or_else(|| String::from("sizes out of range, or no quorum"))
+        for (name, value, allowed) in [
+            ("nodes", shape.nodes, 1..=9),
+            ("spares", shape.spares, 0..=9),
+            ("users", shape.users, 0..=1_000),
+            ("seconds", shape.seconds, 0..=1_000_000),
+            ("workers", shape.workers, 1..=10_000),
+            ("keys", shape.keys, 1..=100_000),
+            ("watchers", shape.watchers, 0..=100_000),
+            ("lease_clients", shape.keepers, 0..=100_000),
+            ("lease_ttl", shape.lease_ttl, 1..=1_000),
+            ("heartbeat_ms", shape.heartbeat_ms, 1..=100_000),
+            ("election_ms", shape.election_ms, 1..=100_000),
+        ] {
+            if !allowed.contains(&value) {
+                let (least, most) = allowed.into_inner();
+                return Err(format!("`shape {name}` is {value}, but must be {least} to {most}"));
+            }
+        }
+        let quorum = self.quorum;
+        let is_majority = quorum & !all == 0 && u64::from(quorum.count_ones()) > shape.nodes / 2;
+        let error = || format!("`quorum {quorum}` must have a bit for a majority of the machines");
+        is_majority.then_some(()).ok_or_else(error)
     }
 }
 
@@ -181,6 +192,14 @@ pub(super) fn numbers(words: &[&str]) -> Result<Vec<u64>, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn size_out_of_range_is_named() {
+        let text = include_str!("old_keys.schedule");
+        let said = |line| Plan::read(&format!("{text}{line}")).unwrap_err().to_string();
+        assert_eq!(said("shape keys 0"), "`shape keys` is 0, but must be 1 to 100000");
+        assert_eq!(said("quorum 0"), "`quorum 0` must have a bit for a majority of the machines");
+    }
 
     #[test]
     fn schedule_with_old_keys_is_read_and_written_with_new_keys() {

@@ -26,7 +26,7 @@ use quorate_io_sim::world::restores::{Restored, restore};
 
 use super::wrong;
 use crate::history::Recorder;
-use crate::model::{Model, Settings};
+use crate::model::{Model, Settings, equal};
 
 /// Restores in a run, besides the newest state: from the final bucket, and from earlier ones.
 const FINAL_SAMPLES: u64 = 3;
@@ -236,35 +236,33 @@ fn compare_all(mut all: Vec<Restored>, truth: &Recorder, settings: Settings) -> 
             drop(model.apply(&entry.call));
         }
         let has_users = truth.auth_at(position.index).is_in(&restored.rows);
-        if let Some(what) = difference(restored, &model).or((!has_users).then_some("users")) {
-            return Err(format!(
-                "the restore of revision {revision} (entry {}) has other {what} than the model",
-                position.index
-            ));
-        }
+        let other_users = || "it has other users than the model".to_owned();
+        let checked =
+            compare(restored, &model).and(has_users.then_some(()).ok_or_else(other_users));
+        let index = position.index;
+        checked.map_err(|what| {
+            format!("the restore of revision {revision} (entry {index}): {what}")
+        })?;
     }
     Ok(())
 }
 
 /// Names the first thing in which a restored state differs from the model.
-fn difference(restored: Restored, model: &Model) -> Option<&'static str> {
+fn compare(restored: Restored, model: &Model) -> Result<(), String> {
     let Restored { point, history, rows, .. } = restored;
-    let Ok(found) = Model::load(model.settings(), &rows) else { return Some("rows") };
+    let found = Model::load(model.settings(), &rows).map_err(|fault| fault.what)?;
     let all = Bytes::from_static(&[0]);
     let leases = |it: &Model| it.lease_ids().map(|id| (id, it.granted(id))).collect::<Vec<_>>();
-    if point.revision != model.revision() || found.compacted() != model.compacted() {
-        return Some("revisions");
-    }
-    if found.live(&all, &all, i64::MAX) != model.live(&all, &all, i64::MAX) {
-        return Some("keys");
-    }
-    if leases(&found) != leases(model) {
-        return Some("leases");
-    }
-    let due =
-        model.hash(model.compacted(), model.revision()).filter(|_| history == History::Kept)?;
-    let hash = Mvcc::open(Arc::new(rows)).ok().and_then(|kv| kv.view().hash(0).ok());
-    (hash.map(|it| it.hash) != Some(due)).then_some("past versions")
+    equal("the revision", point.revision, model.revision())?;
+    equal("the compacted revision", found.compacted(), model.compacted())?;
+    let keys = [&found, model].map(|it| it.live(&all, &all, i64::MAX));
+    equal("the list of keys", &keys[0], &keys[1])?;
+    equal("the list of leases and their TTLs", leases(&found), leases(model))?;
+    let due = model.hash(model.compacted(), model.revision()).filter(|_| history == History::Kept);
+    due.map_or(Ok(()), |due| {
+        let hash = Mvcc::open(Arc::new(rows)).ok().and_then(|kv| kv.view().hash(0).ok());
+        equal("the hash of past versions", hash.map(|it| it.hash), Some(due))
+    })
 }
 
 #[cfg(test)]
@@ -309,8 +307,12 @@ mod tests {
         let restore = |applied| Backup::default().restore_samples(&bases(&[7]), applied);
         assert_eq!(restore(8).err().as_deref(), Some("the newest state lacks entry 8"));
         let mut model = Model::default();
-        assert_eq!(difference(restore(7).unwrap().remove(0), &model), None);
+        assert_eq!(compare(restore(7).unwrap().remove(0), &model), Ok(()));
         model.apply(&Call::LeaseGrant(LeaseGrantRequest { id: 1, ttl: 5 })).unwrap();
-        assert_eq!(difference(restore(7).unwrap().remove(0), &model), Some("leases"));
+        let what = compare(restore(7).unwrap().remove(0), &model).unwrap_err();
+        assert!(
+            what.starts_with("the list of leases and their TTLs is [], should be [(1, "),
+            "{what}"
+        );
     }
 }

@@ -1,0 +1,66 @@
+//! `quorate-sim` refuses what would check nothing or lose a file, and takes the manual's examples.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// An empty folder of this test.
+fn folder(name: &str) -> PathBuf {
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("command-line-{name}"));
+    let _ = fs::remove_dir_all(&folder);
+    fs::create_dir_all(&folder).expect("the folder can be made");
+    folder
+}
+
+/// The exit code and the errors of a command.
+fn run(folder: &Path, words: &str) -> (Option<i32>, String) {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-sim"));
+    let output = command.current_dir(folder).args(words.split_whitespace()).output();
+    let output = output.expect("the simulator starts");
+    (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
+}
+
+#[test]
+fn commands_that_cannot_do_what_they_say_are_refused_before_any_run() {
+    let folder = folder("refused");
+    fs::write(folder.join("a.html"), "a schedule").unwrap();
+    for (words, error) in [
+        ("run --seeds 0", "select no seed"),
+        ("run --minutes 0", "select no seed"),
+        ("run --seeds 2 --shard 5/8", "select no seed"),
+        ("run --junit no/such.xml", "no/such.xml: "),
+        ("replay 1 --write no/such.schedule", "no/such.schedule: "),
+        ("replay --schedule missing", "missing: "),
+        ("replay --schedule a.html --calm", "cannot be used with"),
+        ("shrink --schedule a.html --nodes 5", "cannot be used with"),
+        ("show --schedule a.html", "would replace the schedule"),
+    ] {
+        let (code, said) = run(&folder, words);
+        assert!(code == Some(2) && said.contains(error), "{words}: {code:?}, {said}");
+    }
+    assert_eq!(fs::read_to_string(folder.join("a.html")).unwrap(), "a schedule");
+}
+
+#[test]
+fn examples_for_ci_have_valid_flags() {
+    let (folder, mut examples) = (folder("examples"), 0);
+    fs::create_dir_all(folder.join("failure")).unwrap();
+    for file in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/ci")).unwrap() {
+        let text = fs::read_to_string(file.unwrap().path()).unwrap().replace("\\\n", " ");
+        for (_, flags) in text.lines().filter_map(|line| line.split_once("quorate-sim run ")) {
+            let flags = flags.split('|').next().unwrap().split("--").skip(1);
+            // Variables get a value of their kind, and no seed is selected.
+            let flags = flags.map(|flag| match flag.split_once(' ').unwrap_or((flag, "")) {
+                (name @ ("seeds" | "minutes"), _) => format!("--{name} 0"),
+                ("shard", _) => "--shard 0/1".into(),
+                (name, value) if value.contains('$') => format!("--{name} 1"),
+                _ => format!("--{flag}"),
+            });
+            let words = format!("run {}", Vec::from_iter(flags).join(" "));
+            let (_, said) = run(&folder, &words);
+            assert!(said.contains("select no seed"), "{words}: {said}");
+            examples += 1;
+        }
+    }
+    assert_eq!(examples, 3);
+}
