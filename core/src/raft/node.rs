@@ -304,7 +304,7 @@ impl Node {
         may_campaign: bool,
     ) -> Result<(), Misbehaviour> {
         let standing = self.standing(from, may_campaign);
-        let Some(message) = standing.parse(from, message)? else { return Ok(()) };
+        let Some(mut message) = standing.parse(from, message)? else { return Ok(()) };
         if message.get_msg_type() == MessageType::MsgReadIndex {
             self.step_read(message);
             return Ok(());
@@ -312,6 +312,9 @@ impl Node {
         if has_change(&message) {
             self.propose_changes(message);
             return Ok(());
+        }
+        if self.commits_part_of_founders(&message) {
+            message.commit = 0;
         }
         let fills_blank =
             message.get_msg_type() == MessageType::MsgSnapshot && self.blank().is_some();

@@ -369,3 +369,30 @@ fn short_election_timeout_does_not_shorten_the_listening() {
     net.run(2);
     assert_eq!(net.leader(), Some(1));
 }
+
+#[test]
+fn late_founder_applies_no_part_of_the_entries_that_add_the_founders() {
+    let addition = |index| {
+        let change = raftpb::ConfChange { node_id: index, ..raftpb::ConfChange::default() };
+        let (r#type, data) = (raftpb::EntryType::EntryConfChange.into(), change.encode_to_vec());
+        raftpb::Entry { index, term: 1, r#type, data: data.into() }
+    };
+    let first_of_leader = raftpb::Entry { index: 4, term: 2, ..raftpb::Entry::default() };
+    let mut net = Net::default();
+    net.add(1, &[], |config| config.has_served = false);
+    for entry in [addition(1), addition(2), addition(3), first_of_leader] {
+        let (index, usual) = (entry.index, raftpb::Message::default());
+        let message = raftpb::Message { from: 2, to: 1, term: 2, commit: 4, ..usual };
+        let (r#type, log_term) = (MessageType::MsgApp.into(), u64::from(index > 1));
+        let (entries, heartbeat) = (vec![entry], message.clone());
+        net.inject(1, raftpb::Message { r#type, index: index - 1, log_term, entries, ..message });
+        let r#type = MessageType::MsgHeartbeat.into();
+        net.inject(1, raftpb::Message { r#type, commit: index, ..heartbeat });
+        for _ in 0..3 {
+            net.persist(1, usize::MAX);
+            net.drain(1);
+        }
+        let due = if index == 4 { 4 } else { 0 };
+        assert_eq!(net.member(1).applied.index, LogIndex(due), "with {index} entries");
+    }
+}

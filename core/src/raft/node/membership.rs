@@ -37,6 +37,26 @@ impl Node {
         encode_conf_state(&self.node.raft.prs().conf().to_conf_state())
     }
 
+    /// Whether a leader's message would commit only some of the entries that add the cluster's
+    /// founders, which alone have term 1. Those members were never the whole cluster: the first
+    /// founder would take itself for the only voter, and lead a cluster of its own.
+    pub(super) fn commits_part_of_founders(&self, message: &eraftpb::Message) -> bool {
+        let log = &self.node.raft.raft_log;
+        let commit = match message.get_msg_type() {
+            _ if log.committed > 0 => return false,
+            MessageType::MsgHeartbeat => message.commit,
+            MessageType::MsgAppend => {
+                message.commit.min(message.entries.last().map_or(message.index, |it| it.index))
+            }
+            _ => return false,
+        };
+        let is_of_leader = |index: u64| {
+            log.term(index).is_ok_and(|term| term > 1)
+                || message.entries.iter().any(|it| it.index == index && it.term > 1)
+        };
+        !is_of_leader(commit) && !is_of_leader(commit.saturating_add(1))
+    }
+
     /// Whether `member` is in the cluster.
     pub(crate) fn has_member(&self, member: MemberId) -> bool {
         self.node.raft.prs().get(member.get()).is_some()
