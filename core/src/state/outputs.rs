@@ -34,6 +34,9 @@ impl State {
         self.propose_change();
         self.send_batch();
         self.run_or_fence(|this| this.hub.step(this.now, this.replicated.kv.now()));
+        if self.integrity.is_fenced() {
+            return self.collect_fenced_outputs();
+        }
         while let Some((stream, frame)) = self.hub.poll_frame() {
             self.outputs.push_back(StateOutput::Stream { stream, frame });
         }

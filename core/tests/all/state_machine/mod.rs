@@ -1,5 +1,6 @@
 //! Tests `State` alone, as the leader of a cluster that commits every proposal.
 
+mod damaged_rows;
 mod deposed_leader;
 mod etcd_members;
 mod full_disks;
