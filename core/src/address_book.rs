@@ -71,6 +71,17 @@ impl AddressBook {
 
     /// Notes where a peer of this cluster says it is. Returns whether routes may have changed.
     pub fn handle_greeting(&mut self, from: MemberId, urls: &[String]) -> bool {
+        let has_changed = self.note_greeting(from, urls);
+        debug_assert!(
+            from == self.own
+                || self.removed.contains(&from)
+                || bounded(urls).all(|url| self.urls_of(from).any(|it| it == url)),
+            "member {from} has greeted from {urls:?}, but cannot be answered there"
+        );
+        has_changed
+    }
+
+    fn note_greeting(&mut self, from: MemberId, urls: &[String]) -> bool {
         let is_known = |(member, known): &(MemberId, Vec<String>)| {
             *member == from && known.iter().eq(bounded(urls))
         };

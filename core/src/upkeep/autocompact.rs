@@ -139,6 +139,10 @@ impl AutoCompactor {
         let age = if let AutoCompaction::Periodic(age) = self.mode { age } else { Duration::ZERO };
         let is_needed = samples > 0 && self.pace() * (samples - 1) <= age;
         assert!(is_needed, "automatic compaction keeps {samples} samples for the age {age:?}");
+        if let (AutoCompaction::Periodic(_), Some((_, target))) = (self.mode, self.asked) {
+            let oldest = self.samples[0];
+            assert!(target <= oldest, "compaction to {target} takes the kept revision {oldest}");
+        }
     }
 }
 

@@ -37,6 +37,10 @@ impl Node {
         self.receivers.retain(|id, _| is_delivered || *id != to.get());
         self.call(|node| node.report_snapshot(to.get(), status));
         let is_sending = |progress: &::raft::Progress| progress.state == ProgressState::Snapshot;
+        debug_assert!(
+            !self.node.raft.prs().get(to.get()).is_some_and(is_sending),
+            "raft waits for the transfer of a snapshot to {to}, which has ended"
+        );
         if !self.node.raft.prs().iter().any(|(_, progress)| is_sending(progress)) {
             self.node.mut_store().offer_snapshot(None);
         }
