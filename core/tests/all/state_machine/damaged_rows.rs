@@ -31,7 +31,7 @@ fn failed_catch_up_ends_the_service_of_its_drain() {
     let mut state = Scripted::of_three();
     state.is_deaf = true;
     let put = pb::PutRequest { key: "a".into(), ..Default::default() };
-    state.commit_request(|it| it.put = Some(put.into()));
+    state.commit_request(|it| it.put = Some(put));
     state.feed(StateInput::FilesRewritten { snapshot: Arc::new(Unreadable) });
     let create = pb::WatchCreateRequest { key: "a".into(), start_revision: 2, ..<_>::default() };
     let stream = state.shell.watch(create);
