@@ -26,19 +26,38 @@ fn commands_that_cannot_do_what_they_say_are_refused_before_any_run() {
     fs::write(folder.join("a.html"), "a schedule").unwrap();
     for (words, error) in [
         ("run --seeds 0", "select no seed"),
-        ("run --minutes 0", "select no seed"),
-        ("run --seeds 2 --shard 5/8", "select no seed"),
         ("run --junit no/such.xml", "no/such.xml: "),
         ("replay 1 --write no/such.schedule", "no/such.schedule: "),
         ("replay --schedule missing", "missing: "),
-        ("replay --schedule a.html --calm", "cannot be used with"),
-        ("shrink --schedule a.html --nodes 5", "cannot be used with"),
         ("show --schedule a.html", "would replace the schedule"),
     ] {
         let (code, said) = run(&folder, words);
         assert!(code == Some(2) && said.contains(error), "{words}: {code:?}, {said}");
     }
     assert_eq!(fs::read_to_string(folder.join("a.html")).unwrap(), "a schedule");
+}
+
+#[test]
+fn flags_without_effect_get_a_warning_and_still_work() {
+    let folder = folder("warned");
+    for (words, warning) in [
+        ("run --seeds 2 --shard 5/8", "this shard has no seed"),
+        ("replay 1 --calm --seconds 1 --once --write plan", ""),
+        ("replay --schedule plan --once --nodes 5", "do not change a schedule file"),
+    ] {
+        let (code, said) = run(&folder, words);
+        assert!(code == Some(0) && said.contains(warning), "{words}: {code:?}, {said}");
+    }
+}
+
+#[test]
+fn run_without_time_checks_one_seed() {
+    let folder = folder("no-time");
+    let (code, said) = run(&folder, "run --minutes 0 --calm --seconds 1 --once --json result");
+    assert_eq!(code, Some(0), "{said}");
+    let result = fs::read_to_string(folder.join("result")).unwrap();
+    let result: serde_json::Value = serde_json::from_str(&result).unwrap();
+    assert_eq!(result["seeds"], 1);
 }
 
 #[test]
@@ -51,7 +70,7 @@ fn examples_for_ci_have_valid_flags() {
             let flags = flags.split('|').next().unwrap().split("--").skip(1);
             // Variables get a value of their kind, and no seed is selected.
             let flags = flags.map(|flag| match flag.split_once(' ').unwrap_or((flag, "")) {
-                (name @ ("seeds" | "minutes"), _) => format!("--{name} 0"),
+                ("seeds" | "minutes", _) => "--seeds 0".into(),
                 ("shard", _) => "--shard 0/1".into(),
                 (name, value) if value.contains('$') => format!("--{name} 1"),
                 _ => format!("--{flag}"),

@@ -53,7 +53,7 @@ pub(super) struct Chosen {
     #[arg(required_unless_present = "schedule")]
     seed: Option<u64>,
     /// Schedule file to run instead of a seed.
-    #[arg(long, conflicts_with_all = ["seed", "seconds", "nodes", "calm"])]
+    #[arg(long, conflicts_with = "seed")]
     schedule: Option<PathBuf>,
     #[command(flatten)]
     sizes: Sizes,
@@ -82,6 +82,10 @@ impl Chosen {
         };
         let text = std::fs::read_to_string(path).map_err(|error| about(path, error))?;
         let schedule = Schedule::read(&text).map_err(|error| about(path, error))?;
+        let Sizes { seconds, nodes, calm } = self.sizes;
+        if seconds.is_some() || nodes.is_some() || calm {
+            say_error("warning: --seconds, --nodes and --calm do not change a schedule file");
+        }
         for warning in warnings::list(&schedule) {
             say_error(&format!("warning: {}: {warning}", path.display()));
         }

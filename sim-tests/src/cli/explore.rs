@@ -195,8 +195,11 @@ pub(super) fn run<S: Scenario>(args: &RunArgs) -> Result<Found, std::io::Error> 
     let seeds = (args.start..args.start.saturating_add(count))
         .filter(|seed| seed % args.shard.1 == args.shard.0);
     let total = args.minutes.is_none().then(|| seeds.clone().count() as u64);
-    if total == Some(0) || args.minutes == Some(0) {
+    if count == 0 {
         return Err(std::io::Error::other("these flags select no seed, so nothing was run"));
+    }
+    if total == Some(0) {
+        say_error("warning: this shard has no seed, because there are more shards than seeds");
     }
     let failures = Failures::new(args.known.as_deref())?;
     // A wrong path shows now, and a run that is killed leaves no result of an earlier one.
@@ -205,7 +208,11 @@ pub(super) fn run<S: Scenario>(args: &RunArgs) -> Result<Found, std::io::Error> 
     let sum = Mutex::new(Sum { failures, ..Sum::default() });
     let (began, began_cpu) = (Instant::now(), cpu_time());
     let each_minute = EachMinute::start();
-    let is_in_time = |_: &u64| args.minutes.is_none_or(|it| began.elapsed().as_secs() < 60 * it);
+    // The first seed always runs, so that no run passes without a check.
+    let first = seeds.clone().next();
+    let is_in_time = |seed: &u64| {
+        Some(*seed) == first || args.minutes.is_none_or(|it| began.elapsed().as_secs() < 60 * it)
+    };
     let stuck = |failure, mutation| {
         bar.finish_and_clear();
         let mut sum = lock(&sum);
