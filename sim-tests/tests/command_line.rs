@@ -26,6 +26,8 @@ fn commands_that_cannot_do_what_they_say_are_refused_before_any_run() {
     fs::write(folder.join("a.html"), "a schedule").unwrap();
     for (words, error) in [
         ("run --seeds 0", "select no seed"),
+        ("run --start 18446744073709551615", "select no seed"),
+        ("run --start 18446744073709551615 --minutes 1", "select no seed"),
         ("run --junit no/such.xml", "no/such.xml: "),
         ("replay 1 --write no/such.schedule", "no/such.schedule: "),
         ("replay --schedule missing", "missing: "),

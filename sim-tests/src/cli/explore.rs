@@ -192,13 +192,14 @@ const HOUR: u64 = 3_600_000_000_000;
 /// Runs the seeds until one fails, or all, then prints the totals and the failures.
 pub(super) fn run<S: Scenario>(args: &RunArgs) -> Result<Found, std::io::Error> {
     let count = if args.minutes.is_some() { u64::MAX } else { args.seeds };
-    let seeds = (args.start..args.start.saturating_add(count))
-        .filter(|seed| seed % args.shard.1 == args.shard.0);
-    let total = args.minutes.is_none().then(|| seeds.clone().count() as u64);
-    if count == 0 {
+    let of_all_shards = args.start..args.start.saturating_add(count);
+    if of_all_shards.is_empty() {
         return Err(std::io::Error::other("these flags select no seed, so nothing was run"));
     }
-    if total == Some(0) {
+    let seeds = of_all_shards.filter(|seed| seed % args.shard.1 == args.shard.0);
+    let total = args.minutes.is_none().then(|| seeds.clone().count() as u64);
+    let first = seeds.clone().next();
+    if first.is_none() {
         say_error("warning: this shard has no seed, because there are more shards than seeds");
     }
     let failures = Failures::new(args.known.as_deref())?;
@@ -208,8 +209,7 @@ pub(super) fn run<S: Scenario>(args: &RunArgs) -> Result<Found, std::io::Error> 
     let sum = Mutex::new(Sum { failures, ..Sum::default() });
     let (began, began_cpu) = (Instant::now(), cpu_time());
     let each_minute = EachMinute::start();
-    // The first seed always runs, so that no run passes without a check.
-    let first = seeds.clone().next();
+    // The first seed runs even without time, so that `--minutes 0` checks something.
     let is_in_time = |seed: &u64| {
         Some(*seed) == first || args.minutes.is_none_or(|it| began.elapsed().as_secs() < 60 * it)
     };
