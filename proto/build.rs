@@ -68,6 +68,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
     // The largest by far: what else a member is told and wants moves about with room for it.
     config.boxed(".quoratepeer.PeerMessage.message.raft");
+    for message in ["Request", "Resize", "Status", "Member"] {
+        let path = format!(".etcdserverpb.QuorateCluster{message}");
+        config.message_attribute(path, "#[non_exhaustive]");
+    }
     let services = std::env::var_os("CARGO_FEATURE_SERVICES").is_some();
     tonic_prost_build::configure()
         .build_client(services)

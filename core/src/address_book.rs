@@ -36,6 +36,8 @@ const URL_BYTES_MAX: usize = 512;
 pub struct AddressBook {
     own: MemberId,
     own_urls: Vec<String>,
+    /// Whether the autopilot has set `own_urls`, so that the membership does not.
+    is_located: bool,
     members: BTreeMap<MemberId, Vec<String>>,
     removed: BTreeSet<MemberId>,
     /// The newest greeting of each peer, oldest first.
@@ -48,6 +50,7 @@ impl AddressBook {
         Self {
             own,
             own_urls: Vec::new(),
+            is_located: false,
             members: BTreeMap::new(),
             removed: BTreeSet::new(),
             greetings: Vec::new(),
@@ -58,7 +61,7 @@ impl AddressBook {
     /// its own URLs.
     pub fn set_members(&mut self, members: impl IntoIterator<Item = (MemberId, Vec<String>)>) {
         self.members = members.into_iter().collect();
-        if let Some(urls) = self.members.remove(&self.own) {
+        if let Some(urls) = self.members.remove(&self.own).filter(|_| !self.is_located) {
             self.own_urls = urls;
         }
     }
@@ -79,6 +82,16 @@ impl AddressBook {
             "member {from} has greeted from {urls:?}, but cannot be answered there"
         );
         has_changed
+    }
+
+    /// Notes where the autopilot has found a member. If that is this one, it greets with that URL
+    /// from now on. Returns whether routes or greetings may have changed.
+    pub fn locate(&mut self, member: MemberId, url: String) -> bool {
+        if member != self.own {
+            return self.handle_greeting(member, &[url]);
+        }
+        (self.own_urls, self.is_located) = (Vec::from([url]), true);
+        true
     }
 
     fn note_greeting(&mut self, from: MemberId, urls: &[String]) -> bool {

@@ -55,6 +55,7 @@
 //! | identify users | [`auth`] |
 //! | serve locks and elections | [`concurrency`] |
 //! | found or join a cluster, and detect lost data | [`start`] |
+//! | let a cluster manage its own members | [`autopilot`] |
 //! | share a disk that may fill up, and memory | [`disk_budget`], [`memory_budget`] |
 //!
 //! Modules that are hidden from this documentation are internals of Quorate's own shells and tests.
@@ -110,6 +111,7 @@ pub use crate::renamed::in_root::*;
 
 pub mod address_book;
 pub mod auth;
+pub mod autopilot;
 #[doc(hidden)]
 pub mod backup;
 #[doc(hidden)]

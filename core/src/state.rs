@@ -29,6 +29,7 @@
 
 mod ambiguous_roles;
 mod authority;
+mod autopilot_steps;
 mod backup_feed;
 mod committed;
 mod disks;
@@ -504,6 +505,7 @@ impl Machine for State {
                 self.applied_batch.has_new_view = true;
                 self.handle_disk(is_disk_low);
             }
+            StateInput::Autopilot(step) => self.handle_step(&step),
             StateInput::Memory(memory) => {
                 self.memory = memory;
                 self.applied_batch.has_new_view = true;

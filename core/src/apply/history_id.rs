@@ -44,9 +44,7 @@ impl ReplicatedState {
             self.history.first_entry = chain(entry.index.get(), &entry.data);
         }
         if is_first || before == FIRST_TERM && entry.term > FIRST_TERM {
-            let row = self.history.row();
-            self.rows_due.retain(|due| due.key != row.key);
-            self.rows_due.push(row);
+            self.write_later(self.history.row());
         }
     }
 }

@@ -53,7 +53,7 @@ use crate::history::Changes;
 use crate::ids::{LeaseId, LogIndex, MemberId, RequestId};
 use crate::lease::Lessor;
 use crate::limits::KEY_METADATA_RECORDS_MAX;
-use crate::member::{ApplyRules, Config, Note};
+use crate::member::{ApplyRules, Config, Note, Roster};
 use crate::membership::{Change, MemberRecord, Members, apply_to_conf_state};
 use crate::mvcc::Mvcc;
 use crate::output::Response;
@@ -62,7 +62,7 @@ use crate::schema::checksum::Checksums;
 use crate::schema::history_id::HistoryId;
 use crate::schema::key_metadata::KeyMetadata;
 use crate::schema::origin::Origin;
-use crate::schema::{self, Progress, fenced_row, layout};
+use crate::schema::{self, Progress, extension, fenced_row, layout, meta};
 use crate::storage::{Entry, EntryKind, LogContents, SnapshotMetadata, StateRead, Table, Write};
 use crate::tight_limits::TightLimit;
 use crate::time::Time;
@@ -92,6 +92,7 @@ pub(crate) struct ReplicatedState {
     /// How the cluster began, as far as this store knows.
     pub(crate) history: HistoryId,
     pub(crate) lineage: timeline::Lineage,
+    pub(crate) roster: Arc<Roster>,
 }
 
 /// The result of one entry.
@@ -160,6 +161,7 @@ impl ReplicatedState {
             is_adopted,
             history: HistoryId::default(),
             lineage: timeline::Lineage::default(),
+            roster: Arc::new(extension::load(meta::ROSTER, snapshot.as_ref())?),
         };
         this.lineage.origin = Origin::load(snapshot.as_ref())?;
         this.load_history(snapshot.as_ref())?;
@@ -268,6 +270,12 @@ impl ReplicatedState {
         Ok(writes)
     }
 
+    /// Writes a row with the next batch, outside the digest.
+    fn write_later(&mut self, row: Write) {
+        self.rows_due.retain(|due| due.key != row.key);
+        self.rows_due.push(row);
+    }
+
     fn check_order(&self, entry: &Entry) -> Result<(), StorageFault> {
         let due = self.progress.metadata.index.next();
         if entry.index == due {
@@ -295,10 +303,15 @@ impl ReplicatedState {
         let id = RequestId(id);
         let user = request.header.as_ref().map_or_else(String::new, |it| it.username.clone());
         let origin = Origin::of_request(&request);
+        let roster = extension::parse::<Roster>(meta::ROSTER, &request);
         let mut outcome = self.dispatch(now, request, entry.index, reads_for(id))?;
         if let Some(origin) = origin {
             self.begin_timeline(entry, origin);
             outcome.result = Some(Ok(Response::Auth(pb::AuthenticateResponse::default())));
+        }
+        if let Some(roster) = roster.filter(|it| it.version > self.roster.version) {
+            self.write_later(extension::row(meta::ROSTER, &roster));
+            (self.roster, outcome.has_new_facts) = (Arc::new(roster), true);
         }
         Ok(Outcome { id: Some(id), user, ..outcome })
     }

@@ -50,9 +50,7 @@ impl ReplicatedState {
     pub(super) fn begin_timeline(&mut self, entry: &Entry, origin: Origin) {
         if origin.term == entry.term.get() {
             (self.lineage.origin, self.lineage.since) = (origin, entry.index);
-            let row = origin.row();
-            self.rows_due.retain(|due| due.key != row.key);
-            self.rows_due.push(row);
+            self.write_later(origin.row());
         }
     }
 }

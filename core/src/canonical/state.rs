@@ -47,6 +47,7 @@ impl Canonical for StateInput {
                 tag(19, out).put(allocated).put(in_use).put(is_disk_low)
             }
             Self::Memory(memory) => tag(28, out).put(&(*memory as u64)),
+            Self::Autopilot(step) => tag(30, out).put_message(&**step),
             Self::EtcdMembers { members } => tag(29, out).put_all(members),
             Self::ChangeRequest { from, change_request } => {
                 tag(21, out).put(from).put_message(change_request)

@@ -4,7 +4,7 @@ use alloc::sync::Arc;
 
 use quorate_proto::etcdserverpb as pb;
 
-use super::{ApplyRules, MemberKind};
+use super::{ApplyRules, MemberKind, Roster};
 use crate::auth::AuthView;
 use crate::counters::Counters;
 use crate::error::Refusal;
@@ -75,6 +75,8 @@ pub struct Facts {
     pub timeline: u64,
     /// See [`Config::learner_serves_watches`](super::Config::learner_serves_watches).
     pub learner_serves_watches: bool,
+    /// The wanted number of voters, and the members that the autopilot may change.
+    pub roster: Arc<Roster>,
 }
 
 /// A call of a client, as far as [`Facts::check_call`] tells calls apart.

@@ -9,7 +9,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::peer::{Answer, Ask, ChangeRefusal, ChangeRequest, Correction, Report};
 use quorate_proto::raftpb;
 
-use super::{ToReplica, ToState};
+use super::{Step, ToReplica, ToState};
 use crate::auth::AuthInfo;
 use crate::error::{Refusal, StorageFault};
 use crate::ids::{MemberId, StreamId, Token};
@@ -207,6 +207,8 @@ super::inputs! {
         },
         /// This member's free memory has changed.
         Memory(Memory),
+        /// A step of this member's [`Autopilot`](crate::autopilot::Autopilot).
+        Autopilot(Box<Step>),
         /// The members that run etcd: replaces
         /// [`Config::etcd_members`](super::Config::etcd_members). Give it before entries that one
         /// of them may have written, and before one is added.

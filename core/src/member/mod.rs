@@ -17,6 +17,7 @@ mod note;
 mod output;
 mod pinned;
 mod relay;
+mod roster;
 
 pub use apply_rules::ApplyRules;
 pub use config::Config;
@@ -29,6 +30,7 @@ pub use output::{ReplicaOutput, StateOutput};
 pub(crate) use pinned::Pinned;
 pub use pinned::Snapshot;
 pub use relay::{ToReplica, ToState};
+pub use roster::{Roster, Step};
 
 pub use crate::replica::Replica;
 pub use crate::state::State;

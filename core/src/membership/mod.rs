@@ -43,7 +43,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use change::{Change, apply_to_conf_state};
 pub use first_start::has_served;
 pub use force_new_cluster::force_new_cluster;
-pub(crate) use reconfig_check::ReconfigConditions;
+pub(crate) use reconfig_check::{ReconfigConditions, keeps_quorum};
 pub use record::MemberRecord;
 pub(crate) use version::MinorVersion;
 pub use version::check_etcd_version;

@@ -9,6 +9,8 @@
 //! See etcd v3.7.1 `server/etcdserver/server.go` (mayAddMember, mayRemoveMember,
 //! mayPromoteMember), `server/etcdserver/api/membership/cluster.go` (IsReadyTo...)
 
+use quorate_proto::etcdserverpb::Member;
+
 use super::{Change, MemberRecord, Members};
 use crate::error::Refusal;
 use crate::ids::MemberId;
@@ -125,6 +127,19 @@ impl Members {
         };
         self.count_voters(|member| is_wanted(member) && is_there(member))
     }
+}
+
+/// Whether those voters that are well are a quorum after the change.
+pub(crate) fn keeps_quorum(
+    members: &[Member],
+    change: &Change,
+    is_well: impl Fn(MemberId) -> bool,
+) -> bool {
+    let voters = members.iter().filter(|member| match member.is_learner {
+        true => *change == Change::Promote(MemberId(member.id)),
+        false => *change != Change::Remove(MemberId(member.id)),
+    });
+    voters.clone().filter(|voter| is_well(MemberId(voter.id))).count() >= quorum_of(voters.count())
 }
 
 const fn quorum_of(voters: usize) -> usize {

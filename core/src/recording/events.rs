@@ -1,5 +1,6 @@
 //! Encodes the events of a state: inputs, timeouts and drains.
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -15,7 +16,7 @@ use super::{ConfigRecord, Reason, Unreadable};
 use crate::error::StorageFault;
 use crate::ids::{BarrierId, LogIndex, MemberId, RequestId, StreamId, Term, Token};
 use crate::input::{Followers, Memory, Role};
-use crate::member::{StateInput, ToState};
+use crate::member::{StateInput, Step, ToState};
 use crate::storage::{Entry, EntryKind, StateRead};
 
 /// The first record of a file of inputs.
@@ -58,7 +59,7 @@ pub struct Event {
     #[prost(
         oneof = "Action",
         tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, \
-                24, 25, 26"
+                24, 25, 26, 27"
     )]
     pub action: Option<Action>,
 }
@@ -142,6 +143,9 @@ pub enum Action {
     /// `EtcdMembers`
     #[prost(message, tag = "26")]
     EtcdMembers(Members),
+    /// `Autopilot`
+    #[prost(message, tag = "27")]
+    Autopilot(Box<Step>),
 }
 
 /// A drain, and an outline of what it took.
@@ -334,6 +338,7 @@ impl Action {
             &StateInput::DbSize { allocated, in_use, is_disk_low } => {
                 Self::DbSize(Size { allocated, in_use, is_disk_low })
             }
+            StateInput::Autopilot(step) => Self::Autopilot(step.clone()),
             StateInput::Memory(memory) => Self::Memory(*memory as u32),
             StateInput::EtcdMembers { members } => {
                 Self::EtcdMembers(Members { members: numbers(members) })
@@ -431,6 +436,7 @@ impl Action {
             Self::DbSize(Size { allocated, in_use, is_disk_low }) => {
                 StateInput::DbSize { allocated, in_use, is_disk_low }
             }
+            Self::Autopilot(step) => StateInput::Autopilot(step),
             Self::Memory(number) => StateInput::Memory(memory(number)?),
             Self::EtcdMembers(Members { members }) => {
                 StateInput::EtcdMembers { members: ids(members) }

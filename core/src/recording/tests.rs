@@ -130,6 +130,7 @@ fn other_inputs_round_trip() {
         StateInput::Damaged { fault: StorageFault::damage("gone") },
         StateInput::DbSize { allocated: 8, in_use: 7, is_disk_low: true },
         StateInput::Memory(Memory::Enough),
+        StateInput::Autopilot(crate::member::Step { term: 2, ..Default::default() }.into()),
         StateInput::Memory(Memory::Short),
         StateInput::Memory(Memory::Out),
         StateInput::EtcdMembers { members },

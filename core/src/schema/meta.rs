@@ -23,6 +23,8 @@ pub const FINISHED_COMPACT: &str = "finishedCompactRev";
 
 /// Not in etcd: the entry after which this member's state is known to be wrong; 0 if damaged.
 pub const FENCED: &str = "quorate.fenced";
+/// Not in etcd: the [`Roster`](crate::member::Roster) of a cluster with `--join`.
+pub const ROSTER: &str = "quorate.roster";
 
 /// Encodes a number as 8 bytes, big endian.
 pub fn encode_number(number: u64) -> Bytes {

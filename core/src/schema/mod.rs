@@ -11,6 +11,7 @@
 //! | | `quorate.adopted` | empty; not in etcd |
 //! | | `quorate.checksum` | see [`checksum`]; not in etcd |
 //! | | `quorate.history` | see [`history_id`]; not in etcd |
+//! | | `quorate.origin`, `quorate.roster` | a protocol buffer; not in etcd |
 //! | `lease` | lease id (8 bytes, big endian) | `leasepb.Lease`, then [`grant_indexes`] |
 //! | `alarm` | `etcdserverpb.AlarmMember` | empty |
 //! | `auth`, `authUsers`, `authRoles` | names | as the module `auth` encodes them |
@@ -39,6 +40,7 @@
 pub use crate::renamed::in_schema::*;
 
 pub mod checksum;
+pub(crate) mod extension;
 pub mod grant_indexes;
 pub mod history_id;
 pub mod key_metadata;
@@ -54,6 +56,11 @@ pub(crate) use progress::{DIGEST, Progress, fenced_row};
 pub use progress::{adopted_row, encode_metadata, is_adopted, stored_metadata};
 pub use revision::{RevisionKey, RowKey};
 
-/// Rows of `meta` that etcd does not have, besides [`history_id::NAME`] and [`origin::NAME`].
+/// All rows of `meta` that etcd does not have.
+pub fn own_meta() -> impl Iterator<Item = &'static str> {
+    OWN_META.into_iter().chain([history_id::NAME, origin::NAME, meta::ROSTER])
+}
+
+/// The first of the rows in [`own_meta`].
 pub const OWN_META: [&str; 5] =
     [progress::ADOPTED, checksum::NAME, progress::DIGEST, meta::FENCED, layout::NAME];

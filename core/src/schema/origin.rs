@@ -5,23 +5,17 @@
 //! ```
 //!
 //! A restore writes the row into the new member's store. A cluster that goes on with its log, as
-//! after a recovery, gets it from an entry: one that sets a member's attributes to what they are,
-//! with the origin in the place of the user. etcd and earlier releases apply that without effect.
+//! after a recovery, gets it from an entry that etcd and earlier releases apply without effect.
 //!
 //! Invariant: the row is no part of the digest, so members may lack it or differ in its times.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
-use bytes::Bytes;
 use prost::{Enumeration, Message};
-use quorate_proto::etcdserverpb::{InternalRaftRequest, Member, RequestHeader};
-use quorate_proto::membershippb::{Attributes, ClusterMemberAttrSetRequest};
+use quorate_proto::etcdserverpb::{InternalRaftRequest, Member};
 
+use super::extension;
 use crate::error::StorageFault;
 use crate::ids::{LogIndex, Term};
-use crate::storage::{Entry, EntryKind, StateRead, Table, Write};
+use crate::storage::{Entry, EntryKind, StateRead, Write};
 
 /// The row's name. Not in etcd.
 pub const NAME: &str = "quorate.origin";
@@ -92,28 +86,17 @@ impl Origin {
     }
 
     pub(crate) fn load(snapshot: &dyn StateRead) -> Result<Self, StorageFault> {
-        let row = snapshot.get(Table::Meta, NAME.as_bytes())?;
-        Ok(row.and_then(|row| Self::decode(row).ok()).unwrap_or_default())
+        extension::load(NAME, snapshot)
     }
 
     /// Its row.
     pub fn row(&self) -> Write {
-        let key = Bytes::from_static(NAME.as_bytes());
-        Write { table: Table::Meta, key, value: Some(self.encode_to_vec().into()) }
+        extension::row(NAME, self)
     }
 
     /// The request by which a member begins it.
     pub fn request(&self, member: &Member) -> InternalRaftRequest {
-        let (name, client_urls) = (member.name.clone(), member.client_ur_ls.clone());
-        let member_attributes = Some(Attributes { name, client_urls });
-        let set = ClusterMemberAttrSetRequest { member_id: member.id, member_attributes };
-        let bytes: String = self.encode_to_vec().iter().map(|it| format!(" {it:02x}")).collect();
-        let header = RequestHeader { username: format!("{NAME}{bytes}"), ..<_>::default() };
-        InternalRaftRequest {
-            header: Some(header),
-            cluster_member_attr_set: Some(set.into()),
-            ..InternalRaftRequest::default()
-        }
+        extension::request(NAME, self, member)
     }
 
     /// That request as the entry after `last`, for a log that a recovery extends.
@@ -122,12 +105,9 @@ impl Origin {
         Entry { term, index: last.next(), kind: EntryKind::Normal, data }
     }
 
-    /// The origin in such a request. No client can make one, whatever its user is called.
+    /// The origin in such a request.
     pub(crate) fn of_request(request: &InternalRaftRequest) -> Option<Self> {
-        request.cluster_member_attr_set.as_ref()?;
-        let bytes = request.header.as_ref()?.username.strip_prefix(NAME)?.split_whitespace();
-        let bytes: Option<Vec<u8>> = bytes.map(|it| u8::from_str_radix(it, 16).ok()).collect();
-        Self::decode(&bytes?[..]).ok()
+        extension::parse(NAME, request)
     }
 }
 

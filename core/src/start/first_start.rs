@@ -26,7 +26,7 @@ use crate::membership::MemberRecord;
 use crate::time::{Duration, Time, Wake};
 
 /// Shortest time of listening. Members of Quorate connect again every 0.5 s, etcd's every 0.1 s.
-const LISTENING_MIN: Duration = Duration::from_millis(1_500);
+pub(crate) const LISTENING_MIN: Duration = Duration::from_millis(1_500);
 /// Time for which a member that joins waits for peers that are still starting.
 const STARTING_MAX: Duration = Duration::from_secs(5);
 /// A round that takes this long without an answer has timed out: its peers may only be busy.

@@ -28,6 +28,7 @@ mod tests;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+pub(crate) use first_start::LISTENING_MIN;
 pub use first_start::{BlankLog, Decision, Flags, Start, StartInput, StartOutput, StartRefusal};
 pub use history_check::{HistoryCheck, HistoryInput, HistoryOutput, Opened};
 pub use store::{

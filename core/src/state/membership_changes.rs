@@ -78,6 +78,11 @@ impl Changes {
         Ok(())
     }
 
+    /// Whether no change waits or is under way.
+    pub(super) fn is_idle(&self) -> bool {
+        self.waiting.is_empty() && self.proposed.is_none()
+    }
+
     /// Ends the change under way: it is applied, or will never be.
     pub(super) fn on_settled(&mut self) {
         self.proposed = None;
@@ -91,8 +96,10 @@ impl Changes {
     pub(super) fn check_invariants(&self, state: &State) {
         let (waiting, proposed) = (self.waiting.len(), self.proposed);
         assert!(waiting <= CHANGES_WAITING_MAX, "{waiting} membership changes wait");
-        let is_idle = waiting == 0 && proposed.is_none();
-        assert!(is_idle || state.role.is_leader, "a follower keeps membership changes: {self:?}");
+        assert!(
+            self.is_idle() || state.role.is_leader,
+            "a follower keeps membership changes: {self:?}"
+        );
         let may_propose = state.replicated.leases.is_primary()
             && !state.integrity.is_fenced()
             && !state.followers.active.is_empty();
@@ -203,7 +210,7 @@ impl State {
             let change = change.filter(|change| change.id == change_request.id.get());
             let change = change.as_ref().and_then(Change::load).ok_or(Refusal::MemberNotFound);
             match change.and_then(|change| self.check_change(&change).map(|()| change)) {
-                Ok(change) => self.propose_queued(change_request, &change),
+                Ok(change) => self.propose_checked(change_request.id, &change),
                 Err(refusal) => self.refuse_change(&change_request, refusal),
             }
         }
@@ -215,7 +222,7 @@ impl State {
         let conditions = ReconfigConditions {
             leader: self.config.member,
             followers: &self.followers,
-            learners_max: self.config.learners_max,
+            learners_max: self.config.learners_max.saturating_add(self.count_spares()),
             is_strict: self.config.is_reconfig_strict,
         };
         members.check(change, &conditions)
@@ -223,7 +230,7 @@ impl State {
 
     /// A leader that is to be removed first hands leadership over; its successor is asked again. If
     /// it left as leader, possibly no member would know of its removal.
-    fn propose_queued(&mut self, change_request: QueuedChange, change: &Change) {
+    pub(super) fn propose_checked(&mut self, id: RequestId, change: &Change) {
         let is_own_end = *change == Change::Remove(self.config.member);
         let has_heirs = self.config.is_reconfig_strict || self.followers.in_sync.len() > 1;
         if is_own_end && has_heirs {
@@ -231,10 +238,10 @@ impl State {
             self.tell_replica(ToReplica::TransferLeader { to: None, why });
             return;
         }
-        self.membership_changes.proposed = Some(change_request.id);
+        self.membership_changes.proposed = Some(id);
         self.tell_replica(ToReplica::Propose {
-            id: change_request.id,
-            data: change.encode_checked(change_request.id).encode_to_vec().into(),
+            id,
+            data: change.encode_checked(id).encode_to_vec().into(),
             kind: EntryKind::ConfChange,
             in_term: self.role.term,
             may_forward: false,

@@ -169,6 +169,7 @@ impl State {
             apply_rules: self.replicated.rules,
             is_published,
             learner_serves_watches: config.learner_serves_watches,
+            roster: Arc::clone(&self.replicated.roster),
             ..Facts::default()
         };
         let notes = self.ambiguous_roles.check(&self.facts);

@@ -135,7 +135,12 @@ impl State {
         Ok((id, admit::encode(id, who, envelope, &self.config)?))
     }
 
-    fn submit(&mut self, id: RequestId, data: Bytes, waiter: Waiter) -> Result<(), Refusal> {
+    pub(super) fn submit(
+        &mut self,
+        id: RequestId,
+        data: Bytes,
+        waiter: Waiter,
+    ) -> Result<(), Refusal> {
         self.enter_log(id, data, EntryKind::Normal, waiter)
     }
 

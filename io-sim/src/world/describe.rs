@@ -156,6 +156,7 @@ impl Describe for StateInput {
             }
             Self::Damaged { fault } => format!("<damaged: {}", fault.what),
             Self::DbSize { allocated, .. } => format!("<db-size {allocated}"),
+            Self::Autopilot(step) => format!("<autopilot {step:?}"),
             Self::Memory(memory) => format!("<memory {memory:?}"),
             Self::EtcdMembers { members } => format!("<etcd members {}", short(members)),
             other => format!("<{}", other.name()),

@@ -12,7 +12,7 @@ use quorate_core::config::Peer;
 use quorate_core::ids::{ClusterId, LogIndex, MemberId, Term};
 use quorate_core::member::{ApplyRules, Config, StateInput, StateOutput, ToState};
 use quorate_core::membership::MemberRecord;
-use quorate_core::schema::{OWN_META, encode_metadata, history_id, origin};
+use quorate_core::schema::{encode_metadata, own_meta};
 use quorate_core::storage::{
     HardState, LogContents, SnapshotMetadata, StateRead as _, Table, Write,
 };
@@ -53,7 +53,7 @@ pub(super) fn give_to_new_cluster(store: &mut Content, peers: Vec<Peer>) -> Snap
         term: Term(1),
         conf_state: ConfState { voters, ..ConfState::default() },
     };
-    let own = OWN_META.into_iter().chain([history_id::NAME, origin::NAME]);
+    let own = own_meta();
     let own = own.map(|name| Write { table: Table::Meta, key: name.into(), value: None });
     let members = [Table::Members, Table::MembersRemoved].map(|table| store.rows_of(table));
     let members = members.into_iter().flatten().map(|row| Write { value: None, ..row });

@@ -1,0 +1,98 @@
+//! Asks a changing set of URLs again and again, and keeps the newest replies. Each URL has its own
+//! pace, so a dead machine delays no other.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::{Profile, Reply};
+use crate::time::{Duration, Time};
+
+/// Most URLs that are asked.
+const URLS_MAX: usize = 96;
+/// Most replies that are kept of one URL. One more stands for the rest.
+const REPLIES_MAX: usize = 32;
+
+#[derive(Debug, Default)]
+pub(super) struct Contacts {
+    contacts: BTreeMap<String, Contact>,
+    /// The URLs with an open question, each with whether its replies will count.
+    asked: BTreeMap<String, bool>,
+}
+
+#[derive(Debug, Default)]
+struct Contact {
+    asked_at: Option<Time>,
+    /// Empty until the first outcome.
+    replies: Vec<Reply>,
+}
+
+impl Contacts {
+    /// Replaces the URLs, of which the first are the most important. Returns those to ask now.
+    pub(super) fn poll<'a>(
+        &mut self,
+        now: Time,
+        interval: Duration,
+        urls: impl IntoIterator<Item = &'a String>,
+    ) -> Vec<String> {
+        let urls: BTreeSet<&String> = urls.into_iter().take(URLS_MAX).collect();
+        self.contacts.retain(|url, _| urls.contains(url));
+        let mut due = Vec::new();
+        for url in urls {
+            let contact = self.contacts.entry(url.clone()).or_default();
+            if !self.asked.contains_key(url)
+                && self.asked.len() < 2 * URLS_MAX
+                && contact.asked_at.is_none_or(|at| now.since(at) >= interval)
+            {
+                contact.asked_at = Some(now);
+                self.asked.insert(url.clone(), true);
+                due.push(url.clone());
+            }
+        }
+        due
+    }
+
+    /// Returns the time of the question, if the replies count.
+    pub(super) fn handle_replies(&mut self, url: &str, mut replies: Vec<Reply>) -> Option<Time> {
+        let counts = self.asked.remove(url) == Some(true);
+        let contact = self.contacts.get_mut(url).filter(|it| counts && it.asked_at.is_some())?;
+        if replies.len() > REPLIES_MAX {
+            replies.truncate(REPLIES_MAX);
+            replies.push(Reply::Failed("the name has too many addresses".into()));
+        }
+        contact.replies = replies;
+        contact.asked_at
+    }
+
+    /// Forgets all replies, also those that are on their way.
+    pub(super) fn forget(&mut self) {
+        self.contacts.clear();
+        self.asked.values_mut().for_each(|counts| *counts = false);
+    }
+
+    /// The newest replies from that URL; none before its first outcome.
+    pub(super) fn replies(&self, url: &str) -> &[Reply] {
+        self.contacts.get(url).map_or(&[], |contact| &contact.replies)
+    }
+
+    /// Whether each of these URLs has had an outcome.
+    pub(super) fn has_tried(&self, urls: &[String]) -> bool {
+        urls.iter().all(|url| !self.replies(url).is_empty())
+    }
+
+    /// The profiles from these URLs.
+    pub(super) fn at<'a>(&'a self, urls: &'a [String]) -> impl Iterator<Item = &'a Profile> {
+        urls.iter().flat_map(|url| self.replies(url)).filter_map(Reply::profile)
+    }
+
+    pub(super) fn profiles(&self) -> impl Iterator<Item = &Profile> {
+        self.contacts.values().flat_map(|it| &it.replies).filter_map(Reply::profile)
+    }
+
+    /// The profiles of machines that were reached at the URL which they name.
+    pub(super) fn reachable(&self) -> impl Iterator<Item = &Profile> {
+        self.contacts.iter().flat_map(|(url, contact)| {
+            contact.replies.iter().filter_map(Reply::profile).filter(move |it| it.url == *url)
+        })
+    }
+}

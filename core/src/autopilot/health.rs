@@ -1,0 +1,62 @@
+//! What a leader concludes from a member's answers. A new leader knows nothing, so it counts
+//! silence from its own first question.
+
+use super::Profile;
+use crate::time::{Duration, Time};
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Health {
+    silent_since: Option<Time>,
+    in_sync_since: Option<Time>,
+    /// When the question was sent that it answered last.
+    asked_at: Time,
+    /// The entry that its next answer must have applied: the last one committed at its previous
+    /// answer. A share of the log's length would allow a million entries of lag in a long log.
+    due: Option<u64>,
+    /// Whether its last reply was that of etcd or of an older release.
+    pub(super) is_unsupported: bool,
+    /// Whether it had `--join` at its last answer.
+    pub(super) has_join: Option<bool>,
+}
+
+impl Health {
+    /// Notes an answer to `leader`, which has committed so many entries.
+    pub(super) fn on_answer(
+        &mut self,
+        asked_at: Time,
+        answer: &Profile,
+        leader: u64,
+        committed: u64,
+    ) {
+        let has_caught_up = answer.applied >= self.due.unwrap_or(committed);
+        let is_in_sync = has_caught_up && answer.leader == leader && answer.defect.is_empty();
+        *self = Self {
+            silent_since: None,
+            in_sync_since: is_in_sync.then(|| self.in_sync_since.unwrap_or(asked_at)),
+            asked_at,
+            due: Some(committed),
+            is_unsupported: false,
+            has_join: Some(answer.has_join),
+        };
+    }
+
+    pub(super) fn on_silence(&mut self, now: Time) {
+        self.silent_since.get_or_insert(now);
+        (self.in_sync_since, self.due) = (None, None);
+    }
+
+    /// Whether it has answered a question from that time or later, if a step may rely on it.
+    pub(super) fn is_confirmed_since(&self, time: Time) -> bool {
+        self.in_sync_since.is_none() || self.asked_at >= time
+    }
+
+    /// For how long it has not answered.
+    pub(super) fn silence(&self, now: Time) -> Option<Duration> {
+        self.silent_since.map(|since| now.since(since))
+    }
+
+    /// For how long it has kept up with the leader.
+    pub(super) fn time_in_sync(&self, now: Time) -> Option<Duration> {
+        self.in_sync_since.map(|since| now.since(since))
+    }
+}

@@ -1,0 +1,338 @@
+//! Decides what a machine without entries becomes, if it has `--join`.
+//!
+//! | The listed addresses | The machine |
+//! |---|---|
+//! | one has a cluster | asks its leader to add it, and opens once it is listed |
+//! | they have different clusters | waits |
+//! | all answer, none knows of a cluster, and all name the same founders | founds the cluster |
+//! | anything else | waits, and says for what |
+//!
+//! Members outside the list count, too, if they connect. So a machine listens before it founds.
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use quorate_proto::etcdserverpb as pb;
+
+use super::contacts::Contacts;
+use super::{Input, Output, Profile, Reply, Settings, founders};
+use crate::address_book::{GREETINGS_MAX, bounded};
+use crate::config::Peer;
+use crate::ids::{ClusterId, MemberId};
+use crate::machine::Machine;
+use crate::rng::mix;
+use crate::start::{BlankLog, Decision, LISTENING_MIN};
+use crate::time::{Duration, Time, Wake};
+
+/// Time between two questions to an address.
+const PAUSE: Duration = Duration::from_millis(100);
+/// The same time once nothing has changed for [`EAGER_MAX`].
+const LONG_PAUSE: Duration = Duration::from_secs(1);
+const EAGER_MAX: Duration = Duration::from_secs(3);
+/// Time between two log lines about the same wait.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The cluster that has removed this machine's last member. It may have outlived all listed
+/// machines, so this one founds no other.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Deserialize, serde::Serialize)]
+pub struct FormerCluster {
+    cluster: u64,
+    urls: Vec<String>,
+}
+
+impl FormerCluster {
+    /// Takes it from the last facts of a removed member.
+    pub fn of(facts: &crate::member::Facts) -> Self {
+        let urls = facts.members.iter().flat_map(|it| it.peer_ur_ls.clone()).collect();
+        Self { cluster: facts.cluster.get(), urls }
+    }
+}
+
+/// Founds a cluster with the listed machines, or joins theirs.
+#[derive(Debug)]
+pub struct Join {
+    settings: Settings,
+    log: Option<BlankLog>,
+    former: Option<FormerCluster>,
+    own: Profile,
+    contacts: Contacts,
+    /// The URLs of members that have connected, each with its cluster and ID.
+    callers: BTreeMap<String, (u64, u64)>,
+    /// The URLs of the members of the cluster to join.
+    member_urls: Vec<String>,
+    listens_since: Time,
+    /// `None` after the decision.
+    next_at: Option<Time>,
+    /// The reason for waiting, and when it was logged.
+    wait: (String, Time),
+    outputs: VecDeque<Output>,
+}
+
+impl Join {
+    /// Begins with what the disk has. `seed` must differ at each start.
+    pub fn new(
+        settings: Settings,
+        log: Option<BlankLog>,
+        former: Option<FormerCluster>,
+        seed: u64,
+        now: Time,
+    ) -> Self {
+        let (name, url, member) = (settings.name.clone(), settings.url.clone(), mix(seed).max(1));
+        Self {
+            own: Profile { name, url, member, has_join: true, ..Profile::default() },
+            member_urls: former.iter().flat_map(|it| it.urls.clone()).collect(),
+            settings,
+            log,
+            former,
+            contacts: Contacts::default(),
+            callers: BTreeMap::new(),
+            listens_since: now,
+            next_at: Some(now),
+            wait: (String::new(), now),
+            outputs: VecDeque::new(),
+        }
+    }
+
+    /// Answers the question of another machine.
+    pub fn answer(&mut self, asker: &Profile) -> Profile {
+        if asker.is_open {
+            self.note_caller(asker.cluster, asker.member, core::slice::from_ref(&asker.url));
+        }
+        self.own.clone()
+    }
+
+    fn note_caller(&mut self, cluster: u64, member: u64, urls: &[String]) {
+        for url in bounded(urls) {
+            if self.callers.len() < GREETINGS_MAX {
+                self.callers.insert(url.clone(), (cluster, member));
+            }
+        }
+    }
+
+    fn advance(&mut self, now: Time) {
+        let Some(due) = self.next_at else { return };
+        // A process that did not run has not listened, and its replies are outdated.
+        if now.since(due) > LISTENING_MIN {
+            self.listens_since = now;
+            self.contacts.forget();
+        }
+        self.own.founds = 0;
+        match self.decide(now) {
+            Ok(decision) => {
+                self.next_at = None;
+                return self.outputs.push_back(Output::Decided(decision));
+            }
+            Err(why) if why != self.wait.0 || now.since(self.wait.1) >= LOG_INTERVAL => {
+                self.outputs.push_back(Output::Log(format!("this machine waits: {why}")));
+                self.wait = (why, now);
+            }
+            Err(_) => {}
+        }
+        let pause = if now.since(self.wait.1) < EAGER_MAX { PAUSE } else { LONG_PAUSE };
+        let urls = self.settings.addresses.iter().chain(self.callers.keys());
+        for url in self.contacts.poll(now, pause, urls.chain(&self.member_urls)) {
+            self.outputs.push_back(Output::Ask { url, profile: Box::new(self.own.clone()) });
+        }
+        self.next_at = Some(now + PAUSE);
+    }
+
+    /// The error says what the machine waits for.
+    fn decide(&mut self, now: Time) -> Result<Decision, String> {
+        if !self.contacts.has_tried(&self.settings.addresses) {
+            return Err("it has no data, and asks the addresses of --join".into());
+        }
+        let Some(cluster) = self.find_cluster()? else { return self.found(now) };
+        let members = self.contacts.profiles().filter(|it| it.is_open && it.cluster == cluster);
+        let newest = members.max_by_key(|it| (it.is_leader(), it.applied));
+        let newest = newest.expect("a member has named the cluster").clone();
+        self.join(&newest)
+    }
+
+    /// The running cluster to join. Listed addresses count before others.
+    fn find_cluster(&self) -> Result<Option<u64>, String> {
+        let running = |it: &Profile| it.has_begun().then_some(ClusterId(it.cluster));
+        let mut clusters: BTreeSet<ClusterId> =
+            self.contacts.at(&self.settings.addresses).filter_map(running).collect();
+        if clusters.is_empty() {
+            clusters.extend(self.contacts.profiles().filter_map(running));
+        }
+        if clusters.len() > 1 {
+            let ids: Vec<String> = clusters.iter().map(ToString::to_string).collect();
+            return Err(format!(
+                "it finds different clusters ({}). List the machines of only one in --join",
+                ids.join(", ")
+            ));
+        }
+        Ok(clusters.first().map(|cluster| cluster.get()))
+    }
+
+    fn join(&mut self, newest: &Profile) -> Result<Decision, String> {
+        let cluster = ClusterId(newest.cluster);
+        let decide = |member: u64, has_served: bool| {
+            let (member, peers) = (MemberId(member), newest.members.iter().map(peer).collect());
+            Ok(Decision { cluster, member, peers, is_founder: false, has_served })
+        };
+        match self.log {
+            Some(log) if log.cluster == cluster => return decide(log.member.get(), !log.is_first),
+            Some(log) => return Err(other_log(log)),
+            None => self.own.cluster = newest.cluster,
+        }
+        if !newest.members.is_empty() {
+            self.member_urls = newest.members.iter().flat_map(|it| it.peer_ur_ls.clone()).collect();
+        }
+        if newest.removed == self.own.member {
+            self.own.member = mix(self.own.member).max(1);
+        }
+        // A follower's list may be outdated. But one of two voters leads only with the other.
+        let is_current = newest.is_leader() || newest.count_voters() == 2 && newest.leader == 0;
+        match (newest.member_at(&self.own.url), &newest.status) {
+            (Some(member), _) if member.id == self.own.member => decide(member.id, false),
+            (Some(member), _) if is_current && newest.is_continued_by(member, &self.own.name) => {
+                decide(member.id, true)
+            }
+            (_, Some(status)) => {
+                Err(format!("cluster {cluster} has not added it yet. Its leader: {}", status.next))
+            }
+            _ => Err(format!(
+                "no leader of cluster {cluster} answers. Start its members that have data. If most \
+                 of its voters are lost for good, run `quorate utl recover` on one that is left"
+            )),
+        }
+    }
+
+    fn found(&mut self, now: Time) -> Result<Decision, String> {
+        self.check_all_answer()?;
+        let peers = self.choose_founders()?;
+        let cluster = founders::cluster_of(peers.iter().map(|it| it.id.get()));
+        self.check_no_cluster(cluster, &peers)?;
+        let own = peers.iter().find(|it| it.peer_urls.contains(&self.own.url)).map(|it| it.id);
+        let is_other = |log: &BlankLog| (log.cluster.get(), Some(log.member)) != (cluster, own);
+        if let Some(log) = self.log.filter(is_other) {
+            return Err(other_log(log));
+        }
+        if now.since(self.listens_since) < LISTENING_MIN.max(self.settings.election_timeout) {
+            return Err("no listed machine has data, and it listens for other members".into());
+        }
+        self.own.founds = cluster;
+        let listed = self.contacts.at(&self.settings.addresses);
+        let mut others = listed.filter(|it| it.member != self.own.member);
+        if let Some(other) = others.find(|it| it.founds != cluster) {
+            let advice = match other.founds {
+                0 => "is not ready to found a cluster. If that lasts, read its log",
+                _ => {
+                    "would found another cluster. Give all machines the same --join, \
+                     --initial-voters and --initial-cluster-token"
+                }
+            };
+            return Err(format!("{} {advice}", other.name));
+        }
+        let member = own.ok_or("other machines found the cluster")?;
+        // The others may have begun since they answered.
+        let has_served = peers.len() > 1 && !self.log.is_some_and(|log| log.is_first);
+        Ok(Decision { cluster: ClusterId(cluster), member, peers, is_founder: true, has_served })
+    }
+
+    /// A silent machine may be the last one with data.
+    fn check_all_answer(&self) -> Result<(), String> {
+        let failure = |url: &String| {
+            let replies = self.contacts.replies(url);
+            // The other addresses of a machine's own name, such as that for IPv6, are its own.
+            if replies.iter().filter_map(Reply::profile).any(|it| it.url == *url) {
+                return None;
+            }
+            replies.iter().find_map(|reply| match reply {
+                Reply::Profile(_) => None,
+                Reply::Unsupported => Some(format!("{url} runs etcd or an older release")),
+                Reply::Failed(why) => Some(format!("{url}: {why}")),
+            })
+        };
+        let failures: Vec<String> = self.settings.addresses.iter().filter_map(failure).collect();
+        if failures.is_empty() {
+            return Ok(());
+        }
+        Err(format!(
+            "it finds no cluster, and founds one only if all addresses of --join answer. {}",
+            failures.join(". ")
+        ))
+    }
+
+    /// The first of the listed machines, unless one of them has chosen already.
+    fn choose_founders(&self) -> Result<Vec<Peer>, String> {
+        let Settings { addresses, initial_voters, token, .. } = &self.settings;
+        let listed = || self.contacts.at(addresses);
+        if let Some(first) = listed().find(|it| founders::have_founded(&it.members, it.cluster)) {
+            return Ok(founders::at(token, first.members.iter().flat_map(|it| &it.peer_ur_ls)));
+        }
+        let mut urls: Vec<&String> = listed().map(|it| &it.url).collect();
+        urls.sort_by_key(|url| founders::natural_order(url));
+        urls.dedup();
+        if urls.len() < *initial_voters {
+            return Err(format!(
+                "a new cluster needs {initial_voters} machines, and --join leads to {}. Start the \
+                 others, or set --initial-voters",
+                urls.len()
+            ));
+        }
+        Ok(founders::at(token, urls.into_iter().take(*initial_voters)))
+    }
+
+    /// Refuses if this machine has met a cluster, apart from these founders of `cluster`.
+    fn check_no_cluster(&self, cluster: u64, founders: &[Peer]) -> Result<(), String> {
+        let is_founder = |id: u64| founders.iter().any(|it| it.id.get() == id);
+        let caller = self.callers.values().find(|(of, id)| *of != cluster || !is_founder(*id));
+        let (known, remedy) = match (&self.former, caller) {
+            (Some(former), _) => (former.cluster, "start it with another --data-dir"),
+            (None, Some((of, _))) => (*of, "stop that cluster, and restart this machine"),
+            (None, None) if self.own.cluster != 0 => (self.own.cluster, "restart this machine"),
+            (None, None) => return Ok(()),
+        };
+        Err(format!(
+            "cluster {} exists, but none of its members with data answers. Start one, and list it \
+             in --join. To found an empty cluster instead, {remedy}",
+            ClusterId(known)
+        ))
+    }
+}
+
+fn other_log(log: BlankLog) -> String {
+    format!(
+        "its data directory has no entries, but was made for cluster {}, to which --join does not \
+         lead. Correct --join, or start it with another --data-dir",
+        log.cluster
+    )
+}
+
+fn peer(member: &pb::Member) -> Peer {
+    let (name, peer_urls) = (member.name.clone(), member.peer_ur_ls.clone());
+    Peer { id: MemberId(member.id), name, peer_urls }
+}
+
+impl Machine for Join {
+    type Input = Input;
+    type Output = Output;
+
+    fn handle(&mut self, now: Time, input: Input) {
+        match input {
+            Input::Answered { url, replies } => _ = self.contacts.handle_replies(&url, replies),
+            Input::Greeted(it) => self.note_caller(it.cluster.get(), it.from.get(), &it.peer_urls),
+        }
+        self.advance(now);
+    }
+
+    fn handle_timeout(&mut self, now: Time) {
+        if self.next_at.is_some_and(|at| at <= now) {
+            self.advance(now);
+        }
+    }
+
+    fn poll_output(&mut self) -> Option<Output> {
+        self.outputs.pop_front()
+    }
+
+    fn poll_timeout(&self) -> Option<Wake> {
+        self.next_at.map(|at| Wake { at, timer: "join" })
+    }
+}

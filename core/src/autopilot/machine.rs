@@ -1,0 +1,381 @@
+//! The autopilot of a running member.
+//!
+//! | The member | It asks | In order to |
+//! |---|---|---|
+//! | leads | all members, and machines that have asked it | take the steps of `plan` |
+//! | has no leader | the listed addresses, and all members | find members that have moved |
+//! | is not at its URL in the membership | the same | find its original, or be followed |
+//! | follows | nobody | |
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::format;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use quorate_proto::etcdserverpb::QuorateClusterStatus;
+
+use super::contacts::Contacts;
+use super::health::Health;
+use super::plan::{Action, Plan};
+use super::{Input, Output, Profile, Reply, Settings, VOTERS_MAX, status};
+use crate::address_book::{GREETINGS_MAX, bounded};
+use crate::ids::{LogIndex, MemberId, RequestId};
+use crate::machine::Machine;
+use crate::member::{Facts, Step};
+use crate::membership::Change;
+use crate::start::Opened;
+use crate::time::{Duration, Time, Wake};
+
+/// Times in each election timeout at which the machine looks at its facts.
+const TICKS: u32 = 5;
+/// Shortest time for which a question of another machine, or a client's request, stays in force.
+const FRESH_MIN: Duration = Duration::from_secs(5);
+
+/// Answers other machines, and manages the members while its own leads.
+#[derive(Debug)]
+pub struct Autopilot {
+    settings: Settings,
+    facts: Arc<Facts>,
+    /// The number of entries that add the founders, until a leader is seen.
+    founders: Option<LogIndex>,
+    opened_at: Time,
+    /// Whether this member tells others its URL: no other process was found with its ID.
+    is_located: bool,
+    contacts: Contacts,
+    /// The URLs of machines that have asked this leader, and when each did last.
+    callers: BTreeMap<String, Time>,
+    health: BTreeMap<u64, Health>,
+    /// The number of voters that a client wants, and when it said so.
+    resize: Option<(u32, Time)>,
+    due: Option<DueStep>,
+    /// The leader's status, and when it came.
+    status: Option<(QuorateClusterStatus, Time)>,
+    /// `None` without `--join`, and after a stop.
+    next_at: Option<Time>,
+    outputs: VecDeque<Output>,
+}
+
+/// The step that the plan has chosen at each tick since some time.
+#[derive(Debug)]
+struct DueStep {
+    step: Step,
+    since: Time,
+    emitted_at: Option<Time>,
+}
+
+impl Autopilot {
+    /// Begins with a member that was just opened.
+    pub fn new(settings: Settings, opened: &Opened, now: Time) -> Self {
+        let Opened { cluster, member, initial_index, history, .. } = *opened;
+        Self {
+            next_at: (!settings.addresses.is_empty()).then_some(now),
+            settings,
+            facts: Arc::new(Facts { cluster, member, ..Facts::default() }),
+            founders: initial_index.filter(|it| *it > LogIndex(0) && !history.is_restored()),
+            opened_at: now,
+            is_located: false,
+            contacts: Contacts::default(),
+            callers: BTreeMap::new(),
+            health: BTreeMap::new(),
+            resize: None,
+            due: None,
+            status: None,
+            outputs: VecDeque::new(),
+        }
+    }
+
+    /// Whether the member runs with `--join`.
+    pub fn is_on(&self) -> bool {
+        !self.settings.addresses.is_empty()
+    }
+
+    /// Takes the facts of the member's newest view. Call it before each other method.
+    pub fn observe(&mut self, facts: Arc<Facts>) {
+        // A shell may have no view yet.
+        if facts.member != self.facts.member {
+            return;
+        }
+        let (role, before) = (facts.role, self.facts.role);
+        if role != before {
+            (self.status, self.resize) = (None, None);
+            if role.is_leader || before.is_leader {
+                self.forget_answers();
+            }
+        }
+        self.founders.take_if(|last| role.leader.is_some() || facts.committed > *last);
+        self.resize.take_if(|(voters, _)| *voters == facts.roster.voters);
+        self.facts = facts;
+    }
+
+    /// Answers the question of another machine.
+    pub fn answer(&mut self, now: Time, asker: &Profile) -> Profile {
+        let (role, from) = (self.facts.role, MemberId(asker.member));
+        let is_removed = self.facts.removed.contains(&from);
+        if asker.cluster == self.facts.cluster.get() && !is_removed {
+            if role.is_leader {
+                self.note_caller(now, asker);
+            } else if role.leader == Some(from) {
+                self.status = asker.status.clone().map(|status| (status, now));
+            }
+        }
+        Profile { removed: if is_removed { asker.member } else { 0 }, ..self.profile(now) }
+    }
+
+    /// What the cluster does next, as this member has last heard it from its leader.
+    pub fn status(&self, now: Time) -> QuorateClusterStatus {
+        let next = match &self.status {
+            Some((status, at)) if now.since(*at) < self.freshness() => return status.clone(),
+            _ if !self.is_on() => "changes nothing without --join",
+            _ if self.facts.role.leader.is_none() => {
+                "waits for a leader, which needs a majority of the voters"
+            }
+            _ => "has no status from the leader, which is new or runs without --join",
+        };
+        status::of(&self.facts, next.into(), |_| "unknown".into())
+    }
+
+    /// Asks the leader for that number of voters. The facts show when it is in force; until then,
+    /// the caller repeats the request.
+    ///
+    /// # Errors
+    /// Says why the size cannot be changed now.
+    pub fn resize(&mut self, now: Time, voters: u32) -> Result<(), String> {
+        let status = self.status(now);
+        if !(1..=VOTERS_MAX).contains(&(voters as usize)) {
+            return Err(format!("a cluster has 1 to {VOTERS_MAX} voters"));
+        }
+        if !self.is_on() {
+            return Err("this member runs without --join".into());
+        }
+        if !status.is_active {
+            return Err(format!("the cluster {}", status.next));
+        }
+        self.resize = Some((voters, now));
+        Ok(())
+    }
+
+    fn note_caller(&mut self, now: Time, asker: &Profile) {
+        if let Some(voters) = asker.resize {
+            // The asker has the same status, and tells its client of a refusal.
+            let _ = self.resize(now, voters);
+        }
+        let is_listed = asker.is_open && self.urls_of(asker.member).contains(&asker.url);
+        for url in bounded(core::slice::from_ref(&asker.url)).filter(|_| !is_listed) {
+            if self.callers.len() < GREETINGS_MAX || self.callers.contains_key(url) {
+                self.callers.insert(url.clone(), now);
+            }
+        }
+    }
+
+    fn freshness(&self) -> Duration {
+        FRESH_MIN.max(3 * self.settings.election_timeout)
+    }
+
+    fn forget_answers(&mut self) {
+        self.contacts.forget();
+        self.health.clear();
+    }
+
+    fn profile(&self, now: Time) -> Profile {
+        let facts = &*self.facts;
+        let defects = [
+            (facts.is_fenced, "its data is damaged"),
+            (facts.is_disk_low, "its disk is nearly full"),
+            (!facts.is_published, "it waits for the cluster's data"),
+        ];
+        Profile {
+            name: self.settings.name.clone(),
+            url: if self.is_located { self.settings.url.clone() } else { String::new() },
+            has_join: self.is_on(),
+            is_open: true,
+            cluster: facts.cluster.get(),
+            member: facts.member.get(),
+            founds: self.founders.map_or(0, |_| facts.cluster.get()),
+            members: facts.members.to_vec(),
+            roster: (*facts.roster).clone(),
+            applied: facts.applied.get(),
+            leader: facts.role.leader.map_or(0, MemberId::get),
+            defect: defects.iter().find(|(has, _)| *has).map_or("", |(_, text)| text).into(),
+            removed: 0,
+            resize: self.resize.map(|(voters, _)| voters),
+            status: facts.role.is_leader.then(|| self.status(now)),
+        }
+    }
+
+    /// A member's URLs in the membership.
+    fn urls_of(&self, member: u64) -> &[String] {
+        self.facts.members.iter().find(|it| it.id == member).map_or(&[], |it| &it.peer_ur_ls)
+    }
+
+    /// The URLs to ask.
+    fn targets(&self) -> Vec<String> {
+        let (facts, settings) = (&*self.facts, &self.settings);
+        let has_moved = !self.urls_of(facts.member.get()).contains(&settings.url);
+        let is_lost = facts.role.leader.is_none() || has_moved;
+        let mut urls = Vec::new();
+        if is_lost || facts.role.is_leader || self.resize.is_some() {
+            urls.extend(facts.members.iter().flat_map(|it| it.peer_ur_ls.clone()));
+            urls.extend(self.callers.keys().cloned());
+        }
+        if is_lost {
+            urls.extend_from_slice(&settings.addresses);
+            let peers = self.contacts.profiles().filter(|it| it.cluster == facts.cluster.get());
+            let newest = peers.max_by_key(|it| it.applied).map_or(&[][..], |it| &it.members);
+            urls.extend(newest.iter().flat_map(|it| it.peer_ur_ls.clone()));
+        }
+        urls.retain(|url| has_moved || *url != settings.url);
+        urls
+    }
+
+    /// Tells others where this member is, unless it is the copy of one that still runs.
+    fn locate_self(&mut self, now: Time) {
+        let (Facts { cluster, member, applied, .. }, url) = (&*self.facts, &self.settings.url);
+        let is_original = |it: &&Profile| {
+            it.is_member(cluster.get(), member.get())
+                && it.url != *url
+                && it.member_at(&it.url).is_some_and(|listed| listed.id == it.member)
+        };
+        if let Some(original) = self.contacts.profiles().find(is_original) {
+            if original.leader != 0 && original.applied >= applied.get() || !self.is_located {
+                self.next_at = None;
+                self.outputs.push_back(Output::Stop(format!(
+                    "member {member} runs at {} already, and this data directory is a copy of its \
+                     own. To add this machine, start it with an empty data directory. To move the \
+                     member here, stop it there first",
+                    original.url
+                )));
+            }
+            return;
+        }
+        let may_tell = match self.urls_of(member.get()) {
+            // The log that lists this member may not be applied yet.
+            [] => now.since(self.opened_at) >= self.settings.election_timeout,
+            listed => listed.contains(url) || self.contacts.has_tried(listed),
+        };
+        if may_tell && !core::mem::replace(&mut self.is_located, true) {
+            self.outputs.push_back(Output::Locate { member: *member, url: url.clone() });
+        }
+    }
+
+    fn handle_answers(&mut self, asked_at: Time, url: &String) {
+        let Facts { cluster, member: own, role, committed, .. } = *self.facts;
+        let answers = self.contacts.replies(url).iter().filter_map(Reply::profile);
+        for answer in answers.filter(|it| it.is_open && it.cluster == cluster.get()) {
+            let member = MemberId(answer.member);
+            // A second answer in one interval would be measured against a newer commit.
+            let place = self.urls_of(answer.member).iter().chain([&answer.url]).find(|url| {
+                let mut answers = self.contacts.at(core::slice::from_ref(url));
+                answers.any(|it| it.is_member(answer.cluster, answer.member))
+            });
+            if role.is_leader && place == Some(url) {
+                let health = self.health.entry(answer.member).or_default();
+                health.on_answer(asked_at, answer, own.get(), committed.get());
+            } else if role.leader.is_none() && member != own && !answer.url.is_empty() {
+                self.outputs.push_back(Output::Locate { member, url: answer.url.clone() });
+            }
+        }
+    }
+
+    /// Notes the leader's own health, and who does not answer.
+    fn check_health(&mut self, now: Time, own: &Profile) {
+        self.health.retain(|id, _| own.members.iter().any(|member| member.id == *id));
+        self.health.entry(own.member).or_default().on_answer(now, own, own.member, own.applied);
+        for member in own.members.iter().filter(|it| it.id != own.member) {
+            let urls = &member.peer_ur_ls;
+            let mut answers = self.contacts.at(urls).chain(self.contacts.reachable());
+            if self.contacts.has_tried(urls)
+                && !answers.any(|it| it.is_member(own.cluster, member.id))
+            {
+                let health = self.health.entry(member.id).or_default();
+                health.on_silence(now);
+                let is_old =
+                    |url: &String| self.contacts.replies(url).contains(&Reply::Unsupported);
+                health.is_unsupported &= self.contacts.at(urls).next().is_none();
+                health.is_unsupported |= urls.iter().any(is_old);
+                // A machine that is back without data has other flags, too.
+                health.has_join.take_if(|_| self.contacts.at(urls).next().is_some());
+            }
+        }
+    }
+
+    fn lead(&mut self, now: Time) {
+        let own = &self.profile(now);
+        self.check_health(now, own);
+        let Self { settings, facts, contacts, health, .. } = &*self;
+        let resize = own.resize;
+        let plan = Plan { now, settings, facts, own, contacts, health, resize };
+        let (action, why) = plan.next().unzip();
+        let status = plan.status(why, self.callers.keys());
+        if self.status.as_ref().is_none_or(|(before, _)| before.next != status.next) {
+            self.outputs.push_back(Output::Log(format!("the cluster {}", status.next)));
+        }
+        self.status = Some((status, now));
+        self.due = action.map(|action| self.take_step(now, action));
+    }
+
+    fn take_step(&mut self, now: Time, action: Action) -> DueStep {
+        let may_change_voters =
+            matches!(action, Action::Change(Change::Promote(_) | Change::Remove(_)));
+        let (change, roster) = match action {
+            Action::Change(change) => (Some(change.encode(RequestId(0))), None),
+            Action::SetRoster(roster) => (None, Some(roster)),
+        };
+        let (term, roster_version) = (self.facts.role.term.get(), self.facts.roster.version);
+        let step =
+            Step { term, members: self.facts.members.to_vec(), roster_version, change, roster };
+        let earlier = self.due.take().filter(|due| due.step == step);
+        let mut due = earlier.unwrap_or(DueStep { step, since: now, emitted_at: None });
+        // An operator may stop machines, and shrink the cluster in the same second.
+        let is_confirmed = self.health.values().all(|it| it.is_confirmed_since(due.since));
+        let is_under_way =
+            due.emitted_at.is_some_and(|at| now.since(at) < self.settings.election_timeout);
+        if !is_under_way && (is_confirmed || !may_change_voters) {
+            due.emitted_at = Some(now);
+            self.outputs.push_back(Output::Step(Box::new(due.step.clone())));
+        }
+        due
+    }
+}
+
+impl Machine for Autopilot {
+    type Input = Input;
+    type Output = Output;
+
+    fn handle(&mut self, _: Time, input: Input) {
+        if let Input::Answered { url, replies } = input
+            && let Some(asked_at) = self.contacts.handle_replies(&url, replies)
+        {
+            self.handle_answers(asked_at, &url);
+        }
+    }
+
+    fn handle_timeout(&mut self, now: Time) {
+        let Some(due) = self.next_at.filter(|at| *at <= now) else { return };
+        let (interval, freshness) = (self.settings.election_timeout, self.freshness());
+        self.next_at = Some(now + interval / TICKS);
+        // A process that did not run has heard nobody.
+        if now.since(due) > freshness {
+            self.forget_answers();
+        }
+        self.callers.retain(|_, at| now.since(*at) < freshness);
+        self.resize.take_if(|(_, at)| now.since(*at) >= 2 * interval);
+        self.locate_self(now);
+        let urls = self.contacts.poll(now, interval, &self.targets());
+        if self.facts.role.is_leader && self.is_located {
+            self.lead(now);
+        }
+        for url in urls {
+            self.outputs.push_back(Output::Ask { url, profile: Box::new(self.profile(now)) });
+        }
+    }
+
+    fn poll_output(&mut self) -> Option<Output> {
+        self.outputs.pop_front()
+    }
+
+    fn poll_timeout(&self) -> Option<Wake> {
+        self.next_at.map(|at| Wake { at, timer: "autopilot" })
+    }
+}

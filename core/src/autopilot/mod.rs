@@ -1,0 +1,107 @@
+//! A cluster that manages its own members: the decisions behind `--join`.
+//!
+//! ```text
+//!   an empty disk --> Join --found, join--> the member opens --> Autopilot --Step--> State
+//!                      | ^                                        | ^    ^-- Facts ---'
+//!                      v | profiles of other machines             v |
+//! ```
+//!
+//! Machines exchange one kind of message beside Raft: each sends its [`Profile`], and gets that of
+//! the other. [`Join`] takes the place of [`Start`](crate::start::Start). [`Autopilot`] runs as
+//! long as the member does, and changes the membership while that leads.
+//!
+//! Invariants
+//! - A cluster is founded only if every listed address answers, and none knows of a cluster.
+//! - A voter is removed only for a spare that is ready, or because fewer voters are wanted.
+//! - After each step, the voters that keep up with the leader are a quorum.
+//! - Only members in the [`Roster`](crate::member::Roster) are changed.
+
+mod contacts;
+mod founders;
+mod health;
+mod join;
+mod machine;
+mod plan;
+mod profile;
+mod status;
+#[cfg(test)]
+mod tests;
+
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+pub use join::{FormerCluster, Join};
+pub use machine::Autopilot;
+pub use profile::{Profile, Reply};
+
+use crate::ids::MemberId;
+use crate::member::Step;
+use crate::start::{Decision, Greeting};
+use crate::time::Duration;
+
+/// Most voters that can be wanted.
+pub const VOTERS_MAX: usize = 9;
+
+/// The settings of one machine.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Settings {
+    /// Its name.
+    pub name: String,
+    /// The peer URL at which it is reached.
+    pub url: String,
+    /// `--join`, as peer URLs. If there are none, the machine only answers.
+    pub addresses: Vec<String>,
+    /// The number of voters with which a cluster begins.
+    pub initial_voters: usize,
+    /// `--initial-cluster-token`.
+    pub token: String,
+    /// The silence after which a voter is replaced.
+    pub replace_after: Duration,
+    /// `--election-timeout`, which is also the time between two questions to a member.
+    pub election_timeout: Duration,
+}
+
+/// Inputs of [`Join`] and [`Autopilot`]. Questions of others go to their method `answer`.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Input {
+    /// The outcome of an [`Ask`](Output::Ask).
+    Answered {
+        /// The question's URL.
+        url: String,
+        /// One reply for each address to which its host resolves, and at least one.
+        replies: Vec<Reply>,
+    },
+    /// A member of any cluster has connected.
+    Greeted(Greeting),
+}
+
+/// Outputs of [`Join`] and [`Autopilot`].
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub enum Output {
+    /// To another machine. The shell reports the outcome after a few seconds at most.
+    Ask {
+        /// Its peer URL.
+        url: String,
+        /// This machine's profile.
+        profile: Box<Profile>,
+    },
+    /// To the log file: a step and its reason, or what the machine waits for.
+    Log(String),
+    /// The last output of [`Join`].
+    Decided(Decision),
+    /// To the state, as [`Autopilot`](crate::member::StateInput::Autopilot).
+    Step(Box<Step>),
+    /// To the address book, for [`locate`](crate::address_book::AddressBook::locate).
+    Locate {
+        /// A member, which may be this one.
+        member: MemberId,
+        /// The peer URL at which it is now.
+        url: String,
+    },
+    /// Stop serving, and end with this advice. The data stays.
+    Stop(String),
+}

@@ -1,0 +1,117 @@
+//! The message in which a machine describes itself.
+
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use prost::Message;
+use quorate_proto::etcdserverpb as pb;
+
+use crate::ids::MemberId;
+use crate::member::Roster;
+
+/// A machine's description of itself, as a question or an answer. Untrusted.
+#[derive(Clone, PartialEq, Message)]
+pub struct Profile {
+    #[prost(string, tag = "1")]
+    pub(super) name: String,
+    /// Its peer URL. It is empty without `--join`, and while the machine may be a member's copy.
+    #[prost(string, tag = "2")]
+    pub(super) url: String,
+    /// Whether it runs with `--join`.
+    #[prost(bool, tag = "3")]
+    pub(super) has_join: bool,
+    /// Whether it runs as a member. If not, it asks to become `member` of `cluster`.
+    #[prost(bool, tag = "4")]
+    pub(super) is_open: bool,
+    #[prost(fixed64, tag = "5")]
+    pub(super) cluster: u64,
+    #[prost(fixed64, tag = "6")]
+    pub(super) member: u64,
+    /// The cluster that it agrees to found; 0 if it knows of data, or still waits for an address.
+    #[prost(fixed64, tag = "7")]
+    pub(super) founds: u64,
+    #[prost(message, repeated, tag = "8")]
+    pub(super) members: Vec<pb::Member>,
+    #[prost(message, required, tag = "9")]
+    pub(super) roster: Roster,
+    #[prost(uint64, tag = "10")]
+    pub(super) applied: u64,
+    /// Its leader; 0 for none.
+    #[prost(fixed64, tag = "11")]
+    pub(super) leader: u64,
+    /// Why it cannot serve; empty if it can.
+    #[prost(string, tag = "12")]
+    pub(super) defect: String,
+    /// In an answer: the asker's ID, if that member was removed.
+    #[prost(fixed64, tag = "13")]
+    pub(super) removed: u64,
+    /// In a question to the leader: the number of voters that a client wants.
+    #[prost(uint32, optional, tag = "14")]
+    pub(super) resize: Option<u32>,
+    /// The leader's status.
+    #[prost(message, optional, tag = "15")]
+    pub(super) status: Option<pb::QuorateClusterStatus>,
+}
+
+/// The outcome of a question at one address.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub enum Reply {
+    /// The machine's answer.
+    Profile(Box<Profile>),
+    /// The server does not know the question: it runs etcd or an older release.
+    Unsupported,
+    /// There is no answer, for this reason.
+    Failed(String),
+}
+
+impl Reply {
+    pub(super) fn profile(&self) -> Option<&Profile> {
+        match self {
+            Self::Profile(profile) => Some(profile),
+            Self::Unsupported | Self::Failed(_) => None,
+        }
+    }
+}
+
+impl Profile {
+    /// Whether it runs as that member of that cluster.
+    pub(super) const fn is_member(&self, cluster: u64, member: u64) -> bool {
+        self.is_open && self.cluster == cluster && self.member == member
+    }
+
+    /// Whether its cluster may have data.
+    pub(super) const fn has_begun(&self) -> bool {
+        self.is_open && self.founds == 0
+    }
+
+    pub(super) const fn is_leader(&self) -> bool {
+        self.is_open && self.leader == self.member
+    }
+
+    /// The member that its membership has at that URL.
+    pub(super) fn member_at(&self, url: &String) -> Option<&pb::Member> {
+        self.members.iter().find(|member| member.peer_ur_ls.contains(url))
+    }
+
+    pub(super) fn count_voters(&self) -> usize {
+        self.members.iter().filter(|member| !member.is_learner).count()
+    }
+
+    /// Whether an empty machine of that name continues the member that is listed at its URL.
+    ///
+    /// A new ID is safer, because the member's disk may turn up elsewhere. But a late founder has
+    /// had no disk, the autopilot cannot replace a member that was added by hand, and one of two
+    /// voters cannot add anybody.
+    pub(super) fn is_continued_by(&self, member: &pb::Member, name: &str) -> bool {
+        let is_by_hand = !self.roster.contains(MemberId(member.id));
+        match member.client_ur_ls.is_empty() {
+            true => is_by_hand || !member.is_learner,
+            false => {
+                member.name == name
+                    && (is_by_hand || !member.is_learner && self.count_voters() == 2)
+            }
+        }
+    }
+}

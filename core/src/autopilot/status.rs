@@ -1,0 +1,149 @@
+//! Tells operators the condition of each member, what comes next, and what that waits for.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use quorate_proto::etcdserverpb::{Member, QuorateClusterMember, QuorateClusterStatus};
+
+use super::Reply;
+use super::founders::natural_order;
+use super::plan::{Plan, SPARES_MAX};
+use crate::ids::MemberId;
+use crate::member::Facts;
+use crate::time::Duration;
+
+/// A member in a sentence. A machine that has lost its disk has two members of one name.
+pub(super) fn label(member: &Member) -> String {
+    let name = if member.name.is_empty() { "the member" } else { &member.name };
+    format!("{name} ({})", MemberId(member.id))
+}
+
+/// A status with the members of these facts, sorted by name.
+pub(super) fn of(
+    facts: &Facts,
+    next: String,
+    condition: impl Fn(&Member) -> String,
+) -> QuorateClusterStatus {
+    let describe = |member: &Member| {
+        let (id, mut it) = (MemberId(member.id), QuorateClusterMember::default());
+        (it.id, it.name) = (member.id, member.name.clone());
+        (it.peer_urls, it.is_automatic) = (member.peer_ur_ls.clone(), facts.roster.contains(id));
+        it.role = String::from(match member.is_learner {
+            false if facts.role.leader == Some(id) => "leader",
+            false => "voter",
+            true if it.is_automatic => "spare",
+            true => "learner",
+        });
+        it.condition = condition(member);
+        it
+    };
+    let mut members: Vec<&Member> = facts.members.iter().collect();
+    members.sort_by_key(|member| natural_order(&member.name));
+    let mut status = QuorateClusterStatus::default();
+    (status.voters, status.voters_wanted) = (facts.voters().count() as u32, facts.roster.voters);
+    (status.next, status.members) = (next, members.into_iter().map(describe).collect());
+    status
+}
+
+impl Plan<'_> {
+    /// The status, with the sentence of the step that is due. `callers` have asked to be added or
+    /// followed.
+    pub(super) fn status<'a>(
+        &self,
+        step: Option<String>,
+        callers: impl Iterator<Item = &'a String>,
+    ) -> QuorateClusterStatus {
+        let pause = self.pause();
+        let next = match (&pause, step) {
+            (Some(why), _) => Some(format!("changes nothing while {why}")),
+            (None, None) if !self.has_asked_all() => Some("asks the members".into()),
+            (None, step) => step.or_else(|| self.refusal(callers)).or_else(|| self.wait()),
+        };
+        let is_settled = next.is_none();
+        let next = next.unwrap_or_else(|| "has nothing to do".into());
+        let mut status = of(self.facts, next, |member| self.condition(member));
+        (status.is_active, status.is_settled) = (pause.is_none(), is_settled);
+        status
+    }
+
+    /// Why a machine that has asked is not added or followed.
+    fn refusal<'a>(&self, mut callers: impl Iterator<Item = &'a String>) -> Option<String> {
+        let unreachable = callers.find_map(|url| {
+            let why = self.failure_at(url)?;
+            Some(format!(
+                "cannot reach {url}, which has asked to join: {why}. Open that port, or correct \
+                 its --initial-advertise-peer-urls"
+            ))
+        });
+        unreachable.or_else(|| {
+            let newcomer = self.newcomers().next()?;
+            let (name, url) = (&newcomer.name, &newcomer.url);
+            Some(match self.own.member_at(url) {
+                Some(it) if self.own.is_continued_by(it, name) => {
+                    format!("waits for {name} to open")
+                }
+                Some(it) => format!("cannot add {name}: {} was added by hand at {url}", label(it)),
+                None => format!("cannot add {name}: there are {SPARES_MAX} spares already"),
+            })
+        })
+    }
+
+    fn wait(&self) -> Option<String> {
+        let (voters, wanted) = (self.own.count_voters(), self.facts.roster.voters());
+        let is_silent = |it: &Member| self.is_silent_for(it, Duration::ZERO);
+        let lagging =
+            self.facts.voters().find(|it| self.health(it).time_in_sync(self.now).is_none());
+        let silent = self.facts.voters().filter(|it| is_silent(it));
+        let goal = match silent.max_by_key(|it| self.is_managed(it)) {
+            _ if voters > wanted => {
+                return Some("removes a voter once the others have kept up for a while".into());
+            }
+            _ if voters < wanted => "adds a voter".into(),
+            Some(it) if !self.is_managed(it) => {
+                return Some(format!("does not replace {}, which was added by hand", label(it)));
+            }
+            Some(it) if self.is_silent_for(it, self.settings.replace_after) => {
+                format!("replaces {}", label(it))
+            }
+            Some(it) => {
+                format!("replaces {} after {:?} of silence", label(it), self.settings.replace_after)
+            }
+            None => return lagging.map(|it| format!("waits for {} to catch up", label(it))),
+        };
+        Some(match self.spares().filter(|it| !is_silent(it)).max_by_key(|it| self.is_stable(it)) {
+            None => format!("{goal}, once there is a spare: start another machine with --join"),
+            Some(it) if !self.is_stable(it) => format!("{goal}, once {} has caught up", label(it)),
+            Some(it) => format!("{goal}, if a quorum keeps up: {} is ready", label(it)),
+        })
+    }
+
+    fn condition(&self, member: &Member) -> String {
+        let health = self.health(member);
+        match (health.silence(self.now), self.answer_of(member)) {
+            _ if health.is_unsupported => "runs etcd or an older release".into(),
+            (Some(silence), _) => {
+                let why = member.peer_ur_ls.iter().find_map(|url| self.failure_at(url));
+                let why = why.unwrap_or("its data is not at its address");
+                format!("silent for {}s: {why}", silence.as_secs())
+            }
+            _ if health.time_in_sync(self.now).is_some() => "healthy".into(),
+            (None, Some(answer)) if !answer.defect.is_empty() => answer.defect.clone(),
+            (None, Some(answer)) if answer.leader != self.own.member => "hears no leader".into(),
+            (None, Some(answer)) => {
+                let behind = self.facts.committed.get().saturating_sub(answer.applied);
+                format!("{behind} entries behind")
+            }
+            (None, None) => "unknown".into(),
+        }
+    }
+
+    fn failure_at(&self, url: &str) -> Option<&str> {
+        match self.contacts.replies(url) {
+            all @ [Reply::Failed(why), ..] if all.iter().all(|it| it.profile().is_none()) => {
+                Some(why)
+            }
+            _ => None,
+        }
+    }
+}

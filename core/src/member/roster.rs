@@ -1,0 +1,50 @@
+//! The replicated state of the [autopilot](crate::autopilot), and its steps.
+
+use alloc::vec::Vec;
+
+use prost::Message;
+use quorate_proto::etcdserverpb as pb;
+use quorate_proto::raftpb::ConfChange;
+
+use crate::ids::MemberId;
+
+/// The wanted number of voters, and the members that the autopilot may change.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Roster {
+    /// Only a roster with a higher version replaces this one.
+    #[prost(uint64, tag = "1")]
+    pub(crate) version: u64,
+    #[prost(uint32, tag = "2")]
+    pub(crate) voters: u32,
+    /// A newcomer is listed before it is added, so that it never looks as if added by hand.
+    #[prost(fixed64, repeated, tag = "3")]
+    pub(crate) members: Vec<u64>,
+}
+
+impl Roster {
+    /// The wanted number of voters; 0 if the autopilot was never on.
+    pub const fn voters(&self) -> usize {
+        self.voters as usize
+    }
+
+    /// Whether the autopilot may change that member.
+    pub fn contains(&self, member: MemberId) -> bool {
+        self.members.contains(&member.get())
+    }
+}
+
+/// One change of the members or of the roster. It is dropped unless term, members and roster are
+/// still those for which it was decided.
+#[derive(Clone, PartialEq, Message)]
+pub struct Step {
+    #[prost(uint64, tag = "1")]
+    pub(crate) term: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub(crate) members: Vec<pb::Member>,
+    #[prost(uint64, tag = "3")]
+    pub(crate) roster_version: u64,
+    #[prost(message, optional, tag = "4")]
+    pub(crate) change: Option<ConfChange>,
+    #[prost(message, optional, tag = "5")]
+    pub(crate) roster: Option<Roster>,
+}

@@ -1,0 +1,51 @@
+//! Proposes the steps of the [autopilot](crate::autopilot), which has decided them on a view that
+//! may be outdated. It repeats a step that is dropped, if that is still due.
+
+use prost::Message as _;
+
+use super::State;
+use crate::ids::MemberId;
+use crate::member::{Roster, Step};
+use crate::membership::{Change, keeps_quorum};
+use crate::requests::pending::Waiter;
+use crate::schema::{extension, meta};
+
+impl State {
+    pub(super) fn handle_step(&mut self, step: &Step) {
+        let is_current = step.term == self.role.term.get()
+            && *step.members == *self.replicated.members.list()
+            && step.roster_version == self.replicated.roster.version;
+        let may_propose = self.replicated.leases.is_primary()
+            && !self.integrity.is_fenced()
+            && !self.has_etcd_members()
+            && self.membership_changes.is_idle();
+        if !is_current || !may_propose {
+            return;
+        }
+        if let Some(roster) = &step.roster {
+            self.propose_roster(roster);
+        } else if let Some(change) = step.change.as_ref().and_then(Change::load)
+            && self.replicated.members.check_change(&change).is_ok()
+            && keeps_quorum(&step.members, &change, |id| self.followers.active.contains(&id))
+        {
+            let id = self.pending.next_id();
+            self.propose_checked(id, &change);
+        }
+    }
+
+    fn propose_roster(&mut self, roster: &Roster) {
+        let members = self.replicated.members.list();
+        let Some(own) = members.iter().find(|it| it.id == self.config.member.get()) else { return };
+        let (id, mut request) =
+            (self.pending.next_id(), extension::request(meta::ROSTER, roster, own));
+        request.header.get_or_insert_default().id = id.get();
+        let _ = self.submit(id, request.encode_to_vec().into(), Waiter::Decision);
+    }
+
+    /// The number of learners that the autopilot has added. `--max-learners` does not count them.
+    pub(super) fn count_spares(&self) -> usize {
+        let (members, roster) = (&self.replicated.members, &self.replicated.roster);
+        let is_spare = |id: &MemberId| roster.contains(*id) && !members.is_voter(*id);
+        members.ids().filter(is_spare).count()
+    }
+}
