@@ -8,6 +8,7 @@
 //!
 //! Other ways to start:
 //! - `first_start`: lets the core decide between founding and joining, with `questions` to peers.
+//! - `autopilot`: does that for `--join`, and lets the core manage the members afterwards.
 //! - `join`: finds the members that run etcd.
 //! - `discovery`: finds the other members at a discovery service, if the flags name none.
 //! - `srv`: finds them in DNS.
@@ -23,6 +24,7 @@ pub use crate::released::bootstrap::*;
 // Deprecated aliases.
 pub use crate::renamed::in_bootstrap::*;
 
+pub(crate) mod autopilot;
 mod discovery;
 mod first_start;
 pub mod force_new_cluster;

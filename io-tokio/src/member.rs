@@ -17,10 +17,12 @@ mod life;
 pub(crate) use life::Stop;
 pub use life::{Ended, Member, Stopped};
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_core::autopilot::FormerCluster;
 use quorate_core::config::Peer;
 use quorate_core::error::StorageFault;
 use quorate_core::ids::{LogIndex, MemberId};
@@ -45,7 +47,7 @@ use tracing::{debug, info, warn};
 
 use crate::backup;
 use crate::bootstrap::lost::{Diverged, Others};
-use crate::bootstrap::{self, Bootstrap, Network, force_new_cluster};
+use crate::bootstrap::{self, Bootstrap, Network, autopilot, force_new_cluster};
 use crate::cli::settings::Settings;
 use crate::clock::{Clock, now_ms};
 use crate::disk::compression::Compression;
@@ -53,7 +55,7 @@ use crate::disk::other_history::OtherHistory;
 use crate::disk::read_ahead::ReadAhead;
 use crate::disk::recovery::Recovered;
 use crate::disk::snapshot::{SnapshotChunks, pack, unpack};
-use crate::disk::{DataDir, MemberIdentity, faults, recovery, wal};
+use crate::disk::{DataDir, MemberIdentity, faults, recovery, set_aside, wal};
 use crate::driver::{CoreHandle, DriverLog, Fatal, Parts, Prepared, Running};
 use crate::logging::repeat_interval;
 use crate::memory;
@@ -155,7 +157,7 @@ pub(crate) fn open_at(
     peers.keep_etcd_members(dir.etcd_members(), &config.etcd_members);
     let others =
         Others::of(settings, &known, (own, dialer.clone()), Arc::clone(&peers), dir.first_log());
-    let check = others.check(opened);
+    let check = others.check(opened.clone());
     introduce(&peers, known);
     let observer = Arc::new(DriverLog::of(&config, peers.names(), metrics, settings.timeout.apply));
     let losses = observer.losses();
@@ -176,9 +178,10 @@ pub(crate) fn open_at(
     let backup = backup.map(|it| it.start(core.clone(), Arc::clone(metrics), runtime.clone()));
     let snapshots = CoreSnapshots { core: core.clone(), check: Arc::clone(&check) };
     let inbound = peers.attach(Arc::new(core.clone()), Arc::new(snapshots));
-    let checked = core.clone();
-    let stopped = runtime.spawn(async move { others.run(&check, losses, checked).await });
-    let ended = Box::pin(until_end(running.fatal(), stopped, OtherHistory::within(dir.member())));
+    let piloting = autopilot::start(settings, &opened, core.clone(), peers.clone(), dialer.clone());
+    let stopped = runtime.spawn(first_of(others.run(check, losses, core.clone()), piloting));
+    let rejoins = settings.has_join().then(|| core.clone());
+    let ended = Box::pin(until_end(running.fatal(), stopped, dir.member().to_owned(), rejoins));
     let backup = backup.transpose().map_err(|error| format!("cannot start a thread: {error}"))?;
     let within = if opening.is_embedded { Duration::MAX } else { STOP_MAX };
     let stop = Box::new(move || close(running, backup, dir, within));
@@ -193,16 +196,31 @@ fn close(running: Running, backup: Option<backup::Running>, dir: DataDir, within
     drop((backup, dir));
 }
 
-/// Waits until a loop fails, or the history check stops the member.
+async fn first_of<T>(one: impl Future<Output = T>, other: impl Future<Output = T>) -> T {
+    tokio::select! {
+        biased;
+        outcome = one => outcome,
+        outcome = other => outcome,
+    }
+}
+
+/// Waits until a loop fails, or a check stops the member. Notes in its `folder` what the next start
+/// must know. `rejoins` is the core of a member with `--join`.
 async fn until_end(
     fatal: impl Future<Output = Fatal>,
     stopped: JoinHandle<Diverged>,
-    note: OtherHistory,
+    folder: PathBuf,
+    rejoins: Option<CoreHandle>,
 ) -> Stopped {
+    let note = OtherHistory::within(&folder);
     tokio::select! {
         biased;
         fatal = fatal => match fatal {
-            Fatal::Removed => Stopped::Removed,
+            Fatal::Removed => {
+                let former = rejoins.map(|core| core.with_facts(FormerCluster::of));
+                let noted = former.map_or(Ok(()), |it| set_aside::note_removal(&folder, &it));
+                noted.map_or_else(|fault| Stopped::Storage(fault.what), |()| Stopped::Removed)
+            }
             Fatal::Halted(fault) => Stopped::Storage(fault.to_string()),
             Fatal::Panicked(_) => Stopped::Failed(fatal.to_string()),
         },
@@ -267,7 +285,19 @@ fn lock(settings: &Settings, opening: &Opening) -> Result<DataDir, StorageFault>
     let gives_up = |waited: Duration| {
         opening.stop.borrow().is_some() || opening.lock_timeout.is_some_and(|it| waited >= it)
     };
-    DataDir::open_unless(&settings.data_dir, &settings.wal_dir, &gives_up)
+    let dir = DataDir::open_unless(&settings.data_dir, &settings.wal_dir, &gives_up)?;
+    if settings.has_join()
+        && let Some(path) = set_aside::move_if_removed(&settings.data_dir, &dir)?
+    {
+        warn!(
+            path = %path.display(),
+            "this member was removed: its data is set aside, and the machine joins again; delete \
+             that folder when you no longer need it"
+        );
+        drop(dir);
+        return lock(settings, opening);
+    }
+    Ok(dir)
 }
 
 /// Identifies this member: by its log if it has one, otherwise by the settings.
@@ -372,7 +402,7 @@ fn begin_again(
     opening: &Opening,
 ) -> Result<Vec<Peer>, String> {
     // The flags of a member that joins need not be complete any more: it waits to be spoken to.
-    if !settings.is_new_cluster {
+    if !settings.is_new_cluster && !settings.has_join() {
         return Ok(Vec::new());
     }
     let Config { cluster, member, has_served, .. } = *config;
@@ -430,7 +460,11 @@ fn configure(
     config.token_ttl = settings.token_ttl;
     config.is_reconfig_strict = settings.is_reconfig_strict;
     config.log_bytes_max = MemoryBudget::new(settings.memory_limit, 0).log;
-    config.stands_first = opening.stands_first || test_points::is_set("stand-first");
+    // With `--join`, all founders run already.
+    let is_first = config.bootstrap.first().is_some_and(|first| first.id == config.member);
+    config.stands_first = opening.stands_first
+        || settings.has_join() && is_first
+        || test_points::is_set("stand-first");
     config.has_backup = settings.backup.is_some();
     config.learner_serves_watches = settings.learner_serves_watches;
     config

@@ -45,6 +45,7 @@ use crate::queue_limits::{ARRIVING_BYTES_MAX, REPLY_BYTES_MAX};
 use crate::spans::Spans;
 use crate::tokens::Tokens;
 use crate::transport::listen::{Connections, Http2, NoGrpc};
+use crate::transport::peers::profiles::SharedAutopilot;
 use crate::transport::peers::{Inbound, PeerPort, Peers};
 use crate::transport::{Dialer, IoThreads};
 use crate::units::show_duration;
@@ -105,6 +106,7 @@ struct Responders {
     services: Services,
     inbound: Inbound,
     console: Option<Console>,
+    autopilot: Option<Arc<SharedAutopilot>>,
 }
 
 impl<'a> MemberServer<'a> {
@@ -135,8 +137,9 @@ impl<'a> MemberServer<'a> {
         let (end, how) = {
             let context = self.context(&core, &peers);
             let services = Services::with_backup(context, self.backup_control.clone());
-            let console = self.settings.has_console.then(|| self.console(&core, &services));
-            let responders = Responders { services, inbound, console };
+            let autopilot = peers.autopilot().cloned();
+            let console = self.settings.has_console.then(|| self.console(&core, &services, &peers));
+            let responders = Responders { services, inbound, console, autopilot };
             let serving = async {
                 tokio::join!(
                     follow_members(&core, &peers),
@@ -177,12 +180,14 @@ impl<'a> MemberServer<'a> {
         connections: &Connections,
         on_ready: impl FnOnce(),
     ) {
-        let Responders { services, inbound, console } = responders;
+        let Responders { services, inbound, console, autopilot } = responders;
+        let bare = self.bare_port(core, Surface::Peer);
         let peer = Arc::new(Port {
             etcd: Some(inbound.etcd(core.clone())),
             grpc: Some(PeerPort::new(inbound)),
             http2: Http2::with_streams(u32::MAX),
-            ..self.bare_port(core, Surface::Peer)
+            pages: bare.pages.map(|pages| pages.with_autopilot(autopilot)),
+            ..bare
         });
         let metrics =
             Arc::new(Port { console, ..self.bare_port::<NoGrpc>(core, Surface::Metrics) });
@@ -257,8 +262,9 @@ impl<'a> MemberServer<'a> {
         Gateway::new(services.clone(), self.settings.message_bytes_max())
     }
 
-    fn console(&self, core: &CoreHandle, services: &Services) -> Console {
-        let rounds = MemberPoll::new(core.clone(), self.metrics.clone(), self.dialer.clone());
+    fn console(&self, core: &CoreHandle, services: &Services, peers: &Peers) -> Console {
+        let rounds = MemberPoll::new(core.clone(), self.metrics.clone(), self.dialer.clone())
+            .with_autopilot(peers.autopilot().cloned());
         let hosts = own_hosts(self.settings);
         let url = self.settings.console_discover_url.clone();
         let list = url.map(|url| ServiceList::new(url, self.dialer.clone()));

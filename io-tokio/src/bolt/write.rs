@@ -110,7 +110,7 @@ impl Iterator for BoltSnapshot {
 
 /// The rows as etcd would have them: without Quorate's own, and with the storage version.
 pub fn as_etcds(rows: &Arc<dyn StateRead>) -> Result<Overlay, StorageFault> {
-    let own = schema::OWN_META.into_iter().chain([schema::history_id::NAME, schema::origin::NAME]);
+    let own = schema::own_meta();
     let name = schema::meta::STORAGE_VERSION;
     let stored = rows.get(Table::Meta, name.as_bytes())?;
     // etcd's storage follows the cluster's version, also downwards, but a stored row is only the

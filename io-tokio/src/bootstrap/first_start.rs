@@ -1,10 +1,12 @@
 //! Drives the core's [`Start`]: asks its questions, and listens for greetings on the peer ports.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use quorate_core::Machine as _;
+use quorate_core::autopilot::Join;
 use quorate_core::membership::MemberRecord;
 use quorate_core::start::{
     BlankLog, Decision, Flags, Greeting, Start, StartInput, StartOutput, StartRefusal,
@@ -16,6 +18,7 @@ use tracing::{info, warn};
 use super::{Bootstrap, BootstrapError, join, questions, show, texts};
 use crate::cli::settings::Settings;
 use crate::clock::Clock;
+use crate::mutex::Mutex;
 use crate::transport::bind::Bound;
 use crate::transport::listen::Connections;
 use crate::transport::peers::take_greetings;
@@ -37,6 +40,27 @@ pub(crate) struct Network<'a> {
     pub(crate) has_new_urls: bool,
 }
 
+impl Network<'_> {
+    /// Serves the peer ports while `decide` runs, and passes it the greetings.
+    pub(super) async fn listen_while<T>(
+        self,
+        join: Option<Arc<Mutex<Join>>>,
+        decide: impl AsyncFnOnce(mpsc::Receiver<Greeting>) -> T,
+    ) -> Result<T, String> {
+        let ports: Result<Vec<Bound>, _> = self.ports.iter().map(Bound::try_clone).collect();
+        let ports = ports.map_err(|error| format!("cannot listen for other members: {error}"))?;
+        let (greet, greetings) = mpsc::channel(GREETINGS_MAX);
+        let connections = Connections::default();
+        let deciding = async {
+            let outcome = decide(greetings).await;
+            connections.drain(DRAIN_MAX).await;
+            outcome
+        };
+        let listening = take_greetings(ports, greet, join, &connections, self.threads);
+        Ok(tokio::join!(biased; listening, deciding).1)
+    }
+}
+
 /// Decides what a member without entries becomes.
 ///
 /// # Errors
@@ -44,28 +68,23 @@ pub(crate) struct Network<'a> {
 pub(crate) async fn first_start(
     settings: &Settings,
     log: Option<BlankLog>,
-    Network { dialer, ports, threads, has_new_urls }: Network<'_>,
+    network: Network<'_>,
 ) -> Result<Bootstrap, String> {
+    if settings.has_join() {
+        return super::autopilot::join(settings, log, network).await;
+    }
+    let Network { dialer, has_new_urls, .. } = network;
     let (settings, named) = super::describe(settings).await.map_err(|error| error.to_string())?;
-    let ports: Result<Vec<Bound>, _> = ports.iter().map(Bound::try_clone).collect();
-    let ports = ports.map_err(|error| format!("cannot listen for other members: {error}"))?;
     info!("this member has no data: it looks for the members of a running cluster first");
-    let (greet, greetings) = mpsc::channel(GREETINGS_MAX);
-    let connections = Connections::default();
-    let deciding = async {
-        let flags = flags(&settings, named);
-        let start = |now| match log {
-            None if has_new_urls || crate::test_points::is_set("new-urls") => {
-                Start::at_new_urls(flags, now)
-            }
-            _ => Start::new(flags, log, now),
-        };
-        let outcome = decide(&settings, start, dialer, greetings).await;
-        connections.drain(DRAIN_MAX).await;
-        outcome
+    let flags = flags(&settings, named);
+    let start = |now| match log {
+        None if has_new_urls || crate::test_points::is_set("new-urls") => {
+            Start::at_new_urls(flags, now)
+        }
+        _ => Start::new(flags, log, now),
     };
-    let ((), outcome) =
-        tokio::join!(biased; take_greetings(ports, greet, &connections, threads), deciding);
+    let deciding = async |greetings| decide(&settings, start, dialer, greetings).await;
+    let outcome = network.listen_while(None, deciding).await?;
     match outcome {
         Err(StartRefusal::Contradiction(advice)) => Err(advice),
         outcome => conclude(&settings, dialer, outcome).await.map_err(|error| error.to_string()),

@@ -76,7 +76,7 @@ impl Others {
     /// Runs the machine until it stops the member.
     pub(crate) async fn run(
         self,
-        check: &SharedCheck,
+        check: Arc<SharedCheck>,
         mut losses: Losses,
         core: CoreHandle,
     ) -> Diverged {

@@ -30,6 +30,7 @@ mod backup;
 mod discovery;
 mod features;
 mod file;
+mod join;
 mod parse;
 mod security;
 pub mod settings;

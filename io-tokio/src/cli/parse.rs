@@ -287,6 +287,7 @@ Commands:
   dev         Throw-away cluster for tests
   ctl         Command-line client for etcd and Quorate, like etcdctl
   utl         Tool for snapshots and data directories, like etcdutl
+  secret      Makes a cluster's secret file, and certificates for its clients
   backup      Restores, checks and searches a continuous backup
   register    Registers an instance of a service while its checks pass
   discover    DNS and HTTP server for registered services

@@ -2,17 +2,31 @@
 //!
 //! See etcd v3.7.1 `server/embed/config.go`, `server/embed/etcd.go`
 
+use std::collections::BTreeSet;
 use std::path::Path;
+use std::time::Duration;
 
+use super::join::{is_any, place_of};
 use super::parse::CliError;
 use super::table::Flags;
-use crate::address::{Address, Url};
-use crate::tls::{Allowed, Pair, Protocol, Security, SelfMade, Source, Version};
+use crate::address::{Address, Url, parse_urls};
+use crate::tls::{Allowed, Derived, Holder, Pair, Protocol, Security, SelfMade, Source, Version};
+
+/// Shortest lifetime of a certificate from the secret.
+const LIFETIME_MIN: Duration = Duration::from_secs(10);
+
+/// The certificates that come from the secret: of each side that has no other.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct FromSecret {
+    pub(crate) client: Option<Derived>,
+    pub(crate) peer: Option<Derived>,
+}
 
 /// TLS settings of connections with clients and with other members.
 pub(super) struct Secured {
     pub(super) client: Security,
     pub(super) peer: Security,
+    pub(super) from_secret: FromSecret,
     /// Warnings about settings that are valid, but may be mistakes.
     pub(super) remarks: Vec<String>,
 }
@@ -36,6 +50,7 @@ pub(super) fn secure(
     let mut remarks = Vec::new();
     let protocol = protocol(flags, &mut remarks)?;
     let fixtures = data_dir.join("fixtures");
+    let from_secret = from_secret(flags, listen)?;
     let of_clients = Side {
         flags: ["cert-file", "key-file", "client-cert-file", "client-key-file"],
         files: [&flags.cert_file, &flags.key_file, &flags.client_cert_file, &flags.client_key_file],
@@ -44,6 +59,7 @@ pub(super) fn secure(
         auth: ("client-cert-auth", flags.client_cert_auth),
         auto: ("auto-tls", flags.auto_tls),
         urls: ("listen-client-urls", &client_urls),
+        has_secret: from_secret.client.is_some(),
     };
     let of_peers = Side {
         flags: ["peer-cert-file", "peer-key-file", "peer-client-cert-file", "peer-client-key-file"],
@@ -58,6 +74,7 @@ pub(super) fn secure(
         auth: ("peer-client-cert-auth", flags.peer_client_cert_auth),
         auto: ("peer-auto-tls", flags.peer_auto_tls),
         urls: ("listen-peer-urls", &listen.peer),
+        has_secret: from_secret.peer.is_some(),
     };
     let years = flags.self_signed_cert_validity;
     let mut client = of_clients.validate(&fixtures.join("client"), years, &mut remarks)?;
@@ -68,14 +85,64 @@ pub(super) fn secure(
     peer.checks_addresses = !flags.peer_skip_client_san_verification;
     client.protocol = protocol.clone();
     peer.protocol = protocol;
-    if listen.metrics.iter().any(|url| url.is_secure) && !client.can_serve() {
+    if listen.metrics.iter().any(|url| url.is_secure)
+        && !client.can_serve()
+        && !of_clients.has_secret
+    {
         return Err(CliError::settings(
             "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure \
              url; set both, or use http in --listen-metrics-urls",
         ));
     }
     remarks.extend(warn_of_open_peers(&listen.peer, &peer));
-    Ok(Secured { client, peer, remarks })
+    Ok(Secured { client, peer, from_secret, remarks })
+}
+
+fn from_secret(flags: &Flags, listen: &Listening) -> Result<FromSecret, CliError> {
+    let Some(secret) = source(("secret-file", &flags.secret_file)) else {
+        return Ok(FromSecret::default());
+    };
+    let (for_clients, for_peers) = (flags.cert_file.is_empty(), flags.peer_cert_file.is_empty());
+    let of_own = [
+        "peer-trusted-ca-file",
+        "peer-client-cert-file",
+        "peer-cert-allowed-cn",
+        "peer-cert-allowed-hostname",
+    ];
+    let stray = of_own.into_iter().find(|flag| for_peers && flags.is_given(flag));
+    let lifetime = flags.certificate_lifetime;
+    let conflict = match stray {
+        Some(flag) => {
+            Some(format!("--{flag} needs --peer-cert-file; set that, or remove the flag"))
+        }
+        None if flags.auto_tls || flags.peer_auto_tls => {
+            Some("--secret-file replaces --auto-tls and --peer-auto-tls; remove those".to_owned())
+        }
+        None if !for_clients && !for_peers => {
+            Some("--cert-file and --peer-cert-file leave --secret-file unused; remove one".into())
+        }
+        None => (lifetime < LIFETIME_MIN)
+            .then(|| format!("--certificate-lifetime is too short; set {LIFETIME_MIN:?} or more")),
+    };
+    conflict.map_or(Ok(()), |text| Err(CliError::settings(text)))?;
+    let advertised = parse_urls(&flags.advertise_client_urls).unwrap_or_default();
+    let urls = [&advertised, &listen.client, &listen.client_http, &listen.metrics];
+    let mut hosts = BTreeSet::from_iter(list(&flags.certificate_hosts));
+    if let Some(odd) =
+        hosts.iter().find(|it| it.contains([':', '/']) && it.parse::<std::net::IpAddr>().is_err())
+    {
+        return Err(CliError::settings(format!(
+            "invalid --certificate-hosts: {odd}; write a name or an address, without a port"
+        )));
+    }
+    hosts.extend(urls.into_iter().flatten().filter_map(place_of).map(|(host, _)| host));
+    hosts.extend(list("localhost,127.0.0.1,::1"));
+    let hosts = hosts.iter().filter(|it| !is_any(it)).map(|it| it.trim_end_matches('.').to_owned());
+    let derived = |holder| Derived { secret: secret.clone(), holder, lifetime };
+    Ok(FromSecret {
+        client: for_clients.then(|| derived(Holder::ClientPort(hosts.collect()))),
+        peer: for_peers.then(|| derived(Holder::Member)),
+    })
 }
 
 /// Warns of a peer port that other hosts can reach without a certificate: any client of it can act
@@ -116,6 +183,8 @@ struct Side<'a> {
     auth: (&'static str, bool),
     auto: (&'static str, bool),
     urls: (&'static str, &'a [Url]),
+    /// Whether its certificate comes from the secret.
+    has_secret: bool,
 }
 
 impl Side<'_> {
@@ -136,7 +205,7 @@ impl Side<'_> {
         };
         let security = self.with_self_made(security, fixtures, validity_years, remarks)?;
         self.check_urls(&security, remarks)?;
-        Ok(security)
+        Ok(Security { asks_clients: security.asks_clients || self.has_secret, ..security })
     }
 
     fn pair(&self, at: usize) -> Result<Option<Pair>, CliError> {
@@ -193,15 +262,16 @@ impl Side<'_> {
 
     fn check_urls(&self, security: &Security, remarks: &mut Vec<String>) -> Result<(), CliError> {
         let (flag, urls) = self.urls;
+        let can_serve = security.can_serve() || self.has_secret;
         for url in urls {
-            if url.is_secure && !security.can_serve() {
+            if url.is_secure && !can_serve {
                 return Err(CliError::settings(format!(
                     "{url} in --{flag} uses TLS, which needs a certificate; set --{} and --{}, or \
                      --{}",
                     self.flags[0], self.flags[1], self.auto.0
                 )));
             }
-            if !url.is_secure && security.can_serve() {
+            if !url.is_secure && can_serve {
                 remarks.push(format!(
                     "{url} in --{flag} is served without TLS, although a certificate is set; write \
                      https or unixs to use it"
@@ -222,7 +292,7 @@ fn source((flag, path): (&'static str, &str)) -> Option<Source> {
     (!path.is_empty()).then(|| Source::new(flag, path))
 }
 
-fn list(words: &str) -> Vec<String> {
+pub(super) fn list(words: &str) -> Vec<String> {
     words.split(',').map(str::trim).filter(|word| !word.is_empty()).map(str::to_owned).collect()
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use quorate_core::autopilot::Settings as Autopilot;
 use quorate_core::config::AutoCompaction;
 
 use super::Called;
@@ -11,7 +12,7 @@ use super::backup::backup;
 use super::discovery::{Discovery, SrvNames, check_one_source, discovery, srv_names};
 use super::features::{Feature, features};
 use super::parse::CliError;
-use super::security::{Listening, secure};
+use super::security::{FromSecret, Listening, secure};
 use super::table::{Flags, TABLE};
 use crate::address::{Address, Url, parse_members, parse_urls};
 use crate::backup::BackupSettings;
@@ -159,17 +160,26 @@ pub struct Settings {
     pub learner_serves_watches: bool,
     /// The `quorate discover` whose list the console shows.
     pub console_discover_url: Option<Url>,
+    /// The settings that follow from `--join`.
+    pub(crate) autopilot: Autopilot,
+    /// The certificates that follow from `--secret-file`.
+    pub(crate) from_secret: FromSecret,
 }
 
 impl Settings {
     /// Validates the flags together.
     pub fn of(flags: &Flags, called: Called) -> Result<Self, CliError> {
-        check(flags)?;
+        let (flags, autopilot) = super::join::complete(flags, called)?;
+        check(&flags)?;
+        check_one_source(&flags)?;
+        Self::of_complete(&flags, called, autopilot)
+    }
+
+    fn of_complete(flags: &Flags, called: Called, autopilot: Autopilot) -> Result<Self, CliError> {
         let advertise_peer =
             advertised("initial-advertise-peer-urls", &flags.initial_advertise_peer_urls)?;
         let (data_dir, wal_dir) = folders(flags, called);
         let (keepalive_interval, keepalive_timeout) = keepalive(flags);
-        check_one_source(flags)?;
         let discovery = discovery(flags)?;
         let token = discovery.as_ref().map_or(&flags.initial_cluster_token, |found| &found.token);
         let listen = all_listening(flags)?;
@@ -230,7 +240,14 @@ impl Settings {
             backup: backup(flags)?,
             learner_serves_watches: flags.learner_serves_watches,
             console_discover_url: console_discover_url(flags)?,
+            autopilot,
+            from_secret: secured.from_secret,
         })
+    }
+
+    /// Whether `--join` is given.
+    pub(crate) fn has_join(&self) -> bool {
+        !self.autopilot.addresses.is_empty()
     }
 
     /// The largest gRPC message that a client may send, in bytes.

@@ -238,6 +238,12 @@ flags! {
             "Time to wait for a ping's answer before closing the connection; 0s for 20 seconds.";
     }
     Clustering {
+        "join" => join: String = "",
+            "Hosts of the cluster, separated by commas; this machine joins or founds it by itself.";
+        "initial-voters" => initial_voters: u32 = "0",
+            "With --join: voters at first; 0 for one per address, or 3 for one shared name.";
+        "replace-after" => replace_after: std::time::Duration = "5m0s",
+            "With --join: silence after which a voter is replaced, if a spare is ready.";
         "initial-advertise-peer-urls" => initial_advertise_peer_urls: String
             = "http://localhost:2380",
             "Peer URLs of this member, as the other members reach them.";
@@ -293,6 +299,12 @@ flags! {
             "History to keep: hours or a duration if periodic, else revisions; 0 turns it off.";
     }
     Security {
+        "secret-file" => secret_file: String = "",
+            "File of `quorate secret new`; turns on mutual TLS for members and clients.";
+        "certificate-hosts" => certificate_hosts: String = "",
+            "With --secret-file: more names and addresses that clients use, separated by commas.";
+        "certificate-lifetime" => certificate_lifetime: std::time::Duration = "2160h0m0s",
+            "With --secret-file: lifetime of this member's certificates; renewed at half of it.";
         "cert-file" => cert_file: String = "",
             "Server certificate file for clients (PEM); may include the issuers' certificates.";
         "key-file" => key_file: String = "",

@@ -15,11 +15,13 @@ use tonic::transport::Channel;
 
 use super::direct::Direct;
 use crate::address::Url;
-use crate::tls::{Keyring, Pair, Security, Source};
+use crate::tls::{Derived, Holder, Keyring, Pair, Security, Source};
 use crate::transport::{DialError, DialTimeouts, Dialer};
 
 /// Shortest interval of pings; servers close connections that send them more often.
 const KEEPALIVE_MIN: Duration = Duration::from_secs(10);
+/// Lifetime of the certificate that a client with the secret issues to itself.
+const TOOL_LIFETIME: Duration = Duration::from_secs(90 * 86_400);
 
 /// TLS settings of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,7 +99,26 @@ impl Connector {
     /// # Errors
     /// A file cannot be used; the error names it.
     pub fn new(secure: &Secure, timeout: DialTimeouts) -> Result<Self, String> {
-        let keyring = Keyring::open("client", secure.security()?)?;
+        Self::open(secure, None, timeout)
+    }
+
+    /// Creates a connector that has the cluster's secret, and acts as the user root.
+    ///
+    /// # Errors
+    /// The file cannot be used.
+    pub fn with_secret(file: &str, timeout: DialTimeouts) -> Result<Self, String> {
+        let secret = Source::new("secret-file", file);
+        let derived = Derived { secret, holder: Holder::Tool, lifetime: TOOL_LIFETIME };
+        let secure = Secure { insecure_transport: false, ..Secure::default() };
+        Self::open(&secure, Some(derived), timeout)
+    }
+
+    fn open(
+        secure: &Secure,
+        derived: Option<Derived>,
+        timeout: DialTimeouts,
+    ) -> Result<Self, String> {
+        let keyring = Keyring::open_with("client", secure.security()?, derived)?;
         let keepalive_time = timeout.keepalive_time.max(KEEPALIVE_MIN);
         let timeout = DialTimeouts { keepalive_time, ..timeout };
         let mut dialer = Dialer::new(Arc::new(keyring)).with_timeout(timeout);

@@ -36,6 +36,7 @@ use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
+use quorate_proto::etcdserverpb::quorate_cluster_client::QuorateClusterClient;
 use quorate_proto::etcdserverpb::watch_client::WatchClient;
 use quorate_proto::v3electionpb::election_client::ElectionClient;
 use quorate_proto::v3lockpb::lock_client::LockClient;
@@ -195,6 +196,7 @@ macro_rules! stubs {
             auth AuthClient
             lock LockClient
             election ElectionClient
+            autopilot QuorateClusterClient
         })+
     };
 }

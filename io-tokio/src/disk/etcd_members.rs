@@ -14,13 +14,13 @@
 //! by the rules of its first entries.
 
 use std::fs::{self, File};
-use std::io::{ErrorKind, Write as _};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use quorate_core::error::StorageFault;
 use quorate_core::ids::MemberId;
 
-use super::{fault, sync_folder};
+use super::{fault, replace_file};
 
 const NAME: &str = "etcd-members";
 const ORIGIN: &str = "log-from-etcd";
@@ -71,16 +71,8 @@ impl EtcdMembersFile {
 
     /// Replaces the list durably.
     pub fn write(&self, members: &[MemberId]) -> Result<(), StorageFault> {
-        let draft = self.0.with_extension("tmp");
         let text: String = members.iter().map(|member| format!("{member}\n")).collect();
-        let work = || {
-            let mut file = File::create(&draft)?;
-            file.write_all(text.as_bytes())?;
-            file.sync_all()?;
-            fs::rename(&draft, &self.0)
-        };
-        work().map_err(|error| fault("cannot write", &self.0, &error))?;
-        sync_folder(self.0.parent().unwrap_or(&self.0))
+        replace_file(&self.0, text.as_bytes())
     }
 }
 

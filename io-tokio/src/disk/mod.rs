@@ -46,6 +46,7 @@ pub(crate) mod other_history;
 pub mod read_ahead;
 pub mod recovery;
 mod removal;
+pub(crate) mod set_aside;
 pub mod snapshot;
 pub mod store;
 pub(crate) mod store_errors;
@@ -260,6 +261,19 @@ fn sync_parent(path: &Path) -> Result<(), StorageFault> {
         InvalidInput | PermissionDenied | ReadOnlyFilesystem | Unsupported => Ok(()),
         _ => Err(fault("cannot sync", parent, &error)),
     }
+}
+
+/// Writes a small file durably, whole or not at all.
+fn replace_file(path: &Path, content: &[u8]) -> Result<(), StorageFault> {
+    let draft = path.with_extension("tmp");
+    let work = || {
+        let mut file = File::create(&draft)?;
+        io::Write::write_all(&mut file, content)?;
+        file.sync_all()?;
+        std::fs::rename(&draft, path)
+    };
+    work().map_err(|error| fault("cannot write", path, &error))?;
+    sync_folder(path.parent().unwrap_or(path))
 }
 
 /// Removes a file durably, if it exists.

@@ -101,7 +101,7 @@ impl Builder {
 
     /// Whether the flags say anything about the member's peers, or about its URLs for them.
     pub(super) fn names_peers(&self) -> bool {
-        let others = ["initial-cluster", "discovery"];
+        let others = ["initial-cluster", "discovery", "join"];
         !matches!(self.base, Base::Temporary)
             || PEER_URLS.iter().chain(&others).any(|prefix| self.has(prefix))
     }
@@ -113,7 +113,8 @@ impl Builder {
 
     /// Sets these flags to the URL of that port.
     pub(super) fn at(self, names: &[&str], port: &ReservedPort) -> Self {
-        names.iter().fold(self, |builder, name| builder.flag(name, &port.url))
+        let url = port.url.to_string().replacen("http", "https", self.has("secret-file").into());
+        names.iter().fold(self, |builder, name| builder.flag(name, &url))
     }
 
     /// Reserves what the flags leave open, and checks them.

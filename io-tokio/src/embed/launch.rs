@@ -60,11 +60,26 @@ impl Launch {
         }
     }
 
-    /// Runs the member to its end. Blocking.
+    /// Runs the member to its end. With `--join`, a new member follows a removed one. Blocking.
     pub(super) fn run(&self, status: &watch::Sender<Status>) -> Result<Stopped, Error> {
+        let keyrings = Keyrings::read(&self.settings).map_err(Error::Start)?;
+        let mut end = self.run_member(&keyrings, status);
+        while self.settings.has_join() && matches!(end, Ok(Stopped::Removed)) {
+            end = match self.run_member(&keyrings, status) {
+                Err(_) if self.opening.stop.borrow().is_some() => Ok(Stopped::Requested),
+                end => end,
+            };
+        }
+        end
+    }
+
+    fn run_member(
+        &self,
+        keyrings: &Keyrings,
+        status: &watch::Sender<Status>,
+    ) -> Result<Stopped, Error> {
         let settings = &self.settings;
-        let keyrings = Keyrings::read(settings).map_err(Error::Start)?;
-        let ports = Ports::listen(settings, &keyrings).map_err(Error::Start)?;
+        let ports = Ports::listen(settings, keyrings).map_err(Error::Start)?;
         lifecycle_log::log_start(settings);
         let tokens = Tokens::open(&settings.token_kind);
         let tokens =
@@ -76,11 +91,12 @@ impl Launch {
             metrics: metrics(settings),
             tokens,
             spans: spans(settings, &io_threads)?,
-            dialer: self.dialer(keyrings.peer),
+            dialer: self.dialer(Arc::clone(&keyrings.peer)),
             peer_threads: &peer_threads,
             io_threads: &io_threads,
             backup_control: self.opening.backup_control.clone(),
         };
+        peer_threads.next().spawn(keyrings.clone().report_expiry(Arc::clone(&server.metrics)));
         let end = self.serve(&server, ports, status);
         status.send_modify(|status| status.core = None);
         server.spans.iter().for_each(Spans::stop);

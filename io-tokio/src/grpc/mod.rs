@@ -25,6 +25,7 @@ pub use crate::released::in_grpc::*;
 pub use crate::renamed::in_grpc::*;
 
 mod auth;
+mod autopilot;
 mod backup;
 mod cluster;
 mod codec;

@@ -22,6 +22,7 @@ use quorate_proto::etcdserverpb::kv_server::{Kv as _, KvServer};
 use quorate_proto::etcdserverpb::lease_server::LeaseServer;
 use quorate_proto::etcdserverpb::maintenance_server::MaintenanceServer;
 use quorate_proto::etcdserverpb::quorate_backup_server::QuorateBackupServer;
+use quorate_proto::etcdserverpb::quorate_cluster_server::QuorateClusterServer;
 use quorate_proto::etcdserverpb::watch_server::WatchServer;
 use quorate_proto::health::health_server::HealthServer;
 use quorate_proto::v3electionpb::election_server::ElectionServer;
@@ -62,6 +63,7 @@ struct Inner {
     election: ElectionServer<ServiceContext>,
     health: HealthServer<ServiceContext>,
     backup: QuorateBackupServer<BackupService>,
+    autopilot: QuorateClusterServer<ServiceContext>,
 }
 
 /// Largest response message.
@@ -97,6 +99,7 @@ impl Services {
             lock: server!(LockServer),
             election: server!(ElectionServer),
             health: server!(HealthServer),
+            autopilot: server!(QuorateClusterServer),
             backup: backup.max_decoding_message_size(context.limits.message_bytes_max),
             preconditions: Preconditions::default(),
             context,
@@ -169,6 +172,7 @@ impl Inner {
             "etcdserverpb.Maintenance" => self.maintenance.clone().call(request),
             "etcdserverpb.Auth" => self.auth.clone().call(request),
             "etcdserverpb.QuorateBackup" => self.backup.clone().call(request),
+            "etcdserverpb.QuorateCluster" => self.autopilot.clone().call(request),
             "v3lockpb.Lock" => self.lock.clone().call(request),
             "v3electionpb.Election" => self.election.clone().call(request),
             "grpc.health.v1.Health" => self.health.clone().call(request),

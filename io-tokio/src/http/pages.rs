@@ -6,6 +6,7 @@ use bytes::Bytes;
 use http::header::{ALLOW, CONTENT_TYPE, HeaderValue, X_CONTENT_TYPE_OPTIONS};
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::Full;
+use hyper::body::Incoming;
 use quorate_core::View;
 use serde_json::{Value, json};
 
@@ -17,6 +18,7 @@ use crate::driver::CoreHandle;
 use crate::metrics::{self, Metrics};
 use crate::status;
 use crate::transport::peers::member_page::member_list;
+use crate::transport::peers::profiles::{self, SharedAutopilot};
 use crate::transport::peers::{APPLIED, HISTORY, PROBING, encode_history, probing_answer};
 use crate::version;
 
@@ -40,6 +42,7 @@ pub struct Pages {
     has_profiles: bool,
     /// The page at [`ClusterFlags::PATH`].
     cluster_flags: Arc<str>,
+    autopilot: Option<Arc<SharedAutopilot>>,
 }
 
 pub(super) type Page = Response<Full<Bytes>>;
@@ -53,8 +56,15 @@ pub(super) const JSON: HeaderValue = HeaderValue::from_static("application/json"
 impl Pages {
     /// Creates the pages of that port.
     pub fn new(surface: Surface, core: CoreHandle, metrics: Arc<Metrics>) -> Self {
-        Self { surface, core, metrics, has_profiles: false, cluster_flags: Arc::default() }
-            .with_cluster_flags(ClusterFlags::default())
+        Self {
+            surface,
+            core,
+            metrics,
+            has_profiles: false,
+            cluster_flags: Arc::default(),
+            autopilot: None,
+        }
+        .with_cluster_flags(ClusterFlags::default())
     }
 
     /// Enables or disables profiles.
@@ -70,6 +80,23 @@ impl Pages {
     /// Like `with_cluster_flags`, with all flags that `migrate` compares.
     pub(crate) fn with_flags_page(self, page: &Value) -> Self {
         Self { cluster_flags: page.to_string().into(), ..self }
+    }
+
+    /// Lets other machines ask the member's autopilot.
+    pub(crate) fn with_autopilot(self, autopilot: Option<Arc<SharedAutopilot>>) -> Self {
+        Self { autopilot, ..self }
+    }
+
+    /// Like [`answer`](Self::answer), also for the request that has a body.
+    pub(crate) async fn answer_incoming(&self, request: Request<Incoming>) -> Page {
+        match self.autopilot.as_ref().filter(|_| request.uri().path() == profiles::PATH) {
+            Some(autopilot) => {
+                let answer =
+                    |asker: &_| autopilot.with(&self.core, |it, now| it.answer(now, asker));
+                profiles::respond(request, answer).await
+            }
+            None => self.answer(request).await,
+        }
     }
 
     /// Answers a request.

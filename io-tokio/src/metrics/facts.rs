@@ -19,6 +19,8 @@ pub(super) struct FactGauges {
     applied: Gauge,
     pending: Gauge,
     disk_low: Gauge,
+    voters: Gauge,
+    voters_wanted: Gauge,
     db_size: Gauge,
     db_in_use: Gauge,
     revision: Gauge,
@@ -67,6 +69,8 @@ impl FactGauges {
                 .gauge("etcd_server_proposals_applied_total", "Index of the last applied entry"),
             pending: on.gauge("etcd_server_proposals_pending", "Proposals waiting to be committed"),
             disk_low: on.gauge("quorate_disk_low", "1 while this member's disk is nearly full"),
+            voters: on.gauge("quorate_voters", "Members that vote"),
+            voters_wanted: on.gauge("quorate_voters_wanted", "Voters that --join keeps, else 0"),
             db_size: on
                 .gauge("etcd_mvcc_db_total_size_in_bytes", "Disk space of the store in bytes"),
             db_in_use: on.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "Bytes of live data"),
@@ -100,6 +104,8 @@ impl FactGauges {
         self.committed.set(to_gauge_value(facts.committed.get()));
         self.applied.set(to_gauge_value(facts.applied.get()));
         self.pending.set(to_gauge_value(facts.pending as u64));
+        self.voters.set(to_gauge_value(facts.voters().count() as u64));
+        self.voters_wanted.set(to_gauge_value(facts.roster.voters() as u64));
         self.disk_low.set(i64::from(facts.is_disk_low));
         self.db_size.set(to_gauge_value(facts.db_size));
         self.db_in_use.set(to_gauge_value(facts.db_size_in_use));

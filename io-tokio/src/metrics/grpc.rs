@@ -75,6 +75,7 @@ methods! {
     "v3electionpb.Election": Campaign Unary, Proclaim Unary, Leader Unary, Resign Unary,
         Observe ServerStream,;
     "etcdserverpb.QuorateBackup": Status Unary, Base Unary,;
+    "etcdserverpb.QuorateCluster": Status Unary, Resize Unary,;
 }
 
 const CODES: [Code; 17] = [

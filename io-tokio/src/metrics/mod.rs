@@ -21,6 +21,7 @@
 pub use crate::renamed::in_metrics::*;
 
 mod backup;
+mod certificates;
 mod clients;
 mod count;
 mod disk;
@@ -78,6 +79,7 @@ pub struct Metrics {
     pub disk: Disk,
     pub(crate) compression_ratio: Gauge<f64, AtomicU64>,
     pub(crate) backup: backup::Backup,
+    pub(crate) certificates: certificates::Certificates,
     /// Durations of requests.
     pub work: Work,
     /// Leader changes that this member has seen.
@@ -163,6 +165,7 @@ impl Metrics {
                 Gauge::default(),
             ),
             backup: backup::Backup::new(on),
+            certificates: certificates::Certificates::new(on),
             work,
             leader_changes: on.count(
                 "etcd_server_leader_changes_seen_total",

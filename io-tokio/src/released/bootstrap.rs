@@ -41,7 +41,7 @@ impl Others {
     pub async fn follow(self, may_be_first: bool, losses: Losses, core: CoreHandle) {
         let MemberIdentity { cluster, member } = self.own;
         let check = self.check(Opened { cluster, member, may_be_first, ..Opened::default() });
-        let advice = self.run(&check, losses, core).await.advice;
+        let advice = self.run(check, losses, core).await.advice;
         error!(error = advice, "this member stops serving");
     }
 }

@@ -2,14 +2,18 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tracing::warn;
 
 use crate::address::{Address, Url};
 use crate::cli::settings::Settings;
-use crate::tls::{Keyring, Security};
+use crate::metrics::Metrics;
+use crate::tls::{Derived, Keyring, Security};
 use crate::transport::bind::{Bound, bind};
 use crate::transport::{ConnectionKind, ConnectionPolicy};
+
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// All listening sockets.
 pub struct Ports {
@@ -62,6 +66,7 @@ fn bind_all(
 }
 
 /// The TLS keys and certificates for clients and for peers.
+#[derive(Clone)]
 pub struct Keyrings {
     /// `None` if clients are served without TLS.
     pub(super) client: Option<Arc<Keyring>>,
@@ -77,11 +82,29 @@ impl Keyrings {
         for remark in &settings.security_remarks {
             warn!("{remark}");
         }
-        let open = |what, security: &Security| Keyring::open(what, security.clone()).map(Arc::new);
-        let client = &settings.client_security;
+        let open = |what, security: &Security, derived: &Option<Derived>| {
+            Keyring::open_with(what, security.clone(), derived.clone()).map(Arc::new)
+        };
+        let (client, derived) = (&settings.client_security, &settings.from_secret);
+        let can_serve = client.can_serve() || derived.client.is_some();
         Ok(Self {
-            client: client.can_serve().then(|| open("client", client)).transpose()?,
-            peer: open("peer", &settings.peer_security)?,
+            client: can_serve.then(|| open("client", client, &derived.client)).transpose()?,
+            peer: open("peer", &settings.peer_security, &derived.peer)?,
         })
+    }
+
+    /// Keeps the metric of the certificates' expiry current, and with it the certificates.
+    pub(crate) async fn report_expiry(self, metrics: Arc<Metrics>) {
+        let mut has_any = true;
+        while std::mem::take(&mut has_any) {
+            let client = self.client.iter().map(|keyring| ("client", keyring));
+            for (connections, keyring) in client.chain([("peer", &self.peer)]) {
+                for (certificate, end) in keyring.ends().await {
+                    has_any |= end.is_some();
+                    metrics.certificates.set(connections, certificate, end);
+                }
+            }
+            tokio::time::sleep(EXPIRY_INTERVAL).await;
+        }
     }
 }

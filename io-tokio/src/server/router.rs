@@ -31,7 +31,7 @@ pub trait HttpResponder: Send + Sync + 'static {
 
 impl HttpResponder for Pages {
     async fn answer(&self, request: Request<Incoming>) -> Response<Full<Bytes>> {
-        Pages::answer(self, request).await
+        self.answer_incoming(request).await
     }
 }
 

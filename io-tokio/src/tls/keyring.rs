@@ -15,10 +15,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use tokio_rustls::rustls::pki_types::CertificateDer;
 use tracing::{error, info, warn};
 
+use super::expiry::{InUse, Shown};
 use super::material::{self, Contents, Material};
-use super::{Security, Source};
+use super::reason::{explain, of_secret};
+use super::{Derived, Security, Source};
 use crate::clock::since_epoch;
 use crate::mutex::Mutex;
 
@@ -36,6 +39,8 @@ const REST_MIN: Duration = Duration::from_secs(2);
 pub struct Keyring {
     what: &'static str,
     security: Security,
+    derived: Option<Derived>,
+    shown: Mutex<Shown>,
     current: ArcSwap<Material>,
     /// When the last check began; locked during a check.
     checked_at: tokio::sync::Mutex<Instant>,
@@ -97,14 +102,22 @@ impl Keyring {
     /// # Errors
     /// Names the file that cannot be used, and how to correct it.
     pub fn open(what: &'static str, security: Security) -> Result<Self, String> {
-        let mut security = security;
+        Self::open_with(what, security, None)
+    }
+
+    /// Like [`open`](Self::open), with a certificate from a secret if `derived` describes one.
+    pub(crate) fn open_with(
+        what: &'static str,
+        mut security: Security,
+        derived: Option<Derived>,
+    ) -> Result<Self, String> {
         if let Some(self_made) = &security.self_made {
             security.pair = Some(self_made.pair()?);
         }
-        let sources = material::sources(&security);
+        let sources = material::sources(&security, derived.as_ref());
         let (stamps, are_at_rest) = read_stamps(&sources);
         let contents = material::read(&sources)?;
-        let material = Material::build(&security, &contents)?;
+        let material = Material::build(&security, derived.as_ref(), &contents)?;
         for remark in &material.remarks {
             warn!("{remark}");
         }
@@ -115,6 +128,8 @@ impl Keyring {
             known_at: ArcSwap::from_pointee(Instant::now()),
             seen: Mutex::new(FileStates { stamps, are_at_rest, contents, last_error: None }),
             security,
+            derived,
+            shown: Mutex::default(),
             is_kept: false,
         })
     }
@@ -139,7 +154,11 @@ impl Keyring {
                 *checked_at = Instant::now();
                 let keyring = Arc::clone(self);
                 // If the check fails, the settings in use stay in use.
-                let _ = tokio::task::spawn_blocking(move || keyring.reload()).await;
+                let _ = tokio::task::spawn_blocking(move || {
+                    keyring.reload();
+                    keyring.renew();
+                })
+                .await;
                 self.known_at.store(Arc::new(Instant::now()));
             }
             Ok(_) => {}
@@ -152,8 +171,38 @@ impl Keyring {
         self.current.load_full()
     }
 
+    /// Describes a failed handshake in one sentence.
+    pub(crate) fn explain(&self, error: &std::io::Error) -> String {
+        let material = self.current.load();
+        let secret = self.derived.as_ref().zip(material.issued.as_ref());
+        let reason = secret.and_then(|(it, issued)| of_secret(error, it, &issued.fingerprints));
+        reason.unwrap_or_else(|| explain(error))
+    }
+
+    /// Notes the certificate of a client's connection.
+    pub(crate) fn note_shown(&self, leaf: &CertificateDer<'_>) -> Option<InUse> {
+        self.shown.lock().note(leaf)
+    }
+
+    /// When the first certificate of each kind expires, in seconds since 1970.
+    pub(crate) async fn ends(self: &Arc<Self>) -> [(&'static str, Option<i64>); 3] {
+        let [own, authority] = self.fresh().await.ends;
+        [("own", own), ("authority", authority), ("client", self.shown.lock().earliest())]
+    }
+
+    /// Renews a certificate from the last usable secret, even if its file is gone.
+    fn renew(&self) {
+        let seen = self.seen.lock();
+        if self.current.load().issued.as_ref().is_some_and(|it| since_epoch() >= it.renewal) {
+            match Material::build(&self.security, self.derived.as_ref(), &seen.contents) {
+                Ok(material) => self.current.store(Arc::new(material)),
+                Err(error) => error!(connections = self.what, error, "cannot renew a certificate"),
+            }
+        }
+    }
+
     fn reload(&self) {
-        let sources = material::sources(&self.security);
+        let sources = material::sources(&self.security, self.derived.as_ref());
         let (stamps, are_at_rest) = read_stamps(&sources);
         let mut seen = self.seen.lock();
         if seen.are_at_rest && seen.stamps == stamps {
@@ -161,14 +210,16 @@ impl Keyring {
         }
         let loaded = material::read(&sources).and_then(|contents| {
             let has_changed = contents != seen.contents;
-            let built = has_changed.then(|| Material::build(&self.security, &contents));
+            let built = has_changed
+                .then(|| Material::build(&self.security, self.derived.as_ref(), &contents));
             Ok((contents, built.transpose()?))
         });
         (seen.stamps, seen.are_at_rest) = (stamps, are_at_rest);
         match loaded {
             Ok((contents, Some(material))) => {
                 (seen.contents, seen.last_error) = (contents, None);
-                info!(connections = self.what, "TLS files have changed and are in use");
+                let secret = material.issued.as_ref().map(|it| &it.fingerprints);
+                info!(connections = self.what, secret, "TLS files have changed and are in use");
                 for remark in &material.remarks {
                     warn!("{remark}");
                 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio_rustls::rustls::client::ResolvesClientCert;
 use tokio_rustls::rustls::crypto::CryptoProvider;
@@ -18,7 +19,8 @@ use x509_parser::prelude::{CertificateRevocationList, FromDer as _, X509Certific
 
 use super::names::without_zeros;
 use super::verifier::{Trusted, Verifier};
-use super::{Pair, Security, Source};
+use super::{Derived, Pair, SecretFile, Security, Source, expiry};
+use crate::clock::since_epoch;
 
 /// Largest file that is accepted.
 const FILE_BYTES_MAX: u64 = 64 << 20;
@@ -29,10 +31,14 @@ const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 pub(super) type Contents = Vec<Vec<u8>>;
 
 /// All files that the settings name.
-pub(super) fn sources(security: &Security) -> Vec<&Source> {
+pub(super) fn sources<'a>(security: &'a Security, derived: Option<&'a Derived>) -> Vec<&'a Source> {
     let pairs = security.pair.iter().chain(&security.client_pair);
     let files = pairs.flat_map(|pair| [&pair.cert, &pair.key]);
-    files.chain(&security.trusted_ca).chain(&security.crl).collect()
+    files
+        .chain(&security.trusted_ca)
+        .chain(&security.crl)
+        .chain(derived.map(|it| &it.secret))
+        .collect()
 }
 
 /// Reads all files.
@@ -60,12 +66,47 @@ pub struct Material {
     pub client: Arc<ClientConfig>,
     /// Warnings for the operator.
     pub(super) remarks: Vec<String>,
+    /// When the first of its own certificates expires, and the first of the trusted ones.
+    pub(super) ends: [Option<i64>; 2],
+    /// Set if its certificate comes from a secret.
+    pub(super) issued: Option<Issued>,
+}
+
+/// A certificate from a secret.
+#[derive(Debug)]
+pub(super) struct Issued {
+    pair: Arc<CertifiedKey>,
+    authorities: Vec<CertificateDer<'static>>,
+    /// The fingerprints of the secret file.
+    pub(super) fingerprints: String,
+    /// The time since 1970 at which it is renewed.
+    pub(super) renewal: Duration,
+}
+
+impl Issued {
+    fn new(derived: &Derived, file: &[u8], provider: &CryptoProvider) -> Result<Self, String> {
+        let secret = SecretFile::parse(file);
+        let secret = secret.map_err(|why| format!("cannot use {}: {why}", derived.secret))?;
+        let authorities = secret.authorities(derived.scope())?;
+        let (cert, key) = authorities[0].issue(&derived.holder, derived.lifetime)?;
+        let pair = CertifiedKey::from_der(vec![cert.into()], key.into(), provider);
+        Ok(Self {
+            pair: Arc::new(pair.map_err(|error| error.to_string())?),
+            authorities: authorities.iter().map(|authority| authority.der()).collect(),
+            fingerprints: secret.to_string(),
+            renewal: since_epoch() + derived.lifetime / 2,
+        })
+    }
 }
 
 impl Material {
     /// Builds the settings; the error names the file at fault, and how to correct it.
-    pub(super) fn build(security: &Security, contents: &Contents) -> Result<Self, String> {
-        let all = sources(security);
+    pub(super) fn build(
+        security: &Security,
+        derived: Option<&Derived>,
+        contents: &Contents,
+    ) -> Result<Self, String> {
+        let all = sources(security, derived);
         let held = |source: &Source| {
             let found = all.iter().position(|one| *one == source);
             found.and_then(|at| contents.get(at)).map_or(&[][..], Vec::as_slice)
@@ -73,10 +114,17 @@ impl Material {
         let provider = security.protocol.provider();
         let load = |pair: &Pair| load_pair(pair, held(&pair.cert), held(&pair.key), &provider);
         let own = security.pair.as_ref().map(load).transpose()?;
+        let issued = derived.map(|it| Issued::new(it, held(&it.secret), &provider)).transpose()?;
+        let own = own.or_else(|| Some(issued.as_ref()?.pair.clone()));
         let shown = security.client_pair.as_ref().map(load).transpose()?.or_else(|| own.clone());
         let pairs = [(&security.pair, &own), (&security.client_pair, &shown)];
         let mut remarks = pairs.into_iter().filter_map(remark_on_time).collect();
-        let verifier = Arc::new(build_verifier(security, &held, &provider, &mut remarks)?);
+        let verifier = build_verifier(security, issued.as_ref(), &held, &provider, &mut remarks);
+        let verifier = Arc::new(verifier?);
+        let ends = [
+            own.iter().chain(&shown).filter_map(|it| expiry::earliest(&it.cert)).min(),
+            verifier.trusted.as_ref().and_then(|it| expiry::earliest(&it.certs)),
+        ];
         let wrong = |error: Error| format!("the TLS settings contradict each other: {error}");
         let versions = security.protocol.versions();
         let server = |own: Arc<CertifiedKey>| {
@@ -106,7 +154,7 @@ impl Material {
             None => builder.with_no_client_auth(),
         };
         client.resumption = tokio_rustls::rustls::client::Resumption::disabled();
-        Ok(Self { server, client: Arc::new(client), remarks })
+        Ok(Self { server, client: Arc::new(client), remarks, ends, issued })
     }
 }
 
@@ -196,6 +244,7 @@ fn private_key(source: &Source, bytes: &[u8]) -> Result<PrivateKeyDer<'static>, 
 
 fn build_verifier<'a>(
     security: &Security,
+    issued: Option<&Issued>,
     held: &impl Fn(&Source) -> &'a [u8],
     provider: &CryptoProvider,
     remarks: &mut Vec<String>,
@@ -205,7 +254,7 @@ fn build_verifier<'a>(
         None => Vec::new(),
     };
     let mut trusted = Trusted::empty();
-    for cert in certs {
+    for cert in certs.into_iter().chain(issued.iter().flat_map(|it| it.authorities.clone())) {
         trusted.add(cert).map_err(|error| {
             let source = security.trusted_ca.as_ref().map(Source::to_string).unwrap_or_default();
             format!("a certificate in {source} cannot be read: {error}; remove it from the file")
@@ -218,7 +267,8 @@ fn build_verifier<'a>(
     Ok(Verifier {
         is_blind: security.is_blind || security.self_made.is_some(),
         hints: trusted.subjects(),
-        trusted: security.trusted_ca.is_some().then_some(trusted),
+        checks_host: issued.is_none(),
+        trusted: (!trusted.certs.is_empty()).then_some(trusted),
         revoked,
         allowed: security.allowed.clone(),
         algorithms: provider.signature_verification_algorithms,

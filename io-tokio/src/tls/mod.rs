@@ -6,6 +6,8 @@
 //!   handshake ── Keyring::fresh ─────────────'     chain ──> Verifier: trusted? revoked? allowed?
 //! ```
 //!
+//! With a secret file (`secret`), a process issues its own certificate instead (`authority`).
+//!
 //! Invariants
 //! - A handshake uses what the files held at most [`LOOK_INTERVAL`] before, or a second if they are
 //!   being read: certificates, keys, authorities and revocation lists alike. Open connections stay
@@ -21,23 +23,29 @@
 //! See etcd v3.7.1 `client/pkg/transport/listener.go`, `listener_tls.go`,
 //! `client/pkg/tlsutil/`, and Go's `crypto/x509` where etcd relies on it
 
+mod authority;
+mod expiry;
 mod issuer;
 mod keyring;
 mod material;
 mod names;
 mod protocol;
 mod reason;
+mod secret;
 mod self_signed;
 mod verifier;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+pub(crate) use authority::{Derived, Holder};
+pub(crate) use expiry::InUse;
 pub use keyring::{Keyring, LOOK_INTERVAL};
 pub use material::Material;
 pub use names::{check_address, common_name, common_name_in};
 pub use protocol::{Protocol, Version};
 pub use reason::explain;
+pub use secret::{IssuedFiles, SecretFile};
 pub use self_signed::SelfMade;
 
 /// A file, and the flag that named it.

@@ -9,6 +9,8 @@ use tokio_rustls::rustls::{
 };
 use x509_parser::prelude::ASN1Time;
 
+use super::{Derived, Holder};
+
 /// Describes a failed handshake in one sentence.
 pub fn explain(error: &io::Error) -> String {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
@@ -36,6 +38,29 @@ pub fn explain(error: &io::Error) -> String {
         }
         None => error.to_string(),
     }
+}
+
+/// Describes the failures that have another remedy if this side has a secret.
+pub(super) fn of_secret(
+    error: &io::Error,
+    derived: &Derived,
+    fingerprints: &str,
+) -> Option<String> {
+    let what = match error.get_ref()?.downcast_ref::<Error>()? {
+        Error::InvalidCertificate(CertificateError::UnknownIssuer)
+        | Error::AlertReceived(AlertDescription::UnknownCA) => "has another secret, or none",
+        Error::NoCertificatesPresented => "has no certificate",
+        _ => return None,
+    };
+    let remedy = match derived.holder {
+        Holder::ClientPort(_) => "give the client the files of `quorate secret issue`",
+        Holder::Member => "give all members the same file, and name their peer ports",
+        Holder::Tool | Holder::User(_) => "use the members' file, and name a client port",
+    };
+    Some(format!(
+        "the other side {what}; {} has the secret {fingerprints}; {remedy}",
+        derived.secret
+    ))
 }
 
 fn of_certificate(refusal: &CertificateError) -> String {
@@ -199,7 +224,7 @@ fn of_alert(alert: AlertDescription) -> String {
         AlertDescription::UnknownCA => (
             "unknown certificate authority",
             "the other side does not trust our certificate; add our authority to its trusted CA \
-             file",
+             file, or give both sides the same secret file",
         ),
         AlertDescription::CertificateExpired => (
             "expired certificate",

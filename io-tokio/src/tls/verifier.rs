@@ -90,7 +90,7 @@ impl ExtendedKeyUsageValidator for Purpose {
 /// Trusted certificates.
 #[derive(Debug)]
 pub(super) struct Trusted {
-    certs: Vec<CertificateDer<'static>>,
+    pub(super) certs: Vec<CertificateDer<'static>>,
     /// The same as anchors, in the same order.
     roots: RootCertStore,
 }
@@ -139,6 +139,8 @@ impl Trusted {
 pub(super) struct Verifier {
     /// Whether every certificate is accepted.
     pub(super) is_blind: bool,
+    /// Whether a server's certificate must name its host. With a secret, the issuer proves enough.
+    pub(super) checks_host: bool,
     /// `None` for the system's.
     pub(super) trusted: Option<Trusted>,
     pub(super) hints: Vec<DistinguishedName>,
@@ -351,7 +353,7 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         self.verify_chain(leaf, issuers, now, Purpose::Server)?;
-        if !self.is_blind {
+        if !self.is_blind && self.checks_host {
             check_server_name(leaf, name)?;
         }
         Ok(ServerCertVerified::assertion())

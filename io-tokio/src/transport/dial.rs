@@ -168,6 +168,12 @@ impl Dialer {
         Self { server_name: Some(server_name), ..self }
     }
 
+    /// Like [`expecting`](Self::expecting), unless another host is expected already.
+    pub(crate) fn expecting_by_default(mut self, server_name: &str) -> Self {
+        self.server_name.get_or_insert_with(|| server_name.to_owned());
+        self
+    }
+
     /// Opens a connection for gRPC calls to the server at this URL.
     pub async fn channel(&self, url: &str) -> Result<Channel, DialError> {
         let DialTimeouts { keepalive_time, keepalive_timeout, asks_when_idle, .. } = self.timeout;
@@ -309,7 +315,7 @@ impl Dialer {
             DialError::Handshake(format!("no TLS handshake within {handshake:?}; {why}"))
         };
         let shaken = timeout(handshake, shaking).await.map_err(late)?;
-        Ok(Box::new(shaken.map_err(|error| DialError::Handshake(explain(&error)))?))
+        Ok(Box::new(shaken.map_err(|error| DialError::Handshake(self.keyring.explain(&error)))?))
     }
 
     /// The host that the server's certificate must name.

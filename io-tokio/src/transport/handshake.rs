@@ -34,7 +34,7 @@ use super::listen::is_half_a_preface;
 use super::pending_connections::PendingConnection;
 use super::{CertifiedName, IsSecure};
 use crate::mutex::Mutex;
-use crate::tls::{Keyring, check_address, common_name, explain};
+use crate::tls::{InUse, Keyring, check_address, common_name, explain};
 
 /// Timeout for a handshake.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
@@ -102,6 +102,7 @@ pub(super) struct RemoteEnd {
     pub(super) address: Option<SocketAddr>,
     is_secure: bool,
     name: Option<CertifiedName>,
+    _certificate: Option<InUse>,
 }
 
 impl RemoteEnd {
@@ -234,13 +235,13 @@ impl Handshake<'_> {
         }
         let shaken =
             tokio::time::timeout(HANDSHAKE_MAX, self.shake_hands(io, &head, keyring)).await;
-        let (stream, name) = shaken.map_err(|_| HandshakeError::Refused {
+        let (stream, other_side) = shaken.map_err(|_| HandshakeError::Refused {
             server_name: String::new(),
             why: format!("tls: handshake took longer than {HANDSHAKE_MAX:?}"),
         })??;
         let (mut io, mut head): (BoxedIo, _) = (Box::new(stream), BytesMut::new());
         self.listen(&mut io, &mut head).await?;
-        Ok(KnownConnection { io, head, other_side: RemoteEnd { is_secure: true, name, ..plain } })
+        Ok(KnownConnection { io, head, other_side })
     }
 
     /// Waits for the first bytes; for HTTP/2, for the whole preface.
@@ -273,7 +274,7 @@ impl Handshake<'_> {
         io: BoxedIo,
         head: &[u8],
         keyring: &Arc<Keyring>,
-    ) -> Result<(TlsStream<BoxedIo>, Option<CertifiedName>), HandshakeError> {
+    ) -> Result<(TlsStream<BoxedIo>, RemoteEnd), HandshakeError> {
         let mut acceptor = Acceptor::default();
         if !head.is_empty() {
             acceptor.read_tls(&mut &*head)?;
@@ -300,17 +301,20 @@ impl Handshake<'_> {
         let accepted = accepted.ok_or(HandshakeError::Left(NO_ROOM))?;
         let stream = accepted.map_err(|error| match has_left(&error) {
             true => HandshakeError::Left("the client closed it during the TLS handshake"),
-            false => refused(explain(&error)),
+            false => refused(keyring.explain(&error)),
         })?;
         let leaf = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
         let leaf = leaf.map(|leaf| leaf.clone().into_owned());
         // As in etcd, the name counts only if client certificates are required.
         let named = leaf.as_ref().filter(|_| keyring.security().asks_clients);
         let name = named.and_then(common_name).map(|name| CertifiedName(name.into()));
+        // Other members report their own certificates.
+        let of_client = leaf.as_ref().filter(|_| !self.policy.is_for_peers());
+        let _certificate = of_client.and_then(|leaf| keyring.note_shown(leaf));
         if let Some(leaf) = leaf.filter(|_| keyring.security().checks_addresses) {
             self.check_host(leaf).await.map_err(refused)?;
         }
-        Ok((stream, name))
+        Ok((stream, RemoteEnd { address: self.from, is_secure: true, name, _certificate }))
     }
 
     async fn check_host(&self, leaf: CertificateDer<'static>) -> Result<(), String> {

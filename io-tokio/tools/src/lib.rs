@@ -16,6 +16,7 @@
 //! | `quorate dev` | `dev`: a throw-away cluster for tests | |
 //! | `quorate ctl` | [`ctl`]: the client | `etcdctl` |
 //! | `quorate utl` | [`utl`]: work on the files of a stopped member | `etcdutl` |
+//! | `quorate secret` | `secret`: the secret file, and certificates from it | |
 //! | `quorate backup` | `backup`: reads the continuous backup | |
 //! | `quorate register`, `discover`, `render` | `registry`: the service registry | |
 //! | `quorate bench` | `bench`: the load generator | etcd's `benchmark` |
@@ -43,6 +44,7 @@ pub mod proxy;
 pub mod registry;
 #[doc(hidden)]
 pub mod renamed;
+mod secret;
 #[doc(hidden)]
 pub mod tcp_gateway;
 pub mod utl;
@@ -72,6 +74,9 @@ pub fn main() -> Option<ExitCode> {
     }
     if text.first().is_some_and(|word| word == "backup") {
         return Some(backup::main(&words));
+    }
+    if text.first().is_some_and(|word| word == "secret") {
+        return Some(secret::main(&words));
     }
     if let Some(code) = registry::main(&words) {
         return Some(code);

@@ -10,6 +10,7 @@
 /** @typedef {{id: string, name: string, clientURLs: string[], vitals?: MemberStatus,
  *   etcd?: {role: string, version: string}, trouble?: string}} Member */
 /** @typedef {{cluster: string, member: string, members: Member[], seconds: number,
+ *   plan: ?{voters: number, votersWanted: number, next: string},
  *   alarms: {member: string, alarm: string}[]}} ClusterStatus */
 /** @typedef {{writes: number, reads: number, events: number, sync?: number}} Rates */
 
@@ -76,7 +77,10 @@ function drawAlarms(status) {
 }
 
 /** @param {ClusterStatus} status */
-function drawOverview({ members }) {
+function drawOverview({ members, plan }) {
+  $("plan").hidden = !plan;
+  const wanted = plan?.votersWanted ? ` of ${plan.votersWanted}` : "";
+  $("plan").textContent = plan && `Voters: ${plan.voters}${wanted}. The cluster ${plan.next}.`;
   drawTiles(members);
   $("charts").replaceChildren(chart("writes"), chart("reads"), chart("events"));
   const committed = Math.max(0, ...members.map((member) => member.vitals?.committed ?? 0));

@@ -14,6 +14,7 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use quorate_core::Machine as _;
+use quorate_core::autopilot::Join;
 use quorate_core::ids::{ClusterId, MemberId};
 use quorate_core::start::{Greeting, HistoryCheck, HistoryId, HistoryInput};
 use quorate_proto::peer::peer_server::{Peer, PeerServer};
@@ -23,7 +24,7 @@ use tonic::body::Body;
 use tonic::{Request, Response, Status, Streaming};
 use tower_service::Service as _;
 
-use super::{PeerContext, Peers, etcd};
+use super::{PeerContext, Peers, etcd, profiles};
 use crate::clock::Clock;
 use crate::metrics::Traffic;
 use crate::mutex::Mutex;
@@ -121,17 +122,18 @@ impl PeerContext {
 }
 
 /// Serves the peer ports of a member that has not decided who it is: takes greetings, and refuses
-/// everything. Returns when `connections` are drained.
+/// everything but the questions for `join`. Returns when `connections` are drained.
 pub(crate) async fn take_greetings(
     ports: Vec<Bound>,
     greetings: mpsc::Sender<Greeting>,
+    join: Option<Arc<Mutex<Join>>>,
     connections: &Connections,
     threads: &IoThreads,
 ) {
     let starting = Starting(greetings);
     let server = PeerServer::new(starting.clone());
     let grpc = service_fn(move |call: http::Request<Incoming>| server.clone().call(call));
-    let port = Arc::new(StartingPort { grpc, starting });
+    let port = Arc::new(StartingPort { grpc, starting, join });
     let accept = |bound| connections.accept_for(bound, port.clone(), threads);
     join_all(ports.into_iter().map(accept)).await;
 }
@@ -144,6 +146,7 @@ struct Starting(mpsc::Sender<Greeting>);
 struct StartingPort<G> {
     grpc: G,
     starting: Starting,
+    join: Option<Arc<Mutex<Join>>>,
 }
 
 impl<G: Grpc> Router for StartingPort<G> {
@@ -159,6 +162,9 @@ impl<G: Grpc> Router for StartingPort<G> {
     }
 
     async fn answer(&self, request: http::Request<Incoming>) -> http::Response<Body> {
+        if let Some(join) = self.join.as_ref().filter(|_| request.uri().path() == profiles::PATH) {
+            return profiles::respond(request, |it| join.lock().answer(it)).await.map(Body::new);
+        }
         if let Some(greeting) = etcd::parse_greeting(request.headers()) {
             let _ = self.starting.0.try_send(greeting);
         }

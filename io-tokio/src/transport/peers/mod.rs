@@ -31,6 +31,7 @@ pub(crate) mod member_page;
 mod outbound;
 mod peer_log;
 mod prober;
+pub(crate) mod profiles;
 mod routes;
 mod snapshot;
 mod snapshot_receiver;
@@ -181,6 +182,7 @@ impl PeerContext {
 pub struct Peers {
     context: Arc<PeerContext>,
     routes: Arc<Routes>,
+    autopilot: OnceLock<Arc<profiles::SharedAutopilot>>,
 }
 
 impl Peers {
@@ -210,7 +212,7 @@ impl Peers {
             log: StreamLog::default(),
         };
         let routes = Arc::new_cyclic(|routes| Routes::new(Arc::new(context(routes)), runtime));
-        Self { context: Arc::clone(&routes.context), routes }
+        Self { context: Arc::clone(&routes.context), routes, autopilot: OnceLock::new() }
     }
 
     /// Sets the receiver of messages and reports, and the source of snapshots; returns the service

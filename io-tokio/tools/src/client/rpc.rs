@@ -59,6 +59,8 @@ rpcs! { IfLost:
     auth.role_list(AuthRoleListRequest): AuthRoleListResponse;
     auth.user_get(AuthUserGetRequest): AuthUserGetResponse;
     auth.user_list(AuthUserListRequest): AuthUserListResponse;
+    autopilot.resize(QuorateClusterResize): QuorateClusterStatus;
+    autopilot.status(QuorateClusterRequest): QuorateClusterStatus;
     cluster.member_list(MemberListRequest): MemberListResponse;
     election.resign(ResignRequest): ResignResponse;
     kv.range(RangeRequest): RangeResponse;

@@ -60,6 +60,7 @@ fn program(root: &Command) -> Command {
         .subcommand(dev::declared().name("dev"))
         .subcommand(tool(ctl::declared("ctl"), "ctl", "Command-line client, like etcdctl"))
         .subcommand(tool(utl::declared("utl"), "utl", "Tool for data files, like etcdutl"))
+        .subcommand(crate::secret::declared().name("secret"))
         .subcommand(backup::declared().name("backup"))
         .subcommands(registry::declared())
         .subcommand(tool(bench::declared("bench"), "bench", "Load generator"))

@@ -56,6 +56,9 @@ pub(crate) struct ConnectionArgs {
     /// file of CA certificates that verify the servers
     #[arg(long, global = true, default_value = "")]
     pub(crate) cacert: String,
+    /// the cluster's secret file, instead of --cacert, --cert and --key; acts as the user root
+    #[arg(long, global = true, default_value = "")]
+    pub(crate) secret_file: String,
     /// auth token, instead of --user and --password
     #[arg(long, global = true, default_value = "")]
     pub(crate) auth_jwt_token: String,
@@ -95,6 +98,14 @@ impl ConnectionArgs {
 
     /// Builds a connector from the flags.
     pub(crate) fn connector(&self) -> Result<Connector, Failure> {
+        if !self.secret_file.is_empty() {
+            if [&self.cacert, &self.cert, &self.key].iter().any(|file| !file.is_empty()) {
+                let text = "--secret-file replaces --cacert, --cert and --key; give only one kind";
+                return Err(Failure::usage(text));
+            }
+            return Connector::with_secret(&self.secret_file, self.timeouts())
+                .map_err(Failure::usage);
+        }
         let given = self.clone();
         self.connector_secured(&Secure {
             cert: given.cert,
@@ -109,9 +120,11 @@ impl ConnectionArgs {
 
     /// Builds a connector with other TLS settings and the same time limits.
     pub(crate) fn connector_secured(&self, secure: &Secure) -> Result<Connector, Failure> {
-        let timeout =
-            DialTimeouts::of_client(self.dial_timeout, self.keepalive_time, self.keepalive_timeout);
-        Connector::new(secure, timeout).map_err(Failure::usage)
+        Connector::new(secure, self.timeouts()).map_err(Failure::usage)
+    }
+
+    const fn timeouts(&self) -> DialTimeouts {
+        DialTimeouts::of_client(self.dial_timeout, self.keepalive_time, self.keepalive_timeout)
     }
 
     /// Size limits of requests and answers.

@@ -6,7 +6,7 @@
 use clap::{Parser, Subcommand};
 
 use super::{auth, check, election, endpoint, get, lease, lock, member, migrate, mirror};
-use super::{delete, past, put, role, top, txn, user, watch};
+use super::{cluster, delete, past, put, role, top, txn, user, watch};
 use crate::client::Globals;
 use crate::command_line::flags::{Operands, Usage as _};
 use crate::command_line::help::Group;
@@ -35,6 +35,7 @@ pub(super) const GROUPS: &[Group] = &[
         "Cluster maintenance commands",
         &[
             "alarm",
+            "cluster",
             "defrag",
             "downgrade",
             "endpoint",
@@ -128,6 +129,11 @@ pub(super) enum Command {
     Member {
         #[command(subcommand)]
         command: Option<member::Arguments>,
+    },
+    /// Shows and resizes a cluster that runs with --join
+    Cluster {
+        #[command(subcommand)]
+        command: Option<cluster::Arguments>,
     },
     /// Saves a snapshot of a member
     // In etcdctl no other command begins with this letter.

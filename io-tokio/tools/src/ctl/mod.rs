@@ -33,6 +33,7 @@
 mod auth;
 mod check;
 mod cli;
+mod cluster;
 mod delete;
 mod election;
 mod endpoint;
@@ -88,8 +89,9 @@ pub fn called(program: &str, words: &[OsString]) -> Option<Vec<OsString>> {
 /// etcdctl does not have.
 pub(crate) fn declared(name: &'static str) -> clap::Command {
     let hide = |command: clap::Command| command.hide(name == ETCDCTL);
-    let own = ["diff", "history", "maintenance", "migrate", "services", "top", "undo"].into_iter();
-    let root = own.fold(Arguments::command().name(name), |root, it| root.mut_subcommand(it, hide));
+    let own = ["cluster", "diff", "history", "maintenance", "migrate", "services", "top", "undo"];
+    let root =
+        own.iter().fold(Arguments::command().name(name), |root, it| root.mut_subcommand(it, hide));
     command_line::flags::as_go(root)
 }
 
@@ -177,6 +179,7 @@ async fn work(command: Command, session: &Session, ends_in_separator: bool) -> R
         Command::Maintenance { command: Some(args) } => {
             maintenance::maintenance(args, session).await
         }
+        Command::Cluster { command: Some(args) } => cluster::run(args, session).await,
         Command::Top(args) => top::top(args, session).await,
         Command::Migrate(args) => migrate::migrate(args, session).await,
         // `run` has answered these commands, and groups without a subcommand.

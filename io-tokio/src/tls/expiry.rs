@@ -1,0 +1,53 @@
+//! When the certificates in use expire, in seconds since 1970.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio_rustls::rustls::pki_types::CertificateDer;
+use x509_parser::prelude::{FromDer as _, X509Certificate};
+
+use super::authority::SELF_RENEWING;
+
+/// Time for which the certificate of a closed connection counts, since its client may come again.
+const REMEMBERED: Duration = Duration::from_secs(3_600);
+/// Number of the earliest times that are kept.
+const TIMES_MAX: usize = 64;
+
+/// The earliest end of these certificates. One that has a renewal among them does not count.
+pub(super) fn earliest<'a>(certs: impl IntoIterator<Item = &'a CertificateDer<'a>>) -> Option<i64> {
+    let mut ends = BTreeMap::new();
+    for (_, cert) in certs.into_iter().filter_map(|der| X509Certificate::from_der(der).ok()) {
+        let end = ends.entry(cert.subject().as_raw().to_vec()).or_insert(i64::MIN);
+        *end = cert.validity().not_after.timestamp().max(*end);
+    }
+    ends.into_values().min()
+}
+
+/// A certificate counts as long as its connection holds this.
+pub(crate) type InUse = Arc<()>;
+
+/// The ends of the certificates that clients have shown, each with its last handshake.
+#[derive(Debug, Default)]
+pub(super) struct Shown(BTreeMap<i64, (InUse, Instant)>);
+
+impl Shown {
+    pub(super) fn note(&mut self, leaf: &CertificateDer<'_>) -> Option<InUse> {
+        let (_, cert) = X509Certificate::from_der(leaf).ok()?;
+        if cert.subject().iter_organizational_unit().any(|it| it.as_str() == Ok(SELF_RENEWING)) {
+            return None;
+        }
+        let end = cert.validity().not_after.timestamp();
+        let in_use = self.0.remove(&end).map(|(in_use, _)| in_use).unwrap_or_default();
+        self.0.insert(end, (Arc::clone(&in_use), Instant::now()));
+        if self.0.len() > TIMES_MAX {
+            self.0.pop_last();
+        }
+        Some(in_use)
+    }
+
+    pub(super) fn earliest(&mut self) -> Option<i64> {
+        self.0.retain(|_, (in_use, at)| Arc::strong_count(in_use) > 1 || at.elapsed() < REMEMBERED);
+        self.0.keys().next().copied()
+    }
+}

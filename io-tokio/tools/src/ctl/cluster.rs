@@ -1,0 +1,134 @@
+//! `quorate ctl cluster`: the status and the size of a cluster that runs with `--join`.
+
+use std::time::Duration;
+
+use clap::Subcommand;
+use quorate_core::autopilot::VOTERS_MAX;
+use quorate_proto::etcdserverpb::{
+    QuorateClusterMember, QuorateClusterRequest, QuorateClusterResize, QuorateClusterStatus,
+};
+use serde_json::json;
+use tonic::Code;
+
+use crate::client::{CallError, Calls as _, Client, Session};
+use crate::command_line::flags::duration;
+use crate::command_line::format::{Format, Table};
+use crate::command_line::{Failure, print};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The commands.
+#[derive(Debug, Subcommand)]
+pub(super) enum Arguments {
+    /// Shows the members, what the cluster does next, and what it waits for
+    Status,
+    /// Sets the number of voters, and waits until there are no more than that
+    Resize {
+        #[arg(value_name = "<voters>")]
+        voters: Vec<String>,
+        /// time limit of waiting for the removal of voters
+        #[arg(long, default_value = "2m", value_parser = duration)]
+        wait: Duration,
+    },
+}
+
+pub(super) async fn run(args: Arguments, session: &Session) -> Result<(), Failure> {
+    let format = session.format()?;
+    if ![Format::Simple, Format::Table, Format::Json].contains(&format) {
+        return Err(format.unsupported());
+    }
+    let status = match args {
+        Arguments::Status => status(&session.client().await?, session).await?,
+        Arguments::Resize { voters, wait } => resize(&voters, wait, session).await?,
+    };
+    print(if format == Format::Json { as_json(&status) } else { as_text(&status) }.as_bytes())
+}
+
+async fn status(client: &Client, session: &Session) -> Result<QuorateClusterStatus, Failure> {
+    client.send(session.within(), &QuorateClusterRequest::default()).await.map_err(explain)
+}
+
+async fn resize(
+    words: &[String],
+    wait: Duration,
+    session: &Session,
+) -> Result<QuorateClusterStatus, Failure> {
+    let voters = words.join(" ").parse().ok().filter(|it| (1..=VOTERS_MAX as u32).contains(it));
+    let usage = || Failure::usage(format!("resize needs the number of voters, 1 to {VOTERS_MAX}"));
+    let (voters, mut request) = (voters.ok_or_else(usage)?, QuorateClusterResize::default());
+    request.voters = voters;
+    if voters % 2 == 0 {
+        eprintln!("Warning: {voters} voters survive no more failures than {}.", voters - 1);
+    }
+    let client = session.client().await?;
+    let mut last = client.send(session.within(), &request).await.map_err(explain)?;
+    let (deadline, mut shown) = (tokio::time::Instant::now() + wait, String::new());
+    while last.voters > voters {
+        if last.voters_wanted != voters {
+            return Err(Failure::new(format!("somebody has set {} voters", last.voters_wanted)));
+        }
+        if tokio::time::Instant::now() >= deadline {
+            return Err(Failure::new(format!(
+                "the size is set, but {} voters are left, so stop no machine yet: the cluster {}",
+                last.voters, last.next
+            )));
+        }
+        if shown != last.next {
+            shown.clone_from(&last.next);
+            eprintln!("{} voters: the cluster {}", last.voters, shown.escape_debug());
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+        // The member that answers may be removed, and return as a spare with an early view.
+        last = status(&client, session).await.ok().filter(|it| it.is_active).unwrap_or(last);
+    }
+    Ok(last)
+}
+
+fn explain(error: CallError) -> Failure {
+    match error {
+        CallError::Refused(it) if it.code() == Code::Unimplemented => {
+            Failure::new("this server runs etcd or an older release; use `member list`")
+        }
+        CallError::Refused(it) if it.code() == Code::FailedPrecondition => {
+            Failure::new(format!("the size is not changed: {}", it.message()))
+        }
+        other => other.into(),
+    }
+}
+
+fn as_text(status: &QuorateClusterStatus) -> String {
+    let row = |it: &QuorateClusterMember| {
+        let role = if it.is_automatic { it.role.clone() } else { format!("{}, by hand", it.role) };
+        let (id, urls) = (format!("{:x}", it.id), it.peer_urls.join(","));
+        vec![it.name.clone(), id, urls, role, it.condition.clone()]
+    };
+    let header = vec!["name", "ID", "peer URL", "role", "condition"];
+    let table = Table { header, rows: status.members.iter().map(row).collect() }.draw();
+    let wanted = match status.voters_wanted {
+        0 => String::new(),
+        wanted => format!(" of {wanted}"),
+    };
+    format!("{table}Voters: {}{wanted}. The cluster {}.\n", status.voters, status.next)
+}
+
+fn as_json(status: &QuorateClusterStatus) -> String {
+    let member = |it: &QuorateClusterMember| {
+        json!({
+            "id": format!("{:x}", it.id),
+            "name": it.name,
+            "peerURLs": it.peer_urls,
+            "role": it.role,
+            "isAutomatic": it.is_automatic,
+            "condition": it.condition,
+        })
+    };
+    let all = json!({
+        "voters": status.voters,
+        "votersWanted": status.voters_wanted,
+        "isActive": status.is_active,
+        "isSettled": status.is_settled,
+        "next": status.next,
+        "members": status.members.iter().map(member).collect::<Vec<_>>(),
+    });
+    format!("{all}\n")
+}

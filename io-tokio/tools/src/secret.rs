@@ -1,0 +1,169 @@
+//! `quorate secret`: makes and changes a cluster's secret file, and issues clients' certificates.
+
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::{MetadataExt as _, fchown};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::{Duration, SystemTime};
+
+use clap::{CommandFactory as _, Parser, Subcommand};
+use quorate_io_tokio::disk::sync_folder;
+use quorate_io_tokio::tls::SecretFile;
+use tempfile::NamedTempFile;
+
+use crate::command_line::{Failure, flags, print};
+
+/// Most bytes that are read of a secret file.
+const FILE_BYTES_MAX: u64 = 64 << 10;
+
+/// The command line.
+#[derive(Debug, Parser)]
+#[command(
+    name = "quorate secret",
+    bin_name = "quorate secret",
+    about = "Makes and changes a cluster's secret file, and issues certificates for clients.",
+    after_help = "Whoever has the file can act as a member and as any user.\n\nExamples:\n  \
+                  quorate secret new quorate.secret\n  \
+                  quorate secret issue quorate.secret --user app --out app-tls"
+)]
+struct Arguments {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Makes a secret file, for --secret-file of all members
+    New { file: PathBuf },
+    /// Writes a client's files: ca.crt, tls.crt and tls.key
+    Issue {
+        file: PathBuf,
+        /// user that the client is, once authentication is on
+        #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        user: String,
+        /// folder for the files, which replace earlier ones
+        #[arg(long, value_name = "FOLDER")]
+        out: PathBuf,
+        /// time until the certificate expires
+        #[arg(long, default_value = "8760h", value_parser = flags::duration)]
+        lifetime: Duration,
+    },
+    /// Prints fingerprints, by which two files can be compared
+    Show { file: PathBuf },
+    /// Changes the secret, step 1 of 3: adds a new secret that is only trusted
+    Add { file: PathBuf },
+    /// Step 2 of 3: signs with the new secret
+    Switch { file: PathBuf },
+    /// Step 3 of 3: removes the old secret
+    Retire { file: PathBuf },
+}
+
+/// The declaration, for completions and manual pages.
+pub(crate) fn declared() -> clap::Command {
+    Arguments::command()
+}
+
+/// Runs the tool. The first word is its name.
+pub(crate) fn main(words: &[OsString]) -> ExitCode {
+    let command = match Arguments::try_parse_from(words) {
+        Ok(arguments) => arguments.command,
+        Err(error) => return flags::print_usage(&error),
+    };
+    let printed = run(command).map_err(Failure::new).and_then(|text| print(text.as_bytes()));
+    printed.map_or_else(|failure| failure.end(), |()| ExitCode::SUCCESS)
+}
+
+/// Returns the text for the user.
+fn run(command: Command) -> Result<String, String> {
+    let change = |file: &Path, step: fn(&mut SecretFile) -> Result<(), String>, next: &str| {
+        let mut secret = read(file)?;
+        step(&mut secret).map_err(|why| about(file, why))?;
+        write(file, &secret.text(), true)?;
+        Ok(format!("{}\nCopy it to every member. {next}\n", about(file, secret)))
+    };
+    match command {
+        Command::New { file } => {
+            let secret = SecretFile::generate()?;
+            write(&file, &secret.text(), false)?;
+            Ok(format!("{}\nCopy it to every member, for --secret-file.\n", about(&file, secret)))
+        }
+        Command::Issue { file, user, out, lifetime } => issue(&read(&file)?, &user, &out, lifetime),
+        Command::Show { file } => Ok(about(&file, read(&file)?) + "\n"),
+        Command::Add { file } => {
+            let next = "Then issue all clients' files again, and run `quorate secret switch`.";
+            change(&file, SecretFile::add_next, next)
+        }
+        Command::Switch { file } => {
+            change(&file, SecretFile::switch, "Then run `quorate secret retire`.")
+        }
+        Command::Retire { file } => {
+            change(&file, SecretFile::retire, "The old secret then opens no new connection.")
+        }
+    }
+}
+
+fn issue(
+    secret: &SecretFile,
+    user: &str,
+    out: &Path,
+    lifetime: Duration,
+) -> Result<String, String> {
+    if lifetime < Duration::from_secs(1) {
+        return Err("--lifetime is below a second; set a time such as 720h".to_owned());
+    }
+    let files = secret.issue(user, lifetime)?;
+    fs::create_dir_all(out).map_err(|error| about(out, error))?;
+    let end = humantime::format_rfc3339_seconds(SystemTime::now() + lifetime);
+    let mut text =
+        format!("The certificate of the user {user} is valid until {end}. Use it with\n");
+    for (flag, name, content) in [
+        ("cacert", "ca.crt", files.ca),
+        ("cert", "tls.crt", files.cert),
+        ("key", "tls.key", files.key),
+    ] {
+        write(&out.join(name), &content, true)?;
+        text += &format!("  --{flag} {}\n", out.join(name).display());
+    }
+    Ok(text)
+}
+
+fn read(path: &Path) -> Result<SecretFile, String> {
+    let mut bytes = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
+    read.map_err(|error| about(path, error))?;
+    SecretFile::parse(&bytes).map_err(|why| about(path, why))
+}
+
+/// Writes a file whole or not at all. A new one is for its owner only. One that is replaced keeps
+/// its owner and mode, since a running program must still read it.
+fn write(path: &Path, text: &str, may_replace: bool) -> Result<(), String> {
+    let work = || {
+        let path = path.canonicalize().or_else(|_| std::path::absolute(path))?;
+        let (folder, old) = (path.parent().unwrap_or(&path), fs::metadata(&path).ok());
+        if old.as_ref().is_some_and(|old| !may_replace || !old.is_file()) {
+            return Err(io::Error::other("it exists already, and is left as it is"));
+        }
+        let mut draft = NamedTempFile::new_in(folder)?;
+        if let Some(old) = &old {
+            fchown(&draft, Some(old.uid()), Some(old.gid()))?;
+            draft.as_file().set_permissions(old.permissions())?;
+        }
+        draft.write_all(text.as_bytes())?;
+        draft.as_file().sync_all()?;
+        if may_replace {
+            draft.persist(&path)?
+        } else {
+            draft.persist_noclobber(&path)?
+        };
+        // A folder that may be written but not read cannot be synced.
+        let _ = sync_folder(folder);
+        Ok(())
+    };
+    work().map_err(|error| about(path, error))
+}
+
+fn about(path: &Path, what: impl std::fmt::Display) -> String {
+    format!("{}: {what}", path.display())
+}
