@@ -35,6 +35,8 @@ pub mod failure;
 #[doc(hidden)]
 pub mod history;
 #[doc(hidden)]
+pub mod join;
+#[doc(hidden)]
 pub mod model;
 #[doc(hidden)]
 pub mod mutation;

@@ -34,7 +34,7 @@ fn page_lists_the_current_bugs() {
 
 #[test]
 fn bugs_have_plain_names_and_known_oracles() {
-    let oracles = "admin agreement auth bounds compaction durability etcd halt history lease \
+    let oracles = "admin agreement auth bounds compaction durability etcd halt history join lease \
                    linear liveness locks membership panic progress raft restore retention version \
                    watch";
     for Bug { name, oracle, .. } in BUGS {

@@ -1,5 +1,5 @@
-//! The command line: `quorate-sim run`, `replay`, `shrink`, `show`, `orders`, `coverage`, `planted`
-//! and `mutants`.
+//! The command line: `quorate-sim run`, `replay`, `shrink`, `show`, `join`, `orders`, `coverage`,
+//! `planted` and `mutants`.
 //!
 //! A failure prints the command that reproduces it, and sets the exit code: 0 no failure, 1 a wrong
 //! answer, 2 invalid arguments, 3 something did not happen in time, 4 a panic, 5 two runs of one
@@ -15,6 +15,7 @@ mod failures;
 #[cfg(planted)]
 mod hits;
 mod invocation;
+mod join;
 mod mutants;
 #[cfg(madsim)]
 mod on_madsim;
@@ -78,6 +79,8 @@ enum Command {
     Check,
     /// Draw one run or recording as an HTML timeline.
     Show(show::ShowArgs),
+    /// Run seeds of clusters with --join, whose machines come, go, move and lose disks.
+    Join(join::JoinArgs),
     /// Try every order of a few members' inputs, within bounds.
     Orders(orders::OrdersArgs),
     /// Check the simulator: list inputs and fields that it never sends.
@@ -114,6 +117,7 @@ pub(crate) fn main<S: Scenario>() -> ExitCode {
         Command::Shrink(args) => shrink::shrink::<S>(&args),
         Command::Check => checker::serve::<S>(),
         Command::Show(args) => watch(args.chosen.name(), || show::show::<S>(&args), say_failure),
+        Command::Join(args) => Ok(join::run(&args)),
         Command::Orders(args) => Ok(orders::search_all(&args)),
         Command::Coverage(args) => watch("coverage".into(), || coverage::list(&args), say_failure),
         Command::Planted(args) => planted::find_all(&args),

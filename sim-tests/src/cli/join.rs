@@ -1,0 +1,50 @@
+//! `quorate-sim join`: runs seeds of clusters that manage their own members.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
+use clap::Args;
+use quorate_sim_tests::failure::Found;
+use quorate_sim_tests::join;
+
+use super::parallel::{lock, run_until};
+use super::{invocation, say};
+
+/// Seeds between two lines of progress.
+const PROGRESS_SEEDS: u64 = 500;
+
+#[derive(Debug, Args)]
+pub(super) struct JoinArgs {
+    /// Run only this seed, and print its faults and the log lines of all machines.
+    seed: Option<u64>,
+    /// Number of seeds to run.
+    #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u64).range(1..))]
+    seeds: u64,
+    /// Number of seeds to run in parallel.
+    #[arg(long, default_value_t = 1)]
+    jobs: u64,
+}
+
+/// Runs seeds until one fails, and prints what has happened in them.
+pub(super) fn run(args: &JoinArgs) -> Found {
+    let (counts, failures) = (Mutex::new(BTreeMap::<_, u64>::new()), Mutex::new(BTreeMap::new()));
+    run_until(args.jobs, args.seed.map_or(0..=args.seeds - 1, |seed| seed..=seed), |seed| {
+        let outcome = join::run(seed);
+        if args.seed.is_some() {
+            outcome.lines.iter().for_each(|line| say(line));
+        } else if (seed + 1).is_multiple_of(PROGRESS_SEEDS) {
+            say(&format!("{} seeds", seed + 1));
+        }
+        for (what, count) in outcome.counts {
+            *lock(&counts).entry(what).or_default() += count;
+        }
+        outcome.failure.map(|failure| lock(&failures).insert(seed, failure)).is_some()
+    });
+    lock(&counts).iter().for_each(|(what, count)| say(&format!("{count:>7}  {what}")));
+    let Some((seed, failure)) = lock(&failures).pop_first() else {
+        say("nothing failed");
+        return Found::Nothing;
+    };
+    say(&format!("seed {seed}: {}\n{} join {seed}", failure.text, invocation::program()));
+    failure.found
+}
