@@ -1,4 +1,5 @@
 # A cluster of three in Kubernetes: kubectl apply -f quorate.yaml
+# The Helm chart in ../helm has TLS, and can change its size.
 #
 # Members find each other by the names of the headless service, also before they are ready;
 # clients use the service `quorate`, which knows the ready ones only. There is no TLS here: add it

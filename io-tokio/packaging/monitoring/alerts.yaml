@@ -117,6 +117,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has not found the last leader's backup: members may have different folders or keys"
+      - alert: QuorateWrongSize
+        expr: max by (job) (quorate_voters != quorate_voters_wanted and quorate_voters_wanted > 0)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has {{ $value }} voters, which is not the wanted number"
+      - alert: QuorateCertificateExpires
+        expr: quorate_certificate_expiry_seconds < 14 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "a certificate at {{ $labels.instance }} ({{ $labels.connections }}, {{ $labels.certificate }}) expires in {{ $value | humanizeDuration }}"
       - alert: QuorateClockOff
         expr: quorate_peer_clock_drift_seconds > 1
         for: 2m

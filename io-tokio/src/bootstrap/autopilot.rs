@@ -1,4 +1,4 @@
-//! Drives the core's [`Join`] before a member with `--join` opens, and its [`Autopilot`] afterwards.
+//! Drives the core's [`Join`] before a member with `--join` opens, and its [`Autopilot`] later.
 
 use std::sync::Arc;
 

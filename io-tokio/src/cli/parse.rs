@@ -115,7 +115,7 @@ impl Named {
 
     /// Whether it is a duration that etcd lacks, which need not be as awkward to write as etcd's.
     pub(super) fn is_own_duration(self) -> bool {
-        self.is_duration() && self.name().starts_with("backup-")
+        ["backup-retention", "certificate-lifetime", "replace-after"].contains(&self.name())
     }
 
     pub(super) fn is_number(self) -> bool {

@@ -6,6 +6,7 @@
 
 mod backup;
 mod key_tree;
+mod plan;
 mod services;
 
 use std::net::SocketAddr;

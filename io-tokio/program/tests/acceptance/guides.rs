@@ -46,6 +46,18 @@ pages! {
         service()
     }
     cluster "docs/cluster.md" {
+        find_client("etcdctl");
+        // All addresses of the test lead to this one machine, and have free ports.
+        let settings = "join: 10.0.0.1:2380,10.0.0.2:2380,10.0.0.3:2380\n\
+            initial-advertise-peer-urls: https://10.0.0.1:2380\n\
+            advertise-client-urls: https://10.0.0.1:2379\nreplace-after: 3s";
+        installed()
+            .stand_in("scp")
+            .stand_in("chown")
+            .replacing("join: 10.0.0.1,10.0.0.2,10.0.0.3", settings)
+            .replacing("yaml on a, b, c and d", "yaml on a, and likewise on b, c and d")
+    }
+    manual_cluster "docs/manual-cluster.md" {
         installed()
             .placeholder("MEMBER-ID", "quorate ctl member list | grep 10.0.0.4 | cut -d, -f1")
             .placeholder("FOLLOWER-ID", FOLLOWER_ID)
@@ -107,7 +119,7 @@ pages! {
             .program("etcd", etcd)
             .program("etcdutl", etcdutl)
             .given(&settings.replace("/var/lib/quorate/member-data", "/var/lib/etcd"))
-            .given(&page::block("docs/cluster.md", "# /etc/quorate/quorate.yaml on d"))
+            .given(&page::block("docs/manual-cluster.md", "# /etc/quorate/quorate.yaml on d"))
             .given(new_cluster)
             .given_before("## Replace the members one by one", new_cluster)
             .given_before("## Adopt the data directories", &(new_cluster.to_owned() + &overrides))
@@ -119,6 +131,7 @@ pages! {
         Setup::default().given(include_str!("guides/given/member.md"))
     }
     render "docs/render.md" { Setup::default().given(include_str!("guides/given/member.md")) }
+    secret "docs/secret.md" { Setup::default() }
     tls_cluster "docs/tls-cluster.md" {
         find_client("etcdctl");
         find_client("openssl");
@@ -135,9 +148,9 @@ pages! {
     }
 }
 
-/// The settings of the three machines in `docs/cluster.md`.
+/// The settings of the three machines in `docs/manual-cluster.md`.
 fn settings() -> String {
-    page::block("docs/cluster.md", "# /etc/quorate/quorate.yaml on a")
+    page::block("docs/manual-cluster.md", "# /etc/quorate/quorate.yaml on a")
 }
 
 /// Machines with the service of the Debian package, which is not started.
@@ -145,14 +158,19 @@ fn installed() -> Setup {
     Setup::default().given(include_str!("guides/given/installed.md")).stand_in("systemctl")
 }
 
-/// The running cluster of `docs/cluster.md`.
+/// The running cluster of `docs/manual-cluster.md`.
 fn three_members() -> Setup {
     installed().given(&settings()).given(include_str!("guides/given/members.md"))
 }
 
 /// One member that runs as a service, with the package's settings.
 fn service() -> Setup {
-    let settings = page::read("io-tokio/packaging/systemd/quorate.yaml");
+    // Only ports that are written out are replaced by free ones.
+    let settings = page::read("io-tokio/packaging/systemd/quorate.yaml")
+        + "listen-client-urls: http://127.0.0.1:2379\n\
+           advertise-client-urls: http://127.0.0.1:2379\n\
+           listen-peer-urls: http://127.0.0.1:2380\n\
+           initial-advertise-peer-urls: http://127.0.0.1:2380\n";
     installed()
         .given(&format!("```\n# /etc/quorate/quorate.yaml\n{settings}```\n"))
         .given(include_str!("guides/given/service.md"))

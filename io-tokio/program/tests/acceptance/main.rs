@@ -39,6 +39,7 @@ mod harness;
 mod http;
 mod hung_disk;
 mod interrupted_tools;
+mod join;
 mod kill;
 mod leases;
 mod library;

@@ -14,6 +14,7 @@
 mod hosts;
 mod plan;
 mod steps;
+mod with_join;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
@@ -39,12 +40,21 @@ fn run(plan: &Plan, etcd: &Path) {
 fn random_actions_and_mistakes_lose_nothing() {
     require_quorate();
     let etcd = reference_etcd::find();
+    run_rounds(|seed| run(&Plan::draw(seed, steps::older_release().is_some()), &etcd));
+}
+
+#[test]
+fn clusters_with_join_outlive_random_mistakes() {
+    require_quorate();
+    run_rounds(with_join::run);
+}
+
+fn run_rounds(round: impl Fn(u64)) {
     let first = number_from("QUORATE_MISTAKES_SEED", 1);
     let seeds = first..first + number_from("QUORATE_MISTAKES_ROUNDS", 2);
     let fails = |seed: &u64| {
         eprintln!("round {seed}:");
-        let plan = Plan::draw(*seed, steps::older_release().is_some());
-        catch_unwind(AssertUnwindSafe(|| run(&plan, &etcd))).is_err()
+        catch_unwind(AssertUnwindSafe(|| round(*seed))).is_err()
     };
     let failed: Vec<u64> = seeds.filter(fails).collect();
     assert!(failed.is_empty(), "the rounds with these seeds failed: {failed:?}");

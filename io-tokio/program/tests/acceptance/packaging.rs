@@ -71,7 +71,8 @@ fn expressions(dashboard: &Value) -> Vec<&str> {
 
 #[test]
 fn metrics_of_alerts_and_dashboard_exist() {
-    let cluster = Cluster::start_steady(2, &[]);
+    // It reports certificates only if it has one.
+    let cluster = Cluster::start_steady(2, &["--peer-auto-tls"]);
     let exported = || -> BTreeSet<String> {
         let page = get(cluster.members[0].client, "/metrics").1;
         let names = page.lines().filter_map(|line| line.strip_prefix("# TYPE "));
@@ -136,6 +137,17 @@ fn alerts_fire_in_time() {
         json!({"series": "quorate_peer_clock_drift_seconds{job=\"late\"}", "values": "1.5x20"}),
         json!({"series": "quorate_peer_clock_drift_seconds{job=\"exact\"}", "values": "0.5x20"}),
     ];
+    for (name, job, value) in [
+        ("certificate_expiry_seconds", "ending", 86_400),
+        ("certificate_expiry_seconds", "renewed", 45 * 86_400),
+        ("voters", "small", 3),
+        ("voters_wanted", "small", 5),
+        ("voters", "manual", 3),
+        ("voters_wanted", "manual", 0),
+    ] {
+        let name = format!("quorate_{name}{{job={job:?}}}");
+        series.push(json!({"series": name, "values": format!("{value}x20")}));
+    }
     for alarm in ["CORRUPT", "NOSPACE"] {
         let name = format!("etcd_debugging_server_alarms{{job={alarm:?}, alarm_type={alarm:?}}}");
         series.push(json!({"series": name, "values": "1x20"}));
@@ -146,6 +158,8 @@ fn alerts_fire_in_time() {
     };
     let mut expected = vec![
         firing("QuorateDiskNearlyFull", "full", "warning"),
+        firing("QuorateCertificateExpires", "ending", "warning"),
+        firing("QuorateWrongSize", "small", "warning"),
         firing("QuorateClockOff", "late", "warning"),
         firing("QuorateCorrupt", "CORRUPT", "critical"),
     ];
@@ -161,7 +175,7 @@ fn alerts_fire_in_time() {
             expected.push(firing("QuorateMajorityInDanger", &job, "critical"));
         }
     }
-    let names = "QuorateDiskNearlyFull|QuorateClockOff|QuorateCorrupt|QuorateMajorityInDanger";
+    let names = "Quorate(DiskNearlyFull|ClockOff|Corrupt|MajorityInDanger|Certificate.*|WrongSize)";
     let tests = json!({
         "rule_files": [packaging().join("monitoring/alerts.yaml")],
         "tests": [{"interval": "1m", "input_series": series, "promql_expr_test": [{
@@ -182,9 +196,8 @@ fn member_starts_with_the_packaged_configuration() {
     let dir = TempDir::with_prefix("packaging").unwrap();
     let (client, peer) = (free_addr(), free_addr());
     let config = read("systemd/quorate.yaml")
-        .replace("127.0.0.1:2379", &client.to_string())
-        .replace("127.0.0.1:2380", &peer.to_string())
-        .replace("/var/lib/quorate", &dir.path().display().to_string());
+        .replace("/var/lib/quorate", &dir.path().display().to_string())
+        + &format!("listen-client-urls: http://{client}\nlisten-peer-urls: http://{peer}\n");
     let path = dir.path().join("quorate.yaml");
     fs::write(&path, config).unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));

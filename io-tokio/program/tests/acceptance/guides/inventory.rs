@@ -18,6 +18,7 @@ const FOR_DEVELOPERS: [&str; 4] =
 
 /// Blocks that are not run: page, beginning of the block, reason.
 const NOT_RUN: &[(&str, &str, &str)] = &[
+    ("README.md", "quorate secret new", "needs three machines; the test of cluster.md has them"),
     ("README.md", "$ cargo sim run", "builds for minutes; .ci/readme-sim runs it"),
     ("README.md", "$ cargo sim --planted", "builds for minutes; .ci/readme-sim runs it"),
     ("docs/discovery.md", "quorate discover", "needs three clusters; registry:: runs two"),
@@ -30,6 +31,7 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     ("docs/kubernetes.md", "kubeadm init", "kubeadm needs a node"),
     ("docs/kubernetes.md", "export ETCDCTL_", "needs a node; migration:: adopts such members"),
     ("docs/kubernetes.md", "# kubeadm-external.yaml", "kubeadm needs a node"),
+    ("docs/kubernetes.md", "quorate secret new", "needs Kubernetes; join::chart:: runs the pods"),
     ("docs/resolvers.md", "# /etc/unbound/", "registry::resolvers:: runs it"),
     ("docs/resolvers.md", "# /etc/dnsmasq.d/", "registry::resolvers:: runs it"),
     ("docs/resolvers.md", "# /etc/bind/named.conf.options", "registry::resolvers:: runs it"),
@@ -138,7 +140,7 @@ fn flags_of_the_comparison_exist() {
 }
 
 /// Help whose flags the text mentions without a command.
-const HELP: [&str; 21] = [
+const HELP: [&str; 23] = [
     "--help",
     "backup restore --help",
     "backup undo --help",
@@ -146,6 +148,7 @@ const HELP: [&str; 21] = [
     "bench options",
     "bench range --help",
     "ctl check perf --help",
+    "ctl cluster resize --help",
     "ctl diff --help",
     "ctl make-mirror --help",
     "ctl member add --help",
@@ -158,11 +161,12 @@ const HELP: [&str; 21] = [
     "grpc-proxy start --help",
     "register --help",
     "render --help",
+    "secret issue --help",
     "utl recover --help",
     "utl snapshot restore --help",
 ];
 /// Flags of etcd and Kubernetes that Quorate does not have, as the pages say.
-const FOREIGN: &str = "--experimental- --resolver-prefix --resolver-ttl --patches \
+const FOREIGN: &str = "--experimental- --resolver-prefix --resolver-ttl --patches --no-hooks \
     --etcd-servers --etcd-cafile --etcd-certfile --etcd-keyfile";
 
 /// What `quorate` prints with these arguments.

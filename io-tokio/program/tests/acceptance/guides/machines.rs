@@ -46,7 +46,7 @@ impl Machine {
 
     /// A text for the first machine, with this one's name and address. The list of members stays.
     pub(super) fn adapt(self, text: &str) -> String {
-        let line = |line: &str| match line.contains("initial-cluster") {
+        let line = |line: &str| match line.contains("initial-cluster") || line.contains("join:") {
             true => line.to_owned(),
             false => line
                 .replace("name: a", &format!("name: {}", self.name))

@@ -34,10 +34,11 @@ const BEGIN: &str = "=== command ";
 /// Printed after each command, with its exit code.
 const END: &str = "=== exit code ";
 /// Commands that a reader repeats while the cluster is not ready for them.
-const REPEATED: [&str; 7] = [
+const REPEATED: [&str; 8] = [
     "curl -s http://127.0.0.1:8000/",
     "dig ",
     "quorate backup verify",
+    "quorate ctl cluster ",
     "quorate ctl endpoint health",
     "quorate ctl member ",
     "quorate ctl migrate",
@@ -67,14 +68,18 @@ impl Setup {
     }
 
     /// Blocks to run before the section with this heading.
-    pub(super) fn given_before(mut self, heading: &'static str, blocks: &str) -> Self {
-        self.replacements.push((heading, format!("{blocks}\n{heading}")));
-        self
+    pub(super) fn given_before(self, heading: &'static str, blocks: &str) -> Self {
+        self.replacing(heading, &format!("{blocks}\n{heading}"))
     }
 
     /// A placeholder that the reader fills in, and the command that prints its value.
-    pub(super) fn placeholder(mut self, name: &'static str, command: &str) -> Self {
-        self.replacements.push((name, format!("$({command})")));
+    pub(super) fn placeholder(self, name: &'static str, command: &str) -> Self {
+        self.replacing(name, &format!("$({command})"))
+    }
+
+    /// A text of the page that must be another in the test.
+    pub(super) fn replacing(mut self, text: &'static str, by: &str) -> Self {
+        self.replacements.push((text, by.to_owned()));
         self
     }
 

@@ -48,7 +48,11 @@ impl Options {
 
     /// `https` if the members have certificates.
     pub(super) fn scheme(&self) -> &'static str {
-        let is_given = |flag: &String| flag.starts_with("--cert-file") || flag == "--auto-tls";
+        let is_given = |flag: &String| {
+            flag.starts_with("--cert-file")
+                || flag.starts_with("--secret-file")
+                || flag == "--auto-tls"
+        };
         if self.flags.iter().any(is_given) { "https" } else { "http" }
     }
 }

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use prost::Message;
 use quorate_proto::etcdserverpb::{
@@ -105,6 +105,14 @@ impl Recorder {
     pub(crate) fn snapshot(&self) -> Vec<Operation> {
         self.operations.lock().expect("no client panics holding it").clone()
     }
+}
+
+/// The longest time between two acknowledged puts of one client. Tests only print it.
+pub(crate) fn longest_pause(operations: &[Operation]) -> Duration {
+    let mut last = BTreeMap::new();
+    let acks = operations.iter().filter(|one| matches!(one.call, Call::Put(_, Some(_))));
+    let pauses = acks.filter_map(|one| Some(one.returned - last.insert(one.client, one.returned)?));
+    Duration::from_nanos(pauses.max().unwrap_or(0))
 }
 
 /// Events of each revision, from a watch of every key.

@@ -29,7 +29,7 @@ pub(crate) struct Member {
     pub(crate) has_variables: bool,
     /// The folder in `QUORATE_TEST_POINTS`.
     pub(super) points: PathBuf,
-    pub(super) flags: Vec<String>,
+    pub(crate) flags: Vec<String>,
     scheme: &'static str,
     /// The host in its advertised URLs.
     host: String,
@@ -89,6 +89,13 @@ impl Member {
     pub(crate) fn advertise_as(&mut self, host: &str) {
         host.clone_into(&mut self.host);
         self.replace_flag("advertise-client-urls", &self.url());
+        self.replace_flag("initial-advertise-peer-urls", &self.peer_url());
+    }
+
+    /// Gives it another address for other members, from its next start on.
+    pub(crate) fn move_peer_port(&mut self, to: SocketAddr) {
+        self.peer = to;
+        self.replace_flag("listen-peer-urls", &self.peer_url());
         self.replace_flag("initial-advertise-peer-urls", &self.peer_url());
     }
 

@@ -26,6 +26,7 @@ pub(crate) mod http2;
 pub(crate) mod lines;
 pub(crate) mod load;
 pub(crate) mod locks;
+pub(crate) mod machines;
 mod member;
 pub(crate) mod net;
 pub(crate) mod offline;

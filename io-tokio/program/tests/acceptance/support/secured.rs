@@ -79,9 +79,7 @@ impl Pki {
 
     /// A member's client port, called with the client's certificate.
     pub(crate) fn port(&self, addr: SocketAddr) -> TlsPort {
-        let mut config = client_config(&self.authority.cert(), &self.client);
-        config.alpn_protocols = vec![b"h2".to_vec()];
-        TlsPort { addr, connector: Arc::new(config).into() }
+        TlsPort::new(addr, &self.authority.cert(), &self.client)
     }
 
     /// A connection that trusts the authority, and shows the client's certificate.
@@ -103,6 +101,14 @@ impl Pki {
 pub(crate) struct TlsPort {
     addr: SocketAddr,
     connector: TlsConnector,
+}
+
+impl TlsPort {
+    pub(crate) fn new(addr: SocketAddr, authority: &Path, client: &Issued) -> Self {
+        let mut config = client_config(authority, client);
+        config.alpn_protocols = vec![b"h2".to_vec()];
+        Self { addr, connector: Arc::new(config).into() }
+    }
 }
 
 impl ClientPort for TlsPort {

@@ -1,0 +1,179 @@
+//! TLS from a secret file.
+
+use std::fs;
+use std::net::TcpStream;
+use std::process::Command;
+use std::time::Duration;
+
+use crate::support::background::repeat_during;
+use crate::support::ctl::Ctl;
+use crate::support::following::Following;
+use crate::support::machines::{Machines, Secret};
+use crate::support::offline::{outcome, text};
+use crate::support::pki::replace;
+use crate::support::round::workspace;
+use crate::support::secured::{Pki, flag, health, secured, served_certificate};
+use crate::support::wire::get;
+use crate::support::{Cluster, find_at, find_client, free_addr, let_pass, wait_for};
+
+/// Each call is a new process, and so has a handshake of its own.
+#[test]
+fn short_certificates_and_a_change_of_the_secret_fail_no_call() {
+    let flags = ["--certificate-lifetime=20s", "--election-timeout=10000"];
+    let mut machines = Machines::new(3, 3, &flags);
+    let etcdctl = Ctl::newest(&machines.cluster);
+    let copies = [0, 1, 2].map(|at| machines.dir().join(format!("{at}.secret")));
+    for (at, copy) in copies.iter().enumerate() {
+        fs::copy(&machines.secret.file, copy).unwrap();
+        machines[at].replace_flag("secret-file", text(copy));
+    }
+    machines.start(&[0, 1, 2]);
+    let (secret, members) = (&machines.secret, &machines.cluster.members);
+    let old = Secret::new();
+    fs::copy(&secret.file, &old.file).unwrap();
+    old.issue(&["--user=root"]);
+    let distribute = |step: &str| {
+        let said = secret.run(&[step]).unwrap();
+        let fingerprints = said.lines().next().unwrap().rsplit(": ").next().unwrap();
+        for (member, copy) in members.iter().zip(&copies) {
+            replace(copy, &fs::read(&secret.file).unwrap());
+            wait_for(step, || member.log().matches(&format!("\"{fingerprints}\"")).count() == 2);
+            let_pass(Duration::from_millis(500));
+        }
+    };
+    let call_during = |work: &dyn Fn()| {
+        let etcdctl = etcdctl.with(secret.variables());
+        let mut each = members.iter().cycle();
+        let call = || etcdctl.at(each.next().unwrap().url()).output(&["get", "key"]);
+        for output in repeat_during(Duration::from_millis(100), call, work) {
+            // It also prints the attempts that it repeats.
+            let has_retried = String::from_utf8_lossy(&output.stderr).contains("retrying");
+            assert!(output.status.success() && !has_retried, "{output:?}");
+        }
+    };
+    let served = || served_certificate(members[0].client, &secret.authority, &secret.client);
+    let (load, first) = (machines.load(1), served());
+    call_during(&|| let_pass(Duration::from_secs(21)));
+    assert_ne!(served(), first);
+    call_during(&|| distribute("add"));
+    secret.issue(&["--user=root"]);
+    call_during(&|| ["switch", "retire"].into_iter().for_each(distribute));
+    machines.wait_for_voters(&[0, 1, 2]);
+    for member in members {
+        assert!(!member.log().contains("the other side has"), "{}", member.log());
+    }
+    machines.check(load, &[0, 1, 2]);
+    let stream = TcpStream::connect(members[0].client).unwrap();
+    assert_eq!(health(secured(stream, &secret.authority, &old.client)), "");
+}
+
+#[test]
+fn machine_with_another_secret_is_refused_with_the_cause_on_both_sides() {
+    let (mut machines, other) = (Machines::new(1, 2, &[]), Secret::new());
+    machines.start(&[0]);
+    machines[1].replace_flag("secret-file", text(&other.file));
+    machines[1].spawn();
+    for at in [0, 1] {
+        machines[at].wait_for_log("the other side has another secret");
+    }
+    assert_eq!(machines.status(0)["members"].as_array().unwrap().len(), 1);
+    assert!(other.run(&["new"]).unwrap_err().contains("exists already"));
+    replace(&other.file, &fs::read(&machines.secret.file).unwrap());
+    machines[1].wait_until_ready();
+}
+
+#[test]
+fn issued_certificate_is_its_user_and_no_member_and_its_expiry_is_a_metric() {
+    let (secret, metrics, curl) = (Secret::new(), free_addr(), find_client("curl"));
+    let listen = format!("--listen-metrics-urls=http://{metrics}");
+    let cluster = Cluster::start_steady(1, &[&secret.flag(), &listen]);
+    let member = &cluster.members[0];
+    for words in
+        ["user add root --no-password", "auth enable", "user add app --no-password", "put a 1"]
+    {
+        secret.ctl(member, words).expect(words);
+    }
+    secret.issue(&["--user=app", "--lifetime=1h"]);
+    let refusal = Ctl::find(&cluster).with(secret.variables()).fail(&["get", "a"]);
+    assert!(refusal.contains("permission denied"), "{refusal}");
+    let files = ["--cert", text(&secret.client.cert), "--key", text(&secret.client.key)];
+    let fetch = |url: String, flags: &[&str]| {
+        outcome(
+            Command::new(&curl).args(["-sf", "--noproxy", "*", &(url + "/version")]).args(flags),
+        )
+    };
+    fetch(member.url(), &[&files[..], &["--cacert", text(&secret.authority)]].concat()).unwrap();
+    assert!(fetch(member.url(), &["--insecure"]).is_err());
+    assert!(fetch(member.peer_url(), &[&files[..], &["--insecure"]].concat()).is_err());
+    for (kind, connections, hours) in
+        [("client", "client", 1), ("own", "client", 2160), ("own", "peer", 2160)]
+    {
+        let series =
+            format!("_expiry_seconds{{certificate={kind:?},connections={connections:?}}} ");
+        wait_for(&series, || {
+            let page = get(metrics, "/metrics").1;
+            let left = page.lines().find_map(|it| it.split_once(&series)?.1.parse::<u64>().ok());
+            left.is_some_and(|seconds| seconds.div_ceil(3_600) == hours)
+        });
+    }
+}
+
+#[test]
+fn machines_join_with_certificates_of_their_own() {
+    crate::support::require_quorate();
+    let pki = Pki::new();
+    let mut cluster = Cluster::prepare(2, &pki.options());
+    let list = format!("localhost:{}", cluster.members[0].peer.port());
+    cluster.members[0].advertise_as("localhost");
+    for member in &mut cluster.members {
+        member.replace_flag("join", &list);
+    }
+    cluster.start_all();
+    let members = pki.ctl(&cluster).at(cluster.members[0].url()).run(&["member", "list"]);
+    assert_eq!(members.matches(", started, ").count(), 2, "{members}");
+}
+
+#[test]
+#[ignore = "needs kube-apiserver: .ci/nightly installs it"]
+fn kubernetes_api_server_works_with_issued_files_while_a_voter_is_replaced() {
+    let program = workspace().join("target/kube-apiserver/bin/kube-apiserver");
+    let (program, curl) = (find_at(program, "no kube-apiserver"), find_client("curl"));
+    let mut machines = Machines::new(3, 4, &["--certificate-lifetime=20s", "--replace-after=5s"]);
+    machines.start(&[0, 1, 2]);
+    let (secret, address, users) = (&machines.secret, free_addr(), machines.dir().join("users"));
+    fs::write(&users, "token,admin,admin,system:masters\n").unwrap();
+    let mut server = Command::new(program);
+    server.args([
+        format!("--etcd-servers={}", machines.cluster.endpoints()),
+        flag("etcd-cafile", &secret.authority),
+        flag("etcd-certfile", &secret.client.cert),
+        flag("etcd-keyfile", &secret.client.key),
+        format!("--secure-port={}", address.port()),
+        flag("cert-dir", &machines.dir().join("certificates")),
+        flag("token-auth-file", &users),
+        flag("service-account-key-file", &secret.client.cert),
+        flag("service-account-signing-key-file", &secret.client.key),
+        format!("--service-account-issuer=https://{address}"),
+    ]);
+    server.args(["--bind-address=127.0.0.1", "--advertise-address=127.0.0.1"]);
+    server.args(["--endpoint-reconciler-type=none", "--service-cluster-ip-range=10.0.0.0/16"]);
+    let _server = Following::start(server);
+    let call = |path: &str, flags: &[&str]| {
+        let mut call = Command::new(&curl);
+        call.args(["-sfk", "--noproxy", "*", "--oauth2-bearer", "token"]).args(flags);
+        outcome(call.arg(format!("https://{address}/{path}")))
+    };
+    let create = |name: &str| {
+        let object = format!(r#"{{"metadata": {{"name": "{name}"}}}}"#);
+        call("api/v1/namespaces", &["--json", &object]).expect(name);
+    };
+    wait_for("the API server", || call("readyz", &[]).is_ok());
+    create("before");
+    machines[0].kill();
+    machines[3].spawn();
+    machines.wait_for_voters(&[1, 2, 3]);
+    create("after");
+    call("api/v1/namespaces/before", &[]).unwrap();
+    let keys = machines.ctl(3, "get --prefix --keys-only /registry/namespaces/");
+    assert!(keys.contains("/before") && keys.contains("/after"), "{keys}");
+}
