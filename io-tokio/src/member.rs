@@ -22,7 +22,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::autopilot::FormerCluster;
 use quorate_core::config::Peer;
 use quorate_core::error::StorageFault;
 use quorate_core::ids::{LogIndex, MemberId};
@@ -62,6 +61,7 @@ use crate::memory;
 use crate::metrics::Metrics;
 use crate::recording::{Recorder, record};
 use crate::test_points;
+use crate::transport::peers::profiles::SharedAutopilot;
 use crate::transport::peers::{self, Chunks, Peers, SharedCheck, Snapshots};
 use crate::transport::{Dialer, IoThreads};
 
@@ -157,7 +157,7 @@ pub(crate) fn open_at(
     peers.keep_etcd_members(dir.etcd_members(), &config.etcd_members);
     let others =
         Others::of(settings, &known, (own, dialer.clone()), Arc::clone(&peers), dir.first_log());
-    let check = others.check(opened.clone());
+    let (pilot, check) = (autopilot::create(settings, &opened, &peers), others.check(opened));
     introduce(&peers, known);
     let observer = Arc::new(DriverLog::of(&config, peers.names(), metrics, settings.timeout.apply));
     let losses = observer.losses();
@@ -178,9 +178,9 @@ pub(crate) fn open_at(
     let backup = backup.map(|it| it.start(core.clone(), Arc::clone(metrics), runtime.clone()));
     let snapshots = CoreSnapshots { core: core.clone(), check: Arc::clone(&check) };
     let inbound = peers.attach(Arc::new(core.clone()), Arc::new(snapshots));
-    let piloting = autopilot::start(settings, &opened, core.clone(), peers.clone(), dialer.clone());
-    let stopped = runtime.spawn(first_of(others.run(check, losses, core.clone()), piloting));
-    let rejoins = settings.has_join().then(|| core.clone());
+    let rejoins = settings.has_join().then(|| pilot.clone());
+    let pilot = autopilot::run(pilot, core.clone(), peers.clone(), dialer.clone(), metrics.clone());
+    let stopped = runtime.spawn(first_of(others.run(check, losses, core.clone()), pilot));
     let ended = Box::pin(until_end(running.fatal(), stopped, dir.member().to_owned(), rejoins));
     let backup = backup.transpose().map_err(|error| format!("cannot start a thread: {error}"))?;
     let within = if opening.is_embedded { Duration::MAX } else { STOP_MAX };
@@ -205,22 +205,23 @@ async fn first_of<T>(one: impl Future<Output = T>, other: impl Future<Output = T
 }
 
 /// Waits until a loop fails, or a check stops the member. Notes in its `folder` what the next start
-/// must know. `rejoins` is the core of a member with `--join`.
+/// must know. `rejoins` is the autopilot of a member with `--join`.
 async fn until_end(
     fatal: impl Future<Output = Fatal>,
     stopped: JoinHandle<Diverged>,
     folder: PathBuf,
-    rejoins: Option<CoreHandle>,
+    rejoins: Option<Arc<SharedAutopilot>>,
 ) -> Stopped {
     let note = OtherHistory::within(&folder);
     tokio::select! {
         biased;
         fatal = fatal => match fatal {
-            Fatal::Removed => {
-                let former = rejoins.map(|core| core.with_facts(FormerCluster::of));
-                let noted = former.map_or(Ok(()), |it| set_aside::note_removal(&folder, &it));
-                noted.map_or_else(|fault| Stopped::Storage(fault.what), |()| Stopped::Removed)
-            }
+            Fatal::Removed => match rejoins.map(|it| it.machine.lock().leave()) {
+                None => Stopped::Removed,
+                Some(Err(advice)) => Stopped::OtherHistory(advice),
+                Some(Ok(former)) => set_aside::note_removal(&folder, &former)
+                    .map_or_else(|fault| Stopped::Storage(fault.what), |()| Stopped::Removed),
+            },
             Fatal::Halted(fault) => Stopped::Storage(fault.to_string()),
             Fatal::Panicked(_) => Stopped::Failed(fatal.to_string()),
         },

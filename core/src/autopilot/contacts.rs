@@ -75,6 +75,12 @@ impl Contacts {
         self.contacts.get(url).map_or(&[], |contact| &contact.replies)
     }
 
+    /// Why no address of that URL has answered.
+    pub(super) fn failure_at(&self, url: &str) -> Option<&str> {
+        let all @ [Reply::Failed(why), ..] = self.replies(url) else { return None };
+        all.iter().all(|reply| reply.profile().is_none()).then_some(why)
+    }
+
     /// Whether each of these URLs has had an outcome.
     pub(super) fn has_tried(&self, urls: &[String]) -> bool {
         urls.iter().all(|url| !self.replies(url).is_empty())

@@ -10,9 +10,9 @@
 //! Members outside the list count, too, if they connect. So a machine listens before it founds.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::format;
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use quorate_proto::etcdserverpb as pb;
@@ -45,7 +45,7 @@ pub struct FormerCluster {
 
 impl FormerCluster {
     /// Takes it from the last facts of a removed member.
-    pub fn of(facts: &crate::member::Facts) -> Self {
+    pub(super) fn of(facts: &crate::member::Facts) -> Self {
         let urls = facts.members.iter().flat_map(|it| it.peer_ur_ls.clone()).collect();
         Self { cluster: facts.cluster.get(), urls }
     }
@@ -144,29 +144,28 @@ impl Join {
         if !self.contacts.has_tried(&self.settings.addresses) {
             return Err("it has no data, and asks the addresses of --join".into());
         }
-        let Some(cluster) = self.find_cluster()? else { return self.found(now) };
-        let members = self.contacts.profiles().filter(|it| it.is_open && it.cluster == cluster);
-        let newest = members.max_by_key(|it| (it.is_leader(), it.applied));
-        let newest = newest.expect("a member has named the cluster").clone();
-        self.join(&newest)
+        match self.find_cluster()?.cloned() {
+            Some(newest) => self.join(&newest),
+            None => self.found(now),
+        }
     }
 
-    /// The running cluster to join. Listed addresses count before others.
-    fn find_cluster(&self) -> Result<Option<u64>, String> {
-        let running = |it: &Profile| it.has_begun().then_some(ClusterId(it.cluster));
-        let mut clusters: BTreeSet<ClusterId> =
-            self.contacts.at(&self.settings.addresses).filter_map(running).collect();
-        if clusters.is_empty() {
-            clusters.extend(self.contacts.profiles().filter_map(running));
+    /// The member that knows most of the cluster to join. Listed addresses count before others.
+    fn find_cluster(&self) -> Result<Option<&Profile>, String> {
+        let listed = self.contacts.at(&self.settings.addresses);
+        let mut running: Vec<&Profile> = listed.filter(|it| it.has_begun()).collect();
+        if running.is_empty() {
+            running.extend(self.contacts.profiles().filter(|it| it.has_begun()));
         }
-        if clusters.len() > 1 {
-            let ids: Vec<String> = clusters.iter().map(ToString::to_string).collect();
+        let Some(one) = running.iter().max_by_key(|it| it.history) else { return Ok(None) };
+        if let Some(other) = running.iter().find(|it| !it.is_in(one.cluster, one.history)) {
             return Err(format!(
-                "it finds different clusters ({}). List the machines of only one in --join",
-                ids.join(", ")
+                "{} and {} belong to different clusters. List the machines of only one in --join",
+                one.name, other.name
             ));
         }
-        Ok(clusters.first().map(|cluster| cluster.get()))
+        let members = self.contacts.profiles().filter(|it| it.is_in(one.cluster, one.history));
+        Ok(members.max_by_key(|it| (it.is_leader(), it.applied)))
     }
 
     fn join(&mut self, newest: &Profile) -> Result<Decision, String> {

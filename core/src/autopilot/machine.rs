@@ -2,10 +2,12 @@
 //!
 //! | The member | It asks | In order to |
 //! |---|---|---|
-//! | leads | all members, and machines that have asked it | take the steps of `plan` |
+//! | leads | all members, the listed addresses, and who has asked it | take the steps of `plan` |
 //! | has no leader | the listed addresses, and all members | find members that have moved |
 //! | is not at its URL in the membership | the same | find its original, or be followed |
 //! | follows | nobody | |
+//!
+//! A listed machine that a leader asks founds no cluster, and one of another cluster is noticed.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -19,7 +21,7 @@ use quorate_proto::etcdserverpb::QuorateClusterStatus;
 use super::contacts::Contacts;
 use super::health::Health;
 use super::plan::{Action, Plan};
-use super::{Input, Output, Profile, Reply, Settings, VOTERS_MAX, status};
+use super::{FormerCluster, Input, Output, Profile, Reply, Settings, VOTERS_MAX, status};
 use crate::address_book::{GREETINGS_MAX, bounded};
 use crate::ids::{LogIndex, MemberId, RequestId};
 use crate::machine::Machine;
@@ -43,6 +45,8 @@ pub struct Autopilot {
     opened_at: Time,
     /// Whether this member tells others its URL: no other process was found with its ID.
     is_located: bool,
+    /// Whether a member on the same timeline has said that this one was removed.
+    is_removal_agreed: bool,
     contacts: Contacts,
     /// The URLs of machines that have asked this leader, and when each did last.
     callers: BTreeMap<String, Time>,
@@ -76,6 +80,7 @@ impl Autopilot {
             founders: initial_index.filter(|it| *it > LogIndex(0) && !history.is_restored()),
             opened_at: now,
             is_located: false,
+            is_removal_agreed: false,
             contacts: Contacts::default(),
             callers: BTreeMap::new(),
             health: BTreeMap::new(),
@@ -112,13 +117,13 @@ impl Autopilot {
     /// Answers the question of another machine.
     pub fn answer(&mut self, now: Time, asker: &Profile) -> Profile {
         let (role, from) = (self.facts.role, MemberId(asker.member));
-        let is_removed = self.facts.removed.contains(&from);
-        if asker.cluster == self.facts.cluster.get() && !is_removed {
-            if role.is_leader {
-                self.note_caller(now, asker);
-            } else if role.leader == Some(from) {
-                self.status = asker.status.clone().map(|status| (status, now));
-            }
+        let is_other = asker.is_open && !asker.is_peer(&self.facts);
+        let is_removed = self.facts.removed.contains(&from) && !is_other;
+        if role.is_leader && !is_removed && (is_other || asker.cluster == self.facts.cluster.get())
+        {
+            self.note_caller(now, asker);
+        } else if role.leader == Some(from) && !is_other {
+            self.status = asker.status.clone().map(|status| (status, now));
         }
         Profile { removed: if is_removed { asker.member } else { 0 }, ..self.profile(now) }
     }
@@ -129,7 +134,7 @@ impl Autopilot {
             Some((status, at)) if now.since(*at) < self.freshness() => return status.clone(),
             _ if !self.is_on() => "changes nothing without --join",
             _ if self.facts.role.leader.is_none() => {
-                "waits for a leader, which needs a majority of the voters"
+                return status::without_leader(&self.facts, &self.contacts);
             }
             _ => "has no status from the leader, which is new or runs without --join",
         };
@@ -156,8 +161,25 @@ impl Autopilot {
         Ok(())
     }
 
+    /// Decides whether a member that was removed sets its data aside, and joins again.
+    ///
+    /// # Errors
+    /// Says why it must stop instead. A recovery removes voters without their consent, and these
+    /// may have acknowledged writes that the recovered member lacks.
+    pub fn leave(&self) -> Result<FormerCluster, String> {
+        let facts = &*self.facts;
+        let mut served = facts.voters().filter(|voter| !voter.client_ur_ls.is_empty());
+        if self.is_removal_agreed || served.all(|voter| voter.id != facts.member.get()) {
+            return Ok(FormerCluster::of(facts));
+        }
+        Err("a member says that this one was removed, but that member may have been recovered, and \
+             lack writes that this one has. If the recovered data counts, move this data directory \
+             away and start again. If not, do that on the recovered member, and start this one"
+            .into())
+    }
+
     fn note_caller(&mut self, now: Time, asker: &Profile) {
-        if let Some(voters) = asker.resize {
+        if let Some(voters) = asker.resize.filter(|_| asker.is_peer(&self.facts)) {
             // The asker has the same status, and tells its client of a refusal.
             let _ = self.resize(now, voters);
         }
@@ -201,6 +223,9 @@ impl Autopilot {
             removed: 0,
             resize: self.resize.map(|(voters, _)| voters),
             status: facts.role.is_leader.then(|| self.status(now)),
+            history: facts.history.first_entry,
+            timeline: facts.timeline,
+            addresses: self.settings.addresses.clone(),
         }
     }
 
@@ -219,9 +244,11 @@ impl Autopilot {
             urls.extend(facts.members.iter().flat_map(|it| it.peer_ur_ls.clone()));
             urls.extend(self.callers.keys().cloned());
         }
-        if is_lost {
+        if is_lost || facts.role.is_leader {
             urls.extend_from_slice(&settings.addresses);
-            let peers = self.contacts.profiles().filter(|it| it.cluster == facts.cluster.get());
+        }
+        if is_lost {
+            let peers = self.contacts.profiles().filter(|it| it.is_peer(facts));
             let newest = peers.max_by_key(|it| it.applied).map_or(&[][..], |it| &it.members);
             urls.extend(newest.iter().flat_map(|it| it.peer_ur_ls.clone()));
         }
@@ -229,45 +256,74 @@ impl Autopilot {
         urls
     }
 
-    /// Tells others where this member is, unless it is the copy of one that still runs.
+    /// Tells others where this member is, unless its data is a copy.
     fn locate_self(&mut self, now: Time) {
-        let (Facts { cluster, member, applied, .. }, url) = (&*self.facts, &self.settings.url);
-        let is_original = |it: &&Profile| {
-            it.is_member(cluster.get(), member.get())
-                && it.url != *url
-                && it.member_at(&it.url).is_some_and(|listed| listed.id == it.member)
-        };
-        if let Some(original) = self.contacts.profiles().find(is_original) {
-            if original.leader != 0 && original.applied >= applied.get() || !self.is_located {
-                self.next_at = None;
-                self.outputs.push_back(Output::Stop(format!(
-                    "member {member} runs at {} already, and this data directory is a copy of its \
-                     own. To add this machine, start it with an empty data directory. To move the \
-                     member here, stop it there first",
-                    original.url
-                )));
-            }
+        let (member, url) = (self.facts.member, &self.settings.url);
+        if let Some(advice) = self.find_original().or_else(|| self.find_other_list()) {
+            self.next_at = None;
+            return self.outputs.push_back(Output::Stop(advice));
+        }
+        if self.is_located {
             return;
         }
-        let may_tell = match self.urls_of(member.get()) {
+        self.is_located = match self.urls_of(member.get()) {
+            listed if listed.contains(url) => true,
             // The log that lists this member may not be applied yet.
-            [] => now.since(self.opened_at) >= self.settings.election_timeout,
-            listed => listed.contains(url) || self.contacts.has_tried(listed),
+            [] if now.since(self.opened_at) < self.settings.election_timeout => false,
+            _ => self.contacts.has_tried(&self.targets()),
         };
-        if may_tell && !core::mem::replace(&mut self.is_located, true) {
-            self.outputs.push_back(Output::Locate { member: *member, url: url.clone() });
+        if self.is_located {
+            self.outputs.push_back(Output::Locate { member, url: url.clone() });
         }
     }
 
+    /// Looks for another process with this member's ID, at the URL that the cluster knows.
+    fn find_original(&self) -> Option<String> {
+        let Facts { member, applied, .. } = *self.facts;
+        let original = self.contacts.profiles().find(|it| {
+            it.is_member(&self.facts, member.get())
+                && it.url != self.settings.url
+                && it.is_at_listed_url()
+                && (!self.is_located || it.leader != 0 && it.applied >= applied.get())
+        })?;
+        Some(format!(
+            "member {member} runs at {} already, and this data directory is a copy of its own. To \
+             add this machine, start it with an empty data directory. To move the member here, \
+             stop it there first",
+            original.url
+        ))
+    }
+
+    /// A copy for tests has a list of its own, and must not be taken for a member that has moved.
+    fn find_other_list(&self) -> Option<String> {
+        let (facts, own) = (&*self.facts, &self.settings.addresses);
+        let has_stayed = |it: &&Profile| it.is_peer(facts) && it.is_at_listed_url();
+        let other = self.contacts.profiles().find(has_stayed)?;
+        let is_meant = self.is_located
+            || self.urls_of(facts.member.get()).contains(&self.settings.url)
+            || !self.contacts.has_tried(own)
+            || other.addresses.iter().any(|url| own.contains(url))
+            || self.contacts.at(own).any(|it| has_stayed(&it));
+        (!is_meant).then(|| {
+            format!(
+                "this data directory is at a new address, and --join does not lead to its cluster, \
+                 which runs at {}. To move the member here, add that address to --join. For a \
+                 separate copy of the cluster, restore a snapshot, and use another secret",
+                other.url
+            )
+        })
+    }
+
     fn handle_answers(&mut self, asked_at: Time, url: &String) {
-        let Facts { cluster, member: own, role, committed, .. } = *self.facts;
+        let Facts { member: own, role, committed, timeline, .. } = *self.facts;
         let answers = self.contacts.replies(url).iter().filter_map(Reply::profile);
-        for answer in answers.filter(|it| it.is_open && it.cluster == cluster.get()) {
+        for answer in answers.filter(|it| it.is_peer(&self.facts)) {
+            self.is_removal_agreed |= answer.removed == own.get() && answer.timeline == timeline;
             let member = MemberId(answer.member);
             // A second answer in one interval would be measured against a newer commit.
             let place = self.urls_of(answer.member).iter().chain([&answer.url]).find(|url| {
                 let mut answers = self.contacts.at(core::slice::from_ref(url));
-                answers.any(|it| it.is_member(answer.cluster, answer.member))
+                answers.any(|it| it.is_member(&self.facts, answer.member))
             });
             if role.is_leader && place == Some(url) {
                 let health = self.health.entry(answer.member).or_default();
@@ -286,7 +342,7 @@ impl Autopilot {
             let urls = &member.peer_ur_ls;
             let mut answers = self.contacts.at(urls).chain(self.contacts.reachable());
             if self.contacts.has_tried(urls)
-                && !answers.any(|it| it.is_member(own.cluster, member.id))
+                && !answers.any(|it| it.is_member(&self.facts, member.id))
             {
                 let health = self.health.entry(member.id).or_default();
                 health.on_silence(now);
@@ -309,7 +365,8 @@ impl Autopilot {
         let (action, why) = plan.next().unzip();
         let status = plan.status(why, self.callers.keys());
         if self.status.as_ref().is_none_or(|(before, _)| before.next != status.next) {
-            self.outputs.push_back(Output::Log(format!("the cluster {}", status.next)));
+            let log = if status.has_other_cluster { Output::Warn } else { Output::Log };
+            self.outputs.push_back(log(format!("the cluster {}", status.next)));
         }
         self.status = Some((status, now));
         self.due = action.map(|action| self.take_step(now, action));

@@ -91,6 +91,8 @@ pub enum Output {
     },
     /// To the log file: a step and its reason, or what the machine waits for.
     Log(String),
+    /// To the log file: something that an operator must correct.
+    Warn(String),
     /// The last output of [`Join`].
     Decided(Decision),
     /// To the state, as [`Autopilot`](crate::member::StateInput::Autopilot).

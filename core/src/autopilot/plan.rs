@@ -117,7 +117,7 @@ impl Plan<'_> {
 
     fn follow_move(&self) -> Option<Planned> {
         self.managed().find_map(|member| {
-            let is_it = |it: &&Profile| it.is_member(self.own.cluster, member.id);
+            let is_it = |it: &&Profile| it.is_member(self.facts, member.id);
             let mut places = self.contacts.reachable().chain([self.own]).filter(is_it);
             let url = &places.next()?.url;
             // Of two processes with one ID, the one that is not listed stops by itself.
@@ -231,7 +231,7 @@ impl Plan<'_> {
 
     pub(super) fn answer_of(&self, member: &Member) -> Option<&Profile> {
         let mut all = [self.own].into_iter().chain(self.contacts.profiles());
-        all.find(|it| it.is_member(self.own.cluster, member.id))
+        all.find(|it| it.is_member(self.facts, member.id))
     }
 
     pub(super) fn health(&self, member: &Member) -> Health {

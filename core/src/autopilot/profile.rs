@@ -8,7 +8,7 @@ use prost::Message;
 use quorate_proto::etcdserverpb as pb;
 
 use crate::ids::MemberId;
-use crate::member::Roster;
+use crate::member::{Facts, Roster};
 
 /// A machine's description of itself, as a question or an answer. Untrusted.
 #[derive(Clone, PartialEq, Message)]
@@ -52,6 +52,16 @@ pub struct Profile {
     /// The leader's status.
     #[prost(message, optional, tag = "15")]
     pub(super) status: Option<pb::QuorateClusterStatus>,
+    /// Tells clusters with one ID apart, as [`HistoryId`](crate::start::HistoryId) does; 0 if it is
+    /// not known.
+    #[prost(fixed64, tag = "16")]
+    pub(super) history: u64,
+    /// It changes when a member is recovered.
+    #[prost(fixed64, tag = "17")]
+    pub(super) timeline: u64,
+    /// Its `--join`.
+    #[prost(string, repeated, tag = "18")]
+    pub(super) addresses: Vec<String>,
 }
 
 /// The outcome of a question at one address.
@@ -76,9 +86,24 @@ impl Reply {
 }
 
 impl Profile {
-    /// Whether it runs as that member of that cluster.
-    pub(super) const fn is_member(&self, cluster: u64, member: u64) -> bool {
-        self.is_open && self.cluster == cluster && self.member == member
+    /// Whether it runs as a member of that cluster, and of no other history.
+    pub(super) const fn is_in(&self, cluster: u64, history: u64) -> bool {
+        let differs = self.history != history && self.history != 0 && history != 0;
+        self.is_open && self.cluster == cluster && !differs
+    }
+
+    /// Whether it runs as a member of the cluster of these facts.
+    pub(super) const fn is_peer(&self, facts: &Facts) -> bool {
+        self.is_in(facts.cluster.get(), facts.history.first_entry)
+    }
+
+    pub(super) const fn is_member(&self, facts: &Facts, member: u64) -> bool {
+        self.is_peer(facts) && self.member == member
+    }
+
+    /// Whether its own membership has it at its URL.
+    pub(super) fn is_at_listed_url(&self) -> bool {
+        self.member_at(&self.url).is_some_and(|listed| listed.id == self.member)
     }
 
     /// Whether its cluster may have data.

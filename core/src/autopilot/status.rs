@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use quorate_proto::etcdserverpb::{Member, QuorateClusterMember, QuorateClusterStatus};
 
-use super::Reply;
+use super::contacts::Contacts;
 use super::founders::natural_order;
 use super::plan::{Plan, SPARES_MAX};
 use crate::ids::MemberId;
@@ -46,6 +46,40 @@ pub(super) fn of(
     status
 }
 
+/// The status at a member that has no leader, and asks the others itself.
+pub(super) fn without_leader(facts: &Facts, contacts: &Contacts) -> QuorateClusterStatus {
+    let next = other_cluster(facts, contacts).unwrap_or_else(|| {
+        "waits for a leader, which needs most voters. If they are lost for good, run `quorate utl \
+         recover` on one that is left"
+            .into()
+    });
+    of(facts, next, |member| {
+        let is_own = member.id == facts.member.get();
+        match is_own || contacts.profiles().any(|it| it.is_member(facts, member.id)) {
+            true => "answers".into(),
+            false => cause_of_silence(contacts, member).into(),
+        }
+    })
+}
+
+/// A machine that has once run alone has a cluster of its own, whatever `--join` says later.
+fn other_cluster(facts: &Facts, contacts: &Contacts) -> Option<String> {
+    let other = contacts.profiles().find(|it| it.is_open && !it.is_peer(facts))?;
+    Some(format!(
+        "finds that {} has the data of another cluster. Move the data directory away on the \
+         machines whose data does not count, or correct --join",
+        if other.url.is_empty() { &other.name } else { &other.url }
+    ))
+}
+
+fn cause_of_silence<'a>(contacts: &'a Contacts, member: &Member) -> &'a str {
+    match member.peer_ur_ls.iter().find_map(|url| contacts.failure_at(url)) {
+        Some(why) => why,
+        None if contacts.has_tried(&member.peer_ur_ls) => "its data is not at its address",
+        None => "unknown",
+    }
+}
+
 impl Plan<'_> {
     /// The status, with the sentence of the step that is due. `callers` have asked to be added or
     /// followed.
@@ -55,22 +89,27 @@ impl Plan<'_> {
         callers: impl Iterator<Item = &'a String>,
     ) -> QuorateClusterStatus {
         let pause = self.pause();
+        let other = other_cluster(self.facts, self.contacts);
+        let has_other_cluster = other.is_some();
         let next = match (&pause, step) {
             (Some(why), _) => Some(format!("changes nothing while {why}")),
             (None, None) if !self.has_asked_all() => Some("asks the members".into()),
-            (None, step) => step.or_else(|| self.refusal(callers)).or_else(|| self.wait()),
+            (None, step) => {
+                step.or(other).or_else(|| self.refusal(callers)).or_else(|| self.wait())
+            }
         };
         let is_settled = next.is_none();
         let next = next.unwrap_or_else(|| "has nothing to do".into());
         let mut status = of(self.facts, next, |member| self.condition(member));
         (status.is_active, status.is_settled) = (pause.is_none(), is_settled);
+        status.has_other_cluster = has_other_cluster;
         status
     }
 
     /// Why a machine that has asked is not added or followed.
     fn refusal<'a>(&self, mut callers: impl Iterator<Item = &'a String>) -> Option<String> {
         let unreachable = callers.find_map(|url| {
-            let why = self.failure_at(url)?;
+            let why = self.contacts.failure_at(url)?;
             Some(format!(
                 "cannot reach {url}, which has asked to join: {why}. Open that port, or correct \
                  its --initial-advertise-peer-urls"
@@ -123,8 +162,7 @@ impl Plan<'_> {
         match (health.silence(self.now), self.answer_of(member)) {
             _ if health.is_unsupported => "runs etcd or an older release".into(),
             (Some(silence), _) => {
-                let why = member.peer_ur_ls.iter().find_map(|url| self.failure_at(url));
-                let why = why.unwrap_or("its data is not at its address");
+                let why = cause_of_silence(self.contacts, member);
                 format!("silent for {}s: {why}", silence.as_secs())
             }
             _ if health.time_in_sync(self.now).is_some() => "healthy".into(),
@@ -135,15 +173,6 @@ impl Plan<'_> {
                 format!("{behind} entries behind")
             }
             (None, None) => "unknown".into(),
-        }
-    }
-
-    fn failure_at(&self, url: &str) -> Option<&str> {
-        match self.contacts.replies(url) {
-            all @ [Reply::Failed(why), ..] if all.iter().all(|it| it.profile().is_none()) => {
-                Some(why)
-            }
-            _ => None,
         }
     }
 }

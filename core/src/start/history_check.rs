@@ -280,7 +280,10 @@ impl HistoryCheck {
             })
         };
         let followers = voters.clone().filter(|voter| follows(MemberId(voter.id))).count();
-        answer.has_begun() && (!self.has_known(peer) || 2 * followers > voters.count())
+        // Several voters with `--join` are no one machine's mistake, but a forgotten spare is.
+        let is_deliberate = self.facts.roster.voters() > 0 && self.facts.voters().count() > 1;
+        answer.has_begun()
+            && (!self.has_known(peer) && !is_deliberate || 2 * followers > voters.count())
     }
 
     /// Whether a round of questions is needed.

@@ -117,6 +117,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has not found the last leader's backup: members may have different folders or keys"
+      - alert: QuorateOtherCluster
+        expr: quorate_other_cluster == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "the cluster of {{ $labels.instance }} meets a machine with the data of another"
       - alert: QuorateWrongSize
         expr: max by (job) (quorate_voters != quorate_voters_wanted and quorate_voters_wanted > 0)
         for: 10m
@@ -129,6 +135,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "a certificate at {{ $labels.instance }} ({{ $labels.connections }}, {{ $labels.certificate }}) expires in {{ $value | humanizeDuration }}"
+      - alert: QuorateTlsFilesUnusable
+        expr: quorate_tls_files_unusable == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} could not start again with its present TLS files"
       - alert: QuorateClockOff
         expr: quorate_peer_clock_drift_seconds > 1
         for: 2m

@@ -9,7 +9,7 @@ use quorate_core::autopilot::{Autopilot, Input, Join, Output};
 use quorate_core::member::StateInput;
 use quorate_core::start::{BlankLog, Decision, Greeting, Opened};
 use tokio::sync::mpsc;
-use tracing::info;
+use tracing::{info, warn};
 
 use super::first_start::conclude;
 use super::lost::Diverged;
@@ -18,6 +18,7 @@ use crate::cli::settings::Settings;
 use crate::clock::Clock;
 use crate::disk::set_aside;
 use crate::driver::CoreHandle;
+use crate::metrics::Metrics;
 use crate::mutex::Mutex;
 use crate::transport::Dialer;
 use crate::transport::peers::Peers;
@@ -68,34 +69,35 @@ async fn decide(
     }
 }
 
-/// Gives a member its autopilot. The future runs that until it stops the member.
-pub(crate) fn start(
-    settings: &Settings,
-    opened: &Opened,
-    core: CoreHandle,
-    peers: Arc<Peers>,
-    dialer: Dialer,
-) -> impl Future<Output = Diverged> + use<> {
+/// Gives a member its autopilot.
+pub(crate) fn create(settings: &Settings, opened: &Opened, peers: &Peers) -> Arc<SharedAutopilot> {
     let clock = Clock::start();
     let machine = Mutex::new(Autopilot::new(settings.autopilot.clone(), opened, clock.now()));
     let autopilot = Arc::new(SharedAutopilot { machine, clock });
     peers.set_autopilot(Arc::clone(&autopilot));
-    async move { run(&autopilot, &core, &peers, &dialer).await }
+    autopilot
 }
 
-async fn run(
-    autopilot: &SharedAutopilot,
-    core: &CoreHandle,
-    peers: &Peers,
-    dialer: &Dialer,
+/// Runs the machine until it stops the member.
+pub(crate) async fn run(
+    autopilot: Arc<SharedAutopilot>,
+    core: CoreHandle,
+    peers: Arc<Peers>,
+    dialer: Dialer,
+    metrics: Arc<Metrics>,
 ) -> Diverged {
+    let (core, dialer) = (&core, &dialer);
     let mut pending = FuturesUnordered::new();
     loop {
-        autopilot.with(core, |machine, now| machine.handle_timeout(now));
+        autopilot.with(core, |machine, now| {
+            machine.handle_timeout(now);
+            metrics.other_cluster.set(machine.status(now).has_other_cluster.into());
+        });
         for output in std::iter::from_fn(|| autopilot.machine.lock().poll_output()) {
             match output {
                 Output::Ask { url, profile } => pending.push(profiles::ask(dialer, url, profile)),
                 Output::Log(text) => info!("{text}"),
+                Output::Warn(text) => warn!("{text}"),
                 Output::Step(step) => core.send_to_state(StateInput::Autopilot(step)),
                 Output::Locate { member, url } => peers.locate(member, url),
                 Output::Stop(advice) => {

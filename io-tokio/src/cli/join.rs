@@ -167,6 +167,10 @@ fn check(flags: &Flags) -> Result<(), String> {
     if flags.join.is_empty() {
         return Ok(());
     }
+    // At each start, it would make all other members set their data aside.
+    if flags.force_new_cluster {
+        return Err("--join excludes --force-new-cluster; run `quorate utl recover` once".into());
+    }
     if flags.replace_after < Duration::from_millis(flags.election_timeout) {
         return Err("--replace-after is shorter than --election-timeout; set a longer time".into());
     }
@@ -330,6 +334,7 @@ mod tests {
             ("--join=http://a.test --replace-after=0s", "--replace-after is shorter"),
             ("--join=http://a.test,http://a.test:2380", "--join has http://a.test:2380 twice"),
             ("--join=a=http://a.test:2380", "invalid --join"),
+            ("--join=http://a.test --force-new-cluster", "--join excludes"),
             ("--join=http://0.0.0.0", "invalid --join"),
             ("--join=http://c.test", "cannot tell this machine's address"),
             ("--join=http://127.0.0.1,http://127.0.0.2", "several addresses of --join"),

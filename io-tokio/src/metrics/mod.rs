@@ -80,6 +80,7 @@ pub struct Metrics {
     pub(crate) compression_ratio: Gauge<f64, AtomicU64>,
     pub(crate) backup: backup::Backup,
     pub(crate) certificates: certificates::Certificates,
+    pub(crate) other_cluster: Gauge,
     /// Durations of requests.
     pub work: Work,
     /// Leader changes that this member has seen.
@@ -166,6 +167,7 @@ impl Metrics {
             ),
             backup: backup::Backup::new(on),
             certificates: certificates::Certificates::new(on),
+            other_cluster: on.gauge("quorate_other_cluster", "1 if --join meets another cluster"),
             work,
             leader_changes: on.count(
                 "etcd_server_leader_changes_seen_total",

@@ -104,6 +104,8 @@ impl Keyrings {
                     metrics.certificates.set(connections, certificate, end);
                 }
             }
+            let has_error = self.client.iter().chain([&self.peer]).any(|it| it.has_error());
+            metrics.certificates.unusable.set(has_error.into());
             tokio::time::sleep(EXPIRY_INTERVAL).await;
         }
     }

@@ -44,7 +44,7 @@ pub(crate) enum Holder {
     ClientPort(Vec<String>),
     /// A tool that has the secret, and acts as the user root.
     Tool,
-    /// A client that acts as this user.
+    /// A client that acts as this user, or that logs in if the name is empty.
     User(String),
 }
 
@@ -125,7 +125,11 @@ fn derive_key(secret: &Secret, label: &str) -> Option<KeyPair> {
 fn named(common_name: &str, hosts: Vec<String>) -> Result<CertificateParams, String> {
     let mut params = CertificateParams::new(hosts).map_err(cannot_issue)?;
     params.distinguished_name = DistinguishedName::new();
-    params.distinguished_name.push(DnType::CommonName, common_name);
+    match common_name {
+        // A subject must not be empty.
+        "" => params.distinguished_name.push(DnType::OrganizationalUnitName, "no user"),
+        name => params.distinguished_name.push(DnType::CommonName, name),
+    }
     params.not_before = OffsetDateTime::UNIX_EPOCH;
     params.not_after = rcgen::date_time_ymd(9999, 12, 31);
     Ok(params)

@@ -5,12 +5,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio_rustls::rustls::pki_types::CertificateDer;
+use tracing::info;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use super::authority::SELF_RENEWING;
 
 /// Time for which the certificate of a closed connection counts, since its client may come again.
 const REMEMBERED: Duration = Duration::from_secs(3_600);
+/// Time before its end from which the log names a client's certificate.
+const NEAR: Duration = Duration::from_secs(30 * 86_400);
 /// Number of the earliest times that are kept.
 const TIMES_MAX: usize = 64;
 
@@ -38,6 +41,11 @@ impl Shown {
             return None;
         }
         let end = cert.validity().not_after.timestamp();
+        let is_near = cert.validity().time_to_expiration().is_some_and(|left| left < NEAR);
+        if is_near && !self.0.contains_key(&end) && self.0.len() < TIMES_MAX {
+            let (subject, until) = (cert.subject().to_string(), cert.validity().not_after);
+            info!(subject, %until, "a client's certificate expires soon");
+        }
         let in_use = self.0.remove(&end).map(|(in_use, _)| in_use).unwrap_or_default();
         self.0.insert(end, (Arc::clone(&in_use), Instant::now()));
         if self.0.len() > TIMES_MAX {

@@ -12,6 +12,7 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
@@ -41,6 +42,8 @@ pub struct Keyring {
     security: Security,
     derived: Option<Derived>,
     shown: Mutex<Shown>,
+    /// Whether `seen` has an error. That is locked while files are read.
+    has_error: AtomicBool,
     current: ArcSwap<Material>,
     /// When the last check began; locked during a check.
     checked_at: tokio::sync::Mutex<Instant>,
@@ -114,6 +117,11 @@ impl Keyring {
         if let Some(self_made) = &security.self_made {
             security.pair = Some(self_made.pair()?);
         }
+        if let Some(Derived { secret, .. }) = &derived
+            && fs::metadata(&secret.path).is_ok_and(|found| !found.is_file())
+        {
+            return Err(format!("{secret} is read more than once; name a regular file"));
+        }
         let sources = material::sources(&security, derived.as_ref());
         let (stamps, are_at_rest) = read_stamps(&sources);
         let contents = material::read(&sources)?;
@@ -130,6 +138,7 @@ impl Keyring {
             security,
             derived,
             shown: Mutex::default(),
+            has_error: AtomicBool::new(false),
             is_kept: false,
         })
     }
@@ -177,6 +186,11 @@ impl Keyring {
         let secret = self.derived.as_ref().zip(material.issued.as_ref());
         let reason = secret.and_then(|(it, issued)| of_secret(error, it, &issued.fingerprints));
         reason.unwrap_or_else(|| explain(error))
+    }
+
+    /// Whether the files have changed, and cannot be used.
+    pub(crate) fn has_error(&self) -> bool {
+        self.has_error.load(Ordering::Relaxed)
     }
 
     /// Notes the certificate of a client's connection.
@@ -237,5 +251,6 @@ impl Keyring {
                 seen.last_error = Some(reason);
             }
         }
+        self.has_error.store(seen.last_error.is_some(), Ordering::Relaxed);
     }
 }

@@ -311,7 +311,7 @@ impl Dialer {
         let connector = TlsConnector::from(self.keyring.fresh().await.client.clone());
         let shaking = connector.with_alpn(vec![protocol.to_vec()]).connect(name, io);
         let late = |_| {
-            let why = "the server is overloaded, or does not speak TLS";
+            let why = "the server waits for its cluster, is overloaded, or does not speak TLS";
             DialError::Handshake(format!("no TLS handshake within {handshake:?}; {why}"))
         };
         let shaken = timeout(handshake, shaking).await.map_err(late)?;

@@ -1,9 +1,9 @@
 //! `quorate secret`: makes and changes a cluster's secret file, and issues clients' certificates.
 
 use std::ffi::OsString;
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
 use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{MetadataExt as _, fchown};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
@@ -11,12 +11,14 @@ use std::time::{Duration, SystemTime};
 use clap::{CommandFactory as _, Parser, Subcommand};
 use quorate_io_tokio::disk::sync_folder;
 use quorate_io_tokio::tls::SecretFile;
-use tempfile::NamedTempFile;
+use tempfile::Builder;
 
 use crate::command_line::{Failure, flags, print};
 
 /// Most bytes that are read of a secret file.
 const FILE_BYTES_MAX: u64 = 64 << 10;
+/// The mode of a file that only its owner may read.
+const PRIVATE: u32 = 0o600;
 
 /// The command line.
 #[derive(Debug, Parser)]
@@ -42,7 +44,11 @@ enum Command {
         file: PathBuf,
         /// user that the client is, once authentication is on
         #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
-        user: String,
+        #[arg(required_unless_present = "no_user")]
+        user: Option<String>,
+        /// for a client that logs in with a password: one of the JSON API, or grpc-proxy
+        #[arg(long, conflicts_with = "user")]
+        no_user: bool,
         /// folder for the files, which replace earlier ones
         #[arg(long, value_name = "FOLDER")]
         out: PathBuf,
@@ -80,16 +86,18 @@ fn run(command: Command) -> Result<String, String> {
     let change = |file: &Path, step: fn(&mut SecretFile) -> Result<(), String>, next: &str| {
         let mut secret = read(file)?;
         step(&mut secret).map_err(|why| about(file, why))?;
-        write(file, &secret.text(), true)?;
+        write(file, &secret.text(), PRIVATE, true)?;
         Ok(format!("{}\nCopy it to every member. {next}\n", about(file, secret)))
     };
     match command {
         Command::New { file } => {
             let secret = SecretFile::generate()?;
-            write(&file, &secret.text(), false)?;
+            write(&file, &secret.text(), PRIVATE, false)?;
             Ok(format!("{}\nCopy it to every member, for --secret-file.\n", about(&file, secret)))
         }
-        Command::Issue { file, user, out, lifetime } => issue(&read(&file)?, &user, &out, lifetime),
+        Command::Issue { file, user, out, lifetime, .. } => {
+            issue(&read(&file)?, &user.unwrap_or_default(), &out, lifetime)
+        }
         Command::Show { file } => Ok(about(&file, read(&file)?) + "\n"),
         Command::Add { file } => {
             let next = "Then issue all clients' files again, and run `quorate secret switch`.";
@@ -116,14 +124,13 @@ fn issue(
     let files = secret.issue(user, lifetime)?;
     fs::create_dir_all(out).map_err(|error| about(out, error))?;
     let end = humantime::format_rfc3339_seconds(SystemTime::now() + lifetime);
-    let mut text =
-        format!("The certificate of the user {user} is valid until {end}. Use it with\n");
+    let mut text = format!("The certificate is valid until {end}. Use it with\n");
     for (flag, name, content) in [
         ("cacert", "ca.crt", files.ca),
         ("cert", "tls.crt", files.cert),
         ("key", "tls.key", files.key),
     ] {
-        write(&out.join(name), &content, true)?;
+        write(&out.join(name), &content, if flag == "key" { PRIVATE } else { 0o644 }, true)?;
         text += &format!("  --{flag} {}\n", out.join(name).display());
     }
     Ok(text)
@@ -136,16 +143,17 @@ fn read(path: &Path) -> Result<SecretFile, String> {
     SecretFile::parse(&bytes).map_err(|why| about(path, why))
 }
 
-/// Writes a file whole or not at all. A new one is for its owner only. One that is replaced keeps
+/// Writes a file whole or not at all. `mode` is that of a new one. One that is replaced keeps
 /// its owner and mode, since a running program must still read it.
-fn write(path: &Path, text: &str, may_replace: bool) -> Result<(), String> {
+fn write(path: &Path, text: &str, mode: u32, may_replace: bool) -> Result<(), String> {
     let work = || {
         let path = path.canonicalize().or_else(|_| std::path::absolute(path))?;
         let (folder, old) = (path.parent().unwrap_or(&path), fs::metadata(&path).ok());
         if old.as_ref().is_some_and(|old| !may_replace || !old.is_file()) {
             return Err(io::Error::other("it exists already, and is left as it is"));
         }
-        let mut draft = NamedTempFile::new_in(folder)?;
+        let mut draft =
+            Builder::new().permissions(Permissions::from_mode(mode)).tempfile_in(folder)?;
         if let Some(old) = &old {
             fchown(&draft, Some(old.uid()), Some(old.gid()))?;
             draft.as_file().set_permissions(old.permissions())?;

@@ -221,7 +221,7 @@ impl World {
             Output::Ask { url, profile } => {
                 self.after(1, 20, Event::Ask { host, run, url, profile })
             }
-            Output::Log(text) => {
+            Output::Log(text) | Output::Warn(text) => {
                 self.hosts[host].logged_at = self.now;
                 self.log(host, &text);
             }
@@ -280,7 +280,11 @@ impl World {
         shell.settle();
         assert_eq!(shell.outbox.fault, None, "a member has halted");
         if shell.outbox.is_removed {
-            let former = FormerCluster::of(facts);
+            let Ok(former) = autopilot.leave() else {
+                self.count("step: a removed member is in doubt, and restarts");
+                self.stop(host);
+                return self.after(0, 5_000, Event::Start(host));
+            };
             self.log(host, "sets its data aside");
             self.count("step: a removed member sets its data aside");
             self.wipe(host);

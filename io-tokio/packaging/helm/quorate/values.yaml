@@ -18,6 +18,7 @@ certificateHosts: []
 clusterDomain: cluster.local
 
 storage:
+  # Kubernetes refuses a change of this value. To get more space later, edit each claim.
   size: 8Gi
   # Empty for the default class.
   className: ""

@@ -2,6 +2,7 @@
 //! `--nocapture`, the tests print how long starts, replacements and pauses took.
 
 mod chart;
+mod other_data;
 mod secret;
 
 use std::time::Duration;

@@ -100,7 +100,8 @@ impl ConnectionArgs {
     pub(crate) fn connector(&self) -> Result<Connector, Failure> {
         if !self.secret_file.is_empty() {
             if [&self.cacert, &self.cert, &self.key].iter().any(|file| !file.is_empty()) {
-                let text = "--secret-file replaces --cacert, --cert and --key; give only one kind";
+                let text = "--secret-file or ETCDCTL_SECRET_FILE excludes --cacert, --cert and \
+                            --key; unset one kind";
                 return Err(Failure::usage(text));
             }
             return Connector::with_secret(&self.secret_file, self.timeouts())

@@ -29,6 +29,9 @@ pub(super) enum Arguments {
         /// time limit of waiting for the removal of voters
         #[arg(long, default_value = "2m", value_parser = duration)]
         wait: Duration,
+        /// names of the machines that will keep running; fails if a voter would be on another
+        #[arg(long, value_delimiter = ',', action = clap::ArgAction::Append)]
+        staying: Vec<String>,
     },
 }
 
@@ -39,7 +42,9 @@ pub(super) async fn run(args: Arguments, session: &Session) -> Result<(), Failur
     }
     let status = match args {
         Arguments::Status => status(&session.client().await?, session).await?,
-        Arguments::Resize { voters, wait } => resize(&voters, wait, session).await?,
+        Arguments::Resize { voters, wait, staying } => {
+            resize(&voters, wait, &staying, session).await?
+        }
     };
     print(if format == Format::Json { as_json(&status) } else { as_text(&status) }.as_bytes())
 }
@@ -51,6 +56,7 @@ async fn status(client: &Client, session: &Session) -> Result<QuorateClusterStat
 async fn resize(
     words: &[String],
     wait: Duration,
+    staying: &[String],
     session: &Session,
 ) -> Result<QuorateClusterStatus, Failure> {
     let voters = words.join(" ").parse().ok().filter(|it| (1..=VOTERS_MAX as u32).contains(it));
@@ -61,6 +67,7 @@ async fn resize(
         eprintln!("Warning: {voters} voters survive no more failures than {}.", voters - 1);
     }
     let client = session.client().await?;
+    check_staying(&status(&client, session).await?, voters, staying)?;
     let mut last = client.send(session.within(), &request).await.map_err(explain)?;
     let (deadline, mut shown) = (tokio::time::Instant::now() + wait, String::new());
     while last.voters > voters {
@@ -81,7 +88,26 @@ async fn resize(
         // The member that answers may be removed, and return as a spare with an early view.
         last = status(&client, session).await.ok().filter(|it| it.is_active).unwrap_or(last);
     }
-    Ok(last)
+    check_staying(&last, voters, staying).map(|()| last)
+}
+
+/// Checks the voters that remain if there are at most that many: healthy ones, first by name.
+fn check_staying(
+    status: &QuorateClusterStatus,
+    voters: u32,
+    staying: &[String],
+) -> Result<(), Failure> {
+    let all = status.members.iter().filter(|it| it.role == "leader" || it.role == "voter");
+    let mut all: Vec<_> = all.collect();
+    all.sort_by_key(|it| it.condition != "healthy");
+    match all.iter().take(voters as usize).find(|it| !staying.contains(&it.name)) {
+        Some(other) if !staying.is_empty() => Err(Failure::new(format!(
+            "{} keeps its vote at that size, so it must not be stopped. First make the machines \
+             of --staying healthy voters: see `cluster status`",
+            other.name
+        ))),
+        _ => Ok(()),
+    }
 }
 
 fn explain(error: CallError) -> Failure {

@@ -68,5 +68,6 @@ Now:
   1. Start this member as usual; --initial-cluster is ignored now. It serves at once.
   2. Check the data: the last writes before the loss may be missing.
   3. Never start the other members on their old data: move it away. Add them one by one with
-     `member add`, and start each with --initial-cluster-state=existing.
+     `member add`, and start each with --initial-cluster-state=existing. With --join, only start
+     them: they join by themselves.
 ";

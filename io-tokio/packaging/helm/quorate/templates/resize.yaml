@@ -24,6 +24,9 @@ spec:
             - "cluster"
             - "resize"
             - "{{ .Values.size }}"
+            {{- range until (int .Values.size) }}
+            - "--staying={{ $.Release.Name }}-{{ . }}"
+            {{- end }}
           resources:
             requests: {cpu: 10m, memory: 32Mi}
             limits: {memory: 128Mi}

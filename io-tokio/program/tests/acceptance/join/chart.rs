@@ -34,7 +34,7 @@ fn arguments(machines: &Machines, template: &str, size: usize, pod: usize) -> Ve
     for (name, here) in [
         ("$(POD)", format!("store-{pod}")),
         ("0.0.0.0", address(pod).to_string()),
-        ("store.default.svc:", format!("{}:", address(0))),
+        ("store.default.svc:", format!("{}:", address(pod))),
         ("/etc/quorate/quorate.secret", text(&machines.secret.file).into()),
         ("/var/lib/quorate", text(&machines[pod].data_dir).into()),
     ] {
@@ -76,5 +76,12 @@ fn rendered_arguments_form_a_cluster_and_scale() {
         wait_for("the probe", || get((address(size - 1), 2381).into(), "/readyz").0 == 200);
         load.get_or_insert_with(|| machines.load(3));
     }
+    machines[0].kill();
+    machines.wait_for_next(1, "replaces store-0");
+    let job = arguments(&machines, "resize.yaml", 1, 1);
+    let refusal = outcome(Command::new(program()).args(job)).unwrap_err();
+    assert!(refusal.contains("keeps its vote"), "{refusal}");
+    assert_eq!(machines.status(1)["votersWanted"], 3);
+    machines[0].start();
     machines.check(load.unwrap(), &[0, 1, 2]);
 }

@@ -86,11 +86,9 @@ fn machine_with_another_secret_is_refused_with_the_cause_on_both_sides() {
 fn issued_certificate_is_its_user_and_no_member_and_its_expiry_is_a_metric() {
     let (secret, metrics, curl) = (Secret::new(), free_addr(), find_client("curl"));
     let listen = format!("--listen-metrics-urls=http://{metrics}");
-    let cluster = Cluster::start_steady(1, &[&secret.flag(), &listen]);
+    let cluster = Cluster::start_steady(1, &[&secret.flag(), &listen, "--bcrypt-cost=4"]);
     let member = &cluster.members[0];
-    for words in
-        ["user add root --no-password", "auth enable", "user add app --no-password", "put a 1"]
-    {
+    for words in ["user add root:word", "auth enable", "user add app --no-password", "put a 1"] {
         secret.ctl(member, words).expect(words);
     }
     secret.issue(&["--user=app", "--lifetime=1h"]);
@@ -116,6 +114,16 @@ fn issued_certificate_is_its_user_and_no_member_and_its_expiry_is_a_metric() {
             left.is_some_and(|seconds| seconds.div_ceil(3_600) == hours)
         });
     }
+    secret.issue(&["--no-user"]);
+    let login = [
+        "--request-target",
+        "/v3/auth/authenticate",
+        "-kd",
+        r#"{"name":"root","password":"word"}"#,
+    ];
+    assert!(fetch(member.url(), &[files, login].concat()).unwrap().contains("token"));
+    replace(&secret.file, b"damaged");
+    wait_for("the metric", || get(metrics, "/metrics").1.contains("tls_files_unusable 1\n"));
 }
 
 #[test]

@@ -37,7 +37,7 @@ const ALL: [Step; 8] = [
 ];
 
 pub(super) fn run(seed: u64) {
-    let (mut rng, mut machines) = (Rng::new(seed), Machines::new(3, 4, &["--replace-after=3s"]));
+    let (mut rng, mut machines) = (Rng::new(seed), Machines::new(3, 4, &["--replace-after=5s"]));
     // Three voters, and the free machine.
     let mut places = [0, 1, 2, 3];
     machines.start(&places[..3]);
@@ -72,6 +72,8 @@ fn apply(machines: &mut Machines, places: &mut [usize; 4], step: Step) {
             let url = machines[at].peer_url();
             machines.wipe(at);
             machines[at].replace_flag("join", &url);
+            // It listens that long for the others, which a busy machine may delay.
+            machines[at].replace_flag("election-timeout", "5000");
         }
         Step::OldCopy => {
             machines.wait_for_voters(&places[..3]);
@@ -104,4 +106,5 @@ fn apply(machines: &mut Machines, places: &mut [usize; 4], step: Step) {
         }
     }
     machines[places[2]].start();
+    machines[at].replace_flag("election-timeout", "1000");
 }

@@ -1,0 +1,85 @@
+//! Machines whose data is not that of the cluster which they meet.
+
+use crate::support::files::copy_folder;
+use crate::support::machines::Machines;
+use crate::support::offline::{Tool, text};
+use crate::support::wire::get;
+use crate::support::{free_addr, wait_for};
+
+fn three_voters(count: usize) -> Machines {
+    let mut machines = Machines::new(3, count, &[]);
+    machines.start(&[0, 1, 2]);
+    machines.wait_for_voters(&[0, 1, 2]);
+    machines
+}
+
+/// The new cluster has the same founders, and so the same ID.
+#[test]
+fn forgotten_spare_of_an_earlier_cluster_is_reported_and_stops_no_voter() {
+    let (mut machines, metrics) = (three_voters(4), free_addr());
+    machines.start(&[3]);
+    machines[3].stop();
+    (0..3).for_each(|at| machines.wipe(at));
+    machines[0].replace_flag("listen-metrics-urls", &format!("http://{metrics}"));
+    machines.start(&[0, 1, 2]);
+    machines.wait_for_voters(&[0, 1, 2]);
+    machines[3].spawn();
+    (0..3).for_each(|at| machines[at].wait_for_log("so its messages are dropped"));
+    machines.wait_for_next(0, &format!("{} has the data of another", machines[3].peer_url()));
+    wait_for("the metric", || get(metrics, "/metrics").1.contains("quorate_other_cluster 1\n"));
+    machines.check(machines.load(3), &[0, 1, 2]);
+}
+
+#[test]
+fn machines_that_have_run_alone_report_each_other() {
+    let mut machines = Machines::new(2, 2, &["--initial-voters=1"]);
+    let lists = [0, 1].map(|at| machines[at].peer_url());
+    (0..2).for_each(|at| machines[at].replace_flag("join", &lists[at]));
+    machines.start(&[0, 1]);
+    machines[0].replace_flag("join", &lists.join(","));
+    machines[0].restart();
+    (0..2).for_each(|at| machines.wait_for_next(at, "has the data of another cluster"));
+}
+
+#[test]
+fn copy_with_its_own_list_is_not_followed_and_a_recovery_takes_no_data_away() {
+    let mut machines = three_voters(4);
+    machines[2].stop();
+    copy_folder(&machines[2].data_dir, &machines[3].data_dir);
+    machines.ctl(0, "put key acknowledged");
+    let own = machines[3].peer_url();
+    machines[3].replace_flag("join", &own);
+    assert!(machines[3].fail_to_start().contains("--join does not lead to its cluster"));
+
+    Tool::of_server().run(&["recover", text(&machines[2].data_dir)]);
+    machines[2].spawn();
+    for at in [0, 1] {
+        machines[at].wait_for_log("that member may have been recovered");
+        assert!(!machines[at].wait_for_exit().success());
+    }
+    machines.wipe(2);
+    machines.start(&[0, 1, 2]);
+    assert_eq!(machines.ctl(2, "get key --print-value-only"), "acknowledged\n");
+}
+
+#[test]
+fn listed_machines_join_a_member_that_was_restored_outside_the_list() {
+    let mut machines = Machines::new(1, 2, &[]);
+    machines.start(&[0]);
+    machines.ctl(0, "put key restored");
+    let (file, folder) = (machines.dir().join("snapshot"), machines[1].data_dir.clone());
+    machines.ctl(0, &format!("snapshot save {}", file.display()));
+    machines.wipe(0);
+    // The member asks at its former URL, so this stands for the default.
+    let url = format!("http://{}", free_addr());
+    let flags =
+        ["--initial-advertise-peer-urls", &url, "--initial-cluster", &format!("default={url}")];
+    let restore = ["snapshot", "restore", text(&file), "--data-dir", text(&folder)];
+    Tool::of_server().run(&[&restore[..], &flags].concat());
+    machines.start(&[1]);
+    machines.wait_for_voters(&[1]);
+    // Founders listen for an election timeout, and a busy machine may delay the restored member.
+    machines[0].replace_flag("election-timeout", "20000");
+    machines.start(&[0]);
+    assert_eq!(machines.ctl(0, "get key --consistency=s --print-value-only"), "restored\n");
+}
