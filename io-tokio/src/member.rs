@@ -212,26 +212,24 @@ async fn until_end(
     folder: PathBuf,
     rejoins: Option<Arc<SharedAutopilot>>,
 ) -> Stopped {
-    let note = OtherHistory::within(&folder);
-    tokio::select! {
+    let Diverged { advice, is_lasting } = tokio::select! {
         biased;
-        fatal = fatal => match fatal {
-            Fatal::Removed => match rejoins.map(|it| it.machine.lock().leave()) {
-                None => Stopped::Removed,
-                Some(Err(advice)) => Stopped::OtherHistory(advice),
-                Some(Ok(former)) => set_aside::note_removal(&folder, &former)
+        fatal = fatal => match (&fatal, rejoins.as_ref().map(|it| it.machine.lock())) {
+            (Fatal::Removed, Some(it)) => match it.leave() {
+                Err(advice) => Diverged { advice, is_lasting: it.is_removed_by_recovery() },
+                Ok(former) => return set_aside::note_removal(&folder, &former)
                     .map_or_else(|fault| Stopped::Storage(fault.what), |()| Stopped::Removed),
             },
-            Fatal::Halted(fault) => Stopped::Storage(fault.to_string()),
-            Fatal::Panicked(_) => Stopped::Failed(fatal.to_string()),
+            (Fatal::Removed, None) => return Stopped::Removed,
+            (Fatal::Halted(fault), _) => return Stopped::Storage(fault.to_string()),
+            (Fatal::Panicked(_), _) => return Stopped::Failed(fatal.to_string()),
         },
-        Ok(Diverged { advice, is_lasting }) = stopped => {
-            if is_lasting && let Err(fault) = note.create(&advice) {
-                warn!(error = fault.what, "cannot note that this member must not start again");
-            }
-            Stopped::OtherHistory(advice)
-        }
+        Ok(diverged) = stopped => diverged,
+    };
+    if is_lasting && let Err(fault) = OtherHistory::within(&folder).create(&advice) {
+        warn!(error = fault.what, "cannot note that this member must not start again");
     }
+    Stopped::OtherHistory(advice)
 }
 
 /// Creates the loops. Only a recorded state has the recorder's code around it.

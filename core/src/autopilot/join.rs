@@ -18,7 +18,7 @@ use alloc::vec::Vec;
 use quorate_proto::etcdserverpb as pb;
 
 use super::contacts::Contacts;
-use super::{Input, Output, Profile, Reply, Settings, founders};
+use super::{Input, LOG_INTERVAL, Output, Profile, Reply, Settings, founders};
 use crate::address_book::{GREETINGS_MAX, bounded};
 use crate::config::Peer;
 use crate::ids::{ClusterId, MemberId};
@@ -32,8 +32,6 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The same time once nothing has changed for [`EAGER_MAX`].
 const LONG_PAUSE: Duration = Duration::from_secs(1);
 const EAGER_MAX: Duration = Duration::from_secs(3);
-/// Time between two log lines about the same wait.
-const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The cluster that has removed this machine's last member. It may have outlived all listed
 /// machines, so this one founds no other.
@@ -195,6 +193,7 @@ impl Join {
             (_, Some(status)) => {
                 Err(format!("cluster {cluster} has not added it yet. Its leader: {}", status.next))
             }
+            _ if newest.leader != 0 => Err(format!("cluster {cluster} {}", newest.leader_advice())),
             _ => Err(format!(
                 "no leader of cluster {cluster} answers. Start its members that have data. If most \
                  of its voters are lost for good, run `quorate utl recover` on one that is left"

@@ -21,7 +21,10 @@ use quorate_proto::etcdserverpb::QuorateClusterStatus;
 use super::contacts::Contacts;
 use super::health::Health;
 use super::plan::{Action, Plan};
-use super::{FormerCluster, Input, Output, Profile, Reply, Settings, VOTERS_MAX, status};
+use super::{
+    FormerCluster, Input, LOG_INTERVAL, Output, Profile, Reply, Settings, VOTERS_MAX, copies,
+    status,
+};
 use crate::address_book::{GREETINGS_MAX, bounded};
 use crate::ids::{LogIndex, MemberId, RequestId};
 use crate::machine::Machine;
@@ -45,17 +48,19 @@ pub struct Autopilot {
     opened_at: Time,
     /// Whether this member tells others its URL: no other process was found with its ID.
     is_located: bool,
-    /// Whether a member on the same timeline has said that this one was removed.
-    is_removal_agreed: bool,
+    /// If members have said that this one was removed: whether one of them is on its timeline.
+    is_removal_agreed: Option<bool>,
     contacts: Contacts,
-    /// The URLs of machines that have asked this leader, and when each did last.
-    callers: BTreeMap<String, Time>,
+    /// The URLs of machines that have asked this leader, each with its name and last question.
+    callers: BTreeMap<String, (String, Time)>,
     health: BTreeMap<u64, Health>,
     /// The number of voters that a client wants, and when it said so.
     resize: Option<(u32, Time)>,
     due: Option<DueStep>,
     /// The leader's status, and when it came.
     status: Option<(QuorateClusterStatus, Time)>,
+    /// When to log why there is no leader.
+    explains_at: Time,
     /// `None` without `--join`, and after a stop.
     next_at: Option<Time>,
     outputs: VecDeque<Output>,
@@ -80,13 +85,14 @@ impl Autopilot {
             founders: initial_index.filter(|it| *it > LogIndex(0) && !history.is_restored()),
             opened_at: now,
             is_located: false,
-            is_removal_agreed: false,
+            is_removal_agreed: None,
             contacts: Contacts::default(),
             callers: BTreeMap::new(),
             health: BTreeMap::new(),
             resize: None,
             due: None,
             status: None,
+            explains_at: now + FRESH_MIN,
             outputs: VecDeque::new(),
         }
     }
@@ -169,13 +175,21 @@ impl Autopilot {
     pub fn leave(&self) -> Result<FormerCluster, String> {
         let facts = &*self.facts;
         let mut served = facts.voters().filter(|voter| !voter.client_ur_ls.is_empty());
-        if self.is_removal_agreed || served.all(|voter| voter.id != facts.member.get()) {
+        if self.is_removal_agreed == Some(true)
+            || served.all(|voter| voter.id != facts.member.get())
+        {
             return Ok(FormerCluster::of(facts));
         }
         Err("a member says that this one was removed, but that member may have been recovered, and \
              lack writes that this one has. If the recovered data counts, move this data directory \
              away and start again. If not, do that on the recovered member, and start this one"
             .into())
+    }
+
+    /// Whether a recovered member has removed this one. Then it must not start again: with other
+    /// such voters it would serve old data, whenever the recovered member is away.
+    pub fn is_removed_by_recovery(&self) -> bool {
+        self.is_removal_agreed == Some(false)
     }
 
     fn note_caller(&mut self, now: Time, asker: &Profile) {
@@ -186,7 +200,7 @@ impl Autopilot {
         let is_listed = asker.is_open && self.urls_of(asker.member).contains(&asker.url);
         for url in bounded(core::slice::from_ref(&asker.url)).filter(|_| !is_listed) {
             if self.callers.len() < GREETINGS_MAX || self.callers.contains_key(url) {
-                self.callers.insert(url.clone(), now);
+                self.callers.insert(url.clone(), (asker.name.clone(), now));
             }
         }
     }
@@ -259,7 +273,8 @@ impl Autopilot {
     /// Tells others where this member is, unless its data is a copy.
     fn locate_self(&mut self, now: Time) {
         let (member, url) = (self.facts.member, &self.settings.url);
-        if let Some(advice) = self.find_original().or_else(|| self.find_other_list()) {
+        let Self { settings, facts, contacts, is_located, .. } = &*self;
+        if let Some(advice) = copies::find(settings, facts, contacts, *is_located) {
             self.next_at = None;
             return self.outputs.push_back(Output::Stop(advice));
         }
@@ -277,48 +292,27 @@ impl Autopilot {
         }
     }
 
-    /// Looks for another process with this member's ID, at the URL that the cluster knows.
-    fn find_original(&self) -> Option<String> {
-        let Facts { member, applied, .. } = *self.facts;
-        let original = self.contacts.profiles().find(|it| {
-            it.is_member(&self.facts, member.get())
-                && it.url != self.settings.url
-                && it.is_at_listed_url()
-                && (!self.is_located || it.leader != 0 && it.applied >= applied.get())
-        })?;
-        Some(format!(
-            "member {member} runs at {} already, and this data directory is a copy of its own. To \
-             add this machine, start it with an empty data directory. To move the member here, \
-             stop it there first",
-            original.url
-        ))
-    }
-
-    /// A copy for tests has a list of its own, and must not be taken for a member that has moved.
-    fn find_other_list(&self) -> Option<String> {
-        let (facts, own) = (&*self.facts, &self.settings.addresses);
-        let has_stayed = |it: &&Profile| it.is_peer(facts) && it.is_at_listed_url();
-        let other = self.contacts.profiles().find(has_stayed)?;
-        let is_meant = self.is_located
-            || self.urls_of(facts.member.get()).contains(&self.settings.url)
-            || !self.contacts.has_tried(own)
-            || other.addresses.iter().any(|url| own.contains(url))
-            || self.contacts.at(own).any(|it| has_stayed(&it));
-        (!is_meant).then(|| {
-            format!(
-                "this data directory is at a new address, and --join does not lead to its cluster, \
-                 which runs at {}. To move the member here, add that address to --join. For a \
-                 separate copy of the cluster, restore a snapshot, and use another secret",
-                other.url
-            )
-        })
+    /// Logs why there is no leader. A member that has started without one serves no status.
+    fn explain_wait(&mut self, now: Time) {
+        if self.facts.role.leader.is_some() {
+            self.explains_at = now + self.freshness();
+        } else if self.explains_at <= now {
+            self.explains_at = now + LOG_INTERVAL;
+            let QuorateClusterStatus { next, members, .. } = self.status(now);
+            let members: Vec<_> =
+                members.iter().map(|it| format!("{}: {}", it.name, it.condition)).collect();
+            self.outputs
+                .push_back(Output::Warn(format!("the cluster {next}. {}", members.join("; "))));
+        }
     }
 
     fn handle_answers(&mut self, asked_at: Time, url: &String) {
         let Facts { member: own, role, committed, timeline, .. } = *self.facts;
         let answers = self.contacts.replies(url).iter().filter_map(Reply::profile);
         for answer in answers.filter(|it| it.is_peer(&self.facts)) {
-            self.is_removal_agreed |= answer.removed == own.get() && answer.timeline == timeline;
+            if answer.removed == own.get() {
+                *self.is_removal_agreed.get_or_insert(false) |= answer.timeline == timeline;
+            }
             let member = MemberId(answer.member);
             // A second answer in one interval would be measured against a newer commit.
             let place = self.urls_of(answer.member).iter().chain([&answer.url]).find(|url| {
@@ -363,7 +357,7 @@ impl Autopilot {
         let resize = own.resize;
         let plan = Plan { now, settings, facts, own, contacts, health, resize };
         let (action, why) = plan.next().unzip();
-        let status = plan.status(why, self.callers.keys());
+        let status = plan.status(why, self.callers.iter().map(|(url, (name, _))| (url, name)));
         if self.status.as_ref().is_none_or(|(before, _)| before.next != status.next) {
             let log = if status.has_other_cluster { Output::Warn } else { Output::Log };
             self.outputs.push_back(log(format!("the cluster {}", status.next)));
@@ -416,9 +410,10 @@ impl Machine for Autopilot {
         if now.since(due) > freshness {
             self.forget_answers();
         }
-        self.callers.retain(|_, at| now.since(*at) < freshness);
+        self.callers.retain(|_, (_, at)| now.since(*at) < freshness);
         self.resize.take_if(|(_, at)| now.since(*at) >= 2 * interval);
         self.locate_self(now);
+        self.explain_wait(now);
         let urls = self.contacts.poll(now, interval, &self.targets());
         if self.facts.role.is_leader && self.is_located {
             self.lead(now);

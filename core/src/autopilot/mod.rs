@@ -17,6 +17,7 @@
 //! - Only members in the [`Roster`](crate::member::Roster) are changed.
 
 mod contacts;
+mod copies;
 mod founders;
 mod health;
 mod join;
@@ -42,6 +43,8 @@ use crate::time::Duration;
 
 /// Most voters that can be wanted.
 pub const VOTERS_MAX: usize = 9;
+/// Time between two log lines about the same wait.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The settings of one machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -118,11 +118,12 @@ impl Plan<'_> {
     fn follow_move(&self) -> Option<Planned> {
         self.managed().find_map(|member| {
             let is_it = |it: &&Profile| it.is_member(self.facts, member.id);
-            let mut places = self.contacts.reachable().chain([self.own]).filter(is_it);
-            let url = &places.next()?.url;
+            let places = self.contacts.reachable().chain([self.own]).filter(is_it);
             // Of two processes with one ID, the one that is not listed stops by itself.
-            let is_single = places.all(|other| other.url == *url);
-            if !is_single || url.is_empty() || member.peer_ur_ls.contains(url) {
+            let is_listed = |it: &Profile| member.peer_ur_ls.contains(&it.url);
+            let place @ Profile { url, .. } =
+                places.max_by_key(|it| (is_listed(it), it.applied))?;
+            if is_listed(place) {
                 return None;
             }
             if let Some(holder) = self.own.member_at(url) {

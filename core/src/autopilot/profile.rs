@@ -1,6 +1,7 @@
 //! The message in which a machine describes itself.
 
 use alloc::boxed::Box;
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -113,6 +114,18 @@ impl Profile {
 
     pub(super) const fn is_leader(&self) -> bool {
         self.is_open && self.leader == self.member
+    }
+
+    /// What to tell a machine that reaches this member, but not its leader.
+    pub(super) fn leader_advice(&self) -> String {
+        let leader = self.members.iter().find(|member| member.id == self.leader);
+        format!(
+            "has a leader at {}, from which this machine has not heard. If that lasts, repair the \
+             network between them. If this machine's address has changed, restart it",
+            leader
+                .and_then(|it| it.peer_ur_ls.first())
+                .map_or("an unknown address", String::as_str)
+        )
     }
 
     /// The member that its membership has at that URL.

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use quorate_proto::etcdserverpb::{Member, QuorateClusterMember, QuorateClusterStatus};
 
+use super::Profile;
 use super::contacts::Contacts;
 use super::founders::natural_order;
 use super::plan::{Plan, SPARES_MAX};
@@ -48,7 +49,9 @@ pub(super) fn of(
 
 /// The status at a member that has no leader, and asks the others itself.
 pub(super) fn without_leader(facts: &Facts, contacts: &Contacts) -> QuorateClusterStatus {
-    let next = other_cluster(facts, contacts).unwrap_or_else(|| {
+    let is_led = |it: &&Profile| it.is_peer(facts) && ![0, facts.member.get()].contains(&it.leader);
+    let led = contacts.profiles().find(is_led).map(Profile::leader_advice);
+    let next = other_cluster(facts, contacts).or(led).unwrap_or_else(|| {
         "waits for a leader, which needs most voters. If they are lost for good, run `quorate utl \
          recover` on one that is left"
             .into()
@@ -81,12 +84,12 @@ fn cause_of_silence<'a>(contacts: &'a Contacts, member: &Member) -> &'a str {
 }
 
 impl Plan<'_> {
-    /// The status, with the sentence of the step that is due. `callers` have asked to be added or
-    /// followed.
+    /// The status, with the sentence of the step that is due. `callers` has the URL and name of
+    /// each machine that has asked to be added or followed.
     pub(super) fn status<'a>(
         &self,
         step: Option<String>,
-        callers: impl Iterator<Item = &'a String>,
+        callers: impl Iterator<Item = (&'a String, &'a String)>,
     ) -> QuorateClusterStatus {
         let pause = self.pause();
         let other = other_cluster(self.facts, self.contacts);
@@ -107,8 +110,22 @@ impl Plan<'_> {
     }
 
     /// Why a machine that has asked is not added or followed.
-    fn refusal<'a>(&self, mut callers: impl Iterator<Item = &'a String>) -> Option<String> {
-        let unreachable = callers.find_map(|url| {
+    fn refusal<'a>(
+        &self,
+        mut callers: impl Iterator<Item = (&'a String, &'a String)>,
+    ) -> Option<String> {
+        let unreachable = callers.find_map(|(url, name)| {
+            let own = Some(self.own).filter(|it| it.url == *url);
+            let found = self.contacts.at(core::slice::from_ref(url)).chain(own);
+            if let Some(other) =
+                found.max_by_key(|it| it.name == *name).filter(|it| it.name != *name)
+            {
+                return Some(format!(
+                    "cannot reach {name}, because {url} leads to {}. Correct the \
+                     --initial-advertise-peer-urls of {name}",
+                    other.name
+                ));
+            }
             let why = self.contacts.failure_at(url)?;
             Some(format!(
                 "cannot reach {url}, which has asked to join: {why}. Open that port, or correct \

@@ -90,26 +90,64 @@ fn machine_that_knows_of_a_cluster_founds_none() {
     assert_eq!(outcome(vec![empty(settings("a", "a"))]), "1 founders");
 }
 
-/// The only voter of cluster 1, which wants three.
-fn leader() -> Autopilot {
+/// Member 1 of cluster 1, with this leader. It is listed at `a`, and member 2 at `b`.
+fn led_by(leader: Option<MemberId>) -> Autopilot {
     let (cluster, member) = (ClusterId(1), MemberId(1));
     let opened = Opened { cluster, member, ..Opened::default() };
-    let mut leader = Autopilot::new(settings("a", "a b"), &opened, Time::ZERO);
-    leader.observe(Arc::new(Facts {
+    let mut machine = Autopilot::new(settings("a", "a b"), &opened, Time::ZERO);
+    let listed = |id, url: &str| pb::Member { id, peer_ur_ls: vec![url.into()], ..<_>::default() };
+    machine.observe(Arc::new(Facts {
         cluster,
         member,
-        role: Role { term: Term(2), leader: Some(member), is_leader: true },
-        members: [pb::Member { id: 1, peer_ur_ls: vec!["a".into()], ..<_>::default() }].into(),
-        roster: Arc::new(Roster { version: 1, voters: 3, members: vec![1] }),
+        role: Role { term: Term(2), leader, is_leader: leader == Some(member) },
+        members: [listed(1, "a"), listed(2, "b")].into(),
+        roster: Arc::new(Roster { version: 1, voters: 2, members: vec![1, 2] }),
         is_published: true,
         ..Facts::default()
     }));
-    leader
+    machine
+}
+
+/// The last log line of a member that the `others` ask. The first of them at a URL answers there.
+fn last_words(mut machine: Autopilot, others: &[Profile]) -> String {
+    let mut last = String::new();
+    for now in (0..10).map(|second| Time(second * 1_000_000_000)) {
+        others.iter().for_each(|other| _ = machine.answer(now, other));
+        machine.handle_timeout(now);
+        while let Some(output) = machine.poll_output() {
+            if let Output::Ask { url, .. } = output {
+                let other = others.iter().find(|it| it.url == url).cloned().map(Box::new);
+                let replies = vec![other.map_or(Reply::Failed("refused".into()), Reply::Profile)];
+                machine.handle(now, Input::Answered { url, replies });
+            } else if let Output::Log(text) | Output::Warn(text) = output {
+                last = text;
+            }
+        }
+    }
+    last
+}
+
+#[test]
+fn member_says_what_it_finds_at_each_address() {
+    let peer = Profile { member: 2, leader: 1, has_join: true, ..running(1) };
+    let peer = |url: &str, applied| Profile { url: url.into(), applied, ..peer.clone() };
+    let new = |url| Profile { name: "new".into(), member: 3, is_open: false, ..peer(url, 0) };
+    for (leader, others, expected) in [
+        (Some(1), vec![peer("c", 1), peer("d", 2), peer("e", 1)], "to d: it answers there"),
+        (Some(1), vec![peer("b", 1), peer("d", 2)], "has nothing to do"),
+        (Some(1), vec![peer("b", 1), new("b")], "cannot reach new, because b leads to other"),
+        (Some(1), vec![peer("b", 1), new("a")], "cannot reach new, because a leads to a"),
+        (None, vec![new("b")], "its data is not at its address"),
+        (None, vec![Profile { leader: 3, ..peer("b", 1) }], "repair the network"),
+    ] {
+        let words = last_words(led_by(leader.map(MemberId)), &others);
+        assert!(words.contains(expected), "{expected}: {words}");
+    }
 }
 
 #[test]
 fn flood_of_newcomers_is_bounded() {
-    let mut leader = leader();
+    let mut leader = led_by(Some(MemberId(1)));
     for member in 2..1_000 {
         let url = member.to_string();
         leader.answer(Time::ZERO, &Profile { cluster: 1, member, url, ..Profile::default() });

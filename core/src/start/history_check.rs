@@ -362,7 +362,8 @@ impl HistoryCheck {
             (true, true) => (
                 "this member was restored from a snapshot",
                 "To restore the cluster, stop all members and restore the same snapshot on each, \
-                 with a new --initial-cluster-token",
+                 with a new --initial-cluster-token. With --join, restore it on only one, and \
+                 start the others empty",
             ),
             (true, false) => (
                 "this member began an empty cluster",

@@ -3,7 +3,7 @@
 use quorate_core::Request;
 use quorate_core::ids::MemberId;
 use quorate_core::input::MemberAddition;
-use quorate_core::time::Time;
+use quorate_core::time::{Duration, Time};
 use quorate_proto::etcdserverpb as pb;
 
 use super::{Event, World};
@@ -14,7 +14,7 @@ const HOSTS_MAX: usize = 8;
 /// Tries a fault on a host, and returns whether it was possible.
 type Fault = fn(&mut World, usize) -> bool;
 
-const FAULTS: [(&str, Fault); 15] = [
+const FAULTS: [(&str, Fault); 16] = [
     ("fault: a process restarts", World::restart),
     ("fault: a process freezes", World::freeze),
     ("fault: a machine is cut off", World::cut_off),
@@ -30,6 +30,7 @@ const FAULTS: [(&str, Fault); 15] = [
     ("operator: adds a learner by hand", World::add_by_hand),
     ("operator: sets the size", World::set_size),
     ("operator: stops machines, and sets the size", World::stop_and_shrink),
+    ("operator: wants more voters while spares lag", World::stall_and_grow),
 ];
 
 impl World {
@@ -196,6 +197,21 @@ impl World {
         }
         self.resize = Some(voters as u32 - 2);
         self.ask_for_size(leader);
+        true
+    }
+
+    fn stall_and_grow(&mut self, _: usize) -> bool {
+        let (newest, end) = (&self.oracle.newest, self.now + Duration::from_secs(20));
+        let spares = || newest.members.iter().filter(|member| member.is_learner);
+        let voters = newest.voters().count() as u32;
+        if voters >= 5 || spares().next().is_none() {
+            return false;
+        }
+        for host in self.hosts.iter_mut().filter(|host| spares().any(|it| host.has_data_of(it.id)))
+        {
+            host.stalled_until = host.stalled_until.max(end);
+        }
+        self.after(0, 8_000, Event::Resize(voters + 1));
         true
     }
 

@@ -281,6 +281,7 @@ impl World {
         assert_eq!(shell.outbox.fault, None, "a member has halted");
         if shell.outbox.is_removed {
             let Ok(former) = autopilot.leave() else {
+                assert!(!autopilot.is_removed_by_recovery(), "no member was recovered");
                 self.count("step: a removed member is in doubt, and restarts");
                 self.stop(host);
                 return self.after(0, 5_000, Event::Start(host));

@@ -18,6 +18,8 @@ use super::oracle::Basis;
 pub(super) enum Event {
     Start(usize),
     Timer(usize),
+    /// The operator wants that number of voters.
+    Resize(u32),
     Ask {
         host: usize,
         run: u64,
@@ -48,6 +50,7 @@ impl World {
     pub(super) fn handle(&mut self, event: Event) {
         let (host, run) = match event {
             Event::Start(host) => return self.start(host),
+            Event::Resize(voters) => return self.resize = Some(voters),
             Event::Timer(host) => (host, self.hosts[host].run),
             Event::Ask { host, run, .. }
             | Event::Answered { host, run, .. }

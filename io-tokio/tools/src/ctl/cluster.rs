@@ -102,8 +102,9 @@ fn check_staying(
     all.sort_by_key(|it| it.condition != "healthy");
     match all.iter().take(voters as usize).find(|it| !staying.contains(&it.name)) {
         Some(other) if !staying.is_empty() => Err(Failure::new(format!(
-            "{} keeps its vote at that size, so it must not be stopped. First make the machines \
-             of --staying healthy voters: see `cluster status`",
+            "{} keeps its vote at that size, so it must not be stopped: the healthy voters that \
+             are first by name stay. To remove another voter, stop only that machine, and then \
+             lower the size by one",
             other.name
         ))),
         _ => Ok(()),

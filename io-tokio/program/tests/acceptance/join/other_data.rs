@@ -52,19 +52,24 @@ fn copy_with_its_own_list_is_not_followed_and_a_recovery_takes_no_data_away() {
     assert!(machines[3].fail_to_start().contains("--join does not lead to its cluster"));
 
     Tool::of_server().run(&["recover", text(&machines[2].data_dir)]);
-    machines[2].spawn();
+    machines.start(&[2]);
+    let notes = [0, 1].map(|at| machines[at].data_dir.join("member/other-history"));
     for at in [0, 1] {
         machines[at].wait_for_log("that member may have been recovered");
         assert!(!machines[at].wait_for_exit().success());
+        // A follower asks nobody, so it learns of the recovery when it is started again.
+        wait_for("a lasting refusal", || machines[at].fail_to_start().contains("remove the file"));
     }
     machines.wipe(2);
+    assert!(machines[0].fail_to_start().contains("that member may have been recovered"));
+    notes.iter().for_each(|note| std::fs::remove_file(note).unwrap());
     machines.start(&[0, 1, 2]);
     assert_eq!(machines.ctl(2, "get key --print-value-only"), "acknowledged\n");
 }
 
 #[test]
-fn listed_machines_join_a_member_that_was_restored_outside_the_list() {
-    let mut machines = Machines::new(1, 2, &[]);
+fn member_restored_outside_the_list_is_joined_and_a_second_restore_exits() {
+    let mut machines = Machines::new(1, 3, &[]);
     machines.start(&[0]);
     machines.ctl(0, "put key restored");
     let (file, folder) = (machines.dir().join("snapshot"), machines[1].data_dir.clone());
@@ -76,8 +81,12 @@ fn listed_machines_join_a_member_that_was_restored_outside_the_list() {
         ["--initial-advertise-peer-urls", &url, "--initial-cluster", &format!("default={url}")];
     let restore = ["snapshot", "restore", text(&file), "--data-dir", text(&folder)];
     Tool::of_server().run(&[&restore[..], &flags].concat());
+    copy_folder(&folder, &machines[2].data_dir);
     machines.start(&[1]);
     machines.wait_for_voters(&[1]);
+    let first = machines[1].peer_url();
+    machines[2].replace_flag("join", &first);
+    assert!(machines[2].fail_to_start().contains("with an empty data directory"));
     // Founders listen for an election timeout, and a busy machine may delay the restored member.
     machines[0].replace_flag("election-timeout", "20000");
     machines.start(&[0]);

@@ -9,7 +9,7 @@ use crate::support::background::repeat_during;
 use crate::support::ctl::Ctl;
 use crate::support::following::Following;
 use crate::support::machines::{Machines, Secret};
-use crate::support::offline::{outcome, text};
+use crate::support::offline::{ctl, outcome, text};
 use crate::support::pki::replace;
 use crate::support::round::workspace;
 use crate::support::secured::{Pki, flag, health, secured, served_certificate};
@@ -124,6 +124,26 @@ fn issued_certificate_is_its_user_and_no_member_and_its_expiry_is_a_metric() {
     assert!(fetch(member.url(), &[files, login].concat()).unwrap().contains("token"));
     replace(&secret.file, b"damaged");
     wait_for("the metric", || get(metrics, "/metrics").1.contains("tls_files_unusable 1\n"));
+}
+
+#[test]
+fn rolling_restarts_give_the_peers_of_a_plain_cluster_tls() {
+    let (secret, mut cluster) = (Secret::new(), Cluster::start(3));
+    for scheme in ["http", "https"] {
+        let urls: Vec<_> =
+            cluster.members.iter().map(|it| format!("{scheme}://{}", it.peer)).collect();
+        for (member, url) in cluster.members.iter_mut().zip(&urls) {
+            member.stop();
+            member.replace_flag("secret-file", text(&secret.file));
+            member.replace_flag("join", &urls.join(","));
+            member.replace_flag("listen-peer-urls", url);
+            member.replace_flag("initial-advertise-peer-urls", url);
+            member.start();
+            wait_for(url, || ctl(&member.url(), "member list").is_ok_and(|it| it.contains(url)));
+        }
+        let status = || ctl(&cluster.members[0].url(), "cluster status").unwrap_or_default();
+        wait_for("healthy voters", || status().contains("nothing to do"));
+    }
 }
 
 #[test]
