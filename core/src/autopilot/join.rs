@@ -187,7 +187,7 @@ impl Join {
         let is_current = newest.is_leader() || newest.count_voters() == 2 && newest.leader == 0;
         match (newest.member_at(&self.own.url), &newest.status) {
             (Some(member), _) if member.id == self.own.member => decide(member.id, false),
-            (Some(member), _) if is_current && newest.is_continued_by(member, &self.own.name) => {
+            (Some(member), _) if is_current && newest.is_continued_by(member, &self.own) => {
                 decide(member.id, true)
             }
             (_, Some(status)) => {
@@ -214,7 +214,7 @@ impl Join {
         if now.since(self.listens_since) < LISTENING_MIN.max(self.settings.election_timeout) {
             return Err("no listed machine has data, and it listens for other members".into());
         }
-        self.own.founds = cluster;
+        (self.own.founds, self.own.founder) = (cluster, own.map_or(0, MemberId::get));
         let listed = self.contacts.at(&self.settings.addresses);
         let mut others = listed.filter(|it| it.member != self.own.member);
         if let Some(other) = others.find(|it| it.founds != cluster) {

@@ -16,7 +16,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use quorate_proto::etcdserverpb::QuorateClusterStatus;
+use quorate_proto::etcdserverpb::{QuorateClusterMember, QuorateClusterStatus};
 
 use super::contacts::Contacts;
 use super::health::Health;
@@ -240,6 +240,7 @@ impl Autopilot {
             history: facts.history.first_entry,
             timeline: facts.timeline,
             addresses: self.settings.addresses.clone(),
+            founder: 0,
         }
     }
 
@@ -299,10 +300,11 @@ impl Autopilot {
         } else if self.explains_at <= now {
             self.explains_at = now + LOG_INTERVAL;
             let QuorateClusterStatus { next, members, .. } = self.status(now);
-            let members: Vec<_> =
-                members.iter().map(|it| format!("{}: {}", it.name, it.condition)).collect();
-            self.outputs
-                .push_back(Output::Warn(format!("the cluster {next}. {}", members.join("; "))));
+            let line = |it: &QuorateClusterMember| {
+                format!(". {}: {}", status::label_of(&it.name, it.id), it.condition)
+            };
+            let members: String = members.iter().map(line).collect();
+            self.outputs.push_back(Output::Warn(format!("the cluster {next}{members}")));
         }
     }
 

@@ -107,6 +107,7 @@ pub enum Output {
         /// The peer URL at which it is now.
         url: String,
     },
-    /// Stop serving, and end with this advice. The data stays.
+    /// End with this advice, and refuse later starts: a copy would serve whenever its original is
+    /// away. The data stays.
     Stop(String),
 }

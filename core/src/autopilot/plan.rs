@@ -162,7 +162,9 @@ impl Plan<'_> {
         ready.sort_by_key(|spare| natural_order(&spare.name));
         let cause = |voter: &Member| {
             let silence = self.health(voter).silence(self.now)?;
-            let is_back = self.spares().any(|spare| spare.name == voter.name);
+            // A founder has no name until it has served.
+            let is_back =
+                voter.name.is_empty() || self.spares().any(|spare| spare.name == voter.name);
             if voter.peer_ur_ls.is_empty() && is_back {
                 return Some("its machine is back without data");
             }
@@ -202,9 +204,9 @@ impl Plan<'_> {
 
     fn add_newcomer(&self) -> Option<Planned> {
         let roster = &*self.facts.roster;
-        self.newcomers().find_map(|Profile { member: id, name, url, .. }| {
+        self.newcomers().find_map(|newcomer @ Profile { member: id, name, url, .. }| {
             if let Some(holder) = self.own.member_at(url) {
-                let is_continued = self.own.is_continued_by(holder, name);
+                let is_continued = self.own.is_continued_by(holder, newcomer);
                 return self.release_url(holder, url).filter(|_| !is_continued);
             }
             if self.spares().count() >= SPARES_MAX {

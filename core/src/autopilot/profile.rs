@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use prost::Message;
 use quorate_proto::etcdserverpb as pb;
 
+use super::founders::have_founded;
 use crate::ids::MemberId;
 use crate::member::{Facts, Roster};
 
@@ -63,6 +64,9 @@ pub struct Profile {
     /// Its `--join`.
     #[prost(string, repeated, tag = "18")]
     pub(super) addresses: Vec<String>,
+    /// The founder that this process has agreed to become; 0 for none.
+    #[prost(fixed64, tag = "19")]
+    pub(super) founder: u64,
 }
 
 /// The outcome of a question at one address.
@@ -137,19 +141,17 @@ impl Profile {
         self.members.iter().filter(|member| !member.is_learner).count()
     }
 
-    /// Whether an empty machine of that name continues the member that is listed at its URL.
+    /// Whether that empty machine continues the member that is listed at its URL.
     ///
-    /// A new ID is safer, because the member's disk may turn up elsewhere. But a late founder has
-    /// had no disk, the autopilot cannot replace a member that was added by hand, and one of two
-    /// voters cannot add anybody.
-    pub(super) fn is_continued_by(&self, member: &pb::Member, name: &str) -> bool {
-        let is_by_hand = !self.roster.contains(MemberId(member.id));
-        match member.client_ur_ls.is_empty() {
-            true => is_by_hand || !member.is_learner,
-            false => {
-                member.name == name
-                    && (is_by_hand || !member.is_learner && self.count_voters() == 2)
-            }
-        }
+    /// A new ID is safer, because the member may have voted, and its disk may turn up elsewhere.
+    /// But a founder that is only late has had no disk, the autopilot cannot replace a member that
+    /// was added by hand, and one of two voters cannot add anybody.
+    pub(super) fn is_continued_by(&self, member: &pb::Member, machine: &Self) -> bool {
+        let (is_voter, is_new) = (!member.is_learner, member.client_ur_ls.is_empty());
+        let is_managed = self.roster.contains(MemberId(member.id))
+            || is_voter && have_founded(&self.members, self.cluster);
+        let is_needed = !is_managed || is_voter && self.count_voters() == 2;
+        is_new && machine.founder == member.id
+            || is_needed && (is_new || member.name == machine.name)
     }
 }

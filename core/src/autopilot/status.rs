@@ -16,8 +16,11 @@ use crate::time::Duration;
 
 /// A member in a sentence. A machine that has lost its disk has two members of one name.
 pub(super) fn label(member: &Member) -> String {
-    let name = if member.name.is_empty() { "the member" } else { &member.name };
-    format!("{name} ({})", MemberId(member.id))
+    label_of(&member.name, member.id)
+}
+
+pub(super) fn label_of(name: &str, id: u64) -> String {
+    format!("{} ({})", if name.is_empty() { "the member" } else { name }, MemberId(id))
 }
 
 /// A status with the members of these facts, sorted by name.
@@ -101,6 +104,8 @@ impl Plan<'_> {
                 step.or(other).or_else(|| self.refusal(callers)).or_else(|| self.wait())
             }
         };
+        let alarm = self.facts.alarms.first().map(|it| it.alarm().as_str_name());
+        let next = next.or_else(|| Some(format!("has the alarm {}: see `alarm list`", alarm?)));
         let is_settled = next.is_none();
         let next = next.unwrap_or_else(|| "has nothing to do".into());
         let mut status = of(self.facts, next, |member| self.condition(member));
@@ -136,7 +141,7 @@ impl Plan<'_> {
             let newcomer = self.newcomers().next()?;
             let (name, url) = (&newcomer.name, &newcomer.url);
             Some(match self.own.member_at(url) {
-                Some(it) if self.own.is_continued_by(it, name) => {
+                Some(it) if self.own.is_continued_by(it, newcomer) => {
                     format!("waits for {name} to open")
                 }
                 Some(it) => format!("cannot add {name}: {} was added by hand at {url}", label(it)),

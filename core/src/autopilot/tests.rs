@@ -90,6 +90,16 @@ fn machine_that_knows_of_a_cluster_founds_none() {
     assert_eq!(outcome(vec![empty(settings("a", "a"))]), "1 founders");
 }
 
+#[test]
+fn empty_machine_is_a_founder_only_if_it_has_agreed_or_the_cluster_cannot_do_without() {
+    for (voters, founder, expected) in [(3, 1, true), (3, 0, false), (3, 2, false), (2, 0, true)] {
+        let members = (1..=voters).map(|id| pb::Member { id, ..<_>::default() }).collect();
+        let leader = Profile { members, ..running(founders::cluster_of(1..=voters)) };
+        let machine = Profile { founder, ..Profile::default() };
+        assert_eq!(leader.is_continued_by(&leader.members[0], &machine), expected, "{machine:?}");
+    }
+}
+
 /// Member 1 of cluster 1, with this leader. It is listed at `a`, and member 2 at `b`.
 fn led_by(leader: Option<MemberId>) -> Autopilot {
     let (cluster, member) = (ClusterId(1), MemberId(1));

@@ -102,7 +102,7 @@ pub(crate) async fn run(
                 Output::Locate { member, url } => peers.locate(member, url),
                 Output::Stop(advice) => {
                     core.close_clients();
-                    return Diverged { advice, is_lasting: false };
+                    return Diverged { advice, is_lasting: true };
                 }
                 _ => {}
             }

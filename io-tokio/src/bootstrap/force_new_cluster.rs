@@ -66,7 +66,8 @@ impl Plan {
             let member = config.member;
             format!(
                 "the log of member {member} does not list it as a member: it was removed, or never \
-             joined its cluster; use a member that `member list` showed last"
+             joined its cluster; use a member that `member list` showed last. If none is left, \
+             run `quorate utl snapshot save --data-dir` on this one, and restore the snapshot"
             )
         })?;
         let revision = view.kv().revision().get();

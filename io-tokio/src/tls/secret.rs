@@ -98,8 +98,8 @@ impl SecretFile {
         if self.next.is_some() {
             return Err("the old secret still signs; run `quorate secret switch` first".to_owned());
         }
-        self.previous = None;
-        Ok(())
+        let none = "it has no old secret. To replace its secret, begin with `quorate secret add`";
+        self.previous.take().map(drop).ok_or_else(|| none.to_owned())
     }
 
     /// Issues a certificate for that user. During a change of the secret, it outlasts the change.
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn steps_of_a_change_can_be_repeated_but_not_skipped() {
+    fn step_that_is_repeated_or_early_changes_nothing() {
         let steps = [SecretFile::add_next, SecretFile::switch, SecretFile::retire];
         let mut file = SecretFile::generate().unwrap();
         for (at, step) in steps.iter().enumerate() {
@@ -202,7 +202,8 @@ mod tests {
             assert!(steps[(at + 1) % 3](&mut file).is_err() && file == before, "step {at}");
             step(&mut file).unwrap();
             let after = file.clone();
-            step(&mut file).unwrap();
+            // After a leak, `retire` alone must not look like a success.
+            assert_eq!(step(&mut file).is_err(), at == 2);
             assert!(file == after && after != before, "step {at}");
         }
     }

@@ -24,7 +24,7 @@ storage:
   className: ""
 
 backup:
-  # For example s3://BUCKET/quorate?region=REGION. Empty for no backup.
+  # For example s3://BUCKET/quorate?region=REGION. Empty for no backup. Pods share no folder.
   url: ""
   # Empty for the server's default.
   retention: ""

@@ -155,6 +155,15 @@ fn rolling_restart_turns_it_on_and_a_member_added_by_hand_stays() {
 }
 
 #[test]
+fn status_names_an_alarm() {
+    let mut machines = Machines::new(1, 1, &["--quota-backend-bytes=10000"]);
+    machines.start(&[0]);
+    let put = || machines.secret.ctl(&machines[0], &format!("put key {}", "v".repeat(20_000)));
+    wait_for("a full store", || put().is_err_and(|why| why.contains("space exceeded")));
+    machines.wait_for_next(0, "has the alarm NOSPACE");
+}
+
+#[test]
 fn nothing_changes_beside_etcd() {
     require_quorate();
     let mut cluster = Cluster::prepare(3, &Options::calm(&[]));

@@ -101,13 +101,14 @@ fn check_staying(
     let mut all: Vec<_> = all.collect();
     all.sort_by_key(|it| it.condition != "healthy");
     match all.iter().take(voters as usize).find(|it| !staying.contains(&it.name)) {
-        Some(other) if !staying.is_empty() => Err(Failure::new(format!(
-            "{} keeps its vote at that size, so it must not be stopped: the healthy voters that \
-             are first by name stay. To remove another voter, stop only that machine, and then \
-             lower the size by one",
+        _ if staying.is_empty() => Ok(()),
+        _ if !status.is_active => Err(Failure::new(format!("the cluster {}", status.next))),
+        Some(other) => Err(Failure::new(format!(
+            "{} keeps its vote at that size, so it must not be stopped. The healthy voters that \
+             are first by name stay: see `cluster status`",
             other.name
         ))),
-        _ => Ok(()),
+        None => Ok(()),
     }
 }
 

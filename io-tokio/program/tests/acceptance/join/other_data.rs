@@ -91,4 +91,6 @@ fn member_restored_outside_the_list_is_joined_and_a_second_restore_exits() {
     machines[0].replace_flag("election-timeout", "20000");
     machines.start(&[0]);
     assert_eq!(machines.ctl(0, "get key --consistency=s --print-value-only"), "restored\n");
+    machines.cluster.kill_all();
+    assert!(machines[2].fail_to_start().contains("remove the file"));
 }
