@@ -1,4 +1,4 @@
-//! What a leader concludes from a member's answers. A new leader knows nothing, so it counts
+//! Judges a member by its answers to the leader. A new leader knows nothing, so it counts
 //! silence from its own first question.
 
 use super::Profile;
@@ -43,6 +43,11 @@ impl Health {
     pub(super) fn on_silence(&mut self, now: Time) {
         self.silent_since.get_or_insert(now);
         (self.in_sync_since, self.due) = (None, None);
+    }
+
+    /// Notes a reply of etcd or of an older release. Its silence counts from the last such reply.
+    pub(super) const fn on_unsupported(&mut self, now: Time) {
+        (self.is_unsupported, self.silent_since) = (true, Some(now));
     }
 
     /// Whether it has answered a question from that time or later, if a step may rely on it.

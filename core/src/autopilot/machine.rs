@@ -342,12 +342,14 @@ impl Autopilot {
             {
                 let health = self.health.entry(member.id).or_default();
                 health.on_silence(now);
-                let is_old =
-                    |url: &String| self.contacts.replies(url).contains(&Reply::Unsupported);
-                health.is_unsupported &= self.contacts.at(urls).next().is_none();
-                health.is_unsupported |= urls.iter().any(is_old);
-                // A machine that is back without data has other flags, too.
-                health.has_join.take_if(|_| self.contacts.at(urls).next().is_some());
+                // The release and flags of a member that is gone must not pause the cluster.
+                let is_dead = health.silence(now) >= Some(self.settings.replace_after);
+                if is_dead || self.contacts.at(urls).next().is_some() {
+                    (health.is_unsupported, health.has_join) = (false, None);
+                }
+                if urls.iter().any(|url| self.contacts.replies(url).contains(&Reply::Unsupported)) {
+                    health.on_unsupported(now);
+                }
             }
         }
     }

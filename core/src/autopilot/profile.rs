@@ -120,7 +120,7 @@ impl Profile {
         self.is_open && self.leader == self.member
     }
 
-    /// What to tell a machine that reaches this member, but not its leader.
+    /// The advice for a machine that reaches this member, but not its leader.
     pub(super) fn leader_advice(&self) -> String {
         let leader = self.members.iter().find(|member| member.id == self.leader);
         format!(

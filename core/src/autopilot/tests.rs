@@ -101,10 +101,11 @@ fn empty_machine_is_a_founder_only_if_it_has_agreed_or_the_cluster_cannot_do_wit
 }
 
 /// Member 1 of cluster 1, with this leader. It is listed at `a`, and member 2 at `b`.
-fn led_by(leader: Option<MemberId>) -> Autopilot {
+fn led_by(leader: Option<MemberId>, replace_after: Duration) -> Autopilot {
     let (cluster, member) = (ClusterId(1), MemberId(1));
     let opened = Opened { cluster, member, ..Opened::default() };
-    let mut machine = Autopilot::new(settings("a", "a b"), &opened, Time::ZERO);
+    let settings = Settings { replace_after, ..settings("a", "a b") };
+    let mut machine = Autopilot::new(settings, &opened, Time::ZERO);
     let listed = |id, url: &str| pb::Member { id, peer_ur_ls: vec![url.into()], ..<_>::default() };
     machine.observe(Arc::new(Facts {
         cluster,
@@ -150,14 +151,32 @@ fn member_says_what_it_finds_at_each_address() {
         (None, vec![new("b")], "its data is not at its address"),
         (None, vec![Profile { leader: 3, ..peer("b", 1) }], "repair the network"),
     ] {
-        let words = last_words(led_by(leader.map(MemberId)), &others);
+        let words = last_words(led_by(leader.map(MemberId), Duration::ZERO), &others);
         assert!(words.contains(expected), "{expected}: {words}");
     }
 }
 
 #[test]
+fn member_that_pauses_the_cluster_does_so_until_it_is_dead() {
+    let without_join = Reply::Profile(Profile { member: 2, ..running(1) }.into());
+    for reply in [Reply::Unsupported, without_join] {
+        for (seconds, expected) in [(60, "changes nothing"), (5, "replaces")] {
+            let mut leader = led_by(Some(MemberId(1)), Duration::from_secs(seconds));
+            leader.handle_timeout(Time::ZERO);
+            while leader.poll_output().is_some() {}
+            leader.handle(
+                Time::ZERO,
+                Input::Answered { url: "b".into(), replies: vec![reply.clone()] },
+            );
+            let words = last_words(leader, &[]);
+            assert!(words.contains(expected), "{reply:?}: {words}");
+        }
+    }
+}
+
+#[test]
 fn flood_of_newcomers_is_bounded() {
-    let mut leader = led_by(Some(MemberId(1)));
+    let mut leader = led_by(Some(MemberId(1)), Duration::ZERO);
     for member in 2..1_000 {
         let url = member.to_string();
         leader.answer(Time::ZERO, &Profile { cluster: 1, member, url, ..Profile::default() });
