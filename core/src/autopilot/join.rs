@@ -29,7 +29,7 @@ use crate::time::{Duration, Time, Wake};
 
 /// Time between two questions to an address.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The same time once nothing has changed for [`EAGER_MAX`].
+/// Time between two questions, once nothing has changed for [`EAGER_MAX`].
 const LONG_PAUSE: Duration = Duration::from_secs(1);
 const EAGER_MAX: Duration = Duration::from_secs(3);
 

@@ -134,7 +134,7 @@ impl Autopilot {
         Profile { removed: if is_removed { asker.member } else { 0 }, ..self.profile(now) }
     }
 
-    /// What the cluster does next, as this member has last heard it from its leader.
+    /// Returns the status that the leader has sent last, or says why there is none.
     pub fn status(&self, now: Time) -> QuorateClusterStatus {
         let next = match &self.status {
             Some((status, at)) if now.since(*at) < self.freshness() => return status.clone(),

@@ -119,7 +119,7 @@ impl Plan<'_> {
         self.managed().find_map(|member| {
             let is_it = |it: &&Profile| it.is_member(self.facts, member.id);
             let places = self.contacts.reachable().chain([self.own]).filter(is_it);
-            // Of two processes with one ID, the one that is not listed stops by itself.
+            // If two processes have one ID, the unlisted process stops by itself.
             let is_listed = |it: &Profile| member.peer_ur_ls.contains(&it.url);
             let place @ Profile { url, .. } =
                 places.max_by_key(|it| (is_listed(it), it.applied))?;

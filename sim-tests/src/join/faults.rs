@@ -1,4 +1,4 @@
-//! What happens to machines, and what the operator and a client do.
+//! Injects faults, and acts as the operator and a client.
 
 use quorate_core::Request;
 use quorate_core::ids::MemberId;

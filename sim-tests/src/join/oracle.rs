@@ -35,7 +35,7 @@ pub(super) struct Oracle {
     healthy_since: Option<Time>,
 }
 
-/// What a host had been told when it emitted a step.
+/// A host's knowledge at the time when it emitted a step.
 pub(super) struct Basis {
     pub(super) host: usize,
     /// When it logged the step.
