@@ -16,7 +16,9 @@
 //!
 //! See etcd v3.7.1 `server/etcdserver/raft.go`
 
+mod failover;
 mod from_state;
+mod hints;
 mod invariants;
 mod leadership;
 mod lost_data;
@@ -33,19 +35,22 @@ use self::leadership::Leadership;
 use self::lost_data::Waiting;
 use self::proposals::{ForwardedProposals, Proposal};
 use crate::error::StorageFault;
-use crate::ids::{LogIndex, MemberId};
+use crate::ids::{LogIndex, MemberId, Term};
 use crate::input::{Followers, Role};
 use crate::machine::Machine;
-use crate::member::{Config, Note, Pinned, ReplicaInput, ReplicaOutput, ToState};
+use crate::member::{Config, Pinned, ReplicaInput, ReplicaOutput, ToState};
 use crate::output::Persist;
+use crate::raft::append_batches::AppendBatches;
 use crate::raft::barrier::Barriers;
+use crate::raft::failover::Failover;
 use crate::raft::full_disks::Paused;
 use crate::raft::node::{CutRule, Node, Work};
 use crate::raft::own_disk_lag::Lag;
 use crate::raft::pointers::Pointers;
+use crate::raft::priorities::Priorities;
 use crate::raft::read_quorum::ReadQuorum;
 use crate::raft::unapplied::Backlog;
-use crate::raft::unsynced::{StallStep, UnsyncedBatch, UnsyncedBatches};
+use crate::raft::unsynced::{UnsyncedBatch, UnsyncedBatches};
 use crate::storage::{LogContents, SnapshotMetadata};
 use crate::time::{Duration, Time, Wake};
 
@@ -65,6 +70,11 @@ pub struct Replica {
     barriers: Barriers,
     read_quorum: ReadQuorum,
     paused: Paused,
+    /// Each of these three exists if the configuration asks for it.
+    failover: Option<Failover>,
+    priorities: Option<Priorities>,
+    batches: Option<AppendBatches>,
+    has_watchers: bool,
     proposals: Vec<Proposal>,
     forwarded: ForwardedProposals,
     /// When each member was last heard from.
@@ -110,13 +120,15 @@ impl Replica {
             node.withhold_first_entry();
         }
         let snapshot = node.purged();
+        let Config { heartbeat_interval: tick, election_timeout, append_delay, .. } = *config;
         let replica = Self {
             now,
-            next_tick: now + config.heartbeat_interval,
-            tick: config.heartbeat_interval,
+            next_tick: now + tick,
+            tick,
             cut_rule: CutRule {
                 entries_kept: config.snapshot_catchup_entries,
                 bytes_max: config.log_bytes_max,
+                shared: 0,
             },
             node,
             unsynced: UnsyncedBatches::new(config.election_timeout / 2),
@@ -124,10 +136,14 @@ impl Replica {
             barriers: Barriers::new(config.member, config.boot),
             read_quorum: ReadQuorum::default(),
             paused: Paused::default(),
+            failover: config.has_fast_failover.then(|| Failover::new(tick, election_timeout)),
+            priorities: config.leader_priority.map(|own| Priorities::new(own, election_timeout)),
+            batches: (!append_delay.is_zero()).then(|| AppendBatches::new(append_delay)),
+            has_watchers: false,
             proposals: Vec::new(),
             forwarded: ForwardedProposals::default(),
             heard: BTreeMap::new(),
-            election_timeout: config.election_timeout,
+            election_timeout,
             followers: Followers::default(),
             backlog: Backlog::new(config.tight_limits),
             snapshot,
@@ -167,6 +183,10 @@ impl Replica {
                 self.node.handle_unreachable(to);
                 self.read_quorum.handle_unreachable(to);
             }
+            ReplicaInput::ConnectionRefused { by } => {
+                self.failover.iter_mut().for_each(|failover| failover.handle_refused(by));
+                self.priorities.iter_mut().for_each(|priorities| priorities.forget(by));
+            }
             ReplicaInput::Removed => self.begin_removal_grace(),
             ReplicaInput::NeverServed => self.node.note_never_served(),
             ReplicaInput::EtcdMembers { members } => {
@@ -204,16 +224,23 @@ impl Replica {
         if self.node.has_member(from) {
             self.heard.insert(from, self.now);
         }
+        if self.intercept(from, &message) {
+            return;
+        }
+        self.read_hints(from, &message);
+        let term = Term(message.term);
         self.step_message(from, message);
+        self.note_stepped(from, term);
     }
 
     /// Gives raft a message, which may have waited since its sender was heard.
     fn step_message(&mut self, from: MemberId, mut message: raftpb::Message) {
-        if message.r#type() == MessageType::MsgProp && self.runs_etcd(from) {
+        let is_proposal = message.r#type() == MessageType::MsgProp;
+        if is_proposal && self.runs_etcd(from) {
             // etcd's followers do not say for which term a proposal is, and never repeat it.
             message.term = self.node.role().term.get();
         }
-        if message.r#type() == MessageType::MsgProp && self.node.is_handing_over() {
+        if is_proposal && self.node.is_handing_over() {
             return self.forwarded.push(from, message);
         }
         let may_campaign = self.may_campaign();
@@ -225,6 +252,9 @@ impl Replica {
                 self.read_quorum.handle_answer(self.now, from, is_quorum);
             }
             Ok(()) => {}
+        }
+        if let Some(batches) = self.batches.as_mut().filter(|_| is_proposal) {
+            batches.note_proposed(from, self.node.accepted());
         }
         // Clients that promote a learner often wait only for its first message.
         let Followers { active, in_sync } = &self.followers;
@@ -286,6 +316,9 @@ impl Replica {
             self.node.tick_without_campaign();
         }
         self.check_handover();
+        self.follow_priorities();
+        self.failover.iter_mut().for_each(|failover| failover.on_tick(self.now));
+        self.announce_election_end();
         self.watch_leader();
         self.ask_snapshot();
         self.note_data_lost();
@@ -309,37 +342,16 @@ impl Replica {
         }
     }
 
-    fn run_stall_watch(&mut self) {
-        let is_leader = self.node.role().is_leader;
-        let is_single_member = self.node.is_sole_voter();
-        match self.unsynced.poll_stall(self.now) {
-            Some(StallStep::HandOver { number }) => {
-                self.outputs.push_back(ReplicaOutput::Note(Note::LogStalled { number }));
-                if is_leader && !is_single_member {
-                    crate::probe!("leadership transferred for a stalled disk");
-                    self.hand_over(None, "this member's disk does not answer");
-                }
+    /// Sends raft's messages, each as soon as the disk allows it.
+    fn post(&mut self, messages: Vec<raftpb::Message>) {
+        for mut message in messages {
+            if self.paused.withholds(&message) {
+                continue;
             }
-            Some(StallStep::StepDown) if is_leader && !is_single_member => {
-                crate::probe!("leader stepped down for a stalled disk");
-                self.node.step_down();
-                self.announce_role("this member's disk does not answer");
+            self.write_hints(&mut message);
+            if let Some(message) = self.unsynced.hold(message) {
+                self.send(message);
             }
-            _ => {}
-        }
-    }
-
-    /// Hands leadership over if this leader's disk is slower than a quorum's.
-    fn watch_lag(&mut self) {
-        if !self.role.is_leader {
-            self.lag.forget();
-            return;
-        }
-        let (committed, persisted) = (self.node.committed(), self.node.persisted());
-        let Some(by) = self.lag.observe(self.now, committed, persisted) else { return };
-        if self.hand_over(None, "this member's disk is slower than those of a majority") {
-            crate::probe!("leadership transferred for a slow disk");
-            self.outputs.push_back(ReplicaOutput::Note(Note::LogLags { by }));
         }
     }
 
@@ -363,6 +375,7 @@ impl Replica {
         if (self.stands_first || self.node.is_sole_voter()) && self.may_campaign() {
             self.node.campaign_now();
         }
+        self.run_failover();
         self.watch_lag();
         let room = self.backlog.room(self.node.applied(), self.node.emitted());
         let work = self.node.take_work(room);
@@ -390,16 +403,10 @@ impl Replica {
             || work.messages.iter().any(|m| m.r#type() == MessageType::MsgReadIndexResp);
         if self.role.is_leader {
             self.read_quorum.choose(self.now, &mut work.messages);
+            work.messages = self.batch_appends(work.messages);
         }
         self.read_quorum.note_waiting(self.now, self.node.reads_waiting(), is_served);
-        for message in work.messages {
-            if self.paused.withholds(&message) {
-                continue;
-            }
-            if let Some(message) = self.unsynced.hold(message) {
-                self.send(message);
-            }
-        }
+        self.post(work.messages);
         self.outputs.extend(persist.map(ReplicaOutput::Persist));
         for (context, index) in work.reads {
             for context in self.barriers.take_reached(&context) {
@@ -444,11 +451,15 @@ impl Replica {
         if role == before {
             return;
         }
+        self.end_batches();
         self.role = role;
+        self.priorities.iter_mut().for_each(|it| it.handle_role(self.now, role.is_leader));
         self.paused.forget();
         self.read_quorum.forget();
         self.note_role(before, why);
+        self.announce_election(before);
         self.tell_state(ToState::Role(role));
+        self.announce_election_end();
         for context in self.barriers.take_lost() {
             if before.is_leader {
                 crate::probe!("leader deposed with a read waiting");
@@ -505,6 +516,7 @@ impl Machine for Replica {
             return;
         }
         let late = self.now.since(self.next_tick);
+        self.failover.iter_mut().for_each(|failover| failover.handle_timeout(self.now, late));
         if late >= self.tick {
             // After a pause, run one tick only: the inbox may hold the messages that the missed
             // ticks would have waited for.
@@ -519,6 +531,9 @@ impl Machine for Replica {
         if self.next_tick <= self.now {
             self.on_tick();
         }
+        self.run_failover();
+        let due = self.batches.as_mut().map(|batches| batches.take_due(self.now));
+        self.post(due.unwrap_or_default());
         if cfg!(debug_assertions) {
             self.check_timeout();
         }
@@ -535,8 +550,13 @@ impl Machine for Replica {
         if self.is_halted {
             return None;
         }
-        let tick = Wake { at: self.next_tick, timer: "tick" };
-        let wake = Wake::earlier(self.unsynced.poll_timeout(), self.read_quorum.poll_timeout());
-        Wake::earlier(Some(tick), wake)
+        let wakes = [
+            Some(Wake { at: self.next_tick, timer: "tick" }),
+            self.unsynced.poll_timeout(),
+            self.read_quorum.poll_timeout(),
+            self.failover.as_ref().and_then(Failover::poll_timeout),
+            self.batches.as_ref().and_then(AppendBatches::poll_timeout),
+        ];
+        wakes.into_iter().fold(None, Wake::earlier)
     }
 }

@@ -333,6 +333,10 @@ impl State {
             ToState::BarrierLost { .. } => {}
             ToState::ProposalDropped { id, in_term } => self.handle_dropped(id, in_term),
             ToState::Role(role) => self.handle_role(role),
+            ToState::Election { is_under_way } => {
+                self.facts.is_electing = is_under_way;
+                self.applied_batch.has_new_view = true;
+            }
             ToState::Followers(followers) => {
                 self.followers = followers;
                 self.announcer.on_facts();
@@ -361,7 +365,7 @@ impl State {
         }
         if role.leader != before.leader {
             if before.leader.is_some() {
-                self.refuse_unanswered_reads(Refusal::LeaderChanged);
+                self.on_barriers_lost();
             }
             self.announcer.on_leader();
             self.leader_queries.ask_again();

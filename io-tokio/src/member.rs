@@ -466,6 +466,9 @@ fn configure(
         || test_points::is_set("stand-first");
     config.has_backup = settings.backup.is_some();
     config.learner_serves_watches = settings.learner_serves_watches;
+    config.has_fast_failover = settings.consensus.has_fast_failover;
+    config.leader_priority = Some(settings.consensus.leader_priority);
+    config.append_delay = settings.consensus.append_delay;
     config
 }
 

@@ -26,8 +26,8 @@ pub(crate) struct Args {
     #[arg(long, value_delimiter = ',', default_value = "1",
         value_parser = clap::value_parser!(u8).range(1..=7))]
     pub(crate) members: Vec<u8>,
-    /// Number of rounds; each starts and measures every server once [default: 5; 1 for long rows
-    /// and with --quick]
+    /// Number of rounds; each starts and measures every server once [default: 5; 3 for the page;
+    /// 1 for long rows and with --quick]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) rounds: Option<u32>,
     /// Seconds measured per workload [default: 5, or 1 with --quick]
@@ -39,7 +39,7 @@ pub(crate) struct Args {
     /// Number of threads of the load generator
     #[arg(long, default_value_t = 2)]
     pub(crate) threads: usize,
-    /// Rows of the table to measure, such as `count,W2` [default: all]
+    /// Rows of the table to measure, such as `count,get` [default: all]
     #[arg(long, value_delimiter = ',', ignore_case = true)]
     pub(crate) rows: Vec<Row>,
     /// Servers to measure
@@ -64,6 +64,10 @@ pub(crate) enum Command {
     },
     /// Measure the effect of difficult clients on others, and on memory
     Strain(StrainArgs),
+    /// Measure the rows of the performance page, and write its tables and the README's
+    ///
+    /// Run it in the checkout. With --rows, the other rows keep their saved figures.
+    Page,
     /// Combine the figures of several runs into one table with plots
     Table {
         /// Paths of the runs' `figures.csv`
@@ -131,7 +135,11 @@ impl Flavour {
 
 impl Args {
     pub(crate) fn rounds(&self, is_long: bool) -> u32 {
-        self.rounds.unwrap_or(if self.quick || is_long { 1 } else { 5 })
+        self.rounds.unwrap_or(match self.command {
+            _ if self.quick || is_long => 1,
+            Some(Command::Page) => 3,
+            _ => 5,
+        })
     }
 
     pub(crate) fn out_dir(&self) -> PathBuf {

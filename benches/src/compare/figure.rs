@@ -43,6 +43,11 @@ metrics! {
     Growth "rss_growth_mib" "resident growth, MiB";
     DiskMib "disk_mib" "on disk, MiB";
     Written "written_bytes" "disk bytes for each";
+    Copies "written_over_value" "written / value";
+    Space "disk_over_values" "peak disk / values";
+    Gap "gap_ms" "median gap, ms";
+    WorstGap "worst_gap_ms" "longest gap, ms";
+    Errors "errors" "failed calls";
 }
 
 /// A figure of one server in one round.

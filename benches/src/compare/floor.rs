@@ -3,6 +3,7 @@
 //! Whatever Quorate needs beyond that is the cost of the database.
 
 mod journal;
+pub(crate) mod quorum;
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -21,6 +21,7 @@ mod figure;
 mod floor;
 mod measure;
 mod paced;
+mod page;
 mod plot;
 mod row;
 mod rows;
@@ -37,7 +38,7 @@ use clap::Parser;
 use indicatif::{ProgressBar, ProgressStyle};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use cli::{Args, Command};
+use cli::{Args, Command, Flavour};
 use figure::Figure;
 use rows::{GROUPS, Group, Run};
 use servers::Program;
@@ -57,7 +58,8 @@ fn main() -> Outcome<()> {
         }
         Some(Command::Strain(ref strain)) => strain::run(&args, strain),
         Some(Command::Table { ref figures }) => join(&args, figures),
-        None => compare(&args),
+        Some(Command::Page) => page::run(args),
+        None => compare(&args, |_, _, _| true).map(drop),
     }
 }
 
@@ -87,10 +89,12 @@ fn plan<'a>(args: &Args, programs: &'a [Program]) -> Vec<(&'a Group, &'a Program
     runs
 }
 
-fn compare(args: &Args) -> Outcome<()> {
+/// Measures those of the requested runs that are needed, by group, server and members.
+fn compare(args: &Args, is_needed: fn(&Group, Flavour, u8) -> bool) -> Outcome<Vec<Figure>> {
     let programs = servers::find_programs(args)?;
     fs::create_dir_all(args.out_dir())?;
-    let runs = plan(args, &programs);
+    let mut runs = plan(args, &programs);
+    runs.retain(|(group, program, members, _)| is_needed(group, program.flavour, *members));
     let bar = progress(runs.len() as u64);
     let (mut figures, mut failures) = (Vec::new(), Vec::new());
     for (group, program, members, round) in runs {
@@ -106,7 +110,11 @@ fn compare(args: &Args) -> Outcome<()> {
     }
     bar.finish_and_clear();
     show(args)?;
-    if failures.is_empty() { Ok(()) } else { Err("some measurements failed; see above".into()) }
+    if failures.is_empty() {
+        Ok(figures)
+    } else {
+        Err("some measurements failed; see above".into())
+    }
 }
 
 /// Combines the figures of several runs.

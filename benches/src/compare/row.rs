@@ -5,19 +5,14 @@ use clap::ValueEnum;
 use crate::figure::Metric;
 
 macro_rules! rows {
-    ($($row:ident $label:literal $title:literal;)+) => {
-        /// A row of the table. `--rows` takes its name or its label.
+    ($($row:ident $title:literal $($former:literal)?;)+) => {
+        /// A row of the table. `--rows` takes its name, or the number that it once had.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
         pub(crate) enum Row {
-            $(#[value(alias = $label, help = concat!($label, ": ", $title))] $row,)+
+            $(#[value(help = $title $(, alias = $former)?)] $row,)+
         }
 
         impl Row {
-            /// Its short name in tables and files.
-            pub(crate) const fn label(self) -> &'static str {
-                match self { $(Self::$row => $label,)+ }
-            }
-
             pub(crate) const fn title(self) -> &'static str {
                 match self { $(Self::$row => $title,)+ }
             }
@@ -26,30 +21,38 @@ macro_rules! rows {
 }
 
 rows! {
-    PutOneClient "W1" "put, 1 client";
-    PutManyClients "W2" "put, 64 clients";
-    PutCrowd "W3" "put, 1,000 clients on 100 connections";
-    Get "W4" "linearizable get";
-    SerializableGet "W5" "serializable get";
-    Range "W6" "range of 1,000 keys";
-    PagedList "W7" "paginated list, 500 a page, exact counts";
-    FullList "W8" "list of all keys, streamed and unary";
-    Count "W9" "count of all keys";
-    Update "W10" "transaction: compare, put, else get";
-    Mixed "W11" "80 % get, 20 % put";
-    WatchFanOut "W12" "watch fan-out";
-    Leases "W13" "leases";
-    Maintenance "W14" "puts during maintenance";
-    Memory "W15" "memory";
-    StartAndDisk "W16" "start time and disk size";
-    LargeValues "W17" "puts of larger values";
-    Connections "W18" "500 clients with a connection each";
-    Kubernetes "W19" "a load like that of Kubernetes";
-    Slow "SLOW" "one disk with 50 ms for each fsync";
-    Load "LOAD" "latency over load";
+    PutOneClient "put, 1 client" "W1";
+    PutManyClients "put, 64 clients" "W2";
+    PutCrowd "put, 1,000 clients on 100 connections" "W3";
+    Get "linearizable get" "W4";
+    SerializableGet "serializable get" "W5";
+    Range "range of 1,000 keys" "W6";
+    PagedList "paginated list, 500 a page, exact counts" "W7";
+    FullList "list of all keys, streamed and unary" "W8";
+    Count "count of all keys" "W9";
+    Update "transaction: compare, put, else get" "W10";
+    Mixed "80 % get, 20 % put" "W11";
+    WatchFanOut "watch fan-out" "W12";
+    Leases "leases" "W13";
+    Maintenance "puts during maintenance" "W14";
+    Memory "memory" "W15";
+    StartAndDisk "start time and disk size" "W16";
+    LargeValues "puts of larger values" "W17";
+    Connections "500 clients with a connection each" "W18";
+    Kubernetes "a load like that of Kubernetes" "W19";
+    TlsPuts "puts with mutual TLS";
+    Failover "writes while the leader fails";
+    Overwrites "overwrites of a large store";
+    Slow "one disk with 50 ms for each fsync";
+    Load "latency over load";
 }
 
 impl Row {
+    /// Its name in tables and files.
+    pub(crate) fn label(self) -> String {
+        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
+
     /// The targets of this row.
     fn musts(self) -> Vec<Must> {
         use Metric::{
@@ -94,6 +97,18 @@ impl Row {
             ],
             Self::Connections => vec![most(Cpu, 0.3), most(Growth, 1.0)],
             Self::Kubernetes => vec![most(Cpu, 0.3), most(P99, 0.6), most(RssMib, 0.8)],
+            Self::TlsPuts => vec![
+                most(Cpu, 0.5),
+                least(Rate, 1.6).of("put/1"),
+                least(Rate, 3.5).of("put/64"),
+                most(RssMib, 0.8).of("4 KiB/64"),
+            ],
+            Self::Failover => vec![
+                most(Metric::Gap, 0.05).of("SIGKILL"),
+                most(Metric::Gap, 0.4).of("SIGSTOP"),
+                at_most(Metric::Errors, 0.0),
+            ],
+            Self::Overwrites => vec![at_most(Metric::Copies, 4.0), at_most(Metric::Space, 1.5)],
             Self::Slow => vec![at_least(Kept, 0.95), at_most(P99, 5_000.0).of("gets")],
             Self::Load => vec![],
         }
@@ -191,6 +206,6 @@ mod tests {
         assert_eq!(must("1000000 keys of 256 B"), Some(Bound::RatioAtMost(0.5)));
         assert_eq!(must("10000000 keys of 1 KiB"), Some(Bound::AtMost(6_144.0)));
         assert_eq!(must("loaded"), None);
-        assert_eq!(Row::Memory.label(), "W15");
+        assert_eq!(Row::Memory.label(), "memory");
     }
 }

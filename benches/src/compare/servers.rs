@@ -10,7 +10,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_benches::processes::{Running, data_dir, free_ports, member_flags};
+use quorate_io_tokio::client::connector::Secure;
 use quorate_test_support::faulty_fs::FaultyFs;
+use quorate_tools::bench::members::{with_tls, write_certificates};
 use quorate_tools::bench::{Connection, Target};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
@@ -39,9 +41,7 @@ pub(crate) fn find_programs(args: &Args) -> Outcome<Vec<Program>> {
     let mut programs = Vec::new();
     for flavour in &args.servers {
         let path = match flavour {
-            Flavour::Quorate => {
-                args.quorate.clone().unwrap_or_else(|| this.with_file_name("quorate"))
-            }
+            Flavour::Quorate => find_quorate(args)?,
             Flavour::Etcd => find_etcd(args)?,
             Flavour::Floor | Flavour::Baseline => this.clone(),
         };
@@ -49,6 +49,10 @@ pub(crate) fn find_programs(args: &Args) -> Outcome<Vec<Program>> {
         programs.push(Program { flavour: *flavour, path, version });
     }
     Ok(programs)
+}
+
+pub(crate) fn find_quorate(args: &Args) -> Outcome<PathBuf> {
+    Ok(args.quorate.clone().unwrap_or(env::current_exe()?.with_file_name("quorate")))
 }
 
 fn find_etcd(args: &Args) -> Outcome<PathBuf> {
@@ -99,6 +103,7 @@ pub(crate) enum Setup {
     FaultyDisk,
     /// A second client port, with TLS and a self-signed certificate.
     TlsPort,
+    MutualTls,
 }
 
 /// Running members of one cluster. When dropped, they are killed and their folders removed.
@@ -113,6 +118,7 @@ pub(crate) struct Cluster {
     /// The members' simulated disks, if they have any, in the order of the addresses.
     pub(crate) disks: Vec<FaultyFs>,
     commands: Vec<Command>,
+    secure: Secure,
     dir: TempDir,
 }
 
@@ -125,16 +131,19 @@ impl Cluster {
         let mut client_addrs = free_ports(3 * members)?;
         let tls_addrs = client_addrs.split_off(2 * members);
         let peers = client_addrs.split_off(members);
+        let has_tls = setup == Setup::MutualTls;
+        let secure = if has_tls { write_certificates(dir.path())? } else { Secure::default() };
         let (mut commands, mut disks) = (Vec::new(), Vec::new());
         for (number, (client, tls)) in client_addrs.iter().zip(&tls_addrs).enumerate() {
             let mut command = Command::new(&program.path);
             let listen = format!("--listen-client-urls=http://{client}");
+            let flags = member_flags(number, &client_addrs, &peers, dir.path());
             match flavour {
                 Flavour::Floor => command.args(["echo-server", &listen]),
                 Flavour::Baseline => {
                     command.args(["echo-server", &listen, "--baseline"]).arg(dir.path())
                 }
-                _ => command.args(member_flags(number, &client_addrs, &peers, dir.path())),
+                _ => command.args(if has_tls { with_tls(&flags, &secure) } else { flags }),
             };
             if setup == Setup::TlsPort {
                 // A repeated flag replaces the earlier one.
@@ -147,7 +156,8 @@ impl Cluster {
             commands.push(command);
         }
         let children = Vec::new();
-        let mut cluster = Self { children, flavour, client_addrs, tls_addrs, disks, commands, dir };
+        let mut cluster =
+            Self { children, flavour, client_addrs, tls_addrs, disks, commands, secure, dir };
         cluster.run()?;
         if members > 1 {
             let leader = cluster.leader()?;
@@ -184,7 +194,7 @@ impl Cluster {
 
     /// All members, as a target for the load generator.
     pub(crate) fn target(&self) -> Outcome<Arc<Target>> {
-        Ok(Arc::new(Target::of_ports(&self.client_addrs)?))
+        Ok(Arc::new(Target::secured(&self.client_addrs, &self.secure)?))
     }
 
     /// Runs `calls` on a connection to the leader.

@@ -49,6 +49,10 @@ pub(crate) struct Sizes {
     pub(crate) store_mib: u64,
     /// Number of keys that are written several times, then compacted.
     pub(crate) version_keys: u64,
+    /// Duration of the overwrites of a large store.
+    pub(crate) overwrites: Duration,
+    /// Number of leaders that fail in each way.
+    pub(crate) failovers: u32,
 }
 
 impl Sizes {
@@ -71,6 +75,8 @@ impl Sizes {
         revisions: 1_000_000,
         store_mib: 2_048,
         version_keys: 1_000_000,
+        overwrites: Duration::from_secs(600),
+        failovers: 20,
     };
 
     /// Sizes for a functional check and a first impression.
@@ -92,5 +98,7 @@ impl Sizes {
         revisions: 50_000,
         store_mib: 64,
         version_keys: 20_000,
+        overwrites: Duration::from_secs(5),
+        failovers: 2,
     };
 }

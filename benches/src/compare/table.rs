@@ -231,11 +231,11 @@ mod tests {
         let words = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
         let lines: Vec<String> = text.lines().map(words).collect();
         for line in [
-            "W2 put, 64 clients quorate etcd floor baseline q/etcd q/base must",
+            "put-many-clients put, 64 clients quorate etcd floor baseline q/etcd q/base must",
             "put/64 server CPU s per 1,000 0.0400 0.2000 - - 0.20x - <= 0.4x met",
             "put/64 operations/s 25000 20000 - - 1.25x - >= 1.5x MISSED",
             "1 of 2 bounds are met",
-            "missed: W2, 1 member(s), put/64: operations/s",
+            "missed: put-many-clients, 1 member(s), put/64: operations/s",
         ] {
             assert!(lines.contains(&line.to_owned()), "{line} in {text}");
         }
@@ -244,7 +244,10 @@ mod tests {
     #[test]
     fn csv_has_one_line_for_each_figure() {
         let csv = to_csv(&figures());
-        assert_eq!(csv.lines().nth(1), Some("1,W2,\"put/64\",1,quorate,ops_per_s,20000.0000"));
+        assert_eq!(
+            csv.lines().nth(1),
+            Some("1,put-many-clients,\"put/64\",1,quorate,ops_per_s,20000.0000")
+        );
         assert_eq!(csv.lines().count(), 7);
     }
 

@@ -298,6 +298,10 @@ impl Canonical for Note {
             Self::AmbiguousRole { role } => tag(25, out).put(role.as_str()),
             Self::NoSnapshot { leader } => tag(24, out).put(leader),
             Self::RulesChanged { rules } => tag(23, out).put(&rules.number()),
+            Self::LeaderSuspected { leader, refuses_connections } => {
+                tag(26, out).put(leader).put(refuses_connections)
+            }
+            Self::FalseAlarm { leader, tolerance } => tag(27, out).put(leader).put(tolerance),
         };
     }
 }

@@ -21,6 +21,7 @@ impl Canonical for ToReplica {
             Self::Published { members } => tag(7, out).put_all(members),
             Self::PauseReplication { to, in_term } => tag(8, out).put_all(to).put(in_term),
             Self::TransferLeader { to, why } => tag(9, out).put(to).put(*why),
+            Self::Watched { has_watchers } => tag(10, out).put(has_watchers),
         };
     }
 }
@@ -37,6 +38,7 @@ impl Canonical for ReplicaInput {
             Self::Removed => tag(6, out),
             Self::NeverServed => tag(7, out),
             Self::EtcdMembers { members } => tag(8, out).put_all(members),
+            Self::ConnectionRefused { by } => tag(9, out).put(by),
         };
     }
 }

@@ -19,6 +19,7 @@ impl Canonical for ToState {
             Self::Role(role) => tag(5, out).put(role),
             Self::Followers(followers) => tag(6, out).put(followers),
             Self::TakeSnapshot => tag(7, out),
+            Self::Election { is_under_way } => tag(8, out).put(is_under_way),
         };
     }
 }

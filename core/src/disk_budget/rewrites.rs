@@ -13,8 +13,8 @@ pub const STORE_SEGMENT_BYTES: u64 = 16 << 20;
 /// Size up to which a segment joins its neighbours.
 const SMALL_BYTES: u64 = STORE_SEGMENT_BYTES / 8;
 /// Garbage that may stay, in percent of the live records. Less would need more rewriting: with
-/// random overwrites, 28 % means that each record is copied about one and a half times.
-pub(super) const KEPT_PERCENT: u64 = 28;
+/// random overwrites, 31 % means that each record is copied about 1.3 times.
+pub(super) const KEPT_PERCENT: u64 = 31;
 /// Shares of garbage in a segment, in thousandths: below the first it is never worth a rewrite,
 /// from the second on always.
 const SHARE_MIN: u64 = 200;

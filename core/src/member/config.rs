@@ -97,6 +97,15 @@ pub struct Config {
     pub has_backup: bool,
     /// Whether this member serves watches while it is a learner.
     pub learner_serves_watches: bool,
+    /// Whether a majority replaces a leader that is gone without waiting for an election timeout.
+    /// Reads then wait for the new leader, instead of failing.
+    pub has_fast_failover: bool,
+    /// Leadership moves to the healthy voter with the highest priority. A member without one counts
+    /// as 0, and never hands over for that reason.
+    pub leader_priority: Option<i32>,
+    /// How long a busy leader may batch its appends to a follower for which nobody waits. With
+    /// zero, this member neither sends nor gets such batches.
+    pub append_delay: Duration,
 }
 
 impl Default for Config {
@@ -135,6 +144,9 @@ impl Default for Config {
             stands_first: false,
             has_backup: false,
             learner_serves_watches: false,
+            has_fast_failover: false,
+            leader_priority: None,
+            append_delay: Duration::ZERO,
         }
     }
 }

@@ -77,6 +77,8 @@ pub struct Facts {
     pub learner_serves_watches: bool,
     /// The wanted number of voters, and the members that the autopilot may change.
     pub roster: Arc<Roster>,
+    /// Whether a majority is electing a leader just now, so that calls should wait for it.
+    pub is_electing: bool,
 }
 
 /// A call of a client, as far as [`Facts::check_call`] tells calls apart.
@@ -111,9 +113,9 @@ impl Facts {
         self.members.iter().filter(|member| MemberKind::of(member).votes())
     }
 
-    /// Whether there is a leader whose commits reach this member.
+    /// Whether there is a leader whose commits reach this member, or will be in a moment.
     pub fn hears_leader(&self) -> bool {
-        self.role.leader.is_some() && !self.is_paused
+        (self.role.leader.is_some() || self.is_electing) && !self.is_paused
     }
 
     /// Whether the cluster has left the first release's rules, with which etcd cannot take part.

@@ -68,6 +68,11 @@ super::inputs! {
             /// The reason, for operators.
             why: &'static str,
         },
+        /// That member's machine has refused a new connection, so its process has probably ended.
+        ConnectionRefused {
+            /// The member.
+            by: MemberId,
+        },
     }
 }
 

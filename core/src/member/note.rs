@@ -157,4 +157,18 @@ pub enum Note {
         /// The role's name.
         role: String,
     },
+    /// A majority of the voters suspects that the leader is gone, and elects another one early.
+    LeaderSuspected {
+        /// The leader.
+        leader: MemberId,
+        /// Whether it refuses this member's connections. Otherwise it is silent.
+        refuses_connections: bool,
+    },
+    /// A leader whose silence this member suspected is alive.
+    FalseAlarm {
+        /// That leader.
+        leader: MemberId,
+        /// The silence that this member tolerates from now on.
+        tolerance: Duration,
+    },
 }

@@ -40,6 +40,9 @@ super::inputs! {
         /// A member that fell behind needs a snapshot; answered by `SnapshotTaken`.
         #[doc(hidden)]
         TakeSnapshot,
+        /// An election that a majority wants begins with the next `Role`, or is over.
+        #[doc(hidden)]
+        Election { is_under_way: bool },
     }
 }
 
@@ -83,6 +86,9 @@ super::inputs! {
         /// Like [`TransferLeader`](super::ReplicaInput::TransferLeader) of a shell.
         #[doc(hidden)]
         TransferLeader { to: Option<MemberId>, why: &'static str },
+        /// The first watcher has come, or the last one has left.
+        #[doc(hidden)]
+        Watched { has_watchers: bool },
     }
 }
 
@@ -95,8 +101,8 @@ impl ToState {
 }
 
 impl ToReplica {
-    /// Whether no client waits for this message, so that a shell may delay it by a millisecond to
-    /// forward it together with later ones.
+    /// Whether no client waits for this message, so that a shell may delay it by some
+    /// milliseconds to forward it together with later ones.
     pub const fn can_wait(&self) -> bool {
         matches!(self, Self::Applied { .. })
     }

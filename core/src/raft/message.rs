@@ -270,8 +270,8 @@ fn encode_kind(kind: Inner) -> Option<Wire> {
     KINDS.iter().find(|(_, inner)| *inner == kind).map(|&(wire, _)| wire)
 }
 
-/// Converts a message for the crate, without the sender's priority: all members are equal, and a
-/// member without a term would panic when it refuses a vote because of it.
+/// Converts a message for the crate, without the sender's priority: the crate would refuse votes
+/// because of it, and then panic in a member without a term.
 fn parse_message(kind: Inner, message: raftpb::Message) -> Result<eraftpb::Message, Misbehaviour> {
     let mut parsed = eraftpb::Message::default();
     parsed.set_msg_type(kind);
@@ -433,8 +433,13 @@ pub(crate) fn order_messages(
     ordered
 }
 
+/// Returns the index and term of the last entry that an append leaves in the log.
+pub(super) fn end_of(append: &raftpb::Message) -> (u64, u64) {
+    append.entries.last().map_or((append.index, append.log_term), |it| (it.index, it.term))
+}
+
 /// Appends `next` to `last` if it continues it; returns it otherwise.
-fn merge_append(
+pub(super) fn merge_append(
     last: &mut raftpb::Message,
     next: raftpb::Message,
     bytes_max: usize,
@@ -447,9 +452,7 @@ fn merge_append(
     let bytes = |message: &raftpb::Message| -> usize {
         message.entries.iter().map(|entry| entry.data.len()).sum()
     };
-    let (end, end_term) =
-        last.entries.last().map_or((last.index, last.log_term), |entry| (entry.index, entry.term));
-    let continues = (next.index, next.log_term) == (end, end_term);
+    let continues = (next.index, next.log_term) == end_of(last);
     let repeats = (next.index, next.log_term) == (last.index, last.log_term);
     if !(continues || repeats && next.entries.is_empty()) {
         return Some(next);

@@ -32,10 +32,13 @@
 //!
 //! See etcd v3.7.1 `etcd-io/raft`, `server/etcdserver/raft.go`
 
+pub(crate) mod append_batches;
 pub(crate) mod barrier;
 pub(crate) mod confchange;
 pub(crate) mod election_timeout;
+pub(crate) mod failover;
 pub(crate) mod full_disks;
+pub(crate) mod hints;
 pub(crate) mod log;
 pub(crate) mod lost_data;
 pub(crate) mod message;
@@ -43,6 +46,7 @@ pub(crate) mod node;
 pub(crate) mod opening;
 pub(crate) mod own_disk_lag;
 pub(crate) mod pointers;
+pub(crate) mod priorities;
 mod raw_node;
 pub(crate) mod read_quorum;
 pub(crate) mod unapplied;

@@ -203,6 +203,12 @@ impl Node {
         LogIndex(self.node.raft.raft_log.last_index())
     }
 
+    /// Term and index of the last entry in the log.
+    pub(crate) fn log_end(&self) -> (u64, u64) {
+        let log = &self.node.raft.raft_log;
+        (log.last_term(), log.last_index())
+    }
+
     /// Last entry handed out as committed.
     pub(crate) fn emitted(&self) -> LogIndex {
         self.emitted

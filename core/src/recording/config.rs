@@ -26,6 +26,8 @@ macro_rules! record {
             etcd_members: Vec<u64>,
             #[prost(oneof = "Compaction", tags = "43, 44")]
             auto_compaction: Option<Compaction>,
+            #[prost(sint32, optional, tag = "45")]
+            leader_priority: Option<i32>,
         }
 
         impl From<&Config> for ConfigRecord {
@@ -33,6 +35,7 @@ macro_rules! record {
                 Self {
                     $($field: $to(&config.$field),)*
                     client_urls: config.client_urls.clone(),
+                    leader_priority: config.leader_priority,
                     bootstrap: config.bootstrap.iter().map(PeerRecord::from).collect(),
                     etcd_members: config.etcd_members.iter().map(|id| id.get()).collect(),
                     auto_compaction: match config.auto_compaction {
@@ -49,6 +52,7 @@ macro_rules! record {
                 Self {
                     $($field: $from(record.$field),)*
                     client_urls: record.client_urls,
+                    leader_priority: record.leader_priority,
                     bootstrap: record.bootstrap.into_iter().map(Peer::from).collect(),
                     etcd_members: record.etcd_members.into_iter().map(MemberId).collect(),
                     auto_compaction: match record.auto_compaction {
@@ -96,6 +100,8 @@ record! {
     stands_first: bool = "26", bool::clone, identity;
     has_backup: bool = "27", bool::clone, identity;
     learner_serves_watches: bool = "28", bool::clone, identity;
+    has_fast_failover: bool = "29", bool::clone, identity;
+    append_delay: uint64 = "30", nanos, Duration::from_nanos;
 }
 
 #[derive(Clone, PartialEq, prost::Oneof)]

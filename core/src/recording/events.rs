@@ -59,7 +59,7 @@ pub struct Event {
     #[prost(
         oneof = "Action",
         tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, \
-                24, 25, 26, 27"
+                24, 25, 26, 27, 28"
     )]
     pub action: Option<Action>,
 }
@@ -146,6 +146,9 @@ pub enum Action {
     /// `Autopilot`
     #[prost(message, tag = "27")]
     Autopilot(Box<Step>),
+    /// `Election`
+    #[prost(bool, tag = "28")]
+    Election(bool),
 }
 
 /// A drain, and an outline of what it took.
@@ -362,6 +365,7 @@ impl Action {
             ToState::Role(role) => Self::Role(role.into()),
             ToState::Followers(followers) => Self::Followers(followers.into()),
             ToState::TakeSnapshot => Self::TakeSnapshot(()),
+            ToState::Election { is_under_way } => Self::Election(*is_under_way),
         }
     }
 
@@ -426,6 +430,7 @@ impl Action {
             }
             Self::Synced(number) => StateInput::Synced { number },
             Self::TakeSnapshot(()) => relayed(ToState::TakeSnapshot),
+            Self::Election(is_under_way) => relayed(ToState::Election { is_under_way }),
             Self::Peer(FromPeer { from, message }) => {
                 let message = message.message.ok_or(Unreadable::Unknown)?;
                 StateInput::from_peer(MemberId(from), message).map_err(|_| Unreadable::Unknown)?

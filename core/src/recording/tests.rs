@@ -121,6 +121,7 @@ fn other_inputs_round_trip() {
         StateInput::FilesRewritten { snapshot: Arc::clone(&snapshot) },
         StateInput::Synced { number: 7 },
         StateInput::FromReplica(ToState::TakeSnapshot),
+        StateInput::FromReplica(ToState::Election { is_under_way: true }),
         StateInput::Ask { from: FROM, ask: Ask { id: 7, ..Ask::default() } },
         StateInput::Answer { from: FROM, answer: Answer { id: 7, ..Answer::default() } },
         StateInput::ChangeRequest { from: FROM, change_request: ChangeRequest::default() },
@@ -167,6 +168,9 @@ fn configuration_round_trips() {
         stands_first: true,
         has_backup: true,
         learner_serves_watches: true,
+        has_fast_failover: true,
+        leader_priority: Some(-7),
+        append_delay: Duration::from_millis(7),
         etcd_members: vec![FROM],
         ..Config::default()
     };

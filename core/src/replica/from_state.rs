@@ -30,6 +30,7 @@ impl Replica {
                 self.wants_snapshot = true;
                 self.ask_snapshot();
             }
+            ToReplica::Watched { has_watchers } => self.has_watchers = has_watchers,
             ToReplica::Published { members } => self.node.note_published(members),
             ToReplica::PauseReplication { to, in_term } => {
                 let is_meant = self.role.is_leader && self.role.term == in_term;
@@ -61,6 +62,7 @@ impl Replica {
     fn handle_changed(&mut self, index: LogIndex, is_accepted: bool) {
         let effect = self.node.handle_changed(index, is_accepted);
         self.read_quorum.forget();
+        self.end_batches();
         self.heard.retain(|member, _| self.node.has_member(*member));
         self.announce_role(effect.gave_up);
         if effect.is_removed {

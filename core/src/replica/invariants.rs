@@ -28,6 +28,8 @@ impl Replica {
         self.read_quorum.check_invariants(wake, role.is_leader, node.reads_waiting(), |members| {
             is_affordable(ALLOCATION_ITEMS, *now).then(|| node.is_quorum_with(members))
         });
+        self.failover.iter().for_each(|failover| failover.check_invariants(role.term));
+        self.batches.iter().for_each(|it| it.check_invariants(*now, wake, role.is_leader));
         self.check_announcements();
         self.check_log_positions();
         self.check_raft_has_inputs();

@@ -6,6 +6,7 @@ use super::Replica;
 use crate::ids::MemberId;
 use crate::input::Role;
 use crate::member::{Config, Note, ReplicaOutput};
+use crate::raft::unsynced::StallStep;
 use crate::time::{Duration, Time};
 
 /// Election timeouts after which a missing leader is noted: most elections take less. In this time,
@@ -19,6 +20,8 @@ pub(super) struct Leadership {
     /// The successor of this leader, and the reason for the transfer.
     pub(super) handover: Option<(MemberId, &'static str)>,
     pub(super) absence: Option<LeaderOutage>,
+    /// When the election of which the state was told counts as failed.
+    pub(super) election_ends: Option<Time>,
 }
 
 /// There is no leader, or it cannot be reached.
@@ -31,13 +34,15 @@ pub(super) struct LeaderOutage {
 impl Leadership {
     pub(super) fn new(config: &Config) -> Self {
         let (own, note_interval) = (config.member, config.note_interval);
-        Self { own, note_interval, handover: None, absence: None }
+        Self { own, note_interval, handover: None, absence: None, election_ends: None }
     }
 }
 
 impl Replica {
-    /// Hands leadership to `to`, or to the most up-to-date active voter. Returns whether it began.
+    /// Hands leadership to `to`, or to the best active voter. Returns whether it began.
     pub(super) fn hand_over(&mut self, to: Option<MemberId>, why: &'static str) -> bool {
+        let to = to.or_else(|| self.priorities.as_ref()?.successor(self.now));
+        self.end_batches();
         let before = self.node.transferee();
         let has_begun = self.node.transfer_leader(to);
         let transferee = self.node.transferee();
@@ -45,6 +50,40 @@ impl Replica {
             self.leadership.handover = transferee.map(|to| (to, why));
         }
         has_begun
+    }
+
+    pub(super) fn run_stall_watch(&mut self) {
+        let is_leader = self.node.role().is_leader;
+        let is_single_member = self.node.is_sole_voter();
+        match self.unsynced.poll_stall(self.now) {
+            Some(StallStep::HandOver { number }) => {
+                self.outputs.push_back(ReplicaOutput::Note(Note::LogStalled { number }));
+                if is_leader && !is_single_member {
+                    crate::probe!("leadership transferred for a stalled disk");
+                    self.hand_over(None, "this member's disk does not answer");
+                }
+            }
+            Some(StallStep::StepDown) if is_leader && !is_single_member => {
+                crate::probe!("leader stepped down for a stalled disk");
+                self.node.step_down();
+                self.announce_role("this member's disk does not answer");
+            }
+            _ => {}
+        }
+    }
+
+    /// Hands leadership over if this leader's disk is slower than a quorum's.
+    pub(super) fn watch_lag(&mut self) {
+        if !self.role.is_leader {
+            self.lag.forget();
+            return;
+        }
+        let (committed, persisted) = (self.node.committed(), self.node.persisted());
+        let Some(by) = self.lag.observe(self.now, committed, persisted) else { return };
+        if self.hand_over(None, "this member's disk is slower than those of a majority") {
+            crate::probe!("leadership transferred for a slow disk");
+            self.outputs.push_back(ReplicaOutput::Note(Note::LogLags { by }));
+        }
     }
 
     /// Forgets a transfer that raft has given up.

@@ -137,6 +137,16 @@ impl<T> ReadQueue<T> {
         self.take(|batch| batch.index.is_none())
     }
 
+    /// Makes reads whose barrier was lost wait for the next one. They keep their deadline.
+    pub(crate) fn ask_again(&mut self) {
+        for batch in self.batches.iter_mut().filter(|batch| batch.index.is_none()) {
+            let since = batch.deadline - self.timeout;
+            self.since = if self.waiting.is_empty() { since } else { since.min(self.since) };
+            self.waiting.append(&mut batch.waiters);
+        }
+        self.batches.retain(|batch| batch.index.is_some());
+    }
+
     fn take(&mut self, is_wanted: impl Fn(&ReadBatch<T>) -> bool) -> Option<Vec<T>> {
         let place = self.batches.iter().position(is_wanted)?;
         let batch = self.batches.remove(place)?;

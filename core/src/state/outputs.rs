@@ -137,6 +137,10 @@ impl State {
             counters: Counters { barriers_slow: self.read_queue.retries(), ..self.counters },
             ..self.facts.clone()
         };
+        let (had_watchers, has_watchers) = (self.published_facts.watchers > 0, facts.watchers > 0);
+        if had_watchers != has_watchers && !self.config.append_delay.is_zero() {
+            self.tell_replica(ToReplica::Watched { has_watchers });
+        }
         self.published_facts = Arc::new(facts);
         self.outputs.push_back(StateOutput::Publish(self.newest_view()));
     }
@@ -170,6 +174,7 @@ impl State {
             is_published,
             learner_serves_watches: config.learner_serves_watches,
             roster: Arc::clone(&self.replicated.roster),
+            is_electing: self.facts.is_electing,
             ..Facts::default()
         };
         let notes = self.ambiguous_roles.check(&self.facts);

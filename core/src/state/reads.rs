@@ -115,6 +115,15 @@ impl State {
         }
     }
 
+    /// Keeps the reads of a lost leader for the next one, if that is known or about to be.
+    pub(super) fn on_barriers_lost(&mut self) {
+        if self.config.has_fast_failover && (self.role.leader.is_some() || self.facts.is_electing) {
+            self.read_queue.ask_again();
+        } else {
+            self.refuse_unanswered_reads(Refusal::LeaderChanged);
+        }
+    }
+
     /// Refuses reads that wait for a barrier, which will not be asked for again.
     pub(super) fn refuse_unanswered_reads(&mut self, refusal: Refusal) {
         while let Some(readers) = self.read_queue.poll_unanswered() {

@@ -4,9 +4,11 @@
 //! test, and `raft_net` has replicas whose states are the test.
 #![allow(clippy::unwrap_used)]
 
+mod append_batches;
 mod concurrency_property;
 mod concurrency_scripts;
 mod etcd_entries;
+mod failover;
 mod in_memory;
 mod lease_property;
 mod lease_scripts;

@@ -22,6 +22,7 @@ use super::client::{CallPurpose, Worker, request};
 use super::disk::SYNC_MAX;
 use super::driver::{MILLISECOND, Phase, SECOND, World};
 use super::factory::Factory;
+use super::leadership::LeadershipTrials;
 use super::liveness_checks::TIMEOUT;
 use super::network::latency_max;
 use super::observe::{Observer, Operation, Verdict};
@@ -69,6 +70,7 @@ enum Stage {
 #[derive(Debug, Default)]
 pub(super) struct Calm {
     stage: Stage,
+    pub(super) trials: LeadershipTrials,
     /// When a request could last get lost: before the quorum had a leader, or by a snapshot.
     pub(super) disturbed_at: u64,
     /// When a member last gave a batch to its store.
@@ -92,12 +94,12 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// The simulator's time for a span on the slowest clock.
-    fn longest(&self, span: Duration) -> u64 {
+    pub(super) fn longest(&self, span: Duration) -> u64 {
         span.as_micros() as u64 * MILLION / (MILLION - self.drift_ppm()) * 1_000
     }
 
     /// The simulator's time for a span on the fastest clock.
-    fn shortest(&self, span: Duration) -> u64 {
+    pub(super) fn shortest(&self, span: Duration) -> u64 {
         span.as_micros() as u64 * MILLION / (MILLION + self.drift_ppm()) * 1_000
     }
 
@@ -106,7 +108,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// The time that a call may take, in nanoseconds.
-    fn response_time_max(&self) -> u64 {
+    pub(super) fn response_time_max(&self) -> u64 {
         let profile = &self.plan.fault_profile;
         2 * latency_max(profile.client_us)
             + PEER_MESSAGES_MAX * latency_max(profile.peer_us)
@@ -114,12 +116,16 @@ impl<F: Factory, O: Observer> World<F, O> {
             + TURNS_MAX * (TURN_DELAY_MAX + profile.step_us * 1_000)
     }
 
-    /// Whether each heartbeat is answered within an election timeout, however slow its messages.
+    /// Whether each heartbeat arrives and is answered in time, however slow its messages.
     fn is_leader_steady(&self) -> bool {
         let config = self.leader_config();
         let one_way = latency_max(self.plan.fault_profile.peer_us) + SYNC_MAX + TURN_DELAY_MAX;
-        self.longest(2 * config.heartbeat_interval) + 2 * one_way
-            < self.shortest(config.election_timeout)
+        let may_suspect = config.has_fast_failover
+            && self.longest(config.heartbeat_interval) + one_way
+                >= self.shortest(3 * config.heartbeat_interval);
+        !may_suspect
+            && self.longest(2 * config.heartbeat_interval) + 2 * one_way
+                < self.shortest(config.election_timeout)
     }
 
     /// The time in which the leader compacts a revision by itself, if the run waits for that. The
@@ -180,7 +186,8 @@ impl<F: Factory, O: Observer> World<F, O> {
     pub(super) fn advance_calm(&mut self) -> bool {
         let (now, mut workers) = (self.now(), self.clients.workers.iter());
         let is_busy = self.has_leases() || workers.any(Worker::has_planned_calls);
-        match self.calm.stage {
+        let stage = self.calm.stage;
+        match stage {
             Stage::Silent(since) => {
                 // A compaction in tiny steps may take minutes, but it makes a store smaller.
                 let has_shrunk = self.stored_bytes() < self.calm.stored_bytes;
@@ -193,6 +200,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             Stage::Abandoned => return false,
             _ if is_busy || !self.is_leader_steady() || self.awaits_calm() => return false,
             _ if !self.clients.calls.is_empty() => {}
+            Stage::Waiting if self.try_leadership() => {}
             Stage::Waiting => {
                 let (quorum, within) =
                     (&self.quorum(), Duration::from_nanos(self.response_time_max()));
@@ -242,14 +250,16 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
-    /// Any voter that works.
-    fn pick_voter(&mut self) -> usize {
+    pub(super) fn working_voters(&self) -> Vec<usize> {
         let votes = |node: &usize| {
             let mut members = self.member_list.members.iter();
             members.any(|it| it.id == self.nodes[*node].id().get() && MemberKind::of(it).votes())
         };
-        let voters: Vec<usize> = self.inside().filter(votes).collect();
-        let client = self.clients.operator_number();
+        self.inside().filter(votes).collect()
+    }
+
+    fn pick_voter(&mut self) -> usize {
+        let (voters, client) = (self.working_voters(), self.clients.operator_number());
         *self.clients.rng[client].pick(&voters)
     }
 
@@ -258,6 +268,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         let (config, client) = (self.leader_config(), self.clients.operator_number());
         let is_quick = self.response_time_max() + self.longest(config.heartbeat_interval)
             < self.shortest(config.election_timeout);
+        // A priority would move it back.
+        config.leader_priority.is_none().then_some(())?;
         let (from, to) = (self.leader()?, self.pick_voter());
         (is_quick && self.clients.rng[client].one_in(2)).then_some(())?;
         let request = pb::MoveLeaderRequest { target_id: self.nodes[to].id().get() };

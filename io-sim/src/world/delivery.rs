@@ -85,7 +85,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
-    fn learn(&mut self, node: usize, rest: u64, input: ReplicaInput) {
+    pub(super) fn learn(&mut self, node: usize, rest: u64, input: ReplicaInput) {
         let event = Event::Learn(node, self.nodes[node].boot, input);
         self.queue.push(self.queue.now() + rest, Class::Network, event);
     }
@@ -161,6 +161,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         if !is_whole {
             return;
         }
+        self.refuse_falsely(at, from);
         let from = self.nodes[from].id();
         let Some(message) = message.message else { return };
         match StateInput::from_peer(from, message) {

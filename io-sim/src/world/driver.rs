@@ -369,6 +369,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             self.reset_links(node);
         }
         self.break_clients(node);
+        self.refuse_after_stop(node);
         self.tell(&Observation::Stopped { member, why });
     }
 

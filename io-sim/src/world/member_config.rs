@@ -22,12 +22,12 @@ pub(super) fn new_node<F: Factory>(plan: &Plan, setup: &[Setup], number: usize) 
     let clock = draw_clock(plan.seed, number, plan.fault_profile.drift_ppm);
     let rng = Rng::new(plan.seed, Purpose::Step, number as u64);
     let mut config = config_of(plan, number);
-    setup.iter().for_each(|setup| apply_setting(*setup, &mut config));
+    setup.iter().for_each(|setup| apply_setting(*setup, number, &mut config));
     Node::new(config, clock, Disk::new(plan.seed, number), rng)
 }
 
-/// Applies a part of the setup, if it is a setting that all members have at each start.
-fn apply_setting(setup: Setup, config: &mut Config) {
+/// Applies a part of the setup, if it is a setting that this machine has at each start.
+fn apply_setting(setup: Setup, number: usize, config: &mut Config) {
     match setup {
         Setup::KeptRevisions { revisions } => {
             config.auto_compaction =
@@ -42,6 +42,12 @@ fn apply_setting(setup: Setup, config: &mut Config) {
         Setup::UncheckedReconfig {} => config.is_reconfig_strict = false,
         Setup::LearnersServeWatches {} => config.learner_serves_watches = true,
         Setup::Backup { .. } => config.has_backup = true,
+        Setup::FastFailover { .. } => config.has_fast_failover = true,
+        Setup::AppendDelay { ms } => config.append_delay = Duration::from_millis(ms),
+        Setup::LeaderPriority { node, priority } => {
+            let own = (node == number as u64).then(|| priority.try_into().unwrap_or(i32::MAX));
+            config.leader_priority = own.or(config.leader_priority).or(Some(0));
+        }
         _ => {}
     }
 }

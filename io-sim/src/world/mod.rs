@@ -49,6 +49,7 @@ mod faults;
 mod forks;
 mod inbox;
 mod last_requests;
+mod leadership;
 pub(crate) mod liveness_checks;
 mod liveness_phase;
 mod losses;

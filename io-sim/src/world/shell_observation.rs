@@ -144,6 +144,11 @@ pub enum ShellObservation<'a> {
     },
     /// A calm cluster has no calls and no leases from now on.
     AtRest(&'a Rest),
+    /// The leader of a healthy cluster with fast failover was killed.
+    LeaderKilled {
+        /// The longest that the messages, syncs and turns of an election can take.
+        within: Duration,
+    },
 }
 
 /// The simulator's knowledge of a cluster at rest.

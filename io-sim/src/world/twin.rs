@@ -80,6 +80,7 @@ impl Twins {
                 | Persisted { .. }
                 | SnapshotSent { .. }
                 | Unreachable { .. }
+                | ReplicaInput::ConnectionRefused { .. }
                 | TransferLeader { .. }
         ) {
             let newest = &mut self.inputs_of(node).of_replica;

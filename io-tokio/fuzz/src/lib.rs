@@ -6,6 +6,7 @@
 //!        |                      frames    HTTP/2 frames, through the filters of the transport
 //!        |                      backup    names and objects of a bucket, through a restore
 //!        |                      dns       registered keys and DNS packets, through the answers
+//!        |                      envelopes bytes of another member, through the reader of frames
 //!        v                      peer      messages, snapshots and questions of a faulty member
 //!   corpus/  --replayed by tests/corpus.rs, without libFuzzer--^
 //! ```
@@ -17,6 +18,7 @@ pub mod backup;
 pub mod client;
 pub mod corpus;
 pub mod dns;
+pub mod envelopes;
 pub mod frames;
 pub mod gateway;
 pub mod member;

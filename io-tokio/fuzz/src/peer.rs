@@ -137,6 +137,7 @@ fn transport_report(member: MemberId, what: u8) -> ReplicaInput {
     match what % 4 {
         0 => ReplicaInput::SnapshotSent { to: member, delivered: true },
         1 => ReplicaInput::SnapshotSent { to: member, delivered: false },
+        2 if what > 127 => ReplicaInput::ConnectionRefused { by: member },
         2 => ReplicaInput::Unreachable { to: member },
         _ => ReplicaInput::TransferLeader { to: Some(member), why: "a test" },
     }

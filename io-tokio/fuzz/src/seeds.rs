@@ -23,6 +23,7 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
             vec![keys(), history(), streams(), leases(), members(), procedures(), faults()]
         }
         "dns" => crate::dns::seeds(),
+        "envelopes" => crate::envelopes::seeds(),
         "frames" => crate::frames::seeds(),
         "gateway" => exchanges(),
         "peer" => vec![follower(), leader(), snapshots(), questions(), disks()],

@@ -5,7 +5,7 @@ extern crate quorate_test_harness;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use quorate_fuzz::{backup, client, corpus, dns, frames, gateway, peer, seeds};
+use quorate_fuzz::{backup, client, corpus, dns, envelopes, frames, gateway, peer, seeds};
 
 static PANICS: AtomicUsize = AtomicUsize::new(0);
 
@@ -63,6 +63,11 @@ fn dns_packets_and_registered_keys() {
     replay("dns", dns::run);
 }
 
+#[test]
+fn frames_between_members() {
+    replay("envelopes", envelopes::run);
+}
+
 /// Runs one input: the file in `QUORATE_FUZZ_INPUT`, with the target in `QUORATE_FUZZ_TARGET`.
 #[test]
 fn one_input() {
@@ -73,6 +78,7 @@ fn one_input() {
     match std::env::var("QUORATE_FUZZ_TARGET").as_deref() {
         Ok("backup") => backup::run(&input),
         Ok("dns") => dns::run(&input),
+        Ok("envelopes") => envelopes::run(&input),
         Ok("frames") => frames::run(&input),
         Ok("gateway") => gateway::run(&input),
         Ok("peer") => peer::run(&input),

@@ -27,6 +27,7 @@ pub use crate::renamed::in_cli::*;
 
 mod accepted;
 mod backup;
+mod consensus;
 mod discovery;
 mod features;
 mod file;

@@ -9,6 +9,7 @@ use quorate_core::config::AutoCompaction;
 
 use super::Called;
 use super::backup::backup;
+use super::consensus::Consensus;
 use super::discovery::{Discovery, SrvNames, check_one_source, discovery, srv_names};
 use super::features::{Feature, features};
 use super::parse::CliError;
@@ -160,6 +161,8 @@ pub struct Settings {
     pub learner_serves_watches: bool,
     /// The `quorate discover` whose list the console shows.
     pub console_discover_url: Option<Url>,
+    /// The additions to raft.
+    pub(crate) consensus: Consensus,
     /// The settings that follow from `--join`.
     pub(crate) autopilot: Autopilot,
     /// The certificates that follow from `--secret-file`.
@@ -240,6 +243,7 @@ impl Settings {
             backup: backup(flags)?,
             learner_serves_watches: flags.learner_serves_watches,
             console_discover_url: console_discover_url(flags)?,
+            consensus: Consensus::of(flags),
             autopilot,
             from_secret: secured.from_secret,
         })

@@ -55,6 +55,15 @@ impl FlagValue for u32 {
     }
 }
 
+impl FlagValue for i32 {
+    const IS_NUMBER: bool = true;
+
+    fn read(word: &str) -> Result<Self, &'static str> {
+        let number = parse_integer(word).and_then(|number| Self::try_from(number).ok());
+        number.ok_or("a whole number from -2147483648 to 2147483647")
+    }
+}
+
 impl FlagValue for i64 {
     const IS_NUMBER: bool = true;
 
@@ -291,6 +300,12 @@ flags! {
             "Maximum number of learners in the cluster.";
         "learner-serves-watches" => learner_serves_watches: bool = "false",
             "While this member is a learner, serve watches and logins too, as a read replica.";
+        "fast-failover" => fast_failover: bool = "true",
+            "Replace a leader as soon as a majority finds it gone, before the election timeout.";
+        "leader-priority" => leader_priority: i32 = "0",
+            "Leadership moves to the healthy voter with the highest number; it may be negative.";
+        "batch-appends" => batch_appends: bool = "true",
+            "Under load, let followers for which nobody waits get entries up to 5 ms later.";
         "force-new-cluster" => force_new_cluster: bool = "false",
             "Recover from a lost quorum: remove all other members and continue alone.";
         "auto-compaction-mode" => auto_compaction_mode: String = "periodic",

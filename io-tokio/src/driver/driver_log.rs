@@ -359,6 +359,23 @@ impl DriverLog {
         format!(" ({used} of {quota})")
     }
 
+    fn log_suspected(&self, leader: MemberId, refuses_connections: bool) {
+        let why = if refuses_connections { "it refuses connections" } else { "it is silent" };
+        warn!(
+            "local-member-id" = %self.member, "leader-id" = %leader,
+            "leader-name" = self.names.name(leader), why,
+            "a majority has lost the leader, and elects another one before the election timeout"
+        );
+    }
+
+    fn log_false_alarm(&self, leader: MemberId, tolerance: Duration) {
+        warn!(
+            "local-member-id" = %self.member, "leader-id" = %leader,
+            "leader-name" = self.names.name(leader), tolerance = show_duration(tolerance),
+            "a silent leader was alive: this member now waits longer before it suspects a leader"
+        );
+    }
+
     fn size(&self) -> Size {
         *self.size.lock()
     }
@@ -378,6 +395,10 @@ impl Observer for DriverLog {
             Note::SteppedDown { term, to, why } => self.log_step_down(*term, *to, why),
             Note::NoLeader { silent, has_quorum } => self.log_no_leader(silent, *has_quorum),
             Note::LeaderFound { after } => self.log_leader_found(*after),
+            Note::LeaderSuspected { leader, refuses_connections } => {
+                self.log_suspected(*leader, *refuses_connections);
+            }
+            Note::FalseAlarm { leader, tolerance } => self.log_false_alarm(*leader, *tolerance),
             Note::LogStalled { number } => log_stall(*number),
             Note::LogLags { by } => log_lag(*by),
             Note::DataLost { leader } => {

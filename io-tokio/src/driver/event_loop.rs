@@ -238,6 +238,8 @@ impl<T: LoopBody> Loop<T, tasks::UnboundedReceiver<T::Message>> {
                 return;
             }
             match self.body.take(&mut self.turn) {
+                // Waiting lets other tasks run, too, and costs one system call less.
+                Next::Turn if self.inbox.is_empty() => {}
                 Next::Turn => yield_now().await,
                 Next::Rest(rest) => tokio::time::sleep(rest).await,
                 Next::End => return,

@@ -200,6 +200,11 @@ impl CoreHandle {
         self.send_to_replica(ReplicaInput::Unreachable { to });
     }
 
+    /// Reports that a member's machine has refused a connection.
+    pub(crate) fn connection_refused(&self, by: MemberId) {
+        self.send_to_replica(ReplicaInput::ConnectionRefused { by });
+    }
+
     /// Reports that another member said this one was removed. Its vote may still be needed for a
     /// while.
     pub fn removed(&self) {

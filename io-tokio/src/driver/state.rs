@@ -23,7 +23,9 @@ use super::{BackupFeed, Fatal, LoopContext, Queues};
 use crate::metrics::Op;
 
 /// Maximum delay of a message to the replica that can wait: it is batched with others.
-const RELAY_WAIT_MAX: Duration = Duration::from_millis(1);
+const RELAY_WAIT_MAX: Duration = Duration::from_millis(10);
+/// After a longer turn, the replica may hold entries back until it learns what was applied.
+const SHORT_TURN: Duration = Duration::from_millis(1);
 
 pub(super) struct StateLoop<S> {
     machine: S,
@@ -214,7 +216,8 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
             self.execute(output);
         }
         self.answers.send(&mut self.undelivered);
-        let is_urgent = self.is_urgent || self.is_stopping;
+        let is_long = self.applying_since.is_some_and(|since| since.elapsed() > SHORT_TURN);
+        let is_urgent = self.is_urgent || self.is_stopping || is_long;
         if self.replica_inputs.iter().any(|input| is_urgent || !can_wait(input)) {
             let inputs = std::mem::take(&mut self.replica_inputs);
             self.replica.send(ToReplica::Inputs(inputs)).ok();

@@ -199,7 +199,8 @@ impl StoreLoop {
         let has_rested = self.synced_at.is_none_or(|at| at.elapsed() >= SYNC_INTERVAL);
         let is_idle = self.written_at.elapsed() >= SYNC_IDLE_AFTER;
         let unsynced = self.store.unsynced();
-        let is_full = unsynced >= self.store.unsynced_max();
+        // More rows arrive during the sync.
+        let is_full = unsynced >= self.store.unsynced_max() / 4 * 3;
         self.must_sync && has_rested || unsynced > 0 && is_idle || is_full
     }
 

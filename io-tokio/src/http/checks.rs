@@ -136,7 +136,7 @@ impl Health {
         if self.is_serializable {
             return read_local(probe).await.map_err(|reason| format!("RANGE ERROR:{reason}"));
         }
-        if facts.role.leader.is_none() {
+        if facts.role.leader.is_none() && !facts.is_electing {
             return Err("RAFT NO LEADER".to_owned());
         }
         read(probe).await.map_err(|reason| format!("RANGE ERROR:{reason}"))

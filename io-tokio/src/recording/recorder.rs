@@ -104,6 +104,7 @@ impl Recorder {
         if matches!(
             action,
             Action::Role(_)
+                | Action::Election(_)
                 | Action::Followers(_)
                 | Action::DbSize(_)
                 | Action::Memory(_)

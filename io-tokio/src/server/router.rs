@@ -87,13 +87,16 @@ impl<G: Grpc, P: HttpResponder> Router for Port<G, P> {
 
 impl<G, P: HttpResponder> Port<G, P> {
     /// The answers are boxed: each HTTP/1 connection has room for this future from its start.
-    async fn route(&self, request: Request<Incoming>) -> Response<Body> {
+    async fn route(&self, mut request: Request<Incoming>) -> Response<Body> {
         if let Some(page) = redirection(&request) {
             // A client that still sends its body would not see the answer.
             let mut body = request.into_body();
             let discarding = async { while let Some(Ok(_)) = body.frame().await {} };
             let _ = tokio::time::timeout(SILENCE_MAX, discarding).await;
             return page.map(Body::new);
+        }
+        if let Some(answer) = self.etcd.as_ref().and_then(|it| it.inbound.upgrade(&mut request)) {
+            return answer;
         }
         let path = request.uri().path();
         if let Some(etcd) = self.etcd.as_ref().filter(|_| EtcdPages::owns(path)) {

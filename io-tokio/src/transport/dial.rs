@@ -46,6 +46,8 @@ const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 /// all its clients: 256 of them may stop reading before others wait.
 const CONNECTION_WINDOW_BYTES: u32 = 256 << 20;
 
+const REFUSED: &str = "Connection refused (os error 111)";
+
 /// Connects with the certificates and trusted authorities of a keyring.
 #[derive(Clone, Debug)]
 pub struct Dialer {
@@ -137,6 +139,13 @@ pub enum DialError {
     Silent(String),
 }
 
+impl DialError {
+    /// Whether the machine has answered that nothing listens there.
+    pub(super) fn is_refusal(&self) -> bool {
+        matches!(self, Self::Unreachable(why) if why == REFUSED)
+    }
+}
+
 impl Dialer {
     /// Creates a dialer with this keyring and the timeouts for members.
     pub fn new(keyring: Arc<Keyring>) -> Self {
@@ -176,8 +185,14 @@ impl Dialer {
 
     /// Opens a connection for gRPC calls to the server at this URL.
     pub async fn channel(&self, url: &str) -> Result<Channel, DialError> {
+        let url = parse_url(url)?;
+        self.channel_on(&url, self.wire(&url, b"h2").await?).await
+    }
+
+    /// Like [`channel`](Self::channel), on a connection that is open.
+    pub(super) async fn channel_on(&self, url: &Url, wire: BoxedIo) -> Result<Channel, DialError> {
         let DialTimeouts { keepalive_time, keepalive_timeout, asks_when_idle, .. } = self.timeout;
-        self.begin(url, async |url: &Url, wire| {
+        self.begin_on(url, wire, async |url: &Url, wire| {
             let scheme = if url.is_secure { "https" } else { "http" };
             let endpoint = Endpoint::from_shared(format!("{scheme}://{}", url.authority()));
             let endpoint = endpoint.map_err(|error| DialError::Address(error.to_string()))?;
@@ -203,15 +218,19 @@ impl Dialer {
         url: &str,
         begin: impl AsyncFnOnce(&Url, Http2Detector) -> Result<T, DialError>,
     ) -> Result<T, DialError> {
-        let url = Url::parse(url).map_err(|error| DialError::Address(error.to_string()))?;
-        let (wire, heard) = Http2Detector::new(self.wire(&url, b"h2").await?);
-        let begun = begin(&url, wire).await?;
-        let handshake = self.timeout.handshake;
-        let late = |_| {
-            let why = "the server may still be starting";
-            DialError::Silent(format!("connected, but no answer within {handshake:?}; {why}"))
-        };
-        match timeout(handshake, heard).await.map_err(late)? {
+        let url = parse_url(url)?;
+        self.begin_on(&url, self.wire(&url, b"h2").await?, begin).await
+    }
+
+    async fn begin_on<T>(
+        &self,
+        url: &Url,
+        wire: BoxedIo,
+        begin: impl AsyncFnOnce(&Url, Http2Detector) -> Result<T, DialError>,
+    ) -> Result<T, DialError> {
+        let (wire, heard) = Http2Detector::new(wire);
+        let begun = begin(url, wire).await?;
+        match self.await_answer(heard).await? {
             Ok(outcome) => outcome.map_err(DialError::Silent)?,
             Err(_) => {
                 let why = "the connection was closed before the server answered";
@@ -219,6 +238,13 @@ impl Dialer {
             }
         }
         Ok(begun)
+    }
+
+    /// Waits for the first answer on a new connection.
+    pub(super) async fn await_answer<F: Future>(&self, answer: F) -> Result<F::Output, DialError> {
+        let (handshake, why) = (self.timeout.handshake, "the server may still be starting");
+        let late = |_| format!("connected, but no answer within {handshake:?}; {why}");
+        timeout(handshake, answer).await.map_err(late).map_err(DialError::Silent)
     }
 
     /// Checks that a server with TLS and a valid certificate is at this URL; the error is the
@@ -256,40 +282,14 @@ impl Dialer {
     pub(crate) async fn request<B>(
         &self,
         url: &Url,
-        mut request: Request<B>,
+        request: Request<B>,
     ) -> Result<Response<Incoming>, String>
     where
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<StdError>,
     {
-        let host = HeaderValue::from_str(&url.authority()).map_err(|error| error.to_string())?;
-        // A signature may cover the caller's own spelling.
-        request.headers_mut().entry(header::HOST).or_insert(host);
         let wire = self.wire(url, b"http/1.1").await.map_err(|error| error.to_string())?;
-        let describe = |error: hyper::Error| innermost(&error);
-        let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(TokioIo::new(wire)).await.map_err(describe)?;
-        let mut connection = Box::pin(connection.fuse());
-        let answer = {
-            let breaking = async {
-                match connection.as_mut().await {
-                    // The server closed it after its answer; otherwise the pending request fails
-                    // by itself.
-                    Ok(()) => std::future::pending().await,
-                    Err(error) => describe(error),
-                }
-            };
-            tokio::select! {
-                biased;
-                answer = sender.send_request(request) => answer.map_err(describe)?,
-                reason = breaking => return Err(reason),
-            }
-        };
-        if !connection.is_terminated() {
-            // Errors reach the reader of the body.
-            tokio::spawn(connection.map(drop));
-        }
-        Ok(answer)
+        send_request(wire, url, request).await
     }
 
     /// Opens a connection for this protocol, without starting the protocol.
@@ -300,7 +300,10 @@ impl Dialer {
             DialError::Unreachable(format!("no connection within {connect:?}; {why}"))
         };
         let io = timeout(connect, self.ways.dial(&url.place)).await.map_err(late)?;
-        let io = io.map_err(|error| DialError::Unreachable(error.to_string()))?;
+        let io = io.map_err(|error| match error.kind() {
+            io::ErrorKind::ConnectionRefused => DialError::Unreachable(REFUSED.to_owned()),
+            _ => DialError::Unreachable(error.to_string()),
+        })?;
         if !url.is_secure {
             return Ok(io);
         }
@@ -326,6 +329,49 @@ impl Dialer {
             (None, Address::File(_)) => url.authority(),
         }
     }
+}
+
+pub(super) fn parse_url(url: &str) -> Result<Url, DialError> {
+    Url::parse(url).map_err(|error| DialError::Address(error.to_string()))
+}
+
+/// Sends the only request of a connection over HTTP/1.1.
+pub(super) async fn send_request<B>(
+    wire: BoxedIo,
+    url: &Url,
+    mut request: Request<B>,
+) -> Result<Response<Incoming>, String>
+where
+    B: Body<Data = Bytes> + Send + 'static,
+    B::Error: Into<StdError>,
+{
+    let host = HeaderValue::from_str(&url.authority()).map_err(|error| error.to_string())?;
+    // A signature may cover the caller's own spelling.
+    request.headers_mut().entry(header::HOST).or_insert(host);
+    let describe = |error: hyper::Error| innermost(&error);
+    let (mut sender, connection) =
+        hyper::client::conn::http1::handshake(TokioIo::new(wire)).await.map_err(describe)?;
+    let mut connection = Box::pin(connection.with_upgrades().fuse());
+    let answer = {
+        let breaking = async {
+            match connection.as_mut().await {
+                // The server closed it after its answer; otherwise the pending request fails
+                // by itself.
+                Ok(()) => std::future::pending().await,
+                Err(error) => describe(error),
+            }
+        };
+        tokio::select! {
+            biased;
+            answer = sender.send_request(request) => answer.map_err(describe)?,
+            reason = breaking => return Err(reason),
+        }
+    };
+    if !connection.is_terminated() {
+        // Errors reach the reader of the body.
+        tokio::spawn(connection.map(drop));
+    }
+    Ok(answer)
 }
 
 async fn dial(place: &Address) -> io::Result<BoxedIo> {

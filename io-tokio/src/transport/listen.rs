@@ -92,7 +92,7 @@ impl Http2 {
 
     /// The server's builder. Its limits are above what honest clients need, and bound what others
     /// can use.
-    fn builder(&self) -> http2::Builder<TokioExecutor> {
+    pub(super) fn builder(&self) -> http2::Builder<TokioExecutor> {
         let mut builder = http2::Builder::new(TokioExecutor::new());
         builder
             .timer(TokioTimer::new())
@@ -247,10 +247,12 @@ impl Connections {
     /// Asks all clients and peers to finish their calls, and waits for them up to `wait_max`.
     pub async fn drain(&self, wait_max: Duration) {
         self.dismiss_clients();
-        self.peers.stop.send_replace(true);
-        let drained = async { tokio::join!(self.clients.is_empty(), self.peers.is_empty()) };
         // Connections that are still open then are closed with their threads.
-        let _ = tokio::time::timeout(wait_max, drained).await;
+        let deadline = tokio::time::sleep(wait_max).deadline();
+        // The last calls of clients need the messages of peers.
+        let _ = tokio::time::timeout_at(deadline, self.clients.is_empty()).await;
+        self.peers.stop.send_replace(true);
+        let _ = tokio::time::timeout_at(deadline, self.peers.is_empty()).await;
     }
 
     /// Accepts connections until the server stops, and spreads them over the threads.

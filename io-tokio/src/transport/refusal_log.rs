@@ -17,8 +17,9 @@ use crate::mutex::Mutex;
 const RST_STREAM: u8 = 3;
 
 /// What to do about an HTTP/1.1 proxy between members.
-pub(super) const HTTP1_PROXY_ADVICE: &str = "members of Quorate need HTTP/2 between them, and do \
-    not work through an HTTP/1.1 proxy: let it forward TCP, or advertise direct peer URLs";
+pub(super) const HTTP1_PROXY_ADVICE: &str = "members of Quorate do not work through an HTTP/1.1 \
+    proxy that drops the header Upgrade: let it pass upgrades as for websockets, let it forward \
+    TCP, or advertise direct peer URLs";
 
 /// The host of a client, and why it was refused.
 type Refusal = (Option<IpAddr>, String);

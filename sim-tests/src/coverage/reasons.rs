@@ -26,6 +26,5 @@ pub(super) const REASONS: &[(&str, &str)] = &[
     ("DowngradeVersionTestRequest", "etcd has it for its own tests"),
     ("InternalRaftRequest.downgrade_version_test", "etcd has it for its own tests"),
     ("InternalRaftRequest.ID", "the header has the number"),
-    ("Message.priority", "all members are equally good leaders"),
     ("Snapshot.data", "the rows follow the message in a stream of their own"),
 ];

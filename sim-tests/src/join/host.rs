@@ -169,6 +169,7 @@ impl World {
         config.has_served = !data.owner.is_first;
         config.bootstrap = if is_founder { peers.clone() } else { Vec::new() };
         config.stands_first = is_founder && peers[0].id == config.member;
+        config.has_fast_failover = true;
         if self.seed.is_multiple_of(2) {
             (config.snapshot_count, config.snapshot_catchup_entries) = (20, 10);
         }

@@ -4,7 +4,7 @@
 //!   world --Observation--> Oracles --+-- raft, durability, agreement, membership, lease, auth,
 //!                                    |   reconfig, version, compaction, bounds, progress,
 //!                                    |   liveness, history, retention, admin, etcd, facts,
-//!                                    |   prompt, rest, replies, catch-up: at once
+//!                                    |   prompt, failover, rest, replies, catch-up: at once
 //!                                    +-- Recorder --at the end--> linear, watch, locks, restore
 //! ```
 //!
@@ -40,6 +40,7 @@ pub mod durability;
 mod earliest;
 mod etcd_member;
 mod facts;
+mod failover;
 mod history;
 pub mod lease;
 mod limits;
@@ -100,6 +101,7 @@ pub struct Oracles {
     etcd_member: etcd_member::EtcdMember,
     facts: facts::TrueFacts,
     prompt: prompt::Prompt,
+    failover: failover::Failover,
     rest: rest::AtRest,
     replies: replies::Replies,
     catch_up: catch_up::CatchUp,
@@ -181,6 +183,7 @@ impl Observer for Oracles {
         self.etcd_member.observe(at, seen)?;
         self.facts.note(seen);
         self.prompt.observe(at, seen)?;
+        self.failover.observe(at, seen)?;
         self.rest.observe(at, seen)?;
         self.replies.observe(at, seen)?;
         self.catch_up.observe(at, seen)?;
@@ -206,6 +209,7 @@ impl Observer for Oracles {
         self.admin.observe_shell(at, seen)?;
         self.facts.check(seen, self.recorder.log(), self.settings)?;
         self.prompt.observe_shell(at, seen)?;
+        self.failover.observe_shell(at, seen)?;
         self.rest.observe_shell(at, seen)?;
         self.replies.observe_shell(at, seen)?;
         self.catch_up.observe_shell(at, seen)?;

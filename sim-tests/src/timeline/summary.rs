@@ -424,6 +424,7 @@ fn rule(oracle: &str) -> &'static str {
             "soon after the faults end, there is a leader, all clients are served, all members are \
              equal, and compacted history is removed"
         }
+        "failover" => "a healthy cluster replaces a killed leader at once, and follows priorities",
         "prompt" => "a calm cluster responds in the time that its messages and syncs take",
         "rest" => "a cluster without calls has done its duties, and sends only heartbeats",
         "replies" => "a member responds to each call once and in time",

@@ -1,4 +1,4 @@
-//! W18: many clients with a connection each, as applications have them.
+//! Many clients with a connection each, as applications have them.
 
 use quorate_tools::bench::Load;
 

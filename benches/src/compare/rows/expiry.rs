@@ -1,4 +1,4 @@
-//! Part of W13: leases with one key each that all end in the same second, during puts.
+//! Leases with one key each that all end in the same second, during puts.
 
 use std::time::{Duration, Instant};
 

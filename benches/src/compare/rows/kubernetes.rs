@@ -1,4 +1,4 @@
-//! W19: the load of `quorate bench kubernetes`, with few objects that change as often as those of
+//! The load of `quorate bench kubernetes`, with few objects that change as often as those of
 //! a large cluster.
 
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! W8: memory use of a list of all keys, streamed and as several concurrent unary calls.
+//! Memory use of a list of all keys, streamed and as several concurrent unary calls.
 
 use quorate_tools::bench::Connection;
 use quorate_tools::bench::work::Unread;

@@ -1,5 +1,4 @@
-//! W9, and the parts of W15 and W16 with many keys: counting them, storing them, starting with
-//! them.
+//! Many keys: counting them, storing them, starting with them.
 
 use std::sync::Arc;
 

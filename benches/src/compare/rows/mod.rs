@@ -8,11 +8,14 @@
 mod basic;
 mod connections;
 mod expiry;
+mod failover;
 mod kubernetes;
 mod lists;
 mod many;
+mod overwrites;
 mod pages;
 mod slow;
+mod tls;
 mod upkeep;
 mod values;
 mod versions;
@@ -63,6 +66,15 @@ pub(crate) const GROUPS: &[Group] = &[
     Group { is_for: |_| true, ..short("connections", &[Row::Connections], connections::run) },
     short("kubernetes", &[Row::Kubernetes], kubernetes::run),
     Group { is_for: |_| true, ..short("values", &[Row::LargeValues], values::run) },
+    Group {
+        is_possible: |_, members| members == 3,
+        is_for: |flavour| flavour != Flavour::Baseline,
+        ..short("tls", &[Row::TlsPuts], tls::run)
+    },
+    Group {
+        is_possible: |_, members| members == 3,
+        ..long("failover", &[Row::Failover], failover::run)
+    },
     long("lists", &[Row::FullList], lists::run),
     long("a million keys", &[Row::Count, Row::Memory, Row::StartAndDisk], many::run),
     long("expiry", &[Row::Leases], expiry::run),
@@ -79,6 +91,10 @@ pub(crate) const GROUPS: &[Group] = &[
         // etcd maps its file into memory, which these simulated disks do not support.
         is_for: |flavour| flavour == Flavour::Quorate,
         ..long("slow", &[Row::Slow], slow::run)
+    },
+    Group {
+        is_possible: |_, members| members == 1,
+        ..long("overwrites", &[Row::Overwrites], overwrites::run)
     },
     Group {
         is_possible: |args, members| members == 1 && args.sizes().most_keys.is_some(),

@@ -1,4 +1,4 @@
-//! W7: a Kubernetes list, page by page.
+//! A Kubernetes list, page by page.
 
 use quorate_tools::bench::drive;
 use quorate_tools::bench::work::Pages;

@@ -1,4 +1,4 @@
-//! W14: compaction of a long history, defragmentation of a large store, and a snapshot of it, each
+//! Compaction of a long history, defragmentation of a large store, and a snapshot of it, each
 //! during puts.
 
 use std::sync::Arc;
@@ -72,9 +72,13 @@ async fn save(connection: Connection) -> Outcome<()> {
 
 /// Compacts everything before the newest revision, and waits until it is done.
 pub(super) async fn compact(connection: Connection) -> Outcome<()> {
+    compact_to_newest(connection, true).await
+}
+
+pub(super) async fn compact_to_newest(connection: Connection, physical: bool) -> Outcome<()> {
     let range = RangeRequest { key: "none".into(), ..RangeRequest::default() };
     let header = connection.kv().range(range).await?.into_inner().header.unwrap_or_default();
-    let request = CompactionRequest { revision: header.revision, physical: true };
+    let request = CompactionRequest { revision: header.revision, physical };
     connection.kv().compact(request).await?;
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! W17: puts of larger values, and what the disk writes for each.
+//! Puts of larger values, and what the disk writes for each.
 
 use std::sync::Arc;
 use std::time::Duration;

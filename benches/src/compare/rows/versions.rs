@@ -1,4 +1,4 @@
-//! Part of W16: size on disk after every key was written several times and the history compacted.
+//! Size on disk after every key was written several times and the history compacted.
 
 use std::time::{Duration, Instant};
 

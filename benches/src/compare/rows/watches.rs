@@ -1,4 +1,4 @@
-//! Part of W15: the cost of idle watches.
+//! The cost of idle watches.
 
 use quorate_tools::bench::Keys;
 use quorate_tools::bench::watch::{Watching, watch_of};

@@ -70,7 +70,7 @@ impl Node {
             "the log begins after {start} in {:?}, but is kept for {receivers:?}",
             self.role()
         );
-        let wanted = self.node.store().cut_point(stored.get(), rule.entries_kept, rule.bytes_max);
+        let wanted = self.cut_point(stored, rule);
         let possible = self.history.known_at(wanted.min(needed.unwrap_or(wanted)));
         assert_eq!(possible.map(|it| it.0), Some(start), "the log is not cut where it can be");
     }

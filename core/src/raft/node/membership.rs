@@ -62,6 +62,11 @@ impl Node {
         self.node.raft.prs().get(member.get()).is_some()
     }
 
+    /// Returns the last entry that `member` has acknowledged to this leader.
+    pub(crate) fn matched(&self, member: MemberId) -> Option<LogIndex> {
+        self.node.raft.prs().get(member.get()).map(|progress| LogIndex(progress.matched))
+    }
+
     /// Whether `member` is a voter.
     pub(crate) fn is_voter(&self, member: MemberId) -> bool {
         self.node.raft.prs().conf().voters().contains(member.get())

@@ -15,12 +15,16 @@ use crate::storage::SnapshotMetadata;
 
 /// For receivers of snapshots, the log may grow to this multiple of its usual maximum.
 const HELD_FACTOR: u64 = 8;
+/// Of entries that all members have, the log keeps at most this part of its maximum.
+const SHARED_PART: u64 = 16;
 
 /// Limits for the part of the log that is kept behind the durable point.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CutRule {
     pub(crate) entries_kept: u64,
     pub(crate) bytes_max: u64,
+    /// The last entry that all members have, as the leader has told this follower.
+    pub(crate) shared: u64,
 }
 
 impl Node {
@@ -89,14 +93,28 @@ impl Node {
         self.node.mut_store().withholds_first = true;
     }
 
+    /// Returns the last entry that all members have acknowledged to this leader, or 0 while the log
+    /// is so small that it does not matter.
+    pub(crate) fn shared(&self, rule: &CutRule) -> u64 {
+        if self.node.store().bytes() <= rule.bytes_max / SHARED_PART / 2 {
+            return 0;
+        }
+        self.node.raft.prs().iter().map(|(_, progress)| progress.matched).min().unwrap_or(0)
+    }
+
+    pub(super) fn cut_point(&self, stored: LogIndex, rule: &CutRule) -> u64 {
+        let within = |bytes| self.node.store().cut_point(stored.get(), rule.entries_kept, bytes);
+        let shared = if self.role().is_leader { self.shared(rule) } else { rule.shared };
+        within(rule.bytes_max).max(shared.min(within(rule.bytes_max / SHARED_PART)))
+    }
+
     /// Cuts the log behind the durable point. Returns its new start, if that moved.
     pub(crate) fn cut(&mut self, stored: LogIndex, config: &CutRule) -> Option<SnapshotMetadata> {
         // A snapshot that has arrived replaces the log, and has made changes of members go unnoted.
         if self.node.snap().is_some() {
             return None;
         }
-        let wanted =
-            self.node.store().cut_point(stored.get(), config.entries_kept, config.bytes_max);
+        let wanted = self.cut_point(stored, config);
         let (wanted, window) = (self.needed_after(wanted, config), self.node.store());
         let (index, conf_state) = self.history.known_at(wanted)?;
         if index <= window.start().index {

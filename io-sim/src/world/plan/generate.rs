@@ -38,6 +38,7 @@ pub(super) enum Stream {
     Faults,
     Setup,
     Settings,
+    Leadership,
 }
 
 impl Stream {

@@ -208,6 +208,23 @@ worded_enum! {
         }
         /// A member meets a damaged row in the middle of a step, instead of being told of it.
         ReadFaults "read-faults" {}
+        /// Members replace a leader that is gone before their election timeout.
+        FastFailover "fast-failover" {
+            /// The probability that a refused connection is wrongly reported after a message.
+            chance,
+        }
+        /// A member has a higher priority to lead than the others' 0.
+        LeaderPriority "leader-priority" {
+            /// The machine.
+            node,
+            /// Its priority.
+            priority,
+        }
+        /// Leaders batch their appends to followers for which nobody waits.
+        AppendDelay "append-delay" {
+            /// The longest delay, in milliseconds.
+            ms,
+        }
     }
 }
 

@@ -40,7 +40,21 @@ impl Schedule {
         if has_damage && !schedule.setup.contains(&Setup::Recorded {}) {
             schedule.add_sometimes(2, Setup::ReadFaults {}, rng);
         }
+        schedule.add_leadership(&mut Stream::Leadership.rng(seed));
         schedule
+    }
+
+    /// Most seeds have fast failover and batches, as servers have.
+    fn add_leadership(&mut self, rng: &mut Rng) {
+        let chance = per_mille(*rng.pick(&[0, 0, 1, 10])).into();
+        self.setup.extend((!rng.one_in(4)).then_some(Setup::FastFailover { chance }));
+        // A light load has batches only if the delay is long.
+        let ms = *rng.pick(&[5, 25, 100]);
+        self.setup.extend((!rng.one_in(3)).then_some(Setup::AppendDelay { ms }));
+        for priority in 1..=*rng.pick(&[0, 0, 0, 0, 0, 0, 1, 2]) {
+            let node = rng.below(self.plan.shape.nodes);
+            self.setup.push(Setup::LeaderPriority { node, priority });
+        }
     }
 
     /// Half of all seeds keep the usual order of inputs.

@@ -323,3 +323,29 @@ fn tls_and_password_flags_work_as_in_ctl() {
     let (code, said) = run_failing(&without_login);
     assert_eq!(code, 2, "{said}");
 }
+
+#[test]
+fn failover_has_its_own_members_and_leaves_nothing() {
+    let folder = tempfile::tempdir().unwrap();
+    let json = folder.path().join("report.json");
+    let mut command = bench(&["failover", "--trials=1", "--server-flag=--election-timeout=5000"]);
+    command.env("TMPDIR", folder.path()).env("ETCD_WAL_DIR", folder.path().join("wal"));
+    let output = command.arg("--json").arg(&json).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let report: Value = serde_json::from_slice(&fs::read(json).unwrap()).unwrap();
+    assert_eq!(report["SIGKILL"]["gaps_ms"].as_array().unwrap().len(), 1);
+    for fault in ["SIGKILL", "SIGSTOP"] {
+        // A busy machine may answer late, but refuses nothing.
+        let mut errors = report[fault]["errors"].as_object().unwrap().keys();
+        assert!(errors.all(|error| error.ends_with("no answer")), "{report}");
+    }
+    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+    for (flag, advice) in [
+        ("--endpoints=127.0.0.1:1", "leave --endpoints out"),
+        ("--trials=0", "set 1 to"),
+        ("--server=/no/such/program", "cannot run /no/such/program"),
+    ] {
+        let (code, said) = run_failing(&["failover", flag]);
+        assert!(code != 0 && said.contains(advice), "{said}");
+    }
+}

@@ -31,6 +31,7 @@ mod e2e;
 mod etcd_log_replay;
 mod etcdctl;
 mod examples;
+mod failover;
 mod gateway;
 mod gateway_command;
 mod go_client;

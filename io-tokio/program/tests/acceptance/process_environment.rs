@@ -127,12 +127,15 @@ fn environment_need_not_be_unicode() {
 }
 
 /// Forwards HTTP/1.1, and refuses the preface of HTTP/2.
-async fn http1_proxy(listener: TcpListener, target: SocketAddr) {
+async fn http1_proxy(listener: TcpListener, target: SocketAddr, passes_upgrades: bool) {
     while let Ok((mut client, _)) = listener.accept().await {
         tokio::spawn(async move {
-            let mut first = [0; 3];
-            client.read_exact(&mut first).await?;
-            if &first == b"PRI" {
+            let mut first = Vec::new();
+            while !first.ends_with(b"\r\n\r\n") {
+                first.push(client.read_u8().await?);
+            }
+            let is_upgrade = String::from_utf8_lossy(&first).contains("upgrade:");
+            if first.starts_with(b"PRI") || is_upgrade && !passes_upgrades {
                 return client.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
             }
             let mut server = TcpStream::connect(target).await?;
@@ -142,21 +145,49 @@ async fn http1_proxy(listener: TcpListener, target: SocketAddr) {
     }
 }
 
+/// Prepares a cluster whose second member is reached at the address that is returned.
+fn behind_proxy(size: usize, options: &Options) -> (Cluster, SocketAddr) {
+    let (mut cluster, proxy) = (Cluster::prepare(size, options), free_addr());
+    let (direct, url) = (cluster.members[1].peer_url(), format!("http://{proxy}"));
+    cluster.members[1].replace_flag("initial-advertise-peer-urls", &url);
+    for member in &mut cluster.members {
+        let all = member.flag("initial-cluster").unwrap().replace(&direct, &url);
+        member.replace_flag("initial-cluster", &all);
+    }
+    (cluster, proxy)
+}
+
 #[test]
-async fn member_behind_an_http1_proxy_is_named_in_the_log() {
+async fn messages_and_snapshots_pass_an_http1_proxy() {
+    require_quorate();
+    let (mut cluster, proxy) = behind_proxy(3, &Options::calm(&[]));
+    tokio::spawn(http1_proxy(
+        TcpListener::bind(proxy).await.unwrap(),
+        cluster.members[1].peer,
+        true,
+    ));
+    let waiting = move || {
+        cluster.start_all();
+        cluster.members[1].kill();
+        fs::remove_dir_all(cluster.members[1].flag("data-dir").unwrap()).unwrap();
+        cluster.members[0].api().put_until_acked("key", b"value");
+        cluster.members[1].start();
+        cluster.members[1].wait_for_log("applied snapshot");
+        cluster.members[1].api().put_until_acked("key", b"other");
+    };
+    tokio::task::spawn_blocking(waiting).await.unwrap();
+}
+
+#[test]
+async fn member_behind_a_proxy_without_upgrades_is_named_in_the_log() {
     require_quorate();
     const WARNING: &str = "remote peer is behind a proxy that speaks only HTTP/1.1";
-    let mut cluster = Cluster::prepare(2, &Options::default());
-    let (proxy, target) = (free_addr(), cluster.members[1].peer);
-    let all = format!("m0={},m1=http://{proxy}", cluster.members[0].peer_url());
-    cluster.members[1].replace_flag("initial-advertise-peer-urls", &format!("http://{proxy}"));
-    for member in &mut cluster.members {
-        member.replace_flag("initial-cluster", &all);
-        member.spawn();
-    }
+    let (mut cluster, proxy) = behind_proxy(2, &Options::default());
+    let target = cluster.members[1].peer;
+    cluster.members.iter_mut().for_each(|member| member.spawn());
     // The first failure, which alone is logged, has another cause.
     cluster.members[0].wait_for_log("peer became inactive");
-    tokio::spawn(http1_proxy(TcpListener::bind(proxy).await.unwrap(), target));
+    tokio::spawn(http1_proxy(TcpListener::bind(proxy).await.unwrap(), target, false));
     let waiting = move || {
         cluster.members[0].wait_for_log(WARNING);
         assert!(!cluster.members[1].log().contains(WARNING));

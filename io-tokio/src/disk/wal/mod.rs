@@ -55,8 +55,8 @@ use super::faults::{LogFaults, NoFaults};
 /// Size of a segment, the same as in etcd.
 pub const SEGMENT_BYTES: u64 = 64_000_000;
 
-/// 64 clients that put small values stay below it.
-const ZEROS_FOR_BYTES_MAX: u64 = 24 << 10;
+/// Above it, the zeros are more than the three blocks of metadata that they save.
+const ZEROS_FOR_BYTES_MAX: u64 = 12 << 10;
 
 /// The settings of a log.
 #[derive(Clone, Debug)]

@@ -24,7 +24,7 @@ use tonic::body::Body;
 use tonic::{Request, Response, Status, Streaming};
 use tower_service::Service as _;
 
-use super::{PeerContext, Peers, etcd, profiles};
+use super::{PeerContext, Peers, etcd, profiles, upgrades};
 use crate::clock::Clock;
 use crate::metrics::Traffic;
 use crate::mutex::Mutex;
@@ -161,9 +161,19 @@ impl<G: Grpc> Router for StartingPort<G> {
         PortOptions { http2, traffic, has_http1: true, warns_of_proxies: false }
     }
 
-    async fn answer(&self, request: http::Request<Incoming>) -> http::Response<Body> {
+    async fn answer(&self, mut request: http::Request<Incoming>) -> http::Response<Body> {
         if let Some(join) = self.join.as_ref().filter(|_| request.uri().path() == profiles::PATH) {
             return profiles::respond(request, |it| join.lock().answer(it)).await.map(Body::new);
+        }
+        let starting = self.starting.clone();
+        let refuse = |headers, wire| {
+            upgrades::receive(wire, |first, _| async move {
+                let _ = starting.0.try_send(parse_greeting(&headers, &first));
+                STARTING.to_owned()
+            })
+        };
+        if let Some(answer) = upgrades::accept(&mut request, upgrades::FRAMES, refuse) {
+            return answer;
         }
         if let Some(greeting) = etcd::parse_greeting(request.headers()) {
             let _ = self.starting.0.try_send(greeting);

@@ -4,14 +4,16 @@ use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 
-use http::Request as HttpRequest;
+use http::{HeaderMap, Request as HttpRequest};
 use hyper::body::Incoming;
+use hyper_util::rt::TokioIo;
 use prost::Message as _;
 use quorate_core::ids::MemberId;
 use quorate_proto::peer::peer_server::{Peer, PeerServer};
 use quorate_proto::peer::snapshot_chunk::Chunk;
 use quorate_proto::peer::{Envelope, InstallReply, Refused, SnapshotChunk, SnapshotHeader, Stand};
 use quorate_proto::raftpb::MessageType;
+use tonic::body::Body;
 use tonic::{Request, Response, Status, Streaming};
 use tower_service::Service;
 
@@ -19,15 +21,38 @@ use super::greetings::parse_greeting;
 use super::peer_log::AcceptedStream;
 use super::snapshot::Snapshots;
 use super::snapshot_receiver::SnapshotReceiver;
+use super::upgrades::{self, Frames};
 use super::{
     EtcdPages, MemberIdentity, OTHER_CLUSTER, OTHER_HISTORY, OTHER_MEMBER, PeerContext, REMOVED,
     is_raft,
 };
 use crate::driver::CoreHandle;
 use crate::transport::capacity::PEER_MESSAGE_BYTES_MAX;
+use crate::transport::listen::Http2;
 
 /// The reason to end a stream that its sender closed.
 const CLOSED: &str = "the sender closed the stream";
+
+/// The envelopes of one stream.
+trait Envelopes {
+    fn read(&mut self) -> impl Future<Output = Result<Option<Envelope>, Status>> + Send;
+}
+
+impl Envelopes for Streaming<Envelope> {
+    async fn read(&mut self) -> Result<Option<Envelope>, Status> {
+        self.message().await
+    }
+}
+
+impl Envelopes for Frames {
+    async fn read(&mut self) -> Result<Option<Envelope>, Status> {
+        self.next(PEER_MESSAGE_BYTES_MAX).await.map(Some).map_err(Status::unavailable)
+    }
+}
+
+fn describe_end(ended: &Result<&'static str, Status>) -> String {
+    ended.as_deref().unwrap_or_else(Status::message).to_owned()
+}
 
 /// Receives message streams and snapshots.
 #[derive(Clone)]
@@ -44,11 +69,29 @@ impl Inbound {
 
     /// Answers etcd's members.
     pub fn etcd(&self, core: CoreHandle) -> EtcdPages {
-        EtcdPages::new(self.context.clone(), self.snapshots.clone(), core)
+        EtcdPages::new(self.context.clone(), self.snapshots.clone(), core, self.clone())
     }
-}
 
-impl Inbound {
+    /// Answers a request that [upgrades] its connection.
+    pub(crate) fn upgrade(
+        &self,
+        request: &mut HttpRequest<Incoming>,
+    ) -> Option<http::Response<Body>> {
+        let (context, port) = (Arc::clone(&self.context), PeerPort::new(self.clone()));
+        let take_frames = |headers, wire| {
+            upgrades::receive(wire, |first, rest| async move {
+                describe_end(&context.listen(&headers, first, rest).await)
+            })
+        };
+        let take_calls = |_, wire| async move {
+            let builder = Http2::with_streams(u32::MAX).builder();
+            // Errors of a connection concern only its client.
+            let _ = builder.serve_connection(TokioIo::new(wire), port).await;
+        };
+        upgrades::accept(request, upgrades::FRAMES, take_frames)
+            .or_else(|| upgrades::accept(request, upgrades::GRPC, take_calls))
+    }
+
     fn check_snapshot(&self, header: &SnapshotHeader) -> Result<MemberId, Status> {
         let checked = self.context.check(header.cluster_id, header.from, header.to);
         let admit = |from| self.context.admits(from).then_some(from).ok_or(OTHER_HISTORY);
@@ -87,10 +130,13 @@ impl PeerContext {
 
     /// Receives until the stream ends, and returns the reason. A removed member is told so even if
     /// it sends nothing.
-    async fn listen(&self, request: Request<Streaming<Envelope>>) -> Result<&'static str, Status> {
-        let (metadata, _, mut envelopes) = request.into_parts();
-        let Some(envelope) = envelopes.message().await? else { return Ok(CLOSED) };
-        let greeting = parse_greeting(metadata.as_ref(), &envelope);
+    async fn listen(
+        &self,
+        headers: &HeaderMap,
+        envelope: Envelope,
+        envelopes: impl Envelopes,
+    ) -> Result<&'static str, Status> {
+        let greeting = parse_greeting(headers, &envelope);
         self.check_greeting(&greeting);
         let from = match self.check_envelope(&envelope) {
             Ok(from) => from,
@@ -102,10 +148,7 @@ impl PeerContext {
         self.note_urls(greeting);
         let mut stream = AcceptedStream::new(self, from);
         let ended = self.take_all(from, envelope, envelopes).await;
-        stream.error = match &ended {
-            Ok(reason) => (*reason).to_owned(),
-            Err(status) => status.message().to_owned(),
-        };
+        stream.error = describe_end(&ended);
         ended
     }
 
@@ -114,7 +157,7 @@ impl PeerContext {
         &self,
         from: MemberId,
         mut envelope: Envelope,
-        mut envelopes: Streaming<Envelope>,
+        mut envelopes: impl Envelopes,
     ) -> Result<&'static str, Status> {
         let received = self.metrics.network.received(from);
         let mut removal = pin!(self.removal(from));
@@ -124,7 +167,7 @@ impl PeerContext {
             let next = tokio::select! {
                 biased;
                 () = removal.as_mut() => return Ok(REMOVED),
-                next = envelopes.message() => next?,
+                next = envelopes.read() => next?,
             };
             let Some(next) = next else { return Ok(CLOSED) };
             envelope = match self.check_envelope(&next) {
@@ -159,8 +202,12 @@ impl Peer for Inbound {
         &self,
         request: Request<Streaming<Envelope>>,
     ) -> Result<Response<Refused>, Status> {
-        let reason = self.context.listen(request).await?.to_owned();
-        Ok(Response::new(Refused { reason }))
+        let (metadata, _, mut envelopes) = request.into_parts();
+        let reason = match envelopes.message().await? {
+            Some(first) => self.context.listen(metadata.as_ref(), first, envelopes).await?,
+            None => CLOSED,
+        };
+        Ok(Response::new(Refused { reason: reason.to_owned() }))
     }
 
     async fn install(
@@ -200,7 +247,7 @@ impl PeerPort {
 }
 
 impl hyper::service::Service<HttpRequest<Incoming>> for PeerPort {
-    type Response = http::Response<tonic::body::Body>;
+    type Response = http::Response<Body>;
     type Error = Infallible;
     type Future = <PeerServer<Inbound> as Service<HttpRequest<Incoming>>>::Future;
 

@@ -14,7 +14,8 @@
 //! - Messages for another cluster or another member are refused, and those of another history
 //!   dropped.
 //!
-//! etcd's members are spoken to in their own protocol, in `etcd/`.
+//! A stream consists of `frames.rs`, or is a call of gRPC if the other member cannot upgrade its
+//! connection. etcd's members are spoken to in their own protocol, in `etcd/`.
 //!
 //! Deliberately absent: compression, acknowledgements (raft has its own).
 //!
@@ -25,6 +26,7 @@
 pub use crate::renamed::in_transport_peers::*;
 
 mod etcd;
+mod frames;
 mod greetings;
 mod inbound;
 pub(crate) mod member_page;
@@ -35,6 +37,7 @@ pub(crate) mod profiles;
 mod routes;
 mod snapshot;
 mod snapshot_receiver;
+mod upgrades;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, Weak};
@@ -60,6 +63,8 @@ use snapshot::SnapshotTransfer;
 
 pub use etcd::EtcdPages;
 pub(crate) use etcd::{Versions, versions_of};
+#[doc(hidden)]
+pub use frames::FrameReader;
 pub(crate) use greetings::{APPLIED, HISTORY, SharedCheck};
 pub(crate) use greetings::{encode_history, take_greetings};
 pub use inbound::{Inbound, PeerPort};
@@ -76,6 +81,9 @@ pub trait Inbox: Send + Sync {
 
     /// Reports that messages to that member are being lost.
     fn unreachable(&self, to: MemberId);
+
+    /// Reports that connections to all URLs of that member are refused.
+    fn connection_refused(&self, _by: MemberId) {}
 
     /// Reports that another member says this one was removed from the cluster.
     fn removed(&self);
@@ -100,6 +108,10 @@ impl Inbox for CoreHandle {
 
     fn unreachable(&self, to: MemberId) {
         CoreHandle::unreachable(self, to);
+    }
+
+    fn connection_refused(&self, by: MemberId) {
+        CoreHandle::connection_refused(self, by);
     }
 
     fn removed(&self) {
@@ -271,9 +283,9 @@ impl Peers {
     }
 }
 
-/// Whether this is a raft message of that type.
+/// Whether this is a raft message of that type, and no rejection.
 fn is_raft(message: &PeerMessage, kind: MessageType) -> bool {
-    matches!(&message.message, Some(Message::Raft(raft)) if raft.r#type() == kind)
+    matches!(&message.message, Some(Message::Raft(raft)) if raft.r#type() == kind && !raft.reject)
 }
 
 impl Transport for Peers {

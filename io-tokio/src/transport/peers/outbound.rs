@@ -4,27 +4,34 @@ use std::error::Error as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use http::{HeaderMap, HeaderName};
 use prost::Message as _;
 use quorate_core::ids::MemberId;
 use quorate_core::peer::{Class, PeerMessage, stays_valid};
-use quorate_proto::peer::Envelope;
 use quorate_proto::peer::peer_client::PeerClient;
+use quorate_proto::peer::{Envelope, Refused};
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
+use super::frames::{FrameReader, FrameWriter};
 use super::peer_log::Failure;
+use super::upgrades::{self, SMALL_FRAME_BYTES_MAX};
 use super::{HISTORY, PeerContext, REMOVED, encode_history, etcd};
 use crate::metrics::Count;
 use crate::transport::capacity::{
     ENVELOPE_BYTES_MAX, ENVELOPE_MESSAGES_MAX, ENVELOPES_AHEAD_MAX, LASTING_MESSAGES_MAX,
 };
-use crate::transport::dial::{DialError, innermost};
+use crate::transport::dial::{DialError, innermost, parse_url};
 
 /// Pause after the first failure; it doubles.
 const PAUSE_MIN: Duration = Duration::from_millis(25);
+/// That pause after a stream that has lasted: an election may wait for the next attempt's result.
+const PAUSE_AFTER_LOSS: Duration = Duration::from_millis(1);
 /// The longest pause.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
+
 /// Sends one class of messages to one peer.
 pub(super) struct Outbound {
     context: Arc<PeerContext>,
@@ -37,7 +44,8 @@ pub(super) struct Outbound {
 
 /// A way to a member, in the protocol that it speaks.
 enum Connection {
-    Quorate(Channel),
+    Frames(upgrades::Wire),
+    Grpc(Channel),
     Etcd,
 }
 
@@ -65,28 +73,27 @@ impl Outbound {
     /// Runs until the senders of the queue are dropped.
     pub(super) async fn run(self, mut queue: mpsc::Receiver<PeerMessage>) {
         let mut pause = PAUSE_MIN;
-        let mut is_known_lost = false;
+        let (mut is_known_lost, mut refusals) = (false, 0);
         let mut batch = Vec::with_capacity(ENVELOPE_MESSAGES_MAX);
         let name = || self.context.names.name_or_id(self.to);
         for url in self.urls.iter().cycle() {
             let has_answered;
-            let (event, reason) = match self.connect(url).await {
+            let (connected, begun) = (self.connect(url).await, Instant::now());
+            refusals =
+                if connected.as_ref().is_err_and(DialError::is_refusal) { refusals + 1 } else { 0 };
+            if refusals >= self.urls.len() {
+                self.context.with_inbox(|inbox| inbox.connection_refused(self.to));
+            }
+            let (event, reason) = match connected {
                 Ok(connection) => {
-                    let (local, network) =
-                        (self.context.identity.member, &self.context.metrics.network);
-                    network.connected(local, self.to);
-                    let end = match connection {
-                        Connection::Quorate(channel) => {
-                            self.stream(channel, &mut queue, &mut batch).await
-                        }
-                        Connection::Etcd => self.exchange(url, &mut queue, &mut batch).await,
-                    };
-                    network.disconnected(local, self.to);
+                    let end = self.send_all(connection, url, &mut queue, &mut batch).await;
                     has_answered = matches!(end, End::Refused(_));
                     match end {
                         End::QueueClosed => return,
                         End::Broken(reason) => {
-                            (pause, is_known_lost) = (PAUSE_MIN, false);
+                            let has_lasted = begun.elapsed() >= PAUSE_MIN;
+                            pause = if has_lasted { PAUSE_AFTER_LOSS } else { PAUSE_MIN };
+                            is_known_lost = false;
                             (format!("the connection to member {} broke", name()), reason)
                         }
                         // It would refuse again: the pause keeps growing, and only the first
@@ -122,14 +129,77 @@ impl Outbound {
 
     /// Connects, and finds out which protocol the member speaks.
     async fn connect(&self, url: &str) -> Result<Connection, DialError> {
-        let dialer = &self.context.dialer;
-        let connection = match dialer.channel(url).await {
-            Err(DialError::Silent(_)) if etcd::is_etcd(dialer, url).await => Connection::Etcd,
-            connected => Connection::Quorate(connected?),
+        let (dialer, begun) = (&self.context.dialer, Instant::now());
+        let upgraded =
+            upgrades::dial(dialer, &parse_url(url)?, upgrades::FRAMES, self.headers()).await;
+        let connection = match upgraded {
+            Ok(wire) => Connection::Frames(wire),
+            // A member that was only late must not get the slower protocol.
+            Err(error) if begun.elapsed() >= dialer.timeout().handshake => return Err(error),
+            Err(error @ (DialError::Address(_) | DialError::Unreachable(_))) => return Err(error),
+            Err(_) => match dialer.channel(url).await {
+                Err(DialError::Silent(_)) if etcd::is_etcd(dialer, url).await => Connection::Etcd,
+                connected => Connection::Grpc(connected?),
+            },
         };
         let is_etcd = matches!(connection, Connection::Etcd);
         self.context.note_program(self.to, is_etcd).await;
         Ok(connection)
+    }
+
+    /// Sends what is queued until the connection breaks.
+    async fn send_all(
+        &self,
+        connection: Connection,
+        url: &str,
+        queue: &mut mpsc::Receiver<PeerMessage>,
+        batch: &mut Vec<PeerMessage>,
+    ) -> End {
+        let (local, network) = (self.context.identity.member, &self.context.metrics.network);
+        network.connected(local, self.to);
+        let end = match connection {
+            Connection::Frames(wire) => self.send_frames(wire, queue, batch).await,
+            Connection::Grpc(channel) => self.stream(channel, queue, batch).await,
+            Connection::Etcd => self.exchange(url, queue, batch).await,
+        };
+        network.disconnected(local, self.to);
+        end
+    }
+
+    async fn send_frames(
+        &self,
+        wire: upgrades::Wire,
+        queue: &mut mpsc::Receiver<PeerMessage>,
+        batch: &mut Vec<PeerMessage>,
+    ) -> End {
+        let (input, output) = tokio::io::split(wire);
+        // A task of its own is not polled for each message that is sent. It ends with this set.
+        let mut reading = JoinSet::new();
+        reading.spawn(async move {
+            let refused = FrameReader::new(input).next::<Refused>(SMALL_FRAME_BYTES_MAX).await;
+            refused.map_or_else(End::Broken, |refused| End::Refused(refused.reason))
+        });
+        let (mut writer, mut envelope) = (FrameWriter::new(output), self.greeting());
+        let sending = async {
+            loop {
+                match writer.send(&envelope).await {
+                    Ok(bytes) => self.sent.add(bytes as u64),
+                    Err(reason) => return End::Broken(reason),
+                }
+                drop(envelope);
+                if batch.is_empty()
+                    && writer.beat_during(queue.recv_many(batch, ENVELOPE_MESSAGES_MAX)).await == 0
+                {
+                    return End::QueueClosed;
+                }
+                envelope = self.envelope(batch);
+            }
+        };
+        tokio::select! {
+            biased;
+            Some(Ok(end)) = reading.join_next() => end,
+            end = sending => end,
+        }
     }
 
     /// Exchanges messages with an etcd member until the stream breaks.
@@ -161,7 +231,7 @@ impl Outbound {
         self.context.with_inbox(|inbox| inbox.unreachable(self.to));
     }
 
-    /// Sends what is queued until the stream breaks.
+    /// Sends envelopes in one call of gRPC.
     async fn stream(
         &self,
         channel: Channel,
@@ -169,16 +239,12 @@ impl Outbound {
         batch: &mut Vec<PeerMessage>,
     ) -> End {
         let (envelopes, sent) = mpsc::channel(ENVELOPES_AHEAD_MAX);
-        // The first envelope names this member before there are messages, so that a removed member
-        // learns of its removal.
-        let peer_urls = self.context.own_urls.load().to_vec();
-        let greeting = Envelope { peer_urls, ..self.envelope(&mut Vec::new()) };
+        let greeting = self.greeting();
         self.sent.add(greeting.encoded_len() as u64);
         let _ = envelopes.try_send(greeting);
         let mut client = PeerClient::new(channel);
         let mut request = tonic::Request::new(ReceiverStream::new(sent));
-        let history = encode_history(self.context.own_history());
-        request.metadata_mut().as_mut().insert(HISTORY, history);
+        *request.metadata_mut().as_mut() = self.headers();
         let answer = client.deliver(request);
         let mut answer = std::pin::pin!(answer);
         loop {
@@ -210,6 +276,18 @@ impl Outbound {
                 },
             }
         }
+    }
+
+    fn headers(&self) -> HeaderMap {
+        let history = encode_history(self.context.own_history());
+        HeaderMap::from_iter([(HeaderName::from_static(HISTORY), history)])
+    }
+
+    /// The first envelope names this member before there are messages, so that a removed member
+    /// learns of its removal.
+    fn greeting(&self) -> Envelope {
+        let peer_urls = self.context.own_urls.load().to_vec();
+        Envelope { peer_urls, ..self.envelope(&mut Vec::new()) }
     }
 
     /// Takes as many messages, in order, as fit into one envelope; at least one.

@@ -120,7 +120,7 @@ impl PeerContext {
 
 impl PeerContext {
     /// Logs if a member of Quorate that has just answered over HTTP/1.1 cannot be reached over
-    /// HTTP/2.
+    /// HTTP/2, nor by an upgrade.
     pub(super) async fn log_http1_proxy(&self, member: MemberId, url: &str) {
         let unreachable = || self.log.unreachable.lock();
         if !unreachable().remove(&member) {
@@ -130,7 +130,7 @@ impl PeerContext {
         if versions_of(&self.dialer, &parsed).await.is_some_and(|versions| versions.is_etcds()) {
             return;
         }
-        let Err(error) = self.dialer.channel(url).await else { return };
+        let Err(error) = super::upgrades::channel(&self.dialer, url).await else { return };
         unreachable().insert(member);
         let mut logged = self.log.behind_proxy.lock();
         if matches!(error, DialError::Silent(_) | DialError::Handshake(_)) && logged.is_due(member)

@@ -124,7 +124,7 @@ pub(super) async fn send(
 async fn dial_any(dialer: &Dialer, urls: &[String]) -> Result<Channel, String> {
     let mut reason = "no peer URL of this member is known".to_owned();
     for url in urls {
-        match dialer.channel(url).await {
+        match super::upgrades::channel(dialer, url).await {
             Ok(channel) => return Ok(channel),
             Err(error) => reason = error.to_string(),
         }

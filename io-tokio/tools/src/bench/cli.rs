@@ -15,6 +15,7 @@ pub(super) const GROUPS: &[Group] = &[
     ("Watch commands", &["watch", "watch-get", "watch-latency"]),
     ("Lease commands", &["lease-keepalive"]),
     ("Application commands", &["kubernetes"]),
+    ("Cluster commands", &["failover"]),
     ("Utility commands", &["help", "options"]),
 ];
 
@@ -103,6 +104,8 @@ pub(super) enum Command {
     LeaseKeepalive(LeaseKeepalive),
     /// Writes, watches, lists and compacts as a Kubernetes control plane does
     Kubernetes(Kubernetes),
+    /// Starts three members, and measures how long writes stall when their leader fails
+    Failover(Failover),
     /// Lists the global flags
     Options(Operands),
     /// Help about any command
@@ -135,6 +138,22 @@ pub(super) struct Pairs {
     /// use the keys in order, not at random
     #[arg(long)]
     pub(super) sequential_keys: bool,
+}
+
+/// Flags of `failover`.
+#[derive(Args, Debug)]
+pub(super) struct Failover {
+    /// program of the members, such as etcd (this one if empty)
+    #[arg(long, default_value = "")]
+    pub(super) server: String,
+    /// flag for the members, such as --election-timeout=500; may be repeated
+    #[arg(long)]
+    pub(super) server_flag: Vec<String>,
+    /// leaders that are killed, and as many that are frozen
+    #[arg(long, default_value_t = 20)]
+    pub(super) trials: u64,
+    #[arg(value_name = "")]
+    pub(super) operands: Vec<OsString>,
 }
 
 /// Flags of `put`.

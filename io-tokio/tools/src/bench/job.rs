@@ -79,7 +79,10 @@ impl Plan {
                 let job = Job::Unsynced(Unsynced { watches, streams, events: args.events });
                 (job, &["get"], (0, 0))
             }
-            Command::Kubernetes(_) | Command::Options(_) | Command::Help(_) => {
+            Command::Kubernetes(_)
+            | Command::Failover(_)
+            | Command::Options(_)
+            | Command::Help(_) => {
                 return Err(Failure::already_reported());
             }
         };

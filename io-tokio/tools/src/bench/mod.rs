@@ -12,7 +12,7 @@
 //! ```
 //!
 //! Commands and flags have the names of etcd's `benchmark` tool; `mixed`, `kubernetes`,
-//! `--duration`, `--threads`, `--json` and `--svg` are ours.
+//! `failover`, `--duration`, `--threads`, `--json` and `--svg` are ours.
 //!
 //! Invariants
 //! - Memory does not grow with the number of operations: latencies are in histograms.
@@ -35,9 +35,12 @@ pub use crate::renamed::in_bench::*;
 mod bench_run;
 mod cli;
 mod drive;
+mod failover;
 mod job;
 mod keys;
 mod kubernetes;
+#[doc(hidden)]
+pub mod members;
 mod named_cluster;
 mod noise;
 mod progress;

@@ -15,7 +15,7 @@ use super::kubernetes::Trials;
 use super::report::{self, Report};
 use super::stats::Stats;
 use super::target::Target;
-use super::{Load, named_cluster, progress};
+use super::{Load, failover, named_cluster, progress};
 use crate::command_line::help::{Manual, Reply};
 use crate::command_line::{self, Failure, signals};
 
@@ -90,6 +90,13 @@ fn run(root: &clap::Command, matches: &ArgMatches, words: &[OsString]) -> Result
         _ => return reply(manual.help(&manual.locate(&words[1..]))),
     };
     let course = match command {
+        Command::Failover(flags) => {
+            failover::check(flags, root, words)?;
+            let json = create(&args.output.json)?;
+            let results = command_line::runtime()?.block_on(failover::run(flags))?;
+            write(json, &args.output.json, || Ok(results.to_json()))?;
+            return reply(results.to_string());
+        }
         Command::Kubernetes(flags) => Course::Trials(Trials::of(flags, &args.size)?),
         _ => Plan::of(command, &args.size)
             .and_then(|it| Ok(Course::Once(it.load(&args.size)?, it)))?,

@@ -29,7 +29,15 @@ impl Target {
     /// # Errors
     /// The list is empty.
     pub fn of_ports(ports: &[SocketAddr]) -> Outcome<Self> {
-        let connector = Connector::new(&Secure::default(), DialTimeouts::default())?;
+        Self::secured(ports, &Secure::default())
+    }
+
+    /// Servers at these addresses, with these settings of TLS.
+    ///
+    /// # Errors
+    /// The list is empty, or a certificate cannot be read.
+    pub fn secured(ports: &[SocketAddr], secure: &Secure) -> Outcome<Self> {
+        let connector = Connector::new(secure, DialTimeouts::default())?;
         let endpoints: Vec<String> = ports.iter().map(ToString::to_string).collect();
         let limits = Limits::new(DialTimeouts::default().connect);
         let client = Client::new(connector, &endpoints, None, limits);
@@ -82,6 +90,11 @@ impl Target {
     /// The server cannot be reached.
     pub async fn line(&self, number: usize) -> Outcome<Connection> {
         self.client.direct(number).await
+    }
+
+    /// Opens a connection whose calls fail while that server has no leader, as Kubernetes' do.
+    pub(super) async fn line_with_leader(&self, number: usize) -> crate::client::Connection {
+        self.client.at(self.endpoints()[number]).line_with_leader().await
     }
 
     /// Whether a server is the leader.

@@ -38,6 +38,8 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     ("docs/resolvers.md", "# /etc/bind/named.conf.local", "registry::resolvers:: runs it"),
     ("docs/resolvers.md", "# /etc/systemd/", "registry::resolvers:: runs it"),
     ("docs/resolvers.md", "# /etc/haproxy/", "registry::resolvers:: runs it"),
+    ("docs/bench.md", "quorate bench failover", "takes minutes; bench:: runs one trial"),
+    ("docs/performance.md", "cargo build --release", "takes more than half an hour"),
     ("docs/bench.md", "cargo build --release", "takes minutes to hours"),
     ("docs/bench.md", "target/release/compare strain", "takes minutes"),
     ("docs/bench.md", "target/release/discovery", "takes minutes"),

@@ -21,7 +21,7 @@ use super::frames::StreamKind;
 use super::{STALL_MAX, dialed, is_etcd, members, names, questions};
 use crate::driver::CoreHandle;
 use crate::transport::capacity::{CHUNKS_AHEAD_MAX, PEER_MESSAGE_BYTES_MAX};
-use crate::transport::peers::{OTHER_HISTORY, PeerContext, Snapshots};
+use crate::transport::peers::{Inbound, OTHER_HISTORY, PeerContext, Snapshots};
 use crate::version;
 
 /// Largest message before a snapshot's database.
@@ -38,6 +38,8 @@ pub struct EtcdPages {
     context: Arc<PeerContext>,
     snapshots: Arc<dyn Snapshots>,
     core: CoreHandle,
+    /// Answers the requests over HTTP/1.1 that come from members of Quorate.
+    pub(crate) inbound: Inbound,
 }
 
 /// What a path stands for.
@@ -81,8 +83,9 @@ impl EtcdPages {
         context: Arc<PeerContext>,
         snapshots: Arc<dyn Snapshots>,
         core: CoreHandle,
+        inbound: Inbound,
     ) -> Self {
-        Self { context, snapshots, core }
+        Self { context, snapshots, core, inbound }
     }
 
     /// Whether requests for that path are answered here.

@@ -1,0 +1,122 @@
+//! The contents of the tables that `compare page` writes.
+
+use crate::cli::Flavour::{self, Etcd, Floor, Quorate};
+use crate::figure::Metric::{self, Cpu, Gap, P50, P99, Rate, RssMib};
+use crate::row::Row;
+
+pub(super) struct Table {
+    /// The name in its marker.
+    pub(super) name: &'static str,
+    /// The group that measures it.
+    pub(super) group: &'static str,
+    pub(super) members: u8,
+    pub(super) servers: &'static [Flavour],
+    /// The title of the first column.
+    pub(super) subject: &'static str,
+    /// Row, case and title.
+    pub(super) cases: &'static [(Row, &'static str, &'static str)],
+    /// Each server must have a figure in the first column.
+    pub(super) columns: &'static [(Metric, &'static str)],
+}
+
+const MILLION_KEYS: &str = "1000000 keys of 256 B";
+
+const ONE_MEMBER: Table = Table {
+    name: "one member",
+    group: "basic",
+    members: 1,
+    servers: &[Quorate, Etcd],
+    subject: "Load",
+    cases: &[
+        (Row::PutOneClient, "put/1", "put, 1 client"),
+        (Row::PutManyClients, "put/64", "put, 64 clients"),
+        (Row::Update, "txn/64", "compare and put, 64 clients"),
+        (Row::Get, "get/1", "get, 1 client"),
+        (Row::Get, "get/64", "get, 64 clients"),
+        (Row::Get, "get/1000", "get, 1,000 clients"),
+        (Row::Range, "range1000/64", "range of 1,000 keys, 64 clients"),
+        (Row::WatchFanOut, "1000 watchers of a prefix", "events to 1,000 watchers of one prefix"),
+        (
+            Row::WatchFanOut,
+            "10000 watchers of their own keys",
+            "events to 10,000 watchers of a key each",
+        ),
+    ],
+    columns: &[
+        (Rate, "Operations/s"),
+        (Cpu, "Server CPU for each, us"),
+        (P50, "p50, ms"),
+        (P99, "p99, ms"),
+        (RssMib, "Memory, MiB"),
+    ],
+};
+const THREE_MEMBERS: Table = Table { name: "three members", members: 3, ..ONE_MEMBER };
+
+pub(super) const TABLES: &[Table] = &[
+    ONE_MEMBER,
+    THREE_MEMBERS,
+    Table {
+        name: "tls",
+        group: "tls",
+        servers: &[Quorate, Etcd, Floor],
+        cases: &[
+            (Row::TlsPuts, "put/1", "put, 1 client"),
+            (Row::TlsPuts, "1000 puts a second", "1,000 puts a second"),
+            (Row::TlsPuts, "put/64", "put, 64 clients"),
+            (Row::TlsPuts, "put of 4 KiB/64", "put of 4 KiB, 64 clients"),
+        ],
+        ..THREE_MEMBERS
+    },
+    Table {
+        name: "failover",
+        group: "failover",
+        subject: "The leader is",
+        cases: &[(Row::Failover, "SIGKILL", "killed"), (Row::Failover, "SIGSTOP", "frozen")],
+        columns: &[
+            (Gap, "Median, ms"),
+            (Metric::WorstGap, "Worst, ms"),
+            (Metric::Errors, "Calls that fail or hang"),
+        ],
+        ..THREE_MEMBERS
+    },
+    Table {
+        name: "overwrites",
+        group: "overwrites",
+        servers: &[Quorate],
+        cases: &[(Row::Overwrites, "overwrites of 4 KiB", "overwrites")],
+        columns: &[
+            (Rate, "Puts/s"),
+            (P99, "p99, ms"),
+            (RssMib, "Peak memory, MiB"),
+            (Metric::Copies, "Bytes written for each byte of value"),
+            (Metric::Space, "Peak disk, divided by the values"),
+        ],
+        ..ONE_MEMBER
+    },
+    Table {
+        name: "memory",
+        group: "a million keys",
+        subject: "Content",
+        cases: &[
+            (Row::Memory, "idle", "nothing"),
+            (Row::Memory, "250000 keys of 256 B on the way", "250,000 keys"),
+            (Row::Memory, MILLION_KEYS, "1 million keys"),
+        ],
+        columns: &[(RssMib, "Memory, MiB"), (Metric::DiskMib, "Disk, MiB")],
+        ..ONE_MEMBER
+    },
+];
+
+/// Members, row, case and metric of a figure.
+pub(super) type Place = (u8, Row, &'static str, Metric);
+
+/// The README's rows.
+pub(super) const HEADLINES: &[(&str, Place)] = &[
+    ("puts per second, one member", (1, Row::PutManyClients, "put/64", Rate)),
+    ("puts per second, three members", (3, Row::PutManyClients, "put/64", Rate)),
+    ("linearizable gets per second, one member", (1, Row::Get, "get/64", Rate)),
+    ("pause of writes when the leader is killed, ms", (3, Row::Failover, "SIGKILL", Gap)),
+    ("CPU for a put of one client, three members with TLS, us", (3, Row::TlsPuts, "put/1", Cpu)),
+    ("memory with 1 million keys, MiB", (1, Row::Memory, MILLION_KEYS, RssMib)),
+    ("memory of three members under puts, MiB", (3, Row::PutManyClients, "put/64", RssMib)),
+];

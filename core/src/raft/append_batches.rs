@@ -1,0 +1,213 @@
+//! Batches a leader's appends to followers for which nobody waits.
+//!
+//! Each append costs its follower a sync, and each commit costs a message. A write needs only a
+//! quorum, so while entries follow each other closely, the rest is held back for a short delay:
+//!
+//! | Follower | Entries | Commit index |
+//! |---|---|---|
+//! | has watchers, reads, or waits for its own proposal | at once | at once |
+//! | is among the fastest that form a quorum | at once | within the delay |
+//! | any other | within the delay | within the delay |
+//!
+//! Invariants
+//! - A message is only late, as in a slow network. If a follower of the quorum fails, a write waits
+//!   one delay longer.
+//! - Only a follower that [says](super::hints) that it has no watchers is ever kept waiting.
+//! - At most one message of [`HELD_BYTES_MAX`] is held for each follower.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use quorate_proto::raftpb::{EntryType, Message, MessageType};
+
+use super::hints::UNWATCHED;
+use super::message::{end_of, merge_append};
+use crate::ids::{LogIndex, MemberId};
+use crate::time::{Duration, Time, Wake};
+
+/// Appends in a row, each within the delay of the one before, from which on batches pay.
+const STREAK_MIN: u32 = 8;
+/// Bytes of entries at which a batch is sent early.
+const HELD_BYTES_MAX: usize = 256 << 10;
+/// Delays for which a follower that has read is expected to read again.
+const READING_DELAYS: u32 = 20;
+
+/// A follower, as its leader sees it.
+#[derive(Debug, Default)]
+struct Follower {
+    is_unwatched: bool,
+    reads_until: Time,
+    /// The last entry whose commit it waits for.
+    awaited: u64,
+    /// The commit index that it was told.
+    told: u64,
+    /// The batch, and when it is due.
+    held: Option<(Message, Time)>,
+    /// An entry that it has not acknowledged, and when that was sent.
+    timed: Option<(u64, Time)>,
+    /// Moving average of the time until it acknowledges.
+    latency: Duration,
+}
+
+impl Follower {
+    fn waits(&self, now: Time) -> bool {
+        !self.is_unwatched || now < self.reads_until || self.told < self.awaited
+    }
+
+    /// A follower that waits gets the entries anyway, so it is preferred unless it is much slower.
+    fn cost(&self, now: Time) -> Duration {
+        let latency = self.latency.max(self.timed.map_or(Duration::ZERO, |(_, at)| now.since(at)));
+        if self.waits(now) { latency / 2 } else { latency }
+    }
+
+    fn send(&mut self, now: Time, append: Message, out: &mut Vec<Message>) {
+        self.told = self.told.max(append.commit.min(end_of(&append).0));
+        self.timed = self.timed.or(append.entries.last().map(|entry| (entry.index, now)));
+        out.push(append);
+    }
+
+    fn release(&mut self, now: Time, out: &mut Vec<Message>) {
+        if let Some((append, _)) = self.held.take() {
+            self.send(now, append, out);
+        }
+    }
+
+    /// Adds an append to the batch. One that does not fit begins the next batch.
+    fn hold(&mut self, now: Time, due: Time, append: Message, out: &mut Vec<Message>) {
+        if append.entries.iter().any(|entry| entry.r#type() != EntryType::EntryNormal) {
+            self.awaited = self.awaited.max(end_of(&append).0);
+        }
+        let rest = match &mut self.held {
+            Some((held, _)) => merge_append(held, append, HELD_BYTES_MAX),
+            None => Some(append),
+        };
+        if let Some(rest) = rest {
+            self.release(now, out);
+            self.held = Some((rest, due));
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        let entries = self.held.iter().flat_map(|(held, _)| &held.entries);
+        entries.map(|it| it.data.len() + size_of_val(it)).sum::<usize>() >= HELD_BYTES_MAX
+    }
+
+    /// Sends the batch's entries and keeps its commit index, so that the follower applies many
+    /// entries at once.
+    fn release_entries(&mut self, now: Time, out: &mut Vec<Message>) {
+        let Some((mut append, due)) = self.held.take() else { return };
+        if append.commit > self.told {
+            let (index, log_term) = end_of(&append);
+            let Message { r#type, to, from, term, commit, .. } = append;
+            let rest = Message { r#type, to, from, term, commit, ..Message::default() };
+            self.held = Some((Message { index, log_term, ..rest }, due));
+            append.commit = self.told;
+        }
+        self.send(now, append, out);
+    }
+}
+
+/// The appends that a leader holds back.
+#[derive(Debug)]
+pub(crate) struct AppendBatches {
+    delay: Duration,
+    followers: BTreeMap<MemberId, Follower>,
+    streak: u32,
+    appended_at: Time,
+}
+
+impl AppendBatches {
+    pub(crate) fn new(delay: Duration) -> Self {
+        Self { delay, followers: BTreeMap::new(), streak: 0, appended_at: Time::ZERO }
+    }
+
+    /// Notes a member's answer to an append.
+    pub(crate) fn handle_answer(&mut self, now: Time, answer: &Message) {
+        let follower = self.followers.entry(MemberId(answer.from)).or_default();
+        follower.is_unwatched = !answer.reject && answer.context == UNWATCHED;
+        let is_answered = |(index, _): &mut (u64, Time)| !answer.reject && *index <= answer.index;
+        if let Some((_, sent_at)) = follower.timed.take_if(is_answered) {
+            follower.latency = (7 * follower.latency + now.since(sent_at)) / 8;
+        }
+    }
+
+    /// Notes that a follower's proposals have entered the log up to here.
+    pub(crate) fn note_proposed(&mut self, by: MemberId, until: LogIndex) {
+        self.followers.entry(by).and_modify(|follower| follower.awaited = until.get());
+    }
+
+    /// Takes a leader's messages, and returns those to send now.
+    pub(crate) fn pass(
+        &mut self,
+        now: Time,
+        messages: Vec<Message>,
+        is_voter: impl Fn(MemberId) -> bool,
+        is_quorum_with: impl Fn(&[MemberId]) -> bool,
+    ) -> Vec<Message> {
+        let has_entries =
+            |it: &Message| it.r#type() == MessageType::MsgApp && !it.entries.is_empty();
+        let mut quorum = Vec::new();
+        if messages.iter().any(has_entries) {
+            let is_close = now.since(core::mem::replace(&mut self.appended_at, now)) < self.delay;
+            self.streak = if is_close { STREAK_MIN.min(self.streak + 1) } else { 0 };
+            quorum.extend(self.followers.keys().copied().filter(|member| is_voter(*member)));
+            quorum.sort_by_key(|member| self.followers[member].cost(now));
+            let needed = (0..quorum.len()).find(|count| is_quorum_with(&quorum[..*count]));
+            quorum.truncate(needed.unwrap_or(usize::MAX));
+        }
+        let mut out = Vec::with_capacity(messages.len());
+        for message in messages {
+            let to = MemberId(message.to);
+            match (message.r#type(), self.followers.get_mut(&to)) {
+                (MessageType::MsgApp, Some(follower)) => {
+                    let is_needed = has_entries(&message) && quorum.contains(&to);
+                    follower.hold(now, now + self.delay, message, &mut out);
+                    if self.streak < STREAK_MIN || follower.waits(now) || follower.is_full() {
+                        follower.release(now, &mut out);
+                    } else if is_needed {
+                        follower.release_entries(now, &mut out);
+                    }
+                }
+                (MessageType::MsgReadIndexResp, Some(follower)) => {
+                    follower.reads_until = now + self.delay.saturating_mul(READING_DELAYS);
+                    follower.release(now, &mut out);
+                    out.push(message);
+                }
+                _ => out.push(message),
+            }
+        }
+        out
+    }
+
+    /// Takes out all batches if one is due, so that they share one timer.
+    pub(crate) fn take_due(&mut self, now: Time) -> Vec<Message> {
+        let mut out = Vec::new();
+        if self.poll_timeout().is_some_and(|wake| wake.at <= now) {
+            self.followers.values_mut().for_each(|follower| follower.release(now, &mut out));
+        }
+        out
+    }
+
+    /// Takes out all batches, and forgets the followers.
+    pub(crate) fn take_all(&mut self) -> Vec<Message> {
+        let followers = core::mem::replace(self, Self::new(self.delay)).followers;
+        followers.into_values().filter_map(|follower| Some(follower.held?.0)).collect()
+    }
+
+    pub(crate) fn poll_timeout(&self) -> Option<Wake> {
+        let at =
+            self.followers.values().filter_map(|follower| Some(follower.held.as_ref()?.1)).min()?;
+        Some(Wake { at, timer: "batch of appends" })
+    }
+
+    pub(crate) fn check_invariants(&self, now: Time, wake: Time, is_leader: bool) {
+        assert!(is_leader || self.followers.is_empty(), "a follower batches appends: {self:?}");
+        for follower in self.followers.values() {
+            let is_timed = |(_, due): &(Message, Time)| (wake..=now + self.delay).contains(due);
+            assert!(
+                follower.held.as_ref().is_none_or(is_timed) && !follower.is_full(),
+                "at {now}, with a timer at {wake}, this batch is held: {follower:?}"
+            );
+        }
+    }
+}

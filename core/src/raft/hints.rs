@@ -1,0 +1,50 @@
+//! What members tell each other besides raft, in fields that raft leaves empty.
+//!
+//! etcd and earlier releases of Quorate ignore all of it, so it needs no agreement.
+//!
+//! | Message | Field | Meaning |
+//! |---|---|---|
+//! | `MsgHeartbeat` | `reject_hint` | the last entry that all members have |
+//! | `MsgHeartbeatResp` | `priority` | the sender's priority, or [`UNFIT`] |
+//! | `MsgHeartbeatResp` to a follower | `reject` | the sender suspects the leader of this term |
+//! | that message | `log_term`, `index` | the end of the sender's log |
+//! | that message | `reject_hint` | 1 if the sender may stand |
+//! | `MsgAppResp` | `context` | [`UNWATCHED`] |
+
+use core::cmp::Reverse;
+
+use bytes::Bytes;
+use quorate_proto::raftpb::{Message, MessageType};
+
+use super::failover::Rank;
+use crate::ids::{MemberId, Term};
+
+/// The priority of a member that should not lead now.
+pub(crate) const UNFIT: i64 = i64::MIN;
+/// The sender has no watchers, so its appends may be batched.
+pub(crate) const UNWATCHED: Bytes = Bytes::from_static(b"u");
+
+pub(crate) fn encode_suspicion(own: Rank, term: Term, to: MemberId) -> Message {
+    Message {
+        r#type: MessageType::MsgHeartbeatResp as i32,
+        to: to.get(),
+        from: own.member.0.get(),
+        term: term.get(),
+        log_term: own.log_end.0,
+        index: own.log_end.1,
+        reject: true,
+        reject_hint: own.may_stand.into(),
+        priority: own.priority,
+        ..Message::default()
+    }
+}
+
+/// Returns the sender's rank, if this message is a suspicion.
+pub(crate) fn parse_suspicion(message: &Message) -> Option<Rank> {
+    (message.r#type() == MessageType::MsgHeartbeatResp && message.reject).then_some(Rank {
+        may_stand: message.reject_hint == 1,
+        log_end: (message.log_term, message.index),
+        priority: message.priority,
+        member: Reverse(MemberId(message.from)),
+    })
+}

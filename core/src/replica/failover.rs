@@ -1,0 +1,114 @@
+//! Early elections. The rules are in [`failover`](crate::raft::failover).
+
+use core::cmp::Reverse;
+
+use quorate_proto::raftpb::{self, MessageType};
+
+use super::Replica;
+use crate::ids::{MemberId, Term};
+use crate::input::Role;
+use crate::member::{Note, ReplicaOutput, ToState};
+use crate::raft::failover::{Failover, Rank, Voters};
+use crate::raft::hints::{encode_suspicion, parse_suspicion};
+
+impl Replica {
+    /// Looks at a message before raft does. Returns whether raft must not get it.
+    pub(super) fn intercept(&mut self, from: MemberId, message: &raftpb::Message) -> bool {
+        let (now, term, suspicion) = (self.now, Term(message.term), parse_suspicion(message));
+        let is_addressed = self.is_addressed(from, message);
+        let Some(failover) = self.failover.as_mut().filter(|_| is_addressed) else {
+            return suspicion.is_some();
+        };
+        if let Some(tolerance) = failover.note_alive(now, from) {
+            let note = Note::FalseAlarm { leader: from, tolerance };
+            self.outputs.push_back(ReplicaOutput::Note(note));
+        }
+        if let Some(rank) = suspicion {
+            failover.handle_report(now, term, rank);
+            return true;
+        }
+        let Some((leader, _)) = failover.suspect() else { return false };
+        let own_term = self.node.role().term;
+        match message.r#type() {
+            // Its entries would make this member refuse the vote that it has just promised.
+            MessageType::MsgApp | MessageType::MsgHeartbeat => {
+                let has_promised = failover.backed(now).is_some_and(|it| it != self.leadership.own);
+                (from, term) == (leader, own_term) && has_promised
+            }
+            kind @ (MessageType::MsgPreVote | MessageType::MsgVote)
+                if term > own_term && (message.log_term, message.index) >= self.node.log_end() =>
+            {
+                // A request for a vote has a majority of pre-votes behind it.
+                let is_heard = failover.back(now, from) || kind == MessageType::MsgVote;
+                if is_heard {
+                    self.node.forget_leader();
+                }
+                !is_heard
+            }
+            _ => false,
+        }
+    }
+
+    /// Notes that raft has taken a message of that member and term.
+    pub(super) fn note_stepped(&mut self, from: MemberId, term: Term) {
+        let Some(failover) = &mut self.failover else { return };
+        let role = self.node.role();
+        if (role.leader, role.term) == (Some(from), term) && !role.is_leader {
+            failover.follow(self.now, from, term);
+        } else {
+            failover.handle_term(role.term);
+        }
+    }
+
+    /// Tells the others of a suspicion, and stands when it is this member's turn.
+    pub(super) fn run_failover(&mut self) {
+        let suspect = self.failover.as_ref().and_then(Failover::suspect);
+        let Some((leader, refuses_connections)) = suspect else { return };
+        let own = Rank {
+            may_stand: self.may_campaign(),
+            log_end: self.node.log_end(),
+            priority: self.own_priority(),
+            member: Reverse(self.leadership.own),
+        };
+        let mut others = self.node.expected_senders();
+        others.retain(|member| *member != leader && !self.runs_etcd(*member));
+        let Self { failover: Some(failover), node, .. } = self else { return };
+        if !node.is_voter(own.member.0) || node.blank().is_some() {
+            return failover.end_watch();
+        }
+        let is_quorum_with = |members: &[MemberId]| node.is_quorum_with(members);
+        let voters = Voters { own, others: others.len(), is_quorum_with };
+        let steps = failover.poll_steps(self.now, &voters);
+        for to in others.into_iter().filter(|_| steps.tells_others) {
+            self.send(encode_suspicion(own, self.node.role().term, to));
+        }
+        if steps.is_agreed {
+            let note = Note::LeaderSuspected { leader, refuses_connections };
+            self.outputs.push_back(ReplicaOutput::Note(note));
+        }
+        if steps.stands {
+            self.node.forget_campaign();
+            self.node.campaign_now();
+        }
+    }
+
+    /// Tells the state if the leader of `before` is lost to an election that a majority wants, and
+    /// that will therefore end in a moment.
+    pub(super) fn announce_election(&mut self, before: Role) {
+        let (Some(failover), role) = (&mut self.failover, self.role) else { return };
+        let is_wanted = role.term > before.term || failover.backed(self.now).is_some();
+        failover.handle_term(role.term);
+        if before.leader.is_some() && role.leader.is_none() && is_wanted {
+            self.leadership.election_ends = Some(self.now + self.election_timeout);
+            self.tell_state(ToState::Election { is_under_way: true });
+        }
+    }
+
+    /// Tells the state if that election is over, or has failed.
+    pub(super) fn announce_election_end(&mut self) {
+        let ends = &mut self.leadership.election_ends;
+        if ends.take_if(|at| *at <= self.now || self.role.leader.is_some()).is_some() {
+            self.tell_state(ToState::Election { is_under_way: false });
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Writes and reads the [hints](crate::raft::hints) in raft's messages, and acts on them as
+//! leader: by [batches of appends](crate::raft::append_batches), and by
+//! [priorities](crate::raft::priorities).
+
+use alloc::vec::Vec;
+
+use quorate_proto::raftpb::{self, MessageType};
+
+use super::Replica;
+use crate::ids::MemberId;
+use crate::limits::APPLY_GAP_MAX;
+use crate::raft::append_batches::AppendBatches;
+use crate::raft::hints::{UNFIT, UNWATCHED};
+
+impl Replica {
+    /// Whether a message is from a member to this one. Hints are read before raft checks that.
+    pub(super) fn is_addressed(&self, from: MemberId, message: &raftpb::Message) -> bool {
+        let own = self.leadership.own;
+        (message.from, message.to) == (from.get(), own.get())
+            && from != own
+            && self.node.has_member(from)
+    }
+
+    pub(super) fn own_priority(&self) -> i64 {
+        let Some(priorities) = &self.priorities else { return 0 };
+        let unapplied = self.node.committed().get().saturating_sub(self.node.applied().get());
+        let is_fit = self.may_campaign() && unapplied < APPLY_GAP_MAX;
+        if is_fit { priorities.told(self.now) } else { UNFIT }
+    }
+
+    pub(super) fn write_hints(&self, message: &mut raftpb::Message) {
+        match message.r#type() {
+            _ if self.runs_etcd(MemberId(message.to)) => {}
+            MessageType::MsgHeartbeat => message.reject_hint = self.node.shared(&self.cut_rule),
+            MessageType::MsgHeartbeatResp => message.priority = self.own_priority(),
+            MessageType::MsgAppResp if self.batches.is_some() && !self.has_watchers => {
+                message.context = UNWATCHED;
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn read_hints(&mut self, from: MemberId, message: &raftpb::Message) {
+        if message.term != self.role.term.get() || !self.is_addressed(from, message) {
+            return;
+        }
+        match (message.r#type(), &mut self.priorities, &mut self.batches) {
+            (MessageType::MsgHeartbeat, ..) => self.cut_rule.shared = message.reject_hint,
+            _ if !self.role.is_leader => {}
+            (MessageType::MsgHeartbeatResp, Some(priorities), _) if self.node.is_voter(from) => {
+                priorities.handle_answer(self.now, from, message.priority);
+            }
+            (MessageType::MsgAppResp, _, Some(batches)) => batches.handle_answer(self.now, message),
+            _ => {}
+        }
+    }
+
+    /// Hands leadership to a follower of higher priority that has kept up.
+    pub(super) fn follow_priorities(&mut self) {
+        let Self { priorities: Some(priorities), node, paused, .. } = self else { return };
+        let may_lead = |member| node.is_voter(member) && !paused.contains(member);
+        let matched = |member| node.matched(member).filter(|_| may_lead(member));
+        if !node.is_handing_over()
+            && let Some(to) = priorities.on_tick(self.now, node.committed(), matched)
+        {
+            self.hand_over(Some(to), "that member has a higher --leader-priority");
+        }
+    }
+
+    /// Returns those of a leader's messages that are not held back for a batch.
+    pub(super) fn batch_appends(&mut self, messages: Vec<raftpb::Message>) -> Vec<raftpb::Message> {
+        let Self { batches: Some(batches), node, .. } = self else { return messages };
+        batches.pass(self.now, messages, |it| node.is_voter(it), |it| node.is_quorum_with(it))
+    }
+
+    /// Sends all batches, because the leader or the members change.
+    pub(super) fn end_batches(&mut self) {
+        let held = self.batches.as_mut().map(AppendBatches::take_all);
+        self.post(held.unwrap_or_default());
+    }
+}

@@ -1,0 +1,224 @@
+//! Fast failover and priorities, on a virtual clock. Each message takes a millisecond.
+
+use std::time::Duration;
+
+use quorate_core::ids::MemberId;
+use quorate_core::in_memory::Cluster;
+use quorate_core::member::{Config, ReplicaInput};
+use quorate_core::{Machine as _, Request};
+use quorate_proto::etcdserverpb::MoveLeaderRequest;
+
+use crate::raft_net::{Net, TICK};
+
+pub(crate) const IDS: [MemberId; 3] = [MemberId(1), MemberId(2), MemberId(3)];
+const FIRST: MemberId = IDS[0];
+
+pub(crate) const fn ms(count: u64) -> Duration {
+    Duration::from_millis(count)
+}
+
+/// Starts a cluster whose first member leads, and has just sent a message.
+pub(crate) fn led(size: u64, adjust: impl Fn(&mut Config)) -> Cluster {
+    let mut cluster = Cluster::new(size, |config| {
+        (config.stands_first, config.has_fast_failover) = (config.member == FIRST, true);
+        adjust(config);
+    });
+    mend(&mut cluster);
+    cluster.advance(ms(2_050));
+    assert_eq!((cluster.put(FIRST, "k", "v"), cluster.leader()), (Ok(()), Some(FIRST)));
+    cluster.advance(ms(1));
+    cluster
+}
+
+fn with_priorities(all: [i32; 3]) -> Cluster {
+    led(3, |config| config.leader_priority = Some(all[config.member.get() as usize - 1]))
+}
+
+fn mend(cluster: &mut Cluster) {
+    cluster.heal();
+    cluster.set_route(|_| Some(ms(1)));
+}
+
+fn refuse(cluster: &mut Cluster, member: MemberId, by: MemberId) {
+    let now = cluster.now();
+    cluster.member(member).replica.handle(now, ReplicaInput::ConnectionRefused { by });
+}
+
+fn kill(cluster: &mut Cluster, victim: MemberId) {
+    cluster.crash(victim);
+    let others: Vec<_> = cluster.members().map(|it| it.view().facts().member).collect();
+    others.into_iter().for_each(|member| refuse(cluster, member, victim));
+}
+
+fn term(cluster: &Cluster) -> u64 {
+    cluster.members().map(|it| it.view().facts().role.term.get()).max().unwrap_or(0)
+}
+
+/// Returns the milliseconds until another member than `old` leads.
+fn time_to_replace(cluster: &mut Cluster, old: MemberId) -> u128 {
+    let begun = cluster.now();
+    cluster.advance_until(ms(999_000), |it| it.leader().filter(|leader| *leader != old));
+    cluster.now().since(begun).as_millis()
+}
+
+#[test]
+fn killed_leader_is_replaced_after_five_messages() {
+    for size in 3..=7 {
+        let mut cluster = led(size, |_| ());
+        kill(&mut cluster, FIRST);
+        assert_eq!((time_to_replace(&mut cluster, FIRST), term(&cluster)), (5, 3), "{size}");
+    }
+}
+
+#[test]
+fn tolerance_follows_both_timers() {
+    for (heartbeat, election, took) in [(100, 1_000, 305), (500, 2_500, 1_505), (100, 5_000, 1_505)]
+    {
+        let mut cluster = led(3, |config| {
+            (config.heartbeat_interval, config.election_timeout) = (ms(heartbeat), ms(election));
+        });
+        cluster.crash(FIRST);
+        assert_eq!(time_to_replace(&mut cluster, FIRST), took);
+    }
+}
+
+#[test]
+fn without_a_majority_that_suspects_raft_takes_its_time() {
+    let mut cluster = led(3, |config| config.has_fast_failover = config.member != IDS[2]);
+    kill(&mut cluster, FIRST);
+    assert!((900..2_000).contains(&time_to_replace(&mut cluster, FIRST)));
+}
+
+#[test]
+fn calls_at_survivors_wait_for_the_new_leader() {
+    let mut cluster = led(3, |_| ());
+    cluster.crash(FIRST);
+    let reads = [IDS[1], IDS[2]].map(|id| (id, cluster.member(id).read()));
+    let refuses = |it: &mut Cluster| it.members().position(|it| !it.view().facts().hears_leader());
+    assert_eq!(cluster.advance_until(ms(320), refuses), None);
+    for (id, token) in reads {
+        assert!(cluster.member(id).outbox.reads[&token].is_ok());
+    }
+}
+
+#[test]
+fn election_that_fails_is_no_longer_hidden() {
+    let mut cluster = led(3, |_| ());
+    kill(&mut cluster, FIRST);
+    cluster.advance(ms(1));
+    cluster.crash(IDS[2]);
+    assert!(cluster.member(IDS[1]).view().facts().is_electing);
+    cluster.advance(ms(1_100));
+    assert!(!cluster.member(IDS[1]).view().facts().hears_leader());
+}
+
+#[test]
+fn cut_between_the_leader_and_one_follower_causes_no_election() {
+    for size in [3, 5] {
+        let mut cluster = led(size, |_| ());
+        cluster.set_route(|it| (it.from.get() + it.to.get() != 3).then_some(ms(1)));
+        for tick in 0..600 {
+            refuse(&mut cluster, IDS[1], FIRST);
+            cluster.advance(TICK);
+            let known = cluster.member(IDS[1]).view().facts().role.leader;
+            assert!(tick >= 9 || known == Some(FIRST), "it has forgotten its leader early");
+        }
+        assert_eq!((cluster.leader(), term(&cluster)), (Some(FIRST), 2));
+    }
+}
+
+#[test]
+fn longest_log_comes_before_the_priority_and_that_before_the_id() {
+    for (is_behind, successor) in [(false, IDS[2]), (true, IDS[1])] {
+        let mut cluster = with_priorities([9, 0, 5]);
+        cluster.set_route(move |it| (!is_behind || it.to != IDS[2]).then_some(ms(1)));
+        cluster.put(FIRST, "k", "w").unwrap();
+        cluster.advance(ms(1));
+        mend(&mut cluster);
+        kill(&mut cluster, FIRST);
+        assert_eq!((time_to_replace(&mut cluster, FIRST), cluster.leader()), (5, Some(successor)));
+    }
+}
+
+#[test]
+fn next_member_stands_if_the_best_one_dies_too() {
+    let mut cluster = led(5, |_| ());
+    kill(&mut cluster, FIRST);
+    cluster.advance(Duration::ZERO);
+    cluster.crash(IDS[1]);
+    assert!(time_to_replace(&mut cluster, FIRST) < 310);
+}
+
+#[test]
+fn tolerance_grows_after_a_false_alarm_and_shrinks_in_quiet_minutes() {
+    let mut cluster = led(3, |_| ());
+    let mut stall = |then| {
+        cluster.isolate(cluster.leader().unwrap());
+        cluster.advance(ms(450));
+        mend(&mut cluster);
+        cluster.advance(ms(then));
+        term(&cluster)
+    };
+    assert_eq!([5_000, 5_000, 5_000, 300_000, 5_000].map(&mut stall), [3, 3, 3, 3, 4]);
+}
+
+#[test]
+fn members_that_were_paused_listen_before_they_suspect() {
+    let (mut net, leader) = Net::led(3, |config| config.has_fast_failover = true);
+    for id in (1..=3).filter(|id| *id != leader) {
+        net.member(id).now += 7 * TICK;
+        net.elapse(id, TICK);
+    }
+    assert_eq!(net.letters.len(), 0);
+}
+
+#[test]
+fn leadership_moves_to_the_highest_priority_and_stays() {
+    for priorities in [[0, 1, 2], [-1, -1, 0]] {
+        let mut cluster = with_priorities(priorities);
+        assert_eq!(time_to_replace(&mut cluster, FIRST) / 1_000, 8, "10 s after the start");
+        cluster.advance(ms(100_000));
+        assert_eq!((cluster.leader(), term(&cluster)), (Some(IDS[2]), 3));
+    }
+}
+
+#[test]
+fn preferred_member_that_keeps_failing_does_not_lead() {
+    let mut cluster = with_priorities([0, 0, 1]);
+    for _ in 0..10 {
+        cluster.isolate(IDS[2]);
+        cluster.advance(ms(700));
+        mend(&mut cluster);
+        cluster.advance(ms(8_000));
+    }
+    assert_eq!(term(&cluster), 2);
+}
+
+#[test]
+fn member_that_keeps_losing_leadership_gets_it_back_later_each_time() {
+    let mut cluster = with_priorities([1, 0, 0]);
+    let seconds = [(); 4].map(|()| {
+        cluster.call(FIRST, Request::MoveLeader(MoveLeaderRequest { target_id: 2 })).unwrap();
+        time_to_replace(&mut cluster, IDS[1]) / 1_000
+    });
+    assert_eq!(seconds, [10, 20, 40, 80]);
+}
+
+#[test]
+fn leader_that_stops_chooses_by_priority() {
+    let mut cluster = with_priorities([5, -1, 0]);
+    let (now, stop) = (cluster.now(), ReplicaInput::TransferLeader { to: None, why: "a test" });
+    cluster.member(FIRST).replica.handle(now, stop);
+    cluster.advance(ms(10));
+    assert_eq!(cluster.leader(), Some(IDS[2]));
+}
+
+#[test]
+fn leader_whose_message_returns_to_it_does_not_suspect_itself() {
+    let (mut net, leader) = Net::led(3, |config| config.has_fast_failover = true);
+    net.elapse(leader, TICK);
+    let own = net.letters[0].message.clone();
+    net.inject(leader, own);
+    net.elapse(leader, 4 * TICK);
+    assert!(net.letters.iter().all(|letter| !letter.message.reject));
+}

@@ -1,0 +1,71 @@
+//! Real members replace a lost leader early, follow priorities, and work beside an older release.
+
+use std::time::Duration;
+
+use quorate_test_harness::ignore;
+use rustix::process::Signal;
+
+use crate::support::api::leader_of;
+use crate::support::load::Load;
+use crate::support::{Cluster, Options, program, require_quorate, wait_for};
+
+const AGREED: &str = "a majority has lost the leader";
+
+#[test]
+fn calls_at_followers_outlast_a_killed_or_frozen_leader() {
+    require_quorate();
+    for (signal, why) in [(Signal::KILL, "it refuses connections"), (Signal::STOP, "it is silent")]
+    {
+        let cluster = Cluster::start_steady(3, &[]);
+        let leader = leader_of(&cluster);
+        let others = [1, 2].map(|step| &cluster.members[(leader + step) % 3]);
+        cluster.members[leader].signal(signal);
+        others[0].api().range_all(false).unwrap();
+        others[1].api().put("key", Vec::new()).unwrap();
+        let logs = others.map(|member| member.log()).concat();
+        assert!(logs.lines().any(|line| line.contains(AGREED) && line.contains(why)), "{logs}");
+    }
+}
+
+#[test]
+fn flag_turns_fast_failover_off() {
+    require_quorate();
+    let mut cluster = Cluster::start_with(3, &Options::with_flags(&["--fast-failover=false"]));
+    let leader = leader_of(&cluster);
+    cluster.members[leader].kill();
+    cluster.members[(leader + 1) % 3].api().put_until_acked("key", b"");
+    assert!(cluster.members.iter().all(|member| !member.log().contains(AGREED)));
+}
+
+#[test]
+fn leadership_moves_to_the_highest_priority() {
+    require_quorate();
+    let mut cluster = Cluster::start_with(3, &Options::with_flags(&["--leader-priority=-1"]));
+    let preferred = (leader_of(&cluster) + 1) % 3;
+    cluster.members[preferred].replace_flag("leader-priority", "0");
+    cluster.members[preferred].restart();
+    wait_for("the preferred leader", || leader_of(&cluster) == preferred);
+}
+
+#[test]
+fn rolling_upgrade_with_killed_leaders_loses_nothing() {
+    let Some(older) = std::env::var_os("QUORATE_MISTAKES_OLDER") else {
+        ignore("QUORATE_MISTAKES_OLDER is not set");
+    };
+    let mut cluster = Cluster::start_program(older.as_ref(), 3, &[]);
+    let load = Load::start(&cluster.clients(), 16, Duration::from_millis(2));
+    for number in 0..3 {
+        load.wait_for_acks(300);
+        cluster.members[number].program = program();
+        cluster.members[number].restart();
+        for _ in 0..3 {
+            load.wait_for_acks(300);
+            let leader = leader_of(&cluster);
+            cluster.members[leader].kill();
+            load.wait_for_acks(100);
+            cluster.members[leader].start();
+        }
+    }
+    load.stop_and_check(&cluster);
+    assert!(cluster.members.iter().all(|member| !member.log().contains("ignored a message")));
+}
