@@ -128,6 +128,7 @@ impl Replica {
             cut_rule: CutRule {
                 entries_kept: config.snapshot_catchup_entries,
                 bytes_max: config.log_bytes_max,
+                shared_bytes_max: config.shared_log_bytes_max,
                 shared: 0,
             },
             node,
@@ -137,7 +138,9 @@ impl Replica {
             read_quorum: ReadQuorum::default(),
             paused: Paused::default(),
             failover: config.has_fast_failover.then(|| Failover::new(tick, election_timeout)),
-            priorities: config.leader_priority.map(|own| Priorities::new(own, election_timeout)),
+            priorities: config
+                .leader_priority
+                .map(|own| Priorities::new(own, tick, election_timeout)),
             batches: (!append_delay.is_zero()).then(|| AppendBatches::new(append_delay)),
             has_watchers: false,
             proposals: Vec::new(),
@@ -453,7 +456,7 @@ impl Replica {
         }
         self.end_batches();
         self.role = role;
-        self.priorities.iter_mut().for_each(|it| it.handle_role(self.now, role.is_leader));
+        self.priorities.iter_mut().for_each(|it| it.handle_role(|id| self.node.has_member(id)));
         self.paused.forget();
         self.read_quorum.forget();
         self.note_role(before, why);

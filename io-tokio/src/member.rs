@@ -459,6 +459,7 @@ fn configure(
     config.token_ttl = settings.token_ttl;
     config.is_reconfig_strict = settings.is_reconfig_strict;
     config.log_bytes_max = MemoryBudget::new(settings.memory_limit, 0).log;
+    config.shared_log_bytes_max = config.log_bytes_max / 16;
     // With `--join`, all founders run already.
     let is_first = config.bootstrap.first().is_some_and(|first| first.id == config.member);
     config.stands_first = opening.stands_first

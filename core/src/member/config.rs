@@ -106,6 +106,8 @@ pub struct Config {
     /// How long a busy leader may batch its appends to a follower for which nobody waits. With
     /// zero, this member neither sends nor gets such batches.
     pub append_delay: Duration,
+    /// Like `log_bytes_max`, for entries that all members have.
+    pub shared_log_bytes_max: u64,
 }
 
 impl Default for Config {
@@ -147,6 +149,7 @@ impl Default for Config {
             has_fast_failover: false,
             leader_priority: None,
             append_delay: Duration::ZERO,
+            shared_log_bytes_max: u64::MAX,
         }
     }
 }

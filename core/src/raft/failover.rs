@@ -32,6 +32,8 @@ const QUIET_ELECTIONS: u32 = 120;
 const TURN_TICKS: u32 = 3;
 /// Heartbeat intervals for which the suspicion of another member counts. It is repeated in each.
 const REPORT_TICKS: u32 = 2;
+/// Heartbeat intervals for which a member listens after it did not run.
+const LISTENING_TICKS: u32 = 2;
 /// Divisor of the heartbeat interval: how long a candidate waits for members that may be better.
 const SETTLING_PART: u32 = 4;
 
@@ -90,6 +92,8 @@ pub(crate) struct Failover {
     tolerance_min: Duration,
     tolerance: Duration,
     tolerance_set_at: Time,
+    /// A member that did not run suspects no silence before this time.
+    listens_until: Time,
     leader: Option<Leader>,
     /// The leader before it, which may turn out to be alive.
     former: Option<Leader>,
@@ -107,6 +111,7 @@ impl Failover {
             tolerance_min,
             tolerance: tolerance_min,
             tolerance_set_at: Time::ZERO,
+            listens_until: Time::ZERO,
             leader: None,
             former: None,
             suspicion: None,
@@ -148,7 +153,8 @@ impl Failover {
         if needed < self.tolerance {
             return None;
         }
-        let is_false_alarm = silence >= self.tolerance && needed > self.tolerance;
+        let is_false_alarm =
+            (former.is_some() || self.suspicion.is_some()) && needed > self.tolerance;
         (self.tolerance, self.tolerance_set_at) = (needed, now);
         is_false_alarm.then_some(needed)
     }
@@ -200,14 +206,14 @@ impl Failover {
 
     /// Handles a timer that was `late`. This member has not listened for that time.
     pub(crate) fn handle_timeout(&mut self, now: Time, late: Duration) {
-        let Some(leader) = &mut self.leader else { return };
+        let Some(leader) = self.leader else { return };
         if late >= self.tick / SETTLING_PART {
-            leader.heard_at = now.min(leader.heard_at + late + self.tick);
+            self.listens_until = now + LISTENING_TICKS * self.tick;
         }
         let silence = now.since(leader.heard_at);
         if silence >= self.election_timeout {
             self.end_watch();
-        } else if silence >= self.tolerance {
+        } else if silence >= self.tolerance && now >= self.listens_until {
             self.suspicion.get_or_insert_default();
         }
     }
@@ -244,7 +250,7 @@ impl Failover {
     pub(crate) fn poll_timeout(&self) -> Option<Wake> {
         let at = match &self.suspicion {
             Some(suspicion) => suspicion.stands_at?,
-            None => self.leader?.heard_at + self.tolerance,
+            None => self.listens_until.max(self.leader?.heard_at + self.tolerance),
         };
         Some(Wake { at, timer: "failover" })
     }

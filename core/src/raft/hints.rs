@@ -5,6 +5,7 @@
 //! | Message | Field | Meaning |
 //! |---|---|---|
 //! | `MsgHeartbeat` | `reject_hint` | the last entry that all members have |
+//! | `MsgHeartbeat` | `priority` | the sender's priority |
 //! | `MsgHeartbeatResp` | `priority` | the sender's priority, or [`UNFIT`] |
 //! | `MsgHeartbeatResp` to a follower | `reject` | the sender suspects the leader of this term |
 //! | that message | `log_term`, `index` | the end of the sender's log |

@@ -1,24 +1,23 @@
 //! Moves leadership to the healthy voter with the highest priority.
 //!
-//! Followers send their priority with each answer to a heartbeat. The leader hands over to one with
-//! a higher priority than its own, once that follower has kept up for a while. Priorities never
+//! Heartbeats and their answers carry their sender's priority. The leader hands over to a follower
+//! with a higher one than its own, once that follower has kept up for a probation. Priorities never
 //! influence a vote.
 //!
-//! Two pauses keep leadership from moving to and fro. A leader waits longer after each handover
-//! that failed, and a member that keeps losing leadership withholds its priority for longer.
+//! Each election prolongs all leases, so leadership must not move to and fro. The probation doubles
+//! for a member that keeps losing leadership, or fails to take it. The other members count that,
+//! because a member that crashes would forget it.
 
 use alloc::collections::BTreeMap;
 use core::cmp::Reverse;
 
-use super::hints::UNFIT;
 use crate::ids::{LogIndex, MemberId};
 use crate::time::{Duration, Time};
 
 /// Election timeouts for which a follower must have kept up.
 const PROBATION_ELECTIONS: u32 = 10;
-/// Both pauses double at most so often.
 const DOUBLINGS_MAX: u32 = 5;
-/// A member that has led for so many probations has not lost leadership "again".
+/// Probations for which a member must lead until its failures are forgotten.
 const STEADY_PROBATIONS: u32 = 6;
 
 #[derive(Debug)]
@@ -27,60 +26,77 @@ struct Follower {
     heard_at: Time,
     /// Since when it has kept up.
     fit_since: Time,
-    /// The committed entry that it has to acknowledge next, and since when.
+    /// The entry that it has to acknowledge next, and since when.
     owes: (LogIndex, Time),
+    /// When an entry was last appended to try its disk.
+    tried_at: Time,
 }
 
-/// One member's priority, and those of its followers.
+#[derive(Clone, Copy, Debug)]
+struct Leader {
+    member: MemberId,
+    priority: i64,
+    since: Time,
+}
+
+/// A leader's step towards a preferred successor.
+pub(crate) enum Step {
+    /// Append an empty entry: in an idle cluster, a member keeps up even if its disk hangs.
+    TryDisk,
+    HandOver(MemberId),
+}
+
+/// One member's priority, and what it knows of the others'.
 #[derive(Debug)]
 pub(crate) struct Priorities {
-    own: i64,
-    /// The longest that a follower that keeps up is silent or behind.
-    lag_max: Duration,
-    probation: Duration,
+    pub(crate) own: i64,
+    tick: Duration,
+    election_timeout: Duration,
     followers: BTreeMap<MemberId, Follower>,
-    /// Handovers for a priority that this leader has begun.
-    attempts: u32,
-    leads_since: Option<Time>,
-    /// Short leaderships in a row that this member has lost.
-    losses: u32,
-    rests_until: Time,
+    leader: Option<Leader>,
+    /// How often the probation of a member is doubled. The first loss only adds it here.
+    doublings: BTreeMap<MemberId, u32>,
+    /// The target of the last handover, until this member's role changes.
+    chosen: Option<MemberId>,
 }
 
 impl Priorities {
-    pub(crate) fn new(own: i32, election_timeout: Duration) -> Self {
-        Self {
-            own: own.into(),
-            lag_max: election_timeout / 2,
-            probation: PROBATION_ELECTIONS * election_timeout,
-            followers: BTreeMap::new(),
-            attempts: 0,
-            leads_since: None,
-            losses: 0,
-            rests_until: Time::ZERO,
+    pub(crate) fn new(own: i32, tick: Duration, election_timeout: Duration) -> Self {
+        let (followers, leader, doublings, chosen) = Default::default();
+        Self { own: own.into(), tick, election_timeout, followers, leader, doublings, chosen }
+    }
+
+    fn probation(&self) -> Duration {
+        PROBATION_ELECTIONS * self.election_timeout
+    }
+
+    fn note_failure(&mut self, member: MemberId) {
+        let doublings = self.doublings.entry(member);
+        doublings.and_modify(|count| *count = DOUBLINGS_MAX.min(*count + 1)).or_default();
+    }
+
+    /// Notes who leads, at each of its heartbeats.
+    pub(crate) fn note_leader(&mut self, now: Time, member: MemberId, priority: i64) {
+        let former = self.leader.take_if(|it| it.member != member);
+        if let Some(former) = former.filter(|it| it.priority > priority) {
+            self.note_failure(former.member);
+        }
+        let since = self.leader.get_or_insert(Leader { member, priority, since: now }).since;
+        if now.since(since) >= STEADY_PROBATIONS * self.probation() {
+            self.doublings.remove(&member);
         }
     }
 
-    /// Returns the priority that this member tells others.
-    pub(crate) fn told(&self, now: Time) -> i64 {
-        if now < self.rests_until { UNFIT } else { self.own }
-    }
-
-    pub(crate) fn handle_role(&mut self, now: Time, is_leader: bool) {
-        if let Some(since) = self.leads_since.filter(|_| self.attempts == 0) {
-            if now.since(since) >= STEADY_PROBATIONS * self.probation {
-                self.losses = 0;
-            }
-            self.rests_until = now + ((1 << self.losses) - 1) * self.probation;
-            self.losses = DOUBLINGS_MAX.min(self.losses + 1);
-        }
-        (self.leads_since, self.attempts) = (is_leader.then_some(now), 0);
+    pub(crate) fn handle_role(&mut self, is_member: impl Fn(MemberId) -> bool) {
+        self.chosen = None;
         self.followers.clear();
+        self.doublings.retain(|member, _| is_member(*member));
     }
 
     /// Notes a voter's answer to this leader's heartbeat.
     pub(crate) fn handle_answer(&mut self, now: Time, from: MemberId, priority: i64) {
-        let new = || Follower { priority, heard_at: now, fit_since: now, owes: (LogIndex(0), now) };
+        let (owes, tried_at) = ((LogIndex(0), now), Time::ZERO);
+        let new = || Follower { priority, heard_at: now, fit_since: now, owes, tried_at };
         let follower = self.followers.entry(from).or_insert_with(new);
         follower.heard_at = now;
         if follower.priority != priority {
@@ -93,42 +109,59 @@ impl Priorities {
         self.followers.remove(&member);
     }
 
-    /// Returns the member to which this leader hands over now. `matched` has the last entry of each
-    /// follower that may lead.
+    /// Returns the step of a leader that is not handing over. Its log ends at `last`, and `matched`
+    /// has the last entry of each follower that may lead.
     pub(crate) fn on_tick(
         &mut self,
         now: Time,
-        committed: LogIndex,
+        last: LogIndex,
         matched: impl Fn(MemberId) -> Option<LogIndex>,
-    ) -> Option<MemberId> {
+    ) -> Option<Step> {
+        if let Some(failed) = self.chosen.take() {
+            self.note_failure(failed);
+            self.forget(failed);
+        }
+        let lag_max = self.election_timeout / 2;
         self.followers.retain(|member, follower| {
             let Some(matched) = matched(*member) else { return false };
             if matched >= follower.owes.0 {
-                follower.owes = (committed, now);
+                follower.owes = (last, now);
             }
-            if now.since(follower.owes.1) >= self.lag_max {
+            if now.since(follower.owes.1) >= lag_max {
                 follower.fit_since = now;
             }
-            now.since(follower.heard_at) < self.lag_max
+            now.since(follower.heard_at) < lag_max
         });
         let member = self.best(now).filter(|it| self.followers[it].priority > self.own)?;
+        let probation = (1 << self.doublings.get(&member).unwrap_or(&0)) * self.probation();
         let follower = self.followers.get_mut(&member)?;
-        if now.since(follower.fit_since) < (1 << self.attempts) * self.probation {
+        if now.since(follower.fit_since) + self.election_timeout < probation {
             return None;
         }
-        follower.fit_since = now;
-        self.attempts = DOUBLINGS_MAX.min(self.attempts + 1);
-        Some(member)
+        if follower.tried_at <= follower.fit_since {
+            follower.tried_at = now;
+            return Some(Step::TryDisk);
+        }
+        let is_due = now.since(follower.tried_at) >= self.election_timeout;
+        self.chosen = (is_due && self.is_present(now, member)).then_some(member);
+        self.chosen.map(Step::HandOver)
     }
 
     /// Returns the successor of a leader that must hand over, if priorities decide that.
     pub(crate) fn successor(&self, now: Time) -> Option<MemberId> {
         let lowest = self.followers.values().map(|it| it.priority).min()?;
-        self.best(now).filter(|best| self.followers[best].priority > lowest)
+        self.best(now)
+            .filter(|it| self.followers[it].priority > lowest && self.is_present(now, *it))
+    }
+
+    /// Whether it has answered the last heartbeat. Writes wait for a handover that fails.
+    fn is_present(&self, now: Time, member: MemberId) -> bool {
+        now.since(self.followers[&member].heard_at) < self.tick * 3 / 2
     }
 
     fn best(&self, now: Time) -> Option<MemberId> {
-        let fit = self.followers.iter().filter(|(_, it)| now.since(it.fit_since) > self.lag_max);
+        let is_fit = |it: &Follower| now.since(it.fit_since) > self.election_timeout / 2;
+        let fit = self.followers.iter().filter(|(_, it)| is_fit(it));
         fit.max_by_key(|(_, it)| (it.priority, Reverse(it.fit_since))).map(|(member, _)| *member)
     }
 }

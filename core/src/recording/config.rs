@@ -102,6 +102,7 @@ record! {
     learner_serves_watches: bool = "28", bool::clone, identity;
     has_fast_failover: bool = "29", bool::clone, identity;
     append_delay: uint64 = "30", nanos, Duration::from_nanos;
+    shared_log_bytes_max: uint64 = "31", u64::clone, identity;
 }
 
 #[derive(Clone, PartialEq, prost::Oneof)]

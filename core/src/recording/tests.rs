@@ -170,6 +170,7 @@ fn configuration_round_trips() {
         learner_serves_watches: true,
         has_fast_failover: true,
         leader_priority: Some(-7),
+        shared_log_bytes_max: 77,
         append_delay: Duration::from_millis(7),
         etcd_members: vec![FROM],
         ..Config::default()

@@ -4,6 +4,7 @@
 
 use alloc::vec::Vec;
 
+use bytes::Bytes;
 use quorate_proto::raftpb::{self, MessageType};
 
 use super::Replica;
@@ -11,6 +12,7 @@ use crate::ids::MemberId;
 use crate::limits::APPLY_GAP_MAX;
 use crate::raft::append_batches::AppendBatches;
 use crate::raft::hints::{UNFIT, UNWATCHED};
+use crate::raft::priorities::Step;
 
 impl Replica {
     /// Whether a message is from a member to this one. Hints are read before raft checks that.
@@ -25,13 +27,16 @@ impl Replica {
         let Some(priorities) = &self.priorities else { return 0 };
         let unapplied = self.node.committed().get().saturating_sub(self.node.applied().get());
         let is_fit = self.may_campaign() && unapplied < APPLY_GAP_MAX;
-        if is_fit { priorities.told(self.now) } else { UNFIT }
+        if is_fit { priorities.own } else { UNFIT }
     }
 
     pub(super) fn write_hints(&self, message: &mut raftpb::Message) {
         match message.r#type() {
             _ if self.runs_etcd(MemberId(message.to)) => {}
-            MessageType::MsgHeartbeat => message.reject_hint = self.node.shared(&self.cut_rule),
+            MessageType::MsgHeartbeat => {
+                message.reject_hint = self.node.shared(&self.cut_rule);
+                message.priority = self.priorities.as_ref().map_or(0, |it| it.own);
+            }
             MessageType::MsgHeartbeatResp => message.priority = self.own_priority(),
             MessageType::MsgAppResp if self.batches.is_some() && !self.has_watchers => {
                 message.context = UNWATCHED;
@@ -45,7 +50,12 @@ impl Replica {
             return;
         }
         match (message.r#type(), &mut self.priorities, &mut self.batches) {
-            (MessageType::MsgHeartbeat, ..) => self.cut_rule.shared = message.reject_hint,
+            (MessageType::MsgHeartbeat, priorities, _) => {
+                self.cut_rule.shared = message.reject_hint;
+                priorities
+                    .iter_mut()
+                    .for_each(|it| it.note_leader(self.now, from, message.priority));
+            }
             _ if !self.role.is_leader => {}
             (MessageType::MsgHeartbeatResp, Some(priorities), _) if self.node.is_voter(from) => {
                 priorities.handle_answer(self.now, from, message.priority);
@@ -58,12 +68,18 @@ impl Replica {
     /// Hands leadership to a follower of higher priority that has kept up.
     pub(super) fn follow_priorities(&mut self) {
         let Self { priorities: Some(priorities), node, paused, .. } = self else { return };
+        if !node.role().is_leader || node.is_handing_over() {
+            return;
+        }
+        priorities.note_leader(self.now, self.leadership.own, priorities.own);
         let may_lead = |member| node.is_voter(member) && !paused.contains(member);
         let matched = |member| node.matched(member).filter(|_| may_lead(member));
-        if !node.is_handing_over()
-            && let Some(to) = priorities.on_tick(self.now, node.committed(), matched)
-        {
-            self.hand_over(Some(to), "that member has a higher --leader-priority");
+        match priorities.on_tick(self.now, node.accepted(), matched) {
+            Some(Step::TryDisk) => _ = node.propose([Bytes::new()].into_iter()),
+            Some(Step::HandOver(to)) => {
+                self.hand_over(Some(to), "that member has a higher --leader-priority");
+            }
+            None => {}
         }
     }
 

@@ -79,7 +79,8 @@ fn follower_that_fails_or_is_far_costs_at_most_one_delay() {
 
 #[test]
 fn large_entries_are_kept_only_while_a_member_lacks_them() {
-    let mut cluster = led(3, |config| config.log_bytes_max = 1 << 20);
+    let mut cluster =
+        led(3, |config| (config.log_bytes_max, config.shared_log_bytes_max) = (1 << 20, 64 << 10));
     let kept = |cluster: &mut Cluster| {
         for _ in 0..90 {
             cluster.put(IDS[0], "k", &"v".repeat(10_000)).unwrap();

@@ -86,7 +86,9 @@ fn tolerance_follows_both_timers() {
 fn without_a_majority_that_suspects_raft_takes_its_time() {
     let mut cluster = led(3, |config| config.has_fast_failover = config.member != IDS[2]);
     kill(&mut cluster, FIRST);
-    assert!((900..2_000).contains(&time_to_replace(&mut cluster, FIRST)));
+    let took = time_to_replace(&mut cluster, FIRST);
+    // Raft may split a vote, and try again.
+    assert!((900..4_000).contains(&took), "{took} ms");
 }
 
 #[test]
@@ -196,12 +198,46 @@ fn preferred_member_that_keeps_failing_does_not_lead() {
 
 #[test]
 fn member_that_keeps_losing_leadership_gets_it_back_later_each_time() {
-    let mut cluster = with_priorities([1, 0, 0]);
-    let seconds = [(); 4].map(|()| {
+    let crashes: fn(&mut Cluster) = |cluster| {
+        kill(cluster, FIRST);
+        cluster.advance(ms(10));
+        cluster.restart(FIRST).unwrap();
+    };
+    let moves = |cluster: &mut Cluster| {
         cluster.call(FIRST, Request::MoveLeader(MoveLeaderRequest { target_id: 2 })).unwrap();
-        time_to_replace(&mut cluster, IDS[1]) / 1_000
+    };
+    for lose in [crashes, moves] {
+        let mut cluster = with_priorities([1, 0, 0]);
+        let seconds = [1, 1, 1, 1, 61].map(|leads_for| {
+            cluster.advance(ms(leads_for * 1_000));
+            lose(&mut cluster);
+            time_to_replace(&mut cluster, IDS[1]) / 1_000
+        });
+        assert_eq!(seconds, [10, 20, 40, 80, 10]);
+    }
+}
+
+#[test]
+fn idle_cluster_does_not_hand_over_to_a_disk_that_hangs() {
+    let (mut net, leader) = Net::led(3, |config| {
+        config.stands_first = config.member == FIRST;
+        config.leader_priority = Some((config.member == IDS[2]).into());
     });
-    assert_eq!(seconds, [10, 20, 40, 80]);
+    for (hangs, expected) in [(true, (leader, 2)), (false, (3, 3))] {
+        net.member(3).hangs = hangs;
+        net.run(300);
+        assert_eq!((net.leader().unwrap(), net.member(3).role.term.get()), expected);
+    }
+}
+
+#[test]
+fn member_that_falls_silent_just_before_its_handover_stalls_no_write() {
+    let mut cluster = with_priorities([0, 0, 1]);
+    cluster.advance(ms(7_800));
+    cluster.isolate(IDS[2]);
+    let begun = cluster.now();
+    (0..1_000).for_each(|_| cluster.put(FIRST, "k", "v").unwrap());
+    assert_eq!(cluster.now().since(begun), ms(2_000));
 }
 
 #[test]
@@ -221,4 +257,17 @@ fn leader_whose_message_returns_to_it_does_not_suspect_itself() {
     net.inject(leader, own);
     net.elapse(leader, 4 * TICK);
     assert!(net.letters.iter().all(|letter| !letter.message.reject));
+}
+
+#[test]
+fn suspicion_ends_in_time_although_each_timer_is_late() {
+    let (mut net, leader) = Net::led(3, |config| config.has_fast_failover = true);
+    let follower = leader % 3 + 1;
+    net.handle(follower, ReplicaInput::ConnectionRefused { by: MemberId(leader) });
+    for _ in 0..6 {
+        net.letters.clear();
+        net.member(follower).now += 2 * TICK;
+        net.elapse(follower, Duration::ZERO);
+    }
+    assert_eq!(net.letters.len(), 0);
 }

@@ -12,7 +12,7 @@ use super::observe::{Observer, Stop, Verdict};
 use super::plan::Setup;
 use super::shell_observation::ShellObservation;
 
-/// Election timeouts until the preferred member leads: its own longest pause, and the leader's.
+/// Election timeouts until the preferred member leads: the longest probations of two members.
 const PREFERRED_ELECTIONS_MAX: u32 = 700;
 /// Heartbeat intervals that it costs if two candidates of a larger cluster split the pre-votes.
 const SPLIT_TICKS: u32 = 4;

@@ -15,14 +15,13 @@ use crate::storage::SnapshotMetadata;
 
 /// For receivers of snapshots, the log may grow to this multiple of its usual maximum.
 const HELD_FACTOR: u64 = 8;
-/// Of entries that all members have, the log keeps at most this part of its maximum.
-const SHARED_PART: u64 = 16;
 
 /// Limits for the part of the log that is kept behind the durable point.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CutRule {
     pub(crate) entries_kept: u64,
     pub(crate) bytes_max: u64,
+    pub(crate) shared_bytes_max: u64,
     /// The last entry that all members have, as the leader has told this follower.
     pub(crate) shared: u64,
 }
@@ -96,7 +95,7 @@ impl Node {
     /// Returns the last entry that all members have acknowledged to this leader, or 0 while the log
     /// is so small that it does not matter.
     pub(crate) fn shared(&self, rule: &CutRule) -> u64 {
-        if self.node.store().bytes() <= rule.bytes_max / SHARED_PART / 2 {
+        if self.node.store().bytes() <= rule.shared_bytes_max / 2 {
             return 0;
         }
         self.node.raft.prs().iter().map(|(_, progress)| progress.matched).min().unwrap_or(0)
@@ -105,7 +104,7 @@ impl Node {
     pub(super) fn cut_point(&self, stored: LogIndex, rule: &CutRule) -> u64 {
         let within = |bytes| self.node.store().cut_point(stored.get(), rule.entries_kept, bytes);
         let shared = if self.role().is_leader { self.shared(rule) } else { rule.shared };
-        within(rule.bytes_max).max(shared.min(within(rule.bytes_max / SHARED_PART)))
+        within(rule.bytes_max).max(shared.min(within(rule.shared_bytes_max)))
     }
 
     /// Cuts the log behind the durable point. Returns its new start, if that moved.

@@ -220,6 +220,11 @@ worded_enum! {
             /// Its priority.
             priority,
         }
+        /// Members keep less of the log that all of them have.
+        SharedLogBytes "shared-log-bytes" {
+            /// The size.
+            bytes,
+        }
         /// Leaders batch their appends to followers for which nobody waits.
         AppendDelay "append-delay" {
             /// The longest delay, in milliseconds.

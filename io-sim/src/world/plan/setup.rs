@@ -55,6 +55,7 @@ impl Schedule {
             let node = rng.below(self.plan.shape.nodes);
             self.setup.push(Setup::LeaderPriority { node, priority });
         }
+        self.add_sometimes(3, Setup::SharedLogBytes { bytes: *rng.pick(&[64, 1_024]) }, rng);
     }
 
     /// Half of all seeds keep the usual order of inputs.

@@ -48,12 +48,13 @@ struct Trial {
     is_over: Cell<bool>,
 }
 
-/// Returns the longest gap between acknowledged writes from the fault on, and all errors.
+/// Returns the longest gap between acknowledged writes from the fault on, and all errors. There is
+/// no gap if that member has lost its leadership before the fault.
 pub(super) async fn run(
     cluster: &Cluster,
     leader: usize,
     signal: Signal,
-) -> Outcome<(Duration, Errors)> {
+) -> Outcome<(Option<Duration>, Errors)> {
     let trial = Trial::default();
     let followers = (0..MEMBERS).filter(|number| *number != leader);
     let calling = join_all(followers.map(async |number| {
@@ -61,22 +62,24 @@ pub(super) async fn run(
         served.unwrap_or_else(|status| trial.fail(format_status(&status)));
     }));
     let striking = async {
-        let term = trial.term_after(0).await;
         sleep(Duration::from_millis(rand::random_range(BEFORE_MS))).await;
-        if trial.term_after(0).await != term {
-            return Err("the leader has changed without a fault; is this machine busy?".into());
+        let term = trial.term_after(0).await;
+        if !cluster.target.leads(leader).await? {
+            trial.is_over.set(true);
+            trial.fail("an election without a fault; that trial was repeated".into());
+            return Ok(None);
         }
         trial.gap.take();
         cluster.signal(leader, signal)?;
         trial.term_after(term).await;
         sleep(AFTER).await;
         trial.is_over.set(true);
-        Outcome::Ok(())
+        Outcome::Ok(Some(trial.gap.get()))
     };
     let both = async { tokio::try_join!(striking, async { Ok(calling.await) }) };
     let late = |_| format!("no write within {TIMEOUT:?}; errors: {:?}", trial.errors.borrow());
-    timeout(TIMEOUT, both).await.map_err(late)??;
-    Ok((trial.gap.get(), trial.errors.take()))
+    let (gap, _) = timeout(TIMEOUT, both).await.map_err(late)??;
+    Ok((gap, trial.errors.take()))
 }
 
 impl Trial {

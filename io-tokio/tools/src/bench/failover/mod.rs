@@ -16,7 +16,7 @@ use self::cluster::Cluster;
 use super::Outcome;
 use super::cli::Failover;
 use super::job::check_none;
-use crate::command_line::progress::Progress;
+use crate::command_line::progress::{self, Progress};
 use crate::command_line::{Failure, signals};
 
 const FAULTS: [(&str, Signal); 2] = [("SIGKILL", Signal::KILL), ("SIGSTOP", Signal::STOP)];
@@ -75,9 +75,17 @@ pub(super) async fn run(flags: &Failover) -> Result<Results, Failure> {
 async fn try_all(cluster: &mut Cluster, count: u64, results: &mut Results) -> Outcome<()> {
     let mut progress = Progress::new("leaders replaced", FAULTS.len() * count as usize);
     for (name, signal) in (0..count).flat_map(|_| FAULTS) {
-        let leader = cluster.complete().await?;
-        let (gap, errors) = clients::run(cluster, leader, signal).await?;
-        cluster.kill(leader).await;
+        let mut errors = Vec::new();
+        let gap = loop {
+            let leader = cluster.complete().await?;
+            let (gap, more) = clients::run(cluster, leader, signal).await?;
+            errors.extend(more);
+            if let Some(gap) = gap {
+                cluster.kill(leader).await;
+                break gap;
+            }
+            progress::write("the leader has changed without a fault: repeating this trial\n");
+        };
         let trials = results.0.entry(name).or_default();
         trials.gaps_ms.push(gap.as_secs_f64() * 1e3);
         for (text, count) in errors {
