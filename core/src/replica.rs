@@ -185,6 +185,11 @@ impl Replica {
             ReplicaInput::Unreachable { to } => {
                 self.node.handle_unreachable(to);
                 self.read_quorum.handle_unreachable(to);
+                if let Some(priorities) = &mut self.priorities
+                    && self.node.is_voter(to)
+                {
+                    priorities.unreached.insert(to);
+                }
             }
             ReplicaInput::ConnectionRefused { by } => {
                 self.failover.iter_mut().for_each(|failover| failover.handle_refused(by));

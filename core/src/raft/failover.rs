@@ -150,11 +150,12 @@ impl Failover {
             return None;
         }
         let needed = (2 * silence).min(self.election_timeout);
-        if needed < self.tolerance {
+        let was_suspected = former.is_some() || self.suspicion.is_some();
+        let was_own_pause = now < self.listens_until && !was_suspected;
+        if needed < self.tolerance || was_own_pause {
             return None;
         }
-        let is_false_alarm =
-            (former.is_some() || self.suspicion.is_some()) && needed > self.tolerance;
+        let is_false_alarm = was_suspected && needed > self.tolerance;
         (self.tolerance, self.tolerance_set_at) = (needed, now);
         is_false_alarm.then_some(needed)
     }
@@ -204,12 +205,16 @@ impl Failover {
         }
     }
 
-    /// Handles a timer that was `late`. This member has not listened for that time.
-    pub(crate) fn handle_timeout(&mut self, now: Time, late: Duration) {
-        let Some(leader) = self.leader else { return };
+    /// Notes how `late` this member's tick is. It has not listened for that time.
+    pub(crate) fn note_late(&mut self, now: Time, late: Duration) {
         if late >= self.tick / SETTLING_PART {
             self.listens_until = now + LISTENING_TICKS * self.tick;
         }
+    }
+
+    pub(crate) fn handle_timeout(&mut self, now: Time, late: Duration) {
+        self.note_late(now, late);
+        let Some(leader) = self.leader else { return };
         let silence = now.since(leader.heard_at);
         if silence >= self.election_timeout {
             self.end_watch();

@@ -7,6 +7,7 @@
 //! | `MsgHeartbeat` | `reject_hint` | the last entry that all members have |
 //! | `MsgHeartbeat` | `priority` | the sender's priority |
 //! | `MsgHeartbeatResp` | `priority` | the sender's priority, or [`UNFIT`] |
+//! | `MsgHeartbeatResp` | `reject_hint` | a voter that the sender has failed to reach |
 //! | `MsgHeartbeatResp` to a follower | `reject` | the sender suspects the leader of this term |
 //! | that message | `log_term`, `index` | the end of the sender's log |
 //! | that message | `reject_hint` | 1 if the sender may stand |

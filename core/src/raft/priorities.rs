@@ -1,14 +1,14 @@
 //! Moves leadership to the healthy voter with the highest priority.
 //!
 //! Heartbeats and their answers carry their sender's priority. The leader hands over to a follower
-//! with a higher one than its own, once that follower has kept up for a probation. Priorities never
-//! influence a vote.
+//! with a higher one than its own, once that follower has kept up for a probation, in which it has
+//! reached all voters that the leader hears. Priorities never influence a vote.
 //!
 //! Each election prolongs all leases, so leadership must not move to and fro. The probation doubles
 //! for a member that keeps losing leadership, or fails to take it. The other members count that,
 //! because a member that crashes would forget it.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use core::cmp::Reverse;
 
 use crate::ids::{LogIndex, MemberId};
@@ -58,12 +58,23 @@ pub(crate) struct Priorities {
     doublings: BTreeMap<MemberId, u32>,
     /// The target of the last handover, until this member's role changes.
     chosen: Option<MemberId>,
+    /// Voters that this follower has failed to reach, until it has told its leader.
+    pub(crate) unreached: BTreeSet<MemberId>,
 }
 
 impl Priorities {
     pub(crate) fn new(own: i32, tick: Duration, election_timeout: Duration) -> Self {
-        let (followers, leader, doublings, chosen) = Default::default();
-        Self { own: own.into(), tick, election_timeout, followers, leader, doublings, chosen }
+        let (followers, leader, doublings, chosen, unreached) = Default::default();
+        Self {
+            own: own.into(),
+            tick,
+            election_timeout,
+            followers,
+            leader,
+            doublings,
+            chosen,
+            unreached,
+        }
     }
 
     fn probation(&self) -> Duration {
@@ -90,16 +101,24 @@ impl Priorities {
     pub(crate) fn handle_role(&mut self, is_member: impl Fn(MemberId) -> bool) {
         self.chosen = None;
         self.followers.clear();
+        self.unreached.clear();
         self.doublings.retain(|member, _| is_member(*member));
     }
 
-    /// Notes a voter's answer to this leader's heartbeat.
-    pub(crate) fn handle_answer(&mut self, now: Time, from: MemberId, priority: i64) {
+    /// Notes a voter's answer to this leader's heartbeat, which may name a voter that it misses.
+    pub(crate) fn handle_answer(
+        &mut self,
+        now: Time,
+        from: MemberId,
+        priority: i64,
+        unreached: MemberId,
+    ) {
+        let would_cut_off = self.followers.contains_key(&unreached);
         let (owes, tried_at) = ((LogIndex(0), now), Time::ZERO);
         let new = || Follower { priority, heard_at: now, fit_since: now, owes, tried_at };
         let follower = self.followers.entry(from).or_insert_with(new);
         follower.heard_at = now;
-        if follower.priority != priority {
+        if follower.priority != priority || would_cut_off {
             *follower = new();
         }
     }

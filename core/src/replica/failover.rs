@@ -19,6 +19,7 @@ impl Replica {
         let Some(failover) = self.failover.as_mut().filter(|_| is_addressed) else {
             return suspicion.is_some();
         };
+        failover.note_late(now, now.since(self.next_tick));
         if let Some(tolerance) = failover.note_alive(now, from) {
             let note = Note::FalseAlarm { leader: from, tolerance };
             self.outputs.push_back(ReplicaOutput::Note(note));

@@ -30,14 +30,18 @@ impl Replica {
         if is_fit { priorities.own } else { UNFIT }
     }
 
-    pub(super) fn write_hints(&self, message: &mut raftpb::Message) {
+    pub(super) fn write_hints(&mut self, message: &mut raftpb::Message) {
         match message.r#type() {
             _ if self.runs_etcd(MemberId(message.to)) => {}
             MessageType::MsgHeartbeat => {
                 message.reject_hint = self.node.shared(&self.cut_rule);
                 message.priority = self.priorities.as_ref().map_or(0, |it| it.own);
             }
-            MessageType::MsgHeartbeatResp => message.priority = self.own_priority(),
+            MessageType::MsgHeartbeatResp => {
+                message.priority = self.own_priority();
+                let unreached = self.priorities.as_mut().and_then(|it| it.unreached.pop_first());
+                message.reject_hint = unreached.map_or(0, MemberId::get);
+            }
             MessageType::MsgAppResp if self.batches.is_some() && !self.has_watchers => {
                 message.context = UNWATCHED;
             }
@@ -58,7 +62,12 @@ impl Replica {
             }
             _ if !self.role.is_leader => {}
             (MessageType::MsgHeartbeatResp, Some(priorities), _) if self.node.is_voter(from) => {
-                priorities.handle_answer(self.now, from, message.priority);
+                priorities.handle_answer(
+                    self.now,
+                    from,
+                    message.priority,
+                    MemberId(message.reject_hint),
+                );
             }
             (MessageType::MsgAppResp, _, Some(batches)) => batches.handle_answer(self.now, message),
             _ => {}

@@ -271,3 +271,27 @@ fn suspicion_ends_in_time_although_each_timer_is_late() {
     }
     assert_eq!(net.letters.len(), 0);
 }
+
+#[test]
+fn own_pause_does_not_raise_the_tolerance() {
+    let (mut net, leader) = Net::led(3, |config| config.has_fast_failover = true);
+    net.member(leader % 3 + 1).now += 7 * TICK;
+    net.run(20);
+    net.crash(leader);
+    net.run(4);
+    assert!(net.leader().is_some());
+}
+
+#[test]
+fn preferred_member_must_reach_all_voters_that_the_leader_hears() {
+    let mut cluster = with_priorities([0, 0, 1]);
+    for expected in [FIRST, IDS[2]] {
+        for _ in 0..10 {
+            let (now, failure) = (cluster.now(), ReplicaInput::Unreachable { to: IDS[1] });
+            cluster.member(IDS[2]).replica.handle(now, failure);
+            cluster.advance(ms(4_000));
+        }
+        assert_eq!(cluster.leader(), Some(expected));
+        cluster.crash(IDS[1]);
+    }
+}
