@@ -1,4 +1,4 @@
-//! What members tell each other besides raft, in fields that raft leaves empty.
+//! Members send each other hints in fields that raft's messages leave empty.
 //!
 //! etcd and earlier releases of Quorate ignore all of it, so it needs no agreement.
 //!
