@@ -33,8 +33,11 @@ const PAUSE: Duration = Duration::from_millis(1);
 /// Milliseconds before the fault. A member that has started connects to all others in this time,
 /// and the fault meets any moment between two heartbeats.
 const BEFORE_MS: std::ops::Range<u64> = 500..700;
-/// The load ends when the new leader has served for this long. Then the last calls get their time.
+/// Gaps count until the new leader has served for this long.
 const AFTER: Duration = Duration::from_millis(200);
+/// A new leader gives each lease its TTL and an election timeout. Only renewals outlast this time.
+pub(super) const LEASE_OUTLASTED: Duration = Duration::from_secs(2 * TTL_SECONDS as u64);
+/// The time that calls have when the load ends.
 const LAST_CALLS: Duration = Duration::from_secs(1);
 
 type Errors = BTreeMap<String, u64>;
@@ -49,11 +52,13 @@ struct Trial {
 }
 
 /// Returns the longest gap between acknowledged writes from the fault on, and all errors. There is
-/// no gap if that member has lost its leadership before the fault.
+/// no gap if that member has lost its leadership before the fault. The load goes on for `extra`
+/// after the gap is known.
 pub(super) async fn run(
     cluster: &Cluster,
     leader: usize,
     signal: Signal,
+    extra: Duration,
 ) -> Outcome<(Option<Duration>, Errors)> {
     let trial = Trial::default();
     let followers = (0..MEMBERS).filter(|number| *number != leader);
@@ -73,8 +78,10 @@ pub(super) async fn run(
         cluster.signal(leader, signal)?;
         trial.term_after(term).await;
         sleep(AFTER).await;
+        let gap = trial.gap.get();
+        sleep(extra).await;
         trial.is_over.set(true);
-        Outcome::Ok(Some(trial.gap.get()))
+        Outcome::Ok(Some(gap))
     };
     let both = async { tokio::try_join!(striking, async { Ok(calling.await) }) };
     let late = |_| format!("no write within {TIMEOUT:?}; errors: {:?}", trial.errors.borrow());

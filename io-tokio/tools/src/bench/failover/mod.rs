@@ -7,6 +7,7 @@ mod cluster;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt;
+use std::time::Duration;
 
 use clap::parser::ValueSource;
 use rustix::process::Signal;
@@ -76,9 +77,11 @@ async fn try_all(cluster: &mut Cluster, count: u64, results: &mut Results) -> Ou
     let mut progress = Progress::new("leaders replaced", FAULTS.len() * count as usize);
     for (name, signal) in (0..count).flat_map(|_| FAULTS) {
         let mut errors = Vec::new();
+        let is_first = !results.0.contains_key(name);
+        let extra = if is_first { clients::LEASE_OUTLASTED } else { Duration::ZERO };
         let gap = loop {
             let leader = cluster.complete().await?;
-            let (gap, more) = clients::run(cluster, leader, signal).await?;
+            let (gap, more) = clients::run(cluster, leader, signal, extra).await?;
             errors.extend(more);
             if let Some(gap) = gap {
                 cluster.kill(leader).await;
