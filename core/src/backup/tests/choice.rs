@@ -170,17 +170,27 @@ fn times_are_the_leaders_although_its_successor_uploads_the_same_changes() {
 }
 
 #[test]
-fn span_follows_a_leader_whose_successor_has_a_segment_that_joins_exactly() {
-    let (bucket, first) = after_ten_writes();
-    // The second one takes over entries 9 and 10, and the third one all from 11 on.
-    let mut second = first.next(HOUR);
-    let mut third = second.next(HOUR);
-    (second.index, second.revision, third.leads.since) = (8, 8, 15);
-    (0..2).for_each(|_| second.apply(&bucket, None));
-    bucket.run(&mut [&mut second], 4, true);
-    (0..4).for_each(|_| third.apply(&bucket, None));
-    bucket.run(&mut [&mut third], 1, true);
-    assert_eq!(bucket.restore(at(21_500)), Ok((12, None)));
+fn leader_keeps_its_times_wherever_its_successor_joins_and_whatever_is_merged() {
+    let merging = Settings { segment_bytes: 16_384, ..settings(1_000) };
+    for (writes, joins_after) in (1..=6).flat_map(|n| (8..=10 + n).map(move |at| (n, at))) {
+        let (bucket, first) = after_ten_writes();
+        // The second one takes over entries 9 and 10.
+        let mut second = first.next(merging);
+        let mut third = second.next(merging);
+        (second.index, second.revision) = (8, 8);
+        (0..2).for_each(|_| second.apply(&bucket, None));
+        bucket.run(&mut [&mut second], writes, true);
+        (third.index, third.revision) = (joins_after, joins_after.cast_signed());
+        third.leads.since = second.index + 1;
+        (joins_after..second.index).for_each(|_| third.apply(&bucket, None));
+        for (seconds, is_busy) in [(1, true), (600, false)] {
+            bucket.run(&mut [&mut third], seconds, is_busy);
+            for write in 0..writes {
+                let found = bucket.restore(at(20_000 + write * 1_000)).map(|it| it.0);
+                assert_eq!(found, Ok(11 + write.cast_signed()), "{:#?}", bucket.names());
+            }
+        }
+    }
 }
 
 #[test]
