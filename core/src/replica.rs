@@ -461,7 +461,9 @@ impl Replica {
         }
         self.end_batches();
         self.role = role;
-        self.priorities.iter_mut().for_each(|it| it.handle_role(|id| self.node.has_member(id)));
+        if let Some(priorities) = &mut self.priorities {
+            priorities.handle_role(self.now, |id| self.node.has_member(id));
+        }
         self.paused.forget();
         self.read_quorum.forget();
         self.note_role(before, why);

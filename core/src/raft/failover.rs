@@ -140,13 +140,18 @@ impl Failover {
     }
 
     /// Learns from a message of any member how long a living leader can be silent. Returns the new
-    /// tolerance after a false alarm.
-    pub(crate) fn note_alive(&mut self, now: Time, member: MemberId) -> Option<Duration> {
+    /// tolerance after a false alarm. A leader that `stands` for election had stepped down.
+    pub(crate) fn note_alive(
+        &mut self,
+        now: Time,
+        member: MemberId,
+        stands: bool,
+    ) -> Option<Duration> {
         let former = self.former.take_if(|it| it.member == member);
         let leader = former.or(self.leader.filter(|it| it.member == member))?;
         let silence = now.since(leader.heard_at);
         // Raft's own timeouts would have replaced such a leader, too.
-        if leader.has_refused || silence >= 2 * self.election_timeout {
+        if stands || leader.has_refused || silence >= 2 * self.election_timeout {
             return None;
         }
         let needed = (2 * silence).min(self.election_timeout);

@@ -5,7 +5,7 @@
 //! | Message | Field | Meaning |
 //! |---|---|---|
 //! | `MsgHeartbeat` | `reject_hint` | the last entry that all members have |
-//! | `MsgHeartbeat` | `priority` | the sender's priority |
+//! | `MsgApp`, `MsgHeartbeat` | `priority` | the sender's priority |
 //! | `MsgHeartbeatResp` | `priority` | the sender's priority, or [`UNFIT`] |
 //! | `MsgHeartbeatResp` | `reject_hint` | a voter that the sender has failed to reach |
 //! | `MsgHeartbeatResp` to a follower | `reject` | the sender suspects the leader of this term |

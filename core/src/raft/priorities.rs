@@ -1,12 +1,13 @@
 //! Moves leadership to the healthy voter with the highest priority.
 //!
-//! Heartbeats and their answers carry their sender's priority. The leader hands over to a follower
-//! with a higher one than its own, once that follower has kept up for a probation, in which it has
-//! reached all voters that the leader hears. Priorities never influence a vote.
+//! Appends, heartbeats and answers to heartbeats carry their sender's priority. The leader hands
+//! over to a follower with a higher one than its own, once that follower has kept up for a
+//! probation, in which it has reached all voters that the leader hears. Priorities never influence
+//! a vote.
 //!
 //! Each election prolongs all leases, so leadership must not move to and fro. The probation doubles
-//! for a member that keeps losing leadership, or fails to take it. The other members count that,
-//! because a member that crashes would forget it.
+//! for a member that keeps losing leadership, or fails to take it, until it outlasts any lease. The
+//! other members count that, because a member that crashes would forget it.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::cmp::Reverse;
@@ -16,7 +17,8 @@ use crate::time::{Duration, Time};
 
 /// Election timeouts for which a follower must have kept up.
 const PROBATION_ELECTIONS: u32 = 10;
-const DOUBLINGS_MAX: u32 = 5;
+/// Doublings that a burst of failures can cause. Further ones need failures over as long a time.
+const BURST_DOUBLINGS_MAX: u32 = 5;
 /// Probations for which a member must lead until its failures are forgotten.
 const STEADY_PROBATIONS: u32 = 6;
 
@@ -39,6 +41,13 @@ struct Leader {
     since: Time,
 }
 
+/// A member's failures since it last led steadily.
+#[derive(Debug)]
+struct Failures {
+    since: Time,
+    probation: Duration,
+}
+
 /// A leader's step towards a preferred successor.
 pub(crate) enum Step {
     /// Append an empty entry: in an idle cluster, a member keeps up even if its disk hangs.
@@ -54,8 +63,7 @@ pub(crate) struct Priorities {
     election_timeout: Duration,
     followers: BTreeMap<MemberId, Follower>,
     leader: Option<Leader>,
-    /// How often the probation of a member is doubled. The first loss only adds it here.
-    doublings: BTreeMap<MemberId, u32>,
+    failures: BTreeMap<MemberId, Failures>,
     /// The target of the last handover, until this member's role changes.
     chosen: Option<MemberId>,
     /// Voters that this follower has failed to reach, until it has told its leader.
@@ -64,14 +72,14 @@ pub(crate) struct Priorities {
 
 impl Priorities {
     pub(crate) fn new(own: i32, tick: Duration, election_timeout: Duration) -> Self {
-        let (followers, leader, doublings, chosen, unreached) = Default::default();
+        let (followers, leader, failures, chosen, unreached) = Default::default();
         Self {
             own: own.into(),
             tick,
             election_timeout,
             followers,
             leader,
-            doublings,
+            failures,
             chosen,
             unreached,
         }
@@ -81,28 +89,41 @@ impl Priorities {
         PROBATION_ELECTIONS * self.election_timeout
     }
 
-    fn note_failure(&mut self, member: MemberId) {
-        let doublings = self.doublings.entry(member);
-        doublings.and_modify(|count| *count = DOUBLINGS_MAX.min(*count + 1)).or_default();
+    /// The first failure costs nothing.
+    fn note_failure(&mut self, now: Time, member: MemberId) {
+        let probation = self.probation();
+        let double = |it: &mut Failures| {
+            let longest = now.since(it.since).max((1 << BURST_DOUBLINGS_MAX) * probation);
+            it.probation = longest.min(2 * it.probation);
+        };
+        self.failures
+            .entry(member)
+            .and_modify(double)
+            .or_insert(Failures { since: now, probation });
     }
 
-    /// Notes who leads, at each of its heartbeats.
+    /// Notes who leads, or is about to.
     pub(crate) fn note_leader(&mut self, now: Time, member: MemberId, priority: i64) {
         let former = self.leader.take_if(|it| it.member != member);
         if let Some(former) = former.filter(|it| it.priority > priority) {
-            self.note_failure(former.member);
+            self.note_failure(now, former.member);
         }
         let since = self.leader.get_or_insert(Leader { member, priority, since: now }).since;
         if now.since(since) >= STEADY_PROBATIONS * self.probation() {
-            self.doublings.remove(&member);
+            self.failures.remove(&member);
         }
     }
 
-    pub(crate) fn handle_role(&mut self, is_member: impl Fn(MemberId) -> bool) {
-        self.chosen = None;
+    pub(crate) fn handle_role(&mut self, now: Time, is_member: impl Fn(MemberId) -> bool) {
+        // The successor may fail before its first message as leader.
+        if let Some(member) = self.chosen.take()
+            && let Some(successor) = self.followers.get(&member)
+        {
+            self.note_leader(now, member, successor.priority);
+        }
         self.followers.clear();
         self.unreached.clear();
-        self.doublings.retain(|member, _| is_member(*member));
+        self.failures.retain(|member, _| is_member(*member));
     }
 
     /// Notes a voter's answer to this leader's heartbeat, which may name a voter that it misses.
@@ -137,7 +158,7 @@ impl Priorities {
         matched: impl Fn(MemberId) -> Option<LogIndex>,
     ) -> Option<Step> {
         if let Some(failed) = self.chosen.take() {
-            self.note_failure(failed);
+            self.note_failure(now, failed);
             self.forget(failed);
         }
         let lag_max = self.election_timeout / 2;
@@ -152,7 +173,7 @@ impl Priorities {
             now.since(follower.heard_at) < lag_max
         });
         let member = self.best(now).filter(|it| self.followers[it].priority > self.own)?;
-        let probation = (1 << self.doublings.get(&member).unwrap_or(&0)) * self.probation();
+        let probation = self.failures.get(&member).map_or(self.probation(), |it| it.probation);
         let follower = self.followers.get_mut(&member)?;
         if now.since(follower.fit_since) + self.election_timeout < probation {
             return None;

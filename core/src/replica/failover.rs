@@ -20,7 +20,8 @@ impl Replica {
             return suspicion.is_some();
         };
         failover.note_late(now, now.since(self.next_tick));
-        if let Some(tolerance) = failover.note_alive(now, from) {
+        let stands = message.r#type() == MessageType::MsgPreVote;
+        if let Some(tolerance) = failover.note_alive(now, from, stands) {
             let note = Note::FalseAlarm { leader: from, tolerance };
             self.outputs.push_back(ReplicaOutput::Note(note));
         }

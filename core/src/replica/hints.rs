@@ -31,11 +31,13 @@ impl Replica {
     }
 
     pub(super) fn write_hints(&mut self, message: &mut raftpb::Message) {
+        let configured = self.priorities.as_ref().map_or(0, |it| it.own);
         match message.r#type() {
             _ if self.runs_etcd(MemberId(message.to)) => {}
+            MessageType::MsgApp => message.priority = configured,
             MessageType::MsgHeartbeat => {
                 message.reject_hint = self.node.shared(&self.cut_rule);
-                message.priority = self.priorities.as_ref().map_or(0, |it| it.own);
+                message.priority = configured;
             }
             MessageType::MsgHeartbeatResp => {
                 message.priority = self.own_priority();
@@ -50,16 +52,17 @@ impl Replica {
     }
 
     pub(super) fn read_hints(&mut self, from: MemberId, message: &raftpb::Message) {
-        if message.term != self.role.term.get() || !self.is_addressed(from, message) {
+        if message.term < self.role.term.get() || !self.is_addressed(from, message) {
             return;
         }
+        if let (MessageType::MsgApp | MessageType::MsgHeartbeat, Some(priorities)) =
+            (message.r#type(), &mut self.priorities)
+        {
+            priorities.note_leader(self.now, from, message.priority);
+        }
         match (message.r#type(), &mut self.priorities, &mut self.batches) {
-            (MessageType::MsgHeartbeat, priorities, _) => {
-                self.cut_rule.shared = message.reject_hint;
-                priorities
-                    .iter_mut()
-                    .for_each(|it| it.note_leader(self.now, from, message.priority));
-            }
+            _ if message.term > self.role.term.get() => {}
+            (MessageType::MsgHeartbeat, ..) => self.cut_rule.shared = message.reject_hint,
             _ if !self.role.is_leader => {}
             (MessageType::MsgHeartbeatResp, Some(priorities), _) if self.node.is_voter(from) => {
                 priorities.handle_answer(

@@ -84,11 +84,14 @@ fn tolerance_follows_both_timers() {
 
 #[test]
 fn without_a_majority_that_suspects_raft_takes_its_time() {
-    let mut cluster = led(3, |config| config.has_fast_failover = config.member != IDS[2]);
-    kill(&mut cluster, FIRST);
-    let took = time_to_replace(&mut cluster, FIRST);
-    // Raft may split a vote, and try again.
-    assert!((900..4_000).contains(&took), "{took} ms");
+    let [with_one, with_none] = [Some(IDS[1]), None].map(|suspects| {
+        let mut cluster =
+            led(3, |config| config.has_fast_failover = Some(config.member) == suspects);
+        kill(&mut cluster, FIRST);
+        (time_to_replace(&mut cluster, FIRST), term(&cluster))
+    });
+    assert_eq!(with_one, with_none);
+    assert!(with_one.0 >= 900, "{with_one:?}");
 }
 
 #[test]
@@ -165,6 +168,20 @@ fn tolerance_grows_after_a_false_alarm_and_shrinks_in_quiet_minutes() {
 }
 
 #[test]
+fn leader_that_steps_down_because_it_receives_nothing_is_no_false_alarm() {
+    for seed in 0..8 {
+        let mut cluster = led(3, |config| config.seed = seed);
+        cluster.set_route(|it| (it.to != FIRST).then_some(ms(1)));
+        cluster.advance(ms(5_000));
+        mend(&mut cluster);
+        cluster.advance(ms(1_000));
+        let leader = cluster.leader().unwrap();
+        cluster.crash(leader);
+        assert!(time_to_replace(&mut cluster, leader) <= 305, "seed {seed}");
+    }
+}
+
+#[test]
 fn members_that_were_paused_listen_before_they_suspect() {
     let (mut net, leader) = Net::led(3, |config| config.has_fast_failover = true);
     for id in (1..=3).filter(|id| *id != leader) {
@@ -215,6 +232,50 @@ fn member_that_keeps_losing_leadership_gets_it_back_later_each_time() {
         });
         assert_eq!(seconds, [10, 20, 40, 80, 10]);
     }
+}
+
+/// Kills the preferred third member at this time after each handover to it has raised the term.
+/// Returns the seconds between these handovers.
+fn waits_of_a_member_that_crashes(after: Duration, times: usize) -> Vec<u64> {
+    let mut cluster = with_priorities([0, 0, 1]);
+    let round = |_| {
+        let (begun, before) = (cluster.now(), term(&cluster));
+        cluster.advance_until(ms(9_999_000), |it| (term(it) > before).then_some(())).unwrap();
+        let waited = cluster.now().since(begun).as_secs();
+        cluster.advance(after);
+        kill(&mut cluster, IDS[2]);
+        cluster.advance(ms(4_000));
+        cluster.restart(IDS[2]).unwrap();
+        waited
+    };
+    (0..times).map(round).skip(1).collect()
+}
+
+#[test]
+fn crash_at_any_step_of_a_handover_counts_as_a_failure() {
+    // Before its first append, only the member that has handed over knows of the failure.
+    for after in [0, 1, 2] {
+        let waits = waits_of_a_member_that_crashes(ms(after), 11);
+        assert!(waits.iter().any(|seconds| *seconds >= 80), "{after} ms: {waits:?}");
+    }
+    for after in [3, 4, 50, 150] {
+        assert_eq!(waits_of_a_member_that_crashes(ms(after), 5), [10, 20, 40, 80], "{after} ms");
+    }
+}
+
+#[test]
+fn member_that_never_recovers_cannot_keep_long_leases_alive() {
+    assert_eq!(waits_of_a_member_that_crashes(ms(500), 9), [10, 20, 40, 80, 160, 320, 640, 1_280]);
+}
+
+#[test]
+fn burst_of_failures_keeps_a_member_away_for_minutes_at_most() {
+    let mut cluster = with_priorities([1, 0, 0]);
+    for (from, target_id) in [(FIRST, 2), (IDS[1], 1)].into_iter().cycle().take(41) {
+        cluster.advance(ms(300));
+        cluster.call(from, Request::MoveLeader(MoveLeaderRequest { target_id })).unwrap();
+    }
+    assert_eq!(time_to_replace(&mut cluster, IDS[1]) / 1_000, 320);
 }
 
 #[test]

@@ -12,7 +12,8 @@ use super::observe::{Observer, Stop, Verdict};
 use super::plan::Setup;
 use super::shell_observation::ShellObservation;
 
-/// Election timeouts until the preferred member leads: the longest probations of two members.
+/// Election timeouts until the preferred member leads: the longest probations of two members after
+/// a burst of failures. Each may also be as long as the run so far.
 const PREFERRED_ELECTIONS_MAX: u32 = 700;
 /// Heartbeat intervals that it costs if two candidates of a larger cluster split the pre-votes.
 const SPLIT_TICKS: u32 = 4;
@@ -72,7 +73,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         let Some(preferred) = self.working_voters().into_iter().find(is_higher) else {
             return false;
         };
-        let deadline = now + self.longest(PREFERRED_ELECTIONS_MAX * config.election_timeout);
+        let deadline = 3 * now + self.longest(PREFERRED_ELECTIONS_MAX * config.election_timeout);
         if now > *self.calm.trials.preferred_by.get_or_insert(deadline) {
             let (leader, preferred) = (self.nodes[leader].id(), self.nodes[preferred].id());
             let what = format!("member {leader} keeps leading, although {preferred} is preferred");
