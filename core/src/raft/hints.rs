@@ -7,7 +7,7 @@
 //! | `MsgHeartbeat` | `reject_hint` | the last entry that all members have |
 //! | `MsgApp`, `MsgHeartbeat` | `priority` | the sender's priority |
 //! | `MsgHeartbeatResp` | `priority` | the sender's priority, or [`UNFIT`] |
-//! | `MsgHeartbeatResp` | `reject_hint` | a voter that the sender has failed to reach |
+//! | `MsgHeartbeatResp` | `reject_hint` | the [`short_id`] of a voter that the sender cannot reach |
 //! | `MsgHeartbeatResp` to a follower | `reject` | the sender suspects the leader of this term |
 //! | that message | `log_term`, `index` | the end of the sender's log |
 //! | that message | `reject_hint` | 1 if the sender may stand |
@@ -19,12 +19,19 @@ use bytes::Bytes;
 use quorate_proto::raftpb::{Message, MessageType};
 
 use super::failover::Rank;
+use super::message::NUMBER_MAX;
 use crate::ids::{MemberId, Term};
 
 /// The priority of a member that should not lead now.
 pub(crate) const UNFIT: i64 = i64::MIN;
 /// The sender has no watchers, so its appends may be batched.
 pub(crate) const UNWATCHED: Bytes = Bytes::from_static(b"u");
+
+/// Names a member in a field for indexes, where 0 means none. All releases refuse a message with a
+/// whole ID there.
+pub(crate) const fn short_id(member: MemberId) -> u64 {
+    member.get() % NUMBER_MAX + 1
+}
 
 pub(crate) fn encode_suspicion(own: Rank, term: Term, to: MemberId) -> Message {
     Message {

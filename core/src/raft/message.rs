@@ -16,7 +16,7 @@ use crate::ids::{LogIndex, MemberId, Term};
 use crate::storage::{Entry, EntryKind, HardState, SnapshotMetadata};
 
 /// Largest valid term or index: additions to smaller ones cannot overflow.
-const NUMBER_MAX: u64 = 1 << 62;
+pub(super) const NUMBER_MAX: u64 = 1 << 62;
 /// Longest context of a read barrier.
 const CONTEXT_BYTES_MAX: usize = 64;
 

@@ -12,6 +12,7 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::cmp::Reverse;
 
+use super::hints::short_id;
 use crate::ids::{LogIndex, MemberId};
 use crate::time::{Duration, Time};
 
@@ -126,15 +127,16 @@ impl Priorities {
         self.failures.retain(|member, _| is_member(*member));
     }
 
-    /// Notes a voter's answer to this leader's heartbeat, which may name a voter that it misses.
+    /// Notes a voter's answer to this leader's heartbeat, which may have the [`short_id`] of a
+    /// voter that it misses.
     pub(crate) fn handle_answer(
         &mut self,
         now: Time,
         from: MemberId,
         priority: i64,
-        unreached: MemberId,
+        unreached: u64,
     ) {
-        let would_cut_off = self.followers.contains_key(&unreached);
+        let would_cut_off = self.followers.keys().any(|it| short_id(*it) == unreached);
         let (owes, tried_at) = ((LogIndex(0), now), Time::ZERO);
         let new = || Follower { priority, heard_at: now, fit_since: now, owes, tried_at };
         let follower = self.followers.entry(from).or_insert_with(new);

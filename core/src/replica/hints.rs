@@ -11,7 +11,7 @@ use super::Replica;
 use crate::ids::MemberId;
 use crate::limits::APPLY_GAP_MAX;
 use crate::raft::append_batches::AppendBatches;
-use crate::raft::hints::{UNFIT, UNWATCHED};
+use crate::raft::hints::{UNFIT, UNWATCHED, short_id};
 use crate::raft::priorities::Step;
 
 impl Replica {
@@ -42,7 +42,7 @@ impl Replica {
             MessageType::MsgHeartbeatResp => {
                 message.priority = self.own_priority();
                 let unreached = self.priorities.as_mut().and_then(|it| it.unreached.pop_first());
-                message.reject_hint = unreached.map_or(0, MemberId::get);
+                message.reject_hint = unreached.map_or(0, short_id);
             }
             MessageType::MsgAppResp if self.batches.is_some() && !self.has_watchers => {
                 message.context = UNWATCHED;
@@ -65,12 +65,7 @@ impl Replica {
             (MessageType::MsgHeartbeat, ..) => self.cut_rule.shared = message.reject_hint,
             _ if !self.role.is_leader => {}
             (MessageType::MsgHeartbeatResp, Some(priorities), _) if self.node.is_voter(from) => {
-                priorities.handle_answer(
-                    self.now,
-                    from,
-                    message.priority,
-                    MemberId(message.reject_hint),
-                );
+                priorities.handle_answer(self.now, from, message.priority, message.reject_hint);
             }
             (MessageType::MsgAppResp, _, Some(batches)) => batches.handle_answer(self.now, message),
             _ => {}

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_core::config::Peer;
 use quorate_core::ids::MemberId;
 use quorate_core::in_memory::Cluster;
 use quorate_core::member::{Config, ReplicaInput};
@@ -355,4 +356,28 @@ fn preferred_member_must_reach_all_voters_that_the_leader_hears() {
         assert_eq!(cluster.leader(), Some(expected));
         cluster.crash(IDS[1]);
     }
+}
+
+#[test]
+fn hints_are_valid_with_ids_of_any_size() {
+    let ids = [1 << 62, 1 << 63, u64::MAX].map(MemberId);
+    let peer = |id| Peer { id, name: format!("m{id}"), peer_urls: vec![format!("http://m{id}:1")] };
+    let mut cluster = Cluster::new(0, |_| ());
+    for (id, priority) in ids.into_iter().zip([i32::MIN, 0, i32::MAX]) {
+        cluster.start(id, |config| {
+            (config.bootstrap, config.stands_first) = (ids.map(peer).into(), id == ids[0]);
+            (config.has_fast_failover, config.leader_priority) = (true, Some(priority));
+        });
+    }
+    for _ in 0..10 {
+        cluster.advance(ms(4_000));
+        let (now, failure) = (cluster.now(), ReplicaInput::Unreachable { to: ids[1] });
+        cluster.member(ids[2]).replica.handle(now, failure);
+        assert_ne!(cluster.leader(), Some(ids[2]));
+    }
+    let leader = cluster.leader().unwrap();
+    kill(&mut cluster, leader);
+    cluster.advance(ms(1_000));
+    assert!(cluster.leader().is_some());
+    assert_eq!(cluster.members().flat_map(|it| &it.outbox.misbehaviours).next(), None);
 }
