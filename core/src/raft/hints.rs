@@ -7,7 +7,7 @@
 //! | `MsgHeartbeat` | `reject_hint` | the last entry that all members have |
 //! | `MsgApp`, `MsgHeartbeat` | `priority` | the sender's priority |
 //! | `MsgHeartbeatResp` | `priority` | the sender's priority, or [`UNFIT`] |
-//! | `MsgHeartbeatResp` | `reject_hint` | the [`short_id`] of a voter that the sender cannot reach |
+//! | `MsgHeartbeatResp` | `reject_hint` | the [`short_id`] of a voter that it cannot reach |
 //! | `MsgHeartbeatResp` to a follower | `reject` | the sender suspects the leader of this term |
 //! | that message | `log_term`, `index` | the end of the sender's log |
 //! | that message | `reject_hint` | 1 if the sender may stand |
