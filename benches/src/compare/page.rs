@@ -158,4 +158,15 @@ mod tests {
         let shown = [0.0, 0.0214, 1.0, 9.96, 466.0, 999.0, 1_274_000.0].map(round);
         assert_eq!(shown, ["0", "0.021", "1.0", "10", "470", "1,000", "1,300,000"]);
     }
+
+    #[test]
+    fn pages_show_the_saved_figures() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        let read = |path| fs::read_to_string(root.join(path)).unwrap();
+        let lines = table::summarize(&table::from_csv(&read(FIGURES)).unwrap());
+        for (path, text) in render(&root, &lines).unwrap() {
+            assert!(read(path) == text, "{path} differs from {FIGURES}: run `compare page`");
+        }
+        assert!(render(&root, &[]).is_err());
+    }
 }
