@@ -59,7 +59,10 @@ impl Observer for Agreement {
         match seen {
             Observation::Started { member, stored, .. } => {
                 self.applied.insert(*member, stored.index.0);
-                self.installing.remove(member);
+                // A crash may come after the store has got a snapshot, and before the state has it.
+                if self.installing.remove(member).is_some_and(|index| index <= stored.index.0) {
+                    self.note_snapshot(*member);
+                }
                 self.differing.retain(|other| other != member || stored.index.0 > 0);
             }
             Observation::Persisting { member, snapshot: Some(metadata), .. } => {
@@ -76,9 +79,7 @@ impl Observer for Agreement {
             Observation::Applied { member, index, digest } => {
                 return self.check(*member, index.0, *digest).map_err(|what| wrong(NAME, what));
             }
-            Observation::Installed { member, .. } => {
-                self.may_have_spread |= self.altered.is_some_and(|altered| altered != *member);
-            }
+            Observation::Installed { member, .. } => self.note_snapshot(*member),
             Observation::Hashed { member, hash } => {
                 return self.check_hash(at, *member, *hash).map_err(|what| wrong(NAME, what));
             }
@@ -139,6 +140,10 @@ impl Observer for Agreement {
 }
 
 impl Agreement {
+    fn note_snapshot(&mut self, member: MemberId) {
+        self.may_have_spread |= self.altered.is_some_and(|altered| altered != member);
+    }
+
     fn may_differ(&self, member: MemberId) -> bool {
         self.may_have_spread || self.altered == Some(member)
     }
