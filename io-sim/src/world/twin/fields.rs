@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
-use super::meant::is_meant;
+use super::meant::{is_meant, is_meant_while_fenced};
 
 /// Characters that a message shows before and after the first difference.
 const CONTEXT_CHARS: usize = 50;
@@ -24,9 +24,12 @@ pub(super) fn compare(name: &str, running: &dyn Debug, twin: &dyn Debug) -> Resu
         return Ok(());
     }
     let [running, twin] = texts.each_ref().map(|text| split(name, text));
+    let is_fenced =
+        running.get("state.published_facts.is_fenced").is_some_and(|it| it.contains("true"));
+    let may_differ = |path: &str| is_meant(path) || is_fenced && is_meant_while_fenced(path);
     // A field that one side lacks has a parent that differs.
     for (path, a) in &running {
-        if let Some(b) = twin.get(path).filter(|b| *b != a && !is_meant(path)) {
+        if let Some(b) = twin.get(path).filter(|b| *b != a && !may_differ(path)) {
             let [a, b] = excerpts(a, b);
             return Err(format!("in {path}: {a}, but {b} after a restart"));
         }

@@ -121,6 +121,12 @@ pub(super) fn is_meant(path: &str) -> bool {
     rests.any(|rest| MEANT.iter().any(|line| covers(rest, line)))
 }
 
+/// A fenced member checks for announcements only after its repair. If its data differs, it proposes
+/// its alarm each second, and the side whose proposals are dropped keeps them.
+pub(super) fn is_meant_while_fenced(path: &str) -> bool {
+    path == "state.announcer.next_at" || path.starts_with("state.pending.")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
