@@ -121,10 +121,9 @@ pub(super) fn is_meant(path: &str) -> bool {
     rests.any(|rest| MEANT.iter().any(|line| covers(rest, line)))
 }
 
-/// A fenced member checks for announcements only after its repair. If its data differs, it proposes
-/// its alarm each second, and the side whose proposals are dropped keeps them.
+/// A fenced member ignores this timer, and its repair sets it anew.
 pub(super) fn is_meant_while_fenced(path: &str) -> bool {
-    path == "state.announcer.next_at" || path.starts_with("state.pending.")
+    path == "state.announcer.next_at"
 }
 
 #[cfg(test)]

@@ -116,7 +116,8 @@ impl<'a, F: Factory> Pair<'a, F> {
                     let field = prost::encoding::decode_varint(&mut &data[..]).unwrap_or(0);
                     self.proposed[side].insert(field, data.clone());
                     match self.writer {
-                        Some(writer) if writer == side => {
+                        // A fenced writer would not apply its alarm, and would keep it waiting.
+                        Some(writer) if writer == side && !self.sides[side].is_fenced() => {
                             self.commit(data, kind);
                             continue;
                         }

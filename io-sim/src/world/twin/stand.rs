@@ -56,6 +56,10 @@ impl<'a, F: Factory> Stand<'a, F> {
         }
     }
 
+    pub(super) fn is_fenced(&self) -> bool {
+        self.view.as_ref().is_some_and(|view| view.facts().is_fenced)
+    }
+
     pub(super) fn give(&mut self, now: Time, input: StateInput) {
         self.state.handle(now, input);
         self.drain(now);
