@@ -324,14 +324,39 @@ fn tls_and_password_flags_work_as_in_ctl() {
     assert_eq!(code, 2, "{said}");
 }
 
+/// Starts `bench failover`, and waits until a member has its log in this temporary folder.
+fn start_failover(mut command: Command, folder: &Path) -> Following {
+    command.env("TMPDIR", folder);
+    let running = Following::start(command);
+    support::wait_for("the log of a member", || {
+        fs::read_dir(folder).unwrap().any(|it| it.unwrap().path().join("m0.log").exists())
+    });
+    running
+}
+
+#[test]
+fn failover_leaves_nothing_after_any_signal_that_asks_it_to_end() {
+    for signal in [Signal::INT, Signal::TERM, Signal::HUP] {
+        let folder = tempfile::tempdir().unwrap();
+        let running = start_failover(bench(&["failover"]), folder.path());
+        running.signal(signal);
+        let (_, said) = finish(running);
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0, "{signal:?}: {said}");
+    }
+}
+
 #[test]
 fn failover_has_its_own_members_and_leaves_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let json = folder.path().join("report.json");
-    let mut command = bench(&["failover", "--trials=1", "--server-flag=--election-timeout=5000"]);
-    command.env("TMPDIR", folder.path()).env("ETCD_WAL_DIR", folder.path().join("wal"));
-    let output = command.arg("--json").arg(&json).output().unwrap();
-    assert!(output.status.success(), "{output:?}");
+    let mut command = Command::new("nohup");
+    command.args([env!("CARGO_BIN_EXE_quorate"), "bench", "failover", "--trials=1"]);
+    command.arg("--server-flag=--election-timeout=5000").arg("--json").arg(&json);
+    command.env("ETCD_WAL_DIR", folder.path().join("wal"));
+    let running = start_failover(command, folder.path());
+    running.signal(Signal::HUP);
+    let (code, said) = finish(running);
+    assert_eq!(code, Some(0), "{said}");
     let report: Value = serde_json::from_slice(&fs::read(json).unwrap()).unwrap();
     assert_eq!(report["SIGKILL"]["gaps_ms"].as_array().unwrap().len(), 1);
     for fault in ["SIGKILL", "SIGSTOP"] {

@@ -1,31 +1,47 @@
 //! Waits for the signals that end a command.
 
+use std::fs;
+use std::future::poll_fn;
+use std::task::Poll;
+
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::Failure;
 
-/// SIGINT and SIGTERM.
-pub(crate) struct Ended {
-    interrupt: Signal,
-    terminate: Signal,
+/// The caught signals, which no longer end the process.
+pub(crate) struct Ended(Vec<Signal>);
+
+/// Catches SIGINT and SIGTERM.
+pub(crate) fn ended() -> Result<Ended, Failure> {
+    Ended(Vec::new()).and(SignalKind::interrupt())?.and(SignalKind::terminate())
 }
 
-/// Catches both signals, which from now on do not end the process.
-pub(crate) fn ended() -> Result<Ended, Failure> {
-    let wait = |kind| signal(kind).map_err(|error| Failure::new(error.to_string()));
-    Ok(Ended {
-        interrupt: wait(SignalKind::interrupt())?,
-        terminate: wait(SignalKind::terminate())?,
-    })
+/// Whether this process ignores SIGHUP, as `nohup` arranges.
+pub(crate) fn is_hangup_ignored() -> bool {
+    // The name of a program may be any bytes.
+    let status = fs::read("/proc/self/status").unwrap_or_default();
+    let status = String::from_utf8_lossy(&status);
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    mask.and_then(|it| u128::from_str_radix(it.trim(), 16).ok()).is_some_and(|it| it & 1 == 1)
 }
 
 impl Ended {
-    /// Waits for either signal.
+    fn and(mut self, kind: SignalKind) -> Result<Self, Failure> {
+        self.0.push(signal(kind).map_err(|error| Failure::new(error.to_string()))?);
+        Ok(self)
+    }
+
+    /// Also catches the SIGHUP of a closed terminal, except under `nohup`.
+    pub(crate) fn or_hung_up(self) -> Result<Self, Failure> {
+        if is_hangup_ignored() { Ok(self) } else { self.and(SignalKind::hangup()) }
+    }
+
+    /// Waits for one of the signals.
     pub(crate) async fn wait(&mut self) {
-        tokio::select! {
-            biased;
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
-        }
+        poll_fn(|context| match self.0.iter_mut().any(|it| it.poll_recv(context).is_ready()) {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        })
+        .await;
     }
 }

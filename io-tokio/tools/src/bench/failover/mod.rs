@@ -59,7 +59,7 @@ pub(super) fn check(
 
 /// Runs the trials, up to an interrupt.
 pub(super) async fn run(flags: &Failover) -> Result<Results, Failure> {
-    let (mut ended, mut results) = (signals::ended()?, Results::default());
+    let (mut ended, mut results) = (signals::ended()?.or_hung_up()?, Results::default());
     let mut cluster = Cluster::prepare(flags).map_err(Failure::new)?;
     let outcome = tokio::select! {
         biased;

@@ -109,11 +109,6 @@ fn contains(mask: u128, signal: Signal) -> bool {
     (mask >> (signal.as_raw() - 1)) & 1 == 1
 }
 
-/// Whether this process ignores the signal, as `nohup` arranges for SIGHUP.
-pub(super) fn is_ignored(signal: Signal) -> bool {
-    Status::own().is_some_and(|own| contains(own.ignored, signal))
-}
-
 /// The descendants of this process at one moment, each after its parent. A program that only
 /// switches the user is left out, and ends with its command.
 #[derive(Default)]

@@ -16,6 +16,7 @@ use tracing::{info, warn};
 use super::signals::Signals;
 use super::{processes, supervisor};
 use crate::command_line::child::code_of_signal;
+use crate::command_line::signals::is_hangup_ignored;
 
 /// The command, as its supervisor reports it.
 pub(super) struct Service {
@@ -44,7 +45,7 @@ pub(super) enum Event {
 
 impl Service {
     pub(super) async fn start(words: &[OsString], stop_signal: Signal) -> io::Result<Self> {
-        let is_hangup_final = words.is_empty() && !processes::is_ignored(Signal::HUP);
+        let is_hangup_final = words.is_empty() && !is_hangup_ignored();
         let signals = Signals::catch();
         set_child_subreaper(Some(getpid()))?;
         let started = if words.is_empty() { None } else { Some(supervise(words).await?) };
