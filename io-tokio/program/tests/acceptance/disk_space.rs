@@ -337,6 +337,8 @@ fn backlog_of_a_backup_gives_its_space_to_the_member() {
     let backlog = member.data_dir.join("member/backup-backlog");
     put_mebibytes(&member.api(), 0..12);
     wait_for("a backlog", || backlog.exists() && used(&backlog).0 >= 12 * MIB);
+    // The store keeps its last values in memory for a while. They would take the freed space.
+    wait_for("all records", || used(&member.data_dir.join("member/store")).0 >= 12 * MIB);
     disk.fill_until(60 * MIB);
     wait_for("the backlog's space", || disk.free_bytes() > 68 * MIB);
     member.wait_for_log("the backup has a gap");
