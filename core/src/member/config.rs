@@ -155,6 +155,20 @@ impl Default for Config {
 }
 
 impl Config {
+    /// The settings of a server that is started without flags and has no memory limit, for one
+    /// member without a name. Unlike [`default`](Self::default), they turn on what Quorate adds to
+    /// raft.
+    pub fn shipped() -> Self {
+        let etcd = Self::default();
+        Self {
+            has_fast_failover: true,
+            leader_priority: Some(0),
+            append_delay: Duration::from_millis(5),
+            shared_log_bytes_max: etcd.log_bytes_max / 16,
+            ..etcd
+        }
+    }
+
     /// The defaults for that member of that cluster.
     pub fn of(member: MemberId, cluster: ClusterId) -> Self {
         Self { member, cluster, ..Self::default() }
