@@ -201,6 +201,7 @@ impl Replica {
                 if !members.is_empty() {
                     self.node.withhold_first_entry();
                 }
+                self.end_watch_over_etcd();
                 self.etcd_members = members;
             }
             ReplicaInput::TransferLeader { to, why } => {

@@ -312,7 +312,7 @@ impl State {
             && now.since(self.now) > timeout
             && self.poll_timeout().is_some_and(|wake| now.since(wake.at) > timeout)
         {
-            self.replicated.leases.promote(now, timeout);
+            self.replicated.leases.promote(now, self.lease_extension());
         }
         self.now = self.now.max(now);
     }

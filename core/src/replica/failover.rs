@@ -53,12 +53,28 @@ impl Replica {
 
     /// Notes that raft has taken a message of that member and term.
     pub(super) fn note_stepped(&mut self, from: MemberId, term: Term) {
+        let is_watched = self.may_replace_early(from);
         let Some(failover) = &mut self.failover else { return };
         let role = self.node.role();
-        if (role.leader, role.term) == (Some(from), term) && !role.is_leader {
+        if (role.leader, role.term) == (Some(from), term) && !role.is_leader && is_watched {
             failover.follow(self.now, from, term);
         } else {
             failover.handle_term(role.term);
+        }
+    }
+
+    /// Whether every successor of that leader would extend leases enough for an early election.
+    /// A deposed etcd goes on renewing them, and a successor that runs etcd does not allow for it.
+    fn may_replace_early(&self, leader: MemberId) -> bool {
+        let is_other_voter = |member: &MemberId| *member != leader && self.node.is_voter(*member);
+        !self.runs_etcd(leader) || !self.etcd_members.iter().any(is_other_voter)
+    }
+
+    /// Ends the watch over a leader that runs etcd, because the list of such members changes. One
+    /// that has removed itself still renews leases, but its successor would no longer know of etcd.
+    pub(super) fn end_watch_over_etcd(&mut self) {
+        if self.node.role().leader.is_some_and(|leader| self.runs_etcd(leader)) {
+            self.failover.iter_mut().for_each(Failover::end_watch);
         }
     }
 

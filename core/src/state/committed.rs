@@ -87,7 +87,7 @@ impl State {
         {
             // All entries of earlier terms are applied: their checkpoints can no longer shorten
             // leases that are renewed from now on.
-            self.replicated.leases.promote(self.now, self.config.election_timeout);
+            self.replicated.leases.promote(self.now, self.lease_extension());
             self.announcer.on_facts();
             self.answer_own_questions();
         }

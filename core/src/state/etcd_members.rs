@@ -36,6 +36,7 @@ use crate::ids::{LogIndex, MemberId};
 use crate::membership::{Change, Members};
 use crate::requests::pending::Waiter;
 use crate::storage::{Entry, EntryKind};
+use crate::time::Duration;
 use crate::txn;
 
 impl State {
@@ -73,6 +74,14 @@ impl State {
 
     pub(super) fn has_etcd_members(&self) -> bool {
         !self.config.etcd_members.is_empty()
+    }
+
+    /// The time that a new leader adds to each lease, because its predecessor may still renew it.
+    /// etcd asks no quorum for a renewal, and takes up to two election timeouts to notice that it
+    /// has none. Fast failover elects its successor at the beginning of that time.
+    pub(super) fn lease_extension(&self) -> Duration {
+        let timeouts = if self.has_etcd_members() { 2 } else { 1 };
+        timeouts * self.config.election_timeout
     }
 
     /// Checks that this member would apply an entry as etcd does.

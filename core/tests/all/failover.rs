@@ -7,7 +7,7 @@ use quorate_core::ids::MemberId;
 use quorate_core::in_memory::Cluster;
 use quorate_core::member::{Config, ReplicaInput};
 use quorate_core::{Machine as _, Request};
-use quorate_proto::etcdserverpb::MoveLeaderRequest;
+use quorate_proto::etcdserverpb::{LeaseGrantRequest, MoveLeaderRequest, PutRequest};
 
 use crate::raft_net::{Net, TICK};
 
@@ -93,6 +93,49 @@ fn without_a_majority_that_suspects_raft_takes_its_time() {
     });
     assert_eq!(with_one, with_none);
     assert!(with_one.0 >= 900, "{with_one:?}");
+}
+
+/// Starts a cluster whose members believe that these ones run etcd.
+fn beside_etcd(size: u64, etcd: &[MemberId]) -> Cluster {
+    led(size, |config| config.etcd_members = etcd.to_vec())
+}
+
+#[test]
+fn lease_outlasts_the_renewals_of_a_deposed_etcd() {
+    for (etcd, seconds) in [(&[][..], 7), (&[FIRST], 8)] {
+        let mut cluster = beside_etcd(3, etcd);
+        cluster.call(FIRST, Request::LeaseGrant(LeaseGrantRequest { id: 7, ttl: 6 })).unwrap();
+        let lock = PutRequest { key: "lock".into(), lease: 7, ..PutRequest::default() };
+        cluster.call(FIRST, Request::Put(lock)).unwrap();
+        cluster.advance(ms(1));
+        cluster.isolate(FIRST);
+        assert_eq!(time_to_replace(&mut cluster, FIRST), 305);
+        cluster.advance(ms(seconds * 1_000 - 10));
+        assert!(cluster.get(IDS[1], "lock").unwrap().is_some(), "{etcd:?}");
+        cluster.advance(ms(20));
+        assert_eq!(cluster.get(IDS[1], "lock"), Ok(None), "{etcd:?}");
+    }
+}
+
+#[test]
+fn etcd_is_not_replaced_early_if_etcd_may_succeed_it() {
+    let [fourth, fifth] = [4, 5].map(MemberId);
+    for (etcd, is_early) in [(&[FIRST][..], true), (&[fifth], true), (&[FIRST, fourth], false)] {
+        let mut cluster = beside_etcd(5, etcd);
+        kill(&mut cluster, FIRST);
+        assert_eq!(time_to_replace(&mut cluster, FIRST) < 900, is_early, "{etcd:?}");
+    }
+}
+
+#[test]
+fn etcd_is_not_replaced_early_by_members_that_have_forgotten_it() {
+    let mut cluster = beside_etcd(3, &[FIRST]);
+    cluster.isolate(FIRST);
+    for id in [IDS[1], IDS[2]] {
+        let (now, news) = (cluster.now(), ReplicaInput::EtcdMembers { members: Vec::new() });
+        cluster.member(id).replica.handle(now, news);
+    }
+    assert!(time_to_replace(&mut cluster, FIRST) >= 900);
 }
 
 #[test]

@@ -15,6 +15,7 @@ use super::factory::Factory;
 use super::node::Node;
 use super::observe::{Observation, Observer, Operation, Verdict};
 use super::queue::Class;
+use super::shell_observation::ShellObservation;
 
 /// An actor's request to the world. It names a member by the number of its machine.
 pub(super) enum Action {
@@ -26,9 +27,12 @@ pub(super) enum Action {
     /// Ends the run, because a member's backup machine spins in that way.
     Spin(usize, String),
     Tell(Observation),
+    TellShell(ShellObservation<'static>),
     TellBucket(BucketObservation),
     ToReplica(usize, ReplicaInput),
     ToState(usize, StateInput),
+    /// A machine is cut off from all others for that long.
+    CutOff(usize, u64),
     /// A machine is lost with its disk.
     Lose(usize),
     /// The operator calls a member.
@@ -64,12 +68,14 @@ impl<F: Factory, O: Observer> World<F, O> {
                 Action::Object(oracle, what) => self.object(Verdict::Correctness, oracle, what),
                 Action::Spin(node, how) => self.object_to_spin(node, "backup", &how),
                 Action::Tell(seen) => self.tell(&seen),
+                Action::TellShell(seen) => self.tell_shell(&seen),
                 Action::TellBucket(_) if self.violation.is_some() => {}
                 Action::TellBucket(seen) => {
                     self.violation = self.observer.observe_bucket(Time(self.now()), &seen).err();
                 }
                 Action::ToReplica(node, input) => self.give_replica(node, input),
                 Action::ToState(node, input) => self.give_state(node, input),
+                Action::CutOff(node, rest) => _ = self.cut(1 << node, !(1 << node), true, rest),
                 Action::Lose(node) => {
                     let id = self.nodes[node].id();
                     self.note(None, || format!("! {id} is lost with its disk"));

@@ -8,6 +8,10 @@
 //! That member has no vote. It only proposes entries in forms that Quorate never writes. In some
 //! runs a voter stands in for another member of etcd: it speaks as etcd does, and objects to
 //! messages that etcd would take for something else. The oracle `etcd` checks the entries.
+//!
+//! etcd renews leases for as long as raft lets it lead, without asking a quorum. So each heartbeat
+//! of the stand-in counts as a renewal of all leases, which the oracle `lease` holds its successors
+//! to.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -19,16 +23,21 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::{self, MessageType};
 
 use super::actors::{Action, Site};
-use super::driver::{Event, SECOND};
+use super::driver::{Event, MILLISECOND, SECOND};
 use super::factory::Factory;
 use super::node::Node;
-use super::observe::Observation;
+use super::observe::{Observation, Sent};
 use super::plan::{Plan, Setup};
 use super::queue::Class;
 use super::rng::{Purpose, Rng};
+use super::shell_observation::ShellObservation;
 
 /// How long after it has left a member may learn of that.
 const LEARNED_WITHIN: u64 = 5 * SECOND;
+/// When the stand-in is first cut off. Clients have leases by then.
+pub(super) const FIRST_CUT_AT: u64 = 4 * SECOND;
+/// Time between two cuts of the stand-in, in which leases can expire under its successor.
+const CUT_INTERVAL: u64 = 7 * SECOND;
 /// The member that runs etcd.
 const ETCD: MemberId = MemberId(0xe7cd);
 
@@ -44,6 +53,11 @@ pub(super) struct Etcd {
     /// When a member that joins comes, and how long it stays at least.
     joins: Option<(u64, u64)>,
     stand_in: Option<MemberId>,
+    /// For how long the stand-in is cut off while it leads, if it is.
+    cut_for: Option<u64>,
+    next_cut_at: u64,
+    /// Whether it is cut off as soon as it leads.
+    awaits_cut: bool,
     /// Whether it has joined. Each member begins its digest anew then, at an entry of its own.
     pub(super) has_joined: bool,
 }
@@ -51,12 +65,16 @@ pub(super) struct Etcd {
 impl Etcd {
     pub(super) fn new(plan: &Plan, setup: &[Setup]) -> Self {
         let (seed, machines, healing) = (plan.seed, plan.machines(), plan.healing());
-        let mut this = Self { seed, machines, healing, ..Self::default() };
+        let mut this =
+            Self { seed, machines, healing, next_cut_at: FIRST_CUT_AT, ..Self::default() };
         for setup in setup {
             match *setup {
                 Setup::FromEtcd { until } => this.gone_at = until,
                 Setup::EtcdJoins { at, rest } => this.joins = Some((at, rest)),
                 Setup::EtcdStandIn { node } => this.stand_in = Some(MemberId(node.wrapping_add(1))),
+                Setup::EtcdCutOff {} => {
+                    this.cut_for = Some(3 * plan.shape.election_ms * MILLISECOND)
+                }
                 _ => {}
             }
         }
@@ -131,6 +149,7 @@ impl Etcd {
         let Site { now, has_faults, leader, ref nodes } = *site;
         let mut actions = vec![Action::Schedule(now + SECOND, Class::Machine, Event::Etcd)];
         let Some(leader) = leader else { return actions };
+        actions.extend(self.prepare_cut(now, leader));
         let rules = nodes[leader].view.as_ref().map(|view| view.facts().apply_rules);
         match (self.joins, self.has_joined, rules) {
             (Some((at, _)), false, Some(ApplyRules::NEWEST)) if at <= now && has_faults => {
@@ -150,6 +169,35 @@ impl Etcd {
                 actions.push(Action::ToReplica(leader, ReplicaInput::FromState(propose)));
             }
             _ => {}
+        }
+        actions
+    }
+
+    /// The stand-in, while all members know that it runs etcd.
+    fn known_stand_in(&self, now: u64) -> Option<MemberId> {
+        self.stand_in.filter(|_| now < self.gone_at.min(self.healing))
+    }
+
+    /// Asks the leader to hand over to the stand-in, if its next cut is due.
+    fn prepare_cut(&mut self, now: u64, leader: usize) -> Option<Action> {
+        let is_due = self.cut_for.is_some() && self.next_cut_at <= now;
+        let to = Some(self.known_stand_in(now).filter(|_| is_due)?);
+        self.awaits_cut = true;
+        Some(Action::ToReplica(leader, ReplicaInput::TransferLeader { to, why: "a test" }))
+    }
+
+    /// Renews all leases, if the message shows that the stand-in believes that it leads. A cut
+    /// comes with the first answers of its term, because raft then takes longest to notice it.
+    pub(super) fn follow_sent(&mut self, now: u64, node: usize, sent: Sent) -> Vec<Action> {
+        if sent.kind != MessageType::MsgHeartbeat || Some(sent.from) != self.known_stand_in(now) {
+            return Vec::new();
+        }
+        let mut actions = vec![Action::TellShell(ShellObservation::EtcdRenews { term: sent.term })];
+        let is_answered = sent.commit.get() > 0;
+        if let Some(rest) = self.cut_for.filter(|_| self.awaits_cut && is_answered) {
+            (self.awaits_cut, self.next_cut_at) = (false, now + CUT_INTERVAL);
+            actions.push(Action::Count("etcd-cut-off"));
+            actions.push(Action::CutOff(node, rest.min(self.healing - now)));
         }
         actions
     }

@@ -163,6 +163,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
         self.tell(&Observation::Sent(sent));
         self.perform(self.etcd.check(self.now(), node, sent.from, &message));
+        let actions = self.etcd.follow_sent(self.now(), node, sent);
+        self.perform(actions);
         let content = snapshot.and_then(|it| Content::copied(&*it.into_rows()).ok());
         self.send(node, to, PeerMessage { message: Some(Message::Raft(message)) }, content);
     }

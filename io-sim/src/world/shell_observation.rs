@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use quorate_core::View;
-use quorate_core::ids::{LogIndex, MemberId};
+use quorate_core::ids::{LogIndex, MemberId, Term};
 use quorate_core::input::Followers;
 use quorate_core::member::{ApplyRules, Config, Note, StateInput, StateOutput};
 use quorate_core::time::{Duration, Time};
@@ -148,6 +148,11 @@ pub enum ShellObservation<'a> {
     LeaderKilled {
         /// The longest that the messages, syncs and turns of an election can take.
         within: Duration,
+    },
+    /// A member of etcd believes that it leads, so it would acknowledge the renewal of any lease.
+    EtcdRenews {
+        /// Its term.
+        term: Term,
     },
 }
 

@@ -14,6 +14,7 @@
 //!   count if the clock of its member, or of a leader, stood still shortly before.
 //! - *Time to find a new leader*: until it is renewed, a lease lasts an election timeout longer
 //!   than it had left at the election. Only for that long may the deposed leader still renew it.
+//! - *Beside etcd*: a deposed leader of etcd renews for up to two election timeouts.
 //! - *No endless lease*: checked whenever an entry is committed that the leader proposed after the
 //!   lease was due, and at the end of a run, when no client has renewed a lease for a while.
 //!   After a checkpoint, a new leader may only grant what was left then.
@@ -41,6 +42,7 @@ use quorate_io_sim::world::observe::{
 use quorate_io_sim::world::shell_observation::ShellObservation;
 use quorate_proto::etcdserverpb as pb;
 
+use self::beside_etcd::BesideEtcd;
 use super::liveness::Pace;
 use super::wrong;
 use crate::model::{Judged, LEASE_TTL_MAX};
@@ -60,6 +62,7 @@ const CONFUSION: Duration = Duration::from_secs(4);
 #[derive(Debug)]
 struct Life {
     ttl: Duration,
+    granted_in: Term,
     /// Distinguishes leases with the same ID.
     number: u64,
     /// Time of the newest call that was answered with a renewal.
@@ -159,6 +162,7 @@ pub struct Lease {
     /// The last time at which revokes were held up: by an alarm, or behind one that was slow.
     halted: Option<Time>,
     next_check: Time,
+    etcd: BesideEtcd,
 }
 
 impl Lease {
@@ -181,6 +185,7 @@ impl Lease {
         if role.is_leader && self.leadership.is_none_or(|leadership| leadership.term < role.term) {
             self.leadership =
                 Some(Leadership { member, term: role.term, elected: at, since: None });
+            self.etcd.elections.insert(role.term, at);
             self.first_of_term = None;
         } else if let Some(leadership) = &mut self.leadership
             && leadership.member == member
@@ -363,7 +368,7 @@ impl Lease {
             self.halted = Some(at);
         }
         if let Some(grant) = request.lease_grant.as_ref().filter(|_| is_permitted) {
-            self.begin(at, grant, entry.index);
+            self.begin(at, grant, entry);
         }
         for point in request.lease_checkpoint.iter().flat_map(|it| &it.checkpoints) {
             self.check_leader(entry.term, id)
@@ -402,7 +407,8 @@ impl Lease {
         }
     }
 
-    fn begin(&mut self, at: Time, grant: &pb::LeaseGrantRequest, index: LogIndex) {
+    fn begin(&mut self, at: Time, grant: &pb::LeaseGrantRequest, entry: &Entry) {
+        let Entry { index, term: granted_in, .. } = *entry;
         let last = self.lives.get(&grant.id);
         if last.is_some_and(|life| !life.is_over) || grant.ttl > LEASE_TTL_MAX {
             return;
@@ -414,6 +420,7 @@ impl Lease {
         let ttl = u64::try_from(grant.ttl).unwrap_or(0).max(self.pace.lease_ttl_min());
         let life = Life {
             ttl: Duration::from_secs(ttl),
+            granted_in,
             number: self.numbers,
             promised: None,
             renewed,
@@ -436,7 +443,8 @@ impl Lease {
         life.ended = Some(at);
         self.check_leader(term, id).map_err(|how| format!("lease {lease} expired {how}"))?;
         self.check_end(lease, at)?;
-        self.check_extension(lease, term, at)
+        self.check_extension(lease, term, at)?;
+        self.check_etcd_renewals(lease, term, at)
     }
 
     /// Checks that proposal `id`, which entered the log in `term`, is that of this term's leader.
@@ -487,7 +495,7 @@ impl Lease {
         for (&lease, life) in self.lives.iter().filter(|(_, life)| !life.is_over) {
             let (last, ttl) = life.most_left(|_| true);
             let last = last.max(since).max(self.still_at(at, None));
-            let ends = last + self.pace.longest(ttl + self.pace.election_timeout);
+            let ends = last + self.pace.longest(ttl + self.extension_max());
             // An end that was held up is proposed only after a while.
             let due = (ends + work).max(self.halted.map_or(Time::ZERO, |at| at + WORK));
             if due < at && !self.is_being_renewed(lease) {
@@ -502,10 +510,13 @@ impl Lease {
 }
 
 impl Observer for Lease {
-    fn observe_shell(&mut self, _at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
+    fn observe_shell(&mut self, at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
         // A leader may believe in a member of etcd whatever the rules are.
         if matches!(seen, ShellObservation::EtcdKnown { has_etcd_members: true, .. }) {
             self.unnamed_until = LogIndex(u64::MAX);
+            self.etcd.was_known = true;
+        } else if let ShellObservation::EtcdRenews { term } = *seen {
+            self.note_etcd_renewal(at, term);
         }
         Ok(())
     }
@@ -565,6 +576,7 @@ impl Observer for Lease {
     }
 }
 
+mod beside_etcd;
 #[cfg(test)]
 mod tests;
 mod time_to_live;

@@ -30,6 +30,7 @@ fn phrase(setup: &Setup) -> String {
         Setup::FromEtcd { until } => format!("a member runs etcd until {} s", seconds(until)),
         Setup::EtcdJoins { at, .. } => format!("a member of etcd joins at {} s", seconds(at)),
         Setup::EtcdStandIn { node } => format!("member {} plays etcd", node.saturating_add(1)),
+        Setup::EtcdCutOff {} => "etcd is made leader and cut off".into(),
         Setup::Locks {} => "clients take locks and campaign".into(),
         Setup::WrongRequests {} => "the operator makes wrong requests".into(),
         Setup::AlterDigest { node, at } => {

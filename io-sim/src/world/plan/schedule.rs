@@ -230,6 +230,8 @@ worded_enum! {
             /// The longest delay, in milliseconds.
             ms,
         }
+        /// The voter that plays etcd is made leader again and again, and then cut off.
+        EtcdCutOff "etcd-cut-off" {}
     }
 }
 

@@ -5,9 +5,10 @@ use quorate_core::tight_limits::TightLimit;
 
 use super::faults::is_loss;
 use super::generate::{Stream, UPKEEP_MS, bit, draw_times};
-use super::numbers::{ForkWay, NO, YES};
+use super::numbers::{ForkWay, NEW_ID, NO, YES};
 use super::{ClientCall, Fault, MemberChange, Plan, Schedule, Setup, Shape, TimedCall, implied};
 use crate::world::aim;
+use crate::world::beside_etcd::FIRST_CUT_AT;
 use crate::world::driver::{MILLISECOND, SECOND};
 use crate::world::rng::{Rng, per_mille};
 
@@ -77,7 +78,12 @@ impl Schedule {
         let (node, at) = (rng.below(nodes), rng.below(plan.healing()));
         let has_majority = nodes > 1 && nodes % 2 == 1 && plan.member_changes.is_empty();
         if setup.iter().any(|it| matches!(it, Setup::FromEtcd { .. })) {
-            return self.add_sometimes(2, Setup::EtcdStandIn { node }, rng);
+            if rng.one_in(2) {
+                setup.push(Setup::EtcdStandIn { node });
+            } else if nodes >= 3 && !rng.one_in(3) {
+                self.add_deposed_etcd(node);
+            }
+            return;
         }
         if setup.iter().any(|it| matches!(it, Setup::OlderRelease { .. })) {
             return;
@@ -89,6 +95,23 @@ impl Schedule {
             plan.shape.upkeep_ms = UPKEEP_MS;
             setup.extend([Setup::AlterDigest { node, at }, aim::AT_REPAIR]);
         }
+    }
+
+    /// A leader of etcd is cut off while short leases run out. Other faults begin later, and the
+    /// network is reliable, because each further election would extend these leases again.
+    fn add_deposed_etcd(&mut self, node: u64) {
+        self.setup.extend([Setup::EtcdStandIn { node }, Setup::EtcdCutOff {}]);
+        let end = self.plan.healing();
+        let Plan { shape, faults, fault_profile: profile, client_calls, .. } = &mut self.plan;
+        (profile.drop, profile.reset, profile.slow, profile.misdeliver) = (0, 0, 0, 0);
+        profile.peer_us = profile.peer_us.min(1_000);
+        faults.retain(|it| it.at >= (2 * FIRST_CUT_AT).min(end / 2));
+        let client_call = ClientCall::Grant { ttl: 2, id: NEW_ID };
+        let times = [300, 600, 900].map(|ms| FIRST_CUT_AT - ms * MILLISECOND);
+        for (at, worker) in times.into_iter().filter(|at| *at < end).zip(0..shape.workers) {
+            client_calls.push(TimedCall { at, worker, client_call });
+        }
+        client_calls.sort_by_key(|it| it.at);
     }
 
     fn add_actors(&mut self, rng: &mut Rng) {

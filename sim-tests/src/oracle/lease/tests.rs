@@ -197,6 +197,21 @@ fn a_new_leader_extends_leases_by_an_election_timeout() {
 }
 
 #[test]
+fn renewals_of_a_deposed_etcd_count_for_two_election_timeouts() {
+    let said = |renewed_ms: u64, ended_ms| {
+        let mut run = Run::new(0);
+        run.lead(3_000, LEADER, 3);
+        let renewal = ShellObservation::EtcdRenews { term: Term(2) };
+        run.oracle.observe_shell(Time(renewed_ms * 1_000_000), &renewal).unwrap();
+        run.commit_in(3, ended_ms, RequestId(200), None, revoke);
+        run.finish(40_000)
+    };
+    assert_eq!([said(5_000, 15_000), said(5_001, 14_000)], ["fine", "fine"]);
+    let expected = "lease 7 of 10 s ended 9999 ms after a deposed etcd renewed it";
+    assert_eq!(said(5_000, 14_999), expected);
+}
+
+#[test]
 fn clocks_may_be_as_fast_as_they_drift() {
     let early = |drift_ppm| {
         let mut run = Run::new(drift_ppm);

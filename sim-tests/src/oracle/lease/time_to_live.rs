@@ -26,7 +26,7 @@ impl Lease {
             return Err(format!("lease {lease} has {ttl} s left, but was never granted"));
         };
         let left = Duration::from_secs(u64::try_from(ttl).unwrap_or(0));
-        let most = life.ttl + self.pace.election_timeout;
+        let most = life.ttl + self.extension_max();
         let is_same = asked.life.is_some_and(|(number, _)| number == life.number);
         if is_same && left > most {
             return Err(format!("lease {lease} of {granted} s has {ttl} s left"));
@@ -70,7 +70,7 @@ impl Lease {
         // A leader that wakes from a pause counts anew, without checkpoints that are on their way.
         let (last, ttl) = life.most_left(|it| it.term < term || it.proposed >= since);
         let last = last.max(since).max(self.still_at(at, Some(asked.of.0)));
-        let whole = self.pace.longest(ttl + self.pace.election_timeout);
+        let whole = self.pace.longest(ttl + self.extension_max());
         let most = self.pace.longest((last + whole).since(asked.at));
         if left <= most {
             return Ok(());

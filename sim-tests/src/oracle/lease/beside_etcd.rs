@@ -1,0 +1,55 @@
+//! Holds leaders to the renewals that a deposed leader of etcd acknowledges.
+
+use std::collections::BTreeMap;
+
+use quorate_core::ids::Term;
+use quorate_core::time::{Duration, Time};
+
+use super::Lease;
+
+/// Election timeouts in which raft notices that no quorum answers. If a leader of etcd lasts
+/// longer, because it was paused or its messages were late, no successor can know.
+const DEPOSED_TIMEOUTS: u32 = 2;
+
+#[derive(Debug, Default)]
+pub(super) struct BesideEtcd {
+    /// Whether any member has known of one that runs etcd.
+    pub(super) was_known: bool,
+    /// When the leader of each term was elected.
+    pub(super) elections: BTreeMap<Term, Time>,
+    /// For each term that etcd has led: its last renewal after the next election.
+    renewals: BTreeMap<Term, Time>,
+}
+
+impl Lease {
+    /// The most that a new leader may add to a lease.
+    pub(super) fn extension_max(&self) -> Duration {
+        let timeouts = if self.etcd.was_known { DEPOSED_TIMEOUTS } else { 1 };
+        timeouts * self.pace.election_timeout
+    }
+
+    pub(super) fn note_etcd_renewal(&mut self, at: Time, term: Term) {
+        let longest = self.pace.shortest(DEPOSED_TIMEOUTS * self.pace.election_timeout);
+        let next = self.etcd.elections.iter().find(|(later, _)| **later > term);
+        if next.is_some_and(|(_, elected)| at <= *elected + longest) {
+            self.etcd.renewals.insert(term, at);
+        }
+    }
+
+    /// Checks a lease whose expiry the leader of `term` proposed at `ended`.
+    pub(super) fn check_etcd_renewals(
+        &self,
+        lease: i64,
+        term: Term,
+        ended: Time,
+    ) -> Result<(), String> {
+        let life = &self.lives[&lease];
+        let renewals = self.etcd.renewals.range(..term).filter(|(led, _)| **led >= life.granted_in);
+        let Some(renewed) = renewals.map(|(_, at)| *at).max() else { return Ok(()) };
+        if life.is_mistaken || ended >= renewed + self.pace.shortest(life.left_min) {
+            return Ok(());
+        }
+        let (ttl, lived) = (life.ttl.as_secs(), ended.since(renewed).as_millis());
+        Err(format!("lease {lease} of {ttl} s ended {lived} ms after a deposed etcd renewed it"))
+    }
+}
