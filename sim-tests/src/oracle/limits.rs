@@ -1,7 +1,7 @@
 //! Members follow the settings that limit requests, answers and history.
 //!
 //! - No entry of a client is larger than `request_bytes_max`, and only a request of about that size
-//!   is refused as too large.
+//!   is refused as too large. Membership changes have no such limit, as in etcd.
 //! - A write is refused, or loses its answer, only if it may read more than `answer_bytes_max`. It
 //!   is not answered if the single keys that it reads are more than that.
 //! - Compaction by revisions keeps that many revisions: a put that is called after a member has
@@ -47,6 +47,8 @@ pub(super) struct Limits {
     put_bytes_max: usize,
     /// Whether there are users. The refusal tells how many keys there are, so not all users get it.
     has_users: bool,
+    /// Calls that change the membership. They may be proposed after their client has given up.
+    member_changes: BTreeSet<CallId>,
     /// Proposals of clients.
     requested: BTreeSet<RequestId>,
     /// The revision that must exist, if automatic compactions have kept enough.
@@ -61,6 +63,10 @@ impl Observer for Limits {
                 match request {
                     Request::Put(put) => self.note_put(put),
                     Request::Txn(txn) => self.note_puts(txn),
+                    Request::MemberAdd(_)
+                    | Request::MemberRemove(_)
+                    | Request::MemberUpdate(_)
+                    | Request::MemberPromote(_) => _ = self.member_changes.insert(*call),
                     _ => {}
                 }
                 self.calls.insert(*call, (request.clone(), self.implied_revision));
@@ -106,7 +112,7 @@ impl Limits {
         data: &Bytes,
     ) -> Result<(), String> {
         let (bytes, most) = (data.len() as u64, self.config.request_bytes_max);
-        if let Some(call) = call.filter(|_| bytes > most) {
+        if let Some(call) = call.filter(|it| bytes > most && !self.member_changes.contains(it)) {
             return Err(format!("call {} is proposed with {bytes} bytes, {most} at most", call.0));
         }
         let AutoCompaction::Revisions(kept) = self.config.auto_compaction else { return Ok(()) };
