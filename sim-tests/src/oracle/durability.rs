@@ -16,7 +16,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_core::ids::MemberId;
+use quorate_core::ids::{MemberId, Term};
 use quorate_core::storage::{Entry, EntryKind, HardState, LogContents, SnapshotMetadata};
 use quorate_core::time::Time;
 use quorate_io_sim::world::observe::{Observation, Observer, Sent, Violation};
@@ -43,6 +43,10 @@ pub struct Durability {
     replaced: BTreeSet<MemberId>,
     /// Members whose disk was replaced by an old copy.
     copies: BTreeSet<MemberId>,
+    /// The members that have sent their vote to each candidate of a term.
+    votes: BTreeMap<(Term, MemberId), BTreeSet<MemberId>>,
+    /// For each term with a leader: the members that had voted for it when it was elected.
+    elected_by: BTreeMap<Term, BTreeSet<MemberId>>,
 }
 
 impl Observer for Durability {
@@ -58,6 +62,12 @@ impl Observer for Durability {
                 self.check_vote(*member, *state)
             }
             Observation::Sent(sent) if !sent.reject => self.check_sent(*sent),
+            Observation::Role { member, role } if role.is_leader => {
+                let mut voters = self.votes.remove(&(role.term, *member)).unwrap_or_default();
+                voters.insert(*member);
+                self.elected_by.entry(role.term).or_insert(voters);
+                Ok(())
+            }
             Observation::Synced { member, index } => self.check_synced(*member, index.0),
             Observation::Committed { member, entries } => {
                 let last = entries.last().map_or(0, |entry| entry.index.0);
@@ -192,6 +202,15 @@ impl Durability {
         let Sent { from, to, term, index, .. } = sent;
         let state = log.hard_state;
         let kept = describe(state);
+        if sent.kind == MessageType::MsgVoteResp {
+            self.votes.entry((term, to)).or_default().insert(from);
+        }
+        // Its votes in other terms, and for candidates that lost, do not matter.
+        let is_cut_by_leader_of_others = || {
+            let is_cut = log.accepted.term(index.0).is_none_or(|now| now > term.0);
+            let mut elections = self.elected_by.range(..=state.term);
+            is_cut && elections.any(|(later, voters)| *later > term && !voters.contains(&from))
+        };
         match sent.kind {
             MessageType::MsgVoteResp
                 if state.term < term || state.term == term && state.vote != to.0 =>
@@ -208,6 +227,7 @@ impl Durability {
             // was elected without this member. So among those that elected it is somebody whose
             // acknowledgement the older leader lacks: it cannot commit these entries.
             MessageType::MsgAppResp if term < state.term && state.vote == 0 => Ok(()),
+            MessageType::MsgAppResp if term < state.term && is_cut_by_leader_of_others() => Ok(()),
             MessageType::MsgAppResp if index.0 > log.durable.last().max(committed) => {
                 let last = log.durable.last();
                 Err(format!("member {from} acknowledges entry {index}, its disk ends at {last}"))

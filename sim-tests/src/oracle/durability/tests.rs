@@ -3,7 +3,7 @@
 use quorate_core::ids::{LogIndex, Term};
 
 use super::*;
-use crate::oracle::tests::{change_entry, entry, metadata, started_at, verdict};
+use crate::oracle::tests::{change_entry, entry, leads, metadata, started_at, verdict};
 
 const A: MemberId = MemberId(1);
 
@@ -179,6 +179,26 @@ fn a_leader_that_others_replaced_may_count_entries_that_were_never_written() {
     };
     assert_eq!(then(0), "fine");
     assert_eq!(then(2), "member 1 acknowledges entry 6, its disk ends at 3");
+}
+
+#[test]
+fn late_acknowledgement_depends_on_the_election_that_cut_the_log() {
+    let then = |voted_for, entries| {
+        right_then(vec![
+            persisting(3, state(4, voted_for), vec![]),
+            persisted(3),
+            sent(MessageType::MsgVoteResp, 4, voted_for, 0),
+            leads(MemberId(2), 4),
+            persisting(4, state(5, 3), vec![]),
+            persisted(4),
+            persisting(5, state(5, 3), entries),
+            sent(MessageType::MsgAppResp, 3, 3, 4),
+        ])
+    };
+    let early = "member 1 acknowledges entry 4, its disk ends at 3";
+    assert_eq!(then(3, vec![entry(3, 4)]), "fine");
+    assert_eq!(then(2, vec![entry(3, 4)]), early, "it has elected that leader");
+    assert_eq!(then(3, vec![entry(4, 3)]), early, "the entry is still being written");
 }
 
 /// The lost disk had two committed entries, and a vote for 3 in term 2.
