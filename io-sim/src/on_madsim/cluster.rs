@@ -46,13 +46,13 @@ pub struct ClusterSetup {
 }
 
 impl Default for ClusterSetup {
-    /// Three members with etcd's defaults.
+    /// Three members with the server's defaults.
     fn default() -> Self {
         Self {
             members: 3,
             first_ip: Ipv4Addr::new(10, 79, 0, 1),
             drift_ppm: 50,
-            config: Config::default(),
+            config: Config::shipped(),
         }
     }
 }

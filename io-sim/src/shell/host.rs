@@ -119,7 +119,8 @@ impl Host {
             name: format!("m{place}"),
             peer_urls: vec![url(self.plan.is_secure, place, PEER_PORT)],
         };
-        let mut config = Config::of(member_id(self.place), CLUSTER);
+        let mut config = Config::shipped();
+        (config.member, config.cluster) = (member_id(self.place), CLUSTER);
         config.name.clone_from(&settings.name);
         config.client_urls = settings.advertise_client.iter().map(ToString::to_string).collect();
         config.bootstrap = (0..MEMBERS).map(peer).collect();

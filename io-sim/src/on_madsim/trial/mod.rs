@@ -26,6 +26,7 @@ use std::time::Duration;
 
 use madsim::runtime::{Handle, NodeHandle, Runtime};
 use madsim::task::NodeId;
+use quorate_core::member::Config;
 
 use super::cluster::{Cluster, ClusterSetup};
 use super::host::{ObserverHandle, now};
@@ -132,7 +133,12 @@ struct Trial {
 }
 
 async fn conduct(plan: Plan, observer: ObserverHandle, state: Arc<Mutex<TrialState>>) {
-    let config = config_of(&plan, 0);
+    // A plan has no setup, which would choose these settings.
+    let (mut config, shipped) = (config_of(&plan, 0), Config::shipped());
+    config.has_fast_failover = shipped.has_fast_failover;
+    config.leader_priority = shipped.leader_priority;
+    config.append_delay = shipped.append_delay;
+    config.shared_log_bytes_max = shipped.shared_log_bytes_max;
     let members = plan.shape.nodes as usize;
     let drift_ppm = plan.fault_profile.drift_ppm as u32;
     let setup = ClusterSetup { members, drift_ppm, config, ..ClusterSetup::default() };
