@@ -274,13 +274,7 @@ impl Prepared {
     /// Starts the loops. The replica's loop becomes a task of `streams`, which should be the
     /// single-threaded runtime of the peer streams. The others get threads.
     pub fn start(self, streams: &Handle) -> Result<Running, StorageFault> {
-        let Queues { to_replica, to_state, to_log, to_store } = self.queues;
-        let stops: [Box<dyn Fn() + Send>; 4] = [
-            Box::new(move || drop(to_replica.send(ToReplica::Stop))),
-            Box::new(move || drop(to_log.send(vec![LogWork::Stop]))),
-            Box::new(move || drop(to_state.send(ToState::Stop))),
-            Box::new(move || drop(to_store.send(ToStore::Stop))),
-        ];
+        let stops = self.stops();
         let started = self.loops.into_iter().zip(stops).map(|(looped, stop)| {
             let name = looped.name();
             let guard = Box::new(PanicGuard { name, common: self.common.clone() });
@@ -290,6 +284,18 @@ impl Prepared {
         });
         let loops = started.collect::<Result<_, StorageFault>>()?;
         Ok(Running { core: self.core, fatal: self.fatal, loops })
+    }
+
+    /// For each loop, in their order, a function that asks it to finish its work and end. A server
+    /// calls the next one when that loop has ended.
+    pub fn stops(&self) -> [Box<dyn Fn() + Send>; 4] {
+        let Queues { to_replica, to_state, to_log, to_store } = self.queues.clone();
+        [
+            Box::new(move || drop(to_replica.send(ToReplica::Stop))),
+            Box::new(move || drop(to_log.send(vec![LogWork::Stop]))),
+            Box::new(move || drop(to_state.send(ToState::Stop))),
+            Box::new(move || drop(to_store.send(ToStore::Stop))),
+        ]
     }
 
     /// Lets the caller run the loops turn by turn, in any order, even on one thread. Returns the
@@ -303,6 +309,7 @@ impl Prepared {
 }
 
 /// The sending ends of all queues.
+#[derive(Clone)]
 struct Queues {
     to_replica: tokio::sync::mpsc::UnboundedSender<ToReplica>,
     to_state: mpsc::Sender<ToState>,

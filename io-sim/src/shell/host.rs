@@ -33,7 +33,8 @@ use quorate_io_tokio::transport::{ConnectionKind, ConnectionPolicy, Dialer, IoTh
 use quorate_proto::peer::{SnapshotChunk, SnapshotHeader};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::disk::Disk;
 use super::network::{CLIENT_PORT, PEER_PORT, TurmoilSockets, listen, url};
@@ -42,6 +43,8 @@ use crate::world::rng::{Purpose, Rng};
 
 /// Time in which a member stops after a signal, also if it first hands over its leadership.
 const STOP_MAX: Duration = Duration::from_millis(1_500);
+/// Time in which a loop ends when it is asked to, also if its disk stalls.
+const LOOP_STOP_MAX: Duration = Duration::from_secs(5);
 /// The signal that stops a server: SIGTERM.
 const TERMINATE: i32 = 15;
 /// Pause of a state machine's loop between two turns, in milliseconds.
@@ -145,7 +148,8 @@ pub(super) async fn serve(ground: Rc<Host>) -> turmoil::Result {
     let ports = Ports::of(vec![client], vec![bind(ConnectionKind::Peer, PEER_PORT).await?]);
     let metrics = Arc::new(Metrics::new(settings.quota_backend_bytes));
     let dialer = Dialer::new(Arc::clone(&ground.keyring)).by(Arc::new(TurmoilSockets));
-    let member = open(&ground, &settings, &metrics, &dialer).map_err(|fault| fault.what)?;
+    let (member, loops) =
+        open(&ground, &settings, &metrics, &dialer).map_err(|fault| fault.what)?;
     let threads = IoThreads::here();
     let server = MemberServer::new(&settings, metrics, dialer, &threads, &threads);
     let asked_at = Cell::new(None);
@@ -156,11 +160,31 @@ pub(super) async fn serve(ground: Rc<Host>) -> turmoil::Result {
         TERMINATE
     };
     match server.run(member, ports, signal).await {
-        End::Signal(_) if asked_at.get().is_some_and(|at| at.elapsed() <= STOP_MAX) => Ok(()),
+        End::Signal(_) if asked_at.get().is_some_and(|at| at.elapsed() <= STOP_MAX) => {
+            stop_loops(loops).await
+        }
         End::Signal(_) => Err(format!("a member took more than {STOP_MAX:?} to stop").into()),
         End::Member(Ended::Removed) => Err("a member was removed".into()),
         End::Member(Ended::Fatal(why)) => Err(why.into()),
     }
+}
+
+/// A loop that runs as a task.
+struct LoopTask {
+    name: &'static str,
+    stop: Box<dyn Fn() + Send>,
+    task: JoinHandle<()>,
+}
+
+/// Stops one loop after the other, as a server does last. `Member::stop` cannot wait for tasks.
+async fn stop_loops(loops: Vec<LoopTask>) -> turmoil::Result {
+    for LoopTask { name, stop, task } in loops {
+        stop();
+        if !matches!(timeout(LOOP_STOP_MAX, task).await, Ok(Ok(()))) {
+            return Err(format!("the {name} loop did not stop within {LOOP_STOP_MAX:?}").into());
+        }
+    }
+    Ok(())
 }
 
 /// Opens the state machines on the disk's data, and starts the loops.
@@ -169,7 +193,7 @@ fn open(
     settings: &Settings,
     metrics: &Arc<Metrics>,
     dialer: &Dialer,
-) -> Result<Member, StorageFault> {
+) -> Result<(Member, Vec<LoopTask>), StorageFault> {
     let (clock, config) = (Clock::start(), ground.config(settings));
     let snapshot = ground.disk.snapshot();
     let stored = stored_metadata(snapshot.as_ref())?;
@@ -193,10 +217,14 @@ fn open(
         scrub_interval: settings.scrub_interval,
         clock,
     };
-    let (core, loops, fatal) = parts.prepare()?.step_by_step();
-    for (number, looped) in (0..).zip(loops) {
+    let prepared = parts.prepare()?;
+    let (stops, mut tasks) = (prepared.stops(), Vec::new());
+    let (core, loops, fatal) = prepared.step_by_step();
+    for ((number, looped), stop) in (0..).zip(loops).zip(stops) {
         let place = (config.boot * MEMBERS + ground.place) * 4 + number;
-        tokio::spawn(take_turns(looped, Rng::new(config.seed, Purpose::Step, place)));
+        let name = looped.name();
+        let task = tokio::spawn(take_turns(looped, Rng::new(config.seed, Purpose::Step, place)));
+        tasks.push(LoopTask { name, stop, task });
     }
     let inbound = peers.attach(Arc::new(core.clone()), Arc::new(NoSnapshots));
     let ended = Box::pin(async move {
@@ -205,7 +233,7 @@ fn open(
             other => Ended::Fatal(other.to_string()),
         }
     });
-    Ok(Member { core, peers, inbound, ended, stop: Box::new(|| {}) })
+    Ok((Member { core, peers, inbound, ended, stop: Box::new(|| {}) }, tasks))
 }
 
 /// Runs the turns of a loop until it ends.
