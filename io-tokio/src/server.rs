@@ -54,6 +54,8 @@ mod flags_page;
 pub(crate) mod lifecycle_log;
 mod ports;
 mod router;
+#[cfg(test)]
+mod tests;
 
 pub use ports::{Keyrings, Ports};
 pub use router::{HttpResponder, Port, serve};
