@@ -4,6 +4,7 @@
 //! particular inputs in one drain. `docs/decisions/029-a-search-of-orders.md` has the reasons.
 
 mod cluster;
+mod ids;
 mod member;
 mod memo;
 mod search;

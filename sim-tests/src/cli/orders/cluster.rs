@@ -14,11 +14,11 @@ use quorate_core::ids::LogIndex;
 use quorate_proto::raftpb::ConfChangeType;
 use quorate_sim_tests::failure::Found;
 
+use super::ids::{MEMBERS, id_of, slot};
 use super::member::{Change, Feed, Input, Member, Step, Subject, Summary};
 use super::memo::{Memo, StateId};
 use super::search::{Model, Violation, fingerprint};
 
-const MEMBERS: [u64; 3] = [1, 2, 3];
 /// Rounds that the script waits for a leader, in case a fault prevents an election.
 const ELECTION_ROUNDS: u8 = 4;
 /// Rounds without faults after which the members must have converged: ten election timeouts.
@@ -190,10 +190,6 @@ pub(super) struct World {
     agreed: Agreed,
     has_crashed: bool,
     has_installed: bool,
-}
-
-const fn slot(member: u64) -> usize {
-    member as usize - 1
 }
 
 impl World {
@@ -427,6 +423,15 @@ impl Cluster {
         Ok(())
     }
 
+    /// The followers of a member that stays down find its port closed, and suspect it.
+    fn refuse_followers(&self, world: &mut World, by: u64) {
+        for member in MEMBERS {
+            if self.member(world, member).role.leader == Some(id_of(by)) {
+                world.push(member, member, Input::ConnectionRefused { by });
+            }
+        }
+    }
+
     fn sync(&mut self, world: &mut World, member: u64) -> Result<(), Violation> {
         let Summary { applied, stored, .. } = self.member(world, member);
         if applied > stored { self.step(world, member, Step::Sync) } else { Ok(()) }
@@ -526,7 +531,9 @@ impl Model for Cluster {
             Action::Sync(member) => self.sync(world, member)?,
             Action::Crash { member, written, is_long } => {
                 self.crash(world, member, written)?;
-                if !is_long {
+                if is_long {
+                    self.refuse_followers(world, member);
+                } else {
                     self.start_member(world, member)?;
                 }
             }

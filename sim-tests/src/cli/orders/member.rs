@@ -17,7 +17,7 @@ use prost::Message as _;
 use quorate_core::Machine;
 use quorate_core::config::Peer;
 use quorate_core::error::Misbehaviour;
-use quorate_core::ids::{ClusterId, LogIndex, MemberId, RequestId, Term};
+use quorate_core::ids::{LogIndex, MemberId, RequestId, Term};
 use quorate_core::in_memory::Disk;
 use quorate_core::input::Role;
 use quorate_core::member::{Config, Replica, ReplicaInput, ReplicaOutput, ToReplica, ToState};
@@ -26,6 +26,7 @@ use quorate_core::storage::{Entry, EntryKind, HardState, Rows, SnapshotMetadata,
 use quorate_core::time::{Duration, Time};
 use quorate_proto::raftpb::{ConfChange, ConfChangeType, ConfState, Message, MessageType};
 
+use super::ids::{CLUSTER, id_of, number_of};
 use super::memo::Process;
 use super::search::{Violation, fingerprint, require};
 
@@ -55,6 +56,9 @@ pub(super) enum Input {
     Unreachable {
         to: u64,
     },
+    ConnectionRefused {
+        by: u64,
+    },
 }
 
 impl Input {
@@ -65,9 +69,10 @@ impl Input {
                 ReplicaInput::Peer { from: MemberId(message.from), message: Box::new(message) }
             }
             Self::SnapshotSent { to, delivered } => {
-                ReplicaInput::SnapshotSent { to: MemberId(to), delivered }
+                ReplicaInput::SnapshotSent { to: id_of(to), delivered }
             }
-            Self::Unreachable { to } => ReplicaInput::Unreachable { to: MemberId(to) },
+            Self::Unreachable { to } => ReplicaInput::Unreachable { to: id_of(to) },
+            Self::ConnectionRefused { by } => ReplicaInput::ConnectionRefused { by: id_of(by) },
         }
     }
 }
@@ -213,7 +218,7 @@ impl Process for Member {
             applied: self.applied.index,
             stored: self.stored.index,
             persisted: self.persisted(),
-            members: voters.iter().chain(learners).map(|id| 1 << id).sum(),
+            members: voters.iter().chain(learners).map(|id| 1 << number_of(*id)).sum(),
         })
     }
 
@@ -247,8 +252,9 @@ impl Member {
             self.disk
                 .persist(Persist { snapshot: Some(self.stored.clone()), ..Persist::default() });
         }
-        let mut config = Config::of(MemberId(id), ClusterId(1));
-        let peer = |id| Peer { id: MemberId(id), name: String::new(), peer_urls: Vec::new() };
+        let mut config = Config::shipped();
+        (config.member, config.cluster) = (id_of(id), CLUSTER);
+        let peer = |id| Peer { id: id_of(id), name: String::new(), peer_urls: Vec::new() };
         config.bootstrap = (1..=founders).filter(|_| id <= founders).map(peer).collect();
         (config.heartbeat_interval, config.election_timeout) = (TICK, ELECTION_TICKS * TICK);
         (config.boot, config.stands_first) = (self.boot, id == 1);
@@ -304,7 +310,9 @@ impl Member {
                     self.check_promise(&message)?;
                     let is_snapshot = message.r#type() == MessageType::MsgSnap;
                     let bytes = message.encode_to_vec().into();
-                    effects.sent.push((message.to, Input::Message { bytes, is_snapshot }));
+                    effects
+                        .sent
+                        .push((number_of(message.to), Input::Message { bytes, is_snapshot }));
                 }
                 ReplicaOutput::Persist(batch) => {
                     if let Some(metadata) = &batch.snapshot {
@@ -335,7 +343,7 @@ impl Member {
         let term = term.max(self.stored.term);
         let is_written = match message.r#type() {
             _ if message.reject => return Ok(()),
-            MessageType::MsgVote => vote == self.id,
+            MessageType::MsgVote => vote == id_of(self.id).get(),
             MessageType::MsgVoteResp => vote == message.to,
             // An answer without an index only tells a deposed leader of the term.
             MessageType::MsgAppResp if message.index > 0 => self.persisted().get() >= message.index,
@@ -395,8 +403,8 @@ impl Member {
     fn propose(&mut self, change: Option<Change>) {
         let (kind, data) = match change {
             Some(Change { kind, member }) => {
-                let change =
-                    ConfChange { r#type: kind as i32, node_id: member, ..ConfChange::default() };
+                let node_id = id_of(member).get();
+                let change = ConfChange { r#type: kind as i32, node_id, ..ConfChange::default() };
                 (EntryKind::ConfChange, change.encode_to_vec())
             }
             None => (EntryKind::Normal, format!("m{}", self.id).into_bytes()),
@@ -466,6 +474,8 @@ fn claim_position(metadata: &SnapshotMetadata) -> (Subject, u64) {
 }
 
 fn describe_members(ConfState { voters, learners, .. }: &ConfState) -> String {
+    let [voters, learners] =
+        [voters, learners].map(|ids| Vec::from_iter(ids.iter().copied().map(number_of)));
     match learners.is_empty() {
         true => format!("voters {voters:?}"),
         false => format!("voters {voters:?} and learners {learners:?}"),

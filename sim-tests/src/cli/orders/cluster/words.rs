@@ -4,7 +4,7 @@ use quorate_core::member::{ReplicaInput, ToReplica};
 use quorate_proto::raftpb::ConfChangeType;
 
 use super::{Action, Cluster, Kind, SCRIPT, Source, Stage, World, slot};
-use crate::cli::orders::member::{self, Change};
+use crate::cli::orders::member::{self, Change, Input};
 
 pub(super) fn describe(cluster: &Cluster, world: &World, action: Action) -> String {
     let take = |source: Source, count| {
@@ -77,14 +77,15 @@ fn describe_inputs(cluster: &Cluster, world: &World, source: Source, count: usiz
             ("hears from its state:".into(), member.reports().map(describe_report).collect())
         }
         Kind::Link(from) => {
-            let inputs = world.inputs(source).map(|input| match input.decode() {
-                ReplicaInput::Peer { message, .. } => member::describe(&message),
-                ReplicaInput::SnapshotSent { to, delivered: true } => {
-                    format!("{to} has the snapshot")
-                }
-                ReplicaInput::SnapshotSent { to, .. } => format!("the snapshot for {to} is lost"),
-                ReplicaInput::Unreachable { to } => format!("{to} is unreachable"),
-                other => other.name().into(),
+            let inputs = world.inputs(source).map(|input| match input {
+                Input::Message { .. } => match input.decode() {
+                    ReplicaInput::Peer { message, .. } => member::describe(&message),
+                    other => other.name().into(),
+                },
+                Input::SnapshotSent { to, delivered: true } => format!("{to} has the snapshot"),
+                Input::SnapshotSent { to, .. } => format!("the snapshot for {to} is lost"),
+                Input::Unreachable { to } => format!("{to} is unreachable"),
+                Input::ConnectionRefused { by } => format!("{by} refuses connections"),
             });
             let sender =
                 if from == source.member { "its transport".into() } else { from.to_string() };
