@@ -95,7 +95,7 @@ impl Net {
 
     /// Adds a member; `bootstrap` names the initial members of a new cluster, if it starts one.
     pub(crate) fn add(&mut self, id: u64, bootstrap: &[u64], adjust: impl FnOnce(&mut Config)) {
-        let mut config = Config::default();
+        let mut config = Config::shipped();
         (config.member, config.bootstrap, config.seed) = (MemberId(id), peers(bootstrap), 5);
         adjust(&mut config);
         let member = Member {

@@ -65,7 +65,9 @@ fn message(message: &raftpb::Message) -> String {
     if message.reject {
         let _ = write!(text, " reject hint {}", message.reject_hint);
     }
-    if !message.context.is_empty() {
+    if message.r#type() == Kind::MsgAppResp && message.context == "u" {
+        text.push_str(" unwatched");
+    } else if !message.context.is_empty() {
         text.push_str(" with context");
     }
     text.trim_end().to_string()
@@ -104,6 +106,10 @@ fn note(note: &Note) -> String {
         }
         Note::LeaderFound { after } => format!("a leader after {} ms", after.as_millis()),
         Note::Follows { leader, term } => format!("follows {leader} in term {term}"),
+        Note::LeaderSuspected { leader, refuses_connections } => {
+            let why = if *refuses_connections { "refuses connections" } else { "is silent" };
+            format!("a majority suspects {leader}, which {why}")
+        }
         Note::LogStalled { number } => format!("log stalled at #{number}"),
         Note::LogLags { by } => format!("log lags by {} ms", by.as_millis()),
         other => format!("{other:?}"),
@@ -225,6 +231,9 @@ impl Script {
                 self.net.tell(id, ToReplica::Synced { metadata });
             }
             "change" => self.change(id, words),
+            "refused" => {
+                self.net.handle(id, ReplicaInput::ConnectionRefused { by: MemberId(number(1)) })
+            }
             "told" => self.net.handle(id, ReplicaInput::Removed),
             "inject" => self.inject(id, words),
             "letters" => return self.letters(),

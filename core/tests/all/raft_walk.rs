@@ -90,6 +90,9 @@ impl Walk {
             96 => {
                 let to = MemberId(1 + self.rng.below(members));
                 self.net.handle(id, ReplicaInput::Unreachable { to });
+                if self.rng.below(2) == 0 {
+                    self.net.handle(id, ReplicaInput::ConnectionRefused { by: to });
+                }
             }
             97 => {
                 let is_held = self.net.member(id).holds_applied;
