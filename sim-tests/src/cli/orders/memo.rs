@@ -9,6 +9,8 @@ use std::fmt::{Debug, Write as _};
 use std::hash::Hash;
 use std::iter::successors;
 
+use xxhash_rust::xxh3::xxh3_64;
+
 use super::search::{Violation, fingerprint};
 
 /// Deterministic machines with their shell. The default is a process that was never started.
@@ -99,7 +101,7 @@ impl<P: Process> Memo<P> {
         let text = process.is_comparable().then(|| {
             self.text.clear();
             write!(self.text, "{process:?}").expect("a string takes any text");
-            fingerprint(&self.text)
+            xxh3_64(self.text.as_bytes())
         });
         if let Some(known) = text.and_then(|text| self.by_text.get(&text)) {
             return Ok(*known);
