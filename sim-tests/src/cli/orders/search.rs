@@ -44,6 +44,15 @@ pub(super) fn require(holds: bool, text: impl FnOnce() -> String) -> Result<(), 
     if holds { Ok(()) } else { Err(text().into()) }
 }
 
+/// Makes a violation of a panic.
+pub(super) fn catch_panic(work: impl FnOnce() -> Result<(), Violation>) -> Result<(), Violation> {
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
+        let text = panic.downcast_ref::<String>().map(String::as_str);
+        let text = text.or(panic.downcast_ref::<&str>().copied()).unwrap_or_default();
+        Err(Violation { found: Found::Crash, text: format!("panic: {text}") })
+    })
+}
+
 /// Returns a hash that is the same in every run of the program.
 pub(super) fn fingerprint(value: impl Hash) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
@@ -200,11 +209,7 @@ impl<M: Model> Search<'_, M> {
     }
 
     fn apply(&mut self, state: &mut M::State, action: M::Action) -> Result<(), Violation> {
-        catch_unwind(AssertUnwindSafe(|| self.model.apply(state, action))).unwrap_or_else(|panic| {
-            let text = panic.downcast_ref::<String>().map(String::as_str);
-            let text = text.or(panic.downcast_ref::<&str>().copied()).unwrap_or_default();
-            Err(Violation { found: Found::Crash, text: format!("panic: {text}") })
-        })
+        catch_panic(|| self.model.apply(state, action))
     }
 
     /// Takes the steps of a run again, to describe each one in its state.

@@ -1,0 +1,79 @@
+//! The losses that a member cannot prevent, because nothing has shown it that it forgot something.
+//!
+//! A run has an excuse only if that member, while it could not know, has cast a vote that its
+//! lost disk would have forbidden.
+
+use quorate_core::storage::{HardState, LogContents};
+use quorate_proto::raftpb::{Message, MessageType};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::cli::orders) enum Excuse {
+    /// It looks like a founder that starts late, beside a member that is as new.
+    EmptyMajority,
+    /// It looks like a member that was down since the copy was made. Only a leader counts what its
+    /// followers have, so other members cannot tell it.
+    UnnoticedCopy,
+}
+
+impl Excuse {
+    pub(in crate::cli::orders) const fn describe(self) -> &'static str {
+        match self {
+            Self::EmptyMajority => "an emptied member votes before it hears a member with data",
+            Self::UnnoticedCopy => {
+                "a rolled-back member votes before a leader credits it with more"
+            }
+        }
+    }
+}
+
+/// Term and index of the last entry.
+pub(super) fn end_of(log: &LogContents) -> (u64, u64) {
+    let last = log.entries.last().map(|entry| (entry.term, entry.index));
+    let (term, index) = last.unwrap_or((log.metadata.term, log.metadata.index));
+    (term.get(), index.get())
+}
+
+/// The promises on a lost disk, and whether their member can know of the loss.
+pub(super) struct Forgotten {
+    hard_state: HardState,
+    log_end: (u64, u64),
+    /// The last index of the old copy, unless the disk is empty.
+    copy_end: Option<u64>,
+    can_know: bool,
+    pub(super) excuse: Option<Excuse>,
+}
+
+impl Forgotten {
+    pub(super) fn new(lost: &LogContents, copy: Option<&LogContents>) -> Self {
+        let (hard_state, log_end) = (lost.hard_state, end_of(lost));
+        let copy_end = copy.map(|log| end_of(log).1);
+        Self { hard_state, log_end, copy_end, can_know: false, excuse: None }
+    }
+
+    /// The member gets an answer or a message of one that has an entry of a leader.
+    pub(super) fn note_peer_with_data(&mut self) {
+        self.can_know |= self.copy_end.is_none();
+    }
+
+    pub(super) fn note_received(&mut self, message: &Message) {
+        let is_credited = self.copy_end.is_some_and(|end| message.commit > end);
+        self.can_know |= message.r#type() == MessageType::MsgHeartbeat && is_credited;
+    }
+
+    /// `candidate_end` is the end of the log of the member that would get the vote.
+    pub(super) fn note_sent(&mut self, message: &Message, candidate_end: (u64, u64)) {
+        let (term, vote) = (self.hard_state.term.get(), self.hard_state.vote);
+        let is_behind = message.term < term || candidate_end < self.log_end;
+        let is_forbidden = match message.r#type() {
+            MessageType::MsgVote => is_behind || message.term == term,
+            MessageType::MsgVoteResp => {
+                is_behind || message.term == term && ![0, message.to].contains(&vote)
+            }
+            _ => false,
+        };
+        if is_forbidden && !message.reject && !self.can_know {
+            self.excuse =
+                Some(self.copy_end.map_or(Excuse::EmptyMajority, |_| Excuse::UnnoticedCopy));
+        }
+    }
+}

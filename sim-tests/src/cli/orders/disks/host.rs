@@ -1,0 +1,244 @@
+//! One machine with a whole member: `Start`, and then `Replica`, `State` and `HistoryCheck`.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use quorate_core::Machine;
+use quorate_core::config::Peer;
+use quorate_core::ids::Term;
+use quorate_core::in_memory::{Disk, Packet, Shell};
+use quorate_core::member::{Config, Facts, Note, ReplicaInput};
+use quorate_core::membership::MemberRecord;
+use quorate_core::start::{
+    Answer, BlankLog, Decision, Flags, Greeting, HistoryCheck, HistoryId, HistoryInput,
+    HistoryOutput, Opened, Start, StartInput, StartOutput,
+};
+use quorate_core::storage::LogContents;
+use quorate_core::time::{Duration, Time};
+use quorate_proto::etcdserverpb as pb;
+use quorate_sim_tests::failure::Found;
+
+use crate::cli::orders::ids::{CLUSTER, MEMBERS, id_of};
+use crate::cli::orders::search::Violation;
+
+pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
+/// The longest tick with which followers suspect a silent leader. Shorter ones add idle steps.
+pub(super) const TICK: Duration = Duration::from_millis(250);
+
+/// All that a data directory holds.
+#[derive(Clone, Default)]
+pub(super) struct Directory {
+    pub(super) disk: Disk,
+    has_log: bool,
+    pub(super) is_first_log: bool,
+}
+
+/// The part of a step's result that others see.
+#[derive(Default)]
+pub(super) struct Effects {
+    pub(super) asked: Vec<u64>,
+    pub(super) packets: Vec<Packet>,
+    pub(super) elected_in: Vec<Term>,
+}
+
+#[derive(Default)]
+pub(super) struct Host {
+    number: u64,
+    boots: u64,
+    /// As of the end of the last step.
+    pub(super) directory: Directory,
+    start: Option<Start>,
+    check: Option<HistoryCheck>,
+    shell: Option<Shell>,
+    /// The peers whose connections have greeted.
+    pub(super) greeted_by: BTreeSet<u64>,
+}
+
+fn url(member: u64) -> String {
+    format!("http://m{member}:2380")
+}
+
+fn member_at(asked: &str) -> u64 {
+    MEMBERS.into_iter().find(|member| url(*member) == asked).expect("the URL of a member")
+}
+
+fn founders() -> Vec<Peer> {
+    let peer = |it| Peer { id: id_of(it), name: format!("m{it}"), peer_urls: vec![url(it)] };
+    MEMBERS.map(peer).into()
+}
+
+impl Host {
+    /// Starts a process, always with the flags of a founder.
+    pub(super) fn start(&mut self, now: Time, number: u64) -> Result<(), Violation> {
+        (self.number, self.boots) = (number, self.boots + 1);
+        let (cluster, member, peers) = (CLUSTER, id_of(number), founders());
+        self.greeted_by.clear();
+        let is_first = self.directory.is_first_log;
+        if self.directory.disk.log != LogContents::default() {
+            let has_served = !is_first;
+            return self
+                .open(now, Decision { cluster, member, peers, is_founder: false, has_served });
+        }
+        let flags =
+            Flags { cluster, member, peers, is_new: true, election_timeout: ELECTION_TIMEOUT };
+        let log = self.directory.has_log.then_some(BlankLog { cluster, member, is_first });
+        self.start = Some(Start::new(flags, log, now));
+        Ok(())
+    }
+
+    /// Ends the process, and replaces its directory.
+    pub(super) fn replace(&mut self, directory: Directory) {
+        *self = Self { boots: self.boots, directory, ..Self::default() };
+    }
+
+    fn open(&mut self, now: Time, decision: Decision) -> Result<(), Violation> {
+        let Decision { cluster, member, peers, is_founder, has_served } = decision;
+        let mut config = Config::shipped();
+        (config.member, config.cluster, config.has_served) = (member, cluster, has_served);
+        config.name = format!("m{}", self.number);
+        config.client_urls = vec![format!("http://{}:2379", config.name)];
+        config.bootstrap = if is_founder { peers.clone() } else { Vec::new() };
+        (config.heartbeat_interval, config.election_timeout) = (TICK, ELECTION_TIMEOUT);
+        (config.boot, config.stands_first) = (self.boots << 20, is_founder && self.number == 1);
+        self.directory.has_log = true;
+        self.directory.is_first_log |= !has_served;
+        let disk = &self.directory.disk;
+        let shell = Shell::open(&config, disk.clone(), now).map_err(|it| self.fail(&it.what))?;
+        let opened = Opened::of(&config, &disk.log, shell.state.history(), peers);
+        (self.start, self.shell) = (None, Some(shell));
+        self.check = Some(HistoryCheck::new(opened, now));
+        self.greeted_by.clear();
+        Ok(())
+    }
+
+    fn fail(&self, why: &str) -> Violation {
+        Violation { found: Found::Crash, text: format!("member {} stops: {why}", self.number) }
+    }
+
+    pub(super) fn facts(&self) -> Option<&Facts> {
+        self.shell.as_ref().map(|shell| &**shell.view().facts())
+    }
+
+    /// The member, if it is open, ready for an input.
+    pub(super) fn shell(&mut self, now: Time) -> Option<&mut Shell> {
+        let shell = self.shell.as_mut()?;
+        shell.now = now;
+        Some(shell)
+    }
+
+    pub(super) fn timer(&self) -> Option<Time> {
+        let wakes = [
+            self.start.as_ref().and_then(Start::poll_timeout),
+            self.check.as_ref().and_then(HistoryCheck::poll_timeout),
+            self.shell.as_ref().and_then(Shell::poll_timeout),
+        ];
+        wakes.into_iter().flatten().map(|wake| wake.at).min()
+    }
+
+    pub(super) fn handle_timeout(&mut self, now: Time) {
+        self.start.iter_mut().for_each(|start| start.handle_timeout(now));
+        self.check.iter_mut().for_each(|check| check.handle_timeout(now));
+        self.shell(now).into_iter().for_each(Shell::handle_timeout);
+    }
+
+    pub(super) fn greeting(&self) -> Option<Greeting> {
+        let history = self.check.as_ref()?.history();
+        let (from, peer_urls) = (id_of(self.number), vec![url(self.number)]);
+        Some(Greeting { cluster: CLUSTER, from, peer_urls, history })
+    }
+
+    pub(super) fn handle_greeting(&mut self, now: Time, greeting: Greeting) {
+        if let Some(start) = &mut self.start {
+            start.handle(now, StartInput::Greeted(greeting));
+        } else if let Some(check) = &mut self.check {
+            check.handle(now, HistoryInput::Greeted(greeting));
+        }
+    }
+
+    /// The answer to a question of that member, if a process runs.
+    pub(super) fn answer(&self, asker: u64) -> Option<Answer> {
+        if self.start.is_some() {
+            return Some(Answer { history: Some(HistoryId::default()), ..Answer::default() });
+        }
+        let facts = self.facts()?;
+        let record = |member: &pb::Member| MemberRecord {
+            id: member.id,
+            name: member.name.clone(),
+            peer_urls: member.peer_ur_ls.clone(),
+            client_urls: member.client_ur_ls.clone(),
+            is_learner: member.is_learner,
+        };
+        Some(Answer {
+            cluster: facts.cluster,
+            members: facts.members.iter().map(record).collect(),
+            own_urls: vec![url(asker)],
+            applied: facts.applied,
+            history: Some(facts.history),
+            revision: None,
+        })
+    }
+
+    pub(super) fn handle_answer(&mut self, now: Time, from: u64, answer: Option<Answer>) {
+        let (url, outcome) = (url(from), answer.ok_or_else(|| "no connection".to_owned()));
+        if let Some(start) = &mut self.start {
+            start.handle(now, StartInput::Answered { url, outcome });
+        } else if let Some(check) = &mut self.check {
+            check.handle(now, HistoryInput::Answered { url, outcome });
+        }
+    }
+
+    pub(super) fn admits(&self, peer: u64) -> bool {
+        self.check.as_ref().is_some_and(|check| check.admits(id_of(peer)))
+    }
+
+    /// Executes the outputs of all machines.
+    pub(super) fn drain(&mut self, now: Time) -> Result<Effects, Violation> {
+        let mut effects = Effects::default();
+        while let Some(output) = self.start.as_mut().and_then(Start::poll_output) {
+            match output {
+                StartOutput::Ask(question) => effects.asked.push(member_at(&question.url)),
+                StartOutput::Warn(_) => {}
+                StartOutput::Decided(Ok(decision)) => self.open(now, decision)?,
+                StartOutput::Decided(Err(why)) => return Err(self.fail(&format!("{why:?}"))),
+            }
+        }
+        self.drain_member(now, &mut effects).map_err(|why| self.fail(&why))?;
+        Ok(effects)
+    }
+
+    fn drain_member(&mut self, now: Time, effects: &mut Effects) -> Result<(), String> {
+        let (Some(shell), Some(check)) = (&mut self.shell, &mut self.check) else { return Ok(()) };
+        shell.now = now;
+        loop {
+            shell.settle();
+            if let Some(fault) = shell.outbox.fault.take() {
+                return Err(fault.what);
+            }
+            check.observe(Arc::clone(shell.view().facts()));
+            for note in shell.outbox.notes.drain(..) {
+                match note {
+                    Note::BecameLeader { term } => effects.elected_in.push(term),
+                    Note::DataLost { leader } => {
+                        check.handle(now, HistoryInput::DataLost { leader })
+                    }
+                    _ => {}
+                }
+            }
+            match check.poll_output() {
+                Some(HistoryOutput::Ask(question)) => effects.asked.push(member_at(&question.url)),
+                Some(HistoryOutput::NeverServed { is_certain }) => {
+                    self.directory.is_first_log |= is_certain;
+                    shell.replica.handle(now, ReplicaInput::NeverServed);
+                }
+                Some(HistoryOutput::Stop { advice, .. }) => return Err(advice),
+                Some(HistoryOutput::DataLost { .. } | HistoryOutput::Warn(_)) => {}
+                None => break,
+            }
+        }
+        shell.replica.check_invariants();
+        check.check_invariants();
+        effects.packets.append(&mut shell.outbox.packets);
+        self.directory.disk = shell.disk.clone();
+        Ok(())
+    }
+}
