@@ -13,6 +13,7 @@
 //!
 //! See etcd v3.7.1 `server/embed/config.go` (ConfigFromFile)
 
+use super::machine_lists::{Source, WrittenList};
 use super::parse::{CliError, Named};
 use super::yaml::{self, Map, Value};
 
@@ -92,6 +93,7 @@ const UNSET: [(&str, &str); 2] =
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Content {
     pub(super) words: Vec<(Named, String)>,
+    pub(super) lists: Vec<WrittenList>,
     pub(super) warnings: Vec<String>,
 }
 
@@ -110,6 +112,9 @@ fn parse(bytes: &[u8]) -> Result<Content, String> {
         Value::Map(map) => content.take(&map)?,
         value if value.is_null() => {}
         _ => return Err("the file must be a map; write one \"flag: value\" per line".to_owned()),
+    }
+    for (key, value) in yaml::written_entries(bytes) {
+        content.note_list(&key, &value);
     }
     Ok(content)
 }
@@ -142,10 +147,23 @@ impl Content {
                     self.take_map(&inner, inner_keys, value)?;
                 }
                 Some((_, flag)) => self.take_flag(&inner, flag, value)?,
-                None => self.ignore(&format!("{place}.{key}")),
+                None => {
+                    self.note_list(key, value);
+                    self.ignore(&format!("{place}.{key}"));
+                }
             }
         }
         Ok(())
+    }
+
+    /// Notes the value if it is for a list of machines.
+    fn note_list(&mut self, key: &str, value: &Value) {
+        let Some(flag) = Named::find(&key.to_ascii_lowercase()) else { return };
+        let text = word(flag, value).filter(|_| !value.is_null()).unwrap_or_default();
+        let Some(written) = WrittenList::new(flag.name(), Source::File, &text) else { return };
+        if !self.lists.contains(&written) {
+            self.lists.push(written);
+        }
     }
 
     fn ignore(&mut self, place: &str) {
@@ -161,6 +179,7 @@ impl Content {
             self.warnings.push(format!("{place} has no effect in a configuration file: ignored"));
             return Ok(());
         }
+        self.note_list(name, value);
         let word = match value {
             value if value.is_null() => return Ok(()),
             Value::List(values) if values.is_empty() => return Ok(()),

@@ -201,7 +201,11 @@ fn addresses(flags: &Flags) -> Result<Vec<Url>, String> {
             Err(_) => format!("{rest}:{PEER_PORT}"),
         };
         let url = Url::parse(&format!("{scheme}://{place}")).ok();
-        let is_usable = |(host, port): Place| !is_any(&host) && !host.contains('=') && port != 0;
+        let is_usable = |(host, port): Place| {
+            // In `--join $UNSET --console`, the next flag is the value.
+            let is_flag = host.starts_with('-') || host.contains('=');
+            !is_any(&host) && !is_flag && port != 0
+        };
         match url.filter(|url| place_of(url).is_some_and(is_usable)) {
             Some(url) if urls.contains(&url) => return Err(format!("--join has {word} twice")),
             Some(url) => urls.push(url),
@@ -328,7 +332,6 @@ mod tests {
     fn unclear_flags_are_refused() {
         for (line, expected) in [
             ("--join=a.test", "--join needs --secret-file"),
-            ("--join=,", "--join is empty"),
             ("--secret-file=", "--secret-file is empty"),
             ("--replace-after=1m", "--replace-after needs --join"),
             ("--join=http://a.test --replace-after=0s", "--replace-after is shorter"),

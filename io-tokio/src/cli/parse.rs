@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use super::accepted::{self, ACCEPTED};
+use super::machine_lists::{self, WrittenList};
 use super::table::{Flag, Flags, Section, TABLE, variable};
 use super::{Called, file};
 
@@ -62,12 +63,16 @@ pub fn parse(
         "" => named,
         path => path.to_owned(),
     };
+    let mut lists = std::mem::take(&mut given.lists);
+    lists.extend(WrittenList::in_environment(&environment));
     if path.is_empty() {
         given.parse_environment(environment)?;
     } else {
         given = ParsedFlags::load(&path)?;
+        lists.append(&mut given.lists);
     }
-    let warnings = given.check_supported()?;
+    let mut warnings = given.check_supported()?;
+    warnings.extend(machine_lists::check(&lists, &given.flags)?);
     Ok(Outcome::Run { flags: Box::new(given.flags), warnings })
 }
 
@@ -83,6 +88,7 @@ struct ParsedFlags {
     flags: Flags,
     /// Values of etcd's flags that have no effect here.
     accepted: BTreeMap<&'static str, String>,
+    lists: Vec<WrittenList>,
     warnings: Vec<String>,
 }
 
@@ -153,7 +159,8 @@ impl ParsedFlags {
     /// Reads a configuration file.
     fn load(path: &str) -> Result<Self, CliError> {
         let content = file::load(path)?;
-        let mut given = Self { warnings: content.warnings, ..Self::default() };
+        let mut given =
+            Self { warnings: content.warnings, lists: content.lists, ..Self::default() };
         path.clone_into(&mut given.flags.config_file);
         for (flag, word) in content.words {
             given.set(flag, &word).map_err(|expected| {
@@ -210,6 +217,7 @@ impl ParsedFlags {
                 None if flag.is_boolean() => "true",
                 None => rest.next().ok_or_else(|| lacks_value(name))?,
             };
+            self.lists.extend(WrittenList::in_flag(name, value));
             self.set(flag, value).map_err(|expected| {
                 let what = format!("invalid value {value:?} for flag -{name}: give {expected}");
                 CliError::words(what)

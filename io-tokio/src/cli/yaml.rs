@@ -85,6 +85,30 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Value, String> {
     }
 }
 
+/// Returns the top-level entries as they were written, also those that [`parse`] drops: of repeated
+/// keys, and of later documents up to their first fault.
+pub(super) fn written_entries(bytes: &[u8]) -> Vec<(String, Value)> {
+    let (text, ..) = encoding_rs::UTF_8.decode(bytes);
+    let mut reader = Reader { events: Parser::new_from_str(&text), anchors: HashMap::new() };
+    let mut entries = Vec::new();
+    loop {
+        match reader.next() {
+            Ok(Event::MappingStart(..)) => {}
+            Ok(Event::StreamEnd) | Err(_) => return entries,
+            Ok(_) => continue,
+        }
+        loop {
+            match reader.entry() {
+                Ok(Some((Value::Plain(key) | Value::Quoted(key), value))) => {
+                    entries.push((key, value))
+                }
+                Ok(None) => break,
+                Ok(Some(_)) | Err(_) => return entries,
+            }
+        }
+    }
+}
+
 /// Builds values from the parser's events. The parser limits how deep they are nested.
 struct Reader<'a> {
     events: Parser<'a, StrInput<'a>>,
@@ -132,15 +156,20 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Reads the next key of a map with its value; `None` at the map's end.
+    fn entry(&mut self) -> Result<Option<(Value, Value)>, String> {
+        let key = match self.next()? {
+            Event::MappingEnd => return Ok(None),
+            event => self.value(event)?,
+        };
+        let event = self.next()?;
+        Ok(Some((key, self.value(event)?)))
+    }
+
     fn map(&mut self) -> Result<Value, String> {
         let mut map = Map::new();
         loop {
-            let key = match self.next()? {
-                Event::MappingEnd => return Ok(Value::Map(Rc::new(map))),
-                event => self.value(event)?,
-            };
-            let event = self.next()?;
-            let value = self.value(event)?;
+            let Some((key, value)) = self.entry()? else { return Ok(Value::Map(Rc::new(map))) };
             match key {
                 key if key.is_null() => return Err("a value has no key".to_owned()),
                 Value::Plain(key) if key == "<<" => merge(&mut map, &value)?,
