@@ -1,13 +1,9 @@
-//! Real members replace a lost leader early, follow priorities, and work beside an older release.
+//! Real members replace a lost leader early, and follow priorities.
 
-use std::time::Duration;
-
-use quorate_test_harness::ignore;
 use rustix::process::Signal;
 
 use crate::support::api::leader_of;
-use crate::support::load::Load;
-use crate::support::{Cluster, Options, program, require_quorate, wait_for};
+use crate::support::{Cluster, Options, require_quorate, wait_for};
 
 const AGREED: &str = "a majority has lost the leader";
 
@@ -45,27 +41,4 @@ fn leadership_moves_to_the_highest_priority() {
     cluster.members[preferred].replace_flag("leader-priority", "0");
     cluster.members[preferred].restart();
     wait_for("the preferred leader", || leader_of(&cluster) == preferred);
-}
-
-#[test]
-fn rolling_upgrade_with_killed_leaders_loses_nothing() {
-    let Some(older) = std::env::var_os("QUORATE_MISTAKES_OLDER") else {
-        ignore("QUORATE_MISTAKES_OLDER is not set");
-    };
-    let mut cluster = Cluster::start_program(older.as_ref(), 3, &[]);
-    let load = Load::start(&cluster.clients(), 16, Duration::from_millis(2));
-    for number in 0..3 {
-        load.wait_for_acks(300);
-        cluster.members[number].program = program();
-        cluster.members[number].restart();
-        for _ in 0..3 {
-            load.wait_for_acks(300);
-            let leader = leader_of(&cluster);
-            cluster.members[leader].kill();
-            load.wait_for_acks(100);
-            cluster.members[leader].start();
-        }
-    }
-    load.stop_and_check(&cluster);
-    assert!(cluster.members.iter().all(|member| !member.log().contains("ignored a message")));
 }

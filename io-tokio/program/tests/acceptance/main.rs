@@ -79,6 +79,7 @@ mod tls;
 mod tracing;
 mod trusted_ca;
 mod untrusted_clients;
+mod upgrade;
 mod wal_interop;
 mod write_responses;
 
