@@ -11,7 +11,8 @@
 //! | `pages.txt` | HTTP requests, and the status of the answer | `pages.rs` |
 //!
 //! `0701b81.tar.gz` is its data, `398ebc1.tar.gz` is data with layout 2, `307bf42e.tar.gz` is data
-//! with layout 3 and its backup, and `etcd.tar.gz` is data of etcd 3.7 for `quorate utl adopt`.
+//! with layout 3 and its backup, and `28a546f6.tar.gz` is a cluster with `--join` and its backup.
+//! `etcd.tar.gz` is data of etcd 3.7 for `quorate utl adopt`.
 //!
 //! ```text
 //! QUORATE_ACCEPT_SERVER=path   test this server. Simulators are expected beside it: quorate-sim
@@ -31,12 +32,14 @@ mod running;
 mod servers;
 mod session;
 
+use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use crate::support::held::has_test_points;
-use crate::support::offline::ctl_command;
+use crate::support::machines::Machines;
+use crate::support::offline::{self, ctl_command, outcome};
 use crate::support::{
     Cluster, Member, Options, let_pass, number_from, program, require_quorate, wait_for,
 };
@@ -167,6 +170,48 @@ fn released_backup_is_restored_and_goes_on_without_a_gap() {
         [1, 1, 0],
         "{status}"
     );
+}
+
+/// The archive has three killed members `m1` to `m3`, their secret, and their backup.
+#[test]
+fn released_cluster_with_join_opens_whole() {
+    let mut machines = Machines::new(3, 3, &["--initial-cluster-token=etcd-cluster"]);
+    let dir = machines.dir().to_owned();
+    unpack("28a546f6.tar.gz", &dir);
+    std::fs::copy(dir.join("quorate.secret"), &machines.secret.file).expect("the secret");
+    let peers = [37002, 37004, 37006].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+    for (at, member) in machines.cluster.members.iter_mut().enumerate() {
+        let name = format!("m{}", at + 1);
+        member.replace_flag("name", &name);
+        member.replace_flag("data-dir", offline::text(&dir.join(name)));
+        member.replace_flag("join", &peers.map(|peer| peer.to_string()).join(","));
+        member.move_peer_port(peers[at]);
+    }
+    // Outgoing connections get ports of this range.
+    wait_for("the stored ports", || peers.iter().all(|peer| TcpListener::bind(peer).is_ok()));
+    machines.start(&[0, 1, 2]);
+    machines.wait_for_voters(&[0, 1, 2]);
+    for at in 0..3 {
+        assert_eq!(machines.ctl(at, "get k1").trim(), "k1\nlater");
+        let hash = machines.ctl(at, "endpoint hashkv");
+        assert!(hash.trim().ends_with(", 4106068192, 45"), "{hash}");
+    }
+    let keys = machines.ctl(0, "get ! --from-key --keys-only");
+    assert_eq!(keys.split_whitespace().count(), 41);
+    assert!(machines.ctl(0, "lease timetolive 1c25a2ccc704a92e --keys").contains("([leased])"));
+}
+
+#[test]
+fn released_backup_with_heartbeats_is_restored_to_a_time() {
+    require_quorate();
+    let mut cluster = Cluster::prepare(1, &Options::default());
+    unpack("28a546f6.tar.gz", cluster.dir());
+    let mut restore = Command::new(program());
+    restore.args(["backup", "restore", "--at=2026-12-31T15:45:37Z"]);
+    restore.arg(format!("file://{}/backup", cluster.dir().display()));
+    outcome(restore.arg("--data-dir").arg(&cluster.members[0].data_dir)).unwrap();
+    cluster.members[0].start();
+    assert_eq!(offline::ctl(&cluster.endpoints(), "get k1").unwrap().trim(), "k1\nv1");
 }
 
 /// The first start of a newer release may be interrupted at any moment.
