@@ -24,6 +24,7 @@
 
 mod decode;
 mod dispatch;
+mod etcd_founders;
 mod history_id;
 mod invariants;
 mod named_grants;
@@ -62,6 +63,7 @@ use crate::schema::checksum::Checksums;
 use crate::schema::history_id::HistoryId;
 use crate::schema::key_metadata::KeyMetadata;
 use crate::schema::origin::Origin;
+use crate::schema::own_fields::OwnFields;
 use crate::schema::{self, Progress, extension, fenced_row, layout, meta};
 use crate::storage::{Entry, EntryKind, LogContents, SnapshotMetadata, StateRead, Table, Write};
 use crate::tight_limits::TightLimit;
@@ -303,13 +305,16 @@ impl ReplicatedState {
         let id = RequestId(id);
         let user = request.header.as_ref().map_or_else(String::new, |it| it.username.clone());
         let origin = Origin::of_request(&request);
-        let roster = extension::parse::<Roster>(meta::ROSTER, &request);
+        let own = OwnFields::parse(&request, &entry.data);
+        let rows_of_rules =
+            if own.has_begun_beside_etcd { self.apply_etcd_founding()? } else { Vec::new() };
         let mut outcome = self.dispatch(now, request, entry.index, reads_for(id))?;
+        outcome.writes.extend(rows_of_rules);
         if let Some(origin) = origin {
             self.begin_timeline(entry, origin);
             outcome.result = Some(Ok(Response::Auth(pb::AuthenticateResponse::default())));
         }
-        if let Some(roster) = roster.filter(|it| it.version > self.roster.version) {
+        if let Some(roster) = own.roster.filter(|it| it.version > self.roster.version) {
             self.write_later(extension::row(meta::ROSTER, &roster));
             (self.roster, outcome.has_new_facts) = (Arc::new(roster), true);
         }

@@ -48,6 +48,7 @@ pub mod layout;
 pub(crate) mod lenient;
 pub mod meta;
 pub mod origin;
+pub(crate) mod own_fields;
 mod progress;
 pub mod record;
 pub mod revision;

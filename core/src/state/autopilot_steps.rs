@@ -8,6 +8,7 @@ use crate::ids::MemberId;
 use crate::member::{Roster, Step};
 use crate::membership::{Change, keeps_quorum};
 use crate::requests::pending::Waiter;
+use crate::schema::own_fields::OwnFields;
 use crate::schema::{extension, meta};
 
 impl State {
@@ -39,7 +40,8 @@ impl State {
         let (id, mut request) =
             (self.pending.next_id(), extension::request(meta::ROSTER, roster, own));
         request.header.get_or_insert_default().id = id.get();
-        let _ = self.submit(id, request.encode_to_vec().into(), Waiter::Decision);
+        let fields = OwnFields { roster: Some(roster.clone()), ..OwnFields::default() };
+        let _ = self.submit(id, fields.append_to(&request.encode_to_vec()), Waiter::Decision);
     }
 
     /// The number of learners that the autopilot has added. `--max-learners` does not count them.

@@ -67,7 +67,8 @@ impl State {
                 self.note(Note::RulesChanged { rules });
             }
             // Members that met the etcd earlier have other digests of the entries since then.
-            if rules < rules_before {
+            let is_digest_restarted = rules != rules_before && self.replicated.progress.digest == 0;
+            if rules < rules_before || is_digest_restarted {
                 self.integrity.digest_history = Default::default();
             }
             self.integrity.digest_history.note((entry.index, self.replicated.progress.digest));

@@ -52,15 +52,18 @@ impl State {
         self.announcer.on_facts();
     }
 
-    /// Begins with etcd's rules if a new or restored cluster has no quorum without its etcd
-    /// members. Otherwise members of Quorate elect a leader, and change their rules by an entry.
+    /// Begins with etcd's rules if each majority of a new or restored cluster has this member or
+    /// one of etcd: none can have begun with other rules. Otherwise members of Quorate elect a
+    /// leader, and change their rules by an entry.
     pub(super) fn follow_etcd_founders(&mut self) {
         if !self.replicated.is_initial() || !self.has_etcd_members() {
             return;
         }
         let members = &self.replicated.members;
-        let own = members.voters().filter(|id| !self.config.etcd_members.contains(id));
-        if 2 * own.count() <= members.voters().count() {
+        let runs_etcd = |id: &MemberId| self.config.etcd_members.contains(id);
+        let others = members.voters().filter(|id| !runs_etcd(id) && *id != self.config.member);
+        let has_etcd_voter = members.voters().any(|id| runs_etcd(&id));
+        if has_etcd_voter && 2 * others.count() <= members.voters().count() {
             self.begin_beside_etcd();
         }
     }

@@ -14,6 +14,7 @@ use crate::output::Response;
 use crate::requests::admit::{self, Conditions};
 use crate::requests::pending::{Sending, Waiter};
 use crate::schema::grant_indexes;
+use crate::schema::own_fields::OwnFields;
 use crate::storage::EntryKind;
 
 impl State {
@@ -122,7 +123,9 @@ impl State {
             // They would ignore the indexes, also before the cluster is back at their rules.
             grants.clear();
         }
+        let has_begun_beside_etcd = self.replicated.announces_etcd_rules(&envelope);
         let (id, data) = self.encode_entry(&self.own_identity(), envelope)?;
+        let data = OwnFields { has_begun_beside_etcd, ..OwnFields::default() }.append_to(&data);
         self.submit(id, grant_indexes::append(&data, grants), waiter)
     }
 

@@ -84,3 +84,18 @@ fn leases_get_grant_indexes_only_once_all_members_know_them() {
     let next = cluster.member(M1).view().facts().applied.get() + 1;
     assert_eq!(grant(&mut cluster, 8), [next]);
 }
+
+#[test]
+fn founder_that_has_not_met_etcd_follows_the_one_that_has() {
+    let mut cluster = Cluster::new(3, |config| {
+        if config.member == M1 {
+            config.etcd_members = vec![M3];
+        }
+    });
+    cluster.crash(M3);
+    wait(&mut cluster, 10);
+    cluster.put(M1, "k", "v").unwrap();
+    wait(&mut cluster, 5);
+    assert_eq!(stored(&cluster)[..2], [2, 2]);
+    assert_eq!(alarms(&mut cluster), []);
+}

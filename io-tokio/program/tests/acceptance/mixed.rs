@@ -144,6 +144,29 @@ fn learner_follows_etcd_across_restart() {
     load.stop();
 }
 
+#[test]
+fn new_cluster_serves_before_its_third_member_starts() {
+    for is_etcd_down in [false, true] {
+        let mut cluster = Cluster::prepare(3, &Options::default());
+        cluster.members[0].program = reference_etcd::find();
+        cluster.members[..2].iter_mut().for_each(Member::spawn);
+        cluster.members[..2].iter_mut().for_each(Member::wait_until_ready);
+        cluster.members[1].api().put_until_acked("early", b"1");
+        if is_etcd_down {
+            cluster.members[0].kill();
+        }
+        cluster.members[2].start();
+        cluster.members[1].kill();
+        if is_etcd_down {
+            cluster.members[0].start();
+        }
+        // The late member works with etcd alone, even if it has first met only Quorate.
+        cluster.members[2].api().put_until_acked("late", b"2");
+        cluster.members[1].start();
+        assert_equal_hashes(&cluster);
+    }
+}
+
 /// The log begins with entries of etcd, and does not say by which rules they were applied.
 #[test]
 fn member_that_joins_after_last_etcd_has_same_state() {

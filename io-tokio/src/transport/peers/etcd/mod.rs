@@ -65,8 +65,8 @@ const ANSWER_BYTES_MAX: usize = 4 << 10;
 const CLUSTER_VERSION_MIN: &str = "3.0.0";
 
 /// Why there is no exchange with an etcd member yet.
-const OLD_RULES: &str = "members of this cluster run an older release of Quorate, which cannot \
-                         work beside etcd: upgrade all of them first";
+const OLD_RULES: &str = "the members of Quorate have not yet agreed to apply entries as etcd does: \
+                         start those that are absent, and upgrade any that run release 0701b81";
 
 /// Names of etcd's headers.
 mod names {
