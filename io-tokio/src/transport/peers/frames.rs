@@ -4,8 +4,9 @@
 //!   length(4) protobuf   length(4) protobuf   0 0 0 0   ...        lengths are big endian
 //! ```
 //!
-//! The member that has connected sends envelopes. The other one sends one `Refused`, when it ends
+//! The member that has connected sends envelopes. The other one sends a refusal when it ends
 //! the stream. Both send an empty frame each second, which shows that the connection is alive.
+//! [`protocol`](super::protocol) has the messages.
 //!
 //! Invariants
 //! - The reader's memory follows the bytes that have arrived, and not the length that is announced.
@@ -51,11 +52,13 @@ pub struct FrameReader<R> {
     buffer: BytesMut,
     beats: Interval,
     silent_beats: u32,
+    /// The size of the last message.
+    pub(super) last_bytes: usize,
 }
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
     pub fn new(input: R) -> Self {
-        Self { input, buffer: BytesMut::new(), beats: beats(), silent_beats: 0 }
+        Self { input, buffer: BytesMut::new(), beats: beats(), silent_beats: 0, last_bytes: 0 }
     }
 
     /// Returns the next frame that is not empty, or why the stream has ended.
@@ -68,6 +71,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             }
             if length > 0 {
                 self.fill(length).await?;
+                self.last_bytes = length;
                 return self.decode(length);
             }
         }

@@ -24,6 +24,7 @@ use tonic::body::Body;
 use tonic::{Request, Response, Status, Streaming};
 use tower_service::Service as _;
 
+use super::protocol::Reason;
 use super::{PeerContext, Peers, etcd, profiles, upgrades};
 use crate::clock::Clock;
 use crate::metrics::Traffic;
@@ -37,7 +38,7 @@ pub(crate) const HISTORY: &str = "x-quorate-history";
 /// The header with the sender's applied index.
 pub(crate) const APPLIED: &str = "x-quorate-applied";
 /// The answer to all requests until the member has decided who it is.
-const STARTING: &str = "the member is still starting";
+const STARTING: &str = Reason::Starting.text();
 
 /// Returns the value of the header [`HISTORY`].
 pub(crate) fn encode_history(history: HistoryId) -> HeaderValue {
@@ -166,13 +167,11 @@ impl<G: Grpc> Router for StartingPort<G> {
             return profiles::respond(request, |it| join.lock().answer(it)).await.map(Body::new);
         }
         let starting = self.starting.clone();
-        let refuse = |headers, wire| {
-            upgrades::receive(wire, |first, _| async move {
-                let _ = starting.0.try_send(parse_greeting(&headers, &first));
-                STARTING.to_owned()
-            })
+        let refuse = |headers, first, _| async move {
+            let _ = starting.0.try_send(parse_greeting(&headers, &first));
+            Reason::Starting.into()
         };
-        if let Some(answer) = upgrades::accept(&mut request, upgrades::FRAMES, refuse) {
+        if let Some(answer) = upgrades::accept_frames(&mut request, refuse) {
             return answer;
         }
         if let Some(greeting) = etcd::parse_greeting(request.headers()) {

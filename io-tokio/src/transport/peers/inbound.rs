@@ -17,30 +17,33 @@ use tonic::body::Body;
 use tonic::{Request, Response, Status, Streaming};
 use tower_service::Service;
 
+use super::adapter::encode_v1_refusal;
 use super::greetings::parse_greeting;
 use super::peer_log::AcceptedStream;
+use super::protocol::{self, Reason};
 use super::snapshot::Snapshots;
 use super::snapshot_receiver::SnapshotReceiver;
 use super::upgrades::{self, Frames};
-use super::{
-    EtcdPages, MemberIdentity, OTHER_CLUSTER, OTHER_HISTORY, OTHER_MEMBER, PeerContext, REMOVED,
-    is_raft,
-};
+use super::{EtcdPages, MemberIdentity, PeerContext, is_raft};
 use crate::driver::CoreHandle;
 use crate::transport::capacity::PEER_MESSAGE_BYTES_MAX;
 use crate::transport::listen::Http2;
 
-/// The reason to end a stream that its sender closed.
-const CLOSED: &str = "the sender closed the stream";
-
 /// The envelopes of one stream.
 trait Envelopes {
     fn read(&mut self) -> impl Future<Output = Result<Option<Envelope>, Status>> + Send;
+
+    /// The size on the wire of the envelope that was read last.
+    fn size_of(&self, last: &Envelope) -> usize;
 }
 
 impl Envelopes for Streaming<Envelope> {
     async fn read(&mut self) -> Result<Option<Envelope>, Status> {
         self.message().await
+    }
+
+    fn size_of(&self, last: &Envelope) -> usize {
+        last.encoded_len()
     }
 }
 
@@ -48,10 +51,17 @@ impl Envelopes for Frames {
     async fn read(&mut self) -> Result<Option<Envelope>, Status> {
         self.next(PEER_MESSAGE_BYTES_MAX).await.map(Some).map_err(Status::unavailable)
     }
+
+    fn size_of(&self, _: &Envelope) -> usize {
+        self.last_bytes()
+    }
 }
 
-fn describe_end(ended: &Result<&'static str, Status>) -> String {
-    ended.as_deref().unwrap_or_else(Status::message).to_owned()
+fn describe_end(ended: &Result<Reason, Status>) -> protocol::Refused {
+    match ended {
+        Ok(reason) => (*reason).into(),
+        Err(status) => status.message().to_owned().into(),
+    }
 }
 
 /// Receives message streams and snapshots.
@@ -78,38 +88,36 @@ impl Inbound {
         request: &mut HttpRequest<Incoming>,
     ) -> Option<http::Response<Body>> {
         let (context, port) = (Arc::clone(&self.context), PeerPort::new(self.clone()));
-        let take_frames = |headers, wire| {
-            upgrades::receive(wire, |first, rest| async move {
-                describe_end(&context.listen(&headers, first, rest).await)
-            })
+        let take_frames = |headers, first, rest| async move {
+            describe_end(&context.listen(&headers, first, rest).await)
         };
         let take_calls = |_, wire| async move {
             let builder = Http2::with_streams(u32::MAX).builder();
             // Errors of a connection concern only its client.
             let _ = builder.serve_connection(TokioIo::new(wire), port).await;
         };
-        upgrades::accept(request, upgrades::FRAMES, take_frames)
+        upgrades::accept_frames(request, take_frames)
             .or_else(|| upgrades::accept(request, upgrades::GRPC, take_calls))
     }
 
     fn check_snapshot(&self, header: &SnapshotHeader) -> Result<MemberId, Status> {
         let checked = self.context.check(header.cluster_id, header.from, header.to);
-        let admit = |from| self.context.admits(from).then_some(from).ok_or(OTHER_HISTORY);
-        checked.and_then(admit).map_err(Status::failed_precondition)
+        let admit = |from| self.context.admits(from).then_some(from).ok_or(Reason::OtherHistory);
+        checked.and_then(admit).map_err(|reason| Status::failed_precondition(reason.text()))
     }
 }
 
 impl MemberIdentity {
     /// Checks that a message is for this cluster and member; the error is the reason if not.
-    fn check(&self, cluster: u64, from: u64, to: u64) -> Result<MemberId, &'static str> {
+    fn check(&self, cluster: u64, from: u64, to: u64) -> Result<MemberId, Reason> {
         if cluster != self.cluster.get() {
-            return Err(OTHER_CLUSTER);
+            return Err(Reason::OtherCluster);
         }
         if to != self.member.get() {
-            return Err(OTHER_MEMBER);
+            return Err(Reason::OtherMember);
         }
         if from == 0 || from == to {
-            return Err("the sender's member ID is not valid");
+            return Err(Reason::InvalidSender);
         }
         Ok(MemberId(from))
     }
@@ -117,9 +125,9 @@ impl MemberIdentity {
 
 impl PeerContext {
     /// Like [`MemberIdentity::check`], but also refuses removed members.
-    fn check(&self, cluster: u64, from: u64, to: u64) -> Result<MemberId, &'static str> {
+    fn check(&self, cluster: u64, from: u64, to: u64) -> Result<MemberId, Reason> {
         let from = self.identity.check(cluster, from, to)?;
-        if self.removed.borrow().contains(&from) { Err(REMOVED) } else { Ok(from) }
+        if self.removed.borrow().contains(&from) { Err(Reason::Removed) } else { Ok(from) }
     }
 
     /// Waits until that member is removed.
@@ -135,7 +143,7 @@ impl PeerContext {
         headers: &HeaderMap,
         envelope: Envelope,
         envelopes: impl Envelopes,
-    ) -> Result<&'static str, Status> {
+    ) -> Result<Reason, Status> {
         let greeting = parse_greeting(headers, &envelope);
         self.check_greeting(&greeting);
         let from = match self.check_envelope(&envelope) {
@@ -148,7 +156,7 @@ impl PeerContext {
         self.note_urls(greeting);
         let mut stream = AcceptedStream::new(self, from);
         let ended = self.take_all(from, envelope, envelopes).await;
-        stream.error = describe_end(&ended);
+        stream.error = describe_end(&ended).text;
         ended
     }
 
@@ -158,27 +166,27 @@ impl PeerContext {
         from: MemberId,
         mut envelope: Envelope,
         mut envelopes: impl Envelopes,
-    ) -> Result<&'static str, Status> {
+    ) -> Result<Reason, Status> {
         let received = self.metrics.network.received(from);
         let mut removal = pin!(self.removal(from));
         loop {
-            received.add(envelope.encoded_len() as u64);
+            received.add(envelopes.size_of(&envelope) as u64);
             self.take(from, envelope);
             let next = tokio::select! {
                 biased;
-                () = removal.as_mut() => return Ok(REMOVED),
+                () = removal.as_mut() => return Ok(Reason::Removed),
                 next = envelopes.read() => next?,
             };
-            let Some(next) = next else { return Ok(CLOSED) };
+            let Some(next) = next else { return Ok(Reason::Closed) };
             envelope = match self.check_envelope(&next) {
                 Ok(sender) if sender == from => next,
-                Ok(_) => return Ok("messages of two members came on one stream"),
+                Ok(_) => return Ok(Reason::TwoSenders),
                 Err(reason) => return Ok(reason),
             };
         }
     }
 
-    fn check_envelope(&self, envelope: &Envelope) -> Result<MemberId, &'static str> {
+    fn check_envelope(&self, envelope: &Envelope) -> Result<MemberId, Reason> {
         self.check(envelope.cluster_id, envelope.from, envelope.to)
     }
 
@@ -205,9 +213,9 @@ impl Peer for Inbound {
         let (metadata, _, mut envelopes) = request.into_parts();
         let reason = match envelopes.message().await? {
             Some(first) => self.context.listen(metadata.as_ref(), first, envelopes).await?,
-            None => CLOSED,
+            None => Reason::Closed,
         };
-        Ok(Response::new(Refused { reason: reason.to_owned() }))
+        Ok(Response::new(encode_v1_refusal(reason.into())))
     }
 
     async fn install(

@@ -25,6 +25,7 @@
 // Deprecated aliases.
 pub use crate::renamed::in_transport_peers::*;
 
+mod adapter;
 mod etcd;
 mod frames;
 mod greetings;
@@ -34,6 +35,7 @@ mod outbound;
 mod peer_log;
 mod prober;
 pub(crate) mod profiles;
+mod protocol;
 mod routes;
 mod snapshot;
 mod snapshot_receiver;
@@ -127,18 +129,6 @@ impl Inbox for CoreHandle {
     }
 }
 
-/// The reason sent to a removed member.
-const REMOVED: &str = "the member has been permanently removed from the cluster";
-/// The reason sent to a member of another cluster.
-const OTHER_CLUSTER: &str = "cluster ID mismatch: this URL belongs to a member of another cluster; \
-                             correct it in --initial-cluster, or with `member update`";
-/// The reason sent to a member that expects another one here.
-const OTHER_MEMBER: &str = "member ID mismatch: the data directory at this URL belongs to another \
-                            member; check its --data-dir and the URLs in `member list`";
-
-/// The reason sent to a member whose snapshot is not taken.
-const OTHER_HISTORY: &str = "the sender is not known to share this member's history";
-
 /// The IDs of this member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemberIdentity {
@@ -153,7 +143,7 @@ pub struct PeerContext {
     identity: MemberIdentity,
     metrics: Arc<Metrics>,
     ends: SetOnce<Attached>,
-    /// Removed members, which get [`REMOVED`] as their only answer.
+    /// Removed members, which get [`protocol::Reason::Removed`] as their only answer.
     removed: watch::Sender<BTreeSet<MemberId>>,
     /// Weak, because the streams that it keeps open hold this context.
     routes: Weak<Routes>,

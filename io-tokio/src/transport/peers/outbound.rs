@@ -8,17 +8,18 @@ use http::{HeaderMap, HeaderName};
 use prost::Message as _;
 use quorate_core::ids::MemberId;
 use quorate_core::peer::{Class, PeerMessage, stays_valid};
+use quorate_proto::peer::Envelope;
 use quorate_proto::peer::peer_client::PeerClient;
-use quorate_proto::peer::{Envelope, Refused};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
-use super::frames::{FrameReader, FrameWriter};
+use super::adapter::{Version, parse_v1_refusal};
+use super::frames::FrameWriter;
 use super::peer_log::Failure;
-use super::upgrades::{self, SMALL_FRAME_BYTES_MAX};
-use super::{HISTORY, PeerContext, REMOVED, encode_history, etcd};
+use super::protocol::{Reason, Refused};
+use super::{HISTORY, PeerContext, encode_history, etcd, upgrades};
 use crate::metrics::Count;
 use crate::transport::capacity::{
     ENVELOPE_BYTES_MAX, ENVELOPE_MESSAGES_MAX, ENVELOPES_AHEAD_MAX, LASTING_MESSAGES_MAX,
@@ -44,7 +45,7 @@ pub(super) struct Outbound {
 
 /// A way to a member, in the protocol that it speaks.
 enum Connection {
-    Frames(upgrades::Wire),
+    Frames(upgrades::Wire, Version),
     Grpc(Channel),
     Etcd,
 }
@@ -55,7 +56,7 @@ enum End {
     /// The stream broke, for this reason.
     Broken(String),
     /// The peer refuses this member's messages, for this reason.
-    Refused(String),
+    Refused(Refused),
 }
 
 impl Outbound {
@@ -98,8 +99,12 @@ impl Outbound {
                         }
                         // It would refuse again: the pause keeps growing, and only the first
                         // refusal is logged.
-                        End::Refused(reason) => {
-                            (format!("member {} refused this member's messages", name()), reason)
+                        End::Refused(refused) => {
+                            if refused.reason() == Reason::Removed {
+                                self.context.with_inbox(|inbox| inbox.removed());
+                            }
+                            let event = format!("member {} refused this member's messages", name());
+                            (event, refused.text)
                         }
                     }
                 }
@@ -108,9 +113,6 @@ impl Outbound {
                     (format!("cannot reach member {} at {url}", name()), error.to_string())
                 }
             };
-            if reason == REMOVED {
-                self.context.with_inbox(|inbox| inbox.removed());
-            }
             if !is_known_lost {
                 let (to, url) = (self.to, url.clone());
                 let failure = Failure { to, url, event, error: reason, has_answered };
@@ -130,10 +132,9 @@ impl Outbound {
     /// Connects, and finds out which protocol the member speaks.
     async fn connect(&self, url: &str) -> Result<Connection, DialError> {
         let (dialer, begun) = (&self.context.dialer, Instant::now());
-        let upgraded =
-            upgrades::dial(dialer, &parse_url(url)?, upgrades::FRAMES, self.headers()).await;
+        let upgraded = upgrades::dial_frames(dialer, &parse_url(url)?, self.headers()).await;
         let connection = match upgraded {
-            Ok(wire) => Connection::Frames(wire),
+            Ok((wire, version)) => Connection::Frames(wire, version),
             // A member that was only late must not get the slower protocol.
             Err(error) if begun.elapsed() >= dialer.timeout().handshake => return Err(error),
             Err(error @ (DialError::Address(_) | DialError::Unreachable(_))) => return Err(error),
@@ -158,7 +159,9 @@ impl Outbound {
         let (local, network) = (self.context.identity.member, &self.context.metrics.network);
         network.connected(local, self.to);
         let end = match connection {
-            Connection::Frames(wire) => self.send_frames(wire, queue, batch).await,
+            Connection::Frames(wire, version) => {
+                self.send_frames(wire, version, queue, batch).await
+            }
             Connection::Grpc(channel) => self.stream(channel, queue, batch).await,
             Connection::Etcd => self.exchange(url, queue, batch).await,
         };
@@ -169,6 +172,7 @@ impl Outbound {
     async fn send_frames(
         &self,
         wire: upgrades::Wire,
+        version: Version,
         queue: &mut mpsc::Receiver<PeerMessage>,
         batch: &mut Vec<PeerMessage>,
     ) -> End {
@@ -176,23 +180,22 @@ impl Outbound {
         // A task of its own is not polled for each message that is sent. It ends with this set.
         let mut reading = JoinSet::new();
         reading.spawn(async move {
-            let refused = FrameReader::new(input).next::<Refused>(SMALL_FRAME_BYTES_MAX).await;
-            refused.map_or_else(End::Broken, |refused| End::Refused(refused.reason))
+            version.read_refusal(input).await.map_or_else(End::Broken, End::Refused)
         });
-        let (mut writer, mut envelope) = (FrameWriter::new(output), self.greeting());
+        let mut writer = FrameWriter::new(output);
         let sending = async {
+            let mut sent = version.send_greeting(&mut writer, self.greeting()).await;
             loop {
-                match writer.send(&envelope).await {
+                match sent {
                     Ok(bytes) => self.sent.add(bytes as u64),
                     Err(reason) => return End::Broken(reason),
                 }
-                drop(envelope);
                 if batch.is_empty()
                     && writer.beat_during(queue.recv_many(batch, ENVELOPE_MESSAGES_MAX)).await == 0
                 {
                     return End::QueueClosed;
                 }
-                envelope = self.envelope(batch);
+                sent = version.send_messages(&mut writer, self.envelope(batch)).await;
             }
         };
         tokio::select! {
@@ -214,9 +217,10 @@ impl Outbound {
         let begun = Instant::now();
         match link.run(url, queue, batch).await {
             None => End::QueueClosed,
+            Some(end) if end.reason() == Reason::Removed => End::Refused(end),
             // It was never really open.
-            Some(reason) if begun.elapsed() < PAUSE_MAX => End::Refused(reason),
-            Some(reason) => End::Broken(reason),
+            Some(end) if begun.elapsed() < PAUSE_MAX => End::Refused(end),
+            Some(end) => End::Broken(end.text),
         }
     }
 
@@ -265,7 +269,7 @@ impl Outbound {
             tokio::select! {
                 biased;
                 answer = answer.as_mut() => return match answer {
-                    Ok(refused) => End::Refused(refused.into_inner().reason),
+                    Ok(refused) => End::Refused(parse_v1_refusal(refused.into_inner())),
                     Err(status) => End::Broken(match status.source() {
                         Some(broken) => innermost(broken),
                         None => status.message().to_owned(),

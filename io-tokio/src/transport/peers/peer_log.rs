@@ -10,7 +10,8 @@ use quorate_core::ids::{ClusterId, MemberId};
 use tracing::{info, warn};
 
 use super::member_page::ask;
-use super::{MemberIdentity, OTHER_CLUSTER, OTHER_MEMBER, PeerContext, REMOVED, versions_of};
+use super::protocol::Reason;
+use super::{MemberIdentity, PeerContext, versions_of};
 use crate::address::Url;
 use crate::logging::LastLogged;
 use crate::mutex::Mutex;
@@ -26,7 +27,7 @@ pub(super) struct StreamLog {
     /// Open streams of each member.
     open: Mutex<BTreeMap<MemberId, usize>>,
     /// A refused member tries again at once.
-    refused: Mutex<LastLogged<(u64, &'static str)>>,
+    refused: Mutex<LastLogged<(u64, Reason)>>,
     /// Members that could not be reached, and are not known to speak HTTP/2 since.
     unreachable: Mutex<BTreeSet<MemberId>>,
     behind_proxy: Mutex<LastLogged<MemberId>>,
@@ -84,7 +85,7 @@ impl Drop for AcceptedStream<'_> {
 
 impl PeerContext {
     /// Logs why a stream is refused, once a minute for each sender.
-    pub(super) fn log_refusal(&self, cluster: u64, from: u64, to: u64, reason: &'static str) {
+    pub(super) fn log_refusal(&self, cluster: u64, from: u64, to: u64, reason: Reason) {
         let mut refused = self.log.refused.lock();
         if !refused.is_due((from, reason)) {
             return;
@@ -92,7 +93,7 @@ impl PeerContext {
         let MemberIdentity { cluster: own_cluster, member: own } = self.identity;
         let (from, to) = (MemberId(from), MemberId(to));
         match reason {
-            OTHER_CLUSTER => warn!(
+            Reason::OtherCluster => warn!(
                 "local-member-id" = %own, "local-member-cluster-id" = %own_cluster,
                 "remote-peer-server-name" = %from, "remote-peer-cluster-id" = %ClusterId(cluster),
                 advice = "a member of another cluster has this member's URL: correct it there, in \
@@ -100,7 +101,7 @@ impl PeerContext {
                           cluster must first start with --initial-cluster-state existing",
                 "request cluster ID mismatch"
             ),
-            OTHER_MEMBER => warn!(
+            Reason::OtherMember => warn!(
                 "local-member-id" = %own, "remote-peer-id-stream-handler" = %own,
                 "remote-peer-id-header" = %to, "remote-peer-id-from" = %from,
                 "cluster-id" = %own_cluster,
@@ -108,12 +109,12 @@ impl PeerContext {
                           the URLs in `member list`",
                 "ignored streaming request; ID mismatch"
             ),
-            REMOVED => warn!(
+            Reason::Removed => warn!(
                 "local-member-id" = %own, "remote-peer-id-stream-handler" = %own,
                 "remote-peer-id-from" = %from,
                 "rejected stream from remote peer because it was removed"
             ),
-            reason => warn!("remote-peer-id" = %from, error = reason, "rejected stream"),
+            reason => warn!("remote-peer-id" = %from, error = reason.text(), "rejected stream"),
         }
     }
 }

@@ -1,13 +1,15 @@
 //! Connections between members that begin as HTTP/1.1, and so pass proxies as websockets do.
 //!
 //! ```text
-//!   GET /quorate/peer, Upgrade: quorate-frames/1   --101-->  frames.rs: messages
+//!   GET /quorate/peer, Upgrade: quorate-frames/2   --101-->  frames of protocol.rs
+//!   GET /quorate/peer, Upgrade: quorate-frames/1   --101-->  frames of 0.1.1, by adapter.rs
 //!   GET /quorate/peer, Upgrade: quorate-grpc/1     --101-->  HTTP/2: snapshots through a proxy
 //! ```
 //!
-//! Earlier releases and etcd answer with another status. The caller then uses their protocol.
+//! A member that does not know a protocol answers with another status. The caller then tries the
+//! one before it. A request names only one, because 0.1.1 compares the whole header.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::header::{CONNECTION, UPGRADE};
@@ -15,28 +17,27 @@ use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
 use http_body_util::Empty;
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
-use quorate_proto::peer::{Envelope, Refused};
+use quorate_proto::peer::Envelope;
 use tokio::io::{ReadHalf, split};
 use tokio::time::timeout;
 use tonic::body::Body;
 use tonic::transport::Channel;
 
-use super::frames::{FrameReader, FrameWriter};
+use super::adapter::{EnvelopeReader, SMALL_FRAME_BYTES_MAX, Version};
+use super::frames::FrameWriter;
+use super::protocol::Refused;
 use crate::address::Url;
 use crate::transport::dial::{innermost, parse_url, send_request};
 use crate::transport::{DialError, Dialer, SILENCE_MAX, Upgrade};
 use hyper::upgrade::Upgraded;
 
 const PATH: &str = "/quorate/peer";
-pub(super) const FRAMES: &str = "quorate-frames/1";
 pub(super) const GRPC: &str = "quorate-grpc/1";
-/// The largest greeting or refusal.
-pub(super) const SMALL_FRAME_BYTES_MAX: usize = 256 << 10;
 /// The time that a sender has to read its refusal.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) type Wire = TokioIo<Upgraded>;
-pub(super) type Frames = FrameReader<ReadHalf<Wire>>;
+pub(super) type Frames = EnvelopeReader<ReadHalf<Wire>>;
 
 fn set_protocol(headers: &mut HeaderMap, protocol: &'static str) {
     headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
@@ -48,7 +49,7 @@ fn has_protocol(headers: &HeaderMap, protocol: &str) -> bool {
 }
 
 /// Opens a connection for that protocol.
-pub(super) async fn dial(
+async fn dial(
     dialer: &Dialer,
     url: &Url,
     protocol: &'static str,
@@ -68,6 +69,24 @@ pub(super) async fn dial(
     };
     let upgraded = dialer.await_answer(upgrading).await?.map_err(DialError::Silent)?;
     Ok(TokioIo::new(upgraded))
+}
+
+/// Opens a connection for the newest frames that the member knows.
+pub(super) async fn dial_frames(
+    dialer: &Dialer,
+    url: &Url,
+    headers: HeaderMap,
+) -> Result<(Wire, Version), DialError> {
+    let begun = Instant::now();
+    match dial(dialer, url, Version::V2.name(), headers.clone()).await {
+        Ok(wire) => Ok((wire, Version::V2)),
+        // A member that was only late must not get the older version.
+        Err(DialError::Silent(_)) if begun.elapsed() < dialer.timeout().handshake => {
+            let wire = dial(dialer, url, Version::V1.name(), headers).await?;
+            Ok((wire, Version::V1))
+        }
+        Err(error) => Err(error),
+    }
 }
 
 /// Opens a connection for gRPC calls to a member, also if a proxy before it lacks HTTP/2.
@@ -102,21 +121,33 @@ pub(super) fn accept<F: Future<Output = ()> + Send>(
     Some(answer)
 }
 
-/// Gives the first envelope and the rest to `listen`, and tells the sender the reason that it
-/// returns.
-pub(super) async fn receive<F: Future<Output = String>>(
+/// If the request asks for frames of a known version: gives its headers, the first envelope and the
+/// rest to `listen`, and returns the answer. The sender gets the refusal that `listen` returns.
+pub(super) fn accept_frames<F: Future<Output = Refused> + Send>(
+    request: &mut Request<Incoming>,
+    listen: impl FnOnce(HeaderMap, Envelope, Frames) -> F + Send + 'static,
+) -> Option<Response<Body>> {
+    let is_asked = |version: &Version| has_protocol(request.headers(), version.name());
+    let version = [Version::V2, Version::V1].into_iter().find(is_asked)?;
+    accept(request, version.name(), move |headers, wire| {
+        receive(wire, version, move |first, rest| listen(headers, first, rest))
+    })
+}
+
+async fn receive<F: Future<Output = Refused>>(
     wire: Wire,
+    version: Version,
     listen: impl FnOnce(Envelope, Frames) -> F,
 ) {
     let (input, output) = split(wire);
-    let (mut frames, mut writer) = (FrameReader::new(input), FrameWriter::new(output));
-    let reason = match timeout(SILENCE_MAX, frames.next(SMALL_FRAME_BYTES_MAX)).await {
+    let (mut frames, mut writer) = (Frames::new(input, version), FrameWriter::new(output));
+    let refused = match timeout(SILENCE_MAX, frames.next(SMALL_FRAME_BYTES_MAX)).await {
         Ok(Ok(first)) => writer.beat_during(listen(first, frames)).await,
-        Ok(Err(reason)) => reason,
+        Ok(Err(fault)) => fault.into(),
         Err(_) => return,
     };
     // To close a connection with unread bytes resets it, which can overtake the refusal.
-    if let Ok(Ok(_)) = timeout(REFUSAL_TIMEOUT, writer.send(&Refused { reason })).await {
+    if let Ok(Ok(_)) = timeout(REFUSAL_TIMEOUT, version.send_refusal(&mut writer, refused)).await {
         tokio::time::sleep(REFUSAL_TIMEOUT).await;
     }
 }

@@ -13,8 +13,9 @@ use tokio::time::timeout;
 use super::frames::{FrameReader, StreamKind, order};
 use super::{ANSWER_BYTES_MAX, SILENCE_MAX};
 use crate::address::Url;
+use crate::transport::peers::PeerContext;
 use crate::transport::peers::peer_log::AcceptedStream;
-use crate::transport::peers::{PeerContext, REMOVED};
+use crate::transport::peers::protocol::{Reason, Refused};
 
 /// Messages that are put in order and delivered together.
 const MESSAGES_AT_ONCE_MAX: usize = 512;
@@ -25,7 +26,7 @@ pub(super) async fn follow(
     from: MemberId,
     url: &Url,
     kind: StreamKind,
-) -> String {
+) -> Refused {
     let mut body = match open(context, from, url, kind).await {
         Ok(body) => body,
         Err(reason) => return reason,
@@ -68,7 +69,7 @@ pub(super) async fn follow(
     let ended: Result<std::convert::Infallible, String> = ended.await;
     let Err(reason) = ended;
     stream.error.clone_from(&reason);
-    reason
+    reason.into()
 }
 
 /// Delivers one message of an etcd member.
@@ -90,18 +91,18 @@ async fn open(
     to: MemberId,
     url: &Url,
     kind: StreamKind,
-) -> Result<Incoming, String> {
+) -> Result<Incoming, Refused> {
     let path = format!("{}{:x}", kind.path(), context.identity.member.get());
     let mut request = Request::get(path).body(Full::default()).map_err(|e| e.to_string())?;
     *request.headers_mut() = context.headers(to);
     let answer = context.dialer.request(url, request).await?;
     match answer.status() {
         StatusCode::OK => Ok(answer.into_body()),
-        StatusCode::GONE => Err(REMOVED.to_owned()),
+        StatusCode::GONE => Err(Reason::Removed.into()),
         status => {
             let text = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await;
             let text = text.map(|body| body.to_bytes()).unwrap_or_else(|_| Bytes::new());
-            Err(format!("{status}: {}", String::from_utf8_lossy(&text).trim()))
+            Err(format!("{status}: {}", String::from_utf8_lossy(&text).trim()).into())
         }
     }
 }

@@ -21,6 +21,7 @@ use crate::address::Url;
 use crate::metrics::Count;
 use crate::transport::capacity::LASTING_MESSAGES_MAX;
 use crate::transport::peers::PeerContext;
+use crate::transport::peers::protocol::Refused;
 
 /// Questions to the leader that are answered at once.
 const QUESTIONS_AT_ONCE: usize = 16;
@@ -44,18 +45,18 @@ impl Link<'_> {
         url: &str,
         queue: &mut mpsc::Receiver<PeerMessage>,
         kept: &mut Vec<PeerMessage>,
-    ) -> Option<String> {
+    ) -> Option<Refused> {
         let url = match Url::parse(url) {
             Ok(url) => url,
-            Err(error) => return Some(error.to_string()),
+            Err(error) => return Some(error.to_string().into()),
         };
         // Only the core knows the rules.
         self.context.ends.wait().await;
         if let Err(reason) = self.context.check_rules() {
-            return Some(reason.to_owned());
+            return Some(reason.to_owned().into());
         }
         if let Err(reason) = self.context.check_release(&url).await {
-            return Some(reason);
+            return Some(reason.into());
         }
         let kind = match self.class {
             Class::Bulk => StreamKind::Appends,

@@ -21,7 +21,8 @@ use super::frames::StreamKind;
 use super::{STALL_MAX, dialed, is_etcd, members, names, questions};
 use crate::driver::CoreHandle;
 use crate::transport::capacity::{CHUNKS_AHEAD_MAX, PEER_MESSAGE_BYTES_MAX};
-use crate::transport::peers::{Inbound, OTHER_HISTORY, PeerContext, Snapshots};
+use crate::transport::peers::protocol::Reason;
+use crate::transport::peers::{Inbound, PeerContext, Snapshots};
 use crate::version;
 
 /// Largest message before a snapshot's database.
@@ -230,7 +231,10 @@ impl EtcdPages {
             return Err((StatusCode::FORBIDDEN, "removed member".to_owned()));
         }
         if !self.context.admits(from) {
-            return Err((StatusCode::INTERNAL_SERVER_ERROR, OTHER_HISTORY.to_owned()));
+            return Err((
+                StatusCode::INTERNAL_SERVER_ERROR,
+                Reason::OtherHistory.text().to_owned(),
+            ));
         }
         self.note_etcd(from).await;
         let arriving = self.context.metrics.network.snapshot_from(from);
