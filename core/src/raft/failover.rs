@@ -207,6 +207,7 @@ impl Failover {
         let is_quiet = now.since(self.tolerance_set_at) >= QUIET_ELECTIONS * self.election_timeout;
         if is_quiet && self.tolerance > least {
             (self.tolerance, self.tolerance_set_at) = (least.max(self.tolerance / 2), now);
+            self.check_silence(now);
         }
     }
 
@@ -219,6 +220,10 @@ impl Failover {
 
     pub(crate) fn handle_timeout(&mut self, now: Time, late: Duration) {
         self.note_late(now, late);
+        self.check_silence(now);
+    }
+
+    fn check_silence(&mut self, now: Time) {
         let Some(leader) = self.leader else { return };
         let silence = now.since(leader.heard_at);
         if silence >= self.election_timeout {

@@ -212,6 +212,19 @@ fn tolerance_grows_after_a_false_alarm_and_shrinks_in_quiet_minutes() {
 }
 
 #[test]
+fn tolerance_that_shrinks_during_a_silence_leaves_no_timer_due() {
+    for quiet in (119_000..120_000).step_by(200) {
+        let mut cluster = led(3, |_| ());
+        cluster.isolate(IDS[1]);
+        cluster.advance(ms(300));
+        mend(&mut cluster);
+        cluster.advance(ms(quiet));
+        cluster.crash(FIRST);
+        assert!(time_to_replace(&mut cluster, FIRST) <= 1_005, "after {quiet} ms");
+    }
+}
+
+#[test]
 fn leader_that_steps_down_because_it_receives_nothing_is_no_false_alarm() {
     for seed in 0..8 {
         let mut cluster = led(3, |config| config.seed = seed);
