@@ -35,6 +35,10 @@ impl State {
     }
 
     fn propose_roster(&mut self, roster: &Roster) {
+        // The entry repeats this member's name and URLs, and would undo an announcement before it.
+        if !self.facts.is_published {
+            return;
+        }
         let members = self.replicated.members.list();
         let Some(own) = members.iter().find(|it| it.id == self.config.member.get()) else { return };
         let (id, mut request) =
