@@ -197,6 +197,8 @@ impl Replica {
             }
             ReplicaInput::Removed => self.begin_removal_grace(),
             ReplicaInput::NeverServed => self.node.note_never_served(),
+            ReplicaInput::DirectoryReplaced => self.node.note_directory_replaced(),
+            ReplicaInput::HoldCampaign { is_held } => self.waiting.is_held = is_held,
             ReplicaInput::EtcdMembers { members } => {
                 if !members.is_empty() {
                     self.node.withhold_first_entry();

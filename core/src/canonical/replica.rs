@@ -39,6 +39,8 @@ impl Canonical for ReplicaInput {
             Self::NeverServed => tag(7, out),
             Self::EtcdMembers { members } => tag(8, out).put_all(members),
             Self::ConnectionRefused { by } => tag(9, out).put(by),
+            Self::DirectoryReplaced => tag(10, out),
+            Self::HoldCampaign { is_held } => tag(11, out).put(is_held),
         };
     }
 }

@@ -73,6 +73,14 @@ super::inputs! {
             /// The member.
             by: MemberId,
         },
+        /// A peer has recorded another data directory of this member. Until this one has data, it
+        /// does not vote, whatever [`NeverServed`](Self::NeverServed) says.
+        DirectoryReplaced,
+        /// Keeps this member from standing for election, or lets it stand again.
+        HoldCampaign {
+            /// Whether it must wait.
+            is_held: bool,
+        },
     }
 }
 

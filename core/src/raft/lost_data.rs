@@ -54,7 +54,8 @@ pub(crate) struct Blank {
     pub(crate) vote: u64,
     /// The end of the log: the entries every member of a new cluster begins with, or an old copy.
     pub(crate) last_index: u64,
-    /// Whether this member has met one with data since it started.
+    /// Whether this member has met one with data since it started, or one that knows its earlier
+    /// directory.
     pub(crate) has_met_data: bool,
     /// If its log is an old copy: the term of the leader that showed it.
     pub(crate) lost_in: Option<u64>,

@@ -23,6 +23,8 @@ pub(super) struct Waiting {
     /// cluster may have grown before it lost its data. Ticks count it down, since a process that
     /// did not run has not listened.
     listening: Duration,
+    /// Whether peers are still asked if this member is an old copy.
+    pub(super) is_held: bool,
     /// The leader that was asked for a snapshot last, and when.
     asked: Option<(MemberId, Time)>,
     pub(super) noted_at: Option<Time>,
@@ -33,6 +35,7 @@ impl Waiting {
     pub(super) fn new(config: &Config) -> Self {
         Self {
             listening: LISTENING_MIN.max(config.election_timeout * LISTENING_TIMEOUTS),
+            is_held: false,
             asked: None,
             noted_at: None,
             note_interval: config.note_interval,
@@ -48,7 +51,8 @@ impl Replica {
     /// Whether this member must not stand for election, because it has lost its data or may have.
     pub(super) fn waits_for_data(&self) -> bool {
         let listens = || !self.waiting.listening.is_zero() && self.node.is_sole_voter();
-        self.node.awaits_data() || self.node.blank().is_some() && listens()
+        self.waiting.is_held
+            || self.node.blank().is_some_and(|blank| blank.has_met_data || listens())
     }
 
     /// Takes a message that is about lost data: a request for a snapshot, or what a member without

@@ -30,8 +30,10 @@ const PUBLISHED_BYTES_MAX: usize = 64 << 10;
 pub(super) struct Recovery {
     /// Whether this member may have served before this start.
     has_served: bool,
-    /// Whether an entry proves it.
+    /// Whether an entry or a peer's record proves it.
     is_proven: bool,
+    /// Whether a peer has recorded an earlier directory, which may have voted before any had data.
+    is_replacement: bool,
     /// This start; never 0.
     boot: u64,
     /// Whether this member has met one with data since it started.
@@ -73,6 +75,7 @@ impl Recovery {
         Self {
             has_served: config.has_served,
             is_proven: false,
+            is_replacement: false,
             boot: config.boot.max(1),
             has_met_data: false,
             lost_in: None,
@@ -106,7 +109,7 @@ impl Node {
             term: raft.term,
             vote: raft.vote,
             last_index: raft.raft_log.last_index(),
-            has_met_data: self.recovery.has_met_data,
+            has_met_data: self.recovery.has_met_data || self.recovery.is_replacement,
             lost_in,
         })
     }
@@ -119,6 +122,13 @@ impl Node {
     /// This member has never served, as others say: it has nothing it could have lost.
     pub(crate) fn note_never_served(&mut self) {
         self.recovery.has_served = self.recovery.is_proven;
+    }
+
+    /// This member has had another directory, as a peer has recorded.
+    pub(crate) fn note_directory_replaced(&mut self) {
+        self.recovery.has_served = true;
+        self.recovery.is_proven = true;
+        self.recovery.is_replacement = true;
     }
 
     /// These members have served, as the applied state says.
@@ -282,8 +292,7 @@ impl Node {
     /// Whether no quorum exists without this member, now and after every change in its log.
     fn is_in_every_quorum(&self) -> bool {
         let applied = self.applied().get();
-        let has_data = self.node.raft.raft_log.last_term() > 1;
-        has_data
+        self.blank().is_none()
             && !self.has_quorum_without(MemberId(self.node.raft.id))
             && !self.node.store().after(applied).any(is_change)
     }
