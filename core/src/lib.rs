@@ -62,6 +62,7 @@
 //! `ARCHITECTURE.md` describes the layers of all modules.
 #![no_std]
 #![deny(clippy::float_arithmetic)]
+#![cfg_attr(not(feature = "internal"), allow(dead_code, unreachable_pub))]
 
 extern crate alloc;
 
@@ -127,6 +128,8 @@ pub mod in_memory;
 pub mod input;
 #[doc(hidden)]
 pub mod lease;
+#[cfg(feature = "internal")]
+pub mod life;
 pub mod limits;
 pub mod machine;
 pub mod member;
@@ -167,6 +170,7 @@ pub mod watch;
 
 mod alarm;
 mod apply;
+mod identity;
 mod invariants;
 mod raft;
 mod replica;

@@ -1,5 +1,5 @@
-//! The IDs and first entries of a new cluster. They follow from the token and the founders' URLs
-//! alone, so a founder that is late or starts again comes to the same result.
+//! The IDs and first entries of a new cluster. Each founder adds a random number, so a cluster has
+//! other IDs than every one before it at the same addresses.
 
 use alloc::string::String;
 use alloc::vec;
@@ -8,19 +8,28 @@ use alloc::vec::Vec;
 use quorate_proto::etcdserverpb as pb;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use super::Profile;
 use crate::config::Peer;
 use crate::ids::MemberId;
 use crate::rng::mix;
 
-/// The founders at these URLs, sorted by ID. Each publishes its name later.
-pub(super) fn at<'a>(token: &str, urls: impl Iterator<Item = &'a String>) -> Vec<Peer> {
-    let founder = |url: &String| {
-        let id = xxh3_64_with_seed(url.as_bytes(), xxh3_64(token.as_bytes())).max(1);
-        Peer { id: MemberId(id), name: String::new(), peer_urls: vec![url.clone()] }
+/// These machines as founders, sorted by ID.
+pub(super) fn of(token: &str, machines: &[&Profile]) -> Vec<Peer> {
+    // An earlier release derives the IDs from the token and the URLs alone.
+    let nonces = machines.iter().map(|machine| machine.nonce);
+    let nonce = if nonces.clone().any(|nonce| nonce == 0) { 0 } else { cluster_of(nonces) };
+    let with_id = |machine: &&Profile| {
+        let id = xxh3_64_with_seed(machine.url.as_bytes(), xxh3_64(token.as_bytes()) ^ nonce);
+        founder(id.max(1), vec![machine.url.clone()])
     };
-    let mut founders: Vec<Peer> = urls.map(founder).collect();
+    let mut founders: Vec<Peer> = machines.iter().map(with_id).collect();
     founders.sort_by_key(|founder| founder.id);
     founders
+}
+
+/// A founder publishes its name later.
+pub(super) const fn founder(id: u64, peer_urls: Vec<String>) -> Peer {
+    Peer { id: MemberId(id), name: String::new(), peer_urls }
 }
 
 /// The ID of the cluster that these members found.

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | one has a cluster | asks its leader to add it, and opens once it is listed |
 //! | they have different clusters | waits |
-//! | all answer, none knows of a cluster, and all name the same founders | founds the cluster |
+//! | all answer, none knows of a cluster, all reach the same founders | founds the cluster |
 //! | anything else | waits, and says for what |
 //!
 //! Members outside the list count, too, if they connect. So a machine listens before it founds.
@@ -54,8 +54,13 @@ impl FormerCluster {
 pub struct Join {
     settings: Settings,
     log: Option<BlankLog>,
+    /// Whether the shell replaces a log without entries that has other IDs than the decision.
+    may_replace_log: bool,
     former: Option<FormerCluster>,
     own: Profile,
+    /// The last cluster whose IDs have this process's random number in them. No earlier directory
+    /// can have served in it.
+    fresh_cluster: Option<u64>,
     contacts: Contacts,
     /// The URLs of members that have connected, each with its cluster and ID.
     callers: BTreeMap<String, (u64, u64)>,
@@ -80,10 +85,12 @@ impl Join {
     ) -> Self {
         let (name, url, member) = (settings.name.clone(), settings.url.clone(), mix(seed).max(1));
         Self {
-            own: Profile { name, url, member, has_join: true, ..Profile::default() },
+            own: Profile { name, url, member, nonce: member, has_join: true, ..Profile::default() },
             member_urls: former.iter().flat_map(|it| it.urls.clone()).collect(),
             settings,
             log,
+            may_replace_log: false,
+            fresh_cluster: None,
             former,
             contacts: Contacts::default(),
             callers: BTreeMap::new(),
@@ -92,6 +99,12 @@ impl Join {
             wait: (String::new(), now),
             outputs: VecDeque::new(),
         }
+    }
+
+    /// Lets the machine found or join another cluster than that of its log. A founding that was cut
+    /// short gets other IDs the next time, and a log without entries has promised nothing.
+    pub(crate) fn replacing_blank_log(self) -> Self {
+        Self { may_replace_log: true, ..self }
     }
 
     /// Answers the question of another machine.
@@ -130,7 +143,9 @@ impl Join {
             Err(_) => {}
         }
         let pause = if now.since(self.wait.1) < EAGER_MAX { PAUSE } else { LONG_PAUSE };
-        let urls = self.settings.addresses.iter().chain(self.callers.keys());
+        let listed = self.contacts.at(&self.settings.addresses).filter(|it| !it.is_open);
+        let advertised: Vec<String> = listed.map(|machine| machine.url.clone()).collect();
+        let urls = self.settings.addresses.iter().chain(self.callers.keys()).chain(&advertised);
         for url in self.contacts.poll(now, pause, urls.chain(&self.member_urls)) {
             self.outputs.push_back(Output::Ask { url, profile: Box::new(self.own.clone()) });
         }
@@ -174,8 +189,8 @@ impl Join {
         };
         match self.log {
             Some(log) if log.cluster == cluster => return decide(log.member.get(), !log.is_first),
-            Some(log) => return Err(other_log(log)),
-            None => self.own.cluster = newest.cluster,
+            Some(log) if !self.may_replace_log => return Err(other_log(log)),
+            _ => self.own.cluster = newest.cluster,
         }
         if !newest.members.is_empty() {
             self.member_urls = newest.members.iter().flat_map(|it| it.peer_ur_ls.clone()).collect();
@@ -187,9 +202,10 @@ impl Join {
         let is_current = newest.is_leader() || newest.count_voters() == 2 && newest.leader == 0;
         match (newest.member_at(&self.own.url), &newest.status) {
             (Some(member), _) if member.id == self.own.member => decide(member.id, false),
-            (Some(member), _) if is_current && newest.is_continued_by(member, &self.own) => {
-                decide(member.id, true)
-            }
+            (Some(member), _) if is_current && newest.is_continued_by(member, &self.own) => decide(
+                member.id,
+                self.fresh_cluster != Some(newest.cluster) || member.id != self.own.founder,
+            ),
             (_, Some(status)) => {
                 Err(format!("cluster {cluster} has not added it yet. Its leader: {}", status.next))
             }
@@ -206,9 +222,12 @@ impl Join {
         let peers = self.choose_founders()?;
         let cluster = founders::cluster_of(peers.iter().map(|it| it.id.get()));
         self.check_no_cluster(cluster, &peers)?;
+        if self.contacts.at(&self.settings.addresses).all(|it| !it.is_open && it.nonce != 0) {
+            self.fresh_cluster = Some(cluster);
+        }
         let own = peers.iter().find(|it| it.peer_urls.contains(&self.own.url)).map(|it| it.id);
         let is_other = |log: &BlankLog| (log.cluster.get(), Some(log.member)) != (cluster, own);
-        if let Some(log) = self.log.filter(is_other) {
+        if let Some(log) = self.log.filter(is_other).filter(|_| !self.may_replace_log) {
             return Err(other_log(log));
         }
         if now.since(self.listens_since) < LISTENING_MIN.max(self.settings.election_timeout) {
@@ -221,15 +240,17 @@ impl Join {
             let advice = match other.founds {
                 0 => "is not ready to found a cluster. If that lasts, read its log",
                 _ => {
-                    "would found another cluster. Give all machines the same --join, \
-                     --initial-voters and --initial-cluster-token"
+                    "would found another cluster. If that lasts, give all machines the same \
+                     --join, --initial-voters and --initial-cluster-token"
                 }
             };
             return Err(format!("{} {advice}", other.name));
         }
         let member = own.ok_or("other machines found the cluster")?;
+        let is_first = self.fresh_cluster == Some(cluster)
+            || self.log.is_some_and(|log| log.is_first && !is_other(&log));
         // The others may have begun since they answered.
-        let has_served = peers.len() > 1 && !self.log.is_some_and(|log| log.is_first);
+        let has_served = peers.len() > 1 && !is_first;
         Ok(Decision { cluster: ClusterId(cluster), member, peers, is_founder: true, has_served })
     }
 
@@ -262,7 +283,11 @@ impl Join {
         let Settings { addresses, initial_voters, token, .. } = &self.settings;
         let listed = || self.contacts.at(addresses);
         if let Some(first) = listed().find(|it| founders::have_founded(&it.members, it.cluster)) {
-            return Ok(founders::at(token, first.members.iter().flat_map(|it| &it.peer_ur_ls)));
+            let founder = |it: &pb::Member| founders::founder(it.id, it.peer_ur_ls.clone());
+            return Ok(first.members.iter().map(founder).collect());
+        }
+        if let Some(first) = listed().find(|it| it.is_open) {
+            return Err(format!("{} is founding the cluster", first.name));
         }
         let mut urls: Vec<&String> = listed().map(|it| &it.url).collect();
         urls.sort_by_key(|url| founders::natural_order(url));
@@ -270,11 +295,34 @@ impl Join {
         if urls.len() < *initial_voters {
             return Err(format!(
                 "a new cluster needs {initial_voters} machines, and --join leads to {}. Start the \
-                 others, or set --initial-voters",
+                 others, give each its own --initial-advertise-peer-urls, or set --initial-voters",
                 urls.len()
             ));
         }
-        Ok(founders::at(token, urls.into_iter().take(*initial_voters)))
+        let reached = urls.into_iter().take(*initial_voters).map(|url| self.reach(url));
+        Ok(founders::of(token, &reached.collect::<Result<Vec<_>, _>>()?))
+    }
+
+    /// The listed machine that advertises this URL, if the URL leads to it. Members use only that.
+    fn reach(&self, url: &String) -> Result<&Profile, String> {
+        if *url == self.own.url {
+            return Ok(&self.own);
+        }
+        let listed = || self.contacts.at(&self.settings.addresses);
+        let is_it = |found: &&Profile| {
+            found.url == *url && listed().any(|machine| machine.member == found.member)
+        };
+        let replies = self.contacts.replies(url);
+        if replies.is_empty() {
+            return Err(format!("it asks {url}"));
+        }
+        replies.iter().filter_map(Reply::profile).find(is_it).ok_or_else(|| {
+            format!(
+                "a machine of --join advertises {url}, and is not reached there: {}. If that \
+                 lasts, set its --initial-advertise-peer-urls to an address that the others reach",
+                self.contacts.failure_at(url).unwrap_or("another process answers")
+            )
+        })
     }
 
     /// Refuses if this machine has met a cluster, apart from these founders of `cluster`.

@@ -54,6 +54,8 @@ pub struct Autopilot {
     /// The URLs of machines that have asked this leader, each with its name and last question.
     callers: BTreeMap<String, (String, Time)>,
     health: BTreeMap<u64, Health>,
+    /// The spares that stay although they are silent.
+    kept_spares: Vec<MemberId>,
     /// The number of voters that a client wants, and when it said so.
     resize: Option<(u32, Time)>,
     due: Option<DueStep>,
@@ -89,6 +91,7 @@ impl Autopilot {
             contacts: Contacts::default(),
             callers: BTreeMap::new(),
             health: BTreeMap::new(),
+            kept_spares: Vec::new(),
             resize: None,
             due: None,
             status: None,
@@ -100,6 +103,17 @@ impl Autopilot {
     /// Whether the member runs with `--join`.
     pub fn is_on(&self) -> bool {
         !self.settings.addresses.is_empty()
+    }
+
+    /// Whether the member still looks for another process with its ID.
+    pub(crate) fn may_be_copy(&self) -> bool {
+        self.is_on() && !self.is_located
+    }
+
+    /// Names the spares that must not be removed for their silence. If this member is an old copy,
+    /// they may be voters by now.
+    pub(crate) fn keep_spares(&mut self, spares: impl Iterator<Item = MemberId>) {
+        self.kept_spares = spares.collect();
     }
 
     /// Takes the facts of the member's newest view. Call it before each other method.
@@ -234,13 +248,12 @@ impl Autopilot {
             applied: facts.applied.get(),
             leader: facts.role.leader.map_or(0, MemberId::get),
             defect: defects.iter().find(|(has, _)| *has).map_or("", |(_, text)| text).into(),
-            removed: 0,
             resize: self.resize.map(|(voters, _)| voters),
             status: facts.role.is_leader.then(|| self.status(now)),
             history: facts.history.first_entry,
             timeline: facts.timeline,
             addresses: self.settings.addresses.clone(),
-            founder: 0,
+            ..Profile::default()
         }
     }
 
@@ -357,9 +370,9 @@ impl Autopilot {
     fn lead(&mut self, now: Time) {
         let own = &self.profile(now);
         self.check_health(now, own);
-        let Self { settings, facts, contacts, health, .. } = &*self;
+        let Self { settings, facts, contacts, health, kept_spares, .. } = &*self;
         let resize = own.resize;
-        let plan = Plan { now, settings, facts, own, contacts, health, resize };
+        let plan = Plan { now, settings, facts, own, contacts, health, kept_spares, resize };
         let (action, why) = plan.next().unzip();
         let status = plan.status(why, self.callers.iter().map(|(url, (name, _))| (url, name)));
         if self.status.as_ref().is_none_or(|(before, _)| before.next != status.next) {

@@ -48,6 +48,8 @@ pub(super) struct Plan<'a> {
     pub(super) own: &'a Profile,
     pub(super) contacts: &'a Contacts,
     pub(super) health: &'a BTreeMap<u64, Health>,
+    /// The spares that stay although they are silent.
+    pub(super) kept_spares: &'a [MemberId],
     /// The number of voters that a client wants.
     pub(super) resize: Option<u32>,
 }
@@ -110,9 +112,23 @@ impl Plan<'_> {
     }
 
     fn set_roster(&self, voters: u32, added: impl IntoIterator<Item = u64>) -> Action {
-        let members = self.managed().map(|it| it.id).chain(added).collect();
+        let members = self.managed().map(|it| it.id).chain(self.expected()).chain(added).collect();
         let version = self.facts.roster.version.saturating_add(1);
         Action::SetRoster(Roster { version, voters, members })
+    }
+
+    /// The last newcomers that the roster names. One of them may be added before the next roster
+    /// is applied, and would count as added by hand if that lacked it.
+    fn expected(&self) -> Vec<u64> {
+        let named = self.facts.roster.members.iter().copied();
+        let mut expected: Vec<u64> = named.filter(|id| self.is_free(*id)).collect();
+        expected.split_off(expected.len().saturating_sub(SPARES_MAX))
+    }
+
+    /// Whether no member has or had this ID.
+    fn is_free(&self, id: u64) -> bool {
+        let Facts { members, removed, .. } = self.facts;
+        id != 0 && members.iter().all(|it| it.id != id) && !removed.contains(&MemberId(id))
     }
 
     fn follow_move(&self) -> Option<Planned> {
@@ -195,6 +211,7 @@ impl Plan<'_> {
         let limit = self.settings.replace_after.max(self.timeouts(OPENING_TIMEOUTS));
         let is_gone = |it: &&Member| match it.peer_ur_ls.is_empty() {
             true => self.is_silent_for(it, self.timeouts(STABLE_TIMEOUTS)),
+            false if self.kept_spares.contains(&MemberId(it.id)) => false,
             false => self.is_silent_for(it, limit),
         };
         let gone = self.spares().find(is_gone)?;
@@ -224,12 +241,8 @@ impl Plan<'_> {
 
     /// The machines that ask to be added, and that this leader reaches.
     pub(super) fn newcomers(&self) -> impl Iterator<Item = &Profile> {
-        let Facts { members, removed, .. } = self.facts;
-        let is_free = |id: u64| {
-            id != 0 && members.iter().all(|it| it.id != id) && !removed.contains(&MemberId(id))
-        };
         let all = self.contacts.reachable();
-        all.filter(move |it| !it.is_open && it.cluster == self.own.cluster && is_free(it.member))
+        all.filter(|it| !it.is_open && it.cluster == self.own.cluster && self.is_free(it.member))
     }
 
     pub(super) fn answer_of(&self, member: &Member) -> Option<&Profile> {

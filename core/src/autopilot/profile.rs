@@ -9,6 +9,7 @@ use prost::Message;
 use quorate_proto::etcdserverpb as pb;
 
 use super::founders::have_founded;
+use crate::identity::Identity;
 use crate::ids::MemberId;
 use crate::member::{Facts, Roster};
 
@@ -67,6 +68,12 @@ pub struct Profile {
     /// The founder that this process has agreed to become; 0 for none.
     #[prost(fixed64, tag = "19")]
     pub(super) founder: u64,
+    /// Its share of the random IDs of a new cluster; 0 from an earlier release.
+    #[prost(fixed64, tag = "20")]
+    pub(super) nonce: u64,
+    /// In an answer: the record of its data directory.
+    #[prost(message, optional, tag = "21")]
+    pub(crate) identity: Option<Identity>,
 }
 
 /// The outcome of a question at one address.
@@ -82,7 +89,7 @@ pub enum Reply {
 }
 
 impl Reply {
-    pub(super) fn profile(&self) -> Option<&Profile> {
+    pub(crate) fn profile(&self) -> Option<&Profile> {
         match self {
             Self::Profile(profile) => Some(profile),
             Self::Unsupported | Self::Failed(_) => None,
@@ -148,10 +155,16 @@ impl Profile {
     /// was added by hand, and one of two voters cannot add anybody.
     pub(super) fn is_continued_by(&self, member: &pb::Member, machine: &Self) -> bool {
         let (is_voter, is_new) = (!member.is_learner, member.client_ur_ls.is_empty());
-        let is_managed = self.roster.contains(MemberId(member.id))
-            || is_voter && have_founded(&self.members, self.cluster);
-        let is_needed = !is_managed || is_voter && self.count_voters() == 2;
-        is_new && machine.founder == member.id
-            || is_needed && (is_new || member.name == machine.name)
+        if is_new && machine.founder == member.id {
+            return true;
+        }
+        if !is_new && member.name != machine.name {
+            return false;
+        }
+        if is_voter && self.count_voters() == 2 {
+            return true;
+        }
+        let is_founder = is_voter && have_founded(&self.members, self.cluster);
+        !is_founder && !self.roster.contains(MemberId(member.id))
     }
 }

@@ -30,8 +30,8 @@ fn empty(settings: Settings) -> Join {
     Join::new(settings, None, None, seed, Time::ZERO)
 }
 
-/// Runs the empty machines `a`, `b` and so on until the first decides, or for five seconds. A URL
-/// with other letters leads to a cluster of its own. Returns the last words of `a`.
+/// Runs the empty machines `a`, `b` and so on until the first decides, or for five seconds. The
+/// URL `w` leads nowhere, and any other to a cluster of its own. Returns the last words of `a`.
 fn outcome(mut machines: Vec<Join>) -> String {
     let mut last = String::new();
     for now in (0..50).map(|tick| Time(tick * 100_000_000)) {
@@ -42,6 +42,7 @@ fn outcome(mut machines: Vec<Join>) -> String {
                     Output::Ask { url, profile } => {
                         let reply = |host: u8| match machines.get_mut(usize::from(host - b'a')) {
                             Some(other) => Reply::Profile(other.answer(&profile).into()),
+                            None if host == b'w' => Reply::Failed("no route".into()),
                             None => Reply::Profile(running(host.into()).into()),
                         };
                         let replies = url.bytes().map(reply).collect();
@@ -71,11 +72,22 @@ fn machines_found_a_cluster_only_if_they_agree() {
         (vec![a("a b"), b("a b c"), settings("c", "a b c")], "b would found another"),
         (vec![three(a("ab")), three(b("ab"))], "needs 3 machines, and --join leads to 2"),
         (["a", "b", "c", "d"].map(|it| three(settings(it, "abcd"))).into(), "3 founders"),
+        (vec![a("a b"), settings("w", "a b")], "advertises w, and is not reached there"),
         (vec![a("a x y")], "belong to different clusters"),
     ] {
         let outcome = outcome(all.into_iter().map(empty).collect());
         assert!(outcome.contains(expected), "{expected}: {outcome}");
     }
+}
+
+#[test]
+fn ids_of_founders_are_random_unless_one_runs_an_earlier_release() {
+    let ids = |nonces: [u64; 2]| {
+        let machine = |url: &str, nonce| Profile { url: url.into(), nonce, ..Profile::default() };
+        founders::of("token", &[&machine("a", nonces[0]), &machine("b", nonces[1])])
+    };
+    assert!(ids([1, 2]).iter().all(|it| !ids([1, 3]).contains(it) && !ids([3, 2]).contains(it)));
+    assert_eq!(ids([1, 0]), ids([0, 0]));
 }
 
 #[test]
@@ -100,7 +112,8 @@ fn empty_machine_is_a_founder_only_if_it_has_agreed_or_the_cluster_cannot_do_wit
     }
 }
 
-/// Member 1 of cluster 1, with this leader. It is listed at `a`, and member 2 at `b`.
+/// Member 1 of cluster 1, with this leader. It is listed at `a`, and member 2 at `b`. The roster
+/// also names a newcomer 7.
 fn led_by(leader: Option<MemberId>, replace_after: Duration) -> Autopilot {
     let (cluster, member) = (ClusterId(1), MemberId(1));
     let opened = Opened { cluster, member, ..Opened::default() };
@@ -112,7 +125,7 @@ fn led_by(leader: Option<MemberId>, replace_after: Duration) -> Autopilot {
         member,
         role: Role { term: Term(2), leader, is_leader: leader == Some(member) },
         members: [listed(1, "a"), listed(2, "b")].into(),
-        roster: Arc::new(Roster { version: 1, voters: 2, members: vec![1, 2] }),
+        roster: Arc::new(Roster { version: 1, voters: 2, members: vec![1, 2, 7] }),
         is_published: true,
         ..Facts::default()
     }));
@@ -172,6 +185,22 @@ fn member_that_pauses_the_cluster_does_so_until_it_is_dead() {
             assert!(words.contains(expected), "{reply:?}: {words}");
         }
     }
+}
+
+#[test]
+fn next_roster_keeps_a_newcomer_that_may_be_added_meanwhile() {
+    let mut leader = led_by(Some(MemberId(1)), Duration::ZERO);
+    let peer = Profile { member: 2, leader: 1, has_join: true, url: "b".into(), ..running(1) };
+    leader.handle_timeout(Time::ZERO);
+    while leader.poll_output().is_some() {}
+    let replies = vec![Reply::Profile(peer.into())];
+    leader.handle(Time::ZERO, Input::Answered { url: "b".into(), replies });
+    let now = Time::ZERO + Duration::from_secs(1);
+    leader.resize(now, 3).unwrap();
+    leader.handle_timeout(now);
+    let mut outputs = core::iter::from_fn(|| leader.poll_output());
+    let roster = outputs.find_map(|it| if let Output::Step(it) = it { it.roster } else { None });
+    assert_eq!(roster, Some(Roster { version: 2, voters: 3, members: vec![1, 2, 7] }));
 }
 
 #[test]

@@ -48,3 +48,11 @@ pub struct Step {
     #[prost(message, optional, tag = "5")]
     pub(crate) roster: Option<Roster>,
 }
+
+#[cfg(feature = "internal")]
+impl Step {
+    /// Its change of the members, if it has one.
+    pub const fn change(&self) -> Option<&ConfChange> {
+        self.change.as_ref()
+    }
+}

@@ -139,6 +139,8 @@ pub struct HistoryCheck {
     loss: Option<Option<MemberId>>,
     /// When the last round ended, or else when the machine began.
     idle_since: Time,
+    /// Whether a peer has recorded an earlier directory of this member.
+    is_replacement: bool,
     is_stopped: bool,
     outputs: VecDeque<HistoryOutput>,
 }
@@ -155,6 +157,7 @@ impl HistoryCheck {
             shares_history: BTreeMap::new(),
             loss: None,
             idle_since: now,
+            is_replacement: false,
             is_stopped: false,
             outputs: VecDeque::new(),
         }
@@ -170,6 +173,16 @@ impl HistoryCheck {
         if !self.is_initial() || self.facts.history != HistoryId::default() {
             self.own.history = self.facts.history;
         }
+    }
+
+    /// Notes that this member has had another directory. Returns whether that is news.
+    pub(crate) const fn note_replacement(&mut self) -> bool {
+        !core::mem::replace(&mut self.is_replacement, true)
+    }
+
+    /// Notes that the answer of that peer comes from a directory which replaces a lost one.
+    pub(crate) fn note_replaced_peer(&mut self, peer: MemberId) {
+        self.survey.note_replaced_peer(peer);
     }
 
     /// The history with which this member greets others.
@@ -263,8 +276,8 @@ impl HistoryCheck {
     }
 
     /// Whether this member gives way to a peer of another history. The peer must list this member,
-    /// and be ahead of it: it has begun and this one has not; it has a member that this one
-    /// has never heard of; or a quorum of its voters follows it.
+    /// and be ahead of it: it has begun and this one has not; this one is the only voter, and has
+    /// never heard of the peer; or a quorum of the peer's voters follows it.
     fn must_yield(&self, peer: MemberId, answer: &Answer) -> bool {
         if answer.find(self.own.member).or_else(|| answer.at_own_urls()).is_none() {
             return false;
@@ -280,10 +293,8 @@ impl HistoryCheck {
             })
         };
         let followers = voters.clone().filter(|voter| follows(MemberId(voter.id))).count();
-        // Several voters with `--join` are no one machine's mistake, but a forgotten spare is.
-        let is_deliberate = self.facts.roster.voters() > 0 && self.facts.voters().count() > 1;
-        answer.has_begun()
-            && (!self.has_known(peer) && !is_deliberate || 2 * followers > voters.count())
+        let is_outgrown = self.facts.voters().count() <= 1 && !self.has_known(peer);
+        answer.has_begun() && (is_outgrown || 2 * followers > voters.count())
     }
 
     /// Whether a round of questions is needed.
@@ -348,6 +359,7 @@ impl HistoryCheck {
         let has_served = self.survey.has_served(self.own.cluster, self.own.member);
         // Peers of another history know nothing about this one.
         let has_served = has_served.filter(|_| self.shares_history.values().any(|shares| *shares));
+        let has_served = if self.is_replacement { Some(true) } else { has_served };
         let silent = self.survey.silent(self.own.cluster);
         self.own.may_be_first = has_served.is_none() && self.is_initial();
         if has_served == Some(false) {

@@ -18,6 +18,8 @@ pub(super) struct Target {
     /// Its name, if the asker has it in a list; other peers have only greeted.
     name: Option<String>,
     outcome: Option<Result<Answer, String>>,
+    /// Whether it has said that its directory replaces a lost one.
+    is_replacement: bool,
 }
 
 /// The responses and greetings that peers sent in one round of questions.
@@ -61,7 +63,8 @@ impl Survey {
                 if self.targets.iter().all(|target| target.url != *url) {
                     let peer = listed.iter().find(|peer| peer.peer_urls.contains(url));
                     let name = peer.map(|peer| peer.name.clone());
-                    self.targets.push(Target { member, url: url.clone(), name, outcome: None });
+                    let (url, outcome) = (url.clone(), None);
+                    self.targets.push(Target { member, url, name, outcome, is_replacement: false });
                 }
             }
         }
@@ -78,6 +81,13 @@ impl Survey {
         let target = awaited.find(|target| target.url == url)?;
         target.outcome = Some(outcome);
         Some(target.member)
+    }
+
+    /// That peer may never list members before an election, so it does not count as silent.
+    pub(super) fn note_replaced_peer(&mut self, peer: MemberId) {
+        for target in &mut self.targets {
+            target.is_replacement |= target.member == peer;
+        }
     }
 
     /// The asker `own` keeps conclusions about the peers `known`.
@@ -150,7 +160,7 @@ impl Survey {
         let is_restored = |it: &Answer| it.history().is_restored() && !it.has_begun();
         let may_be_empty = self.answers().any(|(_, it)| it.cluster == cluster && is_restored(it));
         let tells = |it: &Answer| it.cluster == cluster && (may_be_empty || !it.members.is_empty());
-        self.without(tells).map(describe).collect()
+        self.without(tells).filter(|it| !it.is_replacement).map(describe).collect()
     }
 
     /// Whether that member has served, as its cluster knows; `None` if it cannot tell yet.
