@@ -8,7 +8,7 @@
 //!
 //! Other ways to start:
 //! - `first_start`: lets the core decide between founding and joining, with `questions` to peers.
-//! - `autopilot`: does that for `--join`, and lets the core manage the members afterwards.
+//! - `life`: drives the core's machine for that, and for `lost`.
 //! - `join`: finds the members that run etcd.
 //! - `discovery`: finds the other members at a discovery service, if the flags name none.
 //! - `srv`: finds them in DNS.
@@ -24,11 +24,11 @@ pub use crate::released::bootstrap::*;
 // Deprecated aliases.
 pub use crate::renamed::in_bootstrap::*;
 
-pub(crate) mod autopilot;
 mod discovery;
 mod first_start;
 pub mod force_new_cluster;
 mod join;
+mod life;
 pub mod lost;
 mod questions;
 pub mod replay;
@@ -40,14 +40,17 @@ pub(crate) use first_start::{Network, first_start};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, ToSocketAddrs};
+use std::sync::Arc;
 
 use quorate_core::config::Peer;
 use quorate_core::ids::{ClusterId, MemberId};
+use quorate_core::life::{Identity, Life};
 use quorate_core::start::Start;
 
 use crate::address::{Address, Url};
 use crate::cli::settings::Settings;
 use crate::transport::Dialer;
+use crate::transport::peers::SharedLife;
 
 /// The initial cluster, as this member sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -152,11 +155,16 @@ impl Bootstrap {
         if settings.is_new_cluster {
             return Ok(named);
         }
-        let (_, no_greetings) = tokio::sync::mpsc::channel(1);
-        let start = |now| Start::new(first_start::flags(&settings, named), None, now);
-        let outcome = first_start::decide(&settings, start, dialer, no_greetings).await;
+        let (life, flags) = (new_life(&settings, None), first_start::flags(&settings, named));
+        life.with(|life, now| life.start(Start::new(flags, None, now)));
+        let outcome = first_start::decide(&settings, &life, dialer).await;
         first_start::conclude(&settings, dialer, outcome).await
     }
+}
+
+/// The machine of a process that begins, with the record of its directory if there is one.
+pub(crate) fn new_life(settings: &Settings, stored: Option<Identity>) -> Arc<SharedLife> {
+    SharedLife::new(Life::new(settings.autopilot.clone(), stored, rand::random()))
 }
 
 /// Returns the cluster that the flags, DNS or a discovery service name, and the settings with the

@@ -13,15 +13,18 @@
 pub use crate::released::in_member::*;
 
 mod life;
+mod starting;
 
 pub(crate) use life::Stop;
 pub use life::{Ended, Member, Stopped};
+use starting::{Loaded, Starting};
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_core::Machine as _;
 use quorate_core::config::Peer;
 use quorate_core::error::StorageFault;
 use quorate_core::ids::{LogIndex, MemberId};
@@ -30,10 +33,8 @@ use quorate_core::membership::MemberRecord;
 use quorate_core::memory_budget::MemoryBudget;
 use quorate_core::rows_awaiting_snapshot;
 use quorate_core::schema::layout::allows_segments;
-use quorate_core::schema::{is_adopted, stored_metadata};
-use quorate_core::start::{
-    BlankLog, Opened, check_layout, check_records, check_rules_followed, revision_in,
-};
+use quorate_core::schema::stored_metadata;
+use quorate_core::start::{Opened, check_layout, check_records, check_rules_followed, revision_in};
 use quorate_core::storage::{LogContents, LogRead, SnapshotMetadata, StateRead, Table};
 use quorate_core::time::Time;
 use quorate_proto::peer::snapshot_chunk::Chunk;
@@ -46,23 +47,22 @@ use tracing::{debug, info, warn};
 
 use crate::backup;
 use crate::bootstrap::lost::{Diverged, Others};
-use crate::bootstrap::{self, Bootstrap, Network, autopilot, force_new_cluster};
+use crate::bootstrap::{self, Bootstrap, Network, force_new_cluster};
 use crate::cli::settings::Settings;
-use crate::clock::{Clock, now_ms};
+use crate::clock::now_ms;
 use crate::disk::compression::Compression;
 use crate::disk::other_history::OtherHistory;
 use crate::disk::read_ahead::ReadAhead;
 use crate::disk::recovery::Recovered;
 use crate::disk::snapshot::{SnapshotChunks, pack, unpack};
-use crate::disk::{DataDir, MemberIdentity, faults, recovery, set_aside, wal};
+use crate::disk::{DataDir, MemberIdentity, recovery, set_aside, wal};
 use crate::driver::{CoreHandle, DriverLog, Fatal, Parts, Prepared, Running};
 use crate::logging::repeat_interval;
 use crate::memory;
 use crate::metrics::Metrics;
 use crate::recording::{Recorder, record};
 use crate::test_points;
-use crate::transport::peers::profiles::SharedAutopilot;
-use crate::transport::peers::{self, Chunks, Peers, SharedCheck, Snapshots};
+use crate::transport::peers::{self, Chunks, Peers, SharedLife, Snapshots};
 use crate::transport::{Dialer, IoThreads};
 
 /// How long the loops may take to stop, if the process ends with them.
@@ -126,39 +126,24 @@ pub(crate) fn open_at(
     opening: &Opening,
 ) -> Result<Member<Stopped>, String> {
     let fault = |fault: StorageFault| fault.what;
-    let faults = faults::parse(std::env::var(faults::FAULT_LOG_ENV).ok().as_deref())?;
-    let log_settings = wal::Settings { faults, ..opening.log_settings() };
     let dir = lock(settings, opening).map_err(fault)?;
     let (backup, control) = (&settings.backup, &opening.backup_control);
     let backup = backup.as_ref().map(|it| backup::Service::open(it, control, dir.member()));
     let backup = backup.transpose()?;
     let (runtime, dialer) = (network.threads.next(), network.dialer);
-    let is_restart = dir.is_initialised();
-    let bootstrap = identify(settings, &dir, network, opening)?;
-    let identity = MemberIdentity { member: bootstrap.member, cluster: bootstrap.cluster };
-    let clock = Clock::start();
-    let mut known = bootstrap.peers.clone();
-    let mut config = configure(settings, opening, &dir, bootstrap);
-    let opened = open_disk(settings, &dir, &log_settings, &config, clock.now());
-    let (mut found, state, recorder) = opened.map_err(fault)?;
-    config.newcomers_need_snapshot = is_adopted(found.snapshot.as_ref()).map_err(fault)?;
-    let mut log = load_log(identity, &found).map_err(fault)?;
-    if is_blank(&log) && is_restart {
-        known = begin_again(settings, &mut config, network, opening)?;
-    }
-    if settings.is_forced_alone && !is_blank(&log) {
-        force_alone(&config, &mut found, &mut log)?;
-    }
+    let stored = dir.first_log().identity().read().map_err(fault)?.filter(|_| dir.is_initialised());
+    let life = bootstrap::new_life(settings, stored);
+    let starting = Starting { settings, dir: &dir, life: &life, network, opening };
+    let Loaded { config, known, clock, found, state, recorder, log } = starting.load()?;
     let opened = Opened::of(&config, &log, state.history(), Vec::new());
-    let replica = Replica::open(&config, found.stored, log, clock.now()).map_err(fault)?;
-
-    let own = peers::MemberIdentity { cluster: identity.cluster, member: identity.member };
+    let own = peers::MemberIdentity { cluster: config.cluster, member: config.member };
     let peers = Arc::new(Peers::new(own, Arc::clone(metrics), dialer.clone(), runtime.clone()));
     peers.keep_etcd_members(dir.etcd_members(), &config.etcd_members);
     let others =
         Others::of(settings, &known, (own, dialer.clone()), Arc::clone(&peers), dir.first_log());
-    let (pilot, check) = (autopilot::create(settings, &opened, &peers), others.check(opened));
-    introduce(&peers, known);
+    let (task, inputs) = others.open(&life, opened, &log);
+    let mut replica = Replica::open(&config, found.stored, log, clock.now()).map_err(fault)?;
+    inputs.into_iter().for_each(|input| replica.handle(clock.now(), input));
     let observer = Arc::new(DriverLog::of(&config, peers.names(), metrics, settings.timeout.apply));
     let losses = observer.losses();
     let parts = Parts {
@@ -176,11 +161,10 @@ pub(crate) fn open_at(
     let running = prepared.start(runtime).map_err(fault)?;
     let core = running.core.clone();
     let backup = backup.map(|it| it.start(core.clone(), Arc::clone(metrics), runtime.clone()));
-    let snapshots = CoreSnapshots { core: core.clone(), check: Arc::clone(&check) };
+    let snapshots = CoreSnapshots { core: core.clone(), life: Arc::clone(&life) };
     let inbound = peers.attach(Arc::new(core.clone()), Arc::new(snapshots));
-    let rejoins = settings.has_join().then(|| pilot.clone());
-    let pilot = autopilot::run(pilot, core.clone(), peers.clone(), dialer.clone(), metrics.clone());
-    let stopped = runtime.spawn(first_of(others.run(check, losses, core.clone()), pilot));
+    let rejoins = settings.has_join().then_some(life);
+    let stopped = runtime.spawn(others.run(task, losses, core.clone()));
     let ended = Box::pin(until_end(running.fatal(), stopped, dir.member().to_owned(), rejoins));
     let backup = backup.transpose().map_err(|error| format!("cannot start a thread: {error}"))?;
     let within = if opening.is_embedded { Duration::MAX } else { STOP_MAX };
@@ -196,33 +180,26 @@ fn close(running: Running, backup: Option<backup::Running>, dir: DataDir, within
     drop((backup, dir));
 }
 
-async fn first_of<T>(one: impl Future<Output = T>, other: impl Future<Output = T>) -> T {
-    tokio::select! {
-        biased;
-        outcome = one => outcome,
-        outcome = other => outcome,
-    }
-}
-
 /// Waits until a loop fails, or a check stops the member. Notes in its `folder` what the next start
-/// must know. `rejoins` is the autopilot of a member with `--join`.
+/// must know. `rejoins` is the machine of a member with `--join`.
 async fn until_end(
     fatal: impl Future<Output = Fatal>,
     stopped: JoinHandle<Diverged>,
     folder: PathBuf,
-    rejoins: Option<Arc<SharedAutopilot>>,
+    rejoins: Option<Arc<SharedLife>>,
 ) -> Stopped {
+    let leave = || rejoins?.with_autopilot(|it, _| (it.leave(), it.is_removed_by_recovery()));
     let Diverged { advice, is_lasting } = tokio::select! {
         biased;
-        fatal = fatal => match (&fatal, rejoins.as_ref().map(|it| it.machine.lock())) {
-            (Fatal::Removed, Some(it)) => match it.leave() {
-                Err(advice) => Diverged { advice, is_lasting: it.is_removed_by_recovery() },
-                Ok(former) => return set_aside::note_removal(&folder, &former)
+        fatal = fatal => match &fatal {
+            Fatal::Removed => match leave() {
+                None => return Stopped::Removed,
+                Some((Err(advice), is_lasting)) => Diverged { advice, is_lasting },
+                Some((Ok(former), _)) => return set_aside::note_removal(&folder, &former)
                     .map_or_else(|fault| Stopped::Storage(fault.what), |()| Stopped::Removed),
             },
-            (Fatal::Removed, None) => return Stopped::Removed,
-            (Fatal::Halted(fault), _) => return Stopped::Storage(fault.to_string()),
-            (Fatal::Panicked(_), _) => return Stopped::Failed(fatal.to_string()),
+            Fatal::Halted(fault) => return Stopped::Storage(fault.to_string()),
+            Fatal::Panicked(_) => return Stopped::Failed(fatal.to_string()),
         },
         Ok(diverged) = stopped => diverged,
     };
@@ -257,28 +234,6 @@ fn force_alone(
     plan.carry_out(&mut found.log_writer, log).map_err(|fault| fault.what)
 }
 
-/// Tells the transport, and the log, of these members.
-fn introduce(peers: &Peers, members: Vec<Peer>) {
-    peers.names().learn(members.iter().map(|peer| (peer.id, &*peer.name, &*peer.peer_urls)));
-    peers.set_members(members.into_iter().map(|peer| (peer.id, peer.peer_urls)));
-}
-
-/// Lets the core decide what a member without entries becomes.
-fn first_start(
-    settings: &Settings,
-    log: Option<BlankLog>,
-    network: Network<'_>,
-    opening: &Opening,
-) -> Result<Bootstrap, String> {
-    network.threads.next().block_on(async {
-        tokio::select! {
-            biased;
-            _ = opening.stop_requested() => Err("the start was cancelled".to_owned()),
-            outcome = bootstrap::first_start(settings, log, network) => outcome,
-        }
-    })
-}
-
 /// Locks the data directory; waits while another process uses it.
 fn lock(settings: &Settings, opening: &Opening) -> Result<DataDir, StorageFault> {
     let gives_up = |waited: Duration| {
@@ -297,31 +252,6 @@ fn lock(settings: &Settings, opening: &Opening) -> Result<DataDir, StorageFault>
         return lock(settings, opening);
     }
     Ok(dir)
-}
-
-/// Identifies this member: by its log if it has one, otherwise by the settings.
-fn identify(
-    settings: &Settings,
-    dir: &DataDir,
-    network: Network<'_>,
-    opening: &Opening,
-) -> Result<Bootstrap, String> {
-    OtherHistory::within(dir.member()).check().map_err(|fault| fault.what)?;
-    if dir.is_initialised() {
-        let MemberIdentity { member, cluster } =
-            recovery::read_identity(dir).map_err(|fault| fault.what)?;
-        let (peers, is_new, has_served) = (Vec::new(), false, !dir.first_log().exists());
-        let etcd_members = dir.etcd_members().read().map_err(|fault| fault.what)?;
-        return Ok(Bootstrap { member, cluster, peers, is_new, has_served, etcd_members });
-    }
-    let bootstrap = first_start(settings, None, network, opening)?;
-    let identity = MemberIdentity { member: bootstrap.member, cluster: bootstrap.cluster };
-    dir.etcd_members().begin(&bootstrap.etcd_members).map_err(|fault| fault.what)?;
-    recovery::create_with(dir, identity, &opening.log_settings()).map_err(|fault| fault.what)?;
-    if !bootstrap.has_served {
-        dir.first_log().create().map_err(|fault| fault.what)?;
-    }
-    Ok(bootstrap)
 }
 
 /// Opens the disk, and the state on it. A store that is damaged is set aside and filled again, by
@@ -373,8 +303,8 @@ fn open_disk(
 
 /// Reads the Raft log, and writes to the server's log which member this is and whether it starts
 /// for the first time.
-fn load_log(identity: MemberIdentity, found: &Recovered) -> Result<LogContents, StorageFault> {
-    let MemberIdentity { member, cluster } = identity;
+fn load_log(config: &Config, found: &Recovered) -> Result<LogContents, StorageFault> {
+    let Config { member, cluster, .. } = *config;
     let log = found.log.load(&found.stored)?.without_torn_beginning();
     if is_blank(&log) {
         info!("local-member-id" = %member, "cluster-id" = %cluster, "starting local member");
@@ -391,27 +321,6 @@ fn load_log(identity: MemberIdentity, found: &Recovered) -> Result<LogContents, 
 /// Whether a log holds nothing yet, not even how the group began.
 fn is_blank(log: &LogContents) -> bool {
     *log == LogContents::default()
-}
-
-/// Continues a first start that ended before its first entry. Returns the members, if it finds any.
-fn begin_again(
-    settings: &Settings,
-    config: &mut Config,
-    network: Network<'_>,
-    opening: &Opening,
-) -> Result<Vec<Peer>, String> {
-    // The flags of a member that joins need not be complete any more: it waits to be spoken to.
-    if !settings.is_new_cluster && !settings.has_join() {
-        return Ok(Vec::new());
-    }
-    let Config { cluster, member, has_served, .. } = *config;
-    let log = BlankLog { cluster, member, is_first: !has_served };
-    let again = first_start(settings, Some(log), network, opening)?;
-    config.has_served = again.has_served;
-    if again.is_new {
-        config.bootstrap.clone_from(&again.peers);
-    }
-    Ok(again.peers)
 }
 
 /// The members the flags name, by the ids they had if the cluster began with them.
@@ -432,7 +341,7 @@ fn configure(
 ) -> Config {
     let seed = rand::random();
     debug!(seed, "random seed of this run");
-    let mut config = Config::default();
+    let mut config = Config::shipped();
     config.member = bootstrap.member;
     config.cluster = bootstrap.cluster;
     config.name = settings.name.clone();
@@ -476,15 +385,15 @@ fn configure(
 /// Snapshots taken apart and put together by the disk.
 struct CoreSnapshots {
     core: CoreHandle,
-    check: Arc<SharedCheck>,
+    life: Arc<SharedLife>,
 }
 
 impl CoreSnapshots {
     /// Whether the core takes a complete snapshot at that index and revision.
     fn admits(&self, index: LogIndex, revision: i64) -> bool {
         let Ok(view) = Handle::current().block_on(self.core.view()) else { return false };
-        let is_admitted = self.check.lock().admits_snapshot(&view, index, revision);
-        self.check.changed.notify_one();
+        let is_admitted = self.life.lock().admits_snapshot(&view, index, revision);
+        self.life.changed.notify_one();
         is_admitted
     }
 }

@@ -45,7 +45,7 @@ use crate::queue_limits::{ARRIVING_BYTES_MAX, REPLY_BYTES_MAX};
 use crate::spans::Spans;
 use crate::tokens::Tokens;
 use crate::transport::listen::{Connections, Http2, NoGrpc};
-use crate::transport::peers::profiles::SharedAutopilot;
+use crate::transport::peers::SharedLife;
 use crate::transport::peers::{Inbound, PeerPort, Peers};
 use crate::transport::{Dialer, IoThreads};
 use crate::units::show_duration;
@@ -108,7 +108,7 @@ struct Responders {
     services: Services,
     inbound: Inbound,
     console: Option<Console>,
-    autopilot: Option<Arc<SharedAutopilot>>,
+    life: Option<Arc<SharedLife>>,
 }
 
 impl<'a> MemberServer<'a> {
@@ -139,9 +139,9 @@ impl<'a> MemberServer<'a> {
         let (end, how) = {
             let context = self.context(&core, &peers);
             let services = Services::with_backup(context, self.backup_control.clone());
-            let autopilot = peers.autopilot().cloned();
+            let life = peers.life().cloned();
             let console = self.settings.has_console.then(|| self.console(&core, &services, &peers));
-            let responders = Responders { services, inbound, console, autopilot };
+            let responders = Responders { services, inbound, console, life };
             let serving = async {
                 tokio::join!(
                     follow_members(&core, &peers),
@@ -182,13 +182,13 @@ impl<'a> MemberServer<'a> {
         connections: &Connections,
         on_ready: impl FnOnce(),
     ) {
-        let Responders { services, inbound, console, autopilot } = responders;
+        let Responders { services, inbound, console, life } = responders;
         let bare = self.bare_port(core, Surface::Peer);
         let peer = Arc::new(Port {
             etcd: Some(inbound.etcd(core.clone())),
             grpc: Some(PeerPort::new(inbound)),
             http2: Http2::with_streams(u32::MAX),
-            pages: bare.pages.map(|pages| pages.with_autopilot(autopilot)),
+            pages: bare.pages.map(|pages| pages.with_life(life)),
             ..bare
         });
         let metrics =
@@ -266,7 +266,7 @@ impl<'a> MemberServer<'a> {
 
     fn console(&self, core: &CoreHandle, services: &Services, peers: &Peers) -> Console {
         let rounds = MemberPoll::new(core.clone(), self.metrics.clone(), self.dialer.clone())
-            .with_autopilot(peers.autopilot().cloned());
+            .with_life(peers.life().cloned());
         let hosts = own_hosts(self.settings);
         let url = self.settings.console_discover_url.clone();
         let list = url.map(|url| ServiceList::new(url, self.dialer.clone()));
@@ -337,7 +337,10 @@ async fn follow_members(core: &CoreHandle, peers: &Peers) {
             known = members;
             peers.names().learn(known.iter().map(|m| (MemberId(m.id), &*m.name, &*m.peer_ur_ls)));
             let members = known.iter().map(|m| (MemberId(m.id), m.peer_ur_ls.clone()));
-            peers.set_members(members);
+            match peers.life() {
+                Some(life) => life.refresh(),
+                None => peers.set_members(members),
+            }
             peers.forget_removed_members().await;
         }
         // Messages to members that the transport does not know are lost. A restarted member

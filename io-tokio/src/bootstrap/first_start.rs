@@ -1,31 +1,23 @@
-//! Drives the core's [`Start`]: asks its questions, and listens for greetings on the peer ports.
+//! Lets the core decide what a member without entries becomes, and listens on the peer ports
+//! meanwhile.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
-use quorate_core::Machine as _;
-use quorate_core::autopilot::Join;
+use quorate_core::life::Output;
 use quorate_core::membership::MemberRecord;
-use quorate_core::start::{
-    BlankLog, Decision, Flags, Greeting, Start, StartInput, StartOutput, StartRefusal,
-};
-use quorate_core::time::Time;
-use tokio::sync::mpsc;
-use tracing::{info, warn};
+use quorate_core::start::{BlankLog, Decision, Flags, Start, StartRefusal};
+use tracing::info;
 
-use super::{Bootstrap, BootstrapError, join, questions, show, texts};
+use super::life::LifeTask;
+use super::{Bootstrap, BootstrapError, join, show, texts};
 use crate::cli::settings::Settings;
-use crate::clock::Clock;
-use crate::mutex::Mutex;
+use crate::disk::set_aside;
 use crate::transport::bind::Bound;
 use crate::transport::listen::Connections;
-use crate::transport::peers::take_greetings;
+use crate::transport::peers::{SharedLife, take_greetings};
 use crate::transport::{Dialer, IoThreads};
 
-/// Greetings that wait for the machine.
-const GREETINGS_MAX: usize = 64;
 /// Time in which requests that have arrived are still answered.
 const DRAIN_MAX: Duration = Duration::from_millis(100);
 
@@ -41,23 +33,25 @@ pub(crate) struct Network<'a> {
 }
 
 impl Network<'_> {
-    /// Serves the peer ports while `decide` runs, and passes it the greetings.
-    pub(super) async fn listen_while<T>(
+    /// Serves the peer ports until the machine has decided.
+    async fn decide(
         self,
-        join: Option<Arc<Mutex<Join>>>,
-        decide: impl AsyncFnOnce(mpsc::Receiver<Greeting>) -> T,
-    ) -> Result<T, String> {
+        settings: &Settings,
+        life: &Arc<SharedLife>,
+    ) -> Result<Bootstrap, String> {
         let ports: Result<Vec<Bound>, _> = self.ports.iter().map(Bound::try_clone).collect();
         let ports = ports.map_err(|error| format!("cannot listen for other members: {error}"))?;
-        let (greet, greetings) = mpsc::channel(GREETINGS_MAX);
         let connections = Connections::default();
         let deciding = async {
-            let outcome = decide(greetings).await;
+            let outcome = decide(settings, life, self.dialer).await;
             connections.drain(DRAIN_MAX).await;
             outcome
         };
-        let listening = take_greetings(ports, greet, join, &connections, self.threads);
-        Ok(tokio::join!(biased; listening, deciding).1)
+        let listening = take_greetings(ports, life, &connections, self.threads);
+        match tokio::join!(biased; listening, deciding).1 {
+            Err(StartRefusal::Contradiction(advice)) => Err(advice),
+            outcome => conclude(settings, self.dialer, outcome).await.map_err(|it| it.to_string()),
+        }
     }
 }
 
@@ -67,28 +61,29 @@ impl Network<'_> {
 /// Why it cannot start, and what to do.
 pub(crate) async fn first_start(
     settings: &Settings,
+    life: &Arc<SharedLife>,
     log: Option<BlankLog>,
     network: Network<'_>,
 ) -> Result<Bootstrap, String> {
     if settings.has_join() {
-        return super::autopilot::join(settings, log, network).await;
+        let former = set_aside::former_cluster(&settings.data_dir).map_err(|fault| fault.what)?;
+        life.with(|life, now| life.join(log, former, now));
+        let found = network.decide(settings, life).await?;
+        let verb = if found.is_new { "founds" } else { "joins" };
+        info!("this machine {verb} cluster {} as member {}", found.cluster, found.member);
+        return Ok(found);
     }
-    let Network { dialer, has_new_urls, .. } = network;
     let (settings, named) = super::describe(settings).await.map_err(|error| error.to_string())?;
     info!("this member has no data: it looks for the members of a running cluster first");
     let flags = flags(&settings, named);
     let start = |now| match log {
-        None if has_new_urls || crate::test_points::is_set("new-urls") => {
+        None if network.has_new_urls || crate::test_points::is_set("new-urls") => {
             Start::at_new_urls(flags, now)
         }
         _ => Start::new(flags, log, now),
     };
-    let deciding = async |greetings| decide(&settings, start, dialer, greetings).await;
-    let outcome = network.listen_while(None, deciding).await?;
-    match outcome {
-        Err(StartRefusal::Contradiction(advice)) => Err(advice),
-        outcome => conclude(&settings, dialer, outcome).await.map_err(|error| error.to_string()),
-    }
+    life.with(|life, now| life.start(start(now)));
+    network.decide(&settings, life).await
 }
 
 /// The machine's flags, for the cluster that the settings name.
@@ -98,35 +93,21 @@ pub(super) fn flags(settings: &Settings, named: Bootstrap) -> Flags {
     Flags { cluster, member, peers, is_new, election_timeout }
 }
 
-/// Creates the machine, and runs it until it has decided.
+/// Runs the machine until it has decided.
 pub(super) async fn decide(
     settings: &Settings,
-    start: impl FnOnce(Time) -> Start,
+    life: &Arc<SharedLife>,
     dialer: &Dialer,
-    mut greetings: mpsc::Receiver<Greeting>,
 ) -> Result<Decision, StartRefusal> {
-    let clock = Clock::start();
-    let mut start = start(clock.now());
-    let mut pending = FuturesUnordered::new();
+    let mut task = LifeTask::new(life, dialer, &settings.advertise_peer);
+    let mut input = None;
     loop {
-        start.handle_timeout(clock.now());
-        while let Some(output) = start.poll_output() {
-            match output {
-                StartOutput::Ask(question) => {
-                    pending.push(questions::answer(dialer, &settings.advertise_peer, question));
-                }
-                StartOutput::Warn(text) => warn!("{text}"),
-                StartOutput::Decided(outcome) => return outcome,
-            }
-        }
-        let rest = clock.until(start.poll_timeout());
-        let input = tokio::select! {
-            biased;
-            Some((url, outcome)) = pending.next() => StartInput::Answered { url, outcome },
-            Some(greeting) = greetings.recv() => StartInput::Greeted(greeting),
-            () = tokio::time::sleep(rest.unwrap_or_default()), if rest.is_some() => continue,
+        task.turn(input);
+        input = match task.poll_output() {
+            None => task.wait().await,
+            Some(Output::Decided(outcome)) => return outcome,
+            Some(other) => unreachable!("only a member that is open has the output {other:?}"),
         };
-        start.handle(clock.now(), input);
     }
 }
 

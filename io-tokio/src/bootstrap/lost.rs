@@ -1,31 +1,33 @@
-//! Drives the core's [`HistoryCheck`] while a member runs: whether it lost its data, and whether
-//! its peers share its history.
+//! Executes the outputs of the core's [`Life`](quorate_core::life::Life) while a member runs: it
+//! finds out whether the member has lost its data, and whether its peers share its history.
 //!
 //! Corresponds to nothing in etcd, which refuses such a start or forgets what it acknowledged.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
-use quorate_core::Machine as _;
+use futures_util::FutureExt as _;
 use quorate_core::config::Peer;
 use quorate_core::ids::MemberId;
-use quorate_core::start::{Answer, HistoryCheck, HistoryInput, HistoryOutput, Opened};
+use quorate_core::life::{Identity, Input, Output};
+use quorate_core::member::{ReplicaInput, StateInput};
+use quorate_core::start::{Answer, Opened};
+use quorate_core::storage::LogContents;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use super::{peers_of, questions};
+use super::life::LifeTask;
+use super::peers_of;
 use crate::address::Url;
 use crate::cli::settings::Settings;
-use crate::clock::Clock;
 use crate::disk::first_log::FirstLog;
+use crate::disk::identity::IdentityFile;
 use crate::driver::{CoreHandle, Loss};
 use crate::transport::Dialer;
-use crate::transport::peers::{MemberIdentity, Peers, SharedCheck};
+use crate::transport::peers::{MemberIdentity, Peers, SharedLife};
 
-/// Longest time in which the machine gets no new view.
-const VIEW_INTERVAL: Duration = Duration::from_millis(200);
+/// Time between two attempts to write the directory's record.
+const RECORD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Each time this member finds that it has no data.
 pub(crate) type Losses = watch::Receiver<Option<Loss>>;
@@ -42,10 +44,11 @@ pub(crate) struct Diverged {
 pub struct Others {
     pub(crate) own: MemberIdentity,
     own_urls: Vec<Url>,
+    known: Vec<Peer>,
     listed: Vec<Peer>,
     dialer: Dialer,
     peers: Arc<Peers>,
-    first_log: FirstLog,
+    pub(crate) first_log: FirstLog,
 }
 
 impl Others {
@@ -62,61 +65,83 @@ impl Others {
             listed = peers_of(settings, &settings.initial_cluster);
             listed.retain(|peer| peer.name != settings.name);
         }
-        Self { own, own_urls: settings.advertise_peer.clone(), listed, dialer, peers, first_log }
+        let (own_urls, known) = (settings.advertise_peer.clone(), known.to_vec());
+        Self { own, own_urls, known, listed, dialer, peers, first_log }
     }
 
-    /// Creates the machine, and lets it decide whose messages the transport takes.
-    pub(crate) fn check(&self, opened: Opened) -> Arc<SharedCheck> {
-        let (clock, opened) = (Clock::start(), Opened { peers: self.listed.clone(), ..opened });
-        let check = Arc::new(SharedCheck::new(HistoryCheck::new(opened, clock.now()), clock));
-        self.peers.check_history(Arc::clone(&check));
-        check
+    /// Tells the machine that its member opens with this log. Returns its task, and the inputs that
+    /// the replica needs before its first turn.
+    pub(crate) fn open(
+        &self,
+        life: &Arc<SharedLife>,
+        opened: Opened,
+        log: &LogContents,
+    ) -> (LifeTask, Vec<ReplicaInput>) {
+        let opened = Opened { peers: self.listed.clone(), ..opened };
+        life.with(|life, now| life.open(opened, log, &self.known, now));
+        let (mut task, mut inputs) =
+            (LifeTask::new(life, &self.dialer, &self.own_urls), Vec::new());
+        while let Some(output) = task.poll_output() {
+            let file = self.first_log.identity();
+            match output {
+                Output::Record(identity) => match file.write(&identity) {
+                    Ok(()) => life.handle(Input::Recorded),
+                    Err(_) => task.pending.push(record(file, identity).boxed()),
+                },
+                Output::ToReplica(input) => inputs.push(input),
+                other => unreachable!("only a turn leads to the output {other:?}"),
+            }
+        }
+        // The streams open now, and greet with the record.
+        self.peers.names().learn(self.known.iter().map(|it| (it.id, &*it.name, &*it.peer_urls)));
+        self.peers.set_life(life);
+        life.refresh();
+        (task, inputs)
     }
 
     /// Runs the machine until it stops the member.
     pub(crate) async fn run(
         self,
-        check: Arc<SharedCheck>,
+        mut task: LifeTask,
         mut losses: Losses,
         core: CoreHandle,
     ) -> Diverged {
-        let mut pending = FuturesUnordered::new();
+        task.life.follow(core.clone());
         let mut input = None;
         loop {
-            check.lock().observe(core.newest_facts());
-            input.take().into_iter().for_each(|input| check.handle(input));
-            check.lock().handle_timeout(check.clock.now());
-            let outputs: Vec<_> = std::iter::from_fn(|| check.lock().poll_output()).collect();
-            for output in outputs {
+            task.turn(input);
+            while let Some(output) = task.poll_output() {
                 match output {
-                    HistoryOutput::Ask(question) => {
-                        pending.push(questions::answer(&self.dialer, &self.own_urls, question));
+                    Output::Record(identity) => {
+                        task.pending.push(record(self.first_log.identity(), identity).boxed());
                     }
-                    HistoryOutput::NeverServed { is_certain } => {
-                        self.note_first_start(&core, is_certain).await;
-                    }
-                    HistoryOutput::DataLost { leader, silent } => self.log_loss(leader, &silent),
-                    HistoryOutput::Warn(text) => warn!("{text}"),
-                    HistoryOutput::Stop { advice, is_lasting } => {
+                    Output::ToReplica(input) => core.send_to_replica(input),
+                    Output::Step(step) => core.send_to_state(StateInput::Autopilot(step)),
+                    Output::FirstStart { is_certain } => self.note_first_start(is_certain).await,
+                    Output::DataLost { leader, silent } => self.log_loss(leader, &silent),
+                    Output::Stop { advice, is_lasting } => {
                         core.close_clients();
                         return Diverged { advice, is_lasting };
                     }
+                    Output::Ask(_)
+                    | Output::AskProfile { .. }
+                    | Output::Log(_)
+                    | Output::Warn(_)
+                    | Output::Decided(_) => unreachable!("the task or the start has executed it"),
                 }
             }
-            let rest = check.clock.until(check.lock().poll_timeout());
+            self.peers.note_other_cluster();
             input = tokio::select! {
                 biased;
-                Some((url, outcome)) = pending.next() => {
-                    outcome.iter().for_each(|answer| self.learn_names(answer));
-                    Some(HistoryInput::Answered { url, outcome })
-                }
                 Ok(()) = losses.changed() => {
                     let loss = *losses.borrow_and_update();
-                    loss.map(|Loss { leader }| HistoryInput::DataLost { leader })
+                    loss.map(|Loss { leader }| Input::DataLost { leader })
                 }
-                () = check.changed.notified() => None,
-                () = tokio::time::sleep(rest.unwrap_or(VIEW_INTERVAL).min(VIEW_INTERVAL)) => None,
+                input = task.wait() => input,
             };
+            if let Some(Input::Answered { outcome: Ok(answer), .. }) = &input {
+                self.learn_names(answer);
+            }
         }
     }
 
@@ -131,9 +156,8 @@ impl Others {
         }
     }
 
-    async fn note_first_start(&self, core: &CoreHandle, is_certain: bool) {
+    async fn note_first_start(&self, is_certain: bool) {
         info!("local-member-id" = %self.own.member, "this member starts for the first time");
-        core.never_served();
         if !is_certain {
             return;
         }
@@ -163,5 +187,24 @@ impl Others {
                  without it: the cluster waits until one that does not answer is back with its data"
             );
         }
+    }
+}
+
+/// Writes the record, however many attempts that takes.
+async fn record(file: IdentityFile, identity: Identity) -> Input {
+    let mut has_warned = false;
+    loop {
+        let (file, identity) = (file.clone(), identity.clone());
+        // This thread also runs the replica's loop, which must not wait for a disk.
+        match tokio::task::spawn_blocking(move || file.write(&identity)).await {
+            Ok(Ok(())) => return Input::Recorded,
+            Ok(Err(fault)) if !std::mem::replace(&mut has_warned, true) => warn!(
+                error = fault.what,
+                "cannot record the data directories of other members; this member takes no \
+                 message of a new one until its disk works again"
+            ),
+            _ => {}
+        }
+        tokio::time::sleep(RECORD_INTERVAL).await;
     }
 }

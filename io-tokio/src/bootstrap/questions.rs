@@ -11,8 +11,9 @@ use bytes::Bytes;
 use http::Request;
 use http_body_util::{BodyExt as _, Full, Limited};
 use quorate_core::ids::ClusterId;
+use quorate_core::life::Input;
 use quorate_core::membership::MemberRecord;
-use quorate_core::start::{Answer, Question};
+use quorate_core::start::Question;
 use serde_json::Value;
 use tokio::time::timeout;
 
@@ -21,15 +22,17 @@ use crate::address::Url;
 use crate::transport::Dialer;
 use crate::transport::peers::member_page::{ANSWER_BYTES_MAX, ANSWER_MAX, CLUSTER, ask};
 
-/// Asks a question for the member that advertises `own`. Returns its URL with the outcome.
+/// Asks a question for the member that advertises `own`.
 pub(super) async fn answer(
     dialer: &Dialer,
     own: &[Url],
     Question { url, needs_revision }: Question,
-) -> (String, Result<Answer, String>) {
+) -> Input {
+    let mut identity = None;
     let asking = async {
         let url = Url::parse(&url).map_err(|error| error.to_string())?;
-        let mut answer = ask(dialer, &url).await?;
+        let (mut answer, shown) = ask(dialer, &url).await?;
+        identity = shown;
         answer.own_urls = find_own_urls(own, &answer.members).await;
         if needs_revision && answer.history.is_none() && !answer.members.is_empty() {
             let outcome = timeout(ANSWER_MAX, revision(dialer, &url, answer.cluster)).await;
@@ -38,7 +41,7 @@ pub(super) async fn answer(
         Ok(answer)
     };
     let outcome = asking.await;
-    (url, outcome)
+    Input::Answered { url, outcome, identity }
 }
 
 async fn revision(dialer: &Dialer, url: &Url, cluster: ClusterId) -> Option<u64> {

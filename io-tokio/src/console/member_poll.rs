@@ -25,7 +25,7 @@ use crate::http::{MEMBER_STATUS, member_status};
 use crate::metrics::Metrics;
 use crate::status;
 use crate::transport::Dialer;
-use crate::transport::peers::profiles::SharedAutopilot;
+use crate::transport::peers::SharedLife;
 use crate::transport::peers::{Versions, versions_of};
 
 /// Timeout for a member's answer.
@@ -48,19 +48,19 @@ pub struct MemberPoll {
     core: CoreHandle,
     metrics: Arc<Metrics>,
     dialer: Dialer,
-    autopilot: Option<Arc<SharedAutopilot>>,
+    life: Option<Arc<SharedLife>>,
     last: Mutex<Option<(Instant, Bytes)>>,
 }
 
 impl MemberPoll {
     /// Polls from this member, with this dialer for the others.
     pub fn new(core: CoreHandle, metrics: Arc<Metrics>, dialer: Dialer) -> Self {
-        Self { core, metrics, dialer, autopilot: None, last: Mutex::default() }
+        Self { core, metrics, dialer, life: None, last: Mutex::default() }
     }
 
     /// Adds what the member's autopilot does next.
-    pub(crate) fn with_autopilot(self, autopilot: Option<Arc<SharedAutopilot>>) -> Self {
-        Self { autopilot, ..self }
+    pub(crate) fn with_life(self, life: Option<Arc<SharedLife>>) -> Self {
+        Self { life, ..self }
     }
 
     /// The status of all members as JSON.
@@ -84,9 +84,10 @@ impl MemberPoll {
             let member = format!("{:x}", alarm.member_id);
             json!({ "member": member, "alarm": alarm.alarm().as_str_name() })
         });
-        let status = self.autopilot.as_ref().and_then(|autopilot| {
-            autopilot.with(&self.core, |it, now| it.is_on().then(|| it.status(now)))
-        });
+        let status = self
+            .life
+            .as_ref()
+            .and_then(|life| life.with_autopilot(|it, now| it.is_on().then(|| it.status(now)))?);
         let plan = status.map(
             |it| json!({ "voters": it.voters, "votersWanted": it.voters_wanted, "next": it.next }),
         );

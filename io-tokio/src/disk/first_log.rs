@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_core::error::StorageFault;
 
+use super::identity::IdentityFile;
 use super::{fault, remove_if_present, sync_folder};
 
 /// Its name. The list of segments leaves it out.
@@ -22,6 +23,11 @@ pub struct FirstLog(PathBuf);
 impl FirstLog {
     pub(super) fn beside(wal: &Path) -> Self {
         Self(wal.join(NAME))
+    }
+
+    /// The identity of the same log.
+    pub(crate) fn identity(&self) -> IdentityFile {
+        IdentityFile::beside(self.0.parent().unwrap_or(&self.0))
     }
 
     /// Whether this log is known to be the member's first.

@@ -42,6 +42,7 @@ pub mod dir;
 pub mod etcd_members;
 pub mod faults;
 pub mod first_log;
+pub(crate) mod identity;
 pub(crate) mod other_history;
 pub mod read_ahead;
 pub mod recovery;

@@ -74,6 +74,11 @@ pub(crate) fn create_with(
     wal::create(dir.wal(), identity, settings)
 }
 
+/// Removes a log that has no entries, so that the directory can get another owner.
+pub(crate) fn remove_blank_log(dir: &DataDir) -> Result<(), StorageFault> {
+    wal::remove(dir.wal())
+}
+
 /// The initial data of a member that is created from those of another.
 pub struct InitialData {
     /// The owner of the new directory.

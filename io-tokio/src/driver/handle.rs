@@ -281,7 +281,7 @@ impl CoreHandle {
         self.send_unlimited(ToState::Inputs(vec![input]));
     }
 
-    fn send_to_replica(&self, input: ReplicaInput) {
+    pub(crate) fn send_to_replica(&self, input: ReplicaInput) {
         self.0.to_replica.send(ToReplica::Inputs(vec![input])).ok();
     }
 

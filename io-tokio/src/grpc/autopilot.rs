@@ -23,8 +23,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl ServiceContext {
     fn with_autopilot<T>(&self, act: impl FnOnce(&mut Autopilot, Time) -> T) -> Result<T, Status> {
-        let autopilot = self.peers.as_ref().and_then(|peers| peers.autopilot());
-        Ok(autopilot.ok_or_else(|| status(Refusal::NotCapable))?.with(&self.core, act))
+        let life = self.peers.as_ref().and_then(|peers| peers.life());
+        life.and_then(|life| life.with_autopilot(act)).ok_or_else(|| status(Refusal::NotCapable))
     }
 }
 

@@ -18,8 +18,9 @@ use crate::driver::CoreHandle;
 use crate::metrics::{self, Metrics};
 use crate::status;
 use crate::transport::peers::member_page::member_list;
-use crate::transport::peers::profiles::{self, SharedAutopilot};
-use crate::transport::peers::{APPLIED, HISTORY, PROBING, encode_history, probing_answer};
+use crate::transport::peers::{
+    APPLIED, HISTORY, PROBING, SharedLife, encode_history, probing_answer, profiles, show_identity,
+};
 use crate::version;
 
 /// The port on which a page is requested.
@@ -42,7 +43,7 @@ pub struct Pages {
     has_profiles: bool,
     /// The page at [`ClusterFlags::PATH`].
     cluster_flags: Arc<str>,
-    autopilot: Option<Arc<SharedAutopilot>>,
+    life: Option<Arc<SharedLife>>,
 }
 
 pub(super) type Page = Response<Full<Bytes>>;
@@ -62,7 +63,7 @@ impl Pages {
             metrics,
             has_profiles: false,
             cluster_flags: Arc::default(),
-            autopilot: None,
+            life: None,
         }
         .with_cluster_flags(ClusterFlags::default())
     }
@@ -82,19 +83,15 @@ impl Pages {
         Self { cluster_flags: page.to_string().into(), ..self }
     }
 
-    /// Lets other machines ask the member's autopilot.
-    pub(crate) fn with_autopilot(self, autopilot: Option<Arc<SharedAutopilot>>) -> Self {
-        Self { autopilot, ..self }
+    /// Lets other machines ask the member who it is.
+    pub(crate) fn with_life(self, life: Option<Arc<SharedLife>>) -> Self {
+        Self { life, ..self }
     }
 
     /// Like [`answer`](Self::answer), also for the request that has a body.
     pub(crate) async fn answer_incoming(&self, request: Request<Incoming>) -> Page {
-        match self.autopilot.as_ref().filter(|_| request.uri().path() == profiles::PATH) {
-            Some(autopilot) => {
-                let answer =
-                    |asker: &_| autopilot.with(&self.core, |it, now| it.answer(now, asker));
-                profiles::respond(request, answer).await
-            }
+        match self.life.as_ref().filter(|_| request.uri().path() == profiles::PATH) {
+            Some(life) => profiles::respond(request, life).await,
             None => self.answer(request).await,
         }
     }
@@ -126,6 +123,9 @@ impl Pages {
                 let mut page = members(&self.core);
                 page.headers_mut().insert(HISTORY, encode_history(facts.history));
                 page.headers_mut().insert(APPLIED, facts.applied.get().into());
+                if let Some(life) = &self.life {
+                    show_identity(life, page.headers_mut());
+                }
                 page
             }
             PageKind::Probing => page(StatusCode::OK, TEXT, probing_answer()),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use quorate_core::config::Peer;
+use quorate_core::life::Life;
 use quorate_core::start::Opened;
 use tracing::error;
 
@@ -12,7 +13,7 @@ use crate::bootstrap::{Bootstrap, BootstrapError};
 use crate::disk::first_log::FirstLog;
 use crate::driver::CoreHandle;
 use crate::transport::Dialer;
-use crate::transport::peers::{MemberIdentity, Peers};
+use crate::transport::peers::{MemberIdentity, Peers, SharedLife};
 
 #[deprecated(note = "use `Member::open`, which also looks for a running cluster")]
 pub async fn bootstrap(settings: &Settings, dialer: &Dialer) -> Result<Bootstrap, BootstrapError> {
@@ -40,8 +41,13 @@ impl Others {
     #[deprecated(note = "use `Member::open`, which checks the history")]
     pub async fn follow(self, may_be_first: bool, losses: Losses, core: CoreHandle) {
         let MemberIdentity { cluster, member } = self.own;
-        let check = self.check(Opened { cluster, member, may_be_first, ..Opened::default() });
-        let advice = self.run(check, losses, core).await.advice;
+        let opened = Opened { cluster, member, may_be_first, ..Opened::default() };
+        let stored = self.first_log.identity().read().unwrap_or_default();
+        let life = SharedLife::new(Life::new(<_>::default(), stored, rand::random()));
+        life.follow(core.clone());
+        let (task, inputs) = self.open(&life, opened, &<_>::default());
+        inputs.into_iter().for_each(|input| core.send_to_replica(input));
+        let advice = self.run(task, losses, core).await.advice;
         error!(error = advice, "this member stops serving");
     }
 }

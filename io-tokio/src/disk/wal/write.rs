@@ -21,6 +21,7 @@ use super::synced::{Notes, Synced};
 use super::write_buffer::Frames;
 use super::{STEP_BYTES_MAX, Settings, ZEROS_AHEAD_BYTES};
 use crate::disk::first_log::FirstLog;
+use crate::disk::identity::IdentityFile;
 use crate::disk::removal::Doomed;
 use crate::disk::{
     AppendCost, LogWrite, MemberIdentity, allocate, create_folder, fault, sync_folder,
@@ -90,6 +91,7 @@ pub fn create(
     create_folder(folder)?;
     // Notes about a log whose segments were removed do not hold for the new one.
     FirstLog::beside(folder).remove()?;
+    IdentityFile::beside(folder).remove()?;
     Synced::remove(folder)?;
     let name = Name { sequence: 0, first: LogIndex(0) };
     let mut crc = 0;

@@ -1,11 +1,12 @@
-//! What peers say of themselves when they connect, and the core's check of their history.
+//! What peers say of themselves when they connect.
 //!
 //! | | Quorate | etcd |
 //! |---|---|---|
 //! | cluster, ID, URLs | the first envelope of a stream | headers of each request |
 //! | history | the header [`HISTORY`], also on `/members` | |
+//! | data directory | the header [`IDENTITY`], also on `/members` | |
 
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -13,28 +14,26 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
-use quorate_core::Machine as _;
-use quorate_core::autopilot::Join;
 use quorate_core::ids::{ClusterId, MemberId};
-use quorate_core::start::{Greeting, HistoryCheck, HistoryId, HistoryInput};
+use quorate_core::life::{Identity, Input};
+use quorate_core::start::{Greeting, HistoryId};
 use quorate_proto::peer::peer_server::{Peer, PeerServer};
 use quorate_proto::peer::{Envelope, InstallReply, Refused, SnapshotChunk, SnapshotHeader, Stand};
-use tokio::sync::{Notify, mpsc};
 use tonic::body::Body;
 use tonic::{Request, Response, Status, Streaming};
 use tower_service::Service as _;
 
 use super::protocol::Reason;
-use super::{PeerContext, Peers, etcd, profiles, upgrades};
-use crate::clock::Clock;
+use super::{PeerContext, SharedLife, etcd, profiles, upgrades};
 use crate::metrics::Traffic;
-use crate::mutex::Mutex;
 use crate::transport::IoThreads;
 use crate::transport::bind::Bound;
 use crate::transport::listen::{Connections, Grpc, Http2, PortOptions, Router};
 
 /// The header with the sender's history: both parts in hexadecimal, joined by `-`.
 pub(crate) const HISTORY: &str = "x-quorate-history";
+/// The header with the record of the sender's data directory.
+const IDENTITY: &str = "x-quorate-identity";
 /// The header with the sender's applied index.
 pub(crate) const APPLIED: &str = "x-quorate-applied";
 /// The answer to all requests until the member has decided who it is.
@@ -63,47 +62,34 @@ pub(super) fn parse_greeting(headers: &HeaderMap, first: &Envelope) -> Greeting 
     }
 }
 
-/// The core's [`HistoryCheck`], shared by the streams and the task that executes its outputs.
-pub(crate) struct SharedCheck {
-    machine: Mutex<HistoryCheck>,
-    pub(crate) clock: Clock,
-    /// Wakes that task.
-    pub(crate) changed: Notify,
-}
-
-impl SharedCheck {
-    pub(crate) fn new(machine: HistoryCheck, clock: Clock) -> Self {
-        Self { machine: Mutex::new(machine), clock, changed: Notify::new() }
-    }
-
-    pub(crate) fn lock(&self) -> MutexGuard<'_, HistoryCheck> {
-        self.machine.lock()
-    }
-
-    pub(crate) fn handle(&self, input: HistoryInput) {
-        self.lock().handle(self.clock.now(), input);
+/// Adds the header [`IDENTITY`], if the member has a record.
+pub(crate) fn show_identity(life: &SharedLife, headers: &mut HeaderMap) {
+    if let Some(identity) = life.lock().identity() {
+        let value = HeaderValue::from_str(&identity.to_text());
+        headers.insert(IDENTITY, value.expect("base64 is valid in a header"));
     }
 }
 
-impl Peers {
-    /// From now on, this check decides whose messages are taken. Only the first call counts.
-    pub(crate) fn check_history(&self, check: Arc<SharedCheck>) {
-        let _ = self.context.history.set(check);
-    }
+/// Reads the header [`IDENTITY`].
+pub(super) fn parse_identity(headers: &HeaderMap) -> Option<Identity> {
+    Identity::parse(headers.get(IDENTITY)?.as_bytes())
+}
+
+fn pass_on(life: &SharedLife, greeting: Greeting, headers: &HeaderMap) {
+    life.handle(Input::Greeted { greeting, identity: parse_identity(headers) });
 }
 
 impl PeerContext {
-    /// Passes a greeting to the history check, also if the peer takes this member for another.
-    pub(super) fn check_greeting(&self, greeting: &Greeting) {
-        if let Some(check) = self.history.get() {
-            check.handle(HistoryInput::Greeted(greeting.clone()));
-            check.changed.notify_one();
+    /// Passes a greeting to the core, also if the peer takes this member for another.
+    pub(super) fn check_greeting(&self, greeting: &Greeting, headers: &HeaderMap) {
+        if let Some(life) = self.life.get() {
+            pass_on(life, greeting.clone(), headers);
         }
     }
 
     /// Notes where a peer of this cluster says it is.
     pub(super) fn note_urls(&self, Greeting { from, peer_urls, .. }: Greeting) {
-        if let Some(routes) = self.routes.upgrade() {
+        if let Some(routes) = self.routes.upgrade().filter(|_| self.life.get().is_none()) {
             routes.update(|book| book.handle_greeting(from, &peer_urls));
         }
         if !peer_urls.is_empty() {
@@ -111,43 +97,42 @@ impl PeerContext {
         }
     }
 
-    /// Whether that peer's messages and snapshots are taken.
-    pub(super) fn admits(&self, peer: MemberId) -> bool {
-        self.history.get().is_none_or(|check| check.lock().admits(peer))
-    }
-
-    /// The history with which this member greets.
-    pub(super) fn own_history(&self) -> HistoryId {
-        self.history.get().map(|check| check.lock().history()).unwrap_or_default()
+    /// The headers with which this member greets.
+    pub(super) fn greeting_headers(&self) -> HeaderMap {
+        let (mut headers, mut history) = (HeaderMap::new(), HistoryId::default());
+        if let Some(life) = self.life.get() {
+            history = life.lock().history();
+            show_identity(life, &mut headers);
+        }
+        headers.insert(HISTORY, encode_history(history));
+        headers
     }
 }
 
 /// Serves the peer ports of a member that has not decided who it is: takes greetings, and refuses
-/// everything but the questions for `join`. Returns when `connections` are drained.
+/// everything but profiles. Returns when `connections` are drained.
 pub(crate) async fn take_greetings(
     ports: Vec<Bound>,
-    greetings: mpsc::Sender<Greeting>,
-    join: Option<Arc<Mutex<Join>>>,
+    life: &Arc<SharedLife>,
     connections: &Connections,
     threads: &IoThreads,
 ) {
-    let starting = Starting(greetings);
+    let starting = Starting(Arc::clone(life));
     let server = PeerServer::new(starting.clone());
     let grpc = service_fn(move |call: http::Request<Incoming>| server.clone().call(call));
-    let port = Arc::new(StartingPort { grpc, starting, join });
+    let port = Arc::new(StartingPort { grpc, starting });
     let accept = |bound| connections.accept_for(bound, port.clone(), threads);
     join_all(ports.into_iter().map(accept)).await;
 }
 
-/// Passes greetings on. If too many wait, the peer greets again.
+/// Passes greetings on.
 #[derive(Clone)]
-struct Starting(mpsc::Sender<Greeting>);
+struct Starting(Arc<SharedLife>);
 
 /// The peer port of a member that is starting.
 struct StartingPort<G> {
     grpc: G,
     starting: Starting,
-    join: Option<Arc<Mutex<Join>>>,
 }
 
 impl<G: Grpc> Router for StartingPort<G> {
@@ -163,19 +148,19 @@ impl<G: Grpc> Router for StartingPort<G> {
     }
 
     async fn answer(&self, mut request: http::Request<Incoming>) -> http::Response<Body> {
-        if let Some(join) = self.join.as_ref().filter(|_| request.uri().path() == profiles::PATH) {
-            return profiles::respond(request, |it| join.lock().answer(it)).await.map(Body::new);
+        if request.uri().path() == profiles::PATH {
+            return profiles::respond(request, &self.starting.0).await.map(Body::new);
         }
         let starting = self.starting.clone();
         let refuse = |headers, first, _| async move {
-            let _ = starting.0.try_send(parse_greeting(&headers, &first));
+            pass_on(&starting.0, parse_greeting(&headers, &first), &headers);
             Reason::Starting.into()
         };
         if let Some(answer) = upgrades::accept_frames(&mut request, refuse) {
             return answer;
         }
         if let Some(greeting) = etcd::parse_greeting(request.headers()) {
-            let _ = self.starting.0.try_send(greeting);
+            pass_on(&self.starting.0, greeting, request.headers());
         }
         let mut answer = http::Response::new(Body::new(Full::<Bytes>::from(STARTING)));
         *answer.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
@@ -192,7 +177,7 @@ impl Peer for Starting {
     ) -> Result<Response<Refused>, Status> {
         let (metadata, _, mut envelopes) = request.into_parts();
         if let Some(first) = envelopes.message().await? {
-            let _ = self.0.try_send(parse_greeting(metadata.as_ref(), &first));
+            pass_on(&self.0, parse_greeting(metadata.as_ref(), &first), metadata.as_ref());
         }
         Ok(Response::new(Refused { reason: STARTING.to_owned() }))
     }

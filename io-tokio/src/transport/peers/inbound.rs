@@ -127,7 +127,13 @@ impl PeerContext {
     /// Like [`MemberIdentity::check`], but also refuses removed members.
     fn check(&self, cluster: u64, from: u64, to: u64) -> Result<MemberId, Reason> {
         let from = self.identity.check(cluster, from, to)?;
-        if self.removed.borrow().contains(&from) { Err(Reason::Removed) } else { Ok(from) }
+        let is_removed = self.removed.borrow().contains(&from);
+        if is_removed { Err(self.reason_for_removed(from)) } else { Ok(from) }
+    }
+
+    /// A peer of another history only has the ID of a removed member, and must not stop for that.
+    fn reason_for_removed(&self, peer: MemberId) -> Reason {
+        if self.speaks_to(peer) { Reason::Removed } else { Reason::OtherHistory }
     }
 
     /// Waits until that member is removed.
@@ -145,7 +151,7 @@ impl PeerContext {
         envelopes: impl Envelopes,
     ) -> Result<Reason, Status> {
         let greeting = parse_greeting(headers, &envelope);
-        self.check_greeting(&greeting);
+        self.check_greeting(&greeting, headers);
         let from = match self.check_envelope(&envelope) {
             Ok(from) => from,
             Err(reason) => {
@@ -154,6 +160,7 @@ impl PeerContext {
             }
         };
         self.note_urls(greeting);
+        self.await_record(from).await;
         let mut stream = AcceptedStream::new(self, from);
         let ended = self.take_all(from, envelope, envelopes).await;
         stream.error = describe_end(&ended).text;
@@ -174,7 +181,7 @@ impl PeerContext {
             self.take(from, envelope);
             let next = tokio::select! {
                 biased;
-                () = removal.as_mut() => return Ok(Reason::Removed),
+                () = removal.as_mut() => return Ok(self.reason_for_removed(from)),
                 next = envelopes.read() => next?,
             };
             let Some(next) = next else { return Ok(Reason::Closed) };

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use http::{HeaderMap, StatusCode};
 use quorate_core::ids::{ClusterId, LogIndex};
+use quorate_core::life::Identity;
 use quorate_core::member::Facts;
 use quorate_core::start::Answer;
 use serde_json::{Map, Value, json};
 use tokio::time::timeout;
 
-use super::greetings::{APPLIED, parse_history};
+use super::greetings::{APPLIED, parse_history, parse_identity};
 use crate::address::Url;
 use crate::transport::Dialer;
 
@@ -38,23 +39,24 @@ pub(crate) fn member_list(facts: &Facts) -> Value {
     Value::Array(list.collect())
 }
 
-/// Asks a member for the members of its cluster.
-pub(crate) async fn ask(dialer: &Dialer, url: &Url) -> Result<Answer, String> {
+/// Asks a member for the members of its cluster, and for the record of its directory.
+pub(crate) async fn ask(dialer: &Dialer, url: &Url) -> Result<(Answer, Option<Identity>), String> {
     let late = |_| format!("no answer within {} s", ANSWER_MAX.as_secs());
     let request = timeout(ANSWER_MAX, dialer.get(url, "/members", ANSWER_BYTES_MAX));
     let page = request.await.map_err(late)??;
     let history = parse_history(page.headers());
     if page.status() == StatusCode::SERVICE_UNAVAILABLE && history.is_some() {
-        return Ok(Answer { history, ..Answer::default() });
+        return Ok((Answer { history, ..Answer::default() }, None));
     }
     let cluster = number(page.headers(), CLUSTER, 16).map(ClusterId);
-    Ok(Answer {
+    let answer = Answer {
         cluster: cluster.ok_or("its answer names no cluster: is it a peer URL?")?,
         members: serde_json::from_slice(page.body()).map_err(|error| error.to_string())?,
         applied: LogIndex(number(page.headers(), APPLIED, 10).unwrap_or(0)),
         history,
         ..Answer::default()
-    })
+    };
+    Ok((answer, parse_identity(page.headers())))
 }
 
 fn number(headers: &HeaderMap, name: &str, radix: u32) -> Option<u64> {

@@ -30,6 +30,7 @@ mod etcd;
 mod frames;
 mod greetings;
 mod inbound;
+mod life;
 pub(crate) mod member_page;
 mod outbound;
 mod peer_log;
@@ -67,9 +68,10 @@ pub use etcd::EtcdPages;
 pub(crate) use etcd::{Versions, versions_of};
 #[doc(hidden)]
 pub use frames::FrameReader;
-pub(crate) use greetings::{APPLIED, HISTORY, SharedCheck};
-pub(crate) use greetings::{encode_history, take_greetings};
+pub(crate) use greetings::{APPLIED, HISTORY};
+pub(crate) use greetings::{encode_history, show_identity, take_greetings};
 pub use inbound::{Inbound, PeerPort};
+pub(crate) use life::SharedLife;
 pub(crate) use prober::{PROBING, probing_answer};
 pub use snapshot::{Chunks, Snapshots};
 
@@ -159,7 +161,7 @@ pub struct PeerContext {
     own_urls: ArcSwap<Vec<String>>,
     /// The peer URLs of the member that opened a stream last.
     greeting: ArcSwap<Vec<String>>,
-    history: OnceLock<Arc<SharedCheck>>,
+    life: OnceLock<Arc<SharedLife>>,
     dialer: Dialer,
     names: MemberNames,
     log: StreamLog,
@@ -184,7 +186,6 @@ impl PeerContext {
 pub struct Peers {
     context: Arc<PeerContext>,
     routes: Arc<Routes>,
-    autopilot: OnceLock<Arc<profiles::SharedAutopilot>>,
 }
 
 impl Peers {
@@ -208,13 +209,13 @@ impl Peers {
             questions: etcd::Questions::default(),
             own_urls: ArcSwap::default(),
             greeting: ArcSwap::default(),
-            history: OnceLock::new(),
+            life: OnceLock::new(),
             dialer,
             names: MemberNames::default(),
             log: StreamLog::default(),
         };
         let routes = Arc::new_cyclic(|routes| Routes::new(Arc::new(context(routes)), runtime));
-        Self { context: Arc::clone(&routes.context), routes, autopilot: OnceLock::new() }
+        Self { context: Arc::clone(&routes.context), routes }
     }
 
     /// Sets the receiver of messages and reports, and the source of snapshots; returns the service
@@ -289,6 +290,9 @@ impl Transport for Peers {
         let Some(class) = message.message.as_ref().map(Class::of) else { return };
         let peer_queues = self.routes.queues.load();
         let Some(queues) = peer_queues.get(&to) else { return };
+        if !self.context.speaks_to(to) {
+            return;
+        }
         let is_heartbeat = is_raft(&message, MessageType::MsgHeartbeat);
         if is_heartbeat {
             self.context.metrics.network.asked(to);
@@ -309,7 +313,8 @@ impl Transport for Peers {
     fn send_snapshot(&self, to: MemberId, announce: raftpb::Message, snapshot: Arc<dyn StateRead>) {
         let context = self.context.clone();
         let peer_queues = self.routes.queues.load();
-        let (Some(queues), Some(ends)) = (peer_queues.get(&to), context.ends.get()) else {
+        let queues = peer_queues.get(&to).filter(|_| context.speaks_to(to));
+        let (Some(queues), Some(ends)) = (queues, context.ends.get()) else {
             context.with_inbox(|inbox| inbox.snapshot_sent(to, false));
             return;
         };

@@ -4,7 +4,6 @@ use std::error::Error as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use http::{HeaderMap, HeaderName};
 use prost::Message as _;
 use quorate_core::ids::MemberId;
 use quorate_core::peer::{Class, PeerMessage, stays_valid};
@@ -19,7 +18,7 @@ use super::adapter::{Version, parse_v1_refusal};
 use super::frames::FrameWriter;
 use super::peer_log::Failure;
 use super::protocol::{Reason, Refused};
-use super::{HISTORY, PeerContext, encode_history, etcd, upgrades};
+use super::{PeerContext, etcd, upgrades};
 use crate::metrics::Count;
 use crate::transport::capacity::{
     ENVELOPE_BYTES_MAX, ENVELOPE_MESSAGES_MAX, ENVELOPES_AHEAD_MAX, LASTING_MESSAGES_MAX,
@@ -132,7 +131,8 @@ impl Outbound {
     /// Connects, and finds out which protocol the member speaks.
     async fn connect(&self, url: &str) -> Result<Connection, DialError> {
         let (dialer, begun) = (&self.context.dialer, Instant::now());
-        let upgraded = upgrades::dial_frames(dialer, &parse_url(url)?, self.headers()).await;
+        let upgraded =
+            upgrades::dial_frames(dialer, &parse_url(url)?, self.context.greeting_headers()).await;
         let connection = match upgraded {
             Ok((wire, version)) => Connection::Frames(wire, version),
             // A member that was only late must not get the slower protocol.
@@ -248,7 +248,7 @@ impl Outbound {
         let _ = envelopes.try_send(greeting);
         let mut client = PeerClient::new(channel);
         let mut request = tonic::Request::new(ReceiverStream::new(sent));
-        *request.metadata_mut().as_mut() = self.headers();
+        *request.metadata_mut().as_mut() = self.context.greeting_headers();
         let answer = client.deliver(request);
         let mut answer = std::pin::pin!(answer);
         loop {
@@ -280,11 +280,6 @@ impl Outbound {
                 },
             }
         }
-    }
-
-    fn headers(&self) -> HeaderMap {
-        let history = encode_history(self.context.own_history());
-        HeaderMap::from_iter([(HeaderName::from_static(HISTORY), history)])
     }
 
     /// The first envelope names this member before there are messages, so that a removed member

@@ -190,7 +190,7 @@ impl Failure {
 
 /// The cluster of the server at that URL, if it is another one. An etcd member tells it as well.
 async fn other_cluster(context: &PeerContext, url: &str) -> Option<ClusterId> {
-    let running = ask(&context.dialer, &Url::parse(url).ok()?).await.ok()?;
+    let (running, _) = ask(&context.dialer, &Url::parse(url).ok()?).await.ok()?;
     let is_known = !running.members.is_empty();
     (is_known && running.cluster != context.identity.cluster).then_some(running.cluster)
 }

@@ -2,7 +2,6 @@
 //! profile of the machine there.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -10,17 +9,13 @@ use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
 use prost::Message as _;
-use quorate_core::autopilot::{Autopilot, Input, Profile, Reply};
-use quorate_core::ids::MemberId;
-use quorate_core::time::Time;
+use quorate_core::autopilot::{Profile, Reply};
+use quorate_core::life::Input;
 use tokio::time::timeout;
 
-use super::Peers;
+use super::SharedLife;
 use super::member_page::ANSWER_MAX;
 use crate::address::{Address, Url};
-use crate::clock::Clock;
-use crate::driver::CoreHandle;
-use crate::mutex::Mutex;
 use crate::transport::Dialer;
 
 pub(crate) const PATH: &str = "/quorate/profile";
@@ -28,52 +23,24 @@ const PROFILE_BYTES_MAX: usize = 64 << 10;
 /// Most addresses of one name that are asked. The core keeps fewer, and notices that.
 const ADDRESSES_MAX: usize = 64;
 
-/// The core's [`Autopilot`], shared by its task, the peer port and the calls of clients.
-pub(crate) struct SharedAutopilot {
-    pub(crate) machine: Mutex<Autopilot>,
-    pub(crate) clock: Clock,
-}
-
-impl SharedAutopilot {
-    /// Uses the machine, with the newest facts and the time.
-    pub(crate) fn with<T>(
-        &self,
-        core: &CoreHandle,
-        act: impl FnOnce(&mut Autopilot, Time) -> T,
-    ) -> T {
-        let mut machine = self.machine.lock();
-        machine.observe(core.newest_facts());
-        act(&mut machine, self.clock.now())
-    }
-}
-
-impl Peers {
-    /// Sets the member's autopilot. Only the first call counts.
-    pub(crate) fn set_autopilot(&self, autopilot: Arc<SharedAutopilot>) {
-        let _ = self.autopilot.set(autopilot);
-    }
-
-    pub(crate) fn autopilot(&self) -> Option<&Arc<SharedAutopilot>> {
-        self.autopilot.get()
-    }
-
-    /// Notes where the autopilot has found a member.
-    pub(crate) fn locate(&self, member: MemberId, url: String) {
-        self.routes.update(|book| book.locate(member, url));
-    }
-}
-
 /// Answers a request for [`PATH`].
 pub(crate) async fn respond(
     request: Request<Incoming>,
-    answer: impl FnOnce(&Profile) -> Profile,
+    life: &SharedLife,
 ) -> Response<Full<Bytes>> {
     let Ok(Some(asker)) = timeout(ANSWER_MAX, read(request.into_body())).await else {
-        let mut refusal = Response::new(Full::from("the body is no profile of a machine\n"));
-        *refusal.status_mut() = StatusCode::BAD_REQUEST;
-        return refusal;
+        return refuse(StatusCode::BAD_REQUEST, "the body is no profile of a machine\n");
     };
-    Response::new(Full::from(answer(&asker).encode_to_vec()))
+    match life.with(|life, now| life.answer(now, &asker)) {
+        Some(profile) => Response::new(Full::from(profile.encode_to_vec())),
+        None => refuse(StatusCode::SERVICE_UNAVAILABLE, "the member is still starting\n"),
+    }
+}
+
+fn refuse(status: StatusCode, text: &'static str) -> Response<Full<Bytes>> {
+    let mut refusal = Response::new(Full::from(text));
+    *refusal.status_mut() = status;
+    refusal
 }
 
 async fn read(body: Incoming) -> Option<Profile> {
@@ -88,7 +55,7 @@ pub(crate) async fn ask(dialer: &Dialer, url: String, profile: Box<Profile>) -> 
         Ok((dialer, urls)) => join_all(urls.iter().map(|url| ask_at(&dialer, url, &body))).await,
         Err(why) => vec![Reply::Failed(why)],
     };
-    Input::Answered { url, replies }
+    Input::Replied { url, replies }
 }
 
 async fn resolve(dialer: &Dialer, url: &str) -> Result<(Dialer, Vec<Url>), String> {
@@ -111,7 +78,9 @@ async fn ask_at(dialer: &Dialer, url: &Url, body: &Bytes) -> Reply {
             StatusCode::NOT_FOUND if dialer.status(url, "/members").await?.is_success() => {
                 return Ok(Reply::Unsupported);
             }
-            StatusCode::SERVICE_UNAVAILABLE => return Err("it starts without --join".to_owned()),
+            StatusCode::SERVICE_UNAVAILABLE => {
+                return Err("it opens its data, or it starts without --join".to_owned());
+            }
             StatusCode::OK => read(answer.into_body()).await,
             _ => None,
         };

@@ -13,7 +13,6 @@ fn three_voters(count: usize) -> Machines {
     machines
 }
 
-/// The new cluster has the same founders, and so the same ID.
 #[test]
 fn forgotten_spare_of_an_earlier_cluster_is_reported_and_stops_no_voter() {
     let (mut machines, metrics) = (three_voters(4), free_addr());
@@ -24,10 +23,30 @@ fn forgotten_spare_of_an_earlier_cluster_is_reported_and_stops_no_voter() {
     machines.start(&[0, 1, 2]);
     machines.wait_for_voters(&[0, 1, 2]);
     machines[3].spawn();
-    (0..3).for_each(|at| machines[at].wait_for_log("so its messages are dropped"));
+    (0..3).for_each(|at| machines[at].wait_for_log("cluster ID mismatch"));
     machines.wait_for_next(0, &format!("{} has the data of another", machines[3].peer_url()));
     wait_for("the metric", || get(metrics, "/metrics").1.contains("quorate_other_cluster 1\n"));
     machines.check(machines.load(3), &[0, 1, 2]);
+}
+
+#[test]
+fn old_copy_of_the_only_voter_stops_and_the_grown_cluster_keeps_its_writes() {
+    let mut machines = Machines::new(1, 3, &[]);
+    machines.start(&[0, 1, 2]);
+    machines[0].stop();
+    let copy = machines.dir().join("copy");
+    copy_folder(&machines[0].data_dir, &copy);
+    machines.start(&[0]);
+    machines.ctl(0, "cluster resize 3");
+    machines.wait_for_voters(&[0, 1, 2]);
+    machines.wipe(0);
+    machines.ctl(1, "put key acknowledged");
+    std::fs::rename(&copy, &machines[0].data_dir).unwrap();
+    machines[0].spawn();
+    machines[0].wait_for_log("this data directory is an old copy");
+    assert!(!machines[0].wait_for_exit().success());
+    assert_eq!(machines.ctl(2, "get key --print-value-only"), "acknowledged\n");
+    machines.ctl(2, "put key later");
 }
 
 #[test]

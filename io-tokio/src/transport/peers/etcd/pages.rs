@@ -152,7 +152,8 @@ impl EtcdPages {
         let refuse = |text: &str| Err((StatusCode::PRECONDITION_FAILED, text.to_owned()));
         let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
         // Even a member with which this one cannot work may show that it has another history.
-        let greeting = parse_greeting(headers).inspect(|it| self.context.check_greeting(it));
+        let greeting =
+            parse_greeting(headers).inspect(|it| self.context.check_greeting(it, headers));
         if let Err(reason) = check_etcd_version(text(names::VERSION).unwrap_or_default()) {
             return refuse(&reason);
         }

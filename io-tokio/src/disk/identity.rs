@@ -1,0 +1,39 @@
+//! The file with the directory's [`Identity`]. It lies in the log's folder, so that it is lost
+//! together with the log.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use quorate_core::error::StorageFault;
+use quorate_core::life::Identity;
+
+use super::{fault, remove_if_present, replace_file};
+
+/// Where the file is, or may be.
+#[derive(Clone, Debug)]
+pub(crate) struct IdentityFile(PathBuf);
+
+impl IdentityFile {
+    pub(crate) fn beside(wal: &Path) -> Self {
+        Self(wal.join("identity"))
+    }
+
+    /// `None` if it is missing or damaged. The directory then gets a new ID, which only keeps a
+    /// member without data from voting.
+    pub(crate) fn read(&self) -> Result<Option<Identity>, StorageFault> {
+        match std::fs::read(&self.0) {
+            Ok(text) => Ok(Identity::parse(&text)),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(fault("cannot read", &self.0, &error)),
+        }
+    }
+
+    /// Replaces the file durably.
+    pub(crate) fn write(&self, identity: &Identity) -> Result<(), StorageFault> {
+        replace_file(&self.0, identity.to_text().as_bytes())
+    }
+
+    pub(super) fn remove(&self) -> Result<(), StorageFault> {
+        remove_if_present(&self.0)
+    }
+}
