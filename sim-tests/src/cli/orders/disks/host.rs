@@ -1,18 +1,17 @@
-//! One machine with a whole member: `Start`, and then `Replica`, `State` and `HistoryCheck`.
+//! One machine with a whole member: `Life`, and once it has opened, `Replica` and `State`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_core::Machine;
+use quorate_core::autopilot::Settings;
 use quorate_core::config::Peer;
 use quorate_core::ids::Term;
 use quorate_core::in_memory::{Disk, Packet, Shell};
-use quorate_core::member::{Config, Facts, Note, ReplicaInput};
+use quorate_core::life::{Identity, Input, Life, Output};
+use quorate_core::member::{Config, Facts, Note};
 use quorate_core::membership::MemberRecord;
-use quorate_core::start::{
-    Answer, BlankLog, Decision, Flags, Greeting, HistoryCheck, HistoryId, HistoryInput,
-    HistoryOutput, Opened, Start, StartInput, StartOutput,
-};
+use quorate_core::start::{Answer, BlankLog, Decision, Flags, Greeting, HistoryId, Opened, Start};
 use quorate_core::storage::LogContents;
 use quorate_core::time::{Duration, Time};
 use quorate_proto::etcdserverpb as pb;
@@ -30,6 +29,7 @@ pub(super) const TICK: Duration = Duration::from_millis(250);
 pub(super) struct Directory {
     pub(super) disk: Disk,
     has_log: bool,
+    identity: Option<Identity>,
     pub(super) is_first_log: bool,
 }
 
@@ -47,8 +47,7 @@ pub(super) struct Host {
     boots: u64,
     /// As of the end of the last step.
     pub(super) directory: Directory,
-    start: Option<Start>,
-    check: Option<HistoryCheck>,
+    life: Option<Life>,
     shell: Option<Shell>,
     /// The peers whose connections have greeted.
     pub(super) greeted_by: BTreeSet<u64>,
@@ -73,6 +72,8 @@ impl Host {
         (self.number, self.boots) = (number, self.boots + 1);
         let (cluster, member, peers) = (CLUSTER, id_of(number), founders());
         self.greeted_by.clear();
+        let (stored, seed) = (self.directory.identity.clone(), number << 32 | self.boots);
+        let life = self.life.insert(Life::new(Settings::default(), stored, seed));
         let is_first = self.directory.is_first_log;
         if self.directory.disk.log != LogContents::default() {
             let has_served = !is_first;
@@ -82,7 +83,7 @@ impl Host {
         let flags =
             Flags { cluster, member, peers, is_new: true, election_timeout: ELECTION_TIMEOUT };
         let log = self.directory.has_log.then_some(BlankLog { cluster, member, is_first });
-        self.start = Some(Start::new(flags, log, now));
+        life.start(Start::new(flags, log, now));
         Ok(())
     }
 
@@ -104,9 +105,9 @@ impl Host {
         self.directory.is_first_log |= !has_served;
         let disk = &self.directory.disk;
         let shell = Shell::open(&config, disk.clone(), now).map_err(|it| self.fail(&it.what))?;
-        let opened = Opened::of(&config, &disk.log, shell.state.history(), peers);
-        (self.start, self.shell) = (None, Some(shell));
-        self.check = Some(HistoryCheck::new(opened, now));
+        let opened = Opened::of(&config, &disk.log, shell.state.history(), peers.clone());
+        self.life.as_mut().expect("a process runs").open(opened, &disk.log, &peers, now);
+        self.shell = Some(shell);
         self.greeted_by.clear();
         Ok(())
     }
@@ -128,36 +129,43 @@ impl Host {
 
     pub(super) fn timer(&self) -> Option<Time> {
         let wakes = [
-            self.start.as_ref().and_then(Start::poll_timeout),
-            self.check.as_ref().and_then(HistoryCheck::poll_timeout),
+            self.life.as_ref().and_then(Life::poll_timeout),
             self.shell.as_ref().and_then(Shell::poll_timeout),
         ];
         wakes.into_iter().flatten().map(|wake| wake.at).min()
     }
 
     pub(super) fn handle_timeout(&mut self, now: Time) {
-        self.start.iter_mut().for_each(|start| start.handle_timeout(now));
-        self.check.iter_mut().for_each(|check| check.handle_timeout(now));
+        self.life.iter_mut().for_each(|life| life.handle_timeout(now));
         self.shell(now).into_iter().for_each(Shell::handle_timeout);
     }
 
-    pub(super) fn greeting(&self) -> Option<Greeting> {
-        let history = self.check.as_ref()?.history();
-        let (from, peer_urls) = (id_of(self.number), vec![url(self.number)]);
-        Some(Greeting { cluster: CLUSTER, from, peer_urls, history })
-    }
-
-    pub(super) fn handle_greeting(&mut self, now: Time, greeting: Greeting) {
-        if let Some(start) = &mut self.start {
-            start.handle(now, StartInput::Greeted(greeting));
-        } else if let Some(check) = &mut self.check {
-            check.handle(now, HistoryInput::Greeted(greeting));
+    pub(super) fn handle(&mut self, now: Time, input: Input) {
+        if let Some(life) = &mut self.life {
+            life.handle(now, input);
         }
     }
 
-    /// The answer to a question of that member, if a process runs.
-    pub(super) fn answer(&self, asker: u64) -> Option<Answer> {
-        if self.start.is_some() {
+    fn identity(&self) -> Option<Identity> {
+        self.life.as_ref()?.identity().cloned()
+    }
+
+    /// The input of a peer to which this member connects, if it is open.
+    pub(super) fn greeting(&self) -> Option<Input> {
+        let history = self.shell.as_ref().and(self.life.as_ref())?.history();
+        let (from, peer_urls) = (id_of(self.number), vec![url(self.number)]);
+        let greeting = Greeting { cluster: CLUSTER, from, peer_urls, history };
+        Some(Input::Greeted { greeting, identity: self.identity() })
+    }
+
+    /// The outcome of a question of `asker` to the member `asked`, which is on that host if any.
+    pub(super) fn ask(host: Option<&Self>, asked: u64, asker: u64) -> Input {
+        let outcome = host.and_then(|it| it.answer(asker)).ok_or_else(|| "no connection".into());
+        Input::Answered { url: url(asked), outcome, identity: host.and_then(Self::identity) }
+    }
+
+    fn answer(&self, asker: u64) -> Option<Answer> {
+        if self.life.as_ref()?.is_starting() {
             return Some(Answer { history: Some(HistoryId::default()), ..Answer::default() });
         }
         let facts = self.facts()?;
@@ -178,65 +186,75 @@ impl Host {
         })
     }
 
-    pub(super) fn handle_answer(&mut self, now: Time, from: u64, answer: Option<Answer>) {
-        let (url, outcome) = (url(from), answer.ok_or_else(|| "no connection".to_owned()));
-        if let Some(start) = &mut self.start {
-            start.handle(now, StartInput::Answered { url, outcome });
-        } else if let Some(check) = &mut self.check {
-            check.handle(now, HistoryInput::Answered { url, outcome });
-        }
+    pub(super) fn admits(&self, peer: u64) -> bool {
+        self.life.as_ref().is_some_and(|life| life.admits(id_of(peer)))
     }
 
-    pub(super) fn admits(&self, peer: u64) -> bool {
-        self.check.as_ref().is_some_and(|check| check.admits(id_of(peer)))
+    pub(super) fn speaks_to(&self, peer: u64) -> bool {
+        self.life.as_ref().is_some_and(|life| life.speaks_to(id_of(peer)))
     }
 
     /// Executes the outputs of all machines.
     pub(super) fn drain(&mut self, now: Time) -> Result<Effects, Violation> {
         let mut effects = Effects::default();
-        while let Some(output) = self.start.as_mut().and_then(Start::poll_output) {
-            match output {
-                StartOutput::Ask(question) => effects.asked.push(member_at(&question.url)),
-                StartOutput::Warn(_) => {}
-                StartOutput::Decided(Ok(decision)) => self.open(now, decision)?,
-                StartOutput::Decided(Err(why)) => return Err(self.fail(&format!("{why:?}"))),
+        let mut is_settled = false;
+        loop {
+            if let Some(output) = self.life.as_mut().and_then(Life::poll_output) {
+                self.execute(now, output, &mut effects)?;
+                is_settled = false;
+            } else if is_settled {
+                return Ok(effects);
+            } else {
+                self.settle_member(now, &mut effects).map_err(|why| self.fail(&why))?;
+                is_settled = true;
             }
         }
-        self.drain_member(now, &mut effects).map_err(|why| self.fail(&why))?;
-        Ok(effects)
     }
 
-    fn drain_member(&mut self, now: Time, effects: &mut Effects) -> Result<(), String> {
-        let (Some(shell), Some(check)) = (&mut self.shell, &mut self.check) else { return Ok(()) };
+    fn execute(
+        &mut self,
+        now: Time,
+        output: Output,
+        effects: &mut Effects,
+    ) -> Result<(), Violation> {
+        match output {
+            Output::Ask(question) => effects.asked.push(member_at(&question.url)),
+            Output::Decided(Ok(decision)) => self.open(now, decision)?,
+            Output::Decided(Err(why)) => return Err(self.fail(&format!("{why:?}"))),
+            Output::Record(identity) => {
+                self.directory.identity = Some(identity);
+                self.handle(now, Input::Recorded);
+            }
+            Output::ToReplica(input) => {
+                self.shell(now).expect("the member is open").replica.handle(now, input);
+            }
+            Output::FirstStart { is_certain } => self.directory.is_first_log |= is_certain,
+            Output::Stop { advice, .. } => return Err(self.fail(&advice)),
+            Output::DataLost { .. } | Output::Log(_) | Output::Warn(_) => {}
+            Output::AskProfile { .. } | Output::Step(_) => {
+                return Err(self.fail("the autopilot acts without --join"));
+            }
+        }
+        Ok(())
+    }
+
+    fn settle_member(&mut self, now: Time, effects: &mut Effects) -> Result<(), String> {
+        let (Some(shell), Some(life)) = (&mut self.shell, &mut self.life) else { return Ok(()) };
         shell.now = now;
-        loop {
-            shell.settle();
-            if let Some(fault) = shell.outbox.fault.take() {
-                return Err(fault.what);
-            }
-            check.observe(Arc::clone(shell.view().facts()));
-            for note in shell.outbox.notes.drain(..) {
-                match note {
-                    Note::BecameLeader { term } => effects.elected_in.push(term),
-                    Note::DataLost { leader } => {
-                        check.handle(now, HistoryInput::DataLost { leader })
-                    }
-                    _ => {}
-                }
-            }
-            match check.poll_output() {
-                Some(HistoryOutput::Ask(question)) => effects.asked.push(member_at(&question.url)),
-                Some(HistoryOutput::NeverServed { is_certain }) => {
-                    self.directory.is_first_log |= is_certain;
-                    shell.replica.handle(now, ReplicaInput::NeverServed);
-                }
-                Some(HistoryOutput::Stop { advice, .. }) => return Err(advice),
-                Some(HistoryOutput::DataLost { .. } | HistoryOutput::Warn(_)) => {}
-                None => break,
+        shell.settle();
+        if let Some(fault) = shell.outbox.fault.take() {
+            return Err(fault.what);
+        }
+        life.observe(Arc::clone(shell.view().facts()));
+        for note in shell.outbox.notes.drain(..) {
+            match note {
+                Note::BecameLeader { term } => effects.elected_in.push(term),
+                Note::DataLost { leader } => life.handle(now, Input::DataLost { leader }),
+                _ => {}
             }
         }
         shell.replica.check_invariants();
-        check.check_invariants();
+        life.check_invariants();
         effects.packets.append(&mut shell.outbox.packets);
         self.directory.disk = shell.disk.clone();
         Ok(())

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use prost::Message as _;
 use quorate_core::ids::{LogIndex, Term};
 use quorate_core::in_memory::Packet;
+use quorate_core::life::Input;
 use quorate_core::member::{Facts, ReplicaInput};
 use quorate_core::peer::Message;
-use quorate_core::start::Answer;
 use quorate_core::storage::{Entry, HardState};
 use quorate_core::time::{Duration, Time};
 use quorate_core::{Machine, Request};
@@ -27,13 +27,12 @@ use crate::cli::orders::search::{Violation, require};
 const STEPS_MAX: usize = 10_000;
 
 enum Content {
-    Packet(Box<Packet>),
+    /// A message, and the greeting of its connection.
+    Packet(Box<Packet>, Box<Input>),
     /// The outcome of the receiver's question.
-    Answer(Option<Answer>),
+    Answer(Box<Input>),
     /// The outcome of the receiver's snapshot.
-    SnapshotSent {
-        delivered: bool,
-    },
+    SnapshotSent { delivered: bool },
 }
 
 struct Delivery {
@@ -158,7 +157,7 @@ impl World {
         for delivery in std::mem::take(&mut self.network) {
             match delivery.content {
                 _ if delivery.to != member => self.network.push_back(delivery),
-                Content::Packet(packet) => self.report_snapshot(&packet, false),
+                Content::Packet(packet, _) => self.report_snapshot(&packet, false),
                 Content::Answer(_) | Content::SnapshotSent { .. } => {}
             }
         }
@@ -211,6 +210,7 @@ impl World {
         while !self.is_paused() {
             let member = if let Some(delivery) = self.network.pop_front() {
                 let to = delivery.to;
+                self.greet(&delivery)?;
                 self.deliver(delivery);
                 to
             } else if is_reached(self) {
@@ -236,14 +236,26 @@ impl World {
         self.hosts.iter().zip(MEMBERS).filter_map(|(host, it)| Some((host.timer()?, it))).min()
     }
 
+    /// A connection's greeting comes before its first message.
+    fn greet(&mut self, delivery: &Delivery) -> Result<(), Violation> {
+        if let Content::Packet(_, greeting) = &delivery.content
+            && let host = &mut self.hosts[slot(delivery.to)]
+            && host.greeted_by.insert(delivery.from)
+        {
+            host.handle(self.now, Input::clone(greeting));
+            self.drain(delivery.to)?;
+        }
+        Ok(())
+    }
+
     fn deliver(&mut self, Delivery { from, to, has_data, content }: Delivery) {
         let is_heard = match content {
-            Content::Packet(packet) => self.deliver_packet(from, to, *packet),
+            Content::Packet(packet, _) => self.deliver_packet(from, to, *packet),
             Content::Answer(answer) => {
-                let is_answered = answer.is_some();
+                let is_answered = matches!(*answer, Input::Answered { outcome: Ok(_), .. });
                 let what = if is_answered { "an answer" } else { "no answer" };
                 self.note(' ', || format!("member {to} gets {what} from {from}"));
-                self.hosts[slot(to)].handle_answer(self.now, from, answer);
+                self.hosts[slot(to)].handle(self.now, *answer);
                 is_answered
             }
             Content::SnapshotSent { delivered } => {
@@ -258,11 +270,6 @@ impl World {
 
     /// Returns whether the receiver takes the message.
     fn deliver_packet(&mut self, from: u64, to: u64, packet: Packet) -> bool {
-        if let Some(greeting) = self.hosts[slot(from)].greeting()
-            && self.hosts[slot(to)].greeted_by.insert(from)
-        {
-            self.hosts[slot(to)].handle_greeting(self.now, greeting);
-        }
         let is_admitted = self.hosts[slot(to)].admits(from);
         self.report_snapshot(&packet, is_admitted);
         if !is_admitted {
@@ -294,9 +301,9 @@ impl World {
     fn drain(&mut self, member: u64) -> Result<(), Violation> {
         let effects = self.hosts[slot(member)].drain(self.now)?;
         for peer in effects.asked {
-            let answer =
-                self.hosts[slot(peer)].answer(member).filter(|_| self.is_linked(member, peer));
-            self.send(peer, member, Content::Answer(answer));
+            let host = self.is_linked(member, peer).then(|| &self.hosts[slot(peer)]);
+            let answer = Host::ask(host, peer, member);
+            self.send(peer, member, Content::Answer(answer.into()));
         }
         effects.packets.into_iter().for_each(|packet| self.send_packet(member, packet));
         let (host, copies) = (&self.hosts[slot(member)], &mut self.copies[slot(member)]);
@@ -320,7 +327,7 @@ impl World {
 
     fn send_packet(&mut self, from: u64, packet: Packet) {
         let to = number_of(packet.to.get());
-        if !self.is_linked(from, to) {
+        if !self.is_linked(from, to) || !self.hosts[slot(from)].speaks_to(to) {
             return self.report_snapshot(&packet, false);
         }
         if let (Message::Raft(message), Some(forgotten)) =
@@ -329,6 +336,7 @@ impl World {
             let candidate = if message.r#type() == MessageType::MsgVote { from } else { to };
             forgotten.note_sent(message, end_of(&self.hosts[slot(candidate)].directory.disk.log));
         }
-        self.send(from, to, Content::Packet(Box::new(packet)));
+        let greeting = self.hosts[slot(from)].greeting().expect("the sender is open");
+        self.send(from, to, Content::Packet(packet.into(), greeting.into()));
     }
 }
