@@ -144,8 +144,14 @@ pub fn check_schedule<S: Scenario>(
         return (first, None);
     }
     // Oracles only observe: a run with the same trace would get the same verdicts.
-    let second = schedule.clone().run(S::factory(), (), Wanted::default());
-    let failure = first.recording.divergence(&second.recording).map(|steps| {
+    let second = match first.limit() {
+        None => schedule.clone().run(S::factory(), (), Wanted::default()).recording,
+        // An oracle has ended the first run.
+        Some(_) => {
+            schedule.clone().run(S::factory(), S::oracles(plan), Wanted::default()).recording
+        }
+    };
+    let failure = first.recording.divergence(&second).map(|steps| {
         let divergence = schedule.find_divergence(steps, || (S::factory(), ()));
         let text = describe_divergence(&divergence);
         Failure { seed: plan.seed, found: Found::Difference, oracle: "", text }

@@ -140,9 +140,10 @@ pub fn mutate(schedule: &Schedule, Moment(at, member): Moment, number: u64) -> S
     let mut rng = Rng::new(plan.seed, Purpose::Fault, number);
     let machines = plan.shape.nodes + plan.shape.spares;
     for _ in 0..rng.between(1, 3) {
-        // The first members run on the machines of their number.
-        let is_own = member.0 <= plan.shape.nodes && rng.below(3) > 0;
-        let node = if is_own { member.0 - 1 } else { rng.below(machines) };
+        // The first members run on the machines with whose numbers their IDs end.
+        let number = u64::from(member.0 as u32);
+        let is_own = (1..=plan.shape.nodes).contains(&number) && rng.below(3) > 0;
+        let node = if is_own { number - 1 } else { rng.below(machines) };
         let within = *rng.pick(&[1, 20, 1_000]) * MILLISECOND;
         let at = at.0 + 1 + rng.below(within);
         plan.faults.push(TimedFault { at, fault: draw_fault(node, &mut rng) });

@@ -25,6 +25,7 @@ use quorate_proto::raftpb::{self, MessageType};
 use super::actors::{Action, Site};
 use super::driver::{Event, MILLISECOND, SECOND};
 use super::factory::Factory;
+use super::member_config::id_base;
 use super::node::Node;
 use super::observe::{Observation, Sent};
 use super::plan::{Plan, Setup};
@@ -67,11 +68,14 @@ impl Etcd {
         let (seed, machines, healing) = (plan.seed, plan.machines(), plan.healing());
         let mut this =
             Self { seed, machines, healing, next_cut_at: FIRST_CUT_AT, ..Self::default() };
+        let first_id = id_base(setup) + 1;
         for setup in setup {
             match *setup {
                 Setup::FromEtcd { until } => this.gone_at = until,
                 Setup::EtcdJoins { at, rest } => this.joins = Some((at, rest)),
-                Setup::EtcdStandIn { node } => this.stand_in = Some(MemberId(node.wrapping_add(1))),
+                Setup::EtcdStandIn { node } => {
+                    this.stand_in = Some(MemberId(node.wrapping_add(first_id)))
+                }
                 Setup::EtcdCutOff {} => {
                     this.cut_for = Some(3 * plan.shape.election_ms * MILLISECOND)
                 }

@@ -269,7 +269,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         let is_quick = self.response_time_max() + self.longest(config.heartbeat_interval)
             < self.shortest(config.election_timeout);
         // A priority would move it back.
-        config.leader_priority.is_none().then_some(())?;
+        (!self.has_priorities()).then_some(())?;
         let (from, to) = (self.leader()?, self.pick_voter());
         (is_quick && self.clients.rng[client].one_in(2)).then_some(())?;
         let request = pb::MoveLeaderRequest { target_id: self.nodes[to].id().get() };

@@ -381,7 +381,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             return;
         }
         // Production serves no client before it has a leader.
-        if !self.nodes[node].is_up() || self.nodes[node].restored_at.is_some() {
+        if !self.nodes[node].serves_clients() {
             return self.turn_down(node, client, &message, Outcome::Unknown);
         }
         if let (Some(view), Some(kind)) = (&self.nodes[node].view, message.kind())

@@ -27,6 +27,8 @@ pub(super) struct MessageInFlight {
     to: usize,
     /// The member at which it arrives: `to`, unless it is misdelivered.
     at: usize,
+    /// The sender's ID, and when its log was created. Its machine may have another disk by now.
+    sender: (MemberId, u64),
     connection: u32,
     message: PeerMessage,
     /// A duplicate, of which the sender does not know.
@@ -42,9 +44,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         message: PeerMessage,
         snapshot: Option<Content>,
     ) {
-        let sender = &self.nodes[from].identity;
-        let is_reached = |node: &Node<F>| node.id() == to && sender.routes_to(to, &node.identity);
-        let Some(to) = self.nodes.iter().position(is_reached) else {
+        let Some(to) = self.route(from, to) else {
             if message.message.as_ref().map(MessageClass::of) == Some(MessageClass::Snapshot) {
                 self.learn(from, MILLISECOND, ReplicaInput::SnapshotSent { to, delivered: false });
             }
@@ -54,18 +54,21 @@ impl<F: Factory, O: Observer> World<F, O> {
         let class = MessageClass::of(body);
         let (now, places) = (self.queue.now(), (Place::Member(from), Place::Member(to)));
         if class == MessageClass::Snapshot && snapshot.is_none() {
-            return self.fail_snapshot(from, to);
+            return self.fail_snapshot(from, &message);
         }
         match self.network.send(now, places.0, places.1, class as usize) {
-            Fate::Lost if class == MessageClass::Snapshot => self.fail_snapshot(from, to),
+            Fate::Lost if class == MessageClass::Snapshot => self.fail_snapshot(from, &message),
             Fate::Lost => {
-                let to = self.nodes[to].id();
+                let to = self.nodes[to].config.member;
                 self.learn(from, 10 * MILLISECOND, ReplicaInput::Unreachable { to });
             }
             Fate::Arrives { at, again, connection, astray } => {
                 let (at_node, is_copy) =
                     (astray.filter(|_| snapshot.is_none()).unwrap_or(to), false);
+                let Node { config, host, .. } = &self.nodes[from];
+                let sender = (config.member, host.files.created_at);
                 let transit = |message| MessageInFlight {
+                    sender,
                     from,
                     to,
                     at: at_node,
@@ -85,13 +88,25 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
+    /// The machine at which a connection to that member ends. The sender tries each URL in turn.
+    fn route(&self, from: usize, to: MemberId) -> Option<usize> {
+        let sender = &self.nodes[from];
+        let is_it = |at: &usize| {
+            let config = &self.nodes[*at].config;
+            (config.cluster, config.member) == (sender.config.cluster, to)
+        };
+        let all = sender.host.routes_to(to).filter_map(|url| self.machine_with(url)).filter(is_it);
+        let first = all.min_by_key(|at| !self.nodes[*at].is_up() || !self.is_linked(from, *at));
+        first.filter(|_| sender.host.speaks_to(to))
+    }
+
     pub(super) fn learn(&mut self, node: usize, rest: u64, input: ReplicaInput) {
         let event = Event::Learn(node, self.nodes[node].boot, input);
         self.queue.push(self.queue.now() + rest, Class::Network, event);
     }
 
-    fn fail_snapshot(&mut self, from: usize, to: usize) {
-        let to = self.nodes[to].id();
+    fn fail_snapshot(&mut self, from: usize, message: &PeerMessage) {
+        let to = receiver_of(message);
         let input = ReplicaInput::SnapshotSent { to, delivered: false };
         self.learn(from, 50 * MILLISECOND, input);
     }
@@ -104,7 +119,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         let mut rest = content.rows() as u64 * 10_000 + rng.below(200 * MILLISECOND);
         if rng.hits(fault_profile.image_cut as u32) {
             self.count_fired("snapshot-cut");
-            return self.fail_snapshot(transit.from, transit.to);
+            return self.fail_snapshot(transit.from, &transit.message);
         }
         if self.phase == Phase::Faults {
             // A late one must not outlast the faults: meanwhile the leader sends no other.
@@ -139,20 +154,21 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     pub(super) fn arrive(&mut self, transit: MessageInFlight, snapshot: Option<Content>) {
-        let MessageInFlight { from, to, at, connection, message, is_copy } = transit;
+        let MessageInFlight { from, to, at, sender, connection, message, is_copy } = transit;
         let (a, b) = (Place::Member(from), Place::Member(to));
         let arrives = self.network.arrive(a, b, connection) && self.nodes[at].is_up();
-        let is_whole = arrives && !self.turns_away(at, from) && {
-            self.greet(at, from);
-            self.nodes[at].identity.admits(self.nodes[from].id())
+        let kind = match &message.message {
+            Some(Message::Raft(raft)) => Some(raft.r#type()),
+            _ => None,
         };
+        let is_whole = arrives && self.accepts(at, from, sender.0) && !self.withholds(at, kind);
         if let Some(content) = snapshot {
             let delivered = is_whole && self.stage(at, &message, content);
             if !is_copy && delivered {
-                let to = self.nodes[to].id();
+                let to = receiver_of(&message);
                 self.learn(from, MILLISECOND, ReplicaInput::SnapshotSent { to, delivered });
             } else if !is_copy {
-                self.fail_snapshot(from, to);
+                self.fail_snapshot(from, &message);
             }
             if !delivered {
                 return;
@@ -162,7 +178,9 @@ impl<F: Factory, O: Observer> World<F, O> {
             return;
         }
         self.refuse_falsely(at, from);
-        let from = self.nodes[from].id();
+        self.note_taken(at, from, kind);
+        let (from, created_at) = sender;
+        self.nodes[at].host.files.senders.entry(from).or_insert(created_at);
         let Some(message) = message.message else { return };
         match StateInput::from_peer(from, message) {
             Ok(input) => self.give_state(at, input),
@@ -172,6 +190,15 @@ impl<F: Factory, O: Observer> World<F, O> {
                 }
             }
         }
+    }
+
+    /// Whether the member on `at` takes messages of `sender` on its connection from `from`.
+    pub(super) fn accepts(&mut self, at: usize, from: usize, sender: MemberId) -> bool {
+        self.greet(at, from);
+        self.nodes[at].host.greeted.contains(&from)
+            && self.nodes[at].config.cluster == self.nodes[from].config.cluster
+            && !self.turns_away(at, from, sender)
+            && self.nodes[at].host.admits(sender)
     }
 
     /// Keeps a received snapshot until the replica installs it. Returns false if there are too
@@ -188,6 +215,12 @@ impl<F: Factory, O: Observer> World<F, O> {
         let Node { disk, applied, .. } = &mut self.nodes[node];
         disk.stage(applied.0, LogIndex(meta.index), content)
     }
+}
+
+/// The member that a message of raft names as its receiver.
+fn receiver_of(message: &PeerMessage) -> MemberId {
+    let Some(Message::Raft(raft)) = &message.message else { return MemberId(0) };
+    MemberId(raft.to)
 }
 
 /// Whether the message is a proposal or a membership request. A duplicate would be proposed twice.

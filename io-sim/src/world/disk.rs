@@ -81,6 +81,11 @@ impl Pace {
         self.complete(now, rest, medium)
     }
 
+    /// Time at which a small file beside the log is durable; `None` on a hung disk.
+    pub(super) fn file_replaced_at(&self, now: u64) -> Option<u64> {
+        self.complete(now, 2 * FSYNC_US[0] * MICROSECOND, Medium::Log)
+    }
+
     /// Makes all operations take `percent` of their normal time.
     pub fn slow_down(&mut self, percent: u64) {
         self.slow_percent = percent;

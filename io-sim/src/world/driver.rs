@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use quorate_core::config::Peer;
 use quorate_core::error::StorageFault;
-use quorate_core::ids::{MemberId, StreamId};
+use quorate_core::ids::{ClusterId, MemberId, StreamId};
 use quorate_core::member::{Note, ReplicaInput, StateInput};
 use quorate_core::time::Time;
 
@@ -15,11 +15,13 @@ use super::calm::Calm;
 use super::client::Clients;
 pub(super) use super::event::{Ending, Event, Phase};
 use super::factory::Factory;
+use super::join::Join;
 use super::last_requests::LastRequest;
+use super::limits::Limit;
 use super::liveness_checks::CompactionGrace;
 use super::losses::Loss;
 use super::member_config::new_node;
-use super::membership::MemberList;
+use super::membership::{MemberList, Past};
 use super::network::{Network, Place};
 use super::node::{Node, Part};
 use super::observe::{Observation, Observer, Stop, Verdict, Violation};
@@ -31,6 +33,7 @@ use super::rng::{Purpose, Rng};
 use super::shell_observation::ShellObservation;
 use super::spin::Flood;
 use super::steps::Counter;
+use super::strays::{STRAY, is_about_stray, is_in_stray};
 use super::trace::{Line, Trace, Wanted};
 use super::twin::Twins;
 
@@ -65,8 +68,20 @@ pub struct World<F: Factory, O> {
     pub(super) member_list: MemberList,
     /// Machines that are lost for good, as a bit mask.
     pub(super) lost: u64,
-    /// The last member that lost its disk or rows.
-    pub(super) loss: Option<Loss>,
+    /// The ID of the cluster under test; with `--join`, 0 until it is founded.
+    pub(super) cluster: ClusterId,
+    /// Whether a member of it has published its name.
+    pub(super) has_begun: bool,
+    pub(super) join: Option<Join>,
+    pub(super) past: BTreeMap<MemberId, Past>,
+    /// The last loss of each member that has lost its disk or rows.
+    pub(super) losses: BTreeMap<MemberId, Loss>,
+    /// For how long the first machine that acknowledges an entry is off, if it is to be emptied.
+    pub(super) founder_emptied_for: Option<u64>,
+    /// Whether a disk or a machine was taken away without a look at the quorum.
+    pub(super) has_risked_quorum: bool,
+    /// The first limit that the run has crossed, and when.
+    pub(super) crossed: Option<(Limit, u64)>,
     /// The run of each machine in which a digest was altered; empty if none was.
     pub(super) altered_in: Vec<u64>,
     /// What the operator requested after the faults.
@@ -88,17 +103,17 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     pub(super) fn of(schedule: Schedule, factory: F, observer: O, wanted: Wanted) -> Self {
         let Schedule { plan, setup } = schedule;
-        let shape = plan.shape;
         let machines = plan.machines();
         let clients = Clients::new(&plan, &setup);
         let network = Network::new(plan.seed, machines, clients.count(), plan.fault_profile);
-        let nodes: Vec<_> = (0..machines).map(|n| new_node(&plan, &setup, n)).collect();
-        let member_list = MemberList::of((1..=shape.nodes).map(MemberId));
+        let nodes: Vec<Node<F>> = (0..machines).map(|n| new_node(&plan, &setup, n)).collect();
+        let member_list = MemberList::of(nodes[0].config.bootstrap.iter().map(|peer| peer.id));
         let mut world = Self {
             factory,
             observer,
             queue: Queue::default(),
             ready: VecDeque::new(),
+            cluster: nodes[0].config.cluster,
             nodes,
             orders: (0..machines).map(|node| Order::new(&plan, &setup, node)).collect(),
             flood: Flood::default(),
@@ -114,7 +129,13 @@ impl<F: Factory, O: Observer> World<F, O> {
             compaction_grace: CompactionGrace::default(),
             member_list,
             lost: 0,
-            loss: None,
+            has_begun: false,
+            join: Join::of(&plan, &setup),
+            past: BTreeMap::new(),
+            losses: BTreeMap::new(),
+            founder_emptied_for: None,
+            has_risked_quorum: false,
+            crossed: None,
             last_requests: Vec::new(),
             violation: None,
             fired: BTreeMap::new(),
@@ -132,6 +153,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     fn schedule_all(&mut self) {
+        (0..self.plan.shape.nodes as usize).for_each(|node| self.give_address(node));
         for node in 0..self.nodes.len() {
             self.queue.push(0, Class::Machine, Event::Start(node));
         }
@@ -153,7 +175,14 @@ impl<F: Factory, O: Observer> World<F, O> {
         for client in self.clients.restless() {
             self.queue.push(SECOND, Class::Client, Event::Wake(client));
         }
-        for setup in &self.setup {
+        self.queue.push(SECOND, Class::Client, Event::Tend);
+        for (number, setup) in self.setup.iter().enumerate() {
+            if let Some(at) = setup.operated_at() {
+                self.queue.push(at, Class::Fault, Event::Operate(number));
+            }
+            if let Setup::EmptyFounder { rest } = *setup {
+                self.founder_emptied_for = Some(rest);
+            }
             if let Setup::AlterDigest { node, at } = *setup {
                 self.queue.push(at, Class::Fault, Event::AlterDigest(node as usize));
             }
@@ -230,9 +259,11 @@ impl<F: Factory, O: Observer> World<F, O> {
             Event::Removed(node, boot) if !self.is_stale(node, boot) => {
                 self.give_replica(node, ReplicaInput::Removed);
             }
-            Event::Identify(node) => self.turn_identity(node),
+            Event::Life(node) => self.wake_life(node),
             Event::Exchange(node, run, exchange) => self.exchange(node, run, *exchange),
-            Event::StopForCopy(node, rest) => self.stop_for_copy(node, rest),
+            Event::Operate(number) => self.operate(self.setup[number]),
+            Event::Sequel(node, sequel) => self.go_on_operating(node, sequel),
+            Event::Tend => self.tend_machines(),
             Event::EtcdNews(node) => {
                 self.perform(self.etcd.news(self.now(), node, &self.nodes[node]))
             }
@@ -266,6 +297,9 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Passes an event to the observer.
     pub(super) fn tell(&mut self, seen: &Observation) {
+        if is_about_stray(seen) {
+            return;
+        }
         if self.violation.is_none()
             && let Err(violation) = self.observer.observe(Time(self.queue.now()), seen)
         {
@@ -278,7 +312,7 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Passes an event of a member's shell to the observer.
     pub(super) fn tell_shell(&mut self, seen: &ShellObservation<'_>) {
-        if self.violation.is_none() {
+        if self.violation.is_none() && !is_in_stray(seen) {
             self.violation = self.observer.observe_shell(Time(self.now()), seen).err();
         }
     }
@@ -286,7 +320,8 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// Passes a member's note to the observer.
     pub(super) fn tell_note(&mut self, member: MemberId, note: &Note) {
         self.tell_shell(&ShellObservation::Noted { member, note });
-        crate::released::noted(member, note).inspect(|seen| self.tell(seen));
+        let released = crate::released::noted(member, note).filter(|_| member != STRAY);
+        released.inspect(|seen| self.tell(seen));
     }
 
     /// Ends the run with a violation found by the simulator itself.
@@ -318,22 +353,29 @@ impl<F: Factory, O: Observer> World<F, O> {
         let now = self.queue.now();
         self.nodes[node].config.etcd_members = self.etcd.known_to(now, node, self.nodes[node].id());
         let Node { config, boot, .. } = &mut self.nodes[node];
-        config.rules_known = rules_known(&self.setup, config, *boot);
+        config.rules_known = rules_known(&self.setup, node, config, *boot);
+        // With `--join`, all founders run already.
+        let is_first = config.bootstrap.first().is_some_and(|first| first.id == config.member);
+        config.stands_first = match self.join {
+            Some(_) => is_first && !known.is_empty(),
+            None => *boot == 0 && self.setup.contains(&Setup::StandsFirst { node: node as u64 }),
+        };
         let opened = self.nodes[node].open(&self.factory, &self.setup, now);
         let (member, boot) = (self.nodes[node].id(), self.nodes[node].boot);
-        self.note(Some(node), || format!("= start as {member}"));
+        let claimed = self.nodes[node].config.member;
+        self.note(Some(node), || format!("= start as {claimed}"));
         self.note_clock(node);
         match opened {
             Ok((log, stored)) => {
                 self.nodes[node].conf_state_index.raise(stored.index);
-                self.begin_checks(node, &log, known);
+                self.open_life(node, &log, known);
                 self.tell(&Observation::Started { member, boot, log, stored });
                 let has_etcd_members = !self.nodes[node].config.etcd_members.is_empty();
                 self.tell_shell(&ShellObservation::EtcdKnown { member, has_etcd_members });
                 self.tell_conf_state(node);
                 self.wake_both(node);
             }
-            Err(_) if self.restore_rows(node) => {}
+            Err(_) if self.restore_rows(node) => self.nodes[node].host.end(),
             Err(StorageFault { what, .. }) => {
                 let what = format!("member {member} does not start: {what}");
                 self.object(Verdict::Crash, "start", what);
@@ -359,6 +401,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
         self.note(Some(node), || format!("= stop {why:?}"));
         let member = self.nodes[node].id();
+        self.past.entry(self.nodes[node].config.member).or_default().stopped_at = self.queue.now();
         self.twin_before_stop(node);
         self.nodes[node].lose_power();
         if self.nodes[node].disk.store.has_lost_batches {

@@ -6,8 +6,9 @@ use super::backups::BackupEvent;
 use super::client::{ToClient, ToMember};
 use super::delivery::MessageInFlight;
 use super::disk::DiskOperation;
+use super::exchanges::Exchange;
+use super::machines::Sequel;
 use super::node::Part;
-use super::start::Exchange;
 use super::table::Content;
 
 /// A scheduled event.
@@ -54,12 +55,16 @@ pub(super) enum Event {
     Etcd,
     /// The digest in a member's store is changed.
     AlterDigest(usize),
-    /// A turn of the machine that decides who a member is, or that checks its history.
-    Identify(usize),
-    /// A question, an answer or a greeting arrives, for that run of a member's small machine.
+    /// A turn of a process's `Life`.
+    Life(usize),
+    /// A question, an answer or a greeting arrives, for that run of a process's `Life`.
     Exchange(usize, u64, Box<Exchange>),
-    /// A member is stopped for that long, to get an old copy of its directory.
-    StopForCopy(usize, u64),
+    /// The time of the setup's part of this number has come.
+    Operate(usize),
+    /// The operator goes on with a machine.
+    Sequel(usize, Sequel),
+    /// Members connect again, and the operator looks after the machines.
+    Tend,
     /// A step of a member's backup.
     Backup(usize, u64, Box<BackupEvent>),
     /// The machines' and the operator's regular work.
@@ -99,6 +104,8 @@ pub(super) enum Ending {
 pub(super) enum Phase {
     /// Faults strike.
     Faults,
+    /// Faults are over; a cluster with `--join` must reach its size.
+    Resizing,
     /// Faults are over; a leader must exist by this time.
     Electing(u64),
     /// All clients must be served by this time.

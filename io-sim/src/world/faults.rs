@@ -114,7 +114,7 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// The running member that leads in the highest term.
     pub(super) fn leader(&self) -> Option<usize> {
-        let leads = |n: &usize| self.nodes[*n].is_up() && self.nodes[*n].role.is_leader;
+        let leads = |n: &usize| self.nodes[*n].is_member() && self.nodes[*n].role.is_leader;
         (0..self.nodes.len()).filter(leads).max_by_key(|&n| self.nodes[n].role.term)
     }
 

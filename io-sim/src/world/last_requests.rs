@@ -63,9 +63,13 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Gives a machine another peer URL, and returns the request that tells the cluster.
     pub(super) fn update_of(&mut self, node: usize, call: u64) -> Request {
-        let (id, url) = (self.nodes[node].id().get(), format!("http://last-{call}:2380"));
-        self.nodes[node].identity.urls.push(url.clone());
-        Request::MemberUpdate(pb::MemberUpdateRequest { id, peer_ur_ls: vec![url] })
+        let (id, urls) = (self.nodes[node].id().get(), &mut self.nodes[node].host.urls);
+        // The autopilot would take another URL back.
+        if self.join.is_none() {
+            urls.push(format!("http://last-{call}:2380"));
+        }
+        let peer_ur_ls = urls.last().cloned().into_iter().collect();
+        Request::MemberUpdate(pb::MemberUpdateRequest { id, peer_ur_ls })
     }
 
     pub(super) fn last_request_concluded(&mut self, number: usize, outcome: &Outcome) {

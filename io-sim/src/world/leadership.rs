@@ -60,10 +60,12 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// Takes the next step of the trials. Returns false if none is left.
     pub(super) fn try_leadership(&mut self) -> bool {
         let Some(leader) = self.leader() else { return false };
-        match self.nodes[leader].config.leader_priority {
-            Some(_) => self.await_preferred(leader),
-            None => self.kill_leader(leader),
-        }
+        if self.has_priorities() { self.await_preferred(leader) } else { self.kill_leader(leader) }
+    }
+
+    /// Whether some member is preferred as the leader.
+    pub(super) fn has_priorities(&self) -> bool {
+        self.setup.iter().any(|setup| matches!(setup, Setup::LeaderPriority { .. }))
     }
 
     fn await_preferred(&mut self, leader: usize) -> bool {

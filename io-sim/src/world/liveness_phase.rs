@@ -5,6 +5,8 @@
 //!            10 election timeouts       60 s                    60 s            longest TTL
 //! ```
 //!
+//! A cluster with `--join` first has to reach its size.
+//!
 //! The time of *Settling* begins when clients have made all planned calls. A compaction with a tiny
 //! limit has time for as long as it removes records.
 //!
@@ -73,6 +75,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.clients.slow_credit = 0;
         // Slow watchers read from now on, not only when their last pause ends.
         (0..self.nodes.len()).for_each(|node| self.return_credit(node, true));
+        self.end_strays();
         self.choose_lost();
         for node in 0..self.nodes.len() {
             if self.is_inside(node) {
@@ -81,11 +84,19 @@ impl<F: Factory, O: Observer> World<F, O> {
                 self.lose_member(node);
             }
         }
+        self.heal_join();
+        match self.join {
+            Some(_) => self.phase = Phase::Resizing,
+            None => self.begin_electing(),
+        }
+        self.queue.push(now + CHECK_EVERY, Class::Fault, Event::CheckLiveness);
+    }
+
+    fn begin_electing(&mut self) {
         let quorum = self.quorum();
         self.tell(&Observation::Healed { quorum });
         let timeout = self.plan.shape.election_ms * MILLISECOND;
-        self.phase = Phase::Electing(now + 10 * timeout);
-        self.queue.push(now + CHECK_EVERY, Class::Fault, Event::CheckLiveness);
+        self.phase = Phase::Electing(self.now() + 10 * timeout);
     }
 
     fn heal_member(&mut self, node: usize) {
@@ -145,6 +156,11 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.start_newcomers();
         self.dial_around();
         match self.phase {
+            Phase::Resizing => {
+                if self.has_reached_size() {
+                    self.begin_electing();
+                }
+            }
             Phase::Electing(until) => match self.check_leader() {
                 Ok(()) => self.begin_serving(),
                 Err(what) if now >= until => self.object(Verdict::Liveness, "leader", what),

@@ -9,8 +9,8 @@
 //!   until it has again what it had, no other member loses anything <'
 //! ```
 //!
-//! A disk is replaced only where the loss can be told from a first start: every other voter has
-//! applied more than the entries a cluster begins with, and knows the member as published.
+//! These losses come one after the other, so the cluster must outlast each. Those of
+//! [`machines`](super::machines) do not wait.
 //!
 //! A sole member may refuse to start without its rows. Then its operator puts the old disk back.
 
@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use quorate_core::View;
 use quorate_core::error::StorageFault;
-use quorate_core::ids::{LogIndex, MemberId};
+use quorate_core::ids::{LogIndex, MemberId, Term};
 use quorate_core::member::{MemberKind, Note, StateInput};
 use quorate_core::start::is_kept_when_replaced;
 use quorate_core::storage::{StateRead as _, Table, Write};
@@ -42,11 +42,22 @@ const SOUND_READS_MAX: u64 = 16;
 /// A member that lacks something it had.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Loss {
-    node: usize,
     /// It has everything again when it has applied this entry.
     upto: LogIndex,
-    /// Whether it has to acknowledge that entry, too: its log was lost.
-    is_log_lost: bool,
+    /// The highest term in which it had spoken.
+    pub(super) term: Term,
+    pub(super) what: Lost,
+}
+
+/// The extent of a loss.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Lost {
+    /// Rows of the store. The log is whole.
+    Rows,
+    /// The whole directory. The next one `is_told` of it if it hears from a peer that knew it.
+    Disk { is_told: bool },
+    /// All that an old copy lacks. It `is_elsewhere` if all other members had it by then.
+    NewestData { is_elsewhere: bool },
 }
 
 impl<F: Factory, O: Observer> World<F, O> {
@@ -71,12 +82,11 @@ impl<F: Factory, O: Observer> World<F, O> {
         let is_sound = self.nodes[node].view.as_ref().is_some_and(|view| !view.facts().is_fenced);
         let may_restore = is_sound && self.has_first_members() && store.revision() > 1;
         let is_impossible = how == Replacement::Restored && !may_restore;
-        if is_impossible || !self.may_lose(node) || !self.is_known_to_all(node) {
+        if is_impossible || !self.may_lose(node) {
             return false;
         }
-        let upto = self.nodes[node].disk.log.last();
         self.stop(node, Stop::Crash, orderly);
-        self.lose_disk(node, upto);
+        self.lose_disk(node);
         self.choose_flags(node, how);
         if how == Replacement::Restored {
             self.restore(node, store);
@@ -85,19 +95,42 @@ impl<F: Factory, O: Observer> World<F, O> {
         true
     }
 
-    /// Empties the disk of a member that is down, whose log ended at `upto`.
-    pub(super) fn lose_disk(&mut self, node: usize, upto: LogIndex) {
+    /// Empties the disk of a machine that is down.
+    pub(super) fn lose_disk(&mut self, node: usize) {
+        let (member, upto) = (self.nodes[node].id(), self.nodes[node].disk.log.last());
+        self.note_loss(node, upto.max(LogIndex(1)), Lost::Disk { is_told: false });
         self.nodes[node].replace_disk();
-        self.loss = Some(Loss { node, upto, is_log_lost: true });
-        let member = self.nodes[node].id();
+        self.nodes[node].config.cluster = self.cluster;
+        if self.join.is_some() {
+            self.nodes[node].config.member = MemberId(0);
+            self.nodes[node].config.bootstrap.clear();
+            // The member stays a voter until the autopilot has replaced it.
+            self.has_risked_quorum |= self.member_list.contains(member);
+        }
         self.note(Some(node), || format!("= disk replaced, log ended at {upto}"));
         self.tell(&Observation::DiskReplaced { member });
+    }
+
+    /// A member that loses something again still lacks what it lost before.
+    fn note_loss(&mut self, node: usize, upto: LogIndex, what: Lost) {
+        let member = &self.nodes[node];
+        let mut loss = Loss { upto, term: member.term, what };
+        if let Some(earlier) = self.losses.get(&member.id()) {
+            loss.term = loss.term.max(earlier.term);
+            loss.upto = if self.lacks_data(node) { upto.max(earlier.upto) } else { upto };
+        }
+        self.losses.extend(member.is_member().then(|| (member.id(), loss)));
+    }
+
+    /// A member whose disk was lost gets an old copy of it.
+    pub(super) fn note_old_copy(&mut self, member: MemberId, is_elsewhere: bool) {
+        self.losses.entry(member).and_modify(|loss| loss.what = Lost::NewestData { is_elsewhere });
     }
 
     /// Notes that the store of a member that is down is of no use. It had applied `upto`.
     pub(super) fn lose_store(&mut self, node: usize, upto: LogIndex) {
         self.nodes[node].applied = (LogIndex(0), 0);
-        self.loss = Some(Loss { node, upto, is_log_lost: false });
+        self.note_loss(node, upto, Lost::Rows);
         let member = self.nodes[node].id();
         self.tell(&Observation::RowsLost { member });
     }
@@ -105,6 +138,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     fn lose_rows(&mut self, node: usize, table: u64, how: u64, share: u64, rest: u64) -> bool {
         let is_sole =
             self.member_list.members.len() == 1 && self.clients.operator.unconfirmed.is_empty();
+        let is_sole = is_sole && self.join.is_none() && self.nodes[node].is_member();
         if !is_sole && !self.may_lose(node) || !self.nodes[node].is_up() {
             return false;
         }
@@ -138,7 +172,7 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     fn note_damage(&mut self, node: usize) {
         let (upto, _) = std::mem::take(&mut self.nodes[node].applied);
-        self.loss = Some(Loss { node, upto, is_log_lost: false });
+        self.note_loss(node, upto, Lost::Rows);
     }
 
     /// The fault of a member's reads, if it may strike now.
@@ -212,27 +246,17 @@ impl<F: Factory, O: Observer> World<F, O> {
             && self.quorum_survives(1 << node)
     }
 
-    /// Whether every other voter has applied more than the first entries and knows the member as
-    /// published.
-    fn is_known_to_all(&self, node: usize) -> bool {
-        let id = self.nodes[node].id();
-        let others = self
-            .member_list
-            .members
-            .iter()
-            .filter(|it| MemberKind::of(it).votes() && it.id != id.get());
-        let is_published = |it: &pb::Member| it.id == id.get() && !it.client_ur_ls.is_empty();
-        let mut machines = others.map(|it| self.machine_of(MemberId(it.id)));
-        machines.all(|at| at.is_some_and(|at| self.nodes[at].known.iter().any(is_published)))
+    /// Whether the member on this machine lacks something that it had.
+    pub(super) fn lacks_data(&self, node: usize) -> bool {
+        let member = &self.nodes[node];
+        let Some(&Loss { upto, what, .. }) = self.losses.get(&member.id()) else { return false };
+        let has_log = what == Lost::Rows || member.role.is_leader || member.acknowledged >= upto;
+        member.applied.0 < upto || !has_log
     }
 
-    /// Machines that lack something they had, as a bit mask: none or one.
+    /// Machines that lack something they had, as a bit mask.
     pub(super) fn lacking(&self) -> u64 {
-        let Some(Loss { node, upto, is_log_lost }) = self.loss else { return 0 };
-        let member = &self.nodes[node];
-        let is_whole = member.applied.0 >= upto
-            && (!is_log_lost || member.role.is_leader || member.acknowledged >= upto);
-        u64::from(!is_whole && member.is_member()) << node
+        (0..self.nodes.len()).map(|node| u64::from(self.lacks_data(node)) << node).sum()
     }
 
     /// A member does not start without its rows. True if that is right, because nobody else has

@@ -17,11 +17,30 @@ use super::rng::{Purpose, Rng};
 #[allow(deprecated)]
 pub use crate::released::new_config;
 
+/// With [`Setup::WideIds`], each ID is higher by this number. So it has all 64 bits, and still ends
+/// with its machine's number.
+pub(super) const WIDE_IDS: u64 = 0xc0de_0000_0000_0000;
+
+/// The ID before that of the first member.
+pub(super) fn id_base(setup: &[Setup]) -> u64 {
+    if setup.contains(&Setup::WideIds {}) { WIDE_IDS } else { 0 }
+}
+
+/// The members with which a cluster of etcd's flags begins.
+pub(super) fn first_members(plan: &Plan, setup: &[Setup]) -> Vec<Peer> {
+    let peer = |number: u64| Peer {
+        id: MemberId(id_base(setup) + number),
+        name: format!("m{number}"),
+        peer_urls: vec![format!("http://m{number}:2380")],
+    };
+    (1..=plan.shape.nodes).map(peer).collect()
+}
+
 /// Member number `number` with its disk and clock, never started.
 pub(super) fn new_node<F: Factory>(plan: &Plan, setup: &[Setup], number: usize) -> Node<F> {
     let clock = draw_clock(plan.seed, number, plan.fault_profile.drift_ppm);
     let rng = Rng::new(plan.seed, Purpose::Step, number as u64);
-    let mut config = config_of(plan, number);
+    let mut config = base_config(plan, setup, number);
     setup.iter().for_each(|setup| apply_setting(*setup, number, &mut config));
     Node::new(config, clock, Disk::new(plan.seed, number), rng)
 }
@@ -44,6 +63,11 @@ fn apply_setting(setup: Setup, number: usize, config: &mut Config) {
         Setup::LearnersServeWatches {} => config.learner_serves_watches = true,
         Setup::Backup { .. } => config.has_backup = true,
         Setup::FastFailover { .. } => config.has_fast_failover = true,
+        Setup::SlowFailover {} => config.has_fast_failover = false,
+        Setup::Join { .. } => {
+            (config.cluster, config.member) = (ClusterId(0), MemberId(0));
+            config.bootstrap.clear();
+        }
         Setup::AppendDelay { ms } => config.append_delay = Duration::from_millis(ms),
         Setup::LeaderPriority { node, priority } => {
             let own = (node == number as u64).then(|| priority.try_into().unwrap_or(i32::MAX));
@@ -75,6 +99,11 @@ pub(crate) fn draw_clock(seed: u64, number: usize, drift_ppm: u64) -> Clock {
 
 /// The configuration of member number `number`, without the settings of a setup.
 pub fn config_of(plan: &Plan, number: usize) -> Config {
+    base_config(plan, &[], number)
+}
+
+/// The configuration that the settings of a setup vary.
+fn base_config(plan: &Plan, setup: &[Setup], number: usize) -> Config {
     let (shape, fault_profile) = (&plan.shape, &plan.fault_profile);
     let snapshot_count = match fault_profile.snapshot_count {
         0 => shape.snapshot_count,
@@ -82,18 +111,13 @@ pub fn config_of(plan: &Plan, number: usize) -> Config {
     };
     let catchup_entries =
         fault_profile.catchup_entries.checked_sub(1).unwrap_or(shape.catchup_entries);
-    let peer = |n: u64| Peer {
-        id: MemberId(n + 1),
-        name: format!("m{}", n + 1),
-        peer_urls: vec![format!("http://m{}:2380", n + 1)],
-    };
-    let own = peer(number as u64);
-    let mut config = Config::default();
-    config.member = if number as u64 >= shape.nodes { MemberId(0) } else { own.id };
-    config.cluster = ClusterId(0xc1);
-    config.client_urls = vec![format!("http://{}:2379", own.name)];
-    config.name = own.name;
-    config.bootstrap = (0..shape.nodes).map(peer).collect();
+    let is_shipped = setup.contains(&Setup::Shipped {});
+    let mut config = if is_shipped { Config::shipped() } else { Config::default() };
+    config.bootstrap = first_members(plan, setup);
+    config.member = config.bootstrap.get(number).map_or(MemberId(0), |own| own.id);
+    config.cluster = ClusterId(id_base(setup) + 0xc1);
+    config.name = format!("m{}", number + 1);
+    config.client_urls = vec![format!("http://{}:2379", config.name)];
     config.seed = plan.seed;
     config.heartbeat_interval = Duration::from_millis(shape.heartbeat_ms);
     config.election_timeout = Duration::from_millis(shape.election_ms);

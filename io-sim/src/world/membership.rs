@@ -20,6 +20,7 @@ use quorate_proto::etcdserverpb as pb;
 
 use super::driver::{Event, Phase, World};
 use super::factory::Factory;
+use super::life::RESTART;
 use super::network::Place;
 use super::node::Node;
 use super::observe::{Observation, Observer, Stop};
@@ -31,6 +32,15 @@ use super::shell_observation::ShellObservation;
 const UNCONFIRMED_MAX: usize = 6;
 /// Number of earlier memberships that some member may still use.
 const FORMER_MAX: usize = 2;
+
+/// What a member has done on any of its disks.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Past {
+    /// The newest entry that it has applied.
+    pub(super) applied: LogIndex,
+    /// When its process has last ended.
+    pub(super) stopped_at: u64,
+}
 
 /// The newest member list that any member has shown.
 #[derive(Clone, Debug, Default)]
@@ -80,7 +90,7 @@ impl MemberList {
         self.members.iter().any(|member| member.peer_ur_ls.contains(url))
     }
 
-    fn voters(&self) -> BTreeSet<MemberId> {
+    pub(super) fn voters(&self) -> BTreeSet<MemberId> {
         let voters = self.members.iter().filter(|member| MemberKind::of(member).votes());
         voters.map(|member| MemberId(member.id)).collect()
     }
@@ -91,14 +101,23 @@ impl<F: Factory, O: Observer> World<F, O> {
     pub(super) fn publish(&mut self, node: usize, view: View) {
         self.check_fenced(node, &view);
         let facts = view.facts();
-        let before = self.nodes[node].view.as_ref();
+        let before = self.nodes[node].view.replace(view.clone());
+        let before = before.as_ref();
         let is_new = before.is_none_or(|before| before.facts().members != facts.members);
         if is_new || before.is_some_and(|before| before.facts().history != facts.history) {
-            self.follow_view(node, &view);
+            self.follow_view(node);
+        }
+        if !self.nodes[node].is_member() {
+            return;
+        }
+        if facts.history.first_entry != 0 {
+            self.has_begun = true;
+            self.nodes[node].begun_at.get_or_insert(self.queue.now());
         }
         // A member that waits for a snapshot knows only where to request it.
         if is_new && !facts.members.is_empty() && !facts.is_fenced {
             self.nodes[node].known = Arc::clone(&facts.members);
+            self.nodes[node].known_since = self.now();
             self.tell(&Observation::of_members(self.nodes[node].id(), facts));
             if facts.applied >= self.member_list.applied {
                 self.member_list.renew(MemberList::shown(&view));
@@ -111,7 +130,6 @@ impl<F: Factory, O: Observer> World<F, O> {
         if self.nodes[node].restored_at.is_none() {
             self.tell_shell(&ShellObservation::Published(&view));
         }
-        self.nodes[node].view = Some(view);
     }
 
     /// Prepares machines of added members for their start, even if the addition took effect after
@@ -167,7 +185,8 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// peer may know that such a member has served, so it votes only after a snapshot.
     fn unsure_of_their_past(&self) -> u64 {
         let founders = LogIndex(self.plan.shape.nodes);
-        let is_unsure = |it: &Node<F>| !it.identity.is_first_log && it.disk.log.last() <= founders;
+        let is_unsure =
+            |it: &Node<F>| !it.host.files.is_first_log && it.disk.log.last() <= founders;
         self.nodes.iter().enumerate().map(|(at, node)| u64::from(is_unsure(node)) << at).sum()
     }
 
@@ -190,17 +209,23 @@ impl<F: Factory, O: Observer> World<F, O> {
     pub(super) fn wipe(&mut self, node: usize) {
         self.crash(node, u64::MAX, Stop::Crash);
         self.reset_links(node);
-        self.nodes[node].wipe();
+        if self.join.is_none() {
+            self.nodes[node].config.cluster = self.cluster;
+            return self.nodes[node].wipe();
+        }
+        // The machine joins again.
+        self.lose_disk(node);
+        self.start_after(node, RESTART);
     }
 
     /// Members tell a removed member of its removal, and ignore its messages. Returns true if it
     /// was removed, even if it cannot be told.
-    pub(super) fn turns_away(&mut self, at: usize, from: usize) -> bool {
-        let id = self.nodes[from].id();
+    pub(super) fn turns_away(&mut self, at: usize, from: usize, id: MemberId) -> bool {
         let view = self.nodes[at].view.as_ref();
         let is_removed = view.is_some_and(|view| view.facts().removed.contains(&id));
         let now = self.queue.now();
-        if is_removed && !self.network.is_cut(now, Place::Member(at), Place::Member(from)) {
+        let is_cut = self.network.is_cut(now, Place::Member(at), Place::Member(from));
+        if is_removed && !is_cut && self.nodes[at].host.speaks_to(id) && self.nodes[from].is_up() {
             let event = Event::Removed(from, self.nodes[from].boot);
             self.queue.push(now + 1_000_000, Class::Network, event);
         }
@@ -213,12 +238,13 @@ impl<F: Factory, O: Observer> World<F, O> {
         let count = self.nodes.len();
         for (from, at) in (0..count).flat_map(|from| (0..count).map(move |at| (from, at))) {
             if self.nodes[at].is_up() && self.dials(from, at) {
-                self.turns_away(at, from);
+                self.accepts(at, from, self.nodes[from].config.member);
             }
         }
         // If all members that it knows are gone, only its operator can stop it.
         for node in 0..count {
             if self.phase != Phase::Faults
+                && self.join.is_none()
                 && self.is_inside(node)
                 && self.nodes[node].is_up()
                 && self.member_list.removed.contains(&self.nodes[node].id())
@@ -236,14 +262,14 @@ impl<F: Factory, O: Observer> World<F, O> {
         let mut listed = members.into_iter().flat_map(|members| members.iter());
         listed.any(|it| {
             it.id == other.id().get()
-                && it.peer_ur_ls.first().is_some_and(|url| other.identity.urls.contains(url))
+                && it.peer_ur_ls.first().is_some_and(|url| other.host.urls.contains(url))
         })
     }
 
     /// Starts machines whose new member is in the list that some member shows. Gives up a member
     /// that was removed before it could start.
     pub(super) fn start_newcomers(&mut self) {
-        let Some(view) = self.ask_around() else { return };
+        let Some(view) = self.ask_around().filter(|_| self.join.is_none()) else { return };
         for node in 0..self.nodes.len() {
             let is_late = !self.nodes[node].is_up() && self.nodes[node].applied.0 == LogIndex(0);
             if is_late && view.facts().removed.contains(&self.nodes[node].id()) {
@@ -273,6 +299,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             let shown = self.nodes[*node].view.as_ref();
             shown.is_none_or(|view| !view.facts().is_fenced)
                 && self.nodes[*node].is_up()
+                && self.nodes[*node].is_member()
                 && !self.network.is_cut(now, client, member)
         };
         let there: Vec<usize> = (0..self.nodes.len()).filter(reaches).collect();

@@ -10,9 +10,9 @@
 //!                `------ observers ---'            oracles check; a trace hash identifies the run
 //! ```
 //!
-//! Reading order: [`plan`], `node`, `driver`, `member_loop`, `order`, `start`, `outputs`, `faults`,
-//! `losses`, `mistakes`, `client`, `actors`, `operator`, `membership`, `liveness_phase`,
-//! [`run`](mod@run).
+//! Reading order: [`plan`], `node`, `driver`, `member_loop`, `order`, `life`, `outputs`, `faults`,
+//! `losses`, `mistakes`, `machines`, `limits`, `client`, `actors`, `operator`, `membership`,
+//! `join`, `liveness_phase`, [`run`](mod@run).
 //!
 //! Invariants:
 //! - the same plan gives the same trace: random numbers are drawn by key, and the queue defines the
@@ -44,15 +44,21 @@ pub mod disk;
 #[doc(hidden)]
 pub mod driver;
 mod event;
+mod exchanges;
 pub mod factory;
 mod faults;
 mod forks;
+mod host;
 mod inbox;
+mod join;
 mod last_requests;
 mod leadership;
+mod life;
+mod limits;
 pub(crate) mod liveness_checks;
 mod liveness_phase;
 mod losses;
+mod machines;
 #[doc(hidden)]
 pub mod member_config;
 mod member_loop;
@@ -84,8 +90,8 @@ pub mod run;
 pub mod shell_observation;
 mod single;
 mod spin;
-mod start;
 pub mod steps;
+mod strays;
 #[doc(hidden)]
 pub mod table;
 #[doc(hidden)]

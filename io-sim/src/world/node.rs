@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use quorate_core::config::Peer;
 use quorate_core::error::StorageFault;
-use quorate_core::ids::{LogIndex, MemberId};
+use quorate_core::ids::{LogIndex, MemberId, Term};
 use quorate_core::member::{Config, ReplicaInput, StateInput};
 use quorate_core::membership::MemberRecord;
 use quorate_core::output::Persist;
@@ -34,8 +34,10 @@ use super::clock::Clock;
 use super::disk::space::Space;
 use super::disk::{Disk, Log, Store};
 use super::factory::Factory;
+use super::host::{Files, Host};
 use super::inbox::Inbox;
-use super::mistakes::OldCopy;
+use super::machines::OldCopy;
+use super::member_config::WIDE_IDS;
 use super::plan::Setup;
 use super::proposals::Proposals;
 use super::read_fault::ReadFault;
@@ -43,7 +45,7 @@ use super::recorded::Replay;
 use super::rng::Rng;
 use super::single::Directory;
 use super::spin::Spin;
-use super::start::Identity;
+use super::strays::STRAY;
 use super::table::Content;
 use super::turns::{ConfStateIndex, PlannedCrash};
 
@@ -119,7 +121,9 @@ pub(super) struct Node<F: Factory> {
     pub(super) applied: (LogIndex, u64),
     /// The last entry it acknowledged to a leader since it has this disk.
     pub(super) acknowledged: LogIndex,
-    pub(super) identity: Identity,
+    /// The highest term in which it has sent a message since it has this disk.
+    pub(super) term: Term,
+    pub(super) host: Host,
     /// Whether this member has had another disk before.
     pub(super) has_lost_disk: bool,
     /// The revision of the snapshot that its disk was restored from.
@@ -129,6 +133,10 @@ pub(super) struct Node<F: Factory> {
     log_is_from_etcd: Option<bool>,
     /// The members it showed last, in any run since it has this disk.
     pub(super) known: Arc<[pb::Member]>,
+    /// Since when it has shown them in this run.
+    pub(super) known_since: u64,
+    /// When this disk first showed a cluster that has had a leader.
+    pub(super) begun_at: Option<u64>,
     /// Whether messages that it sent before it stopped still arrive.
     pub(super) is_heard: bool,
     pub(super) view: Option<View>,
@@ -154,7 +162,7 @@ pub(super) struct Node<F: Factory> {
 impl<F: Factory> Node<F> {
     /// A member that was never started.
     pub(super) fn new(config: Config, clock: Clock, disk: Disk, rng: Rng) -> Self {
-        let (identity, been) = (Identity::new(&config), BTreeSet::from([config.member]));
+        let (host, been) = (Host::new(&config), BTreeSet::from([config.member]));
         Self {
             config,
             machines: None,
@@ -177,12 +185,15 @@ impl<F: Factory> Node<F> {
             role: Role::default(),
             applied: (LogIndex(0), 0),
             acknowledged: LogIndex(0),
-            identity,
+            term: Term(0),
+            host,
             has_lost_disk: false,
             restored_at: None,
             old_copy: None,
             log_is_from_etcd: None,
             known: Arc::default(),
+            known_since: 0,
+            begun_at: None,
             is_heard: false,
             view: None,
 
@@ -199,19 +210,19 @@ impl<F: Factory> Node<F> {
         }
     }
 
-    /// Its id.
+    /// Its ID in the cluster under test.
     pub(super) fn id(&self) -> MemberId {
-        self.config.member
+        if self.host.stray.is_some() { STRAY } else { self.config.member }
     }
 
     /// Whether it is a member, running or not.
     pub(super) fn is_member(&self) -> bool {
-        self.config.member != MemberId(0)
+        self.id() != MemberId(0)
     }
 
     /// Whether it may join.
     pub(super) fn is_free(&self) -> bool {
-        !self.is_member() && self.awaits.is_none()
+        self.config.member == MemberId(0) && self.awaits.is_none()
     }
 
     /// Whether it is, or was, that member.
@@ -226,22 +237,22 @@ impl<F: Factory> Node<F> {
         }
         if self.is_free() {
             self.awaits = Some(url.to_owned());
-        } else if self.is_member() {
+        } else if self.config.member != MemberId(0) {
             self.awaits_next = Some(url.to_owned());
         }
     }
 
     /// From now on it is that member, and has yet to learn everything.
     pub(super) fn become_member(&mut self, id: MemberId, members: &[pb::Member]) {
-        let name = format!("m{}", id.get());
+        let name = format!("m{}", id.get() % WIDE_IDS);
         let peer = |member: &pb::Member| Peer {
             id: MemberId(member.id),
             name: member.name.clone(),
             peer_urls: member.peer_ur_ls.clone(),
         };
-        let flags = &mut self.identity.flags;
+        let flags = &mut self.host.flags;
         (flags.member, flags.peers, flags.is_new) = (id, members.iter().map(peer).collect(), false);
-        self.identity.urls = self.awaits.take().into_iter().collect();
+        self.host.urls = self.awaits.take().into_iter().collect();
         self.been.insert(id);
         self.config.member = id;
         self.config.client_urls = vec![format!("http://{name}:2379")];
@@ -254,7 +265,7 @@ impl<F: Factory> Node<F> {
     pub(super) fn wipe(&mut self) {
         self.config.member = MemberId(0);
         self.awaits = self.awaits_next.take();
-        self.former_url = std::mem::take(&mut self.identity.urls).into_iter().next();
+        self.former_url = std::mem::take(&mut self.host.urls).into_iter().next();
         self.empty_disk();
     }
 
@@ -274,7 +285,7 @@ impl<F: Factory> Node<F> {
         self.disk.log.complete();
         self.disk.log.crash(self.disk.pace.rng());
         self.disk.store.crash(self.disk.pace.rng(), Some(store));
-        self.identity.has_log = true;
+        self.host.files.has_log = true;
         self.log_is_from_etcd = Some(self.config.log_is_from_etcd);
     }
 
@@ -292,8 +303,9 @@ impl<F: Factory> Node<F> {
     }
 
     fn empty_disk(&mut self) {
-        self.identity.end();
-        (self.identity.has_log, self.identity.is_first_log) = (false, false);
+        self.host.end();
+        (self.host.files, self.host.stray) = (Files::default(), None);
+        (self.term, self.begun_at) = (Term(0), None);
         (self.restored_at, self.old_copy) = (None, None);
         self.log_is_from_etcd = None;
         (self.disk.log, self.disk.store) = (Log::default(), Store::default());
@@ -312,6 +324,11 @@ impl<F: Factory> Node<F> {
     /// Whether it runs.
     pub(super) fn is_up(&self) -> bool {
         self.machines.is_some()
+    }
+
+    /// Whether it runs with the data of the cluster under test.
+    pub(super) fn serves_clients(&self) -> bool {
+        self.is_up() && self.is_member() && self.restored_at.is_none()
     }
 
     /// Whether it runs, and has nothing under way: no turn, no input, and no write to its disk.
@@ -359,7 +376,7 @@ impl<F: Factory> Node<F> {
         self.config.boot = (self.config.boot + 1).max(now / 1_000_000);
         let begins_beside_etcd = !self.config.etcd_members.is_empty();
         self.config.log_is_from_etcd = *self.log_is_from_etcd.get_or_insert(begins_beside_etcd);
-        self.config.has_served = !self.identity.is_first_log;
+        self.config.has_served = !self.host.files.is_first_log;
         let (mut state, mut log) = match self.open_disk(factory, local) {
             Err(fault) if self.disk.store.lacks_rows() => {
                 self.replace_store(fault)?;
@@ -376,8 +393,6 @@ impl<F: Factory> Node<F> {
         let stored = factory.snapshot_metadata(&state);
         self.config.newcomers_need_snapshot = is_adopted(&self.disk.store.snapshot())?
             || setup.contains(&Setup::NewcomersNeedSnapshot {});
-        let stands_first = Setup::StandsFirst { node: self.id().get() - 1 };
-        self.config.stands_first = self.boot == 0 && setup.contains(&stands_first);
         let replica = factory.open_replica(&self.config, stored.clone(), log.clone(), local)?;
         let replay = || Replay::open(factory, &self.config, self.disk.store.snapshot(), local);
         let replay = setup.contains(&Setup::Recorded {}).then(replay).transpose();
@@ -409,7 +424,7 @@ impl<F: Factory> Node<F> {
             peer_urls: peer.peer_urls.clone(),
             ..MemberRecord::default()
         };
-        let named: Vec<_> = self.identity.flags.peers.iter().map(record).collect();
+        let named: Vec<_> = self.host.flags.peers.iter().map(record).collect();
         let mut rows = rows_awaiting_snapshot(&metadata, &named);
         if metadata.index > LogIndex(0) {
             rows.extend(self.disk.store.rescue(Table::Members));
@@ -425,7 +440,7 @@ impl<F: Factory> Node<F> {
     /// Power is gone: memory is lost, and what the disk may lose.
     pub(super) fn lose_power(&mut self) {
         (self.machines, self.backup) = (None, None);
-        self.identity.end();
+        self.host.end();
         self.boot += 1;
         self.replica_inbox.clear();
         self.state_inbox.clear();

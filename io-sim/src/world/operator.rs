@@ -21,6 +21,7 @@ use quorate_proto::etcdserverpb as pb;
 
 use super::actors::Action;
 use super::factory::Factory;
+use super::member_config::id_base;
 use super::membership::MemberList;
 use super::node::Node;
 use super::observe::Outcome;
@@ -163,7 +164,7 @@ pub(super) fn is_unconfirmed(outcome: &Outcome) -> bool {
 impl Operator {
     pub(super) fn new(plan: &Plan, setup: &[Setup]) -> Self {
         let errs = setup.contains(&Setup::WrongRequests {});
-        Self { errs, ids_after: plan.shape.nodes + 10, ..Self::default() }
+        Self { errs, ids_after: id_base(setup) + plan.shape.nodes + 10, ..Self::default() }
     }
 
     /// Takes a planned change, which it makes after the earlier ones.
@@ -295,7 +296,7 @@ impl Operator {
                 self.given += 1;
                 let (id, url) = (pick(place)?, format!("http://moved-{}:2380", self.given));
                 // The machine is reached at its old URL, too.
-                nodes.iter_mut().find(|node| node.id() == id)?.identity.urls.push(url.clone());
+                nodes.iter_mut().find(|node| node.id() == id)?.host.urls.push(url.clone());
                 Some(Wanted::Update(id, url))
             }
             MemberChange::MoveLeader { place } => pick(place).map(Wanted::MoveLeader),

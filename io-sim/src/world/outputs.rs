@@ -4,11 +4,11 @@ use prost::Message as _;
 use quorate_core::Response;
 use quorate_core::error::Refusal;
 use quorate_core::ids::MemberId;
+use quorate_core::life::Input;
 use quorate_core::member::{
     Note, ReplicaInput, ReplicaOutput, Snapshot, StateInput, StateOutput, ToReplica, ToState,
 };
 use quorate_core::peer::Message;
-use quorate_core::start::HistoryInput;
 use quorate_core::storage::EntryKind;
 use quorate_proto::peer::PeerMessage;
 use quorate_proto::raftpb::{self, MessageType};
@@ -55,9 +55,10 @@ impl<F: Factory, O: Observer> World<F, O> {
             ReplicaOutput::Note(note) => {
                 self.tell_note(member, &note);
                 if let Note::DataLost { leader } = note {
-                    self.turn_check(node, Some(HistoryInput::DataLost { leader }));
+                    self.turn_life(node, Some(Input::DataLost { leader }));
                 }
             }
+            ReplicaOutput::Removed if self.join.is_some() => self.leave_cluster(node),
             ReplicaOutput::Removed => self.retire(node),
             ReplicaOutput::Halt(fault) => self.halt(node, fault.what),
             _ => {}
@@ -92,6 +93,7 @@ impl<F: Factory, O: Observer> World<F, O> {
                 let action = self.nodes[node].disk.write(now, batch);
                 self.act_for_disk(node, action);
             }
+            StateOutput::Backup { .. } if !self.nodes[node].is_member() => {}
             StateOutput::Backup { changes, leads } => self.show_to_backup(node, changes, leads),
             StateOutput::Send { to, mut message } => {
                 let proposed = self.nodes[node].proposals.observe_sent(member, &message);
@@ -141,6 +143,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             ToReplica::Applied { index, digest } => {
                 let digest = if self.etcd.has_joined { 0 } else { digest };
                 self.nodes[node].applied = (index, digest);
+                let past = self.past.entry(member).or_default();
+                past.applied = past.applied.max(index);
                 self.tell(&Observation::Applied { member, index, digest });
             }
             ToReplica::WantSnapshot => self.aim(member, Moment::NeedsRepair),
@@ -157,6 +161,11 @@ impl<F: Factory, O: Observer> World<F, O> {
         snapshot: Option<Snapshot>,
     ) {
         let sent = Sent::of(self.nodes[node].id(), to, &message);
+        self.note_promise(node, sent);
+        self.note_acknowledgement(node, sent);
+        if !matches!(sent.kind, MessageType::MsgPreVote | MessageType::MsgPreVoteResp) {
+            self.nodes[node].term = sent.term.max(self.nodes[node].term);
+        }
         if sent.kind == MessageType::MsgAppResp && !sent.reject {
             let acknowledged = &mut self.nodes[node].acknowledged;
             *acknowledged = sent.index.max(*acknowledged);

@@ -20,6 +20,7 @@ mod faults;
 mod generate;
 pub(super) mod implied;
 mod load;
+mod machines;
 pub(super) mod numbers;
 mod schedule;
 mod setup;

@@ -11,11 +11,16 @@ use super::plan::numbers::Release;
 use super::rng::{Purpose, Rng};
 
 /// The rules for applying entries that the release of a member's start number `boot` knows.
-pub(super) fn rules_known(setup: &[Setup], config: &Config, boot: u64) -> ApplyRules {
+pub(super) fn rules_known(
+    setup: &[Setup],
+    machine: usize,
+    config: &Config,
+    boot: u64,
+) -> ApplyRules {
     // Members that are added later begin with the newest release.
     let is_first = boot == 0 && config.bootstrap.iter().any(|peer| peer.id == config.member);
     let older = setup.iter().find_map(|setup| match *setup {
-        Setup::OlderRelease { node, release } if is_first && node == config.member.get() - 1 => {
+        Setup::OlderRelease { node, release } if is_first && node == machine as u64 => {
             Some(match Release::of(release) {
                 Release::First => ApplyRules::First,
                 Release::EtcdRules => ApplyRules::Etcd,

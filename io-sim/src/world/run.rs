@@ -36,6 +36,13 @@ pub struct Report<O> {
     pub observer: O,
 }
 
+impl<O> Report<O> {
+    /// The stated limit that has excused a violation, and so has ended the run early.
+    pub fn limit(&self) -> Option<&'static str> {
+        self.fired.keys().copied().find(|word| word.starts_with("limit-"))
+    }
+}
+
 /// Runs a plan once, with the setup of its seed. See [`Schedule::run`].
 pub fn run<F: Factory, O: Observer>(
     plan: Plan,
@@ -106,6 +113,7 @@ impl Schedule {
                 what: format!("member {}: {}", world.current(), message_of(panic.as_ref())),
             }),
         };
+        let violation = violation.and_then(|violation| world.unless_excused(violation));
         world.into_report(violation)
     }
 

@@ -142,6 +142,8 @@ pub enum ShellObservation<'a> {
         /// The longest that the messages, syncs and turns of one call can take.
         within: Duration,
     },
+    /// The first entries of a cluster have reached no disk, and its machines found another one.
+    FoundingAbandoned,
     /// A calm cluster has no calls and no leases from now on.
     AtRest(&'a Rest),
     /// The leader of a healthy cluster with fast failover was killed.

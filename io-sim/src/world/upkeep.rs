@@ -44,7 +44,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// Sends a request to the leader. The next round repeats what had no effect.
-    fn order(&mut self, request: Request) {
+    pub(super) fn order(&mut self, request: Request) {
         let Some(leader) = self.leader() else { return };
         self.next_call();
         let client = self.clients.operator_number();
@@ -91,7 +91,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// unless it crashes in between or is removed.
     fn needs_operator(&self, alarm: &pb::AlarmMember) -> bool {
         if alarm.alarm() != pb::AlarmType::Corrupt {
-            return alarm.member_id != self.nodes[0].config.cluster.get();
+            return alarm.member_id != self.cluster.get();
         }
         let has_forgotten_repair = |node: usize| {
             let member = &self.nodes[node];

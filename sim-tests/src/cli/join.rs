@@ -11,11 +11,16 @@ use super::parallel::{lock, run_until};
 use super::{invocation, say};
 
 /// Seeds between two lines of progress.
-const PROGRESS_SEEDS: u64 = 500;
+const PROGRESS_SEEDS: u64 = 100;
+/// The steps of the autopilot, each of which must come within [`STEPS_SEEDS`] seeds.
+const STEPS: [&str; 5] =
+    ["spare-added", "spare-promoted", "spare-removed", "voter-removed", "url-changed"];
+const STEPS_SEEDS: u64 = 100;
 
 #[derive(Debug, Args)]
 pub(super) struct JoinArgs {
-    /// Run only this seed, and print its faults and the log lines of all machines.
+    /// Run only this one of the seeds with --join, counted from 0, and print its faults and the
+    /// log lines of all machines.
     seed: Option<u64>,
     /// Number of seeds to run.
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u64).range(1..))]
@@ -29,7 +34,7 @@ pub(super) struct JoinArgs {
 pub(super) fn run(args: &JoinArgs) -> Found {
     let (counts, failures) = (Mutex::new(BTreeMap::<_, u64>::new()), Mutex::new(BTreeMap::new()));
     run_until(args.jobs, args.seed.map_or(0..=args.seeds - 1, |seed| seed..=seed), |seed| {
-        let outcome = join::run(seed);
+        let outcome = if args.seed.is_some() { join::run(seed) } else { join::run_quietly(seed) };
         if args.seed.is_some() {
             outcome.lines.iter().for_each(|line| say(line));
         } else if (seed + 1).is_multiple_of(PROGRESS_SEEDS) {
@@ -41,10 +46,16 @@ pub(super) fn run(args: &JoinArgs) -> Found {
         outcome.failure.map(|failure| lock(&failures).insert(seed, failure)).is_some()
     });
     lock(&counts).iter().for_each(|(what, count)| say(&format!("{count:>7}  {what}")));
-    let Some((seed, failure)) = lock(&failures).pop_first() else {
+    let Some((_, failure)) = lock(&failures).pop_first() else {
+        let missing = STEPS.into_iter().find(|step| !lock(&counts).contains_key(step));
+        if let Some(step) = missing.filter(|_| args.seed.is_none() && args.seeds >= STEPS_SEEDS) {
+            say(&format!("no seed has reached the step {step}, so nothing has checked it"));
+            return Found::Stuck;
+        }
         say("nothing failed");
         return Found::Nothing;
     };
-    say(&format!("seed {seed}: {}\n{} join {seed}", failure.text, invocation::program()));
+    let seed = failure.seed;
+    say(&format!("seed {seed}: {}\n{} replay {seed}", failure.text, invocation::program()));
     failure.found
 }

@@ -67,6 +67,9 @@ pub(super) fn replay<S: Scenario>(args: &ReplayArgs) -> Result<Found, io::Error>
             Ok(failure.found)
         }
         None => {
+            if let Some(limit) = report.limit() {
+                say(&format!("the run has ended early at {limit}: see docs/identity.md#limits"));
+            }
             say(&format!("seed {}: nothing failed", plan.seed));
             Ok(Found::Nothing)
         }

@@ -39,7 +39,7 @@ pub struct Gaps {
 pub fn survey(seeds: std::ops::Range<u64>, nodes: u64, seconds: u64) -> Gaps {
     let (fields, seen) = (Fields::new(), RefCell::<BTreeSet<_>>::default());
     let settings = RefCell::new(Settings::new());
-    for seed in seeds.clone() {
+    for seed in seeds {
         let schedule = Schedule::draw(seed, Some(nodes), Some(seconds));
         backup_settings(&schedule.setup).inspect(|it| settings.borrow_mut().note_backup(it));
         let listener = Listener { fields: &fields, seen: &seen, settings: &settings };
@@ -47,7 +47,6 @@ pub fn survey(seeds: std::ops::Range<u64>, nodes: u64, seconds: u64) -> Gaps {
     }
     let (mut seen, settings) = (seen.into_inner(), settings.into_inner());
     seen.extend(settings.varied());
-    seen.extend(seeds.take(3).flat_map(|seed| crate::join::run(seed).inputs).map(String::from));
     let inputs = NAMES.concat().into_iter().map(String::from);
     compare(&inputs.chain(fields.names()).chain(settings.names()).collect(), &seen, REASONS)
 }

@@ -19,7 +19,6 @@ pub(super) const REASONS: &[(&str, &str)] = &[
     ("AuthUserChangePasswordRequest.password", HASHED),
     ("InternalAuthenticateRequest.password", HASHED),
     ("Backup.seed", "the shell draws it at each start, after the settings were noted"),
-    ("Config.cluster", "members only compare it, and operators' mistakes bring another ID"),
     ("ConfState.auto_leave", JOINT),
     ("ConfState.learners_next", JOINT),
     ("ConfState.voters_outgoing", JOINT),

@@ -47,6 +47,8 @@ struct Running {
     /// The followers that its state may have gone by in its last turn with news of them.
     followers: (Time, Vec<Followers>),
     is_disk_low: bool,
+    /// The kind and member of each change that its autopilot has asked for in this turn.
+    steps: Vec<(i32, u64)>,
     /// The state with which a view was compared last.
     shown: Option<u64>,
 }
@@ -112,6 +114,14 @@ impl Observer for Admin {
             } => {
                 self.member(member).is_disk_low = *is_disk_low;
                 self.widen_calls(member);
+                Ok(())
+            }
+            ShellObservation::Fed { member, input: StateInput::Autopilot(step), .. } => {
+                self.member(member).steps.extend(step.change().map(|it| (it.r#type, it.node_id)));
+                Ok(())
+            }
+            ShellObservation::Drained { member, .. } => {
+                self.member(member).steps.clear();
                 Ok(())
             }
             ShellObservation::Heard { member, from, clock, acknowledged } => {
@@ -227,12 +237,12 @@ impl Admin {
 
     fn check_change(&self, leader: MemberId, change: &ConfChange) -> Result<(), String> {
         let Some(running) = self.members.get(&leader) else { return Ok(()) };
+        let is_step = running.steps.contains(&(change.r#type, change.node_id));
         let mut verdicts = self.clusters.since(running.applied).flat_map(|cluster| {
-            running
-                .followers
-                .1
-                .iter()
-                .map(|it| safety::check(change, &cluster.members, it, self.rules))
+            running.followers.1.iter().map(move |followers| match is_step {
+                true => safety::check_step(change, &cluster.members, followers),
+                false => safety::check(change, &cluster.members, followers, self.rules),
+            })
         });
         match verdicts.next() {
             Some(Err(why)) if verdicts.all(|verdict| verdict.is_err()) => Err(format!(

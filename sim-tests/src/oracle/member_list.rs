@@ -14,6 +14,7 @@ use quorate_proto::raftpb::{ConfChange, ConfChangeType as Kind, ConfState};
 pub(super) struct MemberList {
     members: BTreeMap<u64, Member>,
     removed: BTreeSet<u64>,
+    added_with_name: BTreeSet<u64>,
 }
 
 /// etcd's context of a membership change, as far as it matters here.
@@ -36,7 +37,7 @@ impl MemberList {
                 .collect::<Vec<_>>()
         };
         let members = [all(&conf_state.voters, false), all(&conf_state.learners, true)].concat();
-        Self { members: members.into_iter().collect(), removed: BTreeSet::new() }
+        Self { members: members.into_iter().collect(), ..Self::default() }
     }
 
     /// Applies a membership change. Returns whether it was valid.
@@ -54,6 +55,7 @@ impl MemberList {
                 if !is_taken && !context.is_promote && !self.removed.contains(&id) =>
             {
                 let is_learner = kind == Kind::ConfChangeAddLearnerNode;
+                self.added_with_name.extend((!context.name.is_empty()).then_some(id));
                 self.members.insert(
                     id,
                     Member {
@@ -99,6 +101,10 @@ impl MemberList {
     /// Each member, and whether it is a learner.
     pub(super) fn list(&self) -> impl Iterator<Item = (u64, bool)> {
         self.members.iter().map(|(id, member)| (*id, member.is_learner))
+    }
+
+    pub(super) fn was_added_with_name(&self, id: u64) -> bool {
+        self.added_with_name.contains(&id)
     }
 
     /// Whether that member was removed.

@@ -200,6 +200,9 @@ impl Observer for Oracles {
             self.settings.txn_ops_max = config.txn_ops_max;
             self.limits = limits::Limits::new(config);
         }
+        if matches!(seen, ShellObservation::FoundingAbandoned) {
+            self.raft = raft::Raft::default();
+        }
         self.reconfig.observe_shell(at, seen)?;
         self.recorder.observe_shell(at, seen)?;
         self.agreement.observe_shell(at, seen)?;

@@ -52,14 +52,6 @@ impl Hunt {
         let checkout = Checkout::open(&self.root)?;
         checkout.write_page()?;
         let binary = checkout.build()?;
-        let (of_join, chosen): (Vec<_>, Vec<_>) =
-            chosen.into_iter().partition(|bug| bug.oracle == crate::join::ORACLE);
-        for bug in of_join {
-            on_found(bug, &self.search_join(&binary, bug)?);
-        }
-        if chosen.is_empty() {
-            return Ok(());
-        }
         let hits = self.list_hits(&binary, &checkout.target())?;
         let list = StrikeList::parse(&std::fs::read_to_string(&hits)?);
         let search = Search { hunt: self, binary: &binary, hits: &hits };
@@ -81,16 +73,6 @@ impl Hunt {
             }
         }
         Ok(())
-    }
-
-    /// Looks for a bug with the seeds of `quorate-sim join`, which have no schedule to shrink.
-    fn search_join(&self, binary: &Path, bug: &Bug) -> io::Result<Found> {
-        let [seeds, jobs] = [self.seeds_max, self.jobs].map(|number| number.to_string());
-        let (said, cpu_centis) =
-            run_with(binary, bug, &["join", "--seeds", &seeds, "--jobs", &jobs])?;
-        let (seed, signature) = parse_failure(&said).unzip();
-        let (seeds_covered, signature) = (self.seeds_max, signature.unwrap_or_default());
-        Ok(Found { seed, seeds_covered, signature, cpu_centis, ..Found::default() })
     }
 
     /// Returns the file with the hits of all seeds. A later run of the same build uses it again.

@@ -78,12 +78,12 @@ pub(super) struct Event {
     pub(super) txn: Option<Box<(pb::TxnRequest, pb::TxnResponse)>>,
 }
 
-/// Writes the IDs of the members among the subjects.
+/// Writes the IDs of the members among the subjects, as text: a script would round them.
 pub(super) fn serialize_members<S: Serializer>(
     subjects: &BTreeSet<Subject>,
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
-    serializer.collect_seq(subjects.iter().filter_map(Subject::member))
+    serializer.collect_seq(subjects.iter().filter_map(Subject::member).map(|id| format!("{id:x}")))
 }
 
 impl Event {

@@ -48,13 +48,13 @@ impl Reader {
     fn take_member_line(&mut self, at: u64, node: usize, text: &str) {
         let words: Vec<&str> = text.split(' ').collect();
         match words.as_slice() {
-            ["=", "start", "as", id] => self.start(at, node, number(id)),
+            ["=", "start", "as", id] => self.start(at, node, parse_id(id).unwrap_or(0)),
             ["=", "clock", local, ppm] => self.set_clock(at, node, local, ppm),
             ["=", "stop", why @ ..] => self.stop(at, node, why.join(" ")),
             [">role", term, "led", "by", leader] => {
-                let leader: Option<u64> = leader.parse().ok();
+                let leader = parse_id(leader);
                 let is_leader = leader.is_some() && leader.as_ref() == self.ids.get(&node);
-                let leader = leader.map(|id| id.to_string());
+                let leader = leader.map(|id| format!("{id:x}"));
                 let term = number(term.trim_start_matches('t'));
                 self.machine(node).roles.push((at, term, leader, is_leader));
             }
@@ -81,7 +81,7 @@ impl Reader {
         self.ids.insert(node, id);
         let machine = self.machine(node);
         machine.lives.push((at, None));
-        let id = id.to_string();
+        let id = format!("{id:x}");
         if machine.names.last().is_none_or(|(_, name)| *name != id) {
             machine.names.push((at, id));
         }
@@ -119,7 +119,7 @@ impl Reader {
     fn take_message(&mut self, at: u64, node: usize, peer: &str, what: &[&str]) {
         let Some(own) = self.ids.get(&node).copied() else { return };
         let (sign, id) = peer.split_at(1);
-        let Ok(other) = id.parse::<u64>() else { return };
+        let Some(other) = parse_id(id) else { return };
         let what = what.join(" ");
         match sign {
             ">" => {
@@ -139,6 +139,10 @@ impl Reader {
             _ => {}
         }
     }
+}
+
+fn parse_id(word: &str) -> Option<u64> {
+    u64::from_str_radix(word, 16).ok()
 }
 
 fn number(word: &str) -> u64 {

@@ -19,8 +19,11 @@ pub(super) fn sentences(setup: &[Setup]) -> Vec<String> {
     setup.iter().map(phrase).collect()
 }
 
+const fn seconds(nanoseconds: u64) -> u64 {
+    nanoseconds / 1_000_000_000
+}
+
 fn phrase(setup: &Setup) -> String {
-    let seconds = |nanoseconds: u64| nanoseconds / 1_000_000_000;
     match *setup {
         Setup::OlderRelease { node, release } => {
             let release = if release == 0 { "the first" } else { "an older" };
@@ -74,6 +77,36 @@ fn phrase(setup: &Setup) -> String {
             let moment = MOMENTS.get(moment as usize).unwrap_or(&"do nothing");
             format!("some members {fault} when they {moment}")
         }
+        _ => phrase_of_machines(setup),
+    }
+}
+
+fn phrase_of_machines(setup: &Setup) -> String {
+    let event = |node: u64, what: &str, at: u64| {
+        format!("machine {} {what} at {} s", node.saturating_add(1), seconds(at))
+    };
+    match *setup {
+        Setup::Shipped {} => "members have the server's settings".into(),
+        Setup::WideIds {} => "IDs have 64 bits".into(),
+        Setup::Join { .. } => "machines run with --join".into(),
+        Setup::Stop { node, at, .. } => event(node, "is stopped", at),
+        Setup::Empty { node, at, .. } => event(node, "is emptied", at),
+        Setup::EmptyFounder { .. } => "a founder is emptied after its first entry".into(),
+        Setup::RollBack { node, at, age, .. } => {
+            event(node, &format!("is rolled back by {} s", seconds(age)), at.saturating_add(age))
+        }
+        Setup::Arrive { node, at } => event(node, "comes", at),
+        Setup::Move { node, at, .. } => event(node, "moves", at),
+        Setup::Copy { node, at, to } => {
+            event(node, &format!("is copied to machine {}", to.saturating_add(1)), at)
+        }
+        Setup::Withhold { node, at, .. } => event(node, "gets no data", at),
+        Setup::NoProfiles { node, at, .. } => event(node, "answers as an older release", at),
+        Setup::Resize { at, voters } => format!("{voters} voters are wanted at {} s", seconds(at)),
+        Setup::Successor { at, .. } => {
+            format!("the cluster moves at {} s, and another takes its addresses", seconds(at))
+        }
+        Setup::AddByHand { at } => format!("a learner is added by hand at {} s", seconds(at)),
         _ => {
             let mut line = String::from("setting ");
             setup.write(&mut line);

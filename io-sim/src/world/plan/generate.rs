@@ -39,6 +39,7 @@ pub(super) enum Stream {
     Setup,
     Settings,
     Leadership,
+    Machines,
 }
 
 impl Stream {

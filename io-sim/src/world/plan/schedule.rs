@@ -232,6 +232,135 @@ worded_enum! {
         }
         /// The voter that plays etcd is made leader again and again, and then cut off.
         EtcdCutOff "etcd-cut-off" {}
+        /// Members begin with the server's settings instead of etcd's. Other parts vary them.
+        Shipped "shipped" {}
+        /// Members wait for their election timeout, whatever they know of their leader.
+        SlowFailover "slow-failover" {}
+        /// The IDs of members have all 64 bits.
+        WideIds "wide-ids" {}
+        /// A member is stopped as by a signal: a leader hands over first.
+        Stop "stop" {
+            /// The machine.
+            node,
+            /// The time.
+            at,
+            /// The time for which it is off.
+            rest,
+        }
+        /// A machine gets an empty disk, whatever the others have.
+        Empty "empty" {
+            /// The machine.
+            node,
+            /// The time.
+            at,
+            /// The time for which it is off.
+            rest,
+        }
+        /// The first machine that acknowledges an entry gets an empty disk at once.
+        EmptyFounder "empty-founder" {
+            /// The time for which it is off.
+            rest,
+        }
+        /// A machine is copied, and later put back to that copy, whatever the others have.
+        RollBack "roll-back" {
+            /// The machine.
+            node,
+            /// The time of the copy.
+            at,
+            /// The age of the copy when it is put back.
+            age,
+            /// The time for which it is off.
+            rest,
+        }
+        /// All machines run with `--join`, which lists the first ones. The parts below need it.
+        Join "join" {
+            /// `--replace-after`, in milliseconds.
+            replace_after_ms,
+            /// 1: the list is one name, which resolves to all of them.
+            has_one_name,
+        }
+        /// A further machine starts before the faults end.
+        Arrive "arrive" {
+            /// The machine.
+            node,
+            /// The time.
+            at,
+        }
+        /// The operator asks for a size.
+        Resize "resize" {
+            /// The time.
+            at,
+            /// The number of voters.
+            voters,
+        }
+        /// A machine gets another address.
+        Move "move" {
+            /// The machine.
+            node,
+            /// The time.
+            at,
+            /// The time for which it is off.
+            rest,
+        }
+        /// A copy of a machine's directory replaces that of another, and starts there.
+        Copy "copy" {
+            /// The machine.
+            node,
+            /// The time.
+            at,
+            /// The other machine.
+            to,
+        }
+        /// The first machines move, and unused ones found a cluster at their addresses.
+        Successor "successor" {
+            /// The time.
+            at,
+            /// The time for which the first ones are off.
+            rest,
+        }
+        /// A machine gets heartbeats but no data, as during a long snapshot.
+        Withhold "withhold" {
+            /// The machine.
+            node,
+            /// The time.
+            at,
+            /// Duration.
+            rest,
+        }
+        /// A machine answers as a release without `--join` does.
+        NoProfiles "no-profiles" {
+            /// The machine.
+            node,
+            /// The time.
+            at,
+            /// Duration.
+            rest,
+        }
+        /// The operator adds a learner by hand, and never starts it.
+        AddByHand "add-by-hand" {
+            /// The time.
+            at,
+        }
+    }
+}
+
+impl Setup {
+    /// The time at which the operator acts, if this part is such an action.
+    pub(in crate::world) const fn operated_at(&self) -> Option<u64> {
+        match *self {
+            Self::Stop { at, .. }
+            | Self::Empty { at, .. }
+            | Self::RollBack { at, .. }
+            | Self::Arrive { at, .. }
+            | Self::Resize { at, .. }
+            | Self::Move { at, .. }
+            | Self::Copy { at, .. }
+            | Self::Successor { at, .. }
+            | Self::Withhold { at, .. }
+            | Self::NoProfiles { at, .. }
+            | Self::AddByHand { at } => Some(at),
+            _ => None,
+        }
     }
 }
 
@@ -303,7 +432,7 @@ mod tests {
     fn schedules_of_all_sizes_and_setups_round_trip() {
         let (mut words, mut sizes) = (BTreeSet::new(), BTreeSet::new());
         for seed in 0..400 {
-            let schedule = Schedule::draw(seed, None, Some(2));
+            let schedule = Schedule::draw(seed, None, Some(8));
             words.extend(schedule.setup.iter().map(Setup::word));
             sizes.insert(schedule.plan.shape.nodes);
             assert_eq!(Schedule::read(&schedule.write()), Ok(schedule));

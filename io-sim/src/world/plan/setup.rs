@@ -5,6 +5,7 @@ use quorate_core::tight_limits::TightLimit;
 
 use super::faults::is_loss;
 use super::generate::{Stream, UPKEEP_MS, bit, draw_times};
+use super::machines::has_join;
 use super::numbers::{ForkWay, NEW_ID, NO, YES};
 use super::{ClientCall, Fault, MemberChange, Plan, Schedule, Setup, Shape, TimedCall, implied};
 use crate::world::aim;
@@ -18,10 +19,16 @@ const TIMINGS: [(u64, u64); 4] = [(50, 500), (100, 500), (150, 1_000), (300, 3_0
 impl Schedule {
     /// The schedule of a seed, which also chooses the members and seconds that are not given.
     pub fn draw(seed: u64, nodes: Option<u64>, seconds: Option<u64>) -> Self {
-        let mut plan = Plan::draw(seed, draw_size(nodes, seconds, &mut Stream::Size.rng(seed)));
+        let rng = &mut Stream::Size.rng(seed);
+        let shape = match has_join(seed) {
+            true => draw_size_with_join(nodes, seconds, rng),
+            false => draw_size(nodes, seconds, rng),
+        };
+        let mut plan = Plan::draw(seed, shape);
         // A light load must reach the quota, too. The keys that it keeps must still fit.
         plan.shape.quota_bytes /= 8;
-        let mut setup = implied::releases(&plan);
+        let mut setup = vec![Setup::Shipped {}, Setup::WideIds {}];
+        setup.extend(implied::releases(&plan));
         setup.extend(implied::locks(&plan));
         let mut schedule = Self { plan, setup };
         let rng = &mut Stream::Setup.rng(seed);
@@ -42,15 +49,21 @@ impl Schedule {
             schedule.add_sometimes(2, Setup::ReadFaults {}, rng);
         }
         schedule.add_leadership(&mut Stream::Leadership.rng(seed));
+        schedule.add_machines(&mut Stream::Machines.rng(seed));
         schedule
     }
 
     /// Most seeds have fast failover and batches, as servers have.
     fn add_leadership(&mut self, rng: &mut Rng) {
         let chance = per_mille(*rng.pick(&[0, 0, 1, 10])).into();
-        self.setup.extend((!rng.one_in(4)).then_some(Setup::FastFailover { chance }));
+        let is_slow = rng.one_in(4);
+        self.setup.push(if is_slow {
+            Setup::SlowFailover {}
+        } else {
+            Setup::FastFailover { chance }
+        });
         // A light load has batches only if the delay is long.
-        let ms = *rng.pick(&[5, 25, 100]);
+        let ms = *rng.pick(&[0, 25, 100]);
         self.setup.extend((!rng.one_in(3)).then_some(Setup::AppendDelay { ms }));
         for priority in 1..=*rng.pick(&[0, 0, 0, 0, 0, 0, 1, 2]) {
             let node = rng.below(self.plan.shape.nodes);
@@ -203,6 +216,14 @@ impl Schedule {
 
 const fn is_damage(fault: Fault) -> bool {
     matches!(fault, Fault::Damage { .. })
+}
+
+/// The autopilot needs time rather than calls, and clusters that grow from one member.
+fn draw_size_with_join(nodes: Option<u64>, seconds: Option<u64>, rng: &mut Rng) -> Shape {
+    let nodes = nodes.unwrap_or(*rng.pick(&[1, 1, 2, 3, 3, 3, 3, 3, 3, 3, 5, 5]));
+    let seconds = seconds.unwrap_or(*rng.pick(&[30, 45, 60]));
+    let shape = draw_size(Some(nodes), Some(seconds), rng);
+    Shape { rate: shape.rate / 3, watchers: 4, keepers: 2, ..shape }
 }
 
 /// A failure needs few calls, and calls are most of a run's cost. So most seeds have a light load,

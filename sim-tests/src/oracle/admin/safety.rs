@@ -22,6 +22,19 @@ impl Default for Rules {
     }
 }
 
+/// Like [`check`] for a step of the autopilot, after which the active voters must be a quorum.
+pub(super) fn check_step(
+    change: &ConfChange,
+    list: &MemberList,
+    of: &Followers,
+) -> Result<(), Refusal> {
+    let mut after = list.clone();
+    after.apply(change);
+    let voters: Vec<_> = after.list().filter(|(_, is_learner)| !is_learner).collect();
+    let active = voters.iter().filter(|(id, _)| of.active.contains(&MemberId(*id))).count();
+    if 2 * active > voters.len() { Ok(()) } else { Err(Refusal::Unhealthy) }
+}
+
 /// The refusal that a leader with these followers owes to a change, if any.
 pub(super) fn check(
     change: &ConfChange,
@@ -44,7 +57,9 @@ pub(super) fn check(
             if_strict(started + 1 >= quorum_with, Refusal::MemberNotEnoughStarted)
         }
         Kind::ConfChangeAddLearnerNode => {
-            demand(learners.len() < rules.learners_max, Refusal::TooManyLearners)?;
+            // Only the autopilot gives a learner a name when it adds it.
+            let by_hand = learners.iter().filter(|it| !list.was_added_with_name(it.id));
+            demand(by_hand.count() < rules.learners_max, Refusal::TooManyLearners)?;
             if_strict(others.len() == 1 || active >= quorum_with, Refusal::Unhealthy)
         }
         // The second member of a cluster may be added before it starts.

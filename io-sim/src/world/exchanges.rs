@@ -1,0 +1,254 @@
+//! Carries what processes exchange besides messages of consensus: greetings, questions, profiles.
+//!
+//! ```text
+//!   Ask --latency--> the process at that URL, as it is then --latency--> Answered
+//! ```
+//!
+//! A question over a link that is cut, or to a paused process, fails at once or by a timeout.
+
+use quorate_core::autopilot::{Profile, Reply};
+use quorate_core::ids::MemberId;
+use quorate_core::life::{Identity, Input};
+use quorate_core::membership::MemberRecord;
+use quorate_core::start::{Answer, Greeting, HistoryId};
+use quorate_proto::etcdserverpb as pb;
+
+use super::driver::{Event, MILLISECOND, SECOND, World};
+use super::factory::Factory;
+use super::network::Place;
+use super::observe::Observer;
+use super::queue::Class;
+
+/// Time after which production gives a question up.
+pub(super) const ANSWER_MAX: u64 = 2 * SECOND;
+/// Time after which production connects again.
+pub(super) const DIAL_INTERVAL: u64 = 500 * MILLISECOND;
+const NO_CONNECTION: &str = "no connection";
+
+/// A message that a member's `Life` sends or gets.
+pub(super) enum Exchange {
+    /// Its question, or its profile, arrives at this URL.
+    Question(String, Option<Box<Profile>>),
+    /// The outcome of that question returns.
+    Answer(Input, Truth),
+    /// The machine of this number connects to it.
+    Greeting(usize),
+    /// This record is on its disk.
+    Recorded(Identity),
+}
+
+/// What only the simulator knows about an answer.
+#[derive(Default)]
+pub(super) struct Truth {
+    /// The members that have answered.
+    pub(super) from: Vec<MemberId>,
+    /// The members of which those know another disk than the asker's.
+    known: Vec<MemberId>,
+}
+
+impl<F: Factory, O: Observer> World<F, O> {
+    /// Whether the link between two machines works both ways.
+    pub(super) fn is_linked(&self, a: usize, b: usize) -> bool {
+        let (now, a, b) = (self.now(), Place::Member(a), Place::Member(b));
+        a != b && !self.network.is_cut(now, a, b) && !self.network.is_cut(now, b, a)
+    }
+
+    /// Whether a running member keeps connecting to the member on that machine, and gets through.
+    pub(super) fn dials(&self, from: usize, at: usize) -> bool {
+        let (sender, receiver) = (&self.nodes[from], &self.nodes[at]);
+        let mut routes = sender.host.routes_to(receiver.config.member);
+        sender.is_up()
+            && sender.config.cluster == receiver.config.cluster
+            && self.is_linked(from, at)
+            && routes.any(|url| receiver.host.urls.contains(url))
+    }
+
+    /// Whether a member that knows the one on `at` has dialed it for longer than a start listens.
+    pub(super) fn has_long_dialed(&self, from: usize, at: usize) -> bool {
+        let (sender, id) = (&self.nodes[from], self.nodes[at].id());
+        let since = self.now().saturating_sub(2 * ANSWER_MAX);
+        let (a, b) = (Place::Member(from), Place::Member(at));
+        let mut members = sender.view.iter().flat_map(|view| view.facts().members.iter());
+        sender.is_member()
+            && self.dials(from, at)
+            && members.any(|it| it.id == id.get() && !it.client_ur_ls.is_empty())
+            && sender.known_since.max(sender.paused_until) <= since
+            && !self.network.is_cut(since, a, b)
+            && !self.network.is_cut(since, b, a)
+            && !(since..=self.now()).contains(&self.plan.healing())
+    }
+
+    /// Whether a running member gets through to that machine, and has not greeted it yet.
+    fn is_greeting_due(&self, from: usize, at: usize) -> bool {
+        let (sender, receiver) = (&self.nodes[from], &self.nodes[at].host);
+        sender.is_up()
+            && receiver.life.is_some()
+            && !receiver.greeted.contains(&from)
+            && self.is_linked(from, at)
+            && sender.host.connects_to(receiver)
+    }
+
+    /// The members that dial a machine get through, each with its next attempt.
+    pub(super) fn await_greetings(&mut self, node: usize) {
+        for from in 0..self.nodes.len() {
+            if self.is_greeting_due(from, node) {
+                let at = self.arrival_time(node, Some(from), DIAL_INTERVAL);
+                self.schedule_exchange(node, at, Exchange::Greeting(from));
+            }
+        }
+    }
+
+    /// The time at which a message between a member and a machine arrives. Now and then it is up
+    /// to `longest` late.
+    fn arrival_time(&mut self, node: usize, other: Option<usize>, longest: u64) -> u64 {
+        let (a, b) = (Place::Member(node), Place::Member(other.unwrap_or(node)));
+        let (latency, order) = (self.network.latency(a, b), &mut self.orders[node]);
+        let at = self.queue.now() + order.rng.between(latency, 2 * latency);
+        order.delay(at, longest)
+    }
+
+    pub(super) fn schedule_exchange(&mut self, node: usize, at: u64, exchange: Exchange) {
+        let event = Event::Exchange(node, self.nodes[node].host.run, Box::new(exchange));
+        self.queue.push(at, Class::Network, event);
+    }
+
+    /// The machine to which a URL leads.
+    pub(super) fn machine_with(&self, url: &String) -> Option<usize> {
+        self.nodes.iter().position(|it| it.host.urls.contains(url))
+    }
+
+    pub(super) fn ask(&mut self, node: usize, url: String, profile: Option<Box<Profile>>) {
+        let at = self.arrival_time(node, self.resolve(&url).first().copied(), ANSWER_MAX / 2);
+        self.schedule_exchange(node, at, Exchange::Question(url, profile));
+    }
+
+    /// A message of a member's `Life` arrives, or one for it.
+    pub(super) fn exchange(&mut self, node: usize, run: u64, exchange: Exchange) {
+        if run != self.nodes[node].host.run {
+            return;
+        }
+        if let Some(at) = self.resumes_at(node) {
+            return self.schedule_exchange(node, at, exchange);
+        }
+        match exchange {
+            Exchange::Question(url, profile) => self.answer_at(node, url, profile.as_deref()),
+            Exchange::Answer(input, truth) => {
+                self.note_replies(node, &input, &truth);
+                self.nodes[node].host.told_of.extend(truth.known);
+                self.turn_life(node, Some(input));
+            }
+            Exchange::Greeting(from) if self.is_greeting_due(from, node) => self.greet(node, from),
+            Exchange::Greeting(_) => {}
+            Exchange::Recorded(identity) => {
+                self.nodes[node].host.files.identity = Some(identity);
+                self.turn_life(node, Some(Input::Recorded));
+            }
+        }
+    }
+
+    /// A member opens new connections: it greets with its first message on each.
+    pub(super) fn connect_anew(&mut self, node: usize) {
+        for other in &mut self.nodes {
+            other.host.greeted.remove(&node);
+        }
+    }
+
+    /// A running member greets a machine, unless its connection has done so.
+    pub(super) fn greet(&mut self, at: usize, from: usize) {
+        let sender = &self.nodes[from];
+        let Some(life) = sender.host.life.as_ref().filter(|_| sender.is_up()) else { return };
+        if self.nodes[at].host.greeted.contains(&from) {
+            return;
+        }
+        let greeting = Greeting {
+            cluster: sender.config.cluster,
+            from: sender.config.member,
+            peer_urls: life.book().own_urls().to_vec(),
+            history: life.history(),
+        };
+        let input = Input::Greeted { greeting, identity: life.identity().cloned() };
+        let known = self.other_disks_known(from, at);
+        let receiver = &mut self.nodes[at].host;
+        receiver.told_of.extend(known);
+        // A process that starts refuses the connection, so the sender tries again.
+        if !receiver.is_starting() {
+            receiver.greeted.insert(from);
+        }
+        self.turn_life(at, Some(input));
+    }
+
+    /// The members whose messages machine `by` has taken from another disk than that of `asker`.
+    fn other_disks_known(&self, by: usize, asker: usize) -> Vec<MemberId> {
+        let (knower, own) = (&self.nodes[by], self.nodes[asker].host.files.created_at);
+        let senders = knower.host.files.senders.iter().filter(|_| knower.is_up());
+        senders.filter(|(_, created_at)| **created_at != own).map(|(id, _)| *id).collect()
+    }
+
+    /// Lets the processes at that URL answer.
+    fn answer_at(&mut self, node: usize, url: String, profile: Option<&Profile>) {
+        let machines = self.resolve(&url);
+        let hangs = |at: &usize| {
+            *at != node && !self.is_linked(node, *at) || self.resumes_at(*at).is_some()
+        };
+        let may_time_out = machines.iter().any(hangs);
+        let answers = |at: &usize| !hangs(at) && self.nodes[*at].host.life.is_some();
+        let reached: Vec<usize> = machines.iter().copied().filter(answers).collect();
+        let mut truth = Truth::default();
+        for &at in reached.iter().filter(|at| profile.is_none() || self.knows_profiles(**at)) {
+            truth.from.extend(self.nodes[at].is_up().then(|| self.nodes[at].id()));
+            truth.known.extend(self.other_disks_known(at, node));
+        }
+        let input = match profile {
+            Some(profile) => {
+                let mut replies: Vec<_> =
+                    reached.iter().map(|at| self.reply(*at, profile)).collect();
+                replies.resize(machines.len().max(1), Reply::Failed(NO_CONNECTION.into()));
+                Input::Replied { url, replies }
+            }
+            None => {
+                let outcome = reached.first().map(|at| self.members_page(*at, node));
+                let life = reached.first().and_then(|at| self.nodes[*at].host.life.as_ref());
+                let identity = life.and_then(|life| life.identity().cloned());
+                Input::Answered { url, outcome: outcome.ok_or(NO_CONNECTION.into()), identity }
+            }
+        };
+        let mut at = self.arrival_time(node, machines.first().copied(), ANSWER_MAX / 2);
+        if may_time_out && self.orders[node].rng.below(2) == 0 {
+            at = self.orders[node].end_of(at, ANSWER_MAX);
+        }
+        self.schedule_exchange(node, at, Exchange::Answer(input, truth));
+    }
+
+    fn reply(&mut self, at: usize, asker: &Profile) -> Reply {
+        if !self.knows_profiles(at) {
+            return Reply::Unsupported;
+        }
+        let now = self.nodes[at].clock.local(self.now());
+        match self.life_of(at).and_then(|life| life.answer(now, asker)) {
+            Some(profile) => Reply::Profile(profile.into()),
+            None => Reply::Failed(NO_CONNECTION.into()),
+        }
+    }
+
+    /// The answer of the process on machine `at`.
+    fn members_page(&self, at: usize, asker: usize) -> Answer {
+        let Some(view) = &self.nodes[at].view else {
+            return Answer { history: Some(HistoryId::default()), ..Answer::default() };
+        };
+        let record = |member: &pb::Member| MemberRecord {
+            id: member.id,
+            peer_urls: member.peer_ur_ls.clone(),
+            is_learner: member.is_learner,
+            name: member.name.clone(),
+            client_urls: member.client_ur_ls.clone(),
+        };
+        Answer {
+            cluster: view.facts().cluster,
+            members: view.facts().members.iter().map(record).collect(),
+            own_urls: self.nodes[asker].host.urls.clone(),
+            applied: view.facts().applied,
+            history: Some(view.facts().history),
+            revision: None,
+        }
+    }
+}

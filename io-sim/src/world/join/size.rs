@@ -1,0 +1,91 @@
+//! After the faults, a cluster with `--join` must reach the size that its machines allow.
+
+use quorate_core::ids::MemberId;
+use quorate_core::member::Facts;
+use quorate_proto::etcdserverpb as pb;
+
+use super::ORACLE;
+use crate::world::driver::{MILLISECOND, World};
+use crate::world::factory::Factory;
+use crate::world::observe::{Observer, Verdict};
+
+/// Election timeouts that all steps together may take, besides the silence before a removal.
+const STEPS_TIMEOUTS: u64 = 150;
+/// Election timeouts for which a cluster without a majority is watched instead.
+const HOPELESS_TIMEOUTS: u64 = 10;
+/// Election timeouts after which the last request for another size has run out.
+const QUIET_TIMEOUTS: u64 = 4;
+/// Election timeouts within which a silent spare is removed, besides `--replace-after`.
+const SPARE_TIMEOUTS: u64 = 40;
+
+impl<F: Factory, O: Observer> World<F, O> {
+    fn leader_facts(&self) -> Option<&Facts> {
+        Some(self.nodes[self.leader()?].view.as_ref()?.facts())
+    }
+
+    /// The size that the leader keeps.
+    pub(super) fn voters_wanted(&self) -> Option<usize> {
+        Some(self.leader_facts()?.roster.voters())
+    }
+
+    /// Whether the cluster has had its size for a while. Objects if its time for that is over.
+    pub(in crate::world) fn has_reached_size(&mut self) -> bool {
+        let (now, checked) = (self.now(), self.check_size());
+        let timeout = self.plan.shape.election_ms * MILLISECOND;
+        let is_hopeless = self.leader().is_none() && self.has_lost_majority();
+        let allowed = timeout * if is_hopeless { HOPELESS_TIMEOUTS } else { STEPS_TIMEOUTS };
+        let Some(join) = &mut self.join else { return true };
+        let silence = join.replace_after.as_nanos() as u64;
+        match checked {
+            Ok(has_silent_spare) => {
+                let quiet = match has_silent_spare {
+                    true => SPARE_TIMEOUTS * timeout + silence,
+                    false => QUIET_TIMEOUTS * timeout,
+                };
+                now >= *join.sized_since.get_or_insert(now) + quiet
+            }
+            Err(what) => {
+                join.sized_since = None;
+                if now >= self.plan.healing() + allowed + 4 * silence {
+                    let what = format!("the cluster has not reached its size: {what}");
+                    self.object(Verdict::Liveness, ORACLE, what);
+                }
+                false
+            }
+        }
+    }
+
+    /// Checks that no step is left. Returns whether an only voter has a silent spare, which it may
+    /// keep or remove.
+    fn check_size(&self) -> Result<bool, &'static str> {
+        let leader = self.leader().filter(|leader| self.is_inside(*leader));
+        let facts = leader.and(self.leader_facts()).ok_or("it has no leader")?;
+        let works = |member: &&pb::Member| {
+            let node = self.machine_of(MemberId(member.id)).filter(|node| self.is_inside(*node));
+            node.map(|node| &self.nodes[node]).is_some_and(|machine| {
+                machine.host.urls.iter().all(|url| member.peer_ur_ls.contains(url))
+                    && machine.view.as_ref().is_some_and(|view| view.facts().is_published)
+            })
+        };
+        let machines = (0..self.nodes.len()).filter(|node| self.is_inside(*node)).count();
+        let (voters, wanted) = (facts.voters().count(), facts.roster.voters());
+        if facts.members.iter().filter(works).count() < machines {
+            return Err("a machine is no member at its address");
+        }
+        if self.join.as_ref().is_some_and(|join| join.resize.is_some()) {
+            return Err("it does not take the wanted size");
+        }
+        if voters > wanted {
+            return Err("it has too many voters");
+        }
+        if facts.voters().filter(works).count() < wanted.min(machines) {
+            return Err("it has too few voters that work");
+        }
+        let is_spare = |it: &&pb::Member| it.is_learner && facts.roster.contains(MemberId(it.id));
+        let has_silent_spare = facts.members.iter().filter(is_spare).any(|spare| !works(&spare));
+        if has_silent_spare && voters > 1 {
+            return Err("it keeps a spare that is gone");
+        }
+        Ok(has_silent_spare)
+    }
+}

@@ -1,0 +1,169 @@
+//! Checks each step of an autopilot against what has really happened.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use quorate_core::autopilot::Reply;
+use quorate_core::ids::{LogIndex, MemberId, Term};
+use quorate_core::life::Input;
+use quorate_core::member::{Facts, Step};
+use quorate_core::time::Time;
+use quorate_proto::etcdserverpb as pb;
+use quorate_proto::raftpb::ConfChangeType;
+
+use super::{BY_HAND, Join, ORACLE};
+use crate::world::driver::World;
+use crate::world::exchanges::Truth;
+use crate::world::factory::Factory;
+use crate::world::observe::{Observer, Verdict};
+
+/// Answers of a member back to the one whose commit a spare must have applied.
+const ANSWERS_KEPT: usize = 2;
+
+/// What a leader can know, by its own clock.
+#[derive(Default)]
+pub(super) struct Knowledge {
+    term: Term,
+    elected_at: Time,
+    /// The last answers of each member at its URL: when, and what the leader had applied then.
+    answers: BTreeMap<MemberId, VecDeque<(Time, LogIndex)>>,
+    /// The URLs whose last reply was that of an older release.
+    unsupported: BTreeSet<String>,
+    /// When it has logged its next step, by the simulator's time.
+    announced_at: u64,
+}
+
+type Checked = Result<(), &'static str>;
+
+/// A step at the moment at which a leader takes it.
+struct Check<'a, F: Factory, O> {
+    world: &'a World<F, O>,
+    join: &'a Join,
+    known: &'a Knowledge,
+    facts: &'a Facts,
+    now: Time,
+}
+
+impl<F: Factory, O: Observer> World<F, O> {
+    /// Begins the knowledge of a member that has become leader.
+    pub(in crate::world) fn follow_leader(&mut self, node: usize) {
+        let member = &self.nodes[node];
+        let (Some(join), Some(view)) = (&mut self.join, &member.view) else { return };
+        let (known, role) = (&mut join.machines[node].knowledge, view.facts().role);
+        if role.is_leader && role.term != known.term {
+            let elected_at = member.clock.local(self.queue.now());
+            *known = Knowledge { term: role.term, elected_at, ..Knowledge::default() };
+        }
+    }
+
+    pub(in crate::world) fn note_announcement(&mut self, node: usize, text: &str) {
+        let now = self.now();
+        let Some(join) = &mut self.join else { return };
+        join.machines[node].knowledge.announced_at = now;
+        join.machines[node].wants_restart_since =
+            text.ends_with("restart this machine").then_some(now);
+    }
+
+    pub(in crate::world) fn note_replies(&mut self, node: usize, input: &Input, truth: &Truth) {
+        let member = &self.nodes[node];
+        let (Some(join), Some(view)) = (&mut self.join, &member.view) else { return };
+        let Input::Replied { url, replies } = input else { return };
+        let (known, facts) = (&mut join.machines[node].knowledge, view.facts());
+        known.unsupported.remove(url);
+        known.unsupported.extend(replies.contains(&Reply::Unsupported).then(|| url.clone()));
+        let listed = facts.members.iter().find(|it| it.peer_ur_ls.first() == Some(url));
+        if let Some(id) = listed.map(|it| MemberId(it.id)).filter(|id| truth.from.contains(id)) {
+            let answers = known.answers.entry(id).or_default();
+            answers.push_front((member.clock.local(self.queue.now()), facts.applied));
+            answers.truncate(ANSWERS_KEPT);
+        }
+    }
+
+    pub(in crate::world) fn check_step(&mut self, node: usize, step: &Step) {
+        let member = &self.nodes[node];
+        let (Some(join), Some(view)) = (&self.join, &member.view) else { return };
+        let Some(change) = step.change().filter(|_| member.is_member()) else { return };
+        let (known, facts) = (&join.machines[node].knowledge, &**view.facts());
+        let check = Check { world: self, join, known, facts, now: member.clock.local(self.now()) };
+        let concerned = facts.members.iter().find(|it| it.id == change.node_id);
+        let (word, checked) = match (change.r#type(), concerned) {
+            (ConfChangeType::ConfChangeAddNode, Some(spare)) => {
+                ("spare-promoted", check.promotion(spare))
+            }
+            (ConfChangeType::ConfChangeRemoveNode, Some(spare)) if spare.is_learner => {
+                ("spare-removed", check.silence(spare))
+            }
+            (ConfChangeType::ConfChangeRemoveNode, Some(voter)) => {
+                ("voter-removed", check.removal(voter))
+            }
+            (_, Some(_)) => ("url-changed", Ok(())),
+            (_, None) => ("spare-added", Ok(())),
+        };
+        let id = MemberId(change.node_id);
+        if let Err(why) = checked.and(check.permission(id)) {
+            let what = format!("the autopilot takes the step {word} for member {id}, but {why}");
+            self.object(Verdict::Correctness, ORACLE, what);
+        }
+        self.count_fired(word);
+    }
+}
+
+impl<F: Factory, O: Observer> Check<'_, F, O> {
+    fn permission(&self, id: MemberId) -> Checked {
+        let runs_older_release = |member: &pb::Member| {
+            let node = self.world.machine_of(MemberId(member.id));
+            member.id != self.facts.member.get()
+                && member.peer_ur_ls.iter().any(|url| self.known.unsupported.contains(url))
+                && node.is_some_and(|node| !self.world.knows_profiles(node))
+        };
+        require(!self.facts.members.iter().any(runs_older_release), "one runs an older release")?;
+        require(id != BY_HAND, "it was added by hand")
+    }
+
+    fn promotion(&self, spare: &pb::Member) -> Checked {
+        let Self { world, facts, .. } = self;
+        require(facts.voters().count() < facts.roster.voters(), "no voter is missing")?;
+        let id = MemberId(spare.id);
+        let due = self.known.answers.get(&id).and_then(|answers| answers.get(ANSWERS_KEPT - 1));
+        let reached = world.past.get(&id).map(|past| past.applied);
+        require(due.is_none_or(|(_, due)| reached >= Some(*due)), "it has not caught up")?;
+        self.quorum(facts.voters().chain([spare]).collect())
+    }
+
+    fn removal(&self, voter: &pb::Member) -> Checked {
+        let facts = self.facts;
+        let (voters, wanted) = (facts.voters().count(), facts.roster.voters());
+        if voters <= wanted {
+            let is_spare =
+                |it: &&pb::Member| it.is_learner && facts.roster.contains(MemberId(it.id));
+            let spares = facts.members.iter().filter(is_spare).filter(|it| self.has_run(it));
+            require(voters + spares.count() > wanted, "no spare replaces it")?;
+            self.silence(voter)?;
+        }
+        self.quorum(facts.voters().filter(|it| it.id != voter.id).collect())
+    }
+
+    /// The leader itself must have missed the member, unless another machine has its address.
+    fn silence(&self, member: &pb::Member) -> Checked {
+        let answers = self.known.answers.get(&MemberId(member.id));
+        let heard_at = answers.and_then(VecDeque::front).map_or(self.known.elected_at, |it| it.0);
+        let is_silent = self.now.since(heard_at) >= self.join.replace_after;
+        require(is_silent || member.peer_ur_ls.is_empty(), "it was not silent")
+    }
+
+    fn quorum(&self, voters: Vec<&pb::Member>) -> Checked {
+        let running = voters.iter().filter(|voter| self.has_run(voter)).count();
+        require(2 * running > voters.len(), "the running voters are then no quorum")
+    }
+
+    /// Whether the member still ran when the step was announced. No step is safe from a fault that
+    /// strikes during it.
+    fn has_run(&self, member: &pb::Member) -> bool {
+        let id = MemberId(member.id);
+        self.world.nodes.iter().any(|node| node.is_up() && node.config.member == id)
+            || self.world.past.get(&id).is_some_and(|it| it.stopped_at >= self.known.announced_at)
+    }
+}
+
+const fn require(holds: bool, otherwise: &'static str) -> Checked {
+    if holds { Ok(()) } else { Err(otherwise) }
+}

@@ -1,0 +1,272 @@
+//! Drives the core's [`Life`] of each process, as production does.
+
+use std::sync::Arc;
+
+use quorate_core::Machine;
+use quorate_core::config::Peer;
+use quorate_core::ids::LogIndex;
+use quorate_core::life::{Input, Life, Output};
+use quorate_core::member::{Config, ReplicaInput, StateInput};
+use quorate_core::start::{BlankLog, Decision, Opened, Start, StartRefusal};
+use quorate_core::storage::LogContents;
+
+use super::driver::{Event, MILLISECOND, World};
+use super::exchanges::Exchange;
+use super::factory::Factory;
+use super::observe::{Observer, Verdict};
+use super::queue::Class;
+use super::rng::{Purpose, Rng};
+use super::strays::Stray;
+
+/// Time after which a supervisor starts a process again that has ended.
+pub(super) const RESTART: u64 = 200 * MILLISECOND;
+
+impl<F: Factory, O: Observer> World<F, O> {
+    /// Starts a process. One that has no entries decides first what it becomes.
+    pub(super) fn start(&mut self, node: usize) {
+        let (member, now) = (&self.nodes[node], self.now());
+        let is_off = member.is_lost || member.host.urls.is_empty() || now < member.host.off_until;
+        if member.host.life.is_some() || is_off {
+            return;
+        }
+        self.put_old_copy_back(node);
+        let (settings, member) = (self.join_settings(node), &mut self.nodes[node]);
+        let place = (node as u64 + 1) << 32 | member.host.run;
+        let seed = Rng::new(self.plan.seed, Purpose::Operator, place).bits();
+        let mut life = Life::new(settings, member.host.files.identity.clone(), seed);
+        if !member.is_blank() {
+            member.host.life = Some(life);
+            return self.open(node, Vec::new());
+        }
+        let (Config { cluster, member: id, .. }, host) = (&member.config, &mut member.host);
+        let log = BlankLog { cluster: *cluster, member: *id, is_first: host.files.is_first_log };
+        let (log, local) = (host.files.has_log.then_some(log), member.clock.local(now));
+        if self.join.is_some() {
+            life.join(log, host.files.former.clone(), local);
+        } else {
+            life.start(Start::new(host.flags.clone(), log, local));
+        }
+        host.life = Some(life);
+        self.queue.push(now, Class::Machine, Event::Life(node));
+    }
+
+    pub(super) fn start_after(&mut self, node: usize, rest: u64) {
+        self.queue.push(self.now().saturating_add(rest), Class::Fault, Event::Start(node));
+    }
+
+    /// The end of the process's pause, if it is paused now.
+    pub(super) fn resumes_at(&self, node: usize) -> Option<u64> {
+        Some(self.nodes[node].paused_until.min(self.plan.healing())).filter(|at| self.now() < *at)
+    }
+
+    /// The machine's timer is due, or its view has changed.
+    pub(super) fn wake_life(&mut self, node: usize) {
+        if let Some(at) = self.resumes_at(node) {
+            return self.queue.push(at, Class::Machine, Event::Life(node));
+        }
+        if self.nodes[node].host.armed <= self.now() {
+            self.nodes[node].host.armed = 0;
+        }
+        if self.nodes[node].host.is_starting() {
+            self.await_greetings(node);
+        }
+        self.turn_life(node, None);
+    }
+
+    /// The machine of a running process, with the newest view.
+    pub(super) fn life_of(&mut self, node: usize) -> Option<&mut Life> {
+        let member = &mut self.nodes[node];
+        let life = member.host.life.as_mut()?;
+        if let Some(view) = &member.view {
+            life.observe(Arc::clone(view.facts()));
+        }
+        Some(life)
+    }
+
+    /// Gives the machine an input, and executes its outputs.
+    pub(super) fn turn_life(&mut self, node: usize, input: Option<Input>) {
+        let (now, run) = (self.nodes[node].clock.local(self.now()), self.nodes[node].host.run);
+        let is_paused = self.resumes_at(node).is_some();
+        self.begin_step(node);
+        self.follow_leader(node);
+        let Some(life) = self.life_of(node) else { return };
+        input.into_iter().for_each(|input| life.handle(now, input));
+        if !is_paused {
+            life.handle_timeout(now);
+        }
+        while let Some(output) = self.nodes[node].host.life.as_mut().and_then(Life::poll_output)
+            && self.nodes[node].host.spin.count_output()
+        {
+            self.execute_life(node, output);
+            if self.nodes[node].host.run != run {
+                return;
+            }
+        }
+        self.follow_routes(node);
+        let member = &mut self.nodes[node];
+        let Some(life) = &member.host.life else { return };
+        life.check_invariants();
+        let wake = life.poll_timeout();
+        if let Some(how) = member.host.spin.end_turn(now, wake.filter(|_| !is_paused), 0) {
+            return self.object_to_spin(node, "life", &how);
+        }
+        let Some(wake) = wake else { return };
+        let at = member.clock.world(wake.at).max(self.queue.now() + 1);
+        if member.host.armed == 0 || at < member.host.armed {
+            member.host.armed = at;
+            self.queue.push(at, Class::Machine, Event::Life(node));
+        }
+    }
+
+    fn execute_life(&mut self, node: usize, output: Output) {
+        match output {
+            Output::Ask(question) => self.ask(node, question.url, None),
+            Output::AskProfile { url, profile } => self.ask(node, url, Some(profile)),
+            Output::Decided(_) if self.nodes[node].is_lost => self.nodes[node].host.end(),
+            Output::Decided(outcome) => self.follow_decision(node, outcome),
+            Output::Record(identity) => {
+                if let Some(at) = self.nodes[node].disk.pace.file_replaced_at(self.now()) {
+                    let at = at.min(self.plan.healing().max(self.now() + MILLISECOND));
+                    self.schedule_exchange(node, at, Exchange::Recorded(identity));
+                }
+            }
+            Output::ToReplica(input) => self.give_replica(node, input),
+            Output::Step(step) => {
+                self.check_step(node, &step);
+                self.give_state(node, StateInput::Autopilot(step));
+            }
+            Output::FirstStart { is_certain } => {
+                self.nodes[node].host.files.is_first_log |= is_certain;
+            }
+            Output::DataLost { .. } => {}
+            Output::Log(text) | Output::Warn(text) => {
+                self.note_announcement(node, &text);
+                self.note(Some(node), || format!("= {text}"));
+            }
+            Output::Stop { advice, .. } => self.follow_advice(node, &advice),
+        }
+    }
+
+    fn follow_decision(&mut self, node: usize, outcome: Result<Decision, StartRefusal>) {
+        let id = self.nodes[node].config.member;
+        match outcome {
+            Ok(decision) if self.join.is_some() => {
+                self.check_decision(node, &decision);
+                self.create_log(node, decision);
+            }
+            Ok(decision) if decision.member == id => {
+                self.check_founding(node, &decision);
+                self.create_log(node, decision);
+            }
+            // An outdated answer may list the member that had this URL before. That one is told of
+            // its removal, and its operator starts it on an empty disk again.
+            outcome => {
+                let member = &mut self.nodes[node];
+                member.host.end();
+                if matches!(outcome, Err(StartRefusal::Contradiction(_))) {
+                    if !member.has_lost_disk {
+                        let what = format!("member {id} refuses its first start: {outcome:?}");
+                        return self.object(Verdict::Crash, "start", what);
+                    }
+                    member.host.flags.is_new = false;
+                    self.count_fired("start-refused");
+                }
+                self.note(Some(node), || format!("= does not start: {outcome:?}"));
+                self.start_after(node, RESTART);
+            }
+        }
+    }
+
+    /// An emptied member may found a cluster beside its own only if no peer has told it better.
+    fn check_founding(&mut self, node: usize, decision: &Decision) {
+        let member = &self.nodes[node];
+        let is_alone = decision.is_founder && decision.peers.len() == 1 && member.has_lost_disk;
+        if decision.cluster == self.cluster && !is_alone || member.host.stray.is_some() {
+            return;
+        }
+        let was_reachable = (0..self.nodes.len()).any(|other| self.has_long_dialed(other, node));
+        if decision.is_founder && (!member.has_lost_disk || was_reachable) {
+            let what = format!("member {} founds another cluster beside its own", member.id());
+            self.object(Verdict::Correctness, "history", what);
+        }
+        self.count_fired("second-cluster");
+        self.nodes[node].host.stray = Some(Stray::Mistaken);
+    }
+
+    fn create_log(&mut self, node: usize, decision: Decision) {
+        let Decision { cluster, member: id, peers, is_founder, has_served } = decision;
+        let (now, member) = (self.now(), &mut self.nodes[node]);
+        let (config, files) = (&mut member.config, &mut member.host.files);
+        if !files.has_log || (config.cluster, config.member) != (cluster, id) {
+            (files.has_log, files.is_first_log, files.created_at) = (true, false, now);
+        }
+        files.is_first_log |= !has_served;
+        (config.cluster, config.member) = (cluster, id);
+        config.bootstrap = if is_founder { peers.clone() } else { Vec::new() };
+        member.host.close_connections();
+        self.note_told_of_loss(node);
+        self.open(node, peers);
+    }
+
+    /// A member has opened with this log. `known` are the members that its start has found.
+    pub(super) fn open_life(&mut self, node: usize, log: &LogContents, known: Vec<Peer>) {
+        let member = &mut self.nodes[node];
+        let now = member.clock.local(self.queue.now());
+        let listed = if known.is_empty() { &member.host.flags.peers } else { &known };
+        let opened = Opened::of(&member.config, log, member.restored_history(), listed.clone());
+        // A first view replaces them. Not all builds publish views.
+        let first = if known.is_empty() { &member.config.bootstrap } else { &known };
+        let Some(life) = &mut member.host.life else { return };
+        life.open(opened, log, first, now);
+        let outputs: Vec<Output> = std::iter::from_fn(|| life.poll_output()).collect();
+        let mut recorded = None;
+        for output in outputs {
+            if let Output::Record(identity) = output {
+                self.nodes[node].host.files.identity = Some(identity);
+                recorded = Some(Input::Recorded);
+            } else if let Output::ToReplica(input) = output {
+                self.prepare_replica(node, input);
+            } else {
+                self.execute_life(node, output);
+            }
+        }
+        self.await_greetings(node);
+        self.connect_anew(node);
+        self.turn_life(node, recorded);
+    }
+
+    /// Gives a replica an input before its first turn.
+    fn prepare_replica(&mut self, node: usize, input: ReplicaInput) {
+        self.twins.note_replica(node, &input);
+        let member = &mut self.nodes[node];
+        let now = member.clock.local(self.queue.now());
+        if let Some(machines) = &mut member.machines {
+            self.factory.handle_replica(&mut machines.replica, now, input);
+        }
+    }
+
+    /// A member's view has other members, or another history.
+    pub(super) fn follow_view(&mut self, node: usize) {
+        self.follow_routes(node);
+        self.queue.push(self.now(), Class::Machine, Event::Life(node));
+    }
+
+    /// A member whose own URLs have changed connects anew.
+    fn follow_routes(&mut self, node: usize) {
+        let Some(book) = self.life_of(node).and_then(Life::poll_routes) else { return };
+        let urls = book.own_urls().to_vec();
+        if self.nodes[node].host.greets_with != urls {
+            self.nodes[node].host.greets_with = urls;
+            self.connect_anew(node);
+        }
+    }
+
+    /// Whether a member takes a complete snapshot at that index and revision.
+    pub(super) fn admits_snapshot(&mut self, node: usize, index: LogIndex, revision: i64) -> bool {
+        let member = &mut self.nodes[node];
+        let (Some(life), Some(view)) = (&mut member.host.life, &member.view) else { return true };
+        let is_admitted = life.admits_snapshot(view, index, revision);
+        self.queue.push(self.queue.now(), Class::Machine, Event::Life(node));
+        is_admitted
+    }
+}

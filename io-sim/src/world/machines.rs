@@ -1,0 +1,247 @@
+//! The operator treats machines as files: empties, rolls back, copies, moves or stops one at any
+//! moment, whatever that costs. [`limits`](super::limits) says what may follow.
+
+use std::sync::Arc;
+
+use quorate_core::has_other_voters;
+use quorate_core::ids::{ClusterId, MemberId};
+use quorate_core::member::ReplicaInput;
+use quorate_core::storage::LogContents;
+use quorate_proto::etcdserverpb as pb;
+use quorate_proto::raftpb::MessageType;
+
+use super::driver::{Event, MILLISECOND, Phase, SECOND, World};
+use super::exchanges::DIAL_INTERVAL;
+use super::factory::Factory;
+use super::host::Files;
+use super::limits::Limit;
+use super::observe::{Observer, Sent, Stop};
+use super::plan::Setup;
+use super::queue::Class;
+use super::strays::Stray;
+use super::table::Content;
+
+/// Time between a copy and the stop of its member, in [`Replacement::OldCopy`].
+///
+/// [`Replacement::OldCopy`]: super::plan::Replacement::OldCopy
+const COPY_AGE: u64 = 2 * SECOND;
+/// Time for which a server that is asked to stop waits for its successor.
+const HANDOVER_MAX: u64 = 500 * MILLISECOND;
+/// Time between two looks at that handover.
+const HANDOVER_POLL: u64 = 10 * MILLISECOND;
+
+/// A copy of a member's directory.
+#[derive(Clone)]
+pub(super) struct OldCopy {
+    cluster: ClusterId,
+    member: MemberId,
+    log: LogContents,
+    store: Content,
+    files: Files,
+    /// The members at that time.
+    members: Arc<[pb::Member]>,
+    /// Whether it takes the directory's place at the next start.
+    is_due: bool,
+}
+
+/// A later step of something that the operator has begun.
+pub(super) enum Sequel {
+    /// The member is stopped for that long, to get its old copy.
+    StopForCopy(u64),
+    /// The machine gets this directory, and is off for that long.
+    RollBack(Box<OldCopy>, u64),
+    /// The member stops by the first time, for as long as the second.
+    Stop(u64, u64),
+    /// The machine is emptied, and is off for that long.
+    Empty(u64),
+}
+
+impl<F: Factory, O: Observer> World<F, O> {
+    /// Does the part of the setup whose time has come.
+    pub(super) fn operate(&mut self, setup: Setup) {
+        if self.phase != Phase::Faults {
+            return;
+        }
+        self.note(None, || {
+            let mut text = String::from("! ");
+            setup.write(&mut text);
+            text
+        });
+        self.count_fired(setup.word());
+        let (now, count) = (self.now(), self.nodes.len());
+        let number = |node: u64| node as usize % count;
+        match setup {
+            Setup::Stop { node, rest, .. } => self.stop_orderly(number(node), rest),
+            Setup::Empty { node, rest, .. } => self.empty(number(node), rest),
+            Setup::RollBack { node, age, rest, .. } => {
+                if let Some(copy) = self.copy_of(number(node)) {
+                    let sequel = Sequel::RollBack(copy.into(), rest);
+                    self.schedule_sequel(number(node), now.saturating_add(age), sequel);
+                }
+            }
+            other => self.operate_join(other),
+        }
+    }
+
+    fn schedule_sequel(&mut self, node: usize, at: u64, sequel: Sequel) {
+        self.queue.push(at, Class::Fault, Event::Sequel(node, sequel));
+    }
+
+    pub(super) fn go_on_operating(&mut self, node: usize, sequel: Sequel) {
+        match sequel {
+            _ if self.phase != Phase::Faults => {}
+            Sequel::StopForCopy(rest) => {
+                let member = &mut self.nodes[node];
+                let copy = member.old_copy.take().filter(|_| member.is_up());
+                member.old_copy = copy.map(|copy| OldCopy { is_due: true, ..copy });
+                self.crash(node, rest, Stop::Crash);
+            }
+            // etcd's flags would be those of another member by now.
+            Sequel::RollBack(copy, _)
+                if self.join.is_none() && copy.member != self.nodes[node].id() => {}
+            Sequel::RollBack(copy, rest) => {
+                self.has_risked_quorum = true;
+                self.switch_off(node, rest);
+                self.roll_back(node, *copy);
+            }
+            Sequel::Stop(by, rest) if self.now() < by && self.nodes[node].role.is_leader => {
+                self.schedule_sequel(node, self.now() + HANDOVER_POLL, Sequel::Stop(by, rest));
+            }
+            Sequel::Stop(_, rest) => self.switch_off(node, rest),
+            Sequel::Empty(rest) => self.empty(node, rest),
+        }
+    }
+
+    /// Members keep connecting, and the operator looks after the machines.
+    pub(super) fn tend_machines(&mut self) {
+        self.queue.push(self.now() + DIAL_INTERVAL, Class::Client, Event::Tend);
+        (0..self.nodes.len()).for_each(|node| self.await_greetings(node));
+        self.tend_join();
+        if self.phase != Phase::Faults {
+            self.end_strays();
+        }
+    }
+
+    /// The operator empties all machines that are not what they should be.
+    pub(super) fn end_strays(&mut self) {
+        for node in 0..self.nodes.len() {
+            if self.nodes[node].host.stray.is_some() {
+                self.move_directory_away(node);
+            }
+        }
+    }
+
+    /// Stops a member as the server does at a signal: a leader hands over first.
+    fn stop_orderly(&mut self, node: usize, rest: u64) {
+        if self.nodes[node].role.is_leader {
+            let why = "this member is shutting down";
+            self.give_replica(node, ReplicaInput::TransferLeader { to: None, why });
+        }
+        self.go_on_operating(node, Sequel::Stop(self.now() + HANDOVER_MAX, rest));
+    }
+
+    /// Ends the process, whose last messages still arrive. None starts for that long.
+    pub(super) fn switch_off(&mut self, node: usize, rest: u64) {
+        self.stop(node, Stop::Crash, true);
+        let until = self.now().saturating_add(rest).min(self.plan.healing());
+        let host = &mut self.nodes[node].host;
+        host.end();
+        host.off_until = host.off_until.max(until);
+        self.start_after(node, rest);
+    }
+
+    fn empty(&mut self, node: usize, rest: u64) {
+        if self.nodes[node].is_member() {
+            self.has_risked_quorum = true;
+            self.switch_off(node, rest);
+            self.lose_disk(node);
+        }
+    }
+
+    /// Empties the machine that acknowledges a cluster's first entry, if the setup says so.
+    pub(super) fn note_acknowledgement(&mut self, node: usize, sent: Sent) {
+        let is_it = sent.kind == MessageType::MsgAppResp && !sent.reject;
+        if is_it && let Some(rest) = self.founder_emptied_for.take() {
+            self.count_fired("empty-founder");
+            self.schedule_sequel(node, self.now(), Sequel::Empty(rest));
+        }
+    }
+
+    /// The durable content of a member's directory, if it has entries and all its rows.
+    pub(super) fn copy_of(&self, node: usize) -> Option<OldCopy> {
+        let member = &self.nodes[node];
+        if !member.is_member() || member.disk.store.lacks_rows() || member.restored_at.is_some() {
+            return None;
+        }
+        let log = member.disk.log.copy(&member.disk.log.beginning()).ok()?.without_torn_beginning();
+        (log != LogContents::default()).then(|| OldCopy {
+            cluster: member.config.cluster,
+            member: member.id(),
+            log,
+            store: member.disk.store.durable().clone(),
+            files: member.host.files.clone(),
+            members: Arc::clone(&member.known),
+            is_due: false,
+        })
+    }
+
+    /// Copies a running member's directory. Later the member is stopped for `rest`.
+    pub(super) fn copy_directory(&mut self, node: usize, rest: u64) -> bool {
+        if !self.nodes[node].is_up() || self.nodes[node].old_copy.is_some() {
+            return false;
+        }
+        let Some(copy) = self.copy_of(node) else { return false };
+        self.nodes[node].old_copy = Some(copy);
+        self.schedule_sequel(node, self.now() + COPY_AGE, Sequel::StopForCopy(rest));
+        true
+    }
+
+    /// Puts the copy in place of the directory of a member that was stopped for that.
+    pub(super) fn put_old_copy_back(&mut self, node: usize) {
+        let copy = self.nodes[node].old_copy.take_if(|copy| copy.is_due);
+        if let Some(copy) = copy.filter(|_| self.may_lose(node) && !self.is_healed(node)) {
+            self.roll_back(node, copy);
+        }
+    }
+
+    /// Gives a machine that is off the copy in place of its directory.
+    pub(super) fn roll_back(&mut self, node: usize, copy: OldCopy) {
+        let OldCopy { cluster, member: id, log, store, files, members, .. } = copy;
+        let is_elsewhere = self.have_others_all(node, &members);
+        self.lose_disk(node);
+        let is_second = self.machine_of(id).is_some_and(|other| other != node);
+        let is_alone = !has_other_voters(&log, id);
+        let last = log.entries.last().map_or(log.metadata.index, |entry| entry.index);
+        let is_outgrown = self.member_list.voters().iter().any(|voter| *voter != id);
+        let fork = (is_alone && is_outgrown).then_some(Stray::Fork(last));
+        let stray = if is_second { Some(Stray::Copy) } else { fork };
+        if stray.is_none() {
+            self.note_old_copy(id, is_elsewhere);
+            if is_alone {
+                self.cross(Limit::Rollback);
+            }
+        }
+        let member = &mut self.nodes[node];
+        (member.config.cluster, member.config.member) = (cluster, id);
+        member.fill_disk(log, store);
+        (member.host.files, member.host.stray) = (files, stray);
+        self.note(Some(node), || String::from("= old copy put back"));
+        self.count_fired(if fork.is_some() { "old-sole-voter" } else { "old-copy" });
+    }
+
+    /// Whether the members are still these, and all others are ahead of the one on this machine.
+    fn have_others_all(&self, node: usize, members: &[pb::Member]) -> bool {
+        let own = &self.nodes[node];
+        let upto = own.disk.log.last();
+        let is_ahead = |member: &pb::Member| {
+            let other = self.machine_of(MemberId(member.id)).map(|at| &self.nodes[at]);
+            other.is_some_and(|other| {
+                other.applied.0 > upto && other.role.leader.is_some() && other.role.term >= own.term
+            })
+        };
+        members == self.member_list.members
+            && !self.has_risked_quorum
+            && self.clients.operator.unconfirmed.is_empty()
+            && members.iter().filter(|member| member.id != own.id().get()).all(is_ahead)
+    }
+}
