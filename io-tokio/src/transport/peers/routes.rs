@@ -70,6 +70,11 @@ impl Routes {
         self.queues.store(Arc::new(next));
     }
 
+    /// Whether the membership has that peer. One that has only greeted has a route, too.
+    pub(super) fn is_member(&self, peer: MemberId) -> bool {
+        self.book.lock().is_member(peer)
+    }
+
     fn open(&self, to: MemberId, urls: Vec<String>) -> PeerQueues {
         let urls: Arc<[String]> = urls.into();
         let (urgent, urgent_queue) = mpsc::channel(URGENT_MESSAGES_MAX);

@@ -214,7 +214,7 @@ impl EtcdPages {
         if self.context.removed.borrow().contains(&greeting.from) {
             return Err((StatusCode::FORBIDDEN, "removed member".to_owned()));
         }
-        let is_known = self.context.urls.load().contains_key(&greeting.from);
+        let is_known = self.context.routes.upgrade().is_none_or(|it| it.is_member(greeting.from));
         self.context.etcd_gate.note_message(&message, is_known);
         let from = self.admit(greeting)?;
         self.note_etcd(from).await;
