@@ -431,7 +431,7 @@ mod tests {
     #[test]
     fn schedules_of_all_sizes_and_setups_round_trip() {
         let (mut words, mut sizes) = (BTreeSet::new(), BTreeSet::new());
-        for seed in 0..400 {
+        for seed in 0..500 {
             let schedule = Schedule::draw(seed, None, Some(8));
             words.extend(schedule.setup.iter().map(Setup::word));
             sizes.insert(schedule.plan.shape.nodes);

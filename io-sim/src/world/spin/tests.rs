@@ -28,7 +28,11 @@ enum Toy {
 }
 
 /// A replica that answers each message with one.
-struct Replica(Vec<ReplicaOutput>);
+struct Replica {
+    outputs: Vec<ReplicaOutput>,
+    /// When it sends one more message, and to whom. The first comes before its sender is recorded.
+    again: Option<(Time, MemberId)>,
+}
 
 struct State {
     toy: Toy,
@@ -45,21 +49,25 @@ impl Machine for Replica {
     type Output = ReplicaOutput;
 
     fn handle(&mut self, _: Time, input: ReplicaInput) {
-        self.0.extend(match input {
+        self.outputs.extend(match input {
             ReplicaInput::FromState(_) => Some(to_state()),
             ReplicaInput::Peer { from, message } => Some(ReplicaOutput::Send { to: from, message }),
             _ => None,
         });
     }
 
-    fn handle_timeout(&mut self, _: Time) {}
+    fn handle_timeout(&mut self, now: Time) {
+        if let Some((_, to)) = self.again.take_if(|(at, _)| *at <= now) {
+            self.outputs.push(ReplicaOutput::Send { to, message: Box::default() });
+        }
+    }
 
     fn poll_output(&mut self) -> Option<ReplicaOutput> {
-        self.0.pop()
+        self.outputs.pop()
     }
 
     fn poll_timeout(&self) -> Option<Wake> {
-        None
+        self.again.map(|(at, _)| Wake { at, timer: "again" })
     }
 }
 
@@ -111,11 +119,12 @@ impl Factory for Toy {
         config: &Config,
         _: SnapshotMetadata,
         _: LogContents,
-        _: Time,
+        now: Time,
     ) -> Opened<Replica> {
         let to = MemberId(3 - config.member.get());
         let send = ReplicaOutput::Send { to, message: Box::default() };
-        Ok(Replica(vec![if *self == Self::Peers { send } else { to_state() }]))
+        let again = (*self == Self::Peers).then(|| (now + config.election_timeout, to));
+        Ok(Replica { outputs: vec![if *self == Self::Peers { send } else { to_state() }], again })
     }
 
     fn conf_state(&self, _: &Replica) -> ConfState {

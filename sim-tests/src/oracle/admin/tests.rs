@@ -11,7 +11,10 @@ use crate::oracle::tests::change_entry;
 const LEADER: MemberId = MemberId(1);
 
 fn change(kind: Kind, id: u64) -> ConfChange {
-    let context = format!(r#"{{"id":{id},"name":"m{id}","peerURLs":["u{id}"]}}"#).into();
+    // A learner with a name would be a spare.
+    let name =
+        if kind == Kind::ConfChangeAddLearnerNode { String::new() } else { format!("m{id}") };
+    let context = format!(r#"{{"id":{id},"name":"{name}","peerURLs":["u{id}"]}}"#).into();
     ConfChange { id: 0, r#type: kind.into(), node_id: id, context }
 }
 
