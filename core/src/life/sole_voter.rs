@@ -198,9 +198,9 @@ impl SoleVoter {
         );
         if self.stage != Stage::Serving {
             self.stop(format!(
-                "{cause}. To keep the newer data, stop that learner, run `quorate utl recover` \
-                 there, and move this data directory away. To go back to the old data, move the \
-                 learners' data directories away"
+                "{cause}. The learner lacks all writes since the copy was put back. To keep its \
+                 data, stop it, run `quorate utl recover` there, and move this data directory \
+                 away. To keep this member's data, move the learners' data directories away"
             ));
         } else if !core::mem::replace(&mut self.has_warned, true) {
             self.outputs.push_back(Output::Warn(format!(
