@@ -121,7 +121,7 @@ fn flood_of_directories_is_bounded() {
     assert!(a.identity().unwrap().to_text().len() < 2_000);
 }
 
-/// What the only voter does if its learner gives these answers, one each second. Each has the
+/// Returns the only voter's actions if its learner gives one answer each second. An answer has the
 /// learner's applied index, and whether it is a voter by now.
 fn sole_voter_after(answers: &[Option<(u64, bool)>]) -> Vec<&'static str> {
     let mut a = open(A, None, 1, true);

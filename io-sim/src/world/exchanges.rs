@@ -37,7 +37,7 @@ pub(super) enum Exchange {
     Recorded(Identity),
 }
 
-/// What only the simulator knows about an answer.
+/// The facts about an answer that only the simulator knows.
 #[derive(Default)]
 pub(super) struct Truth {
     /// The members that have answered.

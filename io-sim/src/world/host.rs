@@ -1,4 +1,4 @@
-//! What a machine has besides replica and state: flags, addresses, small files, and its `Life`.
+//! A machine's flags, addresses and small files, and the `Life` of its process.
 
 use std::collections::{BTreeMap, BTreeSet};
 

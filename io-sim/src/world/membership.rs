@@ -33,7 +33,7 @@ const UNCONFIRMED_MAX: usize = 6;
 /// Number of earlier memberships that some member may still use.
 const FORMER_MAX: usize = 2;
 
-/// What a member has done on any of its disks.
+/// A member's past actions, on all of its disks.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Past {
     /// The newest entry that it has applied.

@@ -19,7 +19,7 @@ use crate::world::observe::{Observer, Verdict};
 /// Answers of a member back to the one whose commit a spare must have applied.
 const ANSWERS_KEPT: usize = 2;
 
-/// What a leader can know, by its own clock.
+/// The facts that a leader can know, with the times of its own clock.
 #[derive(Default)]
 pub(super) struct Knowledge {
     term: Term,

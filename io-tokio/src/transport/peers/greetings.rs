@@ -1,4 +1,4 @@
-//! What peers say of themselves when they connect.
+//! Reads and writes the greetings in which peers describe themselves when they connect.
 //!
 //! | | Quorate | etcd |
 //! |---|---|---|

@@ -90,7 +90,7 @@ pub(super) struct Suspicion {
     pub(super) may_stand: bool,
 }
 
-/// What a sender tells beside a suspicion, an append, a heartbeat or a response to one of those.
+/// The facts that a sender adds to a suspicion, an append, a heartbeat or a response.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Hints {
     /// Its `--leader-priority`.
