@@ -77,6 +77,11 @@ impl Outbound {
         let mut batch = Vec::with_capacity(ENVELOPE_MESSAGES_MAX);
         let name = || self.context.names.name_or_id(self.to);
         for url in self.urls.iter().cycle() {
+            // A removed member that is greeted once more logs that it belongs to the cluster.
+            self.context.life.get().inspect(|life| life.refresh());
+            if queue.is_closed() {
+                return;
+            }
             let has_answered;
             let (connected, begun) = (self.connect(url).await, Instant::now());
             refusals =
@@ -120,9 +125,6 @@ impl Outbound {
             }
             is_known_lost = true;
             self.forget(&mut queue, &mut batch);
-            if queue.is_closed() {
-                return;
-            }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }

@@ -275,6 +275,22 @@ async fn unreachable_peer_is_reported_and_reconnected() {
 }
 
 #[test]
+async fn peer_that_is_removed_between_two_attempts_is_not_dialed_again() {
+    let mut a = Member::new(1);
+    let address = free_addr();
+    a.set_peer(format!("http://{address}"));
+    // Both streams pause now.
+    assert_eq!(a.next_report().await, Received::Unreachable(2));
+    assert_eq!(a.next_report().await, Received::Unreachable(2));
+    a.peers.set_members([]);
+    let listener = tokio::net::TcpListener::bind(address).await.unwrap();
+    tokio::select! {
+        _ = listener.accept() => panic!("the removed member was dialed"),
+        () = let_pass_async(Duration::from_secs(1)) => {}
+    }
+}
+
+#[test]
 async fn proposal_waits_for_connection_and_append_does_not() {
     let [mut a, mut b] = [1, 2].map(Member::new);
     let address = free_addr();
