@@ -1,6 +1,9 @@
 //! Replays every schedule that once failed, twice and under all oracles.
 
+use std::panic::catch_unwind;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
 
 use quorate_sim_tests::failure::replay;
 
@@ -19,8 +22,13 @@ fn schedules(folder: &Path) -> Vec<PathBuf> {
 fn saved_schedules_pass() {
     let found = schedules(Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/regressions")));
     assert!(!found.is_empty(), "there are regressions");
-    for path in found {
-        println!("{}", path.display());
-        replay(&std::fs::read_to_string(&path).expect("a schedule can be read"));
-    }
+    let next = AtomicUsize::new(0);
+    let work = || {
+        while let Some(path) = found.get(next.fetch_add(1, Ordering::Relaxed)) {
+            let text = std::fs::read_to_string(path).expect("a schedule can be read");
+            assert!(catch_unwind(|| replay(&text)).is_ok(), "{} fails", path.display());
+        }
+    };
+    let processors = thread::available_parallelism().map_or(1, usize::from);
+    thread::scope(|scope| (0..processors).for_each(|_| _ = scope.spawn(work)));
 }
