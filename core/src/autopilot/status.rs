@@ -104,6 +104,10 @@ impl Plan<'_> {
                 step.or(other).or_else(|| self.refusal(callers)).or_else(|| self.wait())
             }
         };
+        let next = next.or_else(|| {
+            let spare = self.spares().find(|it| self.is_kept_apart(it))?;
+            Some(format!("sends no entries to {}: the leader's log says why", label(spare)))
+        });
         let alarm = self.facts.alarms.first().map(|it| it.alarm().as_str_name());
         let next = next.or_else(|| Some(format!("has the alarm {}: see `alarm list`", alarm?)));
         let is_settled = next.is_none();
@@ -133,8 +137,8 @@ impl Plan<'_> {
             }
             let why = self.contacts.failure_at(url)?;
             Some(format!(
-                "cannot reach {url}, which has asked to join: {why}. Open that port, or correct \
-                 its --initial-advertise-peer-urls"
+                "cannot reach {url}, which has asked to join: {why}. If it has ended, read its \
+                 log. Otherwise open that port, or correct its --initial-advertise-peer-urls"
             ))
         });
         unreachable.or_else(|| {
@@ -179,6 +183,11 @@ impl Plan<'_> {
         })
     }
 
+    /// Whether a spare answers, and yet the only voter has not found that their logs agree.
+    fn is_kept_apart(&self, spare: &Member) -> bool {
+        self.kept_spares.contains(&MemberId(spare.id)) && self.answer_of(spare).is_some()
+    }
+
     fn condition(&self, member: &Member) -> String {
         let health = self.health(member);
         match (health.silence(self.now), self.answer_of(member)) {
@@ -187,6 +196,7 @@ impl Plan<'_> {
                 let why = cause_of_silence(self.contacts, member);
                 format!("silent for {}s: {why}", silence.as_secs())
             }
+            _ if self.is_kept_apart(member) => "may have writes that the leader lacks".into(),
             _ if health.time_in_sync(self.now).is_some() => "healthy".into(),
             (None, Some(answer)) if !answer.defect.is_empty() => answer.defect.clone(),
             (None, Some(answer)) if answer.leader != self.own.member => "hears no leader".into(),
