@@ -247,6 +247,11 @@ impl Join {
             return Err(format!("{} {advice}", other.name));
         }
         let member = own.ok_or("other machines found the cluster")?;
+        let is_it =
+            |it: &&Profile| it.is_open && (it.cluster, it.member) == (cluster, member.get());
+        if let Some(moved) = self.contacts.profiles().find(is_it) {
+            return Err(format!("{} has had this address, and founds the cluster", moved.name));
+        }
         let is_first = self.fresh_cluster == Some(cluster)
             || self.log.is_some_and(|log| log.is_first && !is_other(&log));
         // The others may have begun since they answered.
