@@ -22,6 +22,7 @@ mod hints;
 mod invariants;
 mod leadership;
 mod lost_data;
+mod parted_logs;
 mod proposals;
 
 use alloc::boxed::Box;
@@ -46,6 +47,7 @@ use crate::raft::failover::Failover;
 use crate::raft::full_disks::Paused;
 use crate::raft::node::{CutRule, Node, Work};
 use crate::raft::own_disk_lag::Lag;
+use crate::raft::parted_logs::PartedLogs;
 use crate::raft::pointers::Pointers;
 use crate::raft::priorities::Priorities;
 use crate::raft::read_quorum::ReadQuorum;
@@ -70,6 +72,7 @@ pub struct Replica {
     barriers: Barriers,
     read_quorum: ReadQuorum,
     paused: Paused,
+    parted_logs: PartedLogs,
     /// Each of these three exists if the configuration asks for it.
     failover: Option<Failover>,
     priorities: Option<Priorities>,
@@ -137,6 +140,7 @@ impl Replica {
             barriers: Barriers::new(config.member, config.boot),
             read_quorum: ReadQuorum::default(),
             paused: Paused::default(),
+            parted_logs: PartedLogs::new(config),
             failover: config.has_fast_failover.then(|| Failover::new(tick, election_timeout)),
             priorities: config
                 .leader_priority
@@ -229,7 +233,7 @@ impl Replica {
     }
 
     fn handle_peer(&mut self, from: MemberId, message: raftpb::Message) {
-        if self.handle_lost_data_message(from, &message) {
+        if self.handle_parted_log(from, &message) || self.handle_lost_data_message(from, &message) {
             return;
         }
         if self.node.has_member(from) {
@@ -332,6 +336,7 @@ impl Replica {
         self.announce_election_end();
         self.watch_leader();
         self.ask_snapshot();
+        self.ask_doubtful_leader();
         self.note_data_lost();
         self.announce_followers();
         if cfg!(debug_assertions) {

@@ -146,6 +146,7 @@ pub(crate) fn open_at(
     inputs.into_iter().for_each(|input| replica.handle(clock.now(), input));
     let observer = Arc::new(DriverLog::of(&config, peers.names(), metrics, settings.timeout.apply));
     let losses = observer.losses();
+    task.stop_when_outvoted(Arc::clone(&observer));
     let parts = Parts {
         replica,
         state,

@@ -302,6 +302,7 @@ impl Canonical for Note {
                 tag(26, out).put(leader).put(refuses_connections)
             }
             Self::FalseAlarm { leader, tolerance } => tag(27, out).put(leader).put(tolerance),
+            Self::OtherHistory { leader, is_outvoted } => tag(28, out).put(leader).put(is_outvoted),
         };
     }
 }

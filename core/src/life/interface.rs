@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use crate::autopilot::{Profile, Reply};
 use crate::identity::Identity;
 use crate::ids::MemberId;
-use crate::member::{ReplicaInput, Step};
+use crate::member::{Note, ReplicaInput, Step};
 use crate::start::{Answer, Decision, Greeting, Question, StartRefusal};
 
 /// Inputs of [`Life`](super::Life).
@@ -37,13 +37,29 @@ pub enum Input {
         /// One reply for each address to which its host resolves, and at least one.
         replies: Vec<Reply>,
     },
-    /// The replica has noted [`DataLost`](crate::member::Note::DataLost).
+    /// The replica has noted [`DataLost`](Note::DataLost).
     DataLost {
         /// The leader that it has asked for a snapshot.
         leader: Option<MemberId>,
     },
+    /// The replica has noted [`OtherHistory`](Note::OtherHistory), and is outvoted.
+    Outvoted {
+        /// The leader of the other history.
+        leader: MemberId,
+    },
     /// The last [`Record`](Output::Record) is durable.
     Recorded,
+}
+
+impl Input {
+    /// The input that follows from a note of the replica, if one does.
+    pub const fn of_note(note: &Note) -> Option<Self> {
+        match *note {
+            Note::DataLost { leader } => Some(Self::DataLost { leader }),
+            Note::OtherHistory { leader, is_outvoted: true } => Some(Self::Outvoted { leader }),
+            _ => None,
+        }
+    }
 }
 
 /// Outputs of [`Life`](super::Life).

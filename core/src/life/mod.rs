@@ -335,6 +335,11 @@ impl Machine for Life {
                     running.check.handle(now, HistoryInput::DataLost { leader });
                 }
             }
+            Input::Outvoted { leader } => {
+                if let Phase::Running(running) = &mut self.phase {
+                    running.check.give_way_to(leader);
+                }
+            }
             Input::Recorded => self.directories.handle_recorded(),
         }
     }

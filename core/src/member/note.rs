@@ -171,4 +171,12 @@ pub enum Note {
         /// The silence that this member tolerates from now on.
         tolerance: Duration,
     },
+    /// A leader's log contradicts this member's, so its entries are refused.
+    #[non_exhaustive]
+    OtherHistory {
+        /// That leader.
+        leader: MemberId,
+        /// Whether a majority follows it, while this member finds no other leader.
+        is_outvoted: bool,
+    },
 }

@@ -165,6 +165,11 @@ impl Log {
         self.entries.range(self.offset(index)..)
     }
 
+    /// Returns the entry with that index, if it is in memory.
+    pub(crate) fn get(&self, index: u64) -> Option<&Entry> {
+        self.entries.get(self.position(index)?)
+    }
+
     /// Returns where to cut when the store holds everything up to `stored`: `entries_kept` behind
     /// it, or fewer if those exceed `bytes_max`.
     pub(crate) fn cut_point(&self, stored: u64, entries_kept: u64, bytes_max: u64) -> u64 {

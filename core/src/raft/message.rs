@@ -232,7 +232,7 @@ fn check_numbers(message: &raftpb::Message) -> Result<(), Misbehaviour> {
 }
 
 /// Checks that entries follow the previous one without gaps, in terms that never fall.
-fn check_append(message: &raftpb::Message) -> Result<(), Misbehaviour> {
+pub(super) fn check_append(message: &raftpb::Message) -> Result<(), Misbehaviour> {
     // The crate treats term 0 as "unknown", and lets it match beyond the log's end.
     let mut is_sound =
         (message.index == 0) == (message.log_term == 0) && message.log_term <= message.term;

@@ -45,6 +45,7 @@ pub(crate) mod message;
 pub(crate) mod node;
 pub(crate) mod opening;
 pub(crate) mod own_disk_lag;
+pub(crate) mod parted_logs;
 pub(crate) mod pointers;
 pub(crate) mod priorities;
 mod raw_node;

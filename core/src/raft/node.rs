@@ -12,6 +12,7 @@
 mod invariants;
 mod lost_data;
 mod membership;
+mod parted_logs;
 mod snapshots;
 
 use alloc::collections::BTreeMap;

@@ -34,7 +34,12 @@ impl Replica {
         let configured = self.priorities.as_ref().map_or(0, |it| it.own);
         match message.r#type() {
             _ if self.runs_etcd(MemberId(message.to)) => {}
-            MessageType::MsgApp => message.priority = configured,
+            MessageType::MsgApp => {
+                // A later leader may have replaced the entry while this append waited.
+                let before = self.node.mark(message.index).filter(|it| it.term == message.log_term);
+                message.reject_hint = before.map_or(0, |mark| mark.fingerprint);
+                message.priority = configured;
+            }
             MessageType::MsgHeartbeat => {
                 message.reject_hint = self.node.shared(&self.cut_rule);
                 message.priority = configured;

@@ -185,6 +185,18 @@ impl HistoryCheck {
         self.survey.note_replaced_peer(peer);
     }
 
+    /// Stops this member, because a majority follows a leader whose log contradicts its own.
+    pub(crate) fn give_way_to(&mut self, leader: MemberId) {
+        self.stop(format!(
+            "a majority follows member {leader}, which has another history under cluster ID {}: \
+             machines were put back to old copies, and each side may have writes that the other \
+             lacks. This member serves no more, and keeps its data. To get the others' data, move \
+             its data directory to a safe place and start it again. If its own data counts, stop \
+             the others, move their data directories away, and run `quorate utl recover` here",
+            self.own.cluster
+        ));
+    }
+
     /// The history with which this member greets others.
     pub const fn history(&self) -> HistoryId {
         self.own.history

@@ -219,7 +219,11 @@ impl State {
         for said in report.digests.iter().filter(|said| says_something(&said.digest)) {
             let index = LogIndex(said.index);
             let own = self.integrity.digest_history.at(index).filter(says_something);
-            self.integrity.comparison.hear(from, (index, said.digest), own);
+            // Until it has taken this leader's entries, it may have another history. It then stops,
+            // and would leave an alarm behind that no repair clears.
+            if own == Some(said.digest) || self.followers.in_sync.contains(&from) {
+                self.integrity.comparison.hear(from, (index, said.digest), own);
+            }
         }
         if self.integrity.is_fenced() || report.digests.is_empty() {
             return;

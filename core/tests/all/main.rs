@@ -21,6 +21,7 @@ mod procedure_steps;
 mod raft_edges;
 mod raft_lost_data;
 mod raft_net;
+mod raft_parted_logs;
 mod raft_scripts;
 mod raft_walk;
 mod rng;

@@ -6,7 +6,7 @@ use quorate_core::error::Refusal;
 use quorate_core::ids::MemberId;
 use quorate_core::life::Input;
 use quorate_core::member::{
-    Note, ReplicaInput, ReplicaOutput, Snapshot, StateInput, StateOutput, ToReplica, ToState,
+    ReplicaInput, ReplicaOutput, Snapshot, StateInput, StateOutput, ToReplica, ToState,
 };
 use quorate_core::peer::Message;
 use quorate_core::storage::EntryKind;
@@ -54,8 +54,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             }
             ReplicaOutput::Note(note) => {
                 self.tell_note(member, &note);
-                if let Note::DataLost { leader } = note {
-                    self.turn_life(node, Some(Input::DataLost { leader }));
+                if let Some(input) = Input::of_note(&note) {
+                    self.turn_life(node, Some(input));
                 }
             }
             ReplicaOutput::Removed if self.join.is_some() => self.leave_cluster(node),

@@ -13,6 +13,7 @@ use tracing::{info, warn};
 
 use super::questions;
 use crate::address::Url;
+use crate::driver::DriverLog;
 use crate::transport::Dialer;
 use crate::transport::peers::{SharedLife, profiles};
 
@@ -35,6 +36,11 @@ impl LifeTask {
             own_urls: own_urls.into(),
             pending: FuturesUnordered::new(),
         }
+    }
+
+    /// Tells the machine if the replica finds that its history has lost.
+    pub(crate) fn stop_when_outvoted(&self, notes: Arc<DriverLog>) {
+        self.pending.push(notes.outvoted().map(|leader| Input::Outvoted { leader }).boxed());
     }
 
     /// Returns the next output that is no question and no log line.

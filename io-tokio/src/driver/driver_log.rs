@@ -35,6 +35,8 @@ pub struct DriverLog {
     /// A turn that applies entries for longer is logged.
     apply_max: Duration,
     losses: watch::Sender<Option<Loss>>,
+    /// The leader of another history that a majority follows.
+    outvoted_by: watch::Sender<Option<MemberId>>,
     /// The store's size and the free disk space, as measured last.
     size: Mutex<Size>,
     /// A peer may send many invalid messages.
@@ -71,6 +73,7 @@ impl DriverLog {
             metrics: Arc::clone(metrics),
             apply_max,
             losses: watch::Sender::default(),
+            outvoted_by: watch::Sender::default(),
             size: Mutex::default(),
             misbehaviour: Mutex::default(),
         }
@@ -79,6 +82,27 @@ impl DriverLog {
     /// Subscribes to reports of lost data, which repeat until the data is back.
     pub fn losses(&self) -> watch::Receiver<Option<Loss>> {
         self.losses.subscribe()
+    }
+
+    /// Waits until a majority follows a leader of another history, and returns that leader.
+    pub(crate) async fn outvoted(self: Arc<Self>) -> MemberId {
+        let mut reports = self.outvoted_by.subscribe();
+        let leader = reports.wait_for(Option::is_some).await.ok().and_then(|leader| *leader);
+        leader.expect("the sender is in `self`")
+    }
+
+    fn note_other_history(&self, leader: MemberId, is_outvoted: bool) {
+        if is_outvoted {
+            self.outvoted_by.send_replace(Some(leader));
+            return;
+        }
+        warn!(
+            "local-member-id" = %self.member, "remote-peer-id" = %leader,
+            "remote-peer-name" = self.names.name(leader),
+            advice = "machines were put back to old copies. Start all members: those that differ \
+                      from a working majority then stop, and keep their data",
+            "the leader has another history, so this member refuses its entries"
+        );
     }
 }
 
@@ -403,6 +427,9 @@ impl Observer for DriverLog {
             Note::LogLags { by } => log_lag(*by),
             Note::DataLost { leader } => {
                 _ = self.losses.send_replace(Some(Loss { leader: *leader }))
+            }
+            Note::OtherHistory { leader, is_outvoted, .. } => {
+                self.note_other_history(*leader, *is_outvoted);
             }
             Note::PeerWithoutData { member } => self.log_without_data(*member),
             Note::DiskLow { is_low } => self.log_disk(*is_low),

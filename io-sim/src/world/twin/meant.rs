@@ -26,6 +26,7 @@ const MEANT: &[&str] = &[
     "read_queue.contexts",
     "barriers.asked",
     "barriers.boot",
+    "parted_logs.questions",
     "recovery.boot",
     "election_timeouts",
     "election_elapsed",
@@ -35,6 +36,7 @@ const MEANT: &[&str] = &[
     "service.answers.ttl",
     "expiry.waiting",
     "expiry.in_flight",
+    "expiry.retries",
     "checkpoints.due",
     "checkpoints.times",
     // Tokens and the hashes of past compactions are not stored, as in etcd.

@@ -188,6 +188,7 @@ fn encode_raft(mut raft: Box<raftpb::Message>) -> Item {
             return Item { kind: Some(Kind::Suspicion(suspicion)), hints: Some(hints) };
         }
         MessageType::MsgHeartbeatResp => hints.unreached_voter = take(&mut raft.reject_hint),
+        MessageType::MsgApp => hints.previous_entry = take(&mut raft.reject_hint),
         MessageType::MsgHeartbeat => hints.shared_index = take(&mut raft.reject_hint),
         MessageType::MsgAppResp if raft.context == UNWATCHED => {
             raft.context.clear();
@@ -233,6 +234,7 @@ fn with_hints(mut raft: Box<raftpb::Message>, hints: Hints) -> Message {
     }
     match raft.r#type() {
         MessageType::MsgHeartbeatResp if !raft.reject => raft.reject_hint = hints.unreached_voter,
+        MessageType::MsgApp => raft.reject_hint = hints.previous_entry,
         MessageType::MsgHeartbeat => raft.reject_hint = hints.shared_index,
         MessageType::MsgAppResp if hints.is_unwatched => {
             raft.context = Bytes::from_static(UNWATCHED);
@@ -267,13 +269,14 @@ mod tests {
     }
 
     /// Messages with a hint, and the bytes of that hint in version 2.
-    fn hinted() -> [(raftpb::Message, [u8; 2]); 5] {
+    fn hinted() -> [(raftpb::Message, [u8; 2]); 6] {
         [
             (raftpb::Message { priority: -2, ..raft(MsgApp) }, [8, 3]),
             (raftpb::Message { priority: i64::MIN, ..raft(MsgHeartbeatResp) }, [16, 1]),
             (raftpb::Message { reject_hint: 6, ..raft(MsgHeartbeat) }, [24, 6]),
             (raftpb::Message { reject_hint: 6, ..raft(MsgHeartbeatResp) }, [32, 6]),
             (raftpb::Message { context: "u".into(), ..raft(MsgAppResp) }, [40, 1]),
+            (raftpb::Message { reject_hint: 6, ..raft(MsgApp) }, [48, 6]),
         ]
     }
 

@@ -108,6 +108,9 @@ pub(super) struct Hints {
     /// With the response to an append: it has no watchers, so its appends may be batched.
     #[prost(bool, tag = "5")]
     pub(super) is_unwatched: bool,
+    /// With an append: the fingerprint of the entry before it, or 0.
+    #[prost(uint64, tag = "6")]
+    pub(super) previous_entry: u64,
 }
 
 /// A frame to the member that has connected.

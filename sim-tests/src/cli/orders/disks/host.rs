@@ -247,11 +247,10 @@ impl Host {
         }
         life.observe(Arc::clone(shell.view().facts()));
         for note in shell.outbox.notes.drain(..) {
-            match note {
-                Note::BecameLeader { term } => effects.elected_in.push(term),
-                Note::DataLost { leader } => life.handle(now, Input::DataLost { leader }),
-                _ => {}
+            if let Note::BecameLeader { term } = note {
+                effects.elected_in.push(term);
             }
+            Input::of_note(&note).into_iter().for_each(|input| life.handle(now, input));
         }
         shell.replica.check_invariants();
         life.check_invariants();

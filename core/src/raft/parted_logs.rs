@@ -1,0 +1,204 @@
+//! Finds leaders whose log contradicts this member's, and keeps their entries away.
+//!
+//! Raft takes two entries of one term and index for the same. That is wrong after a majority was
+//! rolled back, which then uses its terms again. Each of these proves that two logs have parted:
+//! - An entry of an append, or the one before it, has this member's term but another
+//!   [`fingerprint`].
+//! - It has another term than an entry that is committed here.
+//! - The leader's read index is below an entry that was committed here before it was asked.
+//!
+//! ```text
+//!   member                                    leader
+//!      <------ an append that contradicts -------
+//!   answers that leader no more
+//!      ------- asks for a read index ----------->   a quorum without the member confirms it
+//!      <------ the read index -------------------
+//!   gives way, unless its own history has a leader
+//! ```
+//!
+//! So a leader without a majority of its own stops nobody. It steps down, and gets no more votes.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use quorate_proto::raftpb::{Entry, EntryType, Message, MessageType as Kind};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::ids::MemberId;
+use crate::member::Config;
+
+/// Bytes at each end of an entry that its fingerprint covers. The request's ID is among them.
+const SAMPLE_BYTES: usize = 128;
+/// Most leaders that are remembered.
+const LEADERS_MAX: usize = 16;
+/// Election timeouts that this member's own history gets to find a leader.
+const PATIENCE_TIMEOUTS: usize = 5;
+
+/// Tells entries of one term and index apart, at a cost that does not grow with them. Never 0.
+pub(crate) fn fingerprint(is_normal: bool, data: &[u8]) -> u64 {
+    // Tools write changes of membership anew, each on its own member.
+    let data = if is_normal { data } else { b"change" };
+    let sample = data.len().min(SAMPLE_BYTES);
+    let head = xxh3_64_with_seed(&data[..sample], data.len() as u64);
+    (xxh3_64_with_seed(&data[data.len() - sample..], head) >> 32) + 1
+}
+
+/// The term of an entry, and its fingerprint; 0 if that is not known.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Mark {
+    pub(crate) term: u64,
+    pub(crate) fingerprint: u64,
+}
+
+impl Mark {
+    fn of(entry: &Entry) -> Self {
+        let is_normal = entry.r#type() == EntryType::EntryNormal;
+        Self { term: entry.term, fingerprint: fingerprint(is_normal, &entry.data) }
+    }
+
+    fn contradicts(self, other: Self, is_committed: bool) -> bool {
+        if self.term != other.term {
+            return is_committed;
+        }
+        self.fingerprint != other.fingerprint && self.fingerprint != 0 && other.fingerprint != 0
+    }
+}
+
+/// The meaning of a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Finding {
+    /// Raft gets it.
+    Usual,
+    /// Raft does not get it.
+    Dropped,
+    /// It proves that its sender leads another history.
+    Parted,
+    /// That history has a working majority, and this member's has none.
+    Outvoted,
+}
+
+/// The leaders of other histories, as one process knows them.
+#[derive(Debug)]
+pub(crate) struct PartedLogs {
+    own: MemberId,
+    /// The last term in which each has led another history.
+    leaders: BTreeMap<MemberId, u64>,
+    /// Ticks since a leader was found to be one of them, or since this member had another leader.
+    ticks_alone: usize,
+    patience: usize,
+    questions: Questions,
+}
+
+#[derive(Debug)]
+struct Questions {
+    /// The start and a counter make each context unique, as raft's reads require.
+    boot: u64,
+    asked: u64,
+    /// The leader that is asked at the next tick, and its term.
+    due: Option<(MemberId, u64)>,
+}
+
+impl PartedLogs {
+    pub(crate) fn new(config: &Config) -> Self {
+        Self {
+            own: config.member,
+            leaders: BTreeMap::new(),
+            ticks_alone: 0,
+            patience: PATIENCE_TIMEOUTS * config.election_ticks(),
+            questions: Questions { boot: config.boot, asked: 0, due: None },
+        }
+    }
+
+    /// Checks a message against the leaders that are known. This log ends in `last_term`.
+    pub(crate) fn check_sender(&mut self, message: &Message, last_term: u64) -> Finding {
+        if let Some((committed, parted_in)) = self.parse_answer(message) {
+            return self.handle_answer(message, committed, parted_in);
+        }
+        let from = MemberId(message.from);
+        let Some(&term) = self.leaders.get(&from) else { return Finding::Usual };
+        match message.r#type() {
+            Kind::MsgVote | Kind::MsgPreVote if last_term < term && term <= message.log_term => {
+                Finding::Dropped
+            }
+            _ if message.term != term => Finding::Usual,
+            Kind::MsgApp | Kind::MsgHeartbeat => {
+                self.questions.due = Some((from, term));
+                Finding::Dropped
+            }
+            Kind::MsgSnap | Kind::MsgReadIndexResp | Kind::MsgTimeoutNow => Finding::Dropped,
+            _ => Finding::Usual,
+        }
+    }
+
+    /// Compares a valid append of a current leader with the entries that this member has.
+    pub(crate) fn check_append(
+        &mut self,
+        append: &Message,
+        committed: u64,
+        own_mark: impl Fn(u64) -> Option<Mark>,
+    ) -> Finding {
+        let before = Mark { term: append.log_term, fingerprint: append.reject_hint };
+        let differs_before = |own: Mark| own.contradicts(before, append.index <= committed);
+        let differs = |entry: &Entry| {
+            own_mark(entry.index)
+                .is_some_and(|own| own.contradicts(Mark::of(entry), entry.index <= committed))
+        };
+        if own_mark(append.index).is_some_and(differs_before) || append.entries.iter().any(differs)
+        {
+            return self.part_from(append);
+        }
+        // It may only be late. If the leader's log ends there, all its appends look like this.
+        let is_short = append.index + (append.entries.len() as u64) < committed;
+        self.questions.due = is_short.then_some((MemberId(append.from), append.term));
+        Finding::Usual
+    }
+
+    /// Returns the question for a read index, if one is due.
+    pub(crate) fn on_tick(&mut self, has_leader: bool, committed: u64) -> Option<Message> {
+        let is_alone = !has_leader && !self.leaders.is_empty();
+        self.ticks_alone = if is_alone { self.patience.min(self.ticks_alone + 1) } else { 0 };
+        let (leader, term) = self.questions.due.take()?;
+        self.questions.asked += 1;
+        let parted_in = if self.leaders.get(&leader) == Some(&term) { term } else { 0 };
+        let Questions { boot, asked, .. } = self.questions;
+        let words = [self.own.get(), boot, asked, committed, parted_in];
+        let data = words.into_iter().flat_map(u64::to_be_bytes).collect();
+        Some(Message {
+            r#type: Kind::MsgReadIndex as i32,
+            to: leader.get(),
+            from: self.own.get(),
+            entries: Vec::from([Entry { data, ..Entry::default() }]),
+            ..Message::default()
+        })
+    }
+
+    /// Returns the last two words of the question that this message answers.
+    fn parse_answer(&self, message: &Message) -> Option<(u64, u64)> {
+        let entry =
+            message.entries.first().filter(|_| message.r#type() == Kind::MsgReadIndexResp)?;
+        let words: [[u8; 8]; 5] = entry.data.as_chunks().0.try_into().ok()?;
+        let [_, boot, _, committed, parted_in] = words.map(u64::from_be_bytes);
+        (boot == self.questions.boot).then_some((committed, parted_in))
+    }
+
+    fn handle_answer(&mut self, answer: &Message, committed: u64, parted_in: u64) -> Finding {
+        let is_known = self.leaders.get(&MemberId(answer.from)) >= Some(&answer.term);
+        if !is_known && answer.index < committed {
+            return self.part_from(answer);
+        }
+        if is_known && parted_in == answer.term && self.ticks_alone == self.patience {
+            self.ticks_alone = 0;
+            return Finding::Outvoted;
+        }
+        Finding::Dropped
+    }
+
+    fn part_from(&mut self, proof: &Message) -> Finding {
+        if self.leaders.len() == LEADERS_MAX {
+            self.leaders.pop_first();
+        }
+        self.leaders.insert(MemberId(proof.from), proof.term);
+        self.ticks_alone = 0;
+        Finding::Parted
+    }
+}
