@@ -49,6 +49,54 @@ fn old_copy_of_the_only_voter_stops_and_the_grown_cluster_keeps_its_writes() {
     machines.ctl(2, "put key later");
 }
 
+/// Copies these machines, writes `old` ten times, and starts only the copies.
+fn roll_back(machines: &mut Machines, copied: &[usize], away: usize) {
+    let folder = machines.dir().to_owned();
+    let copy = |at: usize| folder.join(format!("copy-{at}"));
+    machines.cluster.kill_all();
+    copied.iter().for_each(|at| copy_folder(&machines[*at].data_dir, &copy(*at)));
+    machines.start(&[copied, &[away]].concat());
+    (0..10).for_each(|_| _ = machines.ctl(0, "put key old"));
+    machines.ctl(0, "put last old");
+    wait_for("the writes", || machines.ctl(away, "get last --consistency=s").contains("old"));
+    machines.cluster.kill_all();
+    for &at in copied {
+        machines.wipe(at);
+        std::fs::rename(copy(at), &machines[at].data_dir).unwrap();
+    }
+    machines.start(copied);
+}
+
+fn assert_gives_way(machines: &mut Machines, at: usize) {
+    machines[at].wait_for_log("each side may have writes that the other lacks");
+    assert!(!machines[at].wait_for_exit().success());
+    assert!(machines[at].fail_to_start().contains("remove the file"));
+    assert_eq!(machines.ctl(0, "get key --print-value-only"), "new\n");
+    assert_eq!(machines.ctl(0, "alarm list"), "");
+}
+
+#[test]
+fn voter_that_was_away_while_the_others_were_rolled_back_stops() {
+    let mut machines = three_voters(3);
+    roll_back(&mut machines, &[0, 1], 2);
+    machines.ctl(0, "put key new");
+    machines[2].spawn();
+    assert_gives_way(&mut machines, 2);
+}
+
+#[test]
+fn spare_of_a_rolled_back_voter_is_reported_and_never_mixes_both_histories() {
+    let mut machines = Machines::new(1, 2, &[]);
+    machines.start(&[0, 1]);
+    roll_back(&mut machines, &[0], 1);
+    machines[1].spawn();
+    machines[0].wait_for_log("The learner gets no entries");
+    machines.wait_for_next(0, "sends no entries to");
+    (0..30).for_each(|_| _ = machines.ctl(0, "put key new"));
+    machines[0].restart();
+    assert_gives_way(&mut machines, 1);
+}
+
 #[test]
 fn machines_that_have_run_alone_report_each_other() {
     let mut machines = Machines::new(2, 2, &["--initial-voters=1"]);
