@@ -59,6 +59,8 @@ pub(super) struct Etcd {
     next_cut_at: u64,
     /// Whether it is cut off as soon as it leads.
     awaits_cut: bool,
+    /// Whether a leader has served.
+    is_founded: bool,
     /// Whether it has joined. Each member begins its digest anew then, at an entry of its own.
     pub(super) has_joined: bool,
 }
@@ -152,6 +154,7 @@ impl Etcd {
     pub(super) fn turn<F: Factory>(&mut self, site: &Site<'_, F>) -> Vec<Action> {
         let Site { now, has_faults, leader, ref nodes } = *site;
         let mut actions = vec![Action::Schedule(now + SECOND, Class::Machine, Event::Etcd)];
+        actions.extend(self.await_founding(now, leader.map(|leader| &nodes[leader])));
         let Some(leader) = leader else { return actions };
         actions.extend(self.prepare_cut(now, leader));
         let rules = nodes[leader].view.as_ref().map(|view| view.facts().apply_rules);
@@ -175,6 +178,17 @@ impl Etcd {
             _ => {}
         }
         actions
+    }
+
+    /// Keeps a founder that runs etcd until the next turn, since only a cluster can remove it.
+    fn await_founding<F: Factory>(&mut self, now: u64, leader: Option<&Node<F>>) -> Vec<Action> {
+        let facts = leader.and_then(|leader| leader.view.as_ref()).map(|view| view.facts());
+        self.is_founded |= facts.is_some_and(|facts| facts.is_published);
+        if self.is_founded || !(1..now + SECOND).contains(&self.gone_at) {
+            return Vec::new();
+        }
+        self.gone_at = now + SECOND;
+        self.schedule_end().collect()
     }
 
     /// The stand-in, while all members know that it runs etcd.

@@ -210,8 +210,9 @@ impl<F: Factory, O: Observer> World<F, O> {
         let is_elsewhere = self.have_others_all(node, &members);
         self.lose_disk(node);
         let is_second = self.machine_of(id).is_some_and(|other| other != node);
-        let is_alone = !has_other_voters(&log, id);
         let last = log.entries.last().map_or(log.metadata.index, |entry| entry.index);
+        // A newcomer's log may have only a term, and no voters at all.
+        let is_alone = has_other_voters(&log, MemberId(0)) && !has_other_voters(&log, id);
         let is_outgrown = self.member_list.voters().iter().any(|voter| *voter != id);
         let fork = (is_alone && is_outgrown).then_some(Stray::Fork(last));
         let stray = if is_second { Some(Stray::Copy) } else { fork };

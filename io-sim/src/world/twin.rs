@@ -26,8 +26,9 @@ use std::collections::BTreeSet;
 use std::mem::discriminant;
 use std::sync::Arc;
 
-use quorate_core::ids::{StreamId, Term};
-use quorate_core::member::{ReplicaInput, StateInput, ToState};
+use quorate_core::ids::{RequestId, StreamId, Term};
+use quorate_core::member::{ReplicaInput, StateInput, ToReplica, ToState};
+use quorate_core::storage::EntryKind;
 use quorate_core::time::Duration;
 
 use super::driver::{MILLISECOND, World};
@@ -60,6 +61,8 @@ struct Inputs {
     streams: BTreeSet<StreamId>,
     /// The replica's newest input of each kind, oldest first.
     of_replica: Vec<ReplicaInput>,
+    /// The change of members that the replica has got and not answered, as during a handover.
+    open_change: Option<(RequestId, Term)>,
 }
 
 impl Twins {
@@ -73,6 +76,14 @@ impl Twins {
     /// Notes an input of a member's replica, unless only the running member could get it.
     pub(super) fn note_replica(&mut self, node: usize, input: &ReplicaInput) {
         use ReplicaInput::{FromState, Peer, Persisted, SnapshotSent, TransferLeader, Unreachable};
+        let open_change = &mut self.inputs_of(node).open_change;
+        match *input {
+            FromState(ToReplica::Propose { id, in_term, kind: EntryKind::ConfChange, .. }) => {
+                *open_change = Some((id, in_term));
+            }
+            FromState(ToReplica::Changed { .. }) => *open_change = None,
+            _ => {}
+        }
         if !matches!(
             input,
             FromState(_)
@@ -91,8 +102,11 @@ impl Twins {
 
     /// Notes an input of a member's state.
     pub(super) fn note(&mut self, node: usize, input: &StateInput) {
-        let Inputs { newest, streams, .. } = self.inputs_of(node);
+        let Inputs { newest, streams, open_change, .. } = self.inputs_of(node);
         match input {
+            StateInput::FromReplica(ToState::ProposalDropped { id, .. }) => {
+                open_change.take_if(|(open, _)| open == id);
+            }
             StateInput::StreamOpened { stream, .. } => _ = streams.insert(*stream),
             StateInput::StreamClosed { stream } => _ = streams.remove(stream),
             StateInput::Installed { .. } => {
@@ -110,10 +124,10 @@ impl Twins {
 /// Whether an input continues something that only the running member has begun.
 fn is_about_one_run(input: &StateInput) -> bool {
     use StateInput::*;
-    use ToState::{BarrierLost, BarrierReached, Committed, ProposalDropped, TakeSnapshot};
+    use ToState::{BarrierLost, BarrierReached, Committed, TakeSnapshot};
     matches!(
         input,
-        FromReplica(Committed { .. } | ProposalDropped { .. } | TakeSnapshot)
+        FromReplica(Committed { .. } | TakeSnapshot)
             | FromReplica(BarrierReached { .. } | BarrierLost { .. })
             | Stored { .. }
             | Synced { .. }

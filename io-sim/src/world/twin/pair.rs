@@ -57,6 +57,10 @@ impl<'a, F: Factory> Pair<'a, F> {
         let [running, twin] = &mut self.sides;
         twin.drain(self.now);
         inputs.of_replica.iter().for_each(|input| twin.replica.handle(self.now, input.clone()));
+        if let Some((id, in_term)) = inputs.open_change.filter(|it| it.1 == self.role.term) {
+            let dropped = ToState::ProposalDropped { id, in_term };
+            running.give(self.now, StateInput::FromReplica(dropped));
+        }
         for stream in &inputs.streams {
             running.give(self.now, StateInput::StreamClosed { stream: *stream });
         }
