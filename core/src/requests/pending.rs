@@ -104,7 +104,10 @@ impl Pending {
                 as u64,
             timeout: config.request_timeout(),
             prefix: config.member.get() << REQUEST_SUFFIX_BITS,
-            suffix: (config.boot & ((1 << 40) - 1)) << 8,
+            // Two members may have one prefix, and start in the same millisecond. The rest of their
+            // IDs keeps them from taking each other's entries for their own.
+            suffix: ((config.boot & ((1 << 40) - 1)) << 8).wrapping_add(config.member.get() >> 16)
+                & ((1 << REQUEST_SUFFIX_BITS) - 1),
         }
     }
 
@@ -296,6 +299,16 @@ mod tests {
 
     fn ids(sent: &[Sending]) -> Vec<RequestId> {
         sent.iter().map(|sending| sending.id).collect()
+    }
+
+    #[test]
+    fn members_with_one_prefix_and_start_use_different_ids() {
+        let ids = |member| {
+            let member = crate::ids::MemberId(member);
+            let mut pending = Pending::new(&Config { member, ..Config::default() });
+            alloc::collections::BTreeSet::from_iter((0..10_000).map(|_| pending.next_id()))
+        };
+        assert!(ids(0xe0dc_8fc2_e00f_ea1b).is_disjoint(&ids(0xab4b_df34_fc62_ea1b)));
     }
 
     #[test]
