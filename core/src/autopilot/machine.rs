@@ -323,10 +323,13 @@ impl Autopilot {
 
     fn handle_answers(&mut self, asked_at: Time, url: &String) {
         let Facts { member: own, role, committed, timeline, .. } = *self.facts;
+        // A member that has lost its store knows no timeline, and has no data that could count.
+        let has_no_store = self.facts.is_fenced && self.facts.history.first_entry == 0;
         let answers = self.contacts.replies(url).iter().filter_map(Reply::profile);
         for answer in answers.filter(|it| it.is_peer(&self.facts)) {
             if answer.removed == own.get() {
-                *self.is_removal_agreed.get_or_insert(false) |= answer.timeline == timeline;
+                *self.is_removal_agreed.get_or_insert(false) |=
+                    has_no_store || answer.timeline == timeline;
             }
             let member = MemberId(answer.member);
             // A second answer in one interval would be measured against a newer commit.
