@@ -204,10 +204,14 @@ async fn until_end(
         },
         Ok(diverged) = stopped => diverged,
     };
-    if is_lasting && let Err(fault) = OtherHistory::within(&folder).create(&advice) {
+    if !is_lasting {
+        return Stopped::OtherHistory(advice);
+    }
+    let file = OtherHistory::within(&folder);
+    if let Err(fault) = file.create(&advice) {
         warn!(error = fault.what, "cannot note that this member must not start again");
     }
-    Stopped::OtherHistory(advice)
+    Stopped::OtherHistory(file.with_way_back(&advice))
 }
 
 /// Creates the loops. Only a recorded state has the recorder's code around it.

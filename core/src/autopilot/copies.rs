@@ -26,7 +26,7 @@ pub(super) fn find(
         return Some(format!(
             "member {member} runs at {url} already, and this data directory is a copy of its own. \
              To add this machine, start it with an empty data directory. To move the member here, \
-             stop it there first, and remove the file `other-history` from this data directory"
+             stop it there first"
         ));
     }
     let own = facts.members.iter().find(|it| it.id == member.get());

@@ -32,7 +32,7 @@ const SAMPLE_BYTES: usize = 128;
 /// Most leaders that are remembered.
 const LEADERS_MAX: usize = 16;
 /// Election timeouts that this member's own history gets to find a leader.
-const PATIENCE_TIMEOUTS: usize = 5;
+const TIMEOUTS_ALONE_MAX: usize = 5;
 
 /// Tells entries of one term and index apart, at a cost that does not grow with them. Never 0.
 pub(crate) fn fingerprint(is_normal: bool, data: &[u8]) -> u64 {
@@ -45,12 +45,12 @@ pub(crate) fn fingerprint(is_normal: bool, data: &[u8]) -> u64 {
 
 /// The term of an entry, and its fingerprint; 0 if that is not known.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Mark {
+pub(crate) struct Stamp {
     pub(crate) term: u64,
     pub(crate) fingerprint: u64,
 }
 
-impl Mark {
+impl Stamp {
     fn of(entry: &Entry) -> Self {
         let is_normal = entry.r#type() == EntryType::EntryNormal;
         Self { term: entry.term, fingerprint: fingerprint(is_normal, &entry.data) }
@@ -85,7 +85,7 @@ pub(crate) struct PartedLogs {
     leaders: BTreeMap<MemberId, u64>,
     /// Ticks since a leader was found to be one of them, or since this member had another leader.
     ticks_alone: usize,
-    patience: usize,
+    ticks_alone_max: usize,
     questions: Questions,
 }
 
@@ -104,7 +104,7 @@ impl PartedLogs {
             own: config.member,
             leaders: BTreeMap::new(),
             ticks_alone: 0,
-            patience: PATIENCE_TIMEOUTS * config.election_ticks(),
+            ticks_alone_max: TIMEOUTS_ALONE_MAX * config.election_ticks(),
             questions: Questions { boot: config.boot, asked: 0, due: None },
         }
     }
@@ -135,15 +135,15 @@ impl PartedLogs {
         &mut self,
         append: &Message,
         committed: u64,
-        own_mark: impl Fn(u64) -> Option<Mark>,
+        own_stamp: impl Fn(u64) -> Option<Stamp>,
     ) -> Finding {
-        let before = Mark { term: append.log_term, fingerprint: append.reject_hint };
-        let differs_before = |own: Mark| own.contradicts(before, append.index <= committed);
+        let before = Stamp { term: append.log_term, fingerprint: append.reject_hint };
+        let differs_before = |own: Stamp| own.contradicts(before, append.index <= committed);
         let differs = |entry: &Entry| {
-            own_mark(entry.index)
-                .is_some_and(|own| own.contradicts(Mark::of(entry), entry.index <= committed))
+            own_stamp(entry.index)
+                .is_some_and(|own| own.contradicts(Stamp::of(entry), entry.index <= committed))
         };
-        if own_mark(append.index).is_some_and(differs_before) || append.entries.iter().any(differs)
+        if own_stamp(append.index).is_some_and(differs_before) || append.entries.iter().any(differs)
         {
             return self.part_from(append);
         }
@@ -156,7 +156,8 @@ impl PartedLogs {
     /// Returns the question for a read index, if one is due.
     pub(crate) fn on_tick(&mut self, has_leader: bool, committed: u64) -> Option<Message> {
         let is_alone = !has_leader && !self.leaders.is_empty();
-        self.ticks_alone = if is_alone { self.patience.min(self.ticks_alone + 1) } else { 0 };
+        self.ticks_alone =
+            if is_alone { self.ticks_alone_max.min(self.ticks_alone + 1) } else { 0 };
         let (leader, term) = self.questions.due.take()?;
         self.questions.asked += 1;
         let parted_in = if self.leaders.get(&leader) == Some(&term) { term } else { 0 };
@@ -186,7 +187,7 @@ impl PartedLogs {
         if !is_known && answer.index < committed {
             return self.part_from(answer);
         }
-        if is_known && parted_in == answer.term && self.ticks_alone == self.patience {
+        if is_known && parted_in == answer.term && self.ticks_alone == self.ticks_alone_max {
             self.ticks_alone = 0;
             return Finding::Outvoted;
         }

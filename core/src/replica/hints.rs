@@ -36,8 +36,9 @@ impl Replica {
             _ if self.runs_etcd(MemberId(message.to)) => {}
             MessageType::MsgApp => {
                 // A later leader may have replaced the entry while this append waited.
-                let before = self.node.mark(message.index).filter(|it| it.term == message.log_term);
-                message.reject_hint = before.map_or(0, |mark| mark.fingerprint);
+                let before =
+                    self.node.stamp(message.index).filter(|it| it.term == message.log_term);
+                message.reject_hint = before.map_or(0, |stamp| stamp.fingerprint);
                 message.priority = configured;
             }
             MessageType::MsgHeartbeat => {

@@ -30,11 +30,23 @@ impl OtherHistory {
         match fs::read_to_string(&self.0) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             Err(error) => Err(fault("cannot read", &self.0, &error)),
-            Ok(advice) => Err(StorageFault::new(format!(
-                "{}. To start with this data all the same, remove the file {}",
-                advice.trim_end(),
-                self.0.display()
-            ))),
+            Ok(advice) => {
+                let advice = self.with_way_back(advice.trim_end());
+                Err(StorageFault::new(format!("an earlier run has found this: {advice}")))
+            }
         }
+    }
+
+    /// Adds to the advice that the file prevents a start.
+    pub(crate) fn with_way_back(&self, advice: &str) -> String {
+        format!("{advice}. To start with this data again, remove the file {}", self.0.display())
+    }
+}
+
+#[cfg(feature = "internal")]
+impl super::DataDir {
+    /// Lets the member start again, because its operator has chosen its history.
+    pub fn forget_other_history(&self) -> Result<(), StorageFault> {
+        super::remove_if_present(&OtherHistory::within(self.member()).0)
     }
 }

@@ -202,7 +202,14 @@ impl DriverLog {
             [_] => format!("because {names} does not answer; start it, or repair the network"),
             _ => format!("because {names} do not answer; start them, or repair the network"),
         };
-        warn!("local-member-id" = %own, silent = urls, "no {what}: writes are refused, {reason}");
+        let advice = (!silent.is_empty()).then_some(
+            "a member that runs is silent, too, if it has lost its data, or does not reach this \
+             member. If this member has moved, tell the others with `member update`",
+        );
+        warn!(
+            "local-member-id" = %own, silent = urls, advice,
+            "no {what}: writes are refused, {reason}"
+        );
     }
 
     fn log_leader_found(&self, after: Duration) {

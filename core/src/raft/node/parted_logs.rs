@@ -6,11 +6,11 @@ use quorate_proto::raftpb::{Message, MessageType};
 use super::Node;
 use crate::ids::MemberId;
 use crate::raft::message::check_append;
-use crate::raft::parted_logs::{Finding, Mark, PartedLogs, fingerprint};
+use crate::raft::parted_logs::{Finding, PartedLogs, Stamp, fingerprint};
 
 impl Node {
     /// `None` if the log does not reach that index, or was cut after it.
-    pub(crate) fn mark(&self, index: u64) -> Option<Mark> {
+    pub(crate) fn stamp(&self, index: u64) -> Option<Stamp> {
         let log = &self.node.raft.raft_log;
         let term = log.term(index).ok().filter(|term| *term != 0)?;
         let entry = match index.checked_sub(log.unstable.offset) {
@@ -19,7 +19,7 @@ impl Node {
         };
         let fingerprint = entry
             .map_or(0, |it| fingerprint(it.get_entry_type() == EntryType::EntryNormal, &it.data));
-        Some(Mark { term, fingerprint })
+        Some(Stamp { term, fingerprint })
     }
 
     /// An invalid message proves nothing. It is refused later, as all others are.
@@ -41,6 +41,6 @@ impl Node {
         if !is_comparable {
             return finding;
         }
-        logs.check_append(message, self.committed().get(), |index| self.mark(index))
+        logs.check_append(message, self.committed().get(), |index| self.stamp(index))
     }
 }

@@ -98,7 +98,8 @@ impl PeerContext {
                 "remote-peer-server-name" = %from, "remote-peer-cluster-id" = %ClusterId(cluster),
                 advice = "a member of another cluster has this member's URL: correct it there, in \
                           --initial-cluster or with `member update`. A member that was added to a \
-                          cluster must first start with --initial-cluster-state existing",
+                          cluster must first start with --initial-cluster-state existing. With \
+                          --join, see `cluster status` instead",
                 "request cluster ID mismatch"
             ),
             Reason::OtherMember => warn!(
@@ -182,7 +183,7 @@ impl Failure {
             advice = "a member of another cluster answers at this URL: correct it in \
                       --initial-cluster or with `member update`. If both should be one cluster, \
                       the one that has never served must start on a new, empty directory with \
-                      --initial-cluster-state existing",
+                      --initial-cluster-state existing. With --join, see `cluster status` instead",
             "request sent was ignored by remote peer due to cluster ID mismatch"
         );
     }

@@ -40,6 +40,7 @@ pub(super) fn recover(
     let plan = plan(identity, &stored, &contents)?;
     let text = plan.describe(identity.member);
     plan.carry_out(&mut writer, &mut contents)?;
+    dir.forget_other_history()?;
     Ok(format!("done: {text}\n\n{AFTER}"))
 }
 

@@ -70,9 +70,16 @@ fn roll_back(machines: &mut Machines, copied: &[usize], away: usize) {
 fn assert_gives_way(machines: &mut Machines, at: usize) {
     machines[at].wait_for_log("each side may have writes that the other lacks");
     assert!(!machines[at].wait_for_exit().success());
+    assert!(machines[at].log().contains("remove the file"));
     assert!(machines[at].fail_to_start().contains("remove the file"));
     assert_eq!(machines.ctl(0, "get key --print-value-only"), "new\n");
     assert_eq!(machines.ctl(0, "alarm list"), "");
+
+    // The operator follows the advice for keeping its data.
+    (0..at).for_each(|other| machines.wipe(other));
+    Tool::of_server().run(&["recover", text(&machines[at].data_dir)]);
+    machines.start(&[at]);
+    assert_eq!(machines.ctl(at, "get key --print-value-only"), "old\n");
 }
 
 #[test]
