@@ -467,7 +467,7 @@ impl Backups {
         let mut forks = Forks::new(factory, settings, objects.clone(), now_ms);
         let mut seen = vec![BucketObservation::Final { objects: objects.clone(), applied }];
         if let Some((directory, timeline)) = self.survivor.take() {
-            seen.extend(forks.recover_as_released(directory, timeline));
+            seen.extend(forks.recover_as_released(directory, timeline, self.harm_found_by > 0));
         }
         if let Some(node) = site.leader
             && let Some(leads) = site.nodes[node].backup.as_ref().and_then(|it| it.leads)

@@ -31,6 +31,9 @@ const TICK_MS: u64 = 500;
 /// searched for other writers, and has vouched for its last state.
 const WRITES: u64 = 3;
 const IDLE_MS: u64 = 16_000;
+/// The time between two surveys, and the number of them in which a leader reads all that it needs.
+const SURVEY_MS: u64 = 600_000;
+const SURVEYS_PER_ROUND: u64 = 36;
 /// The time from the end of a cluster to its replacement.
 const OUTAGE_MS: u64 = 10_000;
 
@@ -71,6 +74,7 @@ impl<'a, F: Factory> Forks<'a, F> {
         &mut self,
         directory: Directory,
         timeline: u64,
+        is_harmed: bool,
     ) -> Option<BucketObservation> {
         let (mut single, objects) = (self.open(directory, true)?, self.objects.clone());
         single.released_timeline = Some(timeline);
@@ -79,6 +83,10 @@ impl<'a, F: Factory> Forks<'a, F> {
         single.recover(0).filter(|()| single.last != before)?;
         single.lead();
         (0..4).for_each(|_| single.pass(&objects, TICK_MS));
+        // It may continue an old span, whose damage the leaders of the run had no need to repair.
+        for _ in 0..if is_harmed { SURVEYS_PER_ROUND } else { 0 } {
+            [SURVEY_MS, TICK_MS, TICK_MS].into_iter().for_each(|ms| single.pass(&objects, ms));
+        }
         self.fired.push("recovered-from-one");
         let (applied, time_ms) = (single.last.0.get(), self.now_ms);
         Some(BucketObservation::Recovered { objects, applied, time_ms })

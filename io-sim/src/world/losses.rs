@@ -254,6 +254,12 @@ impl<F: Factory, O: Observer> World<F, O> {
         member.applied.0 < upto || !has_log
     }
 
+    /// Whether it lacks that because it was rolled back.
+    pub(super) fn is_old_copy(&self, node: usize) -> bool {
+        let loss = self.losses.get(&self.nodes[node].id());
+        self.lacks_data(node) && matches!(loss, Some(Loss { what: Lost::NewestData { .. }, .. }))
+    }
+
     /// Machines that lack something they had, as a bit mask.
     pub(super) fn lacking(&self) -> u64 {
         (0..self.nodes.len()).map(|node| u64::from(self.lacks_data(node)) << node).sum()

@@ -180,6 +180,10 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     fn compare_with_twin(&mut self, node: usize, rng: &mut Rng) {
+        // Only its leader tells a member that it was rolled back, after each start.
+        if self.is_old_copy(node) {
+            return;
+        }
         let member = &mut self.nodes[node];
         let is_settled = |it: &mut Machines<F>| {
             let applied = self.factory.snapshot_metadata(&it.state);

@@ -13,7 +13,7 @@ use std::ops::RangeInclusive;
 use quorate_core::backup::{HEARTBEAT_GRACE_MS, History, Inventory, NotFound, Point, Wanted};
 use quorate_core::rng::sample;
 use quorate_io_sim::world::bucket::Objects;
-use quorate_io_sim::world::restores::Restored;
+use quorate_io_sim::world::restores::{Restored, restore};
 use quorate_io_sim::world::times::Stretch;
 
 use super::{Loaded, end, load};
@@ -31,6 +31,13 @@ struct Moment {
     /// The revision after the last of them, if a span has them and shows when they were replaced.
     revision: Option<i64>,
     is_healthy: bool,
+}
+
+impl Moment {
+    /// Whether a restore must find its state.
+    const fn is_due(&self) -> bool {
+        self.is_healthy && self.revision.is_some()
+    }
 }
 
 /// The state that was found, and the warning with it.
@@ -65,7 +72,12 @@ pub(super) fn check(
         }
         // A restore also counts the states in damaged objects that it need not read.
         if answer.is_ok() && moments.len() < 2 && restored.len() < RESTORED_MAX {
-            restored.push(loaded.restore(objects, wanted, History::Kept)?);
+            match restore(&bucket, &loaded.contents, wanted, History::Kept) {
+                Ok(state) => restored.push(state),
+                // Such an object can also end a period earlier.
+                Err(NotFound::Unknown(..)) if is_harmed && !moments.iter().any(Moment::is_due) => {}
+                Err(why) => return Err(format!("the restore of {wanted:?} fails: {why:?}")),
+            }
         }
     }
     Ok(restored)
@@ -115,7 +127,7 @@ fn moments(
 }
 
 fn is_right(answer: &Answer, moments: &[Moment], stretches: &[&Stretch], time_ms: u64) -> bool {
-    let mut due = moments.iter().filter(|it| it.is_healthy && it.revision.is_some());
+    let mut due = moments.iter().filter(|it| it.is_due());
     match answer {
         Ok((point, None)) => {
             let index = point.position.index;
@@ -137,7 +149,12 @@ fn is_right(answer: &Answer, moments: &[Moment], stretches: &[&Stretch], time_ms
         Err(NotFound::Ambiguous(_)) => moments.len() > 1,
         Err(NotFound::Unknown(..)) => due.next().is_none(),
         Err(NotFound::Uncovered) => {
-            due.next().is_none() || moments.iter().any(|it| it.revision.is_none())
+            // A time with two states must be refused anyway. The bucket may have the last changes
+            // of a failing leader only from the next one, so it cannot name both.
+            let is_unnamed = |it: &Moment, due: &Moment| {
+                it.revision.is_none() || !it.is_healthy && it.revision != due.revision
+            };
+            due.next().is_none_or(|due| moments.iter().any(|it| is_unnamed(it, due)))
         }
         Err(_) => false,
     }
@@ -172,6 +189,11 @@ mod tests {
             let moments: Vec<_> = entries.iter().copied().map(moment).collect();
             assert_eq!(is_right(answer, &moments, &[], 0), expected, "{answer:?} {entries:?}");
         }
+        let (failing, refused) =
+            (|index| Moment { is_healthy: false, ..moment(index) }, Err(NotFound::Uncovered));
+        assert!(is_right(&refused, &[failing(4), moment(6)], &[], 0));
+        assert!(!is_right(&refused, &[failing(6), moment(6)], &[], 0));
+        assert!(!is_right(&refused, &[moment(4), moment(6)], &[], 0));
         let lost = |index| Moment { revision: None, ..moment(index) };
         assert!(is_right(&found, &[lost(4), lost(6)], &[], 0));
         assert!(!is_right(&found, &[lost(6), lost(7)], &[], 0));
