@@ -434,11 +434,8 @@ impl Node {
         }
     }
 
-    /// Hands leadership to `to`, or to the most up-to-date active voter. Returns whether it began.
-    pub(crate) fn transfer_leader(&mut self, to: Option<MemberId>) -> bool {
-        let Some(to) = to.map_or_else(|| self.successor(), |to| Some(to.get())) else {
-            return false;
-        };
+    /// Hands leadership to `to`. Returns whether it began.
+    pub(crate) fn transfer_leader(&mut self, MemberId(to): MemberId) -> bool {
         let raft = &self.node.raft;
         let is_voter = raft.prs().conf().voters().contains(to);
         if raft.state != StateRole::Leader || !is_voter {
@@ -448,14 +445,17 @@ impl Node {
         true
     }
 
-    fn successor(&self) -> Option<u64> {
+    /// The most up-to-date active voter. The crate forgets who is active at the very tick at which
+    /// a handover fails, so `is_heard` counts, too.
+    pub(crate) fn successor(&self, is_heard: impl Fn(MemberId) -> bool) -> Option<MemberId> {
         let raft = &self.node.raft;
         let voters = raft.prs().conf().voters();
         let others = raft.prs().iter().filter(|&(&id, _)| id != raft.id && voters.contains(id));
         let rank = |&(&id, progress): &(&u64, &::raft::Progress)| {
-            (progress.recent_active, progress.matched, core::cmp::Reverse(id))
+            let activity = (progress.recent_active, is_heard(MemberId(id)));
+            (activity, progress.matched, core::cmp::Reverse(id))
         };
-        others.max_by_key(rank).map(|(&id, _)| id)
+        others.max_by_key(rank).map(|(&id, _)| MemberId(id))
     }
 
     /// Returns the member to which this leader is handing leadership.

@@ -42,9 +42,10 @@ impl Replica {
     /// Hands leadership to `to`, or to the best active voter. Returns whether it began.
     pub(super) fn hand_over(&mut self, to: Option<MemberId>, why: &'static str) -> bool {
         let to = to.or_else(|| self.priorities.as_ref()?.successor(self.now));
+        let to = to.or_else(|| self.node.successor(|member| self.has_heard(member)));
         self.end_batches();
         let before = self.node.transferee();
-        let has_begun = self.node.transfer_leader(to);
+        let has_begun = to.is_some_and(|to| self.node.transfer_leader(to));
         let transferee = self.node.transferee();
         if transferee != before {
             self.leadership.handover = transferee.map(|to| (to, why));
