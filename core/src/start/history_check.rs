@@ -396,7 +396,9 @@ impl HistoryCheck {
             (false, _) => (
                 "this member may have been started on an empty directory, an old copy or a \
                  restored snapshot",
-                "If this member's data is the one that counts, stop the other members first",
+                "If the others are only learners, also run `quorate utl recover` on one of them. \
+                 If this member's data is the one that counts, stop the other members, and move \
+                 their data directories away",
             ),
         };
         format!(

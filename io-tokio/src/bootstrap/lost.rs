@@ -183,6 +183,8 @@ impl Others {
         } else {
             warn!(
                 "local-member-id" = %own, silent = silent.join(","),
+                advice = "if most voters have lost their data for good, stop all members, and run \
+                          `quorate utl recover` on one that has data",
                 "this member lost its data, and the members that answer cannot elect a leader \
                  without it: the cluster waits until one that does not answer is back with its data"
             );

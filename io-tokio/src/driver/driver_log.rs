@@ -204,7 +204,8 @@ impl DriverLog {
         };
         let advice = (!silent.is_empty()).then_some(
             "a member that runs is silent, too, if it has lost its data, or does not reach this \
-             member. If this member has moved, tell the others with `member update`",
+             member. If this member has moved, tell the others with `member update`. If most \
+             voters have lost their data for good, see `quorate utl recover`",
         );
         warn!(
             "local-member-id" = %own, silent = urls, advice,
