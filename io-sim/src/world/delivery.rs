@@ -183,6 +183,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.nodes[at].host.files.senders.entry(from).or_insert(created_at);
         let Some(message) = message.message else { return };
         match StateInput::from_peer(from, message) {
+            // The transport refuses a member's own messages.
+            Ok(_) if from == self.nodes[at].config.member => {}
             Ok(input) => self.give_state(at, input),
             Err(mut message) => {
                 if self.etcd.disguise(self.now(), at, &self.nodes[at], &mut message) {

@@ -73,6 +73,17 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
+    /// Notes if a copy leads while its original is down. An only voter needs no message for that.
+    pub(super) fn note_role(&mut self, node: usize) {
+        let copy = &self.nodes[node];
+        if copy.host.stray == Some(Stray::Copy)
+            && copy.role.is_leader
+            && self.machine_of(copy.config.member).is_some_and(|it| !self.nodes[it].is_up())
+        {
+            self.cross(Limit::Copy);
+        }
+    }
+
     /// Notes that machine `at` takes a message of machine `from`.
     pub(super) fn note_taken(&mut self, at: usize, from: usize, kind: Option<MessageType>) {
         let (sender, receiver) = (&self.nodes[from], &self.nodes[at]);

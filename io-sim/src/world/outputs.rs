@@ -115,6 +115,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         let member = self.nodes[node].id();
         if let ToState::Role(role) = message {
             self.nodes[node].role = role;
+            self.note_role(node);
         } else if let ToState::Followers(followers) = &message {
             let clock = self.nodes[node].clock.local(self.now());
             self.tell_shell(&ShellObservation::FollowersFound { member, clock, followers });

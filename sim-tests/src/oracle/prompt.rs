@@ -25,6 +25,8 @@ pub(super) struct Prompt {
     calls: BTreeMap<CallId, (Time, MemberId)>,
     /// Whether the last call has asked for another leader.
     is_moving: bool,
+    /// The calls of other clients before this time meet that election.
+    moved_at: Time,
 }
 
 /// Whether a refusal tells the client to try again, or to try another member.
@@ -40,8 +42,12 @@ impl Prompt {
         match seen {
             Observation::Called { operation: Operation::Request(Request::Compact(it)), .. }
                 if it.physical => {}
+            Observation::Called { .. } if at < self.moved_at => {}
             Observation::Called { call, member, operation, .. } if self.quorum.contains(member) => {
                 self.is_moving = matches!(operation, Operation::Request(Request::MoveLeader(_)));
+                if self.is_moving {
+                    self.moved_at = at + self.within;
+                }
                 self.calls.insert(*call, (at, *member));
             }
             Observation::Returned { call, outcome, .. } => {
@@ -114,6 +120,21 @@ mod tests {
             "call 7 waits 501 ms for calm member 1, but its messages and syncs take at most 200 ms";
         assert_eq!(said(501, Refusal::EmptyKey), late);
         assert_eq!(said(1, Refusal::NoLeader), "calm member 1 refuses call 7: NoLeader");
+    }
+
+    #[test]
+    fn call_of_another_client_does_not_end_a_move() {
+        let called = |number, operation| {
+            let (client, call) = (ClientId(0), CallId(number));
+            Observation::Called { client, call, member: MEMBER, operation }
+        };
+        for (ms, is_fine) in [(199, true), (200, false)] {
+            let (mut oracle, at) = (calm(), Time::ZERO + Duration::from_millis(ms));
+            let request = Operation::Request(Request::MoveLeader(<_>::default()));
+            assert_eq!(oracle.check(Time::ZERO, &called(1, request)), Ok(()));
+            assert_eq!(oracle.check(at, &called(2, Operation::Range(<_>::default()))), Ok(()));
+            assert_eq!(oracle.check(at, &leads(MEMBER, 3)).is_ok(), is_fine);
+        }
     }
 
     #[test]
