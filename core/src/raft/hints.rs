@@ -8,6 +8,7 @@
 //! |---|---|---|
 //! | `MsgHeartbeat` | `reject_hint` | the last entry that all members have |
 //! | `MsgApp` | `reject_hint` | the [fingerprint](super::parted_logs) of the entry before it |
+//! | `MsgReadIndexResp` | `log_term`, `reject_hint` | term and fingerprint of a disputed entry |
 //! | `MsgApp`, `MsgHeartbeat` | `priority` | the sender's priority |
 //! | `MsgHeartbeatResp` | `priority` | the sender's priority, or [`UNFIT`] |
 //! | `MsgHeartbeatResp` | `reject_hint` | the [`short_id`] of a voter that it cannot reach |

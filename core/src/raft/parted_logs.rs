@@ -12,11 +12,12 @@
 //!      <------ an append that contradicts -------
 //!   answers that leader no more
 //!      ------- asks for a read index ----------->   a quorum without the member confirms it
-//!      <------ the read index -------------------
+//!      <------ the read index -------------------   with its stamp of the disputed entry
 //!   gives way, unless its own history has a leader
 //! ```
 //!
 //! So a leader without a majority of its own stops nobody. It steps down, and gets no more votes.
+//! A damaged append stops nobody either: the member follows again when the stamps agree.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -56,11 +57,50 @@ impl Stamp {
         Self { term: entry.term, fingerprint: fingerprint(is_normal, &entry.data) }
     }
 
+    const fn sent_in(message: &Message) -> Self {
+        Self { term: message.log_term, fingerprint: message.reject_hint }
+    }
+
     fn contradicts(self, other: Self, is_committed: bool) -> bool {
         if self.term != other.term {
             return is_committed;
         }
         self.fingerprint != other.fingerprint && self.fingerprint != 0 && other.fingerprint != 0
+    }
+}
+
+/// The context of a question for a read index, which the answer repeats.
+struct Question {
+    /// The member, its start and a counter make it unique, as raft's reads require.
+    member: u64,
+    boot: u64,
+    number: u64,
+    committed: u64,
+    /// The term in which the leader has another history, and the entry that showed it; or 0.
+    parted_in: u64,
+    disputed: u64,
+}
+
+impl Question {
+    fn encode(&self) -> Entry {
+        let Self { member, boot, number, committed, parted_in, disputed } = *self;
+        let words = [member, boot, number, committed, parted_in, disputed];
+        Entry { data: words.into_iter().flat_map(u64::to_be_bytes).collect(), ..Entry::default() }
+    }
+
+    fn answered_by(message: &Message) -> Option<Self> {
+        let entry =
+            message.entries.first().filter(|_| message.r#type() == Kind::MsgReadIndexResp)?;
+        let words: [[u8; 8]; 6] = entry.data.as_chunks().0.try_into().ok()?;
+        let [member, boot, number, committed, parted_in, disputed] = words.map(u64::from_be_bytes);
+        Some(Self { member, boot, number, committed, parted_in, disputed })
+    }
+}
+
+/// As leader: adds the stamp of the entry that the asking member disputes to a read index.
+pub(crate) fn stamp_answer(answer: &mut Message, own_stamp: impl Fn(u64) -> Option<Stamp>) {
+    if let Some(stamp) = Question::answered_by(answer).and_then(|it| own_stamp(it.disputed)) {
+        (answer.log_term, answer.reject_hint) = (stamp.term, stamp.fingerprint);
     }
 }
 
@@ -81,17 +121,33 @@ pub(crate) enum Finding {
 #[derive(Debug)]
 pub(crate) struct PartedLogs {
     own: MemberId,
-    /// The last term in which each has led another history.
-    leaders: BTreeMap<MemberId, u64>,
+    leaders: BTreeMap<MemberId, Proof>,
     /// Ticks since a leader was found to be one of them, or since this member had another leader.
     ticks_alone: usize,
     ticks_alone_max: usize,
     questions: Questions,
 }
 
+/// The last finding against a leader.
+#[derive(Clone, Copy, Debug)]
+struct Proof {
+    term: u64,
+    /// The index of the entry that an append contradicted, and this member's stamp of it.
+    disputed: Option<(u64, Stamp)>,
+}
+
+impl Proof {
+    fn is_refuted_by(&self, answer: &Message, question: &Question) -> bool {
+        let Some((index, own)) = self.disputed else { return false };
+        let theirs = Stamp::sent_in(answer);
+        // A leader that has cut the entry knows its term at most.
+        let is_comparable = own.fingerprint == 0 || theirs.fingerprint != 0;
+        index == question.disputed && is_comparable && !own.contradicts(theirs, true)
+    }
+}
+
 #[derive(Debug)]
 struct Questions {
-    /// The start and a counter make each context unique, as raft's reads require.
     boot: u64,
     asked: u64,
     /// The leader that is asked at the next tick, and its term.
@@ -111,11 +167,13 @@ impl PartedLogs {
 
     /// Checks a message against the leaders that are known. This log ends in `last_term`.
     pub(crate) fn check_sender(&mut self, message: &Message, last_term: u64) -> Finding {
-        if let Some((committed, parted_in)) = self.parse_answer(message) {
-            return self.handle_answer(message, committed, parted_in);
+        if let Some(question) = Question::answered_by(message)
+            && question.boot == self.questions.boot
+        {
+            return self.handle_answer(message, &question);
         }
         let from = MemberId(message.from);
-        let Some(&term) = self.leaders.get(&from) else { return Finding::Usual };
+        let Some(&Proof { term, .. }) = self.leaders.get(&from) else { return Finding::Usual };
         match message.r#type() {
             Kind::MsgVote | Kind::MsgPreVote if last_term < term && term <= message.log_term => {
                 Finding::Dropped
@@ -137,15 +195,13 @@ impl PartedLogs {
         committed: u64,
         own_stamp: impl Fn(u64) -> Option<Stamp>,
     ) -> Finding {
-        let before = Stamp { term: append.log_term, fingerprint: append.reject_hint };
-        let differs_before = |own: Stamp| own.contradicts(before, append.index <= committed);
-        let differs = |entry: &Entry| {
-            own_stamp(entry.index)
-                .is_some_and(|own| own.contradicts(Stamp::of(entry), entry.index <= committed))
-        };
-        if own_stamp(append.index).is_some_and(differs_before) || append.entries.iter().any(differs)
+        let before = own_stamp(append.index).map(|own| (append.index, own, Stamp::sent_in(append)));
+        let pair = |entry: &Entry| Some((entry.index, own_stamp(entry.index)?, Stamp::of(entry)));
+        for (index, own, theirs) in before.into_iter().chain(append.entries.iter().filter_map(pair))
         {
-            return self.part_from(append);
+            if own.contradicts(theirs, index <= committed) {
+                return self.part_from(append, Some((index, own)));
+            }
         }
         // It may only be late. If the leader's log ends there, all its appends look like this.
         let is_short = append.index + (append.entries.len() as u64) < committed;
@@ -160,45 +216,49 @@ impl PartedLogs {
             if is_alone { self.ticks_alone_max.min(self.ticks_alone + 1) } else { 0 };
         let (leader, term) = self.questions.due.take()?;
         self.questions.asked += 1;
-        let parted_in = if self.leaders.get(&leader) == Some(&term) { term } else { 0 };
-        let Questions { boot, asked, .. } = self.questions;
-        let words = [self.own.get(), boot, asked, committed, parted_in];
-        let data = words.into_iter().flat_map(u64::to_be_bytes).collect();
+        let proof = self.leaders.get(&leader).filter(|it| it.term == term);
+        let question = Question {
+            member: self.own.get(),
+            boot: self.questions.boot,
+            number: self.questions.asked,
+            committed,
+            parted_in: proof.map_or(0, |it| it.term),
+            disputed: proof.and_then(|it| it.disputed).map_or(0, |(index, _)| index),
+        };
         Some(Message {
             r#type: Kind::MsgReadIndex as i32,
             to: leader.get(),
             from: self.own.get(),
-            entries: Vec::from([Entry { data, ..Entry::default() }]),
+            entries: Vec::from([question.encode()]),
             ..Message::default()
         })
     }
 
-    /// Returns the last two words of the question that this message answers.
-    fn parse_answer(&self, message: &Message) -> Option<(u64, u64)> {
-        let entry =
-            message.entries.first().filter(|_| message.r#type() == Kind::MsgReadIndexResp)?;
-        let words: [[u8; 8]; 5] = entry.data.as_chunks().0.try_into().ok()?;
-        let [_, boot, _, committed, parted_in] = words.map(u64::from_be_bytes);
-        (boot == self.questions.boot).then_some((committed, parted_in))
+    fn handle_answer(&mut self, answer: &Message, question: &Question) -> Finding {
+        let leader = MemberId(answer.from);
+        let Some(proof) = self.leaders.get(&leader).filter(|it| it.term >= answer.term) else {
+            let is_behind = answer.index < question.committed;
+            return if is_behind { self.part_from(answer, None) } else { Finding::Dropped };
+        };
+        if question.parted_in != answer.term {
+            return Finding::Dropped;
+        }
+        if proof.is_refuted_by(answer, question) {
+            self.leaders.remove(&leader);
+            return Finding::Dropped;
+        }
+        if self.ticks_alone < self.ticks_alone_max {
+            return Finding::Dropped;
+        }
+        self.ticks_alone = 0;
+        Finding::Outvoted
     }
 
-    fn handle_answer(&mut self, answer: &Message, committed: u64, parted_in: u64) -> Finding {
-        let is_known = self.leaders.get(&MemberId(answer.from)) >= Some(&answer.term);
-        if !is_known && answer.index < committed {
-            return self.part_from(answer);
-        }
-        if is_known && parted_in == answer.term && self.ticks_alone == self.ticks_alone_max {
-            self.ticks_alone = 0;
-            return Finding::Outvoted;
-        }
-        Finding::Dropped
-    }
-
-    fn part_from(&mut self, proof: &Message) -> Finding {
+    fn part_from(&mut self, message: &Message, disputed: Option<(u64, Stamp)>) -> Finding {
         if self.leaders.len() == LEADERS_MAX {
             self.leaders.pop_first();
         }
-        self.leaders.insert(MemberId(proof.from), proof.term);
+        self.leaders.insert(MemberId(message.from), Proof { term: message.term, disputed });
         self.ticks_alone = 0;
         Finding::Parted
     }

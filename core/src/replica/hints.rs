@@ -12,6 +12,7 @@ use crate::ids::MemberId;
 use crate::limits::APPLY_GAP_MAX;
 use crate::raft::append_batches::AppendBatches;
 use crate::raft::hints::{UNFIT, UNWATCHED, short_id};
+use crate::raft::parted_logs::stamp_answer;
 use crate::raft::priorities::Step;
 
 impl Replica {
@@ -41,6 +42,7 @@ impl Replica {
                 message.reject_hint = before.map_or(0, |stamp| stamp.fingerprint);
                 message.priority = configured;
             }
+            MessageType::MsgReadIndexResp => stamp_answer(message, |index| self.node.stamp(index)),
             MessageType::MsgHeartbeat => {
                 message.reject_hint = self.node.shared(&self.cut_rule);
                 message.priority = configured;

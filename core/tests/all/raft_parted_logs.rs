@@ -1,7 +1,7 @@
 //! A majority was rolled back, and has gone on. Then a member of the history before returns.
 
 use quorate_core::member::{Note, ReplicaOutput, ToReplica};
-use quorate_proto::raftpb::ConfChangeType;
+use quorate_proto::raftpb::{ConfChangeType, Entry, Message, MessageType};
 
 use crate::raft_net::Net;
 
@@ -112,4 +112,33 @@ fn emptied_member_follows_the_history_that_it_gave_way_to() {
     net.replace_disk(AWAY, false);
     net.run(60);
     assert!(has(&mut net, AWAY, "last") && !has(&mut net, AWAY, "old"));
+}
+
+#[test]
+fn append_that_the_leader_has_not_sent_stops_nobody() {
+    let changes: [fn(&mut Message); 3] = [
+        |append| append.reject_hint = 7,
+        |append| append.log_term -= 1,
+        |append| {
+            let Message { index, term, .. } = *append;
+            append.entries = vec![Entry { index, term, data: "other".into(), ..Entry::default() }];
+            append.index -= 1;
+        },
+    ];
+    for (case, change) in changes.into_iter().enumerate() {
+        let (mut net, from) = Net::led(3, |_| {});
+        net.submit(from, 1, "first");
+        net.run(3);
+        let to = from % 3 + 1;
+        let (term, index) = (net.member(to).role.term.get(), net.member(to).last().get());
+        let mut append = Message { from, to, term, index, log_term: term, ..Message::default() };
+        append.set_type(MessageType::MsgApp);
+        change(&mut append);
+        net.inject(to, append);
+        assert_eq!(net.member(to).role.leader, None, "case {case}");
+        net.run(300);
+        net.submit(from, 2, "last");
+        net.run(3);
+        assert_eq!((outvoted(&net), has(&mut net, to, "last")), (vec![], true), "case {case}");
+    }
 }

@@ -79,8 +79,7 @@ impl Node {
     pub(crate) fn check_snapshot_is_sought(&self) {
         let raft = &self.node.raft;
         if raft.state == StateRole::Leader {
-            let successor =
-                self.successor(|_| true).map(|it| it.get()).filter(|_| !self.is_handing_over());
+            let successor = self.successor(|_| true).filter(|_| !self.is_handing_over());
             return assert_eq!(successor, None, "a leader that needs a snapshot keeps leading");
         }
         let may_ask = raft.raft_log.last_term() == raft.term.max(1) && raft.snap().is_none();

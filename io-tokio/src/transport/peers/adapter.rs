@@ -190,6 +190,10 @@ fn encode_raft(mut raft: Box<raftpb::Message>) -> Item {
         MessageType::MsgHeartbeatResp => hints.unreached_voter = take(&mut raft.reject_hint),
         MessageType::MsgApp => hints.previous_entry = take(&mut raft.reject_hint),
         MessageType::MsgHeartbeat => hints.shared_index = take(&mut raft.reject_hint),
+        MessageType::MsgReadIndexResp => {
+            hints.disputed_term = take(&mut raft.log_term);
+            hints.disputed_entry = take(&mut raft.reject_hint);
+        }
         MessageType::MsgAppResp if raft.context == UNWATCHED => {
             raft.context.clear();
             hints.is_unwatched = true;
@@ -236,6 +240,9 @@ fn with_hints(mut raft: Box<raftpb::Message>, hints: Hints) -> Message {
         MessageType::MsgHeartbeatResp if !raft.reject => raft.reject_hint = hints.unreached_voter,
         MessageType::MsgApp => raft.reject_hint = hints.previous_entry,
         MessageType::MsgHeartbeat => raft.reject_hint = hints.shared_index,
+        MessageType::MsgReadIndexResp => {
+            (raft.log_term, raft.reject_hint) = (hints.disputed_term, hints.disputed_entry);
+        }
         MessageType::MsgAppResp if hints.is_unwatched => {
             raft.context = Bytes::from_static(UNWATCHED);
         }
@@ -246,7 +253,9 @@ fn with_hints(mut raft: Box<raftpb::Message>, hints: Hints) -> Message {
 
 #[cfg(test)]
 mod tests {
-    use MessageType::{MsgApp, MsgAppResp, MsgHeartbeat, MsgHeartbeatResp, MsgVote};
+    use MessageType::{
+        MsgApp, MsgAppResp, MsgHeartbeat, MsgHeartbeatResp, MsgReadIndexResp, MsgVote,
+    };
     use prost::Message as _;
 
     use super::*;
@@ -269,7 +278,7 @@ mod tests {
     }
 
     /// Messages with a hint, and the bytes of that hint in version 2.
-    fn hinted() -> [(raftpb::Message, [u8; 2]); 6] {
+    fn hinted() -> [(raftpb::Message, [u8; 2]); 8] {
         [
             (raftpb::Message { priority: -2, ..raft(MsgApp) }, [8, 3]),
             (raftpb::Message { priority: i64::MIN, ..raft(MsgHeartbeatResp) }, [16, 1]),
@@ -277,6 +286,8 @@ mod tests {
             (raftpb::Message { reject_hint: 6, ..raft(MsgHeartbeatResp) }, [32, 6]),
             (raftpb::Message { context: "u".into(), ..raft(MsgAppResp) }, [40, 1]),
             (raftpb::Message { reject_hint: 6, ..raft(MsgApp) }, [48, 6]),
+            (raftpb::Message { log_term: 6, ..raft(MsgReadIndexResp) }, [56, 6]),
+            (raftpb::Message { reject_hint: 6, ..raft(MsgReadIndexResp) }, [64, 6]),
         ]
     }
 

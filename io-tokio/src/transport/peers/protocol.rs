@@ -111,6 +111,11 @@ pub(super) struct Hints {
     /// With an append: the fingerprint of the entry before it, or 0.
     #[prost(uint64, tag = "6")]
     pub(super) previous_entry: u64,
+    /// With a read index: the term and fingerprint of the entry that the receiver disputes, or 0.
+    #[prost(uint64, tag = "7")]
+    pub(super) disputed_term: u64,
+    #[prost(uint64, tag = "8")]
+    pub(super) disputed_entry: u64,
 }
 
 /// A frame to the member that has connected.
