@@ -10,6 +10,7 @@ use crate::ids::Token;
 use crate::invariants::Timer;
 use crate::limits::PENDING_REQUESTS_MAX;
 use crate::member::Config;
+use crate::rng::mix;
 use crate::time::{Duration, Time, Wake};
 
 /// Time before an unanswered query is sent again.
@@ -32,10 +33,11 @@ pub(crate) struct LeaderQueries {
 }
 
 impl LeaderQueries {
-    /// Creates an empty set. Ids start with the member and its boot, so that an answer meant for
+    /// Creates an empty set. Ids depend on the member and its boot, so that an answer meant for
     /// another member or an earlier run matches no query.
     pub(crate) fn new(config: &Config) -> Self {
-        let ids = config.member.get() << 48 | (config.boot & ((1 << 28) - 1)) << 20;
+        // The highest bit is clear, so that counting never overflows.
+        let ids = mix(mix(config.member.get()) ^ config.boot) >> 1;
         Self { asked: BTreeMap::new(), ids, timeout: config.request_timeout() }
     }
 
@@ -164,7 +166,9 @@ mod tests {
             let id = leader_queries.poll_due(Time(0))[0].id;
             (leader_queries, id)
         };
-        let ((mut first, _), (_, second)) = (ask(1), ask(2));
-        assert_eq!(first.remove(second), None);
+        for bit in 1..u64::BITS {
+            let ((mut first, _), (_, second)) = (ask(1), ask(1 | 1 << bit));
+            assert_eq!(first.remove(second), None, "the IDs differ in bit {bit}");
+        }
     }
 }
