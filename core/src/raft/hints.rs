@@ -7,6 +7,7 @@
 //! | Message | Field | Meaning |
 //! |---|---|---|
 //! | `MsgHeartbeat` | `reject_hint` | the last entry that all members have |
+//! | `MsgHeartbeat` | `commit_term` | the term of the entry that it commits, unless that is cut |
 //! | `MsgApp` | `reject_hint` | the [fingerprint](super::parted_logs) of the entry before it |
 //! | `MsgReadIndexResp` | `log_term`, `reject_hint` | term and fingerprint of a disputed entry |
 //! | `MsgApp`, `MsgHeartbeat` | `priority` | the sender's priority |

@@ -45,6 +45,7 @@ impl Replica {
             MessageType::MsgReadIndexResp => stamp_answer(message, |index| self.node.stamp(index)),
             MessageType::MsgHeartbeat => {
                 message.reject_hint = self.node.shared(&self.cut_rule);
+                message.commit_term = self.node.term_at(message.commit).unwrap_or(0);
                 message.priority = configured;
             }
             MessageType::MsgHeartbeatResp => {

@@ -142,3 +142,26 @@ fn append_that_the_leader_has_not_sent_stops_nobody() {
         assert_eq!((outvoted(&net), has(&mut net, to, "last")), (vec![], true), "case {case}");
     }
 }
+
+#[test]
+fn old_copy_applies_no_entry_that_was_replaced_since() {
+    for (lost, kept) in [(1, 0), (3, 0), (3, 2), (1, 2)] {
+        let (mut net, old) = Net::led(3, |_| {});
+        net.cut.extend((1..=3).flat_map(|id| [(old, id), (id, old)]));
+        (0..lost).for_each(|number| net.submit(old, number, "lost"));
+        let copy = net.member(old).durable.clone();
+        net.run(60);
+        net.cut.clear();
+        let leader = net.leader().unwrap();
+        (0..kept).for_each(|number| net.submit(leader, number, "kept"));
+        net.run(10);
+        net.crash(old);
+        net.member(old).durable = copy;
+        net.start(old);
+        net.run(60);
+        net.submit(leader, 99, "last");
+        net.run(3);
+        let words = ["lost", "last"].map(|word| has(&mut net, old, word));
+        assert_eq!(words, [false, true], "{lost} {kept}");
+    }
+}

@@ -151,7 +151,7 @@ impl Node {
     pub(crate) fn note_old_copy(&mut self, from: MemberId, message: &raftpb::Message) -> bool {
         let raft = &self.node.raft;
         let is_shown = message.r#type() == Kind::MsgHeartbeat
-            && message.commit > raft.raft_log.last_index()
+            && self.lacks_committed_entry(message)
             && message.term >= raft.term
             && raft.state != StateRole::Leader
             && self.blank().is_none_or(|blank| blank.lost_in.is_some())
@@ -161,6 +161,14 @@ impl Node {
         }
         (self.recovery.lost_in, self.recovery.has_met_data) = (Some(message.term), true);
         true
+    }
+
+    /// An old copy may also have another entry at that index, which a leader has replaced since.
+    fn lacks_committed_entry(&self, heartbeat: &raftpb::Message) -> bool {
+        let log = &self.node.raft.raft_log;
+        let is_comparable = heartbeat.commit > log.committed && heartbeat.commit_term != 0;
+        heartbeat.commit > log.last_index()
+            || is_comparable && self.term_at(heartbeat.commit) != Some(heartbeat.commit_term)
     }
 
     /// Decides how to handle a message to this member while it is blank.

@@ -10,9 +10,13 @@ use crate::raft::parted_logs::{Finding, PartedLogs, Stamp, fingerprint};
 
 impl Node {
     /// `None` if the log does not reach that index, or was cut after it.
+    pub(crate) fn term_at(&self, index: u64) -> Option<u64> {
+        self.node.raft.raft_log.term(index).ok().filter(|term| *term != 0)
+    }
+
     pub(crate) fn stamp(&self, index: u64) -> Option<Stamp> {
         let log = &self.node.raft.raft_log;
-        let term = log.term(index).ok().filter(|term| *term != 0)?;
+        let term = self.term_at(index)?;
         let entry = match index.checked_sub(log.unstable.offset) {
             Some(position) => log.unstable_entries().get(position as usize),
             None => self.node.store().get(index).filter(|entry| entry.term == term),

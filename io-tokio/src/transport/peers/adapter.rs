@@ -189,7 +189,10 @@ fn encode_raft(mut raft: Box<raftpb::Message>) -> Item {
         }
         MessageType::MsgHeartbeatResp => hints.unreached_voter = take(&mut raft.reject_hint),
         MessageType::MsgApp => hints.previous_entry = take(&mut raft.reject_hint),
-        MessageType::MsgHeartbeat => hints.shared_index = take(&mut raft.reject_hint),
+        MessageType::MsgHeartbeat => {
+            hints.shared_index = take(&mut raft.reject_hint);
+            hints.commit_term = take(&mut raft.commit_term);
+        }
         MessageType::MsgReadIndexResp => {
             hints.disputed_term = take(&mut raft.log_term);
             hints.disputed_entry = take(&mut raft.reject_hint);
@@ -239,7 +242,9 @@ fn with_hints(mut raft: Box<raftpb::Message>, hints: Hints) -> Message {
     match raft.r#type() {
         MessageType::MsgHeartbeatResp if !raft.reject => raft.reject_hint = hints.unreached_voter,
         MessageType::MsgApp => raft.reject_hint = hints.previous_entry,
-        MessageType::MsgHeartbeat => raft.reject_hint = hints.shared_index,
+        MessageType::MsgHeartbeat => {
+            (raft.reject_hint, raft.commit_term) = (hints.shared_index, hints.commit_term);
+        }
         MessageType::MsgReadIndexResp => {
             (raft.log_term, raft.reject_hint) = (hints.disputed_term, hints.disputed_entry);
         }
@@ -278,7 +283,7 @@ mod tests {
     }
 
     /// Messages with a hint, and the bytes of that hint in version 2.
-    fn hinted() -> [(raftpb::Message, [u8; 2]); 8] {
+    fn hinted() -> [(raftpb::Message, [u8; 2]); 9] {
         [
             (raftpb::Message { priority: -2, ..raft(MsgApp) }, [8, 3]),
             (raftpb::Message { priority: i64::MIN, ..raft(MsgHeartbeatResp) }, [16, 1]),
@@ -288,6 +293,7 @@ mod tests {
             (raftpb::Message { reject_hint: 6, ..raft(MsgApp) }, [48, 6]),
             (raftpb::Message { log_term: 6, ..raft(MsgReadIndexResp) }, [56, 6]),
             (raftpb::Message { reject_hint: 6, ..raft(MsgReadIndexResp) }, [64, 6]),
+            (raftpb::Message { commit_term: 6, ..raft(MsgHeartbeat) }, [72, 6]),
         ]
     }
 

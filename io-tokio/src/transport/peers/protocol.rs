@@ -116,6 +116,9 @@ pub(super) struct Hints {
     pub(super) disputed_term: u64,
     #[prost(uint64, tag = "8")]
     pub(super) disputed_entry: u64,
+    /// With a heartbeat: the term of the entry that it commits, or 0.
+    #[prost(uint64, tag = "9")]
+    pub(super) commit_term: u64,
 }
 
 /// A frame to the member that has connected.
