@@ -1,6 +1,7 @@
 //! The IDs and first entries of a new cluster. Each founder adds a random number, so a cluster has
 //! other IDs than every one before it at the same addresses.
 
+use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -11,6 +12,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::Profile;
 use crate::config::Peer;
 use crate::ids::MemberId;
+use crate::member::Facts;
 use crate::rng::mix;
 
 /// These machines as founders, sorted by ID.
@@ -40,6 +42,14 @@ pub(super) fn cluster_of(ids: impl Iterator<Item = u64>) -> u64 {
 /// Whether exactly these voters have founded that cluster with `--join`.
 pub(super) fn have_founded(members: &[pb::Member], cluster: u64) -> bool {
     cluster_of(members.iter().filter(|it| !it.is_learner).map(|it| it.id)) == cluster
+}
+
+/// Whether the voters have founded their cluster with `--join`, with those that were removed.
+pub(super) fn are_founders(facts: &Facts) -> bool {
+    let removed = facts.removed.iter().map(|id| id.get());
+    let all: BTreeSet<u64> = facts.voters().map(|it| it.id).chain(removed).collect();
+    let cluster = facts.cluster.get();
+    have_founded(&facts.members, cluster) || cluster_of(all.into_iter()) == cluster
 }
 
 /// A key that sorts `quorate-9` before `quorate-10`.

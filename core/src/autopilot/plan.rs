@@ -15,7 +15,7 @@ use alloc::{format, vec};
 use quorate_proto::etcdserverpb::Member;
 
 use super::contacts::Contacts;
-use super::founders::{have_founded, natural_order};
+use super::founders::{are_founders, natural_order};
 use super::health::Health;
 use super::status::label;
 use super::{Profile, Settings};
@@ -81,7 +81,7 @@ impl Plan<'_> {
         }
         let is_new = self.managed().next().is_none();
         let concerned = |it: &&Member| if is_new { !it.is_learner } else { self.is_managed(it) };
-        let must_answer = is_new && !have_founded(members, self.own.cluster);
+        let must_answer = is_new && !are_founders(self.facts);
         members.iter().filter(concerned).find_map(|it| match self.health(it).has_join {
             Some(false) => Some(format!("{} runs without --join", label(it))),
             None if must_answer => Some(format!("{} has not answered with --join", label(it))),
