@@ -327,9 +327,11 @@ impl Backups {
         // A new leader knows how old the newest object of a full bucket is only from then on.
         let since = self.healing.max(*leads_since);
         let age_ms = settings.retention.as_millis() as u64 + EXPIRY_MS;
-        if (now - since) / MILLISECOND >= age_ms {
+        if let Some(spare_ms) = ((now - since) / MILLISECOND).checked_sub(age_ms) {
             let by_leader = self.time_of_day_ms(site.now, node).saturating_sub(age_ms);
-            let cutoff_ms = by_leader.min(EPOCH_MS + since / MILLISECOND);
+            // The time of an entry may be far ahead of all that the bucket shows of its clock.
+            let by_bucket = self.objects.last_stored_ms() + 1 + spare_ms;
+            let cutoff_ms = by_leader.min(by_bucket).min(EPOCH_MS + since / MILLISECOND);
             let (objects, timeline) = (self.objects.clone(), leads.timeline);
             self.actions.push(Action::TellBucket(BucketObservation::Full {
                 objects,

@@ -129,6 +129,10 @@ impl Objects {
         stored.quota.is_some_and(|quota| stored.bytes() >= quota)
     }
 
+    pub(super) fn last_stored_ms(&self) -> u64 {
+        self.0.borrow().objects.values().map(|(object, _)| object.stored_ms).max().unwrap_or(0)
+    }
+
     pub(super) fn len(&self) -> usize {
         self.0.borrow().objects.len()
     }

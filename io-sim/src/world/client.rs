@@ -21,16 +21,15 @@ pub(crate) mod worker;
 use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message as _;
-use quorate_core::auth::{AuthInfo, Credential, Identified};
 use quorate_core::error::Refusal;
 use quorate_core::history::ReadError;
-use quorate_core::ids::{StreamId, Token};
+use quorate_core::ids::{MemberId, StreamId, Token};
 use quorate_core::member::{Call, StateInput};
 use quorate_core::txn::check_encoded_txn;
 use quorate_core::{Request, View};
 use quorate_proto::etcdserverpb as pb;
 
-use super::auth_admin::{AuthAdmin, check_read, user_name};
+use super::auth_admin::{AuthAdmin, check_read};
 use super::beside_etcd::Etcd;
 use super::describe::Describe;
 use super::driver::{Event, MILLISECOND, SECOND, World};
@@ -346,7 +345,8 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     fn send_up(&mut self, client: usize, node: usize, message: ToMember) -> Option<u32> {
-        let event = |connection| Event::Up(client, node, connection, message);
+        let member = self.nodes[node].id();
+        let event = |connection| Event::Up(client, node, member, connection, message);
         self.transmit(Place::Client(client), Place::Member(node), event)
     }
 
@@ -370,7 +370,14 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
-    pub(super) fn arrive_up(&mut self, client: usize, node: usize, over: u32, message: ToMember) {
+    pub(super) fn arrive_up(
+        &mut self,
+        client: usize,
+        node: usize,
+        member: MemberId,
+        over: u32,
+        message: ToMember,
+    ) {
         let (a, b) = (Place::Client(client), Place::Member(node));
         if !self.network.arrive(a, b, over) {
             match message {
@@ -380,8 +387,9 @@ impl<F: Factory, O: Observer> World<F, O> {
             }
             return;
         }
-        // Production serves no client before it has a leader.
-        if !self.nodes[node].serves_clients() {
+        // Production serves no client before it has a leader. So no connection is older than the ID
+        // that a machine gets by `--join`.
+        if !self.nodes[node].serves_clients() || self.nodes[node].id() != member {
             return self.turn_down(node, client, &message, Outcome::Unknown);
         }
         if let (Some(view), Some(kind)) = (&self.nodes[node].view, message.kind())
@@ -426,26 +434,6 @@ impl<F: Factory, O: Observer> World<F, O> {
                 self.give_state(node, StateInput::StreamMessage { stream, who, message });
             }
             ToMember::Close(stream) => self.give_state(node, StateInput::StreamClosed { stream }),
-        }
-    }
-
-    /// The user of a stream, whose client shows a certificate.
-    fn identify_watcher(&self, client: usize, node: usize) -> Result<AuthInfo, Refusal> {
-        let name =
-            user_name(self.clients.watcher_of(client).map_or(0, |n| self.clients.watchers[n].user));
-        let Some(view) = &self.nodes[node].view else {
-            // Production takes no stream before its first view; this one is checked after that.
-            return Ok(AuthInfo { user: name.into(), revision: u64::MAX });
-        };
-        let now = self.nodes[node].clock.local(self.now());
-        match view.facts().auth.identify(
-            Credential::CommonName(&name),
-            view.facts().applied,
-            now,
-        )? {
-            // A stream keeps its name while authentication is off.
-            Identified::As { who, .. } => Ok(AuthInfo { user: name.into(), ..who }),
-            Identified::NotYet(_) => Err(Refusal::TimeoutWaitAppliedIndex),
         }
     }
 

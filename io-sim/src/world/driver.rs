@@ -233,8 +233,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             Event::Learn(node, boot, input) if !self.is_stale(node, boot) => {
                 self.give_replica(node, input);
             }
-            Event::Up(client, node, connection, message) => {
-                self.arrive_up(client, node, connection, message);
+            Event::Up(client, node, member, connection, message) => {
+                self.arrive_up(client, node, member, connection, message);
             }
             Event::Down(node, client, connection, message) => {
                 self.arrive_down(node, client, connection, message);

@@ -1,5 +1,6 @@
 //! The events of the simulator's queue, and the phases of a run.
 
+use quorate_core::ids::MemberId;
 use quorate_core::member::ReplicaInput;
 
 use super::backups::BackupEvent;
@@ -30,7 +31,7 @@ pub(super) enum Event {
     /// A member learns that messages are being lost, or how sending a snapshot ended.
     Learn(usize, u64, ReplicaInput),
     /// A client's message arrives at a member.
-    Up(usize, usize, u32, ToMember),
+    Up(usize, usize, MemberId, u32, ToMember),
     /// A member's message arrives at a client.
     Down(usize, usize, u32, ToClient),
     /// A state machine's turn.

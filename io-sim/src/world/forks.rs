@@ -13,7 +13,7 @@ use bytes::Bytes;
 use quorate_core::backup::{Backup, History, Inventory, Settings, Timeline, Wanted};
 use quorate_core::config::Peer;
 use quorate_core::rng::sample;
-use quorate_core::schema::{RevisionKey, RowKey, meta};
+use quorate_core::schema::{RevisionKey, RowKey, is_adopted, meta};
 use quorate_core::storage::{Table, Write};
 use quorate_core::time::Duration;
 
@@ -83,8 +83,11 @@ impl<'a, F: Factory> Forks<'a, F> {
         single.recover(0).filter(|()| single.last != before)?;
         single.lead();
         (0..4).for_each(|_| single.pass(&objects, TICK_MS));
+        // The digest of etcd's data begins anew in each term, so the first entry looks like that of
+        // the old history. The second survey sees the difference.
+        let surveys = u64::from(is_adopted(&single.directory.store).ok()?);
         // It may continue an old span, whose damage the leaders of the run had no need to repair.
-        for _ in 0..if is_harmed { SURVEYS_PER_ROUND } else { 0 } {
+        for _ in 0..if is_harmed { SURVEYS_PER_ROUND } else { surveys } {
             [SURVEY_MS, TICK_MS, TICK_MS].into_iter().for_each(|ms| single.pass(&objects, ms));
         }
         self.fired.push("recovered-from-one");

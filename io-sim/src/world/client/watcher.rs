@@ -7,6 +7,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use quorate_core::auth::{AuthInfo, Credential, Identified};
+use quorate_core::error::Refusal;
 use quorate_core::ids::StreamId;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::watch_create_request::FilterType;
@@ -268,6 +270,26 @@ impl Watcher {
 }
 
 impl<F: Factory, O: Observer> World<F, O> {
+    /// The user of a stream, whose client shows a certificate.
+    pub(super) fn identify_watcher(&self, client: usize, node: usize) -> Result<AuthInfo, Refusal> {
+        let name =
+            user_name(self.clients.watcher_of(client).map_or(0, |n| self.clients.watchers[n].user));
+        let Some(view) = &self.nodes[node].view else {
+            // Production takes no stream before its first view; this one is checked after that.
+            return Ok(AuthInfo { user: name.into(), revision: u64::MAX });
+        };
+        let now = self.nodes[node].clock.local(self.now());
+        match view.facts().auth.identify(
+            Credential::CommonName(&name),
+            view.facts().applied,
+            now,
+        )? {
+            // A stream keeps its name while authentication is off.
+            Identified::As { who, .. } => Ok(AuthInfo { user: name.into(), ..who }),
+            Identified::NotYet(_) => Err(Refusal::TimeoutWaitAppliedIndex),
+        }
+    }
+
     /// A periodic check of the watcher's stream; opens one if there is none.
     pub(super) fn wake_watcher(&mut self, client: usize, number: usize) {
         let rest = self.clients.rng[client].between(500, 3_000) * MILLISECOND;
