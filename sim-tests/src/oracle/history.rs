@@ -63,7 +63,9 @@ impl OneHistory {
                 self.replaced.insert(*member);
             }
             Observation::Started { member, log, .. } => {
-                let is_restored = log.metadata.term == FIRST_TERM && !log.has_data();
+                // An old copy may be cut after its first entries, too. But it has no vote in them.
+                let has_first_vote = log.hard_state.term == FIRST_TERM && log.hard_state.vote != 0;
+                let is_restored = log.metadata.term == FIRST_TERM && has_first_vote;
                 if self.replaced.remove(member) && is_restored {
                     self.restored.insert(*member);
                 }
@@ -102,6 +104,8 @@ impl Observer for OneHistory {
 
 #[cfg(test)]
 mod tests {
+    use quorate_core::storage::HardState;
+
     use super::*;
     use crate::oracle::tests::{entry, leads, metadata, persisting, started_at};
 
@@ -128,11 +132,13 @@ mod tests {
 
     #[test]
     fn restored_member_must_not_continue_the_others_log() {
-        let commits_after = |term| {
-            let started = started_at(A, metadata(0, term, &[]), <_>::default());
+        let commits_after = |term, vote| {
+            let hard_state = HardState { term: Term(term), vote, ..HardState::default() };
+            let started = started_at(A, metadata(0, term, &[]), hard_state);
             after_loss([started, Observation::Committed { member: A, entries: Vec::new() }])
         };
-        assert_eq!(commits_after(0), Ok(()));
-        assert!(commits_after(1).unwrap_err().contains("applies the others' entries"));
+        assert_eq!(commits_after(0, 0), Ok(()));
+        assert_eq!(commits_after(1, 0), Ok(()));
+        assert!(commits_after(1, 1).unwrap_err().contains("applies the others' entries"));
     }
 }
