@@ -305,6 +305,11 @@ impl Period {
             return Ok(None);
         }
         let (before, body) = (point.position.index, Body::read(bucket, &next.name)?);
+        // A later leader without a heartbeat shows by its own time for an entry that both have.
+        let is_retimed = body.changes.iter().any(|it| it.index == before && it.point() != point);
+        if is_retimed && (from..last).contains(&before) {
+            return Ok(None);
+        }
         let later =
             body.changes.iter().map(|it| it.point()).filter(|it| it.position.index > before);
         point = later.take_while(|it| goal.admits(*it)).last().unwrap_or(point);
