@@ -123,9 +123,10 @@ pub(super) fn is_meant(path: &str) -> bool {
     rests.any(|rest| MEANT.iter().any(|line| covers(rest, line)))
 }
 
-/// A fenced member ignores this timer, and its repair sets it anew.
+/// A fenced member ignores these timers, and its repair sets them anew. A fenced twin applies no
+/// entry of its term, by which a leader begins to time leases.
 pub(super) fn is_meant_while_fenced(path: &str) -> bool {
-    path == "state.announcer.next_at"
+    matches!(path, "state.announcer.next_at" | "state.replicated.leases.expiry")
 }
 
 #[cfg(test)]
