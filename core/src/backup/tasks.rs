@@ -154,8 +154,10 @@ impl Tasks {
         Some(Task::Sample(name))
     }
 
+    /// A time that the bucket's clock has reached, also if this member's runs a tenth too fast.
     fn bucket_ms(&self, now: Time) -> u64 {
-        self.bucket_clock.map_or(0, |(ms, at)| ms.saturating_add(survey::millis(now.since(at))))
+        let Some((ms, at)) = self.bucket_clock else { return 0 };
+        ms.saturating_add(survey::millis(now.since(at) * 9 / 10))
     }
 
     pub(super) fn survey(

@@ -327,7 +327,8 @@ impl Backups {
         // A new leader knows how old the newest object of a full bucket is only from then on.
         let since = self.healing.max(*leads_since);
         let age_ms = settings.retention.as_millis() as u64 + EXPIRY_MS;
-        if let Some(spare_ms) = ((now - since) / MILLISECOND).checked_sub(age_ms) {
+        // It allows for its own clock being a tenth too fast.
+        if let Some(spare_ms) = ((now - since) / MILLISECOND * 9 / 10).checked_sub(age_ms) {
             let by_leader = self.time_of_day_ms(site.now, node).saturating_sub(age_ms);
             // The time of an entry may be far ahead of all that the bucket shows of its clock.
             let by_bucket = self.objects.last_stored_ms() + 1 + spare_ms;
