@@ -68,8 +68,11 @@ impl Replica {
         }
         // The crate would answer a new leader with the request that was meant for the last one.
         let leads = matches!(message.r#type(), MessageType::MsgApp | MessageType::MsgHeartbeat);
-        if leads && self.runs_etcd(from) {
+        if leads && (self.runs_etcd(from) || self.node.has_asked_before(message.term)) {
             self.node.forget_snapshot_request();
+        }
+        if let Some(acknowledgement) = self.node.acknowledge_requested(from, message) {
+            self.send(acknowledgement);
         }
         self.node.note_served(from, message);
         if self.node.note_old_copy(from, message) {

@@ -66,6 +66,26 @@ fn a_member_that_waits_for_a_snapshot_votes_when_its_leader_is_silent() {
     assert!(net.member(leader).role.is_leader);
 }
 
+#[test]
+fn member_that_waits_for_a_snapshot_lets_its_leader_commit() {
+    for has_new_term in [false, true] {
+        let (mut net, leader) = Net::led(2, |_| {});
+        let follower = 3 - leader;
+        net.cut.insert((follower, leader));
+        net.submit(leader, 1, "unacknowledged");
+        net.settle();
+        net.tell(follower, ToReplica::WantSnapshot);
+        net.cut.clear();
+        if has_new_term {
+            net.crash(leader);
+            net.start(leader);
+        }
+        net.run(100);
+        let mut entries = net.member(leader).data.values();
+        assert!(entries.any(|it| it.data == "unacknowledged"), "{has_new_term}");
+    }
+}
+
 /// A client that writes through a follower waits for the failed transfer, not for a time-out.
 #[test]
 fn proposal_forwarded_during_a_stalled_transfer_is_proposed_later() {

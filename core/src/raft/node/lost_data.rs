@@ -199,6 +199,36 @@ impl Node {
         self.recovery.lost_in.take_if(|term| *term == raft.term);
     }
 
+    /// Whether this member's request for a snapshot, if it has one, is older than that term.
+    pub(crate) const fn has_asked_before(&self, term: u64) -> bool {
+        self.asked_snapshot_in < term
+    }
+
+    /// Answers a heartbeat with the entries that the requested snapshot must have. The crate
+    /// acknowledges nothing while it asks, but the leader may need this member to commit them.
+    pub(crate) fn acknowledge_requested(
+        &self,
+        from: MemberId,
+        message: &raftpb::Message,
+    ) -> Option<raftpb::Message> {
+        let raft = &self.node.raft;
+        let index = raft.pending_request_snapshot;
+        let is_due = message.r#type() == Kind::MsgHeartbeat
+            && message.commit < index
+            && index <= raft.raft_log.persisted
+            && (from.get(), message.term) == (raft.leader_id, raft.term)
+            && self.term_at(index) == Some(raft.term)
+            && self.blank().is_none();
+        is_due.then(|| raftpb::Message {
+            r#type: Kind::MsgAppResp as i32,
+            to: raft.leader_id,
+            from: raft.id,
+            term: raft.term,
+            index,
+            ..raftpb::Message::default()
+        })
+    }
+
     /// A member that lost its data asks this leader for a snapshot.
     pub(crate) fn handle_request(
         &mut self,
