@@ -59,8 +59,9 @@ pub(super) struct Etcd {
     next_cut_at: u64,
     /// Whether it is cut off as soon as it leads.
     awaits_cut: bool,
-    /// Whether a leader has served.
+    /// Whether a leader has served, and until when etcd stays to wait for that.
     is_founded: bool,
+    kept_until: u64,
     /// Whether it has joined. Each member begins its digest anew then, at an entry of its own.
     pub(super) has_joined: bool,
 }
@@ -109,14 +110,17 @@ impl Etcd {
     fn learns_at(&self, node: usize) -> u64 {
         let mut rng = Rng::new(self.seed, Purpose::Etcd, 2 + node as u64);
         let delay = if self.gone_at == 0 { 0 } else { rng.below(LEARNED_WITHIN) };
-        // A member without data waits for as long as etcd leads.
-        let end = if self.stand_in.is_some() { self.healing } else { u64::MAX };
-        self.gone_at.saturating_add(delay).min(end)
+        self.gone_at.saturating_add(delay).min(self.latest_end())
+    }
+
+    /// A stand-in ends with the faults: a member without data waits for as long as etcd leads.
+    fn latest_end(&self) -> u64 {
+        if self.stand_in.is_some() { self.healing.max(self.kept_until) } else { u64::MAX }
     }
 
     /// The members that run etcd, as far as the member `id` on a machine knows.
     pub(super) fn known_to(&self, now: u64, node: usize, id: MemberId) -> Vec<MemberId> {
-        let stand_in = self.stand_in.filter(|stand_in| *stand_in != id);
+        let stand_in = self.stand_in.filter(|stand_in| *stand_in != id && now < self.healing);
         [ETCD].into_iter().chain(stand_in).filter(|_| now < self.learns_at(node)).collect()
     }
 
@@ -184,11 +188,13 @@ impl Etcd {
     fn await_founding<F: Factory>(&mut self, now: u64, leader: Option<&Node<F>>) -> Vec<Action> {
         let facts = leader.and_then(|leader| leader.view.as_ref()).map(|view| view.facts());
         self.is_founded |= facts.is_some_and(|facts| facts.is_published);
-        if self.is_founded || !(1..now + SECOND).contains(&self.gone_at) {
+        if self.is_founded || !(1..now + SECOND).contains(&self.gone_at.min(self.latest_end())) {
             return Vec::new();
         }
-        self.gone_at = now + SECOND;
-        self.schedule_end().collect()
+        (self.gone_at, self.kept_until) = (now + SECOND, now + SECOND);
+        let ends_stand_in = (now..now + SECOND).contains(&self.healing);
+        let news = |node| Action::Schedule(self.healing, Class::Machine, Event::EtcdNews(node));
+        (0..self.machines).filter(|_| ends_stand_in).map(news).chain(self.schedule_end()).collect()
     }
 
     /// The stand-in, while all members know that it runs etcd.
