@@ -80,6 +80,8 @@ pub struct World<F: Factory, O> {
     pub(super) founder_emptied_for: Option<u64>,
     /// Whether a disk or a machine was taken away without a look at the quorum.
     pub(super) has_risked_quorum: bool,
+    /// Whether a member was restored from a snapshot beside the others.
+    pub(super) has_restored: bool,
     /// The first limit that the run has crossed, and when.
     pub(super) crossed: Option<(Limit, u64)>,
     /// The run of each machine in which a digest was altered; empty if none was.
@@ -135,6 +137,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             losses: BTreeMap::new(),
             founder_emptied_for: None,
             has_risked_quorum: false,
+            has_restored: false,
             crossed: None,
             last_requests: Vec::new(),
             violation: None,

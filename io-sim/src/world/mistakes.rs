@@ -79,6 +79,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         let metadata = give_to_new_cluster(&mut store, peers);
         let hard_state = HardState { term: Term(1), vote: 1, commit: metadata.index };
         let log = LogContents { metadata, hard_state, entries: Vec::new() };
+        self.has_restored = true;
         self.nodes[node].restored_at = Some(store.revision());
         self.nodes[node].fill_disk(log, store);
     }
@@ -88,7 +89,11 @@ impl<F: Factory, O: Observer> World<F, O> {
     pub(super) fn follow_advice(&mut self, node: usize, advice: &str) {
         let member = &self.nodes[node];
         let is_sound = member.host.stray.is_none_or(|stray| stray == Stray::Successor);
-        if is_sound && member.restored_at.is_none() {
+        let is_sound = is_sound && member.restored_at.is_none();
+        // A founder that has applied nothing cannot tell this from a restore that has left it out.
+        if is_sound && self.has_restored && member.begun_at.is_none() {
+            self.has_risked_quorum = true;
+        } else if is_sound {
             let id = member.config.member;
             let is_copy =
                 |it: &Node<F>| it.host.stray == Some(Stray::Copy) && it.config.member == id;
