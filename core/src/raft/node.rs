@@ -320,7 +320,7 @@ impl Node {
             self.propose_changes(message);
             return Ok(());
         }
-        if self.commits_part_of_founders(&message) {
+        if self.commits_too_little(&message) {
             message.commit = 0;
         }
         let fills_blank =

@@ -52,6 +52,7 @@ impl Replica {
     pub(super) fn waits_for_data(&self) -> bool {
         let listens = || !self.waiting.listening.is_zero() && self.node.is_sole_voter();
         self.waiting.is_held
+            || self.node.is_being_refilled() && self.node.is_sole_voter()
             || self.node.blank().is_some_and(|blank| blank.has_met_data || listens())
     }
 

@@ -396,3 +396,25 @@ fn late_founder_applies_no_part_of_the_entries_that_add_the_founders() {
         assert_eq!(net.member(1).applied.index, LogIndex(due), "with {index} entries");
     }
 }
+
+#[test]
+fn emptied_founder_does_not_lead_by_the_entries_of_its_time_alone() {
+    for has_first_flags in [false, true] {
+        let (mut net, _) = Net::led(1, |_| {});
+        // These need several appends.
+        (0..4).for_each(|number| net.submit(1, number, vec![0; 1 << 20]));
+        net.add(2, &[], |_| {});
+        net.change(1, ConfChangeType::ConfChangeAddNode, 2);
+        net.run(10);
+        net.submit(1, 9, "kept");
+        net.run(10);
+        let flags = net.member(1).config.bootstrap.clone();
+        net.replace_disk(1, false);
+        if has_first_flags {
+            net.member(1).config.bootstrap = flags;
+            net.start(1);
+        }
+        net.run(100);
+        assert!(net.member(1).data.values().any(|it| it.data == "kept"), "{has_first_flags}");
+    }
+}

@@ -119,6 +119,15 @@ impl Node {
         self.recovery.has_met_data && self.blank().is_some()
     }
 
+    /// Whether a leader that it has elected still fills its log. The first entries may be of a
+    /// time in which this member was the only voter.
+    pub(crate) fn is_being_refilled(&self) -> bool {
+        let raft = &self.node.raft;
+        self.recovery.has_met_data
+            && ![0, raft.id].contains(&raft.vote)
+            && raft.raft_log.last_term() < raft.term
+    }
+
     /// This member has never served, as others say: it has nothing it could have lost.
     pub(crate) fn note_never_served(&mut self) {
         self.recovery.has_served = self.recovery.is_proven;

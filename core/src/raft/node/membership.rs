@@ -37,10 +37,12 @@ impl Node {
         encode_conf_state(&self.node.raft.prs().conf().to_conf_state())
     }
 
-    /// Whether a leader's message would commit only some of the entries that add the cluster's
-    /// founders, which alone have term 1. Those members were never the whole cluster: the first
-    /// founder would take itself for the only voter, and lead a cluster of its own.
-    pub(super) fn commits_part_of_founders(&self, message: &eraftpb::Message) -> bool {
+    /// Whether a leader's message would give a member without any a membership in which it may
+    /// take itself for the only voter, and lead a cluster of its own:
+    /// - Only some of the entries that add the founders, which alone have term 1.
+    /// - Any membership from before the leader's term, if the member has elected that leader. It
+    ///   may be an emptied founder, which gets the log of the time in which it was alone.
+    pub(super) fn commits_too_little(&self, message: &eraftpb::Message) -> bool {
         let log = &self.node.raft.raft_log;
         let commit = match message.get_msg_type() {
             _ if log.committed > 0 => return false,
@@ -50,9 +52,12 @@ impl Node {
             }
             _ => return false,
         };
+        // A full log takes no more entries until some are applied.
+        let awaits_term = self.node.raft.vote == message.from && !self.is_full();
+        let term_min = if awaits_term { message.term } else { 2 };
         let is_of_leader = |index: u64| {
-            log.term(index).is_ok_and(|term| term > 1)
-                || message.entries.iter().any(|it| it.index == index && it.term > 1)
+            log.term(index).is_ok_and(|term| term >= term_min)
+                || message.entries.iter().any(|it| it.index == index && it.term >= term_min)
         };
         !is_of_leader(commit) && !is_of_leader(commit.saturating_add(1))
     }
