@@ -16,8 +16,9 @@ use super::Node;
 use crate::error::Misbehaviour;
 use crate::ids::MemberId;
 use crate::member::Config;
+use crate::raft::confchange::parse_change;
 use crate::raft::lost_data::{Blank, Handling};
-use crate::raft::message::snapshot_index;
+use crate::raft::message::{export_entry, snapshot_index};
 
 /// Requests that are ignored after a snapshot was sent: they left before it arrived.
 const LATE_REQUESTS_MAX: u32 = 10;
@@ -338,10 +339,10 @@ impl Node {
 
     /// Whether no quorum exists without this member, now and after every change in its log.
     fn is_in_every_quorum(&self) -> bool {
-        let applied = self.applied().get();
+        let (applied, own) = (self.applied().get(), self.node.raft.id);
         self.blank().is_none()
-            && !self.has_quorum_without(MemberId(self.node.raft.id))
-            && !self.node.store().after(applied).any(is_change)
+            && !self.has_quorum_without(MemberId(own))
+            && !self.node.store().after(applied).any(|entry| may_make_dispensable(entry, own))
     }
 
     /// Members that published where clients reach them, also by entries that are not applied here
@@ -359,8 +360,14 @@ impl Node {
     }
 }
 
-fn is_change(entry: &eraftpb::Entry) -> bool {
-    entry.get_entry_type() != eraftpb::EntryType::EntryNormal
+/// Whether a quorum may do without that member after this entry, although none could before.
+fn may_make_dispensable(entry: &eraftpb::Entry, member: u64) -> bool {
+    if entry.get_entry_type() == eraftpb::EntryType::EntryNormal {
+        return false;
+    }
+    let Some(change) = parse_change(&export_entry(entry)) else { return false };
+    let [single] = change.get_changes() else { return true };
+    single.node_id == member || single.get_change_type() == eraftpb::ConfChangeType::AddNode
 }
 
 /// The member whose attributes an entry publishes.
