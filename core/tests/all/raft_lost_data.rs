@@ -1,9 +1,9 @@
 //! Members whose disk was replaced: no acknowledged entry is lost, and they recover.
 
 use prost::Message as _;
-use quorate_core::ids::{BarrierId, LogIndex, MemberId, Term};
+use quorate_core::ids::{BarrierId, LogIndex, MemberId, RequestId, Term};
 use quorate_core::member::{Note, ReplicaInput, ReplicaOutput, ToReplica, ToState};
-use quorate_core::storage::SnapshotMetadata;
+use quorate_core::storage::{EntryKind, SnapshotMetadata};
 use quorate_core::time::Duration;
 use quorate_proto::etcdserverpb::InternalRaftRequest;
 use quorate_proto::membershippb::ClusterMemberAttrSetRequest;
@@ -404,7 +404,9 @@ fn emptied_founder_does_not_lead_by_the_entries_of_its_time_alone() {
         // These need several appends.
         (0..4).for_each(|number| net.submit(1, number, vec![0; 1 << 20]));
         net.add(2, &[], |_| {});
-        net.change(1, ConfChangeType::ConfChangeAddNode, 2);
+        let data = raftpb::ConfChange { node_id: 2, ..<_>::default() }.encode_to_vec().into();
+        let (id, kind, in_term) = (RequestId(8), EntryKind::ConfChange, net.member(1).role.term);
+        net.tell(1, ToReplica::Propose { id, data, kind, in_term, may_forward: false });
         net.run(10);
         net.submit(1, 9, "kept");
         net.run(10);
