@@ -8,7 +8,8 @@
 //!
 //! A leader applies and answers only what its own disk has too: with a slow disk it is slower than
 //! any of its followers would be. One late write says little; only when most of them are late for a
-//! while, another member should lead.
+//! while, another member should lead. The same holds for a disk that stalls while a quorum goes on.
+//! If all disks stall, nothing is committed and nothing lags, so the leader stays.
 
 use crate::ids::LogIndex;
 use crate::time::{Duration, Time};
@@ -23,6 +24,21 @@ const SAMPLE_PART: u32 = 4;
 /// Election timeouts until the next attempt: when disks are slow in turns, leadership must not move
 /// each time.
 const REST_ELECTIONS: u32 = 20;
+/// A rest doubles if the last handover has not helped, up to this many election timeouts.
+const REST_ELECTIONS_MAX: u32 = 640;
+/// Divisor of the election timeout: the lag that shows a stall to be this disk's alone.
+const STALL_LAG_PART: u32 = 4;
+/// That lag during a rest, in election timeouts. A stalled leader renews no leases, so it must
+/// not stay for long.
+const RESTING_STALL_ELECTIONS: u32 = 2;
+
+/// A leader's reaction to its stalled disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StallStep {
+    HandOver,
+    /// No other member has taken leadership over.
+    StepDown,
+}
 
 /// The lag of one member's log, while it leads.
 #[derive(Debug)]
@@ -34,7 +50,10 @@ pub(crate) struct Lag {
     persisted: LogIndex,
     /// The total lag of late writes, less what writes in time subtracted.
     late: Duration,
+    rest: Duration,
     rests_until: Time,
+    /// When the handover for the present stall counts as failed.
+    steps_down_at: Option<Time>,
 }
 
 impl Lag {
@@ -44,7 +63,9 @@ impl Lag {
             waits: None,
             persisted: LogIndex(0),
             late: Duration::ZERO,
+            rest: Duration::ZERO,
             rests_until: Time::ZERO,
+            steps_down_at: None,
         }
     }
 
@@ -79,8 +100,38 @@ impl Lag {
             return None;
         }
         self.late = Duration::ZERO;
-        self.rests_until = now + REST_ELECTIONS * self.election_timeout;
+        self.begin_rest(now);
         Some(lag)
+    }
+
+    /// Returns the step that is due if the disk of this leader `has_stalled`.
+    pub(crate) fn poll_stall(&mut self, now: Time, has_stalled: bool) -> Option<StallStep> {
+        let Some((_, since)) = self.waits.filter(|_| has_stalled) else {
+            self.steps_down_at = None;
+            return None;
+        };
+        if let Some(at) = self.steps_down_at {
+            return (at <= now).then_some(StallStep::StepDown);
+        }
+        let lag_max = match now < self.rests_until {
+            true => RESTING_STALL_ELECTIONS * self.election_timeout,
+            false => self.election_timeout / STALL_LAG_PART,
+        };
+        if now.since(since) < lag_max {
+            return None;
+        }
+        self.steps_down_at = Some(now + self.election_timeout / 2);
+        self.begin_rest(now);
+        Some(StallStep::HandOver)
+    }
+
+    /// A handover has not helped if this member soon leads and lags again.
+    fn begin_rest(&mut self, now: Time) {
+        self.rest = match now < self.rests_until + self.rest {
+            true => (2 * self.rest).min(REST_ELECTIONS_MAX * self.election_timeout),
+            false => REST_ELECTIONS * self.election_timeout,
+        };
+        self.rests_until = now + self.rest;
     }
 
     pub(crate) fn check_invariants(
@@ -167,6 +218,13 @@ mod tests {
             assert!((0..100).all(|_| round(2).is_none()));
             assert!((0..100).any(|_| round(4).is_some()));
         }
+    }
+
+    #[test]
+    fn handovers_that_do_not_help_become_rarer() {
+        let mut cluster = Cluster::new();
+        let at = (0..2_000).filter(|_| cluster.write(999).is_some());
+        assert!(at.eq([3, 23, 63, 143, 303, 623, 1_263, 1_903]));
     }
 
     #[test]

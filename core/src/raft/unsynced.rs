@@ -31,7 +31,7 @@ pub(crate) struct UnsyncedBatches {
     /// The last batch that carries a new term or vote, or the commit of a membership change.
     delaying_number: u64,
     timeout: Duration,
-    stall: Stall,
+    is_stalled: bool,
 }
 
 /// The data kept of an emitted batch.
@@ -53,23 +53,6 @@ struct HeldMessage {
     message: raftpb::Message,
 }
 
-/// The state of the reaction to a stalled disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stall {
-    None,
-    Noted { at: Time },
-    Final,
-}
-
-/// The reaction to a stalled disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum StallStep {
-    /// Report the oldest unwritten batch, and hand leadership over.
-    HandOver { number: u64 },
-    /// Step down, because no other member took leadership over.
-    StepDown,
-}
-
 impl UnsyncedBatches {
     /// The disk counts as stalled after `timeout` without an answer.
     pub(crate) fn new(timeout: Duration) -> Self {
@@ -80,7 +63,7 @@ impl UnsyncedBatches {
             unsettled: VecDeque::new(),
             delaying_number: 0,
             timeout,
-            stall: Stall::None,
+            is_stalled: false,
         }
     }
 
@@ -118,6 +101,9 @@ impl UnsyncedBatches {
         let behind = match message.r#type() {
             // Promises: they must survive a crash of this member.
             Kind::MsgVote | Kind::MsgVoteResp | Kind::MsgAppResp => self.emitted,
+            // It tells this member's term. If a disk that hangs keeps a candidate from asking for
+            // votes, its term must not end the election of the next one.
+            Kind::MsgPreVoteResp if message.reject => self.delaying_number,
             // No promises. A heartbeat's answer says which term this member is in now, and that it
             // has seen no later one: a leader deposed by later votes cannot gather a quorum of
             // them, since those votes were durable before they counted. Forwarded proposals and
@@ -213,49 +199,25 @@ impl UnsyncedBatches {
 
     /// Whether the disk has not answered for too long.
     pub(crate) fn is_stalled(&self) -> bool {
-        self.stall != Stall::None
+        self.is_stalled
     }
 
-    /// Checks for a stalled disk. Returns the reaction that is due, if any.
-    pub(crate) fn poll_stall(&mut self, now: Time) -> Option<StallStep> {
-        let Some((number, since)) = self.oldest() else {
-            self.stall = Stall::None;
-            return None;
-        };
-        if now.since(since) < self.timeout {
-            self.stall = Stall::None;
-            return None;
-        }
-        match self.stall {
-            Stall::None => {
-                self.stall = Stall::Noted { at: now };
-                Some(StallStep::HandOver { number })
-            }
-            Stall::Noted { at } if now.since(at) >= self.timeout => {
-                self.stall = Stall::Final;
-                Some(StallStep::StepDown)
-            }
-            _ => None,
-        }
+    /// Checks for a stalled disk. Returns the oldest unwritten batch when a stall begins.
+    pub(crate) fn poll_stall(&mut self, now: Time) -> Option<u64> {
+        let late = self.oldest().filter(|(_, since)| now.since(*since) >= self.timeout);
+        let was_stalled = core::mem::replace(&mut self.is_stalled, late.is_some());
+        late.filter(|_| !was_stalled).map(|(number, _)| number)
     }
 
     /// Disregards a pause of this member itself: the disk's silence in it proves nothing.
     pub(crate) fn note_pause(&mut self, gap: Duration) {
         self.owed.iter_mut().for_each(|batch| batch.emitted_at += gap);
-        if let Stall::Noted { at } = &mut self.stall {
-            *at += gap;
-        }
     }
 
     /// When to check next.
     pub(crate) fn poll_timeout(&self) -> Option<Wake> {
-        let (_, since) = self.oldest()?;
-        let from = match self.stall {
-            Stall::None => since,
-            Stall::Noted { at } => at,
-            Stall::Final => return None,
-        };
-        Some(Wake { at: from + self.timeout, timer: "log stall" })
+        let (_, since) = self.oldest().filter(|_| !self.is_stalled)?;
+        Some(Wake { at: since + self.timeout, timer: "log stall" })
     }
 
     /// Whether committed entries wait for the disk.
@@ -265,18 +227,15 @@ impl UnsyncedBatches {
 
     /// The replica wakes at `wake`, and raft has handed out the entries up to `emitted`.
     pub(crate) fn check_invariants(&self, now: Time, wake: Time, emitted: LogIndex) {
-        let Self { owed, held, unsettled, stall, timeout, .. } = self;
-        let is_watched = match (self.oldest(), *stall) {
-            (None, stall) => stall == Stall::None,
-            (Some((_, since)), Stall::None) => wake <= since + *timeout,
-            (Some((_, since)), Stall::Noted { at }) => {
-                since + *timeout <= now && wake <= at + *timeout
-            }
-            (Some((_, since)), Stall::Final) => since + *timeout <= now,
+        let Self { owed, held, unsettled, is_stalled, timeout, .. } = self;
+        let is_watched = match self.oldest() {
+            None => !is_stalled,
+            Some((_, since)) if *is_stalled => since + *timeout <= now,
+            Some((_, since)) => wake <= since + *timeout,
         };
         assert!(
             is_watched,
-            "at {now}, the oldest batch is {:?}, the stall {stall:?} and the timer at {wake}",
+            "at {now}, the oldest batch is {:?}, stalled: {is_stalled}, and the timer at {wake}",
             self.oldest()
         );
         let last = unsettled.back().and_then(|(_, entries)| entries.last());
@@ -383,15 +342,13 @@ mod tests {
     }
 
     #[test]
-    fn stalled_disk_causes_handover_then_step_down() {
+    fn stalled_disk_is_reported_once() {
         let mut disk = UnsyncedBatches::new(Duration::from_nanos(10));
         disk.note_emitted(batch(1, 100));
         assert_eq!(disk.poll_stall(Time(109)), None);
         assert_eq!(disk.poll_timeout().map(|wake| wake.at), Some(Time(110)));
-        assert_eq!(disk.poll_stall(Time(110)), Some(StallStep::HandOver { number: 1 }));
+        assert_eq!(disk.poll_stall(Time(110)), Some(1));
         assert_eq!(disk.poll_stall(Time(119)), None);
-        assert_eq!(disk.poll_timeout().map(|wake| wake.at), Some(Time(120)));
-        assert_eq!(disk.poll_stall(Time(120)), Some(StallStep::StepDown));
         assert_eq!(disk.poll_timeout(), None);
         disk.handle_persisted(1);
         assert_eq!(disk.poll_stall(Time(130)), None);

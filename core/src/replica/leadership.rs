@@ -6,7 +6,7 @@ use super::Replica;
 use crate::ids::MemberId;
 use crate::input::Role;
 use crate::member::{Config, Note, ReplicaOutput};
-use crate::raft::unsynced::StallStep;
+use crate::raft::own_disk_lag::StallStep;
 use crate::time::{Duration, Time};
 
 /// Election timeouts after which a missing leader is noted: most elections take less. In this time,
@@ -54,22 +54,21 @@ impl Replica {
     }
 
     pub(super) fn run_stall_watch(&mut self) {
-        let is_leader = self.node.role().is_leader;
-        let is_single_member = self.node.is_sole_voter();
-        match self.unsynced.poll_stall(self.now) {
-            Some(StallStep::HandOver { number }) => {
-                self.outputs.push_back(ReplicaOutput::Note(Note::LogStalled { number }));
-                if is_leader && !is_single_member {
-                    crate::probe!("leadership transferred for a stalled disk");
-                    self.hand_over(None, "this member's disk does not answer");
-                }
+        if let Some(number) = self.unsynced.poll_stall(self.now) {
+            self.outputs.push_back(ReplicaOutput::Note(Note::LogStalled { number }));
+        }
+        let has_stalled = self.node.role().is_leader && self.unsynced.is_stalled();
+        match self.lag.poll_stall(self.now, has_stalled) {
+            Some(StallStep::HandOver) => {
+                crate::probe!("leadership transferred for a stalled disk");
+                self.hand_over(None, "this member's disk does not answer");
             }
-            Some(StallStep::StepDown) if is_leader && !is_single_member => {
+            Some(StallStep::StepDown) => {
                 crate::probe!("leader stepped down for a stalled disk");
                 self.node.step_down();
                 self.announce_role("this member's disk does not answer");
             }
-            _ => {}
+            None => {}
         }
     }
 
