@@ -143,10 +143,12 @@ impl Facts {
         if is_served_by_learners { Ok(()) } else { self.check_full_service() }
     }
 
-    /// Refuses what only a voter serves, such as a linearizable read of keys.
+    /// Refuses what a learner that was added by hand does not serve, such as a linearizable read
+    /// of keys. A spare of `--join` serves everything, because clients may list its address.
     pub fn check_full_service(&self) -> Result<(), Refusal> {
         match self.kind() {
             MemberKind::Voter => Ok(()),
+            MemberKind::Learner if self.roster.contains(self.member) => Ok(()),
             MemberKind::Learner => Err(Refusal::NotSupportedForLearner),
         }
     }
@@ -172,5 +174,13 @@ mod tests {
         assert_eq!(served(true, false, false), all[..3]);
         assert_eq!(served(false, false, true), [Status]);
         assert_eq!(served(true, true, true), [Status]);
+    }
+
+    #[test]
+    fn spare_serves_every_call() {
+        let members = [pb::Member { is_learner: true, ..pb::Member::default() }].into();
+        let roster = Arc::new(Roster { members: [0].into(), ..Roster::default() });
+        let facts = Facts { members, roster, ..Facts::default() };
+        assert_eq!([Watch, Other].map(|call| facts.check_call(call)), [Ok(()); 2]);
     }
 }

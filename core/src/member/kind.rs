@@ -9,7 +9,8 @@ pub enum MemberKind {
     /// It has all data, counts for the quorum, and may lead.
     #[default]
     Voter,
-    /// It gets all data, has no vote, and serves few [calls](super::Facts::check_call).
+    /// It gets all data and has no vote. Unless it is a spare of `--join`, it serves few
+    /// [calls](super::Facts::check_call).
     Learner,
 }
 

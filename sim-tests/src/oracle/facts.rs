@@ -90,18 +90,19 @@ fn at_least<T: PartialOrd + Debug>(name: &str, shown: T, least: T) -> Result<(),
 /// Checks which calls a sound member refuses.
 fn check_service(facts: &Facts, learner_serves_watches: bool) -> Result<(), String> {
     let is_voter = !facts.members.iter().any(|it| it.id == facts.member.get() && it.is_learner);
+    let serves_all = is_voter || facts.roster.contains(facts.member);
     let calls = [
         (&[Call::Status, Call::Snapshot, Call::Range][..], true),
         (&[Call::Watch, Call::Authenticate, Call::LeaseTimeToLive], learner_serves_watches),
         (&[Call::Other], false),
     ];
     for (calls, is_for_learners) in calls {
-        let due = (!is_voter && !is_for_learners).then_some(Refusal::NotSupportedForLearner);
+        let due = (!serves_all && !is_for_learners).then_some(Refusal::NotSupportedForLearner);
         calls.iter().try_for_each(|it| {
             equal("the refusal", (it, facts.check_call(*it).err()), (it, due))
         })?;
     }
-    equal("full service", facts.check_full_service().is_ok(), is_voter)
+    equal("full service", facts.check_full_service().is_ok(), serves_all)
 }
 
 impl TrueFacts {
