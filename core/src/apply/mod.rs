@@ -471,7 +471,11 @@ fn open_leases(config: &Config, snapshot: &dyn StateRead) -> Result<Lessor, Stor
         ControlFlow::Continue(())
     })?;
     let leases = Lessor::open(rows, config.lease_ttl_min(), config.request_timeout())?;
-    Ok(leases.checkpointing(config.lease_checkpoint_interval))
+    let mut leases = leases.checkpointing(config.lease_checkpoint_interval);
+    if config.keeps_lease_time {
+        leases.keep_time(config.election_timeout);
+    }
+    Ok(leases)
 }
 
 /// Attaches a key to its lease again, or detaches it, as each record in turn says.

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use quorate_proto::etcdserverpb::LeaseCheckpoint;
 
-use super::expiry::Expiry;
+use super::expiry::{Expiry, seconds, seconds_left};
 use super::lessor::{Lessor, encode_row};
 use crate::ids::LeaseId;
 use crate::invariants::Timer;
@@ -49,10 +49,14 @@ impl Checkpoints {
     pub(super) fn schedule(&mut self, id: LeaseId, ttl: i64, now: Time) {
         self.unschedule(id);
         if u64::try_from(ttl).is_ok_and(|ttl| ttl > self.interval.as_secs()) {
-            let at = now + self.interval;
-            self.times.insert(id, at);
-            self.due.insert((at, id));
+            self.schedule_at(id, now + self.interval);
         }
+    }
+
+    fn schedule_at(&mut self, id: LeaseId, at: Time) {
+        self.unschedule(id);
+        self.times.insert(id, at);
+        self.due.insert((at, id));
     }
 
     /// Removes a lease.
@@ -130,15 +134,23 @@ impl Checkpoints {
 }
 
 impl Expiry {
+    /// Plans a checkpoint for when a lease has `step` seconds less, and at most `left_max`.
+    pub(super) fn plan_overdue(&mut self, id: LeaseId, now: Time, left_max: i64, step: i64) {
+        let Some(deadline) = self.deadline(id) else { return };
+        let checkpoints = &mut self.checkpoints;
+        let left = left_max.min(seconds_left(deadline, now) - step);
+        let is_being_cleared = checkpoints.in_flight.get(&id).and_then(VecDeque::back) == Some(&0);
+        if left > 0 && !is_being_cleared {
+            checkpoints.schedule_at(id, (deadline - seconds(left)).min(now + checkpoints.interval));
+        }
+    }
+
     /// Returns the checkpoint of a lease that is due; `None` if there is nothing to record.
-    fn checkpoint(&mut self, id: LeaseId, ttl: i64, now: Time) -> Option<LeaseCheckpoint> {
-        let deadline = self.deadline(id)?;
-        let left = deadline.since(now);
-        let whole = left.as_secs() + u64::from(left.subsec_nanos() > 0);
-        let remaining_ttl = i64::try_from(whole).unwrap_or(i64::MAX);
+    fn checkpoint(&mut self, id: LeaseId, most: i64, now: Time) -> Option<LeaseCheckpoint> {
+        let remaining_ttl = seconds_left(self.deadline(id)?, now);
         // Schedules the next one even if this one is lost, unless the lease ends first.
         self.checkpoints.schedule(id, remaining_ttl, now);
-        if remaining_ttl == 0 || remaining_ttl >= ttl {
+        if remaining_ttl == 0 || remaining_ttl > most {
             return None;
         }
         self.checkpoints.note_proposed(id, remaining_ttl);
@@ -155,16 +167,21 @@ impl Lessor {
         else {
             return checkpoints;
         };
+        let mut taken = Vec::new();
         while checkpoints.len() < max
             && let Some(&(_, id)) = expiry.checkpoints.due.first().filter(|(at, _)| *at <= now)
         {
             expiry.checkpoints.unschedule(id);
             let ttl = self.leases.get(&id).map_or(0, |lease| lease.ttl);
-            checkpoints.extend(expiry.checkpoint(id, ttl, now));
+            // A checkpoint of the whole TTL only saves the next extension.
+            let most = if self.elections.is_some() { ttl } else { ttl - 1 };
+            checkpoints.extend(expiry.checkpoint(id, most, now));
+            taken.push(id);
         }
         if !checkpoints.is_empty() {
             expiry.checkpoints.next_entry = now + ENTRY_INTERVAL;
         }
+        taken.into_iter().for_each(|id| self.plan_overdue(id, now));
         checkpoints
     }
 
@@ -198,7 +215,9 @@ impl Lessor {
             expiry.checkpoints.note_applied(id, remaining);
             expiry.checkpoints.schedule(id, lease.full_ttl(), now);
         }
-        Some(encode_row(id, lease))
+        let row = Some(encode_row(id, lease));
+        self.plan_overdue(id, now);
+        row
     }
 }
 

@@ -49,7 +49,13 @@ impl Timing {
     }
 }
 
-fn seconds(ttl: i64) -> Duration {
+/// The seconds from `now` to `deadline`, rounded up.
+pub(super) fn seconds_left(deadline: Time, now: Time) -> i64 {
+    let left = deadline.since(now);
+    i64::try_from(left.as_secs() + u64::from(left.subsec_nanos() > 0)).unwrap_or(i64::MAX)
+}
+
+pub(super) fn seconds(ttl: i64) -> Duration {
     Duration::from_secs(u64::try_from(ttl).unwrap_or(0))
 }
 
@@ -207,8 +213,12 @@ impl Lessor {
     /// what remained at its last checkpoint. If it was primary before, leases that it reported
     /// expired stay so, and checkpoints that it proposed may still be applied.
     pub fn promote(&mut self, now: Time, extend: Duration) {
+        let timing = |lease| {
+            let extend = self.extension_of(lease, extend);
+            Timing::of(lease, now + extend)
+        };
         let mut timings: Vec<(LeaseId, Timing)> =
-            self.leases.iter().map(|(&id, lease)| (id, Timing::of(lease, now + extend))).collect();
+            self.leases.iter().map(|(&id, lease)| (id, timing(lease))).collect();
         timings.sort_by_key(|(id, timing)| (timing.deadline, *id));
         spread(&mut timings);
         let mut expiry = Expiry::new(self.checkpoint_interval);
@@ -222,6 +232,7 @@ impl Lessor {
             expiry.checkpoints.take_over(before.checkpoints);
         }
         self.expiry = Some(expiry);
+        self.plan_all_overdue(now);
     }
 
     /// Ends this member's time as primary: nothing expires here.
@@ -246,18 +257,28 @@ impl Lessor {
         if has_expired {
             return Ok(Renewal::Expired);
         }
+        // Never shortens what the promotion granted: the previous leader may renew the lease a
+        // moment later, and its promise relies on that extension.
+        let ttl = lease.ttl;
+        let deadline = expiry.deadline(id).unwrap_or(now).max(now + seconds(ttl));
         let is_cut_short = lease.remaining > 0 || expiry.checkpoints.is_in_flight(id);
+        let keeps_time = self.elections.is_some();
         if is_cut_short {
             crate::probe!("renewal of a checkpointed lease");
             // A checkpoint that came behind the clear would make the renewal time out.
-            expiry.checkpoints.schedule(id, lease.ttl, now);
+            expiry.checkpoints.schedule(id, ttl, now);
+            if keeps_time {
+                // The renewal has come in time, however long the clear takes.
+                expiry.renew(id, deadline);
+            }
             return Ok(Renewal::ClearFirst);
         }
-        // Never shortens what the promotion granted: the previous leader may renew the lease a
-        // moment later, and its promise relies on that extension.
-        let granted = expiry.deadline(id).unwrap_or(now);
-        expiry.renew(id, Timing::of(lease, now).deadline.max(granted));
-        Ok(Renewal::Renewed { ttl: lease.ttl })
+        expiry.renew(id, deadline);
+        if keeps_time {
+            expiry.checkpoints.schedule(id, ttl, now);
+            self.plan_overdue(id, now);
+        }
+        Ok(Renewal::Renewed { ttl })
     }
 
     /// Returns up to `max` expired leases, whose revokes must be proposed; none between two passes.

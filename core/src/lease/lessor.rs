@@ -9,6 +9,7 @@ use prost::Message;
 use quorate_proto::leasepb;
 
 use super::expiry::{Expiry, Timing};
+use super::overdue::Elections;
 use crate::error::{Refusal, StorageFault};
 use crate::ids::{LeaseId, LogIndex};
 use crate::invariants::is_affordable;
@@ -27,6 +28,8 @@ pub struct Lessor {
     pub(super) keys: BTreeMap<Bytes, LeaseId>,
     /// Present on the primary.
     pub(super) expiry: Option<Expiry>,
+    /// Present if overdue leases get checkpoints.
+    pub(super) elections: Option<Elections>,
 }
 
 /// One lease.
@@ -111,6 +114,7 @@ impl Lessor {
             leases: leases.collect::<Result<_, _>>()?,
             keys: BTreeMap::new(),
             expiry: None,
+            elections: None,
         })
     }
 
@@ -150,6 +154,7 @@ impl Lessor {
         }
         let grant = Grant { id, ttl: lease.ttl, write: encode_row(id, &lease) };
         self.leases.insert(id, lease);
+        self.plan_overdue(id, now);
         Ok(grant)
     }
 

@@ -25,6 +25,8 @@
 //! rate, which falls if revokes are slow to be applied. Nothing polls: when no lease can expire
 //! there is no timeout.
 //!
+//! A lease that is overdue for renewal gets frequent checkpoints and no extension (`overdue.rs`).
+//!
 //! A renewal is exact even across a change of leaders: if the lease has a checkpoint, or one may
 //! be on its way, it must be cleared by an applied entry before the renewal is acknowledged.
 //!
@@ -47,6 +49,7 @@ pub use crate::renamed::in_lease::*;
 mod checkpoint;
 mod expiry;
 mod lessor;
+mod overdue;
 
 pub use expiry::{EXPIRIES_PER_SECOND_MAX, Renewal};
 pub use lessor::{Grant, Holding, Lessor, Revocation, TimeToLive};

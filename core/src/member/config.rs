@@ -108,6 +108,11 @@ pub struct Config {
     pub append_delay: Duration,
     /// Like `log_bytes_max`, for entries that all members have.
     pub shared_log_bytes_max: u64,
+    /// Whether the replica notes its [`Fitness`](super::Note::Fitness), so that the shell can send
+    /// clients to other members.
+    pub sends_clients_away: bool,
+    /// Whether a lease that is overdue for renewal keeps its remaining time across elections.
+    pub keeps_lease_time: bool,
 }
 
 impl Default for Config {
@@ -150,6 +155,8 @@ impl Default for Config {
             leader_priority: None,
             append_delay: Duration::ZERO,
             shared_log_bytes_max: u64::MAX,
+            sends_clients_away: false,
+            keeps_lease_time: false,
         }
     }
 }
@@ -165,6 +172,8 @@ impl Config {
             leader_priority: Some(0),
             append_delay: Duration::from_millis(5),
             shared_log_bytes_max: etcd.log_bytes_max / 16,
+            sends_clients_away: true,
+            keeps_lease_time: true,
             ..etcd
         }
     }

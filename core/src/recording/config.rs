@@ -103,6 +103,8 @@ record! {
     has_fast_failover: bool = "29", bool::clone, identity;
     append_delay: uint64 = "30", nanos, Duration::from_nanos;
     shared_log_bytes_max: uint64 = "31", u64::clone, identity;
+    sends_clients_away: bool = "32", bool::clone, identity;
+    keeps_lease_time: bool = "33", bool::clone, identity;
 }
 
 #[derive(Clone, PartialEq, prost::Oneof)]
