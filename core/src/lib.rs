@@ -149,6 +149,8 @@ pub mod planted;
 pub mod probes;
 #[doc(hidden)]
 pub mod recording;
+#[cfg(feature = "internal")]
+pub mod redirects;
 #[doc(hidden)]
 pub mod released;
 #[doc(hidden)]

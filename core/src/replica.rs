@@ -17,6 +17,7 @@
 //! See etcd v3.7.1 `server/etcdserver/raft.go`
 
 mod failover;
+mod fitness;
 mod from_state;
 mod hints;
 mod invariants;
@@ -26,7 +27,7 @@ mod parted_logs;
 mod proposals;
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::format;
 use alloc::vec::Vec;
 
@@ -36,7 +37,7 @@ use self::leadership::Leadership;
 use self::lost_data::Waiting;
 use self::proposals::{ForwardedProposals, Proposal};
 use crate::error::StorageFault;
-use crate::ids::{LogIndex, MemberId, Term};
+use crate::ids::{LogIndex, MemberId, RequestId, Term};
 use crate::input::{Followers, Role};
 use crate::machine::Machine;
 use crate::member::{Config, Pinned, ReplicaInput, ReplicaOutput, ToState};
@@ -44,6 +45,7 @@ use crate::output::Persist;
 use crate::raft::append_batches::AppendBatches;
 use crate::raft::barrier::Barriers;
 use crate::raft::failover::Failover;
+use crate::raft::fitness::Fitness;
 use crate::raft::full_disks::Paused;
 use crate::raft::node::{CutRule, Node, Work};
 use crate::raft::own_disk_lag::Lag;
@@ -73,12 +75,15 @@ pub struct Replica {
     read_quorum: ReadQuorum,
     paused: Paused,
     parted_logs: PartedLogs,
-    /// Each of these three exists if the configuration asks for it.
+    /// Each of these four exists if the configuration asks for it.
     failover: Option<Failover>,
     priorities: Option<Priorities>,
     batches: Option<AppendBatches>,
+    fitness: Option<Fitness>,
     has_watchers: bool,
     proposals: Vec<Proposal>,
+    /// Those of `proposals` whose callers have gone.
+    withdrawn: BTreeSet<RequestId>,
     forwarded: ForwardedProposals,
     /// When each member was last heard from.
     heard: BTreeMap<MemberId, Time>,
@@ -146,8 +151,10 @@ impl Replica {
                 .leader_priority
                 .map(|own| Priorities::new(own, tick, election_timeout)),
             batches: (!append_delay.is_zero()).then(|| AppendBatches::new(append_delay)),
+            fitness: config.sends_clients_away.then(|| Fitness::new(config, now)),
             has_watchers: false,
             proposals: Vec::new(),
+            withdrawn: BTreeSet::new(),
             forwarded: ForwardedProposals::default(),
             heard: BTreeMap::new(),
             election_timeout,
@@ -243,6 +250,7 @@ impl Replica {
             return;
         }
         self.read_hints(from, &message);
+        self.note_commit(from, &message);
         let term = Term(message.term);
         self.step_message(from, message);
         self.note_stepped(from, term);
@@ -335,6 +343,7 @@ impl Replica {
         self.failover.iter_mut().for_each(|failover| failover.on_tick(self.now));
         self.announce_election_end();
         self.watch_leader();
+        self.watch_fitness();
         self.ask_snapshot();
         self.ask_doubtful_leader();
         self.note_data_lost();
@@ -473,6 +482,7 @@ impl Replica {
             priorities.handle_role(self.now, |id| self.node.has_member(id));
         }
         self.paused.forget();
+        self.fitness.iter_mut().for_each(Fitness::forget_leader);
         self.read_quorum.forget();
         self.note_role(before, why);
         self.announce_election(before);

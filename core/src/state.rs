@@ -360,6 +360,9 @@ impl State {
                 self.hand_on(reader);
             }
         }
+        if role != before && role.leader.is_some() {
+            self.replicated.leases.note_new_leader(self.now);
+        }
         if role != before {
             self.require_new_barrier();
         }
@@ -472,6 +475,7 @@ impl Machine for State {
             StateInput::Request { token, who, request } => {
                 self.handle_request(token, who, request);
             }
+            StateInput::CallEnded { token } => self.handle_call_ended(token),
             StateInput::Read { token } => self.enter_read_queue(Reader::Client(token)),
             StateInput::StreamOpened { stream, frame_bytes_max } => {
                 self.hub.open(stream, frame_bytes_max);

@@ -22,6 +22,8 @@ impl Canonical for ToReplica {
             Self::PauseReplication { to, in_term } => tag(8, out).put_all(to).put(in_term),
             Self::TransferLeader { to, why } => tag(9, out).put(to).put(*why),
             Self::Watched { has_watchers } => tag(10, out).put(has_watchers),
+            Self::Paused { is_paused } => tag(11, out).put(is_paused),
+            Self::Withdraw { id } => tag(12, out).put(id),
         };
     }
 }

@@ -54,6 +54,7 @@ impl Canonical for StateInput {
                 tag(21, out).put(from).put_message(change_request)
             }
             Self::ChangeRefusal { from, refusal } => tag(22, out).put(from).put_message(refusal),
+            Self::CallEnded { token } => tag(31, out).put(token),
             Self::TokenUsed { token } => tag(27, out).put(token.as_bytes()),
             Self::Report { from, report } => tag(23, out).put(from).put_message(report),
             Self::Correction { from, correction } => tag(24, out).put(from).put_message(correction),

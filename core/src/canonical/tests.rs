@@ -101,6 +101,7 @@ fn state_inputs_differ() {
         StateInput::Read { token },
         StateInput::StreamOpened { stream, frame_bytes_max: 7 },
         StateInput::StreamMessage { stream, who: Ok(who), message: pb::WatchRequest::default() },
+        StateInput::CallEnded { token: Token(7) },
         StateInput::TokenUsed { token: "a.1".into() },
         StateInput::StreamReady { stream, frames: 7 },
         StateInput::StreamClosed { stream },

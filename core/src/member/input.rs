@@ -229,6 +229,12 @@ super::inputs! {
             /// The members.
             members: Vec<MemberId>,
         },
+        /// The caller of a `Request` has gone. Its write is not proposed from now on, but takes
+        /// effect if it is on its way. The request still gets its one response.
+        CallEnded {
+            /// The request.
+            token: Token,
+        },
     }
 }
 

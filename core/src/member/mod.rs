@@ -18,6 +18,7 @@ mod output;
 mod pinned;
 mod relay;
 mod roster;
+mod unfit;
 
 pub use apply_rules::ApplyRules;
 pub use config::Config;
@@ -31,6 +32,7 @@ pub(crate) use pinned::Pinned;
 pub use pinned::Snapshot;
 pub use relay::{ToReplica, ToState};
 pub use roster::{Roster, Step};
+pub use unfit::Unfit;
 
 pub use crate::replica::Replica;
 pub use crate::state::State;

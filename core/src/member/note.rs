@@ -179,4 +179,11 @@ pub enum Note {
         /// Whether a majority follows it, while this member finds no other leader.
         is_outvoted: bool,
     },
+    /// This member cannot serve while others may, or it can again. Only with
+    /// [`Config::sends_clients_away`](super::Config::sends_clients_away).
+    #[non_exhaustive]
+    Fitness {
+        /// Why it cannot.
+        unfit: Option<super::Unfit>,
+    },
 }

@@ -89,6 +89,12 @@ super::inputs! {
         /// The first watcher has come, or the last one has left.
         #[doc(hidden)]
         Watched { has_watchers: bool },
+        /// Whether this member gets no entries, because its disk is nearly full.
+        #[doc(hidden)]
+        Paused { is_paused: bool },
+        /// The caller of this proposal has gone. If the proposal still waits, it is dropped.
+        #[doc(hidden)]
+        Withdraw { id: RequestId },
     }
 }
 

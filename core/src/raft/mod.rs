@@ -37,6 +37,7 @@ pub(crate) mod barrier;
 pub(crate) mod confchange;
 pub(crate) mod election_timeout;
 pub(crate) mod failover;
+pub(crate) mod fitness;
 pub(crate) mod full_disks;
 pub(crate) mod hints;
 pub(crate) mod log;

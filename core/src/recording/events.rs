@@ -59,7 +59,7 @@ pub struct Event {
     #[prost(
         oneof = "Action",
         tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, \
-                24, 25, 26, 27, 28"
+                24, 25, 26, 27, 28, 29"
     )]
     pub action: Option<Action>,
 }
@@ -149,6 +149,9 @@ pub enum Action {
     /// `Election`
     #[prost(bool, tag = "28")]
     Election(bool),
+    /// `CallEnded`
+    #[prost(uint64, tag = "29")]
+    CallEnded(u64),
 }
 
 /// A drain, and an outline of what it took.
@@ -320,6 +323,7 @@ impl Action {
                 let (stream, message) = (stream.get(), message.clone());
                 Self::StreamMessage(StreamMessage { stream, who: who.into(), message })
             }
+            StateInput::CallEnded { token } => Self::CallEnded(token.get()),
             StateInput::TokenUsed { token } => Self::TokenUsed(token.clone()),
             StateInput::StreamReady { stream, frames } => {
                 Self::StreamReady(pair(stream.get(), *frames as u64))
@@ -401,6 +405,7 @@ impl Action {
             Self::StreamMessage(StreamMessage { stream, who, message }) => {
                 StateInput::StreamMessage { stream: StreamId(stream), who: who.into(), message }
             }
+            Self::CallEnded(token) => StateInput::CallEnded { token: Token(token) },
             Self::TokenUsed(token) => StateInput::TokenUsed { token },
             Self::StreamReady(Pair { first, second }) => {
                 let frames = usize::try_from(second).unwrap_or(usize::MAX);

@@ -78,8 +78,8 @@ impl Outline {
                 self.put(&[8, to.len() as u64, in_term.get()]);
             }
             ToReplica::WantSnapshot => self.put(&[10]),
-            // A replay from the middle of a run lacks the watchers from before.
-            ToReplica::Watched { .. } => {}
+            // A replay from the middle of a run lacks the watchers, views and calls from before.
+            ToReplica::Watched { .. } | ToReplica::Paused { .. } | ToReplica::Withdraw { .. } => {}
             ToReplica::TransferLeader { to, .. } => self.put(&[9, to.map_or(0, |id| id.get())]),
         }
     }

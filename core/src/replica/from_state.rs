@@ -31,6 +31,11 @@ impl Replica {
                 self.ask_snapshot();
             }
             ToReplica::Watched { has_watchers } => self.has_watchers = has_watchers,
+            ToReplica::Paused { is_paused } => {
+                self.fitness.iter_mut().for_each(|fitness| fitness.is_paused = is_paused);
+            }
+            ToReplica::Withdraw { .. } if self.proposals.is_empty() => {}
+            ToReplica::Withdraw { id } => _ = self.withdrawn.insert(id),
             ToReplica::Published { members } => self.node.note_published(members),
             ToReplica::PauseReplication { to, in_term } => {
                 let is_meant = self.role.is_leader && self.role.term == in_term;

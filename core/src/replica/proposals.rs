@@ -76,7 +76,12 @@ impl Replica {
             return;
         }
         let role = self.node.role();
-        let may_go = |p: &Proposal| p.in_term == role.term && (p.may_forward || role.is_leader);
+        let withdrawn = core::mem::take(&mut self.withdrawn);
+        let may_go = |p: &Proposal| {
+            p.in_term == role.term
+                && (p.may_forward || role.is_leader)
+                && !withdrawn.contains(&p.id)
+        };
         let (wanted, mut refused): (Vec<_>, Vec<_>) = self.proposals.drain(..).partition(may_go);
         let is_change = |p: &Proposal| p.kind != EntryKind::Normal;
         let (changes, wanted): (Vec<_>, Vec<_>) = wanted.into_iter().partition(is_change);

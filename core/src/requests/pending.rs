@@ -8,7 +8,8 @@
 //!
 //! A proposal can enter the log only during the term in which it was sent. So a member that has
 //! applied an entry of a later term knows which of its proposals are lost, and proposes them anew.
-//! A leader that dies costs its clients an election, not a time-out.
+//! A leader that dies costs its clients an election, not a time-out. A proposal whose caller has
+//! gone is not sent any more.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -42,6 +43,13 @@ pub(crate) enum Waiter {
 }
 
 impl Waiter {
+    const fn token(self) -> Option<Token> {
+        match self {
+            Self::Client(token) | Self::Physical(token) => Some(token),
+            Self::Expiry(_) | Self::Checkpoint | Self::Decision | Self::Upkeep => None,
+        }
+    }
+
     /// Whether only the leader itself may propose it: if forwarded or repeated, it could come from
     /// a deposed leader, whose leases and reports are outdated.
     fn is_leaders_own(self) -> bool {
@@ -79,6 +87,8 @@ pub(crate) struct Pending {
     waiting: BTreeMap<RequestId, Proposal>,
     /// Proposals to be sent as soon as there is a leader.
     unsent: BTreeSet<RequestId>,
+    /// The proposals of clients.
+    by_token: BTreeMap<Token, RequestId>,
     kept_bytes: u64,
     requests_max: usize,
     bytes_max: u64,
@@ -94,6 +104,7 @@ impl Pending {
         Self {
             waiting: BTreeMap::new(),
             unsent: BTreeSet::new(),
+            by_token: BTreeMap::new(),
             kept_bytes: 0,
             requests_max: config
                 .tight_limits
@@ -145,6 +156,7 @@ impl Pending {
         let deadline = now + self.timeout;
         let proposal = Proposal { deadline, waiter, sent_in: led_in, data: kept, kind };
         self.waiting.insert(id, proposal);
+        self.by_token.extend(waiter.token().map(|token| (token, id)));
         if led_in.is_none() {
             crate::probe!("write queued until a leader is elected");
             self.unsent.insert(id);
@@ -158,7 +170,24 @@ impl Pending {
         let proposal = self.waiting.remove(&id)?;
         self.unsent.remove(&id);
         self.kept_bytes -= size(proposal.data.as_ref());
+        if let Some(token) = proposal.waiter.token() {
+            self.by_token.remove(&token);
+        }
         Some(proposal.waiter)
+    }
+
+    /// Returns the proposal of a client's call.
+    pub(crate) fn id_of(&self, token: Token) -> Option<RequestId> {
+        self.by_token.get(&token).copied()
+    }
+
+    /// Keeps `id` from being sent. If it is unsent, removes it and returns its waiter.
+    pub(crate) fn abandon(&mut self, id: RequestId) -> Option<Waiter> {
+        if self.unsent.contains(&id) {
+            return self.remove(id);
+        }
+        self.kept_bytes -= size(self.waiting.get_mut(&id)?.data.take().as_ref());
+        None
     }
 
     /// Returns the unsent proposals, to be sent in the term of a known leader.
@@ -255,6 +284,8 @@ impl Pending {
         }
         let without_term = waiting.iter().filter(|(_, it)| it.sent_in.is_none()).map(|(id, _)| id);
         assert!(without_term.eq(unsent), "the unsent proposals are not {unsent:?}: {waiting:?}");
+        let stray = self.by_token.values().find(|id| !waiting.contains_key(id));
+        assert_eq!(stray, None, "a call names a proposal that does not wait");
         let bytes: u64 = waiting.values().map(|it| size(it.data.as_ref())).sum();
         assert_eq!(bytes, *kept_bytes, "the bytes of kept proposals differ from their count");
         for Proposal { deadline, waiter, sent_in, data, .. } in waiting.values() {

@@ -141,6 +141,9 @@ impl State {
         if had_watchers != has_watchers && !self.config.append_delay.is_zero() {
             self.tell_replica(ToReplica::Watched { has_watchers });
         }
+        if facts.is_paused != self.published_facts.is_paused && self.config.sends_clients_away {
+            self.tell_replica(ToReplica::Paused { is_paused: facts.is_paused });
+        }
         self.published_facts = Arc::new(facts);
         self.outputs.push_back(StateOutput::Publish(self.newest_view()));
     }

@@ -213,6 +213,16 @@ impl State {
         }
     }
 
+    /// Keeps the write of a caller that has gone from being proposed later: it could overwrite
+    /// what that caller has written since.
+    pub(super) fn handle_call_ended(&mut self, token: Token) {
+        let Some(id) = self.pending.id_of(token) else { return };
+        match self.pending.abandon(id) {
+            Some(waiter) => self.give_up(waiter, Refusal::Timeout),
+            None => self.tell_replica(ToReplica::Withdraw { id }),
+        }
+    }
+
     pub(super) fn on_late_requests(&mut self) {
         while let Some(waiter) = self.pending.poll_late(self.now) {
             self.give_up(waiter, Refusal::Timeout);

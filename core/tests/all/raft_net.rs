@@ -96,6 +96,8 @@ impl Net {
     /// Adds a member; `bootstrap` names the initial members of a new cluster, if it starts one.
     pub(crate) fn add(&mut self, id: u64, bootstrap: &[u64], adjust: impl FnOnce(&mut Config)) {
         let mut config = Config::shipped();
+        // Transcripts advance one member at a time, which the others would note.
+        config.sends_clients_away = false;
         (config.member, config.bootstrap, config.seed) = (MemberId(id), peers(bootstrap), 5);
         adjust(&mut config);
         let member = Member {

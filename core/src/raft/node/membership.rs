@@ -97,6 +97,11 @@ impl Node {
         raft.prs().has_quorum(&all.collect())
     }
 
+    /// Whether these members are a quorum by themselves.
+    pub(crate) fn is_quorum(&self, members: &[MemberId]) -> bool {
+        self.node.raft.prs().has_quorum(&members.iter().map(|member| member.get()).collect())
+    }
+
     /// Appends a membership change, as leader. Returns whether it was accepted: not while another
     /// is under way.
     pub(crate) fn propose_change(&mut self, data: Bytes) -> bool {

@@ -1,0 +1,146 @@
+//! What clients notice of a member that fails: its fitness, abandoned writes, and handovers.
+
+use quorate_core::error::Refusal;
+use quorate_core::ids::MemberId;
+use quorate_core::in_memory::Cluster;
+use quorate_core::member::{Note, ReplicaInput, ReplicaOutput, StateInput, ToReplica, Unfit};
+use quorate_core::{Machine as _, Request};
+use quorate_proto::etcdserverpb::{MoveLeaderRequest, PutRequest};
+
+use crate::failover::{IDS, led, ms};
+use crate::raft_net::Net;
+
+/// Takes the verdicts of all members since the last call.
+fn verdicts(net: &mut Net) -> Vec<(u64, Option<Unfit>)> {
+    let verdict = |(id, output)| match output {
+        ReplicaOutput::Note(Note::Fitness { unfit, .. }) => Some((id, unfit)),
+        _ => None,
+    };
+    net.seen.drain(..).filter_map(verdict).collect()
+}
+
+fn healthy(size: u64) -> (Net, u64) {
+    let (mut net, leader) = Net::led(size, |config| config.sends_clients_away = true);
+    net.run(3);
+    net.seen.clear();
+    (net, leader)
+}
+
+#[test]
+fn failing_member_alone_is_unfit_until_its_fault_ends() {
+    type Fault = fn(&mut Net, u64, bool);
+    let faults: [(Unfit, Fault); 3] = [
+        (Unfit::CutOff, |net, id, is_on| {
+            net.cut = (1..=5).flat_map(|it| [(id, it), (it, id)]).filter(|_| is_on).collect();
+        }),
+        (Unfit::LogBehind, |net, id, is_on| net.member(id).hangs = is_on),
+        (Unfit::DiskFull, |net, id, is_paused| net.tell(id, ToReplica::Paused { is_paused })),
+    ];
+    for (unfit, set) in faults {
+        for (size, victim) in [3, 5].into_iter().flat_map(|n| (1..=n).map(move |id| (n, id))) {
+            let (mut net, leader) = healthy(size);
+            set(&mut net, victim, true);
+            net.submit(leader, 1, "a");
+            net.run(9);
+            assert_eq!(verdicts(&mut net), [(victim, Some(unfit))], "of {size}");
+            net.run(100);
+            assert_eq!(verdicts(&mut net), []);
+            set(&mut net, victim, false);
+            net.run(10);
+            assert_eq!(verdicts(&mut net), [(victim, None)], "{unfit:?} of {size}");
+        }
+    }
+}
+
+#[test]
+fn follower_that_is_not_heard_or_does_not_apply_is_unfit() {
+    let (mut net, leader) = healthy(3);
+    let (mute, stuck) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    net.cut.insert((mute, leader));
+    net.member(stuck).holds_applied = true;
+    net.submit(leader, 1, "a");
+    net.run(40);
+    let expected = [(mute, Some(Unfit::CutOff)), (stuck, Some(Unfit::NotApplying))];
+    assert_eq!(verdicts(&mut net), expected);
+}
+
+#[test]
+fn member_keeps_its_clients_if_no_other_can_do_better() {
+    for (size, lost) in [(2, 1), (4, 2)] {
+        let (mut net, leader) = healthy(size);
+        (1..=size).filter(|id| *id != leader).take(lost).for_each(|id| net.crash(id));
+        net.run(9);
+        assert_eq!(verdicts(&mut net), []);
+    }
+}
+
+#[test]
+fn stall_of_all_disks_moves_neither_clients_nor_leadership() {
+    let (mut net, leader) = healthy(3);
+    let role = net.member(leader).role;
+    for ticks in [7, 15, 100] {
+        net.members.values_mut().for_each(|member| member.hangs = true);
+        net.submit(leader, ticks as u64, "a");
+        net.run(ticks);
+        // The leader's disk is the last to return.
+        net.members.iter_mut().for_each(|(id, member)| member.hangs = *id == leader);
+        net.run(2);
+        net.member(leader).hangs = false;
+        net.run(30);
+    }
+    assert_eq!((verdicts(&mut net), net.member(leader).role), (vec![], role));
+}
+
+#[test]
+fn successor_with_a_hung_disk_costs_one_turn() {
+    let leader = healthy(5).1;
+    let others = || (1..=5).filter(|id| *id != leader);
+    for hung in others() {
+        let (mut net, _) = healthy(5);
+        net.member(hung).hangs = true;
+        net.crash(leader);
+        let refusal = ReplicaInput::ConnectionRefused { by: MemberId(leader) };
+        others().for_each(|id| net.handle(id, refusal.clone()));
+        net.run(6);
+        assert!(net.leader().is_some_and(|id| id != leader), "the disk of {hung} hangs");
+    }
+}
+
+/// Begins two puts at a member, and gives up one. After `mend`, only the other takes effect.
+fn check_abandoned(mut cluster: Cluster, at: MemberId, mend: fn(&mut Cluster)) -> Refusal {
+    let put = |key: &'static str| Request::Put(PutRequest { key: key.into(), ..<_>::default() });
+    let [token, _] = ["abandoned", "awaited"].map(|key| cluster.member(at).request(put(key)));
+    cluster.advance(ms(100));
+    let now = cluster.now();
+    cluster.member(at).state.handle(now, StateInput::CallEnded { token });
+    cluster.advance(ms(2_000));
+    mend(&mut cluster);
+    cluster.advance(ms(2_000));
+    let exist = ["abandoned", "awaited"].map(|key| cluster.get(at, key).unwrap().is_some());
+    assert_eq!(exist, [false, true]);
+    cluster.member(at).outbox.responses.remove(&token).unwrap().unwrap_err()
+}
+
+#[test]
+fn abandoned_write_is_not_proposed_when_a_leader_is_found() {
+    let mut cluster = led(3, |_| ());
+    cluster.isolate(IDS[1]);
+    cluster.advance(ms(3_000));
+    assert_eq!(check_abandoned(cluster, IDS[1], Cluster::heal), Refusal::Timeout);
+}
+
+#[test]
+fn abandoned_write_is_not_proposed_to_the_next_leader() {
+    let mut cluster = led(3, |_| ());
+    cluster.crash(IDS[0]);
+    assert_eq!(check_abandoned(cluster, IDS[1], |_| ()), Refusal::TimeoutDueToLeaderFail);
+}
+
+#[test]
+fn abandoned_write_is_not_proposed_after_a_failed_handover() {
+    let mut cluster = led(3, |_| ());
+    cluster.crash(IDS[2]);
+    cluster.member(IDS[0]).request(Request::MoveLeader(MoveLeaderRequest { target_id: 3 }));
+    cluster.advance(ms(1));
+    assert_eq!(check_abandoned(cluster, IDS[0], |_| ()), Refusal::RequestTooManyRequests);
+}
