@@ -38,6 +38,7 @@ pub use crate::renamed::in_driver::*;
 mod call_batches;
 mod driver_log;
 mod event_loop;
+mod fitness;
 mod handle;
 mod messages;
 mod published;
@@ -196,6 +197,7 @@ struct LoopContext {
     transport: Arc<dyn Transport>,
     observer: Arc<dyn Observer>,
     queue_limits: Arc<QueueLimits>,
+    fitness: Arc<fitness::Fitness>,
     fatal: watch::Sender<Option<Fatal>>,
 }
 
@@ -240,6 +242,7 @@ where
             transport: self.transport,
             observer: self.observer,
             queue_limits: Arc::default(),
+            fitness: Arc::default(),
             fatal: fatal_sender,
         };
         let queues = Queues { to_replica, to_state, to_log, to_store };

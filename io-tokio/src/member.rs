@@ -382,6 +382,7 @@ fn configure(
     config.has_backup = settings.backup.is_some();
     config.learner_serves_watches = settings.learner_serves_watches;
     config.has_fast_failover = settings.consensus.has_fast_failover;
+    config.sends_clients_away = settings.consensus.sends_clients_away;
     config.leader_priority = Some(settings.consensus.leader_priority);
     config.append_delay = settings.consensus.append_delay;
     config

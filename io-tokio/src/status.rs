@@ -10,6 +10,12 @@ use quorate_core::error::Refusal;
 use quorate_core::history::ReadError;
 use tonic::{Code, Status};
 
+/// With the code Unavailable: the call had no effect, and belongs to another member. etcd's client
+/// repeats even a write after exactly this text.
+pub(crate) const SENT_AWAY: &str = "there is no connection available";
+/// The metadata by which any other client says that it does the same.
+pub(crate) const REPEATS: &str = "quorate-repeats";
+
 macro_rules! table {
     (
         $($refusal:ident: $code:ident $text:literal;)*

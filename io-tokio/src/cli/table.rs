@@ -302,6 +302,8 @@ flags! {
             "While this member is a learner, serve watches and logins too, as a read replica.";
         "fast-failover" => fast_failover: bool = "true",
             "Replace a leader as soon as a majority finds it gone, before the election timeout.";
+        "send-clients-away" => send_clients_away: bool = "true",
+            "While this member is cut off or its disk fails, send clients to the other members.";
         "leader-priority" => leader_priority: i32 = "0",
             "Leadership moves to the healthy voter with the highest number; it may be negative.";
         "batch-appends" => batch_appends: bool = "true",

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_core::error::Misbehaviour;
 use quorate_core::ids::{ClusterId, MemberId, Term};
 use quorate_core::input::Role;
-use quorate_core::member::{Config, Note};
+use quorate_core::member::{Config, Note, Unfit};
 use quorate_proto::etcdserverpb as pb;
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -408,6 +408,17 @@ impl DriverLog {
         );
     }
 
+    fn log_fitness(&self, unfit: Option<Unfit>) {
+        self.metrics.note_unfit(unfit.is_some());
+        let Some(unfit) = unfit else {
+            return info!("local-member-id" = %self.member, "this member serves its clients again");
+        };
+        warn!(
+            "local-member-id" = %self.member, why = unfit.why(),
+            "this member cannot serve, and sends its clients to the other members"
+        );
+    }
+
     fn size(&self) -> Size {
         *self.size.lock()
     }
@@ -431,6 +442,7 @@ impl Observer for DriverLog {
                 self.log_suspected(*leader, *refuses_connections);
             }
             Note::FalseAlarm { leader, tolerance } => self.log_false_alarm(*leader, *tolerance),
+            Note::Fitness { unfit, .. } => self.log_fitness(*unfit),
             Note::LogStalled { number } => log_stall(*number),
             Note::LogLags { by } => log_lag(*by),
             Note::DataLost { leader } => {

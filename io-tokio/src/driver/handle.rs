@@ -1,5 +1,6 @@
 //! The handle through which the client API, the transport and the server use the core.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::Sender;
@@ -11,12 +12,14 @@ use quorate_core::error::{Refusal, StorageFault};
 use quorate_core::ids::{MemberId, StreamId, Token};
 use quorate_core::member::{Facts, ReplicaInput, StateInput};
 use quorate_core::peer::Message;
+use quorate_core::time::Time;
 use quorate_core::{Request, Response, View};
 use quorate_proto::peer::SnapshotChunk;
 use quorate_proto::raftpb;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::call_batches::{self, ReplyTo, WatchSink};
+use super::fitness::Fitness;
 use super::messages::{QueueLimits, ToReplica, ToState, ToStore};
 use super::published::Published;
 use super::stream::WatchStream;
@@ -32,6 +35,9 @@ const TOKEN_AHEAD_MAX: u64 = 100_000;
 /// Interval of reading the facts while waiting for a change.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
+/// The time in which a write has reached the log's queue or left for the leader.
+const FIRST_CHANCE: Duration = Duration::from_millis(100);
+
 /// A handle to the running core. Cloning is cheap; no call waits for a lock.
 #[derive(Clone)]
 pub struct CoreHandle(Arc<Inner>);
@@ -42,6 +48,7 @@ struct Inner {
     to_store: Sender<ToStore>,
     queue_limits: Arc<QueueLimits>,
     published: Arc<Published>,
+    fitness: Arc<Fitness>,
     clock: Clock,
     incoming: Arc<dyn SnapshotWrite>,
     is_removed: watch::Sender<bool>,
@@ -62,6 +69,7 @@ impl CoreHandle {
             to_store: queues.to_store.clone(),
             queue_limits: Arc::clone(&common.queue_limits),
             published,
+            fitness: Arc::clone(&common.fitness),
             clock: common.clock,
             incoming,
             is_removed: watch::Sender::default(),
@@ -69,16 +77,49 @@ impl CoreHandle {
         }))
     }
 
-    /// Executes a client's request. Dropping the future abandons the answer, not the request.
+    pub(crate) fn fitness(&self) -> &Fitness {
+        &self.0.fitness
+    }
+
+    pub(crate) fn now(&self) -> Time {
+        self.0.clock.now()
+    }
+
+    /// Executes a client's request. If the future is dropped, a write takes effect only if it is
+    /// on its way to the log already.
     pub async fn request(
         &self,
         who: Result<AuthInfo, Refusal>,
         request: Request,
     ) -> Result<Response, Refusal> {
+        self.request_until(who, request, std::future::pending()).await
+    }
+
+    /// Like `request`. Once the caller `may_have_gone`, the write is treated as if the future were
+    /// dropped, but it still gets its answer.
+    pub(crate) async fn request_until(
+        &self,
+        who: Result<AuthInfo, Refusal>,
+        request: Request,
+        may_have_gone: impl Future<Output = ()>,
+    ) -> Result<Response, Refusal> {
         let token = Token(self.next_number());
         let (answer, answered) = self.reply_channel();
         self.send_batched(ToState::Call { token, who, request, answer })?;
-        self.wait(token, answered).await
+        let mut answered = pin!(self.wait(token, answered));
+        let first_chance_ends = self.now() + FIRST_CHANCE;
+        let gone = async {
+            may_have_gone.await;
+            // Some callers close their side at once, and still wait.
+            tokio::time::sleep(first_chance_ends.since(self.now())).await;
+        };
+        tokio::select! {
+            biased;
+            answer = &mut answered => return answer,
+            () = gone => {}
+        }
+        self.send_unlimited(ToState::After(StateInput::CallEnded { token }));
+        answered.await
     }
 
     /// Returns a view that is current enough for a linearizable read that starts now.

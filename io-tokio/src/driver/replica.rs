@@ -4,13 +4,16 @@ use std::sync::mpsc::Sender;
 use std::time::Duration;
 
 use quorate_core::Machine;
-use quorate_core::member::{ReplicaInput, ReplicaOutput, StateInput};
+use quorate_core::member::{Note, ReplicaInput, ReplicaOutput, StateInput};
 use quorate_core::peer::{Message, PeerMessage};
 use quorate_core::time::Time;
 
 use super::event_loop::{LoopBody, Next};
 use super::messages::{LogWork, ToReplica, ToState};
 use super::{Fatal, LoopContext, Queues};
+
+/// The least time between two pulses. An idle loop turns at each tick.
+const PULSE_INTERVAL_MIN: Duration = Duration::from_millis(50);
 
 pub(super) struct ReplicaLoop<R> {
     machine: R,
@@ -21,6 +24,7 @@ pub(super) struct ReplicaLoop<R> {
     state_inputs: Vec<StateInput>,
     /// Messages that leave for the log's loop at the end of the turn.
     log_works: Vec<LogWork>,
+    next_pulse: Time,
     is_stopping: bool,
 }
 
@@ -49,6 +53,10 @@ where
         if self.machine.poll_timeout().is_some_and(|wake| wake.at <= now) {
             self.machine.handle_timeout(now);
         }
+        if now >= self.next_pulse {
+            self.next_pulse = now + PULSE_INTERVAL_MIN;
+            self.common.fitness.pulse.send_replace(());
+        }
         self.dispatch();
         if self.is_stopping { Next::End } else { Next::Turn }
     }
@@ -63,6 +71,7 @@ impl<R: Machine<Input = ReplicaInput, Output = ReplicaOutput>> ReplicaLoop<R> {
             common: common.clone(),
             state_inputs: Vec::new(),
             log_works: Vec::new(),
+            next_pulse: Time::ZERO,
             is_stopping: false,
         }
     }
@@ -108,7 +117,12 @@ impl<R: Machine<Input = ReplicaInput, Output = ReplicaOutput>> ReplicaLoop<R> {
             ReplicaOutput::Persist(batch) => self.log_works.push(LogWork::Persist(batch)),
             ReplicaOutput::Cut { metadata } => self.log_works.push(LogWork::Cut(metadata)),
             ReplicaOutput::Misbehaved { from, how } => observer.misbehaved(from, how),
-            ReplicaOutput::Note(note) => observer.on_note(&note),
+            ReplicaOutput::Note(note) => {
+                if let Note::Fitness { unfit, .. } = note {
+                    self.common.fitness.set(self.common.clock.now(), unfit);
+                }
+                observer.on_note(&note);
+            }
             ReplicaOutput::Removed => self.common.report(Fatal::Removed),
             ReplicaOutput::Halt(fault) => {
                 self.is_stopping = true;

@@ -177,6 +177,8 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
             {
                 return;
             }
+            // Its `Forget` may have overtaken it.
+            ToState::Call { answer, .. } if answer.caller.is_closed() => return,
             ToState::Call { token, who, request, answer } => {
                 self.waiting.insert(token, Waiting::Call(answer, Op::of(&request)));
                 StateInput::Request { token, who, request }
@@ -195,10 +197,10 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
                 }
                 input
             }
-            ToState::Forget { token } => {
-                self.waiting.remove(&token);
-                return;
-            }
+            ToState::Forget { token } => match self.waiting.remove(&token) {
+                Some(Waiting::Call(..)) => StateInput::CallEnded { token },
+                Some(Waiting::Read(_)) | None => return,
+            },
             ToState::Client(input) | ToState::Peer(input) => input,
             ToState::CloseClients => {
                 self.has_dismissed = true;

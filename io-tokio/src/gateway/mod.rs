@@ -47,9 +47,9 @@ use futures_util::{future, stream};
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderName, Method, Request, Response};
 use hyper::body::Incoming;
-use tonic::Status;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
+use tonic::{Code, Status};
 
 use crate::grpc::Services;
 use crate::transport::{CertifiedName, InputEnd};
@@ -95,6 +95,11 @@ impl Gateway {
         }
         match self.answer_post(request).await {
             Ok(answer) => answer,
+            Err(refused)
+                if refused.status.code() == Code::Unavailable && self.0.services.is_disk_full() =>
+            {
+                reply::refused(&refused).map(reply::broken_off)
+            }
             Err(refused) => reply::refused(&refused),
         }
     }

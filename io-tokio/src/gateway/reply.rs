@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::future::Future;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
@@ -10,7 +11,7 @@ use http::header::{
 };
 use http::{HeaderMap, Response, StatusCode};
 use http_body::Frame;
-use http_body_util::{Full, StreamBody};
+use http_body_util::{BodyStream, Full, StreamBody};
 use serde_json::Value;
 use tonic::body::Body;
 use tonic::{Code, Status};
@@ -127,6 +128,17 @@ fn http_code(code: Code) -> StatusCode {
         Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
         Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
     }
+}
+
+/// Sends a body, and then breaks the connection instead of ending the response. Clients such as
+/// Patroni try another member only after a broken connection, and a person still sees the error.
+pub(super) fn broken_off(body: Body) -> Body {
+    let end = stream::once(async {
+        // The connection writes what it has while it waits for more.
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        Err(Status::unavailable("this member's disk is nearly full"))
+    });
+    Body::new(StreamBody::new(BodyStream::new(body).chain(end)))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! `grpc.health.v1.Health`: has one service, the whole server, which always reports `SERVING`.
+//! `grpc.health.v1.Health`: has one service, the whole server, which serves unless it is unfit.
 
 use futures_util::{StreamExt, stream};
 use quorate_proto::health::health_check_response::ServingStatus;
@@ -9,8 +9,44 @@ use quorate_proto::health::{
 use tonic::{Request, Response, Status};
 
 use super::{Answers, ServiceContext};
+use crate::driver::CoreHandle;
+use crate::transport::ConnectionNumber;
 
-const SERVING: HealthCheckResponse = HealthCheckResponse { status: ServingStatus::Serving as i32 };
+fn response(is_unfit: bool) -> HealthCheckResponse {
+    let status = if is_unfit { ServingStatus::NotServing } else { ServingStatus::Serving };
+    HealthCheckResponse { status: status as i32 }
+}
+
+/// A client's watch. While it lasts, its connection is known to avoid an unfit member.
+struct HealthWatch {
+    core: CoreHandle,
+    connection: u64,
+    told: Option<bool>,
+}
+
+impl HealthWatch {
+    fn new(core: CoreHandle) -> Self {
+        let connection = ConnectionNumber::here().get();
+        *core.fitness().health_watches.lock().entry(connection).or_default() += 1;
+        Self { core, connection, told: None }
+    }
+
+    async fn next(mut self) -> Option<(Result<HealthCheckResponse, Status>, Self)> {
+        let mut unfit = self.core.fitness().unfit.subscribe();
+        let is_unfit = unfit.wait_for(|it| Some(it.is_some()) != self.told).await.ok()?.is_some();
+        self.told = Some(is_unfit);
+        Some((Ok(response(is_unfit)), self))
+    }
+}
+
+impl Drop for HealthWatch {
+    fn drop(&mut self) {
+        let mut watches = self.core.fitness().health_watches.lock();
+        if let Some(count @ 2..) = watches.remove(&self.connection) {
+            watches.insert(self.connection, count - 1);
+        }
+    }
+}
 
 #[tonic::async_trait]
 impl Health for ServiceContext {
@@ -21,7 +57,7 @@ impl Health for ServiceContext {
         request: Request<HealthCheckRequest>,
     ) -> Result<Response<HealthCheckResponse>, Status> {
         if request.get_ref().service.is_empty() {
-            return Ok(Response::new(SERVING));
+            return Ok(Response::new(response(self.core.fitness().is_unfit())));
         }
         Err(Status::not_found("unknown service"))
     }
@@ -30,19 +66,19 @@ impl Health for ServiceContext {
         &self,
         _: Request<HealthListRequest>,
     ) -> Result<Response<HealthListResponse>, Status> {
-        let statuses = [(String::new(), SERVING)].into();
+        let statuses = [(String::new(), response(self.core.fitness().is_unfit()))].into();
         Ok(Response::new(HealthListResponse { statuses }))
     }
 
-    /// Sends one message, then nothing more, since the state never changes.
     async fn watch(
         &self,
         request: Request<HealthCheckRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let state = match request.get_ref().service.as_str() {
-            "" => SERVING,
-            _ => HealthCheckResponse { status: ServingStatus::ServiceUnknown as i32 },
-        };
+        if request.get_ref().service.is_empty() {
+            let watch = HealthWatch::new(self.core.clone());
+            return Ok(Response::new(Box::pin(stream::unfold(watch, HealthWatch::next))));
+        }
+        let state = HealthCheckResponse { status: ServingStatus::ServiceUnknown as i32 };
         Ok(Response::new(Box::pin(stream::iter([Ok(state)]).chain(stream::pending()))))
     }
 }

@@ -27,6 +27,7 @@ pub use crate::renamed::in_grpc::*;
 mod auth;
 mod autopilot;
 mod backup;
+mod callers;
 mod cluster;
 mod codec;
 mod concurrency;
@@ -68,6 +69,7 @@ use crate::metrics::Metrics;
 use crate::spans::Spans;
 use crate::status::status;
 use crate::tokens::Tokens;
+use crate::transport::InputEnd;
 use crate::transport::peers::Peers;
 
 pub use codec::AsBytes;
@@ -153,7 +155,13 @@ impl ServiceContext {
         request: Request,
     ) -> Result<Response, Status> {
         let who = self.identify(credentials).await;
-        self.core.request(who, request).await.map_err(|refusal| {
+        let input_end = async {
+            match InputEnd::here() {
+                Some(end) => end.wait().await,
+                None => std::future::pending().await,
+            }
+        };
+        self.core.request_until(who, request, input_end).await.map_err(|refusal| {
             if is_failure(refusal) {
                 self.metrics.proposals_failed.add(1);
             }

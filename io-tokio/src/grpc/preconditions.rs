@@ -5,17 +5,20 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use http::HeaderName;
 use quorate_core::error::Refusal;
 use quorate_core::member::{Call, Facts};
+use quorate_core::redirects::Kind;
+use tonic::Status;
 
 use super::ServiceContext;
 use crate::metrics::CallKind;
+use crate::status::status;
 
 /// A stream that requires a leader ends after so many checks in a row without one.
-const LEADERLESS_CHECKS_MAX: u32 = 3;
+pub(super) const LEADERLESS_CHECKS_MAX: u32 = 3;
 
 /// The API version that a client speaks.
-static CLIENT_API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
+pub(super) static CLIENT_API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
 /// `true` for clients that require a leader.
-static HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
+pub(super) static HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 
 /// Remembers that the cluster version is decided; that never changes back.
 #[derive(Debug, Default)]
@@ -78,11 +81,15 @@ pub(super) fn requires_leader(headers: &http::HeaderMap) -> bool {
     headers.get(&HAS_LEADER).is_some_and(|value| value == "true")
 }
 
-/// Resolves when the member has been without a leader for several checks.
-pub(super) async fn leader_lost(context: ServiceContext) {
+/// Resolves when the member has been without a leader, or unfit, for several checks.
+pub(super) async fn leader_lost(context: ServiceContext, kind: Kind) -> Status {
+    let fitness = context.core.fitness();
     let mut checks = 0;
     while checks < LEADERLESS_CHECKS_MAX {
         tokio::time::sleep(context.limits.election_timeout).await;
-        checks = if context.core.with_facts(Facts::hears_leader) { 0 } else { checks + 1 };
+        let is_unfit = fitness.is_unfit() && fitness.redirects.lock().unfit_since(kind).is_some();
+        let is_led = context.core.with_facts(Facts::hears_leader) && !is_unfit;
+        checks = if is_led { 0 } else { checks + 1 };
     }
+    status(Refusal::NoLeader)
 }

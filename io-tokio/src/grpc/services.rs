@@ -16,6 +16,8 @@ use opentelemetry::Context as SpanContext;
 use prost::Message;
 use quorate_core::auth::{AuthInfo, AuthStore};
 use quorate_core::error::Refusal;
+use quorate_core::member::Unfit;
+use quorate_core::redirects::Kind;
 use quorate_proto::etcdserverpb::auth_server::AuthServer;
 use quorate_proto::etcdserverpb::cluster_server::{Cluster as _, ClusterServer};
 use quorate_proto::etcdserverpb::kv_server::{Kv as _, KvServer};
@@ -37,11 +39,13 @@ use tower::service_fn;
 use tower_service::Service;
 
 use super::backup::BackupService;
+use super::callers::Caller;
 use super::decode::Undecoded;
 use super::partial_messages::{Arrival, Arriving};
 use super::preconditions::{Preconditions, leader_lost, requires_leader};
 use super::{Credentials, ServiceContext, reply_memory, unary};
 use crate::backup::Control;
+use crate::driver::CoreHandle;
 use crate::metrics::{CallKind, Calls, METHODS};
 use crate::spans;
 use crate::status::{message_status, status};
@@ -187,6 +191,12 @@ impl Services {
         self.0.context.partial_messages.arrival()
     }
 
+    /// Whether this member gets no entries, because its disk is nearly full, and sends its clients
+    /// away for that.
+    pub(crate) fn is_disk_full(&self) -> bool {
+        *self.0.context.core.fitness().unfit.borrow() == Some(Unfit::DiskFull)
+    }
+
     /// Whether authentication is enabled.
     pub(crate) fn is_auth_enabled(&self) -> bool {
         self.0.context.core.with_facts(|facts| facts.auth.auth_store.is_enabled())
@@ -255,26 +265,47 @@ impl Services {
         }
         let kind = method.map_or(CallKind::Unary, |method| METHODS[method].kind);
         let wants_leader = kind != CallKind::Unary && requires_leader(request.headers());
-        let lost = wants_leader.then(|| Box::pin(leader_lost(inner.context.clone())) as LeaderLost);
-        let refused = |status: Status| Step::Refused(Some(Box::new(status)));
-        let step = match inner.preconditions.check(&inner.context, kind, &request) {
+        let core = &inner.context.core;
+        let caller = Caller::of(core, &request);
+        let lost = wants_leader.then(|| {
+            let kind = caller.map_or(Kind::Watch, |caller| caller.kind);
+            Box::pin(leader_lost(inner.context.clone(), kind)) as Ending
+        });
+        let answering = match caller {
             _ if method.is_none() => refused(nowhere(request.uri().path())),
-            Err(refusal) => refused(status(refusal)),
-            Ok(()) => self.begin(request).map_or_else(refused, Step::Answering),
+            Some(caller) if caller.repeats() && core.fitness().is_unfit() => {
+                self.clone().screen(caller, kind, request.map(Body::new))
+            }
+            _ => self.admit(kind, request),
         };
-        let since = Instant::now();
-        Counted {
-            step,
-            record: method.map(|method| CallRecord {
-                calls,
-                method,
-                since,
-                span,
-                lost,
-                is_over: false,
-            }),
-        }
+        let (since, endings) = (Instant::now(), [lost, None]);
+        let record = |method| CallRecord { calls, method, since, span, endings, is_over: false };
+        let caller = caller.map(|caller| (caller, core.clone()));
+        Counted { answering, caller, record: method.map(record) }
     }
+
+    fn admit<B>(&self, kind: CallKind, request: Request<B>) -> Answering
+    where
+        B: http_body::Body<Data = Bytes> + Unpin + Send + 'static,
+        B::Error: Into<StdError> + Send + 'static,
+    {
+        let checked = self.0.preconditions.check(&self.0.context, kind, &request);
+        checked.map_err(status).and_then(|()| self.begin(request)).unwrap_or_else(refused)
+    }
+
+    /// Admits a call to an unfit member, or sends it away.
+    fn screen(self, caller: Caller, kind: CallKind, request: Request<Body>) -> Answering {
+        Box::pin(async move {
+            match caller.screen(&self.0.context, request).await {
+                Ok(request) => self.admit(kind, request).await,
+                Err(refusal) => Ok(refusal),
+            }
+        })
+    }
+}
+
+fn refused(status: Status) -> Answering {
+    Box::pin(std::future::ready(Ok(status.into_http())))
 }
 
 /// Calls over HTTP/2.
@@ -317,25 +348,27 @@ fn nowhere(path: &str) -> Status {
 
 /// A call in progress, whose result is counted.
 pub struct Counted {
-    step: Step,
+    answering: Answering,
+    /// Taken at the first poll, because a call that is answered at once needs no ending.
+    caller: Option<(Caller, CoreHandle)>,
     record: Option<CallRecord>,
-}
-
-enum Step {
-    Answering(Answering),
-    Refused(Option<Box<Status>>),
 }
 
 impl Future for Counted {
     type Output = Result<Response<Body>, Infallible>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let answer = match &mut self.step {
-            Step::Answering(answering) => ready!(answering.as_mut().poll(cx))?,
-            Step::Refused(status) => match status.take() {
-                Some(status) => status.into_http(),
-                None => return Poll::Pending,
-            },
+        let Self { answering, caller, record } = &mut *self;
+        let answer = answering.as_mut().poll(cx)?;
+        if let (Some((caller, core)), Some(record)) = (caller.take(), record.as_mut())
+            && (answer.is_pending() || caller.kind.is_stream())
+        {
+            record.endings[1] = caller.ending(&core).map(|it| Box::pin(it) as Ending);
+        }
+        let answer = match (answer, record) {
+            (Poll::Ready(answer), _) => answer,
+            (Poll::Pending, Some(record)) => ready!(record.poll_ending(cx)).into_http(),
+            (Poll::Pending, None) => return Poll::Pending,
         };
         let answer = with_gos_words(reply_memory::attach_body(answer));
         Poll::Ready(Ok(match self.record.take() {
@@ -351,14 +384,21 @@ struct CallRecord {
     method: usize,
     since: Instant,
     span: Option<SpanContext>,
-    /// Resolves when there is no leader, for streams that require one.
-    lost: Option<LeaderLost>,
+    /// What ends it early: the loss of a leader that it requires, and [`Caller::ending`].
+    endings: [Option<Ending>; 2],
     is_over: bool,
 }
 
-type LeaderLost = Pin<Box<dyn Future<Output = ()> + Send>>;
+type Ending = Pin<Box<dyn Future<Output = Status> + Send>>;
 
 impl CallRecord {
+    fn poll_ending(&mut self, cx: &mut Context<'_>) -> Poll<Status> {
+        let mut polled = self.endings.iter_mut().flatten().map(|it| it.as_mut().poll(cx));
+        let status = ready!(polled.find(Poll::is_ready).unwrap_or(Poll::Pending));
+        self.endings = [None, None];
+        Poll::Ready(status)
+    }
+
     fn end(&mut self, code: Code) {
         self.is_over = true;
         self.calls.end(self.method, code, self.since.elapsed());
@@ -416,7 +456,6 @@ struct Streaming {
 impl Streaming {
     /// Ends the stream early with this status.
     fn end(&mut self, status: &Status) -> Frame<Bytes> {
-        self.record.lost = None;
         self.code = status.code();
         self.body = Body::empty();
         let mut trailers = HeaderMap::new();
@@ -434,10 +473,8 @@ impl http_body::Body for Streaming {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        if let Some(lost) = &mut self.record.lost
-            && lost.as_mut().poll(cx).is_ready()
-        {
-            return Poll::Ready(Some(Ok(self.end(&status(Refusal::NoLeader)))));
+        if let Poll::Ready(status) = self.record.poll_ending(cx) {
+            return Poll::Ready(Some(Ok(self.end(&status))));
         }
         let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
         if let Some(Ok(frame)) = &frame

@@ -50,6 +50,17 @@ where
     }
 }
 
+/// Returns the first bytes of a call's body, and the call as it was.
+pub(super) async fn peek(
+    request: Request<tonic::body::Body>,
+) -> (Bytes, Request<tonic::body::Body>) {
+    let (head, mut body) = request.into_parts();
+    let first = body.frame().await;
+    let data = first.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref().cloned());
+    let body = tonic::body::Body::new(PeekedBody { taken: [first, None], body });
+    (data.unwrap_or_default(), Request::from_parts(head, body))
+}
+
 /// Returns the next frame that is not empty. Some clients end a body with an empty frame.
 async fn next_nonempty_frame<B: Body<Data = Bytes> + Unpin>(body: &mut B) -> FrameResult<B> {
     while !body.is_end_stream() {

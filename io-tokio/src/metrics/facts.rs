@@ -19,6 +19,8 @@ pub(super) struct FactGauges {
     applied: Gauge,
     pending: Gauge,
     disk_low: Gauge,
+    /// Set by the replica's notes.
+    pub(super) unfit: Gauge,
     voters: Gauge,
     voters_wanted: Gauge,
     db_size: Gauge,
@@ -69,6 +71,7 @@ impl FactGauges {
                 .gauge("etcd_server_proposals_applied_total", "Index of the last applied entry"),
             pending: on.gauge("etcd_server_proposals_pending", "Proposals waiting to be committed"),
             disk_low: on.gauge("quorate_disk_low", "1 while this member's disk is nearly full"),
+            unfit: on.gauge("quorate_unfit", "1 while this member sends its clients away"),
             voters: on.gauge("quorate_voters", "Members that vote"),
             voters_wanted: on.gauge("quorate_voters_wanted", "Voters that --join keeps, else 0"),
             db_size: on

@@ -205,6 +205,10 @@ impl Metrics {
         }
     }
 
+    pub(crate) fn note_unfit(&self, is_unfit: bool) {
+        self.facts.unfit.set(i64::from(is_unfit));
+    }
+
     /// Sets whether one of etcd's feature gates is enabled.
     pub fn note_feature(&self, name: &str, stage: &str, is_on: bool) {
         let labels = vec![("name", name.to_owned()), ("stage", stage.to_owned())];

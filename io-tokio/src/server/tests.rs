@@ -13,6 +13,7 @@ fn default_flags_give_the_shipped_configuration() {
     let settings = Settings::of(&flags, Called::Etcd).map_err(|error| error.text).unwrap();
     let shipped = Config::shipped();
     assert_eq!(settings.consensus.has_fast_failover, shipped.has_fast_failover);
+    assert_eq!(settings.consensus.sends_clients_away, shipped.sends_clients_away);
     assert_eq!(Some(settings.consensus.leader_priority), shipped.leader_priority);
     assert_eq!(settings.consensus.append_delay, shipped.append_delay);
     assert_eq!(settings.heartbeat_interval, shipped.heartbeat_interval);

@@ -25,6 +25,10 @@ impl ConnectionNumber {
         HERE.try_with(|number| *number).unwrap_or_default()
     }
 
+    pub(crate) const fn get(self) -> u64 {
+        self.0
+    }
+
     /// Answers a request of this connection.
     pub fn scope<F: Future>(self, answering: F) -> TaskLocalFuture<Self, F> {
         HERE.scope(self, answering)

@@ -2,7 +2,7 @@
 //!
 //! The client may only have sent all it wants to, as `nc` does at the end of its input, or may be
 //! gone: both look alike. So the answer is still sent, and only calls that could wait for ever end
-//! ([`InputEnd`]).
+//! ([`InputEnd`]). A write no longer waits for a leader then.
 //!
 //! The HTTP library does not read while it answers. [`SharedIo`] lets this module read in between,
 //! and keeps what it read for the library.
@@ -15,6 +15,7 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
+use tokio::task::futures::TaskLocalFuture;
 
 use super::filtered_io::FilteredIo;
 use crate::mutex::Mutex;
@@ -23,7 +24,20 @@ use crate::mutex::Mutex;
 #[derive(Clone, Debug)]
 pub struct InputEnd(watch::Receiver<bool>);
 
+tokio::task_local! {
+    static HERE: InputEnd;
+}
+
 impl InputEnd {
+    /// That of the HTTP/1 request which the current task answers.
+    pub(crate) fn here() -> Option<Self> {
+        HERE.try_with(Self::clone).ok()
+    }
+
+    pub(super) fn scope<F: Future>(&self, answering: F) -> TaskLocalFuture<Self, F> {
+        HERE.scope(self.clone(), answering)
+    }
+
     /// Resolves when the client has closed its sending side.
     pub async fn wait(mut self) {
         // An error means that the connection has ended, and the input with it.

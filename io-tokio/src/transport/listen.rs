@@ -41,6 +41,7 @@ use super::capacity::{
     STRANGERS_MAX, STREAM_WINDOW_BYTES, STREAMS_MAX,
 };
 use super::connection_number::ConnectionNumber;
+use super::dismissal::Dismissals;
 use super::filtered_io::FilteredIo;
 use super::flush::deferred;
 use super::handshake::{KnownConnection, RemoteEnd, SILENCE_MAX};
@@ -396,9 +397,8 @@ async fn serve_http2(
     let io = Merged::new(io.for_http2(pings, other_side.address), PREFACE_BYTES);
     let (io, turns) = deferred(io, traffic);
     let closing = turns.clone();
-    let builder = http2.builder();
-    let until = stop.clone();
-    let number = ConnectionNumber::next();
+    let dismissals = Arc::new(Dismissals::new());
+    let (until, number) = (stop.clone(), ConnectionNumber::next());
     let answer = service_fn(|mut request: Request<Incoming>| {
         other_side.annotate(&mut request);
         let call = activity.enter();
@@ -415,19 +415,28 @@ async fn serve_http2(
                 Either::Right(Either::Right(answering))
             }
         };
-        number.scope(async move { answering.await.map(|answer| call.follow(answer)) })
+        let dismissals = dismissals.clone();
+        number.scope(async move {
+            let Ok(answer) = answering.await;
+            dismissals.apply(call.follow(answer))
+        })
     });
-    let connection = builder.serve_connection(TokioIo::new(io), answer);
+    let connection = http2.builder().serve_connection(TokioIo::new(io), answer);
     let stopped = stop.clone();
     let serving = async {
         let mut connection = pin!(connection);
         tokio::select! {
             biased;
             _ = stop.wait_for(|is_over| *is_over) => connection.as_mut().graceful_shutdown(),
+            () = dismissals.until_reconnect() => connection.as_mut().graceful_shutdown(),
             () = activity.enough() => return None,
             ended = connection.as_mut() => return Some(ended),
         }
-        Some(connection.await)
+        tokio::select! {
+            biased;
+            () = activity.enough() => None,
+            ended = connection => Some(ended),
+        }
     };
     match turns.drive(serving).await {
         Some(Err(error)) => {
@@ -479,7 +488,7 @@ async fn serve_http1(
         request.extensions_mut().insert(exit.clone());
         request.extensions_mut().insert(input_end.clone());
         other_side.annotate(&mut request);
-        number.scope(answer_until(port.clone(), request, until.clone()))
+        number.scope(input_end.scope(answer_until(port.clone(), request, until.clone())))
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())

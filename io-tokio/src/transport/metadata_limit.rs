@@ -12,12 +12,13 @@ const KEPT_BYTES_MAX: usize = 16 << 10;
 const HEADER_BYTES: usize = 48;
 
 /// Headers that the services, or members behind a proxy, read; gRPC's own are kept as well.
-const READ: [&str; 10] = [
+const READ: [&str; 11] = [
     "authorization",
     "client-api-version",
     "content-type",
     "grpcgateway-accept",
     "hasleader",
+    crate::status::REPEATS,
     "te",
     "token",
     "traceparent",

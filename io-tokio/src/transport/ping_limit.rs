@@ -33,6 +33,8 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tonic::Status;
 
+use super::status_text;
+
 /// Early pings that are tolerated.
 const STRIKES_MAX: u8 = 2;
 /// Shortest interval between pings while no call is in progress.
@@ -91,8 +93,9 @@ impl ConnectionActivity {
 pub(super) struct Call(Arc<ConnectionActivity>);
 
 impl Call {
-    /// Counts the call until its response has been sent.
-    pub(super) fn follow<B>(self, answer: http::Response<B>) -> http::Response<Answer<B>> {
+    /// Counts the call until its response has been sent, and gives its errors etcd's form.
+    pub(super) fn follow<B>(self, mut answer: http::Response<B>) -> http::Response<Answer<B>> {
+        status_text::unescape(answer.headers_mut());
         answer.map(|body| Answer { _call: self, body })
     }
 }
@@ -118,7 +121,12 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Body for Answer<B> {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        Pin::new(&mut self.body).poll_frame(cx)
+        Pin::new(&mut self.body).poll_frame(cx).map_ok(|mut frame| {
+            if let Some(trailers) = frame.trailers_mut() {
+                status_text::unescape(trailers);
+            }
+            frame
+        })
     }
 
     fn is_end_stream(&self) -> bool {

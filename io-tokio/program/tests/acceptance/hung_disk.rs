@@ -5,15 +5,15 @@
 //! `sim-tests/tests/hung_disk.rs` checks how soon the others go on.
 
 use std::fs;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::support::api::{agreed_state, leader_of};
 use crate::support::load::Load;
 use crate::support::{Cluster, Options, require_quorate, wait_for};
 
-#[test]
-fn leader_with_hung_log_disk_blocks_no_other_member() {
-    require_quorate();
+/// Starts three members, and returns the file that hangs the log of each.
+pub(crate) fn start_with_hang_files() -> (Cluster, Vec<PathBuf>) {
     let mut cluster = Cluster::prepare(3, &Options::default());
     let hang_file = |number: usize| cluster.dir().join(format!("hang-{number}"));
     let hang_files: Vec<_> = (0..3).map(hang_file).collect();
@@ -22,6 +22,13 @@ fn leader_with_hung_log_disk_blocks_no_other_member() {
         member.env.push(("QUORATE_FAULT_LOG".into(), fault));
     }
     cluster.start_prepared();
+    (cluster, hang_files)
+}
+
+#[test]
+fn leader_with_hung_log_disk_blocks_no_other_member() {
+    require_quorate();
+    let (cluster, hang_files) = start_with_hang_files();
     let leader = leader_of(&cluster);
     let mut others = cluster.clients();
     others.remove(leader);

@@ -78,6 +78,7 @@ mod support;
 mod tls;
 mod tracing;
 mod trusted_ca;
+mod unfit_members;
 mod untrusted_clients;
 mod upgrade;
 mod wal_interop;

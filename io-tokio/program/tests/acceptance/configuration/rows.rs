@@ -48,6 +48,7 @@ pub(super) const NOT_COMPARED: &[&str] = &[
     "data-dir",
     "discovery-srv",
     "fast-failover",
+    "send-clients-away",
     "help",
     "initial-voters",
     "join",

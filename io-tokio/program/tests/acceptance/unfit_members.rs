@@ -1,0 +1,97 @@
+//! A member that cannot serve sends its clients away, and drops the writes of callers that have
+//! gone. `benches/applications` measures how soon applications recover.
+
+use std::fs;
+use std::time::Duration;
+
+use quorate_proto::etcdserverpb::{PutRequest, RangeRequest};
+use quorate_proto::health::HealthCheckRequest;
+use quorate_proto::health::health_check_response::ServingStatus;
+use quorate_proto::health::health_client::HealthClient;
+use rustix::process::Signal;
+use tonic::{Code, Request};
+
+use crate::hung_disk::start_with_hang_files;
+use crate::support::api::leader_of;
+use crate::support::ctl::Ctl;
+use crate::support::wire::Exchange;
+use crate::support::{Cluster, Member, Options, assert_eventually, require_quorate, wait_for};
+
+const PENDING: &str = "etcd_server_proposals_pending";
+
+fn health(member: &Member) -> ServingStatus {
+    let api = member.api();
+    api.answer(HealthClient::new(api.channel()).check(HealthCheckRequest::default()))
+        .unwrap()
+        .status()
+}
+
+fn with<T>(name: &'static str, value: &str, message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    request.metadata_mut().insert(name, value.parse().unwrap());
+    request
+}
+
+#[test]
+fn member_with_a_hung_disk_sends_away_only_clients_that_can_go() {
+    require_quorate();
+    let (cluster, hang_files) = start_with_hang_files();
+    let ctl = Ctl::newest(&cluster);
+    let leader = leader_of(&cluster);
+    let (member, hang_file) = (&cluster.members[(leader + 1) % 3], &hang_files[(leader + 1) % 3]);
+    let watches = Vec::from_iter((0..6).map(|_| ctl.follow(&["watch", "key", "--rev=1"])));
+    fs::write(hang_file, b"").unwrap();
+    cluster.members[leader].api().put_until_acked("key", b"news");
+    assert_eventually(&ServingStatus::NotServing, || health(member));
+    member.wait_for_log("its disk lacks entries that a majority has");
+    assert_eq!(member.metric("quorate_unfit"), 1.0);
+
+    for watch in watches {
+        assert_eq!(watch.next_lines(3), ["PUT", "key", "news"]);
+        assert_eq!(ctl.run(&["put", "other", "value"]).trim(), "OK");
+    }
+    let api = member.api();
+    let read = |serializable| {
+        let range = RangeRequest { key: "key".into(), serializable, ..RangeRequest::default() };
+        api.answer(api.kv().range(with("quorate-repeats", "true", range)))
+    };
+    let refusal = read(false).unwrap_err();
+    let expected = (Code::Unavailable, "there is no connection available");
+    assert_eq!((refusal.code(), refusal.message()), expected);
+    assert_eq!(read(true).unwrap().count, 0);
+    api.status().unwrap();
+
+    // As in etcd, the writes of these clients are passed on to the leader.
+    let _one_endpoint = ctl.at(member.url()).follow(&["put", "one", "value"]);
+    let _unknown = Exchange::start(member.client, "POST /v3/kv/put", "", br#"{"key":"dHdv"}"#);
+    for key in ["one", "two"] {
+        wait_for(key, || {
+            cluster.members[leader].api().get_at(key, 0).is_ok_and(|it| it.count == 1)
+        });
+    }
+    fs::remove_file(hang_file).unwrap();
+    assert_eventually(&ServingStatus::Serving, || health(member));
+}
+
+#[test]
+fn write_is_dropped_however_its_caller_goes() {
+    require_quorate();
+    let cluster = Cluster::start_with(3, &Options::with_flags(&["--send-clients-away=false"]));
+    let (member, others) = cluster.members.split_first().unwrap();
+    let api = member.api();
+    others.iter().for_each(|other| other.signal(Signal::STOP));
+    assert_eventually(&0, || api.status().unwrap().leader);
+
+    let mut put = Request::new(PutRequest { key: "late".into(), ..PutRequest::default() });
+    put.set_timeout(Duration::from_millis(200));
+    api.answer(api.kv().put(put)).unwrap_err();
+    let mut json = Exchange::start(member.client, "POST /v3/kv/put", "", br#"{"key":"dHdv"}"#);
+    json.finish();
+    assert_eq!(json.status(), 503);
+    assert_eq!(health(member), ServingStatus::Serving, "the flag is off");
+
+    others.iter().for_each(|other| other.signal(Signal::CONT));
+    api.put_until_acked("awaited", b"");
+    assert_eventually(&0.0, || member.metric(PENDING));
+    assert_eq!(api.range_all(true).unwrap().count, 1);
+}

@@ -1,0 +1,253 @@
+//! Sends clients to other members while this one cannot serve, and ends calls at their deadline.
+//! [`quorate_core::redirects`] decides; this file knows the forms that clients understand.
+//!
+//! | Client | New call | Open stream |
+//! |---|---|---|
+//! | etcd's for Go, and Quorate's tools | refused, so that they repeat it | ended |
+//! | for Node or Java, or with gRPC's health checks | waits as in etcd | ended |
+//! | any other | waits as in etcd | stays as in etcd |
+//!
+//! See etcd v3.7.4 `client/v3/retry.go`
+
+use std::future::pending;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::USER_AGENT;
+use http::{HeaderMap, HeaderName, Request, Response};
+use prost::Message as _;
+use quorate_core::error::Refusal;
+use quorate_core::redirects::{Attempt, Kind, Redirects, Verdict};
+use quorate_core::time::Time;
+use quorate_core::txn;
+use quorate_proto::etcdserverpb as pb;
+use tonic::Status;
+use tonic::body::Body;
+
+use super::preconditions::{CLIENT_API_VERSION, HAS_LEADER, LEADERLESS_CHECKS_MAX};
+use super::reply_memory::PREFIX_BYTES;
+use super::{ServiceContext, unary};
+use crate::driver::CoreHandle;
+use crate::status::{REPEATS, SENT_AWAY, status};
+use crate::transport::{ConnectionNumber, Dismissal};
+
+static TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
+/// The most bytes of a request that are looked at before it is admitted.
+const LOOKED_AT_BYTES_MAX: usize = 16 << 10;
+
+/// What a client does when it is sent away.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Habit {
+    /// etcd's client for Go repeats all calls.
+    Go,
+    /// The client has said that it does the same.
+    Repeats,
+    /// It opens its streams again.
+    Resumes,
+    Unknown,
+}
+
+impl Habit {
+    fn of(headers: &HeaderMap) -> Self {
+        let agent = headers.get(USER_AGENT).and_then(|it| it.to_str().ok()).unwrap_or_default();
+        if agent.contains("grpc-go/") && headers.contains_key(&CLIENT_API_VERSION) {
+            return Self::Go;
+        }
+        if headers.contains_key(REPEATS) {
+            return Self::Repeats;
+        }
+        if agent.contains("grpc-node") || agent.contains("grpc-java") {
+            return Self::Resumes;
+        }
+        Self::Unknown
+    }
+}
+
+/// The client of a call that needs the cluster.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Caller {
+    habit: Habit,
+    pub(super) kind: Kind,
+    at: Time,
+    timeout: Option<Duration>,
+}
+
+impl Caller {
+    pub(super) fn of<B>(core: &CoreHandle, request: &Request<B>) -> Option<Self> {
+        let (kind, headers) = (kind_at(request.uri().path())?, request.headers());
+        let timeout = headers.get(&TIMEOUT).and_then(|it| parse_timeout(it.to_str().ok()?));
+        Some(Self { habit: Habit::of(headers), kind, at: core.now(), timeout })
+    }
+
+    pub(super) fn repeats(self) -> bool {
+        matches!(self.habit, Habit::Go | Habit::Repeats)
+    }
+
+    /// Only the task of the call knows its connection.
+    fn attempt(self) -> Attempt {
+        let Self { kind, at, timeout, .. } = self;
+        Attempt { connection: ConnectionNumber::here().get(), kind, at, timeout }
+    }
+
+    /// Returns the call to an unfit member if it is admitted, and otherwise its refusal.
+    pub(super) async fn screen(
+        self,
+        context: &ServiceContext,
+        request: Request<Body>,
+    ) -> Result<Request<Body>, Response<Body>> {
+        let (start, mut request) = match self.kind.is_stream() {
+            true => (Bytes::new(), request),
+            false => unary::peek(request).await,
+        };
+        let (path, start) = (request.uri().path(), &start[..start.len().min(LOOKED_AT_BYTES_MAX)]);
+        if is_local(path, start, context.limits.txn_ops_max) {
+            return Ok(request);
+        }
+        let mut hasher = DefaultHasher::new();
+        (path, start).hash(&mut hasher);
+        let mut redirects = context.core.fitness().redirects.lock();
+        let verdict = redirects.handle_attempt(self.attempt(), hasher.finish());
+        if verdict != Verdict::Admit {
+            return Err(self.refusal(verdict));
+        }
+        // This stream may resume one that etcd would not have ended yet for the lack of a leader.
+        let grace = LEADERLESS_CHECKS_MAX * context.limits.election_timeout;
+        let is_early = redirects.unfit_since(self.kind).is_some_and(|at| self.at < at + grace);
+        if self.kind.is_stream() && is_early {
+            request.headers_mut().remove(&HAS_LEADER);
+        }
+        Ok(request)
+    }
+
+    fn refusal(self, verdict: Verdict) -> Response<Body> {
+        let mut answer = Status::unavailable(SENT_AWAY).into_http();
+        if self.habit == Habit::Go {
+            // After an error, it opens the stream of renewals again only after 500 ms. Its other
+            // calls may then have brought the turn back to this member, each time.
+            let refuses_stream = self.kind == Kind::Renewals;
+            let reconnects = verdict == Verdict::Reconnect;
+            answer.extensions_mut().insert(Dismissal { refuses_stream, reconnects });
+        }
+        answer
+    }
+
+    /// Returns the future of the status that ends this call early, if anything can.
+    pub(super) fn ending(self, core: &CoreHandle) -> Option<impl Future<Output = Status> + use<>> {
+        if !self.repeats() && !self.kind.is_stream() && self.timeout.is_none() {
+            return None;
+        }
+        let (core, attempt) = (core.clone(), self.attempt());
+        Some(async move {
+            if self.kind.is_stream() {
+                return self.until_sent_away(&core, attempt).await;
+            }
+            core.fitness().next_pulse().await;
+            tokio::select! {
+                biased;
+                end = self.until_deadline(&core) => end,
+                end = self.until_sent_away(&core, attempt) => end,
+            }
+        })
+    }
+
+    /// A client that is cut off cannot cancel its call.
+    async fn until_deadline(self, core: &CoreHandle) -> Status {
+        let Some(timeout) = self.timeout else { return pending().await };
+        tokio::time::sleep(timeout.saturating_sub(core.now().since(self.at))).await;
+        Status::deadline_exceeded("context deadline exceeded")
+    }
+
+    async fn until_sent_away(self, core: &CoreHandle, attempt: Attempt) -> Status {
+        let fitness = core.fitness();
+        let checks_health = || fitness.health_watches.lock().contains_key(&attempt.connection);
+        loop {
+            fitness.until_unfit().await;
+            let resumes =
+                self.kind.is_stream() && (self.habit == Habit::Resumes || checks_health());
+            if !self.repeats() && !resumes {
+                // Many such streams may be open, so they sleep until something changes.
+                let _ = fitness.unfit.subscribe().changed().await;
+                continue;
+            }
+            if fitness.redirects.lock().ends(core.now(), attempt) {
+                break;
+            }
+            tokio::time::sleep(Redirects::INTERVAL).await;
+        }
+        match self.kind {
+            Kind::Write => status(Refusal::TimeoutDueToConnectionLost),
+            _ => Status::unavailable(SENT_AWAY),
+        }
+    }
+}
+
+/// The kind of the call that has this path, unless it is about this member or cannot be repeated.
+fn kind_at(path: &str) -> Option<Kind> {
+    Some(match path.strip_prefix('/')?.split_once('/')? {
+        (_, "RangeStream" | "Observe" | "LeaseLeases") => return None,
+        (_, "Range" | "LeaseTimeToLive" | "MemberList" | "Leader") => Kind::Read,
+        (_, "LeaseKeepAlive") => Kind::Renewals,
+        ("etcdserverpb.Watch", _) => Kind::Watch,
+        ("etcdserverpb.KV" | "etcdserverpb.Lease" | "etcdserverpb.Auth", _)
+        | ("etcdserverpb.Cluster" | "v3lockpb.Lock" | "v3electionpb.Election", _)
+        | (_, "Alarm") => Kind::Write,
+        _ => return None,
+    })
+}
+
+/// Whether the call whose body begins so is a serializable read.
+fn is_local(path: &str, body: &[u8], txn_ops_max: usize) -> bool {
+    let message = body.get(PREFIX_BYTES..).unwrap_or_default();
+    match path {
+        "/etcdserverpb.KV/Range" => {
+            pb::RangeRequest::decode(message).is_ok_and(|it| it.serializable)
+        }
+        "/etcdserverpb.KV/Txn" if txn::check_encoded_txn(message, txn_ops_max).is_ok() => {
+            let decoded = pb::TxnRequest::decode(message);
+            decoded.is_ok_and(|it| txn::is_read_only(&it) && txn::is_serializable(&it))
+        }
+        "/etcdserverpb.Cluster/MemberList" => {
+            pb::MemberListRequest::decode(message).is_ok_and(|it| !it.linearizable)
+        }
+        _ => false,
+    }
+}
+
+/// Parses gRPC's form of a timeout: a number, and a letter for its unit.
+fn parse_timeout(text: &str) -> Option<Duration> {
+    let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    let unit = match unit {
+        "H" => Duration::from_secs(3_600),
+        "M" => Duration::from_secs(60),
+        "S" => Duration::from_secs(1),
+        "m" => Duration::from_millis(1),
+        "u" => Duration::from_micros(1),
+        "n" => Duration::from_nanos(1),
+        _ => return None,
+    };
+    unit.checked_mul(number.parse().ok()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metrics::{CallKind, METHODS};
+
+    #[test]
+    fn timeouts_are_parsed_and_bad_ones_ignored() {
+        let millis = |text| parse_timeout(text).map(|it| it.as_millis());
+        let good = ["1H", "2M", "3S", "4m", "5000u", "6000000n"].map(millis);
+        assert_eq!(good, [3_600_000, 120_000, 3_000, 4, 5, 6].map(Some));
+        assert_eq!(["", "S", "1", "-1S", "1é", "99999999999H"].map(millis), [None; 6]);
+    }
+
+    #[test]
+    fn only_streams_count_as_streams() {
+        for method in METHODS.iter() {
+            let path = format!("/{}/{}", method.service, method.name);
+            let is_stream = method.kind != CallKind::Unary;
+            assert!(kind_at(&path).is_none_or(|kind| kind.is_stream() == is_stream), "{path}");
+        }
+    }
+}
