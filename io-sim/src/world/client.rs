@@ -8,12 +8,14 @@
 //!
 //! The last clients are the operator (`operator.rs`) and, if there are users, the auth admin.
 //!
-//! Invariants: a call has one outcome; a retry is a new call with a new value; a watcher resumes at
-//! the revision after the last one that it received completely.
+//! Invariants: a call has one outcome; a retry is a new call with a new value, unless the call was
+//! sent away; a watcher resumes at the revision after the last one that it received completely.
 
+mod calls;
 mod compose;
 mod extreme;
 mod locker;
+mod redirects;
 pub(crate) mod request;
 pub(crate) mod watcher;
 pub(crate) mod worker;
@@ -25,14 +27,14 @@ use quorate_core::error::Refusal;
 use quorate_core::history::ReadError;
 use quorate_core::ids::{MemberId, StreamId, Token};
 use quorate_core::member::{Call, StateInput};
+use quorate_core::redirects::{Attempt, Redirects};
 use quorate_core::txn::check_encoded_txn;
 use quorate_core::{Request, View};
 use quorate_proto::etcdserverpb as pb;
 
 use super::auth_admin::{AuthAdmin, check_read};
 use super::beside_etcd::Etcd;
-use super::describe::Describe;
-use super::driver::{Event, MILLISECOND, SECOND, World};
+use super::driver::{Event, MILLISECOND, World};
 use super::factory::Factory;
 use super::network::{Fate, Place};
 use super::observe::{
@@ -81,6 +83,8 @@ impl ToMember {
 pub(super) enum ToClient {
     /// The outcome of a call.
     Answer(CallId, Outcome),
+    /// The call had no effect, and should be repeated.
+    SentAway(CallId, Box<Operation>),
     /// A watch frame.
     Frame { stream: StreamId, frame: pb::WatchResponse },
     /// A stream broke.
@@ -99,6 +103,9 @@ pub(super) struct OpenCall {
     pub(super) compacts: Option<i64>,
     /// The client's credential.
     pub(super) shown: ShownCredential,
+    attempts: redirects::Attempts,
+    /// How its member saw it, while that member may still end it.
+    admitted: Option<Attempt>,
 }
 
 /// The purpose of a call.
@@ -135,6 +142,8 @@ pub(super) struct Stream {
     down: Option<u32>,
     /// A message was lost, so no later one may arrive.
     is_broken: bool,
+    /// As for a call.
+    admitted: Option<Attempt>,
 }
 
 /// All clients, numbered: workers, watchers, lease clients, the operator, and the auth admin if
@@ -160,6 +169,8 @@ pub(super) struct Clients {
     pub(super) long_leases: BTreeSet<i64>,
     /// Members for which a client has asked to raise the alarm CORRUPT.
     pub(super) alarmed: BTreeSet<u64>,
+    /// What the process on each machine remembers of its clients.
+    redirects: BTreeMap<usize, Redirects>,
 }
 
 impl Clients {
@@ -200,6 +211,7 @@ impl Clients {
             final_writes: BTreeMap::new(),
             long_leases: BTreeSet::new(),
             alarmed: BTreeSet::new(),
+            redirects: BTreeMap::new(),
         }
     }
 
@@ -253,79 +265,6 @@ impl<F: Factory, O: Observer> World<F, O> {
         let count = self.nodes.len();
         let mut others = (1..=count).map(|n| (node + n) % count);
         others.find(|&n| self.nodes[n].is_member()).unwrap_or(node)
-    }
-
-    /// Sends a call to a member.
-    pub(super) fn call(
-        &mut self,
-        client: usize,
-        node: usize,
-        purpose: CallPurpose,
-        operation: Operation,
-    ) {
-        let call = CallId(self.clients.last_call);
-        let read = operation.is_serializable().map(|_| operation.clone());
-        let shown = self.shown(client, purpose, &operation);
-        let compacts = match &operation {
-            Operation::Request(Request::Compact(compact)) => {
-                compact.physical.then_some(compact.revision)
-            }
-            _ => None,
-        };
-        self.note_for_operator(&operation);
-        let open = OpenCall { client, node, purpose, read, compacts, shown };
-        self.clients.calls.insert(call, open);
-        self.note(None, || format!("c{client} #{} {}", call.0, operation.describe()));
-        let seen = Observation::Called {
-            client: ClientId(client as u32),
-            call,
-            member: self.nodes[node].id(),
-            operation: operation.clone(),
-        };
-        self.tell(&seen);
-        let timeout = *self.clients.rng[client].pick(&[SECOND, 3 * SECOND, 8 * SECOND]);
-        let at = self.now() + timeout;
-        self.queue.push(at, Class::Client, Event::GiveUp(call.0));
-        self.send_up(client, node, ToMember::Call(call, operation));
-    }
-
-    /// The number of the next call.
-    pub(super) fn next_call(&mut self) -> u64 {
-        self.clients.last_call += 1;
-        self.clients.last_call
-    }
-
-    pub(super) fn give_up(&mut self, call: u64) {
-        self.conclude(CallId(call), Outcome::Unknown);
-    }
-
-    /// Ends a call with an outcome, unless it already has one.
-    pub(super) fn conclude(&mut self, call: CallId, outcome: Outcome) {
-        let Some(open) = self.clients.calls.remove(&call) else { return };
-        let client = open.client;
-        self.note(None, || format!("c{client} #{} = {}", call.0, outcome.describe()));
-        self.clients.answered += u64::from(outcome != Outcome::Unknown);
-        let seen = Observation::Returned {
-            client: ClientId(client as u32),
-            call,
-            outcome: outcome.clone(),
-        };
-        self.tell(&seen);
-        match open.purpose {
-            CallPurpose::Lease => self.lease_concluded(client, &outcome),
-            CallPurpose::Lock => self.lock_concluded(client, outcome),
-            CallPurpose::MemberChange => {
-                let next = self.next_node(self.clients.operator.node);
-                let action = self.clients.operator.conclude(&outcome, next);
-                self.perform(action);
-            }
-            CallPurpose::AuthChange => self.order_concluded(client, &outcome),
-            CallPurpose::LogIn => self.log_in_concluded(client, &outcome),
-            CallPurpose::Last(number) => self.last_request_concluded(number, &outcome),
-            CallPurpose::Calm => self.calm_call_concluded(),
-            CallPurpose::Upkeep => {}
-            purpose => self.worker_concluded(client, open.node, purpose, &outcome),
-        }
     }
 
     /// Sends the message that `event` makes for a connection. Returns that connection, or `None` if
@@ -392,6 +331,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         if !self.nodes[node].serves_clients() || self.nodes[node].id() != member {
             return self.turn_down(node, client, &message, Outcome::Unknown);
         }
+        let Some(message) = self.screen(client, node, message) else { return };
         if let (Some(view), Some(kind)) = (&self.nodes[node].view, message.kind())
             && let Err(refusal) = view.facts().check_call(kind)
         {
@@ -546,6 +486,7 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// A member stopped: its clients' connections break.
     pub(super) fn break_clients(&mut self, node: usize) {
+        self.clients.redirects.remove(&node);
         self.break_streams(node);
         let on_it = |open: &(&CallId, &OpenCall)| open.1.node == node;
         let calls: Vec<_> = self.clients.calls.iter().filter(on_it).map(|c| *c.0).collect();
@@ -576,7 +517,10 @@ impl<F: Factory, O: Observer> World<F, O> {
         let is_here = over == u32::MAX || self.network.arrive(a, b, over);
         match down {
             ToClient::Answer(call, outcome) if is_here => self.conclude(call, outcome),
-            ToClient::Answer(..) => {}
+            ToClient::SentAway(call, operation) if is_here => {
+                self.pause_before_repeat(call, operation)
+            }
+            ToClient::Answer(..) | ToClient::SentAway(..) => {}
             ToClient::Frame { stream, .. } if !is_here => self.break_stream(stream),
             ToClient::Frame { stream, frame } if self.is_whole(stream) => {
                 self.take_frame(client, stream, frame)

@@ -274,6 +274,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             Event::AlterDigest(node) => self.alter_digest(node),
             Event::Backup(node, boot, event) => self.step_backup(node, boot, *event),
             Event::Upkeep => self.keep_up(),
+            Event::Repeat(call, operation) => self.repeat(call, *operation),
             Event::GiveUp(call) => self.give_up(call),
             Event::Heal => self.heal(),
             Event::CheckLiveness => self.check_liveness(),

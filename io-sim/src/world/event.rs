@@ -10,6 +10,7 @@ use super::disk::DiskOperation;
 use super::exchanges::Exchange;
 use super::machines::Sequel;
 use super::node::Part;
+use super::observe::{CallId, Operation};
 use super::table::Content;
 
 /// A scheduled event.
@@ -72,6 +73,8 @@ pub(super) enum Event {
     Upkeep,
     /// A client gives up a call.
     GiveUp(u64),
+    /// A client repeats a call that was sent away.
+    Repeat(CallId, Box<Operation>),
     /// Faults end within the quorum.
     Heal,
     /// Check whether everything due has happened.

@@ -95,7 +95,10 @@ impl Input for StateInput {
             | Self::Synced { .. }
             | Self::FilesRewritten { .. }
             | Self::DbSize { .. } => Source::Disk,
-            Self::Request { .. } | Self::Read { .. } | Self::TokenUsed { .. } => Source::Calls,
+            Self::Request { .. }
+            | Self::Read { .. }
+            | Self::TokenUsed { .. }
+            | Self::CallEnded { .. } => Source::Calls,
             Self::StreamOpened { .. }
             | Self::StreamMessage { .. }
             | Self::StreamReady { .. }

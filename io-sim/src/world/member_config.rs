@@ -64,6 +64,8 @@ fn apply_setting(setup: Setup, number: usize, config: &mut Config) {
         Setup::Backup { .. } => config.has_backup = true,
         Setup::FastFailover { .. } => config.has_fast_failover = true,
         Setup::SlowFailover {} => config.has_fast_failover = false,
+        Setup::KeepClients {} => config.sends_clients_away = false,
+        Setup::RestartLeases {} => config.keeps_lease_time = false,
         Setup::Join { .. } => {
             (config.cluster, config.member) = (ClusterId(0), MemberId(0));
             config.bootstrap.clear();

@@ -105,6 +105,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
         self.trace.end();
         self.end_turn(node, part);
+        self.end_admitted(node);
     }
 
     /// Gives a machine the inputs and the timer of one turn.

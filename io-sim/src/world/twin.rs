@@ -138,6 +138,7 @@ fn is_about_one_run(input: &StateInput) -> bool {
             | StreamMessage { .. }
             | StreamReady { .. }
             | TokenUsed { .. }
+            | CallEnded { .. }
     )
 }
 

@@ -14,6 +14,7 @@
 //!   count if the clock of its member, or of a leader, stood still shortly before.
 //! - *Time to find a new leader*: until it is renewed, a lease lasts an election timeout longer
 //!   than it had left at the election. Only for that long may the deposed leader still renew it.
+//! - *Overdue leases* get checkpoints instead of that time: see `overdue.rs`.
 //! - *Beside etcd*: a deposed leader of etcd renews for up to two election timeouts.
 //! - *No endless lease*: checked whenever an entry is committed that the leader proposed after the
 //!   lease was due, and at the end of a run, when no client has renewed a lease for a while.
@@ -43,6 +44,7 @@ use quorate_io_sim::world::shell_observation::ShellObservation;
 use quorate_proto::etcdserverpb as pb;
 
 use self::beside_etcd::BesideEtcd;
+use self::overdue::KeptTime;
 use super::liveness::Pace;
 use super::wrong;
 use crate::model::{Judged, LEASE_TTL_MAX};
@@ -73,6 +75,8 @@ struct Life {
     checkpoint: Option<Checkpoint>,
     /// The least that a checkpoint ever said was left.
     left_min: Duration,
+    /// Whether one was ever proposed.
+    has_had_checkpoint: bool,
     /// Time at which its expiry was proposed, if it expired.
     ended: Option<Time>,
     /// The entry that granted it, if an earlier lease had this ID.
@@ -80,16 +84,6 @@ struct Life {
     /// Whether an entry for that earlier lease has shortened it, as the rules allowed.
     is_mistaken: bool,
     is_over: bool,
-}
-
-impl Life {
-    /// A time, and the most that was left then. Only a checkpoint that `counts` shortens it.
-    fn most_left(&self, counts: impl Fn(&Checkpoint) -> bool) -> (Time, Duration) {
-        // A renewal would have cleared the checkpoint first. One of an earlier lease does not move
-        // the present leader's deadline.
-        let checkpoint = self.checkpoint.filter(|it| !self.is_mistaken && counts(it));
-        checkpoint.map_or((self.renewed, self.ttl), |it| (it.committed, it.left))
-    }
 }
 
 /// The time that a lease had left, as an entry says.
@@ -163,6 +157,7 @@ pub struct Lease {
     halted: Option<Time>,
     next_check: Time,
     etcd: BesideEtcd,
+    kept_time: Option<KeptTime>,
 }
 
 impl Lease {
@@ -426,6 +421,7 @@ impl Lease {
             renewed,
             checkpoint: None,
             left_min: Duration::from_secs(ttl),
+            has_had_checkpoint: false,
             ended: None,
             granted_again: last.map(|_| index),
             is_mistaken: false,
@@ -443,6 +439,7 @@ impl Lease {
         life.ended = Some(at);
         self.check_leader(term, id).map_err(|how| format!("lease {lease} expired {how}"))?;
         self.check_end(lease, at)?;
+        self.check_was_overdue(lease)?;
         self.check_extension(lease, term, at)?;
         self.check_etcd_renewals(lease, term, at)
     }
@@ -464,7 +461,7 @@ impl Lease {
             return Ok(());
         };
         let life = &self.lives[&lease];
-        let due = self.pace.shortest(life.left_min + self.pace.election_timeout);
+        let due = self.pace.shortest(life.left_min + self.extension_min(life));
         if ended >= elected + due || life.renewed >= elected || self.is_being_renewed(lease) {
             return Ok(());
         }
@@ -493,12 +490,13 @@ impl Lease {
             return Ok(());
         };
         for (&lease, life) in self.lives.iter().filter(|(_, life)| !life.is_over) {
-            let (last, ttl) = life.most_left(|_| true);
+            let (last, left) = self.most_left(life, |_| true);
             let last = last.max(since).max(self.still_at(at, None));
-            let ends = last + self.pace.longest(ttl + self.extension_max());
+            let ends = last + self.pace.longest(left);
             // An end that was held up is proposed only after a while.
             let due = (ends + work).max(self.halted.map_or(Time::ZERO, |at| at + WORK));
             if due < at && !self.is_being_renewed(lease) {
+                let ttl = life.checkpoint.map_or(life.ttl, |it| it.left);
                 let (ttl, over) = (ttl.as_secs(), at.since(last).as_millis());
                 return Err(format!(
                     "lease {lease} of {ttl} s lives {over} ms after the last possible renewal"
@@ -517,6 +515,8 @@ impl Observer for Lease {
             self.etcd.was_known = true;
         } else if let ShellObservation::EtcdRenews { term } = *seen {
             self.note_etcd_renewal(at, term);
+        } else if let ShellObservation::Configured(config) = seen {
+            self.kept_time = KeptTime::of(config);
         }
         Ok(())
     }
@@ -551,9 +551,9 @@ impl Observer for Lease {
                 self.note_resumed(at, *member);
                 Ok(())
             }
-            Observation::Proposed { member, id, call, .. } => {
+            Observation::Proposed { member, id, call, data, .. } => {
                 self.note_proposed(at, *member, id.0, *call);
-                Ok(())
+                if call.is_some() { Ok(()) } else { self.check_checkpoints(at, *member, data) }
             }
             Observation::Applied { member, index, .. } => {
                 self.note_applied(at, *member, *index);
@@ -577,6 +577,7 @@ impl Observer for Lease {
 }
 
 mod beside_etcd;
+mod overdue;
 #[cfg(test)]
 mod tests;
 mod time_to_live;

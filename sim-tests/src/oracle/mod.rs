@@ -4,7 +4,8 @@
 //!   world --Observation--> Oracles --+-- raft, durability, agreement, membership, lease, auth,
 //!                                    |   reconfig, version, compaction, bounds, progress,
 //!                                    |   liveness, history, retention, admin, etcd, facts,
-//!                                    |   prompt, failover, rest, replies, catch-up: at once
+//!                                    |   prompt, failover, rest, replies, catch-up, fitness,
+//!                                    |   abandoned: at once
 //!                                    +-- Recorder --at the end--> linear, watch, locks, restore
 //! ```
 //!
@@ -28,6 +29,7 @@ use quorate_io_sim::world::shell_observation::ShellObservation;
 use crate::history::{History, Recorder};
 use crate::model::{Model, Settings};
 
+mod abandoned;
 mod admin;
 pub mod agreement;
 pub mod auth;
@@ -41,6 +43,7 @@ mod earliest;
 mod etcd_member;
 mod facts;
 mod failover;
+mod fitness;
 mod history;
 pub mod lease;
 mod limits;
@@ -102,6 +105,8 @@ pub struct Oracles {
     facts: facts::TrueFacts,
     prompt: prompt::Prompt,
     failover: failover::Failover,
+    fitness: fitness::Fitness,
+    abandoned: abandoned::Abandoned,
     rest: rest::AtRest,
     replies: replies::Replies,
     catch_up: catch_up::CatchUp,
@@ -138,6 +143,7 @@ impl Oracles {
         Self {
             lease: lease::Lease::new(pace),
             liveness: liveness::Liveness::new(pace),
+            fitness: fitness::Fitness::new(pace),
             rights: auth::Rights::new(pace),
             admin: admin::Admin::new(pace.election_timeout),
             settings: Settings { lease_ttl_min, ..Settings::default() },
@@ -184,6 +190,8 @@ impl Observer for Oracles {
         self.facts.note(seen);
         self.prompt.observe(at, seen)?;
         self.failover.observe(at, seen)?;
+        self.fitness.observe(at, seen)?;
+        self.abandoned.observe(at, seen)?;
         self.rest.observe(at, seen)?;
         self.replies.observe(at, seen)?;
         self.catch_up.observe(at, seen)?;
@@ -213,6 +221,8 @@ impl Observer for Oracles {
         self.facts.check(seen, self.recorder.log(), self.settings)?;
         self.prompt.observe_shell(at, seen)?;
         self.failover.observe_shell(at, seen)?;
+        self.fitness.observe_shell(at, seen)?;
+        self.abandoned.observe_shell(at, seen)?;
         self.rest.observe_shell(at, seen)?;
         self.replies.observe_shell(at, seen)?;
         self.catch_up.observe_shell(at, seen)?;

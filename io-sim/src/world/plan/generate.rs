@@ -40,6 +40,7 @@ pub(super) enum Stream {
     Settings,
     Leadership,
     Machines,
+    Clients,
 }
 
 impl Stream {

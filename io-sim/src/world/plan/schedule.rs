@@ -341,6 +341,12 @@ worded_enum! {
             /// The time.
             at,
         }
+        /// Clients repeat calls that are sent away, and members learn when a call has ended.
+        EtcdClients "etcd-clients" {}
+        /// Members that cannot serve keep their clients.
+        KeepClients "keep-clients" {}
+        /// Elections give overdue leases their whole time again.
+        RestartLeases "restart-leases" {}
     }
 }
 

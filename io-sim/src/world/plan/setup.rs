@@ -50,7 +50,14 @@ impl Schedule {
         }
         schedule.add_leadership(&mut Stream::Leadership.rng(seed));
         schedule.add_machines(&mut Stream::Machines.rng(seed));
+        schedule.add_clients(&mut Stream::Clients.rng(seed));
         schedule
+    }
+
+    fn add_clients(&mut self, rng: &mut Rng) {
+        self.setup.extend((!rng.one_in(4)).then_some(Setup::EtcdClients {}));
+        self.add_sometimes(10, Setup::KeepClients {}, rng);
+        self.add_sometimes(10, Setup::RestartLeases {}, rng);
     }
 
     /// Most seeds have fast failover and batches, as servers have.

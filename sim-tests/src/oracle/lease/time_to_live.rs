@@ -68,9 +68,9 @@ impl Lease {
         let leadership = self.leadership.filter(|_| !self.is_being_renewed(asked.lease));
         let Some(Leadership { term, since: Some(since), .. }) = leadership else { return Ok(()) };
         // A leader that wakes from a pause counts anew, without checkpoints that are on their way.
-        let (last, ttl) = life.most_left(|it| it.term < term || it.proposed >= since);
+        let (last, given) = self.most_left(life, |it| it.term < term || it.proposed >= since);
         let last = last.max(since).max(self.still_at(at, Some(asked.of.0)));
-        let whole = self.pace.longest(ttl + self.extension_max());
+        let whole = self.pace.longest(given);
         let most = self.pace.longest((last + whole).since(asked.at));
         if left <= most {
             return Ok(());

@@ -1,0 +1,100 @@
+//! Overdue leases keep their time across elections, and healthy ones cost no entries.
+//!
+//! - No lease gets a checkpoint in the first half of the time that this leader has promised.
+//! - No lease expires without a checkpoint, if it has lasted long enough to get one.
+//! - A new leader does not extend a lease that has a checkpoint.
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_core::ids::MemberId;
+use quorate_core::member::Config;
+use quorate_core::tight_limits::TightLimit;
+use quorate_core::time::{Duration, Time};
+use quorate_proto::etcdserverpb::InternalRaftRequest;
+
+use super::{Checkpoint, Leadership, Lease, Life};
+
+/// The settings of members that keep the time of overdue leases.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct KeptTime {
+    checkpoint_interval: Duration,
+    /// Whether an entry has room for all checkpoints that are due.
+    has_room: bool,
+}
+
+impl KeptTime {
+    pub(super) fn of(config: &Config) -> Option<Self> {
+        config.keeps_lease_time.then(|| Self {
+            checkpoint_interval: config.lease_checkpoint_interval,
+            has_room: config.tight_limits.bound(TightLimit::Checkpoints, 1_000) == 1_000,
+        })
+    }
+}
+
+impl Lease {
+    /// A time, and the most that a leader gave the lease then or at its promotion. Only a
+    /// checkpoint that `counts` shortens it.
+    pub(super) fn most_left(
+        &self,
+        life: &Life,
+        counts: impl Fn(&Checkpoint) -> bool,
+    ) -> (Time, Duration) {
+        let extension = self.extension_max();
+        // A checkpoint of an earlier lease does not move the present leader's deadline.
+        let Some(point) = life.checkpoint.filter(|it| !life.is_mistaken && counts(it)) else {
+            return (life.renewed, life.ttl + extension);
+        };
+        match self.kept_time {
+            // A renewal would have cleared the checkpoint first.
+            None => (point.committed, point.left + extension),
+            // A renewal moves the deadline, also if its clear is lost.
+            Some(_) if life.renewed >= point.proposed => (life.renewed, life.ttl + extension),
+            Some(_) => (point.committed, point.left + extension - self.pace.election_timeout),
+        }
+    }
+
+    /// The least that a new leader adds to what this lease had left.
+    pub(super) fn extension_min(&self, life: &Life) -> Duration {
+        let is_overdue = self.kept_time.is_some() && life.has_had_checkpoint;
+        if is_overdue { Duration::ZERO } else { self.pace.election_timeout }
+    }
+
+    /// Checks the checkpoints in a member's own proposal.
+    pub(super) fn check_checkpoints(
+        &mut self,
+        at: Time,
+        member: MemberId,
+        data: &Bytes,
+    ) -> Result<(), String> {
+        let request = InternalRaftRequest::decode(data.clone()).unwrap_or_default();
+        let points = request.lease_checkpoint.iter().flat_map(|it| &it.checkpoints);
+        for lease in points.filter(|it| it.remaining_ttl > 0).map(|it| it.id) {
+            self.lives.entry(lease).and_modify(|life| life.has_had_checkpoint = true);
+            if self.is_healthy(at, member, lease) == Some(true) {
+                return Err(format!("lease {lease} gets a checkpoint, but was renewed in time"));
+            }
+        }
+        Ok(())
+    }
+
+    fn is_healthy(&self, at: Time, leader: MemberId, lease: i64) -> Option<bool> {
+        let (life, kept) = (self.lives.get(&lease)?, self.kept_time?);
+        let Leadership { since, .. } = self.leadership.filter(|it| it.member == leader)?;
+        // The deposed leader may have made an earlier promise.
+        let own_from = since? + self.pace.longest(self.pace.election_timeout);
+        let promised = life.promised.filter(|it| *it > own_from && !life.is_over)?;
+        Some(at < promised + self.pace.shortest(kept.checkpoint_interval.min(life.ttl / 2)))
+    }
+
+    /// Checks a lease that has expired.
+    pub(super) fn check_was_overdue(&self, lease: i64) -> Result<(), String> {
+        let life = &self.lives[&lease];
+        // A checkpoint waits a second for its entry, and a leader may be late without noticing.
+        let is_long = life.ttl / 2 > Duration::from_secs(2) + self.pace.election_timeout;
+        let is_owed = self.kept_time.is_some_and(|it| it.has_room) && !self.etcd.was_known;
+        if is_long && is_owed && !life.has_had_checkpoint && !life.is_mistaken {
+            return Err(format!("lease {lease} has expired without a checkpoint"));
+        }
+        Ok(())
+    }
+}
