@@ -88,7 +88,7 @@ impl Secure {
 /// Dials servers, with or without TLS.
 #[derive(Clone, Debug)]
 pub struct Connector {
-    dialer: Dialer,
+    pub(super) dialer: Dialer,
     /// Whether endpoints without a scheme use TLS.
     is_secure: bool,
 }
@@ -171,7 +171,7 @@ impl Connector {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Endpoint {
     pub(crate) name: String,
-    url: String,
+    pub(super) url: String,
 }
 
 impl Endpoint {

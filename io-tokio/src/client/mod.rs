@@ -11,7 +11,8 @@
 //! Invariants
 //! - A write that may have been executed is not sent again. A request that could not be sent waits
 //!   for a server until the command's time limit.
-//! - A learner refuses most calls before it executes them. They go to the next endpoint.
+//! - A learner, and a member that cannot serve, refuse calls before they execute them. Such calls
+//!   go to the next endpoint, also if they write.
 //! - The password is sent once, for a token. Every call carries that token until the server no
 //!   longer accepts it.
 //!
@@ -24,7 +25,11 @@ pub use crate::renamed::in_client::*;
 mod body_error;
 pub mod connector;
 mod direct;
+#[cfg(feature = "internal")]
+pub mod internal;
+mod rotation;
 
+use std::error::Error as _;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +45,6 @@ use quorate_proto::etcdserverpb::quorate_cluster_client::QuorateClusterClient;
 use quorate_proto::etcdserverpb::watch_client::WatchClient;
 use quorate_proto::v3electionpb::election_client::ElectionClient;
 use quorate_proto::v3lockpb::lock_client::LockClient;
-use tokio::sync::Mutex;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
@@ -52,14 +56,15 @@ use crate::{logging, version};
 use body_error::KeepBodyError;
 use connector::{Connector, Endpoint};
 pub use direct::Direct;
+use rotation::{PAUSE_MAX, PAUSE_MIN, Rotation};
 
 /// Most attempts of an idempotent request.
 const ATTEMPTS_MAX: u32 = 100;
 /// Pause between two attempts.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(25);
-/// Pause when no endpoint can be reached: the first one, and the longest.
-const DIAL_INTERVAL: Duration = Duration::from_millis(50);
-const DIAL_INTERVAL_MAX: Duration = Duration::from_secs(1);
+/// The refusal of a learner, and that of a member that cannot serve.
+const LEARNER: &str = "etcdserver: rpc not supported for learner";
+const UNFIT: &str = "there is no connection available";
 /// Default limit of a request's size.
 const REQUEST_BYTES_MAX: usize = 2 << 20;
 /// Default limit of an answer's size.
@@ -144,12 +149,16 @@ pub fn told(status: &Status) -> String {
 pub struct CallMetadata {
     token: Arc<ArcSwapOption<MetadataValue<Ascii>>>,
     wants_leader: bool,
+    /// Whether a member that cannot serve should refuse the call instead of letting it wait.
+    has_alternative: bool,
 }
 
 impl Interceptor for CallMetadata {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         let metadata = request.metadata_mut();
-        metadata.insert("client-api-version", MetadataValue::from_static(version::ETCD));
+        if self.has_alternative {
+            metadata.insert("client-api-version", MetadataValue::from_static(version::ETCD));
+        }
         if let Some(token) = &*self.token.load() {
             metadata.insert("token", MetadataValue::clone(token));
         }
@@ -164,6 +173,8 @@ impl Interceptor for CallMetadata {
 #[derive(Clone)]
 pub struct Connection<C = Channel> {
     connection: C,
+    /// Its number among the shared connections of its client; 0 for a separate one.
+    serial: u64,
     metadata: CallMetadata,
     request_bytes_max: usize,
     answer_bytes_max: usize,
@@ -258,14 +269,11 @@ pub struct Client {
     limits: Limits,
     connector: Connector,
     places: Vec<Endpoint>,
-    /// The number of the endpoint in use, and the connection to it.
-    current: Mutex<(usize, Option<Channel>)>,
-    /// Why the last endpoint could not be reached.
-    unreachable: ArcSwapOption<String>,
-    /// Whether that is not logged.
+    rotation: Rotation,
+    /// Whether unreachable endpoints are not logged.
     is_quiet: bool,
     identity: Option<ClientIdentity>,
-    metadata: CallMetadata,
+    token: Arc<ArcSwapOption<MetadataValue<Ascii>>>,
 }
 
 impl Client {
@@ -296,11 +304,10 @@ impl Client {
             limits,
             connector,
             places,
-            current: Mutex::default(),
-            unreachable: ArcSwapOption::empty(),
+            rotation: Rotation::default(),
             is_quiet: false,
             identity,
-            metadata: CallMetadata { token: Arc::default(), wants_leader: false },
+            token: Arc::default(),
         };
         if let Some(ClientIdentity::Token(token)) = &client.identity {
             client.keep_token(token)?;
@@ -319,11 +326,10 @@ impl Client {
             limits: self.limits,
             connector: self.connector.clone(),
             places: self.connector.places(endpoints),
-            current: Mutex::default(),
-            unreachable: ArcSwapOption::empty(),
+            rotation: Rotation::default(),
             is_quiet: self.is_quiet,
             identity: self.identity.clone(),
-            metadata: self.metadata.clone(),
+            token: self.token.clone(),
         }
     }
 
@@ -339,7 +345,7 @@ impl Client {
 
     /// Describes an error. For a timeout, that is why no endpoint could be reached.
     pub fn reason(&self, call_error: &CallError) -> String {
-        match (call_error, &*self.unreachable.load()) {
+        match (call_error, &*self.rotation.unreachable.load()) {
             (CallError::Late, Some(why)) => String::clone(why),
             _ => call_error.to_string(),
         }
@@ -360,16 +366,24 @@ impl Client {
         let calls = self.attempt(repeat, ask);
         let answer = match within {
             Some(within) => {
-                tokio::time::timeout(within, calls).await.unwrap_or(Err(CallError::Late))
+                tokio::time::timeout(within, calls).await.unwrap_or_else(|_| Err(self.on_timeout()))
             }
             None => calls.await,
         };
         if let (Err(CallError::Late), Some(why), false) =
-            (&answer, &*self.unreachable.load(), self.is_quiet)
+            (&answer, &*self.rotation.unreachable.load(), self.is_quiet)
         {
             logging::print_line("warn", "no server could be reached", &[("error", why)]);
         }
         answer
+    }
+
+    /// Sends later calls to the next endpoint, because this one may be frozen.
+    fn on_timeout(&self) -> CallError {
+        if self.places.len() > 1 {
+            self.rotation.leave_current();
+        }
+        CallError::Late
     }
 
     async fn attempt<R>(
@@ -401,27 +415,42 @@ impl Client {
         &self,
         ask: &impl AsyncFn(Connection) -> Result<Response<R>, Status>,
     ) -> Result<Response<R>, Status> {
-        let mut untried = self.places.len();
+        let mut pause = PAUSE_MIN;
         loop {
-            let status = match ask(self.line().await).await {
-                Ok(answer) => return Ok(answer),
-                Err(status) => status,
-            };
-            untried = untried.saturating_sub(1);
-            if is_broken(&status) {
-                self.hang_up().await;
+            let mut learners = 0;
+            for _ in 0..self.places.len() {
+                let connection = self.line().await;
+                let serial = connection.serial;
+                let status = match ask(connection).await {
+                    Ok(answer) => return Ok(answer),
+                    Err(status) => status,
+                };
+                learners += usize::from(status.message() == LEARNER);
+                if !self.move_on(serial, &status) || learners == self.places.len() {
+                    return Err(plain(status));
+                }
             }
-            if !self.leave_learner(&status).await || untried == 0 {
-                return Err(plain(status));
-            }
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(PAUSE_MAX);
         }
+    }
+
+    /// Leaves a connection if a call on it failed because of its member. Returns whether the call
+    /// was not executed, and may succeed on the next connection.
+    fn move_on(&self, serial: u64, status: &Status) -> bool {
+        let has_alternative = self.places.len() > 1;
+        let is_refused = [LEARNER, UNFIT].contains(&status.message());
+        let is_unavailable = is_refused || status.code() == Code::Unavailable;
+        if is_broken(status) || has_alternative && is_unavailable {
+            self.rotation.leave(serial);
+        }
+        is_unsent(status) || has_alternative && is_refused
     }
 
     /// Moves on to the next endpoint, if there is one and this is a learner's refusal. Returns
     /// whether it did.
     pub async fn leave_learner(&self, status: &Status) -> bool {
-        let leaves = self.places.len() > 1
-            && status.message() == "etcdserver: rpc not supported for learner";
+        let leaves = self.places.len() > 1 && status.message() == LEARNER;
         if leaves {
             self.hang_up().await;
         }
@@ -430,58 +459,43 @@ impl Client {
 
     /// Waits for a connection to any endpoint.
     pub async fn line(&self) -> Connection {
-        self.dressed(self.channel().await, self.metadata.clone())
+        let (channel, serial) = self.rotation.connect(&self.connector, &self.places).await;
+        self.dressed(channel, serial)
     }
 
     /// Like `line`, without the metadata of calls.
     pub async fn channel(&self) -> Channel {
-        let mut current = self.current.lock().await;
-        let mut rest = DIAL_INTERVAL;
-        loop {
-            for _ in 0..self.places.len() {
-                if let (_, Some(channel)) = &*current {
-                    return channel.clone();
-                }
-                match self.connector.dial(&self.places[current.0]).await {
-                    Ok(channel) => {
-                        self.unreachable.store(None);
-                        current.1 = Some(channel);
-                    }
-                    Err(why) => {
-                        self.unreachable.store(Some(Arc::new(why)));
-                        current.0 = (current.0 + 1) % self.places.len();
-                    }
-                }
-            }
-            if current.1.is_none() {
-                tokio::time::sleep(rest).await;
-                rest = (rest * 2).min(DIAL_INTERVAL_MAX);
-            }
-        }
+        self.line().await.connection
     }
 
     /// A connection whose streams end when the member behind it loses its leader.
     pub async fn line_with_leader(&self) -> Connection {
-        let metadata = CallMetadata { wants_leader: true, ..self.metadata.clone() };
-        self.dressed(self.channel().await, metadata)
+        let mut connection = self.line().await;
+        connection.metadata.wants_leader = true;
+        connection
     }
 
     /// Opens a separate connection to endpoint `number`, counted round robin.
     pub async fn direct(&self, number: usize) -> Result<Connection<Direct>, String> {
         let place = &self.places[number % self.places.len()];
-        Ok(self.dressed(self.connector.dial_directly(place).await?, self.metadata.clone()))
+        Ok(self.dressed(self.connector.dial_directly(place).await?, 0))
     }
 
     /// Drops the connection and moves on to the next endpoint.
     pub async fn hang_up(&self) {
-        let mut current = self.current.lock().await;
-        *current = ((current.0 + 1) % self.places.len(), None);
+        self.rotation.leave_current();
     }
 
-    fn dressed<C>(&self, connection: C, metadata: CallMetadata) -> Connection<C> {
+    fn dressed<C>(&self, connection: C, serial: u64) -> Connection<C> {
+        let has_alternative = serial != 0 && self.places.len() > 1;
         Connection {
             connection,
-            metadata,
+            serial,
+            metadata: CallMetadata {
+                token: self.token.clone(),
+                wants_leader: false,
+                has_alternative,
+            },
             request_bytes_max: self.limits.request_bytes_max,
             answer_bytes_max: self.limits.answer_bytes_max,
         }
@@ -497,13 +511,13 @@ impl Client {
         let call =
             async |connection: Connection| connection.auth().authenticate(request.clone()).await;
         let call = self.ask(&call);
-        let answer = tokio::time::timeout(within, call).await.map_err(|_| CallError::Late)?;
+        let answer = tokio::time::timeout(within, call).await.map_err(|_| self.on_timeout())?;
         match answer {
             Ok(answer) => self
                 .keep_token(&answer.into_inner().token)
                 .map_err(|error| CallError::Refused(Status::internal(error.to_string()))),
             Err(status) if status.message() == "etcdserver: authentication is not enabled" => {
-                self.metadata.token.store(None);
+                self.token.store(None);
                 Ok(())
             }
             Err(status) => Err(status.into()),
@@ -512,14 +526,20 @@ impl Client {
 
     fn keep_token(&self, token: &str) -> Result<(), OpenError> {
         let token = MetadataValue::try_from(token).map_err(|_| OpenError::Token)?;
-        self.metadata.token.store(Some(Arc::new(token)));
+        self.token.store(Some(Arc::new(token)));
         Ok(())
     }
 }
 
 /// Whether the status comes from a broken connection, not from a server.
 fn is_broken(status: &Status) -> bool {
-    std::error::Error::source(status).is_some()
+    status.source().is_some()
+}
+
+/// Whether the connection had ended before the call was made.
+fn is_unsent(status: &Status) -> bool {
+    let mut causes = std::iter::successors(status.source(), |cause| (*cause).source());
+    causes.any(|cause| cause.is::<tonic::ConnectError>())
 }
 
 /// Turns the many codes of a broken connection into `Unavailable`.

@@ -1,0 +1,113 @@
+//! The one connection that a client's calls share, and the move to the next endpoint.
+//!
+//! Invariants
+//! - A silent endpoint delays a connection only by its head start.
+//! - Calls that fail together on one connection move the client by one endpoint.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwapOption;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tonic::transport::Channel;
+
+use super::connector::{Connector, Endpoint};
+use crate::mutex::Mutex;
+
+/// Time after which the next endpoint is dialled as well, for a client's first connection.
+const FIRST_HEAD_START: Duration = Duration::from_millis(100);
+/// The same for later connections. A near member that refuses calls must not win every time.
+const LATER_HEAD_START: Duration = Duration::from_millis(500);
+/// Pause when no endpoint can be used: the first one, and the longest.
+pub(super) const PAUSE_MIN: Duration = Duration::from_millis(50);
+pub(super) const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// Connects to the endpoints in turn.
+#[derive(Default)]
+pub(super) struct Rotation {
+    current: Mutex<Current>,
+    /// Held by the caller that dials. It has the earliest time of the next connection.
+    dialing: tokio::sync::Mutex<Option<Instant>>,
+    /// Why the last endpoint could not be reached.
+    pub(super) unreachable: ArcSwapOption<String>,
+}
+
+#[derive(Clone, Default)]
+struct Current {
+    channel: Option<Channel>,
+    /// The number of the newest connection, from 1.
+    serial: u64,
+    /// The endpoint that is dialled first for the next connection.
+    next: usize,
+}
+
+impl Rotation {
+    /// Waits for a connection to any endpoint, and returns it with its number.
+    pub(super) async fn connect(
+        &self,
+        connector: &Connector,
+        places: &[Endpoint],
+    ) -> (Channel, u64) {
+        let mut not_before = self.dialing.lock().await;
+        let Current { channel, serial, next } = self.current.lock().clone();
+        if let Some(channel) = channel {
+            return (channel, serial);
+        }
+        if let Some(time) = *not_before {
+            sleep_until(time).await;
+        }
+        let dial = |offset: usize| async move {
+            let index = (next + offset) % places.len();
+            let dialed = connector.dial(&places[index]).await;
+            self.unreachable.store(dialed.as_ref().err().cloned().map(Arc::new));
+            Some((index, dialed.ok()?))
+        };
+        let head_start = if serial == 0 { FIRST_HEAD_START } else { LATER_HEAD_START };
+        let mut pause = PAUSE_MIN;
+        loop {
+            let attempts = (0..places.len()).map(dial).collect();
+            if let Some((index, channel)) = first_success(attempts, head_start).await {
+                let (serial, next) = (serial + 1, index + 1);
+                *self.current.lock() = Current { channel: Some(channel.clone()), serial, next };
+                *not_before = Some(Instant::now() + PAUSE_MIN);
+                return (channel, serial);
+            }
+            sleep(pause).await;
+            pause = (pause * 2).min(PAUSE_MAX);
+        }
+    }
+
+    /// Makes no further call on the connection of this number. Its streams go on.
+    pub(super) fn leave(&self, serial: u64) {
+        let mut current = self.current.lock();
+        if current.serial == serial {
+            current.channel = None;
+        }
+    }
+
+    /// Makes no further call on the present connection.
+    pub(super) fn leave_current(&self) {
+        self.current.lock().channel = None;
+    }
+}
+
+/// Starts each attempt when an earlier one has failed, or has had its head start.
+pub(super) async fn first_success<T>(
+    attempts: Vec<impl Future<Output = Option<T>>>,
+    head_start: Duration,
+) -> Option<T> {
+    let mut running = FuturesUnordered::new();
+    for attempt in attempts {
+        running.push(attempt);
+        if let Ok(Some(Some(success))) = timeout(head_start, running.next()).await {
+            return Some(success);
+        }
+    }
+    loop {
+        if let Some(success) = running.next().await? {
+            return Some(success);
+        }
+    }
+}
