@@ -78,7 +78,7 @@ pub fn main() -> Option<ExitCode> {
     if text.first().is_some_and(|word| word == "secret") {
         return Some(secret::main(&words));
     }
-    if let Some(code) = registry::main(&words) {
+    if let Some(code) = registry::main(&words).or_else(|| ctl::supervisor::main(&words)) {
         return Some(code);
     }
     if tcp_gateway::is_called(&text) {

@@ -1,13 +1,20 @@
 //! `quorate gateway`: one address for a whole cluster.
 
-use std::net::SocketAddr;
+use std::io::{ErrorKind, Read as _};
+use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
+use std::time::Duration;
 
+use rustix::process::Signal;
+
+use crate::lasting_tools;
+use crate::members::{change, dismiss, grow};
+use crate::support::ctl::Ctl;
 use crate::support::dns::NameServer;
 use crate::support::following::Following;
 use crate::support::pki::CertificateSpec;
 use crate::support::secured::{Pki, flag};
-use crate::support::{Cluster, free_addr, wait_for, wait_for_some};
+use crate::support::{Cluster, Options, free_addr, wait_for, wait_for_some};
 
 /// A running gateway, stopped when dropped.
 struct Relay {
@@ -40,7 +47,8 @@ fn connections_are_forwarded_to_reachable_members() {
     let relay = Relay::start(&[format!("--endpoints={}", cluster.endpoints()), delay], None);
     let by_relay = ctl.at(format!("https://{}", relay.addr));
     for number in 0..6 {
-        assert_eq!(by_relay.run(&["put", "a", &number.to_string()]), "OK\n");
+        // The gateway resets its connections to a member that a busy machine holds up.
+        change(&by_relay, &["put", "a", &number.to_string()]);
     }
     let watch = by_relay.watch("w");
     assert_eq!(ctl.run(&["put", "w", "1"]), "OK\n");
@@ -64,6 +72,47 @@ fn connections_are_forwarded_to_reachable_members() {
     });
     cluster.members[0].kill();
     by_relay.fail(&["get", "a", "--command-timeout=1s"]);
+}
+
+#[test]
+fn frozen_member_loses_its_connections_without_credentials() {
+    let pki = Pki::new();
+    let cluster = Cluster::start_with(2, &Options::steady(&[]).and(&pki.flags()));
+    let [first, second] = [0, 1].map(|number| cluster.members[number].client);
+    let relay = Relay::start(&[format!("--endpoints={first},{second}")], None);
+    relay.process.wait_for_log("only sees whether it runs");
+    let mut connection = pki.secure(TcpStream::connect(relay.addr).unwrap());
+    // On a busy machine, the reset may come already now.
+    let _ = connection.conn.complete_io(&mut connection.sock);
+    connection.sock.set_read_timeout(Some(Duration::from_secs(2))).unwrap();
+    // The connection is with one of them.
+    let mut members = cluster.members.iter().cycle();
+    wait_for("a reset", || {
+        let member = members.next().unwrap();
+        member.signal(Signal::STOP);
+        let read = connection.read(&mut [0]);
+        member.signal(Signal::CONT);
+        read.is_err_and(|error| error.kind() != ErrorKind::WouldBlock)
+    });
+}
+
+#[test]
+fn member_list_is_followed_and_outlives_a_restart() {
+    let mut cluster = Cluster::start(1);
+    let ctl = Ctl::find(&cluster);
+    let state = flag("state-file", &cluster.dir().join("gateway"));
+    let flags = [format!("--endpoints={}", cluster.endpoints()), state];
+    let relay = Relay::start(&flags, None);
+    let watch = lasting_tools::ctl(&relay.addr.to_string(), &["watch", "a", "--rev=1"]);
+    let new = cluster.prepare_joiner(1);
+    grow(&ctl, &mut cluster, new);
+    relay.process.wait_for_log(&cluster.members[1].url());
+    dismiss(&ctl, &mut cluster, 0);
+    cluster.members[0].api().put_until_acked("a", b"1");
+    assert_eq!(watch.next_lines(3), ["PUT", "a", "1"]);
+    drop(relay);
+    let relay = Relay::start(&flags, None);
+    assert_eq!(ctl.at(relay.addr.to_string()).run(&["get", "a"]), "a\n1\n");
 }
 
 #[test]

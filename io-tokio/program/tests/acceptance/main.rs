@@ -42,6 +42,7 @@ mod hung_disk;
 mod interrupted_tools;
 mod join;
 mod kill;
+mod lasting_tools;
 mod leases;
 mod library;
 mod limits;

@@ -4,19 +4,23 @@
 //! - Nothing here depends on a tool.
 //! - The tools know the text of a server's refusal only through [`text_of`].
 
+pub(crate) mod fitness;
 mod keys;
 mod lease;
+mod monitor;
+pub(crate) mod probe;
 mod rpc;
 mod session;
 pub(crate) mod watch;
 
 pub(crate) use keys::{Keys, PAGE_KEYS, Pages, copied, insert, key_after, prefix_range};
 pub(crate) use lease::{Keeper, RENEWALS_PER_TTL};
+pub(crate) use monitor::monitored;
 pub(crate) use quorate_core::error::Refusal;
 pub(crate) use quorate_io_tokio::client::{
     CallError, Client, Connection, Repeat, plain, told as format_status,
 };
-pub(crate) use rpc::{Calls, Rpc};
+pub(crate) use rpc::{Calls, RETRY_PAUSE, Rpc, is_transient};
 pub(crate) use session::{ClusterArgs, Globals, Session};
 
 /// The text by which clients recognise a refusal.

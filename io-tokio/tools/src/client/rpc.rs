@@ -7,9 +7,18 @@ use quorate_proto::v3electionpb::{
     CampaignRequest, CampaignResponse, ResignRequest, ResignResponse,
 };
 use quorate_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
-use tonic::{Response, Status};
+use tonic::{Code, Response, Status};
 
 use super::{CallError, Client, Connection, Repeat};
+
+/// Pause before a long-running tool repeats a call, or resumes a stream.
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// Whether a member has failed or stopped, so that a later attempt may succeed.
+pub(crate) fn is_transient(error: &CallError) -> bool {
+    let CallError::Refused(status) = error else { return true };
+    [Code::Unavailable, Code::Cancelled, Code::DeadlineExceeded].contains(&status.code())
+}
 
 /// A request that has one answer.
 pub(crate) trait Rpc: Clone {
@@ -27,6 +36,16 @@ pub(crate) trait Calls {
 
     /// Sends a request, and reports a lost connection.
     async fn send_once<R: Rpc>(&self, within: Option<Duration>, request: &R) -> Answer<R>;
+
+    /// Repeats a request through any outage. It may be executed more than once.
+    async fn send_until_answered<R: Rpc>(&self, request: &R) -> Answer<R> {
+        loop {
+            match self.send_once(None, request).await {
+                Err(error) if is_transient(&error) => tokio::time::sleep(RETRY_PAUSE).await,
+                answer => return answer,
+            }
+        }
+    }
 }
 
 type Answer<R> = Result<<R as Rpc>::Response, CallError>;

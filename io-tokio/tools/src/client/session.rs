@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, FromArgMatches as _};
-use quorate_io_tokio::client::{Client, ClientIdentity};
+use quorate_io_tokio::client::{Client, ClientIdentity, OpenError};
 
-use super::{Calls as _, Rpc};
+use super::{Calls as _, Rpc, monitored};
 use crate::command_line::connection_args::ConnectionArgs;
 use crate::command_line::flags::{as_go, duration};
 use crate::command_line::format::Format;
@@ -107,6 +107,13 @@ impl Session {
         let endpoints = self.endpoints().await?;
         self.check()?;
         self.client_at(&endpoints).await
+    }
+
+    /// Like `client`, for a command that runs for long, and repeats calls that break.
+    pub(crate) async fn monitored_client(&self) -> Result<Client, Failure> {
+        let client = monitored(self.unconnected().await?);
+        client.introduce().await.map_err(OpenError::Authentication)?;
+        Ok(client)
     }
 
     /// A client of these servers that connects and logs in later.

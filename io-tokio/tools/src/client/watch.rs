@@ -5,7 +5,6 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::time::Duration;
 
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{
@@ -16,11 +15,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Status, Streaming};
 
-use super::{CallError, Client, plain};
+use super::{CallError, Client, Connection, RETRY_PAUSE, Refusal, is_transient, plain, text_of};
 use crate::command_line::INPUTS_MAX;
-
-/// Pause before a broken watch resumes.
-const RESUME_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Sends the requests of a watch stream, which stays open while this exists.
 #[derive(Clone)]
@@ -54,6 +50,12 @@ fn progress() -> WatchRequest {
     request(RequestUnion::ProgressRequest(WatchProgressRequest {}))
 }
 
+/// Whether a watch was refused for a token that has expired, or that a restart has lost.
+fn has_stale_token(answer: &WatchResponse) -> bool {
+    let refusals = [Refusal::InvalidAuthToken, Refusal::AuthOldRevision, Refusal::UserEmpty];
+    refusals.into_iter().any(|refusal| answer.cancel_reason.ends_with(text_of(refusal)))
+}
+
 /// Sends progress requests to a follower's watch, also after it has resumed.
 #[derive(Clone, Default)]
 pub(crate) struct Progress(Rc<RefCell<Option<Requests>>>);
@@ -74,47 +76,63 @@ pub(crate) struct Follower<'a> {
     client: &'a Client,
     /// The request to resume with.
     create: WatchCreateRequest,
+    connection: Option<Connection>,
     answers: Option<Streaming<WatchResponse>>,
+    /// Whether the watch has broken since the last login.
+    may_log_in: bool,
     progress: Progress,
 }
 
 impl<'a> Follower<'a> {
     pub(crate) fn new(client: &'a Client, create: WatchCreateRequest, progress: Progress) -> Self {
-        Self { client, create, answers: None, progress }
+        Self { client, create, connection: None, answers: None, may_log_in: false, progress }
     }
 
     /// Waits for the next answer: events, progress or a cancellation.
     pub(crate) async fn next(&mut self) -> Result<WatchResponse, CallError> {
         loop {
-            match self.receive().await {
+            let connection = match &self.connection {
+                Some(connection) => connection.clone(),
+                None => self.connection.insert(self.client.line_with_leader().await).clone(),
+            };
+            match self.receive(&connection).await {
+                Ok(answer) if self.may_log_in && has_stale_token(&answer) => {
+                    match self.client.introduce().await {
+                        Err(error) if !is_transient(&error) => return Err(error),
+                        login => self.may_log_in = login.is_err(),
+                    }
+                }
                 Ok(answer) => {
                     self.note(&answer);
                     if answer.canceled || !answer.created {
                         return Ok(answer);
                     }
+                    continue;
                 }
                 Err(status) => {
-                    if !self.client.leave_learner(&status).await {
-                        let call_error = CallError::from(plain(status));
-                        if !call_error.is_lost() {
-                            return Err(call_error);
-                        }
+                    let is_repeatable = self.client.handle_failure(&connection, &status);
+                    let error = CallError::from(plain(status));
+                    if !is_repeatable && !is_transient(&error) {
+                        return Err(error);
+                    }
+                    // Even a single endpoint may lead to another member, through a load balancer.
+                    if self.client.endpoints().count() == 1 {
                         self.client.hang_up().await;
                     }
-                    self.answers = None;
-                    tokio::time::sleep(RESUME_INTERVAL).await;
+                    self.may_log_in = true;
                 }
             }
+            (self.connection, self.answers) = (None, None);
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
 
-    async fn receive(&mut self) -> Result<WatchResponse, Status> {
+    async fn receive(&mut self, connection: &Connection) -> Result<WatchResponse, Status> {
         let answers = match &mut self.answers {
             Some(answers) => answers,
             answers => {
                 let (requests, outgoing) = Requests::new(vec![self.create.clone()]);
                 self.progress.0.replace(Some(requests));
-                let connection = self.client.line_with_leader().await;
                 answers.insert(connection.watch().watch(outgoing).await?.into_inner())
             }
         };

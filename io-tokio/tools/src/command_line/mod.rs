@@ -22,6 +22,7 @@ pub(crate) mod format;
 pub(crate) mod help;
 pub(crate) mod page;
 pub(crate) mod part_file;
+pub(crate) mod processes;
 pub(crate) mod progress;
 pub(crate) mod quote;
 pub(crate) mod signals;

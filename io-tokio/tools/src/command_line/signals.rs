@@ -9,7 +9,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use super::Failure;
 
 /// The caught signals, which no longer end the process.
-pub(crate) struct Ended(Vec<Signal>);
+pub(crate) struct Ended(Vec<(SignalKind, Signal)>);
 
 /// Catches SIGINT and SIGTERM.
 pub(crate) fn ended() -> Result<Ended, Failure> {
@@ -26,8 +26,9 @@ pub(crate) fn is_hangup_ignored() -> bool {
 }
 
 impl Ended {
-    fn and(mut self, kind: SignalKind) -> Result<Self, Failure> {
-        self.0.push(signal(kind).map_err(|error| Failure::new(error.to_string()))?);
+    /// Also catches this signal.
+    pub(crate) fn and(mut self, kind: SignalKind) -> Result<Self, Failure> {
+        self.0.push((kind, signal(kind).map_err(|error| Failure::new(error.to_string()))?));
         Ok(self)
     }
 
@@ -38,10 +39,19 @@ impl Ended {
 
     /// Waits for one of the signals.
     pub(crate) async fn wait(&mut self) {
-        poll_fn(|context| match self.0.iter_mut().any(|it| it.poll_recv(context).is_ready()) {
-            true => Poll::Ready(()),
-            false => Poll::Pending,
+        self.next().await;
+    }
+
+    /// Waits for one of the signals, and returns it.
+    pub(crate) async fn next(&mut self) -> SignalKind {
+        poll_fn(|context| {
+            for (kind, signal) in &mut self.0 {
+                if signal.poll_recv(context).is_ready() {
+                    return Poll::Ready(*kind);
+                }
+            }
+            Poll::Pending
         })
-        .await;
+        .await
     }
 }

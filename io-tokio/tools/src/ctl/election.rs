@@ -4,11 +4,13 @@ use std::ffi::OsString;
 
 use clap::Args;
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
-use quorate_proto::v3electionpb::{CampaignRequest, LeaderRequest, ResignRequest};
+use quorate_proto::v3electionpb::{CampaignRequest, LeaderRequest, LeaderResponse, ResignRequest};
 
 use super::get::bytes;
 use super::signals;
-use crate::client::{Calls as _, Client, Connection, Keeper, Repeat, Session};
+use crate::client::{
+    Calls as _, Client, Connection, Keeper, RETRY_PAUSE, Repeat, Session, is_transient,
+};
 use crate::command_line::Failure;
 
 /// Seconds until a candidate is removed if the command dies.
@@ -37,55 +39,64 @@ pub(super) async fn elect(args: Arguments, session: &Session) -> Result<(), Fail
             ));
         }
     };
-    let client = session.client().await?;
-    let Some(proposal) = proposal else { return observe(name, &client, session).await };
-    let lease = Keeper::grant(&client, TTL).await?;
-    tokio::select! {
-        biased;
-        done = campaign(name, proposal, lease.id, &client, session) => done,
-        () = lease.keep() => Err(Failure::new("elect: session expired")),
-    }
-}
-
-async fn observe(name: &OsString, client: &Client, session: &Session) -> Result<(), Failure> {
+    let client = session.monitored_client().await?;
     let mut ended = signals::ended()?;
-    let printer = session.printer()?;
-    let observed = async {
-        let request = LeaderRequest { name: bytes(name) };
-        let call =
-            async |connection: Connection| connection.election().observe(request.clone()).await;
-        let mut leaders = client.call(None, Repeat::Never, call).await?;
-        while let Ok(Some(leader)) = leaders.message().await {
-            let kvs = leader.kv.into_iter().collect();
-            printer.print(&RangeResponse { header: leader.header, kvs, more: false, count: 0 })?;
-        }
-        Err(Failure::new("elect: observer lost"))
+    let Some(proposal) = proposal else {
+        return tokio::select! {
+            biased;
+            () = ended.wait() => Ok(()),
+            lost = observe(name, &client, session) => lost,
+        };
     };
-    tokio::select! {
-        biased;
-        () = ended.wait() => Ok(()),
-        lost = observed => lost,
-    }
-}
-
-async fn campaign(
-    name: &OsString,
-    proposal: &OsString,
-    lease: i64,
-    client: &Client,
-    session: &Session,
-) -> Result<(), Failure> {
-    let mut ended = signals::ended()?;
-    let request = CampaignRequest { name: bytes(name), lease, value: bytes(proposal) };
-    let won = tokio::select! {
+    let expired = || Failure::new("elect: session expired");
+    let request = |lease| CampaignRequest { name: bytes(name), lease, value: bytes(proposal) };
+    let (mut lease, won) = tokio::select! {
         biased;
         () = ended.wait() => return Err(Failure::new("context canceled")),
-        won = client.send(None, &request) => won?,
+        acquired = Keeper::acquire(&client, TTL, request) => acquired?.ok_or_else(expired)?,
     };
-    let key = won.leader.clone().unwrap_or_default().key;
-    let found = client.send(None, &RangeRequest { key, ..RangeRequest::default() }).await?;
-    session.printer()?.print(&found)?;
-    ended.wait().await;
-    let request = ResignRequest { leader: won.leader };
-    Ok(client.send(None, &request).await.map(|_| ())?)
+    let lead = async {
+        let key = won.leader.clone().unwrap_or_default().key;
+        let request = RangeRequest { key, ..RangeRequest::default() };
+        session.printer()?.print(&client.send_until_answered(&request).await?)?;
+        ended.wait().await;
+        client.send_until_answered(&ResignRequest { leader: won.leader }).await?;
+        Ok(())
+    };
+    tokio::select! {
+        biased;
+        done = lead => done,
+        () = lease.keep() => Err(expired()),
+    }
+}
+
+/// Prints each leader once, also if the stream has to be opened again.
+async fn observe(name: &OsString, client: &Client, session: &Session) -> Result<(), Failure> {
+    let printer = session.printer()?;
+    let open = async |connection: Connection| {
+        let request = LeaderRequest { name: bytes(name) };
+        let mut leaders = connection.election().observe(request).await?.into_inner();
+        // The refusal of a token may come in place of the first message.
+        Ok(tonic::Response::new((leaders.message().await?, leaders)))
+    };
+    let mut printed = None;
+    loop {
+        match client.call(None, Repeat::Never, &open).await {
+            Ok((None, _)) => return Err(Failure::new("elect: observer lost")),
+            Ok((mut next, mut leaders)) => {
+                while let Some(LeaderResponse { header, kv }) = next {
+                    if kv != printed {
+                        let kvs = kv.iter().cloned().collect();
+                        printer.print(&RangeResponse { header, kvs, more: false, count: 0 })?;
+                        printed = kv;
+                    }
+                    // An error that lasts is reported by the next call.
+                    next = leaders.message().await.unwrap_or(None);
+                }
+            }
+            Err(error) if is_transient(&error) => {}
+            Err(error) => return Err(error.into()),
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
 }

@@ -4,7 +4,8 @@ use std::ffi::OsString;
 
 use clap::Subcommand;
 use quorate_proto::etcdserverpb::{
-    LeaseGrantRequest, LeaseLeasesRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest,
+    LeaseGrantRequest, LeaseKeepAliveRequest, LeaseLeasesRequest, LeaseRevokeRequest,
+    LeaseTimeToLiveRequest,
 };
 
 use super::number::{lease_of, parse_decimal};
@@ -102,18 +103,20 @@ async fn keep_alive(operands: &[OsString], once: bool, session: &Session) -> Res
         return Err(Failure::usage("lease keep-alive command needs lease ID as argument"));
     };
     let id = lease_of(id)?;
-    let client = session.client().await?;
+    if once {
+        let client = session.client().await?;
+        let answer = client.send(None, &LeaseKeepAliveRequest { id }).await.map_err(unreachable)?;
+        if answer.ttl <= 0 {
+            return Err(Failure::connection(text_of(Refusal::LeaseNotFound)));
+        }
+        return session.printer()?.print(&Living::from(answer));
+    }
+    let client = session.monitored_client().await?;
     let printer = session.printer()?;
     let mut keeper = Keeper::of(&client, id);
-    while let Some(answer) = keeper.renew(None).await.map_err(unreachable)? {
+    while let Some(answer) = keeper.renew().await.map_err(unreachable)? {
         printer.print(&Living::from(answer))?;
-        if once {
-            return Ok(());
-        }
         keeper.pause().await;
-    }
-    if once {
-        return Err(Failure::connection(text_of(Refusal::LeaseNotFound)));
     }
     if printer.format == Format::Simple {
         command_line::print(format!("lease {id:016x} expired or revoked.\n").as_bytes())?;

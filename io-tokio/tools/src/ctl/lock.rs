@@ -1,15 +1,24 @@
 //! `lock`: holds a lock while a command runs, or until a signal.
 
 use std::ffi::OsString;
+use std::fs::File;
+use std::time::Duration;
 
 use clap::Args;
 use quorate_proto::etcdserverpb::RangeRequest;
-use quorate_proto::v3lockpb::{LockRequest, UnlockRequest};
+use quorate_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
+use rustix::process::getpgrp;
+use rustix::termios::tcgetpgrp;
+use tokio::signal::unix::SignalKind;
 
 use super::get::bytes;
-use super::{exec, signals};
-use crate::client::{Calls as _, Client, Keeper, Session};
+use super::signals::{self, Ended};
+use super::supervisor::Supervised;
+use crate::client::{Calls as _, Keeper, Session};
 use crate::command_line::Failure;
+
+/// Time between SIGTERM and SIGKILL for a command whose lock is lost.
+const GRACE: Duration = Duration::from_secs(2);
 
 /// Operands and flags of `lock`.
 #[derive(Args, Debug)]
@@ -28,62 +37,64 @@ pub(super) async fn lock(args: Arguments, session: &Session) -> Result<(), Failu
             "lock takes a lock name argument and an optional command to execute",
         ));
     };
-    let client = session.client().await?;
-    let lease = Keeper::grant(&client, args.ttl).await?;
-    tokio::select! {
-        biased;
-        held = hold(name, command, &client, lease.id, session) => held,
-        () = lease.keep() => Err(Failure::new("session expired")),
-    }
-}
-
-async fn hold(
-    name: &OsString,
-    command: &[OsString],
-    client: &Client,
-    lease: i64,
-    session: &Session,
-) -> Result<(), Failure> {
-    let mut ended = signals::ended()?;
-    let request = LockRequest { name: bytes(name), lease };
-    let locked = tokio::select! {
+    let client = session.monitored_client().await?;
+    let mut ended = signals::ended()?.or_hung_up()?;
+    let request = |lease| LockRequest { name: bytes(name), lease };
+    let (mut lease, locked) = tokio::select! {
         biased;
         () = ended.wait() => return Err(Failure::new("context canceled")),
-        locked = client.send(None, &request) => locked?,
+        acquired = Keeper::acquire(&client, args.ttl, request) => acquired?.ok_or_else(expired)?,
     };
-    let unlock = async || -> Result<(), Failure> {
-        let request = UnlockRequest { key: locked.key.clone() };
-        Ok(client.send(None, &request).await.map(|_| ())?)
+    let mut running = if command.is_empty() { None } else { Some(start(command, &locked)?) };
+    let hold = async {
+        let ran = if let Some(running) = &mut running {
+            wait(running, &mut ended).await
+        } else {
+            let request = RangeRequest { key: locked.key.clone(), ..RangeRequest::default() };
+            let found = client.send_until_answered(&request).await?;
+            if found.kvs.is_empty() {
+                return Err(Failure::new("lock lost on init"));
+            }
+            session.printer()?.print(&found)?;
+            ended.wait().await;
+            Ok(())
+        };
+        let unlocked = client.send_until_answered(&UnlockRequest { key: locked.key }).await;
+        ran.and(unlocked.map(drop).map_err(Failure::from))
     };
-    if !command.is_empty() {
-        let revision = locked.header.as_ref().map_or(0, |header| header.revision);
-        let key = String::from_utf8_lossy(&locked.key).into_owned();
-        let ran = run(command, &key, revision).await;
-        let unlocked = unlock().await;
-        return ran.and(unlocked);
+    tokio::select! {
+        biased;
+        held = hold => return held,
+        () = lease.keep() => {}
     }
-    let request = RangeRequest { key: locked.key.clone(), ..RangeRequest::default() };
-    let found = client.send(None, &request).await?;
-    if found.kvs.is_empty() {
-        return Err(Failure::new("lock lost on init"));
+    if let Some(running) = running {
+        running.stop(GRACE).await;
     }
-    session.printer()?.print(&found)?;
-    ended.wait().await;
-    unlock().await
+    Err(expired())
 }
 
-async fn run(command: &[OsString], key: &str, revision: i64) -> Result<(), Failure> {
-    let (program, args) = (&command[0], &command[1..]);
-    let mut run = tokio::process::Command::new(program);
-    run.args(args).env("ETCD_LOCK_KEY", key).env("ETCD_LOCK_REV", revision.to_string());
-    // As in Go, a child process has no standard input by default.
-    run.stdin(std::process::Stdio::null());
-    match run.status().await {
-        Ok(status) if status.success() => Ok(()),
-        Ok(status) => {
-            let code = status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX);
-            Err(Failure { code, text: exec::ended(status) })
+fn expired() -> Failure {
+    Failure::new("session expired")
+}
+
+fn start(command: &[OsString], locked: &LockResponse) -> Result<Supervised, Failure> {
+    let revision = locked.header.map_or(0, |header| header.revision).to_string();
+    let key = String::from_utf8_lossy(&locked.key).into_owned();
+    Supervised::start(command, [("ETCD_LOCK_KEY", key), ("ETCD_LOCK_REV", revision)])
+}
+
+/// Waits for the command, and asks it to end after a signal.
+async fn wait(running: &mut Supervised, ended: &mut Ended) -> Result<(), Failure> {
+    loop {
+        let signal = tokio::select! {
+            biased;
+            ran = running.wait() => return ran,
+            signal = ended.next() => signal,
+        };
+        // A terminal sends Ctrl-C to the command as well, which decides what it means.
+        let is_foreground = File::open("/dev/tty").is_ok_and(|it| tcgetpgrp(it) == Ok(getpgrp()));
+        if signal != SignalKind::interrupt() || !is_foreground {
+            running.terminate();
         }
-        Err(error) => Err(Failure::new(exec::not_started(program, &error))),
     }
 }

@@ -81,7 +81,7 @@ pub(super) async fn mirror(args: Arguments, session: &Session) -> Result<(), Fai
     let reach = &session.globals.reach;
     let connector = reach.connector_secured(&secure)?;
     let to = Client::open(connector, &[destination], identity, reach.limits()).await?;
-    let from = session.client().await?;
+    let from = session.monitored_client().await?;
     if args.no_dest_prefix && !args.dest_prefix.is_empty() {
         return Err(Failure::usage(
             "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one",
@@ -135,10 +135,12 @@ impl Mirror {
         let range = prefix_range(self.args.prefix.clone().into());
         let mut pages = Pages::new(range, 0, COPY_PAGE_KEYS);
         while let Some(request) = pages.request() {
-            let page = self.from.send(None, request).await?;
+            let page = self.from.send_until_answered(request).await?;
             for kv in pages.advance(&page) {
                 let (key, value) = (self.renamed(&kv.key), kv.value.clone());
-                self.to.send(None, &PutRequest { key, value, ..PutRequest::default() }).await?;
+                self.to
+                    .send_until_answered(&PutRequest { key, value, ..PutRequest::default() })
+                    .await?;
                 self.copied.fetch_add(1, Ordering::Relaxed);
             }
         }
@@ -152,7 +154,9 @@ impl Mirror {
         for events in answer.events.chunk_by(|one, next| revision(one) == revision(next)) {
             for events in events.chunks(at_once) {
                 let success = events.iter().map(|event| self.change(event)).collect();
-                self.to.send(None, &TxnRequest { success, ..TxnRequest::default() }).await?;
+                self.to
+                    .send_until_answered(&TxnRequest { success, ..TxnRequest::default() })
+                    .await?;
                 let count = i64::try_from(events.len()).unwrap_or(i64::MAX);
                 self.copied.fetch_add(count, Ordering::Relaxed);
             }

@@ -53,6 +53,7 @@ mod print;
 mod put;
 mod role;
 mod save;
+pub(crate) mod supervisor;
 mod top;
 mod txn;
 mod user;

@@ -75,7 +75,7 @@ pub(super) async fn watch(
     if ends_in_separator {
         return Err(Failure::usage(NO_COMMAND));
     }
-    let client = session.client().await?;
+    let client = session.monitored_client().await?;
     let watching = Watching { client, printer: session.printer()? };
     watching.follow(wanted, Progress::default()).await?;
     Err(Failure::interrupted("watch is canceled by the server"))
@@ -198,7 +198,7 @@ fn list(words: &[OsString]) -> String {
 
 /// Reads watches from standard input, one per line, and runs them concurrently.
 async fn read(session: &Session) -> Result<(), Failure> {
-    let client = session.client().await?;
+    let client = session.monitored_client().await?;
     let watching = Rc::new(Watching { client, printer: session.printer()? });
     let (typed, mut lines) = mpsc::channel(INPUTS_MAX);
     // This thread blocks on standard input, and ends with the process.

@@ -20,10 +20,10 @@ use clap::{CommandFactory as _, Parser};
 use quorate_io_tokio::embed::{Cluster, Server};
 use rustix::process::{Signal, kill_process};
 use tokio::process::Child;
-use tokio::signal::unix::{self, SignalKind};
 use tokio::time::{sleep, timeout};
 
 use crate::command_line::child::{self, become_command, code_of_signal, exit_code};
+use crate::command_line::signals::{self, Ended};
 use crate::command_line::{Failure, flags, print, runtime};
 use cleaner::Cleaner;
 
@@ -82,7 +82,7 @@ pub(crate) fn main(words: &[OsString]) -> ExitCode {
 
 /// Returns the exit code.
 async fn run(arguments: &Arguments) -> Result<u8, Failure> {
-    let mut signals = Signals::new().map_err(cannot("handle signals"))?;
+    let mut signals = Signals::new()?;
     if arguments.cleaner {
         return cleaner::run().map(|()| 0).map_err(|error| Failure::new(error.to_string()));
     }
@@ -167,20 +167,13 @@ fn cannot(what: &str) -> impl FnOnce(io::Error) -> Failure {
 
 /// The signals that end this tool. The end of its parent counts as `SIGTERM`.
 struct Signals {
-    terminate: unix::Signal,
-    interrupt: unix::Signal,
-    hangup: unix::Signal,
+    caught: Ended,
     parent: u32,
 }
 
 impl Signals {
-    fn new() -> io::Result<Self> {
-        Ok(Self {
-            terminate: unix::signal(SignalKind::terminate())?,
-            interrupt: unix::signal(SignalKind::interrupt())?,
-            hangup: unix::signal(SignalKind::hangup())?,
-            parent: parent_id(),
-        })
+    fn new() -> Result<Self, Failure> {
+        Ok(Self { caught: signals::ended()?.or_hung_up()?, parent: parent_id() })
     }
 
     async fn next(&mut self) -> Signal {
@@ -191,9 +184,9 @@ impl Signals {
         };
         tokio::select! {
             biased;
-            _ = self.terminate.recv() => Signal::TERM,
-            _ = self.interrupt.recv() => Signal::INT,
-            _ = self.hangup.recv() => Signal::HUP,
+            kind = self.caught.next() => {
+                Signal::from_named_raw(kind.as_raw_value()).unwrap_or(Signal::TERM)
+            }
             () = orphaned => Signal::TERM,
         }
     }

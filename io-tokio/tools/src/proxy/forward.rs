@@ -9,9 +9,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use http::{Request, Response, header};
+use bytes::Bytes;
+use http::request::Parts;
+use http::{HeaderValue, Request, Response, header};
+use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::service::Service;
+use quorate_io_tokio::version;
 use tonic::body::Body;
 use tonic::{Code, Status};
 use tower::ServiceExt as _;
@@ -74,35 +78,87 @@ impl Forward {
         let refusal = Refusal::default();
         let body = Frames::to_member(body, self.sent_bytes_max, outgoing, refusal.clone());
         let client = self.members.now();
-        let channel = tokio::time::timeout(MEMBER_WITHIN, client.channel()).await;
-        let channel =
-            channel.map_err(|_| Status::unavailable("the proxy cannot reach any member"))?;
-        let called = channel.oneshot(Request::from_parts(head, Body::new(body))).await;
-        let answer = match called {
-            Ok(answer) => answer,
-            Err(error) => match refusal.get() {
-                Some(refused) => return Err(refused.clone()),
-                None => return Err(failed(&client, error.into()).await),
-            },
+        let answer = if has_one_request(head.uri.path()) {
+            send_repeatedly(&client, head, only_message(body).await?).await?
+        } else {
+            send(&client, Request::from_parts(head, Body::new(body)), &refusal).await.answer?
         };
-        if let Some(status) = Status::from_header_map(answer.headers()) {
-            // The request's body is gone, so only later calls reach a voting member.
-            client.leave_learner(&status).await;
-        }
         let limit = self.received_bytes_max;
         Ok(answer.map(|body| Body::new(Frames::to_client(body, limit, incoming))))
     }
 }
 
-/// Converts an error for the caller. If the member is gone, the next call uses another one.
-async fn failed(members: &Client, error: Box<dyn std::error::Error + Send + Sync>) -> Status {
-    let status = Status::from_error(error);
-    match status.code() {
-        Code::Unknown | Code::Unavailable | Code::Cancelled | Code::Internal => {
-            members.hang_up().await;
-            Status::unavailable(status.message())
+/// Whether the caller of this method is known to send a single message.
+fn has_one_request(path: &str) -> bool {
+    let packages = ["/etcdserverpb.", "/v3lockpb.", "/v3electionpb."];
+    packages.iter().any(|package| path.starts_with(package))
+        && !["/Watch", "/LeaseKeepAlive"].iter().any(|method| path.ends_with(method))
+}
+
+async fn only_message(mut body: Frames<Incoming>) -> Result<Bytes, Status> {
+    let mut only = None;
+    while let Some(frame) = body.frame().await {
+        if let Ok(message) = frame?.into_data()
+            && only.replace(message).is_some()
+        {
+            return Err(Status::internal("received several messages for a method that takes one"));
         }
-        _ => status,
+    }
+    Ok(only.unwrap_or_default())
+}
+
+/// Offers a call to one member after the other. If all refuse it, it is sent as the caller made it,
+/// so only a caller that repeats calls by itself sees the refusal of a member that cannot serve.
+async fn send_repeatedly(
+    client: &Client,
+    head: Parts,
+    message: Bytes,
+) -> Result<Response<Body>, Status> {
+    let request = || Request::from_parts(head.clone(), Body::new(Full::new(message.clone())));
+    let (count, refusal) = (client.endpoints().count(), Refusal::default());
+    for _ in 0..count {
+        let mut request = request();
+        if count > 1 {
+            let version = HeaderValue::from_static(version::ETCD);
+            request.headers_mut().entry("client-api-version").or_insert(version);
+        }
+        let attempt = send(client, request, &refusal).await;
+        if !attempt.is_repeatable {
+            return attempt.answer;
+        }
+    }
+    send(client, request(), &refusal).await.answer
+}
+
+/// The result of sending a call to one member.
+struct Attempt {
+    answer: Result<Response<Body>, Status>,
+    is_repeatable: bool,
+}
+
+/// Sends a call to the present member. If that fails, the next call uses another one.
+async fn send(client: &Client, request: Request<Body>, refusal: &Refusal) -> Attempt {
+    let failed = |status| Attempt { answer: Err(status), is_repeatable: false };
+    let Ok(connection) = tokio::time::timeout(MEMBER_WITHIN, client.line()).await else {
+        return failed(Status::unavailable("the proxy cannot reach any member"));
+    };
+    match (connection.channel().oneshot(request).await, refusal.get()) {
+        (Ok(answer), _) => {
+            let status = Status::from_header_map(answer.headers());
+            let is_repeatable = status.is_some_and(|it| client.handle_failure(&connection, &it));
+            Attempt { answer: Ok(answer), is_repeatable }
+        }
+        (Err(_), Some(refused)) => failed(refused.clone()),
+        (Err(error), None) => {
+            let status = Status::from_error(error.into());
+            match status.code() {
+                Code::Unknown | Code::Unavailable | Code::Cancelled | Code::Internal => Attempt {
+                    answer: Err(Status::unavailable(status.message())),
+                    is_repeatable: client.handle_failure(&connection, &status),
+                },
+                _ => failed(status),
+            }
+        }
     }
 }
 

@@ -6,28 +6,34 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use quorate_proto::etcdserverpb::{Member, MemberListRequest};
+use quorate_proto::etcdserverpb::MemberListRequest;
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::{info, warn};
 
-use crate::client::{CallError, Calls as _, Client};
+use crate::client::{CallError, Calls as _, Client, monitored};
 
 /// Timeout for listing the members.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 /// The current members. Clones share them.
 #[derive(Clone)]
-pub(super) struct Members(Arc<ArcSwap<Client>>);
+pub(super) struct Members {
+    /// The client without a monitor, from which the others are made.
+    template: Arc<Client>,
+    current: Arc<ArcSwap<Client>>,
+}
 
 impl Members {
     /// Starts with the members that the client knows.
     pub(super) fn new(client: Client) -> Self {
-        Self(Arc::new(ArcSwap::from_pointee(client)))
+        let endpoints: Vec<_> = client.endpoints().map(String::from).collect();
+        let current = Arc::new(ArcSwap::from_pointee(monitored(client.among(&endpoints))));
+        Self { template: Arc::new(client), current }
     }
 
     /// A client of the current members, which stays valid for calls that use it.
     pub(super) fn now(&self) -> Arc<Client> {
-        self.0.load_full()
+        self.current.load_full()
     }
 
     /// Updates the members at this interval, forever; never if the interval is zero.
@@ -44,7 +50,7 @@ impl Members {
                 Ok(urls) if urls.is_empty() || client.endpoints().eq(&urls) => {}
                 Ok(urls) => {
                     info!(endpoints = ?urls, "the cluster's members changed");
-                    self.0.store(Arc::new(client.among(&urls)));
+                    self.current.store(Arc::new(monitored(self.template.among(&urls))));
                 }
                 Err(call_error) => warn!(error = %call_error, "cannot list members"),
             }
@@ -52,9 +58,9 @@ impl Members {
     }
 }
 
-/// Client URLs of the voting members that have started.
+/// Client URLs of the members. Learners come last: only probes tell which of them are spares.
 async fn urls(client: &Client) -> Result<Vec<String>, CallError> {
-    let list = client.send(Some(ANSWER_MAX), &MemberListRequest { linearizable: true }).await?;
-    let serves = |member: &Member| !member.name.is_empty() && !member.is_learner;
-    Ok(list.members.into_iter().filter(serves).flat_map(|member| member.client_ur_ls).collect())
+    let mut list = client.send(Some(ANSWER_MAX), &MemberListRequest { linearizable: true }).await?;
+    list.members.sort_by_key(|member| member.is_learner);
+    Ok(list.members.into_iter().flat_map(|member| member.client_ur_ls).collect())
 }

@@ -11,8 +11,8 @@
 //! - Messages are forwarded one by one, in order; the proxy answers none itself.
 //! - Clients identify themselves by tokens: their certificates end at the proxy, and its own has no
 //!   common name.
-//! - If a member fails, the next one takes its place; calls in progress on it fail as they would
-//!   without a proxy.
+//! - If a member fails, is silent or cannot serve, the next one takes its place. Calls in progress
+//!   on it fail as after its crash. A call is repeated only if it was not executed.
 //!
 //! Deliberately absent: merging of equal watches, reads from a cache, listing the proxy as a member
 //! (`--resolver-prefix`), leased and ordered reads.

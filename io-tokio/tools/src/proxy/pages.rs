@@ -14,9 +14,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::Full;
 use hyper::body::Incoming;
+use quorate_io_tokio::client::internal::first_success;
 use quorate_io_tokio::server::HttpResponder;
 use quorate_proto::etcdserverpb::RangeRequest;
 use serde_json::json;
@@ -57,10 +59,11 @@ impl HttpResponder for Pages {
 impl Pages {
     async fn member_metrics(&self) -> Response<Full<Bytes>> {
         let client = self.members.now();
-        let endpoint = client.endpoints().next().unwrap_or_default();
-        let fetched = client.connector().page(endpoint, "/metrics", PAGE_BYTES_MAX);
+        let fetch = |endpoint| client.connector().page(endpoint, "/metrics", PAGE_BYTES_MAX);
+        let attempts = client.endpoints().map(|it| fetch(it).map(Result::ok).boxed()).collect();
+        let fetched = first_success(attempts, ANSWER_MAX / 2);
         match tokio::time::timeout(ANSWER_MAX, fetched).await {
-            Ok(Ok(text)) => page(StatusCode::OK, TEXT, text),
+            Ok(Some(text)) => page(StatusCode::OK, TEXT, text),
             _ => page(StatusCode::INTERNAL_SERVER_ERROR, TEXT, "Internal server error\n"),
         }
     }
@@ -78,10 +81,20 @@ impl Pages {
         rows.into_iter().map(row).collect()
     }
 
+    async fn read_key(&self) -> Result<(), tonic::Status> {
+        let client = self.members.now();
+        loop {
+            let request = RangeRequest { key: "a".into(), ..RangeRequest::default() };
+            let connection = client.line().await;
+            match connection.kv().range(request).await {
+                Err(status) if client.handle_failure(&connection, &status) => {}
+                answer => return answer.map(drop),
+            }
+        }
+    }
+
     async fn health(&self) -> Response<Full<Bytes>> {
-        let request = RangeRequest { key: "a".into(), ..RangeRequest::default() };
-        let call = async { self.members.now().line().await.kv().range(request).await };
-        let reason = match tokio::time::timeout(ANSWER_MAX, call).await {
+        let reason = match tokio::time::timeout(ANSWER_MAX, self.read_key()).await {
             Err(_) => "GET ERROR:context deadline exceeded".to_owned(),
             // A refusal for lack of permission also needs a majority, so the cluster is healthy.
             Ok(Err(status)) if status.message() != text_of(Refusal::PermissionDenied) => {

@@ -3,50 +3,75 @@
 //! ```text
 //! $ quorate gateway start --endpoints=a:2379,b:2379 --listen-addr=127.0.0.1:23790
 //!
-//!   client ──> accept ──> pool: which member is next? ──> a member that can be reached
-//!                           └── every --retry-delay: can the others be reached again?
+//!   client ──> accept ──> pool: which member is next? ──> a member that serves
+//!                           ├── probes: how is each endpoint doing?
+//!                           └── roster, members: which endpoints belong to the cluster?
 //! ```
 //!
 //! Clients and members may speak TLS with each other; the gateway does not inspect any data.
 //!
 //! Invariants
-//! - A connection goes to one member until either side closes it.
-//! - If no member can be reached, connections are closed at once.
+//! - A connection goes to one member until either side closes it, or until that member is silent
+//!   or unfit while another does better. Then both sides are reset.
+//! - If no member can be reached, connections are closed.
 //! - Data is sent on as soon as it arrives, in both directions (`TCP_NODELAY`). Otherwise the last
 //!   bytes of a large answer wait for a delayed acknowledgement, 40 ms.
 //! - At most `CONNECTIONS_MAX` connections are forwarded at a time; others wait in the system's
 //!   backlog.
 //!
-//! Deliberately absent: knowledge of the protocol, which `quorate grpc-proxy` has.
+//! Deliberately absent: knowledge of the clients' calls, which `quorate grpc-proxy` has.
 //!
 //! See etcd v3.7.1 `server/etcdmain/gateway.go`, `server/proxy/tcpproxy/userspace.go`
 
+mod members;
 mod pool;
+mod roster;
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 use quorate_io_tokio::address::{Address, Url};
+use quorate_io_tokio::client::Limits;
+use quorate_io_tokio::client::connector::{Connector, Secure};
+use quorate_io_tokio::client::internal::first_success;
 use quorate_io_tokio::logging::LastLogged;
 use quorate_io_tokio::logging::LogLevel;
+use quorate_io_tokio::process::raise_descriptors;
 use quorate_io_tokio::srv::Target;
 use quorate_io_tokio::tls::Source;
-use quorate_io_tokio::transport;
+use quorate_io_tokio::transport::{self, DialTimeouts};
+use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
+use crate::client::Client;
+use crate::client::fitness::SILENCE_TICKS;
+use crate::client::probe::Settings;
+use crate::command_line::connection_args::ask_identity;
 use crate::command_line::domain::Domain;
 use crate::command_line::flags::{self, duration};
-use crate::command_line::{self, Failure};
-use pool::Pool;
+use crate::command_line::{self, Failure, signals};
+use members::Members;
+use pool::{Candidate, Pool};
+use roster::Roster;
 
 /// Most connections forwarded at once.
 const CONNECTIONS_MAX: usize = transport::capacity::CONNECTIONS_MAX / 2;
-/// Interval for retrying unreachable members if `--retry-delay` is zero.
+/// With this interval of probes, a member is left after 0.8 s of silence.
+const TICK: Duration = Duration::from_millis(100);
+/// Time after which the next member is dialled as well.
+const HEAD_START: Duration = Duration::from_millis(250);
+/// Time limit of connecting to a member.
+const DIAL_MAX: Duration = Duration::from_secs(5);
+/// Replaces a `--retry-delay` of zero.
 const RETRY_DELAY: Duration = Duration::from_secs(300);
 /// Pause when the system has no descriptor for a connection.
 const ACCEPT_REST: Duration = Duration::from_millis(100);
@@ -84,9 +109,56 @@ struct Start {
     /// CA file that verifies the certificates of members found by --discovery-srv
     #[arg(long, default_value = "")]
     trusted_ca_file: String,
-    /// interval for retrying members that could not be reached
+    /// longest pause after a member has refused the gateway's own certificate or user
     #[arg(long, default_value = "1m", value_parser = duration)]
     retry_delay: Duration,
+    /// use only the given endpoints, and do not follow the cluster's member list
+    #[arg(long)]
+    fixed_endpoints: bool,
+    /// file that keeps the member list for a restart [default: in $STATE_DIRECTORY, if that is set]
+    #[arg(long, value_name = "FILE")]
+    state_file: Option<PathBuf>,
+    #[command(flatten)]
+    credentials: Credentials,
+}
+
+/// The flags for the gateway's own calls.
+#[derive(Args, Debug)]
+struct Credentials {
+    /// CA file that verifies members' certificates, for probes and the member list
+    #[arg(long, default_value = "")]
+    cacert: String,
+    /// client certificate for probes and the member list
+    #[arg(long, default_value = "")]
+    cert: String,
+    /// private key of --cert
+    #[arg(long, default_value = "")]
+    key: String,
+    /// the cluster's secret file, instead of --cacert, --cert and --key
+    #[arg(long, conflicts_with_all = ["cacert", "cert", "key"])]
+    secret_file: Option<String>,
+    /// user that lists the members: name:password, or a name with $ETCDCTL_PASSWORD
+    #[arg(long, default_value = "")]
+    user: String,
+}
+
+impl Credentials {
+    fn has_tls(&self) -> bool {
+        self.secret_file.is_some() || !self.cacert.is_empty() || !self.cert.is_empty()
+    }
+
+    fn client(&self, endpoints: &[String]) -> Result<Client, Failure> {
+        let timeouts = DialTimeouts { asks_when_idle: false, ..DialTimeouts::default() };
+        let [cacert, cert, key] = [&self.cacert, &self.cert, &self.key].map(String::clone);
+        let connector = match &self.secret_file {
+            Some(file) => Connector::with_secret(file, timeouts),
+            None => Connector::new(&Secure { cacert, cert, key, ..Secure::default() }, timeouts),
+        };
+        let password = std::env::var("ETCDCTL_PASSWORD").unwrap_or_default();
+        let identity = ask_identity(&self.user, &password, "Password: ")?;
+        let connector = connector.map_err(Failure::new)?;
+        Ok(Client::new(connector, endpoints, identity, Limits::new(DIAL_MAX))?.quiet())
+    }
 }
 
 /// Whether the program was called with this subcommand.
@@ -106,29 +178,69 @@ pub fn main(words: &[String]) -> ExitCode {
 async fn run(start: &Start) -> Result<(), Failure> {
     let trusted_ca = Source::new("trusted-ca-file", &start.trusted_ca_file);
     let targets = match start.domain.members(trusted_ca).await.map_err(Failure::new)? {
-        found if found.is_empty() => named(&start.endpoints)?,
+        found if found.is_empty() => named(&start.endpoints, start.credentials.has_tls())?,
         found => found,
     };
     let listen = resolve(&start.listen_addr, "listen address").await?;
-    check_no_loop(&targets, &listen, &start.listen_addr).await?;
+    let urls: BTreeSet<_> = targets.iter().map(|target| target.url.to_string()).collect();
+    let urls = Vec::from_iter(urls);
+    let usual_file =
+        std::env::var_os("STATE_DIRECTORY").map(|it| PathBuf::from(it).join("gateway"));
+    let members = Members {
+        client: start.credentials.client(&urls)?,
+        listen: listen.clone(),
+        state_file: start.state_file.clone().or(usual_file).filter(|_| !start.fixed_endpoints),
+        given: urls.join(","),
+        refusal_pause: if start.retry_delay.is_zero() { RETRY_DELAY } else { start.retry_delay },
+    };
+    let mut roster = Roster::new(targets);
+    if let Some(saved) = members.load() {
+        roster.handle_listing(&saved);
+    }
+    check_endpoints(&roster, &listen, &start.listen_addr).await?;
+    raise_descriptors();
     let listener = TcpListener::bind(&listen[..]).await;
     let listener = listener
         .map_err(|error| Failure::new(format!("listen tcp {}: {error}", start.listen_addr)))?;
-    let endpoints: Vec<_> = targets.iter().map(|target| target.url.place.to_string()).collect();
-    let pool = Arc::new(Pool::new(targets));
+    let endpoints: Vec<_> = roster.current().map(|url| url.place.to_string()).collect();
+    let settings = Settings {
+        dialer: members.client.dialer().clone(),
+        delay: Duration::ZERO,
+        tick: TICK,
+        refusal_pause_max: members.refusal_pause.max(TICK),
+    };
+    let pool = RefCell::new(Pool::new(roster, settings));
+    let tick = async || {
+        sleep(TICK).await;
+        pool.borrow_mut().on_tick();
+    };
+    // The first clients wait in the backlog, so that none goes to a wrong endpoint.
+    for _ in 0..SILENCE_TICKS {
+        if pool.borrow().is_undecided() {
+            tick().await;
+        }
+    }
+    // The first process of a container ignores signals for which it has no handler.
+    let mut ended = signals::ended()?;
     info!(endpoints = endpoints.join(","), "ready to proxy client requests");
-    let delay = if start.retry_delay.is_zero() { RETRY_DELAY } else { start.retry_delay };
-    tokio::spawn(retry(pool.clone(), delay));
-    serve(&listener, &pool, delay).await;
+    tokio::select! {
+        biased;
+        () = ended.wait() => {}
+        () = async { loop { tick().await } } => {}
+        () = members.follow(&pool), if !start.fixed_endpoints => {}
+        () = serve(&listener, &pool) => {}
+    }
     Ok(())
 }
 
-/// Parses the endpoints given one by one, and ignores their schemes.
-fn named(endpoints: &[String]) -> Result<Vec<Target>, Failure> {
+/// Parses the endpoints given one by one. Their schemes concern only the gateway's own calls.
+fn named(endpoints: &[String], has_tls: bool) -> Result<Vec<Target>, Failure> {
     let parse = |endpoint: &String| {
+        let is_secure = has_tls || endpoint.trim().starts_with("https:");
+        let scheme = if is_secure { "https" } else { "http" };
         let bare = endpoint.split_once("://").map_or(endpoint.as_str(), |(_, rest)| rest);
         let bare = bare.split('/').next().unwrap_or_default();
-        Url::parse(&format!("http://{}", bare.trim())).map(Target::alone).map_err(|error| {
+        Url::parse(&format!("{scheme}://{}", bare.trim())).map(Target::alone).map_err(|error| {
             Failure::new(format!("error parsing endpoint \"{endpoint}\": {error}"))
         })
     };
@@ -144,27 +256,29 @@ async fn resolve(address: &str, what: &str) -> Result<Vec<SocketAddr>, Failure> 
     Ok(found)
 }
 
-/// Refuses endpoints that lead back to the gateway itself.
-async fn check_no_loop(
-    targets: &[Target],
+/// Refuses endpoints that lead back to the gateway itself. The name of a lost machine may be gone,
+/// so it is enough that one endpoint has an address.
+async fn check_endpoints(
+    roster: &Roster,
     listen: &[SocketAddr],
     named: &str,
 ) -> Result<(), Failure> {
-    for target in targets {
-        let place = &target.url.place;
-        let found = resolve(&place.to_string(), "endpoint host").await?;
-        if let Some(same) = found.iter().find(|address| listen.contains(address)) {
+    let mut resolved = Err(Failure::new("no endpoints"));
+    for Url { place, .. } in roster.current() {
+        let found = resolve(&place.to_string(), "endpoint host").await;
+        if let Some(same) = found.iter().flatten().find(|address| listen.contains(address)) {
             return Err(Failure::new(format!(
                 "SRV or endpoint ({place}->{same}) should not resolve to the gateway listen addr \
                  ({named})"
             )));
         }
+        resolved = resolved.or(found);
     }
-    Ok(())
+    resolved.map(drop)
 }
 
 /// Accepts connections forever.
-async fn serve(listener: &TcpListener, pool: &Arc<Pool>, delay: Duration) {
+async fn serve(listener: &TcpListener, pool: &RefCell<Pool>) {
     let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut logged = LastLogged::default();
     loop {
@@ -176,13 +290,13 @@ async fn serve(listener: &TcpListener, pool: &Arc<Pool>, delay: Duration) {
                 if logged.is_due(error.raw_os_error()) {
                     warn!(%error, "cannot accept a client's connection; trying again");
                 }
-                tokio::time::sleep(ACCEPT_REST).await;
+                sleep(ACCEPT_REST).await;
                 continue;
             }
         };
-        let pool = pool.clone();
+        let candidates = pool.borrow_mut().candidates();
         tokio::spawn(async move {
-            carry(incoming, &pool, delay).await;
+            carry(incoming, candidates).await;
             drop(place);
         });
     }
@@ -195,47 +309,29 @@ async fn accept(listener: &TcpListener) -> std::io::Result<TcpStream> {
     Ok(stream)
 }
 
-async fn carry(mut incoming: TcpStream, pool: &Pool, delay: Duration) {
-    while let Some(chosen) = pool.pick() {
-        match connect(pool.place(chosen)).await {
-            Ok(mut outgoing) => {
-                // An error ends the connection as a close does.
-                let _ = tokio::io::copy_bidirectional(&mut incoming, &mut outgoing).await;
-                return;
-            }
-            Err(error) => {
-                pool.set_active(chosen, false);
-                let address = pool.place(chosen);
-                warn!(%address, interval = ?delay, %error, "deactivated endpoint");
-            }
-        }
+async fn carry(mut incoming: TcpStream, candidates: Vec<Candidate>) {
+    let dial =
+        |Candidate { place, closing }| async move { Some((connect(&place).await.ok()?, closing)) };
+    let attempts = candidates.into_iter().map(dial).collect();
+    let Some((mut outgoing, mut closing)) = first_success(attempts, HEAD_START).await else {
+        return;
+    };
+    tokio::select! {
+        biased;
+        _ = closing.changed() => {}
+        // An error ends the connection as a close does.
+        _ = tokio::io::copy_bidirectional(&mut incoming, &mut outgoing) => return,
+    }
+    // A reset discards unsent requests, which would otherwise reach the member when it returns.
+    for stream in [incoming, outgoing] {
+        let _ = SockRef::from(&stream).set_linger(Some(Duration::ZERO));
     }
 }
 
 async fn connect(place: &Address) -> std::io::Result<TcpStream> {
-    let stream = TcpStream::connect(place.to_string()).await?;
+    let stream = timeout(DIAL_MAX, TcpStream::connect(place.to_string())).await??;
     stream.set_nodelay(true)?;
     Ok(stream)
-}
-
-/// Periodically tries to reach members that could not be reached.
-async fn retry(pool: Arc<Pool>, delay: Duration) {
-    loop {
-        tokio::time::sleep(delay).await;
-        for number in pool.inactive() {
-            let address = pool.place(number);
-            match connect(address).await {
-                Ok(_) => {
-                    pool.set_active(number, true);
-                    info!(%address, "activated");
-                }
-                Err(error) => warn!(
-                    %address, interval = ?delay, %error,
-                    "failed to activate endpoint (stay inactive for another interval)"
-                ),
-            }
-        }
-    }
 }
 
 #[cfg(test)]

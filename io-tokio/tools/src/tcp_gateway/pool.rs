@@ -1,127 +1,181 @@
-//! Selects the member for each connection.
+//! Probes the endpoints, and selects the member for each connection.
 //!
-//! Among the members that can be reached, those with the lowest priority number take turns. If some
+//! Among the members that are doing best, those with the lowest priority number take turns. If some
 //! have weights, they are selected at random by weight, and those without weight rarely.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
-use quorate_io_tokio::address::Address;
-use quorate_io_tokio::srv::Target;
-use rand::RngExt as _;
+use quorate_io_tokio::address::{Address, Url};
+use tokio::sync::watch;
+use tracing::{info, warn};
+
+use super::roster::{Listing, Roster};
+use crate::client::fitness::Condition;
+use crate::client::probe::{Probe, Settings};
 
 /// One in so many connections goes to a member without weight, if others have weights.
 const WEIGHTLESS_ONE_OF: u32 = 100;
 
-/// All members.
-#[derive(Debug)]
+/// All endpoints.
 pub(super) struct Pool {
-    remotes: Vec<Remote>,
-    turn: AtomicUsize,
+    roster: Roster,
+    /// One for each entry of the roster.
+    remotes: BTreeMap<Url, Remote>,
+    settings: Settings,
+    turn: usize,
 }
 
-#[derive(Debug)]
 struct Remote {
-    target: Target,
-    is_active: AtomicBool,
+    probe: Probe,
+    /// The condition that was last logged, and whether another cluster answered.
+    logged: Option<(Condition, bool)>,
+}
+
+/// An endpoint for a new connection.
+pub(super) struct Candidate {
+    pub(super) place: Address,
+    /// Changes, or ends, when the connection must be closed.
+    pub(super) closing: watch::Receiver<()>,
 }
 
 impl Pool {
-    /// Assumes that all members can be reached.
-    pub(super) fn new(targets: Vec<Target>) -> Self {
-        let remote = |target| Remote { target, is_active: AtomicBool::new(true) };
-        Self { remotes: targets.into_iter().map(remote).collect(), turn: AtomicUsize::new(0) }
+    pub(super) fn new(roster: Roster, settings: Settings) -> Self {
+        let mut pool = Self { roster, remotes: BTreeMap::new(), settings, turn: 0 };
+        pool.update_probes();
+        pool
     }
 
-    /// The member's address.
-    pub(super) fn place(&self, number: usize) -> &Address {
-        &self.remotes[number].target.url.place
+    pub(super) fn roster(&self) -> &Roster {
+        &self.roster
     }
 
-    /// Notes whether the member can be reached.
-    pub(super) fn set_active(&self, number: usize, is_active: bool) {
-        self.remotes[number].is_active.store(is_active, Ordering::Relaxed);
+    pub(super) fn handle_listing(&mut self, listing: &Listing) {
+        self.roster.handle_listing(listing);
+        self.update_probes();
     }
 
-    /// Members that cannot be reached.
-    pub(super) fn inactive(&self) -> Vec<usize> {
-        let numbers = 0..self.remotes.len();
-        numbers.filter(|number| !self.is_active(*number)).collect()
-    }
-
-    fn is_active(&self, number: usize) -> bool {
-        self.remotes[number].is_active.load(Ordering::Relaxed)
-    }
-
-    /// Selects the next member; `None` if none can be reached.
-    pub(super) fn pick(&self) -> Option<usize> {
-        let active: Vec<usize> =
-            (0..self.remotes.len()).filter(|number| self.is_active(*number)).collect();
-        let priority = |number: &usize| self.remotes[*number].target.priority;
-        let weight = |number: usize| u32::from(self.remotes[number].target.weight);
-        let best = active.iter().map(priority).min()?;
-        let best = active.into_iter().filter(|number| priority(number) == best);
-        let (weighted, weightless): (Vec<_>, Vec<_>) = best.partition(|number| weight(*number) > 0);
-        let mut rng = rand::rng();
-        let takes_turns = !weightless.is_empty() && rng.random_range(0..WEIGHTLESS_ONE_OF) == 0;
-        if weighted.is_empty() || takes_turns {
-            let turn = self.turn.fetch_add(1, Ordering::Relaxed);
-            return Some(weightless[turn % weightless.len()]);
+    fn update_probes(&mut self) {
+        self.remotes.retain(|url, _| self.roster.entries.contains_key(url));
+        for url in self.roster.entries.keys() {
+            self.remotes.entry(url.clone()).or_insert_with(|| Remote {
+                probe: Probe::start(url.clone(), self.settings.clone()),
+                logged: None,
+            });
         }
-        let mut drawn = rng.random_range(0..weighted.iter().map(|number| weight(*number)).sum());
-        weighted.into_iter().find(|number| match drawn.checked_sub(weight(*number)) {
-            Some(left) => {
-                drawn = left;
-                false
-            }
-            None => true,
-        })
     }
+
+    /// Takes the probes' reports, and closes the connections that would do better elsewhere.
+    pub(super) fn on_tick(&mut self) {
+        self.remotes.values_mut().for_each(|remote| remote.probe.on_tick());
+        self.roster.handle_identities(|url| self.remotes[url].probe.report.identity);
+        let best = self.usable().map(|url| self.condition(url)).max().unwrap_or_default();
+        for (url, remote) in &mut self.remotes {
+            let is_foreign = self.roster.is_foreign(url);
+            match is_foreign {
+                true => remote.probe.close_connections(),
+                false => remote.probe.compare(best),
+            }
+            remote.log_change(&url.place, is_foreign);
+        }
+    }
+
+    fn usable(&self) -> impl Iterator<Item = &Url> {
+        self.remotes.keys().filter(|url| self.roster.is_usable(url))
+    }
+
+    fn condition(&self, url: &Url) -> Condition {
+        self.remotes[url].probe.fitness.condition()
+    }
+
+    /// The endpoints that serve.
+    pub(super) fn fit(&self) -> Vec<Url> {
+        self.usable().filter(|url| self.condition(url) == Condition::Fit).cloned().collect()
+    }
+
+    /// Whether the probe of a member has neither succeeded nor failed.
+    pub(super) fn is_undecided(&self) -> bool {
+        let mut probes = self.roster.current().map(|url| &self.remotes[url].probe);
+        probes.any(|probe| probe.fitness.is_undecided() && probe.report.error.is_none())
+    }
+
+    /// The endpoints for the next connection, in the order in which they are tried.
+    pub(super) fn candidates(&mut self) -> Vec<Candidate> {
+        self.turn = self.turn.wrapping_add(1);
+        let rank = |url: &Url| (Reverse(self.condition(url)), self.roster.entries[url].priority);
+        let mut urls: Vec<_> = self.usable().collect();
+        urls.sort_by_key(|url| rank(url));
+        if let Some(best) = urls.chunk_by_mut(|one, next| rank(one) == rank(next)).next() {
+            let weights: Vec<_> = best.iter().map(|url| self.roster.entries[url].weight).collect();
+            best.rotate_left(pick(&weights, self.turn));
+        }
+        let candidate = |url: &Url| Candidate {
+            place: url.place.clone(),
+            closing: self.remotes[url].probe.closing(),
+        };
+        urls.into_iter().map(candidate).collect()
+    }
+}
+
+impl Remote {
+    fn log_change(&mut self, address: &Address, is_foreign: bool) {
+        let Probe { fitness, report, .. } = &self.probe;
+        let state = Some((fitness.condition(), is_foreign));
+        if fitness.is_undecided() || std::mem::replace(&mut self.logged, state) == state {
+            return;
+        }
+        let error = report.error.as_deref().unwrap_or("it does not answer");
+        let error = match fitness.condition() {
+            _ if is_foreign => "it belongs to another cluster",
+            Condition::Learner => "it is a learner",
+            Condition::Silent => error,
+            Condition::Unfit => "it cannot serve",
+            Condition::Running => {
+                warn!(
+                    %address, error,
+                    "cannot ask the endpoint for its health or its members, and only sees whether \
+                     it runs; set --cacert, --cert and --key, or --secret-file"
+                );
+                return info!(%address, "activated");
+            }
+            Condition::Fit => return info!(%address, "activated"),
+        };
+        warn!(%address, error, "deactivated endpoint");
+    }
+}
+
+/// Selects the index of one weight. There is at least one.
+fn pick(weights: &[u16], turn: usize) -> usize {
+    let weightless: Vec<_> = (0..weights.len()).filter(|index| weights[*index] == 0).collect();
+    let total: u32 = weights.iter().copied().map(u32::from).sum();
+    if total == 0 || !weightless.is_empty() && rand::random_ratio(1, WEIGHTLESS_ONE_OF) {
+        return weightless[turn % weightless.len()];
+    }
+    let (drawn, mut sum) = (rand::random_range(0..total), 0);
+    let found = weights.iter().position(|weight| {
+        sum += u32::from(*weight);
+        drawn < sum
+    });
+    found.expect("the number is below the total")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_io_tokio::address::Url;
-
-    fn pool(targets: &[(u16, u16)]) -> Pool {
-        let target = |&(priority, weight): &(u16, u16)| {
-            let url = Url::http("h", priority * 100 + weight);
-            Target { url, priority, weight }
-        };
-        Pool::new(targets.iter().map(target).collect())
-    }
-
-    /// How often each member is selected in a thousand calls.
-    fn counts(pool: &Pool) -> Vec<usize> {
-        let mut counts = vec![0; pool.remotes.len()];
-        for _ in 0..1_000 {
-            counts[pool.pick().unwrap()] += 1;
-        }
-        counts
-    }
 
     #[test]
-    fn equal_endpoints_alternate_and_unreachable_ones_are_skipped() {
-        let pool = pool(&[(0, 0), (0, 0), (1, 0)]);
-        let picked: Vec<_> = (0..4).filter_map(|_| pool.pick()).collect();
-        assert_eq!(picked, [0, 1, 0, 1]);
-        pool.set_active(0, false);
-        assert_eq!(counts(&pool), [0, 1_000, 0]);
-        assert_eq!(pool.inactive(), [0]);
-        pool.set_active(1, false);
-        assert_eq!(counts(&pool), [0, 0, 1_000]);
-        pool.set_active(2, false);
-        assert_eq!(pool.pick(), None);
-        pool.set_active(1, true);
-        assert_eq!(pool.pick(), Some(1));
+    fn endpoints_without_weight_alternate() {
+        assert_eq!([0, 1, 2, 3].map(|turn| pick(&[0, 0], turn)), [0, 1, 0, 1]);
     }
 
     #[test]
     fn endpoints_are_chosen_by_weight() {
-        let counts = counts(&pool(&[(0, 30), (0, 10), (0, 0), (7, 100)]));
+        let mut counts = [0; 3];
+        for turn in 0..1_000 {
+            counts[pick(&[30, 10, 0], turn)] += 1;
+        }
         assert!((600..900).contains(&counts[0]), "{counts:?}");
         assert!((100..400).contains(&counts[1]), "{counts:?}");
         assert!(counts[2] < 100, "{counts:?}");
-        assert_eq!(counts[3], 0);
     }
 }

@@ -8,7 +8,6 @@
 
 mod check;
 mod holder;
-mod processes;
 pub(super) mod registration;
 mod service;
 mod signals;

@@ -14,8 +14,9 @@ use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
 use super::signals::Signals;
-use super::{processes, supervisor};
+use super::supervisor;
 use crate::command_line::child::code_of_signal;
+use crate::command_line::processes;
 use crate::command_line::signals::is_hangup_ignored;
 
 /// The command, as its supervisor reports it.
@@ -46,10 +47,14 @@ pub(super) enum Event {
 impl Service {
     pub(super) async fn start(words: &[OsString], stop_signal: Signal) -> io::Result<Self> {
         let is_hangup_final = words.is_empty() && !is_hangup_ignored();
-        let signals = Signals::catch();
+        let mut signals = Signals::catch();
         set_child_subreaper(Some(getpid()))?;
         let started = if words.is_empty() { None } else { Some(supervise(words).await?) };
         let (supervisor, stream) = started.unzip();
+        if is_hangup_ignored() {
+            // A server may still have a handler that reloads it.
+            signals.add(Signal::HUP);
+        }
         Ok(Self {
             signals,
             supervisor,

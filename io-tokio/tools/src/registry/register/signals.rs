@@ -7,6 +7,8 @@ use rustix::process::Signal;
 use rustix_libc_wrappers::process::SignalExt as _;
 use tokio::signal::unix::{self, SignalKind};
 
+use crate::command_line::signals::is_hangup_ignored;
+
 /// The signals that cannot be caught, or that concern this process itself.
 const OWN: [Signal; 11] = [
     Signal::KILL,
@@ -43,15 +45,25 @@ pub(super) fn parse_stop(text: &str) -> Result<Signal, String> {
 pub(super) struct Signals(Vec<(Signal, unix::Signal)>);
 
 impl Signals {
+    /// An ignored SIGHUP stays ignored, so that the command inherits that from `nohup`.
     pub(super) fn catch() -> Self {
         // A terminal sends these again and again to a background job that catches them.
         let by_terminal = |it| [Signal::TTIN, Signal::TTOU].contains(&it);
         let has_terminal = io::stderr().is_terminal();
         let all = (1..=Signal::rt_max().as_raw()).filter_map(Signal::from_raw);
         let wanted = all.filter(|it| !(OWN.contains(it) || has_terminal && by_terminal(*it)));
+        let mut signals = Self(Vec::new());
+        wanted
+            .filter(|it| *it != Signal::HUP || !is_hangup_ignored())
+            .for_each(|it| signals.add(it));
+        signals
+    }
+
+    pub(super) fn add(&mut self, signal: Signal) {
         // An emulator may reserve a signal, which then keeps its default action.
-        let catch = |it: Signal| Some((it, unix::signal(SignalKind::from_raw(it.as_raw())).ok()?));
-        Self(wanted.filter_map(catch).collect())
+        if let Ok(caught) = unix::signal(SignalKind::from_raw(signal.as_raw())) {
+            self.0.push((signal, caught));
+        }
     }
 
     pub(super) async fn next(&mut self) -> Signal {

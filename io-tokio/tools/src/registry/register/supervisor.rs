@@ -26,8 +26,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::processes::{kill_all, signal_all, signal_server, stop_next};
 use super::signals::Signals;
+use crate::command_line::processes::{kill_all, signal_all, signal_server, stop_next};
 use crate::command_line::{Failure, child, runtime};
 
 /// The first word of its command line. The name of an abstract socket and the command follow.

@@ -158,13 +158,13 @@ impl Tree {
     }
 }
 
-pub(super) fn descendants() -> Vec<Pid> {
+pub(crate) fn descendants() -> Vec<Pid> {
     Tree::read().find(|_| true, |_| false)
 }
 
 /// Sends SIGTERM to the descendants whose turn it is, and waits for their end. A server stops its
 /// workers by itself, and needs the reader of its log to the last, so those wait for a later call.
-pub(super) async fn terminate_next() {
+pub(crate) async fn terminate_next() {
     let tree = Tree::read();
     let is_reader = |it: &Status| it.is_reader(&tree.all);
     let mut signalled =
@@ -195,7 +195,7 @@ async fn wait_for_last_lines(readers: &[Pid]) {
 }
 
 /// Sends a signal to each descendant, once. Most of them are in `group`.
-pub(super) fn signal_all(group: Pid, signal: Signal) {
+pub(crate) fn signal_all(group: Pid, signal: Signal) {
     let all = descendants().into_iter();
     let (inside, outside): (Vec<_>, Vec<_>) = all.partition(|it| getpgid(Some(*it)) == Ok(group));
     // A signal to the group also reaches a process that was forked just now. The ID of an empty
@@ -208,7 +208,7 @@ pub(super) fn signal_all(group: Pid, signal: Signal) {
 
 /// Sends a signal to the command if it has a handler, or else to the topmost descendants that have
 /// one. A start script would die of it, and a server tells its workers by itself.
-pub(super) fn signal_server(command: Option<Pid>, signal: Signal) -> Vec<Pid> {
+pub(crate) fn signal_server(command: Option<Pid>, signal: Signal) -> Vec<Pid> {
     let tree = Tree::read();
     let is_handler = |it: &Status| contains(it.handled, signal);
     let is_server = |it: &Status| is_handler(it) && !it.catches_anyway(signal);
@@ -224,7 +224,7 @@ pub(super) fn signal_server(command: Option<Pid>, signal: Signal) -> Vec<Pid> {
 }
 
 /// Takes one step towards the end of all descendants: the server's own stop signal, or SIGTERM.
-pub(super) async fn stop_next(command: Option<Pid>, signal: Signal) {
+pub(crate) async fn stop_next(command: Option<Pid>, signal: Signal) {
     if signal == Signal::TERM {
         return terminate_next().await;
     }
@@ -245,7 +245,7 @@ fn send(processes: &[Pid], signal: Signal) {
 
 /// Kills all descendants of this subreaper, and reaps them. Returns the raw status of `command`,
 /// which may be dying of an earlier signal.
-pub(super) async fn kill_all(command: Option<Pid>) -> Option<i32> {
+pub(crate) async fn kill_all(command: Option<Pid>) -> Option<i32> {
     let mut found = None;
     let kill = async {
         while let Ok(ended) = wait(WaitOptions::NOHANG) {

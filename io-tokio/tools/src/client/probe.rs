@@ -1,0 +1,211 @@
+//! Asks one endpoint again and again how it is doing, on a connection of its own.
+//!
+//! ```text
+//!   does its process run? --yes--> gRPC connection --> health, every tick; identity, once
+//!        ^------ refused, as without a certificate --'
+//! ```
+//!
+//! A member logs each connection that it refuses, so those attempts become rare.
+
+use std::time::Duration;
+
+use quorate_io_tokio::address::Url;
+use quorate_io_tokio::client::internal::open_socket;
+use quorate_io_tokio::transport::Dialer;
+use quorate_proto::etcdserverpb::WatchCreateRequest;
+use quorate_proto::etcdserverpb::watch_client::WatchClient;
+use quorate_proto::health::HealthCheckRequest;
+use quorate_proto::health::health_check_response::ServingStatus;
+use quorate_proto::health::health_client::HealthClient;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, timeout};
+use tonic::metadata::MetadataValue;
+use tonic::transport::Channel;
+use tonic::{Code, Request};
+
+use super::fitness::{Condition, Fitness};
+use super::watch::Requests;
+use super::{Refusal, text_of};
+
+/// Time after which a probe starts again on a new connection.
+const ANSWER_MAX: Duration = Duration::from_secs(3);
+/// Pause after an endpoint could not be reached.
+const UNREACHABLE_PAUSE: Duration = Duration::from_millis(500);
+/// Pause between probes of a learner, which counts each as a failed call.
+const LEARNER_PAUSE: Duration = Duration::from_secs(2);
+/// First pause after a member has refused the probe's connection.
+const REFUSAL_PAUSE_MIN: Duration = Duration::from_secs(1);
+
+/// How endpoints are probed.
+#[derive(Clone, Debug)]
+pub(crate) struct Settings {
+    pub(crate) dialer: Dialer,
+    /// Time before the first probe.
+    pub(crate) delay: Duration,
+    /// Pause between two probes.
+    pub(crate) tick: Duration,
+    /// Longest pause after a member has refused the probe's connection.
+    pub(crate) refusal_pause_max: Duration,
+}
+
+/// The IDs with which an endpoint answers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Identity {
+    pub(crate) cluster: u64,
+    pub(crate) member: u64,
+}
+
+/// The result of one probe.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Report {
+    condition: Condition,
+    pub(crate) identity: Option<Identity>,
+    /// Why there is no gRPC connection.
+    pub(crate) error: Option<String>,
+}
+
+/// An endpoint that is probed until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Probe {
+    pub(crate) fitness: Fitness,
+    /// The newest report at the last tick.
+    pub(crate) report: Report,
+    reports: watch::Receiver<Report>,
+    closing: watch::Sender<()>,
+    task: JoinHandle<()>,
+}
+
+impl Probe {
+    pub(crate) fn start(url: Url, settings: Settings) -> Self {
+        let (sender, reports) = watch::channel(Report::default());
+        Self {
+            fitness: Fitness::default(),
+            report: Report::default(),
+            reports,
+            closing: watch::Sender::new(()),
+            task: tokio::spawn(Prober { url, settings, reports: sender }.run()),
+        }
+    }
+
+    /// Takes the newest report.
+    pub(crate) fn on_tick(&mut self) {
+        let report = self.reports.borrow_and_update();
+        self.fitness.on_tick(report.has_changed().then_some(report.condition));
+        self.report.clone_from(&report);
+    }
+
+    /// Closes the endpoint's connections if it has been worse than the best for long enough.
+    pub(crate) fn compare(&mut self, best: Condition) {
+        self.fitness.compare(best);
+        if self.fitness.is_abandoned() {
+            self.close_connections();
+        }
+    }
+
+    pub(crate) fn close_connections(&self) {
+        self.closing.send_replace(());
+    }
+
+    /// Changes, or ends, when a connection that is opened now must be closed.
+    pub(crate) fn closing(&self) -> watch::Receiver<()> {
+        self.closing.subscribe()
+    }
+}
+
+impl Drop for Probe {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+struct Prober {
+    url: Url,
+    settings: Settings,
+    reports: watch::Sender<Report>,
+}
+
+impl Prober {
+    async fn run(self) {
+        sleep(self.settings.delay).await;
+        let (mut dial_at, mut pause) = (Instant::now(), REFUSAL_PAUSE_MIN);
+        let mut refusal = String::new();
+        loop {
+            if let Err(error) = self.check_process().await {
+                self.report_error(Condition::Silent, error.to_string());
+                (dial_at, pause) = (Instant::now(), REFUSAL_PAUSE_MIN);
+                sleep(UNREACHABLE_PAUSE).await;
+                continue;
+            }
+            if Instant::now() < dial_at {
+                self.report_error(Condition::Running, refusal.clone());
+            } else {
+                match self.settings.dialer.channel(&self.url.to_string()).await {
+                    Ok(channel) => self.follow_health(channel).await,
+                    Err(error) => {
+                        (refusal, dial_at) = (error.to_string(), Instant::now() + pause);
+                        pause = (pause * 4).min(self.settings.refusal_pause_max);
+                        continue;
+                    }
+                }
+            }
+            sleep(self.settings.tick).await;
+        }
+    }
+
+    fn report_error(&self, condition: Condition, error: String) {
+        self.reports.send_replace(Report { condition, identity: None, error: Some(error) });
+    }
+
+    /// Opens a connection, and ends it without a byte, which members do not log. The kernel accepts
+    /// it for a frozen process too, but only a running one closes the other side.
+    async fn check_process(&self) -> std::io::Result<()> {
+        let check = async {
+            let mut socket = open_socket(&self.url.place).await?;
+            // A reset is an answer as well.
+            let _ = socket.shutdown().await;
+            let _ = socket.read_u8().await;
+            Ok(())
+        };
+        timeout(ANSWER_MAX, check).await?
+    }
+
+    /// Reports the member's health until the connection fails.
+    async fn follow_health(&self, channel: Channel) {
+        let mut identity = None;
+        while let Ok(Some(condition)) = timeout(ANSWER_MAX, ask_health(channel.clone())).await {
+            if identity.is_none() && condition != Condition::Learner {
+                identity = timeout(ANSWER_MAX, ask_identity(channel.clone())).await.ok().flatten();
+            }
+            self.reports.send_replace(Report { condition, identity, error: None });
+            let is_learner = condition == Condition::Learner;
+            sleep(if is_learner { LEARNER_PAUSE } else { self.settings.tick }).await;
+        }
+    }
+}
+
+/// Returns `None` if the connection is broken.
+async fn ask_health(channel: Channel) -> Option<Condition> {
+    let mut request = Request::new(HealthCheckRequest::default());
+    // Without this, a member of etcd that is cut off says that it serves.
+    request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
+    Some(match HealthClient::new(channel).check(request).await {
+        Ok(answer) if answer.get_ref().status() == ServingStatus::Serving => Condition::Fit,
+        Err(status) if std::error::Error::source(&status).is_some() => return None,
+        Err(status) if status.code() == Code::Unimplemented => Condition::Fit,
+        Err(status) if status.message() == text_of(Refusal::NotSupportedForLearner) => {
+            Condition::Learner
+        }
+        _ => Condition::Unfit,
+    })
+}
+
+/// Asks for a watch of an empty range. The refusal has a header, and needs no user and no leader.
+async fn ask_identity(channel: Channel) -> Option<Identity> {
+    let empty = WatchCreateRequest { key: "b".into(), range_end: "a".into(), ..Default::default() };
+    let (_requests, outgoing) = Requests::new(vec![empty]);
+    let mut answers = WatchClient::new(channel).watch(outgoing).await.ok()?.into_inner();
+    let header = answers.message().await.ok()??.header?;
+    Some(Identity { cluster: header.cluster_id, member: header.member_id })
+}
