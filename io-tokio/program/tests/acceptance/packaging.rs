@@ -284,6 +284,7 @@ fn debian_package_has_programs_manual_and_monitoring_files() {
             "usr/lib/quorate/etcdctl -> ../../bin/quorate",
             "usr/lib/quorate/etcdutl -> ../../bin/quorate",
             "usr/lib/systemd/system/quorate-discover.service",
+            "usr/lib/systemd/system/quorate-gateway.service",
             "usr/lib/systemd/system/quorate-register@.service",
             "usr/lib/systemd/system/quorate-render@.service",
             "usr/lib/systemd/system/quorate.service",
