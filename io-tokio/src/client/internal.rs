@@ -10,6 +10,9 @@ use super::{Client, Connection, rotation};
 use crate::address::{Address, Url};
 use crate::transport::{Dialer, Dialing, SocketSource, Sockets};
 
+/// The metadata of a caller that repeats a call which a member sends away.
+pub const REPEATS: &str = crate::status::REPEATS;
+
 impl Client {
     /// The URLs of its valid endpoints.
     pub fn urls(&self) -> Vec<Url> {

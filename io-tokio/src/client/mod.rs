@@ -52,6 +52,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
 use crate::status::message_status;
+use crate::status::{REPEATS, SENT_AWAY};
 use crate::{logging, version};
 use body_error::KeepBodyError;
 use connector::{Connector, Endpoint};
@@ -62,9 +63,8 @@ use rotation::{PAUSE_MAX, PAUSE_MIN, Rotation};
 const ATTEMPTS_MAX: u32 = 100;
 /// Pause between two attempts.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(25);
-/// The refusal of a learner, and that of a member that cannot serve.
+/// The refusal of a learner.
 const LEARNER: &str = "etcdserver: rpc not supported for learner";
-const UNFIT: &str = "there is no connection available";
 /// Default limit of a request's size.
 const REQUEST_BYTES_MAX: usize = 2 << 20;
 /// Default limit of an answer's size.
@@ -156,8 +156,9 @@ pub struct CallMetadata {
 impl Interceptor for CallMetadata {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         let metadata = request.metadata_mut();
+        metadata.insert("client-api-version", MetadataValue::from_static(version::ETCD));
         if self.has_alternative {
-            metadata.insert("client-api-version", MetadataValue::from_static(version::ETCD));
+            metadata.insert(REPEATS, MetadataValue::from_static("true"));
         }
         if let Some(token) = &*self.token.load() {
             metadata.insert("token", MetadataValue::clone(token));
@@ -439,7 +440,7 @@ impl Client {
     /// was not executed, and may succeed on the next connection.
     fn move_on(&self, serial: u64, status: &Status) -> bool {
         let has_alternative = self.places.len() > 1;
-        let is_refused = [LEARNER, UNFIT].contains(&status.message());
+        let is_refused = [LEARNER, SENT_AWAY].contains(&status.message());
         let is_unavailable = is_refused || status.code() == Code::Unavailable;
         if is_broken(status) || has_alternative && is_unavailable {
             self.rotation.leave(serial);

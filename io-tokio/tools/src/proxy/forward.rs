@@ -15,7 +15,7 @@ use http::{HeaderValue, Request, Response, header};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::service::Service;
-use quorate_io_tokio::version;
+use quorate_io_tokio::client::internal::REPEATS;
 use tonic::body::Body;
 use tonic::{Code, Status};
 use tower::ServiceExt as _;
@@ -107,20 +107,21 @@ async fn only_message(mut body: Frames<Incoming>) -> Result<Bytes, Status> {
     Ok(only.unwrap_or_default())
 }
 
-/// Offers a call to one member after the other. If all refuse it, it is sent as the caller made it,
-/// so only a caller that repeats calls by itself sees the refusal of a member that cannot serve.
+/// Offers a call to one member after the other. If all refuse it, it waits at the next one.
 async fn send_repeatedly(
     client: &Client,
-    head: Parts,
+    mut head: Parts,
     message: Bytes,
 ) -> Result<Response<Body>, Status> {
+    // A member would take the habits of the caller for those of the proxy.
+    head.headers.remove(header::USER_AGENT);
+    head.headers.remove(REPEATS);
     let request = || Request::from_parts(head.clone(), Body::new(Full::new(message.clone())));
     let (count, refusal) = (client.endpoints().count(), Refusal::default());
     for _ in 0..count {
         let mut request = request();
         if count > 1 {
-            let version = HeaderValue::from_static(version::ETCD);
-            request.headers_mut().entry("client-api-version").or_insert(version);
+            request.headers_mut().insert(REPEATS, HeaderValue::from_static("true"));
         }
         let attempt = send(client, request, &refusal).await;
         if !attempt.is_repeatable {
