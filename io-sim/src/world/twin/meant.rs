@@ -83,6 +83,8 @@ const MEANT: &[&str] = &[
     "replica.waiting",
     "replica.lag",
     "replica.failover",
+    "replica.fitness",
+    "leases.elections.last",
     "replica.priorities",
     "replica.batches",
     "replica.has_watchers",

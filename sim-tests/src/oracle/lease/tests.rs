@@ -434,3 +434,27 @@ fn late_expiry_may_end_the_next_lease_only_under_older_rules() {
     let early = "lease 7 of 10 s ended 100 ms after its last renewal's call";
     assert_eq!(said(ApplyRules::GrantIndexes, &[]), (true, early.into()));
 }
+
+#[test]
+fn only_an_overdue_lease_gets_checkpoints_and_then_no_extension() {
+    let said = |checkpoint_at: Option<u64>, go_on: fn(&mut Run)| {
+        let mut run = Run::new(0);
+        run.oracle.kept_time = KeptTime::of(&quorate_core::member::Config::shipped());
+        run.renew(3_000, 3_010);
+        if let Some(ms) = checkpoint_at {
+            run.commit(ms, RequestId(110), None, checkpoint_of_3_s);
+        }
+        go_on(&mut run);
+        run.finish(13_500)
+    };
+    let expire: fn(&mut Run) = |run| run.expire(13_100);
+    assert_eq!(said(Some(10_000), expire), "fine");
+    assert_eq!(said(Some(7_900), expire), "lease 7 gets a checkpoint, but was renewed in time");
+    assert_eq!(said(None, expire), "lease 7 has expired without a checkpoint");
+    let extended = said(Some(10_000), |run| {
+        run.lead(10_500, OTHER, 3);
+        run.see(11_000, &applied(2, run.entries, 0));
+        run.read_time_to_live(11_500, 3);
+    });
+    assert_eq!(extended, "lease 7 has 3 s left, 2500 ms after the last possible renewal");
+}
