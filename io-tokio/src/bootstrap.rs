@@ -201,7 +201,11 @@ fn check_initial(settings: &Settings) -> Result<MemberId, BootstrapError> {
 
 /// Only other members can tell that this one has not served.
 fn begin(settings: &Settings, member: MemberId, members: &[(String, Vec<Url>)]) -> Bootstrap {
-    let peers = peers_of(settings, members);
+    let mut peers = peers_of(settings, members);
+    if settings.srv_names.is_some() {
+        // All founders must write the same first entries, and each knows only its own name.
+        peers.iter_mut().zip(0..).for_each(|(peer, number)| peer.name = u32::to_string(&number));
+    }
     let cluster = cluster_id(peers.iter().map(|peer| peer.id));
     Bootstrap { member, cluster, peers, is_new: true, has_served: true, etcd_members: Vec::new() }
 }

@@ -2,12 +2,13 @@
 //! DNS records, without `--initial-cluster`.
 
 use std::process::{Command, Output};
+use std::time::Duration;
 
 use crate::support::api::agreed_state;
 use crate::support::dns::NameServer;
 use crate::support::pki::CertificateSpec;
 use crate::support::secured::{Pki, flag, shown};
-use crate::support::{Cluster, DEADLINE, Member, Options, wait_for};
+use crate::support::{Cluster, DEADLINE, Member, Options, let_pass, wait_for};
 
 const SIZE: usize = 3;
 const GET_BRIEFLY: [&str; 4] = ["get", "k", "--command-timeout=2s", "--dial-timeout=2s"];
@@ -157,6 +158,8 @@ fn members_and_clients_use_srv_records() {
     server.put("_etcd-server-ssl._tcp.example.test", &[]);
     server.put("_etcd-server._tcp.example.test", &peers);
     cluster.start_all();
+    // If the founders' data differed, an alarm would refuse the put below after this time.
+    let_pass(Duration::from_secs(14));
 
     let clients = ports(&cluster.members, |member| member.client.port());
     let nobody = ctl(&server, &[], &["get", "k"]);
