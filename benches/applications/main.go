@@ -1,0 +1,108 @@
+// Measures what applications notice when a machine of a cluster fails, and checks that they lose
+// nothing. It needs root. docs/performance.md has the method, and -help lists the flags.
+//
+// The program starts itself once for each scenario, in new namespaces (sandbox.go). That process
+// starts members and clients, injects the fault (trial.go), and prints its rows of the table.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"log"
+	"os"
+	"os/signal"
+	"regexp"
+	"slices"
+	"sync"
+	"syscall"
+
+	"golang.org/x/sync/semaphore"
+)
+
+var (
+	quoratePath = flag.String("quorate", "target/release/quorate", "Quorate's program")
+	etcdPath    = flag.String("etcd", "target/reference-etcd/etcd", "etcd's program")
+	pythonPath  = flag.String("python", "target/accept-venv/bin/python", "Python with aetcd")
+	kubePath    = flag.String("kube-apiserver", "target/kube-apiserver/bin/kube-apiserver",
+		"Kubernetes' API server")
+	logsPath  = flag.String("logs", "target/applications/logs", "folder for logs and histories")
+	selection = flag.String("run", "", "regular expression that selects scenarios by name")
+	isListing = flag.Bool("list", false, "only name the scenarios")
+	jobs      = flag.Int64("jobs", 6, "scenarios at once; one with Kubernetes counts twice")
+)
+
+func main() {
+	flag.Parse()
+	log.SetFlags(log.Ltime)
+	run := runSelected
+	if os.Getenv(scenarioVariable) != "" {
+		run = runInSandbox
+	}
+	if err := run(); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+}
+
+func runSelected() error {
+	pattern, err := regexp.Compile(*selection)
+	if err != nil {
+		return err
+	}
+	selected := slices.DeleteFunc(scenarios(), func(s scenario) bool {
+		return !pattern.MatchString(s.name())
+	})
+	if len(selected) == 0 || flag.NArg() > 0 || *jobs < 1 {
+		return errors.New("nothing to run: see -help and -list")
+	}
+	if *isListing {
+		for _, s := range selected {
+			fmt.Println(s.name())
+		}
+		return nil
+	}
+	outcomes := runAll(selected)
+	printTable(selected, outcomes)
+	var failures []error
+	for i, o := range outcomes {
+		for _, failure := range o.Failures {
+			failures = append(failures, fmt.Errorf("FAILED %s: %s", selected[i].name(), failure))
+		}
+	}
+	return errors.Join(failures...)
+}
+
+func runAll(selected []scenario) []outcome {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	outcomes := make([]outcome, len(selected))
+	var running sync.WaitGroup
+	slots := semaphore.NewWeighted(*jobs)
+	for i, s := range selected {
+		if err := slots.Acquire(ctx, slotsFor(s)); err != nil {
+			outcomes[i].fail("interrupted")
+			continue
+		}
+		running.Go(func() {
+			defer slots.Release(slotsFor(s))
+			outcomes[i] = startSandbox(ctx, s)
+			log.Printf("%d/%d %s: %s", i+1, len(selected), s.name(), outcomes[i].summary())
+		})
+	}
+	running.Wait()
+	return outcomes
+}
+
+// Any neighbour would disturb a measurement of microseconds, and API servers are costly.
+func slotsFor(s scenario) int64 {
+	switch {
+	case s.isLatency():
+		return *jobs
+	case s.suite == othersOnQuorate:
+		return min(2, *jobs)
+	default:
+		return 1
+	}
+}

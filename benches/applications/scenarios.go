@@ -1,0 +1,103 @@
+// The scenarios, and what Quorate promises in each.
+
+package main
+
+import (
+	"path"
+	"slices"
+	"time"
+)
+
+// A route is how clients reach the cluster.
+type route string
+
+const (
+	allEndpoints route = "endpoints"
+	gateway      route = "gateway"
+	keepAlive    route = "keep-alive" // All endpoints, and gRPC's pings.
+	oneEndpoint  route = "one-endpoint"
+)
+
+// A suite says which server runs, and which clients.
+type suite string
+
+const (
+	goOnQuorate     suite = "quorate"
+	goOnEtcd        suite = "etcd"
+	othersOnQuorate suite = "others" // Kubernetes, Patroni and Python.
+)
+
+// A role is what the victim, the member that the fault hits, is at that time.
+type role string
+
+const (
+	leader   role = "leader"
+	follower role = "follower"
+)
+
+type scenario struct {
+	suite suite
+	route route
+	fault fault
+	role  role
+}
+
+func scenarios() []scenario {
+	suites := []suite{goOnQuorate, goOnEtcd, othersOnQuorate}
+	var all []scenario
+	add := func(r route, faults ...fault) {
+		for _, f := range faults {
+			for _, role := range []role{leader, follower} {
+				for _, suite := range suites {
+					all = append(all, scenario{suite, r, f, role})
+				}
+			}
+		}
+	}
+	add(allEndpoints, killed, cut, hungDisk, fullDisk, vanished, frozen, spareReturns, briefSplit)
+	add(gateway, killed, cut, hungDisk, fullDisk, vanished, frozen, spareReturns, allReplaced)
+	add(keepAlive, vanished, frozen)
+	add(oneEndpoint, briefCut, briefSplit)
+	all = slices.DeleteFunc(all, scenario.isLeftOut)
+	// API servers would disturb the figures of the Go client, if they ran at the same time.
+	slices.SortStableFunc(all, func(a, b scenario) int {
+		return slices.Index(suites, a.suite) - slices.Index(suites, b.suite)
+	})
+	return append(all, scenario{suite: goOnQuorate, route: gateway, fault: noFault})
+}
+
+func (s scenario) name() string {
+	return path.Join(string(s.suite), string(s.route), string(s.fault), string(s.role))
+}
+
+func (s scenario) isLatency() bool { return s.fault == noFault }
+
+func (s scenario) isLeftOut() bool {
+	hitsAllAlike := s.fault == allReplaced || s.fault == briefSplit && s.route != oneEndpoint
+	needsJoin := s.fault == allReplaced || s.fault == spareReturns
+	return hitsAllAlike && s.role == follower ||
+		needsJoin && s.suite == goOnEtcd ||
+		s.goal() == 0 && s.suite == othersOnQuorate
+}
+
+// No server can reach the clients of a silent machine.
+func (s scenario) mustRecover() bool {
+	return s.suite != goOnEtcd && !(s.fault.isSilent() && s.route == allEndpoints)
+}
+
+// gRPC pings at most every 10 s, which is too late for a session of 10 s.
+func (s scenario) mustKeepSessions() bool {
+	return s.mustRecover() && !(s.route == keepAlive && s.fault == frozen)
+}
+
+// Returns the time in which clients should recover, or 0 if there is none.
+func (s scenario) goal() time.Duration {
+	switch {
+	case !s.mustRecover() || s.route == keepAlive || s.fault.isBrief():
+		return 0
+	case s.route == gateway:
+		return 1500 * time.Millisecond
+	default:
+		return 2 * time.Second
+	}
+}
