@@ -6,20 +6,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-const (
-	goPrefix = "go/"
-	// This key has one event, for which each new watch asks.
-	constantKey = "constant"
-)
+const goPrefix = "go/"
 
 type goClient struct {
 	*clientv3.Client
 	config *clientv3.Config
+	// The revision of a recent put, whose event a new watch must get.
+	written *atomic.Int64
 }
 
 func (t *trial) startGo(ctx context.Context) error {
@@ -31,9 +30,6 @@ func (t *trial) startGo(ctx context.Context) error {
 	config := t.clientConfig(t.endpoints()...)
 	if t.route == keepAlive {
 		config.DialKeepAliveTime, config.DialKeepAliveTimeout = 10*time.Second, time.Second
-	}
-	if _, err := t.victim.admin.Put(ctx, constantKey, ""); err != nil {
-		return err
 	}
 	for _, m := range t.voters {
 		if t.route == oneEndpoint {
@@ -63,7 +59,7 @@ func connectTo(ctx context.Context, m *machine, config clientv3.Config) (c goCli
 			return 0, err
 		}
 		context.AfterFunc(ctx, func() { _ = opened.Close() })
-		c = goClient{opened, &config}
+		c = goClient{opened, &config, new(atomic.Int64)}
 		return probe(ctx, c, m)
 	})
 	return c, err
@@ -73,7 +69,10 @@ func (g goClient) do(ctx context.Context, c *call) error {
 	key := fmt.Sprint(goPrefix, c.Key)
 	switch c.Kind {
 	case put:
-		_, err := g.Put(ctx, key, c.Value)
+		response, err := g.Put(ctx, key, c.Value)
+		if err == nil {
+			g.written.Store(response.Header.Revision)
+		}
 		return err
 	case get:
 		response, err := g.Get(ctx, key)
@@ -91,16 +90,17 @@ func (g goClient) do(ctx context.Context, c *call) error {
 			return err
 		}
 		defer opened.Close()
-		return watchOnce(ctx, opened)
+		return g.watchOnce(ctx, opened)
 	default:
-		return watchOnce(ctx, g.Client)
+		return g.watchOnce(ctx, g.Client)
 	}
 }
 
-func watchOnce(ctx context.Context, client *clientv3.Client) error {
+func (g goClient) watchOnce(ctx context.Context, client *clientv3.Client) error {
 	watcher := clientv3.NewWatcher(client)
 	defer watcher.Close()
-	response := <-watcher.Watch(ctx, constantKey, clientv3.WithRev(1))
+	response := <-watcher.Watch(ctx, goPrefix,
+		clientv3.WithPrefix(), clientv3.WithRev(g.written.Load()))
 	if len(response.Events) == 0 {
 		return errors.Join(errors.New("no event"), response.Err(), ctx.Err())
 	}

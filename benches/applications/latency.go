@@ -24,7 +24,10 @@ func measureLatency(ctx context.Context, s scenario) (outcome, error) {
 	if err != nil {
 		return outcome{}, err
 	}
-	direct := goClient{Client: m.admin}
+	direct, err := connectTo(ctx, m, c.clientConfig(m.endpoint()))
+	if err != nil {
+		return outcome{}, err
+	}
 	if err := direct.do(ctx, &call{Kind: put, Value: "value"}); err != nil {
 		return outcome{}, err
 	}

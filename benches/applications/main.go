@@ -30,7 +30,7 @@ var (
 	logsPath  = flag.String("logs", "target/applications/logs", "folder for logs and histories")
 	selection = flag.String("run", "", "regular expression that selects scenarios by name")
 	isListing = flag.Bool("list", false, "only name the scenarios")
-	jobs      = flag.Int64("jobs", 6, "scenarios at once; one with Kubernetes counts twice")
+	jobs      = flag.Int64("jobs", 4, "scenarios at once; one with Kubernetes counts twice")
 )
 
 func main() {
