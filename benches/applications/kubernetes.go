@@ -53,7 +53,7 @@ func (t *trial) startKubernetes(ctx context.Context) error {
 			return err
 		}
 	}
-	l := t.addLoad("Kubernetes", 20, put, get)
+	l := t.addLoad("Kubernetes", 10, put, get)
 	l.clients = []client{k}
 	for key, resource := range resources {
 		created, err := k.request(ctx, "POST", resource, `{"metadata": {"name": "load"}}`)

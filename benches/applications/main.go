@@ -30,7 +30,7 @@ var (
 	logsPath  = flag.String("logs", "target/applications/logs", "folder for logs and histories")
 	selection = flag.String("run", "", "regular expression that selects scenarios by name")
 	isListing = flag.Bool("list", false, "only name the scenarios")
-	jobs      = flag.Int64("jobs", 4, "scenarios at once; one with Kubernetes counts twice")
+	jobs      = flag.Int64("jobs", 4, "scenarios at once; one with Kubernetes counts as four")
 )
 
 func main() {
@@ -101,7 +101,7 @@ func slotsFor(s scenario) int64 {
 	case s.isLatency():
 		return *jobs
 	case s.suite == othersOnQuorate:
-		return min(2, *jobs)
+		return min(4, *jobs)
 	default:
 		return 1
 	}

@@ -35,7 +35,7 @@ func (t *trial) startPython(ctx context.Context) error {
 	if err := t.web(pythonURL).waitFor(ctx, "/0/get/0"); err != nil {
 		return err
 	}
-	l := t.addLoad("Python", 20, put, get)
+	l := t.addLoad("Python", 10, put, get)
 	for _, m := range t.voters {
 		var p pythonClient
 		err := openOn(ctx, m, func(ctx context.Context) (uint64, error) {
