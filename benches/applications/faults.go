@@ -28,6 +28,7 @@ const (
 
 func (f fault) isSilent() bool  { return f == vanished || f == frozen }
 func (f fault) isBrief() bool   { return f == briefCut || f == briefSplit }
+func (f fault) hasSpares() bool { return f == spareReturns || f == allReplaced }
 func (f fault) isLasting() bool { return !f.isBrief() && f != spareReturns }
 
 func (t *trial) inject(ctx context.Context) error {

@@ -30,7 +30,7 @@ var (
 	logsPath  = flag.String("logs", "target/applications/logs", "folder for logs and histories")
 	selection = flag.String("run", "", "regular expression that selects scenarios by name")
 	isListing = flag.Bool("list", false, "only name the scenarios")
-	jobs      = flag.Int64("jobs", 4, "scenarios at once; one with Kubernetes counts as four")
+	jobs      = flag.Int64("jobs", 4, "scenarios at once; a costly one counts as four")
 )
 
 func main() {
@@ -95,12 +95,12 @@ func runAll(selected []scenario) []outcome {
 	return outcomes
 }
 
-// Any neighbour would disturb a measurement of microseconds, and API servers are costly.
+// Neighbours would disturb a measurement of microseconds. API servers and spares are costly.
 func slotsFor(s scenario) int64 {
 	switch {
 	case s.isLatency():
 		return *jobs
-	case s.suite == othersOnQuorate:
+	case s.suite == othersOnQuorate || s.fault.hasSpares():
 		return min(4, *jobs)
 	default:
 		return 1

@@ -74,9 +74,8 @@ func (s scenario) isLatency() bool { return s.fault == noFault }
 
 func (s scenario) isLeftOut() bool {
 	hitsAllAlike := s.fault == allReplaced || s.fault == briefSplit && s.route != oneEndpoint
-	needsJoin := s.fault == allReplaced || s.fault == spareReturns
 	return hitsAllAlike && s.role == follower ||
-		needsJoin && s.suite == goOnEtcd ||
+		s.fault.hasSpares() && s.suite == goOnEtcd ||
 		s.goal() == 0 && s.suite == othersOnQuorate
 }
 
