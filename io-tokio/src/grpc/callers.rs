@@ -165,7 +165,9 @@ impl Caller {
             fitness.until_unfit().await;
             let resumes =
                 self.kind.is_stream() && (self.habit == Habit::Resumes || checks_health());
-            if !self.repeats() && !resumes {
+            // Such a client waits ever longer between attempts, so it is sent away only once.
+            let is_older = || fitness.redirects.lock().unfit_since(self.kind) > Some(self.at);
+            if !(self.repeats() || resumes && is_older()) {
                 // Many such streams may be open, so they sleep until something changes.
                 let _ = fitness.unfit.subscribe().changed().await;
                 continue;
