@@ -31,8 +31,9 @@ const PAUSE_MIN: Duration = Duration::from_millis(25);
 const PAUSE_AFTER_LOSS: Duration = Duration::from_millis(1);
 /// The longest pause.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// The time for which proposals wait for a connection. Later, their callers may have gone.
-const KEPT_TIME_MAX: Duration = Duration::from_secs(1);
+/// The attempts to connect for which proposals wait: about a second after a connection is lost.
+/// Later, their callers may have gone.
+const KEPT_ATTEMPTS_MAX: u32 = 9;
 
 /// Sends one class of messages to one peer.
 pub(super) struct Outbound {
@@ -77,7 +78,7 @@ impl Outbound {
         let mut pause = PAUSE_MIN;
         let (mut is_known_lost, mut refusals) = (false, 0);
         let mut batch = Vec::with_capacity(ENVELOPE_MESSAGES_MAX);
-        let mut kept_since: Option<Instant> = None;
+        let mut kept_attempts = 0;
         let name = || self.context.names.name_or_id(self.to);
         for url in self.urls.iter().cycle() {
             // A removed member that is greeted once more logs that it belongs to the cluster.
@@ -87,9 +88,6 @@ impl Outbound {
             }
             let has_answered;
             let (connected, begun) = (self.connect(url).await, Instant::now());
-            if kept_since.take_if(|since| since.elapsed() > KEPT_TIME_MAX).is_some() {
-                self.failures.add(batch.drain(..).count() as u64);
-            }
             refusals =
                 if connected.as_ref().is_err_and(DialError::is_refusal) { refusals + 1 } else { 0 };
             if refusals >= self.urls.len() {
@@ -98,7 +96,6 @@ impl Outbound {
             let (event, reason) = match connected {
                 Ok(connection) => {
                     let end = self.send_all(connection, url, &mut queue, &mut batch).await;
-                    kept_since.take_if(|_| batch.is_empty());
                     has_answered = matches!(end, End::Refused(_));
                     match end {
                         End::QueueClosed => return,
@@ -131,8 +128,12 @@ impl Outbound {
                 tokio::spawn(failure.log(Arc::clone(&self.context)));
             }
             is_known_lost = true;
+            if kept_attempts == KEPT_ATTEMPTS_MAX {
+                self.failures.add(batch.len() as u64);
+                batch.clear();
+            }
+            kept_attempts = if batch.is_empty() { 0 } else { kept_attempts + 1 };
             self.forget(&mut queue, &mut batch);
-            kept_since = kept_since.or((!batch.is_empty()).then(Instant::now));
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }

@@ -307,6 +307,25 @@ async fn proposal_waits_for_connection_and_append_does_not() {
 }
 
 #[test]
+async fn proposal_does_not_outlast_a_long_outage() {
+    let [mut a, mut b] = [1, 2].map(Member::new);
+    let address = free_addr();
+    a.set_peer(format!("http://{address}"));
+    let [old, new] = [0, 1].map(|number| raft(raftpb::MessageType::MsgProp, number));
+    a.peers.send(MemberId(2), wrap(old));
+    let failures = a.metrics.network.send_failures(MemberId(2));
+    in_time("the loss of the proposal", async {
+        while failures.get() == 0 {
+            a.next_report().await;
+        }
+    })
+    .await;
+    let _served = b.serve(bind_to(address.port()));
+    a.peers.send(MemberId(2), wrap(new.clone()));
+    assert_eq!(b.next_message().await, (1, new));
+}
+
+#[test]
 async fn unknown_peer_is_refused_and_its_messages_are_dropped() {
     let mut a = Member::with(8, 1, SnapshotStore::default());
     let mut b = Member::new(2);
