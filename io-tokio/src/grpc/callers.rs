@@ -4,7 +4,7 @@
 //! | Client | New call | Open stream |
 //! |---|---|---|
 //! | etcd's for Go, and Quorate's tools | refused, so that they repeat it | ended |
-//! | for Node or Java, or with gRPC's health checks | waits as in etcd | ended |
+//! | for Node, or with gRPC's health checks | waits as in etcd | ended once |
 //! | any other | waits as in etcd | stays as in etcd |
 //!
 //! See etcd v3.7.4 `client/v3/retry.go`
@@ -57,7 +57,7 @@ impl Habit {
         if headers.contains_key(REPEATS) {
             return Self::Repeats;
         }
-        if agent.contains("grpc-node") || agent.contains("grpc-java") {
+        if agent.contains("grpc-node") {
             return Self::Resumes;
         }
         Self::Unknown
