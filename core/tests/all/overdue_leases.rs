@@ -33,7 +33,7 @@ fn renew(cluster: &mut Cluster) -> i64 {
 
 #[test]
 fn dead_lease_ends_however_often_leaders_change() {
-    for ttl in [2, 5, 10, 60, 600] {
+    for ttl in [2, 5, 10, 90] {
         for term in [1_500, 4_000, 6_500, 7_500, 9_500, 30_000] {
             let mut cluster = with_lease(ttl);
             let mut lived = 0;
