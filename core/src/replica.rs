@@ -342,9 +342,10 @@ impl Replica {
         self.follow_priorities();
         self.failover.iter_mut().for_each(|failover| failover.on_tick(self.now));
         self.announce_election_end();
+        // First, because a learner forgets at each tick a leader that its old list lacks.
+        self.ask_snapshot();
         self.watch_leader();
         self.watch_fitness();
-        self.ask_snapshot();
         self.ask_doubtful_leader();
         self.note_data_lost();
         self.announce_followers();
