@@ -111,7 +111,13 @@ impl<F: Factory, O: Observer> Check<'_, F, O> {
     fn permission(&self, id: MemberId) -> Checked {
         let runs_older_release = |member: &pb::Member| {
             let node = self.world.machine_of(MemberId(member.id));
+            // A copy of its directory that runs this release looks as if the member had moved.
+            let is_new_copy = |it: usize| {
+                self.world.nodes[it].config.member.get() == member.id
+                    && self.world.knows_profiles(it)
+            };
             member.id != self.facts.member.get()
+                && !(0..self.world.nodes.len()).any(is_new_copy)
                 && member.peer_ur_ls.iter().any(|url| self.known.unsupported.contains(url))
                 && node.is_some_and(|node| !self.world.knows_profiles(node))
         };
