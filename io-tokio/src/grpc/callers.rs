@@ -189,6 +189,8 @@ fn kind_at(path: &str) -> Option<Kind> {
     Some(match path.strip_prefix('/')?.split_once('/')? {
         (_, "RangeStream" | "Observe" | "LeaseLeases") => return None,
         (_, "Range" | "LeaseTimeToLive" | "MemberList" | "Leader") => Kind::Read,
+        // A second login only makes a second token.
+        (_, "Authenticate") => Kind::Read,
         (_, "LeaseKeepAlive") => Kind::Renewals,
         ("etcdserverpb.Watch", _) => Kind::Watch,
         ("etcdserverpb.KV" | "etcdserverpb.Lease" | "etcdserverpb.Auth", _)
@@ -242,6 +244,12 @@ mod tests {
         let good = ["1H", "2M", "3S", "4m", "5000u", "6000000n"].map(millis);
         assert_eq!(good, [3_600_000, 120_000, 3_000, 4, 5, 6].map(Some));
         assert_eq!(["", "S", "1", "-1S", "1é", "99999999999H"].map(millis), [None; 6]);
+    }
+
+    #[test]
+    fn login_under_way_is_repeated_and_a_lock_is_not() {
+        let kinds = ["/etcdserverpb.Auth/Authenticate", "/v3lockpb.Lock/Lock"].map(kind_at);
+        assert_eq!(kinds, [Some(Kind::Read), Some(Kind::Write)]);
     }
 
     #[test]

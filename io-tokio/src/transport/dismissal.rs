@@ -6,7 +6,7 @@ use http::Response;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// A younger connection is not asked to make way: it may be the answer to such a request.
+/// A connection makes way no sooner, so that the calls of a client with one endpoint are admitted.
 const AGE_MIN: Duration = Duration::from_secs(2);
 
 /// A service's wishes, in the extensions of its response.
@@ -32,7 +32,7 @@ impl Dismissals {
 
     pub(super) fn apply<B>(&self, answer: Response<B>) -> Result<Response<B>, h2::Error> {
         let wishes: Dismissal = answer.extensions().get().copied().unwrap_or_default();
-        if wishes.reconnects && self.opened_at.elapsed() >= AGE_MIN {
+        if wishes.reconnects {
             self.reconnect.notify_one();
         }
         if wishes.refuses_stream { Err(h2::Reason::REFUSED_STREAM.into()) } else { Ok(answer) }
@@ -40,5 +40,20 @@ impl Dismissals {
 
     pub(super) async fn until_reconnect(&self) {
         self.reconnect.notified().await;
+        tokio::time::sleep_until(self.opened_at + AGE_MIN).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn young_connection_makes_way_later() {
+        let (dismissals, mut answer) = (Dismissals::new(), Response::new(()));
+        answer.extensions_mut().insert(Dismissal { reconnects: true, refuses_stream: false });
+        dismissals.apply(answer).unwrap();
+        tokio::time::timeout(90 * AGE_MIN, dismissals.until_reconnect()).await.unwrap();
+        assert!(dismissals.opened_at.elapsed() >= AGE_MIN);
     }
 }
