@@ -6,10 +6,33 @@ use std::collections::BTreeMap;
 
 use quorate_core::member::Unfit;
 use quorate_core::redirects::Redirects;
-use quorate_core::time::Time;
+use quorate_core::time::{Duration, Time};
 use tokio::sync::watch;
 
 use crate::mutex::Mutex;
+
+/// A timer that is this late shows a pause. The requests from that pause are read in this time.
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+
+/// Finds pauses of the whole process by the replica's timer.
+#[derive(Default)]
+pub(super) struct Pauses {
+    due: Option<Time>,
+    recent_until: Time,
+}
+
+impl Pauses {
+    pub(super) fn note_turn(&mut self, now: Time, next_due: Option<Time>) {
+        if self.is_late(now) {
+            self.recent_until = now + PAUSE_MIN;
+        }
+        self.due = next_due;
+    }
+
+    fn is_late(&self, now: Time) -> bool {
+        self.due.is_some_and(|due| now >= due + PAUSE_MIN)
+    }
+}
 
 #[derive(Default)]
 pub(crate) struct Fitness {
@@ -20,12 +43,19 @@ pub(crate) struct Fitness {
     pub(crate) health_watches: Mutex<BTreeMap<u64, usize>>,
     /// Changes about once in a heartbeat interval.
     pub(super) pulse: watch::Sender<()>,
+    pub(super) pauses: Mutex<Pauses>,
 }
 
 impl Fitness {
     pub(super) fn set(&self, now: Time, unfit: Option<Unfit>) {
         self.redirects.lock().handle_fitness(now, unfit);
         self.unfit.send_replace(unfit);
+    }
+
+    /// Whether a request that is read now may have waited for a frozen process.
+    pub(crate) fn was_paused(&self, now: Time) -> bool {
+        let pauses = self.pauses.lock();
+        pauses.is_late(now) || now < pauses.recent_until
     }
 
     pub(crate) fn is_unfit(&self) -> bool {
@@ -41,5 +71,19 @@ impl Fitness {
     /// would cost a system call.
     pub(crate) async fn next_pulse(&self) {
         let _ = self.pulse.subscribe().changed().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pause_is_known_before_the_replica_runs_and_for_a_while_after() {
+        let (fitness, at) = (Fitness::default(), |ms| Time::ZERO + Duration::from_millis(ms));
+        fitness.pauses.lock().note_turn(at(0), Some(at(100)));
+        assert_eq!([599, 600].map(|ms| fitness.was_paused(at(ms))), [false, true]);
+        fitness.pauses.lock().note_turn(at(3_000), Some(at(3_100)));
+        assert_eq!([3_499, 3_500].map(|ms| fitness.was_paused(at(ms))), [true, false]);
     }
 }

@@ -39,7 +39,9 @@ where
     }
 
     fn timeout(&mut self) -> Option<Duration> {
-        self.common.clock.until(self.machine.poll_timeout())
+        let (clock, wake) = (self.common.clock, self.machine.poll_timeout());
+        self.common.fitness.pauses.lock().note_turn(clock.now(), wake.map(|it| it.at));
+        clock.until(wake)
     }
 
     fn take(&mut self, messages: &mut Vec<ToReplica>) -> Next {
