@@ -440,6 +440,7 @@ fn only_an_overdue_lease_gets_checkpoints_and_then_no_extension() {
     let said = |checkpoint_at: Option<u64>, go_on: fn(&mut Run)| {
         let mut run = Run::new(0);
         run.oracle.kept_time = KeptTime::of(&quorate_core::member::Config::shipped());
+        run.see(1_100, &applied(1, run.entries, 0));
         run.renew(3_000, 3_010);
         if let Some(ms) = checkpoint_at {
             run.commit(ms, RequestId(110), None, checkpoint_of_3_s);
