@@ -78,7 +78,7 @@ pub struct Attempt {
     pub timeout: Option<Duration>,
 }
 
-/// What becomes of an attempt.
+/// The member's decision on an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// It is treated as at any other time.
@@ -98,7 +98,7 @@ struct Returns {
     timeout_max: Option<Duration>,
 }
 
-/// What a connection did after its first call was sent away.
+/// The behaviour of a connection after its first call was sent away.
 #[derive(Debug)]
 enum Client {
     AbsentSince(Time),

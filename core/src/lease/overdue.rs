@@ -19,7 +19,7 @@ use crate::time::{Duration, Time};
 /// Divisor of a lease's TTL: the time between two of its checkpoints, if that is a second or more.
 const STEP_PART: i64 = 30;
 
-/// What a member has seen of elections.
+/// The last elections that a member has seen.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Elections {
     timeout: Duration,

@@ -33,7 +33,7 @@ pub(crate) enum Contact {
     Lost,
 }
 
-/// What the replica knows at a tick.
+/// The replica's contact and log positions at a tick.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Signs {
     pub(crate) contact: Contact,

@@ -1,4 +1,4 @@
-//! What clients notice of a member that fails: its fitness, abandoned writes, and handovers.
+//! A failing member says that it is unfit, drops abandoned writes, and hands over if that helps.
 
 use quorate_core::error::Refusal;
 use quorate_core::ids::MemberId;

@@ -169,7 +169,7 @@ pub(super) struct Clients {
     pub(super) long_leases: BTreeSet<i64>,
     /// Members for which a client has asked to raise the alarm CORRUPT.
     pub(super) alarmed: BTreeSet<u64>,
-    /// What the process on each machine remembers of its clients.
+    /// The calls that the process on each machine has sent away.
     redirects: BTreeMap<usize, Redirects>,
 }
 

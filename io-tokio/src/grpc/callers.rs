@@ -36,7 +36,7 @@ static TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 /// The most bytes of a request that are looked at before it is admitted.
 const LOOKED_AT_BYTES_MAX: usize = 16 << 10;
 
-/// What a client does when it is sent away.
+/// A client's reaction to being sent away.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Habit {
     /// etcd's client for Go repeats all calls.

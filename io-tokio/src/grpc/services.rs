@@ -384,7 +384,7 @@ struct CallRecord {
     method: usize,
     since: Instant,
     span: Option<SpanContext>,
-    /// What ends it early: the loss of a leader that it requires, and [`Caller::ending`].
+    /// Two things end it early: the loss of a leader that it requires, and [`Caller::ending`].
     endings: [Option<Ending>; 2],
     is_over: bool,
 }

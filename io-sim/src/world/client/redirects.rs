@@ -26,7 +26,7 @@ use crate::world::queue::Class;
 const PAUSE: u64 = 25 * MILLISECOND;
 const ATTEMPTS_MAX: u32 = 100;
 
-/// What the attempts of one call share.
+/// The attempts of one call, which share its deadline.
 #[derive(Clone, Copy)]
 pub(in crate::world) struct Attempts {
     pub(super) first: CallId,
@@ -93,7 +93,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         None
     }
 
-    /// What a member sees of the call that this message begins, with its fingerprint.
+    /// Returns the attempt that this message begins, with its fingerprint.
     fn attempt_of(&self, client: usize, node: usize, message: &ToMember) -> Option<(Attempt, u64)> {
         let (kind, timeout, fingerprint) = match message {
             _ if !self.has_etcd_clients() => return None,
