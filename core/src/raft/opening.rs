@@ -5,7 +5,7 @@ use alloc::format;
 use ::raft::Config as RaftConfig;
 
 use crate::error::StorageFault;
-use crate::ids::{LogIndex, MemberId};
+use crate::ids::{LogIndex, MemberId, Term};
 use crate::limits;
 use crate::member::Config;
 use crate::storage::{Entry, EntryKind, LogContents, SnapshotMetadata};
@@ -38,9 +38,18 @@ pub(crate) fn crate_config(config: &Config, applied: LogIndex) -> RaftConfig {
 /// Returns the second-to-last membership change in the log. It is committed, or the last would not
 /// have been proposed. A member that did not know could stand for election in a membership two
 /// changes old, whose quorums need not overlap with the current ones.
+///
+/// The entries that add the founders count all together or not at all. A part of them is a
+/// membership that never existed, in which a minority of the founders would be a quorum.
 fn settled_change(entries: &[Entry]) -> LogIndex {
+    let adds_founder = |entry: &&Entry| entry.term <= Term(1);
+    if entries.last().is_none_or(|last| adds_founder(&last)) {
+        // A power failure may have cut off further founders.
+        return LogIndex(0);
+    }
     let mut changes = entries.iter().rev().filter(|entry| entry.kind != EntryKind::Normal);
-    changes.nth(1).map_or(LogIndex(0), |entry| entry.index)
+    let last_founder = changes.next().filter(adds_founder);
+    last_founder.or_else(|| changes.next()).map_or(LogIndex(0), |entry| entry.index)
 }
 
 /// Aligns the log with the store. The crate asserts the conditions that are checked here.
@@ -89,7 +98,6 @@ mod tests {
     use alloc::vec::Vec;
 
     use super::*;
-    use crate::ids::Term;
     use crate::storage::HardState;
 
     fn log(kinds: &[EntryKind], commit: u64) -> LogContents {
@@ -116,5 +124,15 @@ mod tests {
         assert_eq!(committed(&[Normal, ConfChange, Normal], 1), 1);
         assert_eq!(committed(&[Normal, ConfChange, Normal, ConfChange], 1), 2);
         assert_eq!(committed(&[ConfChange, ConfChange, ConfChange, Normal], 4), 4);
+    }
+
+    #[test]
+    fn founders_count_all_or_none_wherever_the_log_is_torn() {
+        use EntryKind::{ConfChange, Normal};
+        let kinds = [ConfChange, ConfChange, ConfChange, Normal, ConfChange, ConfChange];
+        let mut entries = log(&kinds, 0).entries;
+        entries[..3].iter_mut().for_each(|entry| entry.term = Term(1));
+        let settled = (0..=6).map(|length| settled_change(&entries[..length]).get());
+        assert_eq!(Vec::from_iter(settled), [0, 0, 0, 0, 3, 3, 5]);
     }
 }
