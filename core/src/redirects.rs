@@ -29,6 +29,8 @@ const ADMITTED_ROUND: u32 = 5;
 const STAY: Duration = Duration::from_secs(1);
 /// A client whose refused calls have not come back in this time has found another member.
 const ABSENCE: Duration = Duration::from_millis(600);
+/// The longest wait of a health check. Members have replaced their broken connections by then.
+const HEALTH_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Time between two removals of old calls.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
 /// The most calls, and the most connections, that are remembered. Other calls are refused.
@@ -162,6 +164,26 @@ impl Redirects {
         }
         self.note_sent_away(now, attempt);
         true
+    }
+
+    /// Whether a stream may end whose client only resumes it. Such a client waits ever longer
+    /// between attempts, so it is sent away only once.
+    pub fn may_end_once(&self, attempt: Attempt) -> bool {
+        attempt.kind.is_stream() && self.unfit_since(attempt.kind) > Some(attempt.at)
+    }
+
+    /// Whether an admitted stream begins although it requires a leader. It may resume one that
+    /// etcd would have kept for the time `leaderless_max`.
+    pub fn waives_leader(&self, attempt: Attempt, leaderless_max: Duration) -> bool {
+        let since = self.unfit_since(attempt.kind);
+        attempt.kind.is_stream() && since.is_some_and(|since| attempt.at < since + leaderless_max)
+    }
+
+    /// The time for which a health check with this timeout waits for an unfit member to recover.
+    /// etcd says that it serves as soon as a fault is over, and patient callers rely on that.
+    /// Probes have short timeouts or none, and learn of a fault in time.
+    pub fn health_wait(timeout: Option<Duration>) -> Duration {
+        HEALTH_WAIT_MAX.min(timeout.unwrap_or_default() / 10)
     }
 
     fn note_sent_away(&mut self, now: Time, attempt: Attempt) {

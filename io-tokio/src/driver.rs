@@ -197,7 +197,7 @@ struct LoopContext {
     transport: Arc<dyn Transport>,
     observer: Arc<dyn Observer>,
     queue_limits: Arc<QueueLimits>,
-    fitness: Arc<fitness::Fitness>,
+    fitness: Arc<fitness::SharedFitness>,
     fatal: watch::Sender<Option<Fatal>>,
 }
 

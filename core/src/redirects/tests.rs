@@ -83,3 +83,24 @@ fn memory_is_bounded() {
     }
     assert_eq!((redirects.calls.len(), redirects.clients.len()), (REMEMBERED_MAX, REMEMBERED_MAX));
 }
+
+#[test]
+fn client_that_only_resumes_loses_only_its_older_streams() {
+    let redirects = unfit(Unfit::CutOff);
+    let may_end = |ms| KINDS.map(|kind| redirects.may_end_once(attempt(kind, ms, None)));
+    assert_eq!((may_end(FAULT - 1), may_end(FAULT)), ([false, false, true, true], [false; 4]));
+}
+
+#[test]
+fn streams_need_no_leader_while_etcd_would_have_kept_them() {
+    let (redirects, kept) = (unfit(Unfit::CutOff), Duration::from_secs(3));
+    let waives = |ms| KINDS.map(|kind| redirects.waives_leader(attempt(kind, ms, None), kept));
+    assert_eq!((waives(3_999), waives(4_000)), ([false, false, true, true], [false; 4]));
+}
+
+#[test]
+fn only_patient_health_checks_wait_for_long() {
+    let wait = |seconds: Option<u64>| Redirects::health_wait(seconds.map(Duration::from_secs));
+    let waits = [None, Some(1), Some(60), Some(3_600)].map(|it| wait(it).as_millis());
+    assert_eq!(waits, [0, 100, 6_000, 10_000]);
+}

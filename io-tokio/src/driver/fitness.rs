@@ -35,7 +35,7 @@ impl Pauses {
 }
 
 #[derive(Default)]
-pub(crate) struct Fitness {
+pub(crate) struct SharedFitness {
     pub(crate) unfit: watch::Sender<Option<Unfit>>,
     /// Locked only while the member is unfit.
     pub(crate) redirects: Mutex<Redirects>,
@@ -46,7 +46,7 @@ pub(crate) struct Fitness {
     pub(super) pauses: Mutex<Pauses>,
 }
 
-impl Fitness {
+impl SharedFitness {
     pub(super) fn set(&self, now: Time, unfit: Option<Unfit>) {
         self.redirects.lock().handle_fitness(now, unfit);
         self.unfit.send_replace(unfit);
@@ -67,6 +67,10 @@ impl Fitness {
         let _ = self.unfit.subscribe().wait_for(Option::is_some).await;
     }
 
+    pub(crate) async fn until_fit(&self) {
+        let _ = self.unfit.subscribe().wait_for(Option::is_none).await;
+    }
+
     /// Resolves in a moment. Most calls are over by then, and need no timer of their own, which
     /// would cost a system call.
     pub(crate) async fn next_pulse(&self) {
@@ -80,7 +84,7 @@ mod tests {
 
     #[test]
     fn pause_is_known_before_the_replica_runs_and_for_a_while_after() {
-        let (fitness, at) = (Fitness::default(), |ms| Time::ZERO + Duration::from_millis(ms));
+        let (fitness, at) = (SharedFitness::default(), |ms| Time::ZERO + Duration::from_millis(ms));
         fitness.pauses.lock().note_turn(at(0), Some(at(100)));
         assert_eq!([599, 600].map(|ms| fitness.was_paused(at(ms))), [false, true]);
         fitness.pauses.lock().note_turn(at(3_000), Some(at(3_100)));

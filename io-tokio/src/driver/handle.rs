@@ -19,7 +19,7 @@ use quorate_proto::raftpb;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::call_batches::{self, ReplyTo, WatchSink};
-use super::fitness::Fitness;
+use super::fitness::SharedFitness;
 use super::messages::{QueueLimits, ToReplica, ToState, ToStore};
 use super::published::Published;
 use super::stream::WatchStream;
@@ -48,7 +48,7 @@ struct Inner {
     to_store: Sender<ToStore>,
     queue_limits: Arc<QueueLimits>,
     published: Arc<Published>,
-    fitness: Arc<Fitness>,
+    fitness: Arc<SharedFitness>,
     clock: Clock,
     incoming: Arc<dyn SnapshotWrite>,
     is_removed: watch::Sender<bool>,
@@ -77,7 +77,7 @@ impl CoreHandle {
         }))
     }
 
-    pub(crate) fn fitness(&self) -> &Fitness {
+    pub(crate) fn fitness(&self) -> &SharedFitness {
         &self.0.fitness
     }
 

@@ -76,8 +76,7 @@ pub(super) struct Caller {
 impl Caller {
     pub(super) fn of<B>(core: &CoreHandle, request: &Request<B>) -> Option<Self> {
         let (kind, headers) = (kind_at(request.uri().path())?, request.headers());
-        let timeout = headers.get(&TIMEOUT).and_then(|it| parse_timeout(it.to_str().ok()?));
-        Some(Self { habit: Habit::of(headers), kind, at: core.now(), timeout })
+        Some(Self { habit: Habit::of(headers), kind, at: core.now(), timeout: timeout_of(headers) })
     }
 
     pub(super) fn repeats(self) -> bool {
@@ -111,10 +110,8 @@ impl Caller {
         if verdict != Verdict::Admit {
             return Err(self.refusal(verdict));
         }
-        // This stream may resume one that etcd would not have ended yet for the lack of a leader.
-        let grace = LEADERLESS_CHECKS_MAX * context.limits.election_timeout;
-        let is_early = redirects.unfit_since(self.kind).is_some_and(|at| self.at < at + grace);
-        if self.kind.is_stream() && is_early {
+        let leaderless_max = LEADERLESS_CHECKS_MAX * context.limits.election_timeout;
+        if redirects.waives_leader(self.attempt(), leaderless_max) {
             request.headers_mut().remove(&HAS_LEADER);
         }
         Ok(request)
@@ -163,11 +160,9 @@ impl Caller {
         let checks_health = || fitness.health_watches.lock().contains_key(&attempt.connection);
         loop {
             fitness.until_unfit().await;
-            let resumes =
-                self.kind.is_stream() && (self.habit == Habit::Resumes || checks_health());
-            // Such a client waits ever longer between attempts, so it is sent away only once.
-            let is_older = || fitness.redirects.lock().unfit_since(self.kind) > Some(self.at);
-            if !(self.repeats() || resumes && is_older()) {
+            let resumes = self.habit == Habit::Resumes || checks_health();
+            let ends_once = resumes && fitness.redirects.lock().may_end_once(attempt);
+            if !self.repeats() && !ends_once {
                 // Many such streams may be open, so they sleep until something changes.
                 let _ = fitness.unfit.subscribe().changed().await;
                 continue;
@@ -216,6 +211,11 @@ fn is_local(path: &str, body: &[u8], txn_ops_max: usize) -> bool {
         }
         _ => false,
     }
+}
+
+/// The time for which the client of a call waits, if it has said so.
+pub(super) fn timeout_of(headers: &HeaderMap) -> Option<Duration> {
+    parse_timeout(headers.get(&TIMEOUT)?.to_str().ok()?)
 }
 
 /// Parses gRPC's form of a timeout: a number, and a letter for its unit.

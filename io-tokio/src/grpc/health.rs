@@ -1,6 +1,7 @@
 //! `grpc.health.v1.Health`: has one service, the whole server, which serves unless it is unfit.
 
 use futures_util::{StreamExt, stream};
+use quorate_core::redirects::Redirects;
 use quorate_proto::health::health_check_response::ServingStatus;
 use quorate_proto::health::health_server::Health;
 use quorate_proto::health::{
@@ -8,6 +9,7 @@ use quorate_proto::health::{
 };
 use tonic::{Request, Response, Status};
 
+use super::callers::timeout_of;
 use super::{Answers, ServiceContext};
 use crate::driver::CoreHandle;
 use crate::transport::ConnectionNumber;
@@ -56,10 +58,14 @@ impl Health for ServiceContext {
         &self,
         request: Request<HealthCheckRequest>,
     ) -> Result<Response<HealthCheckResponse>, Status> {
-        if request.get_ref().service.is_empty() {
-            return Ok(Response::new(response(self.core.fitness().is_unfit())));
+        let (metadata, _, request) = request.into_parts();
+        if !request.service.is_empty() {
+            return Err(Status::not_found("unknown service"));
         }
-        Err(Status::not_found("unknown service"))
+        let wait = Redirects::health_wait(timeout_of(&metadata.into_headers()));
+        let fitness = self.core.fitness();
+        let _ = tokio::time::timeout(wait, fitness.until_fit()).await;
+        Ok(Response::new(response(fitness.is_unfit())))
     }
 
     async fn list(

@@ -19,11 +19,17 @@ use crate::support::{Cluster, Member, Options, assert_eventually, require_quorat
 
 const PENDING: &str = "etcd_server_proposals_pending";
 
-fn health(member: &Member) -> ServingStatus {
+fn check(member: &Member, request: Request<HealthCheckRequest>) -> ServingStatus {
     let api = member.api();
-    api.answer(HealthClient::new(api.channel()).check(HealthCheckRequest::default()))
-        .unwrap()
-        .status()
+    api.answer(HealthClient::new(api.channel()).check(request)).unwrap().status()
+}
+
+fn health(member: &Member) -> ServingStatus {
+    check(member, Request::new(HealthCheckRequest::default()))
+}
+
+fn health_within(member: &Member, timeout: &str) -> ServingStatus {
+    check(member, with("grpc-timeout", timeout, HealthCheckRequest::default()))
 }
 
 fn with<T>(name: &'static str, value: &str, message: T) -> Request<T> {
@@ -69,8 +75,9 @@ fn member_with_a_hung_disk_sends_away_only_clients_that_can_go() {
             cluster.members[leader].api().get_at(key, 0).is_ok_and(|it| it.count == 1)
         });
     }
+    assert_eq!(health_within(member, "10S"), ServingStatus::NotServing);
     fs::remove_file(hang_file).unwrap();
-    assert_eventually(&ServingStatus::Serving, || health(member));
+    assert_eq!(health_within(member, "2M"), ServingStatus::Serving, "a patient check waits");
 }
 
 #[test]
