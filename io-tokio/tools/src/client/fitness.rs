@@ -36,14 +36,14 @@ pub(crate) enum Condition {
 
 /// The recent history of one endpoint.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Fitness {
+pub(crate) struct EndpointFitness {
     reported: Condition,
     silent_ticks: u32,
     /// Consecutive ticks in which another endpoint did better.
     worse_ticks: u32,
 }
 
-impl Fitness {
+impl EndpointFitness {
     /// Takes the newest result of a probe since the last tick, if there is one.
     pub(crate) fn on_tick(&mut self, report: Option<Condition>) {
         if self.condition() == Condition::Silent && report > Some(Condition::Silent) {
@@ -94,13 +94,13 @@ mod tests {
     /// each endpoint is abandoned.
     fn run(reports: [&str; 2]) -> [Option<usize>; 2] {
         use Condition::{Fit, Learner, Running, Silent, Unfit};
-        let (mut all, mut abandoned) = ([Fitness::default(); 2], [None; 2]);
+        let (mut all, mut abandoned) = ([EndpointFitness::default(); 2], [None; 2]);
         for tick in 0..reports[0].len() {
             for (fitness, letters) in all.iter_mut().zip(reports) {
                 let index = "FLRSU".find(&letters[tick..=tick]);
                 fitness.on_tick(index.map(|index| [Fit, Learner, Running, Silent, Unfit][index]));
             }
-            let best = all.iter().map(Fitness::condition).max().unwrap();
+            let best = all.iter().map(EndpointFitness::condition).max().unwrap();
             for (fitness, first) in all.iter_mut().zip(&mut abandoned) {
                 fitness.compare(best);
                 *first = first.or(fitness.is_abandoned().then_some(tick));

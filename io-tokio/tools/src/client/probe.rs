@@ -25,7 +25,7 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
-use super::fitness::{Condition, Fitness};
+use super::fitness::{Condition, EndpointFitness};
 use super::watch::Requests;
 use super::{Refusal, text_of};
 
@@ -69,7 +69,7 @@ pub(crate) struct Report {
 /// An endpoint that is probed until this is dropped.
 #[derive(Debug)]
 pub(crate) struct Probe {
-    pub(crate) fitness: Fitness,
+    pub(crate) fitness: EndpointFitness,
     /// The newest report at the last tick.
     pub(crate) report: Report,
     reports: watch::Receiver<Report>,
@@ -81,7 +81,7 @@ impl Probe {
     pub(crate) fn start(url: Url, settings: Settings) -> Self {
         let (sender, reports) = watch::channel(Report::default());
         Self {
-            fitness: Fitness::default(),
+            fitness: EndpointFitness::default(),
             report: Report::default(),
             reports,
             closing: watch::Sender::new(()),
