@@ -114,6 +114,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         let Course { inputs, timeout_after, duration } =
             self.orders[node].course(member.ready_inputs(part));
         let last_at = std::mem::replace(&mut member.turns[part as usize].last_at, now);
+        member.turns[part as usize].first_clock = None;
         let mut at = last_at.max(now.saturating_sub(duration));
         let mut has_timed = false;
         self.queue.depth = 0;
@@ -147,6 +148,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     fn feed_replica(&mut self, node: usize, at: &mut u64) {
         let Some(arrival) = self.nodes[node].replica_inbox.pop() else { return };
         let (input, clock) = self.take_input(node, arrival, at);
+        self.nodes[node].turns[Part::Replica as usize].first_clock.get_or_insert(clock);
         self.trace.take(&input);
         self.nodes[node].conf_state_index.follow(&input);
         self.twins.note_replica(node, &input);
@@ -185,6 +187,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     fn feed_timeout(&mut self, node: usize, part: Part, local: Time) {
+        self.nodes[node].turns[part as usize].first_clock.get_or_insert(local);
         let Some(machines) = &mut self.nodes[node].machines else { return };
         self.trace.take(&u8::MAX);
         match part {

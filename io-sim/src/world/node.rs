@@ -80,6 +80,8 @@ pub(super) struct Turn {
     pub(super) is_running: bool,
     /// The world's instant of the last turn.
     pub(super) last_at: u64,
+    /// For a replica, the first time that it was given in that turn.
+    pub(super) first_clock: Option<Time>,
     pub(super) spin: Spin,
 }
 

@@ -19,6 +19,7 @@ use super::disk::{DiskAction, DiskOperation};
 use super::driver::{Event, MILLISECOND, Phase, SECOND, World};
 use super::factory::Factory;
 use super::losses::DAMAGE;
+use super::node::Part;
 use super::observe::{CallId, Observation, Observer, Outcome, Sent, Stop, Verdict};
 use super::queue::Class;
 use super::releases::date_report;
@@ -118,7 +119,9 @@ impl<F: Factory, O: Observer> World<F, O> {
             self.nodes[node].role = role;
             self.note_role(node);
         } else if let ToState::Followers(followers) = &message {
-            let clock = self.nodes[node].clock.local(self.now());
+            // A follower may fall silent between the replica's finding and the end of its turn.
+            let first = self.nodes[node].turns[Part::Replica as usize].first_clock;
+            let clock = first.unwrap_or_else(|| self.nodes[node].clock.local(self.now()));
             self.tell_shell(&ShellObservation::FollowersFound { member, clock, followers });
         }
         Observation::of_message(member, &message).inspect(|seen| self.tell(seen));
