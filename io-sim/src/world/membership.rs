@@ -241,18 +241,27 @@ impl<F: Factory, O: Observer> World<F, O> {
                 self.accepts(at, from, self.nodes[from].config.member);
             }
         }
-        // If all members that it knows are gone, only its operator can stop it.
+        // If no member can tell it, only its operator can stop it.
         for node in 0..count {
             if self.phase != Phase::Faults
                 && self.join.is_none()
                 && self.is_inside(node)
                 && self.nodes[node].is_up()
                 && self.member_list.removed.contains(&self.nodes[node].id())
-                && !self.inside().any(|other| self.dials(node, other) || self.lists(node, other))
+                && !self.inside().any(|other| self.can_tell_of_removal(other, node))
             {
                 self.retire(node);
             }
         }
+    }
+
+    fn can_tell_of_removal(&self, other: usize, removed: usize) -> bool {
+        // A restored member may replace the other's history, which must then not stop it.
+        let member = &self.nodes[removed];
+        if member.restored_at.is_some() && !self.nodes[other].host.speaks_to(member.id()) {
+            return false;
+        }
+        self.dials(removed, other) || self.lists(removed, other)
     }
 
     /// Whether a member's own list has another machine's member, at a URL that reaches it.
