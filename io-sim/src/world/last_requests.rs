@@ -39,6 +39,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             let all = [Wanted::Update, Wanted::Compact(newest - 1), Wanted::Compact(newest)];
             let new = |wanted| LastRequest { wanted, is_under_way: false, is_answered: false };
             self.last_requests.extend(all.map(new));
+            self.compaction_grace.awaited = None;
         }
         for number in 0..self.last_requests.len() {
             let last = &mut self.last_requests[number];

@@ -17,13 +17,15 @@ pub(crate) const TIMEOUT: u64 = 60 * SECOND;
 pub(crate) struct CompactionGrace {
     left: u64,
     until: u64,
+    /// The last revision whose compaction is awaited, once the usual time is over.
+    pub(crate) awaited: Option<i64>,
 }
 
 impl CompactionGrace {
     /// Starts the time anew if the number of records in unfinished stores has changed.
     pub(crate) fn note(&mut self, now: u64, left: u64) {
         if left != self.left {
-            *self = Self { left, until: now + TIMEOUT };
+            (self.left, self.until) = (left, now + TIMEOUT);
         }
     }
 

@@ -168,8 +168,9 @@ impl<F: Factory, O: Observer> World<F, O> {
             },
             Phase::Serving(until) => {
                 let have = self.clients.final_writes.len();
+                let awaited = if now < until { i64::MAX } else { self.awaited_compaction() };
                 let served = liveness_checks::check_served(have, &self.plan.shape)
-                    .and_then(|()| self.check_compacted())
+                    .and_then(|()| self.check_compacted(awaited))
                     .and_then(|()| self.finish_last_requests());
                 match served {
                     Ok(()) => self.phase = Phase::Settling(now + liveness_checks::TIMEOUT),
@@ -221,7 +222,7 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     fn check_at_rest(&mut self) -> Result<(), String> {
         self.check_equal()?;
-        self.check_compacted()?;
+        self.check_compacted(i64::MAX)?;
         self.check_same_rows()?;
         self.etcd.check_served()?;
         let raised = |node: usize| self.nodes[node].view.as_ref()?.facts().alarms.first().copied();
@@ -304,11 +305,20 @@ impl<F: Factory, O: Observer> World<F, O> {
         })
     }
 
-    /// Checks that members have removed the history that was compacted.
-    fn check_compacted(&mut self) -> Result<(), String> {
+    /// While clients write, automatic compactions may begin faster than those with tight limits
+    /// end. So the revision that was the newest at the first call stays the goal.
+    fn awaited_compaction(&mut self) -> i64 {
+        let views = self.inside().filter_map(|node| self.nodes[node].view.as_ref());
+        let newest = views.map(|view| view.kv().revision().get()).max().unwrap_or(0);
+        *self.compaction_grace.awaited.get_or_insert(newest)
+    }
+
+    /// Checks that members have removed the history that was compacted, up to that revision.
+    fn check_compacted(&mut self, revision_max: i64) -> Result<(), String> {
         let (mut left, mut checked) = (0, Ok(()));
         for member in self.inside().map(|node| &self.nodes[node]) {
             let compacted = member.view.as_ref().map_or(0, |it| it.kv().compacted().get());
+            let compacted = compacted.min(revision_max);
             let records = records_until(&member.disk.store.snapshot(), compacted);
             if let Some((row, _)) = superfluous(compacted, &records) {
                 let (member, revision) = (member.id(), row.at.main);
