@@ -62,6 +62,10 @@ impl SharedFitness {
         self.unfit.borrow().is_some()
     }
 
+    pub(crate) fn is_disk_full(&self) -> bool {
+        *self.unfit.borrow() == Some(Unfit::DiskFull)
+    }
+
     pub(crate) async fn until_unfit(&self) {
         // The sender lives as long as `self`, so this cannot fail.
         let _ = self.unfit.subscribe().wait_for(Option::is_some).await;

@@ -4,6 +4,7 @@
 //! | Client | New call | Open stream |
 //! |---|---|---|
 //! | etcd's for Go, and Quorate's tools | refused, so that they repeat it | ended |
+//! | for Java, if the disk is nearly full | a write or watch is refused | a watch is ended |
 //! | for Node, or with gRPC's health checks | waits as in etcd | ended once |
 //! | any other | waits as in etcd | stays as in etcd |
 //!
@@ -43,6 +44,8 @@ enum Habit {
     Go,
     /// The client has said that it does the same.
     Repeats,
+    /// gRPC for Java repeats a refused call once, and jetcd opens its watches again.
+    Java,
     /// It opens its streams again.
     Resumes,
     Unknown,
@@ -56,6 +59,9 @@ impl Habit {
         }
         if headers.contains_key(REPEATS) {
             return Self::Repeats;
+        }
+        if agent.contains("grpc-java") {
+            return Self::Java;
         }
         if agent.contains("grpc-node") {
             return Self::Resumes;
@@ -79,8 +85,15 @@ impl Caller {
         Some(Self { habit: Habit::of(headers), kind, at: core.now(), timeout: timeout_of(headers) })
     }
 
-    pub(super) fn repeats(self) -> bool {
-        matches!(self.habit, Habit::Go | Habit::Repeats)
+    pub(super) fn repeats(self, core: &CoreHandle) -> bool {
+        match self.habit {
+            Habit::Go | Habit::Repeats => true,
+            // A second refusal fails its call, so it is refused only where waiting would not help.
+            Habit::Java => {
+                matches!(self.kind, Kind::Write | Kind::Watch) && core.fitness().is_disk_full()
+            }
+            Habit::Resumes | Habit::Unknown => false,
+        }
     }
 
     /// Only the task of the call knows its connection.
@@ -119,19 +132,21 @@ impl Caller {
 
     fn refusal(self, verdict: Verdict) -> Response<Body> {
         let mut answer = Status::unavailable(SENT_AWAY).into_http();
-        if self.habit == Habit::Go {
+        let refuses_stream = match self.habit {
             // After an error, it opens the stream of renewals again only after 500 ms. Its other
             // calls may then have brought the turn back to this member, each time.
-            let refuses_stream = self.kind == Kind::Renewals;
-            let reconnects = verdict == Verdict::Reconnect;
-            answer.extensions_mut().insert(Dismissal { refuses_stream, reconnects });
-        }
+            Habit::Go => self.kind == Kind::Renewals,
+            Habit::Java => true,
+            Habit::Repeats | Habit::Resumes | Habit::Unknown => return answer,
+        };
+        let reconnects = verdict == Verdict::Reconnect;
+        answer.extensions_mut().insert(Dismissal { refuses_stream, reconnects });
         answer
     }
 
     /// Returns the future of the status that ends this call early, if anything can.
     pub(super) fn ending(self, core: &CoreHandle) -> Option<impl Future<Output = Status> + use<>> {
-        if !self.repeats() && !self.kind.is_stream() && self.timeout.is_none() {
+        if !self.repeats(core) && !self.kind.is_stream() && self.timeout.is_none() {
             return None;
         }
         let (core, attempt) = (core.clone(), self.attempt());
@@ -162,7 +177,7 @@ impl Caller {
             fitness.until_unfit().await;
             let resumes = self.habit == Habit::Resumes || checks_health();
             let ends_once = resumes && fitness.redirects.lock().may_end_once(attempt);
-            if !self.repeats() && !ends_once {
+            if !self.repeats(core) && !ends_once {
                 // Many such streams may be open, so they sleep until something changes.
                 let _ = fitness.unfit.subscribe().changed().await;
                 continue;

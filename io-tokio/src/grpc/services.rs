@@ -16,7 +16,6 @@ use opentelemetry::Context as SpanContext;
 use prost::Message;
 use quorate_core::auth::{AuthInfo, AuthStore};
 use quorate_core::error::Refusal;
-use quorate_core::member::Unfit;
 use quorate_core::redirects::Kind;
 use quorate_proto::etcdserverpb::auth_server::AuthServer;
 use quorate_proto::etcdserverpb::cluster_server::{Cluster as _, ClusterServer};
@@ -194,7 +193,7 @@ impl Services {
     /// Whether this member gets no entries, because its disk is nearly full, and sends its clients
     /// away for that.
     pub(crate) fn is_disk_full(&self) -> bool {
-        *self.0.context.core.fitness().unfit.borrow() == Some(Unfit::DiskFull)
+        self.0.context.core.fitness().is_disk_full()
     }
 
     /// Whether authentication is enabled.
@@ -273,7 +272,7 @@ impl Services {
         });
         let answering = match caller {
             _ if method.is_none() => refused(nowhere(request.uri().path())),
-            Some(caller) if caller.repeats() && core.fitness().is_unfit() => {
+            Some(caller) if caller.repeats(core) && core.fitness().is_unfit() => {
                 self.clone().screen(caller, kind, request.map(Body::new))
             }
             _ => self.admit(kind, request),

@@ -9,8 +9,9 @@ use quorate_io_tokio::disk::store::Store;
 use quorate_io_tokio::disk::{CompactionPriority, StateWrite as _};
 use quorate_proto::etcdserverpb::StatusResponse;
 use tonic::Code;
+use tonic::transport::Channel;
 
-use crate::support::api::{Api, agreed_state, leader_of};
+use crate::support::api::{Api, ClientPort, agreed_state, leader_of};
 use crate::support::files::{MIB, SmallDisk, copy_folder, files, noise, used};
 use crate::support::offline::{Tool, text};
 use crate::support::{
@@ -107,6 +108,16 @@ fn prepare_on_small_disk() -> (Cluster, SmallDisk) {
     (cluster, disk)
 }
 
+/// A member's port, for a client that names itself as jetcd does.
+struct ForJava<'a>(&'a Member);
+
+impl ClientPort for ForJava<'_> {
+    fn channel(&self) -> Channel {
+        let endpoint = Channel::from_shared(self.0.url()).expect("a URL");
+        endpoint.user_agent("grpc-java-netty/1.70.0").expect("a name").connect_lazy()
+    }
+}
+
 #[test]
 fn one_full_disk_is_tolerated_and_two_refuse_writes() {
     let mut cluster = Cluster::prepare(3, &Options::steady(&[]));
@@ -139,6 +150,11 @@ fn one_full_disk_is_tolerated_and_two_refuse_writes() {
     let refused = apis[full].put("k", vec![1]).expect_err("what it would never hear of");
     assert_eq!(refused.code(), Code::Unavailable, "{refused:?}");
     apis[full].range_all(true).expect("what it has");
+    wait_for("its verdict", || member.metric("quorate_unfit") == 1.0);
+    let java = Api::new(ForJava(member));
+    let refused = format!("{:?}", java.put("k", vec![1]));
+    assert!(refused.contains("REFUSED_STREAM"), "gRPC would not repeat {refused}");
+    java.range_all(true).expect("what it has");
     assert_eq!(member.metric("quorate_disk_low"), 1.0);
     member.wait_for_log("the disk is nearly full, with 2");
     member.wait_for_log(": this member's disk is nearly full");
