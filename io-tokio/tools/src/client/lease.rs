@@ -13,6 +13,8 @@ use super::{CallError, Calls as _, Client, RETRY_PAUSE, Rpc, is_transient};
 pub(crate) const RENEWALS_PER_TTL: u32 = 3;
 /// Shortest time that a member gets for a renewal.
 const ATTEMPT_MIN: Duration = Duration::from_secs(1);
+/// A holder gives up this part of the TTL early, so that it can stop before the next one begins.
+const MARGIN_DIVISOR: u32 = 20;
 
 /// Renews one lease.
 pub(crate) struct Keeper<'a> {
@@ -20,7 +22,7 @@ pub(crate) struct Keeper<'a> {
     id: i64,
     /// The TTL in the server's last answer.
     ttl: Duration,
-    /// When that answer came.
+    /// When the request for that answer was sent. The server's count of the TTL began no earlier.
     renewed: Instant,
 }
 
@@ -30,6 +32,17 @@ impl<'a> Keeper<'a> {
         Self { client, id, ttl: Duration::ZERO, renewed: Instant::now() }
     }
 
+    async fn grant(client: &'a Client, ttl: i64) -> Result<Self, CallError> {
+        let renewed = Instant::now();
+        let granted = client.send_until_answered(&LeaseGrantRequest { ttl, id: 0 }).await?;
+        let mut keeper = Self { client, id: granted.id, ttl: seconds(granted.ttl), renewed };
+        // The grant may have waited through an outage that was longer than the TTL.
+        if renewed.elapsed() >= keeper.ttl / RENEWALS_PER_TTL {
+            keeper.renew().await?;
+        }
+        Ok(keeper)
+    }
+
     /// Grants a lease, and waits with it for a lock or an election. Returns `None` if it expires.
     pub(crate) async fn acquire<R: Rpc>(
         client: &'a Client,
@@ -37,8 +50,7 @@ impl<'a> Keeper<'a> {
         request: impl Fn(i64) -> R,
     ) -> Result<Option<(Self, R::Response)>, CallError> {
         loop {
-            let granted = client.send_until_answered(&LeaseGrantRequest { ttl, id: 0 }).await?;
-            let mut keeper = Self { ttl: seconds(granted.ttl), ..Self::of(client, granted.id) };
+            let mut keeper = Self::grant(client, ttl).await?;
             let request = request(keeper.id);
             let answer = tokio::select! {
                 biased;
@@ -60,13 +72,14 @@ impl<'a> Keeper<'a> {
         // A member that hangs must leave time to renew the lease at another.
         let is_limited = !self.ttl.is_zero() && self.client.endpoints().count() > 1;
         let within = is_limited.then_some((self.ttl / RENEWALS_PER_TTL).max(ATTEMPT_MIN));
-        let answer = loop {
+        let (answer, sent) = loop {
+            let sent = Instant::now();
             match self.client.send_once(within, &LeaseKeepAliveRequest { id: self.id }).await {
                 Err(error) if is_transient(&error) => sleep(RETRY_PAUSE).await,
-                answer => break answer?,
+                answer => break (answer?, sent),
             }
         };
-        (self.ttl, self.renewed) = (seconds(answer.ttl), Instant::now());
+        (self.ttl, self.renewed) = (seconds(answer.ttl), sent);
         Ok((answer.ttl > 0).then_some(answer))
     }
 
@@ -75,12 +88,17 @@ impl<'a> Keeper<'a> {
         sleep_until(self.renewed + self.ttl / RENEWALS_PER_TTL).await;
     }
 
-    /// Keeps the lease alive; returns when it has expired or was revoked. It may be cancelled.
+    fn gives_up_at(&self) -> Instant {
+        self.renewed + (self.ttl - self.ttl / MARGIN_DIVISOR)
+    }
+
+    /// Keeps the lease alive; returns before it can expire, or after it was revoked. It may be
+    /// cancelled.
     pub(crate) async fn keep(&mut self) {
-        while self.renewed.elapsed() < self.ttl {
+        while Instant::now() < self.gives_up_at() {
             self.pause().await;
-            if let Ok(Err(_)) = timeout_at(self.renewed + self.ttl, self.renew()).await {
-                sleep(ATTEMPT_MIN).await;
+            if let Ok(Err(_)) = timeout_at(self.gives_up_at(), self.renew()).await {
+                sleep_until(self.gives_up_at().min(Instant::now() + ATTEMPT_MIN)).await;
             }
         }
     }
@@ -88,4 +106,30 @@ impl<'a> Keeper<'a> {
 
 fn seconds(ttl: i64) -> Duration {
     Duration::from_secs(u64::try_from(ttl).unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_io_tokio::client::Limits;
+    use quorate_io_tokio::client::connector::{Connector, Secure};
+    use quorate_io_tokio::embed::Server;
+    use quorate_io_tokio::transport::DialTimeouts;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn time_of_a_lease_counts_from_the_request_however_late_the_answer_is() {
+        let server = Server::builder().start().await.unwrap();
+        let connector = Connector::new(&Secure::default(), DialTimeouts::default()).unwrap();
+        let limits = Limits::new(ATTEMPT_MIN);
+        let client = Client::new(connector, &server.endpoints(), None, limits).unwrap();
+        let while_waiting = async || Instant::now();
+
+        let (keeper, asked) = tokio::join!(biased; Keeper::grant(&client, 600), while_waiting());
+        let mut keeper = keeper.unwrap();
+        assert!(keeper.gives_up_at() <= asked + seconds(570));
+        let (answer, asked) = tokio::join!(biased; keeper.renew(), while_waiting());
+        assert_eq!(answer.unwrap().unwrap().ttl, 600);
+        assert!(keeper.gives_up_at() <= asked + seconds(570));
+    }
 }
