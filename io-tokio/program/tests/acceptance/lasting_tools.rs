@@ -77,6 +77,19 @@ fn ctl_and_proxy_repeat_a_write_that_a_learner_has_refused() {
 }
 
 #[test]
+fn failed_login_at_one_endpoint_does_not_hide_the_status_of_another() {
+    let cluster = Cluster::start(1);
+    let mut learner = cluster.prepare_joiner(1);
+    add_learner(&Ctl::find(&cluster), &cluster, &mut learner);
+    learner.start();
+    let all = format!("{},{}", learner.url(), cluster.endpoints());
+    let mut status = ctl(&all, &["--user=root:pw", "endpoint", "status"]);
+    assert!(status.next_lines(1)[0].starts_with(&cluster.endpoints()));
+    assert_eq!(status.wait().code(), Some(2));
+    status.wait_for_log(&format!("Failed to log in at endpoint {}", learner.url()));
+}
+
+#[test]
 fn ctl_outlives_a_restart_that_loses_its_token() {
     let mut cluster = Cluster::start_with(1, &Options::with_flags(&["--bcrypt-cost=4"]));
     let (url, admin) = (cluster.endpoints(), Ctl::find(&cluster));

@@ -126,9 +126,15 @@ fn alarm_name(alarm: i32) -> &'static str {
 }
 
 async fn status(scope: &Scope, session: &Session) -> Result<(), Failure> {
-    let (mut found, mut is_whole) = (Vec::new(), true);
+    let (mut found, mut is_whole, mut failed_logins) = (Vec::new(), true, Vec::new());
     for endpoint in endpoints(scope, session).await? {
-        let client = client_of(&endpoint, session).await?;
+        let client = match client_of(&endpoint, session).await {
+            Ok(client) => client,
+            Err(failure) => {
+                failed_logins.push((endpoint, failure));
+                continue;
+            }
+        };
         match client.send(session.within(), &StatusRequest {}).await {
             Ok(reply) => found.push((endpoint, reply)),
             Err(call_error) => {
@@ -137,7 +143,16 @@ async fn status(scope: &Scope, session: &Session) -> Result<(), Failure> {
             }
         }
     }
-    session.printer()?.print(&Replies(found))?;
+    // A login fails at a member that cannot serve, which must not hide the others.
+    if !found.is_empty() || failed_logins.is_empty() {
+        for (endpoint, failure) in &failed_logins {
+            eprintln!("Failed to log in at endpoint {endpoint} ({})", failure.text);
+        }
+        session.printer()?.print(&Replies(found))?;
+    }
+    if let Some((_, failure)) = failed_logins.into_iter().next() {
+        return Err(failure);
+    }
     if is_whole { Ok(()) } else { Err(Failure::already_reported()) }
 }
 
