@@ -9,7 +9,7 @@ use crate::members::add_learner;
 use crate::support::api::leader_of;
 use crate::support::ctl::{Ctl, long_timeouts};
 use crate::support::following::Following;
-use crate::support::{Cluster, Options, free_addr, wait_for};
+use crate::support::{Cluster, Member, Options, free_addr, wait_for};
 
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 
@@ -62,12 +62,17 @@ fn ctl_and_proxy_leave_a_frozen_member() {
     assert_eq!(api.get_at(&key, 0).unwrap().count, 1);
 }
 
-#[test]
-fn ctl_and_proxy_repeat_a_write_that_a_learner_has_refused() {
+fn start_with_learner() -> (Cluster, Member) {
     let cluster = Cluster::start(1);
     let mut learner = cluster.prepare_joiner(1);
     add_learner(&Ctl::find(&cluster), &cluster, &mut learner);
     learner.start();
+    (cluster, learner)
+}
+
+#[test]
+fn ctl_and_proxy_repeat_a_write_that_a_learner_has_refused() {
+    let (cluster, learner) = start_with_learner();
     let all = format!("{},{}", learner.url(), cluster.endpoints());
     let (_proxy, address) = start_proxy(&all);
     for endpoints in [address, all] {
@@ -78,10 +83,7 @@ fn ctl_and_proxy_repeat_a_write_that_a_learner_has_refused() {
 
 #[test]
 fn failed_login_at_one_endpoint_does_not_hide_the_status_of_another() {
-    let cluster = Cluster::start(1);
-    let mut learner = cluster.prepare_joiner(1);
-    add_learner(&Ctl::find(&cluster), &cluster, &mut learner);
-    learner.start();
+    let (cluster, learner) = start_with_learner();
     let all = format!("{},{}", learner.url(), cluster.endpoints());
     let mut status = ctl(&all, &["--user=root:pw", "endpoint", "status"]);
     assert!(status.next_lines(1)[0].starts_with(&cluster.endpoints()));
