@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use prost::Message as _;
 use prost_types::FileDescriptorSet;
 
-const ROOTS: [&str; 11] = [
+const ROOTS: [&str; 12] = [
     "auth.proto",
     "health.proto",
     "kv.proto",
@@ -15,6 +15,7 @@ const ROOTS: [&str; 11] = [
     "raft.proto",
     "raft_internal.proto",
     "rpc.proto",
+    "usage.proto",
     "v3election.proto",
     "v3lock.proto",
 ];

@@ -83,5 +83,11 @@ package!(
 );
 pub use quoratepeer as peer;
 
+#[cfg(feature = "internal")]
+package!(
+    /// Sizes by prefix, the load of clients, and limits.
+    usage, "quorateusage"
+);
+
 /// A `FileDescriptorSet` of everything here, for whoever looks at messages by name.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
