@@ -166,6 +166,8 @@ pub mod storage;
 pub mod tight_limits;
 pub mod time;
 pub mod txn;
+#[cfg(feature = "internal")]
+pub mod usage;
 pub mod view;
 #[doc(hidden)]
 pub mod watch;
@@ -174,6 +176,7 @@ mod alarm;
 mod apply;
 mod identity;
 mod invariants;
+mod lease_ids;
 mod raft;
 mod replica;
 mod requests;

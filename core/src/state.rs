@@ -36,6 +36,7 @@ mod disks;
 mod downgrade;
 mod etcd_members;
 mod invariants;
+mod limits;
 mod member_reports;
 mod membership_changes;
 mod outdated_members;
@@ -131,6 +132,8 @@ pub struct State {
     /// Lease renewals that wait for an entry to be applied, each until its deadline.
     parked: Vec<(Time, Reader)>,
     announcer: Announcer,
+    /// Whether this member must repeat its limits, because another member has other ones.
+    owes_limits: bool,
     reports: Reports,
     integrity: Integrity,
     compactor: AutoCompactor,
@@ -179,6 +182,12 @@ struct AppliedBatch {
     bytes_since_sync: u64,
 }
 
+impl AppliedBatch {
+    fn of_opened_store() -> Self {
+        Self { has_new_view: true, has_new_facts: true, ..Self::default() }
+    }
+}
+
 impl State {
     /// Rebuilds the state from the store.
     pub fn open(
@@ -222,11 +231,12 @@ impl State {
             leader_queries: LeaderQueries::new(config),
             parked: Vec::new(),
             announcer: Announcer::new(),
+            owes_limits: false,
             reports: Reports::default(),
             integrity,
             compactor: AutoCompactor::new(config, replicated.kv.revision(), now),
             snapshot,
-            applied_batch: AppliedBatch::default(),
+            applied_batch: AppliedBatch::of_opened_store(),
             batches: 0,
             batches_in_flight: VecDeque::new(),
             stored_revision: replicated.kv.revision(),
@@ -243,8 +253,6 @@ impl State {
             outputs: VecDeque::new(),
             replicated,
         };
-        this.applied_batch.has_new_view = true;
-        this.applied_batch.has_new_facts = true;
         this.compact_at = this.replicated.kv.is_compacting().then_some(now);
         if this.integrity.is_fenced() {
             this.begin_repair("it was, when this member stopped".into());
@@ -394,8 +402,7 @@ impl State {
         self.batches_in_flight.clear();
         self.stored_revision = self.replicated.kv.revision();
         self.snapshot = snapshot;
-        self.applied_batch =
-            AppliedBatch { has_new_view: true, has_new_facts: true, ..AppliedBatch::default() };
+        self.applied_batch = AppliedBatch::of_opened_store();
         self.compact_at = self.replicated.kv.is_compacting().then_some(self.now);
         if self.compact_at.is_none() {
             self.release_physical(self.replicated.kv.compacted());
@@ -514,6 +521,7 @@ impl Machine for State {
                 self.handle_disk(is_disk_low);
             }
             StateInput::Autopilot(step) => self.handle_step(&step),
+            StateInput::Limits(limits) => self.handle_limits(*limits),
             StateInput::Memory(memory) => {
                 self.memory = memory;
                 self.applied_batch.has_new_view = true;

@@ -225,6 +225,11 @@ pub trait StateRead: Send + Sync {
         self.get(Table::Key, key)
     }
 
+    /// The length of the record at `key`. A snapshot may know it without reading the record.
+    fn record_bytes(&self, key: &[u8]) -> Result<Option<usize>, StorageFault> {
+        Ok(self.get_once(Table::Key, key)?.map(|record| record.len()))
+    }
+
     /// Visits rows with keys in `from..until` (`until` empty: to the table's end) in key order
     /// until `visit` breaks.
     fn scan(

@@ -27,6 +27,7 @@ mod dispatch;
 mod etcd_founders;
 mod history_id;
 mod invariants;
+mod limits;
 mod named_grants;
 mod timeline;
 mod unknown_fields;
@@ -54,7 +55,7 @@ use crate::history::Changes;
 use crate::ids::{LeaseId, LogIndex, MemberId, RequestId};
 use crate::lease::Lessor;
 use crate::limits::KEY_METADATA_RECORDS_MAX;
-use crate::member::{ApplyRules, Config, Note, Roster};
+use crate::member::{ApplyRules, Config, Limits, Note, Roster};
 use crate::membership::{Change, MemberRecord, Members, apply_to_conf_state};
 use crate::mvcc::Mvcc;
 use crate::output::Response;
@@ -95,6 +96,8 @@ pub(crate) struct ReplicatedState {
     pub(crate) history: HistoryId,
     pub(crate) lineage: timeline::Lineage,
     pub(crate) roster: Arc<Roster>,
+    pub(crate) limits: Arc<Limits>,
+    knows_limits: bool,
 }
 
 /// The result of one entry.
@@ -118,6 +121,8 @@ pub(crate) struct Outcome {
     pub(crate) has_new_facts: bool,
     /// A message for the log file.
     pub(crate) note: Option<Note>,
+    /// The version of the limits that the entry has brought to all members.
+    pub(crate) limits_version: Option<u64>,
 }
 
 impl ReplicatedState {
@@ -164,7 +169,12 @@ impl ReplicatedState {
             history: HistoryId::default(),
             lineage: timeline::Lineage::default(),
             roster: Arc::new(extension::load(meta::ROSTER, snapshot.as_ref())?),
+            limits: Arc::default(),
+            knows_limits: config.knows_limits,
         };
+        if config.knows_limits {
+            this.limits = Arc::new(extension::load(meta::LIMITS, snapshot.as_ref())?);
+        }
         this.lineage.origin = Origin::load(snapshot.as_ref())?;
         this.load_history(snapshot.as_ref())?;
         Ok(this)
@@ -305,7 +315,7 @@ impl ReplicatedState {
         let id = RequestId(id);
         let user = request.header.as_ref().map_or_else(String::new, |it| it.username.clone());
         let origin = Origin::of_request(&request);
-        let own = OwnFields::parse(&request, &entry.data);
+        let mut own = OwnFields::parse(&request, &entry.data);
         let rows_of_rules =
             if own.has_begun_beside_etcd { self.apply_etcd_founding()? } else { Vec::new() };
         let mut outcome = self.dispatch(now, request, entry.index, reads_for(id))?;
@@ -314,6 +324,7 @@ impl ReplicatedState {
             self.begin_timeline(entry, origin);
             outcome.result = Some(Ok(Response::Auth(pb::AuthenticateResponse::default())));
         }
+        self.apply_limits(&mut own, &mut outcome);
         if let Some(roster) = own.roster.filter(|it| it.version > self.roster.version) {
             self.write_later(extension::row(meta::ROSTER, &roster));
             (self.roster, outcome.has_new_facts) = (Arc::new(roster), true);

@@ -49,6 +49,7 @@ impl Canonical for StateInput {
             }
             Self::Memory(memory) => tag(28, out).put(&(*memory as u64)),
             Self::Autopilot(step) => tag(30, out).put_message(&**step),
+            Self::Limits(limits) => tag(32, out).put_message(&**limits),
             Self::EtcdMembers { members } => tag(29, out).put_all(members),
             Self::ChangeRequest { from, change_request } => {
                 tag(21, out).put(from).put_message(change_request)

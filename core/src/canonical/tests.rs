@@ -118,6 +118,7 @@ fn state_inputs_differ() {
         StateInput::Correction { from: TO, correction: Correction::default() },
         StateInput::Damaged { fault: StorageFault::damage("gone") },
         StateInput::DbSize { allocated: 7, in_use: 7, is_disk_low: true },
+        StateInput::Limits(crate::member::Limits { version: 2, ..Default::default() }.into()),
         StateInput::Autopilot(crate::member::Step { term: 2, ..Default::default() }.into()),
         StateInput::Memory(Memory::Short),
         StateInput::Memory(Memory::Out),

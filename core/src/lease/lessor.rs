@@ -13,6 +13,7 @@ use super::overdue::Elections;
 use crate::error::{Refusal, StorageFault};
 use crate::ids::{LeaseId, LogIndex};
 use crate::invariants::is_affordable;
+use crate::lease_ids::LeaseIds;
 use crate::limits::LEASE_TTL_MAX;
 use crate::schema::grant_indexes;
 use crate::storage::{Table, Write};
@@ -25,6 +26,8 @@ pub struct Lessor {
     pub(super) retry_after: Duration,
     pub(super) checkpoint_interval: Duration,
     pub(super) leases: BTreeMap<LeaseId, Lease>,
+    /// Their IDs again, for views.
+    pub(crate) ids: LeaseIds,
     pub(super) keys: BTreeMap<Bytes, LeaseId>,
     /// Present on the primary.
     pub(super) expiry: Option<Expiry>,
@@ -107,11 +110,15 @@ impl Lessor {
         retry_after: Duration,
     ) -> Result<Self, StorageFault> {
         let leases = rows.into_iter().map(|(key, value)| load_row(&key, &value, ttl_min));
+        let leases: BTreeMap<_, _> = leases.collect::<Result<_, _>>()?;
+        let mut ids = LeaseIds::default();
+        leases.keys().for_each(|id| ids.set(*id, true));
         Ok(Self {
             ttl_min,
             retry_after,
             checkpoint_interval: Duration::from_secs(300),
-            leases: leases.collect::<Result<_, _>>()?,
+            leases,
+            ids,
             keys: BTreeMap::new(),
             expiry: None,
             elections: None,
@@ -154,6 +161,7 @@ impl Lessor {
         }
         let grant = Grant { id, ttl: lease.ttl, write: encode_row(id, &lease) };
         self.leases.insert(id, lease);
+        self.ids.set(id, true);
         self.plan_overdue(id, now);
         Ok(grant)
     }
@@ -176,6 +184,7 @@ impl Lessor {
     /// Ends a lease and detaches its keys, which the caller must delete.
     pub fn revoke(&mut self, id: LeaseId) -> Result<Revocation, Refusal> {
         let lease = self.leases.remove(&id).ok_or(Refusal::LeaseNotFound)?;
+        self.ids.set(id, false);
         for key in &lease.keys {
             self.keys.remove(key);
         }
@@ -277,7 +286,9 @@ impl Lessor {
         if !is_affordable(8 * self.leases.len() + 4 * self.keys.len(), now) {
             return;
         }
+        assert_eq!(self.ids.iter().count(), self.leases.len(), "views get leases that have ended");
         for (id, lease) in &self.leases {
+            assert!(self.ids.contains(*id), "views do not get lease {id}");
             assert!(lease.ttl >= self.ttl_min, "lease {id} has a TTL of only {}", lease.ttl);
             for key in &lease.keys {
                 assert_eq!(self.keys.get(key), Some(id), "key {key:?} and its lease disagree");

@@ -113,6 +113,8 @@ pub struct Config {
     pub sends_clients_away: bool,
     /// Whether a lease that is overdue for renewal keeps its remaining time across elections.
     pub keeps_lease_time: bool,
+    /// Whether this member keeps the cluster's [`Limits`](super::Limits). Otherwise it skips them.
+    pub knows_limits: bool,
 }
 
 impl Default for Config {
@@ -157,6 +159,7 @@ impl Default for Config {
             shared_log_bytes_max: u64::MAX,
             sends_clients_away: false,
             keeps_lease_time: false,
+            knows_limits: false,
         }
     }
 }
@@ -174,6 +177,7 @@ impl Config {
             shared_log_bytes_max: etcd.log_bytes_max / 16,
             sends_clients_away: true,
             keeps_lease_time: true,
+            knows_limits: true,
             ..etcd
         }
     }

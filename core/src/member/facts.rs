@@ -1,15 +1,18 @@
 //! The facts of a member besides its keys, and what it may serve with them.
 
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 
+use bytes::Bytes;
 use quorate_proto::etcdserverpb as pb;
 
-use super::{ApplyRules, MemberKind, Roster};
+use super::{ApplyRules, Limits, MemberKind, Roster};
 use crate::auth::AuthView;
 use crate::counters::Counters;
 use crate::error::Refusal;
 use crate::ids::{ClusterId, LogIndex, MemberId};
 use crate::input::{Memory, Role};
+use crate::lease_ids::LeaseIds;
 use crate::schema::history_id::HistoryId;
 
 /// A view's content besides keys.
@@ -79,6 +82,10 @@ pub struct Facts {
     pub roster: Arc<Roster>,
     /// Whether a majority is electing a leader just now, so that calls should wait for it.
     pub is_electing: bool,
+    pub(crate) limits: Arc<Limits>,
+    /// The stored bytes below each prefix that has a limit on them.
+    pub(crate) prefix_sizes: Vec<(Bytes, u64)>,
+    pub(crate) lease_ids: LeaseIds,
 }
 
 /// A call of a client, as far as [`Facts::check_call`] tells calls apart.
@@ -102,6 +109,11 @@ pub enum Call {
 }
 
 impl Facts {
+    /// The limits that operators have set.
+    pub fn limits(&self) -> &Limits {
+        &self.limits
+    }
+
     /// This member's kind. It counts as a voter until the list of members has it.
     pub fn kind(&self) -> MemberKind {
         let own = self.members.iter().find(|member| member.id == self.member.get());
@@ -156,8 +168,6 @@ impl Facts {
 
 #[cfg(test)]
 mod tests {
-    use alloc::vec::Vec;
-
     use super::Call::{Authenticate, LeaseTimeToLive, Other, Range, Snapshot, Status, Watch};
     use super::*;
 

@@ -9,7 +9,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::peer::{Answer, Ask, ChangeRefusal, ChangeRequest, Correction, Report};
 use quorate_proto::raftpb;
 
-use super::{Step, ToReplica, ToState};
+use super::{Limits, Step, ToReplica, ToState};
 use crate::auth::AuthInfo;
 use crate::error::{Refusal, StorageFault};
 use crate::ids::{MemberId, StreamId, Token};
@@ -235,6 +235,9 @@ super::inputs! {
             /// The request.
             token: Token,
         },
+        /// An operator has changed the limits of a view. They are dropped if another change comes
+        /// first, and may get lost: repeat the change until the facts show it.
+        Limits(Box<Limits>),
     }
 }
 

@@ -86,13 +86,16 @@ impl Mvcc {
 
     /// Whether [`compact_slice`](Self::compact_slice) has anything to do.
     pub fn is_compacting(&self) -> bool {
-        self.compaction.is_some() || self.metadata_table.is_renewing()
+        self.compaction.is_some() || self.metadata_table.is_renewing() || self.is_sizing()
     }
 
     /// Continues the running compaction, if any: hashes or removes up to `work_max` records, of
     /// which large ones count as several when hashed; or rewrites a row of key metadata. The writes
-    /// must be stored after all earlier ones.
+    /// must be stored after all earlier ones. Counting the size of a prefix comes before all that.
     pub fn compact_slice(&mut self, work_max: usize) -> Result<Option<Slice>, StorageFault> {
+        if self.is_sizing() {
+            return self.size_slice(work_max).map(|()| Some(Slice::default()));
+        }
         let Some(running) = &mut self.compaction else { return self.renew_key_metadata(work_max) };
         if let Some(hash) = &mut running.hash
             && !hash.is_finished()
@@ -100,7 +103,7 @@ impl Mvcc {
             hash.walk(work_max)?;
             return Ok(Some(Slice::default()));
         }
-        let swept = self.now.index.sweep(&running.cursor, running.target, work_max);
+        let (swept, cuts) = self.now.index.sweep_keys(&running.cursor, running.target, work_max);
         let remove = |key| Write { table: Table::Key, key, value: None };
         let rows = swept.removed.iter().map(|row| remove(row.encode()));
         let writes = rows.chain(self.metadata_table.remove(&swept.removed)).collect();
@@ -109,6 +112,8 @@ impl Mvcc {
             Some(next) => running.cursor = next,
             None => self.finish_compaction(&mut slice),
         }
+        let keys = cuts.iter().flat_map(|cut| core::iter::repeat_n(&cut.key[..], cut.rows));
+        self.remove_sizes(keys.zip(&swept.removed))?;
         Ok(Some(slice))
     }
 

@@ -9,6 +9,7 @@ use super::hash::HASHES_MAX;
 use super::index::{Index, Version, shared};
 use super::key_metadata::KeyMetadataTable;
 use super::records::Records;
+use super::sizes::PrefixSize;
 use super::view::KvView;
 use super::writer::Writer;
 use crate::error::StorageFault;
@@ -27,6 +28,7 @@ pub struct Mvcc {
     /// The compaction under way.
     pub(super) compaction: Option<Compaction>,
     pub(super) metadata_table: KeyMetadataTable,
+    pub(super) sizes: Vec<PrefixSize>,
 }
 
 impl Mvcc {
@@ -54,7 +56,7 @@ impl Mvcc {
         let now = KvView { revision, compacted, index, records, hashes: Arc::default() };
         let is_unfinished = scheduled > finished;
         let compaction = is_unfinished.then(|| Compaction::resumed(scheduled));
-        Ok(Self { now, compaction, metadata_table })
+        Ok(Self { now, compaction, metadata_table, sizes: Vec::new() })
     }
 
     /// An immutable view of the current state, for any number of readers. O(1).
@@ -110,6 +112,7 @@ impl Mvcc {
         let are_ordered = hashes.is_sorted_by_key(|hash| hash.hash_revision);
         assert!(are_ordered && hashes.len() <= HASHES_MAX, "compactions have left {hashes:?}");
         self.metadata_table.check_invariants();
+        self.check_sizes();
         self.compaction.iter().for_each(|running| running.check_invariants(*compacted));
 
         let swept = if self.compaction.is_some() { -1 } else { *compacted };

@@ -52,6 +52,7 @@ pub(crate) mod listing;
 pub(crate) mod range;
 mod records;
 mod revision_list;
+mod sizes;
 mod view;
 mod writer;
 

@@ -37,6 +37,10 @@ impl HasRevision for Recent {
 pub(super) type VisitRecord<'a> =
     dyn FnMut(RowKey, &Bytes) -> Result<ControlFlow<()>, StorageFault> + 'a;
 
+fn missing(at: RevisionKey) -> StorageFault {
+    StorageFault::new(format!("no record at {}.{}", at.main, at.sub))
+}
+
 impl Records {
     pub(super) fn new(snapshot: Arc<dyn StateRead>, stored: i64) -> Self {
         Self { snapshot, stored, recent: RevisionList::default() }
@@ -81,18 +85,28 @@ impl Records {
         self.find(at, |key| self.snapshot.get_listed(key, is_upcoming))
     }
 
+    /// The length of the record of a put or a deletion.
+    pub(super) fn bytes(&self, row: RowKey) -> Result<u64, StorageFault> {
+        let found = match row {
+            _ if row.at.main > self.stored => self.in_memory(row.at).map(Bytes::len),
+            RowKey { at, is_tombstone: false } => self.snapshot.record_bytes(&at.to_array())?,
+            tombstone => self.snapshot.record_bytes(&tombstone.encode())?,
+        };
+        found.map(|bytes| bytes as u64).ok_or_else(|| missing(row.at))
+    }
+
+    fn in_memory(&self, at: RevisionKey) -> Option<&Bytes> {
+        self.recent.floor(at).filter(|recent| recent.row.at == at).map(|recent| &recent.record)
+    }
+
     fn find(
         &self,
         at: RevisionKey,
         read: impl FnOnce(&[u8]) -> Result<Option<Bytes>, StorageFault>,
     ) -> Result<Bytes, StorageFault> {
-        let found = if at.main > self.stored {
-            let recent = self.recent.floor(at).filter(|recent| recent.row.at == at);
-            recent.map(|recent| recent.record.clone())
-        } else {
-            read(&at.to_array())?
-        };
-        found.ok_or_else(|| StorageFault::new(format!("no record at {}.{}", at.main, at.sub)))
+        let found =
+            if at.main > self.stored { self.in_memory(at).cloned() } else { read(&at.to_array())? };
+        found.ok_or_else(|| missing(at))
     }
 
     /// Returns a value made of several records. The snapshot caches it, unless a record is not

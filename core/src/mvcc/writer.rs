@@ -92,9 +92,11 @@ impl<'a> Writer<'a> {
     #[must_use = "the rows of a mutation must be stored"]
     pub fn finish(self) -> Outcome {
         let revision = Revision(self.mvcc.now.revision);
-        for (sub, event) in (0..).zip(&self.events) {
+        for ((sub, event), write) in (0..).zip(&self.events).zip(&self.writes) {
             let at = RevisionKey { main: revision.get(), sub };
-            self.mvcc.metadata_table.push(&history_reads::key_metadata(at, event));
+            let key_metadata = history_reads::key_metadata(at, event);
+            self.mvcc.metadata_table.push(&key_metadata);
+            self.mvcc.add_size(key_metadata.key, at, write.value.as_ref().map_or(0, Bytes::len));
         }
         let has_changes = !self.events.is_empty();
         let changes = has_changes.then(|| Changes { revision, events: self.events.into() });

@@ -105,6 +105,7 @@ record! {
     shared_log_bytes_max: uint64 = "31", u64::clone, identity;
     sends_clients_away: bool = "32", bool::clone, identity;
     keeps_lease_time: bool = "33", bool::clone, identity;
+    knows_limits: bool = "34", bool::clone, identity;
 }
 
 #[derive(Clone, PartialEq, prost::Oneof)]

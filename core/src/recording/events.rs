@@ -16,7 +16,7 @@ use super::{ConfigRecord, Reason, Unreadable};
 use crate::error::StorageFault;
 use crate::ids::{BarrierId, LogIndex, MemberId, RequestId, StreamId, Term, Token};
 use crate::input::{Followers, Memory, Role};
-use crate::member::{StateInput, Step, ToState};
+use crate::member::{Limits, StateInput, Step, ToState};
 use crate::storage::{Entry, EntryKind, StateRead};
 
 /// The first record of a file of inputs.
@@ -59,7 +59,7 @@ pub struct Event {
     #[prost(
         oneof = "Action",
         tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, \
-                24, 25, 26, 27, 28, 29"
+                24, 25, 26, 27, 28, 29, 30"
     )]
     pub action: Option<Action>,
 }
@@ -152,6 +152,9 @@ pub enum Action {
     /// `CallEnded`
     #[prost(uint64, tag = "29")]
     CallEnded(u64),
+    /// `Limits`
+    #[prost(message, tag = "30")]
+    Limits(Box<Limits>),
 }
 
 /// A drain, and an outline of what it took.
@@ -345,6 +348,7 @@ impl Action {
             &StateInput::DbSize { allocated, in_use, is_disk_low } => {
                 Self::DbSize(Size { allocated, in_use, is_disk_low })
             }
+            StateInput::Limits(limits) => Self::Limits(limits.clone()),
             StateInput::Autopilot(step) => Self::Autopilot(step.clone()),
             StateInput::Memory(memory) => Self::Memory(*memory as u32),
             StateInput::EtcdMembers { members } => {
@@ -446,6 +450,7 @@ impl Action {
             Self::DbSize(Size { allocated, in_use, is_disk_low }) => {
                 StateInput::DbSize { allocated, in_use, is_disk_low }
             }
+            Self::Limits(limits) => StateInput::Limits(limits),
             Self::Autopilot(step) => StateInput::Autopilot(step),
             Self::Memory(number) => StateInput::Memory(memory(number)?),
             Self::EtcdMembers(Members { members }) => {

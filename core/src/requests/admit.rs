@@ -17,8 +17,9 @@ use crate::member::Config;
 use crate::txn;
 
 /// The member's condition, which admission depends on.
-pub(crate) struct Conditions<'a> {
-    pub(crate) config: &'a Config,
+pub(crate) struct Conditions {
+    /// The store's quota in bytes; 0 for none.
+    pub(crate) quota: u64,
     /// Committed entries not yet applied.
     pub(crate) apply_gap: u64,
     /// Bytes of the store that hold data. Free space in its files is reclaimed by itself, and is no
@@ -52,7 +53,7 @@ fn check_name(request: &InternalRaftRequest) -> Result<(), Refusal> {
 }
 
 /// Refuses requests while applying lags behind.
-pub(crate) fn check_backlog(on: &Conditions<'_>) -> Result<(), Refusal> {
+pub(crate) fn check_backlog(on: &Conditions) -> Result<(), Refusal> {
     if on.apply_gap > APPLY_GAP_MAX {
         return Err(Refusal::RequestTooManyRequests);
     }
@@ -62,7 +63,7 @@ pub(crate) fn check_backlog(on: &Conditions<'_>) -> Result<(), Refusal> {
 /// Refuses a request if memory is short. Then requests that need space are admitted one at a time;
 /// deletions and queries always are. None is refused for good, because much memory is freed only by
 /// work.
-pub(crate) fn check_memory(request: &Request, on: &Conditions<'_>) -> Result<(), Refusal> {
+pub(crate) fn check_memory(request: &Request, on: &Conditions) -> Result<(), Refusal> {
     if on.memory > Memory::Enough && on.is_busy && space_needed(request) > 0 {
         return Err(Refusal::RequestTooManyRequests);
     }
@@ -94,8 +95,8 @@ pub(crate) fn check_space(
 }
 
 /// Whether the request would exceed the quota, so that the alarm must be raised.
-pub(crate) fn exceeds_quota(request: &Request, on: &Conditions<'_>) -> bool {
-    let (cost, quota) = (space_needed(request), on.config.quota_backend_bytes);
+pub(crate) fn exceeds_quota(request: &Request, on: &Conditions) -> bool {
+    let (cost, quota) = (space_needed(request), on.quota);
     cost > 0 && quota > 0 && on.db_size + cost >= quota
 }
 
@@ -151,14 +152,12 @@ mod tests {
     use super::*;
 
     /// Conditions without any shortage.
-    fn idle(config: &Config) -> Conditions<'_> {
-        Conditions { config, apply_gap: 0, db_size: 0, memory: Memory::Enough, is_busy: false }
-    }
+    const IDLE: Conditions =
+        Conditions { quota: 0, apply_gap: 0, db_size: 0, memory: Memory::Enough, is_busy: false };
 
     #[test]
     fn low_memory_admits_growing_writes_one_at_a_time() {
-        let config = Config::default();
-        let short = || Conditions { memory: Memory::Short, ..idle(&config) };
+        let short = || Conditions { memory: Memory::Short, ..IDLE };
         let busy = Conditions { is_busy: true, ..short() };
         let out = Conditions { memory: Memory::Out, is_busy: true, ..short() };
         let put = Request::Put(pb::PutRequest::default());
@@ -175,9 +174,8 @@ mod tests {
     fn full_store_or_full_disks_refuse_writes() {
         let put = Request::Put(pb::PutRequest { key: "k".into(), ..Default::default() });
         let free = Request::DeleteRange(pb::DeleteRangeRequest::default());
-        let exceeds = |request: &Request, quota_backend_bytes| {
-            let config = Config { quota_backend_bytes, ..Config::default() };
-            exceeds_quota(request, &Conditions { db_size: 1_000, ..idle(&config) })
+        let exceeds = |request: &Request, quota| {
+            exceeds_quota(request, &Conditions { quota, db_size: 1_000, ..IDLE })
         };
         assert!(exceeds(&put, 1_000));
         assert!(!exceeds(&put, 0), "no quota");

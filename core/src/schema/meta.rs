@@ -25,6 +25,8 @@ pub const FINISHED_COMPACT: &str = "finishedCompactRev";
 pub const FENCED: &str = "quorate.fenced";
 /// Not in etcd: the [`Roster`](crate::member::Roster) of a cluster with `--join`.
 pub const ROSTER: &str = "quorate.roster";
+/// Not in etcd: the [`Limits`](crate::member::Limits) that operators have set.
+pub(crate) const LIMITS: &str = "quorate.limits";
 
 /// Encodes a number as 8 bytes, big endian.
 pub fn encode_number(number: u64) -> Bytes {

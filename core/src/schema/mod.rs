@@ -11,7 +11,7 @@
 //! | | `quorate.adopted` | empty; not in etcd |
 //! | | `quorate.checksum` | see [`checksum`]; not in etcd |
 //! | | `quorate.history` | see [`history_id`]; not in etcd |
-//! | | `quorate.origin`, `quorate.roster` | a protocol buffer; not in etcd |
+//! | | `quorate.limits`, `quorate.origin`, `quorate.roster` | a protocol buffer; not in etcd |
 //! | `lease` | lease id (8 bytes, big endian) | `leasepb.Lease`, then [`grant_indexes`] |
 //! | `alarm` | `etcdserverpb.AlarmMember` | empty |
 //! | `auth`, `authUsers`, `authRoles` | names | as the module `auth` encodes them |
@@ -59,7 +59,7 @@ pub use revision::{RevisionKey, RowKey};
 
 /// All rows of `meta` that etcd does not have.
 pub fn own_meta() -> impl Iterator<Item = &'static str> {
-    OWN_META.into_iter().chain([history_id::NAME, origin::NAME, meta::ROSTER])
+    OWN_META.into_iter().chain([history_id::NAME, origin::NAME, meta::ROSTER, meta::LIMITS])
 }
 
 /// The first of the rows in [`own_meta`].

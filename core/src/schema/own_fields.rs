@@ -9,7 +9,7 @@ use prost::Message;
 use quorate_proto::etcdserverpb::InternalRaftRequest;
 
 use super::{extension, meta};
-use crate::member::Roster;
+use crate::member::{Limits, Roster};
 
 /// Number 10000 belongs to the indexes of grants.
 #[derive(Clone, PartialEq, Message)]
@@ -19,6 +19,11 @@ pub(crate) struct OwnFields {
     /// Whether this founder has applied all entries by etcd's rules.
     #[prost(bool, tag = "10002")]
     pub(crate) has_begun_beside_etcd: bool,
+    #[prost(message, optional, tag = "10003")]
+    pub(crate) changed_limits: Option<Limits>,
+    /// The sender's limits, for members that have missed a change.
+    #[prost(message, optional, tag = "10004")]
+    pub(crate) repeated_limits: Option<Limits>,
 }
 
 impl OwnFields {

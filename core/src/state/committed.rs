@@ -113,6 +113,9 @@ impl State {
             applied_batch.has_new_facts = true;
             self.announcer.on_facts();
         }
+        if let Some(version) = outcome.limits_version {
+            self.owes_limits = version < self.replicated.limits.version;
+        }
         if let Some(note) = outcome.note {
             self.note(note);
         }

@@ -12,7 +12,6 @@ use crate::ids::{LeaseId, MemberId, Term, Token};
 use crate::invariants::{Timer, is_affordable};
 use crate::limits::{PENDING_REQUESTS_MAX, TRANSFERS_WAITING_MAX};
 use crate::machine::Machine;
-use crate::upkeep::announce::attributes_due;
 
 impl State {
     /// Panics if two parts of this machine that must agree do not. Simulators and tests call it
@@ -177,6 +176,8 @@ impl State {
         assert_eq!(view.members, members.list(), "the view is outdated in members");
         assert_eq!(view.removed, members.removed(), "the view is outdated in removed members");
         assert_eq!(view.alarms, state.alarms.list(), "the view is outdated in alarms");
+        assert_eq!(view.limits, state.limits, "the view is outdated in limits");
+        assert_eq!(view.prefix_sizes, state.kv.prefix_sizes(), "the view is outdated in sizes");
         assert!(view.auth.tokens == state.auth.tokens, "the view is outdated in tokens");
         let [version, downgrade] =
             [members.version(), members.downgrade()].map(|it| it.map(|it| it.to_string()));
@@ -252,8 +253,7 @@ impl State {
         if self.role.is_leader && !state.leases.is_primary() {
             return;
         }
-        let attributes =
-            || attributes_due(&self.config, &state.members, state.progress.metadata.term);
+        let attributes = || self.attributes_due();
         let due = self.role.leader.and_then(|_| self.version_due().or_else(attributes));
         self.announcer.check_invariants(timer, due.as_ref());
     }

@@ -19,7 +19,7 @@ use quorate_proto::etcdserverpb::InternalRaftRequest;
 use quorate_proto::membershippb::ClusterVersionSetRequest;
 use quorate_proto::peer::{Digest, PeerMessage, Report, peer_message::Message};
 
-use super::State;
+use super::{State, limits};
 use crate::ids::MemberId;
 use crate::invariants::Timer;
 use crate::member::{ApplyRules, StateOutput};
@@ -37,6 +37,8 @@ struct Capabilities {
     version: MinorVersion,
     /// The newest rules for applying entries that it knows.
     rules: ApplyRules,
+    /// The version of its limits, if it keeps any.
+    limits: Option<u64>,
 }
 
 /// Reports, sent and received.
@@ -93,7 +95,7 @@ impl State {
         let readings = readings.filter(|_| !self.has_etcd_members());
         let digests = readings.map(|(index, digest)| Digest { index: index.get(), digest });
         let report = Report {
-            version: CLUSTER_VERSION.into(),
+            version: self.reported_version(),
             digests: digests.collect(),
             is_disk_low: self.disks.is_low,
             rules_known: self.config.rules_known.number(),
@@ -115,9 +117,14 @@ impl State {
             0 => ApplyRules::First,
             number => ApplyRules::from_number(number).unwrap_or(ApplyRules::NEWEST),
         };
-        let abilities = Capabilities { version, rules };
-        if self.reports.abilities.insert(from, abilities) != Some(abilities) {
+        let limits = limits::parse_reported(&report.version);
+        let abilities = Capabilities { version, rules, limits };
+        let is_news = self.reports.abilities.insert(from, abilities) != Some(abilities);
+        if is_news {
             self.announcer.on_facts();
+        }
+        if let Some(reported) = limits {
+            self.compare_limits(reported, is_news);
         }
         let is_outdated = rules < self.replicated.rules && !runs_etcd;
         self.note_outdated(from, is_outdated);

@@ -111,6 +111,7 @@ impl State {
     fn publish(&mut self) {
         if core::mem::take(&mut self.applied_batch.has_new_facts) {
             self.refresh_facts();
+            self.size_limited_prefixes();
         }
         let is_single_member = self.is_single_member();
         if is_single_member {
@@ -131,6 +132,8 @@ impl State {
             timeline: self.replicated.timeline(self.config.cluster),
             pending: self.pending.len(),
             leases: self.replicated.leases.len(),
+            lease_ids: self.replicated.leases.ids.clone(),
+            prefix_sizes: self.replicated.kv.prefix_sizes(),
             watchers: self.hub.watchers(),
             streams: self.hub.streams(),
             watchers_behind: self.hub.behind(),
@@ -177,6 +180,7 @@ impl State {
             is_published,
             learner_serves_watches: config.learner_serves_watches,
             roster: Arc::clone(&self.replicated.roster),
+            limits: Arc::clone(&self.replicated.limits),
             is_electing: self.facts.is_electing,
             ..Facts::default()
         };

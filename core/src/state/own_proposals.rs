@@ -13,7 +13,7 @@ use crate::ids::MemberId;
 use crate::limits::{CHECKPOINTS_PER_ENTRY_MAX, REVOKES_PER_PASS_MAX};
 use crate::requests::pending::Waiter;
 use crate::tight_limits::TightLimit;
-use crate::upkeep::announce::attributes_due;
+use crate::upkeep::announce::{attributes, attributes_due};
 
 impl State {
     /// Proposes the core's own work: compactions, revokes of expired leases, checkpoints.
@@ -74,16 +74,21 @@ impl State {
         if self.role.leader.is_none() || !self.announcer.is_due(self.now) {
             return;
         }
-        let applied = self.replicated.progress.metadata.term;
-        let attributes = || attributes_due(&self.config, &self.replicated.members, applied);
         let (due, waiter) = match self.version_due() {
-            None => (attributes(), Waiter::Upkeep),
+            None => (self.attributes_due(), Waiter::Upkeep),
             version => (version, Waiter::Decision),
         };
         if let Some(envelope) = self.announcer.poll(self.now, due) {
             // A refused or lost announcement is repeated after a while.
             let _ = self.propose(envelope, waiter);
         }
+    }
+
+    /// This member's attributes, if they are not published yet, or must carry its limits.
+    pub(super) fn attributes_due(&self) -> Option<InternalRaftRequest> {
+        let applied = self.replicated.progress.metadata.term;
+        attributes_due(&self.config, &self.replicated.members, applied)
+            .or_else(|| self.limits_due().map(|_| attributes(&self.config)))
     }
 
     /// Raises this member's NOSPACE alarm, unless it is raised already.

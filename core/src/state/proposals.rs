@@ -44,7 +44,7 @@ impl State {
         self.check_rights(&who, &request)?;
         self.check_not_paused(&request)?;
         let conditions = Conditions {
-            config: &self.config,
+            quota: self.replicated.limits.quota_bytes().unwrap_or(self.config.quota_backend_bytes),
             apply_gap: self.committed.get().saturating_sub(self.published_facts.applied.get()),
             db_size: self.db_size.1,
             memory: self.memory,
@@ -124,8 +124,11 @@ impl State {
             grants.clear();
         }
         let has_begun_beside_etcd = self.replicated.announces_etcd_rules(&envelope);
+        let repeated_limits = envelope.cluster_member_attr_set.as_ref().and(self.limits_due());
+        let repeated_limits = repeated_limits.cloned();
         let (id, data) = self.encode_entry(&self.own_identity(), envelope)?;
-        let data = OwnFields { has_begun_beside_etcd, ..OwnFields::default() }.append_to(&data);
+        let fields = OwnFields { has_begun_beside_etcd, repeated_limits, ..OwnFields::default() };
+        let data = fields.append_to(&data);
         self.submit(id, grant_indexes::append(&data, grants), waiter)
     }
 

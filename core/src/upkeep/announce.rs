@@ -89,6 +89,11 @@ pub(crate) fn attributes_due(
     if is_published || applied <= Term(1) || !members.contains(config.member) {
         return None;
     }
+    Some(attributes(config))
+}
+
+/// The request that sets this member's attributes.
+pub(crate) fn attributes(config: &Config) -> InternalRaftRequest {
     let set = ClusterMemberAttrSetRequest {
         member_id: config.member.get(),
         member_attributes: Some(Attributes {
@@ -97,5 +102,5 @@ pub(crate) fn attributes_due(
         }),
     };
     let cluster_member_attr_set = Some(set.into());
-    Some(InternalRaftRequest { cluster_member_attr_set, ..InternalRaftRequest::default() })
+    InternalRaftRequest { cluster_member_attr_set, ..InternalRaftRequest::default() }
 }

@@ -20,8 +20,10 @@ pub struct Swept {
 }
 
 /// A key with versions to remove, and the first one to keep (`None`: all are removed).
-struct Cut {
-    key: Vec<u8>,
+pub(in crate::mvcc) struct Cut {
+    pub(in crate::mvcc) key: Vec<u8>,
+    /// The number of rows that it removes.
+    pub(in crate::mvcc) rows: usize,
     keep: Option<RevisionKey>,
 }
 
@@ -39,6 +41,16 @@ impl Index {
     /// Keys visited and rows removed are no more than `work_max` together; keys unchanged since
     /// they were last swept cost nothing.
     pub fn sweep(&mut self, from: &[u8], compacted: i64, work_max: usize) -> Swept {
+        self.sweep_keys(from, compacted, work_max).0
+    }
+
+    /// Like `sweep`, and returns the keys of the rows, too.
+    pub(in crate::mvcc) fn sweep_keys(
+        &mut self,
+        from: &[u8],
+        compacted: i64,
+        work_max: usize,
+    ) -> (Swept, Vec<Cut>) {
         let (rows, cuts) = (Vec::new(), Vec::new());
         let work_left = work_max.max(2);
         let mut search = Search { compacted, work_left, rows, cuts, next: None };
@@ -52,7 +64,7 @@ impl Index {
         if !search.cuts.is_empty() {
             self.settle();
         }
-        Swept { removed: search.rows, next: search.next }
+        (Swept { removed: search.rows, next: search.next }, search.cuts)
     }
 
     /// Removes roots with a single child, and recomputes the summary.
@@ -109,8 +121,9 @@ impl Search {
         };
         let rows_before = self.rows.len();
         let untold = history.rows_before(keep, self.work_left, &mut self.rows);
-        self.work_left -= self.rows.len() - rows_before;
-        self.cuts.push(Cut { key: key.to_vec(), keep: untold });
+        let rows = self.rows.len() - rows_before;
+        self.work_left -= rows;
+        self.cuts.push(Cut { key: key.to_vec(), rows, keep: untold });
         if untold.is_some_and(|untold| untold < keep) {
             self.next = Some(key.to_vec());
             return ControlFlow::Break(());

@@ -194,7 +194,7 @@ impl Keys {
 }
 
 /// Length of the common prefix.
-pub(in crate::mvcc) fn shared(left: &[u8], right: &[u8]) -> usize {
+pub(crate) fn shared(left: &[u8], right: &[u8]) -> usize {
     left.iter().zip(right).take_while(|(left, right)| left == right).count()
 }
 

@@ -40,6 +40,7 @@ mod history;
 mod keys;
 mod since;
 mod tree;
+mod versions;
 mod walk;
 
 #[cfg(test)]
@@ -50,7 +51,7 @@ use core::ops::ControlFlow;
 
 pub use compact::Swept;
 pub use history::Version;
-pub(super) use keys::shared;
+pub(crate) use keys::shared;
 pub use walk::{Live, RecordSpan};
 
 use crate::history::KeyRange;

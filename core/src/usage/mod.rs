@@ -1,0 +1,34 @@
+//! Who fills or loads the store, and the limits that contain them.
+//!
+//! ```text
+//!   view --prefixes--> sizes by prefix        operator --Limits::changed--> State --> log
+//!                                                                             | facts
+//!   call --Demand--> Limiter --Ticket--> served as without limits --> finish  v
+//!                       '----Refused: names the limit                      Limiter
+//! ```
+//!
+//! Reads never reach `State`, so a shell keeps the [`Limiter`], and asks it before each call.
+
+mod change;
+mod demand;
+mod limiter;
+mod meter;
+mod network;
+mod prefix_tree;
+mod prefix_uses;
+mod report;
+#[cfg(test)]
+mod tests;
+
+pub use demand::{Access, Client, Demand, Kind, Touch};
+pub use limiter::{Held, Limiter, Refused, Ticket};
+pub use prefix_uses::{PrefixUses, weight};
+pub use report::{ROWS_MAX, prefixes, share};
+
+/// The longest prefix that is limited, or whose use is counted apart.
+const PREFIX_BYTES_MAX: usize = 256;
+
+/// Returns the first `bytes_max` bytes.
+fn cut(bytes: &[u8], bytes_max: usize) -> &[u8] {
+    bytes.get(..bytes_max).unwrap_or(bytes)
+}

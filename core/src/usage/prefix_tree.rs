@@ -1,0 +1,93 @@
+//! Finds the prefixes that sorted keys share, in one pass.
+//!
+//! ```text
+//!   /pods/a/x          /pods/a/     shared up to a slash
+//!   /pods/a/y          /pods/
+//!   /pods/b/job-10     /pods/b/
+//!   /pods/b/job-27     /pods/b/job- a shared word, so keys need no slashes
+//!   /pods/b/web
+//! ```
+//!
+//! Invariant: a prefix is closed after all keys that have it, and with exactly those.
+
+use alloc::vec::Vec;
+
+use crate::mvcc::index::shared;
+
+/// Keys that share fewer bytes after the last shared prefix do so by chance.
+const WORD_BYTES_MIN: usize = 3;
+
+/// Figures that are added up.
+pub(super) type Sums<const N: usize> = [u64; N];
+
+pub(super) fn add<const N: usize>(sums: &mut Sums<N>, more: Sums<N>) {
+    sums.iter_mut().zip(more).for_each(|(sum, more)| *sum = sum.saturating_add(more));
+}
+
+/// `close` gets each prefix, whether it is a single key, and its sums. The next shorter prefix gets
+/// what it leaves of them.
+pub(super) struct PrefixTree<const N: usize, F> {
+    last: Vec<u8>,
+    root: Open<N>,
+    /// Prefixes of the last key, the shortest first.
+    open: Vec<Open<N>>,
+    close: F,
+}
+
+struct Open<const N: usize> {
+    length: usize,
+    sums: Sums<N>,
+    is_leaf: bool,
+}
+
+impl<const N: usize, F: FnMut(&[u8], bool, &mut Sums<N>)> PrefixTree<N, F> {
+    /// All keys must begin with `root`.
+    pub(super) fn new(root: &[u8], close: F) -> Self {
+        let last = root.to_vec();
+        let root = Open { length: root.len(), sums: [0; N], is_leaf: false };
+        Self { last, root, open: Vec::new(), close }
+    }
+
+    /// Adds a key that is not less than the last one.
+    pub(super) fn push(&mut self, key: &[u8], sums: Sums<N>) {
+        let common = shared(&self.last, key);
+        self.close_beyond(common);
+        self.last.truncate(common);
+        self.last.extend_from_slice(&key[common..]);
+        self.add_at(Open { length: key.len(), sums, is_leaf: true });
+    }
+
+    /// Returns the sums of the root.
+    pub(super) fn finish(mut self) -> Sums<N> {
+        self.close_beyond(self.root.length);
+        self.root.sums
+    }
+
+    fn add_at(&mut self, new: Open<N>) {
+        let longest = self.open.last_mut().unwrap_or(&mut self.root);
+        if longest.length < new.length {
+            return self.open.push(new);
+        }
+        add(&mut longest.sums, new.sums);
+        longest.is_leaf &= new.is_leaf;
+    }
+
+    fn close_beyond(&mut self, common: usize) {
+        while let Some(mut node) = self.open.pop_if(|node| node.length > common) {
+            let parent = self.open.last().unwrap_or(&self.root).length.max(common);
+            let own = &self.last[parent..node.length];
+            if let Some(length) = if node.is_leaf { Some(own.len()) } else { named_length(own) } {
+                (self.close)(&self.last[..parent + length], node.is_leaf, &mut node.sums);
+            }
+            self.add_at(Open { length: parent, is_leaf: false, ..node });
+        }
+    }
+}
+
+/// Any part of the bytes that only one group of keys shares selects that group. Returns the part
+/// that a person would write.
+fn named_length(own: &[u8]) -> Option<usize> {
+    let after_last = |is_end: fn(&u8) -> bool| own.iter().rposition(is_end).map(|place| place + 1);
+    let word = || after_last(|it| !it.is_ascii_digit()).filter(|_| own.len() >= WORD_BYTES_MIN);
+    after_last(|it| *it == b'/').or_else(word)
+}

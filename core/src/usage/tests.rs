@@ -1,0 +1,224 @@
+use alloc::string::{String, ToString as _};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use alloc::{format, vec};
+
+use bytes::Bytes;
+use quorate_proto::etcdserverpb as pb;
+use quorate_proto::etcdserverpb::request_op::Request as Operation;
+use quorate_proto::usage::limits_request::Change;
+use quorate_proto::usage::{Limit, PrefixesRequest};
+
+use super::network::Network;
+use super::*;
+use crate::ids::LeaseId;
+use crate::input::Request;
+use crate::member::{Facts, Limits};
+use crate::mvcc::Mvcc;
+use crate::rng::mix;
+use crate::storage::Rows;
+use crate::time::{Duration, Time};
+
+fn put_request(key: &str, bytes: usize) -> pb::PutRequest {
+    pb::PutRequest { key: key.to_string().into(), value: vec![0; bytes].into(), ..<_>::default() }
+}
+
+fn put(key: &str, bytes: usize) -> Demand {
+    Demand::of_request(&Request::Put(put_request(key, bytes)))
+}
+
+fn for_user() -> Limit {
+    Limit { name: "a".into(), user: Some("app".into()), ..Limit::default() }
+}
+
+fn for_prefix() -> Limit {
+    Limit { name: "a".into(), prefix: Some("a/".into()), ..Limit::default() }
+}
+
+#[derive(Default)]
+struct Member {
+    facts: Facts,
+    limiter: Limiter,
+    now: Time,
+}
+
+impl Member {
+    fn set(&mut self, limit: Limit) {
+        let next = self.facts.limits.changed(&Change::Set(limit), &[]).unwrap().unwrap();
+        self.facts.limits = Arc::new(Limits { version: next.version + 1, ..next });
+    }
+
+    fn admit(&mut self, user: &str, demand: &Demand) -> Result<Ticket, Refused> {
+        let client = Client { user: user.into(), ..Client::default() };
+        self.limiter.admit(self.now, &self.facts, &client, demand)
+    }
+
+    fn admitted_of_20(&mut self, user: &str, demand: &Demand) -> usize {
+        (0..20).filter(|_| self.admit(user, demand).is_ok()).count()
+    }
+}
+
+#[test]
+fn rate_of_calls_holds_only_for_its_user_and_delays_frequent_refusals() {
+    let (mut member, call) = (Member::default(), put("k", 1));
+    member.set(Limit { calls_per_second: Some(3), ..for_user() });
+    assert_eq!([member.admitted_of_20("app", &call), member.admitted_of_20("b", &call)], [3, 20]);
+    let refused = member.admit("app", &call).unwrap_err();
+    let text = r#"quorate: limit "a" is reached: it allows 3 calls a second for user "app""#;
+    assert_eq!((&*refused.text, refused.delay), (text, Duration::from_secs(1)));
+    member.now += Duration::from_secs(60);
+    assert_eq!(member.admitted_of_20("app", &call), 3);
+    member.set(Limit { calls_per_second: Some(0), is_report_only: true, ..for_user() });
+    assert!(member.admit("app", &call).unwrap().reported.is_some());
+}
+
+#[test]
+fn large_response_uses_up_the_rate_of_later_seconds() {
+    let (mut member, list) = (Member::default(), Demand::of_range(&<_>::default()));
+    member.set(Limit { bytes_per_second: Some(100), ..for_user() });
+    let ticket = member.admit("app", &list).unwrap();
+    member.limiter.charge(member.now, &ticket, 1_000);
+    member.now += Duration::from_secs(9);
+    assert!(member.admit("app", &list).is_err());
+    member.now += Duration::from_secs(1);
+    assert!(member.admit("app", &list).is_ok());
+}
+
+#[test]
+fn puts_that_are_under_way_count_as_stored() {
+    let mut member = Member::default();
+    member.set(Limit { stored_bytes: Some(100), ..for_prefix() });
+    member.facts.prefix_sizes = vec![("a/".into(), 40)];
+    let first = member.admit("", &put("a/1", 47)).unwrap();
+    assert_eq!(member.admitted_of_20("", &put("a/2", 2)), 2);
+    assert_eq!(member.admitted_of_20("", &put("b", 200)), 20);
+    member.limiter.finish(first, None);
+    assert_eq!(member.admitted_of_20("", &put("a/2", 2)), 10);
+}
+
+#[test]
+fn only_transactions_that_just_delete_are_exempt() {
+    let mut member = Member::default();
+    member.set(Limit { calls_per_second: Some(0), ..for_user() });
+    let range = |end: &'static str| pb::RangeRequest { range_end: end.into(), ..<_>::default() };
+    for (other, is_admitted) in [
+        (Operation::RequestRange(range("")), true),
+        (Operation::RequestRange(range("z")), false),
+        (Operation::RequestPut(put_request("k", 1)), false),
+    ] {
+        let [success, failure] = [Operation::RequestDeleteRange(<_>::default()), other]
+            .map(|it| vec![pb::RequestOp { request: Some(it) }]);
+        let demand = Demand::of_txn(&pb::TxnRequest { success, failure, ..<_>::default() });
+        assert_eq!(member.admit("app", &demand).is_ok(), is_admitted, "{demand:?}");
+    }
+}
+
+#[test]
+fn watches_and_leases_count_from_before_their_limit_until_they_end() {
+    let mut member = Member::default();
+    let watch = Demand::of_watch(&<_>::default());
+    let grant = Demand::of_request(&Request::LeaseGrant(<_>::default()));
+    let [open, granted] = [&watch, &grant].map(|it| member.admit("app", it).unwrap());
+    member.facts.lease_ids.set(LeaseId(7), true);
+    member.limiter.finish(granted, Some(LeaseId(7)));
+    member.set(Limit { watches: Some(3), leases: Some(4), ..for_user() });
+    assert_eq!([&watch, &grant].map(|it| member.admitted_of_20("app", it)), [2, 3]);
+    member.limiter.finish(open, None);
+    member.facts.lease_ids.set(LeaseId(7), false);
+    assert_eq!([&watch, &grant].map(|it| member.admitted_of_20("app", it)), [1, 1]);
+}
+
+#[test]
+fn changes_that_are_unclear_or_cannot_hold_are_refused() {
+    let valid = || Limit { watches: Some(1), ..for_user() };
+    for (limit, words) in [
+        (for_user(), "what the limit bounds"),
+        (Limit { user: None, ..valid() }, "whom the limit concerns"),
+        (Limit { name: "a\n".into(), ..valid() }, "the name of a limit"),
+        (Limit { prefix: Some(Bytes::new()), ..valid() }, "1 to 256 bytes"),
+        (Limit { address: Some("10.0.0.7:80".into()), ..valid() }, "no IP address"),
+        (Limit { stored_bytes: Some(1), ..valid() }, "takes only a prefix"),
+        (valid(), "runs on old"),
+    ] {
+        let error = Limits::default().changed(&Change::Set(limit), &["old".into()]).unwrap_err();
+        assert!(error.contains(words), "{error}");
+    }
+    assert_eq!(Limits::default().changed(&Change::Remove("a".into()), &["old".into()]), Ok(None));
+}
+
+#[test]
+fn networks_contain_their_addresses() {
+    for (network, address, expected) in [
+        ("10.0.0.7", "::ffff:10.0.0.7", Some(true)),
+        ("10.0.0.7", "10.0.0.6", Some(false)),
+        ("10.0.0.0/24", "10.0.0.255", Some(true)),
+        ("0.0.0.0/0", "::1", Some(false)),
+        ("::/0", "fe80::1", Some(true)),
+        ("10.0.0.0/33", "10.0.0.0", None),
+    ] {
+        let found = Network::parse(network).map(|it| it.contains(address.parse().unwrap()));
+        assert_eq!(found, expected, "{address} in {network}");
+    }
+}
+
+#[test]
+fn many_rare_keys_add_up_to_their_prefix() {
+    let mut uses = PrefixUses::<8>::default();
+    for number in 0..5_000 {
+        uses.add(format!("/jobs/{:016x}/state", mix(number)).as_bytes(), 2, 0);
+        uses.add(b"/hot", 1, 0);
+    }
+    let list: Vec<_> = uses.into_list().into_iter().map(|it| (it.prefix, it.calls)).collect();
+    assert_eq!(list, [(Bytes::from("/jobs/"), 10_000), (Bytes::from("/hot"), 5_000)]);
+}
+
+/// Returns the size of the record.
+fn store(kv: &mut Mvcc, key: &str, bytes: usize) -> u64 {
+    let (put, mut writer) = (put_request(key, bytes), kv.writer());
+    writer.put(&put.key, &put.value, LeaseId(0));
+    writer.finish().writes[0].value.as_ref().unwrap().len() as u64
+}
+
+#[test]
+fn rows_name_the_large_prefixes_with_the_sizes_of_a_scan() {
+    let mut kv = Mvcc::open(Arc::new(Rows::default())).unwrap();
+    let pods = (0..9_000).map(|it| (format!("/r/pods/{}/{:x}", it % 300, mix(it)), 10));
+    let flat = (0..2_000).map(|it| (format!("junk{it:06}"), 0));
+    let large = (0..30).map(|it| (format!("/r/maps/team/{}", it % 3), 5_000));
+    let stored: Vec<(u64, String)> =
+        pods.chain(flat).chain(large).map(|(key, it)| (store(&mut kv, &key, it), key)).collect();
+    for (prefix, only_children, first) in [
+        ("", false, &["/r/", "/r/pods/", "/r/maps/team/", "/r/maps/team/0", "junk"][..]),
+        ("/r/", true, &["/r/pods/", "/r/maps/"]),
+    ] {
+        let request = PrefixesRequest { prefix: prefix.into(), only_children, ..<_>::default() };
+        let mut names = Vec::new();
+        for row in prefixes(kv.now(), &request, &[]).unwrap().rows {
+            let (name, sizes) = (String::from_utf8(row.prefix.into()).unwrap(), row.sizes.unwrap());
+            let scanned: u64 =
+                stored.iter().filter(|it| it.1.starts_with(&name)).map(|it| it.0).sum();
+            assert_eq!(sizes.live_bytes + sizes.history_bytes, scanned, "{name}");
+            names.extend(first.iter().copied().filter(|it| *it == name));
+        }
+        assert_eq!(names, first);
+    }
+}
+
+#[test]
+fn size_of_a_prefix_follows_writes_and_compactions_while_it_is_counted() {
+    let mut kv = Mvcc::open(Arc::new(Rows::default())).unwrap();
+    let mut newest = [0; 7];
+    for step in 0..300 {
+        let key = (mix(step) % 7) as usize;
+        newest[key] = store(&mut kv, &format!("a/{key}"), step as usize);
+        store(&mut kv, "b", 1);
+        match step % 50 {
+            30 => kv.size_prefixes([&b"a/"[..]].into_iter()),
+            49 => _ = kv.compact(kv.revision()).unwrap(),
+            _ => _ = kv.compact_slice(2).unwrap(),
+        }
+        kv.check_invariants();
+    }
+    while kv.compact_slice(2).unwrap().is_some() {}
+    assert_eq!(kv.prefix_sizes(), [(Bytes::from("a/"), newest.iter().sum())]);
+}
