@@ -39,6 +39,7 @@
 #[doc(hidden)]
 pub use renamed::in_crate::*;
 
+mod accounts;
 #[doc(hidden)]
 pub mod address;
 mod background;

@@ -37,8 +37,8 @@ struct Capabilities {
     version: MinorVersion,
     /// The newest rules for applying entries that it knows.
     rules: ApplyRules,
-    /// The version of its limits, if it keeps any.
-    limits: Option<u64>,
+    /// The version of its limits, if it keeps any, and whether that was newer than this leader's.
+    limits: Option<(u64, bool)>,
 }
 
 /// Reports, sent and received.
@@ -118,12 +118,13 @@ impl State {
             number => ApplyRules::from_number(number).unwrap_or(ApplyRules::NEWEST),
         };
         let limits = limits::parse_reported(&report.version);
+        let limits = limits.map(|it| (it, it > self.replicated.limits.version));
         let abilities = Capabilities { version, rules, limits };
         let is_news = self.reports.abilities.insert(from, abilities) != Some(abilities);
         if is_news {
             self.announcer.on_facts();
         }
-        if let Some(reported) = limits {
+        if let Some((reported, _)) = limits {
             self.compare_limits(reported, is_news);
         }
         let is_outdated = rules < self.replicated.rules && !runs_etcd;

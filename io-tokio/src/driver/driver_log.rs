@@ -28,8 +28,6 @@ pub struct DriverLog {
     attributes: String,
     /// The last leader, and its term, while it is not known to be lost.
     leader: Mutex<Option<(MemberId, Term)>>,
-    /// Bytes that the store may occupy; 0 for no limit.
-    quota: u64,
     names: MemberNames,
     metrics: Arc<Metrics>,
     /// A turn that applies entries for longer is logged.
@@ -68,7 +66,6 @@ impl DriverLog {
                 config.client_urls.join(" ")
             ),
             leader: Mutex::default(),
-            quota: config.quota_backend_bytes,
             names: names.clone(),
             metrics: Arc::clone(metrics),
             apply_max,
@@ -363,10 +360,9 @@ impl DriverLog {
                     .to_owned()
             }
             ("NOSPACE", true) => format!(
-                "alarm raised: the data of {name} has reached its quota{}, so the cluster refuses \
-                 writes; delete keys and compact the history, or raise --quota-backend-bytes, then \
-                 run `alarm disarm`",
-                self.quota_used(member)
+                "alarm raised: the data of {name} has reached its quota, so the cluster refuses \
+                 writes; `quorate ctl usage` shows what fills it: delete keys and compact the \
+                 history, or raise the quota with `limit quota`, then run `alarm disarm`"
             ),
             ("CORRUPT", true) if member == MemberId(0) => {
                 "alarm raised: the members' data differs and no majority agrees, so the cluster \
@@ -380,15 +376,6 @@ impl DriverLog {
             (_, true) => "alarm raised".to_owned(),
         };
         warn!(%member, "member-name" = self.names.name(member), alarm, raised, "{what}");
-    }
-
-    /// Returns how much of the quota is used, if that member is this one.
-    fn quota_used(&self, member: MemberId) -> String {
-        if member != self.member || self.quota == 0 {
-            return String::new();
-        }
-        let (used, quota) = (show_bytes(self.size().allocated), show_bytes(self.quota));
-        format!(" ({used} of {quota})")
     }
 
     fn log_suspected(&self, leader: MemberId, refuses_connections: bool) {

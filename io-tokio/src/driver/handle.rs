@@ -1,9 +1,9 @@
 //! The handle through which the client API, the transport and the server use the core.
 
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::Sender;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use quorate_core::ids::{MemberId, StreamId, Token};
 use quorate_core::member::{Facts, ReplicaInput, StateInput};
 use quorate_core::peer::Message;
 use quorate_core::time::Time;
+use quorate_core::usage::Limiter;
 use quorate_core::{Request, Response, View};
 use quorate_proto::peer::SnapshotChunk;
 use quorate_proto::raftpb;
@@ -24,9 +25,11 @@ use super::messages::{QueueLimits, ToReplica, ToState, ToStore};
 use super::published::Published;
 use super::stream::WatchStream;
 use super::{LoopContext, Queues};
+use crate::accounts::Accounts;
 use crate::clock::Clock;
 use crate::disk::SnapshotWrite;
 use crate::disk::snapshot::SnapshotError;
+use crate::logging::AuditLog;
 use crate::queue_limits::STREAM_FRAMES_MAX;
 
 /// How far the entry of a token may be ahead of the entries that this member knows to be committed.
@@ -49,9 +52,11 @@ struct Inner {
     queue_limits: Arc<QueueLimits>,
     published: Arc<Published>,
     fitness: Arc<SharedFitness>,
+    accounts: Accounts,
     clock: Clock,
     incoming: Arc<dyn SnapshotWrite>,
     is_removed: watch::Sender<bool>,
+    audit_log: OnceLock<Arc<AuditLog>>,
     /// The next token or stream id.
     next: AtomicU64,
 }
@@ -70,15 +75,36 @@ impl CoreHandle {
             queue_limits: Arc::clone(&common.queue_limits),
             published,
             fitness: Arc::clone(&common.fitness),
+            accounts: Accounts::new(common.clock.now()),
             clock: common.clock,
             incoming,
             is_removed: watch::Sender::default(),
+            audit_log: OnceLock::new(),
             next: AtomicU64::new(1),
         }))
     }
 
     pub(crate) fn fitness(&self) -> &SharedFitness {
         &self.0.fitness
+    }
+
+    /// Gives the member its audit log, before it serves.
+    pub(crate) fn set_audit_log(&self, log: Arc<AuditLog>) {
+        let _ = self.0.audit_log.set(log);
+    }
+
+    pub(crate) fn audit_log(&self) -> Option<&Arc<AuditLog>> {
+        self.0.audit_log.get()
+    }
+
+    pub(crate) fn accounts(&self) -> &Accounts {
+        &self.0.accounts
+    }
+
+    /// The facts are read under the lock, so that the limiter never gets older ones than before.
+    pub(crate) fn with_limiter<T>(&self, act: impl FnOnce(&mut Limiter, &Facts) -> T) -> T {
+        let mut limiter = self.0.accounts.limiter.lock();
+        self.with_facts(|facts| act(&mut limiter, facts))
     }
 
     pub(crate) fn now(&self) -> Time {

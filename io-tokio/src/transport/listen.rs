@@ -398,7 +398,7 @@ async fn serve_http2(
     let (io, turns) = deferred(io, traffic);
     let closing = turns.clone();
     let dismissals = Arc::new(Dismissals::new());
-    let (until, number) = (stop.clone(), ConnectionNumber::next());
+    let (until, number) = (stop.clone(), ConnectionNumber::next_from(other_side.address));
     let answer = service_fn(|mut request: Request<Incoming>| {
         other_side.annotate(&mut request);
         let call = activity.enter();
@@ -480,7 +480,7 @@ async fn serve_http1(
     let (exit, mut taken) = Upgrade::new();
     let (io, input_end, watching) = SharedIo::new(io);
     let until = stop.clone();
-    let number = ConnectionNumber::next();
+    let number = ConnectionNumber::next_from(other_side.address);
     let answer = service_fn(|mut request: Request<Incoming>| {
         if is_grpc(&request) && port.options().warns_of_proxies {
             log_refusal(other_side.address, HTTP1_PROXY_ADVICE);

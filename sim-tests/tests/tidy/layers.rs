@@ -10,7 +10,7 @@ const LAYERS: [&[&str]; 17] = [
     &["address", "bolt", "spans", "tls", "units", "version"],
     &["disk", "srv", "tokens"],
     &["logging"],
-    &["metrics"],
+    &["accounts", "metrics"],
     &["driver"],
     &["memory", "recording", "transport"],
     &["backup", "client"],

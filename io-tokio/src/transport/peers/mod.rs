@@ -218,6 +218,10 @@ impl Peers {
         Self { context: Arc::clone(&routes.context), routes }
     }
 
+    pub(crate) fn dialer(&self) -> &Dialer {
+        &self.context.dialer
+    }
+
     /// Sets the receiver of messages and reports, and the source of snapshots; returns the service
     /// that receives streams. Only the first call counts.
     pub fn attach(&self, inbox: Arc<dyn Inbox>, snapshots: Arc<dyn Snapshots>) -> Inbound {
