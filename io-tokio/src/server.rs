@@ -36,6 +36,7 @@ use crate::driver::CoreHandle;
 use crate::gateway::Gateway;
 use crate::grpc::{
     HeavyReads, Limits, PartialMessages, Passwords, Replies, ServiceContext, Services,
+    audit_members,
 };
 use crate::http::{Hosts, Pages, Surface};
 use crate::member::Stop;
@@ -141,15 +142,18 @@ impl<'a> MemberServer<'a> {
             let services = Services::with_backup(context, self.backup_control.clone());
             let life = peers.life().cloned();
             let console = self.settings.has_console.then(|| self.console(&core, &services, &peers));
+            let usage = services.usage().clone();
             let responders = Responders { services, inbound, console, life };
             let serving = async {
                 tokio::join!(
                     follow_members(&core, &peers),
                     follow_removal(&core, &connections),
                     peers.probe(),
+                    usage.keep_evidence(),
                     peers.compare_with_etcd(&core),
                     self.tokens.follow_files(),
                     memory::watch(self.settings.memory_limit, &core),
+                    Console::run_sampling(responders.console.clone()),
                     self.serve(&core, responders, ports, &connections, on_ready),
                 );
             };
@@ -334,6 +338,7 @@ async fn follow_members(core: &CoreHandle, peers: &Peers) {
         }
         // Before the first entry is applied, the view has no members, but the transport has some.
         if !members.is_empty() && members != known {
+            audit_members(core, &known, &members);
             known = members;
             peers.names().learn(known.iter().map(|m| (MemberId(m.id), &*m.name, &*m.peer_ur_ls)));
             let members = known.iter().map(|m| (MemberId(m.id), m.peer_ur_ls.clone()));

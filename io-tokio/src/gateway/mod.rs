@@ -44,7 +44,7 @@ mod websocket;
 use std::sync::Arc;
 
 use futures_util::{future, stream};
-use http::header::AUTHORIZATION;
+use http::header::{AUTHORIZATION, USER_AGENT};
 use http::{HeaderMap, HeaderName, Method, Request, Response};
 use hyper::body::Incoming;
 use tonic::body::Body;
@@ -171,7 +171,7 @@ fn metadata(headers: &HeaderMap) -> MetadataMap {
             // Headers with this prefix are for the transport.
             Some(marked) if marked.starts_with("grpc-") => continue,
             Some(marked) => HeaderName::from_bytes(marked.as_bytes()).ok(),
-            None => (name == AUTHORIZATION).then_some(AUTHORIZATION),
+            None => [AUTHORIZATION, USER_AGENT].into_iter().find(|passed| passed == name),
         };
         if let Some(name) = name {
             seen.append(name, value.clone());

@@ -121,7 +121,7 @@ mod tests {
         let routed: BTreeSet<&str> = ROUTES.values().map(|route| route.path.as_str()).collect();
         let unrouted: Vec<String> = METHODS
             .iter()
-            .filter(|method| !method.service.starts_with("etcdserverpb.Quorate"))
+            .filter(|method| !method.service.contains(".Quorate"))
             .map(|method| format!("/{}/{}", method.service, method.name))
             .filter(|path| !routed.contains(path.as_str()))
             .collect();

@@ -117,11 +117,13 @@ impl Field {
             Described::Message(message) => FieldKind::Message(places[message.full_name()]),
             _ => FieldKind::Other,
         };
+        // An optional field is described as a group of its own.
+        let oneof = described.containing_oneof().filter(|oneof| !oneof.is_synthetic());
         Self {
             name: described.name().to_owned(),
             number: described.number(),
             is_list: described.is_list(),
-            oneof: described.containing_oneof().map(|oneof| oneof.name().to_owned()),
+            oneof: oneof.map(|oneof| oneof.name().to_owned()),
             kind,
         }
     }

@@ -12,6 +12,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::auth_server::Auth;
 use tonic::{Request, Response, Status};
 
+use super::audit::record_with_revision;
 use super::{Answer, Credentials, ServiceContext, ask, reads};
 use crate::status::status;
 use crate::tokens::Tokens;
@@ -19,22 +20,13 @@ use crate::tokens::Tokens;
 /// Attempts to compare a password while users are being changed.
 const COMPARISONS_MAX: usize = 8;
 
-/// Passes a change to the core and returns its header.
-macro_rules! change {
-    ($context:expr, $field:ident, $response:ident, $request:expr) => {{
-        let credentials = Credentials::of(&$request);
-        let change = pb::InternalRaftRequest {
-            $field: Some($request.into_inner().into()),
-            ..pb::InternalRaftRequest::default()
-        };
-        let header = $context.change(change, &credentials).await?.header;
-        Ok(Response::new(pb::$response { header }))
-    }};
-}
-
-/// Declares methods that only pass their change on, in the form that `async_trait` gives others.
+/// Declares methods that pass their change on, in the form that `async_trait` gives others. Each
+/// has a name and a description for the audit log, and may have a step that prepares its request.
 macro_rules! changes {
-    ($($method:ident($request:ident) -> $response:ident as $field:ident;)*) => {$(
+    ($(
+        $method:ident($request:ident) -> $response:ident as $field:ident $(after $prepare:ident)?,
+        $call:literal: $describe:expr;
+    )*) => {$(
         fn $method<'a: 'call, 'call>(
             &'a self,
             request: Request<pb::$request>,
@@ -42,27 +34,72 @@ macro_rules! changes {
         where
             Self: 'call,
         {
-            Box::pin(async move { change!(self, $field, $response, request) })
+            Box::pin(async move {
+                let audited = self.audit_request($call, &request, $describe).await;
+                let changed = async {
+                    $(let request = self.$prepare(request).await?;)?
+                    let credentials = Credentials::of(&request);
+                    let change = pb::InternalRaftRequest {
+                        $field: Some(request.into_inner().into()),
+                        ..pb::InternalRaftRequest::default()
+                    };
+                    self.change(change, &credentials).await
+                };
+                let header = record_with_revision(audited, changed, revision_of).await?.header;
+                Ok(Response::new(pb::$response { header }))
+            })
         }
     )*};
+}
+
+fn revision_of(answer: &pb::AuthenticateResponse) -> i64 {
+    answer.header.as_ref().map_or(0, |header| header.revision)
+}
+
+fn describe_grant(grant: &pb::AuthRoleGrantPermissionRequest) -> String {
+    let Some(permission) = &grant.perm else { return format!("role {}", grant.name) };
+    let access = permission.perm_type().as_str_name().to_ascii_lowercase();
+    let keys = describe_keys(&permission.key, &permission.range_end);
+    format!("role {}, {access} {keys}", grant.name)
+}
+
+fn describe_keys(key: &[u8], range_end: &[u8]) -> String {
+    let (key, end) = (String::from_utf8_lossy(key), String::from_utf8_lossy(range_end));
+    if end.is_empty() { format!("key {key}") } else { format!("range [{key}, {end})") }
 }
 
 #[tonic::async_trait]
 impl Auth for ServiceContext {
     changes! {
-        auth_enable(AuthEnableRequest) -> AuthEnableResponse as auth_enable;
-        auth_disable(AuthDisableRequest) -> AuthDisableResponse as auth_disable;
-        user_delete(AuthUserDeleteRequest) -> AuthUserDeleteResponse as auth_user_delete;
+        auth_enable(AuthEnableRequest) -> AuthEnableResponse as auth_enable,
+            "AuthEnable": |_| String::new();
+        auth_disable(AuthDisableRequest) -> AuthDisableResponse as auth_disable,
+            "AuthDisable": |_| String::new();
+        user_add(AuthUserAddRequest) -> AuthUserAddResponse
+            as auth_user_add after hash_first_password,
+            "UserAdd": |it| format!("user {}", it.name);
+        user_change_password(AuthUserChangePasswordRequest) -> AuthUserChangePasswordResponse
+            as auth_user_change_password after hash_next_password,
+            "UserChangePassword": |it| format!("user {}", it.name);
+        user_delete(AuthUserDeleteRequest) -> AuthUserDeleteResponse as auth_user_delete,
+            "UserDelete": |it| format!("user {}", it.name);
         user_grant_role(AuthUserGrantRoleRequest) -> AuthUserGrantRoleResponse
-            as auth_user_grant_role;
+            as auth_user_grant_role,
+            "UserGrantRole": |it| format!("user {}, role {}", it.user, it.role);
         user_revoke_role(AuthUserRevokeRoleRequest) -> AuthUserRevokeRoleResponse
-            as auth_user_revoke_role;
-        role_add(AuthRoleAddRequest) -> AuthRoleAddResponse as auth_role_add;
-        role_delete(AuthRoleDeleteRequest) -> AuthRoleDeleteResponse as auth_role_delete;
+            as auth_user_revoke_role,
+            "UserRevokeRole": |it| format!("user {}, role {}", it.name, it.role);
+        role_add(AuthRoleAddRequest) -> AuthRoleAddResponse as auth_role_add,
+            "RoleAdd": |it| format!("role {}", it.name);
+        role_delete(AuthRoleDeleteRequest) -> AuthRoleDeleteResponse as auth_role_delete,
+            "RoleDelete": |it| format!("role {}", it.role);
         role_grant_permission(AuthRoleGrantPermissionRequest) -> AuthRoleGrantPermissionResponse
-            as auth_role_grant_permission;
+            as auth_role_grant_permission,
+            "RoleGrantPermission": describe_grant;
         role_revoke_permission(AuthRoleRevokePermissionRequest) -> AuthRoleRevokePermissionResponse
-            as auth_role_revoke_permission;
+            as auth_role_revoke_permission,
+            "RoleRevokePermission":
+                |it| format!("role {}, {}", it.role, describe_keys(&it.key, &it.range_end));
     }
 
     async fn auth_status(
@@ -78,42 +115,10 @@ impl Auth for ServiceContext {
         &self,
         request: Request<pb::AuthenticateRequest>,
     ) -> Answer<pb::AuthenticateResponse> {
-        let pb::AuthenticateRequest { name, password } = request.into_inner();
-        for _ in 0..COMPARISONS_MAX {
-            let view = match self.core.with_facts(|facts| facts.kind().votes()) {
-                true => self.view(false).await,
-                // A learner lags, and must not accept a password that has been changed.
-                false => self.core.read().await.map_err(status),
-            };
-            let auth_store = view?.facts().auth.auth_store.clone();
-            let hash = auth_store.password_hash(&name).map_err(status)?;
-            if !self.passwords.is_right(&name, password.clone(), hash).await? {
-                return Err(status(Refusal::AuthFailed));
-            }
-            let issued = self.issue(&name, auth_store.revision()).await?;
-            // The password may have been changed during the comparison.
-            if self.core.with_facts(|facts| facts.auth.auth_store.revision())
-                == auth_store.revision()
-            {
-                return Ok(Response::new(issued));
-            }
-        }
-        Err(status(Refusal::AuthOldRevision))
-    }
-
-    async fn user_add(
-        &self,
-        mut request: Request<pb::AuthUserAddRequest>,
-    ) -> Answer<pb::AuthUserAddResponse> {
-        self.check_call(&request, AuthStore::check_root).await?;
-        let add = request.get_mut();
-        let has_password = add.options.as_ref().is_none_or(|options| !options.no_password);
-        let password = std::mem::take(&mut add.password);
-        add.hashed_password = match has_password {
-            true => self.passwords.hash(password).await?,
-            false => String::new(),
-        };
-        change!(self, auth_user_add, AuthUserAddResponse, request)
+        let visit = self.visit_login(&request);
+        let answer = self.log_in(request.into_inner()).await;
+        visit.end_login(&answer);
+        answer
     }
 
     async fn user_get(
@@ -134,20 +139,6 @@ impl Auth for ServiceContext {
         let (view, header) = self.see(&request, AuthStore::check_root).await?;
         let users = view.facts().auth.auth_store.user_names();
         Ok(Response::new(pb::AuthUserListResponse { header, users }))
-    }
-
-    async fn user_change_password(
-        &self,
-        mut request: Request<pb::AuthUserChangePasswordRequest>,
-    ) -> Answer<pb::AuthUserChangePasswordResponse> {
-        self.check_call(&request, AuthStore::check_root).await?;
-        let change = request.get_mut();
-        let password = std::mem::take(&mut change.password);
-        // Without a password, the hash in the request is used, as in etcd.
-        if !password.is_empty() {
-            change.hashed_password = self.passwords.hash(password).await?;
-        }
-        change!(self, auth_user_change_password, AuthUserChangePasswordResponse, request)
     }
 
     async fn role_get(
@@ -172,6 +163,61 @@ impl Auth for ServiceContext {
 }
 
 impl ServiceContext {
+    async fn log_in(&self, login: pb::AuthenticateRequest) -> Answer<pb::AuthenticateResponse> {
+        let pb::AuthenticateRequest { name, password } = login;
+        for _ in 0..COMPARISONS_MAX {
+            let view = match self.core.with_facts(|facts| facts.kind().votes()) {
+                true => self.view(false).await,
+                // A learner lags, and must not accept a password that has been changed.
+                false => self.core.read().await.map_err(status),
+            };
+            let auth_store = view?.facts().auth.auth_store.clone();
+            let hash = auth_store.password_hash(&name).map_err(status)?;
+            if !self.passwords.is_right(&name, password.clone(), hash).await? {
+                return Err(status(Refusal::AuthFailed));
+            }
+            let issued = self.issue(&name, auth_store.revision()).await?;
+            // The password may have been changed during the comparison.
+            if self.core.with_facts(|facts| facts.auth.auth_store.revision())
+                == auth_store.revision()
+            {
+                return Ok(Response::new(issued));
+            }
+        }
+        Err(status(Refusal::AuthOldRevision))
+    }
+
+    /// Replaces the password of a new user by its hash.
+    async fn hash_first_password(
+        &self,
+        mut request: Request<pb::AuthUserAddRequest>,
+    ) -> Result<Request<pb::AuthUserAddRequest>, Status> {
+        self.check_call(&request, AuthStore::check_root).await?;
+        let add = request.get_mut();
+        let has_password = add.options.as_ref().is_none_or(|options| !options.no_password);
+        let password = std::mem::take(&mut add.password);
+        add.hashed_password = match has_password {
+            true => self.passwords.hash(password).await?,
+            false => String::new(),
+        };
+        Ok(request)
+    }
+
+    /// Replaces a changed password by its hash.
+    async fn hash_next_password(
+        &self,
+        mut request: Request<pb::AuthUserChangePasswordRequest>,
+    ) -> Result<Request<pb::AuthUserChangePasswordRequest>, Status> {
+        self.check_call(&request, AuthStore::check_root).await?;
+        let change = request.get_mut();
+        let password = std::mem::take(&mut change.password);
+        // Without a password, the hash in the request is used, as in etcd.
+        if !password.is_empty() {
+            change.hashed_password = self.passwords.hash(password).await?;
+        }
+        Ok(request)
+    }
+
     async fn change(
         &self,
         change: pb::InternalRaftRequest,

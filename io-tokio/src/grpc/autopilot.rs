@@ -12,6 +12,7 @@ use quorate_proto::etcdserverpb::{
 };
 use tonic::{Request, Response, Status};
 
+use super::audit::record;
 use super::{Answer, ServiceContext};
 use crate::status::status;
 
@@ -26,19 +27,11 @@ impl ServiceContext {
         let life = self.peers.as_ref().and_then(|peers| peers.life());
         life.and_then(|life| life.with_autopilot(act)).ok_or_else(|| status(Refusal::NotCapable))
     }
-}
 
-#[tonic::async_trait]
-impl QuorateCluster for ServiceContext {
-    async fn status(
+    async fn change_size(
         &self,
-        request: Request<QuorateClusterRequest>,
+        request: Request<QuorateClusterResize>,
     ) -> Answer<QuorateClusterStatus> {
-        self.check_call(&request, AuthStore::check_somebody).await?;
-        self.with_autopilot(|autopilot, now| Response::new(autopilot.status(now)))
-    }
-
-    async fn resize(&self, request: Request<QuorateClusterResize>) -> Answer<QuorateClusterStatus> {
         // An outdated view could show the wanted size although another is in force.
         self.admit(false, &request, AuthStore::check_root).await?;
         let voters = request.get_ref().voters;
@@ -60,5 +53,22 @@ impl QuorateCluster for ServiceContext {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+    }
+}
+
+#[tonic::async_trait]
+impl QuorateCluster for ServiceContext {
+    async fn status(
+        &self,
+        request: Request<QuorateClusterRequest>,
+    ) -> Answer<QuorateClusterStatus> {
+        self.check_call(&request, AuthStore::check_somebody).await?;
+        self.with_autopilot(|autopilot, now| Response::new(autopilot.status(now)))
+    }
+
+    async fn resize(&self, request: Request<QuorateClusterResize>) -> Answer<QuorateClusterStatus> {
+        let describe = |it: &QuorateClusterResize| format!("{} voters", it.voters);
+        let audited = self.audit_request("Resize", &request, describe).await;
+        record(audited, self.change_size(request)).await
     }
 }

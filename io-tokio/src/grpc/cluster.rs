@@ -12,6 +12,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::cluster_server::Cluster;
 use tonic::{Request, Response};
 
+use super::audit::{describe_peer, describe_urls, record};
 use super::{Answer, ServiceContext, ask};
 use crate::address::Url;
 use crate::clock::since_epoch;
@@ -40,25 +41,45 @@ impl Cluster for ServiceContext {
         &self,
         request: Request<pb::MemberAddRequest>,
     ) -> Answer<pb::MemberAddResponse> {
-        let addition = addition(request.get_ref().clone()).map_err(status)?;
-        ask!(self, MemberAdd, request.map(|_| addition))
+        let describe = |it: &pb::MemberAddRequest| describe_peer(it.is_learner, &it.peer_ur_ls);
+        let audited = self.audit_request("MemberAdd", &request, describe).await;
+        let added = async {
+            let addition = addition(request.get_ref().clone()).map_err(status)?;
+            ask!(self, MemberAdd, request.map(|_| addition))
+        };
+        record(audited, added).await
     }
 
     async fn member_remove(
         &self,
         request: Request<pb::MemberRemoveRequest>,
     ) -> Answer<pb::MemberRemoveResponse> {
-        ask!(self, MemberRemove, request)
+        let audited = self.audit_request("MemberRemove", &request, |it| describe_id(it.id)).await;
+        record(audited, async { ask!(self, MemberRemove, request) }).await
     }
 
     async fn member_update(
         &self,
         request: Request<pb::MemberUpdateRequest>,
     ) -> Answer<pb::MemberUpdateResponse> {
-        ask!(self, MemberUpdate, request)
+        let describe = |it: &pb::MemberUpdateRequest| {
+            format!("{} at {}", describe_id(it.id), describe_urls(&it.peer_ur_ls))
+        };
+        let audited = self.audit_request("MemberUpdate", &request, describe).await;
+        record(audited, async { ask!(self, MemberUpdate, request) }).await
     }
 
     async fn member_promote(
+        &self,
+        request: Request<pb::MemberPromoteRequest>,
+    ) -> Answer<pb::MemberPromoteResponse> {
+        let audited = self.audit_request("MemberPromote", &request, |it| describe_id(it.id)).await;
+        record(audited, self.promote(request)).await
+    }
+}
+
+impl ServiceContext {
+    async fn promote(
         &self,
         request: Request<pb::MemberPromoteRequest>,
     ) -> Answer<pb::MemberPromoteResponse> {
@@ -72,9 +93,7 @@ impl Cluster for ServiceContext {
         }
         answer
     }
-}
 
-impl ServiceContext {
     /// Returns the leader if it runs etcd.
     fn etcd_leader(&self) -> Option<MemberId> {
         let leader = self.core.with_facts(|facts| facts.role.leader)?;
@@ -100,6 +119,10 @@ impl ServiceContext {
         let (header, members) = (view.header(Revision(0)), view.facts().members.to_vec());
         Ok(Response::new(pb::MemberPromoteResponse { header: Some(header), members }))
     }
+}
+
+fn describe_id(id: u64) -> String {
+    format!("member {}", MemberId(id))
 }
 
 /// A new member: its URLs as etcd writes them, and its id from them and the wall clock.

@@ -28,12 +28,15 @@ use tonic::{Code, Extensions, Status};
 use super::{Credentials, ServiceContext};
 use crate::driver::WatchStream;
 use crate::status::{failure_status, status};
+use crate::transport::ConnectionNumber;
 
 /// The client of a lock or an election, which runs the steps.
 pub(super) struct Caller {
     context: ServiceContext,
     metadata: MetadataMap,
     extensions: Extensions,
+    /// Steps also run outside the task that has received the call.
+    connection: ConnectionNumber,
     watch: Option<WatchStream>,
 }
 
@@ -44,7 +47,8 @@ impl Caller {
     /// Splits a call into its caller and its request.
     pub(super) fn of<T>(context: &ServiceContext, call: tonic::Request<T>) -> (Self, T) {
         let (metadata, extensions, message) = call.into_parts();
-        (Self { context: context.clone(), metadata, extensions, watch: None }, message)
+        let connection = ConnectionNumber::here();
+        (Self { context: context.clone(), metadata, extensions, connection, watch: None }, message)
     }
 
     /// Runs a procedure that may wait, and must clean up if the client leaves, which drops this
@@ -108,9 +112,11 @@ impl Caller {
     /// Runs one step.
     pub(super) async fn take<T>(&mut self, step: Step<T>) -> Answer<Status> {
         let answer = match step {
-            Step::Request(request) => self.request(request).await.map(Answer::Response),
+            Step::Request(request) => {
+                self.connection.scope(self.request(request)).await.map(Answer::Response)
+            }
             Step::Read(range) => {
-                let found = self.context.range(self.call(range)).await;
+                let found = self.connection.scope(self.context.range(self.call(range))).await;
                 found.map(|found| Answer::Read(found.into_inner()))
             }
             Step::Watch(create) => match self.open(create).await {

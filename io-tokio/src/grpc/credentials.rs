@@ -12,8 +12,8 @@
 
 use std::time::Duration;
 
-use http::HeaderName;
 use http::header::AUTHORIZATION;
+use http::{HeaderMap, HeaderName};
 use quorate_core::View;
 use quorate_core::auth::{AuthInfo, AuthStore, Credential, Identified};
 use quorate_core::error::Refusal;
@@ -42,24 +42,33 @@ static TOKEN: HeaderName = HeaderName::from_static("token");
 pub(super) struct Credentials {
     token: Option<String>,
     name: Option<CertifiedName>,
+    /// The content of a signed token, if it was verified for this one call already.
+    claims: Option<Result<AuthInfo, Refusal>>,
 }
 
 impl Credentials {
-    pub(super) const NOTHING: Self = Self { token: None, name: None };
+    pub(super) const NOTHING: Self = Self { token: None, name: None, claims: None };
 
     pub(super) fn by(metadata: &MetadataMap, extensions: &Extensions) -> Self {
+        Self::in_headers(metadata.as_ref(), extensions)
+    }
+
+    pub(super) fn in_headers(headers: &HeaderMap, extensions: &Extensions) -> Self {
         // As in etcd, calls of the JSON gateway do not count as having the client's certificate.
         // They are known by this header.
-        let is_direct = |_: &&CertifiedName| !metadata.contains_key("grpcgateway-accept");
+        let is_direct = |_: &&CertifiedName| !headers.contains_key("grpcgateway-accept");
         let name = extensions.get::<CertifiedName>().filter(is_direct).cloned();
-        let headers = metadata.as_ref();
         let value = headers.get(&TOKEN).or_else(|| headers.get(AUTHORIZATION));
         let token = value.map(|value| {
             // A token that is not text counts as empty, and is refused like any wrong one.
             let token = value.to_str().unwrap_or_default();
             token.strip_prefix("Bearer ").unwrap_or(token).to_owned()
         });
-        Self { token, name }
+        Self { token, name, claims: None }
+    }
+
+    pub(super) fn token(&self) -> Option<&str> {
+        self.token.as_deref()
     }
 
     pub(super) fn of<T>(call: &tonic::Request<T>) -> Self {
@@ -97,6 +106,19 @@ impl ServiceContext {
         };
         let late = |_| Err(Refusal::InvalidAuthToken);
         tokio::time::timeout(WAIT_MAX, known).await.unwrap_or_else(late)
+    }
+
+    /// Returns the sender of a call without waiting: nobody if its token is invalid, and `None` if
+    /// that is too new. The credentials then need no second check of their signature.
+    pub(super) fn identify_once(&self, credentials: &mut Credentials) -> Option<AuthInfo> {
+        let Some(token) = &credentials.token else {
+            return Some(credentials.complete(AuthInfo::default()));
+        };
+        if let Tokens::Signed(signed) = &self.tokens {
+            credentials.claims = Some(signed.read(token));
+        }
+        let found = self.core.with_facts(|facts| self.identify_by(facts, credentials));
+        found.unwrap_or_else(|_| Some(AuthInfo::default()))
     }
 
     /// Identifies the reader of a long response, for [`check_still`](Self::check_still).
@@ -167,7 +189,7 @@ impl ServiceContext {
             _ if !facts.auth.auth_store.is_enabled() => Credential::Nothing,
             (Credentials { token: Some(token), .. }, Tokens::Simple) => Credential::Token(token),
             (Credentials { token: Some(token), .. }, Tokens::Signed(signed)) => {
-                claims = signed.read(token)?;
+                claims = credentials.claims.clone().unwrap_or_else(|| signed.read(token))?;
                 Credential::Claims(&claims)
             }
             (Credentials { token: Some(_), .. }, Tokens::Absent) => {

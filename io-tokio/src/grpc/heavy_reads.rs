@@ -277,7 +277,8 @@ impl ServiceContext {
         let Some((keys, end)) = self.read_in_background(&mut reservation, 0, step).await? else {
             return Ok(None);
         };
-        let placeholder = pb::RangeResponse { count: end.count, ..Default::default() };
+        let placeholder =
+            pb::RangeResponse { header: end.header, count: end.count, ..Default::default() };
         let mut pieces = Pieces::default();
         pieces.push(keys);
         pieces.answer(&end, reservation, placeholder).map(Some)
@@ -305,7 +306,8 @@ impl ServiceContext {
             ranges += slice.ranges;
             if let Some(end) = slice.end {
                 self.count_read_txn(ranges);
-                return pieces.answer(&end, reservation, pb::TxnResponse::default()).map(Some);
+                let placeholder = pb::TxnResponse { responses: Vec::new(), ..end };
+                return pieces.answer(&end, reservation, placeholder).map(Some);
             }
         }
     }

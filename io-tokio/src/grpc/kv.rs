@@ -5,14 +5,16 @@ use std::time::Instant;
 use futures_util::{StreamExt as _, stream};
 use quorate_core::Request as Write;
 use quorate_core::auth::permission_check;
+use quorate_core::usage::Demand;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::kv_server::Kv;
-use tonic::{Request, Response};
+use tonic::{Request, Response, Status};
 
+use super::audit::Done;
 use super::read_scheduling::{Reading as _, answers, chunk_bytes_aim};
 use super::reply_memory::ResponseBody;
 use super::trace::{self, CallSummary, Trace};
-use super::{Answer, Answers, Credentials, ServiceContext, ask, reads, span};
+use super::{Answer, Answers, ServiceContext, answer_of, ask, reads, span};
 
 #[tonic::async_trait]
 impl Kv for ServiceContext {
@@ -20,13 +22,13 @@ impl Kv for ServiceContext {
 
     async fn range(&self, request: Request<pb::RangeRequest>) -> Answer<pb::RangeResponse> {
         let _span = self.inner_span("range", &request, span::of_range);
-        let (credentials, request) = (Credentials::of(&request), request.into_inner());
-        reads::check_range(&request)?;
+        let (mut visit, request) = self.visit("Range", request, Demand::of_range).await?;
+        reads::check_range(&request).inspect_err(|status| visit.fail(status))?;
         let since = Instant::now();
         let mut trace = Trace::of_read("range", "/etcdserverpb.KV/Range", "read-only range ");
-        let answer = self.answer_read(&credentials, &request, &mut trace).await;
+        let answer = self.answer_read(&visit.credentials, &request, &mut trace).await;
         self.metrics.work.note_range(answer.is_ok(), since.elapsed());
-        trace.end(self.limits.timeout, &answer, |answer, bytes| {
+        visit.end_traced((&trace, self.limits.timeout), &answer, |answer, bytes| {
             trace::of_range(&request, answer, bytes)
         });
         answer
@@ -37,18 +39,29 @@ impl Kv for ServiceContext {
         request: Request<pb::RangeRequest>,
     ) -> Answer<Self::RangeStreamStream> {
         let _span = self.inner_span("range_streaming", &request, span::of_range);
-        let (credentials, request) = (Credentials::of(&request), request.into_inner());
-        reads::check_range_stream(&request)?;
-        let view = request.authenticated_view(self, &credentials).await?;
-        self.metrics.ranges.add(1);
-        let chunks = reads::chunks(&view, &request, chunk_bytes_aim(self))?;
-        let reservation = self.replies.reservation(true)?;
-        let (context, who) = (self.clone(), self.reader(&credentials).await?);
+        let (mut visit, request) = self.visit("RangeStream", request, Demand::of_range).await?;
+        let beginning = async {
+            reads::check_range_stream(&request)?;
+            let view = request.authenticated_view(self, &visit.credentials).await?;
+            self.metrics.ranges.add(1);
+            let chunks = reads::chunks(&view, &request, chunk_bytes_aim(self))?;
+            let reservation = self.replies.reservation(true)?;
+            Ok((
+                reads::revision(&view),
+                chunks,
+                reservation,
+                self.reader(&visit.credentials).await?,
+            ))
+        };
+        let begun: Result<_, Status> = beginning.await;
+        let (revision, chunks, reservation, who) = begun.inspect_err(|it| visit.fail(it))?;
+        visit.succeed(Done { revision: revision.get(), succeeded: None });
+        let context = self.clone();
         let messages = answers(self.clone(), chunks, reservation).map(move |message| {
             context.check_still(&who, |auth_store, who| {
                 permission_check::check_range(auth_store, who, &request)
             })?;
-            message
+            message.inspect(|chunk| visit.read(chunk.len()))
         });
         let mut answer: Response<Self::RangeStreamStream> =
             Response::new(Box::pin(stream::empty()));
@@ -60,8 +73,10 @@ impl Kv for ServiceContext {
         let _span = self.inner_span("put", &request, span::of_put);
         let trace = Trace::of_write("put", "/etcdserverpb.KV/Put");
         let (key, value_bytes) = (request.get_ref().key.clone(), request.get_ref().value.len());
-        let answer = ask!(self, Put, request);
-        trace.end(self.limits.timeout, &answer, |_, bytes| CallSummary {
+        let (mut visit, put) =
+            self.visit("Put", request.map(Write::Put), Demand::of_request).await?;
+        let answer = self.request(&visit.credentials, put).await.and_then(|it| answer_of!(Put, it));
+        visit.end_traced((&trace, self.limits.timeout), &answer, |_, bytes| CallSummary {
             request: format!("key:\"{}\" value_size:{value_bytes}", key.escape_ascii()),
             request_bytes: key.len() + value_bytes,
             response_bytes: bytes,
@@ -77,8 +92,10 @@ impl Kv for ServiceContext {
         let _span = self.inner_span("delete_range", &request, span::of_delete);
         let trace = Trace::of_write("delete_range", "/etcdserverpb.KV/DeleteRange");
         let (key, end) = (request.get_ref().key.clone(), request.get_ref().range_end.clone());
-        let answer: Answer<pb::DeleteRangeResponse> = self.write(request, Write::DeleteRange).await;
-        trace.end(self.limits.timeout, &answer, |answer, bytes| CallSummary {
+        let request = request.map(Write::DeleteRange);
+        let (mut visit, delete) = self.visit("DeleteRange", request, Demand::of_request).await?;
+        let answer: Answer<pb::DeleteRangeResponse> = self.write(&visit.credentials, delete).await;
+        visit.end_traced((&trace, self.limits.timeout), &answer, |answer, bytes| CallSummary {
             request: format!("key:\"{}\" range_end:\"{}\"", key.escape_ascii(), end.escape_ascii()),
             request_bytes: key.len() + end.len(),
             response_count: answer.map_or(0, |answer| answer.deleted),
@@ -90,18 +107,23 @@ impl Kv for ServiceContext {
 
     async fn txn(&self, request: Request<pb::TxnRequest>) -> Answer<pb::TxnResponse> {
         let _span = self.inner_span("txn", &request, span::of_txn);
-        let parts = trace::parts(request.get_ref());
+        let (mut visit, request) = self.visit("Txn", request, Demand::of_txn).await?;
+        let parts = trace::parts(&request);
         let method = "/etcdserverpb.KV/Txn";
-        let (trace, answer) = if reads::is_read_only(request.get_ref()) {
-            let (credentials, request) = (Credentials::of(&request), request.into_inner());
+        let (trace, answer) = if reads::is_read_only(&request) {
             let mut trace = Trace::of_read("txn", method, "read-only txn ");
-            reads::check_txn(&request, self.limits.txn_ops_max)?;
-            let answer = self.answer_read(&credentials, &request, &mut trace).await;
+            reads::check_txn(&request, self.limits.txn_ops_max).inspect_err(|it| visit.fail(it))?;
+            let answer = self.answer_read(&visit.credentials, &request, &mut trace).await;
             (trace, answer)
         } else {
-            (Trace::of_write("txn", method), self.write(request, Write::Txn).await)
+            (
+                Trace::of_write("txn", method),
+                self.write(&visit.credentials, Write::Txn(request)).await,
+            )
         };
-        trace.end(self.limits.timeout, &answer, |_, bytes| trace::of_txn(parts, bytes));
+        visit.end_traced((&trace, self.limits.timeout), &answer, |_, bytes| {
+            trace::of_txn(parts, bytes)
+        });
         answer
     }
 

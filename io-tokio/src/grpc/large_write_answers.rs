@@ -39,7 +39,7 @@ impl Written for pb::DeleteRangeResponse {
     }
 
     fn summary(&self) -> Self {
-        Self { deleted: self.deleted, ..Self::default() }
+        Self { header: self.header, deleted: self.deleted, ..Self::default() }
     }
 }
 
@@ -49,7 +49,7 @@ impl Written for pb::TxnResponse {
     }
 
     fn summary(&self) -> Self {
-        Self { succeeded: self.succeeded, ..Self::default() }
+        Self { header: self.header, succeeded: self.succeeded, ..Self::default() }
     }
 }
 
@@ -59,13 +59,12 @@ fn into_written<A: Written>(response: Response) -> Result<A, Status> {
 
 impl ServiceContext {
     /// Executes a write and returns its complete response.
-    pub(super) async fn write<R, A: Written>(
+    pub(super) async fn write<A: Written>(
         &self,
-        call: tonic::Request<R>,
-        request: fn(R) -> Request,
+        credentials: &Credentials,
+        request: Request,
     ) -> Result<tonic::Response<A>, Status> {
-        let credentials = Credentials::of(&call);
-        match self.request(&credentials, request(call.into_inner())).await? {
+        match self.request(credentials, request).await? {
             Response::Deferred(answer) => self.complete(answer).await,
             response => into_written(response).map(tonic::Response::new),
         }

@@ -4,11 +4,15 @@ use std::future::ready;
 use std::sync::Arc;
 
 use futures_util::StreamExt as _;
+use quorate_core::Request as Write;
+use quorate_core::ids::LeaseId;
+use quorate_core::usage::Demand;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::lease_server::Lease;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{Answer, Answers, Credentials, ServiceContext, ask, span};
+use super::origin::Origin;
+use super::{Answer, Answers, Credentials, ServiceContext, answer_of, ask, span};
 use crate::metrics::Calls;
 use crate::status::message_status;
 
@@ -21,7 +25,15 @@ impl Lease for ServiceContext {
         request: Request<pb::LeaseGrantRequest>,
     ) -> Answer<pb::LeaseGrantResponse> {
         let _span = self.inner_span("lease_grant", &request, span::of_grant);
-        ask!(self, LeaseGrant, request)
+        let request = request.map(Write::LeaseGrant);
+        let (mut visit, grant) = self.visit("LeaseGrant", request, Demand::of_request).await?;
+        let answer = self.request(&visit.credentials, grant).await;
+        let answer = answer.and_then(|it| answer_of!(LeaseGrant, it));
+        if let Ok(granted) = &answer {
+            visit.grant(LeaseId(granted.get_ref().id));
+        }
+        visit.end(&answer);
+        answer
     }
 
     async fn lease_revoke(
@@ -29,16 +41,23 @@ impl Lease for ServiceContext {
         request: Request<pb::LeaseRevokeRequest>,
     ) -> Answer<pb::LeaseRevokeResponse> {
         let _span = self.inner_span("lease_revoke", &request, span::of_revoke);
-        ask!(self, LeaseRevoke, request)
+        let (mut visit, revoke) = self.visit("LeaseRevoke", request, |_| Demand::default()).await?;
+        visit.audited = self.audit_revoke(&visit.origin, revoke.id);
+        let answer = self.request(&visit.credentials, Write::LeaseRevoke(revoke)).await;
+        let answer = answer.and_then(|it| answer_of!(LeaseRevoke, it));
+        visit.end(&answer);
+        answer
     }
 
     async fn lease_keep_alive(
         &self,
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
     ) -> Answer<Self::LeaseKeepAliveStream> {
-        let stream =
-            Arc::new(KeepAlives { context: self.clone(), credentials: Credentials::of(&request) });
-        let answers = request.into_inner().map(move |message| {
+        let (metadata, extensions, messages) = request.into_parts();
+        let origin = self.origin(&metadata, &extensions).await;
+        let credentials = Credentials::by(&metadata, &extensions);
+        let stream = Arc::new(KeepAlives { context: self.clone(), origin, credentials });
+        let answers = messages.map(move |message| {
             let stream = Arc::clone(&stream);
             async move { stream.renew(message).await }
         });
@@ -73,6 +92,7 @@ const RENEWALS_AT_ONCE: usize = 64;
 /// One keep-alive stream: responds to each message in order; the first error ends it.
 struct KeepAlives {
     context: ServiceContext,
+    origin: Origin,
     credentials: Credentials,
 }
 
@@ -87,7 +107,10 @@ impl KeepAlives {
             message_status(end)
         })?;
         method.inspect(|method| self.context.metrics.calls.received(*method));
-        let answer = ask!(self.context, LeaseKeepAlive, message, &self.credentials)?.into_inner();
+        let answer = self.context.request(&self.credentials, Write::LeaseKeepAlive(message)).await;
+        let mut visit = self.context.visit_of(self.origin.clone(), "LeaseKeepAlive");
+        let answer = answer.inspect_err(|status| visit.fail(status))?;
+        let answer = answer_of!(LeaseKeepAlive, answer)?.into_inner();
         method.inspect(|method| self.context.metrics.calls.sent(*method));
         Ok(answer)
     }

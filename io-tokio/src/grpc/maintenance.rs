@@ -31,7 +31,8 @@ impl Maintenance for ServiceContext {
 
     async fn status(&self, request: Request<pb::StatusRequest>) -> Answer<pb::StatusResponse> {
         let view = self.check_call(&request, AuthStore::check_somebody).await?;
-        Ok(Response::new(status_response(&view, self.limits.quota_backend_bytes)))
+        let quota = view.facts().limits().quota_bytes().unwrap_or(self.limits.quota_backend_bytes);
+        Ok(Response::new(status_response(&view, quota)))
     }
 
     async fn hash_kv(&self, request: Request<pb::HashKvRequest>) -> Answer<pb::HashKvResponse> {
@@ -86,7 +87,9 @@ impl Maintenance for ServiceContext {
         &self,
         request: Request<pb::SnapshotRequest>,
     ) -> Answer<Self::SnapshotStream> {
-        self.check_call(&request, AuthStore::check_root).await?;
+        let audited = self.audit_request("Snapshot", &request, |_| String::new()).await;
+        let checked = self.check_call(&request, AuthStore::check_root).await;
+        super::audit::record(audited, async { checked.map(Response::new) }).await?;
         let snapshot = snapshot::pin(&self.core).await?;
         let who = self.reader(&Credentials::of(&request)).await?;
         let messages = snapshot::stream(self.clone(), snapshot)?;

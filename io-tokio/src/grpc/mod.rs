@@ -24,6 +24,7 @@ pub use crate::released::in_grpc::*;
 // Deprecated aliases.
 pub use crate::renamed::in_grpc::*;
 
+mod audit;
 mod auth;
 mod autopilot;
 mod backup;
@@ -43,6 +44,7 @@ mod large_write_answers;
 mod lease;
 mod lock;
 mod maintenance;
+mod origin;
 mod partial_messages;
 mod passwords;
 mod preconditions;
@@ -54,7 +56,10 @@ mod snapshot;
 mod span;
 mod trace;
 mod unary;
+mod usage;
+mod visit;
 mod watch;
+mod watch_visits;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,6 +77,7 @@ use crate::tokens::Tokens;
 use crate::transport::InputEnd;
 use crate::transport::peers::Peers;
 
+pub(crate) use audit::audit_members;
 pub use codec::AsBytes;
 use credentials::Credentials;
 pub use heavy_reads::HeavyReads;
@@ -81,6 +87,7 @@ pub use passwords::Passwords;
 pub use reply_memory::Replies;
 pub use services::Services;
 pub use trace::SlowThresholds;
+pub(crate) use usage::{FIGURES_PATH, UsageService, figures_page};
 
 /// The time in which a connection notices an end of input that has arrived with the request.
 const INPUT_END_WITHIN: Duration = Duration::from_millis(10);
@@ -141,14 +148,23 @@ macro_rules! ask {
         let credentials = $crate::grpc::Credentials::of(&call);
         $crate::grpc::ask!($context, $kind, call.into_inner(), &credentials)
     }};
-    ($context:expr, $kind:ident, $request:expr, $credentials:expr) => {
-        match $context.request($credentials, quorate_core::Request::$kind($request)).await? {
+    ($context:expr, $kind:ident, $request:expr, $credentials:expr) => {{
+        let request = quorate_core::Request::$kind($request);
+        $crate::grpc::answer_of!($kind, $context.request($credentials, request).await?)
+    }};
+}
+use ask;
+
+/// Unwraps the core's response of that type.
+macro_rules! answer_of {
+    ($kind:ident, $response:expr) => {
+        match $response {
             quorate_core::Response::$kind(answer) => Ok(tonic::Response::new(answer)),
             _ => Err(tonic::Status::internal("the response does not match the request")),
         }
     };
 }
-use ask;
+use answer_of;
 
 impl ServiceContext {
     /// Passes a request to the core for the caller with these credentials, and counts failures.

@@ -66,7 +66,9 @@ impl Preconditions {
 /// The call that has this path.
 fn call_at(path: &str) -> Call {
     match path {
-        "/etcdserverpb.Maintenance/Status" | "/etcdserverpb.QuorateCluster/Status" => Call::Status,
+        "/etcdserverpb.Maintenance/Status"
+        | "/etcdserverpb.QuorateCluster/Status"
+        | "/quorateusage.QuorateUsage/LogLevel" => Call::Status,
         "/etcdserverpb.Maintenance/Snapshot" => Call::Snapshot,
         "/etcdserverpb.KV/Range" => Call::Range,
         "/etcdserverpb.Watch/Watch" => Call::Watch,

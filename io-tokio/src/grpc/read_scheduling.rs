@@ -162,7 +162,8 @@ impl Reading for pb::RangeRequest {
             }
             pieces.push(fields);
             if is_last {
-                let placeholder = pb::RangeResponse { count: end.count, ..<_>::default() };
+                let placeholder =
+                    pb::RangeResponse { header: end.header, count: end.count, ..<_>::default() };
                 return pieces.answer(&end, reservation, placeholder).map(Some);
             }
             // The response holds its memory while it waits for this turn. The first in the queue

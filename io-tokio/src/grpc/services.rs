@@ -26,6 +26,7 @@ use quorate_proto::etcdserverpb::quorate_backup_server::QuorateBackupServer;
 use quorate_proto::etcdserverpb::quorate_cluster_server::QuorateClusterServer;
 use quorate_proto::etcdserverpb::watch_server::WatchServer;
 use quorate_proto::health::health_server::HealthServer;
+use quorate_proto::usage::quorate_usage_server::QuorateUsageServer;
 use quorate_proto::v3electionpb::election_server::ElectionServer;
 use quorate_proto::v3lockpb::lock_server::LockServer;
 use tonic::body::Body;
@@ -42,7 +43,8 @@ use super::callers::Caller;
 use super::decode::Undecoded;
 use super::partial_messages::{Arrival, Arriving};
 use super::preconditions::{Preconditions, leader_lost, requires_leader};
-use super::{Credentials, ServiceContext, reply_memory, unary};
+use super::visit::Visit;
+use super::{Credentials, ServiceContext, UsageService, reply_memory, unary};
 use crate::backup::Control;
 use crate::driver::CoreHandle;
 use crate::metrics::{CallKind, Calls, METHODS};
@@ -67,10 +69,14 @@ struct Inner {
     health: HealthServer<ServiceContext>,
     backup: QuorateBackupServer<BackupService>,
     autopilot: QuorateClusterServer<ServiceContext>,
+    usage: Arc<UsageService>,
 }
 
 /// Largest response message.
 const SENT_BYTES_MAX: usize = (1 << 31) - 1;
+
+/// A request about usage has at most a prefix or a limit.
+const USAGE_REQUEST_BYTES_MAX: usize = 4 << 10;
 
 type Answering = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
 
@@ -104,6 +110,7 @@ impl Services {
             health: server!(HealthServer),
             autopilot: server!(QuorateClusterServer),
             backup: backup.max_decoding_message_size(context.limits.message_bytes_max),
+            usage: Arc::new(UsageService::new(context.clone())),
             preconditions: Preconditions::default(),
             context,
         }))
@@ -176,6 +183,9 @@ impl Inner {
             "etcdserverpb.Auth" => self.auth.clone().call(request),
             "etcdserverpb.QuorateBackup" => self.backup.clone().call(request),
             "etcdserverpb.QuorateCluster" => self.autopilot.clone().call(request),
+            "quorateusage.QuorateUsage" => QuorateUsageServer::from_arc(self.usage.clone())
+                .max_decoding_message_size(USAGE_REQUEST_BYTES_MAX)
+                .call(request),
             "v3lockpb.Lock" => self.lock.clone().call(request),
             "v3electionpb.Election" => self.election.clone().call(request),
             "grpc.health.v1.Health" => self.health.clone().call(request),
@@ -185,6 +195,10 @@ impl Inner {
 }
 
 impl Services {
+    pub(crate) fn usage(&self) -> &UsageService {
+        &self.0.usage
+    }
+
     /// Starts counting the memory of an incoming message.
     pub(crate) fn arrival(&self) -> Arrival {
         self.0.context.partial_messages.arrival()
@@ -270,6 +284,10 @@ impl Services {
             let kind = caller.map_or(Kind::Watch, |caller| caller.kind);
             Box::pin(leader_lost(inner.context.clone(), kind)) as Ending
         });
+        let name = method.map(|method| METHODS[method].name).filter(|it| !has_own_visit(it));
+        let visit =
+            name.map(|it| inner.context.arrive(it, request.headers(), request.extensions()));
+        let visit = visit.map(Box::new);
         let answering = match caller {
             _ if method.is_none() => refused(nowhere(request.uri().path())),
             Some(caller) if caller.repeats(core) && core.fitness().is_unfit() => {
@@ -278,7 +296,8 @@ impl Services {
             _ => self.admit(kind, request),
         };
         let (since, endings) = (Instant::now(), [lost, None]);
-        let record = |method| CallRecord { calls, method, since, span, endings, is_over: false };
+        let record =
+            |method| CallRecord { calls, method, since, span, visit, endings, is_over: false };
         let caller = caller.map(|caller| (caller, core.clone()));
         Counted { answering, caller, record: method.map(record) }
     }
@@ -301,6 +320,13 @@ impl Services {
             }
         })
     }
+}
+
+/// Whether a method counts its calls itself, or its steps do, with their keys and bytes.
+fn has_own_visit(method: &str) -> bool {
+    matches!(method, "Range" | "RangeStream" | "Put" | "DeleteRange" | "Txn" | "Watch")
+        || matches!(method, "LeaseGrant" | "LeaseRevoke" | "LeaseKeepAlive" | "Authenticate")
+        || matches!(method, "Lock" | "Unlock" | "Campaign" | "Proclaim" | "Leader" | "Resign")
 }
 
 fn refused(status: Status) -> Answering {
@@ -383,6 +409,7 @@ struct CallRecord {
     method: usize,
     since: Instant,
     span: Option<SpanContext>,
+    visit: Option<Box<Visit>>,
     /// Two things end it early: the loss of a leader that it requires, and [`Caller::ending`].
     endings: [Option<Ending>; 2],
     is_over: bool,
@@ -409,6 +436,11 @@ impl CallRecord {
     /// Counts the result. A response that is only trailers has its code in the header; any other
     /// unary response is a success; a stream has its code at the end.
     fn count_result(mut self, answer: Response<Body>) -> Response<Body> {
+        if let Some(visit) = &mut self.visit
+            && let Some(status) = Status::from_header_map(answer.headers())
+        {
+            visit.fail(&status);
+        }
         match code_of(answer.headers()) {
             Some(code) => self.end(code),
             None if METHODS[self.method].kind == CallKind::Unary => self.end(Code::Ok),
@@ -480,6 +512,9 @@ impl http_body::Body for Streaming {
             && let Some(code) = frame.trailers_ref().and_then(code_of)
         {
             self.code = code;
+        }
+        if let (Some(visit), Some(Ok(frame))) = (&mut self.record.visit, &frame) {
+            visit.read(frame.data_ref().map_or(0, Bytes::len));
         }
         Poll::Ready(frame)
     }

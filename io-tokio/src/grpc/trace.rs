@@ -24,6 +24,7 @@ use tonic::{Response, Status};
 use tracing::{info, warn};
 
 use super::reply_memory::bytes_of;
+use crate::accounts::Origin;
 use crate::units::show_duration;
 
 /// Calls that take longer are traced.
@@ -84,21 +85,23 @@ impl Trace {
         }
     }
 
-    /// Ends the call. `tell` is called only if it was slow, with the size of the response.
-    pub(super) fn end<T: Message>(
+    pub(super) fn is_slow(&self, thresholds: SlowThresholds) -> bool {
+        self.since.elapsed() > TRACED.min(thresholds.apply).min(thresholds.unary)
+    }
+
+    /// Logs a slow call. `tell` gets the size of the response.
+    pub(super) fn log<T: Message>(
         &self,
         thresholds: SlowThresholds,
+        origin: &Origin,
         answer: &Result<Response<T>, Status>,
         tell: impl FnOnce(Option<&T>, usize) -> CallSummary,
     ) {
         let took = self.since.elapsed();
-        if took <= TRACED.min(thresholds.apply).min(thresholds.unary) {
-            return;
-        }
         let answered = answer.as_ref().ok();
         let summary = tell(answered.map(Response::get_ref), answered.map_or(0, bytes_of));
         if took > thresholds.unary {
-            self.log_stats(took, &summary);
+            self.log_stats(took, origin, &summary);
         }
         if let Some(prefix) = self.prefix.filter(|_| took > thresholds.apply) {
             let error = answer.as_ref().err().map_or("", Status::message);
@@ -110,18 +113,22 @@ impl Trace {
                 request = summary.request,
                 response = summary.response,
                 error,
+                remote = origin.remote(),
+                user = &*origin.user,
                 "apply request took too long"
             );
         }
         if took > TRACED {
-            self.log_steps(took, &summary);
+            self.log_steps(took, origin, &summary);
         }
     }
 
-    fn log_stats(&self, took: Duration, summary: &CallSummary) {
+    fn log_stats(&self, took: Duration, origin: &Origin, summary: &CallSummary) {
         warn!(
             "start time" = moment(took),
             "time spent" = show_duration(took),
+            remote = origin.remote(),
+            user = &*origin.user,
             "response type" = self.method,
             "request size" = summary.request_bytes,
             "response count" = summary.response_count,
@@ -131,7 +138,7 @@ impl Trace {
         );
     }
 
-    fn log_steps(&self, took: Duration, summary: &CallSummary) {
+    fn log_steps(&self, took: Duration, origin: &Origin, summary: &CallSummary) {
         let number = rand::random::<u32>() >> 1;
         let (steps, step_count) = self.slow_steps(number);
         let Self { operation, .. } = self;
@@ -142,6 +149,8 @@ impl Trace {
             end = moment(Duration::ZERO),
             steps,
             step_count,
+            remote = origin.remote(),
+            user = &*origin.user,
             "trace[{number}] {operation}"
         );
     }
@@ -266,18 +275,11 @@ mod tests {
     }
 
     #[test]
-    fn details_are_collected_only_for_slow_calls() {
-        let thresholds = SlowThresholds { apply: Duration::ZERO, unary: Duration::from_secs(9) };
-        let answer: Result<Response<()>, Status> = Ok(Response::new(()));
-        let mut calls = 0;
-        for thresholds in
-            [thresholds, SlowThresholds { apply: Duration::from_secs(9), ..thresholds }]
-        {
-            Trace::of_write("put", "/x").end(thresholds, &answer, |_, _| {
-                calls += 1;
-                CallSummary::default()
-            });
-        }
-        assert_eq!(calls, 1);
+    fn call_is_slow_from_the_lowest_threshold_on() {
+        let (never, put) = (Duration::MAX, Trace::of_write("put", "/x"));
+        let begun = Trace { since: put.since - Duration::from_millis(1), ..put };
+        assert!(begun.is_slow(SlowThresholds { apply: Duration::ZERO, unary: never }));
+        let fast = Trace { since: put.since + Duration::from_secs(3_600), ..put };
+        assert!(!fast.is_slow(SlowThresholds { apply: never, unary: never }));
     }
 }

@@ -13,13 +13,16 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use futures_core::Stream;
+use quorate_core::auth::AuthInfo;
 use quorate_core::error::Refusal;
 use quorate_proto::etcdserverpb as pb;
+use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::watch_server::Watch;
 use tokio::task::JoinHandle;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use super::{Answers, Credentials, ServiceContext};
+use super::watch_visits::{self, Creations, OpenWatches};
+use super::{Answers, Credentials, ServiceContext, origin};
 use crate::driver::{StreamEntry, WatchStream};
 use crate::metrics::Calls;
 use crate::status::{message_status, status};
@@ -35,9 +38,12 @@ impl Watch for ServiceContext {
         self.has_memory(true)?;
         let stream = self.core.open_stream(self.limits.message_bytes_max).map_err(status)?;
         let method = Calls::find("/etcdserverpb.Watch/Watch");
-        let listening = listen(self.clone(), request, stream.entry().clone(), method);
+        let origin = origin::here(request.metadata().as_ref(), AuthInfo::default());
+        let (creations, watches) = watch_visits::begin(origin);
+        let listening = listen(self.clone(), request, stream.entry().clone(), creations, method);
         Ok(Response::new(Box::pin(Frames {
             stream,
+            watches,
             listening: Some(tokio::spawn(listening)),
             is_over: false,
             method,
@@ -52,6 +58,7 @@ async fn listen(
     context: ServiceContext,
     request: Request<Streaming<pb::WatchRequest>>,
     entry: StreamEntry,
+    creations: Creations,
     method: Option<usize>,
 ) -> Option<Status> {
     let (credentials, mut messages) = (Credentials::of(&request), request.into_inner());
@@ -60,6 +67,12 @@ async fn listen(
             Ok(Some(message)) => {
                 method.inspect(|method| context.metrics.calls.received(*method));
                 let who = context.identify(&credentials).await.map(|who| credentials.complete(who));
+                let who = match &message.request_union {
+                    Some(RequestUnion::CreateRequest(create)) => {
+                        creations.admit(&context, who, create).await
+                    }
+                    _ => who,
+                };
                 if let Err(refusal) = entry.send(who, message) {
                     return Some(status(refusal));
                 }
@@ -79,6 +92,7 @@ async fn listen(
 /// The stream of responses.
 struct Frames {
     stream: WatchStream,
+    watches: OpenWatches,
     /// Passes the client's requests to the core, until it sends no more.
     listening: Option<JoinHandle<Option<Status>>>,
     is_over: bool,
@@ -111,7 +125,9 @@ impl Stream for Frames {
         let end = match self.poll_end(cx) {
             Poll::Ready(end) => end,
             Poll::Pending => match ready!(self.stream.poll_recv(cx)) {
-                Some(frame) => {
+                Some(mut frame) => {
+                    let Self { watches, context, .. } = &mut *self;
+                    watches.handle_response(context.core.accounts(), &mut frame);
                     self.method.inspect(|method| self.context.metrics.calls.sent(*method));
                     return Poll::Ready(Some(Ok(frame)));
                 }

@@ -15,6 +15,7 @@ use super::cluster_flags::ClusterFlags;
 use super::debug::{self, Debug};
 use super::member_status::member_status;
 use crate::driver::CoreHandle;
+use crate::grpc::{FIGURES_PATH, figures_page};
 use crate::metrics::{self, Metrics};
 use crate::status;
 use crate::transport::peers::member_page::member_list;
@@ -133,6 +134,12 @@ impl Pages {
                 let query = request.uri().query().unwrap_or_default();
                 debug::answer(debug, query, &self.core.newest_facts()).await
             }
+            PageKind::Figures => {
+                match figures_page(&self.core, request.uri().query().unwrap_or_default()).await {
+                    Some(figures) => Response::new(Full::from(figures)),
+                    None => error_page(StatusCode::MISDIRECTED_REQUEST, "this is another member"),
+                }
+            }
             PageKind::MemberStatus => {
                 self.page_of_view(JSON, |view| member_status(view, &self.metrics).to_string()).await
             }
@@ -180,6 +187,7 @@ enum PageKind {
     Members,
     Probing,
     MemberStatus,
+    Figures,
     Debug(Debug),
 }
 
@@ -191,6 +199,7 @@ fn find(surface: Surface, path: &str) -> Option<PageKind> {
         "/members" if is_peer => Some(PageKind::Members),
         PROBING if is_peer => Some(PageKind::Probing),
         MEMBER_STATUS if is_peer => Some(PageKind::MemberStatus),
+        FIGURES_PATH if is_peer => Some(PageKind::Figures),
         _ if is_peer => None,
         "/health" => Some(PageKind::Health),
         "/metrics" => Some(PageKind::Metrics),

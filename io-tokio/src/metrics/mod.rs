@@ -42,6 +42,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Metric, Registry};
 use quorate_core::View;
 use quorate_core::input::Role;
+use quorate_core::member::Facts;
 
 pub use clients::Clients;
 pub use count::{Count, Traffic};
@@ -103,6 +104,11 @@ pub struct Metrics {
     promotion_failures: Family<Labels, Count>,
     /// Heartbeats dropped because their queue was full.
     pub heartbeats_lost: Count,
+    pub(crate) audit_dropped: Count,
+    pub(crate) limit_refusals: Count,
+    /// The quota that the flag sets, and the one in force.
+    quota_backend_bytes: u64,
+    quota: Gauge,
     features: Family<Labels, Gauge>,
     pages: Family<Labels, Count>,
 }
@@ -132,6 +138,19 @@ impl RegistryBuilder {
     }
 }
 
+fn traffic(on: &mut RegistryBuilder) -> Traffic {
+    Traffic {
+        received: on.count(
+            "etcd_network_client_grpc_received_bytes_total",
+            "Bytes received from clients, HTTP/2 framing included",
+        ),
+        sent: on.count(
+            "etcd_network_client_grpc_sent_bytes_total",
+            "Bytes sent to clients, HTTP/2 framing included",
+        ),
+    }
+}
+
 impl Metrics {
     /// Creates all metrics, with counters at zero.
     pub fn new(quota_backend_bytes: u64) -> Self {
@@ -141,23 +160,14 @@ impl Metrics {
         registry.0.register_collector(Box::new(calls.clone()));
         registry.0.register_collector(Box::new(clients.clone()));
         registry.0.register_collector(Box::new(process::Process::default()));
-        put_constants(&mut registry, quota_backend_bytes);
+        put_constants(&mut registry);
         silent::put(&mut registry);
         let on = &mut registry;
         Self {
             calls,
             clients,
             network: Network::new(on),
-            traffic: Traffic {
-                received: on.count(
-                    "etcd_network_client_grpc_received_bytes_total",
-                    "Bytes received from clients, HTTP/2 framing included",
-                ),
-                sent: on.count(
-                    "etcd_network_client_grpc_sent_bytes_total",
-                    "Bytes sent to clients, HTTP/2 framing included",
-                ),
-            },
+            traffic: traffic(on),
             disk: Disk::new(on),
             compression_ratio: on.put(
                 "quorate_store_compression_ratio",
@@ -195,14 +205,24 @@ impl Metrics {
                 "etcd_server_heartbeat_send_failures_total",
                 "Heartbeats dropped because their queue was full",
             ),
+            audit_dropped: on
+                .count("quorate_audit_dropped_lines_total", "Lines that the audit log lost"),
             features: on
                 .family("etcd_server_feature_enabled", "1 if the feature is enabled, else 0"),
             pages: on
                 .family("promhttp_metric_handler_requests_total", "Requests for this metrics page"),
+            limit_refusals: on.count("quorate_limit_refusals_total", "Calls that a limit refused"),
+            quota_backend_bytes,
+            quota: on.gauge("etcd_server_quota_backend_bytes", "Storage quota in bytes"),
             facts: FactGauges::new(on),
             role: Mutex::default(),
             registry: registry.0,
         }
+    }
+
+    /// The quota in force; 0 for none.
+    pub(crate) fn quota_bytes(&self, facts: &Facts) -> u64 {
+        facts.limits().quota_bytes().unwrap_or(self.quota_backend_bytes)
     }
 
     pub(crate) fn note_unfit(&self, is_unfit: bool) {
@@ -248,6 +268,7 @@ impl Metrics {
     /// Formats all metrics, with the facts of that view.
     pub fn text(&self, view: &View) -> String {
         self.observe_role(view.facts().role);
+        self.quota.set(to_gauge_value(self.quota_bytes(view.facts())));
         self.facts.set(view, self.ranges.get(), self.read_txns.get());
         self.pages.get_or_create(&vec![("code", "200".to_owned())]).add(1);
         let mut text = String::with_capacity(64 << 10);
@@ -257,7 +278,7 @@ impl Metrics {
 }
 
 /// Adds the metrics whose values never change.
-fn put_constants(registry: &mut RegistryBuilder, quota_backend_bytes: u64) {
+fn put_constants(registry: &mut RegistryBuilder) {
     let mut info = |name, help, label, value: &str| {
         let family: Family<Labels, Gauge> = Family::default();
         family.get_or_create(&vec![(label, value.to_owned())]).set(1);
@@ -270,8 +291,6 @@ fn put_constants(registry: &mut RegistryBuilder, quota_backend_bytes: u64) {
     info("quorate_build_info", help, "commit", crate::version::commit());
     let help = "The language this server is written in, in place of a Go version";
     info("etcd_server_go_version", help, "server_go_version", crate::version::LANGUAGE);
-    let quota = registry.gauge("etcd_server_quota_backend_bytes", "Storage quota in bytes");
-    quota.set(to_gauge_value(quota_backend_bytes));
     let in_flight = "Requests for metrics being answered now";
     registry.gauge("promhttp_metric_handler_requests_in_flight", in_flight).set(1);
 }

@@ -10,6 +10,7 @@ extern crate quorate_test_harness;
 mod admin_commands;
 mod adopt;
 mod apiserver;
+mod audit;
 mod auth;
 mod auth_matrix;
 mod auth_table;
@@ -82,6 +83,8 @@ mod trusted_ca;
 mod unfit_members;
 mod untrusted_clients;
 mod upgrade;
+mod usage;
+mod usage_commands;
 mod wal_interop;
 mod write_responses;
 

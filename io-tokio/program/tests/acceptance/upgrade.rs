@@ -102,3 +102,23 @@ fn member_learns_of_its_removal_from_the_other_release() {
         dismiss_while_down(&Ctl::newest(&cluster), &mut cluster, 2);
     }
 }
+
+#[test]
+fn limits_wait_for_the_upgrade_and_reach_a_member_that_has_missed_them() {
+    let (older, mut cluster) = (last_release(), Cluster::start(3));
+    let (url, set) = (cluster.members[0].url(), "limit set a --for-prefix /a/ --stored-bytes 1");
+    restart_as(&mut cluster.members[2], &older);
+    let error = ctl(&url, set).unwrap_err();
+    assert!(error.contains("an earlier release of Quorate runs on m2"), "{error}");
+
+    cluster.members[2].stop();
+    wait_for("a limit while that member is down", || ctl(&url, set).is_ok());
+    cluster.members[2].start();
+    cluster.members[2].api().put_until_acked("/a/old", b"");
+    assert_eq!(ctl(&url, "get /a/old --keys-only").unwrap().trim(), "/a/old");
+
+    restart_as(&mut cluster.members[2], &program());
+    let upgraded = cluster.members[2].url();
+    wait_for("the limit", || ctl(&upgraded, "put /a/new 1").is_err_and(|it| it.contains("limit")));
+    assert_members_understood_each_other(&cluster);
+}

@@ -140,6 +140,14 @@ impl StateRead for StoreSnapshot {
         scan_changed(written, visit, |visit| self.scan_stored(table, from, until, visit))
     }
 
+    fn record_bytes(&self, key: &[u8]) -> Result<Option<usize>, StorageFault> {
+        // A record never changes, and nobody asks for one whose removal is pending.
+        match self.segments.size_of(key) {
+            None => Ok(self.get_once(Table::Key, key)?.map(|record| record.len())),
+            known => Ok(known),
+        }
+    }
+
     fn flushed_until(&self, table: Table) -> Option<Bytes> {
         let is_known = self.segments.loose_from.is_none() && !self.generation.has_lost_batches();
         let last = self.segments.last().filter(|_| is_known && table == Table::Key);

@@ -68,6 +68,8 @@ fn cluster_of_three_that_lacks_one_member_is_filled_up_again() {
         ctl.run(&["compact", "--physical", &revision]);
     }
     let endpoints = cluster.endpoints();
+    let limit = "limit set a --for-prefix /a/ --watches 1";
+    run_until(&cluster.members[2].url(), limit, "etcd or an earlier release of Quorate runs on m2");
     run_until(&endpoints, "migrate --size 2 --member m2 --do", "done: remove m2");
     let endpoints = endpoints.split_once(',').expect("three members").1;
     run_until(endpoints, "migrate --size 3", "next: add a member");

@@ -1,0 +1,112 @@
+//! Lists and changes the limits.
+
+use std::time::Duration;
+
+use quorate_core::error::Refusal;
+use quorate_core::member::{Facts, StateInput};
+use quorate_proto::usage::limits_request::Change;
+use quorate_proto::usage::{Limit, LimitsResponse};
+use tokio::time::timeout;
+use tonic::Status;
+
+use super::UsageService;
+use super::survey::{Survey, own_limits};
+use crate::accounts::{merge_limits, shorten};
+use crate::status::status;
+use crate::units::show_bytes;
+
+/// A change that gets lost, or that another one overtakes, is proposed again after this time.
+const RETRY: Duration = Duration::from_secs(1);
+const CHANGE_MAX: Duration = Duration::from_secs(15);
+
+impl UsageService {
+    pub(crate) async fn list_limits(&self) -> LimitsResponse {
+        self.describe_limits(self.survey(1).await)
+    }
+
+    fn describe_limits(&self, Survey { figures, absent }: Survey) -> LimitsResponse {
+        let mut limits = own_limits(&self.context.core);
+        figures.iter().skip(1).for_each(|other| merge_limits(&mut limits, &other.limits));
+        let facts = self.context.core.newest_facts();
+        LimitsResponse {
+            limits,
+            store_bytes: facts.db_size_in_use,
+            quota_bytes: self.context.metrics.quota_bytes(&facts),
+            is_quota_set: facts.limits().quota_bytes().is_some(),
+            absent,
+        }
+    }
+
+    pub(super) async fn change_limits(&self, change: &Change) -> Result<LimitsResponse, Status> {
+        let (core, survey) = (&self.context.core, Survey::take(&self.context, 0).await);
+        check_meant(&core.newest_facts(), &survey, change).map_err(Status::failed_precondition)?;
+        let unaware = survey.absent.iter().filter(|it| it.lacks_limits);
+        let unaware: Vec<_> = unaware.map(|it| it.name.clone()).collect();
+        let changing = async {
+            while let Some(next) = core.with_facts(|it| it.limits().changed(change, &unaware))? {
+                let version = next.version();
+                core.send_to_state(StateInput::Limits(Box::new(next)));
+                let _ = timeout(RETRY, core.until(|it| it.limits().version() != version)).await;
+            }
+            Ok::<(), String>(())
+        };
+        let changed = timeout(CHANGE_MAX, changing).await.map_err(|_| status(Refusal::Timeout))?;
+        changed.map_err(Status::failed_precondition)?;
+        Ok(self.describe_limits(survey))
+    }
+}
+
+/// Refuses what looks like a typing error: it would do nothing, or stop all writes.
+fn check_meant(facts: &Facts, survey: &Survey, change: &Change) -> Result<(), String> {
+    let is_known = |user: &String| {
+        let auth_store = &facts.auth.auth_store;
+        let lists = survey.figures.iter().flat_map(|it| &it.clients);
+        // The name in a login says nothing while authentication is off.
+        let mut seen = lists.flat_map(|it| &it.clients).filter(|it| !it.prefixes.is_empty());
+        auth_store.is_enabled() && auth_store.roles_of(user).is_ok()
+            || seen.any(|client| client.user == *user)
+    };
+    match change {
+        Change::Remove(name) if facts.limits().list().iter().all(|it| it.name != *name) => {
+            Err(format!("there is no limit {:?}; `limit list` shows them", shorten(name)))
+        }
+        Change::QuotaBytes(bytes @ 1..) if *bytes <= facts.db_size_in_use => Err(format!(
+            "the store has {} already, so a quota of {} would stop all writes",
+            show_bytes(facts.db_size_in_use),
+            show_bytes(*bytes)
+        )),
+        Change::Set(Limit { user: Some(user), .. }) if !is_known(user) => Err(format!(
+            "no client is known as {:?}: name a user while authentication is on, or a certificate \
+             that `clients` shows, or limit an address or a prefix instead",
+            shorten(user)
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// The name of a change and its details, for the audit log.
+pub(super) fn describe_change(change: &Change) -> (&'static str, String) {
+    match change {
+        Change::Set(limit) => ("LimitSet", describe(limit)),
+        Change::Remove(name) => ("LimitRemove", format!("name={name:?}")),
+        Change::QuotaBytes(0) => ("LimitQuota", "default".to_owned()),
+        Change::QuotaBytes(bytes) => ("LimitQuota", format!("bytes={bytes}")),
+    }
+}
+
+pub(super) fn describe(limit: &Limit) -> String {
+    let bound = |name, most: Option<u64>| most.map(|most| format!("{name}={most}"));
+    let parts = [
+        Some(format!("name={:?}", limit.name)),
+        limit.user.as_ref().map(|user| format!("user={user:?}")),
+        limit.address.as_ref().map(|address| format!("address={address:?}")),
+        limit.prefix.as_ref().map(|prefix| format!("prefix=\"{}\"", prefix.escape_ascii())),
+        bound("stored-bytes", limit.stored_bytes),
+        bound("calls-per-second", limit.calls_per_second),
+        bound("bytes-per-second", limit.bytes_per_second),
+        bound("watches", limit.watches),
+        bound("leases", limit.leases),
+        limit.is_report_only.then(|| "report-only".to_owned()),
+    ];
+    parts.into_iter().flatten().collect::<Vec<_>>().join(" ")
+}

@@ -1,0 +1,114 @@
+//! Gathers the figures of all members: its own directly, the others from their peer ports.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use http::StatusCode;
+use prost::Message as _;
+use quorate_core::ids::MemberId;
+use quorate_proto::etcdserverpb::Member;
+use quorate_proto::usage::{Absent, LimitStatus, MemberFigures};
+use tokio::time::timeout;
+
+use crate::address::Url;
+use crate::background;
+use crate::driver::CoreHandle;
+use crate::grpc::ServiceContext;
+
+/// The path on a peer port. Its query is `member=ID&seconds=N`.
+pub(crate) const FIGURES_PATH: &str = "/quorate/usage";
+/// A member that is silent delays a command for so long.
+const ANSWER_MAX: Duration = Duration::from_secs(2);
+const ANSWER_BYTES_MAX: usize = 4 << 20;
+
+#[derive(Default)]
+pub(super) struct Survey {
+    /// This member's come first.
+    pub(super) figures: Vec<MemberFigures>,
+    pub(super) absent: Vec<Absent>,
+}
+
+pub(super) fn own_limits(core: &CoreHandle) -> Vec<LimitStatus> {
+    core.with_limiter(|limiter, facts| {
+        limiter.sweep(facts);
+        limiter.status(facts)
+    })
+}
+
+async fn own_figures(core: &CoreHandle, seconds: u32) -> MemberFigures {
+    let (turn, core) = (core.accounts().summing.clone().lock_owned().await, core.clone());
+    let summed = background::run(move || {
+        let (_turn, limits) = (turn, own_limits(&core));
+        MemberFigures { limits, ..core.accounts().figures(core.now(), seconds) }
+    });
+    summed.await.unwrap_or_default()
+}
+
+/// The body of [`FIGURES_PATH`]; `None` if another member is meant.
+pub(crate) async fn figures_page(core: &CoreHandle, query: &str) -> Option<Vec<u8>> {
+    let start = format!("member={}&seconds=", core.with_facts(|facts| facts.member));
+    let seconds = query.strip_prefix(&start)?.split('&').next()?.parse().ok()?;
+    Some(own_figures(core, seconds).await.encode_to_vec())
+}
+
+impl Survey {
+    pub(super) async fn take(context: &ServiceContext, seconds: u32) -> Self {
+        let facts = context.core.newest_facts();
+        let others = facts.members.iter().filter(|member| member.id != facts.member.get());
+        let asking = join_all(others.map(|member| ask(context, member, seconds)));
+        let (own, answers) = tokio::join!(own_figures(&context.core, seconds), asking);
+        let mut survey = Self { figures: vec![own], absent: Vec::new() };
+        for answer in answers {
+            match answer {
+                Ok(figures) => survey.figures.push(figures),
+                Err(absent) => survey.absent.push(absent),
+            }
+        }
+        survey
+    }
+}
+
+async fn ask(
+    context: &ServiceContext,
+    member: &Member,
+    seconds: u32,
+) -> Result<MemberFigures, Absent> {
+    let id = MemberId(member.id);
+    let path = format!("{FIGURES_PATH}?member={id}&seconds={seconds}");
+    let asking = async {
+        let mut answer = Err("it has no peer URL".to_owned());
+        for url in &member.peer_ur_ls {
+            answer = fetch(context, url, &path).await;
+            if answer.is_ok() {
+                break;
+            }
+        }
+        answer
+    };
+    let (reason, lacks_limits) = match timeout(ANSWER_MAX, asking).await {
+        Ok(Ok(Some(figures))) => return Ok(figures),
+        Ok(Ok(None)) => ("it runs etcd or an earlier release of Quorate".to_owned(), true),
+        Ok(Err(reason)) => (reason, false),
+        Err(_) => (format!("no answer within {} s", ANSWER_MAX.as_secs()), false),
+    };
+    let name = if member.name.is_empty() { id.to_string() } else { member.name.clone() };
+    Err(Absent { name, reason, lacks_limits })
+}
+
+/// Returns `None` if the member does not have the page.
+async fn fetch(
+    context: &ServiceContext,
+    url: &str,
+    path: &str,
+) -> Result<Option<MemberFigures>, String> {
+    let dialer = context.peers.as_ref().ok_or("this member reaches no others")?.dialer();
+    let url = Url::parse(url).map_err(|error| error.to_string())?;
+    let page = dialer.get(&url, path, ANSWER_BYTES_MAX).await?;
+    match page.status() {
+        StatusCode::OK => {
+            MemberFigures::decode(page.into_body()).map(Some).map_err(|it| it.to_string())
+        }
+        StatusCode::NOT_FOUND => Ok(None),
+        status => Err(format!("it answered HTTP {status}")),
+    }
+}

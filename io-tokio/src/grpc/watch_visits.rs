@@ -1,0 +1,109 @@
+//! Counts and limits the watches of one stream.
+//!
+//! Clients match the answers to their creations by order. So the core answers a creation that a
+//! limit refuses, too, and the limit's words replace its reason here.
+
+use std::collections::BTreeMap;
+
+use prost::Message as _;
+use quorate_core::auth::AuthInfo;
+use quorate_core::error::Refusal;
+use quorate_core::usage::Demand;
+use quorate_proto::etcdserverpb as pb;
+use quorate_proto::usage::Load;
+use tokio::sync::mpsc;
+use tonic::{Code, Status};
+
+use super::ServiceContext;
+use super::audit::Audited;
+use super::origin::Origin;
+use super::visit::{Admission, Outcome as _};
+use crate::accounts::{Accounts, CallFigures};
+
+/// With so many unanswered creations, a stream is not read until its client reads.
+const CREATIONS_MAX: usize = 8_192;
+/// The ID in a response that ends all watches.
+const NO_WATCH: i64 = -1;
+
+/// A creation that waits for its answer.
+struct Creation {
+    origin: Origin,
+    admission: Result<Option<Box<Admission>>, Box<Status>>,
+    audited: Option<Audited>,
+}
+
+/// The side that sees the client's requests.
+pub(super) struct Creations {
+    origin: Origin,
+    waiting: mpsc::Sender<Box<Creation>>,
+}
+
+/// The side that sees the responses.
+pub(super) struct OpenWatches {
+    origin: Origin,
+    waiting: mpsc::Receiver<Box<Creation>>,
+    admissions: BTreeMap<i64, Box<Admission>>,
+}
+
+pub(super) fn begin(origin: Origin) -> (Creations, OpenWatches) {
+    let (sender, waiting) = mpsc::channel(CREATIONS_MAX);
+    let creations = Creations { origin: origin.clone(), waiting: sender };
+    (creations, OpenWatches { origin, waiting, admissions: BTreeMap::new() })
+}
+
+impl Creations {
+    /// Returns the user with which the core gets the request: none, if a limit refuses it.
+    pub(super) async fn admit(
+        &self,
+        context: &ServiceContext,
+        who: Result<AuthInfo, Refusal>,
+        create: &pb::WatchCreateRequest,
+    ) -> Result<AuthInfo, Refusal> {
+        let place = self.waiting.reserve().await.map_err(|_| Refusal::WatchCanceled)?;
+        let origin = Origin { user: who.clone().unwrap_or_default().user, ..self.origin.clone() };
+        let mut visit = context.visit_of(origin.clone(), "Watch");
+        let checked = context.check_limits(&mut visit, Demand::of_watch(create));
+        let who = if checked.is_ok() { who } else { Err(Refusal::RequestTooManyRequests) };
+        let admission = checked.map(|()| visit.admission.take()).map_err(|(status, _)| status);
+        place.send(Box::new(Creation { origin, admission, audited: visit.audited.take() }));
+        who
+    }
+}
+
+impl OpenWatches {
+    pub(super) fn handle_response(&mut self, accounts: &Accounts, frame: &mut pb::WatchResponse) {
+        if frame.created {
+            self.handle_created(accounts, frame);
+        } else if frame.canceled && frame.watch_id == NO_WATCH {
+            self.admissions.clear();
+        } else if frame.canceled {
+            self.admissions.remove(&frame.watch_id);
+        } else {
+            let load = Load { read_bytes: frame.encoded_len() as u64, ..Load::default() };
+            accounts.count(&self.origin, &CallFigures { load, ..CallFigures::default() });
+        }
+    }
+
+    fn handle_created(&mut self, accounts: &Accounts, frame: &mut pb::WatchResponse) {
+        let Ok(creation) = self.waiting.try_recv() else { return };
+        let Creation { origin, admission, audited } = *creation;
+        if let Some(audited) = audited {
+            audited.end(if frame.canceled { Err(&frame.cancel_reason) } else { Ok(frame.done()) });
+        }
+        match admission {
+            Err(status) => frame.cancel_reason = status.message().to_owned(),
+            Ok(_) if frame.canceled => {
+                let (load, refusal) =
+                    (Load { refusals: 1, ..<_>::default() }, &frame.cancel_reason);
+                accounts.count(&origin, &CallFigures { load, refusal, ..CallFigures::default() });
+                let is_denied = refusal.contains("PermissionDenied");
+                let code = if is_denied { Code::PermissionDenied } else { Code::InvalidArgument };
+                accounts.log.refusal(&origin, "Watch", &[], &Status::new(code, refusal));
+            }
+            Ok(admission) => {
+                self.admissions.extend(admission.map(|it| (frame.watch_id, it)));
+                self.origin = origin;
+            }
+        }
+    }
+}
