@@ -41,6 +41,7 @@ pages! {
     readme "README.md" {
         Setup::default().given(include_str!("guides/given/defaults.md")).stand_in("cargo")
     }
+    audit "docs/audit.md" { Setup::default().given(include_str!("guides/given/defaults.md")) }
     backups "docs/backups.md" {
         find_client("etcdctl");
         service()
@@ -99,6 +100,7 @@ pages! {
         let revision = "quorate ctl endpoint status -w fields | sed -n 's/^\"Revision\" : //p'";
         service().placeholder("REVISION", revision)
     }
+    usage "docs/usage.md" { Setup::default().given(include_str!("guides/given/member.md")) }
     gateway "docs/gateway.md" { three_members() }
     install "docs/install.md" {
         find_client("curl");
