@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Invariants
-//! - Members are asked in one round at a time, at most twice a second, however many users look.
+//! - Viewers cause one round at a time, at most twice a second, however many they are.
 //! - A member that does not answer is shown as such, and delays the others only for a short time.
 
 use std::sync::Arc;
@@ -76,7 +76,7 @@ impl MemberPoll {
         said
     }
 
-    async fn ask_all(&self) -> Value {
+    pub(super) async fn ask_all(&self) -> Value {
         let facts = self.core.newest_facts();
         let members = facts.members.iter().map(|member| self.see(&facts, member));
         let members = futures_util::future::join_all(members).await;

@@ -1,9 +1,13 @@
-//! The web console: members, keys and their history, services, leases, alarms.
+//! The web console: members, keys and their history, space, clients, services, leases, alarms.
 //!
 //! ```text
 //! GET  /console/          the page, with its script and style in one file
 //! POST /console/vitals    the status of each member, which this one requests from their peer ports
 //! POST /console/services  the list of `quorate discover`; `null` without --console-discover-url
+//! POST /console/samples   the figures of the charts, for the last hour
+//! POST /console/prefixes  the sizes directly below a prefix
+//! POST /console/clients   the heaviest clients of the cluster
+//! POST /console/limits    the limits, which it only lists
 //! POST /console/v3/...    the read calls of the JSON gateway, and the one for logging in
 //! ```
 //!
@@ -12,7 +16,8 @@
 //! Invariants
 //! - It cannot change anything: it passes on only a fixed list of calls.
 //! - With authentication on, every call but the login needs a token, and has the permissions of the
-//!   token's user. The list of `quorate discover` ignores permissions, so it needs the role `root`.
+//!   token's user. The lists of services, prefixes, clients and limits ignore permissions, so they
+//!   need the role `root`.
 //! - Other sites' pages can neither read it nor send requests through it: a request must name an
 //!   allowed host and come from the console's own page. Only the console's own script runs in that
 //!   page, and it inserts text, never markup.
@@ -26,7 +31,9 @@ pub use crate::renamed::in_console::*;
 
 mod member_poll;
 mod page;
+mod samples;
 mod service_list;
+mod usage;
 
 use std::sync::Arc;
 
@@ -43,6 +50,8 @@ use crate::gateway::{Gateway, refusal};
 use crate::grpc::Services;
 use crate::http::{Hosts, authority_of, host_of};
 use crate::transport::{CertifiedName, IsSecure};
+use samples::Samples;
+use usage::UsageList;
 
 pub use member_poll::MemberPoll;
 pub(crate) use service_list::ServiceList;
@@ -68,6 +77,7 @@ struct Inner {
     hosts: Hosts,
     member_poll: MemberPoll,
     service_list: Option<ServiceList>,
+    samples: Samples,
 }
 
 /// The purpose of a request.
@@ -76,6 +86,8 @@ enum ConsoleRoute {
     Page,
     MemberStatus,
     ServiceList,
+    Samples,
+    Usage(UsageList),
     /// A call of the JSON gateway.
     Call(&'static str),
 }
@@ -99,7 +111,15 @@ impl Console {
         member_poll: MemberPoll,
         service_list: Option<ServiceList>,
     ) -> Self {
-        Self(Arc::new(Inner { services, gateway, hosts, member_poll, service_list }))
+        let samples = Samples::default();
+        Self(Arc::new(Inner { services, gateway, hosts, member_poll, service_list, samples }))
+    }
+
+    /// Samples the figures of the charts until it is dropped, if the member has a console.
+    pub(crate) async fn run_sampling(console: Option<Self>) {
+        if let Some(Self(inner)) = console {
+            inner.samples.run(&inner.member_poll).await;
+        }
     }
 
     /// Whether a path belongs to the console, even if it has no such page.
@@ -138,25 +158,29 @@ impl Console {
         if route != ConsoleRoute::Page && !is_own_pages(&request) {
             return plain(StatusCode::FORBIDDEN, "only the console's own page may call this path");
         }
-        match route {
+        self.answer_route(route, request).await.unwrap_or_else(|status| refusal(&status))
+    }
+
+    async fn answer_route(
+        &self,
+        route: ConsoleRoute,
+        request: Request<Incoming>,
+    ) -> Result<Response<Body>, Status> {
+        let Inner { services, member_poll, samples, .. } = &*self.0;
+        Ok(match route {
             ConsoleRoute::Page => page::answer(),
             ConsoleRoute::MemberStatus => {
-                match self
-                    .0
-                    .services
-                    .check_token(request.headers(), AuthStore::check_somebody)
-                    .await
-                {
-                    Ok(()) => json(self.0.member_poll.poll().await),
-                    Err(status) => refusal(&status),
-                }
+                services.check_token(request.headers(), AuthStore::check_somebody).await?;
+                json(member_poll.poll().await)
             }
-            ConsoleRoute::ServiceList => match self.list_services(request.headers()).await {
-                Ok(list) => json(list),
-                Err(status) => refusal(&status),
-            },
+            ConsoleRoute::Samples => {
+                services.check_token(request.headers(), AuthStore::check_somebody).await?;
+                json(samples.json().await)
+            }
+            ConsoleRoute::ServiceList => json(self.list_services(request.headers()).await?),
+            ConsoleRoute::Usage(list) => json(list.answer(services, request).await?),
             ConsoleRoute::Call(path) => self.pass_on(path, request).await,
-        }
+        })
     }
 
     async fn list_services(&self, headers: &HeaderMap) -> Result<Bytes, Status> {
@@ -183,6 +207,10 @@ fn find(path: &str) -> Option<ConsoleRoute> {
         "/" => Some(ConsoleRoute::Page),
         "/vitals" => Some(ConsoleRoute::MemberStatus),
         "/services" => Some(ConsoleRoute::ServiceList),
+        "/samples" => Some(ConsoleRoute::Samples),
+        "/prefixes" => Some(ConsoleRoute::Usage(UsageList::Prefixes)),
+        "/clients" => Some(ConsoleRoute::Usage(UsageList::Clients)),
+        "/limits" => Some(ConsoleRoute::Usage(UsageList::Limits)),
         path => PASSED_ON.into_iter().find(|passed| *passed == path).map(ConsoleRoute::Call),
     }
 }

@@ -22,6 +22,10 @@ const SOURCE: &str = concat!(
     include_str!("script/api.js"),
     include_str!("script/format.js"),
     include_str!("script/overview.js"),
+    include_str!("script/charts.js"),
+    include_str!("script/usage.js"),
+    include_str!("script/space.js"),
+    include_str!("script/clients.js"),
     include_str!("script/key_detail.js"),
     include_str!("script/key_tree.js"),
     include_str!("script/services.js"),
@@ -88,7 +92,7 @@ mod tests {
     use super::*;
 
     /// Largest size of the page.
-    const BYTES_MAX: usize = 60_000;
+    const BYTES_MAX: usize = 80_000;
 
     #[test]
     fn the_page_is_whole_and_small() {

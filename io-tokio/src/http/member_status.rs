@@ -28,6 +28,7 @@ pub(crate) fn member_status(view: &View, metrics: &Metrics) -> Value {
         "isDiskLow": facts.is_disk_low,
         "dbSize": facts.db_size,
         "dbSizeInUse": facts.db_size_in_use,
+        "quota": metrics.quota_bytes(facts),
         "pending": facts.pending,
         "leases": facts.leases,
         "watchers": facts.watchers,

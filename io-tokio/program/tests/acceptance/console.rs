@@ -8,6 +8,7 @@ mod backup;
 mod key_tree;
 mod plan;
 mod services;
+mod usage;
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -304,7 +305,11 @@ fn views_show_members_keys_history_leases_watches_and_alarms() {
     browser.wait_for_text("#alarms", "NOSPACE on m");
     browser.press("#nav a[href='#overview']");
     browser.wait_for_text("#members", "leader");
+    browser.wait_until("red bars", "document.querySelectorAll('#members .quota .hot')[2]");
     assert_fits_phone(&mut browser);
+    // A member takes samples for the charts although nobody has opened its console.
+    let samples = || call_as_page(consoles[1], "samples", "", "").1;
+    support::wait_for("a sample", || samples().contains("writes"));
 
     // Without a quorum, it shows what this member knows.
     cluster.members[1..].iter_mut().for_each(support::Member::kill);
@@ -400,10 +405,24 @@ fn login_is_required_and_limits_keys_to_the_users_prefix() {
     browser.press_named("#found .key-button", "secret");
     browser.wait_for_text("#value", "for alice");
     assert_fits_phone(&mut browser);
+    for view in ["space", "clients"] {
+        browser.press(&format!("#nav a[href='#{view}']"));
+        browser.wait_for_text(&format!("#{view}-wrong"), "needs a login with the role root");
+    }
+    assert_eq!(browser.eval("document.querySelectorAll('#found :is(.size, .wrong)').length"), 0);
     // After a logout the data disappear.
     browser.press("#leave");
     assert_eq!(browser.eval(seen), json!(["login"]));
     assert_eq!(browser.eval("/for alice|secret/.test(document.body.textContent)"), false);
+    browser.fill("#user", "root");
+    browser.fill("#password", "rpw");
+    browser.press("#login button");
+    browser.wait_for_text("#client-table", "alice");
+    browser.press("#nav a[href='#space']");
+    browser.press_named("#map button", "a/");
+    browser.wait_for_text("#map", "folder/");
+    browser.press("#leave");
+    assert_eq!(browser.eval("/alice|folder/.test(document.body.textContent)"), false);
     assert_eq!(browser.page_errors(), [""; 0]);
 }
 
@@ -530,6 +549,10 @@ fn calls_without_a_valid_token_are_refused() {
     for (path, body) in [
         ("vitals", "{}"),
         ("services", "{}"),
+        ("samples", "{}"),
+        ("prefixes", "{}"),
+        ("clients", "{}"),
+        ("limits", "{}"),
         ("v3/kv/range", &everything),
         ("v3/lease/leases", "{}"),
         ("v3/lease/timetolive", "{\"ID\":\"1\"}"),

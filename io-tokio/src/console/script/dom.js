@@ -47,6 +47,21 @@ function withTitles(table, rows) {
   return rows;
 }
 
+/** @param {string} table @param {HTMLElement[]} rows @param {string} emptyText */
+function fillTable(table, rows, emptyText) {
+  const note = el("td", { colspan: all(`#${table} th`).length, class: "dim" }, emptyText);
+  tableBody(table).replaceChildren(...rows.length ? withTitles(table, rows) : [el("tr", {}, note)]);
+}
+
+const NEARLY_FULL_SHARE = 0.8;
+const FULL_SHARE = 0.95;
+
+/** The class that colours a meter. @param {number} used @param {number} max */
+function fullness(used, max) {
+  if (used >= max * FULL_SHARE) return "hot";
+  return used >= max * NEARLY_FULL_SHARE ? "warm" : "";
+}
+
 /** @param {number} share From 0 to 1. */
 function meter(share, kind = "") {
   const inside = el("i", {});

@@ -45,6 +45,10 @@ function preview(bytes, bytesMax = 200) {
 
 /** @param {Key} key */
 const shownKey = (key) => preview(bytesOf(key), 1024);
+/** A key that ends in a slash has no name inside its folder. @param {Key} name */
+const shownName = (name) => (name ? shownKey(name) : span("dim", "(no name)"));
+/** @param {unknown} it */
+const shownText = (it) => shownKey(keyOf(typeof it === "string" ? it : JSON.stringify(it)));
 
 /** A value as lines: indented JSON, plain text, or a hex dump. @param {Uint8Array} bytes */
 function linesOf(bytes) {
@@ -97,8 +101,15 @@ function diff(before, now) {
 
 /** @param {number | string} value */
 const number = (value) => Number(value).toLocaleString("en-US", { maximumFractionDigits: 0 });
+/** @param {number} count @param {string} noun */
+const countOf = (count, noun) => `${number(count)} ${noun}${count === 1 ? "" : "s"}`;
 /** @param {number} count */
-const keysText = (count) => `${number(count)} ${count === 1 ? "key" : "keys"}`;
+const keysText = (count) => countOf(count, "key");
+/** @param {number} seconds */
+const periodText = (seconds) =>
+  (seconds < 120 ? `${number(seconds)} s` : `${number(seconds / 60)} min`);
+/** @type {(value?: number, text?: (value: number) => string) => HTMLElement} */
+const figureCell = (value = 0, text = number) => cell(value ? "n" : "n dim", text(value));
 /** @param {string} id */
 const leaseName = (id) => BigInt(id).toString(16);
 

@@ -3,12 +3,15 @@
 // etcd has no folders. A folder is the keys with a prefix that ends in a slash, and a listing skips
 // from its first key to the end of that prefix. No request asks for all keys.
 
-/** @typedef {{prefix: Key, revision: number, signal: AbortSignal}} Query */
+/** @typedef {{prefix: Key, revision: number, signal: AbortSignal, sizes?: Promise<Prefixes>}}
+ *   Query */
 /** @typedef {{key: Key, count?: number}} Entry A key, or a folder with its number of keys. */
 
 /** Entries of a folder, or matches of a search, that one click adds. */
 const PAGE_ENTRIES = 100;
 const SEARCH_BATCH_KEYS = 2000;
+/** The most entries of a folder whose sizes a member lists. */
+const SIZED_ENTRIES_MAX = 1000;
 /** A folder that is the only entry opens by itself, down to this depth. */
 const AUTO_OPEN_DEPTH_MAX = 4;
 
@@ -64,8 +67,7 @@ async function readFolder(query, from) {
 function keyRow(query, key, name) {
   /** @param {HTMLElement} button */
   const open = (button) => { keyToReopen = undefined; openKey(key, button, row, query.revision); };
-  // A key that ends in a slash is inside the folder of the same name.
-  const button = keyButton(name ? shownKey(name) : span("dim", "(no name)"), open);
+  const button = keyButton(shownName(name), open);
   const row = el("li", {}, button);
   // The detail can only move into a row that is in the document.
   if (key === keyToReopen) queueMicrotask(() => open(button));
@@ -103,6 +105,21 @@ function folderRow(query, label, depth) {
 const quietButton = (label, click) =>
   el("button", { type: "button", class: "quiet", click }, label);
 
+/**
+ * All pages of a folder share one request. The tree also works without sizes, which only root gets.
+ * @param {Query} query
+ * @param {Map<Key, HTMLElement>} rows
+ */
+async function addSizes(query, rows) {
+  query.sizes ??= readPrefixes(query.prefix, { rows_max: SIZED_ENTRIES_MAX }, query.signal);
+  const response = await query.sizes.catch(() => undefined);
+  for (const { prefix = "", sizes = {} } of response?.rows ?? []) {
+    const history = sizes.history_bytes ? ` + ${sizeText(sizes.history_bytes)} history` : "";
+    const label = span("size", sizeText(sizes.live_bytes ?? 0), history);
+    rows.get(atob(prefix))?.firstElementChild?.append(label);
+  }
+}
+
 /** @param {HTMLElement} list @param {Query} query @param {Key} from @param {number} depth */
 async function addPage(list, query, from, depth) {
   const status = list.appendChild(el("li", { class: "status" }, "Loading…"));
@@ -112,13 +129,16 @@ async function addPage(list, query, from, depth) {
   try {
     const { entries, next } = await readFolder(query, from);
     const isOnly = entries.length === 1 && from === query.prefix && depth < AUTO_OPEN_DEPTH_MAX;
-    status.before(...entries.map(({ key, count }) => {
+    const rows = entries.map(({ key, count }) => {
       const name = key.slice(query.prefix.lastIndexOf("/") + 1);
       if (count === undefined) return keyRow(query, key, name);
       if (isOnly) openFolders.add(key);
       const label = [shownKey(name), span("dim", keysText(count))];
-      return folderRow({ ...query, prefix: key }, label, depth);
-    }));
+      return folderRow({ ...query, prefix: key, sizes: undefined }, label, depth);
+    });
+    status.before(...rows);
+    // Only the newest revision has sizes.
+    if (!query.revision) addSizes(query, new Map(entries.map(({ key }, at) => [key, rows[at]])));
     if (next) status.replaceChildren(pageButton("Show more", next));
     else status.remove();
   } catch (error) {

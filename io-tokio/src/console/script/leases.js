@@ -8,6 +8,11 @@ const LEASE_KEYS_MAX = 50;
 
 let isReadingLeases = false;
 
+function showLeases() {
+  $("leases").ariaBusy = "true";
+  refreshLeases();
+}
+
 async function refreshLeases() {
   if (isReadingLeases) return;
   isReadingLeases = true;
@@ -33,6 +38,7 @@ async function refreshLeases() {
     drawLeases([]);
   } finally {
     isReadingLeases = false;
+    $("leases").ariaBusy = null;
   }
 }
 

@@ -1,7 +1,9 @@
 // The login, the choice of a view, and the polling loop.
 
 const POLL_INTERVAL_MS = 2000;
-const VIEWS = ["overview", "keys", "services", "leases", "watches"];
+/** For the charts and the clients. */
+const SLOW_POLL_INTERVAL_MS = 5000;
+const VIEWS = ["overview", "keys", "space", "clients", "services", "leases", "watches"];
 
 /** Before the first response from the server, only the login is shown. */
 function currentView() {
@@ -19,7 +21,10 @@ function showView() {
   }
   if (view === "keys" && !listing) findKeys();
   if (view === "services") refreshServices();
-  if (view === "leases") refreshLeases();
+  if (view === "leases") showLeases();
+  if (view === "overview") refreshSamples();
+  if (view === "space") refreshSpace();
+  if (view === "clients") showClients();
   draw();
 }
 
@@ -30,6 +35,7 @@ function draw() {
     "  ·  as seen by ", el("b", {}, own?.name ?? cluster.member));
   drawAlarms(cluster);
   drawRevisionSlider();
+  $("store").replaceChildren(...own?.vitals ? ["Store ", quotaBar(own.vitals)] : []);
   if (currentView() === "overview") drawOverview(cluster);
   if (currentView() === "watches") drawWatches(cluster);
 }
@@ -43,10 +49,11 @@ function showLogin(reason) {
   openFolders.clear();
   closeKey();
   clearKeys();
+  clearUsage();
   stopFollowing();
   serviceRead?.abort();
   const shown = "tbody, #events, #tiles, #charts, #alarms, #where, #lease-count, "
-    + "#service-count, #service-note, #service-wrong";
+    + "#service-count, #service-note, #service-wrong, #store, #path, #map, #legend, #client-count";
   for (const node of all(shown)) node.replaceChildren();
   $("unreachable").hidden = true;
   $("login-wrong").textContent = reason;
@@ -66,7 +73,7 @@ async function poll() {
     cluster = now;
     $("unreachable").hidden = true;
     if (before) {
-      addSample(before, now);
+      updateRates(before, now);
       draw();
     } else showView();
   } catch (error) {
@@ -83,6 +90,15 @@ async function tick() {
     if (currentView() === "leases") await refreshLeases();
   }
   setTimeout(tick, POLL_INTERVAL_MS);
+}
+
+async function slowTick() {
+  const view = document.hidden ? "" : currentView();
+  if (view === "overview") await refreshSamples();
+  // New rows would end the selection of a user who copies an address.
+  const isSelecting = getSelection()?.type === "Range";
+  if (view === "clients" && !usageReads.has(view) && !isSelecting) await refreshClients();
+  setTimeout(slowTick, SLOW_POLL_INTERVAL_MS);
 }
 
 $("login-form").addEventListener("submit", async (event) => {
@@ -108,3 +124,4 @@ window.addEventListener("hashchange", showView);
 // So that the document's text has only the messages that it shows, not all that it could show.
 document.currentScript?.remove();
 tick();
+slowTick();

@@ -1,4 +1,4 @@
-// The status of the cluster: alarms, tiles, charts and the table of members.
+// The status of the cluster: alarms, tiles and the table of members.
 
 /** @typedef {"term" | "committed" | "applied" | "revision" | "compacted" | "keys" | "dbSize"
  *   | "dbSizeInUse" | "leases" | "watchers" | "watchersBehind" | "streams" | "writes" | "reads"
@@ -6,33 +6,25 @@
 /** @typedef {{lagSeconds: number, oldestRevision: number, newestRevision: number, gaps: number}}
  *   Backup */
 /** @typedef {Record<Figure, number> & {role: string, version: string, leader: ?string,
- *   isDiskLow: boolean, backup?: ?Backup}} MemberStatus */
+ *   isDiskLow: boolean, quota?: number, backup?: ?Backup}} MemberStatus */
 /** @typedef {{id: string, name: string, clientURLs: string[], vitals?: MemberStatus,
  *   etcd?: {role: string, version: string}, trouble?: string}} Member */
 /** @typedef {{cluster: string, member: string, members: Member[], seconds: number,
  *   plan: ?{voters: number, votersWanted: number, next: string},
  *   alarms: {member: string, alarm: string}[]}} ClusterStatus */
-/** @typedef {{writes: number, reads: number, events: number, sync?: number}} Rates */
+/** @typedef {{reads: number, events: number, sync?: number}} Rates */
 
-const SAMPLES_MAX = 120;
 const BACKUP_LAG_SECONDS_MAX = 5;
 
 /** The last response; none before the login. @type {ClusterStatus | undefined} */
 let cluster;
 /** @type {Map<string, Rates>} */
 const memberRates = new Map();
-/** The rates of the cluster, oldest first. @type {Rates[]} */
-const samples = [];
 
 const ownStatus = () => cluster?.members.find((it) => it.id === cluster?.member)?.vitals;
 
-/**
- * Writes are applied by all members alike, while reads are counted by each member for itself.
- * @param {ClusterStatus} before
- * @param {ClusterStatus} now
- */
-function addSample(before, now) {
-  const total = { writes: 0, reads: 0, events: 0 };
+/** @param {ClusterStatus} before @param {ClusterStatus} now */
+function updateRates(before, now) {
   memberRates.clear();
   for (const { id, vitals } of now.members) {
     const then = before.members.find((member) => member.id === id)?.vitals;
@@ -42,20 +34,14 @@ function addSample(before, now) {
     /** @param {Figure} name */
     const rate = (name) => grown(name) / (now.seconds - before.seconds);
     const sync = grown("syncs") ? grown("syncSeconds") / grown("syncs") : undefined;
-    const own = { reads: rate("reads"), events: rate("events"), writes: rate("writes"), sync };
-    memberRates.set(id, own);
-    total.writes = Math.max(total.writes, own.writes);
-    total.events = Math.max(total.events, own.events);
-    total.reads += own.reads;
+    memberRates.set(id, { reads: rate("reads"), events: rate("events"), sync });
   }
-  samples.push(total);
-  samples.splice(0, samples.length - SAMPLES_MAX);
 }
 
 /** @type {Record<string, string>} */
 const ALARMS = {
-  NOSPACE: "the database is full, so writes are refused. Delete keys or compact, then disarm " +
-    "the alarm.",
+  NOSPACE: "the database is full, so writes are refused. The view Space shows what fills it. " +
+    "Delete keys or compact, then disarm the alarm.",
   CORRUPT: "its data differs from the other members', so it answers no requests. A snapshot " +
     "from the leader repairs it and ends the alarm.",
 };
@@ -82,7 +68,7 @@ function drawOverview({ members, plan }) {
   const wanted = plan?.votersWanted ? ` of ${plan.votersWanted}` : "";
   $("plan").textContent = plan && `Voters: ${plan.voters}${wanted}. The cluster ${plan.next}.`;
   drawTiles(members);
-  $("charts").replaceChildren(chart("writes"), chart("reads"), chart("events"));
+  drawCharts();
   const committed = Math.max(0, ...members.map((member) => member.vitals?.committed ?? 0));
   const rows = members.map((member) => memberRow(member, committed));
   tableBody("members").replaceChildren(...withTitles("members", rows));
@@ -131,39 +117,14 @@ function spanText(backup) {
   return `revisions ${number(backup.oldestRevision)} to ${number(backup.newestRevision)}${gaps}`;
 }
 
-/** @param {"writes" | "reads" | "events"} name */
-function chart(name) {
-  const values = samples.map((sample) => sample[name]);
-  const peak = Math.max(0, ...values);
-  const title = el("div", { class: "top" }, span("number", rateText(values.at(-1))),
-    span("dim", `${name}/s`), span("dim peak", `peak ${rateText(peak)}`));
-  return el("div", { class: "chart" }, title, curve(values, peak));
-}
-
-/** @param {string} name @param {Record<string, string>} attributes */
-function svg(name, attributes) {
-  const node = document.createElementNS("http://www.w3.org/2000/svg", name);
-  for (const [key, value] of Object.entries(attributes)) node.setAttribute(key, value);
-  return node;
-}
-
-/** @param {number[]} values @param {number} peak */
-function curve(values, peak) {
-  const [width, height] = [240, 74];
-  const step = width / Math.max(29, values.length - 1);
-  const left = width - (values.length - 1) * step;
-  const points = values.map((value, place) => {
-    const y = height - 2 - (peak ? value / peak : 0) * (height - 10);
-    return `${(left + place * step).toFixed(1)} ${y.toFixed(1)}`;
-  }).join(" L");
-  const viewBox = `0 0 ${width} ${height}`;
-  const picture = svg("svg", { viewBox, preserveAspectRatio: "none", "aria-hidden": "true" });
-  if (values.length > 1) {
-    picture.append(
-      svg("path", { class: "area", d: `M${left} ${height} L${points} L${width} ${height}Z` }),
-      svg("path", { class: "line", d: `M${points}` }));
-  }
-  return picture;
+/** A member's size against its quota, which older releases omit. @param {MemberStatus} status */
+function quotaBar({ dbSizeInUse, quota, isDiskLow }) {
+  if (!quota) return span("quota", sizeText(dbSizeInUse));
+  // A large write raises the alarm below the quota, and the alarm outlasts a compaction.
+  const isRefusing = isDiskLow || cluster?.alarms.some(({ alarm }) => alarm === "NOSPACE");
+  const kind = isRefusing ? "hot" : fullness(dbSizeInUse, quota);
+  return span(`quota ${kind}`, meter(dbSizeInUse / quota, kind),
+    `${sizeText(dbSizeInUse)} of ${sizeText(quota)}`);
 }
 
 /** @param {Member} member */
@@ -198,8 +159,7 @@ function memberRow(member, committed) {
     cell("n", number(vitals.applied), span("under", `of ${number(vitals.committed)}`)),
     cell("", meter(lag / 1000, lag >= 1000 ? "hot" : lag >= 100 ? "warm" : ""), number(lag)),
     cell("n", number(vitals.term)),
-    cell("", meter(vitals.dbSize ? vitals.dbSizeInUse / vitals.dbSize : 0),
-      `${sizeText(vitals.dbSizeInUse)} of ${sizeText(vitals.dbSize)}`),
+    cell("", quotaBar(vitals), span("under", `${sizeText(vitals.dbSize)} on disk`)),
     cell("n", rateText(rates?.reads)),
     cell("n", timeText(rates?.sync)),
     cell("n", number(vitals.watchers)),

@@ -49,9 +49,6 @@ async function readServices(signal) {
 const countText = (count) =>
   number(count) + (count > INSTANCES_MAX ? `, the first ${INSTANCES_MAX} shown` : "");
 
-/** @param {unknown} it */
-const shownText = (it) => shownKey(keyOf(typeof it === "string" ? it : JSON.stringify(it)));
-
 /** @param {string} state */
 const stateChip = (state, kind = "") => span(`chip ${kind}`, state);
 

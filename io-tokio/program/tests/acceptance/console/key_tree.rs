@@ -22,10 +22,11 @@ const OBSERVE_READS: &str = "{
     };
 }";
 
-/// The texts of the selected elements.
+/// The texts of the selected elements, without the sizes, which arrive later.
 fn texts(browser: &mut Browser, selector: &str) -> Value {
     browser.eval(&format!(
-        "[...document.querySelectorAll({})].map((it) => it.innerText.replace('\\n', ' '))",
+        "[...document.querySelectorAll({})].map((it) => it.innerText.split('\\n')
+            .slice(0, it.querySelector('.size') ? -1 : undefined).join(' '))",
         json!(selector)
     ))
 }
@@ -77,6 +78,7 @@ fn check_pages(browser: &mut Browser) {
     browser.wait_for_text("#found", "119/");
     let folders: Vec<String> = (0..120).map(|it| format!("{it:03}/ 1 key")).collect();
     assert_eq!(texts(browser, "#found ul button"), json!(folders));
+    browser.wait_until("sizes", "document.querySelectorAll('#found ul .size').length === 120");
     browser.press_named("#found .folder", "many/");
 
     expand(browser, "big/");
