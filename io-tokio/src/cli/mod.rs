@@ -11,6 +11,7 @@
 //! - The syntax is that of Go's `flag` package: `-x v`, `--x v`, `--x=v`; a boolean takes a value
 //!   only after `=`; the last of repeated flags wins; the first word that is not a flag ends them.
 //!   clap refuses a single dash before a long name, hence this parser.
+//! - Repeated prefixes of the audit log add up, so that none is silently left out.
 //! - A setting given both on the command line and in the environment is an error, as in etcd: one
 //!   of the two would silently lose. Empty variables count as unset.
 //! - With `--config-file`, all other flags and the environment are ignored.
@@ -27,6 +28,7 @@ pub use crate::released::cli::*;
 pub use crate::renamed::in_cli::*;
 
 mod accepted;
+mod audit;
 mod backup;
 mod consensus;
 mod discovery;

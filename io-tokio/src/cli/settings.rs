@@ -8,6 +8,7 @@ use quorate_core::autopilot::Settings as Autopilot;
 use quorate_core::config::AutoCompaction;
 
 use super::Called;
+use super::audit::audit;
 use super::backup::backup;
 use super::consensus::Consensus;
 use super::discovery::{Discovery, SrvNames, check_one_source, discovery, srv_names};
@@ -19,7 +20,7 @@ use crate::address::{Address, Url, parse_members, parse_urls};
 use crate::backup::BackupSettings;
 use crate::grpc::SlowThresholds;
 use crate::http::{Access, Listed};
-use crate::logging::{LogFormat, LogLevel, LogOutput, Rotation};
+use crate::logging::{AuditSettings, LogFormat, LogLevel, LogOutput, Rotation};
 use crate::memory::LIMIT_MIN;
 use crate::recording::{RECORDING_BYTES_MIN, RecordingSettings};
 use crate::spans::{Collector, SAMPLES_MAX};
@@ -155,6 +156,8 @@ pub struct Settings {
     pub log_outputs: Vec<LogOutput>,
     /// When to rotate the log file, if it is rotated.
     pub log_rotation: Option<Rotation>,
+    /// The audit log, if there is one.
+    pub(crate) audit: Option<AuditSettings>,
     /// The continuous backup, if there is one.
     pub(crate) backup: Option<BackupSettings>,
     /// Whether this member serves watches while it is a learner.
@@ -184,7 +187,6 @@ impl Settings {
         let (data_dir, wal_dir) = folders(flags, called);
         let (keepalive_interval, keepalive_timeout) = keepalive(flags);
         let discovery = discovery(flags)?;
-        let token = discovery.as_ref().map_or(&flags.initial_cluster_token, |found| &found.token);
         let listen = all_listening(flags)?;
         let secured = secure(flags, &data_dir, &listen)?;
         let log_outputs = log_outputs(&flags.log_outputs)?;
@@ -204,7 +206,7 @@ impl Settings {
             initial_cluster: initial_cluster(flags, &advertise_peer)?,
             advertise_peer,
             is_new_cluster: flags.initial_cluster_state == "new",
-            token: token.clone(),
+            token: discovery.as_ref().map_or(&flags.initial_cluster_token, |it| &it.token).clone(),
             discovery,
             srv_names: srv_names(flags),
             token_kind: token_kind(&flags.auth_token)?,
@@ -239,6 +241,7 @@ impl Settings {
             log_level: log_level(&flags.log_level)?,
             log_format: log_format(&flags.log_format)?,
             log_rotation: log_rotation(flags, &log_outputs)?,
+            audit: audit(flags, &log_outputs)?,
             log_outputs,
             backup: backup(flags)?,
             learner_serves_watches: flags.learner_serves_watches,
@@ -535,17 +538,8 @@ fn collector(flags: &Flags) -> Result<Option<Collector>, CliError> {
 }
 
 fn log_level(word: &str) -> Result<LogLevel, CliError> {
-    Ok(match word.to_ascii_lowercase().as_str() {
-        "debug" => LogLevel::Debug,
-        "info" | "" => LogLevel::Info,
-        "warn" | "warning" => LogLevel::Warn,
-        "error" => LogLevel::Error,
-        "dpanic" | "panic" | "fatal" => LogLevel::Fatal,
-        _ => {
-            return Err(CliError::settings(format!(
-                "unknown --log-level {word:?}; set debug, info, warn, error, panic or fatal"
-            )));
-        }
+    LogLevel::parse(word).ok_or_else(|| {
+        CliError::settings(format!("unknown --log-level {word:?}; set {}", LogLevel::CHOICES))
     })
 }
 

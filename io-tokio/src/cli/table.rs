@@ -13,6 +13,22 @@ pub(super) trait FlagValue: Sized {
 
     /// Parses a value; the error says what was expected.
     fn read(word: &str) -> Result<Self, &'static str>;
+
+    /// Takes the value of one more occurrence of the flag.
+    fn update(&mut self, next: Self) {
+        *self = next;
+    }
+}
+
+impl FlagValue for Vec<String> {
+    fn read(word: &str) -> Result<Self, &'static str> {
+        let items = word.split(',').map(str::trim).filter(|item| !item.is_empty());
+        Ok(items.map(str::to_owned).collect())
+    }
+
+    fn update(&mut self, next: Self) {
+        self.extend(next);
+    }
 }
 
 impl FlagValue for String {
@@ -189,7 +205,7 @@ macro_rules! flags {
             /// Sets a flag to a parsed value; the error says what was expected.
             pub(super) fn set(&mut self, flag: &Flag, word: &str) -> Result<(), &'static str> {
                 match flag.name {
-                    $($($name => self.$field = FlagValue::read(word)?,)*)*
+                    $($($name => self.$field.update(FlagValue::read(word)?),)*)*
                     _ => return Err("a flag of the table"),
                 }
                 self.given.insert(flag.name);
@@ -437,6 +453,15 @@ flags! {
                \"compress\": false}",
             "Log rotation: size in megabytes, age in days, files to keep, local time in file \
              names, compression.";
+        "audit-log" => audit_log: String = "",
+            "File with a JSON line for each change of users, roles, members and limits; always \
+             rotated by --log-rotation-config-json.";
+        "audit-write-prefix" => audit_write_prefix: Vec<String> = "",
+            "With --audit-log: also record writes below this prefix, or '*' for all; repeat it, \
+             or use commas.";
+        "audit-read-prefix" => audit_read_prefix: Vec<String> = "",
+            "With --audit-log: also record reads and watches below this prefix, or '*' for all; \
+             repeat it, or use commas.";
         "metrics" => metrics: String = "basic",
             "Detail of metrics: 'basic', or 'extensive' for latency histograms of each method.";
     }

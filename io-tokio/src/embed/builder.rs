@@ -28,7 +28,7 @@ pub(super) const PEER_URLS: [&str; 2] = ["listen-peer-urls", "initial-advertise-
 ///
 /// The environment is not read, except for the `AWS_` variables of a backup to S3. Flags about the
 /// log and about profiles have no effect, because they concern the whole process: a member's log
-/// lines are events of the `tracing` crate.
+/// lines are events of the `tracing` crate. `--audit-log` does have its effect.
 #[derive(Clone, Debug, Default)]
 #[must_use]
 pub struct Builder {

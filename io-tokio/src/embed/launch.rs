@@ -10,6 +10,7 @@ use super::{Error, Stopped};
 use crate::bootstrap::Network;
 use crate::cli::settings::Settings;
 use crate::driver::CoreHandle;
+use crate::logging::AuditLog;
 use crate::member::{self, Opening};
 use crate::metrics::Metrics;
 use crate::server::{Keyrings, MemberServer, Ports, lifecycle_log};
@@ -84,11 +85,13 @@ impl Launch {
         let tokens = Tokens::open(&settings.token_kind);
         let tokens =
             tokens.map_err(|why| Error::Start(format!("cannot use --auth-token: {why}")))?;
+        let metrics = metrics(settings);
+        let audit_log = audit_log(settings, &metrics)?;
         let peer_threads = IoThreads::start("peer", 1).map_err(Error::cannot("start a thread"))?;
         let io_threads = IoThreads::for_clients().map_err(Error::cannot("start a thread"))?;
         let server = MemberServer {
             settings,
-            metrics: metrics(settings),
+            metrics,
             tokens,
             spans: spans(settings, &io_threads)?,
             dialer: self.dialer(Arc::clone(&keyrings.peer)),
@@ -97,11 +100,13 @@ impl Launch {
             backup_control: self.opening.backup_control.clone(),
         };
         peer_threads.next().spawn(keyrings.clone().report_expiry(Arc::clone(&server.metrics)));
-        let end = self.serve(&server, ports, status);
+        let end = self.serve(&server, ports, audit_log.clone(), status);
         status.send_modify(|status| status.core = None);
         server.spans.iter().for_each(Spans::stop);
         io_threads.stop();
         peer_threads.stop();
+        // Calls that ended with their threads have added their lines by now.
+        audit_log.iter().for_each(|log| log.flush());
         end.inspect(|_| lifecycle_log::log_end(settings, "closed"))
     }
 
@@ -109,6 +114,7 @@ impl Launch {
         &self,
         server: &MemberServer<'_>,
         ports: Ports,
+        audit_log: Option<Arc<AuditLog>>,
         status: &watch::Sender<Status>,
     ) -> Result<Stopped, Error> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -122,6 +128,9 @@ impl Launch {
         };
         let member = member::open_at(&self.settings, &server.metrics, network, &self.opening);
         let member = member.map_err(Error::Start)?;
+        if let Some(log) = audit_log {
+            member.core.set_audit_log(log);
+        }
         status.send_modify(|status| {
             status.core = Some(member.core.clone());
             status.client_port = ports.client_addresses().first().map_or(0, |it| it.port());
@@ -155,6 +164,18 @@ fn metrics(settings: &Settings) -> Arc<Metrics> {
         metrics.calls.be_extensive();
     }
     Arc::new(metrics)
+}
+
+fn audit_log(settings: &Settings, metrics: &Metrics) -> Result<Option<Arc<AuditLog>>, Error> {
+    let Some(audit) = &settings.audit else { return Ok(None) };
+    let dropped = metrics.audit_dropped.clone();
+    let log = AuditLog::open(audit, move || dropped.add(1)).map_err(|why| {
+        Error::Start(format!(
+            "cannot open --audit-log {}: {why}; set a file in a directory that this user can write",
+            audit.path.display()
+        ))
+    })?;
+    Ok(Some(Arc::new(log)))
 }
 
 fn spans(settings: &Settings, threads: &IoThreads) -> Result<Option<Spans>, Error> {

@@ -46,7 +46,7 @@ impl Line {
         let _ = write!(
             text,
             "{{\"level\":\"{}\",\"ts\":\"{}\",\"caller\":{},\"msg\":{}",
-            self.level_name(),
+            self.level.name(),
             self.stamp,
             Value::from(self.caller.as_str()),
             Value::from(self.message.as_str()),
@@ -61,7 +61,7 @@ impl Line {
     /// Formats the event as columns between tabs, with its fields as one JSON object at the end.
     pub(super) fn console(&self) -> String {
         let message = self.message.replace(['\n', '\t'], " ");
-        let mut text = format!("{}\t{}\t{}\t{message}", self.stamp, self.level_name(), self.caller);
+        let mut text = format!("{}\t{}\t{}\t{message}", self.stamp, self.level.name(), self.caller);
         for (index, (name, value)) in self.fields.iter().enumerate() {
             let lead = if index == 0 { "\t{" } else { ", " };
             let _ = write!(text, "{lead}{}: {value}", Value::from(*name));
@@ -71,16 +71,6 @@ impl Line {
         }
         text.push('\n');
         text
-    }
-
-    const fn level_name(&self) -> &'static str {
-        match self.level {
-            LogLevel::Debug => "debug",
-            LogLevel::Info => "info",
-            LogLevel::Warn => "warn",
-            LogLevel::Error => "error",
-            LogLevel::Fatal => "fatal",
-        }
     }
 
     fn put(&mut self, field: &Field, value: impl Into<Value>) {
@@ -123,7 +113,7 @@ impl Visit for Line {
 }
 
 /// Formats a time; its zone is `Z` or like `+0200`.
-fn stamp(now: OffsetDateTime) -> String {
+pub(super) fn stamp(now: OffsetDateTime) -> String {
     let mut text = now.format(STAMP).unwrap_or_default();
     if now.offset().is_utc() {
         text.push('Z');

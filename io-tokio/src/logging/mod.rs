@@ -20,6 +20,8 @@ pub use crate::released::in_logging::*;
 // Deprecated aliases.
 pub use crate::renamed::in_logging::*;
 
+mod audit;
+mod level;
 mod line;
 mod names;
 mod options;
@@ -46,6 +48,8 @@ use line::Line;
 use queue::{AllOutputs, Queue, may_block};
 
 pub use crate::disk::store_errors::capture_store_errors;
+pub(crate) use audit::{AuditLog, AuditSettings};
+pub(crate) use level::{level, set_level};
 pub use names::MemberNames;
 pub use options::{LogFormat, LogLevel, LogOutput};
 pub(crate) use queue::dropped_lines;
@@ -67,7 +71,7 @@ static QUEUES: OnceLock<Vec<Arc<Queue>>> = OnceLock::new();
 /// A `tracing` layer that writes events as lines.
 #[derive(Debug)]
 pub struct Lines<W> {
-    level: LogLevel,
+    level: Arc<Mutex<LogLevel>>,
     format: LogFormat,
     offset: UtcOffset,
     outputs: Mutex<W>,
@@ -148,13 +152,13 @@ impl<W: Write> Lines<W> {
     /// other threads start; if that fails, in UTC.
     pub fn new(level: LogLevel, format: LogFormat, outputs: W) -> Self {
         let offset = UtcOffset::current_local_offset().unwrap_or(UtcOffset::UTC);
-        Self { level, format, offset, outputs: Mutex::new(outputs) }
+        Self { level: Arc::new(Mutex::new(level)), format, offset, outputs: Mutex::new(outputs) }
     }
 
     fn takes(&self, metadata: &Metadata<'_>) -> bool {
         let target = metadata.target();
         let is_ours = target.starts_with("quorate");
-        is_ours && metadata.is_event() && severity(metadata) >= self.level
+        is_ours && metadata.is_event() && severity(metadata) >= *self.level.lock()
     }
 }
 
@@ -179,7 +183,7 @@ impl<S: Subscriber, W: Write + Send + 'static> Layer<S> for Lines<W> {
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
-        Some(match self.level {
+        Some(match *self.level.lock() {
             LogLevel::Debug => LevelFilter::DEBUG,
             LogLevel::Info => LevelFilter::INFO,
             LogLevel::Warn => LevelFilter::WARN,
@@ -258,7 +262,12 @@ pub fn print_line(level: &str, message: &str, fields: &[(&str, &str)]) {
 /// Returns false if a log was started before, which then stays.
 fn install<W: Write + Send + 'static>(lines: Lines<W>) -> bool {
     capture_store_errors();
-    tracing::subscriber::set_global_default(Registry::default().with(lines)).is_ok()
+    let level = Arc::clone(&lines.level);
+    let is_first = tracing::subscriber::set_global_default(Registry::default().with(lines)).is_ok();
+    if is_first {
+        level::note_installed(level);
+    }
+    is_first
 }
 
 /// Sends messages of panics through the queue of standard error. Writing them directly could block

@@ -146,7 +146,7 @@ impl Rotating {
 }
 
 /// A new file is readable only by its owner, as etcd's rotated logs are.
-fn open(path: &Path) -> io::Result<File> {
+pub(super) fn open(path: &Path) -> io::Result<File> {
     OpenOptions::new().create(true).append(true).mode(0o600).open(path)
 }
 

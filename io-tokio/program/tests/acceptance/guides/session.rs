@@ -34,7 +34,8 @@ const BEGIN: &str = "=== command ";
 /// Printed after each command, with its exit code.
 const END: &str = "=== exit code ";
 /// Commands that a reader repeats while the cluster is not ready for them.
-const REPEATED: [&str; 8] = [
+const REPEATED: [&str; 9] = [
+    "cat audit.log",
     "curl -s http://127.0.0.1:8000/",
     "dig ",
     "quorate backup verify",
