@@ -1,17 +1,12 @@
 //! Quotes and unquotes text as Go does.
 
-use std::fmt::Write as _;
-
 /// Formats bytes as Go's `%q`: escapes unprintable characters, and invalid UTF-8 byte by byte.
 pub(crate) fn quote(bytes: &[u8]) -> String {
     let mut quoted = String::with_capacity(bytes.len() + 2);
     quoted.push('"');
     for chunk in bytes.utf8_chunks() {
         chunk.valid().chars().for_each(|c| push(c, &mut quoted));
-        for byte in chunk.invalid() {
-            // Writing to a string cannot fail.
-            let _ = write!(quoted, "\\x{byte:02x}");
-        }
+        chunk.invalid().iter().for_each(|&byte| push_code("\\x", byte.into(), 2, &mut quoted));
     }
     quoted.push('"');
     quoted
@@ -29,10 +24,7 @@ pub(crate) fn for_terminal(text: &[u8]) -> Vec<u8> {
                 c => shown.push(c),
             }
         }
-        for byte in chunk.invalid() {
-            // Writing to a string cannot fail.
-            let _ = write!(shown, "\\x{byte:02x}");
-        }
+        chunk.invalid().iter().for_each(|&byte| push_code("\\x", byte.into(), 2, &mut shown));
     }
     shown.into_bytes()
 }
@@ -48,24 +40,25 @@ fn push(c: char, quoted: &mut String) {
         '\r' => "\\r",
         '\t' => "\\t",
         '\u{b}' => "\\v",
-        _ => {
-            let code = u32::from(c);
-            let _ = match code {
-                _ if is_printable(c) => write!(quoted, "{c}"),
-                0..0x20 | 0x7f => write!(quoted, "\\x{code:02x}"),
-                0..0x1_0000 => write!(quoted, "\\u{code:04x}"),
-                _ => write!(quoted, "\\U{code:08x}"),
-            };
-            return;
-        }
+        ' '..='~' => return quoted.push(c),
+        _ if c.is_ascii() => return push_code("\\x", c.into(), 2, quoted),
+        _ if is_printable(c) => return quoted.push(c),
+        ..='\u{ffff}' => return push_code("\\u", c.into(), 4, quoted),
+        _ => return push_code("\\U", c.into(), 8, quoted),
     };
     quoted.push_str(short);
 }
 
-/// Whether a character is printable. Rust escapes unprintable ones, and combining marks only
-/// without a letter before them.
+/// Appends an escape sequence. `write!` is too slow for each byte of large values.
+fn push_code(escape: &str, code: u32, digits: u32, quoted: &mut String) {
+    quoted.push_str(escape);
+    quoted.extend((0..digits).rev().filter_map(|at| char::from_digit((code >> (4 * at)) & 15, 16)));
+}
+
+/// Whether a character beyond ASCII is printable. Rust escapes unprintable ones, and combining
+/// marks only without a letter before them.
 fn is_printable(c: char) -> bool {
-    !c.is_control() && (c == '\'' || format!("a{c}").escape_debug().nth(1) == Some(c))
+    c.escape_debug().len() == 1 || format!("a{c}").escape_debug().nth(1) == Some(c)
 }
 
 /// Parses the text in double quotes or back quotes at the beginning, and returns it with the rest;
