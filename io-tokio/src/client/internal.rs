@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tonic::Status;
+use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 
 use super::{Client, Connection, rotation};
@@ -12,6 +13,11 @@ use crate::transport::{Dialer, Dialing, SocketSource, Sockets};
 
 /// The metadata of a caller that repeats a call which a member sends away.
 pub const REPEATS: &str = crate::status::REPEATS;
+
+/// Names this program in the calls of all its clients. Only the first name counts.
+pub fn set_user_agent(name: &'static str) {
+    super::USER_AGENT.get_or_init(|| MetadataValue::from_static(name));
+}
 
 impl Client {
     /// The URLs of its valid endpoints.

@@ -31,7 +31,7 @@ mod rotation;
 
 use std::error::Error as _;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
@@ -144,6 +144,9 @@ pub fn told(status: &Status) -> String {
     format!("rpc error: code = {code} desc = {message}")
 }
 
+/// The name of this program, if it is one of the tools.
+static USER_AGENT: OnceLock<MetadataValue<Ascii>> = OnceLock::new();
+
 /// The metadata of every call.
 #[derive(Clone, Debug)]
 pub struct CallMetadata {
@@ -157,6 +160,9 @@ impl Interceptor for CallMetadata {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         let metadata = request.metadata_mut();
         metadata.insert("client-api-version", MetadataValue::from_static(version::ETCD));
+        if let Some(name) = USER_AGENT.get() {
+            metadata.insert("user-agent", name.clone());
+        }
         if self.has_alternative {
             metadata.insert(REPEATS, MetadataValue::from_static("true"));
         }

@@ -23,8 +23,8 @@
 //! | `quorate gateway` | `tcp_gateway`: forwards connections | `etcd gateway` |
 //! | `quorate grpc-proxy` | `proxy`: forwards calls | `etcd grpc-proxy` |
 //!
-//! They share `client`, `command_line` and `past`, and use the server's library: its connections,
-//! TLS, DNS, and the formats of its files.
+//! They share `client`, `command_line`, `past` and `usage`, and use the server's library: its
+//! connections, TLS, DNS, and the formats of its files.
 
 #[doc(hidden)]
 // Deprecated aliases.
@@ -47,10 +47,13 @@ pub mod renamed;
 mod secret;
 #[doc(hidden)]
 pub mod tcp_gateway;
+mod usage;
 pub mod utl;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
+
+use quorate_io_tokio::client::internal::set_user_agent;
 
 /// Runs the tool that the name of this program or its first argument calls. Returns `None` if that
 /// is none of them, but the server.
@@ -59,9 +62,11 @@ pub fn main() -> Option<ExitCode> {
     let program = words.next().unwrap_or_default().to_string_lossy().into_owned();
     let words: Vec<OsString> = words.collect();
     if let Some(words) = ctl::called(&program, &words) {
+        set_user_agent("quorate-ctl");
         return Some(ctl::main(&words));
     }
     if let Some(words) = bench::called(&words) {
+        set_user_agent("quorate-bench");
         return Some(bench::main(&words));
     }
     // The remaining commands only take text.

@@ -11,7 +11,9 @@ use crate::support::following::Following;
 use crate::support::round::{BURSTS, go_client};
 use crate::support::secured::{Pki, as_client, flag, shown};
 use crate::support::wire::get;
-use crate::support::{Cluster, Options, free_addr, reference_etcd, wait_for};
+use crate::support::{
+    Cluster, Options, free_addr, offline, reference_etcd, require_quorate, wait_for,
+};
 
 /// A running proxy, stopped when dropped.
 struct Proxy {
@@ -239,6 +241,19 @@ fn outputs_through(program: Option<&Path>) -> Vec<String> {
     let held = ctl.json(&["lease", "timetolive", &lease, "--keys"]);
     outputs.push(held["keys"].to_string());
     outputs
+}
+
+#[test]
+fn usage_is_forwarded_only_without_a_namespace() {
+    require_quorate();
+    let cluster = Cluster::start(1);
+    let flags = [format!("--endpoints={}", cluster.endpoints()), "--namespace=ns/".to_owned()];
+    let (whole, part) = (Proxy::start(None, &flags[..1]), Proxy::start(None, &flags));
+    for words in ["usage", "clients", "limit", "log-level"] {
+        offline::ctl(&whole.addr.to_string(), words).expect(words);
+        let error = offline::ctl(&part.addr.to_string(), words).expect_err(words);
+        assert!(error.contains("a proxy with --namespace refuses this call"), "{error}");
+    }
 }
 
 #[test]

@@ -2,7 +2,13 @@
 
 use std::time::Duration;
 
+use quorate_io_tokio::client::CallService;
 use quorate_proto::etcdserverpb::*;
+use quorate_proto::usage::quorate_usage_client::QuorateUsageClient;
+use quorate_proto::usage::{
+    ClientsRequest, ClientsResponse, Level, LimitsRequest, LimitsResponse, PrefixesRequest,
+    PrefixesResponse,
+};
 use quorate_proto::v3electionpb::{
     CampaignRequest, CampaignResponse, ResignRequest, ResignResponse,
 };
@@ -13,6 +19,8 @@ use super::{CallError, Client, Connection, Repeat};
 
 /// Pause before a long-running tool repeats a call, or resumes a stream.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// Largest answer about usage. Its rows may be whole keys, which can exceed gRPC's default.
+const USAGE_BYTES_MAX: usize = 256 << 20;
 
 /// Whether a member has failed or stopped, so that a later attempt may succeed.
 pub(crate) fn is_transient(error: &CallError) -> bool {
@@ -60,6 +68,17 @@ impl Calls for Client {
     }
 }
 
+/// The stub that is no part of the library's public interface.
+trait UsageStub {
+    fn usage(&self) -> QuorateUsageClient<CallService>;
+}
+
+impl UsageStub for Connection {
+    fn usage(&self) -> QuorateUsageClient<CallService> {
+        QuorateUsageClient::new(self.service()).max_decoding_message_size(USAGE_BYTES_MAX)
+    }
+}
+
 macro_rules! rpcs {
     ($repeat:ident: $($service:ident.$method:ident($request:ty): $response:ty;)+) => {$(
         impl Rpc for $request {
@@ -92,6 +111,9 @@ rpcs! { IfLost:
     maintenance.hash_kv(HashKvRequest): HashKvResponse;
     maintenance.move_leader(MoveLeaderRequest): MoveLeaderResponse;
     maintenance.status(StatusRequest): StatusResponse;
+    usage.clients(ClientsRequest): ClientsResponse;
+    usage.log_level(Level): Level;
+    usage.prefixes(PrefixesRequest): PrefixesResponse;
 }
 
 rpcs! { Never:
@@ -119,6 +141,7 @@ rpcs! { Never:
     lock.lock(LockRequest): LockResponse;
     maintenance.defragment(DefragmentRequest): DefragmentResponse;
     maintenance.downgrade(DowngradeRequest): DowngradeResponse;
+    usage.limits(LimitsRequest): LimitsResponse;
 }
 
 /// A renewal has a stream of its own.

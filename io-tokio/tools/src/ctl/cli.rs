@@ -6,7 +6,7 @@
 use clap::{Parser, Subcommand};
 
 use super::{auth, check, election, endpoint, get, lease, lock, member, migrate, mirror};
-use super::{cluster, delete, past, put, role, top, txn, user, watch};
+use super::{cluster, delete, limit, log_level, past, put, role, top, txn, usage, user, watch};
 use crate::client::Globals;
 use crate::command_line::flags::{Operands, Usage as _};
 use crate::command_line::help::Group;
@@ -35,15 +35,19 @@ pub(super) const GROUPS: &[Group] = &[
         "Cluster maintenance commands",
         &[
             "alarm",
+            "clients",
             "cluster",
             "defrag",
             "downgrade",
             "endpoint",
+            "limit",
+            "log-level",
             "member",
             "migrate",
             "move-leader",
             "snapshot",
             "top",
+            "usage",
         ],
     ),
     ("Concurrency commands", &["elect", "lock"]),
@@ -87,7 +91,7 @@ pub(super) enum Command {
     /// Prints changes of keys as they happen
     Watch(watch::Arguments),
     /// Lists the changes of keys since the last compaction
-    History(crate::past::SelectionArgs),
+    History(past::History),
     /// Shows how keys differ between two revisions
     Diff(past::Diff),
     /// Puts keys back as they were at a revision
@@ -131,6 +135,8 @@ pub(super) enum Command {
         command: Option<member::Arguments>,
     },
     /// Shows and resizes a cluster that runs with --join
+    // Before `clients`, this abbreviation had one meaning.
+    #[command(alias = "cl")]
     Cluster {
         #[command(subcommand)]
         command: Option<cluster::Arguments>,
@@ -145,6 +151,8 @@ pub(super) enum Command {
     /// Copies keys to another cluster, and keeps copying changes
     MakeMirror(mirror::Arguments),
     /// Holds a lock, while a command runs or until a signal
+    // In etcdctl no other command begins with these letters.
+    #[command(alias = "lo")]
     Lock(lock::Arguments),
     /// Takes part in an election, or observes one
     Elect(election::Arguments),
@@ -154,8 +162,8 @@ pub(super) enum Command {
         command: Option<auth::Arguments>,
     },
     /// Adds, deletes and changes users
-    // In etcdctl no other command begins with this letter.
-    #[command(alias = "u")]
+    // In etcdctl no other command begins with these letters.
+    #[command(aliases = ["u", "us"])]
     User {
         #[command(subcommand)]
         command: Option<user::Arguments>,
@@ -183,8 +191,21 @@ pub(super) enum Command {
     Migrate(migrate::Arguments),
     /// Lists the global flags
     Options(Operands),
-    /// Shows a cluster live: members, lag, rates, slow requests, watches, leases
+    /// Shows a cluster live: alarms, members, lag, rates, slow requests, clients
     Top(top::Arguments),
+    /// Shows which prefixes and keys fill the store
+    #[command(long_about = usage::USAGE_ABOUT)]
+    Usage(usage::Prefixes),
+    /// Lists the heaviest clients of the whole cluster
+    #[command(long_about = usage::CLIENTS_ABOUT)]
+    Clients(usage::Clients),
+    /// Limits users, addresses and prefixes, and sets the store's quota
+    Limit {
+        #[command(subcommand)]
+        command: Option<limit::Arguments>,
+    },
+    /// Shows the log level of endpoints, or sets it until they restart
+    LogLevel(log_level::Arguments),
     /// Help about any command
     #[command(alias = "h", operands = "[command]")]
     Help(Operands),

@@ -56,7 +56,7 @@ pub(super) async fn run(
 }
 
 /// The selected endpoints.
-async fn endpoints(scope: &Scope, session: &Session) -> Result<Vec<String>, Failure> {
+pub(super) async fn endpoints(scope: &Scope, session: &Session) -> Result<Vec<String>, Failure> {
     if !scope.cluster {
         let endpoints = session.endpoints().await?;
         session.check()?;
@@ -74,7 +74,7 @@ async fn endpoints(scope: &Scope, session: &Session) -> Result<Vec<String>, Fail
 }
 
 /// Connects to one endpoint.
-async fn client_of(endpoint: &str, session: &Session) -> Result<Client, Failure> {
+pub(super) async fn client_of(endpoint: &str, session: &Session) -> Result<Client, Failure> {
     session.client_at(&[endpoint.to_owned()]).await
 }
 

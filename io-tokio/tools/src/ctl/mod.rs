@@ -7,6 +7,7 @@
 //! {"header":{"cluster_id":...},"kvs":[{"key":"Z3JlZXRpbmc=",...}],"count":1}
 //! $ quorate ctl watch greeting -- sh -c 'echo it changed'
 //! $ quorate ctl top                          live view of members, lag and rates
+//! $ quorate ctl usage                        the prefixes that fill the store
 //! $ quorate ctl undo greeting --to-rev 7     puts the value of revision 7 back
 //! $ quorate ctl migrate                      from etcd to Quorate, member by member
 //! ```
@@ -30,6 +31,7 @@
 //!
 //! See etcd v3.7.1 `etcdctl/ctlv3/`
 
+mod alarms;
 mod auth;
 mod check;
 mod cli;
@@ -40,8 +42,10 @@ mod endpoint;
 mod exec;
 mod get;
 mod lease;
+mod limit;
 mod line;
 mod lock;
+mod log_level;
 mod manual;
 mod member;
 mod metrics;
@@ -56,6 +60,7 @@ mod save;
 pub(crate) mod supervisor;
 mod top;
 mod txn;
+mod usage;
 mod user;
 mod watch;
 
@@ -90,7 +95,20 @@ pub fn called(program: &str, words: &[OsString]) -> Option<Vec<OsString>> {
 /// etcdctl does not have.
 pub(crate) fn declared(name: &'static str) -> clap::Command {
     let hide = |command: clap::Command| command.hide(name == ETCDCTL);
-    let own = ["cluster", "diff", "history", "maintenance", "migrate", "services", "top", "undo"];
+    let own = [
+        "clients",
+        "cluster",
+        "diff",
+        "history",
+        "limit",
+        "log-level",
+        "maintenance",
+        "migrate",
+        "services",
+        "top",
+        "undo",
+        "usage",
+    ];
     let root =
         own.iter().fold(Arguments::command().name(name), |root, it| root.mut_subcommand(it, hide));
     command_line::flags::as_go(root)
@@ -138,7 +156,7 @@ fn run(root: &clap::Command, matches: &ArgMatches, words: &[OsString]) -> Result
         let declared = root.find_subcommand(name);
         declared.is_some_and(|it| it.has_subcommands()) && below.subcommand_name().is_none()
     });
-    if is_group {
+    if is_group && !matches!(command, Command::Limit { .. }) {
         return here();
     }
     let runtime = command_line::runtime()?;
@@ -182,6 +200,10 @@ async fn work(command: Command, session: &Session, ends_in_separator: bool) -> R
         }
         Command::Cluster { command: Some(args) } => cluster::run(args, session).await,
         Command::Top(args) => top::top(args, session).await,
+        Command::Usage(args) => usage::usage(args, session).await,
+        Command::Clients(args) => usage::clients(args, session).await,
+        Command::Limit { command } => limit::run(command, session).await,
+        Command::LogLevel(args) => log_level::run(args, session).await,
         Command::Migrate(args) => migrate::migrate(args, session).await,
         // `run` has answered these commands, and groups without a subcommand.
         _ => Ok(()),

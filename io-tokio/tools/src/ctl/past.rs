@@ -28,6 +28,16 @@ Puts keys back as they were at a revision, while the cluster serves.
 Without --do, it only prints its plan. The old values are written as new revisions, each only if
 its key has not changed meanwhile. If it is interrupted, run the same command again.";
 
+/// Operands and flags of `history`.
+#[derive(Args, Debug)]
+pub(super) struct History {
+    #[command(flatten)]
+    keys: SelectionArgs,
+    /// leave out the values
+    #[arg(long)]
+    keys_only: bool,
+}
+
 /// Operands and flags of `diff`.
 #[derive(Args, Debug)]
 pub(super) struct Diff {
@@ -80,8 +90,13 @@ pub(super) async fn diff(args: Diff, session: &Session) -> Result<(), Failure> {
 }
 
 /// Runs `history`.
-pub(super) async fn history(keys: SelectionArgs, session: &Session) -> Result<(), Failure> {
-    let (selection, is_json) = (keys.selection()?, is_json(&session.globals.write_out)?);
+pub(super) async fn history(args: History, session: &Session) -> Result<(), Failure> {
+    let (selection, is_json) = (args.keys.selection()?, is_json(&session.globals.write_out)?);
+    let show = |kv, is_deletion| {
+        let mut version = Version::of(kv, is_deletion);
+        version.has_value = !args.keys_only;
+        version.print(is_json)
+    };
     let client = session.client().await?;
     let newest = selection.revision(&client, session).await?;
     let (key, range_end) = selection.range();
@@ -108,7 +123,7 @@ pub(super) async fn history(keys: SelectionArgs, session: &Session) -> Result<()
             let mut kept: Vec<_> = kept.into_values().collect();
             kept.sort_by_key(|kv| kv.mod_revision);
             for kv in kept.into_iter().take_while(|kv| kv.mod_revision < create.start_revision) {
-                Version::of(kv, false).print(is_json)?;
+                show(kv, false)?;
             }
             changes = Follower::new(&client, create.clone(), progress.clone());
             has_begun = true;
@@ -127,7 +142,7 @@ pub(super) async fn history(keys: SelectionArgs, session: &Session) -> Result<()
             let kv = event.kv.unwrap_or_default();
             (reached, has_begun) = (kv.mod_revision, true);
             if reached <= newest && selection.has(&kv.key) {
-                Version::of(kv, is_deletion).print(is_json)?;
+                show(kv, is_deletion)?;
             }
         }
         if reached >= newest {

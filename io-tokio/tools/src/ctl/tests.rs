@@ -52,6 +52,13 @@ fn flags_stand_anywhere_and_the_last_one_counts() {
 }
 
 #[test]
+fn abbreviations_outlast_newer_commands() {
+    for (short, name) in [("u", "user"), ("us", "user"), ("lo", "lock"), ("cl", "cluster")] {
+        assert_eq!(root().get_matches_from(["ctl", short]).subcommand_name(), Some(name));
+    }
+}
+
+#[test]
 fn declarations_are_sound() {
     root().debug_assert();
     assert!(Arguments::try_parse_from(["ctl", "nope"]).is_err());

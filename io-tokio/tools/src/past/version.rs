@@ -13,6 +13,8 @@ use crate::command_line::{Failure, print};
 pub(crate) struct Version {
     kv: KeyValue,
     is_deletion: bool,
+    /// Whether its value is printed.
+    pub(crate) has_value: bool,
     /// Its time and its user, which only a backup knows.
     pub(crate) origin: Option<(String, String)>,
 }
@@ -28,13 +30,13 @@ pub(crate) fn is_json(word: &str) -> Result<bool, Failure> {
 
 impl Version {
     pub(crate) const fn of(kv: KeyValue, is_deletion: bool) -> Self {
-        Self { kv, is_deletion, origin: None }
+        Self { kv, is_deletion, has_value: true, origin: None }
     }
 
     pub(crate) fn print(&self, is_json: bool) -> Result<(), Failure> {
         let (kv, action) = (&self.kv, if self.is_deletion { "delete" } else { "put" });
         if is_json {
-            let mut line = json!({ "action": action, "kv": as_json(kv) });
+            let mut line = json!({ "action": action, "kv": as_json(kv, self.has_value) });
             if let Some((time, user)) = &self.origin {
                 (line["time"], line["user"]) = (json!(time), json!(user));
             }
@@ -45,26 +47,34 @@ impl Version {
             Some((time, user)) => format!("  {time}  by {}", quote(user.as_bytes())),
             None => String::new(),
         };
-        let what = if self.is_deletion { quote(&kv.key) } else { as_text(kv) };
+        let what = if self.is_deletion { quote(&kv.key) } else { as_text(kv, self.has_value) };
         print(format!("revision {}{origin}  {action} {what}\n", kv.mod_revision).as_bytes())
     }
 }
 
 /// The lines for a key that differs.
 pub(crate) fn difference(old: Option<&KeyValue>, new: Option<&KeyValue>, is_json: bool) -> String {
-    let line = |sign, kv: Option<&KeyValue>| kv.map(|kv| format!("{sign} {}\n", as_text(kv)));
+    let line = |sign, kv: Option<&KeyValue>| kv.map(|kv| format!("{sign} {}\n", as_text(kv, true)));
+    let whole = |kv| as_json(kv, true);
     match is_json {
-        true => format!("{}\n", json!({ "from": old.map(as_json), "to": new.map(as_json) })),
+        true => format!("{}\n", json!({ "from": old.map(whole), "to": new.map(whole) })),
         false => [line('-', old), line('+', new)].into_iter().flatten().collect(),
     }
 }
 
-fn as_text(kv: &KeyValue) -> String {
+fn as_text(kv: &KeyValue, has_value: bool) -> String {
     let lease = if kv.lease == 0 { String::new() } else { format!(" lease {:016x}", kv.lease) };
-    format!("{} {}{lease}", quote(&kv.key), quote(&kv.value))
+    match has_value {
+        true => format!("{} {}{lease}", quote(&kv.key), quote(&kv.value)),
+        false => quote(&kv.key) + &lease,
+    }
 }
 
-fn as_json(kv: &KeyValue) -> Value {
-    let (key, value) = (STANDARD.encode(&kv.key), STANDARD.encode(&kv.value));
-    json!({ "key": key, "value": value, "mod_revision": kv.mod_revision, "lease": kv.lease })
+fn as_json(kv: &KeyValue, has_value: bool) -> Value {
+    let mut json = json!({ "key": STANDARD.encode(&kv.key) });
+    if has_value {
+        json["value"] = STANDARD.encode(&kv.value).into();
+    }
+    (json["mod_revision"], json["lease"]) = (kv.mod_revision.into(), kv.lease.into());
+    json
 }

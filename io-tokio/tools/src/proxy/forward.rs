@@ -27,6 +27,8 @@ use crate::client::Client;
 
 /// How long a call waits for a member that can be reached.
 const MEMBER_WITHIN: Duration = Duration::from_secs(5);
+/// The calls about usage and limits, which name the keys and clients of all namespaces.
+const USAGE_PACKAGE: &str = "/quorateusage.";
 
 /// The service that forwards calls.
 #[derive(Clone)]
@@ -60,6 +62,12 @@ impl Forward {
 
     async fn answer(&self, request: Request<Incoming>) -> Result<Response<Body>, Status> {
         let (mut head, body) = request.into_parts();
+        if self.namespace.is_some() && head.uri.path().starts_with(USAGE_PACKAGE) {
+            return Err(Status::failed_precondition(
+                "a proxy with --namespace refuses this call, because it concerns the whole \
+                 cluster; call a member directly",
+            ));
+        }
         let renames = match &self.namespace {
             Some(namespace) => Namespace::renames(head.uri.path()).map(|them| (namespace, them)),
             None => None,
@@ -90,7 +98,7 @@ impl Forward {
 
 /// Whether the caller of this method is known to send a single message.
 fn has_one_request(path: &str) -> bool {
-    let packages = ["/etcdserverpb.", "/v3lockpb.", "/v3electionpb."];
+    let packages = ["/etcdserverpb.", "/v3lockpb.", "/v3electionpb.", USAGE_PACKAGE];
     packages.iter().any(|package| path.starts_with(package))
         && !["/Watch", "/LeaseKeepAlive"].iter().any(|method| path.ends_with(method))
 }

@@ -48,6 +48,8 @@ pub(super) enum Command {
         #[arg(long, default_value_t = 0)]
         rev: i64,
     },
+    /// Shows which prefixes and keys fill a snapshot.
+    Usage(super::usage::Prefixes),
     /// Frees unused space in a stopped member's store.
     Defrag {
         /// Data directory of the member.

@@ -31,6 +31,7 @@ mod restore;
 mod save;
 mod source;
 mod status;
+mod usage;
 
 use std::process::ExitCode;
 
@@ -48,6 +49,7 @@ use cli::{Arguments, Command, Snapshot};
 
 use crate::command_line::format::Format;
 use crate::command_line::{self, Failure};
+use crate::past::is_json;
 
 /// The name of etcd's own tool.
 const ETCDUTL: &str = "etcdutl";
@@ -108,6 +110,7 @@ fn run(args: Arguments, called: Called) -> Result<String, Failure> {
         Command::Hashkv { file, rev } => {
             print::render(&status::hash_kv(&file, rev, timeout)?, format()?)
         }
+        Command::Usage(flags) => usage::usage(flags, is_json(&args.write_out)?, timeout),
         Command::Defrag { data_dir } => directory::defragment(&data_dir, timeout),
         Command::Migrate { data_dir, target_version, force } => {
             directory::migrate(&data_dir, &target_version, force, timeout)

@@ -33,6 +33,15 @@ pub(super) fn open(path: &Path, timeout: Duration) -> Result<BoltFile, Failure> 
     Ok(BoltFile::open(path, timeout)?)
 }
 
+/// Opens an existing file, and verifies its checksum if it has one.
+pub(super) fn open_verified(path: &Path, timeout: Duration) -> Result<BoltFile, Failure> {
+    let file = open(path, timeout)?;
+    if file.has_hash() {
+        file.verify_hash()?;
+    }
+    Ok(file)
+}
+
 /// Refuses content that this version would not serve as etcd does.
 pub(super) fn check_known(file: &BoltFile) -> Result<(), Failure> {
     let mut names = file.bucket_names();

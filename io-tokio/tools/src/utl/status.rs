@@ -55,10 +55,7 @@ impl Report for Status {
 
 /// Reads a snapshot, and verifies its checksum if it has one.
 pub(super) fn status(path: &Path, timeout: Duration) -> Result<Status, Failure> {
-    let file = source::open(path, timeout)?;
-    if file.has_hash() {
-        file.verify_hash()?;
-    }
+    let file = source::open_verified(path, timeout)?;
     let version = file.get(Table::Meta, meta::STORAGE_VERSION.as_bytes())?.unwrap_or_default();
     let mut records = Records::default();
     let mut crc = 0;
@@ -156,10 +153,7 @@ pub(super) fn hash_kv(path: &Path, revision: i64, timeout: Duration) -> Result<H
         let readable = directory::Readable::lock_store(path, timeout)?;
         return hash_rows(readable.rows()?, revision);
     }
-    let file = source::open(path, timeout)?;
-    if file.has_hash() {
-        file.verify_hash()?;
-    }
+    let file = source::open_verified(path, timeout)?;
     hash_rows(Arc::new(file), revision)
 }
 

@@ -17,7 +17,8 @@
 //! | slow | fsyncs of the log above 128 ms since the start; for etcd also slow applies and reads |
 //! | watches | watches that this member serves |
 //!
-//! All data comes from the method `Status` and from the metrics page.
+//! These figures and the alarms come from the method `Status` and from the metrics page, which
+//! etcd has too. The heaviest clients are those of `clients`.
 
 mod sample;
 mod screen;
@@ -32,10 +33,10 @@ use ratatui::crossterm::event::{self, Event, KeyCode, KeyModifiers};
 use tokio::sync::mpsc;
 
 use super::signals;
+use super::usage::print_lines;
 use crate::client::Session;
-use crate::command_line::INPUTS_MAX;
 use crate::command_line::flags::duration;
-use crate::command_line::{self, Failure};
+use crate::command_line::{Failure, INPUTS_MAX};
 use sample::{Sample, Source};
 use screen::Screen;
 
@@ -62,8 +63,12 @@ pub(super) async fn top(args: Arguments, session: &Session) -> Result<(), Failur
     if args.once {
         tokio::time::sleep(args.interval).await;
         let second = source.poll().await?;
-        let text = table::summary(&second) + "\n" + &table::table(&first, &second).draw();
-        return command_line::print(text.as_bytes());
+        let (title, clients) = table::clients(&second);
+        let mut lines = vec![table::summary(&second)];
+        lines.extend(table::alarms(&second));
+        lines.push(table::table(&first, &second).draw() + &title);
+        lines.extend(clients);
+        return print_lines(&lines);
     }
     if !std::io::stdout().is_terminal() {
         return Err(Failure::usage("standard output is not a terminal; use --once"));

@@ -3,8 +3,8 @@
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout};
 use ratatui::style::{Color, Style, Stylize as _};
-use ratatui::text::Line;
-use ratatui::widgets::{Block, Borders, Cell, Row, Sparkline, Table};
+use ratatui::text::{Line, Text};
+use ratatui::widgets::{Block, Borders, Cell, Paragraph, Row, Sparkline, Table};
 
 use super::sample::Sample;
 use super::table;
@@ -49,15 +49,25 @@ impl Screen {
 
     pub(super) fn draw(&self, frame: &mut Frame<'_>) {
         let shown = table::table(&self.before, &self.now);
-        let height = u16::try_from(shown.rows.len()).unwrap_or(u16::MAX).saturating_add(1);
-        let [summary, members, writes, footer] = Layout::vertical([
-            Constraint::Length(2),
-            Constraint::Length(height),
-            Constraint::Min(3),
+        let (alarms, (title, heaviest)) = (table::alarms(&self.now), table::clients(&self.now));
+        let height = |lines: usize| u16::try_from(lines).unwrap_or(u16::MAX);
+        let [summary, banner, members, rest, footer] = Layout::vertical([
+            Constraint::Length(1),
+            Constraint::Length(height(alarms.len().max(1))),
+            Constraint::Length(height(shown.rows.len() + 1)),
+            Constraint::Fill(1),
             Constraint::Length(1),
         ])
         .areas(frame.area());
         frame.render_widget(Line::from(table::summary(&self.now)).bold(), summary);
+        if !alarms.is_empty() {
+            frame.render_widget(Text::from_iter(alarms).white().on_red().bold(), banner);
+        }
+        // On a small terminal the chart gives way first, then the clients.
+        let heights = [Constraint::Length(height(heaviest.len() + 1)), Constraint::Fill(1)];
+        let [clients, writes] = Layout::vertical(heights).areas(rest);
+        let block = Block::new().borders(Borders::TOP).title(format!(" {title} "));
+        frame.render_widget(Paragraph::new(Text::from_iter(heaviest)).block(block), clients);
         let widths: Vec<Constraint> = (0..shown.header.len())
             .map(|column| {
                 let cells = shown.rows.iter().map(|row| row[column].chars().count());

@@ -6,6 +6,8 @@ use quorate_io_tokio::units::{show_bytes, show_duration};
 
 use super::sample::{MemberSample, MemberStatus, Sample};
 use crate::command_line::format::Table;
+use crate::ctl::alarms::Alarm;
+use crate::usage::{self, text};
 
 /// Names of the columns.
 const HEADER: [&str; 12] = [
@@ -26,15 +28,44 @@ pub(super) fn summary(sample: &Sample) -> String {
     let revision = revisions.map(|header| header.revision).max();
     let watches = answers.iter().filter_map(|answer| watches(answer));
     format!(
-        "cluster {:x}  members {}/{}  leader {}  revision {}  watches {}  leases {}",
+        "cluster {:x}  members {}/{}  leader {}  revision {}  watches {}  leases {}  store {}",
         sample.cluster,
         answers.len(),
         sample.members.len(),
         leader.map_or("none", |seen| seen.member.name.as_str()),
         shown(revision),
         watches.fold(0.0, |sum, count| sum + count),
-        shown(sample.leases)
+        shown(sample.leases),
+        shown(store(sample))
     )
+}
+
+/// The bytes in use at the member that is closest to its quota.
+fn store(sample: &Sample) -> Option<String> {
+    let sizes = sample.statuses().map(|it| [it.db_size_in_use, it.db_size_quota]);
+    let sizes = sizes.map(|sizes| sizes.map(|bytes| bytes.max(0).cast_unsigned()));
+    let [bytes, quota] =
+        sizes.max_by_key(|&[bytes, quota]| (text::percent(bytes, quota), bytes))?;
+    Some(text::fullness(bytes, quota))
+}
+
+/// The lines about alarms.
+pub(super) fn alarms(sample: &Sample) -> Vec<String> {
+    Alarm::of(sample.statuses()).into_iter().flat_map(Alarm::lines).map(String::from).collect()
+}
+
+/// A title, and the lines about the heaviest clients.
+pub(super) fn clients(sample: &Sample) -> (String, Vec<String>) {
+    let answer = match &sample.clients {
+        Ok(answer) => answer,
+        Err(why) => return (format!("clients are not shown: {why}"), Vec::new()),
+    };
+    let mut title = format!("heaviest clients of {}", text::period(answer.seconds));
+    if !answer.absent.is_empty() {
+        let names: Vec<String> = answer.absent.iter().map(|it| text::word(&it.name)).collect();
+        title += &format!(", without those of {}", names.join(", "));
+    }
+    (title, usage::clients::table(answer, answer.clients.len()))
 }
 
 fn shown(value: Option<impl ToString>) -> String {

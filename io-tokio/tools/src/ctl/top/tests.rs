@@ -7,6 +7,7 @@ use ratatui::crossterm::event::KeyEvent;
 
 use super::sample::{MemberSample, MemberStatus};
 use super::*;
+use crate::ctl::alarms::Alarm;
 use crate::ctl::metrics::Page;
 
 fn answer(id: u64, applied: u64, page: &str) -> Result<MemberStatus, String> {
@@ -14,6 +15,8 @@ fn answer(id: u64, applied: u64, page: &str) -> Result<MemberStatus, String> {
     let status = StatusResponse {
         header,
         db_size: 20_480,
+        db_size_in_use: 10_000,
+        db_size_quota: 40_000,
         leader: 1,
         raft_index: 100,
         raft_term: 2,
@@ -45,6 +48,7 @@ fn samples() -> [Sample; 2] {
         at: at + Duration::from_secs(after),
         cluster: 0xabc,
         leases: Some(4),
+        clients: Err("that needs the role root"),
         members: vec![
             seen(1, "one", answer(1, 100, &page(puts, syncs))),
             seen(2, "two", answer(2, 90, "")),
@@ -59,7 +63,8 @@ fn lag_and_rates_come_from_two_samples() {
     let [before, now] = samples();
     assert_eq!(
         table::summary(&now),
-        "cluster abc  members 2/3  leader one  revision 40  watches 3  leases 4"
+        "cluster abc  members 2/3  leader one  revision 40  watches 3  leases 4  \
+         store 10 kB of 40 kB quota (25 %)"
     );
     let rows = table::table(&before, &now).rows;
     let cells = |row: usize| rows[row].join(" | ");
@@ -86,6 +91,25 @@ fn screen_shows_members_rates_and_errors() {
     terminal.draw(|frame| screen.draw(frame)).unwrap();
     let text = shown(&terminal);
     assert!(text.contains("nobody answers") && text.contains("members 2/3"), "{text}");
+}
+
+#[test]
+fn screen_explains_each_alarm_once() {
+    for (error, alarm) in [
+        ("memberID:1 alarm:NOSPACE ", Alarm::Quota),
+        ("memberID:0 alarm:NOSPACE", Alarm::Disks),
+        ("alarm:CORRUPT", Alarm::Corrupt),
+    ] {
+        let [_, mut now] = samples();
+        for member in &mut now.members[..2] {
+            member.answer.as_mut().unwrap().status.errors = vec![error.to_owned()];
+        }
+        let (screen, mut terminal) =
+            (Screen::new(now), Terminal::new(TestBackend::new(100, 12)).unwrap());
+        terminal.draw(|frame| screen.draw(frame)).unwrap();
+        let text = terminal.backend().to_string();
+        assert_eq!(alarm.lines().map(|line| text.matches(line).count()), [1, 1], "{text}");
+    }
 }
 
 #[test]

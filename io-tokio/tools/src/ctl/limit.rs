@@ -1,0 +1,226 @@
+//! `limit`: sets, lists and removes limits, and changes the store's quota.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt as _;
+
+use clap::{Args, Subcommand};
+use quorate_io_tokio::units::show_bytes;
+use quorate_proto::usage::limits_request::Change;
+use quorate_proto::usage::{Limit, LimitStatus, LimitsRequest, LimitsResponse};
+
+use super::alarms::Alarm;
+use super::usage::{explain, print_lines, warn_of_absent};
+use crate::client::{Calls as _, Session};
+use crate::command_line::flags::{Operands, Usage as _};
+use crate::command_line::{Failure, print};
+use crate::past::is_json;
+use crate::usage::{as_json, text};
+
+const SET_ABOUT: &str = "\
+Adds a limit, or replaces the whole limit of that name.
+
+A limit concerns the calls that match all of its --for flags. Deletions, compactions, renewals and
+root's administration are never refused.
+
+  limit set jobs --for-prefix /jobs/ --stored-bytes 100MB
+  limit set lister --for-address 10.0.0.7 --calls-per-second 10 --bytes-per-second 1MB
+  limit set leaks --for-user app --watches 100 --leases 100 --report-only";
+
+const SCOPE: &str = "Stored bytes hold for the cluster. \
+    Rates, watches and leases hold at each member; the highest use is shown.";
+
+/// The subcommands of `limit`.
+#[derive(Debug, Subcommand)]
+pub(super) enum Arguments {
+    /// Adds a limit, or replaces the whole limit of that name
+    #[command(long_about = SET_ABOUT)]
+    Set(Box<Set>),
+    /// Lists the limits, their use, and the calls that they have refused
+    List,
+    /// Removes a limit
+    #[command(operands = "<name>")]
+    Remove(Operands),
+    /// Sets the quota of all members, such as 8GB; default returns to --quota-backend-bytes
+    #[command(operands = "<size>|default")]
+    Quota(Operands),
+}
+
+/// Operands and flags of `limit set`.
+#[derive(Args, Debug)]
+pub(super) struct Set {
+    /// only calls of this user, or with this name in their certificate
+    #[arg(long)]
+    for_user: Option<String>,
+    /// only calls from this IP address, or from a network such as 10.0.0.0/24
+    #[arg(long)]
+    for_address: Option<String>,
+    /// only calls for keys with this prefix
+    #[arg(long)]
+    for_prefix: Option<OsString>,
+    /// most bytes below --for-prefix, history included, such as 100MB
+    #[arg(long, value_parser = parse_size)]
+    stored_bytes: Option<Size>,
+    /// most calls a second, at each member
+    #[arg(long)]
+    calls_per_second: Option<u64>,
+    /// most bytes read and written a second, at each member, such as 1MB
+    #[arg(long, value_parser = parse_size)]
+    bytes_per_second: Option<Size>,
+    /// most open watches, at each member
+    #[arg(long)]
+    watches: Option<u64>,
+    /// most live leases, at each member
+    #[arg(long)]
+    leases: Option<u64>,
+    /// refuse nothing; only count and log what would be refused
+    #[arg(long)]
+    report_only: bool,
+    #[arg(value_name = "<name>")]
+    operands: Vec<OsString>,
+}
+
+/// A number of bytes. A flag of the type `u64` would get Go's parser, which knows no units.
+#[derive(Clone, Copy, Debug)]
+struct Size(u64);
+
+fn parse_size(word: &str) -> Result<Size, String> {
+    let wrong = || "write a size such as 500kB, 100MB, 1.5GB or 8GiB".to_owned();
+    let unit = word.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');
+    let number: f64 = word[..word.len() - unit.len()].parse().map_err(|_| wrong())?;
+    let unit = unit.trim_start().to_ascii_lowercase();
+    let unit = unit.strip_suffix('b').unwrap_or(&unit);
+    let factor = |base: f64, units: [&str; 5]| {
+        units.iter().zip(0..).find(|(it, _)| **it == unit).map(|(_, power)| base.powi(power))
+    };
+    let factor = factor(1_000.0, ["", "k", "m", "g", "t"])
+        .or_else(|| factor(1_024.0, ["", "ki", "mi", "gi", "ti"]));
+    let bytes = factor.map(|it| (number * it).round()).filter(|it| *it < i64::MAX as f64);
+    bytes.map(|it| Size(it as u64)).ok_or_else(wrong)
+}
+
+fn only_operand(operands: &[OsString], usage: &str) -> Result<String, Failure> {
+    match operands {
+        [only] => Ok(only.to_string_lossy().into_owned()),
+        _ => Err(Failure::usage(usage)),
+    }
+}
+
+fn parse_change(args: Arguments) -> Result<Option<Change>, Failure> {
+    Ok(Some(match args {
+        Arguments::List => return Ok(None),
+        Arguments::Set(set) => Change::Set(Limit {
+            name: only_operand(&set.operands, "give the limit one name; --help has examples")?,
+            user: set.for_user,
+            address: set.for_address,
+            prefix: set.for_prefix.map(|it| it.into_vec().into()),
+            stored_bytes: set.stored_bytes.map(|it| it.0),
+            calls_per_second: set.calls_per_second,
+            bytes_per_second: set.bytes_per_second.map(|it| it.0),
+            watches: set.watches,
+            leases: set.leases,
+            is_report_only: set.report_only,
+        }),
+        Arguments::Remove(operands) => {
+            Change::Remove(only_operand(&operands, "name one limit; `limit list` shows them")?)
+        }
+        Arguments::Quota(operands) => {
+            let usage = "name a size above 0, such as 8GB, or `default` for --quota-backend-bytes";
+            let word = only_operand(&operands, usage)?;
+            match parse_size(&word) {
+                Ok(Size(bytes)) if bytes > 0 => Change::QuotaBytes(bytes),
+                _ if word == "default" => Change::QuotaBytes(0),
+                _ => return Err(Failure::usage(usage)),
+            }
+        }
+    }))
+}
+
+/// Runs a subcommand of `limit`; without one, it lists the limits.
+pub(super) async fn run(args: Option<Arguments>, session: &Session) -> Result<(), Failure> {
+    let request = LimitsRequest { change: parse_change(args.unwrap_or(Arguments::List))? };
+    let is_json = is_json(&session.globals.write_out)?;
+    let client = session.client().await?;
+    let mut answer = client.send(session.within(), &request).await.map_err(explain)?;
+    warn_of_absent(&answer.absent);
+    if is_json {
+        return print(as_json("LimitsResponse", &answer).as_bytes());
+    }
+    print_lines(&match request.change {
+        None => vec![quota(&answer), table(&answer.limits)],
+        Some(Change::Set(Limit { name, .. })) => {
+            answer.limits.retain(|it| it.limit.as_ref().is_some_and(|it| it.name == name));
+            vec![format!("Limit {name} set"), table(&answer.limits)]
+        }
+        Some(Change::Remove(name)) => vec![format!("Limit {name} removed")],
+        Some(Change::QuotaBytes(_)) => {
+            let is_raised = Alarm::fetch(&client, session).await.contains(&Alarm::Quota);
+            let next = after_quota(&answer, is_raised).map(String::from);
+            [quota(&answer)].into_iter().chain(next).collect()
+        }
+    })
+}
+
+fn quota(answer: &LimitsResponse) -> String {
+    let origin = match (answer.is_quota_set, answer.quota_bytes) {
+        (true, _) => "`limit quota` has set the quota of all members",
+        (false, 0) => "This member has no quota",
+        (false, _) => "The quota is this member's --quota-backend-bytes",
+    };
+    format!("Store: {}. {origin}.", text::fullness(answer.store_bytes, answer.quota_bytes))
+}
+
+fn after_quota(answer: &LimitsResponse, is_alarm_raised: bool) -> Option<&'static str> {
+    if (1..=answer.store_bytes).contains(&answer.quota_bytes) {
+        return Some(
+            "The store is full, so writes are refused. Next: raise the quota, or delete and \
+             compact; then run `alarm disarm`.",
+        );
+    }
+    is_alarm_raised.then_some("The alarm NOSPACE still refuses writes. Next: run `alarm disarm`.")
+}
+
+fn table(limits: &[LimitStatus]) -> String {
+    if limits.is_empty() {
+        return "No limits are set. `limit set --help` has examples.".to_owned();
+    }
+    let mut rows = vec![["NAME", "FOR", "LIMIT", "REFUSED"].map(String::from).to_vec()];
+    rows.extend(limits.iter().filter_map(cells));
+    format!("{}\n{SCOPE}", text::columns(&rows, 0..0).join("\n"))
+}
+
+fn cells(status: &LimitStatus) -> Option<Vec<String>> {
+    let limit = status.limit.as_ref()?;
+    let join = |parts: &[Option<String>]| {
+        parts.iter().flatten().map(String::as_str).collect::<Vec<_>>().join(", ")
+    };
+    let calls = join(&[
+        limit.user.as_ref().map(|it| format!("user {}", text::word(it))),
+        limit.address.as_ref().map(|it| format!("address {}", text::word(it))),
+        limit.prefix.as_ref().map(|it| format!("prefix {}", text::word(it))),
+    ]);
+    let calls = if calls.is_empty() { "all calls".to_owned() } else { calls };
+    let stored = show_bytes(status.stored_bytes);
+    let bounds = join(&[
+        limit.stored_bytes.map(|it| format!("{stored} of {} stored", show_bytes(it))),
+        limit.calls_per_second.map(|it| format!("{it} calls/s")),
+        limit.bytes_per_second.map(|it| format!("{}/s", show_bytes(it))),
+        limit.watches.map(|it| format!("{} of {it} watches", status.watches)),
+        limit.leases.map(|it| format!("{} of {it} leases", status.leases)),
+    ]);
+    let mode = if limit.is_report_only { " (report only)" } else { "" };
+    Some(vec![text::word(&limit.name), calls, bounds, format!("{}{mode}", status.refusals)])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_have_decimal_or_binary_units() {
+        let sizes = ["7", "7B", "4.1 MB", "2g", "8GiB"].map(|it| parse_size(it).unwrap().0);
+        assert_eq!(sizes, [7, 7, 4_100_000, 2_000_000_000, 8 << 30]);
+        for word in ["", "MB", "-1", "1e3", "1.2.3", "1iB", "99999999TB"] {
+            assert!(parse_size(word).is_err(), "{word}");
+        }
+    }
+}
