@@ -11,6 +11,7 @@
 //! Invariants: a call has one outcome; a retry is a new call with a new value, unless the call was
 //! sent away; a watcher resumes at the revision after the last one that it received completely.
 
+mod admission;
 mod calls;
 mod compose;
 mod extreme;
@@ -171,6 +172,8 @@ pub(super) struct Clients {
     pub(super) alarmed: BTreeSet<u64>,
     /// The calls that the process on each machine has sent away.
     redirects: BTreeMap<usize, Redirects>,
+    /// The limiter of the process on each machine that has one.
+    admissions: BTreeMap<usize, admission::Admissions>,
 }
 
 impl Clients {
@@ -212,6 +215,7 @@ impl Clients {
             long_leases: BTreeSet::new(),
             alarmed: BTreeSet::new(),
             redirects: BTreeMap::new(),
+            admissions: BTreeMap::new(),
         }
     }
 
@@ -348,6 +352,15 @@ impl<F: Factory, O: Observer> World<F, O> {
         {
             return self.answer(node, *call, Outcome::Refused(refusal));
         }
+        if let ToMember::Call(call, operation) = &message
+            && let Err(refusal) = self.admit_call(client, node, *call, operation)
+        {
+            return self.answer(node, *call, Outcome::Refused(refusal));
+        }
+        self.serve(client, node, message);
+    }
+
+    fn serve(&mut self, client: usize, node: usize, message: ToMember) {
         match message {
             ToMember::Call(call, operation) if operation.is_serializable().is_some() => {
                 self.take_read(node, call, &operation);
@@ -370,10 +383,10 @@ impl<F: Factory, O: Observer> World<F, O> {
                 self.give_state(node, StateInput::StreamOpened { stream, frame_bytes_max });
             }
             ToMember::Watch(stream, message) => {
-                let who = self.identify_watcher(client, node);
+                let who = self.admit_watch(client, node, stream, &message);
                 self.give_state(node, StateInput::StreamMessage { stream, who, message });
             }
-            ToMember::Close(stream) => self.give_state(node, StateInput::StreamClosed { stream }),
+            ToMember::Close(stream) => self.close_at_member(node, stream),
         }
     }
 
@@ -425,6 +438,7 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Sends an answer, if the client still waits for it.
     pub(super) fn answer(&mut self, node: usize, call: CallId, outcome: Outcome) {
+        self.finish_call(node, call, &outcome);
         if let Some(open) = self.clients.calls.get(&call) {
             let client = open.client;
             self.send_down(node, client, ToClient::Answer(call, outcome));
@@ -479,6 +493,7 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// A member learns that the connection of a stream has ended.
     fn close_at_member(&mut self, node: usize, stream: StreamId) {
+        self.finish_watches(node, stream);
         if self.nodes[node].is_up() {
             self.give_state(node, StateInput::StreamClosed { stream });
         }
@@ -487,6 +502,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// A member stopped: its clients' connections break.
     pub(super) fn break_clients(&mut self, node: usize) {
         self.clients.redirects.remove(&node);
+        self.clients.admissions.remove(&node);
         self.break_streams(node);
         let on_it = |open: &(&CallId, &OpenCall)| open.1.node == node;
         let calls: Vec<_> = self.clients.calls.iter().filter(on_it).map(|c| *c.0).collect();

@@ -17,6 +17,7 @@ pub(super) use super::event::{Ending, Event, Phase};
 use super::factory::Factory;
 use super::join::Join;
 use super::last_requests::LastRequest;
+use super::limit_changes::LimitChange;
 use super::limits::Limit;
 use super::liveness_checks::CompactionGrace;
 use super::losses::Loss;
@@ -28,7 +29,7 @@ use super::observe::{Observation, Observer, Stop, Verdict, Violation};
 use super::order::Order;
 use super::plan::{Plan, Schedule, Setup};
 use super::queue::{Class, Queue};
-use super::releases::rules_known;
+use super::releases::{knows_limits, rules_known};
 use super::rng::{Purpose, Rng};
 use super::shell_observation::ShellObservation;
 use super::spin::Flood;
@@ -88,6 +89,7 @@ pub struct World<F: Factory, O> {
     pub(super) altered_in: Vec<u64>,
     /// What the operator requested after the faults.
     pub(super) last_requests: Vec<LastRequest>,
+    pub(super) limit_changes: Vec<LimitChange>,
     pub(super) violation: Option<Violation>,
     /// Number of faults that struck, by kind.
     pub(super) fired: BTreeMap<&'static str, u64>,
@@ -140,6 +142,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             has_restored: false,
             crossed: None,
             last_requests: Vec::new(),
+            limit_changes: Vec::new(),
             violation: None,
             fired: BTreeMap::new(),
             twins: Twins::default(),
@@ -358,6 +361,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.nodes[node].config.etcd_members = self.etcd.known_to(now, node, self.nodes[node].id());
         let Node { config, boot, .. } = &mut self.nodes[node];
         config.rules_known = rules_known(&self.setup, node, config, *boot);
+        config.knows_limits = knows_limits(&self.setup, node, config, *boot, now);
         // With `--join`, all founders run already.
         let is_first = config.bootstrap.first().is_some_and(|first| first.id == config.member);
         config.stands_first = match self.join {
@@ -372,6 +376,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         match opened {
             Ok((log, stored)) => {
                 self.nodes[node].conf_state_index.raise(stored.index);
+                self.open_limiter(node);
                 self.open_life(node, &log, known);
                 self.tell(&Observation::Started { member, boot, log, stored });
                 let has_etcd_members = !self.nodes[node].config.etcd_members.is_empty();

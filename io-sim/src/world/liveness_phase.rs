@@ -169,7 +169,9 @@ impl<F: Factory, O: Observer> World<F, O> {
             Phase::Serving(until) => {
                 let have = self.clients.final_writes.len();
                 let awaited = if now < until { i64::MAX } else { self.awaited_compaction() };
-                let served = liveness_checks::check_served(have, &self.plan.shape)
+                let served = self
+                    .check_limits_removed()
+                    .and_then(|()| liveness_checks::check_served(have, &self.plan.shape))
                     .and_then(|()| self.check_compacted(awaited))
                     .and_then(|()| self.finish_last_requests());
                 match served {
@@ -224,6 +226,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.check_equal()?;
         self.check_compacted(i64::MAX)?;
         self.check_same_rows()?;
+        self.check_limits_removed()?;
         self.etcd.check_served()?;
         let raised = |node: usize| self.nodes[node].view.as_ref()?.facts().alarms.first().copied();
         if let Some(alarm) = self.inside().find_map(raised) {

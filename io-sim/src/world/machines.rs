@@ -79,6 +79,7 @@ impl<F: Factory, O: Observer> World<F, O> {
                     self.schedule_sequel(number(node), now.saturating_add(age), sequel);
                 }
             }
+            _ if setup.changes_limits() => self.begin_limit_change(setup),
             other => self.operate_join(other),
         }
     }
@@ -117,6 +118,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.queue.push(self.now() + DIAL_INTERVAL, Class::Client, Event::Tend);
         (0..self.nodes.len()).for_each(|node| self.await_greetings(node));
         self.tend_join();
+        self.tend_limits();
         if self.phase != Phase::Faults {
             self.end_strays();
         }

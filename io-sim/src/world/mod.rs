@@ -54,6 +54,7 @@ mod join;
 mod last_requests;
 mod leadership;
 mod life;
+mod limit_changes;
 mod limits;
 pub(crate) mod liveness_checks;
 mod liveness_phase;

@@ -82,11 +82,15 @@ impl<F: Factory, O: Observer> World<F, O> {
             StateOutput::ReadReady { token, result } => {
                 let call = CallId(token.get());
                 match result {
-                    Ok(view) => self.read(node, call, &view),
+                    Ok(view) => {
+                        self.change_limits(node, token, &view);
+                        self.read(node, call, &view);
+                    }
                     Err(refusal) => self.answer(node, call, Outcome::Refused(refusal)),
                 }
             }
-            StateOutput::Stream { stream, frame } => {
+            StateOutput::Stream { stream, mut frame } => {
+                self.charge_frame(node, stream, &mut frame);
                 self.pass_on(node, stream, ToClient::Frame { stream, frame });
             }
             StateOutput::Publish(view) => self.publish(node, view),

@@ -19,6 +19,7 @@ mod calls;
 mod faults;
 mod generate;
 pub(super) mod implied;
+mod limits;
 mod load;
 mod machines;
 pub(super) mod numbers;

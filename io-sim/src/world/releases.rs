@@ -38,9 +38,32 @@ const OLDER: &str = "3.6.0";
 /// `boot`.
 pub(super) fn date_report(setup: &[Setup], config: &Config, boot: u64, message: &mut PeerMessage) {
     let Some(Message::Report(report)) = &mut message.message else { return };
-    let start = (config.member.get() << 32) + boot + 1;
-    let hits = |chance| Rng::new(config.seed, Purpose::Release, start).hits(chance);
-    if setup.iter().any(|it| matches!(it, Setup::OlderReports { chance } if hits(*chance as u32))) {
+    if reports_older(setup, config, boot) {
         report.version = OLDER.into();
     }
+}
+
+fn reports_older(setup: &[Setup], config: &Config, boot: u64) -> bool {
+    let start = (config.member.get() << 32) + boot + 1;
+    let hits = |chance| Rng::new(config.seed, Purpose::Release, start).hits(chance);
+    setup.iter().any(|it| matches!(it, Setup::OlderReports { chance } if hits(*chance as u32)))
+}
+
+/// Whether the release with which a member starts now has limits for clients. No older one has.
+pub(super) fn knows_limits(
+    setup: &[Setup],
+    machine: usize,
+    config: &Config,
+    boot: u64,
+    now: u64,
+) -> bool {
+    let lacks_them = |it: &Setup| match *it {
+        Setup::WithoutLimits { node, from, until } => {
+            node == machine as u64 && (from..until).contains(&now)
+        }
+        _ => false,
+    };
+    config.rules_known == ApplyRules::NEWEST
+        && !reports_older(setup, config, boot)
+        && !setup.iter().any(lacks_them)
 }

@@ -1,15 +1,19 @@
 //! Events in a member's shell besides [`Observation`](super::observe::Observation)s: views,
 //! notes, messages between the two machines, and the results of locks and elections.
 
+use std::net::Ipv4Addr;
+
 use bytes::Bytes;
 use quorate_core::View;
 use quorate_core::ids::{LogIndex, MemberId, Term};
 use quorate_core::input::Followers;
-use quorate_core::member::{ApplyRules, Config, Note, StateInput, StateOutput};
+use quorate_core::member::{ApplyRules, Config, Facts, Note, StateInput, StateOutput};
 use quorate_core::time::{Duration, Time};
+use quorate_proto::etcdserverpb::WatchCreateRequest;
 use quorate_proto::raftpb::ConfChange;
+use quorate_proto::usage::limits_request::Change;
 
-use super::observe::{CallId, ClientId};
+use super::observe::{CallId, ClientId, Operation};
 
 /// An event in a member's shell.
 #[non_exhaustive]
@@ -156,6 +160,67 @@ pub enum ShellObservation<'a> {
         /// Its term.
         term: Term,
     },
+    /// A member has checked an operator's change of the limits for clients.
+    LimitChangeChecked {
+        /// The change.
+        change: &'a Change,
+        /// The members that it has found to run etcd or a release without limits.
+        unaware: &'a [String],
+        /// Whether it refuses the change.
+        is_refused: bool,
+    },
+    /// A member has compared a call or a new watch with its limits.
+    Admission(&'a Admission<'a>),
+    /// A member sends a response or a frame for something that it has admitted.
+    Charged {
+        /// The member.
+        member: MemberId,
+        /// Its clock.
+        clock: Time,
+        /// The number of the admission.
+        number: u64,
+        /// The size.
+        bytes: u64,
+    },
+    /// A call or a watch that a member has admitted is over.
+    AdmissionEnded {
+        /// The member.
+        member: MemberId,
+        /// The number of the admission.
+        number: u64,
+        /// The lease that the call has got.
+        granted: Option<i64>,
+    },
+}
+
+/// A decision by the limits for clients.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Admission<'a> {
+    /// The member's newest facts.
+    pub facts: &'a Facts,
+    /// Its clock.
+    pub clock: Time,
+    /// Counts the decisions since the member's start.
+    pub number: u64,
+    /// The client's user; may be empty.
+    pub user: &'a str,
+    /// The client's address.
+    pub address: Ipv4Addr,
+    /// The request.
+    pub asked: Asked<'a>,
+    /// The name of the limit that refuses it, if one does.
+    pub refused_by: Option<&'a str>,
+}
+
+/// A request that limits may refuse.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum Asked<'a> {
+    /// A call.
+    Call(&'a Operation),
+    /// The creation of a watch.
+    Watch(&'a WatchCreateRequest),
 }
 
 /// The simulator's knowledge of a cluster at rest.

@@ -36,6 +36,7 @@ use super::factory::Factory;
 use super::liveness_checks::longest_life;
 use super::node::Machines;
 use super::observe::{Observer, Verdict};
+use super::plan::Setup;
 use super::rng::{Purpose, Rng};
 use pair::Pair;
 use stand::Stand;
@@ -44,6 +45,8 @@ use stand::Stand;
 const TWINS_MAX: usize = 2;
 /// A twin starts so many milliseconds after the running member, so that their IDs differ.
 const BOOTS_LATER: u64 = 1 << 24;
+/// A member repeats an announcement that is due within this time.
+const ANNOUNCED_WITHIN: Duration = Duration::from_secs(1);
 
 /// The inputs that the twins of a run need, and the number of twins so far.
 #[derive(Default)]
@@ -233,6 +236,11 @@ impl<F: Factory, O: Observer> World<F, O> {
         pair.begin(&inputs)?;
         if rng.below(2) == 0 {
             pair.elect()?;
+        }
+        // Only the running member may have to repeat its limits: a twin would learn that from
+        // later reports.
+        if self.setup.iter().any(Setup::changes_limits) {
+            pair.pass(ANNOUNCED_WITHIN)?;
         }
         pair.rest(rng.below(2) as usize, Duration::from_nanos(longest_wait))?;
         pair.compare_memory()?;

@@ -22,6 +22,9 @@ pub(super) struct Sizes {
     /// Run without faults; by default three members for 60 seconds.
     #[arg(long)]
     calm: bool,
+    /// Set, reach and remove limits for clients in every seed; by default in one of seven.
+    #[arg(long)]
+    limits: bool,
 }
 
 impl Sizes {
@@ -29,10 +32,13 @@ impl Sizes {
     pub(super) fn draw<S: Scenario>(&self, seed: u64) -> Schedule {
         let (nodes, seconds) = (Shape::R3.nodes, Shape::R3.seconds);
         let usual = shape(self.nodes.unwrap_or(nodes), self.seconds.unwrap_or(seconds));
-        let drawn = match self.calm {
+        let mut drawn = match self.calm {
             true => Schedule::new(Plan::calm(seed, usual), Vec::new()),
             false => Schedule::draw(seed, self.nodes, self.seconds),
         };
+        if self.limits {
+            drawn.add_limits();
+        }
         Schedule::new(S::restrict(drawn.plan), drawn.setup)
     }
 
@@ -40,7 +46,8 @@ impl Sizes {
     pub(super) fn flags(&self) -> String {
         let flag = |name, value: Option<u64>| value.map(|value| format!(" --{name} {value}"));
         let calm = self.calm.then(|| " --calm".to_owned());
-        [flag("seconds", self.seconds), flag("nodes", self.nodes), calm]
+        let limits = self.limits.then(|| " --limits".to_owned());
+        [flag("seconds", self.seconds), flag("nodes", self.nodes), calm, limits]
             .into_iter()
             .flatten()
             .collect()
@@ -82,9 +89,12 @@ impl Chosen {
         };
         let text = std::fs::read_to_string(path).map_err(|error| about(path, error))?;
         let schedule = Schedule::read(&text).map_err(|error| about(path, error))?;
-        let Sizes { seconds, nodes, calm } = self.sizes;
+        let Sizes { seconds, nodes, calm, limits } = self.sizes;
         if seconds.is_some() || nodes.is_some() || calm {
             say_error("warning: --seconds, --nodes and --calm do not change a schedule file");
+        }
+        if limits {
+            say_error("warning: --limits does not change a schedule file");
         }
         for warning in warnings::list(&schedule) {
             say_error(&format!("warning: {}: {warning}", path.display()));

@@ -5,7 +5,7 @@
 //!                                    |   reconfig, version, compaction, bounds, progress,
 //!                                    |   liveness, history, retention, admin, etcd, facts,
 //!                                    |   prompt, failover, rest, replies, catch-up, fitness,
-//!                                    |   abandoned: at once
+//!                                    |   abandoned, admission: at once
 //!                                    +-- Recorder --at the end--> linear, watch, locks, restore
 //! ```
 //!
@@ -31,6 +31,7 @@ use crate::model::{Model, Settings};
 
 mod abandoned;
 mod admin;
+mod admission;
 pub mod agreement;
 pub mod auth;
 mod backup;
@@ -101,6 +102,7 @@ pub struct Oracles {
     locks: locks::Locks,
     backup: backup::Backup,
     admin: admin::Admin,
+    admissions: admission::Admissions,
     etcd_member: etcd_member::EtcdMember,
     facts: facts::TrueFacts,
     prompt: prompt::Prompt,
@@ -188,6 +190,7 @@ impl Observer for Oracles {
         self.admin.observe(at, seen)?;
         self.etcd_member.observe(at, seen)?;
         self.facts.note(seen);
+        self.admissions.note(seen);
         self.prompt.observe(at, seen)?;
         self.failover.observe(at, seen)?;
         self.fitness.observe(at, seen)?;
@@ -219,6 +222,7 @@ impl Observer for Oracles {
         self.locks.observe_shell(at, seen)?;
         self.admin.observe_shell(at, seen)?;
         self.facts.check(seen, self.recorder.log(), self.settings)?;
+        self.admissions.check(seen, self.recorder.log(), self.settings)?;
         self.prompt.observe_shell(at, seen)?;
         self.failover.observe_shell(at, seen)?;
         self.fitness.observe_shell(at, seen)?;

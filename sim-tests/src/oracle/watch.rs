@@ -190,6 +190,7 @@ impl Stream {
             let is_justified = reason.is_some()
                 || self.holds_id(request.watch_id)
                 || is_denied(response)
+                || is_limited(response)
                 || is_overtaken(response);
             return is_justified
                 .then_some(())
@@ -387,6 +388,11 @@ impl Watch {
 /// Whether the watch ends because its user may not read its keys; see [`auth`](super::auth).
 pub(super) fn is_denied(response: &pb::WatchResponse) -> bool {
     response.canceled && response.cancel_reason.ends_with("permission denied")
+}
+
+/// Whether a limit refuses the watch, which the oracle `admission` checks.
+fn is_limited(response: &pb::WatchResponse) -> bool {
+    response.cancel_reason.starts_with("quorate: limit ")
 }
 
 /// Whether an auth change came between the shell's look at the caller and the state's check.

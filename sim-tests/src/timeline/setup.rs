@@ -106,6 +106,12 @@ fn phrase_of_machines(setup: &Setup) -> String {
         Setup::Successor { at, .. } => {
             format!("the cluster moves at {} s, and another takes its addresses", seconds(at))
         }
+        Setup::SetLimit { at, name, .. } => format!("limit l{name} is set at {} s", seconds(at)),
+        Setup::RemoveLimit { at, name } => format!("limit l{name} is removed at {} s", seconds(at)),
+        Setup::SetQuota { at, .. } => format!("the quota changes at {} s", seconds(at)),
+        Setup::WithoutLimits { node, from, .. } => {
+            event(node, "gets a release without limits", from)
+        }
         Setup::AddByHand { at } => format!("a learner is added by hand at {} s", seconds(at)),
         _ => {
             let mut line = String::from("setting ");

@@ -158,6 +158,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// each call carries its deadline.
     pub(super) fn end_at_member(&mut self, call: CallId) {
         let Some(&OpenCall { node, .. }) = self.clients.calls.get(&call) else { return };
+        self.finish_call(node, call, &Outcome::Unknown);
         if self.has_etcd_clients() && self.nodes[node].is_up() {
             self.give_state(node, StateInput::CallEnded { token: Token(call.0) });
         }

@@ -41,6 +41,7 @@ pub(super) enum Stream {
     Leadership,
     Machines,
     Clients,
+    Limits,
 }
 
 impl Stream {

@@ -58,6 +58,11 @@ numbered_enum! {
 }
 
 numbered_enum! {
+    /// The figure that a limit for clients bounds.
+    pub(in crate::world) Bound { StoredBytes, CallsPerSecond, BytesPerSecond, Watches, Leases, }
+}
+
+numbered_enum! {
     /// The fault that strikes a member at a moment of change.
     pub(in crate::world) AimedFault { Crash, Cut, StallStore, CutAndCrash, }
 }

@@ -347,10 +347,57 @@ worded_enum! {
         KeepClients "keep-clients" {}
         /// Elections give overdue leases their whole time again.
         RestartLeases "restart-leases" {}
+        /// The operator sets a limit for clients, or replaces the one of that name.
+        SetLimit "set-limit" {
+            /// The time.
+            at,
+            /// The number in its name.
+            name,
+            /// 0: any user, 1: root, 2: the first other user, and so on.
+            user,
+            /// The bits of the network 10.0.0.0, whose first four addresses clients have; 0: any.
+            network_bits,
+            /// Its prefix has so many bytes of the key `k001/0`; 0: any key.
+            prefix_bytes,
+            /// 0: stored bytes, 1: calls a second, 2: bytes a second, 3: watches, 4: leases.
+            bound,
+            /// The most that it allows.
+            most,
+            /// 1: it refuses nothing.
+            is_report_only,
+        }
+        /// The operator removes a limit.
+        RemoveLimit "remove-limit" {
+            /// The time.
+            at,
+            /// The number in its name.
+            name,
+        }
+        /// The operator changes the quota of all stores.
+        SetQuota "set-quota" {
+            /// The time.
+            at,
+            /// The quota; 0: each member's own setting.
+            bytes,
+        }
+        /// A machine that starts in this period runs a release that has no limits for clients.
+        WithoutLimits "without-limits" {
+            /// The machine.
+            node,
+            /// The beginning.
+            from,
+            /// The end.
+            until,
+        }
     }
 }
 
 impl Setup {
+    /// Whether this part is a change of the limits for clients, which include the quota.
+    pub(in crate::world) const fn changes_limits(&self) -> bool {
+        matches!(self, Self::SetLimit { .. } | Self::RemoveLimit { .. } | Self::SetQuota { .. })
+    }
+
     /// The time at which the operator acts, if this part is such an action.
     pub(in crate::world) const fn operated_at(&self) -> Option<u64> {
         match *self {
@@ -364,6 +411,9 @@ impl Setup {
             | Self::Successor { at, .. }
             | Self::Withhold { at, .. }
             | Self::NoProfiles { at, .. }
+            | Self::SetLimit { at, .. }
+            | Self::RemoveLimit { at, .. }
+            | Self::SetQuota { at, .. }
             | Self::AddByHand { at } => Some(at),
             _ => None,
         }

@@ -5,6 +5,7 @@ use quorate_core::tight_limits::TightLimit;
 
 use super::faults::is_loss;
 use super::generate::{Stream, UPKEEP_MS, bit, draw_times};
+use super::limits::has_limits;
 use super::machines::has_join;
 use super::numbers::{ForkWay, NEW_ID, NO, YES};
 use super::{ClientCall, Fault, MemberChange, Plan, Schedule, Setup, Shape, TimedCall, implied};
@@ -51,6 +52,9 @@ impl Schedule {
         schedule.add_leadership(&mut Stream::Leadership.rng(seed));
         schedule.add_machines(&mut Stream::Machines.rng(seed));
         schedule.add_clients(&mut Stream::Clients.rng(seed));
+        if has_limits(seed) {
+            schedule.add_limits();
+        }
         schedule
     }
 

@@ -25,7 +25,7 @@ pub(super) fn compare(name: &str, running: &dyn Debug, twin: &dyn Debug) -> Resu
     }
     let [running, twin] = texts.each_ref().map(|text| split(name, text));
     let is_fenced =
-        running.get("state.published_facts.is_fenced").is_some_and(|it| it.contains("true"));
+        running.iter().any(|(path, it)| path.ends_with("facts.is_fenced") && it.contains("true"));
     let may_differ = |path: &str| is_meant(path) || is_fenced && is_meant_while_fenced(path);
     // A field that one side lacks has a parent that differs.
     for (path, a) in &running {

@@ -48,6 +48,8 @@ const MEANT: &[&str] = &[
     "compactor.asked",
     "integrity.digest_history",
     "integrity.comparison",
+    // After a restart, the next reports show again whose limits differ.
+    "state.owes_limits",
     // A member that restarts after its repair leaves its alarm to the operator.
     "integrity.repaired_until",
     // A fenced member takes no step, so closed streams stay in these queues until its repair.
@@ -126,9 +128,11 @@ pub(super) fn is_meant(path: &str) -> bool {
 }
 
 /// A fenced member ignores these timers, and its repair sets them anew. A fenced twin applies no
-/// entry of its term, by which a leader begins to time leases.
+/// entry of its term, by which a leader begins to time leases, and counts no bytes of prefixes.
 pub(super) fn is_meant_while_fenced(path: &str) -> bool {
     matches!(path, "state.announcer.next_at" | "state.replicated.leases.expiry")
+        || path.starts_with("state.replicated.kv.sizes")
+        || path.contains("facts.prefix_sizes")
 }
 
 #[cfg(test)]

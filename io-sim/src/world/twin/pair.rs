@@ -14,6 +14,7 @@ use quorate_core::storage::{Entry, EntryKind, SnapshotMetadata};
 use quorate_core::time::{Duration, Time};
 use quorate_core::{Machine as _, Role};
 use quorate_proto::etcdserverpb::InternalRaftRequest;
+use quorate_proto::peer::Report;
 
 use super::stand::{Effects, Stand};
 use super::{Inputs, fields, replicas};
@@ -92,7 +93,11 @@ impl<'a, F: Factory> Pair<'a, F> {
         for input in &inputs.newest {
             if let StateInput::Report { from, report } = input {
                 // Only the running member knows its digests of earlier entries.
-                let report = quorate_proto::peer::Report { digests: Vec::new(), ..report.clone() };
+                let mut report = Report { digests: Vec::new(), ..report.clone() };
+                // It may also have repeated its limits for that follower already.
+                if let Some((release, _)) = report.version.split_once('+') {
+                    report.version = release.into();
+                }
                 self.give_both(&StateInput::Report { from: *from, report });
             }
         }
@@ -140,7 +145,7 @@ impl<'a, F: Factory> Pair<'a, F> {
     }
 
     /// Lets time pass from timer to timer.
-    fn pass(&mut self, time: Duration) -> Result<(), String> {
+    pub(super) fn pass(&mut self, time: Duration) -> Result<(), String> {
         let (end, mut steps) = (self.now + time, 0);
         while steps < STEPS_AT_ONCE_MAX {
             steps += 1;
@@ -231,8 +236,8 @@ impl<'a, F: Factory> Pair<'a, F> {
 
 /// Whether an input asks for something. All others tell the member about its surroundings.
 fn is_call(input: &StateInput) -> bool {
-    use StateInput::{Ask, ChangeRequest, Read, Request};
-    matches!(input, Request { .. } | Read { .. } | Ask { .. } | ChangeRequest { .. })
+    use StateInput::{Ask, ChangeRequest, Limits, Read, Request};
+    matches!(input, Request { .. } | Read { .. } | Ask { .. } | ChangeRequest { .. } | Limits(_))
 }
 
 fn is_report(input: &StateInput) -> bool {

@@ -1,0 +1,76 @@
+//! Draws the limits that an operator sets for clients, and members whose release has none.
+
+use super::generate::{Stream, UPKEEP_MS, draw_times, sometimes};
+use super::numbers::{Bound, YES};
+use super::{Schedule, Setup};
+use crate::world::driver::SECOND;
+use crate::world::rng::Rng;
+
+/// With so few names, a limit often replaces another.
+const NAMES: u64 = 4;
+
+/// The period is prime, so that each shard and the seeds with `--join` get their share.
+pub(super) const fn has_limits(seed: u64) -> bool {
+    seed % 7 == 5
+}
+
+impl Schedule {
+    /// Adds an operator who sets and removes limits for clients, unless there is one.
+    pub fn add_limits(&mut self) {
+        if self.setup.iter().any(Setup::changes_limits) {
+            return;
+        }
+        let (shape, end) = (self.plan.shape, self.plan.healing());
+        let rng = &mut Stream::Limits.rng(self.plan.seed);
+        let mut times = draw_times(*rng.pick(&[1, 2, 5]) * SECOND, &shape, rng);
+        times.push(rng.below(end / 2));
+        for at in times {
+            let (name, until) = (rng.below(NAMES), at + rng.between(SECOND, 15 * SECOND));
+            self.setup.push(draw_limit(at, name, shape.users, rng));
+            self.setup.extend((until < end).then_some(Setup::RemoveLimit { at: until, name }));
+        }
+        if rng.one_in(3) {
+            // Members must learn the size of their stores, and somebody must clear the alarm.
+            self.plan.shape.upkeep_ms = UPKEEP_MS;
+            for at in draw_times(5 * SECOND, &shape, rng) {
+                let bytes = *rng.pick(&[0, 4, 16, 4_096]) << 10;
+                self.setup.push(Setup::SetQuota { at, bytes });
+            }
+        }
+        for _ in 0..*rng.pick(&[0, 0, 1, 2]) {
+            self.add_release_without_limits(rng);
+        }
+    }
+
+    /// A machine begins with that release or goes back to it, and is upgraded later.
+    fn add_release_without_limits(&mut self, rng: &mut Rng) {
+        let (node, end) = (rng.below(self.plan.shape.nodes), self.plan.healing());
+        let from = rng.flag() * rng.below(end);
+        let until = from + rng.below(end / 2);
+        self.setup.push(Setup::WithoutLimits { node, from, until });
+        for at in [from, until].into_iter().filter(|at| (1..end).contains(at)) {
+            self.setup.push(Setup::Stop { node, at, rest: rng.below(3 * SECOND) });
+        }
+    }
+}
+
+/// Each value is one that a light load reaches at one member.
+fn draw_limit(at: u64, name: u64, users: u64, rng: &mut Rng) -> Setup {
+    let bound = *rng.pick(Bound::ALL);
+    let most = *rng.pick(match bound {
+        Bound::StoredBytes => &[100, 500, 2_000, 8_000],
+        Bound::CallsPerSecond => &[0, 1, 3, 10],
+        Bound::BytesPerSecond => &[30, 100, 1_000, 5_000],
+        Bound::Watches | Bound::Leases => &[0, 1, 2, 4],
+    });
+    let (mut user, mut network_bits, mut prefix_bytes) = (0, 0, 0);
+    if bound != Bound::StoredBytes {
+        user = if users > 0 { sometimes(2, &[1, 2], rng) } else { 0 };
+        network_bits = sometimes(2, &[24, 31, 32], rng);
+    }
+    if user + network_bits == 0 || rng.one_in(4) {
+        prefix_bytes = *rng.pick(&[1, 1, 5, 6]);
+    }
+    let (bound, is_report_only) = (bound as u64, sometimes(5, &[YES], rng));
+    Setup::SetLimit { at, name, user, network_bits, prefix_bytes, bound, most, is_report_only }
+}
