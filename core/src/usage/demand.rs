@@ -4,6 +4,7 @@ use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::net::IpAddr;
+use core::ops::ControlFlow;
 
 use bytes::Bytes;
 use quorate_proto::etcdserverpb as pb;
@@ -12,6 +13,7 @@ use quorate_proto::etcdserverpb::request_op::Request as Operation;
 use super::{PREFIX_BYTES_MAX, cut};
 use crate::ids::LeaseId;
 use crate::input::Request;
+use crate::mvcc::KvView;
 use crate::mvcc::index::shared;
 
 /// A program that makes calls, over any number of connections.
@@ -52,6 +54,8 @@ pub struct Touch {
     pub bytes: u64,
     /// Of a put: its lease, or 0.
     pub lease: i64,
+    /// Of a put: whether it writes the present value again.
+    pub keeps_value: bool,
 }
 
 impl Touch {
@@ -61,7 +65,8 @@ impl Touch {
 
     fn put(put: &pb::PutRequest) -> Self {
         let (key, bytes) = (put.key.clone(), (put.key.len() + put.value.len()) as u64);
-        Self { key, access: Access::Put, bytes, lease: put.lease, ..Self::default() }
+        let (lease, keeps_value) = (put.lease, put.ignore_value);
+        Self { key, access: Access::Put, bytes, lease, keeps_value, ..Self::default() }
     }
 
     fn delete(delete: &pb::DeleteRangeRequest) -> Self {
@@ -150,6 +155,18 @@ impl Demand {
         let is_deletion =
             touches.iter().any(deletes) && touches.iter().all(|it| deletes(it) || reads_one(it));
         Self { kind: if is_deletion { Kind::Exempt } else { Kind::Call }, touches }
+    }
+
+    /// Gives the puts that keep their values the sizes of the present records.
+    pub fn size_kept_values(&mut self, kv: &KvView) {
+        for touch in self.touches.iter_mut().filter(|touch| touch.keeps_value) {
+            let Some(version) = kv.version_of(&touch.key) else { continue };
+            // The put itself reports a record that cannot be read.
+            let _ = kv.visit_sizes(&touch.key, (&touch.key, version.at), &mut |record| {
+                touch.bytes = record.bytes;
+                ControlFlow::Break(())
+            });
+        }
     }
 
     fn puts_below(&self, prefix: &[u8]) -> impl Iterator<Item = &Touch> {

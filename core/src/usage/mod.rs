@@ -22,7 +22,7 @@ mod tests;
 
 pub use demand::{Access, Client, Demand, Kind, Touch};
 pub use limiter::{Held, Limiter, Refused, Ticket};
-pub use prefix_uses::{PrefixUses, weight};
+pub use prefix_uses::PrefixUses;
 pub use report::{ROWS_MAX, prefixes, share};
 
 /// The longest prefix that is limited, or whose use is counted apart.

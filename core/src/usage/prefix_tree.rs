@@ -37,6 +37,8 @@ pub(super) struct PrefixTree<const N: usize, F> {
 struct Open<const N: usize> {
     length: usize,
     sums: Sums<N>,
+    /// Those of the key that is this prefix.
+    own: Sums<N>,
     is_leaf: bool,
 }
 
@@ -44,7 +46,7 @@ impl<const N: usize, F: FnMut(&[u8], bool, &mut Sums<N>)> PrefixTree<N, F> {
     /// All keys must begin with `root`.
     pub(super) fn new(root: &[u8], close: F) -> Self {
         let last = root.to_vec();
-        let root = Open { length: root.len(), sums: [0; N], is_leaf: false };
+        let root = Open { length: root.len(), sums: [0; N], own: [0; N], is_leaf: false };
         Self { last, root, open: Vec::new(), close }
     }
 
@@ -54,7 +56,7 @@ impl<const N: usize, F: FnMut(&[u8], bool, &mut Sums<N>)> PrefixTree<N, F> {
         self.close_beyond(common);
         self.last.truncate(common);
         self.last.extend_from_slice(&key[common..]);
-        self.add_at(Open { length: key.len(), sums, is_leaf: true });
+        self.add_at(Open { length: key.len(), sums, own: sums, is_leaf: true });
     }
 
     /// Returns the sums of the root.
@@ -69,17 +71,22 @@ impl<const N: usize, F: FnMut(&[u8], bool, &mut Sums<N>)> PrefixTree<N, F> {
             return self.open.push(new);
         }
         add(&mut longest.sums, new.sums);
+        add(&mut longest.own, new.own);
         longest.is_leaf &= new.is_leaf;
     }
 
     fn close_beyond(&mut self, common: usize) {
         while let Some(mut node) = self.open.pop_if(|node| node.length > common) {
             let parent = self.open.last().unwrap_or(&self.root).length.max(common);
-            let own = &self.last[parent..node.length];
-            if let Some(length) = if node.is_leaf { Some(own.len()) } else { named_length(own) } {
-                (self.close)(&self.last[..parent + length], node.is_leaf, &mut node.sums);
+            let edge = if node.is_leaf { &[] } else { &self.last[parent..node.length] };
+            let named = named_length(edge).map(|length| parent + length);
+            // A large key must not vanish because others begin with it.
+            let is_mostly_key = node.own.iter().zip(node.sums).any(|(own, all)| *own > all / 2);
+            let whole = Some(node.length).filter(|it| is_mostly_key && named != Some(*it));
+            for length in whole.into_iter().chain(named) {
+                (self.close)(&self.last[..length], node.is_leaf, &mut node.sums);
             }
-            self.add_at(Open { length: parent, is_leaf: false, ..node });
+            self.add_at(Open { length: parent, own: [0; N], is_leaf: false, ..node });
         }
     }
 }

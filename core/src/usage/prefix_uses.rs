@@ -9,31 +9,32 @@ use core::ops::Range;
 use bytes::Bytes;
 use quorate_proto::usage::PrefixUse;
 
-use super::prefix_tree::{PrefixTree, Sums};
+use super::prefix_tree::{PrefixTree, Sums, add};
 use super::{PREFIX_BYTES_MAX, cut};
+use crate::mvcc::index::shared;
 
 /// A call costs a member about as much as so many bytes do.
 const CALL_BYTES: u64 = 1_024;
-/// Uses that are collected before a merge, for each prefix that is kept.
+/// Uses that are collected before a merge, for each part. A merge leaves at most two.
 const BATCH_FACTOR: usize = 4;
 
 /// One figure for the work that calls and their bytes cause.
-pub const fn weight(calls: u64, bytes: u64) -> u64 {
+const fn weight(calls: u64, bytes: u64) -> u64 {
     calls.saturating_mul(CALL_BYTES).saturating_add(bytes)
 }
 
-/// Keeps each prefix apart that has at least one `KEPT`th of the weight.
+/// Keeps each prefix apart that has at least one `PARTS`th of the calls or of the bytes.
 #[derive(Clone, Debug, Default)]
-pub struct PrefixUses<const KEPT: usize> {
+pub struct PrefixUses<const PARTS: usize> {
     /// All prefixes in one buffer, so that counting does not allocate.
     bytes: Vec<u8>,
     uses: Vec<(Range<usize>, Sums<2>)>,
 }
 
-impl<const KEPT: usize> PrefixUses<KEPT> {
+impl<const PARTS: usize> PrefixUses<PARTS> {
     /// Counts calls and their bytes for a key or a prefix.
     pub fn add(&mut self, prefix: &[u8], calls: u64, bytes: u64) {
-        if self.uses.len() >= KEPT * BATCH_FACTOR {
+        if self.uses.len() >= PARTS * BATCH_FACTOR {
             self.merge();
         }
         self.push(cut(prefix, PREFIX_BYTES_MAX), [calls, bytes]);
@@ -71,17 +72,23 @@ impl<const KEPT: usize> PrefixUses<KEPT> {
     fn merge(&mut self) {
         let Self { bytes, mut uses } = core::mem::take(self);
         uses.sort_unstable_by_key(|(place, _)| &bytes[place.clone()]);
-        let weights = uses.iter().map(|(_, [calls, bytes])| weight(*calls, *bytes));
-        let least = weights.fold(0, u64::saturating_add).div_ceil(KEPT as u64).max(1);
-        let mut tree = PrefixTree::new(&[], |prefix: &[u8], _, sums: &mut Sums<2>| {
-            if weight(sums[0], sums[1]) >= least && self.uses.len() < KEPT {
+        let (Some(first), Some(last)) = (uses.first(), uses.last()) else { return };
+        let (first, last) = (&bytes[first.0.clone()], &bytes[last.0.clone()]);
+        let slash = first[..shared(first, last)].iter().rposition(|it| *it == b'/');
+        let root = &first[..slash.map_or(0, |place| place + 1)];
+        let mut total = [0; 2];
+        uses.iter().for_each(|(_, sums)| add(&mut total, *sums));
+        let least = total.map(|total| total.div_ceil(PARTS as u64).max(1));
+        let mut tree = PrefixTree::new(root, |prefix: &[u8], _, sums: &mut Sums<2>| {
+            // Sums that have saturated could all reach their part.
+            if (sums[0] >= least[0] || sums[1] >= least[1]) && self.uses.len() < 2 * PARTS {
                 self.push(prefix, core::mem::take(sums));
             }
         });
         uses.into_iter().for_each(|(place, sums)| tree.push(&bytes[place], sums));
         let rest = tree.finish();
         if rest != [0; 2] {
-            self.push(&[], rest);
+            self.push(root, rest);
         }
     }
 }

@@ -26,6 +26,8 @@ const CANDIDATES: usize = ROWS_MAX;
 /// Keys, bytes, recent writes and their bytes, by which rows are ranked; then the live bytes.
 type Figures = Sums<5>;
 const RANKED: usize = 4;
+/// Shares are taken of at least so much: one key of ten is not a tenth of a problem.
+const TOTAL_MIN: u64 = 1_000;
 
 /// A part of a whole, in millionths.
 pub fn share(part: u64, whole: u64) -> u64 {
@@ -159,6 +161,7 @@ impl Candidates {
 /// Chooses the rows to show, and orders them as a tree. A row counts less for each larger sibling,
 /// so that a hundred equal namespaces do not fill the screen.
 fn choose(mut rows: Vec<Row>, total: Figures, rows_max: usize) -> Vec<Row> {
+    let total = total.map(|total| total.max(TOTAL_MIN));
     rows.sort_by(|a, b| a.name.cmp(&b.name));
     let (mut containing, mut ranked) = (Vec::<usize>::new(), Vec::new());
     for (place, row) in rows.iter().enumerate() {

@@ -172,6 +172,16 @@ fn many_rare_keys_add_up_to_their_prefix() {
     assert_eq!(list, [(Bytes::from("/jobs/"), 10_000), (Bytes::from("/hot"), 5_000)]);
 }
 
+#[test]
+fn large_values_do_not_hide_frequent_calls_and_the_rest_keeps_its_prefix() {
+    let mut uses = PrefixUses::<4>::default();
+    uses.add(b"/a/large", 1, 1 << 30);
+    uses.add(b"/a/often", 10, 10);
+    uses.add(b"/a/rare", 1, 1);
+    let prefixes: Vec<_> = uses.into_list().into_iter().map(|it| it.prefix).collect();
+    assert_eq!(prefixes, ["/a/large", "/a/often", "/a/"]);
+}
+
 /// Returns the size of the record.
 fn store(kv: &mut Mvcc, key: &str, bytes: usize) -> u64 {
     let (put, mut writer) = (put_request(key, bytes), kv.writer());
@@ -202,6 +212,17 @@ fn rows_name_the_large_prefixes_with_the_sizes_of_a_scan() {
         }
         assert_eq!(names, first);
     }
+}
+
+#[test]
+fn large_key_is_listed_although_others_begin_with_it() {
+    let mut kv = Mvcc::open(Arc::new(Rows::default())).unwrap();
+    for (key, bytes) in [("/j/1", 90_000), ("/j/10", 1), ("/j/2", 80_000), ("/k/1", 1)] {
+        store(&mut kv, key, bytes);
+    }
+    let request = PrefixesRequest { rows_max: 4, ..<_>::default() };
+    let rows = prefixes(kv.now(), &request, &[]).unwrap().rows;
+    assert_eq!(Vec::from_iter(rows.into_iter().map(|it| it.prefix)), ["/", "/j/", "/j/1", "/j/2"]);
 }
 
 #[test]

@@ -35,7 +35,7 @@ use crate::mutex::Mutex;
 /// The interval at which [`Accounts::end_slice`] is called.
 pub(crate) const SLICE: Duration = Duration::from_secs(5);
 const MINUTE: Duration = Duration::from_secs(60);
-const HOUR: Duration = Duration::from_secs(3_600);
+pub(crate) const HOUR: Duration = Duration::from_secs(3_600);
 /// As many as there are threads for clients at most.
 const SHARDS: usize = 4;
 const USER_AGENT_BYTES_MAX: usize = 96;

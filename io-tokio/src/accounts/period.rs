@@ -15,7 +15,8 @@ use super::{Origin, shorten};
 const CLIENTS_MAX: usize = 512;
 /// The clients that are kept of a minute that has ended.
 const KEPT_CLIENTS: usize = 96;
-const KEPT_WRITTEN_PREFIXES: usize = 128;
+/// A prefix with one part in so many of the writes is kept.
+const WRITE_PARTS: usize = 128;
 const CLIENT_PREFIX_BYTES_MAX: usize = 80;
 /// Of a busy client's small calls, one in so many counts for its prefixes, with that weight.
 const SAMPLE: u64 = 32;
@@ -36,7 +37,7 @@ pub(crate) struct CallFigures<'a> {
 pub(super) struct Period {
     total: Load,
     clients: FxHashMap<u64, Box<Account>>,
-    writes: PrefixUses<KEPT_WRITTEN_PREFIXES>,
+    writes: PrefixUses<WRITE_PARTS>,
 }
 
 #[derive(Default)]

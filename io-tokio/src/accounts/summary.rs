@@ -9,7 +9,7 @@ use quorate_proto::usage::{self as pb, ClientsResponse, LimitStatus, Load};
 use super::shorten;
 
 /// The prefixes that one client uses most.
-pub(super) type ClientPrefixes = PrefixUses<6>;
+pub(super) type ClientPrefixes = PrefixUses<4>;
 
 /// Each figure has the least total of which a share is taken: the only client with one refusal, or
 /// with one watch, is not the heaviest.
@@ -73,7 +73,11 @@ pub(crate) fn merge_clients(
     ranked.sort_by_cached_key(|(_, (load, ..))| Reverse(largest_share(load, &total)));
     let clients = ranked.into_iter().take(rows_max).map(|(name, figures)| {
         let ((address, user, user_agent), (load, prefixes, last_refusal)) = (name, figures);
-        let (load, prefixes) = (Some(load), prefixes.into_list());
+        let (load, mut prefixes) = (Some(load), prefixes.into_list());
+        // A small rest without a common prefix would look like a list of the whole store.
+        if prefixes.len() > 1 {
+            prefixes.pop_if(|it| it.prefix.is_empty());
+        }
         pb::Client { address, user, user_agent, load, prefixes, last_refusal }
     });
     ClientsResponse { total: Some(total), clients: clients.collect(), seconds, absent: Vec::new() }

@@ -40,3 +40,26 @@ fn heavy_client_stands_out_among_many_and_is_kept_for_an_hour() {
     assert_eq!(accounts.figures(later, 600).writes, []);
     assert_eq!(accounts.figures(pass(3), 0).clients.unwrap().clients, []);
 }
+
+fn peak_kib() -> u64 {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap();
+    status.split("VmHWM:").nth(1).unwrap().split_whitespace().next().unwrap().parse().unwrap()
+}
+
+#[test]
+#[ignore = "measures the memory of its process, so it must run alone"]
+fn hour_with_a_million_prefixes_and_10_000_clients_fits_in_20_mib() {
+    let (before, accounts, mut now) = (peak_kib(), Accounts::default(), Time::ZERO);
+    for number in 0..1_000_000_u32 {
+        let key = format!("/registry/configmaps/{:08x}/{number:040}", number.reverse_bits());
+        put(&accounts, (number / 2 % 10_000, 1), key);
+        if number % 1_380 == 0 {
+            now += SLICE;
+            accounts.end_slice(now);
+        }
+    }
+    assert_eq!(accounts.figures(now, 0).clients.unwrap().total.unwrap().calls, 1_000_000);
+    let kib = peak_kib() - before;
+    eprintln!("the figures took {kib} KiB");
+    assert!(kib < 20 << 10);
+}

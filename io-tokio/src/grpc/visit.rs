@@ -127,7 +127,13 @@ impl ServiceContext {
             let who = Box::pin(self.identify(&visit.credentials)).await;
             visit.origin.user = who.unwrap_or_default().user;
         }
-        let Err((status, delay)) = self.check_limits(&mut visit, describe(&message)) else {
+        let mut demand = describe(&message);
+        if demand.touches.iter().any(|touch| touch.keeps_value)
+            && let Ok(view) = Box::pin(self.core.view()).await
+        {
+            demand.size_kept_values(view.kv());
+        }
+        let Err((status, delay)) = self.check_limits(&mut visit, demand) else {
             return Ok((visit, message));
         };
         drop((visit, message));

@@ -61,7 +61,7 @@ const CORE_DEPENDENCIES: [&str; 11] = [
     "xxhash-rust",
 ];
 
-const VOCABULARY: [&str; 18] = [
+const VOCABULARY: [&str; 19] = [
     "member",
     "config",
     "renamed",
@@ -71,6 +71,7 @@ const VOCABULARY: [&str; 18] = [
     "ids",
     "input",
     "invariants",
+    "lease_ids",
     "limits",
     "machine",
     "output",
