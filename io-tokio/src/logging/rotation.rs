@@ -122,6 +122,7 @@ impl Rotating {
             self.claim = Some(claim.map_err(io::Error::other)?);
         }
         self.claim.as_mut().map_or(Ok(()), |it| it.ask(line.len())).map_err(io::Error::other)?;
+        self.follow_path()?;
         let bytes = line.len() as u64;
         if self.bytes > 0 && self.bytes + bytes > self.rotation.bytes_max() {
             // If that fails, because of a full disk for instance, the old file stays in use.
@@ -129,6 +130,21 @@ impl Rotating {
         }
         self.file.write_all(line)?;
         self.bytes += bytes;
+        Ok(())
+    }
+
+    /// Opens the path again if another program has moved or deleted the file.
+    fn follow_path(&mut self) -> io::Result<()> {
+        let own = self.file.metadata()?;
+        if fs::metadata(&self.path).is_ok_and(|it| (it.dev(), it.ino()) == (own.dev(), own.ino())) {
+            return Ok(());
+        }
+        match open(&self.path) {
+            Ok(file) => (self.bytes, self.file) = (file.metadata()?.len(), file),
+            // A file that was only moved still keeps the line.
+            Err(_) if own.nlink() > 0 => {}
+            Err(error) => return Err(error),
+        }
         Ok(())
     }
 
@@ -329,6 +345,21 @@ mod tests {
         let old = fs::read_to_string(dir.path().join(&names[0])).unwrap();
         assert!(old.starts_with("from before\n") && old.ends_with("x\n") && old.len() < 1 << 20);
         assert_eq!(fs::read(&path).unwrap(), line);
+    }
+
+    #[test]
+    fn file_that_was_moved_or_deleted_is_created_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("etcd.log");
+        let mut file = Rotating::open(&path, Rotation::default()).unwrap();
+        fs::rename(&path, dir.path().join("moved")).unwrap();
+        for line in [b"one\n", b"two\n"] {
+            file.write_line(line).unwrap();
+            assert_eq!(fs::read(&path).unwrap(), line);
+            fs::remove_file(&path).unwrap();
+        }
+        dir.close().unwrap();
+        assert!(file.write_line(b"lost\n").is_err());
     }
 
     #[test]
