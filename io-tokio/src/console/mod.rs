@@ -168,7 +168,7 @@ impl Console {
     ) -> Result<Response<Body>, Status> {
         let Inner { services, member_poll, samples, .. } = &*self.0;
         Ok(match route {
-            ConsoleRoute::Page => page::answer(),
+            ConsoleRoute::Page => page::answer(request.headers()),
             ConsoleRoute::MemberStatus => {
                 services.check_token(request.headers(), AuthStore::check_somebody).await?;
                 json(member_poll.poll().await)

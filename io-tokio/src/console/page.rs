@@ -1,13 +1,16 @@
 //! Builds the console's page from its files, and sets the browser's security headers.
 
+use std::io::Read as _;
 use std::sync::LazyLock;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use flate2::Compression;
+use flate2::read::GzEncoder;
 use http::header::{
-    CACHE_CONTROL, CONTENT_SECURITY_POLICY, HeaderMap, HeaderName, HeaderValue, REFERRER_POLICY,
-    X_CONTENT_TYPE_OPTIONS, X_FRAME_OPTIONS,
+    ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, HeaderMap,
+    HeaderName, HeaderValue, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS, X_FRAME_OPTIONS,
 };
 use http::{Response, StatusCode};
 use sha2::{Digest as _, Sha256};
@@ -52,6 +55,12 @@ static PAGE: LazyLock<Bytes> = LazyLock::new(|| {
     FRAME.replace(STYLE_PLACE, STYLE).replace(SCRIPT_PLACE, &SCRIPT).into_bytes().into()
 });
 
+static COMPRESSED: LazyLock<Bytes> = LazyLock::new(|| {
+    let (mut encoder, mut bytes) = (GzEncoder::new(&PAGE[..], Compression::default()), Vec::new());
+    encoder.read_to_end(&mut bytes).expect("reading from memory cannot fail");
+    bytes.into()
+});
+
 /// The page loads nothing from elsewhere, runs only its own script, known by its hash, and lets
 /// even that create no markup from text.
 static POLICY: LazyLock<HeaderValue> = LazyLock::new(|| {
@@ -67,9 +76,15 @@ static POLICY: LazyLock<HeaderValue> = LazyLock::new(|| {
 });
 
 /// Responds with the page.
-pub(super) fn answer() -> Response<Body> {
+pub(super) fn answer(headers: &HeaderMap) -> Response<Body> {
     let kind = HeaderValue::from_static("text/html; charset=utf-8");
-    super::typed(StatusCode::OK, kind, PAGE.clone())
+    let accepted = headers.get(ACCEPT_ENCODING).and_then(|it| it.to_str().ok());
+    if !accepted.is_some_and(|all| all.split(',').any(|it| it.trim() == "gzip")) {
+        return super::typed(StatusCode::OK, kind, PAGE.clone());
+    }
+    let mut answer = super::typed(StatusCode::OK, kind, COMPRESSED.clone());
+    answer.headers_mut().insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+    answer
 }
 
 /// Adds the security headers, which all responses of the console have.
@@ -91,13 +106,15 @@ pub(super) fn secure(headers: &mut HeaderMap) {
 mod tests {
     use super::*;
 
-    /// Largest size of the page.
+    /// Largest size of the page, and of what a browser downloads for it.
     const BYTES_MAX: usize = 80_000;
+    const SENT_BYTES_MAX: usize = 30_000;
 
     #[test]
     fn the_page_is_whole_and_small() {
         let page = std::str::from_utf8(&PAGE).unwrap();
         assert!(page.len() < BYTES_MAX, "{} bytes", page.len());
+        assert!(COMPRESSED.len() < SENT_BYTES_MAX, "{} bytes", COMPRESSED.len());
         assert!(page.contains(&format!("<style>{STYLE}</style>")));
         assert!(page.contains(&format!("<script>{}</script>", *SCRIPT)));
         assert_eq!((page.matches("<script").count(), page.matches("<style").count()), (1, 1));

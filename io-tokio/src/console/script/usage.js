@@ -51,7 +51,7 @@ async function loadUsage(view, readAndDraw) {
   try {
     const { absent = [] } = await readAndDraw(Number(field(`${view}-period`).value), read.signal);
     problems = absent.map(({ name = "a member", reason = "" }) =>
-      el("p", {}, shownText(`The calls to ${name} are not counted: ${reason}`)));
+      el("p", {}, shownText(`The calls to ${name} are not all counted: ${reason}`)));
   } catch (error) {
     [problems, hasFailed] = [[messageOf(error)], true];
   }
