@@ -96,7 +96,6 @@ impl Caller {
         }
     }
 
-    /// Only the task of the call knows its connection.
     fn attempt(self) -> Attempt {
         let Self { kind, at, timeout, .. } = self;
         Attempt { connection: ConnectionNumber::here().get(), kind, at, timeout }

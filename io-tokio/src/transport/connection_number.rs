@@ -39,6 +39,11 @@ impl ConnectionNumber {
         self.0
     }
 
+    /// Begins a request of this connection, before it has a task.
+    pub(super) fn enter<T>(self, begin: impl FnOnce() -> T) -> T {
+        HERE.sync_scope(self, begin)
+    }
+
     /// Answers a request of this connection.
     pub fn scope<F: Future>(self, answering: F) -> TaskLocalFuture<Self, F> {
         HERE.scope(self, answering)

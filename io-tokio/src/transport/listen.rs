@@ -409,7 +409,7 @@ async fn serve_http2(
         }
         let answering = match port.grpc() {
             _ if !has_room => Either::Right(Either::Left(ready(Ok(too_large(is_grpc))))),
-            Some(grpc) if is_grpc => Either::Left(grpc.call(request)),
+            Some(grpc) if is_grpc => Either::Left(number.enter(|| grpc.call(request))),
             _ => {
                 let answering = Box::pin(answer_until(port.clone(), request, until.clone()));
                 Either::Right(Either::Right(answering))

@@ -64,6 +64,8 @@ fn stored_bytes_hold_at_each_member_and_after_restarts() {
     }
     api.compact_physically(put(&api, "/b").unwrap()).unwrap();
     put(&api, "/a/more").unwrap();
+    let again = || ctl(&cluster.members[1].url(), "put /a/more --ignore-value").is_ok();
+    assert_eq!([again(), again()], [true, false]);
 }
 
 #[test]
@@ -131,4 +133,6 @@ fn log_names_the_sender_of_slow_and_refused_calls_and_of_failed_logins() {
         let error = ctl(&url, &format!("{words} --user app:pw")).expect_err(words);
         assert!(error.contains("permission denied"), "{words}: {error}");
     }
+    let clients = as_json(&url, "clients --user root:pw")["clients"].clone();
+    assert!(clients.as_array().unwrap().iter().all(|it| it["address"] == "127.0.0.1"), "{clients}");
 }

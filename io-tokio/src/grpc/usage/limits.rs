@@ -6,7 +6,7 @@ use quorate_core::error::Refusal;
 use quorate_core::member::{Facts, StateInput};
 use quorate_proto::usage::limits_request::Change;
 use quorate_proto::usage::{Limit, LimitsResponse};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 use super::UsageService;
@@ -18,13 +18,16 @@ use crate::units::show_bytes;
 /// A change that gets lost, or that another one overtakes, is proposed again after this time.
 const RETRY: Duration = Duration::from_secs(1);
 const CHANGE_MAX: Duration = Duration::from_secs(15);
+/// The answer waits so long for the first count of a prefix.
+const COUNTING_MAX: Duration = Duration::from_secs(1);
+const COUNTING_POLL: Duration = Duration::from_millis(30);
 
 impl UsageService {
     pub(crate) async fn list_limits(&self) -> LimitsResponse {
         self.describe_limits(self.survey(1).await)
     }
 
-    fn describe_limits(&self, Survey { figures, absent }: Survey) -> LimitsResponse {
+    fn describe_limits(&self, Survey { figures, absent, .. }: Survey) -> LimitsResponse {
         let mut limits = own_limits(&self.context.core);
         figures.iter().skip(1).for_each(|other| merge_limits(&mut limits, &other.limits));
         let facts = self.context.core.newest_facts();
@@ -52,7 +55,18 @@ impl UsageService {
         };
         let changed = timeout(CHANGE_MAX, changing).await.map_err(|_| status(Refusal::Timeout))?;
         changed.map_err(Status::failed_precondition)?;
+        if let Change::Set(limit @ Limit { stored_bytes: Some(_), .. }) = change {
+            let _ = timeout(COUNTING_MAX, self.until_steady(limit.prefix())).await;
+        }
         Ok(self.describe_limits(survey))
+    }
+
+    async fn until_steady(&self, prefix: &[u8]) {
+        let stored = || self.context.core.with_facts(|facts| facts.stored_bytes(prefix));
+        let mut before = None;
+        while before.replace(stored()) != before {
+            sleep(COUNTING_POLL).await;
+        }
     }
 }
 

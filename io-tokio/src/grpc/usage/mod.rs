@@ -55,9 +55,7 @@ impl UsageService {
         request: PrefixesRequest,
     ) -> Result<PrefixesResponse, Status> {
         let turn = self.walking.clone().lock_owned().await;
-        let Survey { figures, absent } = self.survey(request.seconds).await;
-        let seconds =
-            figures.iter().flat_map(|it| &it.clients).map(|it| it.seconds).fold(0, u32::max);
+        let Survey { figures, absent, seconds } = self.survey(request.seconds).await;
         let writes: Vec<_> = figures.into_iter().flat_map(|it| it.writes).collect();
         let view = self.context.core.view().await.map_err(status)?;
         let store_bytes = view.facts().db_size_in_use;
@@ -71,7 +69,7 @@ impl UsageService {
     }
 
     pub(crate) async fn list_clients(&self, request: ClientsRequest) -> ClientsResponse {
-        let Survey { figures, absent } = Survey::take(&self.context, request.seconds).await;
+        let Survey { figures, absent, .. } = Survey::take(&self.context, request.seconds).await;
         let rows_max = match request.rows_max {
             0 => CLIENTS_DEFAULT,
             rows => ROWS_MAX.min(rows as usize),

@@ -10,6 +10,7 @@ use quorate_proto::etcdserverpb::Member;
 use quorate_proto::usage::{Absent, LimitStatus, MemberFigures};
 use tokio::time::timeout;
 
+use crate::accounts::HOUR;
 use crate::address::Url;
 use crate::background;
 use crate::driver::CoreHandle;
@@ -20,12 +21,16 @@ pub(crate) const FIGURES_PATH: &str = "/quorate/usage";
 /// A member that is silent delays a command for so long.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 const ANSWER_BYTES_MAX: usize = 4 << 20;
+/// Members that start within this time count as started together.
+const START_SPREAD_SECONDS: u32 = 20;
 
 #[derive(Default)]
 pub(super) struct Survey {
     /// This member's come first.
     pub(super) figures: Vec<MemberFigures>,
     pub(super) absent: Vec<Absent>,
+    /// The longest time that any figures cover.
+    pub(super) seconds: u32,
 }
 
 pub(super) fn own_limits(core: &CoreHandle) -> Vec<LimitStatus> {
@@ -55,17 +60,38 @@ impl Survey {
     pub(super) async fn take(context: &ServiceContext, seconds: u32) -> Self {
         let facts = context.core.newest_facts();
         let others = facts.members.iter().filter(|member| member.id != facts.member.get());
-        let asking = join_all(others.map(|member| ask(context, member, seconds)));
+        let asking = join_all(others.clone().map(|member| ask(context, member, seconds)));
         let (own, answers) = tokio::join!(own_figures(&context.core, seconds), asking);
-        let mut survey = Self { figures: vec![own], absent: Vec::new() };
-        for answer in answers {
+        let longest = answers.iter().flatten().map(seconds_of).fold(seconds_of(&own), u32::max);
+        let wanted = longest.min(if seconds == 0 { HOUR.as_secs() as u32 } else { seconds });
+        let this = facts.members.iter().find(|member| member.id == facts.member.get());
+        let absent = Vec::from_iter(this.and_then(|this| restarted(this, &own, wanted)));
+        let mut survey = Self { figures: vec![own], absent, seconds: longest };
+        for (member, answer) in others.zip(answers) {
             match answer {
-                Ok(figures) => survey.figures.push(figures),
+                Ok(figures) => {
+                    survey.absent.extend(restarted(member, &figures, wanted));
+                    survey.figures.push(figures);
+                }
                 Err(absent) => survey.absent.push(absent),
             }
         }
         survey
     }
+}
+
+fn seconds_of(figures: &MemberFigures) -> u32 {
+    figures.clients.as_ref().map_or(0, |clients| clients.seconds)
+}
+
+/// Says that a member's figures begin later than those of the others.
+fn restarted(member: &Member, figures: &MemberFigures, wanted: u32) -> Option<Absent> {
+    let seconds = seconds_of(figures);
+    (seconds < wanted.saturating_sub(START_SPREAD_SECONDS)).then(|| Absent {
+        name: member.name.clone(),
+        reason: format!("it counts only since its start, {seconds} s ago"),
+        lacks_limits: false,
+    })
 }
 
 async fn ask(
@@ -110,5 +136,21 @@ async fn fetch(
         }
         StatusCode::NOT_FOUND => Ok(None),
         status => Err(format!("it answered HTTP {status}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_proto::usage::ClientsResponse;
+
+    use super::*;
+
+    #[test]
+    fn member_that_has_started_later_is_named() {
+        let clients = Some(ClientsResponse { seconds: 30, ..ClientsResponse::default() });
+        let figures = MemberFigures { clients, ..MemberFigures::default() };
+        let reason = |wanted| restarted(&Member::default(), &figures, wanted).map(|it| it.reason);
+        assert_eq!(reason(40), None);
+        assert_eq!(reason(600).unwrap(), "it counts only since its start, 30 s ago");
     }
 }

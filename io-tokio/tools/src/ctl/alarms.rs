@@ -50,8 +50,8 @@ impl Alarm {
                 "Free disk space on the members, and the alarm ends by itself.",
             ],
             Self::Quota => [
-                "ALARM NOSPACE: writes are refused, because the store has reached its quota.",
-                "See `usage`; delete and compact, or raise `limit quota`; then run `alarm disarm`.",
+                "ALARM NOSPACE: the store has been full, and writes are refused until `alarm disarm`.",
+                "If it is still full, first see `usage`; delete and compact, or use `limit quota`.",
             ],
         }
     }

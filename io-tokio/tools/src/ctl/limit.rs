@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 
+use bytes::Bytes;
 use clap::{Args, Subcommand};
 use quorate_io_tokio::units::show_bytes;
 use quorate_proto::usage::limits_request::Change;
@@ -50,13 +51,13 @@ pub(super) enum Arguments {
 pub(super) struct Set {
     /// only calls of this user, or with this name in their certificate
     #[arg(long)]
-    for_user: Option<String>,
+    for_user: Vec<String>,
     /// only calls from this IP address, or from a network such as 10.0.0.0/24
     #[arg(long)]
-    for_address: Option<String>,
+    for_address: Vec<String>,
     /// only calls for keys with this prefix
     #[arg(long)]
-    for_prefix: Option<OsString>,
+    for_prefix: Vec<OsString>,
     /// most bytes below --for-prefix, history included, such as 100MB
     #[arg(long, value_parser = parse_size)]
     stored_bytes: Option<Size>,
@@ -105,14 +106,30 @@ fn only_operand(operands: &[OsString], usage: &str) -> Result<String, Failure> {
     }
 }
 
+/// Other flags take their last value. Here that would leave a client unlimited in silence.
+fn at_most_one<T>(mut values: Vec<T>, flag: &str) -> Result<Option<T>, Failure> {
+    if values.len() > 1 {
+        return Err(Failure::usage(format!("a limit has one {flag}; set a limit for each")));
+    }
+    Ok(values.pop())
+}
+
+fn parse_prefix(word: OsString) -> Result<Bytes, Failure> {
+    let prefix = word.into_vec();
+    if prefix.ends_with(b"*") {
+        return Err(Failure::usage("--for-prefix takes no pattern; leave out the *"));
+    }
+    Ok(prefix.into())
+}
+
 fn parse_change(args: Arguments) -> Result<Option<Change>, Failure> {
     Ok(Some(match args {
         Arguments::List => return Ok(None),
         Arguments::Set(set) => Change::Set(Limit {
             name: only_operand(&set.operands, "give the limit one name; --help has examples")?,
-            user: set.for_user,
-            address: set.for_address,
-            prefix: set.for_prefix.map(|it| it.into_vec().into()),
+            user: at_most_one(set.for_user, "--for-user")?,
+            address: at_most_one(set.for_address, "--for-address")?,
+            prefix: at_most_one(set.for_prefix, "--for-prefix")?.map(parse_prefix).transpose()?,
             stored_bytes: set.stored_bytes.map(|it| it.0),
             calls_per_second: set.calls_per_second,
             bytes_per_second: set.bytes_per_second.map(|it| it.0),
@@ -198,7 +215,6 @@ fn cells(status: &LimitStatus) -> Option<Vec<String>> {
         limit.address.as_ref().map(|it| format!("address {}", text::word(it))),
         limit.prefix.as_ref().map(|it| format!("prefix {}", text::word(it))),
     ]);
-    let calls = if calls.is_empty() { "all calls".to_owned() } else { calls };
     let stored = show_bytes(status.stored_bytes);
     let bounds = join(&[
         limit.stored_bytes.map(|it| format!("{stored} of {} stored", show_bytes(it))),

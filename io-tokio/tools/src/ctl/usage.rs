@@ -136,7 +136,7 @@ pub(super) fn warn_of_absent(absent: &[Absent]) {
             true => "it runs etcd or an earlier release, which neither counts nor limits".into(),
             false => text::word(&member.reason),
         };
-        eprintln!("Warning: the figures of member {} are missing: {why}", text::word(&member.name));
+        eprintln!("Warning: figures of member {} are missing: {why}", text::word(&member.name));
     }
 }
 

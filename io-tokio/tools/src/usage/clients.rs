@@ -72,7 +72,8 @@ pub(crate) fn heaviest(answer: &ClientsResponse) -> Vec<String> {
         // Of equal ones, this takes the first in the table.
         let client = answer.clients.iter().rev().filter(|it| of(it) > 0).max_by_key(|it| of(it))?;
         let share = format!("({} %)", text::percent(of(client), figure(&total)));
-        rows.push(vec![format!("Most {name}:"), show(of(client)), share, describe(client)]);
+        let who = describe(client, ["calls", "reads", "writes"].contains(&name));
+        rows.push(vec![format!("Most {name}:"), show(of(client)), share, who]);
         Some(client)
     };
     let count = |count: u64| count.to_string();
@@ -92,13 +93,15 @@ pub(crate) fn heaviest(answer: &ClientsResponse) -> Vec<String> {
     lines
 }
 
-fn describe(client: &Client) -> String {
+/// Its prefixes are those of its calls, and may have nothing to do with its leases or logins.
+fn describe(client: &Client, has_prefix: bool) -> String {
     let mut parts = vec![address(client)];
     for (label, name) in [("user", client.user.as_str()), ("agent", product(client))] {
         if !name.is_empty() {
             parts.push(format!("{label} {}", word(name)));
         }
     }
-    parts.extend(client.prefixes.first().map(|it| format!("uses {}", text::prefix(&it.prefix))));
+    let prefix = client.prefixes.first().filter(|_| has_prefix);
+    parts.extend(prefix.map(|it| format!("uses {}", text::prefix(&it.prefix))));
     parts.join(", ")
 }

@@ -142,7 +142,7 @@ fn flags_of_the_comparison_exist() {
 }
 
 /// Help whose flags the text mentions without a command.
-const HELP: [&str; 23] = [
+const HELP: [&str; 25] = [
     "--help",
     "backup restore --help",
     "backup undo --help",
@@ -152,11 +152,13 @@ const HELP: [&str; 23] = [
     "ctl check perf --help",
     "ctl cluster resize --help",
     "ctl diff --help",
+    "ctl limit set --help",
     "ctl make-mirror --help",
     "ctl member add --help",
     "ctl migrate --help",
     "ctl options",
     "ctl top --help",
+    "ctl usage --help",
     "dev --help",
     "discover --help",
     "gateway start --help",
