@@ -178,6 +178,14 @@ fn kubernetes_load_notices_a_lost_write() {
 }
 
 #[test]
+fn load_logs_in_before_its_first_call() {
+    let served = Benchmark::start(None);
+    support::offline::ctl_all(&served.cluster.endpoints(), &["user add root:pw", "auth enable"]);
+    let output = run(&["put", "--total=3", "--user=root:pw", PATIENT, &served.endpoints]);
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
 fn pods_take_a_fraction_of_their_size_on_disk() {
     support::require_quorate();
     let served = Benchmark::start(None);

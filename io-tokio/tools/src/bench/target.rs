@@ -53,6 +53,9 @@ impl Target {
         let client =
             Client::new(reach.connector()?, &endpoints, reach.identity()?, reach.limits())?;
         let mut target = Self { client };
+        // With authentication on, a status needs a user too.
+        let introduced = target.client.introduce().await;
+        introduced.map_err(|call_error| Failure::connection(call_error.to_string()))?;
         let mut leader = None;
         for number in 0..target.count() {
             let answer = tokio::time::timeout(reach.dial_timeout, target.leads(number)).await;
@@ -69,8 +72,6 @@ impl Target {
             let leader = leader.ok_or_else(|| Failure::new("no endpoint is the leader"))?;
             target = Self { client: target.client.at(&leader) };
         }
-        let introduced = target.client.introduce().await;
-        introduced.map_err(|call_error| Failure::connection(call_error.to_string()))?;
         Ok(target)
     }
 
