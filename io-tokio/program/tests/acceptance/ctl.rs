@@ -236,6 +236,7 @@ fn output_equals_etcdctl() {
 
 #[test]
 fn output_equals_etcdctl_with_tls_and_users() {
+    support::require_long_run();
     compare(None, Side::secured);
 }
 
