@@ -20,6 +20,8 @@ use crate::schema::RevisionKey;
 pub const ROWS_MAX: usize = 1_000;
 /// They fit on one screen.
 const ROWS_DEFAULT: usize = 16;
+/// One screen is not filled up with rows that have fewer millionths than these.
+const PRIORITY_MIN: u64 = 100;
 /// Rows that stay candidates for each figure.
 const CANDIDATES: usize = ROWS_MAX;
 
@@ -53,7 +55,10 @@ pub fn prefixes(
         }
     };
     let rows_max = if request.rows_max == 0 { ROWS_DEFAULT } else { request.rows_max as usize };
-    let chosen = choose(candidates.rows, total, rows_max.min(ROWS_MAX));
+    let mut chosen = choose(candidates.rows, total, rows_max.min(ROWS_MAX));
+    if !request.only_children && rows_max <= ROWS_DEFAULT {
+        chosen.retain(|row| row.priority >= PRIORITY_MIN);
+    }
     let rows = chosen.into_iter().map(|row| Prefix {
         // Recent writes alone do not tell a key from a prefix.
         is_key: row.is_leaf && row.figures[1] > 0 && row.name.len() < PREFIX_BYTES_MAX,

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use tonic::{Code, Streaming};
 
 use crate::support::api::{Api, creating, let_all_catch_up};
+use crate::support::machines::Machines;
 use crate::support::offline::{ctl, ctl_all};
 use crate::support::{Cluster, assert_eventually, require_quorate, wait_for, wait_for_some};
 
@@ -135,4 +136,15 @@ fn log_names_the_sender_of_slow_and_refused_calls_and_of_failed_logins() {
     }
     let clients = as_json(&url, "clients --user root:pw")["clients"].clone();
     assert!(clients.as_array().unwrap().iter().all(|it| it["address"] == "127.0.0.1"), "{clients}");
+}
+
+#[test]
+fn certificates_can_be_limited_before_their_first_call() {
+    let mut machines = Machines::new(1, 1, &[]);
+    machines.start(&[0]);
+    for user in ["app", "root"] {
+        machines.ctl(0, &format!("limit set {user} --for-user {user} --calls-per-second 0"));
+    }
+    let error = machines.secret.ctl(&machines[0], "get a").unwrap_err();
+    assert!(error.contains(r#"0 calls a second for user "root""#), "{error}");
 }

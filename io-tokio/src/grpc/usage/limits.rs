@@ -40,9 +40,14 @@ impl UsageService {
         }
     }
 
-    pub(super) async fn change_limits(&self, change: &Change) -> Result<LimitsResponse, Status> {
-        let (core, survey) = (&self.context.core, Survey::take(&self.context, 0).await);
-        check_meant(&core.newest_facts(), &survey, change).map_err(Status::failed_precondition)?;
+    /// `is_named` says whether the caller has a user or a certificate.
+    pub(super) async fn change_limits(
+        &self,
+        change: &Change,
+        is_named: bool,
+    ) -> Result<LimitsResponse, Status> {
+        let (core, survey) = (&self.context.core, Survey::take(&self.context, 1).await);
+        check_meant(&core.newest_facts(), change, is_named).map_err(Status::failed_precondition)?;
         let unaware = survey.absent.iter().filter(|it| it.lacks_limits);
         let unaware: Vec<_> = unaware.map(|it| it.name.clone()).collect();
         let changing = async {
@@ -71,15 +76,8 @@ impl UsageService {
 }
 
 /// Refuses what looks like a typing error: it would do nothing, or stop all writes.
-fn check_meant(facts: &Facts, survey: &Survey, change: &Change) -> Result<(), String> {
-    let is_known = |user: &String| {
-        let auth_store = &facts.auth.auth_store;
-        let lists = survey.figures.iter().flat_map(|it| &it.clients);
-        // The name in a login says nothing while authentication is off.
-        let mut seen = lists.flat_map(|it| &it.clients).filter(|it| !it.prefixes.is_empty());
-        auth_store.is_enabled() && auth_store.roles_of(user).is_ok()
-            || seen.any(|client| client.user == *user)
-    };
+fn check_meant(facts: &Facts, change: &Change, is_named: bool) -> Result<(), String> {
+    let users = &facts.auth.auth_store;
     match change {
         Change::Remove(name) if facts.limits().list().iter().all(|it| it.name != *name) => {
             Err(format!("there is no limit {:?}; `limit list` shows them", shorten(name)))
@@ -89,11 +87,15 @@ fn check_meant(facts: &Facts, survey: &Survey, change: &Change) -> Result<(), St
             show_bytes(facts.db_size_in_use),
             show_bytes(*bytes)
         )),
-        Change::Set(Limit { user: Some(user), .. }) if !is_known(user) => Err(format!(
-            "no client is known as {:?}: name a user while authentication is on, or a certificate \
-             that `clients` shows, or limit an address or a prefix instead",
-            shorten(user)
-        )),
+        Change::Set(Limit { user: Some(user), .. }) if users.is_enabled() => {
+            let unknown = |_| format!("there is no user {:?}; see `user list`", shorten(user));
+            users.roles_of(user).map(drop).map_err(unknown)
+        }
+        Change::Set(Limit { user: Some(_), .. }) if !is_named => {
+            Err("without authentication or certificates, clients have no user: limit an address \
+                 or a prefix, or call with a certificate"
+                .to_owned())
+        }
         _ => Ok(()),
     }
 }

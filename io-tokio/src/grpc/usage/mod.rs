@@ -105,7 +105,8 @@ impl QuorateUsage for UsageService {
         let changing = async {
             // An outdated view could still show a user as root.
             self.context.admit(false, &request, AuthStore::check_root).await?;
-            self.change_limits(change).await.map(Response::new)
+            let origin = self.context.origin(request.metadata(), request.extensions()).await;
+            self.change_limits(change, !origin.user.is_empty()).await.map(Response::new)
         };
         audit::record(audited, changing).await
     }

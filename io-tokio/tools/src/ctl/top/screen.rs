@@ -52,14 +52,14 @@ impl Screen {
         let (alarms, (title, heaviest)) = (table::alarms(&self.now), table::clients(&self.now));
         let height = |lines: usize| u16::try_from(lines).unwrap_or(u16::MAX);
         let [summary, banner, members, rest, footer] = Layout::vertical([
-            Constraint::Length(1),
-            Constraint::Length(height(alarms.len().max(1))),
+            Constraint::Length(2),
+            Constraint::Length(height(alarms.len())),
             Constraint::Length(height(shown.rows.len() + 1)),
             Constraint::Fill(1),
             Constraint::Length(1),
         ])
         .areas(frame.area());
-        frame.render_widget(Line::from(table::summary(&self.now)).bold(), summary);
+        frame.render_widget(Text::from(table::summary(&self.now)).bold(), summary);
         if !alarms.is_empty() {
             frame.render_widget(Text::from_iter(alarms).white().on_red().bold(), banner);
         }

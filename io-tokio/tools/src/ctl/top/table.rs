@@ -28,7 +28,7 @@ pub(super) fn summary(sample: &Sample) -> String {
     let revision = revisions.map(|header| header.revision).max();
     let watches = answers.iter().filter_map(|answer| watches(answer));
     format!(
-        "cluster {:x}  members {}/{}  leader {}  revision {}  watches {}  leases {}  store {}",
+        "cluster {:x}  members {}/{}  leader {}  revision {}  watches {}  leases {}\nstore {}",
         sample.cluster,
         answers.len(),
         sample.members.len(),

@@ -63,7 +63,7 @@ fn lag_and_rates_come_from_two_samples() {
     let [before, now] = samples();
     assert_eq!(
         table::summary(&now),
-        "cluster abc  members 2/3  leader one  revision 40  watches 3  leases 4  \
+        "cluster abc  members 2/3  leader one  revision 40  watches 3  leases 4\n\
          store 10 kB of 40 kB quota (25 %)"
     );
     let rows = table::table(&before, &now).rows;
