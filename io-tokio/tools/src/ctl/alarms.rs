@@ -50,7 +50,7 @@ impl Alarm {
                 "Free disk space on the members, and the alarm ends by itself.",
             ],
             Self::Quota => [
-                "ALARM NOSPACE: the store has been full, and writes are refused until `alarm disarm`.",
+                "ALARM NOSPACE: the store was full, so writes are refused until `alarm disarm`.",
                 "If it is still full, first see `usage`; delete and compact, or use `limit quota`.",
             ],
         }
