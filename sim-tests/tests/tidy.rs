@@ -74,7 +74,7 @@ fn the_workspace_is_tidy() {
 /// A filter that fits no test runs none and succeeds, for example after a module was renamed.
 #[test]
 fn scripts_and_guide_run_tests_that_exist() {
-    const OF_OTHER_PACKAGES: [&str; 2] = ["cli", "shell"];
+    const OF_OTHER_PACKAGES: [&str; 3] = ["accounts", "cli", "shell"];
     let root = root();
     let read = |path: &str| std::fs::read_to_string(root.join(path)).expect("people write text");
     let modules = read("io-tokio/program/tests/acceptance/main.rs");

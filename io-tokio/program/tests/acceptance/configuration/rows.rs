@@ -35,6 +35,9 @@ impl Row {
 
 /// Flags that etcd does not have, that end the program, or that ask other servers.
 pub(super) const NOT_COMPARED: &[&str] = &[
+    "audit-log",
+    "audit-read-prefix",
+    "audit-write-prefix",
     "backup-key-file",
     "backup-retention",
     "backup-url",
