@@ -1,4 +1,4 @@
-//! Who makes a call, and what the call asks of the store.
+//! Describes the sender of a call, and the keys that the call uses.
 
 use alloc::sync::Arc;
 use alloc::vec;
@@ -50,11 +50,11 @@ pub struct Touch {
     pub access: Access,
     /// In a transaction: whether its outermost branch is that of success.
     pub branch: Option<bool>,
-    /// Of a write: the bytes of key and value.
+    /// The bytes of a write's key and value.
     pub bytes: u64,
-    /// Of a put: its lease, or 0.
+    /// The lease of a put, or 0.
     pub lease: i64,
-    /// Of a put: whether it writes the present value again.
+    /// Whether a put writes the present value again.
     pub keeps_value: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Who fills or loads the store, and the limits that contain them.
+//! Measures the use of the store, and decides which calls the limits refuse.
 //!
 //! ```text
 //!   view --prefixes--> sizes by prefix        operator --Limits::changed--> State --> log

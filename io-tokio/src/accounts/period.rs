@@ -18,7 +18,7 @@ const KEPT_CLIENTS: usize = 96;
 /// A prefix with one part in so many of the writes is kept.
 const WRITE_PARTS: usize = 128;
 const CLIENT_PREFIX_BYTES_MAX: usize = 80;
-/// Of a busy client's small calls, one in so many counts for its prefixes, with that weight.
+/// A busy client's prefixes count one small call in so many, with that weight.
 const SAMPLE: u64 = 32;
 const SMALL_BYTES_MAX: u64 = 16 << 10;
 

@@ -69,7 +69,7 @@ pub(crate) fn heaviest(answer: &ClientsResponse) -> Vec<String> {
     let mut rows = Vec::new();
     let mut add = |name: &str, figure: fn(&Load) -> u64, show: fn(u64) -> String| {
         let of = |client: &Client| client.load.as_ref().map_or(0, figure);
-        // Of equal ones, this takes the first in the table.
+        // The first client in the table wins a tie.
         let client = answer.clients.iter().rev().filter(|it| of(it) > 0).max_by_key(|it| of(it))?;
         let share = format!("({} %)", text::percent(of(client), figure(&total)));
         let who = describe(client, ["calls", "reads", "writes"].contains(&name));
