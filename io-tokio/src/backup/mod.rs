@@ -15,6 +15,11 @@ mod control;
 mod envelope;
 mod http;
 mod location;
+#[cfg(feature = "internal")]
+pub mod restore;
+#[cfg(not(feature = "internal"))]
+#[allow(dead_code, unreachable_pub)]
+pub(crate) mod restore;
 mod service;
 mod store;
 mod tap;

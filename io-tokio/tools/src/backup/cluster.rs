@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::{ArgMatches, Args};
+use quorate_io_tokio::backup::restore::POLL_INTERVAL;
 use quorate_proto::etcdserverpb::quorate_backup_client::QuorateBackupClient;
 use quorate_proto::etcdserverpb::{
     MemberListRequest, QuorateBackupRequest, QuorateBackupResponse, StatusRequest,
@@ -10,7 +11,6 @@ use quorate_proto::etcdserverpb::{
 use tokio::runtime::Runtime;
 use tonic::Code;
 
-use super::archive::POLL_INTERVAL;
 use crate::client::{CallError, Calls as _, Client, Connection, Globals, Repeat, Session};
 use crate::command_line::{Failure, print, runtime};
 

@@ -14,14 +14,10 @@
 //! - It gives the state that was asked for, or an error; never an older one in its place, nor
 //!   that of another cluster.
 
-mod archive;
 mod cluster;
-mod explain;
 mod past;
 mod restore;
-mod rows;
 mod status;
-mod time;
 mod verify;
 
 use std::ffi::OsString;
@@ -29,9 +25,12 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-use quorate_core::backup::{Fault, Wanted};
+use quorate_core::backup::{Bodies, Fault, Wanted};
+use quorate_io_tokio::backup::Location;
+use quorate_io_tokio::backup::restore::{Archive, Caller, Failure as RestoreFailure, time};
 
 use self::cluster::Cluster;
+use crate::command_line::progress::Progress;
 use crate::command_line::{Failure, flags};
 
 /// The command line.
@@ -76,6 +75,19 @@ struct Source {
     timeline: Option<String>,
 }
 
+impl Source {
+    fn open(&self) -> Result<Archive, Failure> {
+        let location = Location::parse(&self.url).map_err(Failure::usage)?;
+        let (key_file, timeline) = (self.backup_key_file.as_deref(), self.timeline.as_deref());
+        Ok(Archive::open(&location, key_file, timeline, &Caller::Command(with_progress))?)
+    }
+}
+
+fn with_progress(bodies: Bodies, total: usize) -> Bodies {
+    let mut progress = Progress::new("objects read", total);
+    Box::new(bodies.inspect(move |_| progress.advance(1)))
+}
+
 /// The flags that name a state.
 #[derive(Args, Debug)]
 struct When {
@@ -92,9 +104,15 @@ struct When {
 
 impl When {
     fn wanted(&self) -> Result<Wanted, Failure> {
-        let at = self.at.as_deref().map(time::parse).transpose()?.map(Wanted::Time);
+        let at = self.at.as_deref().map(time::parse).transpose().map_err(Failure::usage)?;
         let exact = self.entry.map(Wanted::Entry).or(self.rev.map(Wanted::Revision));
-        Ok(exact.or(at).unwrap_or(Wanted::Newest))
+        Ok(exact.or(at.map(Wanted::Time)).unwrap_or(Wanted::Newest))
+    }
+}
+
+impl From<RestoreFailure> for Failure {
+    fn from(failure: RestoreFailure) -> Self {
+        Self::new(failure.text)
     }
 }
 

@@ -7,11 +7,11 @@ use clap::Args;
 use quorate_core::backup::{self, Body, BucketRead as _, Route, Row, Target, Wanted};
 use quorate_core::schema::{RowKey, record};
 use quorate_core::storage::{StateRead as _, Table};
+use quorate_io_tokio::backup::restore::explain::{self, show};
+use quorate_io_tokio::backup::restore::{Archive, time};
 use quorate_proto::mvccpb::KeyValue;
 
-use super::archive::Archive;
-use super::explain::{self, show};
-use super::{Cluster, Source, When, time};
+use super::{Cluster, Source, When};
 use crate::client::{Globals, Keys, insert};
 use crate::command_line::Failure;
 use crate::past::{self, Selection, SelectionArgs, UndoFlags, Version};
@@ -51,7 +51,7 @@ fn selected(selection: &Selection, place: RowKey, value: &Bytes) -> Option<KeyVa
 
 pub(super) fn history(args: &History) -> Result<(), Failure> {
     let (selection, is_json) = (args.keys.selection()?, past::is_json(&args.write_out)?);
-    let archive = Archive::open(&args.source)?;
+    let archive = args.source.open()?;
     let timeline = archive.choose(Wanted::Newest, None)?;
     let (catalog, contents) = (archive.catalog(timeline, &[])?, archive.contents(timeline)?);
     if let Some(from) = contents.mixed_from() {
@@ -116,7 +116,7 @@ pub(super) fn undo(args: &Undo, cluster: &Cluster) -> Result<(), Failure> {
              --to-rev that the plan named",
         ));
     }
-    let (live, mut archive) = (cluster.live()?, Archive::open(&args.source)?);
+    let (live, mut archive) = (cluster.live()?, args.source.open()?);
     let timeline = archive.choose(wanted, live.timeline)?;
     let old =
         archive.with_rows((timeline, wanted), backup::History::Kept, |archive, found, rows| {

@@ -5,21 +5,16 @@ use std::sync::Arc;
 
 use clap::Args;
 use quorate_core::backup::{History, Point, Route, Timeline, Wanted};
-use quorate_core::storage::{StateRead, Table, Write};
 use quorate_io_tokio::backup::now_ms;
-use quorate_io_tokio::bolt::as_etcds;
+use quorate_io_tokio::backup::restore::explain::{self, show};
+use quorate_io_tokio::backup::restore::{Archive, new_cluster, time};
 use quorate_io_tokio::cli::Called;
 use quorate_io_tokio::overlay::Overlay;
 use quorate_io_tokio::units::show_bytes;
 
-use super::archive::Archive;
-use super::explain::{self, show};
-use super::{Source, When, time};
+use super::{Source, When};
 use crate::command_line::{Failure, print};
-use crate::utl::{Destination, NewMember, keys, raise, save_rows};
-
-/// Clocks that differ by more are not trusted to tell how long the backup has ended.
-const SKEW_MS_MAX: u64 = 3_600_000;
+use crate::utl::{Destination, NewMember, raise, save_rows};
 
 /// Operands and flags of `restore`.
 #[derive(Args, Debug)]
@@ -56,7 +51,7 @@ pub(super) fn restore(args: &Arguments) -> Result<(), Failure> {
     let member =
         args.snapshot.is_none().then(|| NewMember::check(&args.destination, Called::Quorate));
     let (member, wanted) = (member.transpose()?, args.when.wanted()?);
-    let mut archive = Archive::open(&args.source)?;
+    let mut archive = args.source.open()?;
     let timeline = archive.choose(wanted, None)?;
     let has_peers = member.as_ref().is_some_and(NewMember::has_peers);
     let history = if args.keep_revisions { History::Kept } else { History::Compacted };
@@ -64,17 +59,13 @@ pub(super) fn restore(args: &Arguments) -> Result<(), Failure> {
         let point = past.point();
         let bump = args.bump(archive, point, has_peers)?;
         let first = point.revision.saturating_add_unsigned(bump);
-        let rows: Arc<dyn StateRead> = past.clone();
-        let mut added = if bump > 0 { raise(point.revision, bump)? } else { Vec::new() };
-        // Alarms are those of the old members. The new ones raise their own if the cause remains.
-        let alarms = keys(&*rows, Table::Alarm)?.into_iter();
-        added.extend(alarms.map(|key| Write { table: Table::Alarm, key, value: None }));
-        added.push(archive.inventory.origin_of_restore(timeline, point, first, now_ms()).row());
-        let rows = Arc::new(Overlay::new(Arc::new(as_etcds(&rows)?), added));
+        let raised = if bump > 0 { raise(point.revision, bump)? } else { Vec::new() };
+        let origin = archive.inventory.origin_of_restore(timeline, point, first, now_ms());
+        let rows = new_cluster::of_past(past.clone(), raised, origin)?;
         let state = format!("{} of timeline {timeline}", show(point));
         let mut text = match (&args.snapshot, &member) {
             (Some(path), _) if !args.dry_run => {
-                save_rows(path, &(rows as _))?;
+                save_rows(path, &rows)?;
                 format!("restored {state} to {}\n", path.display())
             }
             (_, Some(member)) if !args.dry_run => {
@@ -85,7 +76,7 @@ pub(super) fn restore(args: &Arguments) -> Result<(), Failure> {
         };
         let contents = archive.contents(timeline)?;
         text.extend(explain::origin(contents).map(|began| format!("that timeline {began}\n")));
-        text.extend(explain::left_behind(archive, contents));
+        text.extend(explain::left_behind(archive, contents).map(|why| format!("warning: {why}\n")));
         if wanted == Wanted::Newest {
             let until = time::show_with_age(contents.last().time_ms);
             text += &format!("the backup is known to be true until {until}\n");
@@ -94,7 +85,7 @@ pub(super) fn restore(args: &Arguments) -> Result<(), Failure> {
             text += &format!("revisions go on from {first}; older ones count as compacted\n");
         }
         text.extend(has_peers.then(|| for_other_members(timeline, point, bump)));
-        Ok(text)
+        Ok::<_, Failure>(text)
     })?;
     if has_peers && !args.keep_revisions && args.bump_revision == 0 {
         eprintln!(
@@ -128,15 +119,6 @@ impl Arguments {
         if self.keep_revisions || self.bump_revision > 0 {
             return Ok(self.bump_revision);
         }
-        let (highest, now_ms) = (archive.inventory.highest(), now_ms());
-        if highest.time_ms > now_ms + SKEW_MS_MAX {
-            return Err(Failure::new(format!(
-                "the backup ends at {}, but here it is {}; correct this machine's clock, or set \
-                 --bump-revision",
-                show(highest),
-                time::show(now_ms)
-            )));
-        }
-        Ok(archive.inventory.first_revision(point, now_ms, has_peers).abs_diff(point.revision))
+        Ok(new_cluster::bump(archive, point, has_peers)?)
     }
 }

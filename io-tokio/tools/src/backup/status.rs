@@ -14,12 +14,12 @@
 use clap::Args;
 use quorate_core::backup::{Catalog, Contents, Fault, Point, Span, Wanted};
 use quorate_io_tokio::backup::now_ms;
+use quorate_io_tokio::backup::restore::explain::{self, missing_after, show};
+use quorate_io_tokio::backup::restore::{Archive, time};
 use quorate_io_tokio::units::show_bytes;
 use serde_json::{Value, json};
 
-use super::archive::Archive;
-use super::explain::{self, missing_after, show};
-use super::{Source, time};
+use super::Source;
 use crate::command_line::{Failure, print};
 use crate::past::is_json;
 
@@ -37,7 +37,7 @@ pub(super) struct Arguments {
 
 pub(super) fn status(args: &Arguments) -> Result<(), Failure> {
     let is_json = is_json(&args.write_out)?;
-    let archive = Archive::open(&args.source)?;
+    let archive = args.source.open()?;
     let timelines = archive.in_order();
     let (mut text, mut list) = (String::new(), Vec::new());
     for &timeline in &timelines {
@@ -95,10 +95,12 @@ fn as_json(point: Point) -> Value {
 pub(super) fn describe(contents: &Contents, catalog: &Catalog) -> String {
     let mut lines = Vec::from_iter(explain::origin(contents).map(|began| format!("it {began}")));
     lines.extend(bar(&catalog.spans));
+    let before_losses = contents.before_losses(catalog);
     let mut before: Option<&Span> = None;
     for span in &catalog.spans {
         if let Some(before) = before.replace(span) {
-            let why = if span.follows_gap() { "the cluster could not back up" } else { "lost are" };
+            let is_lost = before_losses.contains(&before);
+            let why = if is_lost { "lost are" } else { "the cluster could not back up" };
             let (from, until) = (before.last().revision, span.first().revision);
             lines.push(format!("gap   {why} the states between revisions {from} and {until}"));
         }
@@ -128,10 +130,10 @@ fn bar(spans: &[Span]) -> Option<String> {
     Some((0..BAR_WIDTH).map(sign).collect())
 }
 
-/// Objects that are damaged, are missing although the cluster has not recorded a gap, or are mixed.
+/// Objects that are damaged, are lost, or are mixed.
 pub(super) fn problems(contents: &Contents, catalog: &Catalog) -> Vec<String> {
     let stranded = catalog.stranded().map(|_| catalog.spans.last());
-    let lost = catalog.before_losses().map(Some).chain(stranded);
+    let lost = contents.before_losses(catalog).into_iter().map(Some).chain(stranded);
     let missing = lost.filter_map(|span| missing_after(catalog, span));
     let behind = contents.ahead_of(catalog).filter(|_| stranded.is_none()).map(explain::behind);
     let others = behind.into_iter().chain(contents.mixed_from().map(explain::mixed));

@@ -9,10 +9,10 @@ use quorate_core::backup::{Body, BucketRead as _, Fault, History, Name, Timeline
 use quorate_core::mvcc::Mvcc;
 use quorate_core::schema::meta;
 use quorate_core::storage::{StateRead, Table, Write};
+use quorate_io_tokio::backup::restore::{Archive, POLL_INTERVAL};
 use quorate_io_tokio::overlay::Overlay;
 use quorate_proto::etcdserverpb::{HashKvRequest, HashKvResponse};
 
-use super::archive::{Archive, POLL_INTERVAL};
 use super::cluster::Live;
 use super::status::{describe, problems};
 use super::{Cluster, Source};
@@ -47,12 +47,12 @@ pub(super) fn verify(
     cluster: impl FnOnce() -> Result<Cluster, Failure>,
 ) -> Result<(), Failure> {
     let live = args.live.then(|| hash(&cluster()?)).transpose()?;
-    let (since, mut opened) = (Instant::now(), Archive::open(&args.source));
+    let (since, mut opened) = (Instant::now(), args.source.open());
     while let Some(live) = live.as_ref().filter(|_| since.elapsed() < LAG_MAX)
         && !opened.as_ref().is_ok_and(|archive| has_reached(archive, live))
     {
         std::thread::sleep(POLL_INTERVAL);
-        opened = Archive::open(&args.source);
+        opened = args.source.open();
     }
     let (mut archive, mut count) = (opened?, 0);
     // Other timelines may have other keys, and say nothing about this cluster.
@@ -95,7 +95,7 @@ pub(super) fn verify(
 /// Reads all objects of a timeline.
 fn find_damage(archive: &Archive, timeline: Timeline) -> Result<Vec<Fault>, Failure> {
     archive.check_key(timeline).map_err(|failure| match archive.in_order().len() {
-        1 => failure,
+        1 => failure.into(),
         _ => Failure::new(
             "not all timelines have this key; verify each with --timeline and the key it had",
         ),

@@ -25,6 +25,7 @@ mod adopt;
 mod check;
 mod cli;
 mod directory;
+mod owner;
 mod print;
 mod recover;
 mod restore;
@@ -43,7 +44,6 @@ use quorate_io_tokio::version;
 pub(crate) use cli::Destination;
 pub(crate) use restore::{NewMember, raise};
 pub(crate) use save::save_rows;
-pub(crate) use source::keys;
 
 use cli::{Arguments, Command, Snapshot};
 

@@ -17,15 +17,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use quorate_core::config::Peer;
 use quorate_core::error::StorageFault;
-use quorate_core::ids::{LogIndex, Term};
 use quorate_core::member::Config;
-use quorate_core::membership::MemberRecord;
-use quorate_core::mvcc::{RevisionKey, RowKey};
-use quorate_core::schema::{encode_metadata, meta};
-use quorate_core::storage::{HardState, SnapshotMetadata, StateRead, Table, Write};
+use quorate_core::mvcc::RowKey;
+use quorate_core::storage::{StateRead, Table, Write};
+use quorate_io_tokio::backup::restore::new_cluster;
 use quorate_io_tokio::bolt::BoltFile;
 use quorate_io_tokio::bootstrap::Bootstrap;
 use quorate_io_tokio::cli::settings::Settings;
@@ -33,7 +29,6 @@ use quorate_io_tokio::cli::{self, Called, Outcome};
 use quorate_io_tokio::disk::recovery::InitialData;
 use quorate_io_tokio::disk::{MemberIdentity, unfinished};
 use quorate_io_tokio::overlay::Overlay;
-use quorate_proto::raftpb::ConfState;
 
 use super::cli::{Destination, Restore};
 use super::{Failure, source};
@@ -88,30 +83,14 @@ impl NewMember {
 
     /// Its rows: those of a snapshot, with the new cluster's members and position.
     pub(crate) fn rows(&self, old: Arc<dyn StateRead>) -> Result<Arc<dyn StateRead>, Failure> {
-        let mut writes = Vec::new();
-        for table in [Table::Members, Table::MembersRemoved] {
-            let gone = source::keys(&*old, table)?.into_iter();
-            writes.extend(gone.map(|key| Write { table, key, value: None }));
-        }
-        writes.extend(self.cluster.peers.iter().map(|peer| {
-            let record = MemberRecord {
-                id: peer.id.get(),
-                peer_urls: peer.peer_urls.clone(),
-                name: peer.name.clone(),
-                ..MemberRecord::default()
-            };
-            record.row()
-        }));
-        writes.extend(encode_metadata(&metadata_of(&self.cluster.peers)));
-        Ok(Arc::new(Overlay::new(old, writes)))
+        Ok(new_cluster::with_members(old, &self.cluster.peers)?)
     }
 
     /// Writes its directory with [these rows](Self::rows). Returns where and who it is, in words.
     pub(crate) fn create(&self, rows: Arc<dyn StateRead>) -> Result<String, Failure> {
         let Bootstrap { member, cluster, ref peers, .. } = self.cluster;
-        let (identity, metadata) = (MemberIdentity { member, cluster }, metadata_of(peers));
-        let vote = peers.first().map_or(0, |peer| peer.id.get());
-        let hard_state = HardState { term: metadata.term, vote, commit: metadata.index };
+        let identity = MemberIdentity { member, cluster };
+        let (metadata, hard_state) = new_cluster::log_start(peers);
         let entries = Vec::new();
         let data = InitialData { identity, rows, metadata, entries, hard_state };
         unfinished::create(&self.data_dir, &self.wal_dir, data, |_| Ok(()))?;
@@ -174,24 +153,10 @@ fn check_hash(file: &BoltFile, is_skipped: bool) -> Result<(), Failure> {
     }
 }
 
-/// The position in a new cluster's log after the entries that add its members.
-fn metadata_of(peers: &[Peer]) -> SnapshotMetadata {
-    let voters = peers.iter().map(|peer| peer.id.get()).collect();
-    SnapshotMetadata {
-        index: LogIndex(peers.len() as u64),
-        term: Term(1),
-        conf_state: ConfState { voters, ..ConfState::default() },
-    }
-}
-
 /// The rows that raise a store's revision from `newest`, and mark all older ones as compacted.
 pub(crate) fn raise(newest: i64, bump: u64) -> Result<Vec<Write>, Failure> {
-    let raised = i64::try_from(bump).ok().and_then(|bump| newest.checked_add(bump));
-    let main = raised
-        .ok_or_else(|| Failure::usage("--bump-revision is too large; set a smaller number"))?;
-    let row = RowKey { at: RevisionKey::first_of(main), is_tombstone: false };
-    let record = Write { table: Table::Key, key: row.encode(), value: Some(Bytes::new()) };
-    Ok(vec![record, meta::encode_revision(meta::SCHEDULED_COMPACT, main)])
+    new_cluster::raise(newest, bump)
+        .ok_or_else(|| Failure::usage("--bump-revision is too large; set a smaller number"))
 }
 
 fn newest_revision(file: &BoltFile) -> Result<i64, StorageFault> {

@@ -1,6 +1,5 @@
 //! Opens an etcd database file and checks that this version supports everything in it.
 
-use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -88,14 +87,4 @@ pub(super) fn check_rows(
     rows: &Arc<dyn StateRead>,
 ) -> Result<State, StorageFault> {
     State::open(config, Arc::clone(rows), Time::default())
-}
-
-/// Returns all keys of a table.
-pub(crate) fn keys(rows: &dyn StateRead, table: Table) -> Result<Vec<Bytes>, StorageFault> {
-    let mut keys = Vec::new();
-    rows.scan(table, &[], &[], &mut |key, _| {
-        keys.push(Bytes::copy_from_slice(key));
-        ControlFlow::Continue(())
-    })?;
-    Ok(keys)
 }

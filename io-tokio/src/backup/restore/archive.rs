@@ -1,5 +1,6 @@
-//! A backup as the commands see it: its timelines, and the way to a state in one of them.
+//! A backup as its readers see it: its timelines, and the way to a state in one of them.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,58 +8,80 @@ use quorate_core::backup::{
     Bodies, BucketRead, Catalog, Contents, Fault, Found, HEARTBEAT_GRACE_MS, History, Inventory,
     Name, NotFound, Timeline, Wanted,
 };
-use quorate_io_tokio::backup::{Key, Location, ObjectBucket, now_ms};
 
+use super::offers::Offers;
 use super::rows::PastRows;
-use super::{Source, explain};
-use crate::command_line::Failure;
-use crate::command_line::progress::Progress;
+use super::{Caller, Failure, explain};
+use crate::backup::{Key, Location, ObjectBucket, now_ms};
 
 /// The time between two looks at a bucket that should soon have more.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A bucket, and what was in it when it was last listed.
-pub(super) struct Archive {
-    pub(super) bucket: Shown,
-    pub(super) inventory: Inventory,
-    pub(super) location: Location,
+pub struct Archive {
+    /// The bucket.
+    pub bucket: Shown,
+    /// Its last list.
+    pub inventory: Inventory,
+    /// Its place.
+    pub location: Location,
     /// The timeline that `--timeline` names.
-    named: Option<Timeline>,
+    pub(super) named: Option<Timeline>,
 }
 
 impl Archive {
-    pub(super) fn open(source: &Source) -> Result<Self, Failure> {
-        let location = Location::parse(&source.url).map_err(Failure::usage)?;
-        let key = source.backup_key_file.as_deref().map(Key::read).transpose();
-        let bucket =
-            ObjectBucket::open_waiting(location.clone(), key.map_err(Failure::new)?.map(Arc::new));
-        let bucket = Shown(bucket.map_err(Failure::new)?);
-        if let Location::Folder(folder) = &location {
+    /// Lists a location, which must have a backup, and the timeline if one is named.
+    pub fn open(
+        location: &Location,
+        key_file: Option<&Path>,
+        timeline: Option<&str>,
+        caller: &Caller,
+    ) -> Result<Self, Failure> {
+        let mut this = Self::list(location, key_file, caller)?;
+        if let (Location::Folder(folder), Caller::Command(_)) = (location, caller) {
             std::fs::read_dir(folder).map_err(|it| Failure::new(format!("{location}: {it}")))?;
         }
-        let mut this = Self { bucket, inventory: Inventory::default(), location, named: None };
-        this.reload()?;
-        let (Inventory { timelines, foreign, .. }, location) = (&this.inventory, &this.location);
+        let timelines = &this.inventory.timelines;
         if timelines.is_empty() {
-            let found = foreign.first().map(|path| format!(", only paths like {path:?}"));
-            return Err(Failure::new(format!(
-                "{location} has no backup{}; give the URL that the members have in --backup-url",
-                found.unwrap_or_default()
-            )));
+            return Err(explain::no_backup(&this));
         }
-        if let Some(text) = &source.timeline {
+        if let Some(text) = timeline {
             // Origins name a parent without its key.
             let wanted = Timeline::parse(text).into_iter();
             let keyed = wanted.clone().map(|it| Timeline { key: this.bucket.0.key_id(), ..it });
-            let absent = format!("{location} has no timeline {text:?}; `status` lists them");
+            let status = caller.command("status");
+            let absent = format!("{location} has no timeline {text:?}; {status} lists them");
             let named = wanted.chain(keyed).find(|it| timelines.contains_key(it));
             this.named = Some(named.ok_or(Failure::new(absent))?);
         }
         Ok(this)
     }
 
+    /// Lists a location that may be empty.
+    pub(super) fn list(
+        location: &Location,
+        key_file: Option<&Path>,
+        caller: &Caller,
+    ) -> Result<Self, Failure> {
+        let key = key_file.map(Key::read).transpose().map_err(Failure::new)?.map(Arc::new);
+        let bucket = match caller {
+            Caller::Command(_) => ObjectBucket::open_waiting(location.clone(), key),
+            Caller::Server(_) => ObjectBucket::open(location.clone(), key),
+        };
+        let bucket = Shown(bucket.map_err(Failure::new)?, caller.clone());
+        let (inventory, location) = (Inventory::default(), location.clone());
+        let mut this = Self { bucket, inventory, location, named: None };
+        this.reload()?;
+        Ok(this)
+    }
+
+    pub(super) const fn caller(&self) -> &Caller {
+        &self.bucket.1
+    }
+
     /// Lists the bucket again.
-    pub(super) fn reload(&mut self) -> Result<(), Fault> {
+    pub fn reload(&mut self) -> Result<(), Fault> {
+        self.caller().check_not_cancelled()?;
         self.inventory = Inventory::default();
         self.inventory = Inventory::load(&self.bucket.0)?;
         if let Location::Folder(_) = &self.location {
@@ -75,23 +98,24 @@ impl Archive {
     }
 
     /// The timelines to show: the one that `--timeline` names, or all.
-    pub(super) fn in_order(&self) -> Vec<Timeline> {
+    pub fn in_order(&self) -> Vec<Timeline> {
         self.named.map_or_else(|| self.inventory.in_order(), |named| vec![named])
     }
 
-    pub(super) fn contents(&self, timeline: Timeline) -> Result<&Contents, Failure> {
+    /// The objects and heartbeats of a timeline.
+    pub fn contents(&self, timeline: Timeline) -> Result<&Contents, Failure> {
         let removed = || Failure::new(format!("timeline {timeline} was removed meanwhile"));
         self.inventory.timelines.get(&timeline).ok_or_else(removed)
     }
 
     /// Whether the last list had this object.
-    pub(super) fn has(&self, name: &Name) -> bool {
+    pub fn has(&self, name: &Name) -> bool {
         let has_it = |it: &Contents| it.objects.binary_search_by_key(name, |it| it.name).is_ok();
         self.inventory.timelines.get(&name.timeline).is_some_and(has_it)
     }
 
     /// The timeline that is meant. `live` is the ID of the running cluster's, if it was asked.
-    pub(super) fn choose(&self, wanted: Wanted, live: Option<u64>) -> Result<Timeline, Failure> {
+    pub fn choose(&self, wanted: Wanted, live: Option<u64>) -> Result<Timeline, Failure> {
         let chosen = match (self.named, live) {
             (Some(named), _) => Ok(named),
             (None, Some(live)) => self.inventory.choose_for(live, wanted),
@@ -100,14 +124,24 @@ impl Archive {
         chosen.map_err(|unclear| explain::unclear(self, &unclear))
     }
 
+    /// The flag that a recommended command needs to mean this timeline, after a space; or nothing.
+    pub fn flag_for(&self, timeline: Timeline) -> String {
+        let is_given = self.named.is_some() && matches!(self.caller(), Caller::Command(_));
+        if is_given || self.inventory.timelines.len() == 1 {
+            return String::new();
+        }
+        format!(" --timeline {timeline}")
+    }
+
     /// Finds the spans of a timeline, without the objects that are known to be damaged.
-    pub(super) fn catalog(&self, timeline: Timeline, damage: &[Fault]) -> Result<Catalog, Failure> {
+    pub fn catalog(&self, timeline: Timeline, damage: &[Fault]) -> Result<Catalog, Failure> {
         self.check_key(timeline)?;
         let objects = self.contents(timeline)?.objects.clone();
         Ok(Catalog::load_without(&self.bucket, objects, damage)?)
     }
 
-    pub(super) fn check_key(&self, timeline: Timeline) -> Result<(), Failure> {
+    /// Refuses a timeline that has another key than the given one.
+    pub fn check_key(&self, timeline: Timeline) -> Result<(), Failure> {
         let advice = match (timeline.key, self.bucket.0.key_id()) {
             (needed, given) if needed == given => return Ok(()),
             (0, _) => {
@@ -121,40 +155,53 @@ impl Archive {
 
     /// Does `work` on the rows of a state. If an object turns out to be damaged, or is merged
     /// meanwhile, it tries other ways to the same state.
-    pub(super) fn with_rows<T>(
+    pub fn with_rows<T, E: From<Failure> + From<Fault>>(
         &mut self,
         (timeline, wanted): (Timeline, Wanted),
         history: History,
-        mut work: impl FnMut(&Self, &Found, &Arc<PastRows>) -> Result<T, Failure>,
-    ) -> Result<T, Failure> {
+        mut work: impl FnMut(&Self, &Found, &Arc<PastRows>) -> Result<T, E>,
+    ) -> Result<T, E> {
         self.wait_for_heartbeat(timeline, wanted)?;
         let mut damage = Vec::new();
         loop {
             let (catalog, contents) = (self.catalog(timeline, &damage)?, self.contents(timeline)?);
             let found = contents.find(&self.bucket, &catalog, wanted);
-            let fault = match found
+            let faults = match found
                 .and_then(|it| Ok((it.route.restore(&self.bucket, history)?, it)))
             {
-                Err(NotFound::Fault(fault)) => fault,
-                Err(why) => return Err(explain::not_found(self, timeline, &catalog, wanted, &why)),
+                Err(NotFound::Fault(fault)) => vec![fault],
+                Err(why) => {
+                    let (catalog, why) = (&catalog, &why);
+                    let offers = Offers { archive: self, timeline, contents, catalog, wanted, why };
+                    let faults = offers.find_damage();
+                    if faults.is_empty() {
+                        return Err(explain::not_found(&offers).into());
+                    }
+                    faults
+                }
                 Ok((restore, found)) => {
                     let rows = Arc::new(PastRows::new(self.bucket.clone(), restore));
                     match (work(self, &found, &rows), rows.fault()) {
-                        (Err(_), Some(fault)) => fault,
+                        (Err(_), Some(fault)) => vec![fault],
                         (done, _) => {
                             let early = explain::known_until(contents, &found, wanted);
                             let warnings = explain::damage(contents, &catalog);
                             let warnings = warnings.chain(early.filter(|_| done.is_ok()));
-                            let warnings = warnings.chain(explain::clock_ahead(contents, wanted));
-                            warnings.for_each(|it| eprintln!("warning: {it}"));
+                            let warnings = warnings.chain(explain::uncertain(&found));
+                            let warnings =
+                                warnings.chain(explain::clock_ahead(self, contents, wanted));
+                            warnings.for_each(|it| self.caller().warn(&it));
                             return done;
                         }
                     }
                 }
             };
-            let name = *fault.object().ok_or_else(|| fault.clone())?;
+            if let Some(fault) = faults.iter().find(|fault| fault.object().is_none()) {
+                return Err(fault.clone().into());
+            }
             self.reload()?;
-            damage.extend(self.has(&name).then_some(fault));
+            let is_listed = |fault: &Fault| fault.object().is_some_and(|name| self.has(name));
+            damage.extend(faults.into_iter().filter(is_listed));
         }
     }
 
@@ -176,12 +223,12 @@ impl Archive {
 
 /// A bucket that shows the progress of long reads.
 #[derive(Clone)]
-pub(super) struct Shown(ObjectBucket);
+pub struct Shown(ObjectBucket, Caller);
 
 impl BucketRead for Shown {
     fn get(&self, names: Vec<Name>) -> Bodies {
-        let mut progress = Progress::new("objects read", names.len());
-        Box::new(self.0.get(names).inspect(move |_| progress.advance(1)))
+        let total = names.len();
+        self.1.with_progress(self.0.get(names), total)
     }
 
     fn get_one(&self, name: &Name) -> Result<bytes::Bytes, Fault> {

@@ -1,15 +1,14 @@
 //! Times as people type and read them.
 
 use chrono::{DateTime, Local, NaiveDateTime, SecondsFormat, TimeZone, Utc};
-use quorate_io_tokio::backup::now_ms;
 
-use crate::command_line::Failure;
+use crate::clock::now_ms;
 
 const FORMS: &str = "write 2026-03-01T09:41:00Z, '2026-03-01 09:41', 09:41 or '10m ago'";
 
 /// Returns milliseconds since 1970, and prints how a time without a zone was read.
-pub(super) fn parse(text: &str) -> Result<u64, Failure> {
-    let wrong = |why: &str| Failure::usage(format!("cannot use --at {text:?}: {why}"));
+pub fn parse(text: &str) -> Result<u64, String> {
+    let wrong = |why: &str| format!("cannot use --at {text:?}: {why}");
     let now = local(now_ms());
     let (time, has_zone) = read(text, &now).map_err(wrong)?;
     let ms = u64::try_from(time.timestamp_millis()).map_err(|_| wrong("it is before 1970"))?;
@@ -55,24 +54,24 @@ fn local(ms: u64) -> DateTime<Local> {
 }
 
 /// Formats a time in this machine's zone, as [`parse`] reads it.
-pub(super) fn show(ms: u64) -> String {
+pub fn show(ms: u64) -> String {
     local(ms).to_rfc3339_opts(SecondsFormat::Millis, true)
 }
 
 /// Formats a time, and how long ago it was.
-pub(super) fn show_with_age(ms: u64) -> String {
+pub fn show_with_age(ms: u64) -> String {
     let now_ms = now_ms();
     let side = if ms <= now_ms { "ago" } else { "ahead of this machine's clock" };
     format!("{}, {} {side}", show(ms), distance(ms, now_ms))
 }
 
 /// Whether a text means another time whenever it is read.
-pub(super) fn is_relative(text: &str) -> bool {
+pub fn is_relative(text: &str) -> bool {
     text.trim().to_lowercase().ends_with("ago")
 }
 
 /// Formats the distance of two times: in whole seconds, unless it is less than one.
-pub(super) fn distance(a_ms: u64, b_ms: u64) -> String {
+pub fn distance(a_ms: u64, b_ms: u64) -> String {
     let ms = a_ms.abs_diff(b_ms);
     let rounded = if ms < 1_000 { ms } else { ms - ms % 1_000 };
     humantime::format_duration(std::time::Duration::from_millis(rounded)).to_string()

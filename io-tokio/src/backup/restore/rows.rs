@@ -12,9 +12,10 @@ use super::archive::Shown;
 
 /// A snapshot of a past store. Scans of records are cheap while each goes on where the last ended;
 /// one that goes back reads all objects again.
-pub(super) struct PastRows {
+pub struct PastRows {
     bucket: Shown,
-    pub(super) restore: Restore,
+    /// The result of the first pass.
+    pub restore: Restore,
     cursor: Mutex<Cursor>,
 }
 
@@ -32,7 +33,8 @@ impl PastRows {
         Self { bucket, restore, cursor: Mutex::default() }
     }
 
-    pub(super) fn point(&self) -> Point {
+    /// The last entry of the state.
+    pub fn point(&self) -> Point {
         self.restore.point
     }
 
