@@ -7,7 +7,11 @@ use crate::time::{Duration, Time};
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Health {
     silent_since: Option<Time>,
+    /// Since when it has been silent, or has answered without working.
+    failing_since: Option<Time>,
     in_sync_since: Option<Time>,
+    /// The last entry that it has ever applied. A member that crashes again and again repeats some.
+    applied_max: u64,
     /// When the question was sent that it answered last.
     asked_at: Time,
     /// The entry that its next answer must have applied: the last one committed at its previous
@@ -23,15 +27,20 @@ impl Health {
     /// Notes an answer to `leader`, which has committed so many entries.
     pub(super) fn on_answer(
         &mut self,
+        now: Time,
         asked_at: Time,
         answer: &Profile,
         leader: u64,
         committed: u64,
     ) {
         let has_caught_up = answer.applied >= self.due.unwrap_or(committed);
-        let is_in_sync = has_caught_up && answer.leader == leader && answer.defect.is_empty();
+        let is_sound = answer.leader == leader && answer.defect.is_empty();
+        let is_in_sync = is_sound && has_caught_up;
+        let works = is_in_sync || is_sound && answer.applied > self.applied_max;
         *self = Self {
             silent_since: None,
+            failing_since: (!works).then(|| self.failing_since.unwrap_or(now)),
+            applied_max: self.applied_max.max(answer.applied),
             in_sync_since: is_in_sync.then(|| self.in_sync_since.unwrap_or(asked_at)),
             asked_at,
             due: Some(committed),
@@ -42,12 +51,14 @@ impl Health {
 
     pub(super) fn on_silence(&mut self, now: Time) {
         self.silent_since.get_or_insert(now);
+        self.failing_since = self.failing_since.or(self.silent_since);
         (self.in_sync_since, self.due) = (None, None);
     }
 
     /// Notes a reply of etcd or of an older release. Its silence counts from the last such reply.
     pub(super) const fn on_unsupported(&mut self, now: Time) {
         (self.is_unsupported, self.silent_since) = (true, Some(now));
+        self.failing_since = Some(now);
     }
 
     /// Whether it has answered a question from that time or later, if a step may rely on it.
@@ -58,6 +69,11 @@ impl Health {
     /// For how long it has not answered.
     pub(super) fn silence(&self, now: Time) -> Option<Duration> {
         self.silent_since.map(|since| now.since(since))
+    }
+
+    /// For how long it has been of no use: it was silent, had a defect, or applied nothing.
+    pub(super) fn time_failing(&self, now: Time) -> Option<Duration> {
+        self.failing_since.map(|since| now.since(since))
     }
 
     /// For how long it has kept up with the leader.

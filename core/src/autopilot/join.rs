@@ -5,6 +5,7 @@
 //! | one has a cluster | asks its leader to add it, and opens once it is listed |
 //! | they have different clusters | waits |
 //! | all answer, none knows of a cluster, all reach the same founders | founds the cluster |
+//! | the same, with `--restore-from` | restores it alone if it is the first, or else joins later |
 //! | anything else | waits, and says for what |
 //!
 //! Members outside the list count, too, if they connect. So a machine listens before it founds.
@@ -18,7 +19,9 @@ use alloc::vec::Vec;
 use quorate_proto::etcdserverpb as pb;
 
 use super::contacts::Contacts;
-use super::{Input, LOG_INTERVAL, Output, Profile, Reply, Settings, founders};
+use super::leaderless::Findings;
+use super::restoration::Restoration;
+use super::{Input, LOG_INTERVAL, Output, Profile, Reply, Settings, founders, status};
 use crate::address_book::{GREETINGS_MAX, bounded};
 use crate::config::Peer;
 use crate::ids::{ClusterId, MemberId};
@@ -67,6 +70,7 @@ pub struct Join {
     /// The URLs of the members of the cluster to join.
     member_urls: Vec<String>,
     listens_since: Time,
+    restoration: Restoration,
     /// `None` after the decision.
     next_at: Option<Time>,
     /// The reason for waiting, and when it was logged.
@@ -95,6 +99,7 @@ impl Join {
             contacts: Contacts::default(),
             callers: BTreeMap::new(),
             listens_since: now,
+            restoration: Restoration::new(now),
             next_at: Some(now),
             wait: (String::new(), now),
             outputs: VecDeque::new(),
@@ -115,6 +120,23 @@ impl Join {
         self.own.clone()
     }
 
+    /// Says which listed machines this one reaches, and what it waits for.
+    pub(crate) fn status(&self) -> pb::QuorateClusterStatus {
+        let (own, contacts) = (&self.own, &self.contacts);
+        let mut status = status::before_start(&own.name, &self.wait.0);
+        let listed = self.settings.addresses.iter();
+        status.members.extend(listed.flat_map(|url| status::listed_at(contacts, url)));
+        if let Ok(Some(witness)) = self.find_cluster() {
+            Findings { own, witness, contacts }.complete(&mut status);
+            status.retired.clone_from(&witness.roster.retired);
+        }
+        status
+    }
+
+    fn restores(&self) -> bool {
+        !self.settings.restore.is_empty()
+    }
+
     fn note_caller(&mut self, cluster: u64, member: u64, urls: &[String]) {
         for url in bounded(urls) {
             if self.callers.len() < GREETINGS_MAX {
@@ -131,13 +153,15 @@ impl Join {
             self.contacts.forget();
         }
         self.own.founds = 0;
+        self.own.restoration.clear();
         match self.decide(now) {
             Ok(decision) => {
                 self.next_at = None;
                 return self.outputs.push_back(Output::Decided(decision));
             }
             Err(why) if why != self.wait.0 || now.since(self.wait.1) >= LOG_INTERVAL => {
-                self.outputs.push_back(Output::Log(format!("this machine waits: {why}")));
+                let log = if self.restoration.has_failed() { Output::Warn } else { Output::Log };
+                self.outputs.push_back(log(format!("this machine waits: {why}")));
                 self.wait = (why, now);
             }
             Err(_) => {}
@@ -157,10 +181,19 @@ impl Join {
         if !self.contacts.has_tried(&self.settings.addresses) {
             return Err("it has no data, and asks the addresses of --join".into());
         }
-        match self.find_cluster()?.cloned() {
-            Some(newest) => self.join(&newest),
-            None => self.found(now),
+        if let Some(newest) = self.find_cluster()?.cloned() {
+            self.restoration.on_cluster_found(now);
+            return self.join(&newest);
         }
+        let decision = self.found(now)?;
+        if !self.restores() || self.restoration.is_staged() {
+            return Ok(decision);
+        }
+        if self.restoration.poll_attempt(now) {
+            self.outputs.push_back(Output::Restore(decision));
+        }
+        self.own.restoration = self.restoration.describe(&self.settings.restore);
+        Err(format!("it {}", self.own.restoration))
     }
 
     /// The member that knows most of the cluster to join. Listed addresses count before others.
@@ -206,14 +239,19 @@ impl Join {
                 member.id,
                 self.fresh_cluster != Some(newest.cluster) || member.id != self.own.founder,
             ),
+            (None, _) if newest.roster.is_retired(&self.own.name) => Err(format!(
+                "it is retired from cluster {cluster}, and can be stopped. `quorate ctl cluster \
+                 retire --undo {}` lets it join again",
+                self.own.name
+            )),
             (_, Some(status)) => {
                 Err(format!("cluster {cluster} has not added it yet. Its leader: {}", status.next))
             }
-            _ if newest.leader != 0 => Err(format!("cluster {cluster} {}", newest.leader_advice())),
-            _ => Err(format!(
-                "no leader of cluster {cluster} answers. Start its members that have data. If most \
-                 of its voters are lost for good, run `quorate utl recover` on one that is left"
-            )),
+            _ => {
+                let findings =
+                    Findings { own: &self.own, witness: newest, contacts: &self.contacts };
+                Err(format!("cluster {cluster} {}", findings.advice()))
+            }
         }
     }
 
@@ -241,12 +279,12 @@ impl Join {
                 0 => "is not ready to found a cluster. If that lasts, read its log",
                 _ => {
                     "would found another cluster. If that lasts, give all machines the same \
-                     --join, --initial-voters and --initial-cluster-token"
+                     --join, --initial-voters, --initial-cluster-token and flags of --restore-from"
                 }
             };
             return Err(format!("{} {advice}", other.name));
         }
-        let member = own.ok_or("other machines found the cluster")?;
+        let member = own.ok_or_else(|| self.describe_founders())?;
         let is_it =
             |it: &&Profile| it.is_open && (it.cluster, it.member) == (cluster, member.get());
         if let Some(moved) = self.contacts.profiles().find(is_it) {
@@ -257,6 +295,13 @@ impl Join {
         // The others may have begun since they answered.
         let has_served = peers.len() > 1 && !is_first;
         Ok(Decision { cluster: ClusterId(cluster), member, peers, is_founder: true, has_served })
+    }
+
+    fn describe_founders(&self) -> String {
+        match self.contacts.profiles().find(|machine| !machine.restoration.is_empty()) {
+            Some(first) => format!("{} {}", first.name, first.restoration),
+            None => "other machines found the cluster".into(),
+        }
     }
 
     /// A silent machine may be the last one with data.
@@ -285,8 +330,15 @@ impl Join {
 
     /// The first of the listed machines, unless one of them has chosen already.
     fn choose_founders(&self) -> Result<Vec<Peer>, String> {
-        let Settings { addresses, initial_voters, token, .. } = &self.settings;
+        let Settings { addresses, initial_voters, token, restore, .. } = &self.settings;
         let listed = || self.contacts.at(addresses);
+        if let Some(first) = listed().find(|it| it.is_open && self.restores()) {
+            return Err(format!(
+                "{} has begun to found an empty cluster. Empty its data directory, and start it \
+                 with --restore-from, too",
+                first.name
+            ));
+        }
         if let Some(first) = listed().find(|it| founders::have_founded(&it.members, it.cluster)) {
             let founder = |it: &pb::Member| founders::founder(it.id, it.peer_ur_ls.clone());
             return Ok(first.members.iter().map(founder).collect());
@@ -305,7 +357,13 @@ impl Join {
             ));
         }
         let reached = urls.into_iter().take(*initial_voters).map(|url| self.reach(url));
-        Ok(founders::of(token, &reached.collect::<Result<Vec<_>, _>>()?))
+        let mut reached = reached.collect::<Result<Vec<_>, _>>()?;
+        // Machines that each read the backup could find different states in it.
+        if self.restores() {
+            reached.truncate(1);
+        }
+        // The IDs depend on the backup, so only machines with the same one agree.
+        Ok(founders::of(&format!("{token}{restore}"), &reached))
     }
 
     /// The listed machine that advertises this URL, if the URL leads to it. Members use only that.
@@ -336,15 +394,24 @@ impl Join {
         let caller = self.callers.values().find(|(of, id)| *of != cluster || !is_founder(*id));
         let (known, remedy) = match (&self.former, caller) {
             (Some(former), _) => (former.cluster, "start it with another --data-dir"),
+            (None, _) if self.restores() && self.are_known_members_empty() => return Ok(()),
             (None, Some((of, _))) => (*of, "stop that cluster, and restart this machine"),
             (None, None) if self.own.cluster != 0 => (self.own.cluster, "restart this machine"),
             (None, None) => return Ok(()),
         };
+        let goal = if self.restores() { "restore the backup" } else { "found an empty cluster" };
         Err(format!(
             "cluster {} exists, but none of its members with data answers. Start one, and list it \
-             in --join. To found an empty cluster instead, {remedy}",
+             in --join. To {goal} instead, {remedy}",
             ClusterId(known)
         ))
+    }
+
+    /// Whether an empty machine answers wherever this one has heard of a member. Disks that are
+    /// lost one after the other leave such memories.
+    fn are_known_members_empty(&self) -> bool {
+        let is_empty = |url| self.contacts.at(core::slice::from_ref(url)).any(|it| !it.is_open);
+        self.callers.keys().chain(&self.member_urls).all(is_empty)
     }
 }
 
@@ -369,6 +436,12 @@ impl Machine for Join {
         match input {
             Input::Answered { url, replies } => _ = self.contacts.handle_replies(&url, replies),
             Input::Greeted(it) => self.note_caller(it.cluster.get(), it.from.get(), &it.peer_urls),
+            Input::Restored(outcome) => {
+                self.restoration.handle_outcome(now, outcome);
+                if self.restoration.is_staged() {
+                    self.contacts.forget();
+                }
+            }
         }
         self.advance(now);
     }

@@ -20,7 +20,10 @@ use quorate_proto::etcdserverpb::{QuorateClusterMember, QuorateClusterStatus};
 
 use super::contacts::Contacts;
 use super::health::Health;
+use super::leaderless::Findings;
 use super::plan::{Action, Plan};
+use super::profile::DAMAGED;
+use super::retirement::Wishes;
 use super::{
     FormerCluster, Input, LOG_INTERVAL, Output, Profile, Reply, Settings, VOTERS_MAX, copies,
     status,
@@ -37,6 +40,8 @@ use crate::time::{Duration, Time, Wake};
 const TICKS: u32 = 5;
 /// Shortest time for which a question of another machine, or a client's request, stays in force.
 const FRESH_MIN: Duration = Duration::from_secs(5);
+/// Shortest time that the clients of a leaving member get for their last calls.
+const LAST_CALLS_MIN: Duration = Duration::from_secs(1);
 
 /// Answers other machines, and manages the members while its own leads.
 #[derive(Debug)]
@@ -58,6 +63,11 @@ pub struct Autopilot {
     kept_spares: Vec<MemberId>,
     /// The number of voters that a client wants, and when it said so.
     resize: Option<(u32, Time)>,
+    retirements: Wishes,
+    /// Since when this member has sent its clients away, because it is retired.
+    leaving_since: Option<Time>,
+    /// When a member without `--join` has last asked the others for an operator.
+    looked_at: Time,
     due: Option<DueStep>,
     /// The leader's status, and when it came.
     status: Option<(QuorateClusterStatus, Time)>,
@@ -93,6 +103,9 @@ impl Autopilot {
             health: BTreeMap::new(),
             kept_spares: Vec::new(),
             resize: None,
+            retirements: Wishes::default(),
+            leaving_since: None,
+            looked_at: now,
             due: None,
             status: None,
             explains_at: now + FRESH_MIN,
@@ -131,6 +144,7 @@ impl Autopilot {
         }
         self.founders.take_if(|last| role.leader.is_some() || facts.committed > *last);
         self.resize.take_if(|(voters, _)| *voters == facts.roster.voters);
+        self.retirements.drop_fulfilled(&facts.roster);
         self.facts = facts;
     }
 
@@ -150,15 +164,40 @@ impl Autopilot {
 
     /// Returns the status that the leader has sent last, or says why there is none.
     pub fn status(&self, now: Time) -> QuorateClusterStatus {
+        let (facts, contacts) = (&*self.facts, &self.contacts);
         let next = match &self.status {
             Some((status, at)) if now.since(*at) < self.freshness() => return status.clone(),
-            _ if !self.is_on() => "changes nothing without --join",
-            _ if self.facts.role.leader.is_none() => {
-                return status::without_leader(&self.facts, &self.contacts);
+            _ if facts.role.leader.is_none() => {
+                let own = &self.describe(now);
+                return status::without_leader(facts, &Findings { own, witness: own, contacts });
             }
+            _ if !self.is_on() => "changes nothing without --join",
             _ => "has no status from the leader, which is new or runs without --join",
         };
-        status::of(&self.facts, next.into(), |_| "unknown".into())
+        let exposure = status::exposure(facts, [&self.describe(now)].into_iter());
+        status::of(facts, format!("{next}{exposure}"), |_| "unknown".into())
+    }
+
+    /// Lets a member without `--join` and without a leader ask the others, for a later status.
+    pub(crate) fn look_around(&mut self, now: Time) {
+        if self.is_on() || self.facts.role.leader.is_some() {
+            return;
+        }
+        if now.since(core::mem::replace(&mut self.looked_at, now)) > self.freshness() {
+            self.contacts.forget();
+        }
+        for url in self.contacts.poll(now, self.settings.election_timeout, &self.targets()) {
+            self.outputs.push_back(Output::Ask { url, profile: Box::new(self.profile(now)) });
+        }
+    }
+
+    /// Checks that this member may become the only voter.
+    pub(crate) fn check_recovery(&self, now: Time, is_forced: bool) -> Result<(), String> {
+        let own = &self.describe(now);
+        if own.leader == 0 && !self.contacts.has_tried(&self.targets()) {
+            return Err("this member is still asking the others".into());
+        }
+        Findings { own, witness: own, contacts: &self.contacts }.check_recovery(is_forced)
     }
 
     /// Asks the leader for that number of voters. The facts show when it is in force; until then,
@@ -167,17 +206,32 @@ impl Autopilot {
     /// # Errors
     /// Says why the size cannot be changed now.
     pub fn resize(&mut self, now: Time, voters: u32) -> Result<(), String> {
-        let status = self.status(now);
         if !(1..=VOTERS_MAX).contains(&(voters as usize)) {
             return Err(format!("a cluster has 1 to {VOTERS_MAX} voters"));
         }
+        self.check_active(now)?;
+        self.resize = Some((voters, now));
+        Ok(())
+    }
+
+    /// Asks the leader to retire the machine of that name, or to admit it again. The caller repeats
+    /// the request until the roster shows it.
+    ///
+    /// # Errors
+    /// Says why that cannot be done now.
+    pub fn set_retired(&mut self, now: Time, name: &str, is_retired: bool) -> Result<(), String> {
+        self.check_active(now)?;
+        self.retirements.add(now, &self.facts, name, is_retired)
+    }
+
+    fn check_active(&self, now: Time) -> Result<(), String> {
         if !self.is_on() {
             return Err("this member runs without --join".into());
         }
+        let status = self.status(now);
         if !status.is_active {
             return Err(format!("the cluster {}", status.next));
         }
-        self.resize = Some((voters, now));
         Ok(())
     }
 
@@ -207,9 +261,15 @@ impl Autopilot {
     }
 
     fn note_caller(&mut self, now: Time, asker: &Profile) {
-        if let Some(voters) = asker.resize.filter(|_| asker.is_peer(&self.facts)) {
+        if asker.is_peer(&self.facts) {
             // The asker has the same status, and tells its client of a refusal.
-            let _ = self.resize(now, voters);
+            let _ = asker.resize.map(|voters| self.resize(now, voters));
+            for (name, is_retired) in asker.retirements.iter().take(GREETINGS_MAX) {
+                let _ = self.set_retired(now, name, *is_retired);
+            }
+        }
+        if !asker.is_open && self.facts.roster.is_retired(&asker.name) {
+            return;
         }
         let is_listed = asker.is_open && self.urls_of(asker.member).contains(&asker.url);
         for url in bounded(core::slice::from_ref(&asker.url)).filter(|_| !is_listed) {
@@ -229,9 +289,16 @@ impl Autopilot {
     }
 
     fn profile(&self, now: Time) -> Profile {
+        let status = self.facts.role.is_leader.then(|| self.status(now));
+        Profile { status, ..self.describe(now) }
+    }
+
+    /// This member's profile, without a status.
+    fn describe(&self, now: Time) -> Profile {
         let facts = &*self.facts;
+        let last_calls = LAST_CALLS_MIN.max(self.settings.election_timeout);
         let defects = [
-            (facts.is_fenced, "its data is damaged"),
+            (facts.is_fenced, DAMAGED),
             (facts.is_disk_low, "its disk is nearly full"),
             (!facts.is_published, "it waits for the cluster's data"),
         ];
@@ -249,7 +316,10 @@ impl Autopilot {
             leader: facts.role.leader.map_or(0, MemberId::get),
             defect: defects.iter().find(|(has, _)| *has).map_or("", |(_, text)| text).into(),
             resize: self.resize.map(|(voters, _)| voters),
-            status: facts.role.is_leader.then(|| self.status(now)),
+            retirements: self.retirements.by_name(),
+            knows_retirement: true,
+            has_left: self.leaving_since.is_some_and(|since| now.since(since) >= last_calls),
+            is_open_to_all: self.settings.is_open_to_all,
             history: facts.history.first_entry,
             timeline: facts.timeline,
             addresses: self.settings.addresses.clone(),
@@ -268,7 +338,8 @@ impl Autopilot {
         let has_moved = !self.urls_of(facts.member.get()).contains(&settings.url);
         let is_lost = facts.role.leader.is_none() || has_moved;
         let mut urls = Vec::new();
-        if is_lost || facts.role.is_leader || self.resize.is_some() {
+        if is_lost || facts.role.is_leader || self.resize.is_some() || !self.retirements.is_empty()
+        {
             urls.extend(facts.members.iter().flat_map(|it| it.peer_ur_ls.clone()));
             urls.extend(self.callers.keys().cloned());
         }
@@ -306,7 +377,7 @@ impl Autopilot {
         }
     }
 
-    /// Logs why there is no leader. A member that has started without one serves no status.
+    /// Logs why there is no leader.
     fn explain_wait(&mut self, now: Time) {
         if self.facts.role.leader.is_some() {
             self.explains_at = now + self.freshness();
@@ -321,7 +392,7 @@ impl Autopilot {
         }
     }
 
-    fn handle_answers(&mut self, asked_at: Time, url: &String) {
+    fn handle_answers(&mut self, now: Time, asked_at: Time, url: &String) {
         let Facts { member: own, role, committed, timeline, .. } = *self.facts;
         // A member that has lost its store knows no timeline, and has no data that could count.
         let has_no_store = self.facts.is_fenced && self.facts.history.first_entry == 0;
@@ -339,7 +410,7 @@ impl Autopilot {
             });
             if role.is_leader && place == Some(url) {
                 let health = self.health.entry(answer.member).or_default();
-                health.on_answer(asked_at, answer, own.get(), committed.get());
+                health.on_answer(now, asked_at, answer, own.get(), committed.get());
             } else if role.leader.is_none() && member != own && !answer.url.is_empty() {
                 self.outputs.push_back(Output::Locate { member, url: answer.url.clone() });
             }
@@ -349,7 +420,8 @@ impl Autopilot {
     /// Notes the leader's own health, and who does not answer.
     fn check_health(&mut self, now: Time, own: &Profile) {
         self.health.retain(|id, _| own.members.iter().any(|member| member.id == *id));
-        self.health.entry(own.member).or_default().on_answer(now, own, own.member, own.applied);
+        let health = self.health.entry(own.member).or_default();
+        health.on_answer(now, now, own, own.member, own.applied);
         for member in own.members.iter().filter(|it| it.id != own.member) {
             let urls = &member.peer_ur_ls;
             let mut answers = self.contacts.at(urls).chain(self.contacts.reachable());
@@ -414,11 +486,12 @@ impl Machine for Autopilot {
     type Input = Input;
     type Output = Output;
 
-    fn handle(&mut self, _: Time, input: Input) {
+    fn handle(&mut self, now: Time, input: Input) {
         if let Input::Answered { url, replies } = input
             && let Some(asked_at) = self.contacts.handle_replies(&url, replies)
+            && self.is_on()
         {
-            self.handle_answers(asked_at, &url);
+            self.handle_answers(now, asked_at, &url);
         }
     }
 
@@ -432,6 +505,8 @@ impl Machine for Autopilot {
         }
         self.callers.retain(|_, (_, at)| now.since(*at) < freshness);
         self.resize.take_if(|(_, at)| now.since(*at) >= 2 * interval);
+        self.retirements.drop_older(now, 2 * interval);
+        self.leaving_since = self.facts.is_leaving().then(|| self.leaving_since.unwrap_or(now));
         self.locate_self(now);
         self.explain_wait(now);
         let urls = self.contacts.poll(now, interval, &self.targets());

@@ -11,7 +11,7 @@
 //! long as the member does, and changes the membership while that leads.
 //!
 //! Invariants
-//! - A cluster is founded only if every listed address answers, and none knows of a cluster.
+//! - A cluster is founded or restored only if every listed address answers, and none has data.
 //! - A voter is removed only for a spare that is ready, or because fewer voters are wanted.
 //! - After each step, the voters that keep up with the leader are a quorum.
 //! - Only members in the [`Roster`](crate::member::Roster) are changed.
@@ -21,9 +21,12 @@ mod copies;
 mod founders;
 mod health;
 mod join;
+mod leaderless;
 mod machine;
 mod plan;
 mod profile;
+mod restoration;
+mod retirement;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -35,6 +38,8 @@ use alloc::vec::Vec;
 pub use join::{FormerCluster, Join};
 pub use machine::Autopilot;
 pub use profile::{Profile, Reply};
+#[cfg(feature = "internal")]
+pub(crate) use status::before_start;
 
 use crate::ids::MemberId;
 use crate::member::Step;
@@ -64,6 +69,11 @@ pub struct Settings {
     pub replace_after: Duration,
     /// `--election-timeout`, which is also the time between two questions to a member.
     pub election_timeout: Duration,
+    /// The backup from which a new cluster begins, in words that are equal on all machines. It is
+    /// empty for none. Otherwise the shell must execute [`Output::Restore`].
+    pub restore: String,
+    /// Whether clients without a certificate are served, although the machine has a secret file.
+    pub is_open_to_all: bool,
 }
 
 /// Inputs of [`Join`] and [`Autopilot`]. Questions of others go to their method `answer`.
@@ -79,6 +89,8 @@ pub enum Input {
     },
     /// A member of any cluster has connected.
     Greeted(Greeting),
+    /// The outcome of a [`Restore`](Output::Restore). The error says what to do.
+    Restored(Result<(), String>),
 }
 
 /// Outputs of [`Join`] and [`Autopilot`].
@@ -96,6 +108,9 @@ pub enum Output {
     Log(String),
     /// To the log file: something that an operator must correct.
     Warn(String),
+    /// To the disk: stage the backup as the data of this only founder, in the place of what was
+    /// staged before. The staged data counts if a decision to found follows, and otherwise never.
+    Restore(Decision),
     /// The last output of [`Join`].
     Decided(Decision),
     /// To the state, as [`Autopilot`](crate::member::StateInput::Autopilot).

@@ -2,10 +2,12 @@
 //!
 //! 1. Nothing happens while a member runs etcd or an older release, or one in the roster runs
 //!    without `--join`.
-//! 2. The roster is created, or gets the size that a client wants.
+//! 2. The roster is created, or gets the size or the retirement that a client wants.
 //! 3. A member that has moved gets its new URL.
-//! 4. A dead voter is removed for a spare, a spare is promoted, or a surplus voter is removed.
-//! 5. A spare that is gone is removed, and a newcomer becomes a spare.
+//! 4. A retired member that is not needed any more leaves.
+//! 5. A dead voter is removed for a spare, a spare is promoted, or a surplus voter is removed. A
+//!    voter that answers and cannot work counts as dead.
+//! 6. A spare that is gone is removed, and a newcomer becomes a spare.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -60,7 +62,9 @@ impl Plan<'_> {
             return None;
         }
         self.keep_roster()
+            .or_else(|| self.follow_wish())
             .or_else(|| self.follow_move())
+            .or_else(|| self.dismiss_retired())
             .or_else(|| self.keep_size())
             .or_else(|| self.drop_spare())
             .or_else(|| self.add_newcomer())
@@ -112,9 +116,16 @@ impl Plan<'_> {
     }
 
     fn set_roster(&self, voters: u32, added: impl IntoIterator<Item = u64>) -> Action {
-        let members = self.managed().map(|it| it.id).chain(self.expected()).chain(added).collect();
+        let mut roster = Roster { voters, ..self.next_roster() };
+        roster.members.extend(added);
+        Action::SetRoster(roster)
+    }
+
+    /// The next version of the roster, without the members that were removed.
+    pub(super) fn next_roster(&self) -> Roster {
+        let members = self.managed().map(|it| it.id).chain(self.expected()).collect();
         let version = self.facts.roster.version.saturating_add(1);
-        Action::SetRoster(Roster { version, voters, members })
+        Roster { version, members, ..(*self.facts.roster).clone() }
     }
 
     /// The last newcomers that the roster names. One of them may be added before the next roster
@@ -165,45 +176,73 @@ impl Plan<'_> {
         } else {
             self.replace_or_promote(wanted - voters)?
         };
+        self.is_safe(&change).then_some((Action::Change(change), why))
+    }
+
+    /// Whether the voters that keep up are a quorum after this change.
+    pub(super) fn is_safe(&self, change: &Change) -> bool {
         let keeps_up = |id: MemberId| {
             self.health.get(&id.get()).is_some_and(|it| it.time_in_sync(self.now).is_some())
         };
-        keeps_quorum(&self.facts.members, &change, keeps_up)
-            .then_some((Action::Change(change), why))
+        keeps_quorum(&self.facts.members, change, keeps_up)
     }
 
     /// A dead voter is removed first: as long as it counts, a promotion raises the quorum.
     fn replace_or_promote(&self, missing: usize) -> Option<(Change, String)> {
-        let mut ready: Vec<&Member> = self.spares().filter(|it| self.is_stable(it)).collect();
+        let mut ready: Vec<&Member> = self.successors().filter(|it| self.is_stable(it)).collect();
         ready.sort_by_key(|spare| natural_order(&spare.name));
-        let cause = |voter: &Member| {
-            let silence = self.health(voter).silence(self.now)?;
+        let dead = self.managed_voters().find_map(|it| Some((it, self.cause_of_death(it)?)));
+        if let Some((dead, cause)) = dead.filter(|_| ready.len() > missing) {
+            let why = format!("removes {}: {cause}, and a spare is ready", label(dead));
+            return Some((Change::Remove(MemberId(dead.id)), why));
+        }
+        let spare = ready.first()?;
+        let need = match missing {
+            0 => format!("{} is retired", label(self.retired_voter()?)),
+            _ => "a voter is missing".into(),
+        };
+        let why = format!("promotes {}: it has caught up, and {need}", label(spare));
+        Some((Change::Promote(MemberId(spare.id)), why))
+    }
+
+    fn cause_of_death(&self, voter: &Member) -> Option<&'static str> {
+        let health = self.health(voter);
+        if let Some(silence) = health.silence(self.now) {
             // A founder has no name until it has served.
             let is_back =
                 voter.name.is_empty() || self.spares().any(|spare| spare.name == voter.name);
             if voter.peer_ur_ls.is_empty() && is_back {
                 return Some("its machine is back without data");
             }
-            (silence >= self.settings.replace_after).then_some("it is silent for --replace-after")
-        };
-        let dead = self.managed_voters().find_map(|voter| Some((voter, cause(voter)?)));
-        if let Some((dead, cause)) = dead.filter(|_| ready.len() > missing) {
-            let why = format!("removes {}: {cause}, and a spare is ready", label(dead));
-            return Some((Change::Remove(MemberId(dead.id)), why));
+            if silence >= self.settings.replace_after {
+                return Some("it is silent for --replace-after");
+            }
         }
-        let spare = ready.first().filter(|_| missing > 0)?;
-        let why = format!("promotes {}: it has caught up, and a voter is missing", label(spare));
-        Some((Change::Promote(MemberId(spare.id)), why))
+        // A sound member may look bad in a few answers, however short --replace-after is.
+        if !self.is_failing(voter) {
+            return None;
+        }
+        if self.is_retired(voter) {
+            return Some("it is retired");
+        }
+        let is_overdue = health.time_failing(self.now) >= Some(self.settings.replace_after);
+        is_overdue.then_some("it has not worked for --replace-after")
     }
 
-    /// A silent voter, or else the last by name if all others keep up. A StatefulSet that shrinks
-    /// ends the same machines.
+    /// A voter that does not work, or else the last by name if all others keep up. A StatefulSet
+    /// that shrinks ends the same machines.
     fn choose_surplus(&self) -> Option<&Member> {
-        let is_silent = |it: &Member| self.is_silent_for(it, self.timeouts(STABLE_TIMEOUTS));
-        let last =
-            self.managed_voters().max_by_key(|it| (is_silent(it), natural_order(&it.name)))?;
+        // The cluster would end below its size if another voter went before one that is leaving.
+        if self.leaving().is_some_and(|it| self.is_safe(&Change::Remove(MemberId(it.id)))) {
+            return None;
+        }
+        let voters = self.managed_voters();
+        let last = voters.max_by_key(|it| (self.is_failing(it), natural_order(&it.name)))?;
+        if self.is_failing(last) {
+            return Some(last);
+        }
         let mut others = self.facts.voters().filter(|it| it.id != last.id);
-        (is_silent(last) || others.all(|it| self.is_stable(it))).then_some(last)
+        (self.retired_voter().is_none() && others.all(|it| self.is_stable(it))).then_some(last)
     }
 
     /// A spare that answers stays, however long its snapshot takes. It blocks no other.
@@ -241,7 +280,7 @@ impl Plan<'_> {
 
     /// The machines that ask to be added, and that this leader reaches.
     pub(super) fn newcomers(&self) -> impl Iterator<Item = &Profile> {
-        let all = self.contacts.reachable();
+        let all = self.contacts.reachable().filter(|it| !self.facts.roster.is_retired(&it.name));
         all.filter(|it| !it.is_open && it.cluster == self.own.cluster && self.is_free(it.member))
     }
 
@@ -258,7 +297,7 @@ impl Plan<'_> {
         self.facts.roster.contains(MemberId(member.id))
     }
 
-    fn managed(&self) -> impl Iterator<Item = &Member> {
+    pub(super) fn managed(&self) -> impl Iterator<Item = &Member> {
         self.facts.members.iter().filter(|member| self.is_managed(member))
     }
 
@@ -268,6 +307,20 @@ impl Plan<'_> {
 
     pub(super) fn spares(&self) -> impl Iterator<Item = &Member> {
         self.managed().filter(|member| member.is_learner)
+    }
+
+    /// The spares that may get a vote.
+    pub(super) fn successors(&self) -> impl Iterator<Item = &Member> {
+        self.spares().filter(|spare| !self.is_retired(spare))
+    }
+
+    pub(super) fn retired_voter(&self) -> Option<&Member> {
+        self.managed_voters().find(|voter| self.is_retired(voter))
+    }
+
+    /// Whether it has been silent or unable to work for so long that a step may rely on that.
+    pub(super) fn is_failing(&self, member: &Member) -> bool {
+        self.health(member).time_failing(self.now) >= Some(self.timeouts(STABLE_TIMEOUTS))
     }
 
     pub(super) fn is_stable(&self, member: &Member) -> bool {

@@ -1,6 +1,7 @@
 //! The message in which a machine describes itself.
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -12,6 +13,9 @@ use super::founders::have_founded;
 use crate::identity::Identity;
 use crate::ids::MemberId;
 use crate::member::{Facts, Roster};
+
+/// The defect of a member that is fenced.
+pub(super) const DAMAGED: &str = "its data is damaged";
 
 /// A machine's description of itself, as a question or an answer. Untrusted.
 #[derive(Clone, PartialEq, Message)]
@@ -74,6 +78,21 @@ pub struct Profile {
     /// In an answer: the record of its data directory.
     #[prost(message, optional, tag = "21")]
     pub(crate) identity: Option<Identity>,
+    /// In a question to the leader: names, each with whether a client wants it retired.
+    #[prost(btree_map = "string, bool", tag = "22")]
+    pub(super) retirements: BTreeMap<String, bool>,
+    /// Whether its release keeps retired names in the roster.
+    #[prost(bool, tag = "23")]
+    pub(super) knows_retirement: bool,
+    /// Whether it is leaving, and its clients have had the time to finish their calls.
+    #[prost(bool, tag = "24")]
+    pub(super) has_left: bool,
+    /// See [`Settings::is_open_to_all`](super::Settings::is_open_to_all).
+    #[prost(bool, tag = "25")]
+    pub(super) is_open_to_all: bool,
+    /// The progress of its restore in words, if it founds the cluster from a backup.
+    #[prost(string, tag = "26")]
+    pub(super) restoration: String,
 }
 
 /// The outcome of a question at one address.
@@ -121,6 +140,12 @@ impl Profile {
     /// Whether its cluster may have data.
     pub(super) const fn has_begun(&self) -> bool {
         self.is_open && self.founds == 0
+    }
+
+    /// Whether a cluster could go on from its data.
+    pub(super) fn has_usable_data(&self) -> bool {
+        let is_listed = self.members.iter().any(|member| member.id == self.member);
+        self.has_begun() && is_listed && self.defect != DAMAGED
     }
 
     pub(super) const fn is_leader(&self) -> bool {

@@ -6,11 +6,12 @@ use alloc::vec::Vec;
 
 use quorate_proto::etcdserverpb::{Member, QuorateClusterMember, QuorateClusterStatus};
 
-use super::Profile;
 use super::contacts::Contacts;
 use super::founders::natural_order;
+use super::leaderless::Findings;
 use super::plan::{Plan, SPARES_MAX};
-use crate::ids::MemberId;
+use super::{Profile, Reply};
+use crate::ids::{ClusterId, MemberId};
 use crate::member::Facts;
 use crate::time::Duration;
 
@@ -47,25 +48,65 @@ pub(super) fn of(
     let mut status = QuorateClusterStatus::default();
     (status.voters, status.voters_wanted) = (facts.voters().count() as u32, facts.roster.voters);
     (status.next, status.members) = (next, members.into_iter().map(describe).collect());
+    status.retired.clone_from(&facts.roster.retired);
     status
 }
 
 /// The status at a member that has no leader, and asks the others itself.
-pub(super) fn without_leader(facts: &Facts, contacts: &Contacts) -> QuorateClusterStatus {
-    let is_led = |it: &&Profile| it.is_peer(facts) && ![0, facts.member.get()].contains(&it.leader);
-    let led = contacts.profiles().find(is_led).map(Profile::leader_advice);
-    let next = other_cluster(facts, contacts).or(led).unwrap_or_else(|| {
-        "waits for a leader, which needs most voters. If they are lost for good, run `quorate utl \
-         recover` on one that is left"
-            .into()
-    });
-    of(facts, next, |member| {
-        let is_own = member.id == facts.member.get();
-        match is_own || contacts.profiles().any(|it| it.is_member(facts, member.id)) {
-            true => "answers".into(),
-            false => cause_of_silence(contacts, member).into(),
-        }
-    })
+pub(super) fn without_leader(facts: &Facts, findings: &Findings<'_>) -> QuorateClusterStatus {
+    let next = other_cluster(facts, findings.contacts).unwrap_or_else(|| findings.advice());
+    let mut status = of(facts, next, |member| findings.condition(member));
+    findings.complete(&mut status);
+    status.leaderless_name.clone_from(&findings.own.name);
+    status
+}
+
+/// The status at a machine that is no member yet, and waits for this reason.
+pub(crate) fn before_start(name: &str, wait: &str) -> QuorateClusterStatus {
+    let mut status = QuorateClusterStatus::default();
+    status.next = format!("does not run on this machine, which waits: {wait}");
+    status.leaderless_name = name.into();
+    status
+}
+
+/// One row for each machine that answers at a listed address, and for each failure there.
+pub(super) fn listed_at(contacts: &Contacts, url: &str) -> Vec<QuorateClusterMember> {
+    let describe = |reply: Option<&Reply>| {
+        let mut row = QuorateClusterMember::default();
+        row.name.extend(reply.and_then(Reply::profile).map(|machine| machine.name.as_str()));
+        row.peer_urls.push(url.into());
+        (row.role, row.is_automatic) = ("listed".into(), true);
+        row.condition = match reply {
+            None => "unknown".into(),
+            Some(Reply::Failed(why)) => why.clone(),
+            Some(Reply::Unsupported) => "runs etcd or an older release".into(),
+            Some(Reply::Profile(machine)) if machine.is_open => {
+                format!("answers as a member of cluster {}", ClusterId(machine.cluster))
+            }
+            Some(Reply::Profile(_)) => "answers, and is no member".into(),
+        };
+        row
+    };
+    let mut rows: Vec<_> = contacts.replies(url).iter().map(Some).map(describe).collect();
+    if rows.is_empty() {
+        rows.push(describe(None));
+    }
+    rows.dedup();
+    rows
+}
+
+/// The sentence to append if one of these machines serves clients that nobody has vouched for.
+pub(super) fn exposure<'a>(facts: &Facts, machines: impl Iterator<Item = &'a Profile>) -> String {
+    let open = machines.filter(|machine| machine.is_open_to_all);
+    let names: Vec<&str> = open.map(|machine| machine.name.as_str()).collect();
+    if names.is_empty() || facts.auth.auth_store.is_enabled() {
+        return String::new();
+    }
+    format!(
+        ". The client port of {} is open to everybody: set --client-cert-auth and \
+         --trusted-ca-file, or enable authentication",
+        names.join(" and ")
+    )
 }
 
 /// A machine that has once run alone has a cluster of its own, whatever `--join` says later.
@@ -78,7 +119,7 @@ fn other_cluster(facts: &Facts, contacts: &Contacts) -> Option<String> {
     ))
 }
 
-fn cause_of_silence<'a>(contacts: &'a Contacts, member: &Member) -> &'a str {
+pub(super) fn cause_of_silence<'a>(contacts: &'a Contacts, member: &Member) -> &'a str {
     match member.peer_ur_ls.iter().find_map(|url| contacts.failure_at(url)) {
         Some(why) => why,
         None if contacts.has_tried(&member.peer_ur_ls) => "its data is not at its address",
@@ -101,6 +142,7 @@ impl Plan<'_> {
             (Some(why), _) => Some(format!("changes nothing while {why}")),
             (None, None) if !self.has_asked_all() => Some("asks the members".into()),
             (None, step) => {
+                let step = step.or_else(|| self.obstacle_to_wishes());
                 step.or(other).or_else(|| self.refusal(callers)).or_else(|| self.wait())
             }
         };
@@ -111,7 +153,9 @@ impl Plan<'_> {
         let alarm = self.facts.alarms.first().map(|it| it.alarm().as_str_name());
         let next = next.or_else(|| Some(format!("has the alarm {}: see `alarm list`", alarm?)));
         let is_settled = next.is_none();
-        let next = next.unwrap_or_else(|| "has nothing to do".into());
+        let mut next = next.unwrap_or_else(|| "has nothing to do".into());
+        next +=
+            &exposure(self.facts, self.facts.members.iter().filter_map(|it| self.answer_of(it)));
         let mut status = of(self.facts, next, |member| self.condition(member));
         (status.is_active, status.is_settled) = (pause.is_none(), is_settled);
         status.has_other_cluster = has_other_cluster;
@@ -154,13 +198,27 @@ impl Plan<'_> {
         })
     }
 
+    /// The replacement that is due for a voter which does not work.
+    fn replacement(&self, voter: &Member) -> String {
+        let limit = self.settings.replace_after;
+        if self.is_retired(voter) || self.health(voter).time_failing(self.now) >= Some(limit) {
+            return format!("replaces {}", label(voter));
+        }
+        let state = if self.is_silent_for(voter, Duration::ZERO) { "silence" } else { "trouble" };
+        format!("replaces {} after {limit:?} of {state}", label(voter))
+    }
+
     fn wait(&self) -> Option<String> {
+        if let Some(leaving) = self.leaving() {
+            let leaving = label(leaving);
+            return Some(format!("removes {leaving} after its last calls, if a quorum keeps up"));
+        }
         let (voters, wanted) = (self.own.count_voters(), self.facts.roster.voters());
         let is_silent = |it: &Member| self.is_silent_for(it, Duration::ZERO);
         let lagging =
             self.facts.voters().find(|it| self.health(it).time_in_sync(self.now).is_none());
-        let silent = self.facts.voters().filter(|it| is_silent(it));
-        let goal = match silent.max_by_key(|it| self.is_managed(it)) {
+        let failing = self.facts.voters().filter(|it| is_silent(it) || self.is_failing(it));
+        let goal = match self.retired_voter().or(failing.max_by_key(|it| self.is_managed(it))) {
             _ if voters > wanted => {
                 return Some("removes a voter once the others have kept up for a while".into());
             }
@@ -168,15 +226,11 @@ impl Plan<'_> {
             Some(it) if !self.is_managed(it) => {
                 return Some(format!("does not replace {}, which was added by hand", label(it)));
             }
-            Some(it) if self.is_silent_for(it, self.settings.replace_after) => {
-                format!("replaces {}", label(it))
-            }
-            Some(it) => {
-                format!("replaces {} after {:?} of silence", label(it), self.settings.replace_after)
-            }
+            Some(it) => self.replacement(it),
             None => return lagging.map(|it| format!("waits for {} to catch up", label(it))),
         };
-        Some(match self.spares().filter(|it| !is_silent(it)).max_by_key(|it| self.is_stable(it)) {
+        let spares = self.successors().filter(|it| !is_silent(it));
+        Some(match spares.max_by_key(|it| self.is_stable(it)) {
             None => format!("{goal}, once there is a spare: start another machine with --join"),
             Some(it) if !self.is_stable(it) => format!("{goal}, once {} has caught up", label(it)),
             Some(it) => format!("{goal}, if a quorum keeps up: {} is ready", label(it)),
@@ -202,7 +256,8 @@ impl Plan<'_> {
             (None, Some(answer)) if answer.leader != self.own.member => "hears no leader".into(),
             (None, Some(answer)) => {
                 let behind = self.facts.committed.get().saturating_sub(answer.applied);
-                format!("{behind} entries behind")
+                let stall = if self.is_failing(member) { ", and applies none" } else { "" };
+                format!("{behind} entries behind{stall}")
             }
             (None, None) => "unknown".into(),
         }

@@ -48,6 +48,10 @@ fn outcome(mut machines: Vec<Join>) -> String {
                         let replies = url.bytes().map(reply).collect();
                         machines[at].handle(now, Input::Answered { url, replies });
                     }
+                    Output::Restore(it) if it.peers[0].peer_urls == ["a"] => {
+                        machines[at].handle(now, Input::Restored(Ok(())));
+                        assert!(machines[at].poll_timeout().is_some(), "it must ask all again");
+                    }
                     Output::Decided(it) => return format!("{} founders", it.peers.len()),
                     Output::Log(text) if at == 0 => last = text,
                     _ => {}
@@ -66,7 +70,12 @@ fn running(cluster: u64) -> Profile {
 fn machines_found_a_cluster_only_if_they_agree() {
     let (a, b) = (|list| settings("a", list), |list| settings("b", list));
     let three = |it: Settings| Settings { initial_voters: 3, ..it };
+    let from = |backup: &str, it: Settings| Settings { restore: backup.into(), ..it };
     for (all, expected) in [
+        (vec![from("x", a("a b")), from("x", b("a b"))], "1 founders"),
+        (vec![from("x", a("a b")), from("y", b("a b"))], "b would found another"),
+        (vec![from("x", a("a b")), b("a b")], "b would found another"),
+        (vec![from("x", a("a w"))], "only if all addresses of --join answer"),
         (vec![a("a b"), b("b a")], "2 founders"),
         (vec![a("a b"), Settings { token: "other".into(), ..b("a b") }], "b would found another"),
         (vec![a("a b"), b("a b c"), settings("c", "a b c")], "b would found another"),
@@ -125,7 +134,12 @@ fn led_by(leader: Option<MemberId>, replace_after: Duration) -> Autopilot {
         member,
         role: Role { term: Term(2), leader, is_leader: leader == Some(member) },
         members: [listed(1, "a"), listed(2, "b")].into(),
-        roster: Arc::new(Roster { version: 1, voters: 2, members: vec![1, 2, 7] }),
+        roster: Arc::new(Roster {
+            version: 1,
+            voters: 2,
+            members: vec![1, 2, 7],
+            ..Roster::default()
+        }),
         is_published: true,
         ..Facts::default()
     }));
@@ -200,7 +214,58 @@ fn next_roster_keeps_a_newcomer_that_may_be_added_meanwhile() {
     leader.handle_timeout(now);
     let mut outputs = core::iter::from_fn(|| leader.poll_output());
     let roster = outputs.find_map(|it| if let Output::Step(it) = it { it.roster } else { None });
-    assert_eq!(roster, Some(Roster { version: 2, voters: 3, members: vec![1, 2, 7] }));
+    assert_eq!(
+        roster,
+        Some(Roster { version: 2, voters: 3, members: vec![1, 2, 7], ..Roster::default() })
+    );
+}
+
+#[test]
+fn recovery_is_advised_only_if_empty_machines_answer_for_most_voters() {
+    let voter = |(id, url): (u64, &str)| pb::Member {
+        id,
+        peer_ur_ls: vec![url.into()],
+        client_ur_ls: vec![url.into()],
+        name: url.into(),
+        ..<_>::default()
+    };
+    let members = (1..).zip(["a", "b", "c"]).map(voter).collect();
+    let own = &Profile { member: 1, members, ..running(1) };
+    let (empty, silent) = (Reply::Profile(Box::default()), Reply::Failed("refused".into()));
+    let peer = |leader| Reply::Profile(Profile { member: 3, leader, ..running(1) }.into());
+    for (replies, is_advised, may_be_forced) in [
+        ([&empty, &empty], true, true),
+        ([&empty, &silent], false, true),
+        ([&silent, &silent], false, true),
+        ([&empty, &peer(0)], false, true),
+        ([&empty, &peer(2)], false, false),
+    ] {
+        let mut contacts = contacts::Contacts::default();
+        let urls = contacts.poll(Time::ZERO, Duration::ZERO, &["b".into(), "c".into()]);
+        for (url, reply) in urls.iter().zip(replies) {
+            contacts.handle_replies(url, vec![reply.clone()]);
+        }
+        let findings = leaderless::Findings { own, witness: own, contacts: &contacts };
+        assert_eq!(findings.advice().contains("recover"), is_advised, "{replies:?}");
+        let allowed = [false, true].map(|is_forced| findings.check_recovery(is_forced).is_ok());
+        assert_eq!(allowed, [is_advised, may_be_forced], "{replies:?}");
+    }
+}
+
+#[test]
+fn member_that_is_behind_fails_only_while_it_applies_nothing_new() {
+    let mut health = health::Health::default();
+    // `None` is silence. The member repeats entries after its restart.
+    let answers = [Some(1), Some(2), Some(2), None, Some(1), Some(2), Some(3)];
+    let failing = (0..).zip(answers).map(|(second, applied)| {
+        let now = Time::ZERO + Duration::from_secs(second);
+        match applied.map(|applied| Profile { applied, leader: 1, ..running(1) }) {
+            Some(answer) => health.on_answer(now, now, &answer, 1, 100),
+            None => health.on_silence(now),
+        }
+        health.time_failing(now).map(|time| time.as_secs())
+    });
+    assert!(failing.eq([None, None, Some(0), Some(1), Some(2), Some(3), None]));
 }
 
 #[test]

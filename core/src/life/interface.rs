@@ -49,6 +49,8 @@ pub enum Input {
     },
     /// The last [`Record`](Output::Record) is durable.
     Recorded,
+    /// The outcome of a [`Restore`](Output::Restore). The error says what to do.
+    Restored(Result<(), String>),
 }
 
 impl Input {
@@ -74,6 +76,8 @@ pub enum Output {
         /// This machine's profile.
         profile: Box<Profile>,
     },
+    /// See [`autopilot::Output::Restore`](crate::autopilot::Output::Restore).
+    Restore(Decision),
     /// The process knows who it is. The shell drops open questions, and opens the member or ends.
     Decided(Result<Decision, StartRefusal>),
     /// To the disk, beside the log: replaces the last record.

@@ -31,6 +31,7 @@ use alloc::sync::Arc;
 
 use directories::Directories;
 pub use interface::{Input, Output};
+use quorate_proto::etcdserverpb::QuorateClusterStatus;
 use running::Running;
 
 use crate::address_book::AddressBook;
@@ -66,6 +67,8 @@ pub struct Life {
     directories: Directories,
     book: AddressBook,
     has_new_routes: bool,
+    /// The last reason for waiting of a start without `--join`.
+    start_wait: String,
     outputs: VecDeque<Output>,
 }
 
@@ -79,6 +82,7 @@ impl Life {
             directories: Directories::new(stored, seed),
             book: AddressBook::new(MemberId(0)),
             has_new_routes: false,
+            start_wait: "it has no data, and asks the other members".into(),
             outputs: VecDeque::new(),
         }
     }
@@ -190,6 +194,33 @@ impl Life {
         Some(&mut running.autopilot)
     }
 
+    /// The leader's status, or else this machine's own findings.
+    pub fn status(&self, now: Time) -> QuorateClusterStatus {
+        let name = &self.settings.name;
+        match &self.phase {
+            Phase::Opening => autopilot::before_start(name, "it opens its data directory"),
+            Phase::Starting(_) => autopilot::before_start(name, &self.start_wait),
+            Phase::Joining(join) => join.status(),
+            Phase::Running(running) => running.autopilot.status(now),
+        }
+    }
+
+    /// An operator asks for the status. A member without `--join` asks the others only then.
+    pub fn look_around(&mut self, now: Time) {
+        if let Some(autopilot) = self.autopilot() {
+            autopilot.look_around(now);
+        }
+    }
+
+    /// Checks that this member may become the only voter.
+    ///
+    /// # Errors
+    /// Says why not. `is_forced` overrules only the hope for voters with better data.
+    pub fn check_recovery(&self, now: Time, is_forced: bool) -> Result<(), String> {
+        let running = self.running().ok_or("this machine has no data")?;
+        running.autopilot.check_recovery(now, is_forced)
+    }
+
     /// Panics if one of the parts contradicts itself. Simulators call it after each drain.
     pub fn check_invariants(&self) {
         self.directories.check_invariants();
@@ -250,7 +281,10 @@ impl Life {
         {
             match output {
                 StartOutput::Ask(question) => self.outputs.push_back(Output::Ask(question)),
-                StartOutput::Warn(text) => self.outputs.push_back(Output::Warn(text)),
+                StartOutput::Warn(text) => {
+                    self.start_wait.clone_from(&text);
+                    self.outputs.push_back(Output::Warn(text));
+                }
                 StartOutput::Decided(outcome) => self.conclude(outcome),
             }
         }
@@ -279,6 +313,7 @@ impl Life {
             autopilot::Output::Ask { url, profile } => Output::AskProfile { url, profile },
             autopilot::Output::Log(text) => Output::Log(text),
             autopilot::Output::Warn(text) => Output::Warn(text),
+            autopilot::Output::Restore(decision) => Output::Restore(decision),
             autopilot::Output::Step(step) => Output::Step(step),
             autopilot::Output::Stop(advice) => Output::Stop { advice, is_lasting: true },
             autopilot::Output::Decided(decision) => return self.conclude(Ok(decision)),
@@ -338,6 +373,11 @@ impl Machine for Life {
             Input::Outvoted { leader } => {
                 if let Phase::Running(running) = &mut self.phase {
                     running.check.give_way_to(leader);
+                }
+            }
+            Input::Restored(outcome) => {
+                if let Phase::Joining(join) = &mut self.phase {
+                    join.handle(now, autopilot::Input::Restored(outcome));
                 }
             }
             Input::Recorded => self.directories.handle_recorded(),

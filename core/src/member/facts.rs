@@ -125,6 +125,13 @@ impl Facts {
         self.members.iter().filter(|member| MemberKind::of(member).votes())
     }
 
+    /// Whether this member is retired and about to be removed, so that its clients should finish
+    /// their calls and use other members.
+    pub fn is_leaving(&self) -> bool {
+        let own = self.member.get();
+        own != 0 && self.roster.leaving == own && self.voters().any(|voter| voter.id != own)
+    }
+
     /// Whether there is a leader whose commits reach this member, or will be in a moment.
     pub fn hears_leader(&self) -> bool {
         (self.role.leader.is_some() || self.is_electing) && !self.is_paused

@@ -1,5 +1,6 @@
 //! The replicated state of the [autopilot](crate::autopilot), and its steps.
 
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use prost::Message;
@@ -19,6 +20,12 @@ pub struct Roster {
     /// A newcomer is listed before it is added, so that it never looks as if added by hand.
     #[prost(fixed64, repeated, tag = "3")]
     pub(crate) members: Vec<u64>,
+    /// The names of the machines that give up their votes and may not join, oldest first.
+    #[prost(string, repeated, tag = "4")]
+    pub(crate) retired: Vec<String>,
+    /// The retired member that sends its clients away, because it is removed next; 0 for none.
+    #[prost(fixed64, tag = "5")]
+    pub(crate) leaving: u64,
 }
 
 impl Roster {
@@ -30,6 +37,11 @@ impl Roster {
     /// Whether the autopilot may change that member.
     pub fn contains(&self, member: MemberId) -> bool {
         self.members.contains(&member.get())
+    }
+
+    /// Whether an operator has retired the machine of that name.
+    pub fn is_retired(&self, name: &str) -> bool {
+        self.retired.iter().any(|retired| retired == name)
     }
 }
 
@@ -50,7 +62,20 @@ pub struct Step {
 }
 
 #[cfg(feature = "internal")]
+impl Roster {
+    /// The retired member that is removed next, or was removed last.
+    pub const fn leaving(&self) -> MemberId {
+        MemberId(self.leaving)
+    }
+}
+
+#[cfg(feature = "internal")]
 impl Step {
+    /// Its new roster, if it has one.
+    pub const fn roster(&self) -> Option<&Roster> {
+        self.roster.as_ref()
+    }
+
     /// Its change of the members, if it has one.
     pub const fn change(&self) -> Option<&ConfChange> {
         self.change.as_ref()

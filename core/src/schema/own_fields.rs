@@ -51,7 +51,8 @@ mod tests {
 
     #[test]
     fn roster_is_read_from_its_field_or_from_text_and_never_from_a_client() {
-        let roster = Roster { version: 2, voters: 3, members: alloc::vec![u64::MAX] };
+        let roster =
+            Roster { version: 2, voters: 3, members: alloc::vec![u64::MAX], ..Roster::default() };
         let with_text = extension::request(meta::ROSTER, &roster, &<_>::default());
         let fields = OwnFields { roster: Some(roster), ..OwnFields::default() };
         assert_eq!(OwnFields::parse(&with_text, &with_text.encode_to_vec()), fields);

@@ -231,7 +231,7 @@ impl Host {
             Output::FirstStart { is_certain } => self.directory.is_first_log |= is_certain,
             Output::Stop { advice, .. } => return Err(self.fail(&advice)),
             Output::DataLost { .. } | Output::Log(_) | Output::Warn(_) => {}
-            Output::AskProfile { .. } | Output::Step(_) => {
+            Output::AskProfile { .. } | Output::Restore(_) | Output::Step(_) => {
                 return Err(self.fail("the autopilot acts without --join"));
             }
         }

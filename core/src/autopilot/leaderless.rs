@@ -1,0 +1,152 @@
+//! Explains why a cluster has no leader, from the answers that one machine gets.
+//!
+//! A recovery can lose acknowledged writes. So it is advised only if machines have shown that the
+//! data of the voters is gone, and never because they are silent.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+
+use quorate_proto::etcdserverpb::{Member, QuorateClusterStatus};
+
+use super::contacts::Contacts;
+use super::founders::natural_order;
+use super::status::{cause_of_silence, label};
+use super::{Profile, Reply};
+
+/// The findings of one machine.
+pub(super) struct Findings<'a> {
+    pub(super) own: &'a Profile,
+    /// The member whose list of members counts. It is `own` if that has data.
+    pub(super) witness: &'a Profile,
+    pub(super) contacts: &'a Contacts,
+}
+
+impl Findings<'_> {
+    fn answers(&self) -> impl Iterator<Item = &Profile> {
+        let Profile { cluster, history, .. } = *self.witness;
+        let all = [self.own].into_iter().chain(self.contacts.profiles());
+        all.filter(move |answer| answer.is_in(cluster, history))
+    }
+
+    fn answer_of(&self, member: &Member) -> Option<&Profile> {
+        self.answers().find(|answer| answer.member == member.id)
+    }
+
+    fn voters(&self) -> impl Iterator<Item = &Member> {
+        self.witness.members.iter().filter(|member| !member.is_learner)
+    }
+
+    /// A member that leads, or follows another than this one.
+    fn led(&self) -> Option<&Profile> {
+        self.answers().find(|answer| ![0, self.own.member].contains(&answer.leader))
+    }
+
+    fn is_unsupported(&self, member: &Member) -> bool {
+        member.peer_ur_ls.iter().any(|url| self.contacts.replies(url).contains(&Reply::Unsupported))
+    }
+
+    /// Whether another process has taken the member's place, without its data.
+    fn is_lost(&self, member: &Member) -> bool {
+        if self.answer_of(member).is_some() {
+            return false;
+        }
+        if member.peer_ur_ls.is_empty() {
+            return true;
+        }
+        let mut machines = self.contacts.at(&member.peer_ur_ls);
+        machines.any(|machine| !machine.is_open && !self.witness.is_continued_by(member, machine))
+    }
+
+    /// Whether the voters cannot elect a leader without so many of them.
+    fn blocks_elections(&self, absent: usize) -> bool {
+        absent > 0 && 2 * absent >= self.witness.count_voters()
+    }
+
+    fn is_majority_lost(&self) -> bool {
+        let lost = self.voters().filter(|voter| self.is_lost(voter)).count();
+        self.witness.has_begun() && self.led().is_none() && self.blocks_elections(lost)
+    }
+
+    /// The member from which a recovery loses least.
+    fn newest(&self) -> Option<&Profile> {
+        let votes = |answer: &Profile| self.voters().any(|voter| voter.id == answer.member);
+        let usable = self.answers().filter(|answer| answer.has_usable_data());
+        usable.max_by_key(|it| (it.applied, votes(it), Reverse(natural_order(&it.name)), it.member))
+    }
+
+    pub(super) fn condition(&self, member: &Member) -> String {
+        match self.answer_of(member) {
+            Some(answer) if answer.defect.is_empty() => "answers".into(),
+            Some(answer) => format!("answers, but {}", answer.defect),
+            None if self.is_unsupported(member) => "runs etcd or an older release".into(),
+            None => cause_of_silence(self.contacts, member).into(),
+        }
+    }
+
+    /// The cause and the remedy, as the rest of a sentence that begins with the cluster.
+    pub(super) fn advice(&self) -> String {
+        if let Some(led) = self.led() {
+            return led.leader_advice();
+        }
+        if self.is_majority_lost() {
+            return self.advice_after_loss();
+        }
+        if self.voters().next().is_none() {
+            return "waits for a leader, which must send the cluster's data".into();
+        }
+        let is_absent = |it: &&Member| self.answer_of(it).is_none() && !self.is_unsupported(it);
+        let absent: Vec<&Member> = self.voters().filter(is_absent).collect();
+        if !self.blocks_elections(absent.len()) {
+            return "waits for a leader, although most voters answer. If that lasts, check their \
+                    disks, and that each of them reaches the peer URLs of the others"
+                .into();
+        }
+        let silent: Vec<String> =
+            absent.into_iter().filter(|voter| !self.is_lost(voter)).map(label).collect();
+        if silent.is_empty() {
+            return "waits for its other founders".into();
+        }
+        format!(
+            "waits for a leader, which needs most voters. Start {}, or repair the connection. If a \
+             disk is gone for good, start an empty machine at its address",
+            silent.join(" and ")
+        )
+    }
+
+    fn advice_after_loss(&self) -> String {
+        let remedy = match self.newest() {
+            Some(newest) => format!(
+                "run `quorate ctl cluster recover` with the endpoint of {}, which may lack the \
+                 last writes",
+                newest.name
+            ),
+            None => "empty all machines, and start them with --restore-from".into(),
+        };
+        format!("has lost the data of most voters. If their disks cannot come back, {remedy}")
+    }
+
+    /// Adds what `cluster recover` needs to know.
+    pub(super) fn complete(&self, status: &mut QuorateClusterStatus) {
+        status.is_majority_lost = self.is_majority_lost();
+        status.newest_name = self.newest().map(|newest| newest.name.clone()).unwrap_or_default();
+    }
+
+    /// Checks that this member may become the only voter.
+    pub(super) fn check_recovery(&self, is_forced: bool) -> Result<(), String> {
+        if self.own.leader != 0 {
+            return Err("the cluster has a leader".into());
+        }
+        if !self.own.has_usable_data() {
+            return Err("this member has no usable data".into());
+        }
+        if self.led().is_some() || !is_forced && !self.is_majority_lost() {
+            return Err(format!("the cluster {}", self.advice()));
+        }
+        match self.newest().filter(|newest| newest.member != self.own.member && !is_forced) {
+            Some(newest) => Err(format!("recover {}, whose data is at least as new", newest.name)),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Takes machines out of the cluster at an operator's request.
+//!
+//! ```text
+//!   wish --> its name is retired --> a spare is promoted --> it is leaving --> it is removed
+//!            (can be undone)                                 (clients go)
+//! ```
+//!
+//! The spare votes before the retired member is removed, so the cluster survives a failure at each
+//! moment. A retired voter that does not work is replaced like a dead one, without the wait.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+
+use quorate_proto::etcdserverpb::Member;
+
+use super::plan::{Action, Plan, Planned};
+use super::status::label;
+use crate::ids::MemberId;
+use crate::member::{Facts, Roster};
+use crate::membership::Change;
+use crate::time::{Duration, Time};
+
+/// Most names that stay retired. The oldest is forgotten first.
+const RETIRED_MAX: usize = 64;
+
+/// The names that clients want retired or admitted again, until the roster shows it.
+#[derive(Debug, Default)]
+pub(super) struct Wishes(BTreeMap<String, (bool, Time)>);
+
+impl Wishes {
+    /// Notes a wish that is not fulfilled yet. Only known names are kept, which bounds them.
+    pub(super) fn add(
+        &mut self,
+        now: Time,
+        facts: &Facts,
+        name: &str,
+        is_retired: bool,
+    ) -> Result<(), String> {
+        if facts.roster.is_retired(name) == is_retired {
+            self.0.remove(name);
+            return Ok(());
+        }
+        if is_retired {
+            check_name(facts, name)?;
+        }
+        self.0.insert(name.into(), (is_retired, now));
+        Ok(())
+    }
+
+    pub(super) fn drop_fulfilled(&mut self, roster: &Roster) {
+        self.0.retain(|name, (is_retired, _)| roster.is_retired(name) != *is_retired);
+    }
+
+    pub(super) fn drop_older(&mut self, now: Time, age_max: Duration) {
+        self.0.retain(|_, (_, at)| now.since(*at) < age_max);
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn by_name(&self) -> BTreeMap<String, bool> {
+        self.0.iter().map(|(name, (is_retired, _))| (name.clone(), *is_retired)).collect()
+    }
+}
+
+fn check_name(facts: &Facts, name: &str) -> Result<(), String> {
+    let named = || facts.members.iter().filter(|member| member.name == name);
+    if name.is_empty() || named().next().is_none() {
+        return Err(format!("no member is called {name:?}; `cluster status` lists the names"));
+    }
+    if named().filter(|member| !member.peer_ur_ls.is_empty()).count() > 1 {
+        return Err(format!("several machines are called {name:?}; give each its own --name"));
+    }
+    if named().any(|member| !facts.roster.contains(MemberId(member.id))) {
+        return Err(format!("{name} was added by hand; use `member remove`"));
+    }
+    Ok(())
+}
+
+impl Plan<'_> {
+    pub(super) fn is_retired(&self, member: &Member) -> bool {
+        self.facts.roster.is_retired(&member.name) || self.facts.roster.leaving == member.id
+    }
+
+    /// Why the wishes of clients cannot be followed. An earlier release would forget them.
+    pub(super) fn obstacle_to_wishes(&self) -> Option<String> {
+        self.own.retirements.first_key_value()?;
+        let mut answers = self.managed().filter_map(|member| self.answer_of(member));
+        let old = answers.find(|answer| !answer.knows_retirement)?;
+        Some(format!("retires no machine while {} runs an earlier release: upgrade it", old.name))
+    }
+
+    pub(super) fn follow_wish(&self) -> Option<Planned> {
+        let (name, is_retired) = self.own.retirements.first_key_value()?;
+        if self.obstacle_to_wishes().is_some() {
+            return None;
+        }
+        let mut roster = self.next_roster();
+        roster.retired.retain(|other| other != name);
+        roster.retired.extend(is_retired.then(|| name.clone()));
+        roster.retired.drain(..roster.retired.len().saturating_sub(RETIRED_MAX));
+        let verb = if *is_retired { "retires" } else { "readmits" };
+        Some((Action::SetRoster(roster), format!("{verb} {name}: a client asked for it")))
+    }
+
+    /// The member that has been told to send its clients away.
+    pub(super) fn leaving(&self) -> Option<&Member> {
+        self.managed().find(|member| member.id == self.facts.roster.leaving)
+    }
+
+    /// Lets one retired member leave that the cluster does not need any more.
+    pub(super) fn dismiss_retired(&self) -> Option<Planned> {
+        if let Some(leaving) = self.leaving() {
+            return self.remove_leaving(leaving);
+        }
+        let has_surplus = self.own.count_voters() > self.facts.roster.voters();
+        let mut unneeded = self.managed().filter(|member| member.is_learner || has_surplus);
+        let retired = unneeded.find(|member| {
+            self.is_retired(member) && self.is_safe(&Change::Remove(MemberId(member.id)))
+        })?;
+        let why = format!("sends the clients of {} to others: it is retired", label(retired));
+        Some((Action::SetRoster(Roster { leaving: retired.id, ..self.next_roster() }), why))
+    }
+
+    fn remove_leaving(&self, leaving: &Member) -> Option<Planned> {
+        if self.facts.voters().all(|voter| voter.id == leaving.id) {
+            let why = format!("keeps {}: it is the only voter", label(leaving));
+            return Some((Action::SetRoster(Roster { leaving: 0, ..self.next_roster() }), why));
+        }
+        let serves = self.answer_of(leaving).is_some_and(|it| it.knows_retirement && !it.has_left);
+        if serves && !self.is_failing(leaving) {
+            return None;
+        }
+        let change = Change::Remove(MemberId(leaving.id));
+        let why = format!("removes {}: it is retired", label(leaving));
+        self.is_safe(&change).then_some((Action::Change(change), why))
+    }
+}
