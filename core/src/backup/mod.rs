@@ -34,6 +34,7 @@ mod heartbeat;
 mod interface;
 mod inventory;
 mod job;
+mod losses;
 mod machine;
 mod merge;
 mod name;
@@ -44,6 +45,8 @@ mod survey;
 mod tasks;
 #[cfg(test)]
 mod tests;
+#[cfg(feature = "internal")]
+pub mod unattended;
 
 pub use bucket::{Bodies, Bucket, BucketRead, Fault, Folder, Listed, Object};
 pub use catalog::{Base, Catalog, Span, Target};

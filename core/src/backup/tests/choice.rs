@@ -10,7 +10,7 @@ use crate::time::Time;
 const HOUR: Settings = settings(3_600);
 
 /// A leader that has written revisions 1 to 10, in seconds 0 to 9, and was then idle until 20.
-fn after_ten_writes() -> (Memory, Leader) {
+pub(super) fn after_ten_writes() -> (Memory, Leader) {
     let (bucket, mut leader) = (Memory::default(), Leader::first(HOUR));
     bucket.run(&mut [&mut leader], 10, true);
     bucket.run(&mut [&mut leader], 10, false);
@@ -18,14 +18,14 @@ fn after_ten_writes() -> (Memory, Leader) {
 }
 
 /// A cluster that is restored now from the newest state of a timeline.
-fn restored(bucket: &Memory, parent: u64, id: u64) -> Leader {
+pub(super) fn restored(bucket: &Memory, parent: u64, id: u64) -> Leader {
     let (inventory, now_ms) = (bucket.inventory(), bucket.now_ms());
     let point = inventory.timelines[&timeline(parent)].last();
     let raised = inventory.raised_revision(now_ms, false);
     Leader::branch(id, inventory.origin_of_restore(timeline(parent), point, raised, now_ms))
 }
 
-fn at(ms: u64) -> Wanted {
+pub(super) fn at(ms: u64) -> Wanted {
     Wanted::Time(START_MS + ms)
 }
 

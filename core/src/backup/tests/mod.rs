@@ -2,6 +2,9 @@
 
 mod choice;
 mod cluster;
+mod heartbeats;
+#[cfg(feature = "internal")]
+mod unattended;
 mod upkeep;
 
 use alloc::vec::Vec;
