@@ -9,6 +9,7 @@
 //! Other ways to start:
 //! - `first_start`: lets the core decide between founding and joining, with `questions` to peers.
 //! - `life`: drives the core's machine for that, and for `lost`.
+//! - `restorer`: reads the backup meanwhile, if the core asks for that.
 //! - `join`: finds the members that run etcd.
 //! - `discovery`: finds the other members at a discovery service, if the flags name none.
 //! - `srv`: finds them in DNS.
@@ -32,10 +33,12 @@ mod life;
 pub mod lost;
 mod questions;
 pub mod replay;
+mod restorer;
 mod srv;
 
 pub use crate::ids::{cluster_id, member_id};
 pub(crate) use first_start::{Network, first_start};
+pub(crate) use restorer::Restorer;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -157,14 +160,17 @@ impl Bootstrap {
         }
         let (life, flags) = (new_life(&settings, None), first_start::flags(&settings, named));
         life.with(|life, now| life.start(Start::new(flags, None, now)));
-        let outcome = first_start::decide(&settings, &life, dialer).await;
+        let outcome = first_start::decide(&settings, &life, dialer, None).await;
         first_start::conclude(&settings, dialer, outcome).await
     }
 }
 
 /// The machine of a process that begins, with the record of its directory if there is one.
 pub(crate) fn new_life(settings: &Settings, stored: Option<Identity>) -> Arc<SharedLife> {
-    SharedLife::new(Life::new(settings.autopilot.clone(), stored, rand::random()))
+    let mut autopilot = settings.autopilot.clone();
+    // Without --join, only the status needs the name.
+    autopilot.name.clone_from(&settings.name);
+    SharedLife::new(Life::new(autopilot, stored, rand::random()))
 }
 
 /// Returns the cluster that the flags, DNS or a discovery service name, and the settings with the

@@ -13,6 +13,7 @@
 pub use crate::released::in_member::*;
 
 mod life;
+mod sick_disk;
 mod starting;
 
 pub(crate) use life::Stop;
@@ -45,6 +46,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::{debug, info, warn};
 
+use crate::background;
 use crate::backup;
 use crate::bootstrap::lost::{Diverged, Others};
 use crate::bootstrap::{self, Bootstrap, Network, force_new_cluster};
@@ -55,8 +57,10 @@ use crate::disk::other_history::OtherHistory;
 use crate::disk::read_ahead::ReadAhead;
 use crate::disk::recovery::Recovered;
 use crate::disk::snapshot::{SnapshotChunks, pack, unpack};
-use crate::disk::{DataDir, MemberIdentity, recovery, set_aside, wal};
+use crate::disk::store::Store;
+use crate::disk::{DataDir, MemberIdentity, recovery, set_aside, staged, wal};
 use crate::driver::{CoreHandle, DriverLog, Fatal, Parts, Prepared, Running};
+use crate::http::Progress;
 use crate::logging::repeat_interval;
 use crate::memory;
 use crate::metrics::Metrics;
@@ -82,6 +86,8 @@ pub(crate) struct Opening {
     pub(crate) stands_first: bool,
     /// Connects the backup's thread with its gRPC service.
     pub(crate) backup_control: backup::Control,
+    /// Connects the member with the pages that answer before it serves.
+    pub(crate) progress: Arc<Progress>,
     /// Ends the waits for the data directory and for other members.
     pub(crate) stop: watch::Sender<Option<Stop>>,
 }
@@ -91,6 +97,12 @@ impl Opening {
         let usual = if test_points::is_set("short-start") { 4 << 20 } else { wal::SEGMENT_BYTES };
         let segment_bytes = self.segment_bytes.unwrap_or(usual);
         wal::Settings { segment_bytes, ..wal::Settings::default() }
+    }
+
+    /// How long the loops may take to stop. None may still write during a recovery.
+    fn stop_timeout(&self) -> Duration {
+        let goes_on = self.is_embedded || self.progress.recovery.accepted.initialized();
+        if goes_on { Duration::MAX } else { STOP_MAX }
     }
 
     /// Resolves when the member is asked to stop.
@@ -126,18 +138,21 @@ pub(crate) fn open_at(
     opening: &Opening,
 ) -> Result<Member<Stopped>, String> {
     let fault = |fault: StorageFault| fault.what;
-    let dir = lock(settings, opening).map_err(fault)?;
+    let dir = sick_disk::lock(settings, opening).map_err(fault)?;
+    let read_errors = sick_disk::ReadErrors::from_now(&dir);
     let (backup, control) = (&settings.backup, &opening.backup_control);
     let backup = backup.as_ref().map(|it| backup::Service::open(it, control, dir.member()));
     let backup = backup.transpose()?;
     let (runtime, dialer) = (network.threads.next(), network.dialer);
     let stored = dir.first_log().identity().read().map_err(fault)?.filter(|_| dir.is_initialised());
     let life = bootstrap::new_life(settings, stored);
+    opening.progress.show(&life);
     let starting = Starting { settings, dir: &dir, life: &life, network, opening };
     let Loaded { config, known, clock, found, state, recorder, log } = starting.load()?;
     let opened = Opened::of(&config, &log, state.history(), Vec::new());
     let own = peers::MemberIdentity { cluster: config.cluster, member: config.member };
     let peers = Arc::new(Peers::new(own, Arc::clone(metrics), dialer.clone(), runtime.clone()));
+    peers.limit_memory(settings.memory_limit, settings.request_bytes_max);
     peers.keep_etcd_members(dir.etcd_members(), &config.etcd_members);
     let others =
         Others::of(settings, &known, (own, dialer.clone()), Arc::clone(&peers), dir.first_log());
@@ -159,33 +174,43 @@ pub(crate) fn open_at(
         clock,
     };
     let prepared = prepare_loops(parts, recorder, backup.as_ref()).map_err(fault)?;
+    let end = prepared.panic_reporter("backup");
     let running = prepared.start(runtime).map_err(fault)?;
     let core = running.core.clone();
-    let backup = backup.map(|it| it.start(core.clone(), Arc::clone(metrics), runtime.clone()));
+    let backup = backup.map(|it| it.start(core.clone(), Arc::clone(metrics), runtime.clone(), end));
     let snapshots = CoreSnapshots { core: core.clone(), life: Arc::clone(&life) };
     let inbound = peers.attach(Arc::new(core.clone()), Arc::new(snapshots));
     let rejoins = settings.has_join().then_some(life);
-    let stopped = runtime.spawn(others.run(task, losses, core.clone()));
-    let ended = Box::pin(until_end(running.fatal(), stopped, dir.member().to_owned(), rejoins));
+    let checks = others.run(task, losses, core.clone());
+    let stopped = runtime.spawn(background::catch_task("life", checks));
+    let ended = until_end(running.fatal(), stopped, dir.member().to_owned(), rejoins);
+    let ended = Box::pin(read_errors.passed_or(core.clone(), ended));
     let backup = backup.transpose().map_err(|error| format!("cannot start a thread: {error}"))?;
-    let within = if opening.is_embedded { Duration::MAX } else { STOP_MAX };
-    let stop = Box::new(move || close(running, backup, dir, within));
+    let opening = opening.clone();
+    let stop = Box::new(move || close(running, backup, dir, opening.stop_timeout()));
     Ok(Member { core, peers, inbound, ended, stop })
 }
 
 /// Stops the loops, then the backup of their last changes. The lock is let go of last.
-fn close(running: Running, backup: Option<backup::Running>, dir: DataDir, within: Duration) {
-    if let Err(name) = running.stop(within) {
-        warn!(thread = name, "a loop did not stop in time");
+fn close(mut running: Running, backup: Option<backup::Running>, dir: DataDir, within: Duration) {
+    let Err(name) = running.stop_remaining(within) else { return drop((running, backup, dir)) };
+    warn!(thread = name, "a loop did not stop in time");
+    drop(backup);
+    // A loop whose disk hangs may wake up, and would then write to the files of the next member.
+    let unlock = move || {
+        while running.stop_remaining(Duration::MAX).is_err() {}
+        drop((running, dir));
+    };
+    if let Err(error) = background::start("closing", 0, unlock) {
+        warn!(%error, "cannot start the thread that waits for that loop");
     }
-    drop((backup, dir));
 }
 
 /// Waits until a loop fails, or a check stops the member. Notes in its `folder` what the next start
 /// must know. `rejoins` is the machine of a member with `--join`.
 async fn until_end(
     fatal: impl Future<Output = Fatal>,
-    stopped: JoinHandle<Diverged>,
+    stopped: JoinHandle<Option<Diverged>>,
     folder: PathBuf,
     rejoins: Option<Arc<SharedLife>>,
 ) -> Stopped {
@@ -196,13 +221,15 @@ async fn until_end(
             Fatal::Removed => match leave() {
                 None => return Stopped::Removed,
                 Some((Err(advice), is_lasting)) => Diverged { advice, is_lasting },
-                Some((Ok(former), _)) => return set_aside::note_removal(&folder, &former)
-                    .map_or_else(|fault| Stopped::Storage(fault.what), |()| Stopped::Removed),
+                Some((Ok(former), _)) => return sick_disk::note_removal(&folder, &former).await,
             },
             Fatal::Halted(fault) => return Stopped::Storage(fault.to_string()),
             Fatal::Panicked(_) => return Stopped::Failed(fatal.to_string()),
         },
-        Ok(diverged) = stopped => diverged,
+        Ok(diverged) = stopped => match diverged {
+            Some(diverged) => diverged,
+            None => return Stopped::Failed(Fatal::Panicked("life").to_string()),
+        },
     };
     if !is_lasting {
         return Stopped::OtherHistory(advice);
@@ -245,13 +272,14 @@ fn lock(settings: &Settings, opening: &Opening) -> Result<DataDir, StorageFault>
         opening.stop.borrow().is_some() || opening.lock_timeout.is_some_and(|it| waited >= it)
     };
     let dir = DataDir::open_unless(&settings.data_dir, &settings.wal_dir, &gives_up)?;
+    staged::discard_remains(&dir)?;
     if settings.has_join()
         && let Some(path) = set_aside::move_if_removed(&settings.data_dir, &dir)?
     {
         warn!(
             path = %path.display(),
-            "this member was removed: its data is set aside, and the machine joins again; delete \
-             that folder when you no longer need it"
+            "this member was removed: its data is set aside, and the machine joins again; that \
+             folder stays until the next removal"
         );
         drop(dir);
         return lock(settings, opening);
@@ -269,6 +297,7 @@ fn open_disk(
     now: Time,
 ) -> Result<(Recovered, State, Option<Recorder>), StorageFault> {
     let identity = MemberIdentity { member: config.member, cluster: config.cluster };
+    Store::retry_damaged(&dir.store())?;
     let metadata_of = |snapshot: &dyn StateRead| stored_metadata(snapshot);
     let open = || {
         let mut found = recovery::open(dir, Some(identity), &metadata_of, log_settings.clone())?;

@@ -10,7 +10,7 @@ use quorate_core::start::{BlankLog, Decision, Flags, Start, StartRefusal};
 use tracing::info;
 
 use super::life::LifeTask;
-use super::{Bootstrap, BootstrapError, join, show, texts};
+use super::{Bootstrap, BootstrapError, Restorer, join, show, texts};
 use crate::cli::settings::Settings;
 use crate::disk::set_aside;
 use crate::transport::bind::Bound;
@@ -38,12 +38,13 @@ impl Network<'_> {
         self,
         settings: &Settings,
         life: &Arc<SharedLife>,
+        restorer: Option<&Restorer>,
     ) -> Result<Bootstrap, String> {
         let ports: Result<Vec<Bound>, _> = self.ports.iter().map(Bound::try_clone).collect();
         let ports = ports.map_err(|error| format!("cannot listen for other members: {error}"))?;
         let connections = Connections::default();
         let deciding = async {
-            let outcome = decide(settings, life, self.dialer).await;
+            let outcome = decide(settings, life, self.dialer, restorer).await;
             connections.drain(DRAIN_MAX).await;
             outcome
         };
@@ -64,11 +65,12 @@ pub(crate) async fn first_start(
     life: &Arc<SharedLife>,
     log: Option<BlankLog>,
     network: Network<'_>,
+    restorer: Option<&Restorer>,
 ) -> Result<Bootstrap, String> {
     if settings.has_join() {
         let former = set_aside::former_cluster(&settings.data_dir).map_err(|fault| fault.what)?;
         life.with(|life, now| life.join(log, former, now));
-        let found = network.decide(settings, life).await?;
+        let found = network.decide(settings, life, restorer).await?;
         let verb = if found.is_new { "founds" } else { "joins" };
         info!("this machine {verb} cluster {} as member {}", found.cluster, found.member);
         return Ok(found);
@@ -83,7 +85,7 @@ pub(crate) async fn first_start(
         _ => Start::new(flags, log, now),
     };
     life.with(|life, now| life.start(start(now)));
-    network.decide(&settings, life).await
+    network.decide(&settings, life, None).await
 }
 
 /// The machine's flags, for the cluster that the settings name.
@@ -98,6 +100,7 @@ pub(super) async fn decide(
     settings: &Settings,
     life: &Arc<SharedLife>,
     dialer: &Dialer,
+    restorer: Option<&Restorer>,
 ) -> Result<Decision, StartRefusal> {
     let mut task = LifeTask::new(life, dialer, &settings.advertise_peer);
     let mut input = None;
@@ -106,6 +109,11 @@ pub(super) async fn decide(
         input = match task.poll_output() {
             None => task.wait().await,
             Some(Output::Decided(outcome)) => return outcome,
+            Some(Output::Restore(decision)) => {
+                let restorer = restorer.expect("the core restores only with --restore-from");
+                task.pending.push(restorer.attempt(decision));
+                None
+            }
             Some(other) => unreachable!("only a member that is open has the output {other:?}"),
         };
     }

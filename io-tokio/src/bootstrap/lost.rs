@@ -127,6 +127,7 @@ impl Others {
                     | Output::AskProfile { .. }
                     | Output::Log(_)
                     | Output::Warn(_)
+                    | Output::Restore(_)
                     | Output::Decided(_) => unreachable!("the task or the start has executed it"),
                 }
             }

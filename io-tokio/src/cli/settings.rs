@@ -9,7 +9,7 @@ use quorate_core::config::AutoCompaction;
 
 use super::Called;
 use super::audit::audit;
-use super::backup::backup;
+use super::backup::{backup, restore};
 use super::consensus::Consensus;
 use super::discovery::{Discovery, SrvNames, check_one_source, discovery, srv_names};
 use super::features::{Feature, features};
@@ -18,6 +18,7 @@ use super::security::{FromSecret, Listening, secure};
 use super::table::{Flags, TABLE};
 use crate::address::{Address, Url, parse_members, parse_urls};
 use crate::backup::BackupSettings;
+use crate::backup::restore::RestoreSettings;
 use crate::grpc::SlowThresholds;
 use crate::http::{Access, Listed};
 use crate::logging::{AuditSettings, LogFormat, LogLevel, LogOutput, Rotation};
@@ -160,6 +161,8 @@ pub struct Settings {
     pub(crate) audit: Option<AuditSettings>,
     /// The continuous backup, if there is one.
     pub(crate) backup: Option<BackupSettings>,
+    /// The backup from which a new cluster begins, if there is one.
+    pub(crate) restore: Option<RestoreSettings>,
     /// Whether this member serves watches while it is a learner.
     pub learner_serves_watches: bool,
     /// The `quorate discover` whose list the console shows.
@@ -175,10 +178,11 @@ pub struct Settings {
 impl Settings {
     /// Validates the flags together.
     pub fn of(flags: &Flags, called: Called) -> Result<Self, CliError> {
-        let (flags, autopilot) = super::join::complete(flags, called)?;
+        let (flags, mut autopilot) = super::join::complete(flags, called)?;
         check(&flags)?;
         check_one_source(&flags)?;
-        Self::of_complete(&flags, called, autopilot)
+        autopilot.restore = restore(&flags)?.map(|from| from.to_string()).unwrap_or_default();
+        Self::of_complete(&flags, called, autopilot).map(super::security::warn_of_open_clients)
     }
 
     fn of_complete(flags: &Flags, called: Called, autopilot: Autopilot) -> Result<Self, CliError> {
@@ -186,8 +190,7 @@ impl Settings {
             advertised("initial-advertise-peer-urls", &flags.initial_advertise_peer_urls)?;
         let (data_dir, wal_dir) = folders(flags, called);
         let (keepalive_interval, keepalive_timeout) = keepalive(flags);
-        let discovery = discovery(flags)?;
-        let listen = all_listening(flags)?;
+        let (discovery, listen) = (discovery(flags)?, all_listening(flags)?);
         let secured = secure(flags, &data_dir, &listen)?;
         let log_outputs = log_outputs(&flags.log_outputs)?;
         Ok(Self {
@@ -244,6 +247,7 @@ impl Settings {
             audit: audit(flags, &log_outputs)?,
             log_outputs,
             backup: backup(flags)?,
+            restore: restore(flags)?,
             learner_serves_watches: flags.learner_serves_watches,
             console_discover_url: console_discover_url(flags)?,
             consensus: Consensus::of(flags),

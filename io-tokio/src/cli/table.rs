@@ -268,7 +268,7 @@ flags! {
         "initial-voters" => initial_voters: u32 = "0",
             "With --join: voters at first; 0 for one per address, or 3 for one shared name.";
         "replace-after" => replace_after: std::time::Duration = "5m0s",
-            "With --join: silence after which a voter is replaced, if a spare is ready.";
+            "With --join: time after which a spare replaces a voter that is silent or sick.";
         "initial-advertise-peer-urls" => initial_advertise_peer_urls: String
             = "http://localhost:2380",
             "Peer URLs of this member, as the other members reach them.";
@@ -426,6 +426,12 @@ flags! {
             "File of 32 or more random bytes: the key that encrypts and authenticates the backup.";
         "backup-retention" => backup_retention: std::time::Duration = "48h",
             "Time for which each state can be restored from the backup.";
+        "restore-from" => restore_from: String = "",
+            "With --join: URL of a backup from which machines found the cluster if none has data.";
+        "restore-at" => restore_at: String = "",
+            "Time of the state to restore, such as 2026-03-01T09:41:00Z; the newest if empty.";
+        "restore-timeline" => restore_timeline: String = "",
+            "Timeline to restore, if several could be meant; ID:LATER gives up a later one.";
         "record" => record: String = "",
             "Directory for a recording of what enters this member's state, with users' data; \
              'quorate-sim replay --recording' runs it again.";

@@ -49,10 +49,12 @@ pub mod recovery;
 mod removal;
 pub(crate) mod set_aside;
 pub mod snapshot;
+pub(crate) mod staged;
 pub mod store;
 pub(crate) mod store_errors;
 #[doc(hidden)]
 pub mod unfinished;
+pub(crate) mod unreadable;
 pub mod wal;
 
 use std::fs::File;

@@ -8,7 +8,8 @@
 //! | a store ahead of the log (a snapshot was installed last) | the log starts over behind it |
 //! | a store behind the log's beginning | it lost data, and counts as damaged |
 //! | a damaged store | [`replace_store`], if the log or another member can fill a new one |
-//! | a store that the system fails to read | refused, and left as it is |
+//! | a store with an unreadable block | it counts as damaged |
+//! | any other error of the system | refused, and left as it is |
 //! | a damaged log | refused, with file and offset: no other place has this member's votes |
 //!
 //! The offline tools create directories with [`begin`].
@@ -63,6 +64,12 @@ pub(crate) fn create_with(
     identity: MemberIdentity,
     settings: &wal::Settings,
 ) -> Result<(), StorageFault> {
+    check_store_is_empty(dir)?;
+    wal::create(dir.wal(), identity, settings)
+}
+
+/// Refuses the store of a member whose log is lost.
+pub(super) fn check_store_is_empty(dir: &DataDir) -> Result<(), StorageFault> {
     if !Store::open(&dir.store())?.is_empty()? {
         return Err(StorageFault::new(format!(
             "{} holds a store, but there is no log in {}: put the log back, or move the data \
@@ -71,7 +78,7 @@ pub(crate) fn create_with(
             dir.wal().display()
         )));
     }
-    wal::create(dir.wal(), identity, settings)
+    Ok(())
 }
 
 /// Removes a log that has no entries, so that the directory can get another owner.
@@ -99,11 +106,21 @@ pub struct InitialData {
 pub fn begin(dir: &DataDir, beginning: InitialData) -> Result<(), StorageFault> {
     let InitialData { identity, rows, metadata, entries, hard_state } = beginning;
     Store::create(&dir.store(), rows)?;
-    wal::create(dir.wal(), identity, &wal::Settings::default())?;
-    let log = wal::open(dir.wal(), &SnapshotMetadata::default(), wal::Settings::default());
-    let (_, _, mut log) = log?;
     let (snapshot, hard_state) = (Some(metadata), Some(hard_state));
-    log.append(&[Persist { snapshot, entries, hard_state, number: 0 }]).map(drop)
+    let first = Persist { snapshot, entries, hard_state, number: 0 };
+    begin_log(dir, identity, first, &wal::Settings::default())
+}
+
+/// Creates a log with this content.
+pub(super) fn begin_log(
+    dir: &DataDir,
+    identity: MemberIdentity,
+    first: Persist,
+    settings: &wal::Settings,
+) -> Result<(), StorageFault> {
+    wal::create(dir.wal(), identity, settings)?;
+    let (_, _, mut log) = wal::open(dir.wal(), &SnapshotMetadata::default(), settings.clone())?;
+    log.append(&[first]).map(drop)
 }
 
 /// Returns the owner of the directory. Reads only the beginning of the log.

@@ -8,13 +8,15 @@ use quorate_core::member::{Config, State};
 use quorate_core::schema::is_adopted;
 use quorate_core::start::BlankLog;
 use quorate_core::storage::LogContents;
+use tracing::info;
 
 use super::{Opening, configure, force_alone, is_blank, load_log, open_disk};
-use crate::bootstrap::{self, Bootstrap, Network};
+use crate::bootstrap::{self, Bootstrap, Network, Restorer};
 use crate::cli::settings::Settings;
 use crate::clock::Clock;
 use crate::disk::other_history::OtherHistory;
 use crate::disk::recovery::Recovered;
+use crate::disk::staged::Staged;
 use crate::disk::{DataDir, MemberIdentity, faults, recovery, wal};
 use crate::recording::Recorder;
 use crate::transport::peers::SharedLife;
@@ -40,6 +42,14 @@ pub(super) struct Loaded {
     pub(super) log: LogContents,
 }
 
+/// What a machine without entries becomes.
+enum Beginning {
+    /// A member that founds or joins a cluster with an empty log.
+    Empty(Bootstrap),
+    /// The only member of a cluster with this data.
+    Restored(Staged),
+}
+
 impl Starting<'_> {
     pub(super) fn load(&self) -> Result<Loaded, String> {
         let Self { settings, dir, opening, .. } = *self;
@@ -59,6 +69,15 @@ impl Starting<'_> {
             && is_restart
             && let Some(again) = self.begin_again(&mut config)?
         {
+            let again = match again {
+                Beginning::Empty(again) => again,
+                Beginning::Restored(staged) => {
+                    drop((found, state, recorder));
+                    recovery::remove_blank_log(dir).map_err(fault)?;
+                    self.install(staged).map_err(fault)?;
+                    return self.load();
+                }
+            };
             known.clone_from(&again.peers);
             if (again.cluster, again.member) != (config.cluster, config.member) {
                 drop((found, state, recorder));
@@ -83,36 +102,62 @@ impl Starting<'_> {
             let etcd_members = dir.etcd_members().read().map_err(fault)?;
             return Ok(Bootstrap { member, cluster, peers, is_new, has_served, etcd_members });
         }
-        let bootstrap = self.decide(None)?;
-        self.create_log(&bootstrap).map_err(fault)?;
-        Ok(bootstrap)
+        match self.decide(None)? {
+            Beginning::Empty(bootstrap) => {
+                self.create_log(&bootstrap).map_err(fault)?;
+                Ok(bootstrap)
+            }
+            Beginning::Restored(staged) => {
+                self.install(staged).map_err(fault)?;
+                self.identify()
+            }
+        }
     }
 
     /// Continues a first start that ended before its first entry.
-    fn begin_again(&self, config: &mut Config) -> Result<Option<Bootstrap>, String> {
+    fn begin_again(&self, config: &mut Config) -> Result<Option<Beginning>, String> {
         // The flags of a member that joins need not be complete any more: it waits to be spoken to.
         if !self.settings.is_new_cluster && !self.settings.has_join() {
             return Ok(None);
         }
         let Config { cluster, member, has_served, .. } = *config;
         let again = self.decide(Some(BlankLog { cluster, member, is_first: !has_served }))?;
-        config.has_served = again.has_served;
-        if again.is_new {
-            config.bootstrap.clone_from(&again.peers);
+        if let Beginning::Empty(again) = &again {
+            config.has_served = again.has_served;
+            if again.is_new {
+                config.bootstrap.clone_from(&again.peers);
+            }
         }
         Ok(Some(again))
     }
 
     /// Lets the core decide what a member without entries becomes.
-    fn decide(&self, log: Option<BlankLog>) -> Result<Bootstrap, String> {
+    fn decide(&self, log: Option<BlankLog>) -> Result<Beginning, String> {
         let Self { settings, life, network, opening, .. } = *self;
-        network.threads.next().block_on(async {
+        let restorer = settings.restore.clone().map(|from| Restorer::new(from, self.dir.member()));
+        let deciding = bootstrap::first_start(settings, life, log, network, restorer.as_ref());
+        let decided = network.threads.next().block_on(async {
             tokio::select! {
                 biased;
                 _ = opening.stop_requested() => Err("the start was cancelled".to_owned()),
-                outcome = bootstrap::first_start(settings, life, log, network) => outcome,
+                outcome = deciding => outcome,
             }
-        })
+        })?;
+        let Some(restorer) = restorer.filter(|_| decided.is_new) else {
+            return Ok(Beginning::Empty(decided));
+        };
+        let identity = MemberIdentity { member: decided.member, cluster: decided.cluster };
+        match restorer.take_staged() {
+            Some(staged) if staged.identity == identity => Ok(Beginning::Restored(staged)),
+            _ => Err("the founders changed during the restore; start this machine again".into()),
+        }
+    }
+
+    fn install(&self, staged: Staged) -> Result<(), StorageFault> {
+        self.dir.etcd_members().begin(&[])?;
+        staged.install(self.dir, &self.opening.log_settings())?;
+        info!("this machine has restored {}", self.settings.autopilot.restore);
+        Ok(())
     }
 
     fn create_log(&self, bootstrap: &Bootstrap) -> Result<(), StorageFault> {

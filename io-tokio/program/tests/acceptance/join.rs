@@ -1,9 +1,14 @@
 //! Clusters that manage their own members, with mutual TLS from a secret and a checked load. With
 //! `--nocapture`, the tests print how long starts, replacements and pauses took.
 
+mod certificates;
 mod chart;
+mod leaderless;
 mod other_data;
+mod restore_from;
+mod retire;
 mod secret;
+mod sick_disks;
 
 use std::time::Duration;
 
@@ -89,7 +94,7 @@ fn empty_machines_never_outvote_the_last_one_with_data() {
     machines[0].wait_for_log("founds one only if all addresses of --join answer");
     let_pass(Duration::from_secs(3));
     machines[2].spawn();
-    machines[0].wait_for_log("run `quorate utl recover` on one that is left");
+    machines[0].wait_for_log("run `quorate ctl cluster recover`");
     let_pass(Duration::from_secs(3));
     assert!(machines.cluster.members.iter().all(|it| !it.log().contains(READY)));
     machines[2].kill();

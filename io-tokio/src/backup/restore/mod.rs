@@ -15,6 +15,7 @@ pub mod new_cluster;
 mod offers;
 mod rows;
 pub mod time;
+mod unattended;
 
 use quorate_core::backup::Fault;
 use quorate_core::error::StorageFault;
@@ -22,6 +23,7 @@ use quorate_core::error::StorageFault;
 #[cfg(feature = "internal")]
 pub use archive::{Archive, POLL_INTERVAL};
 pub use caller::Caller;
+pub(crate) use unattended::RestoreSettings;
 
 /// The reason why a state cannot be read or restored.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -44,16 +44,14 @@ pub fn bump(archive: &Archive, point: Point, has_peers: bool) -> Result<u64, Fai
     )))
 }
 
-/// The rows that raise a store's revision from `newest`, and mark all older ones as compacted.
-/// `None` if the revision would overflow.
-pub fn raise(newest: i64, bump: u64) -> Option<Vec<Write>> {
-    let main = newest.checked_add_unsigned(bump)?;
+/// The rows that raise a store's revision to `main`, and mark all older ones as compacted.
+pub fn raise_to(main: i64) -> Vec<Write> {
     let row = RowKey { at: RevisionKey::first_of(main), is_tombstone: false };
     let record = Write { table: Table::Key, key: row.encode(), value: Some(Bytes::new()) };
-    Some(vec![record, meta::encode_revision(meta::SCHEDULED_COMPACT, main)])
+    vec![record, meta::encode_revision(meta::SCHEDULED_COMPACT, main)]
 }
 
-/// The rows of a snapshot of a past state, with those of [`raise`] and the new timeline's origin.
+/// The rows of a snapshot of a past state, with those of [`raise_to`] and this origin.
 pub fn of_past(
     past: Arc<dyn StateRead>,
     raised: Vec<Write>,

@@ -21,6 +21,13 @@ pub fn parse(text: &str) -> Result<u64, String> {
     Ok(ms)
 }
 
+/// Reads a time that means the same on each machine and day: one with a date and a zone.
+pub(crate) fn parse_absolute(text: &str) -> Option<u64> {
+    let (time, has_zone) = read(text, &DateTime::UNIX_EPOCH).ok()?;
+    let has_date = text.trim().get(4..5) == Some("-");
+    u64::try_from(time.timestamp_millis()).ok().filter(|_| has_date && has_zone)
+}
+
 /// Reads a time, and returns whether the text has a zone.
 fn read<Z: TimeZone>(text: &str, now: &DateTime<Z>) -> Result<(DateTime<Z>, bool), &'static str> {
     let text = text.trim();
@@ -56,6 +63,10 @@ fn local(ms: u64) -> DateTime<Local> {
 /// Formats a time in this machine's zone, as [`parse`] reads it.
 pub fn show(ms: u64) -> String {
     local(ms).to_rfc3339_opts(SecondsFormat::Millis, true)
+}
+
+pub(super) fn show_in_utc(ms: u64) -> String {
+    local(ms).to_utc().to_rfc3339_opts(SecondsFormat::AutoSi, true)
 }
 
 /// Formats a time, and how long ago it was.

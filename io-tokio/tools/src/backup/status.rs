@@ -15,7 +15,7 @@ use clap::Args;
 use quorate_core::backup::{Catalog, Contents, Fault, Point, Span, Wanted};
 use quorate_io_tokio::backup::now_ms;
 use quorate_io_tokio::backup::restore::explain::{self, missing_after, show};
-use quorate_io_tokio::backup::restore::{Archive, time};
+use quorate_io_tokio::backup::restore::time;
 use quorate_io_tokio::units::show_bytes;
 use serde_json::{Value, json};
 

@@ -155,8 +155,8 @@ fn check_hash(file: &BoltFile, is_skipped: bool) -> Result<(), Failure> {
 
 /// The rows that raise a store's revision from `newest`, and mark all older ones as compacted.
 pub(crate) fn raise(newest: i64, bump: u64) -> Result<Vec<Write>, Failure> {
-    new_cluster::raise(newest, bump)
-        .ok_or_else(|| Failure::usage("--bump-revision is too large; set a smaller number"))
+    let raised = newest.checked_add_unsigned(bump).map(new_cluster::raise_to);
+    raised.ok_or_else(|| Failure::usage("--bump-revision is too large; set a smaller number"))
 }
 
 fn newest_revision(file: &BoltFile) -> Result<i64, StorageFault> {

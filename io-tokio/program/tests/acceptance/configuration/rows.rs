@@ -62,6 +62,9 @@ pub(super) const NOT_COMPARED: &[&str] = &[
     "record-hash-values",
     "record-max-bytes",
     "replace-after",
+    "restore-at",
+    "restore-from",
+    "restore-timeline",
     "secret-file",
     "version",
 ];
