@@ -110,6 +110,13 @@ impl SecretFile {
         Ok(IssuedFiles { ca, cert: cert.pem(), key: key.serialize_pem() })
     }
 
+    /// The fingerprint of the added secret, and its authority for clients in PEM.
+    #[cfg(feature = "internal")]
+    pub fn next_authority(&self) -> Result<Option<(String, String)>, String> {
+        let Some(next) = &self.next else { return Ok(None) };
+        Ok(Some((fingerprint(next), Authority::derive(next, Scope::Clients)?.pem())))
+    }
+
     /// The authorities of all secrets; first the one that signs.
     pub(super) fn authorities(&self, scope: Scope) -> Result<Vec<Authority>, String> {
         self.all().map(|(_, secret)| Authority::derive(secret, scope)).collect()

@@ -11,7 +11,7 @@
 //! See etcd v3.7.1 `client/pkg/transport/listener.go` (SelfCert)
 
 use std::fs::{self, DirBuilder, OpenOptions};
-use std::io::Write as _;
+use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
@@ -54,11 +54,12 @@ impl SelfMade {
         let not_after = params.not_after;
         let cert = params.self_signed(&key)?;
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
-        fs::write(cert_path, cert.pem())?;
-        let mut key_file = OpenOptions::new();
-        let mut key_file =
-            key_file.write(true).create(true).truncate(true).mode(0o600).open(key_path)?;
-        key_file.write_all(key.serialize_pem().as_bytes())?;
+        // The pair counts once both files exist, so the old key goes first, and the new one last.
+        if is_there(key_path) {
+            fs::remove_file(key_path)?;
+        }
+        write_whole(cert_path, &cert.pem(), 0o666)?;
+        write_whole(key_path, &key.serialize_pem(), 0o600)?;
         warn!(
             "certificate-validity-bound-not-after" = %not_after,
             "automatically generate certificates"
@@ -80,4 +81,13 @@ impl SelfMade {
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         Ok(params)
     }
+}
+
+fn write_whole(path: &Path, text: &str, mode: u32) -> io::Result<()> {
+    let draft = path.with_extension("part");
+    let mut options = OpenOptions::new();
+    let mut file = options.write(true).create(true).truncate(true).mode(mode).open(&draft)?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()?;
+    fs::rename(draft, path)
 }

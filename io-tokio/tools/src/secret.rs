@@ -1,24 +1,24 @@
 //! `quorate secret`: makes and changes a cluster's secret file, and issues clients' certificates.
 
 use std::ffi::OsString;
-use std::fs::{self, File, Permissions};
-use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
+use std::fs::{self, File};
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
 use clap::{CommandFactory as _, Parser, Subcommand};
-use quorate_io_tokio::disk::sync_folder;
 use quorate_io_tokio::tls::SecretFile;
-use tempfile::Builder;
 
+use crate::command_line::file_set::{EXISTS, FileSet};
 use crate::command_line::{Failure, flags, print};
 
 /// Most bytes that are read of a secret file.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 /// The mode of a file that only its owner may read.
 const PRIVATE: u32 = 0o600;
+/// The mode of a certificate.
+const PUBLIC: u32 = 0o644;
 
 /// The command line.
 #[derive(Debug, Parser)]
@@ -86,13 +86,13 @@ fn run(command: Command) -> Result<String, String> {
     let change = |file: &Path, step: fn(&mut SecretFile) -> Result<(), String>, next: &str| {
         let mut secret = read(file)?;
         step(&mut secret).map_err(|why| about(file, why))?;
-        write(file, &secret.text(), PRIVATE, true)?;
+        write(file, &secret, true)?;
         Ok(format!("{}\nCopy it to every member. {next}\n", about(file, secret)))
     };
     match command {
         Command::New { file } => {
             let secret = SecretFile::generate()?;
-            write(&file, &secret.text(), PRIVATE, false)?;
+            write(&file, &secret, false)?;
             Ok(format!("{}\nCopy it to every member, for --secret-file.\n", about(&file, secret)))
         }
         Command::Issue { file, user, out, lifetime, .. } => {
@@ -125,14 +125,29 @@ fn issue(
     fs::create_dir_all(out).map_err(|error| about(out, error))?;
     let end = humantime::format_rfc3339_seconds(SystemTime::now() + lifetime);
     let mut text = format!("The certificate is valid until {end}. Use it with\n");
-    for (flag, name, content) in [
-        ("cacert", "ca.crt", files.ca),
-        ("cert", "tls.crt", files.cert),
-        ("key", "tls.key", files.key),
+    // Two commands at once could leave the certificate of one, and the key of the other. Not every
+    // file system has locks.
+    let _lock = File::open(out).and_then(|folder| folder.lock().map(|()| folder));
+    let mut set = FileSet::default();
+    for (flag, name, content, mode) in [
+        ("cacert", "ca.crt", files.ca, PUBLIC),
+        ("cert", "tls.crt", files.cert, PUBLIC),
+        ("key", "tls.key", files.key, PRIVATE),
     ] {
-        write(&out.join(name), &content, if flag == "key" { PRIVATE } else { 0o644 }, true)?;
+        set.add(&out.join(name), content.as_bytes(), mode)?;
         text += &format!("  --{flag} {}\n", out.join(name).display());
     }
+    if let Some((fingerprint, authority)) = secret.next_authority()? {
+        let path = out.join("ca-next.crt");
+        set.add(&path, authority.as_bytes(), PUBLIC)?;
+        text += &format!(
+            "ca.crt has two authorities, and Java's keytool imports only the first. Add the second \
+             before the switch:\n  keytool -importcert -alias quorate-{fingerprint} -file {} \
+             -keystore TRUSTSTORE\n",
+            path.display()
+        );
+    }
+    set.commit()?;
     Ok(text)
 }
 
@@ -143,33 +158,14 @@ fn read(path: &Path) -> Result<SecretFile, String> {
     SecretFile::parse(&bytes).map_err(|why| about(path, why))
 }
 
-/// Writes a file whole or not at all. `mode` is that of a new one. One that is replaced keeps
-/// its owner and mode, since a running program must still read it.
-fn write(path: &Path, text: &str, mode: u32, may_replace: bool) -> Result<(), String> {
-    let work = || {
-        let path = path.canonicalize().or_else(|_| std::path::absolute(path))?;
-        let (folder, old) = (path.parent().unwrap_or(&path), fs::metadata(&path).ok());
-        if old.as_ref().is_some_and(|old| !may_replace || !old.is_file()) {
-            return Err(io::Error::other("it exists already, and is left as it is"));
-        }
-        let mut draft =
-            Builder::new().permissions(Permissions::from_mode(mode)).tempfile_in(folder)?;
-        if let Some(old) = &old {
-            fchown(&draft, Some(old.uid()), Some(old.gid()))?;
-            draft.as_file().set_permissions(old.permissions())?;
-        }
-        draft.write_all(text.as_bytes())?;
-        draft.as_file().sync_all()?;
-        if may_replace {
-            draft.persist(&path)?
-        } else {
-            draft.persist_noclobber(&path)?
-        };
-        // A folder that may be written but not read cannot be synced.
-        let _ = sync_folder(folder);
-        Ok(())
-    };
-    work().map_err(|error| about(path, error))
+fn write(path: &Path, secret: &SecretFile, may_replace: bool) -> Result<(), String> {
+    let mut set = FileSet::default();
+    let added = set.add(path, secret.text().as_bytes(), PRIVATE);
+    // The check comes second, because the set refuses only files that appear after `add`.
+    if !may_replace && path.exists() {
+        return Err(about(path, EXISTS));
+    }
+    added.and_then(|()| set.commit())
 }
 
 fn about(path: &Path, what: impl std::fmt::Display) -> String {

@@ -12,6 +12,7 @@ use clap::Command;
 use clap_complete::{Generator as _, Shell};
 
 use super::Failure;
+use super::file_set::FileSet;
 use super::quote::quote;
 use crate::{backup, bench, ctl, dev, registry, utl};
 
@@ -44,9 +45,18 @@ pub(crate) fn complete(root: &Command, words: &[OsString]) -> Result<String, Fai
 }
 
 fn write_pages(root: &Command, folder: &Path) -> Result<(), Failure> {
-    let pages = || clap_mangen::generate_to(program(root), folder);
-    let written = fs::create_dir_all(folder).and_then(|()| pages());
-    written.map_err(|error| Failure { code: 6, text: format!("{}: {error}", folder.display()) })
+    let failure = |text| Failure { code: 6, text };
+    let in_folder = |error: std::io::Error| failure(format!("{}: {error}", folder.display()));
+    fs::create_dir_all(folder).map_err(in_folder)?;
+    let drafts = tempfile::tempdir_in(folder).map_err(in_folder)?;
+    clap_mangen::generate_to(program(root), &drafts).map_err(in_folder)?;
+    let mut pages = FileSet::default();
+    for entry in fs::read_dir(&drafts).map_err(in_folder)? {
+        let entry = entry.map_err(in_folder)?;
+        let page = fs::read(entry.path()).map_err(in_folder)?;
+        pages.add(&folder.join(entry.file_name()), &page, 0o666).map_err(failure)?;
+    }
+    pages.commit().map_err(failure)
 }
 
 /// The program to complete: one of etcd's tools, or `quorate` with all of its tools.

@@ -17,6 +17,7 @@ pub(crate) mod completion;
 pub(crate) mod connection_args;
 pub(crate) mod domain;
 pub(crate) mod environment;
+pub(crate) mod file_set;
 pub(crate) mod flags;
 pub(crate) mod format;
 pub(crate) mod help;
