@@ -40,7 +40,13 @@ pub(super) fn complete(
     };
     let hostname = dns_lookup::get_hostname().unwrap_or_default();
     let machine = Machine { hostname, resolve: &resolve, source: &source };
-    machine.complete(flags.clone(), called).map_err(CliError::settings)
+    let (mut flags, settings) =
+        machine.complete(flags.clone(), called).map_err(CliError::settings)?;
+    if !flags.secret_file.is_empty() && flags.cert_file.is_empty() {
+        let names = machine.own_names(&flags, &settings.addresses);
+        flags.certificate_hosts += &format!(",{}", names.join(","));
+    }
+    Ok((flags, settings))
 }
 
 /// Asks the routing table. No packet is sent.
@@ -94,6 +100,29 @@ impl Machine<'_> {
         settings.token.clone_from(&flags.initial_cluster_token);
         settings.replace_after = flags.replace_after;
         Ok((flags, settings))
+    }
+
+    /// The names by which clients may know this machine, according to the completed flags.
+    fn own_names(&self, flags: &Flags, listed: &[String]) -> Vec<String> {
+        let hosts_of = |urls: &str| -> Vec<String> {
+            let urls = parse_urls(urls).unwrap_or_default();
+            urls.iter().filter_map(place_of).map(|(host, _)| host).collect()
+        };
+        let mut own = hosts_of(&flags.initial_advertise_peer_urls);
+        own.extend(hosts_of(&flags.advertise_client_urls));
+        own.extend(hosts_of(&flags.listen_client_urls));
+        let mut ips: Vec<IpAddr> = own.iter().filter_map(|host| host.parse().ok()).collect();
+        let certified = list(&flags.certificate_hosts);
+        let certified = certified.iter().filter_map(|host| host.parse::<IpAddr>().ok());
+        ips.extend(certified.filter(|ip| (self.source)(*ip) == Some(*ip)));
+        ips.sort_unstable();
+        ips.dedup();
+        let mut listed = hosts_of(&listed.join(","));
+        listed.retain(|host| is_name(host));
+        // A certificate cannot name an IPv6 address with a zone.
+        own.retain(|host| !host.contains('%'));
+        own.extend(super::machine_names::find(&self.hostname, &ips, &listed));
+        own
     }
 
     /// The place at which other members reach this one.

@@ -36,6 +36,7 @@ mod features;
 mod file;
 mod join;
 mod machine_lists;
+mod machine_names;
 mod parse;
 mod security;
 pub mod settings;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::join::{is_any, place_of};
 use super::parse::CliError;
+use super::settings::Settings;
 use super::table::Flags;
 use crate::address::{Address, Url, parse_urls};
 use crate::tls::{Allowed, Derived, Holder, Pair, Protocol, Security, SelfMade, Source, Version};
@@ -157,6 +158,29 @@ fn warn_of_open_peers(urls: &[Url], peer: &Security) -> Option<String> {
          --peer-trusted-ca-file and --peer-client-cert-auth with an https URL, or restrict access \
          to the other members"
     ))
+}
+
+/// Warns of a client port that looks protected by a certificate of one's own, and asks for none.
+pub(super) fn warn_of_open_clients(mut settings: Settings) -> Settings {
+    let security = &settings.client_security;
+    if security.pair.is_none() || security.must_clients_prove() {
+        return settings;
+    }
+    // The secret would have closed a local port, too.
+    let has_secret = settings.from_secret.peer.is_some();
+    let mut urls = settings.listen_client.iter().chain(&settings.listen_client_http);
+    let Some(url) = urls.find(|url| has_secret || !url.place.is_local()) else { return settings };
+    let (cause, authority) = match has_secret {
+        true => ("replaces the secret there", "the ca.crt of `quorate secret issue`"),
+        false => ("only encrypts", "the clients' authority"),
+    };
+    settings.security_remarks.push(format!(
+        "the client port {url} is open to everybody: --cert-file {cause}, so clients without a \
+         certificate can read and change all data, unless authentication is on; set \
+         --client-cert-auth, and --trusted-ca-file to {authority}"
+    ));
+    settings.autopilot.is_open_to_all = true;
+    settings
 }
 
 /// Validates flags about client connections only, for commands that have no peers. Returns the

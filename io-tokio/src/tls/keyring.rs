@@ -22,7 +22,7 @@ use tracing::{error, info, warn};
 use super::expiry::{InUse, Shown};
 use super::material::{self, Contents, Material};
 use super::reason::{explain, of_secret};
-use super::{Derived, Security, Source};
+use super::{Derived, Holder, Security, Source};
 use crate::clock::since_epoch;
 use crate::mutex::Mutex;
 
@@ -129,6 +129,12 @@ impl Keyring {
         for remark in &material.remarks {
             warn!("{remark}");
         }
+        if let Some(Derived { holder: Holder::ClientPort(hosts), .. }) = &derived {
+            info!(
+                hosts = hosts.join(","),
+                "the client port's certificate names these hosts; --certificate-hosts adds others"
+            );
+        }
         Ok(Self {
             what,
             current: ArcSwap::from_pointee(material),
@@ -186,6 +192,11 @@ impl Keyring {
         let secret = self.derived.as_ref().zip(material.issued.as_ref());
         let reason = secret.and_then(|(it, issued)| of_secret(error, it, &issued.fingerprints));
         reason.unwrap_or_else(|| explain(error))
+    }
+
+    /// The fingerprints of the secret file in use, if there is one.
+    pub(crate) fn fingerprints(&self) -> Option<String> {
+        self.current.load().issued.as_ref().map(|issued| issued.fingerprints.clone())
     }
 
     /// Whether the files have changed, and cannot be used.
