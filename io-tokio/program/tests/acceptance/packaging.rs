@@ -250,6 +250,17 @@ fn examples_of_the_registry_fit_the_program() {
     }
 }
 
+/// No file can be given to a dynamic user, so keys need a group that exists beforehand.
+#[test]
+fn units_of_the_tools_have_a_group_for_their_keys() {
+    for tool in ["discover", "gateway", "register@"] {
+        let unit = read(&format!("systemd/quorate-{tool}.service"));
+        assert!(unit.contains("\nSupplementaryGroups=quorate-client\n"), "{tool}");
+    }
+    assert!(!read("systemd/quorate-render@.service").contains("User="));
+    assert!(read("debian/postinst").contains("addgroup --system --quiet quorate-client\n"));
+}
+
 /// Runs a thousandth of the workload for profile-guided optimization.
 #[test]
 fn pgo_workload_runs() {
