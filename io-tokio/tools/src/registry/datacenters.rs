@@ -261,8 +261,7 @@ fn variables(text: &str) -> Result<Vec<(String, String)>, String> {
         let (name, value) = parts
             .filter(|(name, _)| name.starts_with("ETCDCTL_"))
             .ok_or(format!("line {number} is not ETCDCTL_NAME=VALUE"))?;
-        let unquoted = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
-        Ok((name.to_owned(), unquoted('"').or_else(|| unquoted('\'')).unwrap_or(value).to_owned()))
+        Ok((name.to_owned(), parse_value(value).to_owned()))
     };
     // Older files for etcdctl choose its API.
     let is_setting =
@@ -270,9 +269,35 @@ fn variables(text: &str) -> Result<Vec<(String, String)>, String> {
     lines.filter(|(_, line)| is_setting(line)).map(parse).collect()
 }
 
+/// Removes the quotes around a value, and a comment after it. As in a shell, a comment begins with
+/// a `#` that follows a space and is outside quotes.
+fn parse_value(text: &str) -> &str {
+    let before_signs = text.match_indices('#').map(|(at, _)| &text[..at]);
+    let before_comments = before_signs.filter(|before| before.ends_with([' ', '\t']));
+    let mut candidates = before_comments.map(str::trim_end).chain([text]);
+    let quoted = candidates.clone().find_map(|value| {
+        ['"', '\''].into_iter().find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote))
+    });
+    quoted.or_else(|| candidates.next()).unwrap_or(text)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn comment_is_no_part_of_a_value() {
+        for (written, value) in [
+            ("a:1,b:2  # west # old", "a:1,b:2"),
+            ("'a:1'\t# was 'b:2'", "a:1"),
+            ("\"dns:a #b\" # user", "dns:a #b"),
+            ("dns:a#b", "dns:a#b"),
+            ("#a", "#a"),
+            (" # none", ""),
+        ] {
+            assert_eq!(variables(&format!("ETCDCTL_A={written}")).unwrap()[0].1, value);
+        }
+    }
 
     #[test]
     fn files_of_variables_are_read_as_people_write_them() {
