@@ -9,11 +9,12 @@ use clap::Args;
 use quorate_proto::etcdserverpb::WatchCreateRequest;
 use quorate_proto::mvccpb::event::EventType;
 
-use crate::client::Session;
 use crate::client::watch::{Follower, Progress};
+use crate::client::{Client, Keys, Session};
 use crate::command_line::{Failure, print};
 use crate::past::{
-    COMPACTED, SelectionArgs, UndoFlags, Version, difference, differences, is_json, undo,
+    COMPACTED, ReadError, Selection, SelectionArgs, UndoFlags, Version, difference, differences,
+    is_json, undo,
 };
 
 /// Interval at which a watch is asked whether it has sent everything.
@@ -21,6 +22,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
 /// Answers in a row, without an event between them, after which that is believed. Old releases of
 /// etcd answer before they have sent the past, which they do every 100 ms.
 const QUIET_ANSWERS: u32 = 8;
+/// Longest wait for a watch to name the revision of the last compaction.
+const COMPACTION_WAIT_MAX: Duration = Duration::from_secs(30);
 
 pub(super) const UNDO_ABOUT: &str = "\
 Puts keys back as they were at a revision, while the cluster serves.
@@ -56,7 +59,7 @@ pub(super) struct Diff {
 pub(super) struct Undo {
     #[command(flatten)]
     keys: SelectionArgs,
-    /// the revision to go back to; `history` shows them
+    /// the revision to go back to: one before the unwanted change; `history` shows them
     #[arg(long, default_value_t = 0)]
     to_rev: i64,
     #[command(flatten)]
@@ -68,11 +71,43 @@ fn required(flag: &str, revision: i64) -> Result<i64, Failure> {
     (revision > 0).then_some(revision).ok_or_else(missing)
 }
 
+/// Reads the keys at a revision that `history` may have shown. A version that has outlived a
+/// compaction is shown with its own revision, which the server refuses.
+async fn read_at(
+    selection: &Selection,
+    client: &Client,
+    session: &Session,
+    revision: i64,
+) -> Result<Keys, Failure> {
+    let revision = match selection.read(client, session, revision).await {
+        Err(ReadError::Compacted(revision)) => revision,
+        read => return Ok(read?.0),
+    };
+    let (key, range_end) = selection.range();
+    let is_one_key = range_end.is_empty();
+    let create = WatchCreateRequest { key, range_end, start_revision: 1, ..Default::default() };
+    let mut watch = Follower::new(client, create, Progress::default());
+    let oldest = match tokio::time::timeout(COMPACTION_WAIT_MAX, watch.next()).await {
+        Ok(Ok(answer)) if answer.compact_revision > revision => answer.compact_revision,
+        _ => return Err(ReadError::Compacted(revision).into()),
+    };
+    // In a range, keys may have been deleted between the two revisions without a trace.
+    if is_one_key {
+        let (kept, _) = selection.read(client, session, oldest).await?;
+        if kept.values().any(|kv| kv.mod_revision <= revision) {
+            return Ok(kept);
+        }
+    }
+    Err(Failure::new(format!(
+        "the keys of revision {revision} {COMPACTED}. The cluster's oldest revision is {oldest}"
+    )))
+}
+
 /// Runs `undo`.
 pub(super) async fn undo_to_revision(args: Undo, session: &Session) -> Result<(), Failure> {
     let (selection, revision) = (args.keys.selection()?, required("to-rev", args.to_rev)?);
     let client = session.client().await?;
-    let (old, _) = selection.read(&client, session, revision).await?;
+    let old = read_at(&selection, &client, session, revision).await?;
     undo(&client, session, &selection, &old, &args.flags).await
 }
 
@@ -81,8 +116,8 @@ pub(super) async fn diff(args: Diff, session: &Session) -> Result<(), Failure> {
     let (selection, from) = (args.keys.selection()?, required("from-rev", args.from_rev)?);
     let is_json = is_json(&session.globals.write_out)?;
     let client = session.client().await?;
-    let (old, _) = selection.read(&client, session, from).await?;
-    let (new, _) = selection.read(&client, session, args.to_rev).await?;
+    let old = read_at(&selection, &client, session, from).await?;
+    let new = read_at(&selection, &client, session, args.to_rev).await?;
     for (old, new) in differences(&old, &new) {
         print(difference(old, new, is_json).as_bytes())?;
     }

@@ -4,6 +4,6 @@ mod selection;
 mod undo;
 mod version;
 
-pub(crate) use selection::{COMPACTED, Selection, SelectionArgs, differences};
+pub(crate) use selection::{COMPACTED, ReadError, Selection, SelectionArgs, differences};
 pub(crate) use undo::{UndoFlags, undo};
 pub(crate) use version::{Version, difference, is_json};

@@ -106,7 +106,7 @@ pub(crate) async fn undo(
         summary += &format!(", left out: {without_lease} (--ended-leases includes them)");
     }
     if !flags.is_done && written > 0 {
-        let until = if flags.until_rev > 0 { flags.until_rev } else { revision };
+        let until = if flags.until_rev > 0 { flags.until_rev.min(revision) } else { revision };
         summary += &format!("\nnothing is written yet; to do it, add: --until-rev {until} --do");
     }
     print(format!("{summary}\n").as_bytes())?;

@@ -18,12 +18,15 @@ use rustix::fs::{Access, access};
 use tempfile::TempDir;
 
 use super::Failure;
+use super::owner::OwnerGuard;
 
 /// A locked data directory, for commands that only read it.
 ///
 /// The store cannot be opened without writing to it. On a read-only volume, a temporary copy is
 /// opened instead.
 pub(super) struct Readable {
+    /// This field comes first, so that it is dropped while the directory is locked.
+    _owner: Option<OwnerGuard>,
     pub(super) dir: DataDir,
     copy: Option<TempDir>,
 }
@@ -40,7 +43,7 @@ impl Readable {
         let dir = lock(data_dir, wal_dir, timeout)?;
         let store = dir.store();
         if access(&store, Access::WRITE_OK).is_ok() {
-            return Ok(Self { dir, copy: None });
+            return Ok(Self { _owner: Some(OwnerGuard::new(&dir)), dir, copy: None });
         }
         let copy_to = |folder: &Path| {
             let private = fs::Permissions::from_mode(0o700);
@@ -57,7 +60,7 @@ impl Readable {
             Failure::new(format!("cannot copy the read-only store {store}: {error}; {advice}"))
         })?;
         eprintln!("{} is read-only: reading a copy in {}", store.display(), copy.path().display());
-        Ok(Self { dir, copy: Some(copy) })
+        Ok(Self { _owner: None, dir, copy: Some(copy) })
     }
 
     /// Likewise, for commands that do not read the log.
@@ -109,6 +112,7 @@ pub(super) fn lock(data_dir: &Path, wal_dir: &Path, timeout: Duration) -> Result
 /// Frees the space of deleted rows.
 pub(super) fn defragment(data_dir: &Path, timeout: Duration) -> Result<String, Failure> {
     let dir = lock(data_dir, &data_dir.join("member").join("wal"), timeout)?;
+    let _owner = OwnerGuard::new(&dir);
     let mut store = Store::open(&dir.store())?;
     let before = store.size().allocated;
     store.defragment()(CompactionPriority::AtOnce)?;

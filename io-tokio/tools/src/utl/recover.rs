@@ -15,6 +15,7 @@ use quorate_io_tokio::bootstrap::force_new_cluster::Plan;
 use quorate_io_tokio::disk::store::Store;
 use quorate_io_tokio::disk::{MemberIdentity, StateWrite as _, wal};
 
+use super::owner::OwnerGuard;
 use super::{Failure, directory};
 
 /// Makes the member of `data_dir` the only one of its cluster, or prints the plan.
@@ -33,6 +34,7 @@ pub(super) fn recover(
         return Ok(format!("would do this: {}\n\n{}", plan.describe(identity.member), BEFORE));
     }
     let dir = directory::lock(data_dir, wal_dir, timeout)?;
+    let _owner = OwnerGuard::new(&dir);
     let store = Store::open(&dir.store())?;
     let stored = (stored_metadata(&*store.snapshot())?, store.snapshot());
     let (identity, log, mut writer) = wal::open(dir.wal(), &stored.0, wal::Settings::default())?;

@@ -18,6 +18,7 @@ use clap::{Args, ValueEnum};
 use quorate_io_tokio::units::show_bytes;
 use quorate_proto::etcdserverpb::{
     MemberAddRequest, MemberPromoteRequest, MemberRemoveRequest, MoveLeaderRequest,
+    QuorateClusterRequest,
 };
 
 use super::QUORATE_CTL;
@@ -90,6 +91,7 @@ pub(super) async fn migrate(args: Arguments, session: &Session) -> Result<(), Fa
     }
     let survey = Survey::take(session).await?;
     command_line::print(survey.to_string().as_bytes())?;
+    check_no_spare(&survey, session).await?;
     let step = step::next(&survey, &args).map_err(refused)?;
     let text = step.describe(&survey, args.to);
     if args.does && !matches!(step, Step::Start(_) | Step::Nothing) {
@@ -102,6 +104,26 @@ pub(super) async fn migrate(args: Arguments, session: &Session) -> Result<(), Fa
     }
     let done = act(&step, &survey, &args, session).await?;
     command_line::print(format!("\ndone: {text}\n{done}").as_bytes())
+}
+
+/// Refuses to promote or remove a spare, because a cluster with `--join` would undo either.
+async fn check_no_spare(survey: &Survey, session: &Session) -> Result<(), Failure> {
+    // Beside a member of etcd, a cluster changes nothing by itself.
+    let has_etcd = survey.members.iter().any(|member| member.runs(Program::Etcd));
+    if has_etcd || !survey.members.iter().any(|member| member.is_learner) {
+        return Ok(());
+    }
+    // Releases that lack this call have no spares.
+    let status = session.send(session.within(), &QuorateClusterRequest::default()).await;
+    let Some(status) = status.ok().filter(|status| status.is_active) else { return Ok(()) };
+    match status.members.iter().find(|member| member.role == "spare") {
+        Some(spare) => Err(refused(format!(
+            "{} is a spare, and the cluster manages its members by itself: see `cluster status`. \
+             To go back to etcd, first stop the spares, and remove them with `member remove`",
+            spare.name
+        ))),
+        None => Ok(()),
+    }
 }
 
 fn refused(why: String) -> Failure {
