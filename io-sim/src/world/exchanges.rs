@@ -7,7 +7,7 @@
 //! A question over a link that is cut, or to a paused process, fails at once or by a timeout.
 
 use quorate_core::autopilot::{Profile, Reply};
-use quorate_core::ids::MemberId;
+use quorate_core::ids::{LogIndex, MemberId};
 use quorate_core::life::{Identity, Input};
 use quorate_core::membership::MemberRecord;
 use quorate_core::start::{Answer, Greeting, HistoryId};
@@ -42,6 +42,8 @@ pub(super) enum Exchange {
 pub(super) struct Truth {
     /// The members that have answered.
     pub(super) from: Vec<MemberId>,
+    /// Those of them that follow the asker and have no defect, each with its last applied entry.
+    pub(super) sound: Vec<(MemberId, LogIndex)>,
     /// The members of which those know another disk than the asker's.
     known: Vec<MemberId>,
 }
@@ -184,6 +186,13 @@ impl<F: Factory, O: Observer> World<F, O> {
         senders.filter(|(_, created_at)| **created_at != own).map(|(id, _)| *id).collect()
     }
 
+    fn progress_if_sound(&self, node: usize, leader: MemberId) -> Option<(MemberId, LogIndex)> {
+        let facts = self.nodes[node].view.as_ref()?.facts();
+        let has_defect = facts.is_fenced || facts.is_disk_low || !facts.is_published;
+        let is_sound = !has_defect && facts.role.leader == Some(leader);
+        is_sound.then(|| (self.nodes[node].id(), facts.applied))
+    }
+
     /// Lets the processes at that URL answer.
     fn answer_at(&mut self, node: usize, url: String, profile: Option<&Profile>) {
         let machines = self.resolve(&url);
@@ -196,6 +205,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         let mut truth = Truth::default();
         for &at in reached.iter().filter(|at| profile.is_none() || self.knows_profiles(**at)) {
             truth.from.extend(self.nodes[at].is_up().then(|| self.nodes[at].id()));
+            truth.sound.extend(self.progress_if_sound(at, self.nodes[node].id()));
             truth.known.extend(self.other_disks_known(at, node));
         }
         let input = match profile {

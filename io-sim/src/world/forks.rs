@@ -10,6 +10,7 @@
 //! Writes are lost that way, so it happens outside the run, whose oracles would object.
 
 use bytes::Bytes;
+use quorate_core::backup::unattended::{self, Request};
 use quorate_core::backup::{Backup, History, Inventory, Settings, Timeline, Wanted};
 use quorate_core::config::Peer;
 use quorate_core::rng::sample;
@@ -158,8 +159,24 @@ impl<'a, F: Factory> Forks<'a, F> {
             ForkWay::Copy => "fork-copy",
             ForkWay::Restore => "fork-restore",
         });
-        let parent = Some(of);
+        let (old_timeline, parent) = (parent.timeline, Some(of));
         self.begin(Cluster { parent, is_restored, is_copy, has_backup, ..<_>::default() }, single);
+        if is_restored && has_backup { self.check_next_loss(old_timeline) } else { Ok(()) }
+    }
+
+    /// Checks that `--restore-from` would not go back behind the cluster that was just restored,
+    /// whether or not the settings still name the timeline from which that has begun.
+    fn check_next_loss(&mut self, old_id: u64) -> Result<(), String> {
+        let inventory = Inventory::load(&self.objects.reader()).map_err(|it| it.to_string())?;
+        let newest = self.clusters.last().map(|(cluster, _)| cluster.timeline);
+        for timeline in [None, Some(Timeline { id: old_id, key: self.settings.key })] {
+            let request = Request { wanted: Wanted::Newest, timeline, given_up: None };
+            match unattended::choose(request, &inventory, &inventory) {
+                Ok(chosen) if Some(chosen.id) == newest => self.fired.push("restore-from-newest"),
+                Ok(chosen) => return Err(format!("--restore-from goes back to timeline {chosen}")),
+                Err(_) => self.fired.push("restore-from-refused"),
+            }
+        }
         Ok(())
     }
 

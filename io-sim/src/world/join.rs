@@ -4,6 +4,7 @@
 //! follows its machine. Addresses come from a small pool, so machines often get those of others.
 //! After the faults all machines run, and the list leads to all.
 
+mod bad_days;
 mod size;
 mod steps;
 
@@ -27,6 +28,7 @@ use super::plan::{Plan, Setup};
 use super::rng::{Purpose, Rng};
 use super::shell_observation::ShellObservation;
 use super::strays::Stray;
+use bad_days::Staging;
 use steps::Knowledge;
 
 /// The name under which failures are reported.
@@ -57,6 +59,11 @@ struct Machine {
     old_until: u64,
     /// Since when its log has asked the operator for a restart.
     wants_restart_since: Option<u64>,
+    /// Whether the operator wants it retired or admitted, once the operator has said so.
+    is_to_retire: Option<bool>,
+    /// Whether its disk is full although the faults are over.
+    stays_full: bool,
+    staging: Option<Staging>,
     knowledge: Knowledge,
 }
 
@@ -96,6 +103,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         settings.initial_voters = self.plan.shape.nodes as usize;
         settings.replace_after = join.replace_after;
         settings.election_timeout = member.config.election_timeout;
+        settings.restore.extend(self.restore_from().map(|_| "the backup"));
         settings
     }
 
@@ -138,6 +146,9 @@ impl<F: Factory, O: Observer> World<F, O> {
             Setup::Resize { voters, .. } => {
                 join.resize = Some(voters.clamp(1, 9) as u32);
                 self.leader().into_iter().for_each(|leader| self.ask_for_size(leader));
+            }
+            Setup::Retire { node, is_undone, .. } => {
+                join.machines[number(node)].is_to_retire = Some(is_undone == 0);
             }
             Setup::Withhold { node, rest, .. } => {
                 join.machines[number(node)].stalled_until = end(rest);
@@ -217,6 +228,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             self.switch_off(node, 0);
         }
         self.ask_for_size(node);
+        self.ask_for_retirements(node);
         self.dial_around();
     }
 
@@ -243,10 +255,11 @@ impl<F: Factory, O: Observer> World<F, O> {
             *stray = stray.or((!is_own_cluster).then_some(Stray::Mistaken));
             return;
         }
+        self.check_restored(node, decision);
         let since = self.now().saturating_sub(3 * ANSWER_MAX);
         let mut listed = self.nodes[..self.plan.shape.nodes as usize].iter();
         if listed.any(|machine| machine.begun_at.is_some_and(|at| at < since)) {
-            let what = "a cluster is founded while a listed machine has data";
+            let what = "a cluster is founded or restored while a listed machine has data";
             self.object(Verdict::Correctness, ORACLE, what.into());
         }
         if !is_own_cluster && self.cluster.get() != 0 {

@@ -122,6 +122,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         match output {
             Output::Ask(question) => self.ask(node, question.url, None),
             Output::AskProfile { url, profile } => self.ask(node, url, Some(profile)),
+            Output::Restore(decision) => self.stage_restore(node, decision),
             Output::Decided(_) if self.nodes[node].is_lost => self.nodes[node].host.end(),
             Output::Decided(outcome) => self.follow_decision(node, outcome),
             Output::Record(identity) => {

@@ -80,7 +80,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         for node in 0..self.nodes.len() {
             if self.is_inside(node) {
                 self.heal_member(node);
-            } else {
+            } else if !self.lose_to_full_disk(node) {
                 self.lose_member(node);
             }
         }
@@ -99,7 +99,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.phase = Phase::Electing(self.now() + 10 * timeout);
     }
 
-    fn heal_member(&mut self, node: usize) {
+    pub(super) fn heal_member(&mut self, node: usize) {
         let now = self.now();
         let member = &mut self.nodes[node];
         let was_hung = member.disk.pace.is_hung();
@@ -136,7 +136,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// Stops a member outside the quorum for good, or isolates it for good.
-    fn lose_member(&mut self, node: usize) {
+    pub(super) fn lose_member(&mut self, node: usize) {
         for other in 0..self.nodes.len() {
             self.network.cut(Place::Member(node), Place::Member(other), u64::MAX);
             self.network.cut(Place::Member(other), Place::Member(node), u64::MAX);

@@ -15,6 +15,7 @@ pub use crate::renamed::in_world_plan::*;
 
 use super::plain_text::{worded_enum, worded_struct};
 
+mod bad_days;
 mod calls;
 mod faults;
 mod generate;

@@ -13,8 +13,16 @@ use super::{invocation, say};
 /// Seeds between two lines of progress.
 const PROGRESS_SEEDS: u64 = 100;
 /// The steps of the autopilot, each of which must come within [`STEPS_SEEDS`] seeds.
-const STEPS: [&str; 5] =
-    ["spare-added", "spare-promoted", "spare-removed", "voter-removed", "url-changed"];
+const STEPS: [&str; 8] = [
+    "spare-added",
+    "spare-promoted",
+    "spare-removed",
+    "voter-removed",
+    "sick-removed",
+    "retired-removed",
+    "url-changed",
+    "restored",
+];
 const STEPS_SEEDS: u64 = 100;
 
 #[derive(Debug, Args)]

@@ -30,6 +30,7 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Whether the cluster has had its size for a while. Objects if its time for that is over.
     pub(in crate::world) fn has_reached_size(&mut self) -> bool {
+        self.tend_full_disks();
         let (now, checked) = (self.now(), self.check_size());
         let timeout = self.plan.shape.election_ms * MILLISECOND;
         let is_hopeless = self.leader().is_none() && self.has_lost_majority();
@@ -55,21 +56,37 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
+    fn works(&self, member: &pb::Member) -> bool {
+        let node = self.machine_of(MemberId(member.id)).filter(|node| self.is_inside(*node));
+        node.map(|node| &self.nodes[node]).is_some_and(|machine| {
+            machine.host.urls.iter().all(|url| member.peer_ur_ls.contains(url))
+                && machine.view.as_ref().is_some_and(|view| view.facts().is_published)
+        })
+    }
+
+    /// The number of machines that are neither lost nor retired.
+    fn count_machines(&self, facts: &Facts) -> usize {
+        let inside = (0..self.nodes.len()).filter(|node| self.is_inside(*node));
+        inside.filter(|node| !facts.roster.is_retired(&self.nodes[*node].config.name)).count()
+    }
+
+    /// Whether each of these machines votes, as far as voters are wanted.
+    pub(super) fn has_all_possible_voters(&self) -> bool {
+        let Some(facts) = self.leader_facts() else { return false };
+        let staying = facts.voters().filter(|voter| !facts.roster.is_retired(&voter.name));
+        let working = staying.filter(|voter| self.works(voter)).count();
+        working >= facts.roster.voters().min(self.count_machines(facts))
+    }
+
     /// Checks that no step is left. Returns whether an only voter has a silent spare, which it may
     /// keep or remove.
     fn check_size(&self) -> Result<bool, &'static str> {
         let leader = self.leader().filter(|leader| self.is_inside(*leader));
         let facts = leader.and(self.leader_facts()).ok_or("it has no leader")?;
-        let works = |member: &&pb::Member| {
-            let node = self.machine_of(MemberId(member.id)).filter(|node| self.is_inside(*node));
-            node.map(|node| &self.nodes[node]).is_some_and(|machine| {
-                machine.host.urls.iter().all(|url| member.peer_ur_ls.contains(url))
-                    && machine.view.as_ref().is_some_and(|view| view.facts().is_published)
-            })
-        };
-        let machines = (0..self.nodes.len()).filter(|node| self.is_inside(*node)).count();
+        let works = |member: &&pb::Member| self.works(member);
+        let stays = |member: &&pb::Member| !facts.roster.is_retired(&member.name);
         let (voters, wanted) = (facts.voters().count(), facts.roster.voters());
-        if facts.members.iter().filter(works).count() < machines {
+        if facts.members.iter().filter(works).filter(stays).count() < self.count_machines(facts) {
             return Err("a machine is no member at its address");
         }
         if self.join.as_ref().is_some_and(|join| join.resize.is_some()) {
@@ -78,10 +95,17 @@ impl<F: Factory, O: Observer> World<F, O> {
         if voters > wanted {
             return Err("it has too many voters");
         }
-        if facts.voters().filter(works).count() < wanted.min(machines) {
+        if !self.has_all_possible_voters() {
             return Err("it has too few voters that work");
         }
         let is_spare = |it: &&pb::Member| it.is_learner && facts.roster.contains(MemberId(it.id));
+        let is_leaving = |it: &pb::Member| MemberId(it.id) == facts.roster.leaving();
+        let others = || facts.voters().filter(|voter| !is_leaving(voter));
+        let may_leave = 2 * others().filter(works).count() > others().count();
+        let is_unneeded = |it: &pb::Member| is_leaving(it) || is_spare(&it) && !stays(&it);
+        if may_leave && facts.members.iter().any(is_unneeded) {
+            return Err("it keeps a retired member that it does not need");
+        }
         let has_silent_spare = facts.members.iter().filter(is_spare).any(|spare| !works(&spare));
         if has_silent_spare && voters > 1 {
             return Err("it keeps a spare that is gone");

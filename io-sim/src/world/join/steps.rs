@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use quorate_core::autopilot::Reply;
 use quorate_core::ids::{LogIndex, MemberId, Term};
 use quorate_core::life::Input;
-use quorate_core::member::{Facts, Step};
+use quorate_core::member::{Facts, Roster, Step};
 use quorate_core::time::Time;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::ConfChangeType;
@@ -26,6 +26,11 @@ pub(super) struct Knowledge {
     elected_at: Time,
     /// The last answers of each member at its URL: when, and what the leader had applied then.
     answers: BTreeMap<MemberId, VecDeque<(Time, LogIndex)>>,
+    /// When each member has last shown that it works: it was sound, and up to date or further
+    /// than at its answer before.
+    worked_at: BTreeMap<MemberId, Time>,
+    /// The last entry that each member had ever applied, at its last answer.
+    reached: BTreeMap<MemberId, LogIndex>,
     /// The URLs whose last reply was that of an older release.
     unsupported: BTreeSet<String>,
     /// When it has logged its next step, by the simulator's time.
@@ -73,33 +78,58 @@ impl<F: Factory, O: Observer> World<F, O> {
         let listed = facts.members.iter().find(|it| it.peer_ur_ls.first() == Some(url));
         if let Some(id) = listed.map(|it| MemberId(it.id)).filter(|id| truth.from.contains(id)) {
             let answers = known.answers.entry(id).or_default();
-            answers.push_front((member.clock.local(self.queue.now()), facts.applied));
+            let now = member.clock.local(self.queue.now());
+            answers.push_front((now, facts.applied));
             answers.truncate(ANSWERS_KEPT);
+            let reached = self.past.get(&id).map_or(LogIndex(0), |past| past.applied);
+            let before = known.reached.insert(id, reached).unwrap_or(reached);
+            let due = facts.committed.min(before.next());
+            if truth.sound.iter().any(|(sound, applied)| *sound == id && *applied >= due) {
+                known.worked_at.insert(id, now);
+            }
         }
     }
 
     pub(in crate::world) fn check_step(&mut self, node: usize, step: &Step) {
         let member = &self.nodes[node];
         let (Some(join), Some(view)) = (&self.join, &member.view) else { return };
-        let Some(change) = step.change().filter(|_| member.is_member()) else { return };
+        if !member.is_member() {
+            return;
+        }
         let (known, facts) = (&join.machines[node].knowledge, &**view.facts());
         let check = Check { world: self, join, known, facts, now: member.clock.local(self.now()) };
+        let Some(change) = step.change() else {
+            let leaving = step.roster().map(Roster::leaving);
+            let is_new =
+                |it: &&pb::Member| Some(MemberId(it.id)) == leaving && !check.is_leaving(it);
+            let Some(leaving) = facts.members.iter().find(is_new) else { return };
+            let (id, checked) = (MemberId(leaving.id), check.dismissal(leaving));
+            return self.conclude_step("retired-dismissed", id, checked.and(check.permission(id)));
+        };
         let concerned = facts.members.iter().find(|it| it.id == change.node_id);
         let (word, checked) = match (change.r#type(), concerned) {
             (ConfChangeType::ConfChangeAddNode, Some(spare)) => {
                 ("spare-promoted", check.promotion(spare))
             }
+            (ConfChangeType::ConfChangeRemoveNode, Some(retired)) if check.is_leaving(retired) => {
+                ("retired-removed", check.quorum_without(retired))
+            }
             (ConfChangeType::ConfChangeRemoveNode, Some(spare)) if spare.is_learner => {
                 ("spare-removed", check.silence(spare))
             }
             (ConfChangeType::ConfChangeRemoveNode, Some(voter)) => {
-                ("voter-removed", check.removal(voter))
+                let is_sick = check.silence(voter).is_err() && check.sickness(voter).is_ok();
+                (if is_sick { "sick-removed" } else { "voter-removed" }, check.removal(voter))
             }
             (_, Some(_)) => ("url-changed", Ok(())),
             (_, None) => ("spare-added", Ok(())),
         };
         let id = MemberId(change.node_id);
-        if let Err(why) = checked.and(check.permission(id)) {
+        self.conclude_step(word, id, checked.and(check.permission(id)));
+    }
+
+    fn conclude_step(&mut self, word: &'static str, id: MemberId, checked: Checked) {
+        if let Err(why) = checked {
             let what = format!("the autopilot takes the step {word} for member {id}, but {why}");
             self.object(Verdict::Correctness, ORACLE, what);
         }
@@ -127,7 +157,10 @@ impl<F: Factory, O: Observer> Check<'_, F, O> {
 
     fn promotion(&self, spare: &pb::Member) -> Checked {
         let Self { world, facts, .. } = self;
-        require(facts.voters().count() < facts.roster.voters(), "no voter is missing")?;
+        let places =
+            facts.roster.voters() + usize::from(facts.voters().any(|it| self.is_retired(it)));
+        require(facts.voters().count() < places, "no voter is missing")?;
+        require(!self.is_retired(spare), "it is retired")?;
         let id = MemberId(spare.id);
         let due = self.known.answers.get(&id).and_then(|answers| answers.get(ANSWERS_KEPT - 1));
         let reached = world.past.get(&id).map(|past| past.applied);
@@ -143,9 +176,37 @@ impl<F: Factory, O: Observer> Check<'_, F, O> {
                 |it: &&pb::Member| it.is_learner && facts.roster.contains(MemberId(it.id));
             let spares = facts.members.iter().filter(is_spare).filter(|it| self.has_run(it));
             require(voters + spares.count() > wanted, "no spare replaces it")?;
-            self.silence(voter)?;
+            if !self.is_retired(voter) {
+                self.silence(voter).or(self.sickness(voter))?;
+            }
         }
-        self.quorum(facts.voters().filter(|it| it.id != voter.id).collect())
+        self.quorum_without(voter)
+    }
+
+    fn dismissal(&self, member: &pb::Member) -> Checked {
+        let has_surplus = self.facts.voters().count() > self.facts.roster.voters();
+        require(member.is_learner || has_surplus, "no spare has taken its vote")?;
+        let mut machines = self.world.nodes.iter().zip(&self.join.machines);
+        let named = machines.find(|(node, _)| node.config.name == member.name);
+        require(named.is_some_and(|(_, it)| it.is_to_retire.is_some()), "nobody has retired it")
+    }
+
+    fn is_leaving(&self, member: &pb::Member) -> bool {
+        self.facts.roster.leaving() == MemberId(member.id)
+    }
+
+    fn is_retired(&self, member: &pb::Member) -> bool {
+        self.facts.roster.is_retired(&member.name) || self.is_leaving(member)
+    }
+
+    fn sickness(&self, member: &pb::Member) -> Checked {
+        let worked_at = self.known.worked_at.get(&MemberId(member.id));
+        let idle = self.now.since(*worked_at.unwrap_or(&self.known.elected_at));
+        require(idle >= self.join.replace_after, "it was neither silent nor sick")
+    }
+
+    fn quorum_without(&self, member: &pb::Member) -> Checked {
+        self.quorum(self.facts.voters().filter(|voter| voter.id != member.id).collect())
     }
 
     /// The leader itself must have missed the member, unless another machine has its address.

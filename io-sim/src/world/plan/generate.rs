@@ -42,6 +42,7 @@ pub(super) enum Stream {
     Machines,
     Clients,
     Limits,
+    BadDays,
 }
 
 impl Stream {

@@ -389,6 +389,24 @@ worded_enum! {
             /// The end.
             until,
         }
+        /// The operator retires a machine of a cluster with `--join`.
+        Retire "retire" {
+            /// The machine.
+            node,
+            /// The time.
+            at,
+            /// 1: it may join again instead.
+            is_undone,
+        }
+        /// With `--join`, the machines that are lost for good go on answering, with full disks.
+        DisksStayFull "disks-stay-full" {}
+        /// The machines of a cluster with `--join` have `--restore-from`.
+        RestoreFrom "restore-from" {
+            /// The longest time that it takes to read the backup.
+            rest,
+            /// The chance that an attempt fails.
+            chance,
+        }
     }
 }
 
@@ -406,6 +424,7 @@ impl Setup {
             | Self::RollBack { at, .. }
             | Self::Arrive { at, .. }
             | Self::Resize { at, .. }
+            | Self::Retire { at, .. }
             | Self::Move { at, .. }
             | Self::Copy { at, .. }
             | Self::Successor { at, .. }

@@ -52,6 +52,9 @@ impl Schedule {
         schedule.add_leadership(&mut Stream::Leadership.rng(seed));
         schedule.add_machines(&mut Stream::Machines.rng(seed));
         schedule.add_clients(&mut Stream::Clients.rng(seed));
+        if has_join(seed) {
+            schedule.add_bad_days(&mut Stream::BadDays.rng(seed));
+        }
         if has_limits(seed) {
             schedule.add_limits();
         }

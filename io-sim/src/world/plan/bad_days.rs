@@ -1,0 +1,68 @@
+//! Draws the bad days of a cluster with `--join`: sick disks, retirements, and `--restore-from`.
+
+use super::generate::{UPKEEP_MS, draw_times};
+use super::numbers::{NO, YES};
+use super::{Fault, Schedule, Setup, TimedFault};
+use crate::world::driver::{MILLISECOND, SECOND};
+use crate::world::rng::{Rng, per_mille};
+
+impl Schedule {
+    /// Adds at least one of the three.
+    pub(super) fn add_bad_days(&mut self, rng: &mut Rng) {
+        let all = [Self::add_sick_disks, Self::add_retirements, Self::add_restore_from];
+        let certain = rng.below(all.len() as u64);
+        for (number, add) in (0..).zip(all) {
+            if number == certain || rng.one_in(5) {
+                add(self, rng);
+            }
+        }
+    }
+
+    /// These faults last long enough for a replacement.
+    fn add_sick_disks(&mut self, rng: &mut Rng) {
+        // Members must learn of their free space after each start.
+        self.plan.shape.upkeep_ms = UPKEEP_MS;
+        for at in draw_times(15 * SECOND, &self.plan.shape, rng) {
+            let (node, rest) = (rng.below(self.plan.shape.nodes), rng.between(4, 25) * SECOND);
+            let fault = *rng.pick(&[
+                Fault::FillDisk { node, rest },
+                Fault::HangDisk { node, rest },
+                Fault::StallStore { node, rest },
+                Fault::Damage { node },
+            ]);
+            self.plan.faults.push(TimedFault { at, fault });
+        }
+        self.plan.faults.sort_by_key(|fault| fault.at);
+        self.setup.extend(rng.one_in(2).then_some(Setup::DisksStayFull {}));
+    }
+
+    fn add_retirements(&mut self, rng: &mut Rng) {
+        for at in draw_times(*rng.pick(&[8, 15]) * SECOND, &self.plan.shape, rng) {
+            let node = rng.below(self.plan.machines() as u64);
+            self.setup.push(Setup::Retire { node, at, is_undone: NO });
+            let at = at + rng.below(10 * SECOND);
+            self.setup.extend(rng.one_in(2).then_some(Setup::Retire { node, at, is_undone: YES }));
+        }
+    }
+
+    fn add_restore_from(&mut self, rng: &mut Rng) {
+        let rest = *rng.pick(&[10, 1_000, 8_000]) * MILLISECOND;
+        let chance = per_mille(*rng.pick(&[0, 300])).into();
+        self.setup.push(Setup::RestoreFrom { rest, chance });
+        let (machines, end) = (self.plan.machines() as u64, self.plan.healing());
+        let (last, at) = (rng.below(self.plan.shape.nodes), rng.between(end / 3, end / 2));
+        let all_but_last = (0..machines).filter(|node| *node != last);
+        let last_machine = match rng.below(12) {
+            // It is down with the last data, or its disk is away for a while, or that is lost, too.
+            0 => vec![Setup::Stop { node: last, at, rest: end / 3 }],
+            1 => vec![
+                Setup::RollBack { node: last, at, age: rng.between(3, 9) * SECOND, rest: 0 },
+                Setup::Empty { node: last, at: at + 1, rest: SECOND },
+            ],
+            2 => vec![Setup::Empty { node: last, at: at + rng.below(4 * SECOND), rest: SECOND }],
+            _ => return,
+        };
+        self.setup.extend(last_machine);
+        self.setup.extend(all_but_last.map(|node| Setup::Empty { node, at, rest: SECOND }));
+    }
+}
