@@ -13,7 +13,7 @@
 
 use alloc::vec::Vec;
 
-use super::bucket::{BucketRead, Fault, Object};
+use super::bucket::{Bucket, BucketRead, Fault, Object};
 use super::catalog::{Catalog, Span, Target};
 use super::change::Body;
 use super::heartbeat::{self, Heartbeat, HeartbeatName};
@@ -48,6 +48,9 @@ pub struct Found {
     /// If no heartbeat covers the wanted time: the time until which the backup is known to be true.
     /// Changes between the two may be missing.
     pub known_until_ms: Option<u64>,
+    /// If the changes around the wanted time may have the times of another member's clock: the
+    /// first and the last state that the leader can have had then.
+    pub uncertain_between: Option<(Point, Point)>,
 }
 
 /// The reason why a state is not returned.
@@ -90,8 +93,18 @@ struct Period {
     until: u64,
     /// The first entry of a later leader. A segment with it has that leader's times.
     next_term: u64,
+    /// The last entry that its leader vouches for, unless the next leader has a heartbeat. A
+    /// segment that goes beyond this entry may be that leader's.
+    own_until: u64,
     /// The time after its end for which its last state is given, with a warning.
     grace_ms: u64,
+}
+
+/// The state that a period had at a time.
+struct PastState<'a> {
+    span: &'a Span,
+    point: Point,
+    uncertain_between: Option<(Point, Point)>,
 }
 
 impl From<Fault> for NotFound {
@@ -113,6 +126,27 @@ impl Wanted {
 }
 
 impl Contents {
+    /// Reads the listed heartbeats, and forgets the earlier names of each.
+    pub(super) fn read_heartbeats(&mut self, bucket: &dyn Bucket) -> Result<(), Fault> {
+        self.heartbeats.clear();
+        for (name, stored_ms) in core::mem::take(&mut self.listed).into_iter().rev() {
+            if self.heartbeats.last().is_some_and(|later| later.replaces(name)) {
+                continue;
+            }
+            self.listed.push((name, stored_ms));
+            self.heartbeats.extend(Heartbeat::read(bucket, name)?);
+        }
+        self.listed.reverse();
+        self.heartbeats.reverse();
+        Ok(())
+    }
+
+    /// The spans of its catalog after which the bucket has lost objects.
+    #[cfg(any(test, feature = "internal"))]
+    pub fn before_losses<'a>(&self, catalog: &'a Catalog) -> Vec<&'a Span> {
+        super::losses::spans_before(catalog, &self.heartbeats)
+    }
+
     /// Where the timeline began. `None` without heartbeats, or without their key.
     pub fn origin(&self) -> Option<Origin> {
         self.heartbeats.last().map(|it| it.origin)
@@ -160,23 +194,24 @@ impl Contents {
         catalog: &Catalog,
         wanted: Wanted,
     ) -> Result<Found, NotFound> {
-        let (route, known_until_ms) = match wanted {
-            Wanted::Newest => (catalog.route(Target::Newest), None),
-            Wanted::Revision(revision) => (catalog.route(Target::Revision(revision)), None),
+        let exact = |route| Found { route, known_until_ms: None, uncertain_between: None };
+        let found = match wanted {
+            Wanted::Newest => catalog.route(Target::Newest).map(exact),
+            Wanted::Revision(revision) => catalog.route(Target::Revision(revision)).map(exact),
             Wanted::Entry(index) => {
-                (catalog.spans.iter().rev().find_map(|span| route_to_entry(span, index)), None)
+                catalog.spans.iter().rev().find_map(|span| route_to_entry(span, index)).map(exact)
             }
             Wanted::Time(time_ms) => self.find_time(bucket, catalog, time_ms)?,
         };
-        let route = route.ok_or(NotFound::Uncovered)?;
+        let found = found.ok_or(NotFound::Uncovered)?;
         let is_after = |from: &Point| match wanted {
             Wanted::Revision(revision) => revision > from.revision,
-            _ => route.goal.until > from.position.index,
+            _ => found.route.goal.until > from.position.index,
         };
         match (self.mixed_from().filter(is_after), self.ahead_of(catalog)) {
             (Some(from), _) => Err(NotFound::Mixed(from)),
             (None, Some(reached)) if wanted == Wanted::Newest => Err(NotFound::Behind(reached)),
-            _ => Ok(Found { route, known_until_ms }),
+            _ => Ok(found),
         }
     }
 
@@ -185,7 +220,7 @@ impl Contents {
         bucket: &dyn BucketRead,
         catalog: &Catalog,
         time_ms: u64,
-    ) -> Result<(Option<Route>, Option<u64>), NotFound> {
+    ) -> Result<Option<Found>, NotFound> {
         let periods = self.periods(catalog);
         let begun = || periods.iter().filter(|it| it.first.time_ms <= time_ms);
         let mut meant: Vec<&Period> = begun().filter(|it| time_ms <= it.last.time_ms).collect();
@@ -207,11 +242,23 @@ impl Contents {
         for period in meant {
             states.push(period.state_at(bucket, catalog, time_ms)?.ok_or(NotFound::Uncovered)?);
         }
-        states.dedup_by_key(|(_, point)| point.revision);
-        match states[..] {
-            [(span, point)] => Ok((route_to_entry(span, point.position.index), known_until_ms)),
-            _ => Err(NotFound::Ambiguous(states.iter().map(|(_, point)| *point).collect())),
+        let uncertain_between = states.iter().find_map(|state| state.uncertain_between);
+        states.dedup_by_key(|state| state.point.revision);
+        let [PastState { span, point, .. }] = states[..] else {
+            return Err(NotFound::Ambiguous(states.iter().map(|state| state.point).collect()));
+        };
+        let route = route_to_entry(span, point.position.index);
+        Ok(route.map(|route| Found { route, known_until_ms, uncertain_between }))
+    }
+
+    /// See [`Period::own_until`].
+    fn own_until(&self, term: u64) -> u64 {
+        let count = self.heartbeats.partition_point(|heartbeat| heartbeat.name.term <= term);
+        let (own, later) = self.heartbeats.split_at(count);
+        if later.first().is_some_and(|next| next.term_before == term) {
+            return u64::MAX;
         }
+        own.last().map_or(u64::MAX, |heartbeat| heartbeat.last.position.index)
     }
 
     fn periods(&self, catalog: &Catalog) -> Vec<Period> {
@@ -222,7 +269,8 @@ impl Contents {
             let points: Vec<Point> = points.collect();
             periods.extend(points.chunk_by(|a, b| a.time_ms <= b.time_ms).map(|run| {
                 let (first, last) = (run[0], run[run.len() - 1]);
-                Period { first, last, until: last.position.index, next_term: u64::MAX, grace_ms: 0 }
+                let until = last.position.index;
+                Period { first, last, until, next_term: u64::MAX, own_until: u64::MAX, grace_ms: 0 }
             }));
         }
         // An idle cluster of such a release writes nothing, so its last state may hold for long.
@@ -244,6 +292,7 @@ impl Contents {
                 last: *last,
                 until,
                 next_term,
+                own_until: self.own_until(name.term),
                 grace_ms: HEARTBEAT_GRACE_MS,
             };
             // A leader in between that wrote no heartbeat has given changes its own times.
@@ -287,7 +336,7 @@ impl Period {
         bucket: &dyn BucketRead,
         catalog: &'a Catalog,
         time_ms: u64,
-    ) -> Result<Option<(&'a Span, Point)>, Fault> {
+    ) -> Result<Option<PastState<'a>>, Fault> {
         let (from, last) = (self.first.position.index, self.last.position.index);
         let until = if time_ms > self.last.time_ms { self.until.max(last) } else { last };
         let goal = Goal { target: Target::Time(time_ms), from, until };
@@ -299,7 +348,7 @@ impl Period {
         let Some(next) = span.segments.get(passed).filter(|_| point.position.index < until) else {
             let is_reached = point.position.index >= last
                 || point.position.index >= from && point.time_ms == time_ms;
-            return Ok(is_reached.then_some((span, point)));
+            return Ok(is_reached.then_some(PastState { span, point, uncertain_between: None }));
         };
         if next.name.index() >= self.next_term && point.position.index.max(from) < last {
             return Ok(None);
@@ -310,9 +359,13 @@ impl Period {
         if is_retimed && (from..last).contains(&before) {
             return Ok(None);
         }
+        // The leader's own segment ended at `own_until`. It was lost, or it was merged.
+        let is_uncertain =
+            next.name.index() > self.own_until && before.max(from) < last.min(self.own_until);
+        let uncertain_between = is_uncertain.then_some((point, self.last));
         let later =
             body.changes.iter().map(|it| it.point()).filter(|it| it.position.index > before);
         point = later.take_while(|it| goal.admits(*it)).last().unwrap_or(point);
-        Ok(Some((span, point)))
+        Ok(Some(PastState { span, point, uncertain_between }))
     }
 }

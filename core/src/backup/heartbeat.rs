@@ -9,12 +9,16 @@
 //! one member led, and its clock neither jumped nor paused. So the times of the period's changes
 //! are in order, and the cluster was idle between them. Nothing is known between periods.
 //!
+//! A bucket may limit the versions of an object, so a period's heartbeat takes the next number from
+//! time to time. It still covers the whole period, and readers ignore its earlier names.
+//!
 //! Invariant: in one history, a term has one writer, and its periods end before the first entry of
 //! the next term. Heartbeats that break this come from copies of a cluster.
 
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 use core::fmt;
+use core::ops::Range;
 
 use prost::Message;
 
@@ -28,6 +32,8 @@ pub(super) const HEARTBEATS: &str = "0-heartbeats";
 pub(super) const HEARTBEATS_MAX: usize = 1 << 16;
 /// The most damaged objects that a heartbeat names.
 pub(super) const NAMED_MAX: usize = 16;
+/// The most runs of uploaded entries that it names.
+const RUNS_MAX: usize = 16;
 
 /// The name of a heartbeat. Those of one history are ordered as their periods.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,7 +45,7 @@ pub struct HeartbeatName {
     pub term: u64,
     /// Tells the leader's process from others.
     pub writer: u32,
-    /// Counts the periods of that process from 1. A heartbeat with 0 only tries the bucket.
+    /// Counts the names of that process from 1. A heartbeat with 0 only tries the bucket.
     pub number: u32,
     /// The entry with which the period begins.
     pub index: u64,
@@ -61,6 +67,11 @@ pub struct Heartbeat {
     pub damaged: Vec<Name>,
     /// The term of the period before, whose heartbeat may never have reached the bucket.
     pub(super) term_before: u64,
+    /// The number of names that this period has had before.
+    pub(super) renames: u32,
+    /// The last runs of entries that the bucket has taken from this leader, each from the entry
+    /// before its first to its last.
+    pub(super) uploaded: Vec<Range<u64>>,
 }
 
 /// The body of a heartbeat. A point is its index, digest, revision and time.
@@ -76,6 +87,11 @@ struct Stored {
     damaged: Vec<String>,
     #[prost(uint64, tag = "5")]
     term_before: u64,
+    #[prost(uint32, tag = "6")]
+    renames: u32,
+    /// Two numbers for each run.
+    #[prost(uint64, repeated, tag = "7")]
+    uploaded: Vec<u64>,
 }
 
 impl HeartbeatName {
@@ -107,6 +123,27 @@ impl fmt::Display for HeartbeatName {
 }
 
 impl Heartbeat {
+    /// Whether its period has had this name before.
+    pub(super) fn replaces(&self, name: HeartbeatName) -> bool {
+        let number = self.name.number;
+        HeartbeatName { number, ..name } == self.name
+            && (number.saturating_sub(self.renames)..number).contains(&name.number)
+    }
+
+    /// Notes a segment that the bucket has taken.
+    pub(super) fn on_uploaded(&mut self, segment: &Name) {
+        let Some(after) = segment.after().filter(|_| segment.timeline == self.name.timeline) else {
+            return;
+        };
+        match self.uploaded.last_mut() {
+            Some(run) if run.end == after.index => run.end = segment.index(),
+            _ => self.uploaded.push(after.index..segment.index()),
+        }
+        if self.uploaded.len() > RUNS_MAX {
+            self.uploaded.remove(0);
+        }
+    }
+
     pub(super) fn write(&self, bucket: &dyn Bucket) -> Result<(), Fault> {
         let numbers = |Point { position, revision, time_ms }| {
             [position.index, position.digest, revision.cast_unsigned(), time_ms].into()
@@ -117,6 +154,8 @@ impl Heartbeat {
             origin: Some(self.origin),
             damaged: self.damaged.iter().map(Name::to_string).collect(),
             term_before: self.term_before,
+            renames: self.renames,
+            uploaded: self.uploaded.iter().flat_map(|run| [run.start, run.end]).collect(),
         };
         bucket.put_heartbeat(&self.name, &stored.encode_to_vec())
     }
@@ -129,11 +168,13 @@ impl Heartbeat {
             Some(Point { position, revision, time_ms })
         };
         Ok(bucket.get_heartbeat(&name)?.and_then(|bytes| {
-            let Stored { first, last, origin, damaged, term_before } =
+            let Stored { first, last, origin, damaged, term_before, renames, uploaded } =
                 Stored::decode(bytes).ok()?;
             let damaged = damaged.iter().take(NAMED_MAX).filter_map(|it| Name::parse(it)).collect();
             let (first, last) = (point(first)?, point(last)?);
-            Some(Self { name, first, last, origin: origin?, damaged, term_before })
+            let runs = uploaded.as_chunks::<2>().0.iter().take(RUNS_MAX);
+            let (origin, uploaded) = (origin?, runs.map(|[after, last]| *after..*last).collect());
+            Some(Self { name, first, last, origin, damaged, term_before, renames, uploaded })
         }))
     }
 }

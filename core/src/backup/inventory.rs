@@ -19,7 +19,7 @@ use alloc::vec::Vec;
 
 use super::bucket::{Bucket, Fault, Folder, Listed};
 use super::contents::{Contents, Wanted};
-use super::heartbeat::{HEARTBEATS_MAX, Heartbeat};
+use super::heartbeat::HEARTBEATS_MAX;
 use super::name::{Point, Timeline};
 use super::restore::{DAY_MS, REVISIONS_PER_MS, raised_revision};
 use crate::schema::origin::{Cause, Origin};
@@ -59,10 +59,15 @@ struct Branch<'a>(Vec<(Timeline, &'a Contents)>);
 impl Inventory {
     /// Lists a bucket, and reads its heartbeats.
     pub fn load(bucket: &dyn Bucket) -> Result<Self, Fault> {
-        let mut this = Self::list(bucket)?;
-        for contents in this.timelines.values_mut() {
-            let read = contents.listed.iter().map(|(name, _)| Heartbeat::read(bucket, *name));
-            contents.heartbeats = read.filter_map(Result::transpose).collect::<Result<_, _>>()?;
+        let mut this = Self::list(bucket, Folder::All)?;
+        for (timeline, contents) in &mut this.timelines {
+            contents.read_heartbeats(bucket)?;
+            // The leader may have renamed a heartbeat during a long list.
+            if contents.unreadable().next().is_some() {
+                let mut newer = Self::list(bucket, Folder::Heartbeats(*timeline))?.timelines;
+                contents.listed = newer.remove(timeline).unwrap_or_default().listed;
+                contents.read_heartbeats(bucket)?;
+            }
         }
         // A heartbeat that was replaced after the list vouches for objects that this lacks.
         let is_ahead = |it: &Contents| {
@@ -77,7 +82,8 @@ impl Inventory {
     /// Replaces the lists of objects by newer ones, and forgets heartbeats that expired unread.
     pub fn list_again(&mut self, bucket: &dyn Bucket) -> Result<(), Fault> {
         self.timelines.values_mut().for_each(|contents| contents.objects = Vec::new());
-        for (timeline, Contents { objects, listed, .. }) in Self::list(bucket)?.timelines {
+        let newer = Self::list(bucket, Folder::All)?;
+        for (timeline, Contents { objects, listed, .. }) in newer.timelines {
             let contents = self.timelines.entry(timeline).or_default();
             let is_gone = |name: &_| listed.binary_search_by_key(name, |it| it.0).is_err();
             let gone: Vec<_> = contents.unreadable().filter(is_gone).collect();
@@ -87,9 +93,9 @@ impl Inventory {
         Ok(())
     }
 
-    fn list(bucket: &dyn Bucket) -> Result<Self, Fault> {
+    fn list(bucket: &dyn Bucket, folder: Folder) -> Result<Self, Fault> {
         let (mut this, mut objects, mut heartbeats) = (Self::default(), 0, 0);
-        bucket.visit(Folder::All, &mut |listed| match listed {
+        bucket.visit(folder, &mut |listed| match listed {
             _ if objects > OBJECTS_MAX || heartbeats > HEARTBEATS_MAX => {}
             Listed::Object(object) => {
                 objects += 1;

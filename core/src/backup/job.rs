@@ -37,7 +37,8 @@ pub struct Done(pub(super) Outcome);
 pub(super) enum Work {
     /// Uploads a segment from memory, or else from the backlog.
     Upload(Name, Option<Arc<Body>>),
-    Heartbeat(Box<Heartbeat>),
+    /// Writes a heartbeat, and then deletes an earlier name of it.
+    Heartbeat(Box<Heartbeat>, Option<HeartbeatName>),
     Check(Check),
     FindBacklog,
     Save(Name, Arc<Body>),
@@ -54,7 +55,11 @@ pub(super) enum Upkeep {
 
 pub(super) enum Outcome {
     Uploaded(Name, Result<u64, Fault>),
-    Heartbeat(HeartbeatName, Result<(), Fault>),
+    Heartbeat {
+        name: HeartbeatName,
+        written: Result<(), Fault>,
+        deleted: Option<Result<(), Fault>>,
+    },
     /// The result for the writer of this heartbeat.
     Checked(HeartbeatName, Result<Writers, Fault>),
     Found(Result<Vec<Object>, Fault>),
@@ -73,7 +78,7 @@ impl Job {
     /// The worker that must run it.
     pub const fn worker(&self) -> Worker {
         match self.0 {
-            Work::Upload(..) | Work::Heartbeat(_) | Work::Check(_) => Worker::Uploads,
+            Work::Upload(..) | Work::Heartbeat(..) | Work::Check(_) => Worker::Uploads,
             Work::FindBacklog | Work::Save(..) | Work::Discard(_) => Worker::Backlog,
             Work::Upkeep(..) => Worker::Upkeep,
         }
@@ -84,6 +89,30 @@ impl Job {
         matches!(&self.0, Work::Upkeep(_, Upkeep::Task(task)) if task.deletes())
     }
 
+    /// The result that a shell reports if [`run`](Self::run) panics.
+    #[cfg(feature = "internal")]
+    pub fn failure(&self, why: &str) -> Done {
+        let fault = Fault::Unavailable(why.into());
+        Done(match &self.0 {
+            Work::Upload(name, _) => Outcome::Uploaded(*name, Err(fault)),
+            Work::Heartbeat(heartbeat, _) => {
+                Outcome::Heartbeat { name: heartbeat.name, written: Err(fault), deleted: None }
+            }
+            Work::Check(check) => Outcome::Checked(check.own, Err(fault)),
+            Work::FindBacklog => Outcome::Found(Err(fault)),
+            Work::Save(name, _) => Outcome::Saved(*name, Err(fault)),
+            Work::Discard(_) => Outcome::Discarded,
+            Work::Upkeep(number, upkeep) => {
+                let outcome = match upkeep {
+                    Upkeep::Part { .. } => UpkeepOutcome::Part(Err(fault)),
+                    Upkeep::Survey(_) => UpkeepOutcome::Survey(Err(fault)),
+                    Upkeep::Task(task) => UpkeepOutcome::Task(task.clone(), Err(fault)),
+                };
+                Outcome::Upkeep(*number, outcome)
+            }
+        })
+    }
+
     /// Does the work. `now_ms` is the time by the member's clock, in milliseconds since 1970.
     pub fn run(self, bucket: &dyn Bucket, backlog: &dyn Bucket, now_ms: u64) -> Done {
         Done(match self.0 {
@@ -92,7 +121,12 @@ impl Job {
                 let bytes = body.map_or_else(|| backlog.get_one(&name), in_memory);
                 Outcome::Uploaded(name, bytes.and_then(|bytes| bucket.put(&name, &bytes)))
             }
-            Work::Heartbeat(it) => Outcome::Heartbeat(it.name, it.write(bucket)),
+            Work::Heartbeat(heartbeat, obsolete) => {
+                let written = heartbeat.write(bucket);
+                let obsolete = obsolete.filter(|_| written.is_ok());
+                let deleted = obsolete.map(|name| bucket.delete_heartbeats(&[name]));
+                Outcome::Heartbeat { name: heartbeat.name, written, deleted }
+            }
             Work::Check(check) => Outcome::Checked(check.own, check.run(bucket)),
             Work::FindBacklog => Outcome::Found(backlog.list(None)),
             Work::Save(name, body) => {

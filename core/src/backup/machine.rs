@@ -57,7 +57,7 @@ pub struct Backup {
     leadership: Option<Leadership>,
     chain: Option<Chain>,
     periods: Option<Periods>,
-    /// Counts leaderships, bases and periods.
+    /// Counts leaderships, bases, and the names of heartbeats.
     leaderships: u64,
     bases: u64,
     period_number: u32,
@@ -315,14 +315,22 @@ impl Backup {
             Outcome::Uploaded(name, result) => {
                 self.backlog.on_uploaded(now, name, &result);
                 self.on_write_ended(matches!(result, Err(Fault::Unavailable(_))));
+                if let (Some(periods), Ok(_)) = (&mut self.periods, &result) {
+                    periods.present.on_uploaded(&name);
+                }
                 if let (Some(chain), Ok(bytes)) = (&mut self.chain, result) {
                     chain.on_uploaded(now, &name, bytes);
                 }
             }
-            Outcome::Heartbeat(name, done) => {
-                self.on_write_ended(done.is_err());
+            Outcome::Heartbeat { name, written, deleted } => {
+                self.on_write_ended(written.is_err());
                 if let Some(periods) = self.periods_of(name) {
-                    periods.on_written(now, name, done);
+                    periods.on_written(now, name, written);
+                    deleted.into_iter().for_each(|done| periods.on_deleted(done));
+                }
+                if let Some(periods) = self.periods.as_mut().filter(|it| it.is_rename_due(now)) {
+                    self.period_number += 1;
+                    periods.rename(now, self.period_number);
                 }
             }
             Outcome::Checked(name, found) => {

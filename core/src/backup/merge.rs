@@ -27,7 +27,7 @@ pub(super) const MERGED_SEGMENTS: u64 = 2;
 pub(super) const LARGE_PART: u64 = 8;
 
 /// Consecutive segments of a span.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Run {
     /// The end of the segment before them.
     pub(super) after: Position,
@@ -36,7 +36,7 @@ pub(super) struct Run {
 }
 
 /// A merged segment whose parts are still there.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Replaced {
     pub(super) merged: Name,
     /// In order.

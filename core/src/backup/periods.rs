@@ -19,6 +19,11 @@ use crate::time::{Duration, Time};
 
 /// The time between heartbeats.
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
+/// The time for which a heartbeat keeps its name, which gets 900 versions in it.
+const RENAME_INTERVAL: Duration = Duration::from_secs(45 * 60);
+/// Old names in a row that cannot be deleted, after which a refusal brings no new one. A bucket
+/// that neither replaces nor deletes objects would otherwise fill up with heartbeats.
+const UNDELETED_MAX: u32 = 256;
 /// The time between searches for other writers.
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 /// The time after a failure, and between requests for a new timeline.
@@ -74,6 +79,10 @@ pub(super) struct Periods {
     check_at: Time,
     /// When the bucket last took a heartbeat, or the leadership began.
     pub(super) written_at: Time,
+    /// When the heartbeat got its name, and whether the bucket has taken it under that name.
+    named_at: Time,
+    is_name_written: bool,
+    undeleted: u32,
     missing_until: Time,
     is_failing: bool,
     pub(super) events: Vec<Event>,
@@ -83,14 +92,19 @@ pub(super) struct Periods {
 impl Periods {
     pub(super) fn new(now: Time, leadership: Leadership, name: HeartbeatName, at: Point) -> Self {
         let name = HeartbeatName { index: at.position.index, ..name };
-        let (Leadership { origin, term_before, .. }, damaged) = (leadership, Vec::new());
+        let Leadership { origin, term_before, .. } = leadership;
+        let present =
+            Heartbeat { name, first: at, last: at, origin, term_before, ..Heartbeat::default() };
         Self {
             leadership,
-            present: Heartbeat { name, first: at, last: at, origin, damaged, term_before },
+            present,
             standing: Standing::Unchecked { is_probe_due: false, failures: None },
             heartbeat_at: now,
             check_at: now,
             written_at: now,
+            named_at: now,
+            is_name_written: false,
+            undeleted: 0,
             missing_until: Time::ZERO,
             is_failing: false,
             events: Vec::new(),
@@ -104,6 +118,36 @@ impl Periods {
         (present.name.number, present.name.index) = (number, at.position.index);
         present.term_before = present.name.term;
         (present.first, present.last, self.heartbeat_at) = (at, at, now);
+        (present.renames, self.named_at, self.is_name_written) = (0, now, false);
+    }
+
+    /// Whether the heartbeat's name may have too many versions. Servers refuse a further version
+    /// with different errors, so each failure counts.
+    pub(super) fn is_rename_due(&self, now: Time) -> bool {
+        let is_refused = self.is_failing && self.is_name_written && self.undeleted < UNDELETED_MAX;
+        is_refused || self.named_at + RENAME_INTERVAL <= now
+    }
+
+    /// Continues the present period under the next number.
+    pub(super) fn rename(&mut self, now: Time, number: u32) {
+        self.present.name.number = number;
+        self.present.renames += 1;
+        (self.named_at, self.is_name_written) = (now, false);
+    }
+
+    /// The name that is deleted after the first write of the present one. The name between them
+    /// stays, because a reader may just have listed it.
+    fn obsolete_name(&self) -> Option<HeartbeatName> {
+        let name = self.present.name;
+        let is_due = !self.is_name_written && self.present.renames >= 2;
+        is_due.then(|| HeartbeatName { number: name.number - 2, ..name })
+    }
+
+    /// A heartbeat that cannot be deleted now expires with the objects of its time.
+    pub(super) fn on_deleted(&mut self, done: Result<(), Fault>) {
+        self.undeleted = if done.is_ok() { 0 } else { self.undeleted + 1 };
+        let failed = |fault| Event::Failed { what: "delete an old heartbeat", fault };
+        self.events.extend(done.err().map(failed));
     }
 
     /// Notes that the bucket has all changes up to this point and its time.
@@ -155,16 +199,15 @@ impl Periods {
             Standing::Shared => None,
             Standing::Unchecked { is_probe_due: true, .. } => {
                 let name = HeartbeatName { number: 0, ..self.present.name };
-                Some(Work::Heartbeat(
-                    Heartbeat { name, damaged: Vec::new(), ..self.present }.into(),
-                ))
+                Some(Work::Heartbeat(Heartbeat { name, ..self.present.clone() }.into(), None))
             }
             // The first term has no leader, and the term of a branch has none of this timeline.
             Standing::Unchecked { .. } => {
                 Some(check(Some(term_before).filter(|it| *it > origin.term.max(1))))
             }
             Standing::Writing if self.heartbeat_at <= now => {
-                Some(Work::Heartbeat(Heartbeat { damaged: damaged(), ..self.present }.into()))
+                let heartbeat = Heartbeat { damaged: damaged(), ..self.present.clone() };
+                Some(Work::Heartbeat(heartbeat.into(), self.obsolete_name()))
             }
             Standing::Writing => Some(check(None)),
         }
@@ -177,6 +220,7 @@ impl Periods {
             self.check_at = if done.is_ok() { now } else { now + RETRY };
         } else if name == self.present.name {
             self.heartbeat_at = now + rest;
+            self.is_name_written |= done.is_ok();
         }
         match (done, core::mem::replace(&mut self.is_failing, false)) {
             (Ok(()), was_failing) => {

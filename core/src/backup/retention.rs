@@ -22,7 +22,7 @@ use super::heartbeat::HeartbeatName;
 use super::name::{Kind, Name};
 
 /// Objects to delete.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Expired {
     /// The parts of the oldest bases that stay.
     pub(super) replacements: Vec<Name>,

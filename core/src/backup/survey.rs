@@ -16,7 +16,7 @@ use super::interface::Settings;
 use super::name::{Name, Point, Position, Timeline};
 use super::retention::Expired;
 use super::tasks::{Share, Task};
-use super::{merge, retention};
+use super::{losses, merge, retention};
 use crate::time::Duration;
 
 /// The objects of one kind that are kept at each end of a list that is three times as long.
@@ -67,7 +67,7 @@ pub(super) struct Findings {
     pub(super) is_partial: bool,
     /// The damaged objects that are still there, and the parts that bases lack.
     pub(super) damage: Vec<Fault>,
-    /// Gaps that no leader has recorded.
+    /// Gaps in which the bucket has lost objects.
     pub(super) losses: usize,
     /// The distance by which the last entry's time is ahead of the leader's clock.
     pub(super) ahead_ms: u64,
@@ -143,7 +143,7 @@ impl Survey {
             spans: catalog.spans.len(),
             objects: count,
             is_partial,
-            losses: if is_partial { 0 } else { catalog.before_losses().count() },
+            losses: if is_partial { 0 } else { losses::count(bucket, &catalog, &heartbeats) },
             damage: if parts.is_partial { damage } else { catalog.faults },
             ahead_ms: last_ms.saturating_sub(now_ms),
             bucket_ms,

@@ -31,7 +31,7 @@ pub(super) enum Share {
     Older,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) enum Task {
     /// Reads a recent upload.
     Sample(Name),

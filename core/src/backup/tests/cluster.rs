@@ -30,7 +30,11 @@ const VALUE: &str = "value";
 #[derive(Default)]
 pub(super) struct Memory {
     pub(super) objects: RefCell<BTreeMap<Name, (Object, Bytes)>>,
-    heartbeats: RefCell<BTreeMap<HeartbeatName, (u64, Bytes)>>,
+    pub(super) heartbeats: RefCell<BTreeMap<HeartbeatName, (u64, Bytes)>>,
+    /// The writes of each heartbeat, and their limit.
+    pub(super) versions: RefCell<BTreeMap<HeartbeatName, u32>>,
+    pub(super) versions_max: Cell<Option<u32>>,
+    pub(super) keeps_heartbeats: Cell<bool>,
     passed_ms: Cell<u64>,
     /// It takes nothing while it has so many objects.
     pub(super) quota: Cell<Option<usize>>,
@@ -128,11 +132,20 @@ impl Bucket for Memory {
 
     fn put_heartbeat(&self, name: &HeartbeatName, body: &[u8]) -> Result<(), Fault> {
         self.check_room()?;
+        let mut versions = self.versions.borrow_mut();
+        let count = versions.entry(*name).or_default();
+        if Some(*count) == self.versions_max.get() {
+            return Err(Fault::Unavailable("it has too many versions".into()));
+        }
+        *count += 1;
         self.heartbeats.borrow_mut().insert(*name, (self.now_ms(), Bytes::copy_from_slice(body)));
         Ok(())
     }
 
     fn delete_heartbeats(&self, names: &[HeartbeatName]) -> Result<(), Fault> {
+        if self.keeps_heartbeats.get() {
+            return Err(Fault::Unavailable("it is locked".into()));
+        }
         self.heartbeats.borrow_mut().retain(|name, _| !names.contains(name));
         Ok(())
     }

@@ -3,7 +3,7 @@
 //! | Result | Is right if |
 //! |---|---|
 //! | a state | a leader had it then, and no healthy leader had another |
-//! | a state between those of two leaders | a segment was lost, and its copy has other times |
+//! | an uncertain state | a segment was lost, and the warning includes the state of a leader |
 //! | a state with a warning | it has all that a leader had at the named time, a moment before |
 //! | several states | the time has occurred several times |
 //! | a refusal | no leader was healthy then, or the state of one is not in the bucket |
@@ -67,7 +67,11 @@ pub(super) fn check(
         let loaded = loaded.ok_or_else(|| format!("the cluster's timeline is not {chosen:?}"))?;
         let answer = loaded.find(objects, wanted);
         let moments = moments(objects, loaded, &stretches, time_ms, is_harmed);
-        if !is_right(&answer, &moments, &stretches, time_ms) || loaded.is_stale(&answer, time_ms) {
+        let found = loaded.contents.find(&bucket, &loaded.catalog, wanted);
+        let uncertain_between = found.ok().and_then(|found| found.uncertain_between);
+        let is_accepted = is_right(&answer, &moments, &stretches, time_ms)
+            || uncertain_between.is_some_and(|ends| is_rightly_uncertain(ends, &moments));
+        if !is_accepted || loaded.is_stale(&answer, time_ms) {
             return Err(format!("time {time_ms} gives {answer:?}, but leaders had {moments:?}"));
         }
         // A restore also counts the states in damaged objects that it need not read.
@@ -126,16 +130,22 @@ fn moments(
     stretches.iter().enumerate().filter_map(moment).collect()
 }
 
+/// Whether the bucket lacks the leaders' own times, and a leader had a state between these two.
+fn is_rightly_uncertain((first, last): (Point, Point), moments: &[Moment]) -> bool {
+    let is_named = |moment: &Moment| {
+        first.position.index <= *moment.entries.end()
+            && *moment.entries.start() <= last.position.index
+    };
+    moments.iter().all(|moment| moment.revision.is_none()) && moments.iter().any(is_named)
+}
+
 fn is_right(answer: &Answer, moments: &[Moment], stretches: &[&Stretch], time_ms: u64) -> bool {
     let mut due = moments.iter().filter(|it| it.is_due());
     match answer {
         Ok((point, None)) => {
             let index = point.position.index;
             let had_it = |it: &Moment| it.entries.contains(&index);
-            let is_between = moments.iter().any(|it| *it.entries.end() < index)
-                && moments.iter().any(|it| index < *it.entries.start())
-                && moments.iter().all(|it| it.revision.is_none());
-            (moments.iter().any(had_it) || is_between)
+            moments.iter().any(had_it)
                 && due.all(|it| had_it(it) || it.revision == Some(point.revision))
         }
         Ok((point, Some(until))) => {
@@ -195,7 +205,11 @@ mod tests {
         assert!(!is_right(&refused, &[failing(6), moment(6)], &[], 0));
         assert!(!is_right(&refused, &[moment(4), moment(6)], &[], 0));
         let lost = |index| Moment { revision: None, ..moment(index) };
-        assert!(is_right(&found, &[lost(4), lost(6)], &[], 0));
+        let ends = (point, Point { position: Position { index: 6, digest: 0 }, ..point });
+        assert!(is_rightly_uncertain(ends, &[lost(4), lost(6)]));
+        assert!(!is_rightly_uncertain(ends, &[lost(4), lost(7)]));
+        assert!(!is_rightly_uncertain(ends, &[lost(4), moment(6)]));
+        assert!(!is_right(&found, &[lost(4), lost(6)], &[], 0));
         assert!(!is_right(&found, &[lost(6), lost(7)], &[], 0));
     }
 }

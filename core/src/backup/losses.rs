@@ -1,0 +1,99 @@
+//! Tells objects that the bucket has lost from changes that no leader has uploaded.
+//!
+//! ```text
+//!   segments     ---|---|   |---|   |---base
+//!   uploaded     ===============|
+//!                        lost    gap
+//! ```
+//!
+//! A new leader sees only that no base leads to its segments, and marks its base as following a
+//! gap. The heartbeats of earlier leaders say which of the missing entries the bucket once had.
+
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use super::bucket::Bucket;
+use super::catalog::{Catalog, Span};
+use super::contents::HEARTBEAT_GRACE_MS;
+use super::heartbeat::{Heartbeat, HeartbeatName};
+
+/// The most heartbeats that a survey reads.
+const READ_MAX: usize = 64;
+
+/// The spans after which the bucket has lost objects. The heartbeats are in order.
+pub(super) fn spans_before<'a>(catalog: &'a Catalog, heartbeats: &[Heartbeat]) -> Vec<&'a Span> {
+    let is_loss =
+        |pair: &&[Span]| !pair[1].follows_gap() || has_loss(catalog, heartbeats, &between(pair));
+    catalog.spans.windows(2).filter(is_loss).map(|pair| &pair[0]).collect()
+}
+
+/// Counts the losses for a survey, which reads only the heartbeats around gaps.
+pub(super) fn count(
+    bucket: &dyn Bucket,
+    catalog: &Catalog,
+    listed: &[(HeartbeatName, u64)],
+) -> usize {
+    let names: Vec<_> = listed.iter().map(|(name, _)| *name).filter(|it| !it.is_probe()).collect();
+    let gaps: Vec<_> = catalog.spans.windows(2).map(between).collect();
+    let is_near_gap = |at: &usize| {
+        let end = names.get(at + 1).map_or(u64::MAX, |next| next.index);
+        gaps.iter().any(|gap| names[*at].index <= gap.end && gap.start <= end)
+    };
+    let near = (0..names.len()).rev().filter(is_near_gap).take(READ_MAX);
+    // Credentials need not allow reads.
+    let mut heartbeats: Vec<_> =
+        near.filter_map(|at| Heartbeat::read(bucket, names[at]).ok()?).collect();
+    heartbeats.reverse();
+    spans_before(catalog, &heartbeats).len()
+}
+
+/// The entries between two spans. Each range here leads from one entry's state to another's.
+fn between(pair: &[Span]) -> Range<u64> {
+    pair[0].last().position.index..pair[1].first().position.index
+}
+
+fn has_loss(catalog: &Catalog, heartbeats: &[Heartbeat], gap: &Range<u64>) -> bool {
+    let missing = missing(catalog, gap);
+    let is_missing = |run: &Range<u64>| {
+        missing.iter().any(|hole| hole.start.max(run.start) < hole.end.min(run.end))
+    };
+    heartbeats.iter().enumerate().any(|(number, heartbeat)| {
+        let end = heartbeats.get(number + 1).map_or(u64::MAX, |next| next.name.index);
+        let period = heartbeat.first.position.index..heartbeat.last.position.index;
+        // Earlier releases name no uploads. A leader closes a gap of its own within its period.
+        let is_period_whole = heartbeat.uploaded.is_empty() && period.end < gap.end;
+        heartbeat.uploaded.iter().any(is_missing)
+            || is_period_whole && is_missing(&period)
+            || is_missing(&last_uploads(catalog, heartbeat, end.min(gap.end)))
+    })
+}
+
+/// The parts of a gap that no sound segment has.
+fn missing(catalog: &Catalog, gap: &Range<u64>) -> Vec<Range<u64>> {
+    let names = catalog.objects.iter().map(|object| object.name);
+    let mut segments: Vec<(u64, u64)> = names
+        .filter(|name| !catalog.faults.iter().any(|fault| fault.is_about(name)))
+        .filter_map(|name| Some((name.after()?.index, name.index())))
+        .filter(|(after, last)| gap.start < *last && *after < gap.end)
+        .collect();
+    segments.sort_unstable();
+    let (mut reached, mut missing) = (gap.start, Vec::new());
+    for (after, last) in segments.into_iter().chain([(gap.end, gap.end)]) {
+        if reached < after {
+            missing.push(reached..after);
+        }
+        reached = reached.max(last);
+    }
+    missing
+}
+
+/// The entries before `end` that a leader has uploaded before its next heartbeat was due.
+fn last_uploads(catalog: &Catalog, heartbeat: &Heartbeat, end: u64) -> Range<u64> {
+    let (objects, from) = (&catalog.objects, heartbeat.last.position.index);
+    let later = &objects[objects.partition_point(|object| object.name.index() <= from)..];
+    let close = later.iter().map(|object| object.name).take_while(|name| {
+        let passed_ms = name.last.time_ms.wrapping_sub(heartbeat.last.time_ms);
+        name.index() < end && passed_ms <= HEARTBEAT_GRACE_MS
+    });
+    from..close.last().map_or(from, |name| name.index())
+}
