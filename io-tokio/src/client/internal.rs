@@ -3,13 +3,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use http::header::CONTENT_TYPE;
+use http::{Request, Response, StatusCode};
+use http_body_util::{BodyExt as _, Full, Limited};
+use prost::Message as _;
+use quorate_proto::etcdserverpb::QuorateClusterStatus;
+use tokio::net::TcpStream;
 use tonic::Status;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 
-use super::{Client, Connection, rotation};
+use super::connector::Connector;
+use super::{Client, Connection, cluster_page};
 use crate::address::{Address, Url};
-use crate::transport::{Dialer, Dialing, SocketSource, Sockets};
+use crate::transport::{Dialer, Dialing, SocketSource, Sockets, tcp};
 
 /// The metadata of a caller that repeats a call which a member sends away.
 pub const REPEATS: &str = crate::status::REPEATS;
@@ -19,7 +27,65 @@ pub fn set_user_agent(name: &'static str) {
     super::USER_AGENT.get_or_init(|| MetadataValue::from_static(name));
 }
 
+/// Why the cluster's page has given no status.
+#[derive(Debug, thiserror::Error)]
+pub enum PageError {
+    /// The endpoint takes no connections.
+    #[error("{0}")]
+    Unreachable(String),
+    /// Its certificate is from a secret that this client does not have.
+    #[error("{0}")]
+    OtherSecret(String),
+    /// The handshake or the connection failed.
+    #[error("{0}")]
+    Broken(String),
+    /// It has answered something else.
+    #[error("{0}: {1}")]
+    Refused(StatusCode, String),
+}
+
 impl Client {
+    /// Returns this client for each of its endpoints.
+    pub fn each(&self) -> Vec<Self> {
+        let places = self.places.iter().cloned();
+        places.map(|place| Self { places: vec![place], ..self.among(&[]) }).collect()
+    }
+
+    /// The fingerprints of its secret file; empty if it has none.
+    pub fn secret_fingerprints(&self) -> String {
+        self.dialer().secret_fingerprints()
+    }
+
+    /// Sends a command to the cluster's page of the first endpoint.
+    pub async fn cluster_page(&self, command: &str) -> Result<QuorateClusterStatus, PageError> {
+        let url = Url::parse(&self.places[0].url);
+        let url = url.map_err(|error| PageError::Unreachable(error.to_string()))?;
+        let token = self.token.load_full();
+        let token = token.as_deref().map(MetadataValue::as_encoded_bytes);
+        let answer = match cluster_page::send(self.dialer(), &url, command, token).await {
+            Ok(answer) => answer,
+            Err(why) => return Err(self.diagnose(url, why).await),
+        };
+        if answer.headers().get(CONTENT_TYPE).is_none_or(|kind| kind != cluster_page::PROTOBUF) {
+            let text = String::from_utf8_lossy(answer.body());
+            let line = text.lines().next().unwrap_or_default();
+            return Err(PageError::Refused(answer.status(), line.to_owned()));
+        }
+        let status = QuorateClusterStatus::decode(answer.into_body());
+        status.map_err(|error| PageError::Broken(error.to_string()))
+    }
+
+    /// Finds out why a request has failed.
+    async fn diagnose(&self, url: Url, why: String) -> PageError {
+        if why.contains("has another secret") {
+            return PageError::OtherSecret(why);
+        }
+        match self.dialer().wire(&Url { is_secure: false, ..url }, b"").await {
+            Ok(_) => PageError::Broken(why),
+            Err(_) => PageError::Unreachable(why),
+        }
+    }
+
     /// The URLs of its valid endpoints.
     pub fn urls(&self) -> Vec<Url> {
         self.places.iter().filter_map(|place| Url::parse(&place.url).ok()).collect()
@@ -43,6 +109,23 @@ impl Client {
     }
 }
 
+impl Connector {
+    /// Sends a request over HTTP/1.1, and reads the whole response.
+    ///
+    /// # Errors
+    /// The server cannot be reached, or the response is longer than `bytes_max`.
+    pub async fn send(
+        &self,
+        url: &Url,
+        request: Request<Bytes>,
+        bytes_max: usize,
+    ) -> Result<Response<Bytes>, String> {
+        let (head, body) = self.dialer.request(url, request.map(Full::new)).await?.into_parts();
+        let body = Limited::new(body, bytes_max).collect().await;
+        Ok(Response::from_parts(head, body.map_err(|error| error.to_string())?.to_bytes()))
+    }
+}
+
 impl Connection {
     /// The connection without the metadata of calls.
     pub fn channel(&self) -> Channel {
@@ -55,10 +138,15 @@ pub fn open_socket(place: &Address) -> Dialing<'_> {
     Sockets.dial(place)
 }
 
+/// Connects to the address of that host which answers first.
+pub async fn connect_tcp(host: &str, port: u16) -> std::io::Result<TcpStream> {
+    tcp::connect(host, port).await
+}
+
 /// Starts each attempt when an earlier one has failed, or has had its head start.
 pub async fn first_success<T>(
     attempts: Vec<impl Future<Output = Option<T>>>,
     head_start: Duration,
 ) -> Option<T> {
-    rotation::first_success(attempts, head_start).await
+    tcp::first_success(attempts, head_start).await
 }

@@ -8,13 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until};
 use tonic::transport::Channel;
 
 use super::connector::{Connector, Endpoint};
 use crate::mutex::Mutex;
+use crate::transport::tcp::first_success;
 
 /// Time after which the next endpoint is dialled as well, for a client's first connection.
 const FIRST_HEAD_START: Duration = Duration::from_millis(100);
@@ -90,24 +89,5 @@ impl Rotation {
     /// Makes no further call on the present connection.
     pub(super) fn leave_current(&self) {
         self.current.lock().channel = None;
-    }
-}
-
-/// Starts each attempt when an earlier one has failed, or has had its head start.
-pub(super) async fn first_success<T>(
-    attempts: Vec<impl Future<Output = Option<T>>>,
-    head_start: Duration,
-) -> Option<T> {
-    let mut running = FuturesUnordered::new();
-    for attempt in attempts {
-        running.push(attempt);
-        if let Ok(Some(Some(success))) = timeout(head_start, running.next()).await {
-            return Some(success);
-        }
-    }
-    loop {
-        if let Some(success) = running.next().await? {
-            return Some(success);
-        }
     }
 }

@@ -33,6 +33,7 @@ mod protocol;
 mod reason;
 mod secret;
 mod self_signed;
+mod shown_secret;
 mod verifier;
 
 use std::fmt;
@@ -45,8 +46,10 @@ pub use material::Material;
 pub use names::{check_address, common_name, common_name_in};
 pub use protocol::{Protocol, Version};
 pub use reason::explain;
+pub(crate) use reason::is_plain_text;
 pub use secret::{IssuedFiles, SecretFile};
 pub use self_signed::SelfMade;
+pub(crate) use shown_secret::with_shown_secret;
 
 /// A file, and the flag that named it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -40,6 +40,12 @@ pub fn explain(error: &io::Error) -> String {
     }
 }
 
+/// Whether a handshake failed because the other side does not speak TLS.
+pub(crate) fn is_plain_text(error: &io::Error) -> bool {
+    let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
+    matches!(inner, Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)))
+}
+
 /// Describes the failures that have another remedy if this side has a secret.
 pub(super) fn of_secret(
     error: &io::Error,
@@ -52,10 +58,20 @@ pub(super) fn of_secret(
         Error::NoCertificatesPresented => "has no certificate",
         _ => return None,
     };
+    let what = match super::shown_secret::fingerprint() {
+        Some(shown) if fingerprints.contains(&shown) => {
+            "has the same secret, but this is the wrong one of its ports".to_owned()
+        }
+        Some(shown) => format!("has another secret, {shown}"),
+        None => what.to_owned(),
+    };
     let remedy = match derived.holder {
         Holder::ClientPort(_) => "give the client the files of `quorate secret issue`",
         Holder::Member => "give all members the same file, and name their peer ports",
-        Holder::Tool | Holder::User(_) => "use the members' file, and name a client port",
+        Holder::Tool | Holder::User(_) => {
+            "use the members' file, and name a client port. If that port has --cert-file, use \
+             --cacert, --cert and --key instead"
+        }
     };
     Some(format!(
         "the other side {what}; {} has the secret {fingerprints}; {remedy}",

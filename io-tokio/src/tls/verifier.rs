@@ -352,7 +352,8 @@ impl ServerCertVerifier for Verifier {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.verify_chain(leaf, issuers, now, Purpose::Server)?;
+        self.verify_chain(leaf, issuers, now, Purpose::Server)
+            .inspect_err(|_| super::shown_secret::note(leaf))?;
         if !self.is_blind && self.checks_host {
             check_server_name(leaf, name)?;
         }

@@ -27,7 +27,7 @@ use http::{Request, Response};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::{Body, Bytes, Incoming};
 use hyper_util::rt::TokioIo;
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
@@ -37,8 +37,9 @@ use tonic::transport::{Channel, Endpoint, Uri};
 use super::bind::BoxedIo;
 use super::dialed_http2_check::Http2Detector;
 use super::merge_small_frames::Merged;
+use super::tcp;
 use crate::address::{Address, Url};
-use crate::tls::{Keyring, explain};
+use crate::tls::{Keyring, explain, is_plain_text, with_shown_secret};
 
 /// Unread bytes on the way, for one response.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
@@ -47,6 +48,8 @@ const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 256 << 20;
 
 const REFUSED: &str = "Connection refused (os error 111)";
+const NO_TLS: &str = "first record does not look like a TLS handshake; the server does not use \
+                      TLS: name it by an http URL, or turn TLS on there";
 
 /// Connects with the certificates and trusted authorities of a keyring.
 #[derive(Clone, Debug)]
@@ -55,6 +58,8 @@ pub struct Dialer {
     timeout: DialTimeouts,
     /// The host that certificates must name, if it is not the URL's host.
     server_name: Option<String>,
+    /// Where to connect, if not to any address of the URL's host.
+    address: Option<Address>,
     ways: Arc<dyn SocketSource>,
 }
 
@@ -153,6 +158,7 @@ impl Dialer {
             keyring,
             timeout: DialTimeouts::default(),
             server_name: None,
+            address: None,
             ways: Arc::new(Sockets),
         }
     }
@@ -167,6 +173,11 @@ impl Dialer {
         self.timeout
     }
 
+    /// The fingerprints of its secret file; empty if it has none.
+    pub(crate) fn secret_fingerprints(&self) -> String {
+        self.keyring.fingerprints().unwrap_or_default()
+    }
+
     /// Replaces the system's sockets.
     pub fn by(self, ways: Arc<dyn SocketSource>) -> Self {
         Self { ways, ..self }
@@ -177,10 +188,9 @@ impl Dialer {
         Self { server_name: Some(server_name), ..self }
     }
 
-    /// Like [`expecting`](Self::expecting), unless another host is expected already.
-    pub(crate) fn expecting_by_default(mut self, server_name: &str) -> Self {
-        self.server_name.get_or_insert_with(|| server_name.to_owned());
-        self
+    /// Connects only to this address. Requests and handshakes still name the host of their URL.
+    pub(super) fn only_at(self, address: Address) -> Self {
+        Self { address: Some(address), ..self }
     }
 
     /// Opens a connection for gRPC calls to the server at this URL.
@@ -299,7 +309,8 @@ impl Dialer {
             let why = "the host is down, or a firewall drops packets";
             DialError::Unreachable(format!("no connection within {connect:?}; {why}"))
         };
-        let io = timeout(connect, self.ways.dial(&url.place)).await.map_err(late)?;
+        let place = self.address.as_ref().unwrap_or(&url.place);
+        let io = timeout(connect, self.ways.dial(place)).await.map_err(late)?;
         let io = io.map_err(|error| match error.kind() {
             io::ErrorKind::ConnectionRefused => DialError::Unreachable(REFUSED.to_owned()),
             _ => DialError::Unreachable(error.to_string()),
@@ -317,8 +328,12 @@ impl Dialer {
             let why = "the server waits for its cluster, is overloaded, or does not speak TLS";
             DialError::Handshake(format!("no TLS handshake within {handshake:?}; {why}"))
         };
-        let shaken = timeout(handshake, shaking).await.map_err(late)?;
-        Ok(Box::new(shaken.map_err(|error| DialError::Handshake(self.keyring.explain(&error)))?))
+        let describe = |error| match is_plain_text(&error) {
+            true => DialError::Handshake(NO_TLS.to_owned()),
+            false => DialError::Handshake(self.keyring.explain(&error)),
+        };
+        let shaking = with_shown_secret(Box::pin(shaking).map(|shaken| shaken.map_err(describe)));
+        Ok(Box::new(timeout(handshake, shaking).await.map_err(late)??))
     }
 
     /// The host that the server's certificate must name.
@@ -376,11 +391,7 @@ where
 
 async fn dial(place: &Address) -> io::Result<BoxedIo> {
     Ok(match place {
-        Address::Port { host, port } => {
-            let stream = TcpStream::connect((host.as_str(), *port)).await?;
-            stream.set_nodelay(true)?;
-            Box::new(stream)
-        }
+        Address::Port { host, port } => Box::new(tcp::connect(host, *port).await?),
         Address::File(path) => Box::new(UnixStream::connect(path).await?),
     })
 }

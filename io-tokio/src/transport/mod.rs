@@ -36,6 +36,7 @@ mod pending_connections;
 mod ping_limit;
 mod refusal_log;
 mod status_text;
+pub(crate) mod tcp;
 mod threads;
 mod upgrade;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use http::{HeaderMap, StatusCode};
+use http::{HeaderMap, Response, StatusCode};
 use quorate_core::ids::{ClusterId, LogIndex};
 use quorate_core::life::Identity;
 use quorate_core::member::Facts;
@@ -48,6 +48,9 @@ pub(crate) async fn ask(dialer: &Dialer, url: &Url) -> Result<(Answer, Option<Id
     if page.status() == StatusCode::SERVICE_UNAVAILABLE && history.is_some() {
         return Ok((Answer { history, ..Answer::default() }, None));
     }
+    if let Some(why) = proxy_failure(&page) {
+        return Err(why);
+    }
     let cluster = number(page.headers(), CLUSTER, 16).map(ClusterId);
     let answer = Answer {
         cluster: cluster.ok_or("its answer names no cluster: is it a peer URL?")?,
@@ -57,6 +60,16 @@ pub(crate) async fn ask(dialer: &Dialer, url: &Url) -> Result<(Answer, Option<Id
         ..Answer::default()
     };
     Ok((answer, parse_identity(page.headers())))
+}
+
+/// Describes an answer that a proxy gives in place of a member which it does not reach.
+pub(super) fn proxy_failure<B>(answer: &Response<B>) -> Option<String> {
+    let status = answer.status();
+    // A member that is starting answers 503, too, but with its history.
+    let is_proxy =
+        matches!(status.as_u16(), 502..=504) && parse_history(answer.headers()).is_none();
+    let why = "the member behind it is down, or the proxy has no route to it";
+    is_proxy.then(|| format!("a proxy answers {status}; {why}"))
 }
 
 fn number(headers: &HeaderMap, name: &str, radix: u32) -> Option<u64> {

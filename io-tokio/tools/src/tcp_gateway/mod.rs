@@ -39,7 +39,7 @@ use clap::{Args, Parser, Subcommand};
 use quorate_io_tokio::address::{Address, Url};
 use quorate_io_tokio::client::Limits;
 use quorate_io_tokio::client::connector::{Connector, Secure};
-use quorate_io_tokio::client::internal::first_success;
+use quorate_io_tokio::client::internal::{connect_tcp, first_success};
 use quorate_io_tokio::logging::LastLogged;
 use quorate_io_tokio::logging::LogLevel;
 use quorate_io_tokio::process::raise_descriptors;
@@ -329,9 +329,10 @@ async fn carry(mut incoming: TcpStream, candidates: Vec<Candidate>) {
 }
 
 async fn connect(place: &Address) -> std::io::Result<TcpStream> {
-    let stream = timeout(DIAL_MAX, TcpStream::connect(place.to_string())).await??;
-    stream.set_nodelay(true)?;
-    Ok(stream)
+    let Address::Port { host, port } = place else {
+        return Err(std::io::Error::other("the gateway forwards only to TCP ports"));
+    };
+    timeout(DIAL_MAX, connect_tcp(host, *port)).await?
 }
 
 #[cfg(test)]

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use http::Uri;
 use quorate_io_tokio::address::Url;
+use quorate_io_tokio::client::internal::open_socket;
 use quorate_io_tokio::tls::{Keyring, Security, Source};
 use quorate_io_tokio::transport::Dialer;
 use quorate_proto::health::HealthCheckRequest;
 use quorate_proto::health::health_check_response::ServingStatus;
 use quorate_proto::health::health_client::HealthClient;
-use tokio::net::TcpStream;
 
 use crate::client::format_status;
 use crate::registry::shell;
@@ -26,7 +26,7 @@ pub(super) enum Check {
     /// A GET is answered with 200 to 399.
     Http { server: Url, path: String },
     /// A connection is accepted.
-    Tcp(String),
+    Tcp(Url),
     /// gRPC's health service says that this service, or the whole server, is serving.
     Grpc { server: Url, service: String },
     /// A command line exits with 0.
@@ -63,7 +63,7 @@ impl Check {
         Ok(match &scheme[..] {
             "http" | "https" => Self::Http { server, path: format!("{}{query}", uri.path()) },
             "grpc" | "grpcs" => Self::Grpc { server, service: uri.path().trim_matches('/').into() },
-            "tcp" => Self::Tcp(address.to_string()),
+            "tcp" => Self::Tcp(server),
             _ => return Err(FORMS.into()),
         })
     }
@@ -76,8 +76,8 @@ impl Check {
                     status if status.is_success() || status.is_redirection() => Ok(()),
                     status => Err(format!("the status is {status}")),
                 },
-                Self::Tcp(address) => {
-                    TcpStream::connect(address).await.map(drop).map_err(|error| error.to_string())
+                Self::Tcp(server) => {
+                    open_socket(&server.place).await.map(drop).map_err(|error| error.to_string())
                 }
                 Self::Grpc { server, service } => {
                     let channel = dialer.channel(&server.to_string()).await;
@@ -115,7 +115,7 @@ mod tests {
         let http = |server, path: &str| Ok(Check::Http { server: url(server), path: path.into() });
         assert_eq!(parse("/up?all=1"), http("http://[2001:db8::7]:8080", "/up?all=1"));
         assert_eq!(parse("HTTPS://a.test"), http("https://a.test:443", "/"));
-        assert_eq!(parse("tcp"), Ok(Check::Tcp("[2001:db8::7]:8080".into())));
+        assert_eq!(parse("tcp"), Ok(Check::Tcp(url("http://[2001:db8::7]:8080"))));
         let (server, service) = (url("https://a.test:9"), "a.B".into());
         assert_eq!(parse("grpcs://a.test:9/a.B"), Ok(Check::Grpc { server, service }));
         assert_eq!(parse("cmd:test -e up"), Ok(Check::Command("test -e up".into())));
