@@ -18,6 +18,7 @@ use quorate_proto::raftpb::{self, MessageType};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::frames::{FrameReader, FrameWriter};
+use super::message_budget::MessageBudget;
 use super::protocol::{Envelope, Greeting, Hints, Item, Kind, Reason, Refused, Reply, Suspicion};
 
 /// Members of version 1 compare a refusal with this text.
@@ -124,6 +125,12 @@ pub(super) struct EnvelopeReader<R> {
 impl<R: AsyncRead + Unpin> EnvelopeReader<R> {
     pub(super) fn new(input: R, version: Version) -> Self {
         Self { frames: FrameReader::new(input), version, greeting: None }
+    }
+
+    /// Makes its frames count in that budget.
+    pub(super) fn within(mut self, budget: &MessageBudget) -> Self {
+        self.frames.reservation = Some(budget.for_connection());
+        self
     }
 
     pub(super) async fn next(&mut self, bytes_max: usize) -> Result<v1::Envelope, String> {

@@ -23,6 +23,7 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
+use super::message_budget::Reservation;
 use crate::tls::explain;
 
 const LENGTH_BYTES: usize = 4;
@@ -34,7 +35,7 @@ const KEPT_BYTES_MAX: usize = 256 << 10;
 const FIELDS_MAX: usize = 1 << 18;
 /// The levels of an envelope that have repeated fields: itself, a message, and raft's message.
 const LEVELS: u32 = 3;
-const BEAT_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const BEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// Intervals without a byte after which a connection is given up.
 const SILENT_BEATS_MAX: u32 = 6;
 
@@ -54,27 +55,42 @@ pub struct FrameReader<R> {
     silent_beats: u32,
     /// The size of the last message.
     pub(super) last_bytes: usize,
+    /// The room for the current frame, on a connection that a peer has opened.
+    pub(super) reservation: Option<Reservation>,
 }
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
     pub fn new(input: R) -> Self {
-        Self { input, buffer: BytesMut::new(), beats: beats(), silent_beats: 0, last_bytes: 0 }
+        Self {
+            input,
+            buffer: BytesMut::new(),
+            beats: beats(),
+            silent_beats: 0,
+            last_bytes: 0,
+            reservation: None,
+        }
     }
 
     /// Returns the next frame that is not empty, or why the stream has ended.
     pub async fn next<M: Message + Default>(&mut self, bytes_max: usize) -> Result<M, String> {
         loop {
+            self.reserve(0)?;
             self.fill(LENGTH_BYTES).await?;
             let length = self.buffer.get_u32() as usize;
             if length > bytes_max {
                 return Err(format!("a frame of {length} bytes exceeds the limit of {bytes_max}"));
             }
             if length > 0 {
+                self.reserve(length)?;
                 self.fill(length).await?;
                 self.last_bytes = length;
                 return self.decode(length);
             }
         }
+    }
+
+    fn reserve(&mut self, bytes: usize) -> Result<(), String> {
+        self.reservation.as_mut().map_or(Ok(()), |reservation| reservation.resize(bytes))
     }
 
     fn decode<M: Message + Default>(&mut self, length: usize) -> Result<M, String> {

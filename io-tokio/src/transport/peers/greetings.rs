@@ -23,6 +23,7 @@ use tonic::body::Body;
 use tonic::{Request, Response, Status, Streaming};
 use tower_service::Service as _;
 
+use super::message_budget::MessageBudget;
 use super::protocol::Reason;
 use super::{PeerContext, SharedLife, etcd, profiles, upgrades};
 use crate::metrics::Traffic;
@@ -119,8 +120,12 @@ pub(crate) async fn take_greetings(
 ) {
     let starting = Starting(Arc::clone(life));
     let server = PeerServer::new(starting.clone());
-    let grpc = service_fn(move |call: http::Request<Incoming>| server.clone().call(call));
-    let port = Arc::new(StartingPort { grpc, starting });
+    let budget = MessageBudget::for_greetings();
+    let of_calls = budget.clone();
+    let grpc = service_fn(move |call: http::Request<Incoming>| {
+        server.clone().call(call.map(|body| of_calls.watch_call(body)))
+    });
+    let port = Arc::new(StartingPort { grpc, starting, budget });
     let accept = |bound| connections.accept_for(bound, port.clone(), threads);
     join_all(ports.into_iter().map(accept)).await;
 }
@@ -133,6 +138,7 @@ struct Starting(Arc<SharedLife>);
 struct StartingPort<G> {
     grpc: G,
     starting: Starting,
+    budget: MessageBudget,
 }
 
 impl<G: Grpc> Router for StartingPort<G> {
@@ -156,7 +162,7 @@ impl<G: Grpc> Router for StartingPort<G> {
             pass_on(&starting.0, parse_greeting(&headers, &first), &headers);
             Reason::Starting.into()
         };
-        if let Some(answer) = upgrades::accept_frames(&mut request, refuse) {
+        if let Some(answer) = upgrades::accept_frames(&mut request, self.budget.clone(), refuse) {
             return answer;
         }
         if let Some(greeting) = etcd::parse_greeting(request.headers()) {

@@ -19,6 +19,7 @@ use tower_service::Service;
 
 use super::adapter::encode_v1_refusal;
 use super::greetings::parse_greeting;
+use super::message_budget::MessageBudget;
 use super::peer_log::AcceptedStream;
 use super::protocol::{self, Reason};
 use super::snapshot::Snapshots;
@@ -96,7 +97,7 @@ impl Inbound {
             // Errors of a connection concern only its client.
             let _ = builder.serve_connection(TokioIo::new(wire), port).await;
         };
-        upgrades::accept_frames(request, take_frames)
+        upgrades::accept_frames(request, self.context.budget().clone(), take_frames)
             .or_else(|| upgrades::accept(request, upgrades::GRPC, take_calls))
     }
 
@@ -252,12 +253,17 @@ impl Peer for Inbound {
 
 /// The gRPC service of the peer port.
 #[derive(Clone)]
-pub struct PeerPort(PeerServer<Inbound>);
+pub struct PeerPort {
+    server: PeerServer<Inbound>,
+    budget: MessageBudget,
+}
 
 impl PeerPort {
     /// Serves this receiver.
     pub fn new(inbound: Inbound) -> Self {
-        Self(PeerServer::new(inbound).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX))
+        let budget = inbound.context.budget().clone();
+        let server = PeerServer::new(inbound).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
+        Self { server, budget }
     }
 }
 
@@ -267,6 +273,6 @@ impl hyper::service::Service<HttpRequest<Incoming>> for PeerPort {
     type Future = <PeerServer<Inbound> as Service<HttpRequest<Incoming>>>::Future;
 
     fn call(&self, request: HttpRequest<Incoming>) -> Self::Future {
-        self.0.clone().call(request)
+        self.server.clone().call(request.map(|body| self.budget.watch_call(body)))
     }
 }

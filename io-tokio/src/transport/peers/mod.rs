@@ -32,6 +32,7 @@ mod greetings;
 mod inbound;
 mod life;
 pub(crate) mod member_page;
+mod message_budget;
 mod outbound;
 mod peer_log;
 mod prober;
@@ -60,6 +61,7 @@ use crate::disk::etcd_members::EtcdMembersFile;
 use crate::driver::{CoreHandle, Transport};
 use crate::logging::MemberNames;
 use crate::metrics::Metrics;
+use message_budget::MessageBudget;
 use peer_log::StreamLog;
 use routes::Routes;
 use snapshot::SnapshotTransfer;
@@ -165,6 +167,7 @@ pub struct PeerContext {
     dialer: Dialer,
     names: MemberNames,
     log: StreamLog,
+    budget: OnceLock<MessageBudget>,
 }
 
 /// The parts that exist only once the member is open.
@@ -174,6 +177,10 @@ struct Attached {
 }
 
 impl PeerContext {
+    fn budget(&self) -> &MessageBudget {
+        self.budget.get_or_init(|| MessageBudget::new(None, 0))
+    }
+
     /// Calls the inbox, which is set before the first message that anyone relies on.
     fn with_inbox(&self, what: impl FnOnce(&dyn Inbox)) {
         if let Some(ends) = self.ends.get() {
@@ -213,9 +220,15 @@ impl Peers {
             dialer,
             names: MemberNames::default(),
             log: StreamLog::default(),
+            budget: OnceLock::new(),
         };
         let routes = Arc::new_cyclic(|routes| Routes::new(Arc::new(context(routes)), runtime));
         Self { context: Arc::clone(&routes.context), routes }
+    }
+
+    /// Bounds the memory of arriving messages. Only a call before the first stream counts.
+    pub(crate) fn limit_memory(&self, limit: Option<u64>, request_bytes_max: u64) {
+        let _ = self.context.budget.set(MessageBudget::new(limit, request_bytes_max));
     }
 
     pub(crate) fn dialer(&self) -> &Dialer {
@@ -334,13 +347,16 @@ impl Transport for Peers {
                     break;
                 }
             }
-            let sent = match etcds_url {
-                Some(url) => {
-                    let SnapshotTransfer { to, announce, snapshot } = shipment;
-                    etcd::send_snapshot(&context, to, url, announce, snapshot).await
-                }
-                None => snapshot::send(&context, &urls, shipment, snapshots).await,
+            let sending = async {
+                let Some(url) = etcds_url else {
+                    return snapshot::send(&context, &urls, shipment, snapshots).await;
+                };
+                let SnapshotTransfer { to, announce, snapshot } = shipment;
+                etcd::send_snapshot(&context, to, url, announce, snapshot).await
             };
+            // The leader sends that member nothing until it has a result.
+            let sent = crate::background::catch_task("snapshot sender", sending).await;
+            let sent = sent.unwrap_or_else(|| Err("its task panicked".to_owned()));
             let name = context.names.name(to);
             if let Err(reason) = &sent {
                 warn!(

@@ -34,6 +34,7 @@ pub(super) async fn follow(
     let mut stream = AcceptedStream::of_kind(context, from, kind.name());
     let received = context.metrics.network.received(from);
     let mut reader = FrameReader::new(kind, from, context.identity.member);
+    let mut reservation = context.budget().for_connection();
     let ended = async {
         loop {
             let frame = timeout(SILENCE_MAX, body.frame()).await;
@@ -51,6 +52,7 @@ pub(super) async fn follow(
                 while let Some(message) = reader.next()? {
                     messages.push(message);
                 }
+                reservation.resize(reader.unread_bytes())?;
                 Ok::<_, String>(messages.len() < MESSAGES_AT_ONCE_MAX)
             };
             let mut taken = Ok(true);

@@ -97,6 +97,11 @@ impl FrameReader {
         self.unread.extend_from_slice(bytes);
     }
 
+    /// The size of the unfinished message so far.
+    pub(super) fn unread_bytes(&self) -> usize {
+        self.unread.len()
+    }
+
     /// Returns the next complete message. The error is the reason why the stream is unreadable.
     pub(super) fn next(&mut self) -> Result<Option<raftpb::Message>, &'static str> {
         loop {

@@ -20,7 +20,8 @@ use tonic::body::Body;
 use super::frames::StreamKind;
 use super::{STALL_MAX, dialed, is_etcd, members, names, questions};
 use crate::driver::CoreHandle;
-use crate::transport::capacity::{CHUNKS_AHEAD_MAX, PEER_MESSAGE_BYTES_MAX};
+use crate::transport::capacity::CHUNKS_AHEAD_MAX;
+use crate::transport::peers::message_budget::Reservation;
 use crate::transport::peers::protocol::Reason;
 use crate::transport::peers::{Inbound, PeerContext, Snapshots};
 use crate::version;
@@ -209,7 +210,9 @@ impl EtcdPages {
     }
 
     async fn take(&self, greeting: Greeting, body: Incoming) -> Result<Response<Body>, Failure> {
-        let message = raftpb::Message::decode(read(body, PEER_MESSAGE_BYTES_MAX).await?);
+        let mut reservation = self.context.budget().for_request();
+        let bytes = read_message(body, &mut reservation).await;
+        let message = raftpb::Message::decode(bytes.map_err(|why| (StatusCode::BAD_REQUEST, why))?);
         let message = message.map_err(|error| (StatusCode::BAD_REQUEST, error.to_string()))?;
         if self.context.removed.borrow().contains(&greeting.from) {
             return Err((StatusCode::FORBIDDEN, "removed member".to_owned()));
@@ -239,8 +242,8 @@ impl EtcdPages {
         }
         self.note_etcd(from).await;
         let arriving = self.context.metrics.network.snapshot_from(from);
-        let (announce, rest) =
-            announce(&mut body).await.map_err(|why| (StatusCode::BAD_REQUEST, why))?;
+        let announced = announce(&mut body, self.context.budget().for_request()).await;
+        let (announce, rest) = announced.map_err(|why| (StatusCode::BAD_REQUEST, why))?;
         let (pieces, mut received) = mpsc::channel(CHUNKS_AHEAD_MAX);
         let snapshots = Arc::clone(&self.snapshots);
         let writing = tokio::task::spawn_blocking(move || {
@@ -292,6 +295,16 @@ async fn read(body: Incoming, bytes_max: usize) -> Result<Bytes, Failure> {
     body.map(|body| body.to_bytes()).map_err(|error| (StatusCode::BAD_REQUEST, error.to_string()))
 }
 
+/// Reads a body that is one message of raft.
+async fn read_message(mut body: Incoming, reservation: &mut Reservation) -> Result<Bytes, String> {
+    let mut message = BytesMut::new();
+    while let Some(piece) = piece_of(&mut body).await.transpose()? {
+        reservation.resize(message.len() + piece.len())?;
+        message.extend_from_slice(&piece);
+    }
+    Ok(message.freeze())
+}
+
 fn no_content() -> Response<Body> {
     let mut answer = Response::new(Body::empty());
     *answer.status_mut() = StatusCode::NO_CONTENT;
@@ -316,7 +329,10 @@ async fn piece_of(body: &mut Incoming) -> Option<Result<Bytes, String>> {
 }
 
 /// Reads the message before a database: its length, then itself. Returns what follows it as well.
-async fn announce(body: &mut Incoming) -> Result<(raftpb::Message, Bytes), String> {
+async fn announce(
+    body: &mut Incoming,
+    mut reservation: Reservation,
+) -> Result<(raftpb::Message, Bytes), String> {
     let mut head = BytesMut::new();
     loop {
         if let Some(length) = head.first_chunk::<8>() {
@@ -324,6 +340,7 @@ async fn announce(body: &mut Incoming) -> Result<(raftpb::Message, Bytes), Strin
             if length > ANNOUNCE_BYTES_MAX {
                 return Err("the snapshot's message is too large".to_owned());
             }
+            reservation.resize(length)?;
             if head.len() >= 8 + length {
                 head.advance(8);
                 let message = raftpb::Message::decode(head.split_to(length).freeze());
