@@ -56,7 +56,7 @@ use crate::logging::LastLogged;
 use crate::metrics::Traffic;
 
 /// The first bytes of every HTTP/2 connection, enough to detect it.
-const PREFACE_START: &[u8] = b"PRI";
+pub(super) const PREFACE_START: &[u8] = b"PRI";
 /// Timeout for sending the last frame to a client.
 const GOODBYE_MAX: Duration = Duration::from_secs(1);
 /// How long a client that broke the protocol keeps its connection, which is no longer read. If the
@@ -482,7 +482,9 @@ async fn serve_http1(
     let until = stop.clone();
     let number = ConnectionNumber::next_from(other_side.address);
     let answer = service_fn(|mut request: Request<Incoming>| {
-        if is_grpc(&request) && port.options().warns_of_proxies {
+        // This call only tests the way, and its sender knows better whether upgrades pass.
+        let is_test = request.uri().path().ends_with("/Resume");
+        if is_grpc(&request) && !is_test && port.options().warns_of_proxies {
             log_refusal(other_side.address, HTTP1_PROXY_ADVICE);
         }
         request.extensions_mut().insert(exit.clone());

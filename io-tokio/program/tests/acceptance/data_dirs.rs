@@ -29,7 +29,7 @@ fn assert_survives_restart(cluster: &mut Cluster) {
 }
 
 /// Writes a script that runs the server's program in a namespace with these mounts.
-fn with_mounts(dir: &Path, mounts: &str) -> PathBuf {
+pub(crate) fn with_mounts(dir: &Path, mounts: &str) -> PathBuf {
     let (script, program) = (dir.join("mounted"), program());
     let inner = format!("cd {} && {mounts} && exec \"$0\" \"$@\"", dir.display());
     let outer = format!("#!/bin/sh\nexec unshare -rm sh -c '{inner}' {program:?} \"$@\"\n");

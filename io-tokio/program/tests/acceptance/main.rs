@@ -9,6 +9,7 @@ extern crate quorate_test_harness;
 
 mod admin_commands;
 mod adopt;
+mod advice;
 mod apiserver;
 mod audit;
 mod auth;
@@ -61,7 +62,9 @@ mod network;
 mod node_client;
 mod operator_mistakes;
 mod packaging;
+mod panics;
 mod peer_addresses;
+mod peer_network;
 mod process_environment;
 mod proxy;
 mod python;

@@ -18,7 +18,9 @@ use super::adapter::{Version, parse_v1_refusal};
 use super::frames::FrameWriter;
 use super::peer_log::Failure;
 use super::protocol::{Reason, Refused};
+use super::upgrades::UpgradeError;
 use super::{PeerContext, etcd, upgrades};
+use crate::background::{RESTART_PAUSE, catch_task};
 use crate::metrics::Count;
 use crate::transport::capacity::{
     ENVELOPE_BYTES_MAX, ENVELOPE_MESSAGES_MAX, ENVELOPES_AHEAD_MAX, LASTING_MESSAGES_MAX,
@@ -55,6 +57,8 @@ enum Connection {
 enum End {
     /// The peer is no longer a member.
     QueueClosed,
+    /// No stream was opened.
+    Unreached(DialError),
     /// The stream broke, for this reason.
     Broken(String),
     /// The peer refuses this member's messages, for this reason.
@@ -75,81 +79,97 @@ impl Outbound {
 
     /// Runs until the senders of the queue are dropped.
     pub(super) async fn run(self, mut queue: mpsc::Receiver<PeerMessage>) {
+        while catch_task("peer stream", self.keep_connected(&mut queue)).await.is_none() {
+            tokio::time::sleep(RESTART_PAUSE).await;
+        }
+    }
+
+    async fn keep_connected(&self, queue: &mut mpsc::Receiver<PeerMessage>) {
         let mut pause = PAUSE_MIN;
-        let (mut is_known_lost, mut refusals) = (false, 0);
+        let (mut logged, mut refusals) = (None, 0);
         let mut batch = Vec::with_capacity(ENVELOPE_MESSAGES_MAX);
         let mut kept_attempts = 0;
-        let name = || self.context.names.name_or_id(self.to);
         for url in self.urls.iter().cycle() {
             // A removed member that is greeted once more logs that it belongs to the cluster.
             self.context.life.get().inspect(|life| life.refresh());
             if queue.is_closed() {
                 return;
             }
-            let has_answered;
             let (connected, begun) = (self.connect(url).await, Instant::now());
             refusals =
                 if connected.as_ref().is_err_and(DialError::is_refusal) { refusals + 1 } else { 0 };
             if refusals >= self.urls.len() {
                 self.context.with_inbox(|inbox| inbox.connection_refused(self.to));
             }
-            let (event, reason) = match connected {
-                Ok(connection) => {
-                    let end = self.send_all(connection, url, &mut queue, &mut batch).await;
-                    has_answered = matches!(end, End::Refused(_));
-                    match end {
-                        End::QueueClosed => return,
-                        End::Broken(reason) => {
-                            let has_lasted = begun.elapsed() >= PAUSE_MIN;
-                            pause = if has_lasted { PAUSE_AFTER_LOSS } else { PAUSE_MIN };
-                            is_known_lost = false;
-                            (format!("the connection to member {} broke", name()), reason)
-                        }
-                        // It would refuse again: the pause keeps growing, and only the first
-                        // refusal is logged.
-                        End::Refused(refused) => {
-                            if refused.reason() == Reason::Removed {
-                                self.context.with_inbox(|inbox| inbox.removed());
-                            }
-                            let event = format!("member {} refused this member's messages", name());
-                            (event, refused.text)
-                        }
-                    }
-                }
-                Err(error) => {
-                    has_answered = matches!(error, DialError::Silent(_));
-                    (format!("cannot reach member {} at {url}", name()), error.to_string())
-                }
+            let end = match connected {
+                Ok(connection) => self.send_all(connection, url, queue, &mut batch).await,
+                Err(error) => End::Unreached(error),
             };
-            if !is_known_lost {
-                let (to, url) = (self.to, url.clone());
-                let failure = Failure { to, url, event, error: reason, has_answered };
+            match &end {
+                End::Broken(_) => {
+                    let has_lasted = begun.elapsed() >= PAUSE_MIN;
+                    pause = if has_lasted { PAUSE_AFTER_LOSS } else { PAUSE_MIN };
+                    logged = None;
+                }
+                End::Refused(refused) if refused.reason() == Reason::Removed => {
+                    self.context.with_inbox(|inbox| inbox.removed());
+                }
+                // Other failures would repeat: the pause keeps growing, and one line is enough.
+                _ => {}
+            }
+            let Some(failure) = self.describe(url, end) else { return };
+            // A failure that outlasts the peer's start is logged once more, as a warning.
+            if logged.replace(failure.is_expected) != Some(failure.is_expected) {
                 // The next attempt does not wait for it.
                 tokio::spawn(failure.log(Arc::clone(&self.context)));
             }
-            is_known_lost = true;
             if kept_attempts == KEPT_ATTEMPTS_MAX {
                 self.failures.add(batch.len() as u64);
                 batch.clear();
             }
             kept_attempts = if batch.is_empty() { 0 } else { kept_attempts + 1 };
-            self.forget(&mut queue, &mut batch);
+            self.forget(queue, &mut batch);
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }
     }
 
+    /// Describes the end of an attempt for the log; `None` if the peer is no longer a member.
+    fn describe(&self, url: &str, end: End) -> Option<Failure> {
+        let (to, name) = (self.to, self.context.names.name_or_id(self.to));
+        let has_answered = matches!(end, End::Refused(_) | End::Unreached(DialError::Silent(_)));
+        // The port of a member that starts is open. It refuses streams, closes them, or is late.
+        let fits_a_start = match &end {
+            End::Refused(refused) => refused.text == Reason::Starting.text(),
+            End::Unreached(DialError::Address(_) | DialError::Unreachable(_)) => false,
+            _ => true,
+        };
+        let (event, error) = match end {
+            End::QueueClosed => return None,
+            End::Unreached(error) => {
+                (format!("cannot reach member {name} at {url}"), error.to_string())
+            }
+            End::Broken(reason) => (format!("the connection to member {name} broke"), reason),
+            End::Refused(refused) => {
+                (format!("member {name} refused this member's messages"), refused.text)
+            }
+        };
+        if !fits_a_start {
+            self.context.log.end_start(to);
+        }
+        let is_expected = self.context.log.may_be_starting(to);
+        Some(Failure { to, url: url.to_owned(), event, error, has_answered, is_expected })
+    }
+
     /// Connects, and finds out which protocol the member speaks.
     async fn connect(&self, url: &str) -> Result<Connection, DialError> {
-        let (dialer, begun) = (&self.context.dialer, Instant::now());
+        let dialer = &self.context.dialer;
         let upgraded =
             upgrades::dial_frames(dialer, &parse_url(url)?, self.context.greeting_headers()).await;
         let connection = match upgraded {
             Ok((wire, version)) => Connection::Frames(wire, version),
-            // A member that was only late must not get the slower protocol.
-            Err(error) if begun.elapsed() >= dialer.timeout().handshake => return Err(error),
-            Err(error @ (DialError::Address(_) | DialError::Unreachable(_))) => return Err(error),
-            Err(_) => match dialer.channel(url).await {
+            Err(UpgradeError::Unreached(error)) => return Err(error),
+            Err(error) => match upgrades::direct_channel(dialer, url, error).await {
                 Err(DialError::Silent(_)) if etcd::is_etcd(dialer, url).await => Connection::Etcd,
                 connected => Connection::Grpc(connected?),
             },
@@ -191,7 +211,9 @@ impl Outbound {
         // A task of its own is not polled for each message that is sent. It ends with this set.
         let mut reading = JoinSet::new();
         reading.spawn(async move {
-            version.read_refusal(input).await.map_or_else(End::Broken, End::Refused)
+            let refusal = catch_task("peer stream", version.read_refusal(input)).await;
+            let refusal = refusal.unwrap_or_else(|| Err("its reader panicked".to_owned()));
+            refusal.map_or_else(End::Broken, End::Refused)
         });
         let mut writer = FrameWriter::new(output);
         let sending = async {

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use quorate_core::ids::{ClusterId, MemberId};
 use tracing::{info, warn};
@@ -20,6 +21,8 @@ use crate::transport::refusal_log::HTTP1_PROXY_ADVICE;
 
 /// Kind of a stream. etcd has two, and names them in its lines.
 const STREAM: &str = "stream Message";
+/// The time that a new peer has to open its data, before its silence is worth a warning.
+const START_MAX: Duration = Duration::from_secs(20);
 
 /// Log lines about streams that others opened.
 #[derive(Default)]
@@ -31,6 +34,26 @@ pub(super) struct StreamLog {
     /// Members that could not be reached, and are not known to speak HTTP/2 since.
     unreachable: Mutex<BTreeSet<MemberId>>,
     behind_proxy: Mutex<LastLogged<MemberId>>,
+    /// Peers that may still be starting, each with the time at which it became known.
+    new_peers: Mutex<BTreeMap<MemberId, Instant>>,
+}
+
+impl StreamLog {
+    /// Notes a new peer.
+    pub(super) fn begin_start(&self, peer: MemberId) {
+        let mut new_peers = self.new_peers.lock();
+        new_peers.retain(|_, since| since.elapsed() < START_MAX);
+        new_peers.insert(peer, Instant::now());
+    }
+
+    /// Notes a failure that no start explains.
+    pub(super) fn end_start(&self, peer: MemberId) {
+        self.new_peers.lock().remove(&peer);
+    }
+
+    pub(super) fn may_be_starting(&self, peer: MemberId) -> bool {
+        self.new_peers.lock().get(&peer).is_some_and(|since| since.elapsed() < START_MAX)
+    }
 }
 
 /// A stream that another member opened. Its begin and its end are logged.
@@ -156,11 +179,13 @@ pub(super) struct Failure {
     pub(super) error: String,
     /// Whether a server answered, which may belong to another cluster.
     pub(super) has_answered: bool,
+    /// Whether a sound start of the peer explains it.
+    pub(super) is_expected: bool,
 }
 
 impl Failure {
     pub(super) async fn log(self, context: Arc<PeerContext>) {
-        let Self { to, url, event, error, has_answered } = self;
+        let Self { to, url, event, error, has_answered, is_expected } = self;
         let MemberIdentity { cluster, member } = context.identity;
         {
             let (mut unreachable, members) = (context.log.unreachable.lock(), context.urls.load());
@@ -169,6 +194,13 @@ impl Failure {
         }
         let other = if has_answered { other_cluster(&context, &url).await } else { None };
         let name = context.names.name(to);
+        if is_expected && other.is_none() {
+            info!(
+                "peer-id" = %to, "remote-peer-name" = name, url, event, reason = error,
+                "waiting for a peer that may still be starting"
+            );
+            return;
+        }
         let Some(other) = other else {
             warn!(
                 "peer-id" = %to, "remote-peer-name" = name, url, event, error,

@@ -19,6 +19,7 @@ use time::format_description::well_known::Rfc3339;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
+use super::member_page::proxy_failure;
 use super::{PeerContext, Peers};
 use crate::address::Url;
 use crate::logging::LastLogged;
@@ -65,9 +66,8 @@ impl Peers {
             sleep(INTERVAL).await;
             let peers = self.routes.queues.load_full();
             let probes = peers.iter().map(|(member, queues)| async {
-                let url = queues.urls.first().map_or("", String::as_str);
-                let answer = ask(&self.context, url).await;
-                // A proxy answers for a member that is down, too, but not with the time.
+                let (url, answer) = ask_any(&self.context, &queues.urls).await;
+                // Only a member that serves answers with the time.
                 if matches!(answer, Ok(Probe { drift: Some(_), .. })) {
                     self.context.log_http1_proxy(*member, url).await;
                 }
@@ -102,6 +102,7 @@ impl PeerContext {
                 }
             }
             Ok(_) => {}
+            Err(_) if self.log.may_be_starting(member) => {}
             Err(error) if logged.is_due((member, false)) => warn!(
                 "round-tripper-name" = TRIPPER, "remote-peer-id" = %member,
                 "remote-peer-name" = name, rtt = "0s", error,
@@ -112,12 +113,30 @@ impl PeerContext {
     }
 }
 
+/// Returns the first URL that answers, or else the last one, with its outcome.
+async fn ask_any<'a>(
+    context: &PeerContext,
+    urls: &'a [String],
+) -> (&'a str, Result<Probe, String>) {
+    let mut last = ("", Err("no peer URL of this member is known".to_owned()));
+    for url in urls {
+        match ask(context, url).await {
+            Ok(probe) => return (url, Ok(probe)),
+            failure => last = (url, failure),
+        }
+    }
+    last
+}
+
 async fn ask(context: &PeerContext, url: &str) -> Result<Probe, String> {
     let url = Url::parse(url).map_err(|error| error.to_string())?;
     let (sent, since) = (OffsetDateTime::now_utc(), Instant::now());
     let answer = timeout(ANSWER_MAX, context.dialer.get(&url, PROBING, ANSWER_BYTES_MAX)).await;
     let late = |_| format!("no answer within {} s", ANSWER_MAX.as_secs());
     let answer = answer.map_err(late)??;
+    if let Some(why) = proxy_failure(&answer) {
+        return Err(why);
+    }
     let took = since.elapsed();
     let parsed = serde_json::from_slice::<Answer>(answer.body()).ok();
     let now = parsed.and_then(|answer| OffsetDateTime::parse(&answer.now, &Rfc3339).ok());

@@ -76,6 +76,7 @@ impl Routes {
     }
 
     fn open(&self, to: MemberId, urls: Vec<String>) -> PeerQueues {
+        self.context.log.begin_start(to);
         let urls: Arc<[String]> = urls.into();
         let (urgent, urgent_queue) = mpsc::channel(URGENT_MESSAGES_MAX);
         let (bulk, bulk_queue) = mpsc::channel(BULK_MESSAGES_MAX);

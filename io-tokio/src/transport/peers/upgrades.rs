@@ -3,11 +3,14 @@
 //! ```text
 //!   GET /quorate/peer, Upgrade: quorate-frames/2   --101-->  frames of protocol.rs
 //!   GET /quorate/peer, Upgrade: quorate-frames/1   --101-->  frames of 0.1.1, by adapter.rs
-//!   GET /quorate/peer, Upgrade: quorate-grpc/1     --101-->  HTTP/2: snapshots through a proxy
+//!   GET /quorate/peer, Upgrade: quorate-grpc/1     --101-->  HTTP/2: snapshots
 //! ```
 //!
 //! A member that does not know a protocol answers with another status. The caller then tries the
 //! one before it. A request names only one, because 0.1.1 compares the whole header.
+//!
+//! HTTP/2 without an upgrade comes last, for frames and snapshots alike. A proxy may accept it and
+//! pass calls on over HTTP/1.1, where they fail. So it counts only once a member has answered.
 
 use std::time::{Duration, Instant};
 
@@ -17,18 +20,22 @@ use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
 use http_body_util::Empty;
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
-use quorate_proto::peer::Envelope;
+use quorate_proto::peer::peer_client::PeerClient;
+use quorate_proto::peer::{Envelope, SnapshotHeader};
 use tokio::io::{ReadHalf, split};
 use tokio::time::timeout;
+use tonic::Code;
 use tonic::body::Body;
 use tonic::transport::Channel;
 
 use super::adapter::{EnvelopeReader, SMALL_FRAME_BYTES_MAX, Version};
-use super::frames::FrameWriter;
+use super::frames::{BEAT_INTERVAL, FrameWriter};
+use super::member_page::proxy_failure;
+use super::message_budget::MessageBudget;
 use super::protocol::Refused;
 use crate::address::Url;
-use crate::transport::dial::{innermost, parse_url, send_request};
-use crate::transport::{DialError, Dialer, SILENCE_MAX, Upgrade};
+use crate::transport::dial::{parse_url, send_request};
+use crate::transport::{DialError, DialTimeouts, Dialer, SILENCE_MAX, Upgrade};
 use hyper::upgrade::Upgraded;
 
 const PATH: &str = "/quorate/peer";
@@ -38,6 +45,18 @@ const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) type Wire = TokioIo<Upgraded>;
 pub(super) type Frames = EnvelopeReader<ReadHalf<Wire>>;
+
+/// Why a connection was not upgraded.
+pub(super) enum UpgradeError {
+    /// Nothing has answered in time. A member that was only late must not get an older protocol.
+    Unreached(DialError),
+    /// The TLS handshake failed, or the connection broke.
+    Broken,
+    /// A proxy has answered that it does not reach the member.
+    Proxy(String),
+    /// The server has answered with this status.
+    Declined(StatusCode),
+}
 
 fn set_protocol(headers: &mut HeaderMap, protocol: &'static str) {
     headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
@@ -54,21 +73,30 @@ async fn dial(
     url: &Url,
     protocol: &'static str,
     mut headers: HeaderMap,
-) -> Result<Wire, DialError> {
-    let wire = dialer.wire(url, b"http/1.1").await?;
+) -> Result<Wire, UpgradeError> {
+    let begun = Instant::now();
+    let wire = dialer.wire(url, b"http/1.1").await.map_err(|error| match error {
+        // A proxy for gRPC may offer only HTTP/2.
+        DialError::Handshake(_) if begun.elapsed() < dialer.timeout().handshake => {
+            UpgradeError::Broken
+        }
+        error => UpgradeError::Unreached(error),
+    })?;
     set_protocol(&mut headers, protocol);
     let mut request = Request::new(Empty::<Bytes>::new());
     (*request.uri_mut(), *request.headers_mut()) = (http::Uri::from_static(PATH), headers);
     let upgrading = async {
-        let answer = send_request(wire, url, request).await?;
+        let answer = send_request(wire, url, request).await.map_err(|_| UpgradeError::Broken)?;
+        if let Some(why) = proxy_failure(&answer) {
+            return Err(UpgradeError::Proxy(why));
+        }
         let status = answer.status();
         if status != StatusCode::SWITCHING_PROTOCOLS || !has_protocol(answer.headers(), protocol) {
-            return Err(format!("an upgrade of the connection was answered with {status}"));
+            return Err(UpgradeError::Declined(status));
         }
-        hyper::upgrade::on(answer).await.map_err(|error| innermost(&error))
+        hyper::upgrade::on(answer).await.map(TokioIo::new).map_err(|_| UpgradeError::Broken)
     };
-    let upgraded = dialer.await_answer(upgrading).await?.map_err(DialError::Silent)?;
-    Ok(TokioIo::new(upgraded))
+    dialer.await_answer(upgrading).await.map_err(UpgradeError::Unreached)?
 }
 
 /// Opens a connection for the newest frames that the member knows.
@@ -76,28 +104,61 @@ pub(super) async fn dial_frames(
     dialer: &Dialer,
     url: &Url,
     headers: HeaderMap,
-) -> Result<(Wire, Version), DialError> {
-    let begun = Instant::now();
-    match dial(dialer, url, Version::V2.name(), headers.clone()).await {
-        Ok(wire) => Ok((wire, Version::V2)),
-        // A member that was only late must not get the older version.
-        Err(DialError::Silent(_)) if begun.elapsed() < dialer.timeout().handshake => {
-            let wire = dial(dialer, url, Version::V1.name(), headers).await?;
-            Ok((wire, Version::V1))
+) -> Result<(Wire, Version), UpgradeError> {
+    let version = match dial(dialer, url, Version::V2.name(), headers.clone()).await {
+        Ok(wire) => return Ok((wire, Version::V2)),
+        Err(UpgradeError::Declined(_)) => Version::V1,
+        // A member closes its connections once during its start, which says nothing of its release.
+        Err(UpgradeError::Broken) => Version::V2,
+        Err(error) => return Err(error),
+    };
+    Ok((dial(dialer, url, version.name(), headers).await?, version))
+}
+
+/// Opens a connection for gRPC calls to a member, on the way that its frames take.
+pub(super) async fn channel(dialer: &Dialer, url: &str) -> Result<Channel, DialError> {
+    let parsed = parse_url(url)?;
+    let wire = match dial(dialer, &parsed, GRPC, HeaderMap::new()).await {
+        Ok(wire) => wire,
+        Err(error) => return direct_channel(dialer, url, error).await,
+    };
+    // A proxy closes idle connections, so this one is never idle for longer than one with frames.
+    let DialTimeouts { keepalive_time, keepalive_timeout, .. } = dialer.timeout();
+    let timeouts = DialTimeouts {
+        keepalive_time: BEAT_INTERVAL,
+        keepalive_timeout: keepalive_timeout + keepalive_time.saturating_sub(BEAT_INTERVAL),
+        ..dialer.timeout()
+    };
+    dialer.clone().with_timeout(timeouts).channel_on(&parsed, Box::new(wire)).await
+}
+
+/// Opens a connection of HTTP/2 to a member, after an upgrade has failed.
+pub(super) async fn direct_channel(
+    dialer: &Dialer,
+    url: &str,
+    upgrade: UpgradeError,
+) -> Result<Channel, DialError> {
+    match upgrade {
+        UpgradeError::Unreached(error) => Err(error),
+        UpgradeError::Broken => checked_channel(dialer, url).await,
+        UpgradeError::Proxy(why) => {
+            checked_channel(dialer, url).await.map_err(|_| DialError::Silent(why))
         }
-        Err(error) => Err(error),
+        UpgradeError::Declined(status) => checked_channel(dialer, url).await.map_err(|error| {
+            DialError::Silent(format!("an upgrade was answered with {status}, and {error}"))
+        }),
     }
 }
 
-/// Opens a connection for gRPC calls to a member, also if a proxy before it lacks HTTP/2.
-pub(super) async fn channel(dialer: &Dialer, url: &str) -> Result<Channel, DialError> {
-    match dialer.channel(url).await {
-        Err(direct @ (DialError::Silent(_) | DialError::Handshake(_))) => {
-            let url = parse_url(url)?;
-            let wire = dial(dialer, &url, GRPC, HeaderMap::new()).await.map_err(|_| direct)?;
-            dialer.channel_on(&url, Box::new(wire)).await
+async fn checked_channel(dialer: &Dialer, url: &str) -> Result<Channel, DialError> {
+    let channel = dialer.channel(url).await?;
+    // Members of all releases refuse this question, which names no cluster.
+    let mut client = PeerClient::new(channel.clone());
+    match dialer.await_answer(client.resume(SnapshotHeader::default())).await? {
+        Err(status) if status.code() != Code::FailedPrecondition => {
+            Err(DialError::Silent(format!("no member answers over HTTP/2 ({})", status.code())))
         }
-        direct => direct,
+        _ => Ok(channel),
     }
 }
 
@@ -125,22 +186,25 @@ pub(super) fn accept<F: Future<Output = ()> + Send>(
 /// rest to `listen`, and returns the answer. The sender gets the refusal that `listen` returns.
 pub(super) fn accept_frames<F: Future<Output = Refused> + Send>(
     request: &mut Request<Incoming>,
+    budget: MessageBudget,
     listen: impl FnOnce(HeaderMap, Envelope, Frames) -> F + Send + 'static,
 ) -> Option<Response<Body>> {
     let is_asked = |version: &Version| has_protocol(request.headers(), version.name());
     let version = [Version::V2, Version::V1].into_iter().find(is_asked)?;
     accept(request, version.name(), move |headers, wire| {
-        receive(wire, version, move |first, rest| listen(headers, first, rest))
+        receive(wire, version, budget, move |first, rest| listen(headers, first, rest))
     })
 }
 
 async fn receive<F: Future<Output = Refused>>(
     wire: Wire,
     version: Version,
+    budget: MessageBudget,
     listen: impl FnOnce(Envelope, Frames) -> F,
 ) {
     let (input, output) = split(wire);
-    let (mut frames, mut writer) = (Frames::new(input, version), FrameWriter::new(output));
+    let mut frames = Frames::new(input, version).within(&budget);
+    let mut writer = FrameWriter::new(output);
     let refused = match timeout(SILENCE_MAX, frames.next(SMALL_FRAME_BYTES_MAX)).await {
         Ok(Ok(first)) => writer.beat_during(listen(first, frames)).await,
         Ok(Err(fault)) => fault.into(),
