@@ -1,4 +1,7 @@
 //! Runs the backup's machine on a thread, and its jobs on three more.
+//!
+//! A job that panics has failed, and is tried again. A panic of the machine ends the member: a new
+//! machine in the same term would take the old one's heartbeats for those of a copied cluster.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -100,6 +103,7 @@ impl Service {
         core: CoreHandle,
         metrics: Arc<Metrics>,
         runtime: Handle,
+        end_member: impl FnOnce() + Send + 'static,
     ) -> io::Result<Running> {
         let workers = WORKERS.into_iter().map(|(name, niceness)| {
             let (jobs, inbox) = mpsc::channel::<Job>();
@@ -107,7 +111,12 @@ impl Service {
             let sender = self.sender.clone();
             let work = move || {
                 for job in inbox {
-                    sender.send(Message::Done(job.run(&bucket, &backlog, now_ms()))).ok();
+                    let failure = job.failure("its job has panicked");
+                    let done = background::catch(name, || job.run(&bucket, &backlog, now_ms()));
+                    if done.is_none() {
+                        std::thread::sleep(background::RESTART_PAUSE);
+                    }
+                    sender.send(Message::Done(done.unwrap_or(failure))).ok();
                 }
             };
             Ok((jobs, background::start(name, niceness, work)?))
@@ -126,7 +135,11 @@ impl Service {
             leads: false,
             service: self,
         };
-        let thread = background::start("backup", 0, move || driver.run(&threads))?;
+        let thread = background::start("backup", 0, move || {
+            if background::catch("backup-machine", || driver.run(&threads)).is_none() {
+                end_member();
+            }
+        })?;
         Ok(Running { sender, thread: Some(thread) })
     }
 }

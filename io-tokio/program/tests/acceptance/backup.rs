@@ -1,9 +1,11 @@
 //! The continuous backup, with real members, folders and an S3 server.
 
+mod advice;
 mod buckets;
 mod damage;
 mod failures;
 mod mock_s3;
+mod panics;
 mod past;
 mod settings;
 mod timelines;

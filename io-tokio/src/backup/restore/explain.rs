@@ -6,7 +6,7 @@ use quorate_core::backup::{
 
 use super::archive::Archive;
 use super::offers::Offers;
-use super::{Failure, time};
+use super::{Caller, Failure, time};
 use crate::clock::now_ms;
 
 /// A point in words.
@@ -208,7 +208,9 @@ fn missing_before(catalog: &Catalog, wanted: Wanted) -> Option<String> {
     }
     let before = catalog.spans.iter().rfind(|span| wanted.admits(span.first()))?;
     if !wanted.admits(before.last()) {
-        return Some("the backup has the changes of that time, but not their leader's times".into());
+        return Some(
+            "the backup has the changes of that time, but not their leader's times".into(),
+        );
     }
     missing_after(catalog, Some(before))
 }

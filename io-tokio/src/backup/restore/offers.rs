@@ -69,11 +69,13 @@ impl Offers<'_> {
             _ => return self.around(self.wanted),
         };
         // Heartbeats also name states whose objects are lost, have expired, or have no base.
+        let is_new = |(_, near): &Offer| known.iter().all(|(_, it)| it.revision != near.revision);
         let mut states = Vec::new();
-        for (what, point) in known {
+        for &(what, point) in &known {
             states.push((what, point));
             if self.route_to(point).is_none() {
-                states.extend(self.around(Wanted::Entry(point.position.index)));
+                let nearest = self.around(Wanted::Entry(point.position.index));
+                states.extend(nearest.into_iter().filter(is_new));
             }
         }
         states

@@ -7,10 +7,11 @@
 //! | a file in AWS's format for shared credentials | it is read for each request |
 
 use std::fs::File;
-use std::io::Read as _;
+use std::io::{self, Read as _};
 use std::sync::Arc;
 use std::time::Duration;
 
+use http::Uri;
 use object_store::RetryConfig;
 use object_store::aws::{
     AmazonS3Builder, AmazonS3ConfigKey as Setting, AwsCredential, AwsCredentialProvider,
@@ -23,6 +24,8 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 const NO_CREDENTIALS: &str = "it has no credentials; set AWS_ACCESS_KEY_ID and \
     AWS_SECRET_ACCESS_KEY, or AWS_SHARED_CREDENTIALS_FILE, or add ?credentials=machine to the URL \
     to use this machine's role in the cloud";
+const UNUSABLE_ROLE: &str = "the credentials of the machine's role have a control character; \
+    correct the service that gives them out";
 /// The variables with which a cloud tells a program how to get its role.
 const ROLE_VARIABLES: [(&str, Setting); 7] = [
     ("AWS_WEB_IDENTITY_TOKEN_FILE", Setting::WebIdentityTokenFile),
@@ -36,7 +39,7 @@ const ROLE_VARIABLES: [(&str, Setting); 7] = [
 
 #[derive(Debug)]
 pub(super) enum Credentials {
-    Role(AwsCredentialProvider),
+    Role { provider: AwsCredentialProvider, token_file: Option<String> },
     Fixed(Arc<AwsCredential>),
     File { path: String, profile: String, last: Mutex<Arc<AwsCredential>> },
 }
@@ -74,13 +77,22 @@ impl Credentials {
                 builder = builder.with_config(setting, check(name, value)?);
             }
         }
+        let token_file = check_role_source(variable)?;
         let client = builder.build().map_err(|error| error.to_string())?;
-        Ok(Self::Role(Arc::clone(client.credentials())))
+        Ok(Self::Role { provider: Arc::clone(client.credentials()), token_file })
     }
 
     pub(super) async fn get(&self) -> Result<Arc<AwsCredential>, String> {
         match self {
-            Self::Role(provider) => provider.get_credential().await.map_err(|it| it.to_string()),
+            Self::Role { provider, token_file } => {
+                token_file.as_deref().map(check_token_file).transpose()?;
+                let keys = provider.get_credential().await.map_err(|error| error.to_string())?;
+                let token = keys.token.as_deref().unwrap_or_default();
+                if keys.key_id.contains(char::is_control) || token.contains(char::is_control) {
+                    return Err(UNUSABLE_ROLE.into());
+                }
+                Ok(keys)
+            }
             Self::Fixed(keys) => Ok(Arc::clone(keys)),
             Self::File { path, profile, last } => {
                 let fresh = read(path, profile);
@@ -93,6 +105,47 @@ impl Credentials {
             }
         }
     }
+}
+
+/// Checks the address at which the library will ask for the role, by the library's precedence.
+/// Returns the file whose content it sends there as a header, if there is one.
+fn check_role_source(variable: Variables<'_>) -> Result<Option<String>, String> {
+    if variable("AWS_WEB_IDENTITY_TOKEN_FILE").and(variable("AWS_ROLE_ARN")).is_some() {
+        check_url("AWS_ENDPOINT_URL_STS", variable)?;
+        return Ok(None);
+    }
+    if let Some(path) = variable("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI") {
+        if !path.starts_with('/') || path.parse::<Uri>().is_err() {
+            return Err("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI is no path; write /PATH".into());
+        }
+        return Ok(None);
+    }
+    let token_file = variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE");
+    if token_file.is_some() && variable("AWS_CONTAINER_CREDENTIALS_FULL_URI").is_some() {
+        check_url("AWS_CONTAINER_CREDENTIALS_FULL_URI", variable)?;
+        return Ok(token_file);
+    }
+    check_url("AWS_EC2_METADATA_SERVICE_ENDPOINT", variable)?;
+    Ok(None)
+}
+
+fn check_url(name: &str, variable: Variables<'_>) -> Result<(), String> {
+    let Some(url) = variable(name) else { return Ok(()) };
+    if url.parse::<Uri>().is_ok_and(|uri| matches!(uri.scheme_str(), Some("http" | "https"))) {
+        return Ok(());
+    }
+    Err(format!("{name} is no URL; write http://HOST:PORT or https://HOST:PORT"))
+}
+
+/// The library reports a file that it cannot read, and needs none while its keys are valid.
+fn check_token_file(path: &str) -> Result<(), String> {
+    if read_text(path).is_ok_and(|token| token.contains(char::is_control)) {
+        return Err(format!(
+            "the token in {path} (AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE) has a line end or \
+             another control character; remove it"
+        ));
+    }
+    Ok(())
 }
 
 /// The file has the same names as the variables, in lower case.
@@ -115,10 +168,13 @@ pub(super) fn check(name: &str, value: String) -> Result<String, String> {
     }
 }
 
+fn read_text(path: &str) -> io::Result<String> {
+    io::read_to_string(File::open(path)?.take(FILE_BYTES_MAX))
+}
+
 fn read(path: &str, profile: &str) -> Result<Arc<AwsCredential>, String> {
-    let mut text = String::new();
-    let read = File::open(path).and_then(|it| it.take(FILE_BYTES_MAX).read_to_string(&mut text));
-    read.map_err(|error| format!("cannot read the credentials in {path}: {error}"))?;
+    let text = read_text(path)
+        .map_err(|error| format!("cannot read the credentials in {path}: {error}"))?;
     keys(&|name| value_in(&text, profile, name)).unwrap_or_else(|| {
         Err(format!(
             "{path} has no aws_access_key_id and aws_secret_access_key below [{profile}]; add \

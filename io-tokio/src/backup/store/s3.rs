@@ -21,6 +21,7 @@ use tokio::runtime::Runtime;
 
 use super::credentials::{self, Credentials};
 use super::{NoObject, Visit, page};
+use crate::background;
 use crate::backup::envelope::OBJECT_BYTES_MAX;
 use crate::backup::http::{CONNECTIONS_MAX, Connector, Variables};
 use crate::backup::location::S3;
@@ -43,6 +44,9 @@ const QUOTED_MAX: usize = 300;
 const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 const PATH: &AsciiSet = &QUERY.remove(b'/');
 
+/// The library panics at each value that does not fit into a request.
+const PANICKED: &str = "a request could not be made; check the AWS_ variables, the files that they \
+    name, and the service that gives out credentials";
 const OTHER_REGION: &str = "the bucket is in another region; add ?region= to the URL";
 /// Errors of S3 whose cause is a setting, and what to do about them.
 const ADVICE: [(&str, &str); 8] = [
@@ -193,8 +197,12 @@ impl Client {
         format!("{}/{}", self.url, utf8_percent_encode(&format!("{}{path}", self.prefix), PATH))
     }
 
-    fn wait<T>(&self, call: impl Future<Output = T>) -> T {
-        self.runtime.as_ref().expect("only dropping takes it").block_on(call)
+    fn wait<T>(&self, call: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+        let runtime = self.runtime.as_ref().expect("only dropping takes it");
+        background::catch("backup-request", || runtime.block_on(call)).unwrap_or_else(|| {
+            std::thread::sleep(background::RESTART_PAUSE);
+            Err(PANICKED.into())
+        })
     }
 
     /// Returns the answer's body; `None` if there is no such object. Every request may be repeated.

@@ -144,7 +144,8 @@ pub(super) fn undo(args: &Undo, cluster: &Cluster) -> Result<(), Failure> {
             })?;
             eprintln!("going back to {} of timeline {timeline}", show(point));
             if is_relative && !args.flags.is_done {
-                eprintln!("to keep this plan, replace --at by --to-rev {}", point.revision);
+                let (revision, flag) = (point.revision, archive.flag_for(timeline));
+                eprintln!("to keep this plan, replace --at by --to-rev {revision}{flag}");
             }
             Ok(old)
         })?;

@@ -97,3 +97,18 @@ fn leader_closes_the_gap_of_a_lost_object() {
     assert_eq!(backup.restored(&[]).unwrap(), "a=1 b=2 c=3");
     assert!(cluster.members[0].log().contains("the backup has a gap"));
 }
+
+#[test]
+fn lost_segment_is_still_reported_after_a_restart() {
+    let (folder, backup) = Backup::temporary();
+    let mut cluster = backup.start(1, &[]);
+    let member = &mut cluster.members[0];
+    backup.put(member, "a", "1");
+    backup.put(member, "b", "2");
+    member.stop();
+    fs::remove_file(objects(folder.path(), "segment").iter().nth_back(1).unwrap()).unwrap();
+    member.start();
+    member.wait_for_log("the backup has a new base");
+    let report = backup.run("verify", &[]).unwrap_err();
+    assert!(report.contains("lost are the states between revisions 1 and 3"), "{report}");
+}

@@ -77,7 +77,11 @@ impl MockS3 {
     }
 
     pub(super) fn insert(&self, key: &str) {
-        self.state.lock().unwrap().put(key, Vec::new());
+        self.insert_with(key, "");
+    }
+
+    pub(super) fn insert_with(&self, key: &str, body: &str) {
+        self.state.lock().unwrap().put(key, body.into());
     }
 
     pub(super) fn take_requests(&self) -> Vec<Request> {

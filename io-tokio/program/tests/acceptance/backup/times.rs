@@ -1,9 +1,11 @@
 //! A restore by time gives the state of that time, or refuses.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -26,7 +28,7 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
 }
 "#;
 
-fn at(time: OffsetDateTime) -> String {
+pub(super) fn at(time: OffsetDateTime) -> String {
     format!("--at={}", time.format(&Rfc3339).unwrap())
 }
 
@@ -65,6 +67,27 @@ fn idle_cluster_is_told_from_a_stopped_backup() {
     assert_eq!(contents(&cluster), "color=good");
     let moved = backup.run("undo", &["color", "--at=1s ago", "--until-rev=3", "--do"]);
     assert!(moved.unwrap_err().contains("replace it by the --to-rev"));
+}
+
+#[test]
+fn heartbeats_go_on_in_a_bucket_that_keeps_one_version() {
+    let (s3, mut written) = (MockS3::start(), BTreeSet::new());
+    s3.refuse(move |head| {
+        let is_replaced =
+            head.starts_with("PUT") && !written.insert(head.lines().next()?.to_owned());
+        is_replaced.then_some((400, "MaxVersionsExceeded"))
+    });
+    let backup = Backup::at(s3.url(""));
+    let _cluster = backup.start(1, &[]);
+    let true_until = || {
+        let_pass(Duration::from_millis(200));
+        let status: Value = backup.run("status", &["-w", "json"]).unwrap().parse().unwrap();
+        let time = status["timelines"][0]["true_until"].as_str().unwrap();
+        OffsetDateTime::parse(time, &Rfc3339).unwrap()
+    };
+    let idle = OffsetDateTime::now_utc() + Duration::from_secs(2);
+    wait_for("a heartbeat under another name", || true_until() > idle);
+    backup.run("verify", &[]).unwrap();
 }
 
 #[test]
