@@ -112,7 +112,7 @@ fn explain_misbehaviour(how: Misbehaviour) -> &'static str {
         Misbehaviour::Stranger => "it is not a member, or was removed from the cluster",
         Misbehaviour::Inconsistent => {
             "it does not fit this member's log; if either member lost data, remove that one from \
-             the cluster and add it again"
+             the cluster and add it again. With --join, only remove it: it joins by itself"
         }
         Misbehaviour::MissingEntries => {
             "it counts on entries that this member does not have, as after a start from an old \
@@ -400,6 +400,10 @@ impl DriverLog {
         let Some(unfit) = unfit else {
             return info!("local-member-id" = %self.member, "this member serves its clients again");
         };
+        // Members never start at the same moment, and have no clients before their first leader.
+        if unfit == Unfit::CutOff && self.metrics.leader_changes.get() == 0 {
+            return info!("local-member-id" = %self.member, "this member waits for the others");
+        }
         warn!(
             "local-member-id" = %self.member, why = unfit.why(),
             "this member cannot serve, and sends its clients to the other members"

@@ -51,7 +51,7 @@ pages! {
         // All addresses of the test lead to this one machine, and have free ports.
         let settings = "join: 10.0.0.1:2380,10.0.0.2:2380,10.0.0.3:2380\n\
             initial-advertise-peer-urls: https://10.0.0.1:2380\n\
-            advertise-client-urls: https://10.0.0.1:2379\nreplace-after: 3s";
+            advertise-client-urls: https://10.0.0.1:2379\nname: a";
         installed()
             .stand_in("scp")
             .stand_in("chown")
@@ -96,7 +96,6 @@ pages! {
         Setup::default().given(include_str!("guides/given/member.md"))
     }
     failures "docs/failures.md" {
-        find_client("curl");
         let revision = "quorate ctl endpoint status -w fields | sed -n 's/^\"Revision\" : //p'";
         service().placeholder("REVISION", revision)
     }

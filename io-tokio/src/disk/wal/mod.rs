@@ -41,6 +41,7 @@ mod tests;
 mod write;
 mod write_buffer;
 
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -51,6 +52,7 @@ pub use read::{FoundLog, beginning, open, read, read_identity};
 pub use write::{LogWriter, create};
 
 use super::faults::{LogFaults, NoFaults};
+use super::{fault, unreadable};
 
 /// Size of a segment, the same as in etcd.
 pub const SEGMENT_BYTES: u64 = 64_000_000;
@@ -85,13 +87,26 @@ pub const STEP_BYTES_MAX: u64 = 1 << 20;
 const ZEROS_AHEAD_BYTES: u64 = 256 << 10;
 
 /// Advice for operators whose log cannot be used.
-const REMEDY: &str = "remove this member from the cluster, move its data directory away and add \
-                      it again; if it is the only member, restore a snapshot";
+const REMEDY: &str = "with --join, move its data directory and any --wal-dir away, and start it \
+                      again. Otherwise remove this member from the cluster, move them away, and \
+                      add it again; if it is the only member, restore a snapshot";
 
 /// Creates a fault with file, offset, reason and advice.
 fn damaged(path: &Path, offset: u64, why: &str) -> StorageFault {
     StorageFault::new(format!(
         "log segment {} is damaged at offset {offset}: {why}; {REMEDY}",
         path.display()
+    ))
+}
+
+/// Creates the fault for a failed read in the log's folder. Only a bad block gets the advice.
+pub(super) fn read_fault(path: &Path, error: &io::Error) -> StorageFault {
+    if !unreadable::is_bad_block(error) {
+        return fault("cannot read", path, error);
+    }
+    StorageFault::new(format!(
+        "{} is damaged: {}; if another start fails too, {REMEDY}",
+        path.display(),
+        unreadable::note(error)
     ))
 }

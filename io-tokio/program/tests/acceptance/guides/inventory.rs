@@ -21,8 +21,10 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     ("README.md", "quorate secret new", "needs three machines; the test of cluster.md has them"),
     ("README.md", "$ cargo sim run", "builds for minutes; .ci/readme-sim runs it"),
     ("README.md", "$ cargo sim --planted", "builds for minutes; .ci/readme-sim runs it"),
+    ("docs/backups.md", "quorate ctl cluster recover", "join::leaderless:: loses the disks"),
     ("docs/discovery.md", "quorate discover", "needs three clusters; registry:: runs two"),
     ("docs/embedding.md", "let server =", "an excerpt of the crate that .ci/embedding runs"),
+    ("docs/debian.md", "quorate secret issue", "needs the group that the package creates"),
     ("docs/install.md", "rustup component", "builds for minutes; packaging:: runs the load"),
     ("docs/install.md", "podman build", "needs podman, and an image from a registry"),
     ("docs/kubernetes.md", "podman build", "needs podman, and a registry"),
@@ -31,7 +33,10 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     ("docs/kubernetes.md", "kubeadm init", "kubeadm needs a node"),
     ("docs/kubernetes.md", "export ETCDCTL_", "needs a node; migration:: adopts such members"),
     ("docs/kubernetes.md", "# kubeadm-external.yaml", "kubeadm needs a node"),
-    ("docs/kubernetes.md", "quorate secret new", "needs Kubernetes; join::chart:: runs the pods"),
+    ("docs/kubernetes.md", "quorate secret new", "needs Kubernetes; .ci/nightly chart has one"),
+    ("docs/kubernetes.md", "helm upgrade", "needs Kubernetes; .ci/nightly chart has one"),
+    ("docs/kubernetes.md", "kubectl exec", "needs Kubernetes; .ci/nightly chart has one"),
+    ("docs/kubernetes.md", "kubectl delete pvc", "needs Kubernetes; .ci/nightly chart has one"),
     ("docs/resolvers.md", "# /etc/unbound/", "registry::resolvers:: runs it"),
     ("docs/resolvers.md", "# /etc/dnsmasq.d/", "registry::resolvers:: runs it"),
     ("docs/resolvers.md", "# /etc/bind/named.conf.options", "registry::resolvers:: runs it"),
@@ -142,7 +147,7 @@ fn flags_of_the_comparison_exist() {
 }
 
 /// Help whose flags the text mentions without a command.
-const HELP: [&str; 25] = [
+const HELP: [&str; 27] = [
     "--help",
     "backup restore --help",
     "backup undo --help",
@@ -150,7 +155,9 @@ const HELP: [&str; 25] = [
     "bench options",
     "bench range --help",
     "ctl check perf --help",
+    "ctl cluster recover --help",
     "ctl cluster resize --help",
+    "ctl cluster retire --help",
     "ctl diff --help",
     "ctl limit set --help",
     "ctl make-mirror --help",
