@@ -289,6 +289,12 @@ impl Prepared {
         Ok(Running { core: self.core, fatal: self.fatal, loops })
     }
 
+    /// Returns a function that ends the member because a further loop of this name has panicked.
+    pub(crate) fn panic_reporter(&self, name: &'static str) -> impl FnOnce() + Send + use<> {
+        let fatal = self.common.fatal.clone();
+        move || fatal.send_modify(|first| _ = first.get_or_insert(Fatal::Panicked(name)))
+    }
+
     /// For each loop, in their order, a function that asks it to finish its work and end. A server
     /// calls the next one when that loop has ended.
     pub fn stops(&self) -> [Box<dyn Fn() + Send>; 4] {
@@ -336,6 +342,7 @@ struct PanicGuard {
 impl Drop for PanicGuard {
     fn drop(&mut self) {
         if thread::panicking() {
+            crate::background::note_panic(self.name);
             self.common.report(Fatal::Panicked(self.name));
         }
     }
@@ -350,9 +357,14 @@ impl Running {
     /// Stops the loops one after the other, upstream first. Accepted entries are synced in the log,
     /// applied ones in the store, and waiting calls fail because the server is stopping. Blocking.
     /// If a loop does not end in time, because its disk hangs, returns the name of that loop.
-    pub fn stop(self, timeout: Duration) -> Result<(), &'static str> {
+    pub fn stop(mut self, timeout: Duration) -> Result<(), &'static str> {
+        self.stop_remaining(timeout)
+    }
+
+    /// Like [`stop`](Self::stop). After an error, another call goes on with the loops that remain.
+    pub(crate) fn stop_remaining(&mut self, timeout: Duration) -> Result<(), &'static str> {
         let begun = Instant::now();
-        for RunningLoop { name, started, stop } in self.loops {
+        while let Some(&RunningLoop { name, ref started, ref stop }) = self.loops.first() {
             stop();
             while !started.is_finished() {
                 if begun.elapsed() >= timeout {
@@ -360,7 +372,7 @@ impl Running {
                 }
                 thread::sleep(Duration::from_millis(1));
             }
-            started.join().ok_or(name)?;
+            self.loops.remove(0).started.join().ok_or(name)?;
         }
         Ok(())
     }

@@ -36,6 +36,9 @@
 //! The modules form layers, and each imports only lower ones. `sim-tests/tests/tidy/layers.rs` has
 //! the order.
 
+#[cfg(feature = "internal")]
+#[doc(hidden)]
+pub use background::{catch, keep_task_running, panics};
 #[doc(hidden)]
 pub use renamed::in_crate::*;
 

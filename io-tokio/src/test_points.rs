@@ -29,3 +29,12 @@ pub(crate) fn pass(name: &str) {
         std::thread::sleep(std::time::Duration::from_millis(2));
     }
 }
+
+/// Panics if the test has created the file `panic-NAME`, which it removes.
+pub(crate) fn panic_once(name: &str) {
+    if cfg!(feature = "test-points")
+        && let Some(asked) = file(&format!("panic-{name}"))
+    {
+        assert!(std::fs::remove_file(asked).is_err(), "a test makes {name} panic");
+    }
+}

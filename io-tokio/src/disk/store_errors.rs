@@ -2,7 +2,11 @@
 
 use log::{Level, LevelFilter, Log, Metadata, Record};
 
+use crate::background;
 use crate::mutex::Mutex;
+
+/// fjall logs this, and then fails the next write, which ends the member.
+const WORKER_PANICKED: &str = "panic in background worker";
 
 /// The last error message.
 static LAST: Mutex<Option<String>> = Mutex::new(None);
@@ -18,6 +22,9 @@ impl Log for Messages {
         if self.enabled(record.metadata()) {
             let text = record.args().to_string();
             tracing::error!(library = record.target(), "{text}");
+            if text.contains(WORKER_PANICKED) {
+                background::note_panic("store worker");
+            }
             *LAST.lock() = Some(text);
         }
     }

@@ -332,7 +332,8 @@ impl CoreHandle {
     /// answers. Runs as long as the thread serves.
     pub async fn run_batching(self) {
         let pass_on = |batch| self.send_unlimited(ToState::Batch(batch));
-        call_batches::keep(Arc::clone(&self.0.queue_limits), pass_on).await;
+        let batching = || call_batches::keep(Arc::clone(&self.0.queue_limits), pass_on);
+        crate::background::keep_task_running("batching", batching).await;
     }
 
     fn reply_channel<T>(&self) -> (ReplyTo<T>, Answered<T>) {

@@ -78,8 +78,9 @@ impl AuditLog {
             on_drop: Box::new(on_drop),
         });
         let (queue, queued) = channel();
-        let writer = Writer { output, counts: Arc::clone(&counts), logged: LastLogged::default() };
-        std::thread::Builder::new().name("audit log".into()).spawn(|| writer.run(queued))?;
+        let logged = LastLogged::default();
+        let mut writer = Writer { output, counts: Arc::clone(&counts), logged };
+        crate::background::start_loop("audit log", move || writer.run(&queued))?;
         Ok(Self { settings: settings.clone(), queue, counts })
     }
 
@@ -134,7 +135,7 @@ struct Writer {
 }
 
 impl Writer {
-    fn run(mut self, queued: Receiver<Queued>) {
+    fn run(&mut self, queued: &Receiver<Queued>) {
         for next in queued {
             self.tell_dropped();
             match next {

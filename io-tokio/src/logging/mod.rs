@@ -219,11 +219,11 @@ pub(crate) fn start_with(
     if !install(Lines::new(level, format, AllOutputs { direct, queues: queues.clone() })) {
         return Ok(());
     }
-    for (output, queue) in queued.into_iter().zip(QUEUES.get_or_init(|| queues)) {
+    for (mut output, queue) in queued.into_iter().zip(QUEUES.get_or_init(|| queues)) {
         if matches!(output, Output::Stderr) {
             queue_panics(queue);
         }
-        std::thread::Builder::new().name("log output".into()).spawn(|| queue.drain_to(output))?;
+        crate::background::start_loop("log output", move || queue.drain_to(&mut output))?;
     }
     Ok(())
 }

@@ -89,9 +89,9 @@ impl Queue {
     }
 
     /// Writes lines until the process ends.
-    pub(super) fn drain_to(&self, mut output: Output) {
+    pub(super) fn drain_to(&self, output: &mut Output) {
         loop {
-            write_or_count(&mut output, &self.pop());
+            write_or_count(output, &self.pop());
             let mut state = self.state.lock();
             let dropped = if state.lines.is_empty() { mem::take(&mut state.untold) } else { 0 };
             drop(state);

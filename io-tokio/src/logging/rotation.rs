@@ -109,9 +109,7 @@ impl Rotating {
             false => UtcOffset::UTC,
         };
         let cleaner = Cleaner { path: path.to_owned(), rotation, offset };
-        std::thread::Builder::new()
-            .name("log-files".to_owned())
-            .spawn(move || cleaner.keep(&turns))?;
+        crate::background::start_loop("log-files", move || cleaner.keep(&turns))?;
         Ok(Self { path: path.to_owned(), rotation, offset, file, bytes, claim: None, turned })
     }
 

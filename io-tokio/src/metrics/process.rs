@@ -42,7 +42,11 @@ impl Collector for Process {
         }
         let (received, sent) = network_bytes();
         let dropped = Some(crate::logging::dropped_lines() as f64);
+        let panics = Some(crate::background::panics() as f64);
+        let unreadable = Some(crate::disk::unreadable::read_errors() as f64);
         for (name, help, value) in [
+            ("quorate_disk_read_errors_total", "Reads that met an unreadable block", unreadable),
+            ("quorate_background_panics_total", "Threads and tasks that have panicked", panics),
             ("quorate_log_dropped_lines_total", "Log lines that an output did not take", dropped),
             ("process_cpu_seconds_total", "User and system CPU time in seconds", cpu_seconds()),
             ("process_network_receive_bytes_total", "Bytes this host received", received),

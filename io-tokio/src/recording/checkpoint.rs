@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 
 use prost::Message as _;
 use quorate_core::storage::StateRead;
@@ -48,7 +48,7 @@ impl StoreCopy {
     pub(super) fn start(self) -> io::Result<Copying> {
         let is_over = Arc::new(AtomicBool::new(false));
         let ended = Arc::clone(&is_over);
-        let thread = thread::Builder::new().name("checkpoint".into()).spawn(move || {
+        let thread = crate::background::start("checkpoint", 0, move || {
             // A file without this ending is complete.
             let part = self.path.with_extension("checkpoint.part");
             let copied = self.write(&part, &is_over);

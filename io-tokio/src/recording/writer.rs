@@ -31,6 +31,8 @@ pub(super) struct Writer {
     copying: Option<Copying>,
     /// Whether a new segment was asked for, because the present one is full.
     has_asked: bool,
+    /// Whether its loop has begun. It begins again after a panic, which loses events.
+    has_run: bool,
     /// When to ask for a new segment after a gap.
     resume_at: Option<Instant>,
 }
@@ -45,19 +47,23 @@ impl Writer {
         if settings.hashes_values {
             segments.remove_clear_values()?;
         }
-        let writer = Self {
+        let mut writer = Self {
             segments,
             queue,
             hasher: settings.hashes_values.then(ValueHasher::default),
             inputs: None,
             copying: None,
             has_asked: false,
+            has_run: false,
             resume_at: None,
         };
-        thread::Builder::new().name("recorder".into()).spawn(move || writer.run())
+        crate::background::start_loop("recorder", move || writer.run())
     }
 
-    fn run(mut self) {
+    fn run(&mut self) {
+        if std::mem::replace(&mut self.has_run, true) {
+            self.leave_gap("the recorder has panicked");
+        }
         loop {
             crate::test_points::pass("recorder-take");
             let (works, has_more) = self.queue.take();
@@ -78,7 +84,7 @@ impl Writer {
             self.ask_for_segment();
             thread::park_timeout(INTERVAL);
         }
-        if let Some(copying) = self.copying {
+        if let Some(copying) = self.copying.take() {
             copying.finish();
         }
     }

@@ -95,6 +95,10 @@ impl Keyrings {
 
     /// Keeps the metric of the certificates' expiry current, and with it the certificates.
     pub(crate) async fn report_expiry(self, metrics: Arc<Metrics>) {
+        crate::background::keep_task_running("certificates", || self.follow_expiry(&metrics)).await;
+    }
+
+    async fn follow_expiry(&self, metrics: &Metrics) {
         let mut has_any = true;
         while std::mem::take(&mut has_any) {
             let client = self.client.iter().map(|keyring| ("client", keyring));

@@ -308,7 +308,7 @@ impl LogWriter {
         sync_folder(&self.folder)?;
         // If no thread can be started, their space is freed at once.
         let free = || held.into_iter().for_each(Doomed::free);
-        let _ = std::thread::Builder::new().name("old segments".into()).spawn(free);
+        let _ = crate::background::start("old segments", 0, free);
         Ok(())
     }
 

@@ -14,6 +14,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Fuse, FusedFuture as _};
 use quorate_io_tokio::address::{Address, Url};
 use quorate_io_tokio::client::internal::open_socket;
+use quorate_io_tokio::keep_task_running;
 use quorate_io_tokio::transport::bind::BoxedIo;
 use quorate_io_tokio::transport::{Dialing, SocketSource};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -41,7 +42,8 @@ pub(crate) fn monitored(client: Client) -> Client {
         Settings { dialer, delay: DELAY, tick: TICK, refusal_pause_max: REFUSAL_PAUSE_MAX };
     let start = |url: Url| (url.place.clone(), Probe::start(url, settings.clone()));
     let probes = Arc::new(Mutex::new(urls.into_iter().map(start).collect()));
-    tokio::spawn(run_ticks(Arc::downgrade(&probes)));
+    let ticked = Arc::downgrade(&probes);
+    tokio::spawn(keep_task_running("monitor", move || run_ticks(ticked.clone())));
     client.by(Arc::new(Monitor(probes)))
 }
 
@@ -58,7 +60,7 @@ struct Monitor(Arc<Probes>);
 
 impl Monitor {
     fn probes(&self) -> MutexGuard<'_, BTreeMap<Address, Probe>> {
-        self.0.lock().expect("no holder of the lock panics")
+        self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
     fn on_tick(&self) {

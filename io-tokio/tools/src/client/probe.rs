@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use quorate_io_tokio::address::Url;
 use quorate_io_tokio::client::internal::open_socket;
+use quorate_io_tokio::keep_task_running;
 use quorate_io_tokio::transport::Dialer;
 use quorate_proto::etcdserverpb::WatchCreateRequest;
 use quorate_proto::etcdserverpb::watch_client::WatchClient;
@@ -128,6 +129,10 @@ struct Prober {
 
 impl Prober {
     async fn run(self) {
+        keep_task_running("probe", || self.probe()).await;
+    }
+
+    async fn probe(&self) {
         sleep(self.settings.delay).await;
         let (mut dial_at, mut pause) = (Instant::now(), REFUSAL_PAUSE_MIN);
         let mut refusal = String::new();

@@ -64,6 +64,8 @@ impl StateFile {
     /// Begins to save on another thread, if there is a change and the last save is long enough ago.
     pub(super) fn save_if_due(&mut self, shared: &Shared) {
         if let Some(done) = self.saving.take_if(|saving| saving.is_finished()) {
+            // tokio's cooperative budget must not hide the result.
+            let done = tokio::task::unconstrained(done);
             self.finish(futures_util::FutureExt::now_or_never(done).and_then(Result::ok));
         }
         let instances = u32::try_from(shared.read().counts.instances).unwrap_or(u32::MAX);
@@ -91,7 +93,7 @@ impl StateFile {
     }
 
     fn finish(&mut self, outcome: Option<io::Result<()>>) {
-        let error = outcome.and_then(Result::err);
+        let error = outcome.unwrap_or_else(|| Err(io::Error::other("its thread panicked"))).err();
         if let Some(error) = &error {
             self.version = 0;
             if !self.has_failed {

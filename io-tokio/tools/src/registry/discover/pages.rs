@@ -190,6 +190,8 @@ impl Pages {
             let values = registries.iter().map(|it| (labels(it).unwrap_or_default(), value(it)));
             add(name, help, &values.collect::<Vec<_>>());
         }
+        let panics = [(String::new(), quorate_io_tokio::panics())];
+        add("panics_total", "Threads and tasks that have panicked", &panics);
         let limited = [(String::new(), limited.load(Ordering::Relaxed))];
         add("dns_limited_total", "Queries above the rate limit", &limited);
         let answers = CODES.iter().zip(answers);

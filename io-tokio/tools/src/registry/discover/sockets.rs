@@ -14,6 +14,7 @@ use nix::sys::socket::{
     sockopt,
 };
 use quorate_io_tokio::transport::IoThreads;
+use quorate_io_tokio::{catch, keep_task_running};
 use socket2::{Domain, Socket, Type};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -153,15 +154,18 @@ fn serve_at(
         std::thread::Builder::new().name("dns-udp".into()).spawn(move || {
             let mut query = [0; QUERY_BYTES_MAX];
             loop {
-                // An error concerns one datagram, whose sender asks again.
-                let _ = exchange_datagrams(&responder, &socket, &mut query);
+                // An error or a panic concerns one datagram, whose sender asks again.
+                catch("dns-udp", || exchange_datagrams(&responder, &socket, &mut query));
             }
         })?;
     }
     listener.set_nonblocking(true)?;
     let runtime = tcp.next();
     let _entered = runtime.enter();
-    runtime.spawn(accept(responder.clone(), tokio::net::TcpListener::from_std(listener)?));
+    let (responder, listener) = (responder.clone(), tokio::net::TcpListener::from_std(listener)?);
+    runtime.spawn(async move {
+        keep_task_running("dns-tcp", || accept(&responder, &listener)).await;
+    });
     Ok(address)
 }
 
@@ -190,7 +194,7 @@ fn exchange_datagrams(responder: &Responder, socket: &UdpSocket, query: &mut [u8
     sendmsg(socket, &[IoSlice::new(&answer)], from.as_slice(), flags, Some(&client)).ok().map(drop)
 }
 
-async fn accept(responder: Arc<Responder>, listener: tokio::net::TcpListener) {
+async fn accept(responder: &Arc<Responder>, listener: &tokio::net::TcpListener) {
     let mut open = VecDeque::<JoinHandle<()>>::new();
     loop {
         let Ok((mut stream, _)) = listener.accept().await else {

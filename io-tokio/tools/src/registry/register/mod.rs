@@ -184,7 +184,7 @@ pub(super) async fn run(args: Arguments, session: &Session) -> Result<(), Failur
     let service = Service::start(&args.command, args.stop_signal).await;
     let mut service =
         service.map_err(|it| Failure::new(format!("cannot start the command: {it}")))?;
-    tokio::spawn(shell::reap_orphans());
+    tokio::spawn(quorate_io_tokio::keep_task_running("reaper", shell::reap_orphans));
 
     let (healthy, wanted) = watch::channel(false);
     let outcome = tokio::select! {

@@ -62,7 +62,7 @@ pub(super) async fn run(
     let mut readers = args.reader.readers(session, &output.name()).await?;
     let registries = Registries::of(&readers);
     let (reader, remotes) = readers.split_first_mut().expect("there is a local cluster");
-    tokio::spawn(shell::reap_orphans());
+    tokio::spawn(quorate_io_tokio::keep_task_running("reaper", shell::reap_orphans));
     // Otherwise the first files could lack the remote instances.
     list_remotes(remotes).await;
     let outcome = tokio::select! {
