@@ -147,6 +147,16 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the clocks of {{ $labels.instance }} and {{ $labels.To }} differ by {{ $value }} s"
+      - alert: QuorateDiskReadsFail
+        expr: quorate_disk_read_errors_total > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "the disk of {{ $labels.instance }} has failed {{ $value }} reads"
+      - alert: QuorateBackgroundPanic
+        expr: quorate_background_panics_total > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "background work of {{ $labels.instance }} has panicked {{ $value }} times"
       - alert: QuorateFewFilesLeft
         expr: process_open_fds / process_max_fds > 0.8
         for: 10m

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use quorate_core::error::StorageFault;
 use quorate_core::life::Identity;
 
-use super::{fault, remove_if_present, replace_file};
+use super::{remove_if_present, replace_file, wal};
 
 /// Where the file is, or may be.
 #[derive(Clone, Debug)]
@@ -24,7 +24,7 @@ impl IdentityFile {
         match std::fs::read(&self.0) {
             Ok(text) => Ok(Identity::parse(&text)),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(fault("cannot read", &self.0, &error)),
+            Err(error) => Err(wal::read_fault(&self.0, &error)),
         }
     }
 

@@ -69,7 +69,7 @@ pub(crate) fn create_with(
 }
 
 /// Refuses the store of a member whose log is lost.
-pub(super) fn check_store_is_empty(dir: &DataDir) -> Result<(), StorageFault> {
+pub(crate) fn check_store_is_empty(dir: &DataDir) -> Result<(), StorageFault> {
     if !Store::open(&dir.store())?.is_empty()? {
         return Err(StorageFault::new(format!(
             "{} holds a store, but there is no log in {}: put the log back, or move the data \

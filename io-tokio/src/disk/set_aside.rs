@@ -8,6 +8,7 @@
 //! ```
 //!
 //! The folder `member` moves last, so the next start finishes a move that a crash has interrupted.
+//! Only the newest folder of each cluster stays: a container has no shell to delete the others.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -15,6 +16,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_core::autopilot::FormerCluster;
 use quorate_core::error::StorageFault;
+use tracing::{info, warn};
 
 use super::{DataDir, create_folder, fault, remove_if_present, replace_file, sync_folder};
 
@@ -45,7 +47,41 @@ pub(crate) fn move_if_removed(root: &Path, dir: &DataDir) -> Result<Option<PathB
     }
     move_entry("member", root, &aside)?;
     remove_if_present(&aside.join("member").join(NOTE))?;
+    if let Err(fault) = delete_older(root, dir.wal(), &name) {
+        warn!(error = fault.what, "cannot delete older data; the next removal tries again");
+    }
     Ok(Some(aside))
+}
+
+/// Deletes what earlier members of the same cluster have left. The data of another cluster may be
+/// its last copy, and stays.
+fn delete_older(root: &Path, wal: &Path, newest: &str) -> Result<(), StorageFault> {
+    let Some(cluster) = cluster_of(&root.join(newest)) else { return Ok(()) };
+    for name in list(root)?.iter().filter(|name| number_of(name).is_some() && *name != newest) {
+        let (folder, log) = (root.join(name), wal.join(name));
+        if cluster_of(&folder) != Some(cluster) {
+            continue;
+        }
+        DataDir::remove_member(&folder.join("member"))?;
+        if log.is_dir() {
+            fs::remove_dir_all(&log).map_err(|error| fault("cannot remove", &log, &error))?;
+        }
+        remove_if_present(&folder.join(NOTE))?;
+        // The folder stays if an operator has put other files there.
+        let _ = fs::remove_dir(&folder);
+        info!(path = %folder.display(), "deleted the data of an earlier removed member");
+    }
+    Ok(())
+}
+
+fn cluster_of(folder: &Path) -> Option<u64> {
+    let note = fs::read(folder.join(NOTE)).ok()?;
+    serde_json::from_slice::<serde_json::Value>(&note).ok()?["cluster"].as_u64()
+}
+
+/// Whether a member of this machine was removed, even if its data is not set aside yet.
+pub(crate) fn was_removed(root: &Path) -> bool {
+    root.join("member").join(NOTE).exists() || matches!(former_cluster(root), Ok(Some(_)))
 }
 
 /// The cluster of the data that was set aside last.
@@ -62,8 +98,11 @@ fn load(folder: &Path) -> Result<Option<FormerCluster>, StorageFault> {
 }
 
 fn last_number(root: &Path) -> Result<u64, StorageFault> {
-    let number = |name: &String| name.strip_prefix(PREFIX)?.parse::<u32>().ok();
-    Ok(list(root)?.iter().filter_map(number).max().map_or(0, u64::from))
+    Ok(list(root)?.iter().filter_map(|name| number_of(name)).max().map_or(0, u64::from))
+}
+
+fn number_of(name: &str) -> Option<u32> {
+    name.strip_prefix(PREFIX)?.parse().ok()
 }
 
 fn list(folder: &Path) -> Result<Vec<String>, StorageFault> {
@@ -83,24 +122,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_removal_keeps_its_data_and_an_interrupted_move_is_finished() {
+    fn newest_data_of_each_cluster_stays_and_an_interrupted_move_is_finished() {
         let folder = tempfile::tempdir().unwrap();
         let (root, wal) = (folder.path().join("data"), folder.path().join("log"));
-        for name in ["removed-1", "removed-2"] {
+        for (name, cluster) in [("removed-1", 7), ("removed-2", 8), ("removed-3", 7)] {
             let dir = DataDir::open_with_wal(&root, &wal).unwrap();
             assert_eq!(move_if_removed(&root, &dir), Ok(None));
-            assert_eq!(former_cluster(&root).unwrap().is_some(), name == "removed-2");
+            assert_eq!(former_cluster(&root).unwrap().is_some(), name != "removed-1");
             for file in [dir.member().join("a"), wal.join("b"), wal.join("c")] {
                 fs::write(file, name).unwrap();
             }
-            note_removal(dir.member(), &FormerCluster::default()).unwrap();
+            let former = serde_json::json!({ "cluster": cluster, "urls": [] });
+            note_removal(dir.member(), &serde_json::from_value(former).unwrap()).unwrap();
             if name == "removed-2" {
                 [&root, &wal].into_iter().for_each(|it| fs::create_dir(it.join(name)).unwrap());
                 move_entry("b", &wal, &wal.join(name)).unwrap();
             }
             assert_eq!(move_if_removed(&root, &dir), Ok(Some(root.join(name))));
         }
-        for name in ["removed-1", "removed-2"] {
+        assert!(!root.join("removed-1").exists() && !wal.join("removed-1").exists());
+        for name in ["removed-2", "removed-3"] {
             for (folder, file) in [(&root, "member/a"), (&wal, "b"), (&wal, "c")] {
                 assert_eq!(fs::read_to_string(folder.join(name).join(file)).unwrap(), name);
             }

@@ -1,6 +1,8 @@
 //! Damaged data: the member notices it, never serves it, and is repaired from its peers; or it does
 //! not start, and says what to do.
 
+mod unreadable;
+
 use std::fs::{self, File};
 use std::ops::ControlFlow;
 use std::os::unix::fs::FileExt as _;

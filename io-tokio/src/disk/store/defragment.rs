@@ -23,7 +23,7 @@ use quorate_core::storage::{Table, Write};
 use tracing::{info, warn};
 
 use super::segments::{Appended, PackedKey, Segment, SegmentFile};
-use super::{Change, Generation, store_fault};
+use super::{Change, Generation, blame_unreadable, store_fault};
 use crate::disk::budget::Claim;
 use crate::disk::removal::Doomed;
 use crate::disk::{CompactionPriority, fault};
@@ -270,7 +270,8 @@ impl Defragmentation {
         // Asked before the flush, whose file may make fjall begin the same merge by itself.
         let _claim = self.claim(if is_empty { 0 } else { table.disk_space().min(self.in_use) })?;
         let merged = table.rotate_memtable_and_wait().and_then(|()| table.major_compact());
-        merged.map_err(|e| match store_fault("cannot defragment", generation.path(), &e) {
+        let merged = merged.map_err(|e| store_fault("cannot defragment", generation.path(), &e));
+        merged.map_err(|fault| match blame_unreadable(generation.path(), fault) {
             fault if fault.is_damage => generation.note_damage(fault),
             fault => fault,
         })

@@ -22,7 +22,7 @@ use super::segments::{SegmentFolder, SegmentWriter, Segments};
 use super::{checkpoint, journal_check, tree_check};
 use crate::background;
 use crate::disk::store_errors::last_store_error;
-use crate::disk::{fault, is_system_error, sync_folder, sync_tree};
+use crate::disk::{fault, is_system_error, sync_folder, sync_tree, unreadable};
 use crate::mutex::Mutex;
 
 /// Maximum memory of fjall's block cache. Records have their own cache.
@@ -314,10 +314,15 @@ impl Generation {
         self.folder.is_retired.store(true, Ordering::Release);
     }
 
-    /// Creates the fault for a failed read. Unless the system is its cause, it counts as damage.
+    /// Creates the fault for a failed read. It counts as damage, unless the system lacked
+    /// something, such as descriptors.
     pub(super) fn read_fault(&self, error: &Error) -> StorageFault {
         let fault = store_fault("cannot read from", self.path(), error);
         match error {
+            Error::Io(io) | Error::Storage(LsmError::Io(io)) if unreadable::is_bad_block(io) => {
+                let (path, why) = (self.path().display(), unreadable::note(io));
+                self.note_damage(StorageFault::new(format!("{path} has a damaged table: {why}")))
+            }
             Error::Io(io) | Error::Storage(LsmError::Io(io)) if is_system_error(io) => {
                 StorageFault::of_system(fault)
             }
@@ -389,8 +394,20 @@ pub(in crate::disk) fn store_fault(what: &str, path: &Path, error: &Error) -> St
     }
 }
 
+/// Turns the fault of work that both reads and writes into damage, if a file of fjall is
+/// unreadable. The error alone does not tell a failed read from a failed write.
+pub(super) fn blame_unreadable(database: &Path, fault: StorageFault) -> StorageFault {
+    if fault.is_damage {
+        return fault;
+    }
+    unreadable::find(database, &SegmentFolder::is_at).map_or(fault, StorageFault::damage)
+}
+
 /// Names the damaged file, because fjall's errors do not. May have to read the whole database.
 fn damaged_file(database: &Path) -> Option<String> {
+    if let Some(unreadable) = unreadable::find(database, &SegmentFolder::is_at) {
+        return Some(format!("; {unreadable}"));
+    }
     let file = tree_check::find_damaged(database)?;
     Some(format!("; {} is damaged", file.display()))
 }

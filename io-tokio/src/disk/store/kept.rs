@@ -12,7 +12,7 @@ use quorate_core::error::StorageFault;
 use crate::disk::{fault, sync_folder};
 
 const NOTE: &str = "kept";
-const KEPT: &str = "replaced";
+pub(super) const KEPT: &str = "replaced";
 
 /// Notes durably that this generation must not be removed.
 pub(super) fn keep(generation: &Path) -> Result<(), StorageFault> {

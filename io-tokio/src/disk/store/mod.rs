@@ -37,6 +37,7 @@ mod journal_removal;
 mod kept;
 mod merge_space;
 mod pending;
+mod placeholder;
 mod record_cache;
 mod segments;
 mod size;
@@ -68,6 +69,7 @@ use super::snapshot::{Incoming, copy};
 use super::{Defragment, Size, StateWrite, budget, create_folder, fault, sync_folder, sync_tree};
 use checkpoint::Checkpoints;
 use defragment::Defragmentation;
+use generation::blame_unreadable;
 use journal_removal::JournalRemoval;
 use pending::Pending;
 use snapshot::StoreSnapshot;
@@ -161,6 +163,10 @@ impl Store {
         let number = tidy(folder)?;
         let (damaged, draft) = (folder.join(name(number)), folder.join("renewed.incoming"));
         let generation = Generation::open(&draft)?;
+        // A store that the log fills begins without rows.
+        if !writes.is_empty() {
+            placeholder::create_marker(&draft)?;
+        }
         let mut change = Change::of(&generation);
         writes.into_iter().for_each(|write| change.write(write));
         change.commit()?;
@@ -168,12 +174,7 @@ impl Store {
         drop(generation);
         sync_tree(&draft)?;
         rename(&draft, &folder.join(name(number + 1)), folder)?;
-        let aside = folder.join("damaged");
-        if aside.is_dir() {
-            std::fs::remove_dir_all(&aside).map_err(|e| fault("cannot remove", &aside, &e))?;
-        }
-        rename(&damaged, &aside, folder)?;
-        Ok(aside)
+        placeholder::set_aside(&damaged, folder)
     }
 
     /// Reads the rows of one table from a store whose other tables may be damaged.
@@ -388,7 +389,8 @@ impl StateWrite for Store {
 
 /// Opens a generation that may be damaged. fjall panics on some damaged files.
 fn open_guarded(path: &Path) -> Result<Generation, StorageFault> {
-    std::panic::catch_unwind(|| Generation::open(path)).unwrap_or_else(|_| {
+    let open = || Generation::open(path).map_err(|fault| blame_unreadable(path, fault));
+    std::panic::catch_unwind(open).unwrap_or_else(|_| {
         let what = format!("the store in {} cannot be opened: it is damaged", path.display());
         Err(StorageFault::damage(what))
     })
@@ -412,8 +414,15 @@ fn tidy(folder: &Path) -> Result<u64, StorageFault> {
         }
     }
     let newest = numbers.iter().copied().max().unwrap_or(1);
-    let older = numbers.into_iter().filter(|number| *number < newest);
-    deferred.extend(older.map(|number| folder.join(name(number))));
+    for number in numbers.into_iter().filter(|number| *number < newest) {
+        let older = folder.join(name(number));
+        if placeholder::is_marked(&folder.join(name(newest)))? {
+            // A crash has interrupted `renew`.
+            placeholder::set_aside(&older, folder)?;
+        } else {
+            deferred.push(older);
+        }
+    }
     for path in deferred {
         kept::dispose(&path).map_err(|e| fault("cannot remove", &path, &e))?;
     }

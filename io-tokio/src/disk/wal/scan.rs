@@ -8,8 +8,7 @@ use bytes::Bytes;
 use quorate_core::error::StorageFault;
 
 use super::frame::{self, HEADER_BYTES, Lengths, Record, RecordKind, SECTOR_BYTES};
-use super::{STEP_BYTES_MAX, damaged};
-use crate::disk::fault;
+use super::{STEP_BYTES_MAX, damaged, read_fault};
 
 /// A segment that is being read.
 pub(super) struct Scan {
@@ -43,8 +42,8 @@ pub(super) enum Next {
 impl Scan {
     /// Opens a segment. `crc` is the checksum at the end of the segment before it.
     pub(super) fn open(path: PathBuf, crc: u32, is_last: bool) -> Result<Self, StorageFault> {
-        let file = File::open(&path).map_err(|e| fault("cannot open", &path, &e))?;
-        let size = file.metadata().map_err(|e| fault("cannot read", &path, &e))?.len();
+        let file = File::open(&path).map_err(|e| read_fault(&path, &e))?;
+        let size = file.metadata().map_err(|e| read_fault(&path, &e))?.len();
         let file = BufReader::with_capacity(256 << 10, file);
         Ok(Self { path, file, size, is_last, is_copy: false, offset: 0, last: 0, crc })
     }
@@ -60,7 +59,7 @@ impl Scan {
             };
         }
         let mut header = [0; HEADER_BYTES as usize];
-        self.file.read_exact(&mut header).map_err(|e| fault("cannot read", &self.path, &e))?;
+        self.file.read_exact(&mut header).map_err(|e| read_fault(&self.path, &e))?;
         if header == [0; 8] {
             return self.end();
         }
@@ -157,9 +156,9 @@ impl Scan {
     fn last_data(&mut self) -> Result<Option<u64>, StorageFault> {
         let (mut last, mut block, zeros) = (None, vec![0; 256 << 10], vec![0; 256 << 10]);
         let start = std::io::Seek::stream_position(&mut self.file);
-        let mut at = start.map_err(|e| fault("cannot read", &self.path, &e))?;
+        let mut at = start.map_err(|e| read_fault(&self.path, &e))?;
         loop {
-            let n = self.file.read(&mut block).map_err(|e| fault("cannot read", &self.path, &e))?;
+            let n = self.file.read(&mut block).map_err(|e| read_fault(&self.path, &e))?;
             if n == 0 {
                 return Ok(last);
             }
@@ -173,7 +172,7 @@ impl Scan {
 
     fn read(&mut self, bytes: u64) -> Result<Bytes, StorageFault> {
         let mut block = vec![0; bytes as usize];
-        self.file.read_exact(&mut block).map_err(|e| fault("cannot read", &self.path, &e))?;
+        self.file.read_exact(&mut block).map_err(|e| read_fault(&self.path, &e))?;
         Ok(block.into())
     }
 

@@ -14,7 +14,7 @@ use quorate_core::error::StorageFault;
 
 use super::index::Index;
 use crate::disk::compression::decompress;
-use crate::disk::{create_folder, fault, is_system_error};
+use crate::disk::{create_folder, fault, is_system_error, unreadable};
 
 const FOLDER: &str = "records";
 const EXTENSION: &str = "segment";
@@ -29,6 +29,10 @@ pub(in crate::disk) struct SegmentFolder {
 }
 
 impl SegmentFolder {
+    pub(in crate::disk) fn is_at(path: &Path) -> bool {
+        path.ends_with(FOLDER)
+    }
+
     /// Creates nothing before the first segment.
     pub(in crate::disk) fn within(generation: &Path) -> Arc<Self> {
         let (path, open_files) = (generation.join(FOLDER), Cache::new(FILES_MAX));
@@ -109,10 +113,27 @@ impl SegmentFile {
             let is_whole = values.len() == bytes;
             is_whole.then_some(values).ok_or_else(|| io::Error::other("a block is too short"))
         };
-        read().map(Bytes::from).map_err(|error| match is_system_error(&error) {
-            true => StorageFault::of_system(fault("cannot read", &self.path(), &error)),
-            false => self.damaged(place.start as u64, &error),
-        })
+        let values = match read() {
+            // One failure is no reason to replace the store, or to stop a single member.
+            Err(error) if unreadable::is_bad_block(&error) => {
+                let (path, error) = (self.path(), unreadable::note(&error));
+                read().inspect(|_| {
+                    tracing::warn!(path = %path.display(), error, "a block needed a second read");
+                })
+            }
+            values => values,
+        };
+        values.map(Bytes::from).map_err(|error| self.read_fault(place.start as u64, &error))
+    }
+
+    fn read_fault(&self, offset: u64, error: &io::Error) -> StorageFault {
+        if unreadable::is_bad_block(error) {
+            return self.damaged(offset, &unreadable::note(error));
+        }
+        if is_system_error(error) {
+            return StorageFault::of_system(fault("cannot read", &self.path(), error));
+        }
+        self.damaged(offset, error)
     }
 
     pub(super) fn damaged(&self, offset: u64, why: &dyn std::fmt::Display) -> StorageFault {
