@@ -102,6 +102,10 @@ impl Starting<'_> {
             let etcd_members = dir.etcd_members().read().map_err(fault)?;
             return Ok(Bootstrap { member, cluster, peers, is_new, has_served, etcd_members });
         }
+        // A machine that has lost only its log must not tell the others that it has no data.
+        if self.settings.restore.is_some() && dir.store().exists() {
+            recovery::check_store_is_empty(dir).map_err(fault)?;
+        }
         match self.decide(None)? {
             Beginning::Empty(bootstrap) => {
                 self.create_log(&bootstrap).map_err(fault)?;

@@ -129,6 +129,9 @@ fn interrupted_restore_is_repeated_and_a_complete_one_is_not() {
     drop(backup);
     machines[0].restart();
     assert_eq!(value(&machines, 0), "new");
+    machines[0].kill();
+    fs::remove_dir_all(log).unwrap();
+    assert!(machines[0].fail_to_start().contains("holds a store, but there is no log"));
 }
 
 #[test]

@@ -28,7 +28,7 @@ pub(crate) struct Member {
     /// Whether its flags are passed as environment variables, from its next start on.
     pub(crate) has_variables: bool,
     /// The folder in `QUORATE_TEST_POINTS`.
-    pub(super) points: PathBuf,
+    pub(crate) points: PathBuf,
     pub(crate) flags: Vec<String>,
     scheme: &'static str,
     /// The host in its advertised URLs.
