@@ -10,6 +10,7 @@
 //!
 //! Invariants
 //! - No client is served before this member's attributes are committed and it knows a leader.
+//!   Until then, `early_ports` answers probes and operators.
 //! - A shutdown takes less than one and a half seconds, unless the log is not read. An embedded
 //!   member also waits for its disk.
 //!
@@ -20,6 +21,7 @@ pub use crate::released::server::*;
 
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
@@ -45,12 +47,13 @@ use crate::metrics::{Metrics, Traffic};
 use crate::queue_limits::{ARRIVING_BYTES_MAX, REPLY_BYTES_MAX};
 use crate::spans::Spans;
 use crate::tokens::Tokens;
-use crate::transport::listen::{Connections, Http2, NoGrpc};
+use crate::transport::listen::{Connections, Http2};
 use crate::transport::peers::SharedLife;
 use crate::transport::peers::{Inbound, PeerPort, Peers};
 use crate::transport::{Dialer, IoThreads};
 use crate::units::show_duration;
 
+mod early_ports;
 mod flags_page;
 pub(crate) mod lifecycle_log;
 mod ports;
@@ -58,6 +61,7 @@ mod router;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use early_ports::EarlyPorts;
 pub use ports::{Keyrings, Ports};
 pub use router::{HttpResponder, Port, serve};
 
@@ -102,6 +106,8 @@ pub struct MemberServer<'a> {
     pub io_threads: &'a IoThreads,
     /// Connects the backup's thread with its gRPC service.
     pub(crate) backup_control: backup::Control,
+    /// Answers at the ports until the member does. Without it, connections wait in the backlog.
+    pub(crate) early: Option<&'a EarlyPorts>,
 }
 
 /// The parts that answer clients, peers and browsers.
@@ -121,8 +127,17 @@ impl<'a> MemberServer<'a> {
         peer_threads: &'a IoThreads,
         io_threads: &'a IoThreads,
     ) -> Self {
-        let (tokens, spans, backup_control) = (Tokens::Simple, None, backup::Control::default());
-        Self { settings, metrics, tokens, spans, dialer, peer_threads, io_threads, backup_control }
+        Self {
+            settings,
+            metrics,
+            tokens: Tokens::Simple,
+            spans: None,
+            dialer,
+            peer_threads,
+            io_threads,
+            backup_control: backup::Control::default(),
+            early: None,
+        }
     }
 
     /// Serves until `requested` resolves (`None`), the member ends, or all ports fail. Then stops
@@ -134,11 +149,17 @@ impl<'a> MemberServer<'a> {
         on_ready: impl FnOnce(),
         requested: impl Future<Output = Stop>,
     ) -> Result<Option<E>, &'static str> {
-        let connections = Connections::within(descriptors());
+        let connections = match self.early {
+            Some(early) => early.connections.clone(),
+            None => Arc::new(Connections::within(descriptors())),
+        };
         let Member { core, peers, inbound, mut ended, stop } = member;
         self.io_threads.on_each(|| core.clone().run_batching());
         let (end, how) = {
             let context = self.context(&core, &peers);
+            if let Some(early) = self.early {
+                early.pages.context.get_or_init(|| context.clone());
+            }
             let services = Services::with_backup(context, self.backup_control.clone());
             let life = peers.life().cloned();
             let console = self.settings.has_console.then(|| self.console(&core, &services, &peers));
@@ -147,6 +168,7 @@ impl<'a> MemberServer<'a> {
             let serving = async {
                 tokio::join!(
                     follow_members(&core, &peers),
+                    follow_retirement(&core, &connections),
                     follow_removal(&core, &connections),
                     peers.probe(),
                     usage.keep_evidence(),
@@ -161,7 +183,10 @@ impl<'a> MemberServer<'a> {
                 biased;
                 how = requested => (Ok(None), Some(how)),
                 ended = ended.as_mut() => (Ok(Some(ended)), None),
-                () = serving => (Err("no port accepts connections any more"), None),
+                served = crate::background::catch_task("serving", serving) => match served {
+                    Some(()) => (Err("no port accepts connections any more"), None),
+                    None => (Err("a task panicked; standard error has its message"), None),
+                },
             }
         };
         if how == Some(Stop::Orderly) {
@@ -195,9 +220,11 @@ impl<'a> MemberServer<'a> {
             pages: bare.pages.map(|pages| pages.with_life(life)),
             ..bare
         });
-        let metrics =
-            Arc::new(Port { console, ..self.bare_port::<NoGrpc>(core, Surface::Metrics) });
-        let http = Arc::new(self.http_port::<NoGrpc>(core, &services));
+        let metrics = Arc::new(Port { console, ..self.bare_port(core, Surface::Metrics) });
+        if let Some(early) = self.early {
+            early.metrics.hand_over(&metrics);
+        }
+        let http = Arc::new(self.http_port(core, &services));
         let is_split = !ports.client_http.is_empty();
         let client = match is_split {
             true => Port { pages: None, ..self.bare_port(core, Surface::Client) },
@@ -216,6 +243,11 @@ impl<'a> MemberServer<'a> {
         });
         let clients_served = async {
             settled(core).await;
+            if let Some(early) = self.early {
+                early.pages.is_serving.store(true, Ordering::Release);
+                early.client.hand_over(&client);
+                early.client_http.hand_over(&http);
+            }
             let served = ports.client.into_iter().map(|bound| {
                 lifecycle_log::log_ready(&bound, if is_split { "grpc" } else { "grpc+http" });
                 connections.accept(bound, client.clone(), self.io_threads)
@@ -235,6 +267,7 @@ impl<'a> MemberServer<'a> {
     /// Makes a port that serves only status pages (health, metrics, version).
     fn bare_port<G>(&self, core: &CoreHandle, surface: Surface) -> Port<G> {
         let pages = Pages::new(surface, core.clone(), self.metrics.clone())
+            .with_machine(self.early.map(|early| early.pages.clone()))
             .with_profiles(self.settings.has_profiles)
             .with_flags_page(&flags_page::page(self.settings));
         Port {
@@ -255,7 +288,7 @@ impl<'a> MemberServer<'a> {
     }
 
     /// Makes a port that serves clients over HTTP, with the JSON gateway if enabled.
-    fn http_port<G>(&self, core: &CoreHandle, services: &Services) -> Port<G> {
+    fn http_port(&self, core: &CoreHandle, services: &Services) -> Port<Services> {
         let settings = self.settings;
         Port {
             gateway: settings.has_gateway.then(|| self.gateway(services)),
@@ -353,6 +386,17 @@ async fn follow_members(core: &CoreHandle, peers: &Peers) {
         let is_early = known.is_empty();
         tokio::time::sleep(if is_early { POLL_INTERVAL } else { MEMBERS_INTERVAL }).await;
     }
+}
+
+/// Sends the clients of a retired member to the others, while it can still finish their calls.
+async fn follow_retirement(core: &CoreHandle, connections: &Connections) {
+    // A start applies old entries again, so only a read shows the present roster.
+    let is_leaving = || core.with_facts(Facts::is_leaving);
+    while !(is_leaving() && core.read().await.is_ok() && is_leaving()) {
+        tokio::time::sleep(MEMBERS_INTERVAL).await;
+    }
+    info!("this member is retired: its clients finish their calls, and use other members");
+    connections.dismiss_clients();
 }
 
 /// Closes client connections when this member is removed, so that clients use the others. Whoever

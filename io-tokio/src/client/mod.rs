@@ -23,6 +23,7 @@
 pub use crate::renamed::in_client::*;
 
 mod body_error;
+pub(crate) mod cluster_page;
 pub mod connector;
 mod direct;
 #[cfg(feature = "internal")]

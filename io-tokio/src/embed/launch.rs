@@ -1,19 +1,21 @@
 //! The life of a member on its own thread: ports, threads, opening, serving, and the end of all.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use tempfile::TempDir;
 use tokio::sync::watch;
+use tracing::warn;
 
 use super::reserved_port::ReservedPort;
 use super::{Error, Stopped};
 use crate::bootstrap::Network;
 use crate::cli::settings::Settings;
 use crate::driver::CoreHandle;
+use crate::http::MachinePages;
 use crate::logging::AuditLog;
-use crate::member::{self, Opening};
+use crate::member::{self, Opening, Stop};
 use crate::metrics::Metrics;
-use crate::server::{Keyrings, MemberServer, Ports, lifecycle_log};
+use crate::server::{EarlyPorts, Keyrings, MemberServer, Ports, lifecycle_log};
 use crate::spans::Spans;
 use crate::tls::Keyring;
 use crate::tokens::Tokens;
@@ -61,17 +63,34 @@ impl Launch {
         }
     }
 
-    /// Runs the member to its end. With `--join`, a new member follows a removed one. Blocking.
+    /// Runs the member to its end. With `--join`, a new member follows a removed one. A member that
+    /// has accepted its recovery starts again. Blocking.
     pub(super) fn run(&self, status: &watch::Sender<Status>) -> Result<Stopped, Error> {
         let keyrings = Keyrings::read(&self.settings).map_err(Error::Start)?;
-        let mut end = self.run_member(&keyrings, status);
-        while self.settings.has_join() && matches!(end, Ok(Stopped::Removed)) {
-            end = match self.run_member(&keyrings, status) {
-                Err(_) if self.opening.stop.borrow().is_some() => Ok(Stopped::Requested),
+        let mut run = self.next_run(self.settings.is_forced_alone);
+        let mut end = run.run_member(&keyrings, status);
+        let is_stopped = || self.opening.stop.borrow().is_some();
+        loop {
+            let must_recover = run.opening.progress.recovery.accepted.initialized();
+            run = match end {
+                Ok(Stopped::Removed) if self.settings.has_join() => self.next_run(false),
+                Ok(Stopped::Requested) if must_recover && !is_stopped() => self.next_run(true),
+                Ok(stopped) if stopped.is_readable_again() => self.next_run(false),
+                end => return end,
+            };
+            end = match run.run_member(&keyrings, status) {
+                Err(_) if is_stopped() => Ok(Stopped::Requested),
                 end => end,
             };
         }
-        end
+    }
+
+    /// Returns a copy for a single run, so that no later run repeats a recovery.
+    fn next_run(&self, is_forced_alone: bool) -> Self {
+        let mut run = self.clone();
+        run.settings.is_forced_alone = is_forced_alone;
+        run.opening.progress = Arc::default();
+        run
     }
 
     fn run_member(
@@ -89,18 +108,23 @@ impl Launch {
         let audit_log = audit_log(settings, &metrics)?;
         let peer_threads = IoThreads::start("peer", 1).map_err(Error::cannot("start a thread"))?;
         let io_threads = IoThreads::for_clients().map_err(Error::cannot("start a thread"))?;
+        let dialer = self.dialer(Arc::clone(&keyrings.peer));
+        let early = self.early_ports(&metrics, &dialer);
         let server = MemberServer {
             settings,
             metrics,
             tokens,
             spans: spans(settings, &io_threads)?,
-            dialer: self.dialer(Arc::clone(&keyrings.peer)),
+            dialer,
             peer_threads: &peer_threads,
             io_threads: &io_threads,
             backup_control: self.opening.backup_control.clone(),
+            early: Some(&early),
         };
         peer_threads.next().spawn(keyrings.clone().report_expiry(Arc::clone(&server.metrics)));
-        let end = self.serve(&server, ports, audit_log.clone(), status);
+        let serve = |ports| self.serve(&server, ports, audit_log.clone(), status);
+        let end = early.accept_during(ports, &io_threads, serve);
+        let end = end.map_err(Error::cannot("accept connections")).and_then(|end| end);
         status.send_modify(|status| status.core = None);
         server.spans.iter().for_each(Spans::stop);
         io_threads.stop();
@@ -136,11 +160,35 @@ impl Launch {
             status.client_port = ports.client_addresses().first().map_or(0, |it| it.port());
         });
         let on_ready = || status.send_modify(|status| status.is_serving = true);
-        let serving = server.run_until(member, ports, on_ready, self.opening.stop_requested());
+        let serving = server.run_until(member, ports, on_ready, self.stop_or_recovery());
         Ok(match runtime.block_on(serving) {
             Ok(ended) => ended.unwrap_or(Stopped::Requested),
             Err(reason) => Stopped::Failed(reason.to_owned()),
         })
+    }
+
+    async fn stop_or_recovery(&self) -> Stop {
+        tokio::select! {
+            biased;
+            how = self.opening.stop_requested() => how,
+            _ = self.opening.progress.recovery.accepted.wait() => {
+                warn!("`cluster recover` was run: this member starts again as the only voter");
+                Stop::Orderly
+            }
+        }
+    }
+
+    fn early_ports(&self, metrics: &Arc<Metrics>, dialer: &Dialer) -> EarlyPorts {
+        let pages = MachinePages {
+            name: self.settings.name.clone(),
+            is_recovered: self.settings.is_forced_alone,
+            metrics: Arc::clone(metrics),
+            dialer: dialer.clone(),
+            progress: Arc::clone(&self.opening.progress),
+            context: OnceLock::new(),
+            is_serving: false.into(),
+        };
+        EarlyPorts::new(pages, &self.settings.access)
     }
 
     /// Makes connections to members. If DNS names them and the system's CAs are trusted, their

@@ -13,7 +13,9 @@ use serde_json::{Value, json};
 use super::checks::{Check, Health, Probe};
 use super::cluster_flags::ClusterFlags;
 use super::debug::{self, Debug};
+use super::machine::MachinePages;
 use super::member_status::member_status;
+use crate::client::cluster_page;
 use crate::driver::CoreHandle;
 use crate::grpc::{FIGURES_PATH, figures_page};
 use crate::metrics::{self, Metrics};
@@ -45,6 +47,7 @@ pub struct Pages {
     /// The page at [`ClusterFlags::PATH`].
     cluster_flags: Arc<str>,
     life: Option<Arc<SharedLife>>,
+    machine: Option<Arc<MachinePages>>,
 }
 
 pub(super) type Page = Response<Full<Bytes>>;
@@ -65,6 +68,7 @@ impl Pages {
             has_profiles: false,
             cluster_flags: Arc::default(),
             life: None,
+            machine: None,
         }
         .with_cluster_flags(ClusterFlags::default())
     }
@@ -89,8 +93,18 @@ impl Pages {
         Self { life, ..self }
     }
 
+    /// Adds the pages that need no leader.
+    pub(crate) fn with_machine(self, machine: Option<Arc<MachinePages>>) -> Self {
+        Self { machine, ..self }
+    }
+
     /// Like [`answer`](Self::answer), also for the request that has a body.
     pub(crate) async fn answer_incoming(&self, request: Request<Incoming>) -> Page {
+        if let Some(machine) = &self.machine
+            && request.uri().path() == cluster_page::PATH
+        {
+            return machine.answer_command(self.surface, request.map(drop)).await;
+        }
         match self.life.as_ref().filter(|_| request.uri().path() == profiles::PATH) {
             Some(life) => profiles::respond(request, life).await,
             None => self.answer(request).await,
@@ -109,6 +123,12 @@ impl Pages {
             return page;
         }
         let query = Query::parse(request.uri().query().unwrap_or_default());
+        if let Some(machine) = self.machine.as_ref().filter(|machine| !machine.is_serving())
+            && kind.needs_leader(&query)
+            && let Some(page) = machine.answer_probe(path).await
+        {
+            return page;
+        }
         match kind {
             PageKind::Health => self.health(&query).await,
             PageKind::Checks(checks) => self.checked(path, checks, &query).await,
@@ -178,7 +198,7 @@ impl Pages {
     }
 }
 
-enum PageKind {
+pub(super) enum PageKind {
     Health,
     Checks(&'static [Check]),
     Metrics,
@@ -191,7 +211,20 @@ enum PageKind {
     Debug(Debug),
 }
 
-fn find(surface: Surface, path: &str) -> Option<PageKind> {
+impl PageKind {
+    fn needs_leader(&self, query: &Query) -> bool {
+        let read = Check::LinearizableRead;
+        match self {
+            Self::Health => !query.is_serializable,
+            Self::Checks(checks) => {
+                checks.contains(&read) && !query.excluded.iter().any(|name| name == read.name())
+            }
+            _ => false,
+        }
+    }
+}
+
+pub(super) fn find(surface: Surface, path: &str) -> Option<PageKind> {
     let is_peer = surface == Surface::Peer;
     match path {
         "/version" if surface != Surface::Metrics => Some(PageKind::Version),

@@ -265,6 +265,20 @@ impl Metrics {
         }
     }
 
+    /// Formats the metrics that are true before a member is open. Zeros would raise false alerts.
+    pub(crate) fn text_without_member(&self) -> String {
+        const PARTS: [&str; 6] =
+            ["process_", "_leader", "_version", "_build_info", "_certificate_", "_tls_"];
+        let mut text = String::new();
+        encode_registry(&mut text, &self.registry).expect("a string takes all that is written");
+        let is_true = |line: &&str| {
+            let series = line.trim_start_matches("# HELP ").trim_start_matches("# TYPE ");
+            let name = series.split([' ', '{']).next().unwrap_or_default();
+            PARTS.iter().any(|part| name.contains(part))
+        };
+        text.split_inclusive('\n').filter(is_true).collect()
+    }
+
     /// Formats all metrics, with the facts of that view.
     pub fn text(&self, view: &View) -> String {
         self.observe_role(view.facts().role);

@@ -51,12 +51,12 @@ impl<T> FilteredIo<T> {
 }
 
 impl<T: AsyncRead + Unpin> FilteredIo<T> {
-    /// Reads ahead until the input ends. Stops while bytes that it read wait to be passed on.
+    /// Reads ahead until the input ends. Stops while more than a block waits to be passed on.
     pub(super) fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if !self.ready.is_empty() {
+        let mut block = [0; 4 << 10];
+        if self.ready.len() > block.len() {
             return Poll::Pending;
         }
-        let mut block = [0; 4 << 10];
         let mut read = ReadBuf::new(&mut block);
         let outcome = ready!(Pin::new(&mut self.io).poll_read(cx, &mut read));
         // The reader of this connection waits for the event that was just used up.

@@ -10,6 +10,7 @@
 //! - A handshake takes at most [`HANDSHAKE_MAX`], the first bytes at most [`SILENCE_MAX`].
 //! - Only a few handshakes are computed at once, and other tasks run in between: a flood of them
 //!   slows down only itself.
+//! - A connection of HTTP/2 that waits for the member to serve counts as silent.
 //! - The log has every rejected connection with its reason, up to a limit per second.
 //!
 //! See etcd v3.7.1 `client/pkg/transport/listener_tls.go`
@@ -22,15 +23,15 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use http::Request;
 use tokio::io::AsyncReadExt as _;
-use tokio::sync::Semaphore;
-use tokio_rustls::LazyConfigAcceptor;
+use tokio::sync::{Semaphore, SetOnce};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::server::Acceptor;
 use tokio_rustls::server::TlsStream;
+use tokio_rustls::{LazyConfigAcceptor, StartHandshake};
 use tracing::{debug, warn};
 
 use super::bind::BoxedIo;
-use super::listen::is_half_a_preface;
+use super::listen::{PREFACE_START, is_half_a_preface};
 use super::pending_connections::PendingConnection;
 use super::{CertifiedName, IsSecure};
 use crate::mutex::Mutex;
@@ -42,6 +43,8 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(300);
 /// The first byte of every TLS connection.
 const HANDSHAKE: u8 = 22;
+/// The name of HTTP/1.1 in a handshake.
+const HTTP1: &[u8] = b"http/1.1";
 /// Rejections logged one by one in each second.
 const LOGGED_MAX: u32 = 10;
 /// Bytes read at once until the protocol is known.
@@ -78,6 +81,8 @@ pub struct ConnectionPolicy {
     takes_plain: bool,
     keyring: Option<Arc<Keyring>>,
     logged: Arc<Mutex<LogLimit>>,
+    /// Connections of HTTP/2 wait until this is set.
+    served: Option<Arc<SetOnce<()>>>,
 }
 
 /// Counts the rejections in the current second.
@@ -141,7 +146,12 @@ impl ConnectionPolicy {
     /// keyring.
     pub fn new(kind: ConnectionKind, takes_plain: bool, keyring: Option<Arc<Keyring>>) -> Self {
         let logged = LogLimit { since: Instant::now(), count: 0 };
-        Self { kind, takes_plain, keyring, logged: Arc::new(Mutex::new(logged)) }
+        Self { kind, takes_plain, keyring, logged: Arc::new(Mutex::new(logged)), served: None }
+    }
+
+    /// Admits only HTTP/1 until `served` is set.
+    pub(crate) fn with_http2_after(self, served: Arc<SetOnce<()>>) -> Self {
+        Self { served: Some(served), ..self }
     }
 
     pub(super) fn is_for_peers(&self) -> bool {
@@ -233,12 +243,19 @@ impl Handshake<'_> {
                 return Ok(KnownConnection { io, head, other_side: plain });
             }
         }
-        let shaken =
-            tokio::time::timeout(HANDSHAKE_MAX, self.shake_hands(io, &head, keyring)).await;
-        let (stream, other_side) = shaken.map_err(|_| HandshakeError::Refused {
+        let late = |_| HandshakeError::Refused {
             server_name: String::new(),
             why: format!("tls: handshake took longer than {HANDSHAKE_MAX:?}"),
-        })??;
+        };
+        let since = tokio::time::Instant::now();
+        let hello = tokio::time::timeout(HANDSHAKE_MAX, self.read_hello(io, &head)).await;
+        let (hello, rest) = (hello.map_err(late)??, HANDSHAKE_MAX.saturating_sub(since.elapsed()));
+        // Some clients of gRPC take a connection for ready as soon as the handshake ends.
+        if hello.client_hello().alpn().is_some_and(|mut names| names.all(|name| name != HTTP1)) {
+            self.await_service().await?;
+        }
+        let shaken = tokio::time::timeout(rest, self.shake_hands(hello, keyring)).await;
+        let (stream, other_side) = shaken.map_err(late)??;
         let (mut io, mut head): (BoxedIo, _) = (Box::new(stream), BytesMut::new());
         self.listen(&mut io, &mut head).await?;
         Ok(KnownConnection { io, head, other_side })
@@ -249,7 +266,19 @@ impl Handshake<'_> {
         while is_half_a_preface(head) {
             self.listen_once(io, head, FIRST_WORDS_BYTES).await?;
         }
+        if head.starts_with(PREFACE_START) {
+            self.await_service().await?;
+        }
         Ok(())
+    }
+
+    async fn await_service(&self) -> Result<(), HandshakeError> {
+        let Some(served) = &self.policy.served else { return Ok(()) };
+        match self.pending.wait_for(tokio::time::timeout(SILENCE_MAX, served.wait())).await {
+            Some(Ok(())) => Ok(()),
+            Some(Err(_)) => Err(HandshakeError::Left("the member does not serve yet")),
+            None => Err(HandshakeError::Left(NO_ROOM)),
+        }
     }
 
     async fn listen_once(
@@ -269,27 +298,36 @@ impl Handshake<'_> {
         Ok(())
     }
 
-    async fn shake_hands(
+    async fn read_hello(
         &self,
         io: BoxedIo,
         head: &[u8],
-        keyring: &Arc<Keyring>,
-    ) -> Result<(TlsStream<BoxedIo>, RemoteEnd), HandshakeError> {
+    ) -> Result<StartHandshake<BoxedIo>, HandshakeError> {
         let mut acceptor = Acceptor::default();
         if !head.is_empty() {
             acceptor.read_tls(&mut &*head)?;
         }
         let hello = self.pending.wait_for(LazyConfigAcceptor::new(acceptor, io)).await;
         let hello = hello.ok_or(HandshakeError::Left(NO_ROOM))?;
-        let hello = hello.map_err(|error| match has_left(&error) {
+        hello.map_err(|error| match has_left(&error) {
             true => HandshakeError::Left(CLOSED),
             false => HandshakeError::Refused { server_name: String::new(), why: explain(&error) },
-        })?;
+        })
+    }
+
+    async fn shake_hands(
+        &self,
+        hello: StartHandshake<BoxedIo>,
+        keyring: &Arc<Keyring>,
+    ) -> Result<(TlsStream<BoxedIo>, RemoteEnd), HandshakeError> {
         let server_name = hello.client_hello().server_name().unwrap_or_default().to_owned();
         let refused =
             |why: String| HandshakeError::Refused { server_name: server_name.clone(), why };
         let config = keyring.fresh().await.server.clone();
-        let config = config.ok_or_else(|| refused(NO_CERTIFICATE.to_owned()))?;
+        let mut config = config.ok_or_else(|| refused(NO_CERTIFICATE.to_owned()))?;
+        if self.policy.served.as_ref().is_some_and(|served| !served.initialized()) {
+            Arc::make_mut(&mut config).alpn_protocols = vec![HTTP1.to_vec()];
+        }
         let accepting = {
             let _permit = self.permits.acquire().await;
             let accepting = hello.into_stream(config);

@@ -92,6 +92,7 @@ const RELEASED: &[(&str, &[&str])] = &[
     // Public Rust items.
     ("", &["Stranger", "image_cut", "image_late", "image_twice", "pinch"]),
     ("io-tokio/src/http/access.rs", &["judge"]),
+    ("io-tokio/src/server/early_ports.rs", &["judge"]),
     ("io-tokio/src/server/router.rs", &["judge"]),
     ("io-tokio/src/transport/", &["STRANGERS_MAX"]),
     ("sim-tests/", &["Judged", "Judges", "judges"]),

@@ -7,6 +7,7 @@ use quorate_core::autopilot::Autopilot;
 use quorate_core::ids::MemberId;
 use quorate_core::life::{Input, Life};
 use quorate_core::time::Time;
+use quorate_proto::etcdserverpb::QuorateClusterStatus;
 use tokio::sync::Notify;
 
 use super::routes::Routes;
@@ -14,6 +15,7 @@ use super::{PeerContext, Peers};
 use crate::clock::Clock;
 use crate::driver::CoreHandle;
 use crate::mutex::Mutex;
+use crate::transport::Dialer;
 
 pub(crate) struct SharedLife {
     machine: Mutex<Life>,
@@ -70,6 +72,15 @@ impl SharedLife {
     /// Brings the machine, and the streams, up to date with the facts.
     pub(crate) fn refresh(&self) {
         self.with(|_, _| ());
+    }
+
+    /// The cluster as this machine sees it, in any phase.
+    pub(crate) fn status(&self, dialer: &Dialer) -> QuorateClusterStatus {
+        self.with(Life::look_around);
+        self.changed.notify_one();
+        let mut status = self.with(|life, now| life.status(now));
+        status.secret_fingerprints = dialer.secret_fingerprints();
+        status
     }
 
     /// Uses the autopilot of a member that is open.

@@ -1,5 +1,12 @@
 //! `quorate ctl cluster`: the status and the size of a cluster that runs with `--join`.
 
+mod kubernetes;
+mod optional;
+mod recover;
+mod retire;
+mod rollout;
+mod views;
+
 use std::time::Duration;
 
 use clap::Subcommand;
@@ -22,6 +29,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) enum Arguments {
     /// Shows the members, what the cluster does next, and what it waits for
     Status,
+    /// Makes the member with the newest data the only voter, if the majority has lost its data
+    Recover(recover::Arguments),
+    /// Moves a machine's vote to a spare, and waits until the machine can be stopped
+    Retire(retire::Arguments),
     /// Sets the number of voters, and waits until there are no more than that
     Resize {
         #[arg(value_name = "<voters>")]
@@ -32,7 +43,12 @@ pub(super) enum Arguments {
         /// names of the machines that will keep running; fails if a voter would be on another
         #[arg(long, value_delimiter = ',', action = clap::ArgAction::Append)]
         staying: Vec<String>,
+        /// host names of the machines that would stop; a failure is a warning if DNS knows none
+        #[arg(long, value_delimiter = ',', action = clap::ArgAction::Append)]
+        optional_without: Vec<String>,
     },
+    /// Replaces the outdated pods of the Helm chart, and never stops a second voter
+    Rollout(rollout::Arguments),
 }
 
 pub(super) async fn run(args: Arguments, session: &Session) -> Result<(), Failure> {
@@ -41,10 +57,16 @@ pub(super) async fn run(args: Arguments, session: &Session) -> Result<(), Failur
         return Err(format.unsupported());
     }
     let status = match args {
-        Arguments::Status => status(&session.client().await?, session).await?,
-        Arguments::Resize { voters, wait, staying } => {
-            resize(&voters, wait, &staying, session).await?
+        Arguments::Status => views::best(session).await?,
+        Arguments::Recover(args) => recover::run(&args, session).await?,
+        Arguments::Retire(args) => retire::run(&args, session).await?,
+        Arguments::Resize { voters, wait, staying, optional_without } => {
+            match resize(parse_voters(&voters)?, wait, &staying, session).await {
+                Ok(status) => status,
+                Err(failure) => return optional::excuse(failure, &optional_without).await,
+            }
         }
+        Arguments::Rollout(args) => return rollout::run(args).await,
     };
     print(if format == Format::Json { as_json(&status) } else { as_text(&status) }.as_bytes())
 }
@@ -53,15 +75,20 @@ async fn status(client: &Client, session: &Session) -> Result<QuorateClusterStat
     client.send(session.within(), &QuorateClusterRequest::default()).await.map_err(explain)
 }
 
+fn parse_voters(words: &[String]) -> Result<u32, Failure> {
+    match words.join(" ").parse() {
+        Ok(voters) if (1..=VOTERS_MAX as u32).contains(&voters) => Ok(voters),
+        _ => Err(Failure::usage(format!("resize needs the number of voters, 1 to {VOTERS_MAX}"))),
+    }
+}
+
 async fn resize(
-    words: &[String],
+    voters: u32,
     wait: Duration,
     staying: &[String],
     session: &Session,
 ) -> Result<QuorateClusterStatus, Failure> {
-    let voters = words.join(" ").parse().ok().filter(|it| (1..=VOTERS_MAX as u32).contains(it));
-    let usage = || Failure::usage(format!("resize needs the number of voters, 1 to {VOTERS_MAX}"));
-    let (voters, mut request) = (voters.ok_or_else(usage)?, QuorateClusterResize::default());
+    let mut request = QuorateClusterResize::default();
     request.voters = voters;
     if voters % 2 == 0 {
         eprintln!("Warning: {voters} voters survive no more failures than {}.", voters - 1);
@@ -126,9 +153,11 @@ fn explain(error: CallError) -> Failure {
 
 fn as_text(status: &QuorateClusterStatus) -> String {
     let row = |it: &QuorateClusterMember| {
-        let role = if it.is_automatic { it.role.clone() } else { format!("{}, by hand", it.role) };
-        let (id, urls) = (format!("{:x}", it.id), it.peer_urls.join(","));
-        vec![it.name.clone(), id, urls, role, it.condition.clone()]
+        // An address of --join is no member.
+        let id = if it.id == 0 { String::new() } else { format!("{:x}", it.id) };
+        let is_by_hand = !it.is_automatic && it.id != 0;
+        let role = if is_by_hand { format!("{}, by hand", it.role) } else { it.role.clone() };
+        vec![it.name.clone(), id, it.peer_urls.join(","), role, it.condition.clone()]
     };
     let header = vec!["name", "ID", "peer URL", "role", "condition"];
     let table = Table { header, rows: status.members.iter().map(row).collect() }.draw();
@@ -136,7 +165,18 @@ fn as_text(status: &QuorateClusterStatus) -> String {
         0 => String::new(),
         wanted => format!(" of {wanted}"),
     };
-    format!("{table}Voters: {}{wanted}. The cluster {}.\n", status.voters, status.next)
+    let line = |start: &str, value: &str| match value {
+        "" => String::new(),
+        value => format!("{start} {value}.\n"),
+    };
+    let lines = [
+        table,
+        line("No leader is known. This is the view of", &status.leaderless_name),
+        line("Secret:", &status.secret_fingerprints),
+        line("Retired:", &status.retired.join(", ")),
+        format!("Voters: {}{wanted}. The cluster {}.\n", status.voters, status.next),
+    ];
+    lines.concat()
 }
 
 fn as_json(status: &QuorateClusterStatus) -> String {
@@ -156,6 +196,12 @@ fn as_json(status: &QuorateClusterStatus) -> String {
         "isActive": status.is_active,
         "isSettled": status.is_settled,
         "next": status.next,
+        "hasLeader": views::has_leader(status),
+        "leaderlessName": status.leaderless_name,
+        "isMajorityLost": status.is_majority_lost,
+        "newestName": status.newest_name,
+        "secretFingerprints": status.secret_fingerprints,
+        "retired": status.retired,
         "members": status.members.iter().map(member).collect::<Vec<_>>(),
     });
     format!("{all}\n")

@@ -1,0 +1,126 @@
+//! The calls that a member answers without a leader: its status, and its recovery.
+//!
+//! ```text
+//! root? -> the core agrees? -> each member that answers promises -> stop, recover, start
+//! ```
+//!
+//! A member promises one recovery at a time, and all ask in the order of the IDs. So of two members
+//! that reach each other, only one is recovered.
+
+use std::time::{Duration, Instant};
+
+use http::StatusCode;
+use quorate_core::auth::AuthStore;
+use quorate_core::error::Refusal;
+use quorate_core::ids::MemberId;
+use quorate_proto::etcdserverpb::QuorateClusterStatus;
+use tokio::sync::SetOnce;
+use tonic::{Request, Response, Status};
+
+use super::audit::record;
+use super::{Answer, ServiceContext};
+use crate::address::Url;
+use crate::client::cluster_page;
+use crate::mutex::Mutex;
+use crate::status::status;
+use crate::transport::Dialer;
+use crate::transport::peers::SharedLife;
+
+/// Time for which a promise holds. The recovered member has started again by then.
+const PROMISE_TIME: Duration = Duration::from_secs(120);
+/// A member that takes longer to promise counts as lost.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+
+/// What one run of a member knows about recoveries.
+#[derive(Debug, Default)]
+pub(crate) struct Recovery {
+    /// The only member that may be recovered, and since when.
+    promised: Mutex<Option<(MemberId, Instant)>>,
+    /// Set when this member must stop for its recovery.
+    pub(crate) accepted: SetOnce<()>,
+}
+
+impl Recovery {
+    fn promise(&self, member: MemberId) -> Result<(), Status> {
+        let mut promised = self.promised.lock();
+        if let Some((other, since)) = *promised
+            && other != member
+            && since.elapsed() < PROMISE_TIME
+        {
+            return Err(Status::aborted(format!(
+                "another command recovers member {other}; see `cluster status`. If that recovery \
+                 has failed, try again in {PROMISE_TIME:?}"
+            )));
+        }
+        *promised = Some((member, Instant::now()));
+        Ok(())
+    }
+}
+
+impl ServiceContext {
+    fn life_and_dialer(&self) -> Result<(&SharedLife, &Dialer), Status> {
+        let both = self.peers.as_ref().and_then(|peers| Some((&**peers.life()?, peers.dialer())));
+        both.ok_or_else(|| status(Refusal::NotCapable))
+    }
+
+    /// The cluster as this member sees it.
+    pub(super) fn cluster_status(&self) -> Result<QuorateClusterStatus, Status> {
+        self.life_and_dialer().map(|(life, dialer)| life.status(dialer))
+    }
+
+    /// Accepts the recovery of this member, if the caller and the cluster's state allow it.
+    pub(crate) async fn recover(
+        &self,
+        request: Request<()>,
+        is_forced: bool,
+        recovery: &Recovery,
+    ) -> Answer<QuorateClusterStatus> {
+        let detail = if is_forced { "forced" } else { "the majority is lost" };
+        let audited = self.audit_request("Recover", &request, |()| detail.to_owned()).await;
+        let recovering = async {
+            self.check_call(&request, AuthStore::check_root).await?;
+            let (life, dialer) = self.life_and_dialer()?;
+            let check = || life.with(|life, now| life.check_recovery(now, is_forced));
+            check().map_err(Status::failed_precondition)?;
+            self.collect_promises(recovery, dialer).await?;
+            // A leader may have been elected meanwhile.
+            check().map_err(Status::failed_precondition)?;
+            // An error means that another command has asked for the same.
+            let _ = recovery.accepted.set(());
+            self.cluster_status().map(Response::new)
+        };
+        record(audited, recovering).await
+    }
+
+    async fn collect_promises(&self, recovery: &Recovery, dialer: &Dialer) -> Result<(), Status> {
+        let facts = self.core.newest_facts();
+        let command = format!("promise {} {}", facts.cluster, facts.member.get());
+        let mut members = facts.members.to_vec();
+        members.sort_by_key(|member| member.id);
+        for member in members {
+            if member.id == facts.member.get() {
+                recovery.promise(facts.member)?;
+                continue;
+            }
+            for url in &member.peer_ur_ls {
+                let Ok(url) = Url::parse(url) else { continue };
+                let asking = cluster_page::send(dialer, &url, &command, None);
+                if let Ok(Ok(answer)) = tokio::time::timeout(ANSWER_MAX, asking).await
+                    && answer.status() == StatusCode::CONFLICT
+                {
+                    return Err(Status::aborted(String::from_utf8_lossy(answer.body()).trim()));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Answers a peer that is about to be recovered.
+    pub(crate) fn handle_promise(&self, command: &str, recovery: &Recovery) -> Result<(), Status> {
+        let start = self.core.with_facts(|facts| format!("promise {} ", facts.cluster));
+        match command.strip_prefix(&start).and_then(|member| member.parse().ok()) {
+            Some(member) => recovery.promise(MemberId(member)),
+            None => Err(Status::invalid_argument("this is a peer port; name a client port")),
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! The pages that need no leader, and no member yet: a machine says what it waits for.
+//!
+//! Invariants
+//! - No page calls a machine ready or healthy for clients before it serves them.
+//! - Once a member is open, its users and roles decide who may send a command.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+
+use http::header::{CONTENT_TYPE, HeaderValue, ORIGIN};
+use http::{Method, Request, Response, StatusCode};
+use http_body_util::Full;
+use prost::Message as _;
+use quorate_proto::etcdserverpb::quorate_cluster_server::QuorateCluster;
+use quorate_proto::etcdserverpb::{QuorateClusterRequest, QuorateClusterStatus};
+use serde_json::Value;
+use tonic::{Code, Status};
+
+use super::checks::Check;
+use super::pages::{Page, PageKind, Surface, TEXT, error_page, find, page};
+use crate::client::cluster_page::{COMMAND, PROTOBUF};
+use crate::grpc::{Recovery, ServiceContext};
+use crate::metrics::{self, Metrics};
+use crate::mutex::Mutex;
+use crate::transport::Dialer;
+use crate::transport::peers::SharedLife;
+
+/// How far one run of a member has come.
+#[derive(Debug, Default)]
+pub(crate) struct Progress {
+    life: Mutex<Weak<SharedLife>>,
+    pub(crate) recovery: Recovery,
+}
+
+impl Progress {
+    /// Lets the pages show the findings of this machine.
+    pub(crate) fn show(&self, life: &Arc<SharedLife>) {
+        *self.life.lock() = Arc::downgrade(life);
+    }
+}
+
+/// The pages of one run of a member.
+pub(crate) struct MachinePages {
+    pub(crate) name: String,
+    /// Whether this run begins with a recovery.
+    pub(crate) is_recovered: bool,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) dialer: Dialer,
+    pub(crate) progress: Arc<Progress>,
+    /// Set when the member is open.
+    pub(crate) context: OnceLock<ServiceContext>,
+    pub(crate) is_serving: AtomicBool,
+}
+
+impl MachinePages {
+    pub(super) fn is_serving(&self) -> bool {
+        self.is_serving.load(Ordering::Acquire)
+    }
+
+    fn status(&self) -> QuorateClusterStatus {
+        if let Some(life) = self.progress.life.lock().upgrade() {
+            return life.status(&self.dialer);
+        }
+        let mut status = QuorateClusterStatus::default();
+        status.leaderless_name.clone_from(&self.name);
+        status.secret_fingerprints = self.dialer.secret_fingerprints();
+        status.next = format!(
+            "waits until {} can lock its data directory: stop any other process that uses it",
+            self.name
+        );
+        status
+    }
+
+    /// Answers a probe, or a request for the metrics, while clients are not served.
+    pub(crate) async fn answer_probe(&self, path: &str) -> Option<Page> {
+        let reason =
+            || format!("this machine serves no client yet: the cluster {}", self.status().next);
+        let failure = |text: String| error_page(StatusCode::SERVICE_UNAVAILABLE, &text);
+        Some(match find(Surface::Metrics, path)? {
+            PageKind::Checks([Check::Alive]) => page(StatusCode::OK, TEXT, "ok\n".to_owned()),
+            PageKind::Checks(checks) => {
+                let check = if let [only] = checks { *only } else { Check::LinearizableRead };
+                failure(format!("[-]{} failed: {}\n", check.name(), reason()))
+            }
+            PageKind::Health => {
+                let reason = Value::from(format!("RAFT NO LEADER: {}", reason()));
+                failure(format!(r#"{{"health":"false","reason":{reason}}}"#))
+            }
+            PageKind::Metrics => {
+                let text = match self.context.get() {
+                    Some(context) => self.metrics.text(&context.core.view().await.ok()?),
+                    None => self.metrics.text_without_member(),
+                };
+                page(StatusCode::OK, HeaderValue::from_static(metrics::CONTENT_TYPE), text)
+            }
+            _ => return None,
+        })
+    }
+
+    /// Answers a request for the [cluster's page](crate::client::cluster_page).
+    pub(crate) async fn answer_command(&self, surface: Surface, request: Request<()>) -> Page {
+        let refusal = match self.execute(surface, request).await {
+            Ok(status) => {
+                let mut page = Response::new(Full::from(status.encode_to_vec()));
+                page.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(PROTOBUF));
+                return page;
+            }
+            Err(refusal) => refusal,
+        };
+        let code = match refusal.code() {
+            Code::Aborted => StatusCode::CONFLICT,
+            Code::FailedPrecondition | Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+            _ => StatusCode::FORBIDDEN,
+        };
+        error_page(code, refusal.message())
+    }
+
+    async fn execute(
+        &self,
+        surface: Surface,
+        request: Request<()>,
+    ) -> Result<QuorateClusterStatus, Status> {
+        // A browser names the origin of each POST, also of a page that has taken this host's name.
+        if request.method() != Method::POST || request.headers().contains_key(ORIGIN) {
+            return Err(Status::permission_denied("use `quorate ctl cluster` for this page"));
+        }
+        let command = request.headers().get(COMMAND).and_then(|value| value.to_str().ok());
+        let command = command.unwrap_or_default().to_owned();
+        let (call, recovery) = (tonic::Request::from_http(request), &self.progress.recovery);
+        let answer = match (surface, command.as_str(), self.context.get()) {
+            (Surface::Metrics, ..) => {
+                Err(Status::permission_denied("this is a metrics port; name a client port"))
+            }
+            (_, "status", None) => return Ok(self.status()),
+            (_, _, None) => Err(Status::unavailable("this machine has not opened any data")),
+            (Surface::Peer, _, Some(context)) => {
+                context.handle_promise(&command, recovery)?;
+                return Ok(QuorateClusterStatus::default());
+            }
+            (_, "status", Some(context)) => {
+                let call = call.map(|()| QuorateClusterRequest::default());
+                QuorateCluster::status(context, call).await
+            }
+            _ if self.is_recovered && !self.is_serving() => {
+                Err(Status::unavailable("this member is recovered already, and about to lead"))
+            }
+            (_, "recover", Some(context)) => context.recover(call, false, recovery).await,
+            (_, "recover-by-force", Some(context)) => context.recover(call, true, recovery).await,
+            _ => Err(Status::invalid_argument("unknown command; use `quorate ctl cluster`")),
+        };
+        answer.map(tonic::Response::into_inner)
+    }
+}

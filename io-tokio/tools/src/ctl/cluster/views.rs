@@ -1,0 +1,152 @@
+//! Asks each endpoint how it sees its cluster. Only HTTP/1.1 reaches a machine that does not serve
+//! yet; only gRPC reaches older releases, and takes a password.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use http::StatusCode;
+use quorate_io_tokio::client::internal::{PageError, first_success};
+use quorate_proto::etcdserverpb::{QuorateClusterRequest, QuorateClusterStatus};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{POLL_INTERVAL, explain};
+use crate::client::{CallError, Calls as _, Client, Session};
+use crate::command_line::Failure;
+
+/// Time for which an endpoint is preferred to the next one.
+const HEAD_START: Duration = Duration::from_millis(100);
+/// Time in which a machine has asked all others, also those that are silent.
+const ASKING_MAX: Duration = Duration::from_secs(4);
+
+pub(super) const LOGIN_ADVICE: &str =
+    "a password works only with a leader, so use --secret-file, or root's certificate";
+
+/// The answer of one endpoint.
+pub(super) struct View {
+    pub(super) client: Client,
+    pub(super) status: QuorateClusterStatus,
+}
+
+/// Why an endpoint has given no status.
+pub(super) struct NoView {
+    pub(super) why: String,
+    /// Whether another attempt would end in the same way.
+    is_final: bool,
+}
+
+/// The answers of all endpoints in their order, or only the first one that has a leader.
+pub(super) struct Views {
+    pub(super) answered: Vec<View>,
+    pub(super) failed: Vec<NoView>,
+}
+
+pub(super) fn has_leader(status: &QuorateClusterStatus) -> bool {
+    status.leaderless_name.is_empty() && status.members.iter().any(|row| row.role == "leader")
+}
+
+/// Returns the view of a machine with a leader, or else that of the one that knows most.
+pub(super) async fn best(session: &Session) -> Result<QuorateClusterStatus, Failure> {
+    let client = session.unconnected().await?.quiet();
+    let (since, within) = (Instant::now(), session.globals.command_timeout);
+    loop {
+        let views = Views::collect(&client, session).await;
+        if let Some(View { status, .. }) = views.best()
+            && (!is_still_asking(status) || since.elapsed() >= within.min(ASKING_MAX))
+        {
+            views.failed.iter().for_each(|failed| eprintln!("Warning: {}", failed.why));
+            warn_of_other_secret(&client.secret_fingerprints(), &status.secret_fingerprints);
+            return Ok(status.clone());
+        }
+        if views.are_all_refused() || views.answered.is_empty() && since.elapsed() >= within {
+            return Err(Failure::new(views.failures()));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Whether a machine without a leader still lacks answers of the others.
+fn is_still_asking(status: &QuorateClusterStatus) -> bool {
+    let has_unknown = status.members.iter().any(|row| row.condition == "unknown");
+    !status.leaderless_name.is_empty() && has_unknown
+}
+
+fn warn_of_other_secret(own: &str, other: &str) {
+    if !own.is_empty() && !other.is_empty() && own != other {
+        eprintln!(
+            "Warning: --secret-file has {own}, but the machine's file has {other}. Give all \
+             machines the newer file."
+        );
+    }
+}
+
+impl Views {
+    pub(super) async fn collect(client: &Client, session: &Session) -> Self {
+        let others = &RefCell::new(Vec::new());
+        let each = client.each().into_iter().enumerate().map(|(place, client)| async move {
+            let outcome = match ask(&client, session).await {
+                Ok(status) if has_leader(&status) => return Some(View { client, status }),
+                Ok(status) => Ok(View { client, status }),
+                Err(NoView { why, is_final }) => {
+                    let endpoint: String = client.endpoints().collect();
+                    Err(NoView { why: format!("{endpoint}: {why}"), is_final })
+                }
+            };
+            others.borrow_mut().push((place, outcome));
+            None
+        });
+        if let Some(led) = first_success(each.collect(), HEAD_START).await {
+            return Self { answered: vec![led], failed: Vec::new() };
+        }
+        let mut others = others.take();
+        others.sort_by_key(|(place, _)| *place);
+        let mut views = Self { answered: Vec::new(), failed: Vec::new() };
+        for (_, outcome) in others {
+            match outcome {
+                Ok(view) => views.answered.push(view),
+                Err(failed) => views.failed.push(failed),
+            }
+        }
+        views
+    }
+
+    /// Prefers a member to a machine without data.
+    pub(super) fn best(&self) -> Option<&View> {
+        self.answered.iter().min_by_key(|view| view.status.voters == 0)
+    }
+
+    pub(super) fn are_all_refused(&self) -> bool {
+        self.answered.is_empty() && self.failed.iter().all(|failed| failed.is_final)
+    }
+
+    /// One line for each endpoint without a status.
+    pub(super) fn failures(&self) -> String {
+        self.failed.iter().map(|failed| failed.why.as_str()).collect::<Vec<_>>().join("\n")
+    }
+}
+
+async fn ask(client: &Client, session: &Session) -> Result<QuorateClusterStatus, NoView> {
+    let within = session.globals.command_timeout;
+    let Ok(answer) = timeout(within, client.cluster_page("status")).await else {
+        return Err(NoView { why: format!("no answer within {within:?}"), is_final: false });
+    };
+    let why = match answer {
+        Ok(status) => return Ok(status),
+        Err(PageError::Unreachable(why)) => return Err(NoView { why, is_final: false }),
+        Err(PageError::OtherSecret(why)) => return Err(NoView { why, is_final: true }),
+        Err(PageError::Refused(StatusCode::FORBIDDEN, why)) if why.starts_with("etcdserver: ") => {
+            format!("{why}; {LOGIN_ADVICE}")
+        }
+        Err(PageError::Refused(StatusCode::FORBIDDEN, why)) if why.ends_with("a client port") => {
+            return Err(NoView { why, is_final: true });
+        }
+        Err(other) => other.to_string(),
+    };
+    let calling = async {
+        client.introduce().await?;
+        client.send(Some(within), &QuorateClusterRequest::default()).await
+    };
+    calling.await.map_err(|error| match error {
+        CallError::Late => NoView { why, is_final: false },
+        error => NoView { is_final: !error.is_lost(), why: explain(error).text },
+    })
+}
