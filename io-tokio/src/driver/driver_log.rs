@@ -28,6 +28,8 @@ pub struct DriverLog {
     attributes: String,
     /// The last leader, and its term, while it is not known to be lost.
     leader: Mutex<Option<(MemberId, Term)>>,
+    /// Whether this founder has had no leader yet, and has not said so.
+    is_founding: Mutex<bool>,
     names: MemberNames,
     metrics: Arc<Metrics>,
     /// A turn that applies entries for longer is logged.
@@ -66,6 +68,7 @@ impl DriverLog {
                 config.client_urls.join(" ")
             ),
             leader: Mutex::default(),
+            is_founding: Mutex::new(!config.bootstrap.is_empty()),
             names: names.clone(),
             metrics: Arc::clone(metrics),
             apply_max,
@@ -163,6 +166,7 @@ impl DriverLog {
             "raft.node: {own} elected leader {leader} at term {term}"
         );
         *self.leader.lock() = Some((leader, term));
+        *self.is_founding.lock() = false;
     }
 
     /// Logs that the last leader leads no more, once. `term` is the term now, if it is known.
@@ -194,6 +198,10 @@ impl DriverLog {
         self.log_lost_leader(None);
         let (own, what) = (self.member, if has_quorum { "leader" } else { "quorum" });
         let (names, urls) = (self.names.list(silent), self.names.list_urls(silent));
+        // Founders take different times to create their files, so only a second report warns.
+        if std::mem::take(&mut *self.is_founding.lock()) {
+            return info!("local-member-id" = %own, silent = urls, "waiting for the first leader");
+        }
         let reason = match silent {
             [] => "although all members answer; check whether their disks are slow".to_owned(),
             [_] => format!("because {names} does not answer; start it, or repair the network"),
@@ -201,8 +209,8 @@ impl DriverLog {
         };
         let advice = (!silent.is_empty()).then_some(
             "a member that runs is silent, too, if it has lost its data, or does not reach this \
-             member. If this member has moved, tell the others with `member update`. If most \
-             voters have lost their data for good, see `quorate utl recover`",
+             member. If this member has moved, tell the others with `member update`. \
+             `quorate ctl cluster status` says why each one is silent",
         );
         warn!(
             "local-member-id" = %own, silent = urls, advice,
