@@ -25,7 +25,13 @@ struct Build {
 }
 
 static GO_CLIENT: Build = Build {
-    tests: &["go_client::", "proxy::bursts", "registry::programs::endpoints", "secured_cluster::"],
+    tests: &[
+        "go_client::",
+        "join::retire::all",
+        "proxy::bursts",
+        "registry::programs::endpoints",
+        "secured_cluster::",
+    ],
     tool: "go",
     source: "acceptance/go",
     script: r#"go vet . && go build -mod=readonly -o "$0/accept-go/round" ."#,
