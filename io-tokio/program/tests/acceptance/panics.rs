@@ -9,6 +9,7 @@ fn loops_and_jobs_begin_again_after_a_panic() {
     let audit = cluster.dir().join("audit.log");
     let member = &mut cluster.members[0];
     member.replace_flag("audit-log", &audit.display().to_string());
+    member.replace_flag("audit-write-prefix", "key");
     let names = ["audit log", "log-files", "peer stream", "batching", "certificates", "scrub"];
     let _panics = names.map(|name| member.hold(&format!("panic-{name}")));
     cluster.start_prepared();
@@ -16,8 +17,7 @@ fn loops_and_jobs_begin_again_after_a_panic() {
     assert_eventually(&6.0, || member.metric("quorate_background_panics_total"));
     member.api().put_until_acked("key", b"value");
     member.hold("scrub").wait_until_reached();
-    member.api().defragment().unwrap();
-    wait_for("an audited call", || std::fs::read_to_string(&audit).unwrap().contains("Defragment"));
+    wait_for("an audited call", || std::fs::read_to_string(&audit).unwrap().contains("Put"));
 }
 
 #[test]
