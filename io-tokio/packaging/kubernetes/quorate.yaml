@@ -47,6 +47,9 @@ spec:
   replicas: 3
   # No member waits for another to be ready: it would wait for ever.
   podManagementPolicy: Parallel
+  # A rolling update would stop the last pod while another one is down. After a change, delete one
+  # pod at a time, while the others are ready.
+  updateStrategy: {type: OnDelete, rollingUpdate: null}
   selector:
     matchLabels: {app.kubernetes.io/name: quorate}
   template:

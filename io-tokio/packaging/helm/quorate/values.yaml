@@ -1,3 +1,8 @@
+# Objects have the name of the release, or RELEASE-nameOverride, or fullnameOverride. Set one of these
+# if the chart is a dependency. Never change the name later: the pods would get new, empty volumes.
+nameOverride: ""
+fullnameOverride: ""
+
 image:
   repository: quorate
   tag: latest
@@ -9,13 +14,30 @@ size: 3
 # Whether a job runs `quorate ctl cluster resize` before each upgrade. Without it, run that command
 # yourself before you change the size.
 resizeJob: true
+# Whether a job replaces outdated pods after each upgrade. It has a Role for these pods. Without it,
+# delete them yourself: one at a time, while all others are ready.
+rolloutJob: true
+jobs:
+  # How long a rollout or a recovery may take. Helm waits only for its own --timeout.
+  timeoutSeconds: 600
+  # REPOSITORY:TAG, if the members' image is older than this chart.
+  image: ""
+  # Empty for 10m of a processor and 32Mi, with a limit of 128Mi.
+  resources: {}
+  podLabels: {}
+  podAnnotations: {}
 
 # The Secret whose key `quorate.secret` has the file of `quorate secret new`. The default is the
-# name of the release.
+# name of the objects.
 secretName: ""
 # More names and addresses by which clients reach the cluster, such as that of a load balancer.
 certificateHosts: []
 clusterDomain: cluster.local
+# The service for clients.
+service:
+  # Empty for ClusterIP.
+  type: ""
+  annotations: {}
 
 storage:
   # Kubernetes refuses a change of this value. To get more space later, edit each claim.
@@ -30,6 +52,27 @@ backup:
   retention: ""
   # A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
   secretName: ""
+  # A Secret whose key `backup.key` encrypts the backup.
+  keySecretName: ""
+
+# If all volumes are empty, the cluster starts from a backup, with the two Secrets above. Volumes
+# that have data are never touched.
+restore:
+  # The URL of the backup. While there is no backup, empty pods wait.
+  from: ""
+  # A time such as "2026-03-01T09:41:00Z". Empty for the newest state.
+  at: ""
+  # Only needed if the pods' logs ask for it.
+  timeline: ""
+
+recover:
+  # Whether a job runs `quorate ctl cluster recover` before each upgrade. If most volumes are lost,
+  # the cluster goes on with the data of one pod.
+  enabled: false
+  # The name of that pod. Empty for the one with the newest data.
+  member: ""
+  # Whether pods that do not answer count as lost, too. Never leave this on.
+  force: false
 
 monitoring:
   # Whether pods have the annotations prometheus.io/scrape and prometheus.io/port.
@@ -41,9 +84,30 @@ monitoring:
 # The container's limit. The member's own is a tenth lower, so that it is not killed.
 memoryMiB: 2048
 requests: {cpu: 200m, memory: 256Mi}
+# Requests and limits as Kubernetes takes them. They take precedence over the two values above.
+resources: {}
 
 # More flags of the server, such as --quota-backend-bytes=4294967296.
 extraArgs: []
+# More of these for the members, as Kubernetes takes them.
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+
+# For all objects. Pods get the labels, too.
+commonLabels: {}
+commonAnnotations: {}
+# For the members' pods.
+podLabels: {}
+podAnnotations: {}
+
+# Members prefer different nodes, unless this has a podAntiAffinity.
+affinity: {}
+# The labelSelector is that of the members, unless you give one. DoNotSchedule makes it a rule.
+topologySpreadConstraints:
+  - {topologyKey: topology.kubernetes.io/zone, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway}
+priorityClassName: ""
+# The members' account, for example for a role that may use the bucket.
 serviceAccountName: ""
 nodeSelector: {}
 tolerations: []

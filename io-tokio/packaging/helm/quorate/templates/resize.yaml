@@ -1,35 +1,16 @@
 {{- if .Values.resizeJob }}
-# Voters must leave the cluster before their pods end.
-apiVersion: batch/v1
-kind: Job
-metadata:
-  name: {{ .Release.Name }}-resize
-  annotations:
-    helm.sh/hook: pre-upgrade,pre-rollback
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
-spec:
-  backoffLimit: 2
-  template:
-    spec:
-      restartPolicy: Never
-      {{- include "quorate.pod" . | nindent 6 }}
-      containers:
-        - name: resize
-          {{- include "quorate.container" . | nindent 10 }}
-          args:
-            - "ctl"
-            - "--endpoints={{ .Release.Name }}.{{ .Release.Namespace }}.svc:2379"
-            - "--secret-file=/etc/quorate/quorate.secret"
-            - "--command-timeout=1m"
-            - "cluster"
-            - "resize"
-            - "{{ .Values.size }}"
-            {{- range until (int .Values.size) }}
-            - "--staying={{ $.Release.Name }}-{{ . }}"
-            {{- end }}
-          resources:
-            requests: {cpu: 10m, memory: 32Mi}
-            limits: {memory: 128Mi}
-          volumeMounts:
-            - {name: secret, mountPath: /etc/quorate, readOnly: true}
+{{- $name := include "quorate.name" . }}
+{{- $size := int .Values.size }}
+{{- $endpoint := printf "--endpoints=%s.%s.svc:2379" $name .Release.Namespace }}
+{{- $args := list $endpoint "--command-timeout=20s" "cluster" "resize" $size }}
+{{- range until $size }}
+{{- $args = append $args (printf "--staying=%s-%d" $name .) }}
+{{- end }}
+{{- /* The largest size is 9, so this list is never empty. */}}
+{{- range untilStep $size 10 1 }}
+{{- $args = append $args (printf "--optional-without=%s-%d.%s-members.%s.svc" $name . $name $.Release.Namespace) }}
+{{- end }}
+# Voters must leave the cluster before their pods end. If no pod ends, the job needs no cluster.
+{{ include "quorate.job" (dict "root" . "suffix" "resize" "args" $args "retries" 2
+  "helmHook" "pre-upgrade,pre-rollback" "argoHook" "PreSync" "weight" 0) }}
 {{- end }}

@@ -2,12 +2,11 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}-members
-  labels: {{ include "quorate.labels" . }}
+  {{- include "quorate.metadata" (dict "root" . "suffix" "members") | nindent 2 }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
-  selector: {{ include "quorate.labels" . }}
+  selector: {{ include "quorate.selector" . }}
   ports:
     - {name: client, port: 2379}
     - {name: peer, port: 2380}
@@ -16,10 +15,12 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name | quote }}
-  labels: {{ include "quorate.labels" . }}
+  {{- include "quorate.metadata" (dict "root" . "annotations" (.Values.service).annotations) | nindent 2 }}
 spec:
-  selector: {{ include "quorate.labels" . }}
+  {{- with (.Values.service).type }}
+  type: {{ . }}
+  {{- end }}
+  selector: {{ include "quorate.selector" . }}
   ports:
     - {name: client, port: 2379}
 {{- if .Values.monitoring.podMonitor }}
@@ -28,11 +29,10 @@ apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   # The alert rules look for "quorate" in the name of the job.
-  name: {{ .Release.Name }}-quorate
-  labels: {{ toJson .Values.monitoring.labels }}
+  {{- include "quorate.metadata" (dict "root" . "suffix" "quorate" "labels" .Values.monitoring.labels) | nindent 2 }}
 spec:
   selector:
-    matchLabels: {{ include "quorate.labels" . }}
+    matchLabels: {{ include "quorate.selector" . }}
   podMetricsEndpoints:
     - port: metrics
 {{- end }}
