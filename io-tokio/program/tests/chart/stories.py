@@ -1,0 +1,267 @@
+"""What happens to a release of the Helm chart: stories.py SERVER FOLDER [STORY...]
+
+`.ci/nightly chart` runs this in namespaces of its own, with the last release's chart in
+FOLDER/released. The operator in these stories only runs Helm, and deletes volumes with their pods.
+"""
+
+import base64
+import http.client
+import itertools
+import json
+import os
+import shlex
+import ssl
+import subprocess
+import sys
+import threading
+import time
+import traceback
+import urllib.request
+from pathlib import Path
+from typing import Any
+
+from control_plane import HOST, MINIO_KEY, run, start, start_all, wait_for
+from kubelet import Kubelet
+
+PACKAGING = Path(__file__).resolve().parents[3] / "packaging"
+CHART = shlex.quote(str(PACKAGING / "helm/quorate"))
+BACKUP = f"s3://backups/store?endpoint=http://{HOST}:9000"
+QUORATE = "image/usr/bin/quorate"
+UPGRADE = f"helm upgrade store {CHART} --reuse-values"
+
+
+class Release:
+    """The release `store`, and a client that writes a new key ten times a second."""
+
+    def __init__(self, kubelet: Kubelet) -> None:
+        self.kubelet = kubelet
+        # The time at which each key was acknowledged.
+        self.written: dict[str, float] = {}
+        self.is_over = False
+        self.tls = ssl.create_default_context(cafile="client/ca.crt")
+        self.tls.check_hostname = False
+        self.tls.load_cert_chain("client/tls.crt", "client/tls.key")
+        self.writer = threading.Thread(target=self.write, daemon=True)
+        self.writer.start()
+
+    def call(self, method: str, request: object) -> Any:
+        for pod in self.kubelet.members():
+            if not pod.is_ready:
+                continue
+            url, body = f"https://{pod.address}:2379/v3/{method}", json.dumps(request).encode()
+            try:
+                with urllib.request.urlopen(url, body, timeout=10, context=self.tls) as response:
+                    return json.load(response)
+            except (OSError, http.client.HTTPException):
+                continue
+        return None
+
+    def write(self) -> None:
+        numbers = itertools.count()
+        while not self.is_over:
+            key = base64.b64encode(b"%d" % next(numbers)).decode()
+            if self.call("kv/put", {"key": key}):
+                self.written[key] = time.monotonic()
+            time.sleep(0.1)
+
+    def wait_for_writes(self) -> None:
+        wanted = len(self.written) + 20
+        wait_for("more writes", lambda: len(self.written) >= wanted)
+
+    def wait_for_voters(self, size: int = 3) -> None:
+        def is_settled() -> bool:
+            members = (self.call("cluster/member/list", {}) or {}).get("members", [])
+            voters = [member for member in members if not member.get("isLearner")]
+            ready = [pod.is_ready for pod in self.kubelet.members()]
+            return len(voters) == size and ready == [True] * size
+
+        wait_for(f"{size} voters", is_settled)
+        self.wait_for_writes()
+
+    def lost_keys(self) -> set[str]:
+        expected = set(self.written)
+        found = self.call("kv/range", {"key": "AA==", "range_end": "AA=="})
+        return expected - {pair["key"] for pair in found["kvs"]}
+
+    def install(self, flags: str = "", chart: str = CHART) -> None:
+        run(f"helm install store {chart} {flags}")
+        self.wait_for_voters()
+        self.kubelet.stops.clear()
+
+    def begin_upgrade(self, flags: str) -> subprocess.Popen[bytes]:
+        return start("helm", f"{UPGRADE} {flags}")
+
+    def wait_for_log(self, pods: str, text: str) -> None:
+        wait_for(text, lambda: any(text in pod.log() for pod in self.kubelet.present(pods)))
+
+    def expect_stops(self, *ordinals: int) -> None:
+        """Checks that just these members were stopped, each while the two others served."""
+        stops, self.kubelet.stops = self.kubelet.stops, []
+        assert stops == [(f"store-{ordinal}", 2) for ordinal in ordinals], stops
+        self.wait_for_writes()
+
+    def delete_volumes(self, *ordinals: int) -> None:
+        run("kubectl delete pvc --wait=false " + " ".join(f"data-store-{n}" for n in ordinals))
+        run("kubectl delete pod " + " ".join(f"store-{n}" for n in ordinals))
+
+    def forget_last_second(self) -> None:
+        end = max(self.written.values())
+        self.written = {key: at for key, at in self.written.items() if at < end - 1}
+
+    def uninstall(self) -> None:
+        self.is_over = True
+        self.writer.join()
+        run("helm uninstall store")
+        run("kubectl delete jobs,pvc --all")
+
+
+def released_chart_is_upgraded_and_resized(release: Release) -> None:
+    release.install(chart="released")
+    run(f"{UPGRADE} --set podAnnotations.round=first")
+    release.expect_stops(2, 1, 0)
+    run(f"{UPGRADE} --set size=5")
+    release.wait_for_voters(5)
+    release.expect_stops()
+    run(f"{UPGRADE} --set size=1")
+    release.wait_for_voters(1)
+
+
+def wrong_first_installation_is_repaired(release: Release) -> None:
+    run(f"helm install store {CHART} --set image.tag=wrong")
+    wait_for("three pods", lambda: len(release.kubelet.members()) == 3)
+    wrong_flag = "--set image.tag=latest,extraArgs={--wrong},jobs.timeoutSeconds=10"
+    assert release.begin_upgrade(wrong_flag).wait() == 1
+    # Without a leader, nobody can take the votes of the pods that would end.
+    assert release.begin_upgrade("--set image.tag=latest,size=1").wait() == 1
+    assert run("kubectl get statefulset store -o jsonpath={.spec.replicas}") == "3"
+    run(f"helm upgrade store {CHART} --reset-values")
+    release.wait_for_voters()
+    assert {pod.spec["nodeName"] for pod in release.kubelet.members()} == set("abc")
+
+
+def wrong_image_or_flag_keeps_the_quorum(release: Release) -> None:
+    release.install()
+    assert release.begin_upgrade("--set image.tag=wrong --timeout=10s").wait() == 1
+    release.expect_stops()
+    for wrong, repair in [
+        ("image.tag=wrong,jobs.image=quorate:latest", "helm rollback store 1"),
+        ("extraArgs={--wrong}", f"helm upgrade store {CHART} --reset-values"),
+    ]:
+        assert release.begin_upgrade(f"--set {wrong},jobs.timeoutSeconds=20").wait() == 1
+        release.expect_stops(2)
+        run(repair)
+        release.wait_for_voters()
+        release.expect_stops()
+
+
+def upgrade_waits_for_a_pod_that_is_down(release: Release) -> None:
+    release.install()
+    release.kubelet.kill_node_of("store-0")
+    upgrade = release.begin_upgrade("--set podAnnotations.round=first")
+    release.wait_for_log("store-rollout-.*", "store-0 does not answer")
+    release.expect_stops()
+    release.kubelet.dead.clear()
+    assert upgrade.wait() == 0
+    # The first pod may be replaced before or after its member has started again.
+    release.kubelet.stops = [stop for stop in release.kubelet.stops if stop != ("store-0", 2)]
+    release.expect_stops(2, 1)
+
+
+def upgrade_waits_for_a_pod_that_fails_meanwhile(release: Release) -> None:
+    release.install()
+    upgrade = release.begin_upgrade("--set podAnnotations.round=first")
+    wait_for("the first stop", lambda: release.kubelet.stops)
+    release.kubelet.kill_node_of("store-0")
+    release.wait_for_log("store-rollout-.*", "store-0 does not answer")
+    release.wait_for_writes()
+    release.expect_stops(2)
+    release.kubelet.dead.clear()
+    assert upgrade.wait() == 0
+
+
+def two_lost_volumes_are_recovered(release: Release) -> None:
+    release.install()
+    release.delete_volumes(0, 2)
+    # The survivor need not have the very last writes.
+    release.forget_last_second()
+    run(f"{UPGRADE} --set recover.enabled=true")
+    release.wait_for_voters()
+    members = release.call("cluster/member/list", {})["members"]
+    run(UPGRADE)
+    assert release.call("cluster/member/list", {})["members"] == members
+
+
+def three_lost_volumes_are_restored(release: Release) -> None:
+    release.install(f"--set backup.url={BACKUP},backup.secretName=minio,backup.keySecretName=key")
+    run(f"{UPGRADE} --set restore.from={BACKUP.replace('store', 'wrong')}")
+    release.expect_stops(2, 1, 0)
+    release.delete_volumes(0, 1, 2)
+    release.forget_last_second()
+    release.wait_for_log("store-0", "no backup")
+    run(f"{UPGRADE} --set restore.from={BACKUP}")
+    release.wait_for_voters()
+    # With the right value in place, the next loss needs no command.
+    release.delete_volumes(0, 1, 2)
+    release.forget_last_second()
+    release.wait_for_voters()
+
+
+def all_hooks_pass_at_the_first_installation(release: Release) -> None:
+    """Argo CD renders the chart without a cluster, and runs the hooks at each sync."""
+    for name, flags in [("resize", "--show-only templates/resize.yaml"), ("rollout", "")]:
+        Path("rendered.yaml").write_text(run(f"helm template store {CHART} {flags}"))
+        run("kubectl apply --filename rendered.yaml")
+        run(f"kubectl wait job/store-{name} --for=condition=complete --timeout=5m")
+    release.install("--take-ownership --force-conflicts")
+
+
+STORIES = [
+    released_chart_is_upgraded_and_resized,
+    wrong_first_installation_is_repaired,
+    wrong_image_or_flag_keeps_the_quorum,
+    upgrade_waits_for_a_pod_that_is_down,
+    upgrade_waits_for_a_pod_that_fails_meanwhile,
+    two_lost_volumes_are_recovered,
+    three_lost_volumes_are_restored,
+    all_hooks_pass_at_the_first_installation,
+]
+
+
+def create_secrets() -> None:
+    run(f"{QUORATE} secret new quorate.secret")
+    run(f"{QUORATE} secret issue quorate.secret --user writer --out client")
+    run("kubectl create secret generic store --from-file=quorate.secret")
+    Path("backup.key").write_bytes(os.urandom(32))
+    run("kubectl create secret generic key --from-file=backup.key")
+    run(
+        f"kubectl create secret generic minio --from-literal=AWS_ACCESS_KEY_ID={MINIO_KEY}"
+        f" --from-literal=AWS_SECRET_ACCESS_KEY={MINIO_KEY}"
+    )
+
+
+def end_with_thread(failure: threading.ExceptHookArgs) -> None:
+    traceback.print_exception(failure.exc_value)
+    os._exit(1)
+
+
+def main() -> None:
+    assert os.getpid() == 1, "this changes addresses and mounts: run `.ci/nightly chart`"
+    server, folder, *names = sys.argv[1:]
+    stories = {story.__name__: story for story in STORIES}
+    threading.excepthook = end_with_thread
+    os.chdir(folder)
+    run(shlex.join([str(PACKAGING / "container/root"), server, "image"]))
+    start_all(QUORATE)
+    create_secrets()
+    kubelet = Kubelet()
+    for name in names or stories:
+        began = time.monotonic()
+        release = Release(kubelet)
+        stories[name](release)
+        assert not release.lost_keys(), f"{name} lost acknowledged writes"
+        release.uninstall()
+        print(f"{name}: ok, {len(release.written)} writes, {time.monotonic() - began:.0f} s")
+
+
+if __name__ == "__main__":
+    main()
