@@ -12,6 +12,7 @@
 
 pub(crate) mod api;
 pub(crate) mod background;
+pub(crate) mod bad_blocks;
 pub(crate) mod browser;
 pub(crate) mod builds;
 mod cluster;
