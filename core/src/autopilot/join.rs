@@ -126,9 +126,9 @@ impl Join {
         let mut status = status::before_start(&own.name, &self.wait.0);
         let listed = self.settings.addresses.iter();
         status.members.extend(listed.flat_map(|url| status::listed_at(contacts, url)));
-        if let Ok(Some(witness)) = self.find_cluster() {
-            Findings { own, witness, contacts }.complete(&mut status);
-            status.retired.clone_from(&witness.roster.retired);
+        if let Ok(Some(source)) = self.find_cluster() {
+            Findings { own, source, contacts }.complete(&mut status);
+            status.retired.clone_from(&source.roster.retired);
         }
         status
     }
@@ -249,7 +249,7 @@ impl Join {
             }
             _ => {
                 let findings =
-                    Findings { own: &self.own, witness: newest, contacts: &self.contacts };
+                    Findings { own: &self.own, source: newest, contacts: &self.contacts };
                 Err(format!("cluster {cluster} {}", findings.advice()))
             }
         }

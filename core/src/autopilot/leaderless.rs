@@ -19,13 +19,13 @@ use super::{Profile, Reply};
 pub(super) struct Findings<'a> {
     pub(super) own: &'a Profile,
     /// The member whose list of members counts. It is `own` if that has data.
-    pub(super) witness: &'a Profile,
+    pub(super) source: &'a Profile,
     pub(super) contacts: &'a Contacts,
 }
 
 impl Findings<'_> {
     fn answers(&self) -> impl Iterator<Item = &Profile> {
-        let Profile { cluster, history, .. } = *self.witness;
+        let Profile { cluster, history, .. } = *self.source;
         let all = [self.own].into_iter().chain(self.contacts.profiles());
         all.filter(move |answer| answer.is_in(cluster, history))
     }
@@ -35,7 +35,7 @@ impl Findings<'_> {
     }
 
     fn voters(&self) -> impl Iterator<Item = &Member> {
-        self.witness.members.iter().filter(|member| !member.is_learner)
+        self.source.members.iter().filter(|member| !member.is_learner)
     }
 
     /// A member that leads, or follows another than this one.
@@ -56,17 +56,17 @@ impl Findings<'_> {
             return true;
         }
         let mut machines = self.contacts.at(&member.peer_ur_ls);
-        machines.any(|machine| !machine.is_open && !self.witness.is_continued_by(member, machine))
+        machines.any(|machine| !machine.is_open && !self.source.is_continued_by(member, machine))
     }
 
     /// Whether the voters cannot elect a leader without so many of them.
     fn blocks_elections(&self, absent: usize) -> bool {
-        absent > 0 && 2 * absent >= self.witness.count_voters()
+        absent > 0 && 2 * absent >= self.source.count_voters()
     }
 
     fn is_majority_lost(&self) -> bool {
         let lost = self.voters().filter(|voter| self.is_lost(voter)).count();
-        self.witness.has_begun() && self.led().is_none() && self.blocks_elections(lost)
+        self.source.has_begun() && self.led().is_none() && self.blocks_elections(lost)
     }
 
     /// The member from which a recovery loses least.

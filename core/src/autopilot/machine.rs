@@ -23,7 +23,7 @@ use super::health::Health;
 use super::leaderless::Findings;
 use super::plan::{Action, Plan};
 use super::profile::DAMAGED;
-use super::retirement::Wishes;
+use super::retirement::Requests;
 use super::{
     FormerCluster, Input, LOG_INTERVAL, Output, Profile, Reply, Settings, VOTERS_MAX, copies,
     status,
@@ -63,7 +63,7 @@ pub struct Autopilot {
     kept_spares: Vec<MemberId>,
     /// The number of voters that a client wants, and when it said so.
     resize: Option<(u32, Time)>,
-    retirements: Wishes,
+    retirements: Requests,
     /// Since when this member has sent its clients away, because it is retired.
     leaving_since: Option<Time>,
     /// When a member without `--join` has last asked the others for an operator.
@@ -103,7 +103,7 @@ impl Autopilot {
             health: BTreeMap::new(),
             kept_spares: Vec::new(),
             resize: None,
-            retirements: Wishes::default(),
+            retirements: Requests::default(),
             leaving_since: None,
             looked_at: now,
             due: None,
@@ -169,7 +169,7 @@ impl Autopilot {
             Some((status, at)) if now.since(*at) < self.freshness() => return status.clone(),
             _ if facts.role.leader.is_none() => {
                 let own = &self.describe(now);
-                return status::without_leader(facts, &Findings { own, witness: own, contacts });
+                return status::without_leader(facts, &Findings { own, source: own, contacts });
             }
             _ if !self.is_on() => "changes nothing without --join",
             _ => "has no status from the leader, which is new or runs without --join",
@@ -197,7 +197,7 @@ impl Autopilot {
         if own.leader == 0 && !self.contacts.has_tried(&self.targets()) {
             return Err("this member is still asking the others".into());
         }
-        Findings { own, witness: own, contacts: &self.contacts }.check_recovery(is_forced)
+        Findings { own, source: own, contacts: &self.contacts }.check_recovery(is_forced)
     }
 
     /// Asks the leader for that number of voters. The facts show when it is in force; until then,

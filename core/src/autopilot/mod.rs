@@ -72,7 +72,7 @@ pub struct Settings {
     /// The backup from which a new cluster begins, in words that are equal on all machines. It is
     /// empty for none. Otherwise the shell must execute [`Output::Restore`].
     pub restore: String,
-    /// Whether clients without a certificate are served, although the machine has a secret file.
+    /// Whether its client port has TLS, and yet serves clients without a certificate.
     pub is_open_to_all: bool,
 }
 

@@ -62,7 +62,7 @@ impl Plan<'_> {
             return None;
         }
         self.keep_roster()
-            .or_else(|| self.follow_wish())
+            .or_else(|| self.follow_request())
             .or_else(|| self.follow_move())
             .or_else(|| self.dismiss_retired())
             .or_else(|| self.keep_size())

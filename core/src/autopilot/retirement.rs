@@ -1,8 +1,8 @@
 //! Takes machines out of the cluster at an operator's request.
 //!
 //! ```text
-//!   wish --> its name is retired --> a spare is promoted --> it is leaving --> it is removed
-//!            (can be undone)                                 (clients go)
+//!   request --> its name is retired --> a spare is promoted --> it is leaving --> it is removed
+//!               (can be undone)                                 (clients go)
 //! ```
 //!
 //! The spare votes before the retired member is removed, so the cluster survives a failure at each
@@ -26,10 +26,10 @@ const RETIRED_MAX: usize = 64;
 
 /// The names that clients want retired or admitted again, until the roster shows it.
 #[derive(Debug, Default)]
-pub(super) struct Wishes(BTreeMap<String, (bool, Time)>);
+pub(super) struct Requests(BTreeMap<String, (bool, Time)>);
 
-impl Wishes {
-    /// Notes a wish that is not fulfilled yet. Only known names are kept, which bounds them.
+impl Requests {
+    /// Notes a request that is not fulfilled yet. Only known names are kept, which bounds them.
     pub(super) fn add(
         &mut self,
         now: Time,
@@ -84,17 +84,17 @@ impl Plan<'_> {
         self.facts.roster.is_retired(&member.name) || self.facts.roster.leaving == member.id
     }
 
-    /// Why the wishes of clients cannot be followed. An earlier release would forget them.
-    pub(super) fn obstacle_to_wishes(&self) -> Option<String> {
+    /// Why the requests of clients cannot be followed. An earlier release would forget them.
+    pub(super) fn obstacle_to_requests(&self) -> Option<String> {
         self.own.retirements.first_key_value()?;
         let mut answers = self.managed().filter_map(|member| self.answer_of(member));
         let old = answers.find(|answer| !answer.knows_retirement)?;
         Some(format!("retires no machine while {} runs an earlier release: upgrade it", old.name))
     }
 
-    pub(super) fn follow_wish(&self) -> Option<Planned> {
+    pub(super) fn follow_request(&self) -> Option<Planned> {
         let (name, is_retired) = self.own.retirements.first_key_value()?;
-        if self.obstacle_to_wishes().is_some() {
+        if self.obstacle_to_requests().is_some() {
             return None;
         }
         let mut roster = self.next_roster();

@@ -142,7 +142,7 @@ impl Plan<'_> {
             (Some(why), _) => Some(format!("changes nothing while {why}")),
             (None, None) if !self.has_asked_all() => Some("asks the members".into()),
             (None, step) => {
-                let step = step.or_else(|| self.obstacle_to_wishes());
+                let step = step.or_else(|| self.obstacle_to_requests());
                 step.or(other).or_else(|| self.refusal(callers)).or_else(|| self.wait())
             }
         };

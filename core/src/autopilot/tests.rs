@@ -245,7 +245,7 @@ fn recovery_is_advised_only_if_empty_machines_answer_for_most_voters() {
         for (url, reply) in urls.iter().zip(replies) {
             contacts.handle_replies(url, vec![reply.clone()]);
         }
-        let findings = leaderless::Findings { own, witness: own, contacts: &contacts };
+        let findings = leaderless::Findings { own, source: own, contacts: &contacts };
         assert_eq!(findings.advice().contains("recover"), is_advised, "{replies:?}");
         let allowed = [false, true].map(|is_forced| findings.check_recovery(is_forced).is_ok());
         assert_eq!(allowed, [is_advised, may_be_forced], "{replies:?}");

@@ -130,6 +130,11 @@ impl Replica {
             }
             return;
         }
+        // A voter with a sick disk never campaigns. Only without a leader does it ask the others
+        // whether they have agreed on its removal.
+        if self.removal_grace.is_some() {
+            self.node.forget_leader();
+        }
         // A member without data has notes of its own.
         if !self.node.has_member(self.leadership.own) || self.node.awaits_data() {
             self.leadership.absence = None;

@@ -70,8 +70,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
         let now = self.nodes[node].clock.local(self.now());
         for other in 0..self.nodes.len() {
-            let wish = self.join.as_ref().and_then(|join| join.machines[other].is_to_retire);
-            let Some(is_retired) = wish else { continue };
+            let request = self.join.as_ref().and_then(|join| join.machines[other].is_to_retire);
+            let Some(is_retired) = request else { continue };
             let name = self.nodes[other].config.name.clone();
             let autopilot = self.life_of(node).and_then(Life::autopilot);
             // After a refusal, the operator asks again.
