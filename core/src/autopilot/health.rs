@@ -2,6 +2,7 @@
 //! silence from its own first question.
 
 use super::Profile;
+use super::profile::DISK_LOW;
 use crate::time::{Duration, Time};
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -10,6 +11,9 @@ pub(super) struct Health {
     /// Since when it has been silent, or has answered without working.
     failing_since: Option<Time>,
     in_sync_since: Option<Time>,
+    /// Whether a quorum may rely on it. A nearly full disk does not prevent that, or two such
+    /// voters of three could never be replaced.
+    pub(super) keeps_up: bool,
     /// The last entry that it has ever applied. A member that crashes again and again repeats some.
     applied_max: u64,
     /// When the question was sent that it answered last.
@@ -37,7 +41,9 @@ impl Health {
         let is_sound = answer.leader == leader && answer.defect.is_empty();
         let is_in_sync = is_sound && has_caught_up;
         let works = is_in_sync || is_sound && answer.applied > self.applied_max;
+        let takes_entries = is_sound || answer.leader == leader && answer.defect == DISK_LOW;
         *self = Self {
+            keeps_up: takes_entries && has_caught_up,
             silent_since: None,
             failing_since: (!works).then(|| self.failing_since.unwrap_or(now)),
             applied_max: self.applied_max.max(answer.applied),
@@ -53,6 +59,7 @@ impl Health {
         self.silent_since.get_or_insert(now);
         self.failing_since = self.failing_since.or(self.silent_since);
         (self.in_sync_since, self.due) = (None, None);
+        self.keeps_up = false;
     }
 
     /// Notes a reply of etcd or of an older release. Its silence counts from the last such reply.
@@ -63,7 +70,7 @@ impl Health {
 
     /// Whether it has answered a question from that time or later, if a step may rely on it.
     pub(super) fn is_confirmed_since(&self, time: Time) -> bool {
-        self.in_sync_since.is_none() || self.asked_at >= time
+        !self.keeps_up || self.asked_at >= time
     }
 
     /// For how long it has not answered.

@@ -186,7 +186,7 @@ impl Join {
             return self.join(&newest);
         }
         let decision = self.found(now)?;
-        if !self.restores() || self.restoration.is_staged() {
+        if !self.restores() || self.restoration.is_staged(now) {
             return Ok(decision);
         }
         if self.restoration.poll_attempt(now) {
@@ -239,11 +239,13 @@ impl Join {
                 member.id,
                 self.fresh_cluster != Some(newest.cluster) || member.id != self.own.founder,
             ),
-            (None, _) if newest.roster.is_retired(&self.own.name) => Err(format!(
-                "it is retired from cluster {cluster}, and can be stopped. `quorate ctl cluster \
+            (None, _) if newest.leader != 0 && newest.roster.is_retired(&self.own.name) => {
+                Err(format!(
+                    "it is retired from cluster {cluster}, and can be stopped. `quorate ctl cluster \
                  retire --undo {}` lets it join again",
-                self.own.name
-            )),
+                    self.own.name
+                ))
+            }
             (_, Some(status)) => {
                 Err(format!("cluster {cluster} has not added it yet. Its leader: {}", status.next))
             }
@@ -438,7 +440,7 @@ impl Machine for Join {
             Input::Greeted(it) => self.note_caller(it.cluster.get(), it.from.get(), &it.peer_urls),
             Input::Restored(outcome) => {
                 self.restoration.handle_outcome(now, outcome);
-                if self.restoration.is_staged() {
+                if self.restoration.is_staged(now) {
                     self.contacts.forget();
                 }
             }

@@ -14,6 +14,7 @@ use super::contacts::Contacts;
 use super::founders::natural_order;
 use super::status::{cause_of_silence, label};
 use super::{Profile, Reply};
+use crate::ids::MemberId;
 
 /// The findings of one machine.
 pub(super) struct Findings<'a> {
@@ -69,6 +70,15 @@ impl Findings<'_> {
         self.source.has_begun() && self.led().is_none() && self.blocks_elections(lost)
     }
 
+    /// A voter or spare that does not answer, and may have newer data than those that do.
+    fn silent_holder(&self) -> Option<&Member> {
+        let may_have_data = |member: &&Member| {
+            !member.is_learner || self.source.roster.contains(MemberId(member.id))
+        };
+        let mut holders = self.source.members.iter().filter(may_have_data);
+        holders.find(|member| self.answer_of(member).is_none() && !self.is_lost(member))
+    }
+
     /// The member from which a recovery loses least.
     fn newest(&self) -> Option<&Profile> {
         let votes = |answer: &Profile| self.voters().any(|voter| voter.id == answer.member);
@@ -100,7 +110,7 @@ impl Findings<'_> {
         let absent: Vec<&Member> = self.voters().filter(is_absent).collect();
         if !self.blocks_elections(absent.len()) {
             return "waits for a leader, although most voters answer. If that lasts, check their \
-                    disks, and that each of them reaches the peer URLs of the others"
+                    disks, that each reaches the others, and that proxies pass the header Upgrade"
                 .into();
         }
         let silent: Vec<String> =
@@ -116,6 +126,13 @@ impl Findings<'_> {
     }
 
     fn advice_after_loss(&self) -> String {
+        if let Some(silent) = self.silent_holder() {
+            return format!(
+                "has lost the data of most voters. Start {}, which may have the newest data. If it \
+                 is gone for good, too, run `quorate ctl cluster recover --force`",
+                label(silent)
+            );
+        }
         let remedy = match self.newest() {
             Some(newest) => format!(
                 "run `quorate ctl cluster recover` with the endpoint of {}, which may lack the \
@@ -141,7 +158,8 @@ impl Findings<'_> {
         if !self.own.has_usable_data() {
             return Err("this member has no usable data".into());
         }
-        if self.led().is_some() || !is_forced && !self.is_majority_lost() {
+        let has_hope = !self.is_majority_lost() || self.silent_holder().is_some();
+        if self.led().is_some() || has_hope && !is_forced {
             return Err(format!("the cluster {}", self.advice()));
         }
         match self.newest().filter(|newest| newest.member != self.own.member && !is_forced) {

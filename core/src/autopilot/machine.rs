@@ -22,7 +22,7 @@ use super::contacts::Contacts;
 use super::health::Health;
 use super::leaderless::Findings;
 use super::plan::{Action, Plan};
-use super::profile::DAMAGED;
+use super::profile::{DAMAGED, DISK_LOW};
 use super::retirement::Requests;
 use super::{
     FormerCluster, Input, LOG_INTERVAL, Output, Profile, Reply, Settings, VOTERS_MAX, copies,
@@ -299,7 +299,7 @@ impl Autopilot {
         let last_calls = LAST_CALLS_MIN.max(self.settings.election_timeout);
         let defects = [
             (facts.is_fenced, DAMAGED),
-            (facts.is_disk_low, "its disk is nearly full"),
+            (facts.is_disk_low, DISK_LOW),
             (!facts.is_published, "it waits for the cluster's data"),
         ];
         Profile {
@@ -388,7 +388,10 @@ impl Autopilot {
                 format!(". {}: {}", status::label_of(&it.name, it.id), it.condition)
             };
             let members: String = members.iter().map(line).collect();
-            self.outputs.push_back(Output::Warn(format!("the cluster {next}{members}")));
+            // Founders never open at the same moment.
+            let is_early = self.founders.is_some() && now.since(self.opened_at) < LOG_INTERVAL;
+            let log = if is_early { Output::Log } else { Output::Warn };
+            self.outputs.push_back(log(format!("the cluster {next}{members}")));
         }
     }
 

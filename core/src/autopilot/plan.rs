@@ -181,9 +181,7 @@ impl Plan<'_> {
 
     /// Whether the voters that keep up are a quorum after this change.
     pub(super) fn is_safe(&self, change: &Change) -> bool {
-        let keeps_up = |id: MemberId| {
-            self.health.get(&id.get()).is_some_and(|it| it.time_in_sync(self.now).is_some())
-        };
+        let keeps_up = |id: MemberId| self.health.get(&id.get()).is_some_and(|it| it.keeps_up);
         keeps_quorum(&self.facts.members, change, keeps_up)
     }
 

@@ -16,6 +16,8 @@ use crate::member::{Facts, Roster};
 
 /// The defect of a member that is fenced.
 pub(super) const DAMAGED: &str = "its data is damaged";
+/// The defect of a member that gets entries only while too few others have space.
+pub(super) const DISK_LOW: &str = "its disk is nearly full";
 
 /// A machine's description of itself, as a question or an answer. Untrusted.
 #[derive(Clone, PartialEq, Message)]

@@ -15,12 +15,14 @@ use crate::time::{Duration, Time};
 
 /// Time between a failed attempt and the next one.
 const RETRY_MIN: Duration = Duration::from_secs(2);
+/// Time after which staged data is read again. A cluster may have run unseen meanwhile.
+const STAGED_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     DueAt(Time),
     Reading { since: Time, is_outdated: bool },
-    Staged,
+    StagedUntil(Time),
 }
 
 #[derive(Debug)]
@@ -34,8 +36,8 @@ impl Restoration {
         Self { stage: Stage::DueAt(now), last_failure: None }
     }
 
-    pub(super) fn is_staged(&self) -> bool {
-        self.stage == Stage::Staged
+    pub(super) fn is_staged(&self, now: Time) -> bool {
+        matches!(self.stage, Stage::StagedUntil(end) if now < end)
     }
 
     pub(super) const fn has_failed(&self) -> bool {
@@ -44,7 +46,7 @@ impl Restoration {
 
     /// Whether the shell must begin to read the backup now.
     pub(super) fn poll_attempt(&mut self, now: Time) -> bool {
-        let is_due = matches!(self.stage, Stage::DueAt(at) if at <= now);
+        let is_due = matches!(self.stage, Stage::DueAt(at) | Stage::StagedUntil(at) if at <= now);
         if is_due {
             self.stage = Stage::Reading { since: now, is_outdated: false };
         }
@@ -57,7 +59,7 @@ impl Restoration {
         self.stage = match self.has_failed() || is_outdated {
             // An attempt that fails late has downloaded much, so it is repeated less often.
             true => Stage::DueAt(now + RETRY_MIN.max(now.since(since))),
-            false => Stage::Staged,
+            false => Stage::StagedUntil(now + STAGED_MAX),
         };
     }
 
@@ -67,7 +69,7 @@ impl Restoration {
         match &mut self.stage {
             Stage::DueAt(_) => {}
             Stage::Reading { is_outdated, .. } => *is_outdated = true,
-            Stage::Staged => self.stage = Stage::DueAt(now),
+            Stage::StagedUntil(_) => self.stage = Stage::DueAt(now),
         }
     }
 

@@ -10,6 +10,7 @@ use super::contacts::Contacts;
 use super::founders::natural_order;
 use super::leaderless::Findings;
 use super::plan::{Plan, SPARES_MAX};
+use super::profile::DISK_LOW;
 use super::{Profile, Reply};
 use crate::ids::{ClusterId, MemberId};
 use crate::member::Facts;
@@ -57,6 +58,10 @@ pub(super) fn without_leader(facts: &Facts, findings: &Findings<'_>) -> QuorateC
     let next = other_cluster(facts, findings.contacts).unwrap_or_else(|| findings.advice());
     let mut status = of(facts, next, |member| findings.condition(member));
     findings.complete(&mut status);
+    // The first leader writes the roster.
+    if findings.own.has_join && !findings.own.has_begun() {
+        status.members.iter_mut().for_each(|founder| founder.is_automatic = true);
+    }
     status.leaderless_name.clone_from(&findings.own.name);
     status
 }
@@ -229,7 +234,8 @@ impl Plan<'_> {
             Some(it) => self.replacement(it),
             None => return lagging.map(|it| format!("waits for {} to catch up", label(it))),
         };
-        let spares = self.successors().filter(|it| !is_silent(it));
+        let has_space = |it: &&Member| self.answer_of(it).is_none_or(|it| it.defect != DISK_LOW);
+        let spares = self.successors().filter(|it| !is_silent(it)).filter(has_space);
         Some(match spares.max_by_key(|it| self.is_stable(it)) {
             None => format!("{goal}, once there is a spare: start another machine with --join"),
             Some(it) if !self.is_stable(it) => format!("{goal}, once {} has caught up", label(it)),

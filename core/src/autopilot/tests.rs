@@ -249,6 +249,11 @@ fn recovery_is_advised_only_if_empty_machines_answer_for_most_voters() {
         assert_eq!(findings.advice().contains("recover"), is_advised, "{replies:?}");
         let allowed = [false, true].map(|is_forced| findings.check_recovery(is_forced).is_ok());
         assert_eq!(allowed, [is_advised, may_be_forced], "{replies:?}");
+        let mut with_spare = own.clone();
+        with_spare.members.push(pb::Member { is_learner: true, ..voter((4, "silent")) });
+        with_spare.roster.members = vec![1, 2, 3, 4];
+        let findings = leaderless::Findings { source: &with_spare, ..findings };
+        assert!(findings.check_recovery(false).is_err(), "{replies:?}");
     }
 }
 
@@ -266,6 +271,18 @@ fn member_that_is_behind_fails_only_while_it_applies_nothing_new() {
         health.time_failing(now).map(|time| time.as_secs())
     });
     assert!(failing.eq([None, None, Some(0), Some(1), Some(2), Some(3), None]));
+}
+
+#[test]
+fn voter_with_nearly_full_disk_counts_for_the_quorum_until_it_is_replaced() {
+    for (defect, applied, keeps_up) in
+        [(profile::DISK_LOW, 9, true), (profile::DISK_LOW, 8, false), (profile::DAMAGED, 9, false)]
+    {
+        let mut health = health::Health::default();
+        let answer = Profile { defect: defect.into(), applied, leader: 1, ..running(1) };
+        health.on_answer(Time::ZERO, Time::ZERO, &answer, 1, 9);
+        assert_eq!((health.keeps_up, health.time_failing(Time::ZERO).is_some()), (keeps_up, true));
+    }
 }
 
 #[test]

@@ -18,7 +18,10 @@ use super::name::{Point, Timeline};
 /// The time in which a running cluster writes a heartbeat, also if it has to elect a leader.
 pub const SILENCE_MS: u64 = HEARTBEAT_GRACE_MS + 2_000;
 
-/// What the settings ask for.
+/// The time in which a follower that works has applied what its leader has uploaded.
+const LAG_MS_MAX: u64 = 2_000;
+
+/// The state that the settings ask for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Request {
     /// The state.
@@ -101,4 +104,15 @@ pub fn replaced_ends(request: Request, chosen: Timeline, destination: &Inventory
     let is_replaced = |id: u64| id == chosen.id || Some(id) == request.given_up;
     let replaced = destination.timelines.iter().filter(|(timeline, _)| is_replaced(timeline.id));
     replaced.map(|(_, contents)| contents.last()).collect()
+}
+
+/// The end of this timeline, if its cluster has gone on without a member that is at `revision`.
+/// A restore then keeps writes that a recovery of that member would lose.
+pub fn end_beyond(backup: &Inventory, timeline: u64, revision: i64) -> Option<Point> {
+    let mut own = backup.timelines.iter().filter(|(other, _)| other.id == timeline);
+    own.find_map(|(_, contents)| {
+        let ends = contents.objects.iter().map(|object| object.name.last);
+        let missed_ms = ends.filter(|end| end.revision > revision).map(|end| end.time_ms).min()?;
+        Some(contents.last()).filter(|last| last.time_ms > missed_ms.saturating_add(LAG_MS_MAX))
+    })
 }

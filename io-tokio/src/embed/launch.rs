@@ -182,6 +182,7 @@ impl Launch {
         let pages = MachinePages {
             name: self.settings.name.clone(),
             is_recovered: self.settings.is_forced_alone,
+            backup: self.settings.backup.clone(),
             metrics: Arc::clone(metrics),
             dialer: dialer.clone(),
             progress: Arc::clone(&self.opening.progress),

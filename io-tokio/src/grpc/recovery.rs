@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use http::StatusCode;
 use quorate_core::auth::AuthStore;
+use quorate_core::backup::unattended::end_beyond;
 use quorate_core::error::Refusal;
 use quorate_core::ids::MemberId;
 use quorate_proto::etcdserverpb::QuorateClusterStatus;
@@ -20,6 +21,8 @@ use tonic::{Request, Response, Status};
 use super::audit::record;
 use super::{Answer, ServiceContext};
 use crate::address::Url;
+use crate::background;
+use crate::backup::BackupSettings;
 use crate::client::cluster_page;
 use crate::mutex::Mutex;
 use crate::status::status;
@@ -30,8 +33,10 @@ use crate::transport::peers::SharedLife;
 const PROMISE_TIME: Duration = Duration::from_secs(120);
 /// A member that takes longer to promise counts as lost.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
+/// Time limit of listing the backup.
+const LIST_MAX: Duration = Duration::from_secs(20);
 
-/// What one run of a member knows about recoveries.
+/// The promise that one run of a member has given, and its own recovery.
 #[derive(Debug, Default)]
 pub(crate) struct Recovery {
     /// The only member that may be recovered, and since when.
@@ -74,6 +79,7 @@ impl ServiceContext {
         request: Request<()>,
         is_forced: bool,
         recovery: &Recovery,
+        backup: Option<&BackupSettings>,
     ) -> Answer<QuorateClusterStatus> {
         let detail = if is_forced { "forced" } else { "the majority is lost" };
         let audited = self.audit_request("Recover", &request, |()| detail.to_owned()).await;
@@ -82,6 +88,9 @@ impl ServiceContext {
             let (life, dialer) = self.life_and_dialer()?;
             let check = || life.with(|life, now| life.check_recovery(now, is_forced));
             check().map_err(Status::failed_precondition)?;
+            if let Some(backup) = backup.filter(|_| !is_forced) {
+                self.compare_with(backup.clone()).await.map_err(Status::aborted)?;
+            }
             self.collect_promises(recovery, dialer).await?;
             // A leader may have been elected meanwhile.
             check().map_err(Status::failed_precondition)?;
@@ -90,6 +99,27 @@ impl ServiceContext {
             self.cluster_status().map(Response::new)
         };
         record(audited, recovering).await
+    }
+
+    /// Refuses if a restore would keep more writes than the recovery of this member.
+    async fn compare_with(&self, backup: BackupSettings) -> Result<(), String> {
+        let listing = tokio::time::timeout(LIST_MAX, background::run(move || backup.list()));
+        let listed = match listing.await {
+            Ok(Ok(listed)) => listed.map_err(|failure| failure.text),
+            _ => Err("it does not answer".to_owned()),
+        };
+        let listed = listed.map_err(|why| {
+            format!("the backup may be newer, and cannot be read: {why}. To go on, add --force")
+        })?;
+        let view = self.core.view().await.map_err(|_| "this member has stopped")?;
+        let revision = view.kv().revision().get();
+        let Some(end) = end_beyond(&listed, view.facts().timeline, revision) else { return Ok(()) };
+        Err(format!(
+            "this member has revision {revision}, but the backup has {}. To keep those writes, \
+             move this member's data away, and start all machines with --restore-from. To give \
+             them up, add --force",
+            end.revision
+        ))
     }
 
     async fn collect_promises(&self, recovery: &Recovery, dialer: &Dialer) -> Result<(), Status> {

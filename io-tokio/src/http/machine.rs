@@ -18,6 +18,7 @@ use tonic::{Code, Status};
 
 use super::checks::Check;
 use super::pages::{Page, PageKind, Surface, TEXT, error_page, find, page};
+use crate::backup::BackupSettings;
 use crate::client::cluster_page::{COMMAND, PROTOBUF};
 use crate::grpc::{Recovery, ServiceContext};
 use crate::metrics::{self, Metrics};
@@ -44,6 +45,7 @@ pub(crate) struct MachinePages {
     pub(crate) name: String,
     /// Whether this run begins with a recovery.
     pub(crate) is_recovered: bool,
+    pub(crate) backup: Option<BackupSettings>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) dialer: Dialer,
     pub(crate) progress: Arc<Progress>,
@@ -144,8 +146,10 @@ impl MachinePages {
             _ if self.is_recovered && !self.is_serving() => {
                 Err(Status::unavailable("this member is recovered already, and about to lead"))
             }
-            (_, "recover", Some(context)) => context.recover(call, false, recovery).await,
-            (_, "recover-by-force", Some(context)) => context.recover(call, true, recovery).await,
+            (_, "recover" | "recover-by-force", Some(context)) => {
+                let is_forced = command != "recover";
+                context.recover(call, is_forced, recovery, self.backup.as_ref()).await
+            }
             _ => Err(Status::invalid_argument("unknown command; use `quorate ctl cluster`")),
         };
         answer.map(tonic::Response::into_inner)

@@ -191,11 +191,25 @@ pub(super) fn not_found(offers: &Offers<'_>) -> Failure {
         lines
             .push(format!("any revision up to that may be the one; {history} shows their changes"));
     }
+    lines.extend(way_to_parent(archive, timeline).filter(|_| catalog.spans.is_empty()));
     if archive.inventory.timelines.len() > 1 {
         let (status, flag) = (caller.command("status"), caller.timeline_flag());
         lines.push(format!("{status} shows the other timelines, which {flag} chooses"));
     }
     Failure::new(lines.join("\n  "))
+}
+
+/// The advice for a timeline whose cluster was lost before it had written a base.
+fn way_to_parent(archive: &Archive, timeline: Timeline) -> Option<String> {
+    let timelines = &archive.inventory.timelines;
+    let origin = timelines.get(&timeline)?.origin()?;
+    let parent = timelines.keys().find(|other| other.id == origin.parent)?;
+    let value = match archive.caller() {
+        super::Caller::Command(_) => parent.to_string(),
+        super::Caller::Server(_) => format!("{parent}:{:016x}", timeline.id),
+    };
+    let flag = archive.caller().timeline_flag();
+    Some(format!("it has no whole base. To give up its writes, set {flag} {value}"))
 }
 
 /// Says what is missing on the way to the wanted state, unless damage explains it.

@@ -17,7 +17,7 @@ use tracing::{info, warn};
 use super::archive::Archive;
 use super::rows::PastRows;
 use super::{Caller, Failure, explain, new_cluster, time};
-use crate::backup::{Location, now_ms};
+use crate::backup::{BackupSettings, Location, now_ms};
 use crate::disk::MemberIdentity;
 use crate::disk::staged::Staged;
 use crate::overlay::Overlay;
@@ -138,6 +138,14 @@ impl RestoreSettings {
     }
 }
 
+impl BackupSettings {
+    /// Lists the location. Blocking.
+    pub(crate) fn list(&self) -> Result<Inventory, Failure> {
+        let caller = Caller::Server(Arc::default());
+        Ok(Archive::list(&self.location, self.key_file.as_deref(), &caller)?.inventory)
+    }
+}
+
 /// The rows of a past state, with a revision beyond those of the clusters at both locations.
 fn raised_rows(
     source: &Archive,
@@ -146,8 +154,11 @@ fn raised_rows(
     destination: &Inventory,
 ) -> Result<Arc<dyn StateRead>, Failure> {
     let point = past.point();
-    let first = point.revision.saturating_add_unsigned(new_cluster::bump(source, point, false)?);
-    let first = first.max(destination.first_revision(point, now_ms(), false));
+    let mut first =
+        point.revision.saturating_add_unsigned(new_cluster::bump(source, point, false)?);
+    if !destination.timelines.is_empty() {
+        first = first.max(destination.first_revision(point, now_ms(), false));
+    }
     info!(
         "reading {} of timeline {timeline}. Revisions will go on from {first}; older ones count \
          as compacted",

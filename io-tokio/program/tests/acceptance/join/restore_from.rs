@@ -11,8 +11,8 @@ use crate::support::files::{files, tree};
 use crate::support::machines::Machines;
 use crate::support::offline::{outcome, text};
 use crate::support::{
-    Cluster, Member, Options, READY, program, require_long_run, require_quorate, wait_for,
-    wait_for_some,
+    Cluster, Member, Options, READY, let_pass, program, require_long_run, require_quorate,
+    wait_for, wait_for_some,
 };
 
 const NEW_BASE: &str = "the backup has a new base";
@@ -246,4 +246,37 @@ fn wrong_flags_say_what_to_write() {
         let error = outcome(Command::new(program()).current_dir(&folder).args(flags)).unwrap_err();
         assert!(error.contains(advice), "{flags:?}: {error}");
     }
+}
+
+#[test]
+fn each_restore_begins_at_a_later_revision_wherever_it_backs_up() {
+    let (backup, _) = original(&[]);
+    let [first, second] = [(); 2].map(|()| {
+        let mut machines = restoring(1, backup.path());
+        machines.start(&[0]);
+        let api = Api::new(machines.secret.port(&machines[0]));
+        wait_for_some("a put", || api.put("key", Vec::new()).ok())
+    });
+    assert!(first < second, "{first} and {second}");
+}
+
+#[test]
+fn survivor_that_is_older_than_the_backup_is_recovered_only_by_force() {
+    require_long_run();
+    let (backup, mut machines) = (tempfile::tempdir().unwrap(), Machines::new(3, 3, &[]));
+    back_up_to(&mut machines, backup.path());
+    machines.start(&[0, 1, 2]);
+    machines.wait_for_voters(&[0, 1, 2]);
+    put(&machines, backup.path(), "old");
+    assert_eq!(value(&machines, 2), "old");
+    machines[2].stop();
+    put(&machines, backup.path(), "new");
+    let_pass(std::time::Duration::from_secs(3));
+    put(&machines, backup.path(), "newer");
+    (0..2).for_each(|at| machines.wipe(at));
+    (0..3).for_each(|at| machines[at].spawn());
+    let refusal = machines.secret.ctl(&machines[2], "cluster recover").unwrap_err();
+    assert!(refusal.contains("but the backup has"), "{refusal}");
+    machines.ctl(2, "cluster recover --force");
+    assert_eq!(value(&machines, 2), "old");
 }

@@ -27,7 +27,7 @@ const START_MIN: Duration = Duration::from_secs(120);
 pub(crate) struct Arguments {
     #[arg(value_name = "[name]")]
     names: Vec<String>,
-    /// recover although silent voters may still have data; writes that only they have are lost
+    /// recover although silent voters or the backup may have newer data, which is then lost
     #[arg(long)]
     force: bool,
     /// time limit of waiting until the lost voters' machines answer with empty disks
@@ -148,7 +148,8 @@ async fn await_leader(
         let views = Views::collect(&member.client, session).await;
         if let Some(status) = confirm_leader(&views, session).await {
             eprintln!(
-                "{name} is recovered. Check the data: the last writes may be missing. Other voters \
+                "{name} is recovered. Check the data: the last writes may be missing. Their \
+                 revisions are used again, so restart clients that watch or cache. Other voters \
                  that still have data now stop: move their data directories away, or delete their \
                  volumes. Empty machines with --join come back by themselves, others with `member \
                  add`."
