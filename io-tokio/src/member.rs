@@ -99,7 +99,7 @@ impl Opening {
         wal::Settings { segment_bytes, ..wal::Settings::default() }
     }
 
-    /// How long the loops may take to stop. None may still write during a recovery.
+    /// The time that the loops may take to stop. None may still write during a recovery.
     fn stop_timeout(&self) -> Duration {
         let goes_on = self.is_embedded || self.progress.recovery.accepted.initialized();
         if goes_on { Duration::MAX } else { STOP_MAX }

@@ -241,8 +241,8 @@ impl Join {
             ),
             (None, _) if newest.leader != 0 && newest.roster.is_retired(&self.own.name) => {
                 Err(format!(
-                    "it is retired from cluster {cluster}, and can be stopped. `quorate ctl cluster \
-                 retire --undo {}` lets it join again",
+                    "it is retired from cluster {cluster}, and can be stopped. `quorate ctl \
+                     cluster retire --undo {}` lets it join again",
                     self.own.name
                 ))
             }

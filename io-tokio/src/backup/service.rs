@@ -46,7 +46,7 @@ const WORKERS: [(&str, i32); 3] =
 /// A message to the backup's thread.
 pub(super) enum Message {
     News,
-    Done(Done),
+    Done(Box<Done>),
     Stop,
 }
 
@@ -116,7 +116,7 @@ impl Service {
                     if done.is_none() {
                         std::thread::sleep(background::RESTART_PAUSE);
                     }
-                    sender.send(Message::Done(done.unwrap_or(failure))).ok();
+                    sender.send(Message::Done(Box::new(done.unwrap_or(failure)))).ok();
                 }
             };
             Ok((jobs, background::start(name, niceness, work)?))
@@ -180,7 +180,7 @@ impl Driver {
             match self.service.inbox.recv_timeout(timeout) {
                 Ok(Message::News) => take_at = Some(Instant::now() + GATHER),
                 Ok(Message::Done(done)) => {
-                    self.handle(Input::Done(done));
+                    self.handle(Input::Done(*done));
                     self.check_space();
                 }
                 Ok(Message::Stop) => {

@@ -26,7 +26,7 @@ use crate::mutex::Mutex;
 use crate::transport::Dialer;
 use crate::transport::peers::SharedLife;
 
-/// How far one run of a member has come.
+/// The progress of one run of a member.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     life: Mutex<Weak<SharedLife>>,

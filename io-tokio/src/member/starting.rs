@@ -42,7 +42,7 @@ pub(super) struct Loaded {
     pub(super) log: LogContents,
 }
 
-/// What a machine without entries becomes.
+/// The outcome of the start of a machine without entries.
 enum Beginning {
     /// A member that founds or joins a cluster with an empty log.
     Empty(Bootstrap),

@@ -58,7 +58,7 @@ pub struct Dialer {
     timeout: DialTimeouts,
     /// The host that certificates must name, if it is not the URL's host.
     server_name: Option<String>,
-    /// Where to connect, if not to any address of the URL's host.
+    /// The address to connect to, in place of those of the URL's host.
     address: Option<Address>,
     ways: Arc<dyn SocketSource>,
 }

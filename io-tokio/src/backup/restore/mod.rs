@@ -28,7 +28,7 @@ pub(crate) use unattended::RestoreSettings;
 /// The reason why a state cannot be read or restored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// What is wrong, and what to do. Further lines are indented.
+    /// The fault and its remedy. Further lines are indented.
     pub text: String,
 }
 

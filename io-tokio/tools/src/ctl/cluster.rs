@@ -90,7 +90,7 @@ async fn resize(
 ) -> Result<QuorateClusterStatus, Failure> {
     let mut request = QuorateClusterResize::default();
     request.voters = voters;
-    if voters % 2 == 0 {
+    if voters.is_multiple_of(2) {
         eprintln!("Warning: {voters} voters survive no more failures than {}.", voters - 1);
     }
     let client = session.client().await?;

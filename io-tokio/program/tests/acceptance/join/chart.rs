@@ -1,4 +1,4 @@
-//! What the Helm chart renders, and the commands of its jobs. `.ci/nightly chart` installs it.
+//! The manifests of the Helm chart, and the commands of its jobs. `.ci/nightly chart` installs it.
 
 use std::collections::BTreeSet;
 use std::fs;

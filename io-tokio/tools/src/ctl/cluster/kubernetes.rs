@@ -16,7 +16,7 @@ const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How far a pod has come, according to its kubelet.
+/// The progress of a pod, according to its kubelet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Health {
     /// No member runs, or the pod is about to end.
@@ -37,7 +37,7 @@ pub(super) struct Pod {
     /// Whether it was made from an earlier template.
     pub(super) is_outdated: bool,
     pub(super) is_terminating: bool,
-    /// Where the member answers `/readyz`.
+    /// The address at which the member answers `/readyz`.
     pub(super) probe_address: Option<SocketAddr>,
 }
 

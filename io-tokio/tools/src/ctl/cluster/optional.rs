@@ -2,7 +2,7 @@
 
 use crate::command_line::Failure;
 
-/// How glibc, musl and macOS say that a name does not exist. The error has no kind of its own.
+/// The words of glibc, musl and macOS for an unknown name. The error has no kind of its own.
 const NO_SUCH_NAME: [&str; 3] = ["not known", "No address associated", "does not resolve"];
 
 /// Turns the failure into a warning, if hosts are named and none of them exists.
