@@ -4,9 +4,14 @@ nameOverride: ""
 fullnameOverride: ""
 
 image:
+  # global.imageRegistry, if set, replaces the registry in this name.
   repository: quorate
+  # Empty for the chart's appVersion. Quote a tag such as "1.10", which YAML reads as 1.1.
   tag: latest
+  # sha256:..., which takes precedence over the tag.
+  digest: ""
   pullPolicy: IfNotPresent
+  # Each is NAME or {name: NAME}.
   pullSecrets: []
 
 # The number of voters, and of pods.
@@ -18,9 +23,9 @@ resizeJob: true
 # delete them yourself: one at a time, while all others are ready.
 rolloutJob: true
 jobs:
-  # How long a rollout or a recovery may take. Helm waits only for its own --timeout.
-  timeoutSeconds: 600
-  # REPOSITORY:TAG, if the members' image is older than this chart.
+  # How long a rollout or a recovery may take. If you raise this, raise Helm's --timeout of 5m, too.
+  timeoutSeconds: 270
+  # REGISTRY/REPOSITORY:TAG, if the members' image is older than this chart.
   image: ""
   # Empty for 10m of a processor and 32Mi, with a limit of 128Mi.
   resources: {}
@@ -40,13 +45,14 @@ service:
   annotations: {}
 
 storage:
-  # Kubernetes refuses a change of this value. To get more space later, edit each claim.
+  # Neither value can change after the installation. To get more space later, edit each claim.
   size: 8Gi
-  # Empty for the default class.
+  # Empty for the default class, or "-" for volumes without a class.
   className: ""
 
 backup:
-  # For example s3://BUCKET/quorate?region=REGION. Empty for no backup. Pods share no folder.
+  # For example s3://BUCKET/quorate?region=REGION. Empty for no backup.
+  # A folder must be on a volume in extraVolumes that all pods share.
   url: ""
   # Empty for the server's default.
   retention: ""
@@ -67,7 +73,8 @@ restore:
 
 recover:
   # Whether a job runs `quorate ctl cluster recover` before each upgrade. If most volumes are lost,
-  # the cluster goes on with the data of one pod.
+  # the cluster goes on with the data of one pod. Leave it off for Argo CD's first sync, which would
+  # fail: the job waits for pods that do not exist yet.
   enabled: false
   # The name of that pod. Empty for the one with the newest data.
   member: ""
@@ -85,6 +92,7 @@ monitoring:
 memoryMiB: 2048
 requests: {cpu: 200m, memory: 256Mi}
 # Requests and limits as Kubernetes takes them. They take precedence over the two values above.
+# Those still apply to what you leave out, and no request may be above its limit.
 resources: {}
 
 # More flags of the server, such as --quota-backend-bytes=4294967296.
@@ -112,6 +120,8 @@ serviceAccountName: ""
 nodeSelector: {}
 tolerations: []
 podSecurityContext:
+  # Set this to false if the platform chooses the user and the group, as OpenShift does.
+  enabled: true
   runAsNonRoot: true
   runAsUser: 65532
   fsGroup: 65532

@@ -9,6 +9,7 @@ import http.client
 import itertools
 import json
 import os
+import re
 import shlex
 import ssl
 import subprocess
@@ -28,6 +29,11 @@ CHART = shlex.quote(str(PACKAGING / "helm/quorate"))
 BACKUP = f"s3://backups/store?endpoint=http://{HOST}:9000"
 QUORATE = "image/usr/bin/quorate"
 UPGRADE = f"helm upgrade store {CHART} --reuse-values"
+
+
+def expect_refusal(command: str, reason: str) -> None:
+    result = subprocess.run(shlex.split(command), capture_output=True, text=True, check=False)
+    assert result.returncode == 1 and reason in result.stderr, f"{command}: {result.stderr}"
 
 
 class Release:
@@ -104,6 +110,15 @@ class Release:
         run("kubectl delete pvc --wait=false " + " ".join(f"data-store-{n}" for n in ordinals))
         run("kubectl delete pod " + " ".join(f"store-{n}" for n in ordinals))
 
+    def kill_members_and_delete_volumes(self) -> None:
+        """Uses SIGKILL, so that no member can complete the backup while it stops."""
+        for pod in self.kubelet.members():
+            self.kubelet.kill_node_of(pod.name)
+        run("kubectl delete pvc --wait=false data-store-0 data-store-1 data-store-2")
+        run("kubectl delete pod --wait=false store-0 store-1 store-2")
+        wait_for("the deletion of all pods", lambda: not self.kubelet.members())
+        self.kubelet.dead.clear()
+
     def forget_last_second(self) -> None:
         end = max(self.written.values())
         self.written = {key: at for key, at in self.written.items() if at < end - 1}
@@ -122,7 +137,10 @@ def released_chart_is_upgraded_and_resized(release: Release) -> None:
     run(f"{UPGRADE} --set size=5")
     release.wait_for_voters(5)
     release.expect_stops()
-    run(f"{UPGRADE} --set size=1")
+    for change in ["size=20Gi", "className=-"]:
+        expect_refusal(f"{UPGRADE} --set size=1,storage.{change}", "cannot change")
+    release.wait_for_voters(5)
+    run(f"{UPGRADE} --set size=1,storage.size=8192Mi")
     release.wait_for_voters(1)
 
 
@@ -195,13 +213,13 @@ def three_lost_volumes_are_restored(release: Release) -> None:
     release.install(f"--set backup.url={BACKUP},backup.secretName=minio,backup.keySecretName=key")
     run(f"{UPGRADE} --set restore.from={BACKUP.replace('store', 'wrong')}")
     release.expect_stops(2, 1, 0)
-    release.delete_volumes(0, 1, 2)
+    release.kill_members_and_delete_volumes()
     release.forget_last_second()
     release.wait_for_log("store-0", "no backup")
     run(f"{UPGRADE} --set restore.from={BACKUP}")
     release.wait_for_voters()
     # With the right value in place, the next loss needs no command.
-    release.delete_volumes(0, 1, 2)
+    release.kill_members_and_delete_volumes()
     release.forget_last_second()
     release.wait_for_voters()
 
@@ -225,6 +243,23 @@ STORIES = [
     three_lost_volumes_are_restored,
     all_hooks_pass_at_the_first_installation,
 ]
+
+
+def check_rendered_values() -> None:
+    render = f"helm template store {CHART} --set"
+    for values, expected in [
+        ("global.imageRegistry=b.test,image.repository=a.test/q", '"b.test/q:latest"'),
+        ("image.digest=sha256:12ab", '"quorate@sha256:12ab"'),
+        ("image.tag=", r'"quorate:\d+\.\d+'),
+        ("image.tag=20260301", '"quorate:20260301"'),
+        ("image.pullSecrets={pull}", '"name":"pull"'),
+        ("storage.className=-", 'storageClassName: ""'),
+    ]:
+        assert re.search(expected, run(f"{render} {values}")), values
+    assert not re.search("runAsUser|fsGroup", run(f"{render} podSecurityContext.enabled=false"))
+    for conflict in ["requests.memory=4Gi", "limits.cpu=100m"]:
+        expect_refusal(f"{render} resources.{conflict}", "above the limit")
+    assert "WARNING" in run(f"helm install store {CHART} --dry-run=client --set backup.url=/backup")
 
 
 def create_secrets() -> None:
@@ -252,6 +287,7 @@ def main() -> None:
     os.chdir(folder)
     run(shlex.join([str(PACKAGING / "container/root"), server, "image"]))
     start_all(QUORATE)
+    check_rendered_values()
     create_secrets()
     kubelet = Kubelet()
     for name in names or stories:

@@ -1,5 +1,5 @@
 {{- define "quorate.jobSeconds" -}}
-{{ (.Values.jobs).timeoutSeconds | default 600 | int }}
+{{ (.Values.jobs).timeoutSeconds | default 270 | int }}
 {{- end }}
 
 {{/*

@@ -47,14 +47,24 @@ annotations:
 {{- end }}
 
 {{- define "quorate.image" -}}
-{{ .Values.image.repository }}:{{ .Values.image.tag }}
+{{- $image := .Values.image }}
+{{- $repository := $image.repository }}
+{{- with (.Values.global).imageRegistry }}
+{{- $registry := printf "%s/" (trimSuffix "/" .) }}
+{{- $path := regexReplaceAll "^(localhost|[^/]*[.:][^/]*)/" (trimPrefix $registry $repository) "" }}
+{{- $repository = print $registry $path }}
+{{- end }}
+{{- /* Without toJson, a large number would get an exponent. */}}
+{{- $tag := get $image "tag" | toJson | trimAll "\"" | default .Chart.AppVersion }}
+{{- $repository }}{{ with $image.digest }}@{{ . }}{{ else }}:{{ $tag }}{{ end }}
 {{- end }}
 
-{{/* The bytes of a quantity such as 1.5Gi. */}}
-{{- define "quorate.bytes" -}}
-{{- $units := dict "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 }}
+{{/* A quantity such as 1.5Gi or 100m, as a number without a unit. */}}
+{{- define "quorate.quantity" -}}
+{{- $units := dict "m" 1e-3 "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "E" 1e18
+  "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40 "Pi" 0x1p50 "Ei" 0x1p60 }}
 {{- $unit := regexFind "[A-Za-z]*$" (toString .) }}
-{{- mulf (trimSuffix $unit (toString .)) (get $units $unit) | int64 }}
+{{- mulf (trimSuffix $unit (toString .)) (get $units $unit) }}
 {{- end }}
 
 {{/* The settings of a pod and of its container that members and jobs share. */}}
@@ -62,14 +72,20 @@ annotations:
 # A service named etcd would set variables that begin with ETCD_.
 enableServiceLinks: false
 {{- with .Values.image.pullSecrets }}
-imagePullSecrets: {{ toJson . }}
+imagePullSecrets:
+  {{- range . }}
+  - {{ kindIs "string" . | ternary (dict "name" .) . | toJson }}
+  {{- end }}
 {{- end }}
 {{- range $field, $value := pick .Values "nodeSelector" "tolerations" "priorityClassName" }}
 {{- if $value }}
 {{ $field }}: {{ toJson $value }}
 {{- end }}
 {{- end }}
-securityContext: {{ toJson .Values.podSecurityContext }}
+{{- $context := .Values.podSecurityContext | default dict }}
+{{- if ne (toString $context.enabled) "false" }}
+securityContext: {{ omit $context "enabled" | toJson }}
+{{- end }}
 {{- end }}
 
 {{- define "quorate.container" -}}

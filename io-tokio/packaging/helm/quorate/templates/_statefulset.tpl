@@ -7,9 +7,15 @@
 {{- $hosts := list $name $service (printf "%s.svc" $service) (printf "%s.svc.%s" $service .Values.clusterDomain) }}
 {{- $limits := dict "memory" (printf "%dMi" (int .Values.memoryMiB)) }}
 {{- $resources := merge (.Values.resources | default dict | deepCopy) (dict "requests" .Values.requests "limits" $limits) }}
-{{- $memory := include "quorate.bytes" $resources.limits.memory | int64 }}
+{{- $memory := include "quorate.quantity" $resources.limits.memory | float64 | int64 }}
 {{- if lt $memory (mul 576 1048576) }}
 {{- fail "resources.limits.memory must be at least 576Mi, in bytes, k, M, G, Ki, Mi or Gi" }}
+{{- end }}
+{{- range $kind, $request := $resources.requests }}
+{{- $limit := get $resources.limits $kind }}
+{{- if and $limit (gt (include "quorate.quantity" $request | float64) (include "quorate.quantity" $limit | float64)) }}
+{{- fail (printf "the request of %v is above the limit of %v: set both resources.requests.%s and resources.limits.%s" $request $limit $kind $kind) }}
+{{- end }}
 {{- end }}
 {{- if and (or (.Values.restore).at (.Values.restore).timeline) (not (.Values.restore).from) }}
 {{- fail "restore.at and restore.timeline need restore.from" }}
@@ -145,7 +151,7 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         {{- with .Values.storage.className }}
-        storageClassName: {{ quote . }}
+        storageClassName: {{ eq . "-" | ternary "" . | quote }}
         {{- end }}
         resources:
           requests:
