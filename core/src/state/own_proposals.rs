@@ -1,14 +1,13 @@
 //! The core proposes these entries by itself: compactions, revokes of expired leases, checkpoints,
 //! alarms and announcements.
 
-use alloc::vec::Vec;
-
 use quorate_proto::etcdserverpb::{
     self as pb, AlarmRequest, AlarmType, InternalRaftRequest, LeaseRevokeRequest,
     alarm_request::AlarmAction,
 };
 
 use super::State;
+use crate::error::Refusal;
 use crate::ids::MemberId;
 use crate::limits::{CHECKPOINTS_PER_ENTRY_MAX, REVOKES_PER_PASS_MAX};
 use crate::requests::pending::Waiter;
@@ -42,7 +41,7 @@ impl State {
             false => self.replicated.leases.checkpoints_due(self.now, checkpoints_max),
         };
         if !checkpoints.is_empty() {
-            self.propose_checkpoints(checkpoints);
+            self.propose_checkpoints(&checkpoints);
         }
     }
 
@@ -60,13 +59,18 @@ impl State {
     }
 
     /// Proposes lease checkpoints. Lost ones are made again when they are next due.
-    pub(super) fn propose_checkpoints(&mut self, checkpoints: Vec<pb::LeaseCheckpoint>) {
-        let request = pb::LeaseCheckpointRequest { checkpoints };
+    pub(super) fn propose_checkpoints(&mut self, checkpoints: &[pb::LeaseCheckpoint]) {
+        let request = pb::LeaseCheckpointRequest { checkpoints: checkpoints.to_vec() };
         let envelope = InternalRaftRequest {
             lease_checkpoint: Some(request.into()),
             ..InternalRaftRequest::default()
         };
-        let _ = self.propose(envelope, Waiter::Checkpoint);
+        // A small --max-request-bytes would refuse the same checkpoints each time.
+        let outcome = self.propose(envelope, Waiter::Checkpoint);
+        if outcome == Err(Refusal::RequestTooLarge) && checkpoints.len() > 1 {
+            let halves = checkpoints.chunks(checkpoints.len().div_ceil(2));
+            halves.for_each(|half| self.propose_checkpoints(half));
+        }
     }
 
     /// Announces what other members must know: this member's attributes, the cluster's version.

@@ -257,7 +257,7 @@ impl State {
                 self.replicated.leases.renew(LeaseId(renewal.id), self.now)
         {
             let clear = self.replicated.leases.clear(LeaseId(renewal.id));
-            self.propose_checkpoints(alloc::vec![clear]);
+            self.propose_checkpoints(&[clear]);
             return None;
         }
         self.look_up(question)
