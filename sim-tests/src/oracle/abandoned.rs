@@ -63,7 +63,10 @@ impl Observer for Abandoned {
                 StateInput::Request { token, request: Request::Put(put), .. } => {
                     self.note_put(*token, &put.value);
                 }
-                StateInput::CallEnded { token } => self.ending.push((member, *token)),
+                // A simulated call can end while its request is still on the network.
+                StateInput::CallEnded { token } if self.values.contains_key(token) => {
+                    self.ending.push((member, *token));
+                }
                 _ => {}
             },
             ShellObservation::Drained { member, .. } => self.note_drained(member),

@@ -97,6 +97,8 @@ impl<F: Factory, O: Observer> World<F, O> {
     fn attempt_of(&self, client: usize, node: usize, message: &ToMember) -> Option<(Attempt, u64)> {
         let (kind, timeout, fingerprint) = match message {
             _ if !self.has_etcd_clients() => return None,
+            // A paused process refuses nothing, and must not read a clock that is set back later.
+            _ if self.resumes_at(node).is_some() => return None,
             ToMember::Call(call, operation) => {
                 let OpenCall { purpose, attempts, .. } = self.clients.calls.get(call)?;
                 matches!(purpose, CallPurpose::Planned(..) | CallPurpose::Lease).then_some(())?;
