@@ -544,7 +544,9 @@ fn self_signed_certificate_names_the_listen_hosts() {
     assert_eq!((made.dir.to_str().unwrap(), made.validity_years), ("d/fixtures/client", 1));
     let given = settings(&[&words[..], &PAIR].concat());
     assert_eq!(given.client_security.self_made, None);
-    assert_eq!(given.security_remarks, ["--auto-tls is ignored: --cert-file is set"]);
+    let [ignored, open] = &given.security_remarks[..] else { panic!("{given:?}") };
+    assert_eq!(ignored, "--auto-tls is ignored: --cert-file is set");
+    assert!(open.starts_with("the client port https://10.0.0.1:1 is open to everybody"), "{open}");
 }
 
 #[test]

@@ -106,6 +106,7 @@ fn dropped_backlog_is_no_loss_and_hides_none() {
 fn time_in_a_copy_by_a_leader_without_a_heartbeat_is_uncertain() {
     let bucket = Memory::default();
     let mut first = after_twelve_writes(&bucket);
+    let unmerged = bucket.objects.borrow().clone();
     bucket.run(&mut [&mut first], 5, false);
     // The second leader takes over entries 11 and 12, with other times.
     let mut second = first.next(DAY);
@@ -120,6 +121,8 @@ fn time_in_a_copy_by_a_leader_without_a_heartbeat_is_uncertain() {
         found.uncertain_between.map(|(first, last)| (first.revision, last.revision))
     };
     assert_eq!([5_500, 10_500].map(uncertain_at), [None, None]);
-    lose(&bucket, 11);
+    // Only the second leader's copy of these entries is left, and no merged segment has them.
+    bucket.objects.borrow_mut().extend(unmerged);
+    (11..=12).for_each(|index| lose(&bucket, index));
     assert_eq!([5_500, 10_500].map(uncertain_at), [None, Some((10, 12))]);
 }
