@@ -89,6 +89,7 @@ fn has_staged_data(member: &Member) -> bool {
 
 #[test]
 fn cluster_returns_with_its_newest_state_after_each_total_loss() {
+    require_long_run();
     let (backup, _) = original(&[]);
     let mut machines = restoring(3, backup.path());
     back_up_to(&mut machines, backup.path());
@@ -136,6 +137,7 @@ fn interrupted_restore_is_repeated_and_a_complete_one_is_not() {
 
 #[test]
 fn machine_waits_until_the_backup_and_its_key_are_there() {
+    require_long_run();
     let folder = tempfile::tempdir().unwrap();
     let [key, place] = ["key", "backup"].map(|name| folder.path().join(name));
     fs::write(&key, [1; 32]).unwrap();

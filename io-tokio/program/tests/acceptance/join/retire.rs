@@ -39,6 +39,7 @@ fn all_machines_are_retired_for_new_ones_and_no_call_fails() {
 
 #[test]
 fn retired_machine_needs_a_spare_and_stays_out_until_it_is_readmitted() {
+    require_long_run();
     let mut machines = Machines::new(1, 2, &[]);
     machines.start(&[0]);
     machines.wait_for_voters(&[0]);
