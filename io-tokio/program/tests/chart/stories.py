@@ -109,13 +109,6 @@ class Release:
     def delete_volumes(self, *ordinals: int) -> None:
         run("kubectl delete pvc --wait=false " + " ".join(f"data-store-{n}" for n in ordinals))
         run("kubectl delete pod " + " ".join(f"store-{n}" for n in ordinals))
-        self.replace_unscheduled_pods()
-
-    def replace_unscheduled_pods(self) -> None:
-        """A pod that is created while its old claim is being deleted may get no new claim."""
-        claims = "kubectl get pvc --output=json"
-        wait_for("the end of the old claims", lambda: "deletionTimestamp" not in run(claims))
-        run("kubectl delete pod --wait=false --field-selector=spec.nodeName=")
 
     def kill_members_and_delete_volumes(self) -> None:
         """Uses SIGKILL, so that no member can complete the backup while it stops."""
@@ -124,7 +117,6 @@ class Release:
         run("kubectl delete pvc --wait=false data-store-0 data-store-1 data-store-2")
         run("kubectl delete pod --wait=false store-0 store-1 store-2")
         wait_for("the deletion of all pods", lambda: not self.kubelet.members())
-        self.replace_unscheduled_pods()
         self.kubelet.dead.clear()
 
     def forget_last_second(self) -> None:
