@@ -109,6 +109,13 @@ class Release:
     def delete_volumes(self, *ordinals: int) -> None:
         run("kubectl delete pvc --wait=false " + " ".join(f"data-store-{n}" for n in ordinals))
         run("kubectl delete pod " + " ".join(f"store-{n}" for n in ordinals))
+        self.replace_unscheduled_pods()
+
+    def replace_unscheduled_pods(self) -> None:
+        """A pod that is created while its old claim is being deleted may get no new claim."""
+        claims = "kubectl get pvc --output=json"
+        wait_for("the end of the old claims", lambda: "deletionTimestamp" not in run(claims))
+        run("kubectl delete pod --wait=false --field-selector=spec.nodeName=")
 
     def kill_members_and_delete_volumes(self) -> None:
         """Uses SIGKILL, so that no member can complete the backup while it stops."""
@@ -118,6 +125,7 @@ class Release:
         run("kubectl delete pod --wait=false store-0 store-1 store-2")
         wait_for("the deletion of all pods", lambda: not self.kubelet.members())
         self.kubelet.dead.clear()
+        self.replace_unscheduled_pods()
 
     def forget_last_second(self) -> None:
         end = max(self.written.values())
