@@ -68,7 +68,7 @@ pub fn choose(
     };
     let is_later = |(timeline, other): &(&Timeline, &Contents)| {
         if timeline.id == chosen.id {
-            // The same cluster may have gone on at another location, or with another key.
+            // A cluster keeps its timeline when its backup gets another location or key.
             let is_ahead = other.last().position.index > own.last().position.index;
             return is_ahead && request.wanted == Wanted::Newest;
         }
