@@ -175,15 +175,23 @@ fn explain_obstacle(source: &Archive, obstacle: Obstacle) -> Failure {
             (chosen, later, last, is_in_source)
         }
     };
+    let keep = way_to_keep(source, later, is_in_source);
+    Failure::new(format!(
+        "these settings lead to timeline {chosen}, but a cluster has gone on in timeline {later}, \
+         up to revision {}. {keep}. To give them up, set --restore-timeline {chosen}:{:016x}",
+        last.revision, later.id
+    ))
+}
+
+/// Recommends a later timeline, unless its catalog shows that this would lead nowhere.
+fn way_to_keep(source: &Archive, later: Timeline, is_in_source: bool) -> String {
+    if is_in_source && source.catalog(later, &[]).is_ok_and(|catalog| catalog.spans.is_empty()) {
+        return "It has no whole base, so its writes cannot be restored".to_owned();
+    }
     let location = if is_in_source { "" } else { "set --restore-from to the --backup-url, " };
     let timeline = match source.inventory.choose(Wanted::Newest) == Ok(later) {
         true => "remove --restore-at and --restore-timeline".to_owned(),
         false => format!("set --restore-timeline {later}, and remove --restore-at"),
     };
-    Failure::new(format!(
-        "these settings lead to timeline {chosen}, but a cluster has gone on in timeline {later}, \
-         up to revision {}. To keep its writes, {location}{timeline}. To give them up, set \
-         --restore-timeline {chosen}:{:016x}",
-        last.revision, later.id
-    ))
+    format!("To keep its writes, {location}{timeline}")
 }

@@ -24,6 +24,8 @@ use crate::command_line::{Failure, print};
 use crate::past::is_json;
 
 const BAR_WIDTH: u64 = 60;
+const NO_BASE: &str = "it has no whole base, so none of its states can be restored. If its cluster is gone, remove \
+     its folder";
 
 /// Operands and flags of `status`.
 #[derive(Args, Debug)]
@@ -130,12 +132,16 @@ fn bar(spans: &[Span]) -> Option<String> {
     Some((0..BAR_WIDTH).map(sign).collect())
 }
 
-/// Objects that are damaged, are lost, or are mixed.
+/// Objects that are damaged, are lost, or are mixed. A timeline without a span always has a problem.
 pub(super) fn problems(contents: &Contents, catalog: &Catalog) -> Vec<String> {
     let stranded = catalog.stranded().map(|_| catalog.spans.last());
     let lost = contents.before_losses(catalog).into_iter().map(Some).chain(stranded);
     let missing = lost.filter_map(|span| missing_after(catalog, span));
     let behind = contents.ahead_of(catalog).filter(|_| stranded.is_none()).map(explain::behind);
     let others = behind.into_iter().chain(contents.mixed_from().map(explain::mixed));
-    explain::damage(contents, catalog).chain(missing).chain(others).collect()
+    let found: Vec<_> = explain::damage(contents, catalog).chain(missing).chain(others).collect();
+    if found.is_empty() && catalog.spans.is_empty() {
+        return vec![NO_BASE.to_owned()];
+    }
+    found
 }

@@ -174,6 +174,28 @@ fn writes_are_given_up_only_on_request() {
 }
 
 #[test]
+fn timeline_without_a_base_is_neither_sound_nor_recommended() {
+    let (backup, _) = original(&[]);
+    let first = fs::read_dir(backup.path()).unwrap().next().unwrap().unwrap();
+    let mut machines = restoring(1, backup.path());
+    back_up_to(&mut machines, backup.path());
+    machines.start(&[0]);
+    let later = || files(backup.path()).into_iter().filter(|file| !file.starts_with(first.path()));
+    let quorate =
+        |verb| outcome(Command::new(program()).args(["backup", verb, &url(backup.path())]));
+    wait_for("a heartbeat", || quorate("status").is_ok_and(|page| page.contains("was restored")));
+    machines.wipe(0);
+    for file in later().filter(|file| !text(file).ends_with(".heartbeat")) {
+        fs::remove_file(file).unwrap();
+    }
+    assert!(quorate("verify").unwrap_err().contains("the backup has faults"));
+    machines[0].replace_flag("restore-timeline", first.file_name().to_str().unwrap());
+    let advice = "its writes cannot be restored. To give them up, set";
+    follow_advice(&mut machines[0], advice, "restore-timeline");
+    assert_eq!(value(&machines, 0), "old");
+}
+
+#[test]
 fn older_location_is_not_restored_over_the_own_backup() {
     require_long_run();
     let (old, _) = original(&[]);
